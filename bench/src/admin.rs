@@ -12,7 +12,7 @@ use std::time::Duration;
 /// The timeout for a topic to become ready. A broker may still be opening thousands of partitions.
 const READY_DEADLINE: Duration = Duration::from_secs(300);
 /// The number of partitions per probe request.
-const PARTITIONS_PER_PROBE: i32 = 1_000;
+const PARTITIONS_PER_READINESS_PROBE: i32 = 1_000;
 /// The REQUEST_TIMED_OUT error code. It is retried, because Kafka can take longer than the Produce timeout to start the
 /// followers of 10,000 new partitions.
 const REQUEST_TIMED_OUT: i16 = 7;
@@ -24,7 +24,8 @@ const NOT_READY_ERRORS: [i16; 5] = [3, 5, 6, 9, 19];
 /// Creates a topic and waits until each partition has accepted a one-record batch.
 pub fn create_topic(address: &str, topic: &str, partitions: i32, configs: &[(&str, &str)]) -> Result<(), TestError> {
     create_empty(address, topic, partitions, configs)?;
-    probe_partitions(address, topic, &(0..partitions).collect::<Vec<_>>(), 1).context(format!("waiting for {topic}"))
+    produce_until_partitions_ready(address, topic, &(0..partitions).collect::<Vec<_>>(), 1)
+        .context(format!("waiting for {topic}"))
 }
 
 /// Creates a topic. The broker may still be creating its partitions when this returns.
@@ -64,7 +65,12 @@ fn check_topic_response(reply: &[u8], with_message: bool) -> Result<(), TestErro
 /// Produces one record to each partition, and retries the partitions that are not ready yet.
 /// A rejected batch is not written, so each partition normally ends up with exactly one record. A partition can get
 /// more if a request timed out while waiting for followers and was retried.
-pub fn probe_partitions(address: &str, topic: &str, partitions: &[i32], acks: i16) -> Result<(), TestError> {
+pub fn produce_until_partitions_ready(
+    address: &str,
+    topic: &str,
+    partitions: &[i32],
+    acks: i16,
+) -> Result<(), TestError> {
     let mut connection = Connection::open(address)?;
     let one = batch::batch_with_record_count(1, 1);
     let until = now() + READY_DEADLINE;
@@ -74,8 +80,8 @@ pub fn probe_partitions(address: &str, topic: &str, partitions: &[i32], acks: i1
             return fail(format!("{} of {} partitions did not accept a batch in time", left.len(), partitions.len()));
         }
         let mut again = Vec::new();
-        for some in left.chunks(usize::try_from(PARTITIONS_PER_PROBE).unwrap_or(1)) {
-            let mut request = requests::produce(topic, acks, some.iter().copied(), &one);
+        for some in left.chunks(usize::try_from(PARTITIONS_PER_READINESS_PROBE).unwrap_or(1)) {
+            let mut request = requests::produce_request(topic, acks, some.iter().copied(), &one);
             for (partition, error) in parse_produce_errors(connection.round_trip(&mut request)?)? {
                 match error {
                     0 => {}

@@ -1,12 +1,13 @@
-//! The CI performance gate, based on counts that noise does not affect: the system calls (strace) and instructions
-//! (callgrind) that one additional request costs the node, compared with `bench/baseline.json`.
+//! The CI performance gate. It counts the system calls (strace) and instructions (callgrind) that a node needs per
+//! request, and compares them with `bench/baseline.json`. Unlike timings, these counts are not affected by noise.
 //!
-//! A count is the difference between two runs of the node, one with a number of requests and one without, divided by
-//! that number. Both runs last equally long, so startup, shutdown, load setup and housekeeping cancel out. One request
-//! is in flight at a time, and none is sent until the node has gone back to sleep: an earlier request would save it a
-//! system call or two, and more often on a faster machine.
+//! The node is run twice, once with requests and once without. The difference between the two runs is divided by the
+//! number of requests. Both runs last equally long, so startup, shutdown, load setup and housekeeping cancel out.
+//!
+//! Requests are sent one at a time, and only after the node has gone back to sleep. A request that arrives sooner would
+//! save the node a system call or two, which would make the counts depend on the speed of the machine.
 
-mod tools;
+mod profilers;
 
 use crate::admin;
 use crate::connection::Connection;
@@ -16,10 +17,10 @@ use crate::wire::{batch, requests};
 use conformance::error::{ErrorContext, TestError, ensure, fail};
 use conformance::harness::{Harness, ScenarioContext, workspace_root};
 use conformance::process::now;
+use profilers::{ProfileCounts, Profiler};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;
-use tools::{ProfileCounts, Profiler};
 
 /// The fraction by which a measured count may exceed its baseline before the CI performance gate fails. A count that is
 /// below its baseline by more than this fraction is reported as an improvement.
@@ -39,7 +40,7 @@ const ACKS_ALL_PAUSE: Duration = Duration::from_millis(8);
 /// The number of batches in the log, which are fetched repeatedly.
 const LOG_BATCHES: usize = 16;
 
-/// The recorded counts per request, keyed by `TOOL PATH`.
+/// The expected counts per request, keyed by the name of the tool and the name of the measured code path.
 #[derive(Serialize, Deserialize)]
 struct Baseline {
     /// The CPU architecture, on which instruction counts depend.
@@ -50,7 +51,7 @@ struct Baseline {
 
 /// A code path through the node.
 #[derive(Clone, Copy)]
-struct MeasuredPath {
+struct ProfiledCodePath {
     name: &'static str,
     settings: &'static [(&'static str, &'static str)],
     request_kind: RequestKind,
@@ -66,10 +67,10 @@ enum RequestKind {
 
 const PAGE_CACHE: &[(&str, &str)] = &[("log.durability", "pagecache")];
 
-const MEASURED_PATHS: &[MeasuredPath] = &[
-    MeasuredPath { name: "produce, page cache", settings: PAGE_CACHE, request_kind: RequestKind::Produce(1) },
-    MeasuredPath { name: "fetch of 64 KiB", settings: PAGE_CACHE, request_kind: RequestKind::Fetch },
-    MeasuredPath { name: "produce, on disk", settings: &[], request_kind: RequestKind::Produce(-1) },
+const PROFILED_CODE_PATHS: &[ProfiledCodePath] = &[
+    ProfiledCodePath { name: "produce, page cache", settings: PAGE_CACHE, request_kind: RequestKind::Produce(1) },
+    ProfiledCodePath { name: "fetch of 64 KiB", settings: PAGE_CACHE, request_kind: RequestKind::Fetch },
+    ProfiledCodePath { name: "produce, on disk", settings: &[], request_kind: RequestKind::Produce(-1) },
 ];
 
 /// Measures the counts, and compares them with the baseline or records them as the new one.
@@ -80,7 +81,7 @@ pub fn run(record: bool) -> Result<(), TestError> {
     let mut skipped = Vec::new();
     for tool in Profiler::ALL {
         match tool.check_installed() {
-            Ok(()) => found.extend(measure_all_paths(&context, tool)?),
+            Ok(()) => found.extend(profile_all_code_paths(&context, tool)?),
             Err(TestError::Skipped(reason)) => skipped.push((tool.unit(), reason)),
             Err(failed) => return Err(failed),
         }
@@ -96,9 +97,9 @@ pub fn run(record: bool) -> Result<(), TestError> {
 }
 
 /// Measures every code path with one tool.
-fn measure_all_paths(context: &ScenarioContext<'_>, tool: Profiler) -> Result<BTreeMap<String, f64>, TestError> {
+fn profile_all_code_paths(context: &ScenarioContext<'_>, tool: Profiler) -> Result<BTreeMap<String, f64>, TestError> {
     let mut found = BTreeMap::new();
-    for route in MEASURED_PATHS {
+    for route in PROFILED_CODE_PATHS {
         let (busy, elapsed) = measure_once(context, tool, route, tool.requests_to_send(), Duration::ZERO)?;
         let (idle, _) = measure_once(context, tool, route, 0, elapsed)?;
         let each = busy.per_request(&idle, tool.requests_to_send());
@@ -109,12 +110,12 @@ fn measure_all_paths(context: &ScenarioContext<'_>, tool: Profiler) -> Result<BT
     Ok(found)
 }
 
-/// Runs the node under a tool, with a load that lasts for `at_least` or longer. Returns the counts and the load's
-/// duration.
+/// Runs the node under `tool`, sends the requests, and keeps the node running until `at_least` has elapsed. Returns the
+/// counts and the elapsed time.
 fn measure_once(
     context: &ScenarioContext<'_>,
     tool: Profiler,
-    route: &MeasuredPath,
+    route: &ProfiledCodePath,
     requests: usize,
     at_least: Duration,
 ) -> Result<(ProfileCounts, Duration), TestError> {
@@ -131,12 +132,12 @@ fn generate_load(address: &str, work: RequestKind, requests: usize) -> Result<()
     let mut connection = Connection::open(address)?;
     // Write the records for the Fetch requests in the idle run too, so that the cost of writing them cancels out when
     // the two runs are subtracted.
-    let mut large = requests::produce(TOPIC, -1, 0..1, &batch::batch_of_size(64 << 10, 100));
+    let mut large = requests::produce_request(TOPIC, -1, 0..1, &batch::batch_of_size(64 << 10, 100));
     for _ in 0..LOG_BATCHES {
         produce_and_check(&mut connection, &mut large)?;
     }
     let mut small = match work {
-        RequestKind::Produce(acks) => requests::produce(TOPIC, acks, 0..1, &batch::batch_of_size(1 << 10, 100)),
+        RequestKind::Produce(acks) => requests::produce_request(TOPIC, acks, 0..1, &batch::batch_of_size(1 << 10, 100)),
         RequestKind::Fetch => Vec::new(),
     };
     let mut offset = 1;
@@ -145,7 +146,7 @@ fn generate_load(address: &str, work: RequestKind, requests: usize) -> Result<()
         match work {
             RequestKind::Produce(_) => produce_and_check(&mut connection, &mut small)?,
             RequestKind::Fetch => {
-                let reply = connection.round_trip(&mut requests::fetch(TOPIC, 0, offset, 64 << 10))?;
+                let reply = connection.round_trip(&mut requests::fetch_request(TOPIC, 0, offset, 64 << 10))?;
                 let found = parse_fetch_response(reply, TOPIC)?;
                 let next = batch::for_each_batch(found.records, offset, |_| Ok(()))?;
                 ensure(next > offset, || format!("nothing to fetch at {offset}"))?;
@@ -215,44 +216,52 @@ mod tests {
     const SYSCALLS_KEY: &str = "system calls per request: produce";
     const INSTRUCTIONS_KEY: &str = "instructions per request: produce";
 
-    fn counts(name: &str, value: f64) -> BTreeMap<String, f64> {
+    fn counts_with_entry(name: &str, value: f64) -> BTreeMap<String, f64> {
         BTreeMap::from([(name.to_owned(), value)])
     }
 
-    fn baseline(counts: BTreeMap<String, f64>) -> Baseline {
+    fn baseline_from_counts(counts: BTreeMap<String, f64>) -> Baseline {
         Baseline { architecture: std::env::consts::ARCH.to_owned(), counts }
     }
 
     #[test]
     fn gate_fails_only_when_count_exceeds_baseline_by_more_than_tolerance() {
-        let before = baseline(counts(INSTRUCTIONS_KEY, 10_000.0));
-        let now = |value| check_against_baseline(&before, &counts(INSTRUCTIONS_KEY, value), true);
+        let before = baseline_from_counts(counts_with_entry(INSTRUCTIONS_KEY, 10_000.0));
+        let now = |value| check_against_baseline(&before, &counts_with_entry(INSTRUCTIONS_KEY, value), true);
         assert!(now(10_900.0).is_ok() && now(5_000.0).is_ok());
         assert!(now(11_100.0).is_err());
         assert!(
-            check_against_baseline(&baseline(BTreeMap::new()), &counts(SYSCALLS_KEY, 1.0), false).is_err(),
+            check_against_baseline(
+                &baseline_from_counts(BTreeMap::new()),
+                &counts_with_entry(SYSCALLS_KEY, 1.0),
+                false
+            )
+            .is_err(),
             "a count without a baseline should fail"
         );
     }
 
-    /// One extra system call fails the gate, however many calls the path already makes, and even if its count was
-    /// slightly below the baseline.
+    /// One extra system call per request fails the gate, regardless of how large the baseline is. This holds even if
+    /// the count without the extra call is slightly below the baseline.
     #[test]
     fn gate_fails_on_one_extra_system_call_per_request() {
         for calls in [1.0, 4.06, 9.13, 25.0] {
-            let before = baseline(counts(SYSCALLS_KEY, calls));
+            let before = baseline_from_counts(counts_with_entry(SYSCALLS_KEY, calls));
             assert!(
-                check_against_baseline(&before, &counts(SYSCALLS_KEY, calls - 0.2 + 1.0), true).is_err(),
+                check_against_baseline(&before, &counts_with_entry(SYSCALLS_KEY, calls - 0.2 + 1.0), true).is_err(),
                 "{calls}"
             );
-            assert!(check_against_baseline(&before, &counts(SYSCALLS_KEY, calls * 1.01), true).is_ok(), "{calls}");
+            assert!(
+                check_against_baseline(&before, &counts_with_entry(SYSCALLS_KEY, calls * 1.01), true).is_ok(),
+                "{calls}"
+            );
         }
     }
 
     #[test]
-    fn baseline_of_other_architecture_is_skipped_but_fails_in_ci() {
-        let other = Baseline { architecture: "abacus".to_owned(), counts: counts(SYSCALLS_KEY, 1.0) };
-        assert!(check_against_baseline(&other, &counts(SYSCALLS_KEY, 9.0), false).is_ok());
-        assert!(check_against_baseline(&other, &counts(SYSCALLS_KEY, 1.0), true).is_err());
+    fn baseline_from_other_architecture_skips_check_locally_and_fails_it_in_ci() {
+        let other = Baseline { architecture: "abacus".to_owned(), counts: counts_with_entry(SYSCALLS_KEY, 1.0) };
+        assert!(check_against_baseline(&other, &counts_with_entry(SYSCALLS_KEY, 9.0), false).is_ok());
+        assert!(check_against_baseline(&other, &counts_with_entry(SYSCALLS_KEY, 1.0), true).is_err());
     }
 }

@@ -2,10 +2,10 @@
 //! controller.
 
 use crate::resource_usage;
-use crate::rounds::BenchContestant;
+use crate::rounds::SystemUnderTest;
 use conformance::error::{TestError, fail};
 use conformance::harness::ScenarioContext;
-use conformance::network::{Network, PartitionDirection};
+use conformance::network::{Network, NetworkPartitionDirection};
 use conformance::node::LaunchConfig;
 use conformance::process::{CLIENT_DEADLINE, ChildProcess};
 use std::cell::RefCell;
@@ -17,16 +17,16 @@ pub const NODE_IDS: [i32; 3] = [1, 2, 3];
 
 /// A running cluster. Its processes are killed when it is dropped.
 pub struct Cluster {
-    /// The contestant's name, a constant of [`crate::context`].
+    /// The name under which the cluster appears in reports: one of the name constants in [`crate::context`].
     pub name: &'static str,
-    node_plans: BTreeMap<i32, LaunchConfig>,
+    launch_configs: BTreeMap<i32, LaunchConfig>,
     running_nodes: RefCell<BTreeMap<i32, ChildProcess>>,
     /// The nodes' network namespaces, if each node has its own. This field is dropped after the processes that run in
     /// the namespaces.
     network: Option<Network>,
 }
 
-impl BenchContestant for Cluster {
+impl SystemUnderTest for Cluster {
     fn name(&self) -> &'static str {
         self.name
     }
@@ -37,37 +37,37 @@ impl Cluster {
     pub fn start(
         context: &ScenarioContext<'_>,
         name: &'static str,
-        mut node_plans: Vec<LaunchConfig>,
+        mut launch_configs: Vec<LaunchConfig>,
         network: Option<Network>,
     ) -> Result<Cluster, TestError> {
         if let Some(network) = &network {
             let moved =
                 |(at, plan): (usize, LaunchConfig)| plan.on_machine(&network.host(at), &network.command_prefix(at));
-            node_plans = (1..).zip(node_plans).map(moved).collect();
+            launch_configs = (1..).zip(launch_configs).map(moved).collect();
         }
-        let node_plans: BTreeMap<i32, LaunchConfig> =
-            NODE_IDS.into_iter().zip(LaunchConfig::static_cluster(node_plans)).collect();
-        node_plans.values().try_for_each(|plan| plan.format(context, &[]))?;
+        let launch_configs: BTreeMap<i32, LaunchConfig> =
+            NODE_IDS.into_iter().zip(LaunchConfig::static_cluster(launch_configs)).collect();
+        launch_configs.values().try_for_each(|plan| plan.format_storage(context, &[]))?;
         // No node becomes ready until a second one is running.
-        let running = node_plans.iter().map(|(id, plan)| Ok((*id, plan.launch(context)?)));
+        let running = launch_configs.iter().map(|(id, plan)| Ok((*id, plan.launch(context)?)));
         let running: BTreeMap<i32, ChildProcess> = running.collect::<Result<_, TestError>>()?;
-        node_plans.iter().try_for_each(|(id, plan)| plan.await_ready(&running[id]).map(drop))?;
-        Ok(Cluster { name, node_plans, running_nodes: RefCell::new(running), network })
+        launch_configs.iter().try_for_each(|(id, plan)| plan.await_ready(&running[id]).map(drop))?;
+        Ok(Cluster { name, launch_configs, running_nodes: RefCell::new(running), network })
     }
 
     /// Returns a node's `HOST:PORT`.
     pub fn address(&self, id: i32) -> String {
-        self.node_plans[&id].address()
+        self.launch_configs[&id].address()
     }
 
     /// Returns the addresses of all nodes, in `bootstrap.servers` format.
-    pub fn bootstrap(&self) -> String {
+    pub fn bootstrap_servers(&self) -> String {
         NODE_IDS.map(|id| self.address(id)).join(",")
     }
 
     /// Returns the log directories of all nodes.
     pub fn log_dirs(&self) -> Vec<PathBuf> {
-        self.node_plans.values().map(|plan| plan.data.clone()).collect()
+        self.launch_configs.values().map(|plan| plan.data.clone()).collect()
     }
 
     /// Returns the total user and system time of the running nodes, in seconds.
@@ -92,15 +92,15 @@ impl Cluster {
 
     /// Restarts a stopped node and waits until it is ready.
     pub fn restart(&self, context: &ScenarioContext<'_>, id: i32) -> Result<(), TestError> {
-        let node = self.node_plans[&id].launch(context)?;
-        self.node_plans[&id].await_ready(&node)?;
+        let node = self.launch_configs[&id].launch(context)?;
+        self.launch_configs[&id].await_ready(&node)?;
         self.running_nodes.borrow_mut().insert(id, node);
         Ok(())
     }
 
     /// Partitions a node from the network, so that it can neither send nor receive.
     pub fn isolate(&self, id: i32) -> Result<(), TestError> {
-        self.network()?.isolate(id.unsigned_abs() as usize, PartitionDirection::Both)
+        self.network()?.isolate(id.unsigned_abs() as usize, NetworkPartitionDirection::Both)
     }
 
     /// Reconnects a partitioned node.

@@ -128,7 +128,7 @@ impl Connection {
         self.stream.read_exact(&mut [0]).context("reading a response")
     }
 
-    /// Frees the buffer, for use with thousands of idle connections.
+    /// Frees the read buffer, to save memory when thousands of idle connections are kept open.
     pub fn into_idle(mut self) -> Connection {
         self.buffer = Vec::new();
         self

@@ -1,19 +1,19 @@
-//! The contestants (the brokers that are compared): Thalweg with its default durability and with Kafka's, Apache Kafka,
-//! and the ceiling.
+//! Manages the brokers that the benchmarks compare: Thalweg (with its default durability and with Kafka's), Apache
+//! Kafka, and the minimal reference broker.
 //!
-//! A node is started when a workload first needs it and reused by later ones, so that a JVM is measured warm. Only one
-//! contestant is under load at a time; the others are idle.
+//! A node is started when a workload first needs it and reused by later workloads, so that a JVM is measured warm. Only
+//! one broker is under load at a time; the others are idle.
 
-use crate::ceiling::{CeilingBroker, IoModel};
 use crate::cluster::{Cluster, NODE_IDS};
 use crate::load::produce::{self, ProduceLoadPlan};
 use crate::load::stats::StopCondition;
 use crate::options::Options;
+use crate::reference_broker::{IoModel, ReferenceBroker};
 use crate::resource_usage;
-use crate::rounds::BenchContestant;
+use crate::rounds::SystemUnderTest;
 use crate::tls;
 use crate::wire::batch;
-use crate::{admin, ceiling, load};
+use crate::{admin, load, reference_broker};
 use conformance::error::{ErrorContext, TestError};
 use conformance::external_tools;
 use conformance::harness::ScenarioContext;
@@ -27,17 +27,17 @@ use std::process::Command;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// The contestant name of the [ceiling](crate::ceiling), the minimal reference broker. This constant and the names
+/// The contestant name of the [ceiling](crate::reference_broker), the minimal reference broker. This constant and the names
 /// below it are declared in the order in which reports list them.
-pub const CEILING: &str = "ceiling";
+pub const REFERENCE_BROKER: &str = "ceiling";
 /// Thalweg with default settings: records acknowledged with acks=all are on disk.
 pub const THALWEG: &str = "thalweg";
 /// Thalweg with `log.durability=pagecache`.
 pub const THALWEG_PAGECACHE: &str = "thalweg pagecache";
-/// The contestant name of the Thalweg build given with `--compare-with`, running with default settings.
-pub const OTHER_BUILD: &str = "other build";
-/// The contestant name of the Thalweg build given with `--compare-with`, running with `log.durability=pagecache`.
-pub const OTHER_BUILD_PAGECACHE: &str = "other build pagecache";
+/// The name used in reports for the `--compare-with` build of Thalweg, running with default settings.
+pub const COMPARISON_BUILD: &str = "other build";
+/// The name used in reports for the `--compare-with` build of Thalweg, running with `log.durability=pagecache`.
+pub const COMPARISON_BUILD_PAGECACHE: &str = "other build pagecache";
 /// Apache Kafka 4.4.0.
 pub const KAFKA: &str = "kafka";
 
@@ -69,7 +69,7 @@ pub struct BrokerUnderTest {
     pub name: &'static str,
     /// `HOST:PORT`.
     pub address: String,
-    /// The topic configs that make the contestant fsync, for workloads that require it. Empty if none are needed.
+    /// The topic configs that make this broker fsync, for workloads that require it. Empty if none are needed.
     pub fsync_configs: &'static [(&'static str, &'static str)],
     data: PathBuf,
     process: BrokerProcess,
@@ -77,10 +77,10 @@ pub struct BrokerUnderTest {
 
 enum BrokerProcess {
     Node(Node),
-    Ceiling(CeilingBroker),
+    Reference(ReferenceBroker),
 }
 
-impl BenchContestant for BrokerUnderTest {
+impl SystemUnderTest for BrokerUnderTest {
     fn name(&self) -> &'static str {
         self.name
     }
@@ -91,7 +91,7 @@ impl BrokerUnderTest {
     pub fn pid(&self) -> u32 {
         match &self.process {
             BrokerProcess::Node(node) => node.child.pid(),
-            BrokerProcess::Ceiling(ceiling) => ceiling.pid(),
+            BrokerProcess::Reference(ceiling) => ceiling.pid(),
         }
     }
 
@@ -105,7 +105,7 @@ impl BrokerUnderTest {
         self.data.join(format!("{topic}-{partition}"))
     }
 
-    /// Calls [`await_partition_dirs`] on the contestant's log directory.
+    /// Calls [`await_partition_dirs`] on this broker's log directory.
     pub fn await_partition_dirs(&self, topic: &str, is_enough: impl Fn(usize) -> bool) -> Result<(), TestError> {
         await_partition_dirs(&self.data, topic, is_enough)
     }
@@ -116,23 +116,23 @@ impl BrokerUnderTest {
         admin::delete_topic(&self.address, topic)?;
         match self.process {
             BrokerProcess::Node(_) => self.await_partition_dirs(&format!("{topic}-"), |count| count == 0),
-            BrokerProcess::Ceiling(_) => Ok(()),
+            BrokerProcess::Reference(_) => Ok(()),
         }
     }
 
-    /// Stops the contestant, cleanly if it is a node.
+    /// Stops the broker. Thalweg and Kafka nodes are shut down cleanly.
     pub fn stop(self) -> Result<(), TestError> {
         match self.process {
             BrokerProcess::Node(node) => node.stop(),
-            BrokerProcess::Ceiling(_) => Ok(()),
+            BrokerProcess::Reference(_) => Ok(()),
         }
     }
 
-    /// Kills the contestant with SIGKILL.
+    /// Kills the broker with SIGKILL.
     pub fn kill(self) -> Result<(), TestError> {
         match self.process {
             BrokerProcess::Node(node) => node.kill(),
-            BrokerProcess::Ceiling(_) => Ok(()),
+            BrokerProcess::Reference(_) => Ok(()),
         }
     }
 
@@ -141,7 +141,7 @@ impl BrokerUnderTest {
     fn pause(&self) -> Result<(), TestError> {
         match &self.process {
             BrokerProcess::Node(node) => node.child.pause(),
-            BrokerProcess::Ceiling(_) => Ok(()),
+            BrokerProcess::Reference(_) => Ok(()),
         }
     }
 
@@ -149,15 +149,15 @@ impl BrokerUnderTest {
     fn resume(&self) -> Result<(), TestError> {
         match &self.process {
             BrokerProcess::Node(node) => node.child.resume(),
-            BrokerProcess::Ceiling(_) => Ok(()),
+            BrokerProcess::Reference(_) => Ok(()),
         }
     }
 
-    /// Returns the time from a node's process start to its first response. Zero for a ceiling.
+    /// Returns the time from process start to the broker's first response, or zero for the minimal reference broker.
     pub fn time_to_first_response(&self) -> Duration {
         match &self.process {
             BrokerProcess::Node(node) => node.time_to_first_response,
-            BrokerProcess::Ceiling(_) => Duration::ZERO,
+            BrokerProcess::Reference(_) => Duration::ZERO,
         }
     }
 
@@ -200,27 +200,27 @@ impl<'a> BenchContext<'a> {
         BenchContext { scenario_context, options, nodes: RefCell::default(), clusters: RefCell::default() }
     }
 
-    /// Returns the ceiling, the Thalweg nodes and, if requested, Kafka.
-    pub fn contestants(
+    /// Returns the brokers to compare: the minimal reference broker, the Thalweg nodes and, if requested, Kafka.
+    pub fn brokers_with_reference(
         &self,
-        work: ceiling::CeilingConfig,
+        work: reference_broker::ReferenceBrokerConfig,
         ours: DurabilityModes,
     ) -> Result<Vec<Rc<BrokerUnderTest>>, TestError> {
-        let mut found = vec![Rc::new(self.start_ceiling(work)?)];
-        found.extend(self.nodes(ours)?);
+        let mut found = vec![Rc::new(self.start_reference_broker(work)?)];
+        found.extend(self.brokers_under_test(ours)?);
         Ok(found)
     }
 
-    /// Returns the same brokers as [`BenchContext::contestants`], except for the ceiling (the minimal reference
+    /// Returns the same brokers as [`BenchContext::brokers_with_reference`], except for the ceiling (the minimal reference
     /// broker). Used by workloads that the ceiling cannot run.
-    pub fn nodes(&self, ours: DurabilityModes) -> Result<Vec<Rc<BrokerUnderTest>>, TestError> {
+    pub fn brokers_under_test(&self, ours: DurabilityModes) -> Result<Vec<Rc<BrokerUnderTest>>, TestError> {
         let node = |name| match (ours, name) {
             (DurabilityModes::Tls, KAFKA) => self.shared_tls_node(name, "kafka tls"),
-            (DurabilityModes::Tls, OTHER_BUILD) => self.shared_tls_node(name, "other build tls"),
+            (DurabilityModes::Tls, COMPARISON_BUILD) => self.shared_tls_node(name, "other build tls"),
             (DurabilityModes::Tls, _) => self.shared_tls_node(name, "thalweg tls"),
             _ => self.shared_node(name),
         };
-        self.contestant_names(ours).into_iter().map(node).collect()
+        self.broker_names(ours).into_iter().map(node).collect()
     }
 
     /// Returns the Thalweg clusters and, if requested, a Kafka cluster.
@@ -233,61 +233,68 @@ impl<'a> BenchContext<'a> {
             self.clusters.borrow_mut().insert(name, Rc::clone(&started));
             Ok(started)
         };
-        self.contestant_names(ours).into_iter().map(cluster).collect()
+        self.broker_names(ours).into_iter().map(cluster).collect()
     }
 
     /// Starts clusters for one case, with each node in its own network namespace. All other clusters are stopped.
     pub fn clusters_in_namespaces(&self) -> Result<Vec<Rc<Cluster>>, TestError> {
         self.clusters.borrow_mut().clear();
-        self.contestant_names(DurabilityModes::Default)
+        self.broker_names(DurabilityModes::Default)
             .into_iter()
             .map(|name| self.start_cluster(name, Some(Network::new(NODE_IDS.len())?)))
             .collect()
     }
 
     fn start_cluster(&self, name: &'static str, network: Option<Network>) -> Result<Rc<Cluster>, TestError> {
-        let plans = NODE_IDS.iter().map(|_| self.launch_plan(name)).collect::<Result<_, _>>()?;
+        let plans = NODE_IDS.iter().map(|_| self.launch_config(name)).collect::<Result<_, _>>()?;
         Cluster::start(self.scenario_context, name, plans, network)
             .map(Rc::new)
             .context(format!("starting a three-node {name} cluster"))
     }
 
     /// Returns the names of the participating nodes.
-    pub fn contestant_names(&self, ours: DurabilityModes) -> Vec<&'static str> {
+    pub fn broker_names(&self, ours: DurabilityModes) -> Vec<&'static str> {
         let ours = match ours {
             DurabilityModes::Default | DurabilityModes::Tls => &[THALWEG][..],
             DurabilityModes::PageCache => &[THALWEG_PAGECACHE],
             DurabilityModes::Both => &[THALWEG, THALWEG_PAGECACHE],
         };
-        let others = ours.iter().filter(|_| self.options.other_build.is_some());
-        let others = others.map(|name| if *name == THALWEG { OTHER_BUILD } else { OTHER_BUILD_PAGECACHE });
+        let others = ours.iter().filter(|_| self.options.comparison_build.is_some());
+        let others = others.map(|name| if *name == THALWEG { COMPARISON_BUILD } else { COMPARISON_BUILD_PAGECACHE });
         ours.iter().copied().chain(others).chain(self.options.include_kafka.then_some(KAFKA)).collect()
     }
 
-    /// Starts a ceiling in its own process.
-    pub fn start_ceiling(&self, work: ceiling::CeilingConfig) -> Result<BrokerUnderTest, TestError> {
+    /// Starts the minimal reference broker in its own process.
+    pub fn start_reference_broker(
+        &self,
+        work: reference_broker::ReferenceBrokerConfig,
+    ) -> Result<BrokerUnderTest, TestError> {
         let data = self.scenario_context.path("ceiling");
         let pem = if work.io_model == IoModel::Tls { self.certificate_path()? } else { PathBuf::new() };
-        let ceiling = CeilingBroker::start(work, &data, &self.scenario_context.path("ceiling.log"), &pem)?;
+        let ceiling = ReferenceBroker::start(work, &data, &self.scenario_context.path("ceiling.log"), &pem)?;
         let address = ceiling.address.clone();
         Ok(BrokerUnderTest {
-            name: CEILING,
+            name: REFERENCE_BROKER,
             address,
             fsync_configs: &[],
             data,
-            process: BrokerProcess::Ceiling(ceiling),
+            process: BrokerProcess::Reference(ceiling),
         })
     }
 
     /// Returns the launch plan for a node with this name.
-    pub fn launch_plan(&self, name: &str) -> Result<conformance::node::LaunchConfig, TestError> {
+    pub fn launch_config(&self, name: &str) -> Result<conformance::node::LaunchConfig, TestError> {
         let kind = if name == KAFKA { BrokerKind::Kafka } else { BrokerKind::Thalweg };
         let mut plan = self.scenario_context.launch_config_for(kind)?.with_config_file().with_benchmark_flags();
         for (key, value) in COMMON_CONFIGS {
             plan = plan.with_config(key, value);
         }
-        plan.binary = self.options.other_build.clone().filter(|_| [OTHER_BUILD, OTHER_BUILD_PAGECACHE].contains(&name));
-        let is_pagecache = [THALWEG_PAGECACHE, OTHER_BUILD_PAGECACHE].contains(&name);
+        plan.binary = self
+            .options
+            .comparison_build
+            .clone()
+            .filter(|_| [COMPARISON_BUILD, COMPARISON_BUILD_PAGECACHE].contains(&name));
+        let is_pagecache = [THALWEG_PAGECACHE, COMPARISON_BUILD_PAGECACHE].contains(&name);
         Ok(if is_pagecache { plan.with_config("log.durability", "pagecache") } else { plan })
     }
 
@@ -298,7 +305,7 @@ impl<'a> BenchContext<'a> {
         plan: &conformance::node::LaunchConfig,
     ) -> Result<BrokerUnderTest, TestError> {
         if !plan.data.join("meta.properties").exists() {
-            plan.format(self.scenario_context, &[]).context(format!("formatting storage for {name}"))?;
+            plan.format_storage(self.scenario_context, &[]).context(format!("formatting storage for {name}"))?;
         }
         let node = plan.start(self.scenario_context).context(format!("starting {name}"))?;
         Ok(BrokerUnderTest::from_node(name, node, &plan.data))
@@ -321,7 +328,7 @@ impl<'a> BenchContext<'a> {
         done
     }
 
-    /// Writes all dirty pages of the contestants' file system to its disk.
+    /// Flushes all dirty pages of the file system that holds the brokers' data.
     pub fn sync_disk(&self) -> Result<(), TestError> {
         rustix::fs::syncfs(std::fs::File::open(&self.scenario_context.dir)?).context("syncfs")
     }
@@ -344,8 +351,11 @@ impl<'a> BenchContext<'a> {
         if let Some(found) = self.nodes.borrow().get(cache_key) {
             return Ok(Rc::clone(found));
         }
-        let (pem, plan, [tls, controller]) =
-            (self.certificate_path()?, self.launch_plan(name)?, [(); 2].map(|()| self.scenario_context.reserve_port()));
+        let (pem, plan, [tls, controller]) = (
+            self.certificate_path()?,
+            self.launch_config(name)?,
+            [(); 2].map(|()| self.scenario_context.reserve_port()),
+        );
         let listeners = format!("PLAINTEXT://127.0.0.1:{},TLS://127.0.0.1:{tls}", plan.port);
         let plan = plan
             .with_config("controller.quorum.bootstrap.servers", &format!("127.0.0.1:{controller}"))
@@ -368,7 +378,7 @@ impl<'a> BenchContext<'a> {
         if let Some(found) = self.nodes.borrow().get(name) {
             return Ok(Rc::clone(found));
         }
-        let started = Rc::new(self.start_dedicated_node(name, &self.launch_plan(name)?)?);
+        let started = Rc::new(self.start_dedicated_node(name, &self.launch_config(name)?)?);
         if name == KAFKA {
             warm_up_jvm(&started).context("warming up")?;
         }

@@ -1,11 +1,10 @@
 //! Benchmarks Thalweg against Apache Kafka 4.4.0 and the ceiling (a minimal broker that does only the unavoidable
 //! kernel work) under the same loads, alternating round by round. See `bench/README.md`.
 //!
-//! The reliable metrics are each contestant's CPU time per GB or per request, and their ratios. Wall-clock time on a
-//! shared machine means little.
+//! The reliable metrics are each broker's CPU time per GB or per request, and the ratios between brokers. Wall-clock
+//! time on a shared machine means little.
 
 mod admin;
-mod ceiling;
 mod ci_gate;
 mod cluster;
 mod connection;
@@ -13,6 +12,7 @@ mod context;
 mod load;
 mod metrics;
 mod options;
+mod reference_broker;
 mod report;
 mod resource_usage;
 mod rounds;
@@ -49,10 +49,10 @@ fn main() -> ExitCode {
 fn run(task: Task) -> Result<(), TestError> {
     match task {
         Task::List => {
-            workloads::all().iter().for_each(|entry| println!("{:<18} {}", entry.workload, entry.case));
+            workloads::all_cases().iter().for_each(|entry| println!("{:<18} {}", entry.workload, entry.case_name));
             Ok(())
         }
-        Task::ServeCeiling(words) => ceiling::serve(&words),
+        Task::ServeReferenceBroker(words) => reference_broker::serve(&words),
         Task::Page(dir) => Report::read(&dir)?.write_page(&dir),
         Task::CiGate(record) => ci_gate::run(record),
         Task::Run(options) => run_benchmarks(&options),
@@ -60,8 +60,8 @@ fn run(task: Task) -> Result<(), TestError> {
 }
 
 fn run_benchmarks(options: &Options) -> Result<(), TestError> {
-    let entries: Vec<_> = workloads::all();
-    let chosen: Vec<_> = entries.iter().filter(|entry| options.selects(entry.workload, &entry.case)).collect();
+    let entries: Vec<_> = workloads::all_cases();
+    let chosen: Vec<_> = entries.iter().filter(|entry| options.selects(entry.workload, &entry.case_name)).collect();
     ensure(!chosen.is_empty(), || "no case matches the given names; see --list".to_owned())?;
     resource_usage::raise_open_file_limit()?;
     let _keep_awake_guard = options.keep_cores_awake.then(resource_usage::keep_cores_awake).transpose()?;
@@ -71,7 +71,7 @@ fn run_benchmarks(options: &Options) -> Result<(), TestError> {
     let context = rig.scenario_context("bench")?;
     let lab = BenchContext::new(&context, options);
     for (number, entry) in chosen.iter().enumerate() {
-        println!("{}/{} {} (after {} s)", number + 1, chosen.len(), entry.case, (now() - started).as_secs());
+        println!("{}/{} {} (after {} s)", number + 1, chosen.len(), entry.case_name, (now() - started).as_secs());
         run_case(entry, &lab, &mut report);
         // Write after each case, so that an interrupted run keeps its results.
         report.conditions.took_seconds = (now() - started).as_secs();
@@ -101,13 +101,13 @@ fn run_case(entry: &WorkloadCase, lab: &BenchContext<'_>, report: &mut Report) {
     match ran {
         Ok(mut row) => {
             row.seconds = elapsed_secs;
-            report::text::print(&row);
+            report::text::print_case_results(&row);
             println!("  took {elapsed_secs:.1} s");
             report.rows.push(row);
         }
         Err(TestError::Failed(reason) | TestError::Skipped(reason)) => {
             println!("  FAILED after {elapsed_secs:.1} s: {reason}");
-            report.failures.push((entry.case.clone(), reason));
+            report.failures.push((entry.case_name.clone(), reason));
             lab.kill_all();
         }
     }

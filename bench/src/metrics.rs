@@ -40,16 +40,16 @@ pub const REQUEST_RATE: BenchMetric = higher_is_better("requests", "1/s");
 pub const RECORD_RATE: BenchMetric = higher_is_better("records", "1/s");
 /// The broker's CPU time (user plus system) per gigabyte (10^9 bytes) transferred.
 pub const CPU_BYTES: BenchMetric = lower_is_better("CPU per GB", "s");
-/// The contestant's user and system time per request.
+/// The broker's CPU time (user plus system) per request.
 pub const CPU_REQUEST: BenchMetric = lower_is_better("CPU per request", "us");
-/// The contestant's user and system time per million records.
+/// The broker's CPU time (user plus system) per million records.
 pub const CPU_RECORDS: BenchMetric = lower_is_better("CPU per million records", "s");
 /// Median latency from the actual or intended send time to the response.
-pub const P50: BenchMetric = lower_is_better("p50", "us");
+pub const LATENCY_P50: BenchMetric = lower_is_better("p50", "us");
 /// 99th percentile latency.
-pub const P99: BenchMetric = lower_is_better("p99", "us");
+pub const LATENCY_P99: BenchMetric = lower_is_better("p99", "us");
 /// 99.9th percentile latency.
-pub const P999: BenchMetric = lower_is_better("p99.9", "us");
+pub const LATENCY_P999: BenchMetric = lower_is_better("p99.9", "us");
 /// Resident memory after the round.
 pub const RESIDENT_MEMORY: BenchMetric = lower_is_better("memory", "MiB");
 /// The latency of a 1 KiB append followed by fdatasync. The load generator performs these itself, without a broker, to
@@ -110,20 +110,20 @@ pub const REPLICA_SYNC_TIME_20X_REMOTE: BenchMetric = lower_is_better("new repli
 
 /// The time until a topic is compacted.
 pub const COMPACTION_TIME: BenchMetric = lower_is_better("compaction time", "s");
-/// The contestant's user and system time until a topic is compacted.
+/// The CPU time (user plus system) that the broker uses to compact a topic.
 pub const COMPACTION_CPU: BenchMetric = lower_is_better("compaction CPU", "s");
 /// The p99 latency of a background producer while the broker runs the operation being benchmarked.
 pub const P99_UNDER_LOAD: BenchMetric = lower_is_better("p99 during operation", "us");
 /// The baseline p99 latency while a simulated follower runs instead of a real one. The simulation only receives the
 /// same number of bytes and writes them to the same disk.
-pub const P99_WITH_BARE_FOLLOWER: BenchMetric = lower_is_better("p99 with a bare follower", "us");
-/// The baseline p99 latency while a "bare relay" runs instead of the broker's operation. The relay only reads the same
+pub const P99_WITH_SIMULATED_FOLLOWER: BenchMetric = lower_is_better("p99 with a bare follower", "us");
+/// The baseline p99 latency while a simple relay runs instead of the broker's operation. The relay only reads the same
 /// number of bytes and sends them over loopback.
-pub const P99_WITH_BARE_RELAY: BenchMetric = lower_is_better("p99 with a bare relay", "us");
-/// The throughput of the "bare relay", a baseline that only reads bytes and sends them over loopback.
-pub const BARE_RELAY_RATE: BenchMetric = higher_is_better("rate of a bare relay", "MB/s");
+pub const P99_WITH_LOOPBACK_COPY: BenchMetric = lower_is_better("p99 with a bare relay", "us");
+/// The baseline throughput of a relay that only reads bytes and sends them over loopback, without a broker.
+pub const LOOPBACK_COPY_RATE: BenchMetric = higher_is_better("rate of a bare relay", "MB/s");
 /// The rate of three threads that replicate batches over loopback and sync them, without a broker.
-pub const BARE_REPLICAS_RATE: BenchMetric = higher_is_better("rate of bare replicas", "MB/s");
+pub const SIMULATED_REPLICATION_RATE: BenchMetric = higher_is_better("rate of bare replicas", "MB/s");
 /// The p99 end-to-end latency from a producer to a waiting consumer.
 pub const P99_E2E: BenchMetric = lower_is_better("end-to-end p99", "us");
 /// The p99 end-to-end latency while the node runs a large operation for another client.
@@ -137,22 +137,22 @@ pub const MEMORY_PER_CONNECTION: BenchMetric = lower_is_better("memory per conne
 /// New connections per second, each with a full handshake.
 pub const HANDSHAKE_RATE: BenchMetric = higher_is_better("handshakes", "1/s");
 /// The deviation of librdkafka's fetch rate from its quota over one minute.
-pub const RDKAFKA_FETCH_DEVIATION: BenchMetric = lower_is_better("librdkafka fetch deviation", "%");
+pub const RDKAFKA_FETCH_QUOTA_DELTA: BenchMetric = lower_is_better("librdkafka fetch deviation", "%");
 /// The deviation of librdkafka's produce rate from its quota over one minute.
-pub const RDKAFKA_PRODUCE_DEVIATION: BenchMetric = lower_is_better("librdkafka produce deviation", "%");
+pub const RDKAFKA_PRODUCE_QUOTA_DELTA: BenchMetric = lower_is_better("librdkafka produce deviation", "%");
 /// The deviation of the Java client's fetch rate from its quota over one minute.
-pub const JAVA_FETCH_DEVIATION: BenchMetric = lower_is_better("Java fetch deviation", "%");
+pub const JAVA_FETCH_QUOTA_DELTA: BenchMetric = lower_is_better("Java fetch deviation", "%");
 /// The deviation of the Java client's produce rate from its quota over one minute.
-pub const JAVA_PRODUCE_DEVIATION: BenchMetric = lower_is_better("Java produce deviation", "%");
+pub const JAVA_PRODUCE_QUOTA_DELTA: BenchMetric = lower_is_better("Java produce deviation", "%");
 /// The size of the retained records, including the active segment.
 pub const RETAINED_SIZE: BenchMetric = lower_is_better("retained", "MB");
 
 /// The longest time for which a partition acknowledged no records, among the partitions whose leader was the failed
 /// node.
-pub const ACK_GAP_AS_LEADER: BenchMetric = lower_is_better("gap as leader", "ms");
+pub const ACK_GAP_ON_LEADER_FAILURE: BenchMetric = lower_is_better("gap as leader", "ms");
 /// The longest time for which a partition acknowledged no records, among the partitions whose leader was not the failed
 /// node.
-pub const ACK_GAP_AS_FOLLOWER: BenchMetric = lower_is_better("gap as follower", "ms");
+pub const ACK_GAP_ON_FOLLOWER_FAILURE: BenchMetric = lower_is_better("gap as follower", "ms");
 /// The number of records that the producer reported to the application as failed.
 pub const FAILED_RECORDS: BenchMetric = lower_is_better("errors", "records");
 /// The maximum fetch latency during a large operation.
@@ -164,7 +164,7 @@ pub const LEADER_FAILOVER_TIME: BenchMetric = lower_is_better("leader failover",
 /// The CPU time (user plus system) that the nodes use while no clients are connected.
 pub const IDLE_CPU_USAGE: BenchMetric = lower_is_better("idle", "% of a core");
 
-/// The metrics of one round of one contestant.
+/// The metrics measured for one broker in one benchmark round.
 #[derive(Default)]
 pub struct RoundMetrics(pub Vec<(BenchMetric, f64)>);
 
@@ -229,17 +229,17 @@ impl MetricSeries {
 
 /// The measurements of one broker under test over all rounds of a benchmark case.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct ContestantResults {
-    /// `ceiling`, `thalweg`, `thalweg pagecache` or `kafka`.
+pub struct BrokerResults {
+    /// The name of the broker under test: `ceiling`, `thalweg`, `thalweg pagecache` or `kafka`.
     pub contestant: String,
-    /// The contestant's metrics.
+    /// The metrics measured for this broker.
     pub figures: Vec<MetricSeries>,
 }
 
-impl ContestantResults {
+impl BrokerResults {
     /// Creates results with no rounds.
-    pub fn new(contestant: &str) -> ContestantResults {
-        ContestantResults { contestant: contestant.to_owned(), figures: Vec::new() }
+    pub fn new(contestant: &str) -> BrokerResults {
+        BrokerResults { contestant: contestant.to_owned(), figures: Vec::new() }
     }
 
     /// Adds a round.
@@ -275,15 +275,15 @@ pub struct CaseResults {
     /// A description of the guarantee that each broker gives when it responds, such as whether the records have been
     /// synced to disk.
     pub promise: String,
-    /// The results, in the order in which the contestants ran.
-    pub contests: Vec<ContestantResults>,
+    /// The results of each broker, in the order in which the brokers ran.
+    pub contests: Vec<BrokerResults>,
     /// The total duration of the case, including setup and teardown.
     #[serde(default)]
     pub seconds: f64,
 }
 
 impl CaseResults {
-    /// Creates a case with one round, in which each contestant had the given metrics.
+    /// Creates the results of a single-round case from the given metrics of each broker.
     #[cfg(test)]
     pub fn from_single_round<const N: usize>(
         workload: &str,
@@ -291,7 +291,7 @@ impl CaseResults {
         round: [(&str, RoundMetrics); N],
     ) -> CaseResults {
         let contests = round.map(|(contestant, measure)| {
-            let mut results = ContestantResults::new(contestant);
+            let mut results = BrokerResults::new(contestant);
             results.add_round(measure);
             results
         });
@@ -305,12 +305,12 @@ impl CaseResults {
         }
     }
 
-    /// Returns a contestant's rounds.
-    pub fn results_for(&self, contestant: &str) -> Option<&ContestantResults> {
+    /// Returns the results of the broker with this name.
+    pub fn results_for(&self, contestant: &str) -> Option<&BrokerResults> {
         self.contests.iter().find(|results| results.contestant == contestant)
     }
 
-    /// Returns a contestant's best value for a metric.
+    /// Returns the named broker's best value for a metric.
     pub fn best_value(&self, contestant: &str, metric: &str) -> Option<f64> {
         self.results_for(contestant)?.metric(metric).map(MetricSeries::best).filter(|best| best.is_finite())
     }
@@ -318,7 +318,7 @@ impl CaseResults {
 
 #[cfg(test)]
 mod tests {
-    use super::{BYTE_RATE, BetterDirection, ContestantResults, MetricSeries, P50, RoundMetrics};
+    use super::{BYTE_RATE, BetterDirection, BrokerResults, LATENCY_P50, MetricSeries, RoundMetrics};
 
     #[test]
     fn median_and_best_value_depend_on_whether_higher_is_better() {
@@ -335,9 +335,9 @@ mod tests {
 
     #[test]
     fn non_finite_round_value_is_left_out_of_metric_series() {
-        let mut results = ContestantResults::new("x");
-        results.add_round(RoundMetrics::default().with(BYTE_RATE, 5.0).with(P50, f64::NAN));
-        results.add_round(RoundMetrics::default().with(BYTE_RATE, 7.0).with(P50, 1.0));
+        let mut results = BrokerResults::new("x");
+        results.add_round(RoundMetrics::default().with(BYTE_RATE, 5.0).with(LATENCY_P50, f64::NAN));
+        results.add_round(RoundMetrics::default().with(BYTE_RATE, 7.0).with(LATENCY_P50, 1.0));
         assert_eq!(results.metric("rate").expect("there").rounds, [5.0, 7.0]);
         assert_eq!(results.metric("p50").expect("there").rounds, [1.0]);
     }

@@ -30,7 +30,7 @@ pub const USAGE: &str =
   --gate                  compare system call and instruction counts with bench/baseline.json
   --record                with --gate, write bench/baseline.json";
 
-/// The task on the command line.
+/// The action selected by the command-line arguments.
 pub enum Task {
     /// Run benchmarks.
     Run(Options),
@@ -41,17 +41,17 @@ pub enum Task {
     /// Run the CI performance gate. If the flag is `true`, record a new baseline instead of comparing with the existing
     /// one.
     CiGate(bool),
-    /// Run as the ceiling process.
-    ServeCeiling(Vec<String>),
+    /// Run the minimal reference broker in this process.
+    ServeReferenceBroker(Vec<String>),
 }
 
 /// The benchmark options.
 #[derive(Clone)]
 pub struct Options {
-    /// Whether Apache Kafka takes part.
+    /// Whether to benchmark Apache Kafka as well.
     pub include_kafka: bool,
-    /// Another build of Thalweg that takes part.
-    pub other_build: Option<PathBuf>,
+    /// The path of another Thalweg build to compare with.
+    pub comparison_build: Option<PathBuf>,
     /// Whether idle cores poll instead of sleeping.
     pub keep_cores_awake: bool,
     /// The number of rounds, excluding the warm-up.
@@ -88,12 +88,12 @@ pub fn parse(words: Vec<String>) -> Result<Task, TestError> {
     match first {
         Some("--list") => return Ok(Task::List),
         Some("--gate") => return Ok(Task::CiGate(words.iter().any(|word| word == "--record"))),
-        Some(crate::ceiling::SERVE_SUBCOMMAND) => return Ok(Task::ServeCeiling(words[1..].to_vec())),
+        Some(crate::reference_broker::SERVE_SUBCOMMAND) => return Ok(Task::ServeReferenceBroker(words[1..].to_vec())),
         _ => {}
     }
     let mut options = Options {
         include_kafka: false,
-        other_build: None,
+        comparison_build: None,
         keep_cores_awake: false,
         rounds: DEFAULT_ROUNDS,
         time: Duration::from_secs_f64(DEFAULT_ROUND_SECS),
@@ -113,7 +113,7 @@ pub fn parse(words: Vec<String>) -> Result<Task, TestError> {
                 "kafka" => options.include_kafka = true,
                 other => return fail(format!("unknown contestant `{other}`\n{USAGE}")),
             },
-            "--compare-with" => options.other_build = Some(PathBuf::from(value("a path to a binary")?)),
+            "--compare-with" => options.comparison_build = Some(PathBuf::from(value("a path to a binary")?)),
             "--rounds" => options.rounds = parse_rounds(&value("a number")?)?,
             "--seconds" => options.time = Duration::from_secs_f64(parse_number(&value("a number")?)?),
             "--out" => options.output_dir = PathBuf::from(value("a directory")?),

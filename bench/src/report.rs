@@ -72,7 +72,7 @@ impl Report {
         self.rows.iter().find(|row| row.case == case)
     }
 
-    /// Returns a contestant's best value for a metric.
+    /// Returns the named broker's best value for a metric in one case.
     pub fn best_value(&self, case: &str, contestant: &str, metric: &str) -> Option<f64> {
         self.case_results(case)?.best_value(contestant, metric)
     }

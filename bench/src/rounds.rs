@@ -1,7 +1,7 @@
 //! Runs a benchmark case. In each round, the same load is run against every broker in turn, so that a busy host slows
 //! all brokers equally.
 
-use crate::metrics::{CaseResults, ContestantResults, RoundMetrics};
+use crate::metrics::{BrokerResults, CaseResults, RoundMetrics};
 use crate::options::Options;
 use conformance::error::{ErrorContext, TestError};
 use conformance::process::now;
@@ -9,27 +9,27 @@ use std::rc::Rc;
 use std::time::Duration;
 use types::SeededRng;
 
-/// A contestant's time budget, as a multiple of the nominal length of all rounds.
+/// The time that each broker may spend on a benchmark case, as a multiple of the configured length of all rounds.
 const TIME_BUDGET_FACTOR: f64 = 3.0;
 /// The additional time budget per round for setup and teardown.
 const ROUND_OVERHEAD: Duration = Duration::from_secs(1);
 
-/// A node or cluster under test. Each benchmark round runs the same load against every contestant in turn.
-pub trait BenchContestant {
-    /// Returns the contestant's name, a constant of [`crate::context`].
+/// A node or cluster under test. Each benchmark round runs the same load against each of them in turn.
+pub trait SystemUnderTest {
+    /// Returns the name used in reports: one of the name constants in [`crate::context`].
     fn name(&self) -> &'static str;
 }
 
 /// The description of a case.
-pub struct BenchCase {
+pub struct CaseDescription {
     /// The workload name that selects the case on the command line.
     pub workload: &'static str,
     /// The unique case name.
     pub name: String,
     /// A description of the load.
     pub load: String,
-    /// A description of what a response guarantees on each contestant.
-    pub guarantee: &'static str,
+    /// A description of the guarantee that each broker gives when it responds.
+    pub durability_description: &'static str,
 }
 
 /// Identifies a round of a case.
@@ -41,19 +41,18 @@ pub struct Round {
     pub should_verify: bool,
 }
 
-/// Runs a warm-up round and then the measured rounds, each against every contestant in turn. A contestant that needs
-/// several times the requested time runs fewer rounds, but always at least one.
-pub fn run_interleaved<C: BenchContestant>(
+/// Runs a warm-up round and then the measured rounds, each against every broker in turn. A broker that takes several
+/// times longer than requested runs fewer rounds, but always at least one.
+pub fn run_timed_rounds<C: SystemUnderTest>(
     options: &Options,
-    case: BenchCase,
+    case: CaseDescription,
     contestants: &[Rc<C>],
     mut round: impl FnMut(&C, Round) -> Result<RoundMetrics, TestError>,
 ) -> Result<CaseResults, TestError> {
-    // A very slow contestant must not use up the time of the later workloads.
+    // A very slow broker must not use up the time of the later workloads.
     let time_budget = (options.time.mul_f64(TIME_BUDGET_FACTOR) + ROUND_OVERHEAD) * options.rounds as u32;
     let mut spent = vec![Duration::ZERO; contestants.len()];
-    let mut contests: Vec<ContestantResults> =
-        contestants.iter().map(|one| ContestantResults::new(one.name())).collect();
+    let mut contests: Vec<BrokerResults> = contestants.iter().map(|one| BrokerResults::new(one.name())).collect();
     for number in 0..=options.rounds {
         let at = Round { number, should_verify: number == 1 };
         for index in round_order(contestants.len(), number) {
@@ -74,9 +73,10 @@ pub fn run_interleaved<C: BenchContestant>(
     Ok(case.into_case_results(contests))
 }
 
-/// Returns the order in which `count` contestants run in round `number`.
-/// The order varies between rounds, because a contestant's speed depends on the memory that the previous contestant
-/// freed. With a fixed order, two copies of the same binary differed in speed by a factor of 1.47.
+/// Returns the order in which `count` brokers run in round `number`.
+///
+/// The order varies between rounds, because a broker's speed depends on the memory that the previous broker freed. With
+/// a fixed order, two copies of the same binary differed in speed by a factor of 1.47.
 fn round_order(count: usize, number: usize) -> Vec<usize> {
     let (mut order, mut rng) = (Vec::from_iter(0..count), SeededRng::new(number as u64));
     for last in (1..count).rev() {
@@ -86,16 +86,17 @@ fn round_order(count: usize, number: usize) -> Vec<usize> {
 }
 
 /// Runs a benchmark case whose rounds have no time limit, without a warm-up.
-/// `rounds` returns how many rounds a contestant runs. A contestant with fewer rounds has them spread evenly over the
-/// whole case. `round` runs one round, and receives the number of rounds that the contestant has already run.
-pub fn run_alternating<C: BenchContestant>(
-    case: BenchCase,
+///
+/// `rounds` returns how many rounds a broker runs. If a broker runs fewer rounds than the others, its rounds are spread
+/// evenly over the whole case. `round` runs one round, and receives the number of rounds that the broker has already
+/// run.
+pub fn run_untimed_rounds<C: SystemUnderTest>(
+    case: CaseDescription,
     contestants: &[Rc<C>],
     rounds: impl Fn(&C) -> usize,
     mut round: impl FnMut(&C, usize) -> Result<RoundMetrics, TestError>,
 ) -> Result<CaseResults, TestError> {
-    let mut contests: Vec<ContestantResults> =
-        contestants.iter().map(|one| ContestantResults::new(one.name())).collect();
+    let mut contests: Vec<BrokerResults> = contestants.iter().map(|one| BrokerResults::new(one.name())).collect();
     let max_rounds = contestants.iter().map(|one| rounds(one)).max().unwrap_or(0);
     for iteration in 0..max_rounds {
         for (one, results) in contestants.iter().zip(&mut contests) {
@@ -112,14 +113,14 @@ pub fn run_alternating<C: BenchContestant>(
     Ok(case.into_case_results(contests))
 }
 
-impl BenchCase {
+impl CaseDescription {
     /// Combines the case with its results.
-    pub fn into_case_results(self, contests: Vec<ContestantResults>) -> CaseResults {
+    pub fn into_case_results(self, contests: Vec<BrokerResults>) -> CaseResults {
         CaseResults {
             workload: self.workload.to_owned(),
             case: self.name,
             load: self.load,
-            promise: self.guarantee.to_owned(),
+            promise: self.durability_description.to_owned(),
             contests,
             seconds: 0.0,
         }
@@ -132,7 +133,7 @@ mod tests {
     use std::collections::BTreeSet;
 
     #[test]
-    fn round_order_places_every_contestant_after_every_other_in_some_round() {
+    fn round_order_varies_so_that_each_broker_follows_every_other_broker() {
         let orders: Vec<Vec<usize>> = (0..30).map(|number| round_order(4, number)).collect();
         assert!(orders.iter().all(|order| order.len() == 4 && (0..4).all(|index| order.contains(&index))));
         let neighbours: BTreeSet<&[usize]> = orders.iter().flat_map(|order| order.windows(2)).collect();

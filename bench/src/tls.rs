@@ -46,7 +46,7 @@ pub fn handshake(mut socket: TcpStream) -> Result<TlsClientStream, TestError> {
     Ok(Box::new(StreamOwned::new(connection, socket)))
 }
 
-/// Returns the ceiling's server config, using the key and certificate in a PEM file.
+/// Returns the TLS server config for the minimal reference broker, using the key and certificate in a PEM file.
 pub fn load_server_config(pem: &Path) -> Result<Arc<ServerConfig>, TestError> {
     let chain =
         CertificateDer::pem_file_iter(pem).and_then(Iterator::collect::<Result<Vec<_>, _>>).map_err(to_test_error);

@@ -22,7 +22,8 @@ mod transactions;
 use crate::context::{BenchContext, BrokerUnderTest};
 use crate::load::stats::LoadStats;
 use crate::metrics::{
-    BYTE_RATE, CPU_BYTES, CPU_REQUEST, CaseResults, P50, P99, REQUEST_RATE, RESIDENT_MEMORY, RoundMetrics,
+    BYTE_RATE, CPU_BYTES, CPU_REQUEST, CaseResults, LATENCY_P50, LATENCY_P99, REQUEST_RATE, RESIDENT_MEMORY,
+    RoundMetrics,
 };
 use crate::resource_usage;
 use conformance::error::TestError;
@@ -33,7 +34,7 @@ pub struct WorkloadCase {
     /// The workload name, which selects all of its cases.
     pub workload: &'static str,
     /// The unique case name.
-    pub case: String,
+    pub case_name: String,
     run: Box<WorkloadFn>,
 }
 
@@ -45,7 +46,7 @@ impl WorkloadCase {
         case: impl Into<String>,
         run: impl Fn(&BenchContext<'_>) -> Result<CaseResults, TestError> + 'static,
     ) -> WorkloadCase {
-        WorkloadCase { workload, case: case.into(), run: Box::new(run) }
+        WorkloadCase { workload, case_name: case.into(), run: Box::new(run) }
     }
 
     /// Runs the case's rounds.
@@ -55,25 +56,25 @@ impl WorkloadCase {
 }
 
 /// Returns all cases, in the order in which they run.
-pub fn all() -> Vec<WorkloadCase> {
-    let mut all = ingest::entries();
-    all.extend(clients::entries());
-    all.extend(fetch::entries());
-    all.extend(latency::entries());
-    all.extend(small_requests::entries());
-    all.extend(groups::entries());
-    all.extend(offsets::entries());
-    all.extend(share_groups::entries());
-    all.extend(noisy_neighbor::entries());
-    all.extend(deletion::entries());
-    all.extend(transactions::entries());
-    all.extend(tiered_storage::entries());
-    all.extend(tls::entries());
-    all.extend(acls::entries());
-    all.extend(quotas::entries());
-    all.extend(many_partitions::entries());
-    all.extend(failover::entries());
-    all.extend(replication::entries());
+pub fn all_cases() -> Vec<WorkloadCase> {
+    let mut all = ingest::workload_cases();
+    all.extend(clients::workload_cases());
+    all.extend(fetch::workload_cases());
+    all.extend(latency::workload_cases());
+    all.extend(small_requests::workload_cases());
+    all.extend(groups::workload_cases());
+    all.extend(offsets::workload_cases());
+    all.extend(share_groups::workload_cases());
+    all.extend(noisy_neighbor::workload_cases());
+    all.extend(deletion::workload_cases());
+    all.extend(transactions::workload_cases());
+    all.extend(tiered_storage::workload_cases());
+    all.extend(tls::workload_cases());
+    all.extend(acls::workload_cases());
+    all.extend(quotas::workload_cases());
+    all.extend(many_partitions::workload_cases());
+    all.extend(failover::workload_cases());
+    all.extend(replication::workload_cases());
     all
 }
 
@@ -82,9 +83,9 @@ pub fn all() -> Vec<WorkloadCase> {
 const PAGE_CACHE: &str = "acks=1: every broker responds from the page cache. `thalweg` (default settings) also syncs \
     to disk soon after; `thalweg pagecache` and Kafka leave that to the kernel";
 /// The report text that describes the durability guarantee in cases where every broker syncs to disk before responding.
-const FSYNC_GUARANTEE: &str = "acks=all: every broker syncs to disk before responding (Kafka: flush.messages=1)";
+const FSYNC_GUARANTEE_TEXT: &str = "acks=all: every broker syncs to disk before responding (Kafka: flush.messages=1)";
 
-/// A load's counts, its duration and its cost to the contestant.
+/// The result of running a load: its statistics and duration, and the broker's CPU and memory usage.
 struct LoadResult {
     stats: LoadStats,
     seconds: f64,
@@ -117,22 +118,22 @@ impl LoadResult {
             .with(REQUEST_RATE, requests / self.seconds)
             .with(CPU_BYTES, self.cpu_seconds / self.gigabytes())
             .with(CPU_REQUEST, self.cpu_seconds / requests * 1e6)
-            .with(P50, p50)
-            .with(P99, p99)
+            .with(LATENCY_P50, p50)
+            .with(LATENCY_P99, p99)
             .with(RESIDENT_MEMORY, self.memory_mib)
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::all;
+    use super::all_cases;
     use std::collections::BTreeSet;
 
     #[test]
     fn case_names_are_unique_and_start_with_workload() {
-        let all = all();
-        let names: BTreeSet<&str> = all.iter().map(|entry| entry.case.as_str()).collect();
+        let all = all_cases();
+        let names: BTreeSet<&str> = all.iter().map(|entry| entry.case_name.as_str()).collect();
         assert_eq!(names.len(), all.len());
-        assert!(all.iter().all(|entry| entry.case.starts_with(entry.workload)), "{names:?}");
+        assert!(all.iter().all(|entry| entry.case_name.starts_with(entry.workload)), "{names:?}");
     }
 }

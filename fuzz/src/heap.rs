@@ -6,9 +6,9 @@ use std::alloc::{GlobalAlloc, Layout, System};
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 /// The bytes of memory that a target may use per input byte.
-const HEAP_PER_INPUT_BYTE: usize = 4;
+const HEAP_ALLOWANCE_PER_INPUT_BYTE: usize = 4;
 /// The bytes of memory that a target may use regardless of its input size.
-const BASE_ALLOWANCE_BYTES: usize = 1 << 20;
+const BASE_HEAP_ALLOWANCE_BYTES: usize = 1 << 20;
 
 /// The number of bytes currently allocated.
 static LIVE_BYTES: AtomicUsize = AtomicUsize::new(0);
@@ -74,7 +74,9 @@ unsafe impl GlobalAlloc for CountingAllocator {
 /// plus 1 MiB. `input` is the size of the fuzz input, and `allowed` is the extra memory that this target may use.
 pub fn with_heap_limit<T>(input: usize, allowed: usize, work: impl FnOnce() -> T) -> T {
     HEAP_LIMIT_BYTES.store(
-        LIVE_BYTES.load(Relaxed).saturating_add(input * HEAP_PER_INPUT_BYTE + BASE_ALLOWANCE_BYTES + allowed),
+        LIVE_BYTES
+            .load(Relaxed)
+            .saturating_add(input * HEAP_ALLOWANCE_PER_INPUT_BYTE + BASE_HEAP_ALLOWANCE_BYTES + allowed),
         Relaxed,
     );
     let result = work();

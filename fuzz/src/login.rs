@@ -4,8 +4,8 @@
 use crate::heap::with_heap_limit;
 use crate::input::FuzzInput;
 use auth::{
-    BearerToken, BearerValidator, CredentialStore, KeySet, Mechanism, SaslServer, SaslStep, ScramCredential, ScramHash,
-    Secret,
+    BearerToken, BearerValidator, CredentialStore, KeySet, Mechanism, SaslServer, SaslStepResult, ScramCredential,
+    ScramHash, Secret,
 };
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
@@ -13,7 +13,7 @@ use http_server::{Request, Response};
 use pgwire::{Handshake, HandshakeStep};
 use ring::rand::SystemRandom;
 use ring::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, KeyPair};
-use schema_formats::registry::State;
+use schema_formats::registry::RegistryState;
 use schema_formats::rest::RequiredPermission;
 use std::io::Cursor;
 use std::sync::LazyLock;
@@ -21,9 +21,9 @@ use std::sync::LazyLock;
 /// The time at which tokens are checked.
 const NOW_MS: i64 = 1_750_000_000_000;
 /// The memory allowance per byte of parsed text.
-const HEAP_PER_INPUT_BYTE: usize = 256;
+const HEAP_ALLOWANCE_PER_INPUT_BYTE: usize = 256;
 
-/// An identity provider whose key is new in each process, so that no input can contain a valid signature.
+/// An identity provider that generates a new key in each process, so that no fuzz input can contain a valid signature.
 struct IdentityProvider {
     key: EcdsaKeyPair,
     keys: KeySet,
@@ -66,7 +66,7 @@ impl CredentialStore for AnyUserCredentials {
     fn new_nonce(&self) -> String {
         "server".to_owned()
     }
-    fn node_secret(&self) -> &[u8] {
+    fn fake_salt_secret(&self) -> &[u8] {
         b"node"
     }
 }
@@ -82,11 +82,13 @@ pub fn fuzz_sasl(data: &[u8]) {
     ];
     let mut take = FuzzInput(data);
     let mut login = SaslServer::new(mechanisms[usize::from(take.read_u8()) % mechanisms.len()]);
-    with_heap_limit(data.len(), HEAP_PER_INPUT_BYTE * data.len(), || {
+    with_heap_limit(data.len(), HEAP_ALLOWANCE_PER_INPUT_BYTE * data.len(), || {
         while !take.is_empty() {
             match login.step(take.read_prefixed(), &AnyUserCredentials) {
-                Ok(SaslStep::Continue(_)) => {}
-                Ok(SaslStep::Done(_, authenticated)) => panic!("authenticated without credentials: {authenticated:?}"),
+                Ok(SaslStepResult::Continue(_)) => {}
+                Ok(SaslStepResult::Done(_, authenticated)) => {
+                    panic!("authenticated without credentials: {authenticated:?}")
+                }
                 Err(_) => break,
             }
         }
@@ -101,7 +103,7 @@ pub fn fuzz_jwt(data: &[u8]) {
     let signed = [take.read_prefixed(), take.read_prefixed()].map(|part| BASE64_URL_SAFE_NO_PAD.encode(part)).join(".");
     let signature = key.sign(&SystemRandom::new(), signed.as_bytes()).expect("signing should succeed");
     let token = |signature: &[u8]| format!("{signed}.{}", BASE64_URL_SAFE_NO_PAD.encode(signature));
-    with_heap_limit(data.len(), HEAP_PER_INPUT_BYTE * data.len(), || {
+    with_heap_limit(data.len(), HEAP_ALLOWANCE_PER_INPUT_BYTE * data.len(), || {
         if let Ok(checked) = validator.validate_token(&token(signature.as_ref()), keys, NOW_MS) {
             assert!(!checked.principal.is_empty() && checked.expires_at_ms > NOW_MS - 30_000, "{checked:?}");
         }
@@ -115,7 +117,7 @@ pub fn fuzz_jwt(data: &[u8]) {
 /// Fuzzes the Postgres startup handshake. The input is the client's bytes in length-prefixed chunks.
 pub fn fuzz_postgres_startup(data: &[u8]) {
     let (mut take, mut handshake) = (FuzzInput(data), Handshake::new((1, 2), Some(&AnyUserCredentials), true));
-    with_heap_limit(data.len(), HEAP_PER_INPUT_BYTE * data.len(), || {
+    with_heap_limit(data.len(), HEAP_ALLOWANCE_PER_INPUT_BYTE * data.len(), || {
         while !take.is_empty() {
             handshake = match handshake.receive(take.read_prefixed(), &mut Vec::new()) {
                 Ok(HandshakeStep::Pending(next) | HandshakeStep::StartTls(next)) => next,
@@ -134,7 +136,7 @@ pub fn fuzz_http(data: &[u8]) {
         drop((
             request.cookie("session"),
             request.base_url("localhost"),
-            RequiredPermission::for_path(&State::default(), &head),
+            RequiredPermission::for_path(&RegistryState::default(), &head),
         ));
         match (request.credentials(), request.read_body().await) {
             (Err(response), _) => response,
@@ -147,5 +149,5 @@ pub fn fuzz_http(data: &[u8]) {
     // The client stays connected until it has read the responses; an early end of input would cancel its requests.
     let input = tokio::io::AsyncReadExt::chain(Cursor::new(data.to_vec()), Cursor::new(b"\0\r\n\r\n"));
     let served = http_server::serve_connection(tokio::io::join(input, tokio::io::sink()), handler);
-    with_heap_limit(data.len(), HEAP_PER_INPUT_BYTE * data.len(), || drop(runtime.block_on(served)));
+    with_heap_limit(data.len(), HEAP_ALLOWANCE_PER_INPUT_BYTE * data.len(), || drop(runtime.block_on(served)));
 }

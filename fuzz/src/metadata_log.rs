@@ -8,7 +8,7 @@ use protocol::metadata_record::MetadataRecord;
 use raft::{ElectionState, SnapshotReader};
 
 /// The memory allowance for an image's maps, in addition to the record bytes.
-const IMAGE_ALLOWANCE_BYTES: usize = 4 << 20;
+const IMAGE_HEAP_ALLOWANCE_BYTES: usize = 4 << 20;
 
 /// Fuzzes length-prefixed metadata record frames. Applies every record that decodes to a metadata image, then checks
 /// that writing the image out as records and replaying them gives the same image.
@@ -25,7 +25,7 @@ pub fn fuzz_metadata_records(data: &[u8]) {
         assert_eq!(again.encode_frame(version).as_ref(), Ok(&written));
         records.push(record);
     }
-    with_heap_limit(data.len(), IMAGE_ALLOWANCE_BYTES + 64 * data.len(), || {
+    with_heap_limit(data.len(), IMAGE_HEAP_ALLOWANCE_BYTES + 64 * data.len(), || {
         records.iter().for_each(|record| image.apply(record, &mut MetadataChanges::default()));
     });
     if image.in_transaction() {

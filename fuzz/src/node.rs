@@ -6,25 +6,27 @@
 use crate::heap::with_heap_limit;
 use crate::input::FuzzInput;
 use config::{NodeConfig, Properties};
-use network::{Address, PeerError, PeerExitCallback, PeerRequest, PeerTransport, Reply, ResponseCallback, WatchGuard};
+use network::{
+    ExitWatchGuard, PeerAddress, PeerError, PeerExitCallback, PeerRequest, PeerTransport, Reply, ResponseCallback,
+};
 use partition_log::{FaultyMemDisk, MetaProperties};
 use protocol::metadata_record::MetadataRecord;
 use record::control::{Voter, VoterEndpoint, Voters};
-use server::{Environment, Network, PeerConnections, SequentialExecutor, SteppedNode};
+use server::{NetworkMode, NodeEnvironment, PeerConnections, SequentialExecutor, SteppedNode};
 use std::future::Future;
 use std::path::Path;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::task::{Context, Waker};
-use types::{Clock, Monotonic, NodeId, Timestamp, Uuid};
+use types::{Clock, MonotonicTime, NodeId, Timestamp, Uuid};
 
 /// The maximum number of requests per input.
 const FRAMES_MAX: usize = 24;
 /// The node iterations to run after each request. A metadata change takes several.
 const STEPS_PER_REQUEST: usize = 4;
 /// The memory allowance for one input, mostly for topics and their partitions (up to 10,000 per request).
-const NODE_ALLOWANCE_BYTES: usize = 512 << 20;
+const NODE_HEAP_ALLOWANCE_BYTES: usize = 512 << 20;
 /// The node's log directory.
 pub(crate) const LOG_DIR: &str = "/d";
 pub(crate) const DIRECTORY_ID: u128 = 555;
@@ -42,27 +44,28 @@ impl InputClock {
     }
 }
 
-/// A peer transport on which every request times out. It stands in for any node that the fuzzed requests register.
+/// A peer transport on which every request times out. Fuzzed requests may register other nodes, and this transport
+/// makes those nodes unreachable.
 #[derive(Debug)]
 struct UnreachablePeers;
 
 impl PeerTransport for UnreachablePeers {
-    fn send(&self, _: &Address, _: PeerRequest, on_response: ResponseCallback) {
+    fn send(&self, _: &PeerAddress, _: PeerRequest, on_response: ResponseCallback) {
         on_response(Err(PeerError::TimedOut));
     }
 
-    fn watch(&self, _: &Address, _: PeerExitCallback) -> WatchGuard {
+    fn watch_for_exit(&self, _: &PeerAddress, _: PeerExitCallback) -> ExitWatchGuard {
         Box::new(())
     }
 }
 
 impl Clock for InputClock {
-    fn wall(&self) -> Timestamp {
+    fn wall_time(&self) -> Timestamp {
         Timestamp(i64::try_from(START_MS + self.0.load(Relaxed)).unwrap_or(i64::MAX))
     }
 
-    fn monotonic(&self) -> Monotonic {
-        Monotonic(self.0.load(Relaxed).saturating_mul(1_000_000))
+    fn monotonic(&self) -> MonotonicTime {
+        MonotonicTime(self.0.load(Relaxed).saturating_mul(1_000_000))
     }
 }
 
@@ -72,20 +75,20 @@ pub fn fuzz_node(data: &[u8]) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
     let runtime = runtime.expect("the runtime should build");
     let _inside = runtime.enter();
-    with_heap_limit(data.len(), NODE_ALLOWANCE_BYTES, || run(FuzzInput(data)));
+    with_heap_limit(data.len(), NODE_HEAP_ALLOWANCE_BYTES, || run_input_against_node(FuzzInput(data)));
 }
 
-pub(crate) fn environment(disk: &FaultyMemDisk, clock: &Arc<InputClock>) -> Environment {
-    Environment {
+pub(crate) fn build_node_environment(disk: &FaultyMemDisk, clock: &Arc<InputClock>) -> NodeEnvironment {
+    NodeEnvironment {
         clock: Arc::clone(clock) as Arc<dyn Clock>,
         disk: Arc::new(disk.clone()),
-        network: Network::Frames,
+        network: NetworkMode::Frames,
         startup_runner: Arc::new(SequentialExecutor),
         peer_connections: Some(PeerConnections::from_single_transport(
             &(Arc::new(UnreachablePeers) as Arc<dyn PeerTransport>),
         )),
         tiered_storage: None,
-        wal_area_bytes: partition_log::AREA_BYTES,
+        wal_half_bytes: partition_log::WAL_REGION_BYTES,
         seed: 7,
         disabled_checks: Default::default(),
         release_memory: |_| {},
@@ -104,10 +107,11 @@ pub(crate) async fn await_response(mut reply: Reply) -> Option<network::Outgoing
     }
 }
 
-fn run(mut take: FuzzInput<'_>) {
+fn run_input_against_node(mut take: FuzzInput<'_>) {
     let (disk, clock) = (FaultyMemDisk::new(1), Arc::default());
     format_storage(&disk, &raft_runtime::initial_feature_records(metadata::MetadataVersion::LATEST));
-    let mut node = SteppedNode::start(configuration(), &environment(&disk, &clock)).expect("the node should start");
+    let mut node =
+        SteppedNode::start(build_node_config(), &build_node_environment(&disk, &clock)).expect("the node should start");
     let address = "127.0.0.1:4242".parse().expect("the address should parse");
     let mut connection = node.connect(address);
     let mut waiting: Vec<Pin<Box<dyn Future<Output = Option<network::OutgoingResponse>>>>> = Vec::new();
@@ -150,7 +154,7 @@ pub(crate) fn step_node(node: &mut SteppedNode) {
     while node.run_cold_read() {}
 }
 
-fn configuration() -> NodeConfig {
+fn build_node_config() -> NodeConfig {
     let mut properties = Properties::default();
     for (name, value) in [
         ("process.roles", "broker,controller"),

@@ -4,15 +4,15 @@ use crate::heap::with_heap_limit;
 use crate::input::FuzzInput;
 use record::control::ControlRecord;
 use record::{
-    BATCH_OVERHEAD, BatchHeader, BatchView, Batches, Codec, Compression, MAX_DECOMPRESSED_BATCH_BYTES, ProducePolicy,
-    Scratch, TimestampType, crc32c, decompress, validate,
+    BATCH_OVERHEAD, BatchHeader, BatchValidationConfig, BatchView, Batches, Codec, Compression, CompressionScratch,
+    MAX_DECOMPRESSED_BATCH_BYTES, TimestampType, crc32c, decompress, validate,
 };
 use std::cell::RefCell;
 use std::ops::ControlFlow;
 use types::{LeaderEpoch, Offset, Timestamp};
 
 /// The memory allowance for one LZ4 or Snappy block: the largest block size in their formats.
-const BLOCK_ALLOWANCE_BYTES: usize = 4 << 20;
+const CODEC_BLOCK_HEAP_BYTES: usize = 4 << 20;
 /// The limit on decompressed record bytes in these targets.
 const RECORDS_MAX: usize = 256 << 10;
 /// The position of the first byte that a batch's CRC covers.
@@ -20,7 +20,7 @@ const CRC_DATA_START: usize = 21;
 
 thread_local! {
     /// Scratch buffers, reused across inputs as on a node's thread.
-    static SCRATCH: RefCell<Scratch> = RefCell::default();
+    static SCRATCH_BUFFERS: RefCell<CompressionScratch> = RefCell::default();
 }
 
 /// Fixes the length and CRC of the batch at the start of `bytes`, so that fuzzing gets past the CRC check. Returns the
@@ -40,15 +40,15 @@ fn codec_from_byte(byte: u8) -> Codec {
     [Codec::None, Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd][usize::from(byte) % 5]
 }
 
-fn policy_from_byte(byte: u8) -> ProducePolicy {
-    ProducePolicy {
+fn policy_from_byte(byte: u8) -> BatchValidationConfig {
+    BatchValidationConfig {
         batch_bytes_max: 1 << 20,
         max_decompressed_record_bytes: RECORDS_MAX,
         max_decompressed_batch_bytes: MAX_DECOMPRESSED_BATCH_BYTES,
         timestamp_type: if byte & 1 == 0 { TimestampType::CreateTime } else { TimestampType::LogAppendTime },
         timestamp_before_max_ms: if byte & 2 == 0 { i64::MAX } else { 3_600_000 },
         timestamp_after_max_ms: if byte & 2 == 0 { i64::MAX } else { 3_600_000 },
-        compacted: byte & 4 != 0,
+        is_compacted_topic: byte & 4 != 0,
         compression: (byte & 8 != 0).then(|| Compression { codec: codec_from_byte(byte >> 4), level: None }),
         now: Timestamp(1_700_000_000_000),
     }
@@ -64,7 +64,7 @@ pub fn fuzz_batch(data: &[u8]) {
         let size = bytes.len();
         fix_length_and_crc(&mut bytes, size);
     }
-    read_all_paths(&bytes);
+    check_all_readers_agree(&bytes);
     check_valid_batch_is_readable(&bytes, &policy_from_byte(choice));
 }
 
@@ -91,12 +91,12 @@ pub fn fuzz_payload(data: &[u8]) {
     let mut bytes = [&header.to_bytes()[..], take.0].concat();
     let size = bytes.len();
     fix_length_and_crc(&mut bytes, size);
-    read_all_paths(&bytes);
+    check_all_readers_agree(&bytes);
     check_valid_batch_is_readable(&bytes, &policy_from_byte(choice));
 }
 
 /// Reads stored batches through every read path.
-fn read_all_paths(bytes: &[u8]) {
+fn check_all_readers_agree(bytes: &[u8]) {
     for batch in Batches::new(bytes) {
         let Ok(batch) = batch else { break };
         assert_eq!(BatchHeader::parse(&batch.header.to_bytes()).as_ref(), Ok(&batch.header));
@@ -126,7 +126,7 @@ fn summarize_record(record: &record::RecordView<'_>) -> (i64, i64, Option<usize>
 
 fn read_buffered(batch: &BatchView<'_>, input: usize) -> Option<RecordSummaries> {
     // The allowance covers the records and the list that this target builds from them.
-    with_heap_limit(input, BLOCK_ALLOWANCE_BYTES + 4 * RECORDS_MAX + 64 * input, || {
+    with_heap_limit(input, CODEC_BLOCK_HEAP_BYTES + 4 * RECORDS_MAX + 64 * input, || {
         let mut scratch = Vec::new();
         let records = batch.records(&mut scratch, RECORDS_MAX).ok()?;
         let mut read = RecordSummaries::new();
@@ -141,8 +141,8 @@ fn read_buffered(batch: &BatchView<'_>, input: usize) -> Option<RecordSummaries>
 }
 
 fn read_streamed(batch: &BatchView<'_>, input: usize) -> Option<RecordSummaries> {
-    with_heap_limit(input, BLOCK_ALLOWANCE_BYTES + RECORDS_MAX + 64 * input, || {
-        SCRATCH.with_borrow_mut(|scratch| {
+    with_heap_limit(input, CODEC_BLOCK_HEAP_BYTES + RECORDS_MAX + 64 * input, || {
+        SCRATCH_BUFFERS.with_borrow_mut(|scratch| {
             let mut read = RecordSummaries::new();
             let mut full = false;
             let done = batch.for_each_record(scratch, RECORDS_MAX, |record| {
@@ -159,8 +159,8 @@ fn read_streamed(batch: &BatchView<'_>, input: usize) -> Option<RecordSummaries>
 }
 
 fn read_timestamps(batch: &BatchView<'_>, input: usize) -> Option<Vec<(i64, i64)>> {
-    with_heap_limit(input, BLOCK_ALLOWANCE_BYTES + 64 * input, || {
-        SCRATCH.with_borrow_mut(|scratch| {
+    with_heap_limit(input, CODEC_BLOCK_HEAP_BYTES + 64 * input, || {
+        SCRATCH_BUFFERS.with_borrow_mut(|scratch| {
             let mut times = Vec::new();
             let done = batch.for_each_timestamp(scratch, RECORDS_MAX, |timestamp, offset| {
                 times.push((offset.0, timestamp.0));
@@ -172,11 +172,11 @@ fn read_timestamps(batch: &BatchView<'_>, input: usize) -> Option<Vec<(i64, i64)
 }
 
 /// Checks that a consumer can read any batch that passes validation.
-fn check_valid_batch_is_readable(bytes: &[u8], policy: &ProducePolicy) {
-    with_heap_limit(bytes.len(), BLOCK_ALLOWANCE_BYTES + 2 * policy.batch_bytes_max, || {
-        SCRATCH.with_borrow_mut(|scratch| {
+fn check_valid_batch_is_readable(bytes: &[u8], policy: &BatchValidationConfig) {
+    with_heap_limit(bytes.len(), CODEC_BLOCK_HEAP_BYTES + 2 * policy.batch_bytes_max, || {
+        SCRATCH_BUFFERS.with_borrow_mut(|scratch| {
             let Ok(valid) = validate(bytes, policy, scratch) else { return };
-            let stored = [&valid.stamp(Offset(7), LeaderEpoch(3))[..], valid.payload()].concat();
+            let stored = [&valid.stamped_header(Offset(7), LeaderEpoch(3))[..], valid.payload()].concat();
             let (batch, rest) = BatchView::parse(&stored).expect("a valid batch should parse");
             assert!(rest.is_empty(), "a valid batch should have no trailing bytes");
             batch.verify_crc().expect("a batch should keep a valid CRC after offset assignment");
@@ -200,7 +200,7 @@ pub fn fuzz_compression(data: &[u8]) {
     let (codec, bound) = (codec_from_byte(take.read_u8()), usize::from(take.read_u8()) << 10);
     let mut out = Vec::new();
     let done =
-        with_heap_limit(data.len(), BLOCK_ALLOWANCE_BYTES + 4 * bound, || decompress(codec, take.0, bound, &mut out));
+        with_heap_limit(data.len(), CODEC_BLOCK_HEAP_BYTES + 4 * bound, || decompress(codec, take.0, bound, &mut out));
     assert!(
         done.is_err() || out.len() <= bound || codec == Codec::None,
         "decompressed {} bytes with a limit of {bound}",

@@ -1,8 +1,8 @@
-//! Fuzzes log recovery. One of the partitions that Kafka wrote (`crates/storage/partition-log/tests/golden`) is edited
-//! and then opened as after a crash or a clean shutdown.
+//! Fuzzes log recovery. The input edits the files of a partition written by Kafka
+//! (`crates/storage/partition-log/tests/golden`), and the log is then opened as if after a crash or a clean shutdown.
 //!
-//! A log that opens can be read to its end, appended to and reopened. Reopening it finds the same log end offset and
-//! changes nothing.
+//! If the log opens, it must be possible to read it to its end, append to it and reopen it. Reopening must find the
+//! same log end offset and change nothing.
 
 use crate::files::{as_dyn_disk, write_file};
 use crate::heap::with_heap_limit;
@@ -78,18 +78,19 @@ pub fn fuzz_recovery(data: &[u8]) {
     let size: usize = files.values().map(Vec::len).sum();
     // Timestamp lookups stream compressed batches, holding at most one LZ4 or Snappy block.
     with_heap_limit(size, (6 << 20) + 64 * size, || {
-        let Ok((mut log, recovery)) = open(&disk, &options) else { return };
+        let Ok((mut log, recovery)) = open_log(&disk, &options) else { return };
         check_recovered_log(&disk, &mut log, &options, &recovery, size);
         check_second_recovery(&disk, &options, &log);
         append_reopen_truncate(&disk, &options, log);
     });
 }
 
-fn open(disk: &FaultyMemDisk, options: &LogOptions) -> Result<(Log, RecoveryStats), LogError> {
+fn open_log(disk: &FaultyMemDisk, options: &LogOptions) -> Result<(Log, RecoveryStats), LogError> {
     Log::open(as_dyn_disk(disk), options.clone())
 }
 
-/// Reads the log from start to end, with the number of reads bounded by the possible number of batches.
+/// Checks the recovered log by reading it from start to end. The number of reads is limited to the maximum number of
+/// batches that the log could contain.
 fn check_recovered_log(
     disk: &FaultyMemDisk,
     log: &mut Log,
@@ -159,7 +160,7 @@ fn check_second_recovery(disk: &FaultyMemDisk, options: &LogOptions, log: &Log) 
     if options.had_clean_shutdown {
         return;
     }
-    let (second, recovery) = open(disk, options).expect("a second recovery should succeed");
+    let (second, recovery) = open_log(disk, options).expect("a second recovery should succeed");
     assert_eq!(
         (second.log_start(), second.log_end()),
         (log.log_start(), log.log_end()),
@@ -192,7 +193,7 @@ fn append_reopen_truncate(disk: &FaultyMemDisk, options: &LogOptions, mut log: L
         log_start: log.log_start(),
         ..options.clone()
     };
-    let (mut log, _) = open(disk, &clean).expect("a cleanly closed log should reopen");
+    let (mut log, _) = open_log(disk, &clean).expect("a cleanly closed log should reopen");
     assert_eq!(log.log_end(), Offset(end.0 + 1), "wrong log end offset after a clean shutdown");
     let middle = Offset(log.log_start().0 + (log.log_end().0 - log.log_start().0) / 2);
     if log.truncate_to(middle).is_ok() {

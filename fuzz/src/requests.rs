@@ -11,7 +11,7 @@ mod wire;
 
 use crate::heap::with_heap_limit;
 use crate::input::FuzzInput;
-use crate::node::{CLUSTER_ID, DIRECTORY_ID, InputClock, LOG_DIR, environment, format_storage};
+use crate::node::{CLUSTER_ID, DIRECTORY_ID, InputClock, LOG_DIR, build_node_environment, format_storage};
 use config::{NodeConfig, Properties};
 use metadata::MetadataVersion;
 use network::{OutgoingResponse, Reply};
@@ -27,7 +27,7 @@ use std::time::Duration;
 use tokio::runtime::Runtime;
 use types::{Clock, SeededRng, Uuid};
 use values::{FieldValueGenerator, LearnedValues};
-use wire::Format;
+use wire::MessageFormat;
 
 /// The number of random requests for each input.
 pub const REQUESTS_PER_INPUT: usize = 100;
@@ -42,7 +42,7 @@ const SETUP_REQUESTS: &str =
     "CreateTopics CreateTopics FindCoordinator FindCoordinator FindCoordinator InitProducerId Produce Produce";
 
 /// Typical request sequences, in the order in which a real client sends them. Each word is an API name or part of one.
-/// A fuzz input mostly follows one sequence, because that reaches deeper states than picking APIs uniformly at random.
+/// A fuzz input mostly follows one sequence, because that exercises more of the broker than picking APIs at random.
 const API_SEQUENCES: [&str; 9] = [
     "",
     "JoinGroup JoinGroup SyncGroup Heartbeat OffsetCommit OffsetFetch Groups OffsetDelete LeaveGroup",
@@ -71,7 +71,7 @@ pub fn fuzz_requests(data: &[u8]) {
     std::sync::LazyLock::force(&MESSAGES);
     with_heap_limit(data.len(), NODE_BYTES, || {
         let mut rng = seed(REQUESTS_PER_INPUT);
-        let mut run = FuzzRun::format(&runtime, &mut rng);
+        let mut run = FuzzRun::with_formatted_storage(&runtime, &mut rng);
         let mut theme = API_SEQUENCES[rng.below(API_SEQUENCES.len() as u64) as usize].split(' ').cycle();
         let mut node = run.start();
         for name in SETUP_REQUESTS.split(' ') {
@@ -122,12 +122,12 @@ struct Node {
     pending_requests: Vec<(ApiKey, i16, PendingResponse)>,
     /// Connections to the broker listener and the controller listener.
     connections: [SteppedConnection; 2],
-    _lag_sampler: tokio::sync::oneshot::Sender<()>,
+    _lag_sampler_stop_sender: tokio::sync::oneshot::Sender<()>,
     stepped_node: SteppedNode,
 }
 
 impl<'a> FuzzRun<'a> {
-    fn format(runtime: &'a Runtime, rng: &mut SeededRng) -> FuzzRun<'a> {
+    fn with_formatted_storage(runtime: &'a Runtime, rng: &mut SeededRng) -> FuzzRun<'a> {
         let (oldest, latest) = (MetadataVersion::MINIMUM.level(), MetadataVersion::LATEST.level());
         let level = if rng.below(4) == 0 { oldest + rng.below((latest - oldest + 1) as u64) as i16 } else { latest };
         let version = MetadataVersion::from_level(level).expect("the feature level should be supported");
@@ -171,13 +171,14 @@ impl<'a> FuzzRun<'a> {
 
     fn start(&mut self) -> Node {
         self.start_count += 1;
-        let environment = server::Environment { seed: self.start_count, ..environment(&self.disk, &self.clock) };
+        let environment =
+            server::NodeEnvironment { seed: self.start_count, ..build_node_environment(&self.disk, &self.clock) };
         let mut stepped_node = SteppedNode::start(self.config(), &environment).expect("the node should start");
         let connections = [BROKER_PORT, CONTROLLER_PORT].map(|port| connect(&mut stepped_node, port));
         let mut node = Node {
             pending_requests: Vec::new(),
             connections,
-            _lag_sampler: stepped_node.start_lag_sampler(),
+            _lag_sampler_stop_sender: stepped_node.start_lag_sampler(),
             stepped_node,
         };
         self.advance_time(&mut node, 1);
@@ -190,7 +191,7 @@ impl<'a> FuzzRun<'a> {
         let mut scrape = Box::pin(node.stepped_node.scrape_metrics());
         let is_scraped = (0..100).any(|_| {
             let is_ready =
-                node.connections[0].poll(scrape.as_mut(), &mut Context::from_waker(Waker::noop())).is_ready();
+                node.connections[0].poll_response(scrape.as_mut(), &mut Context::from_waker(Waker::noop())).is_ready();
             self.advance_time(&mut node, 200);
             is_ready
         });
@@ -202,23 +203,25 @@ impl<'a> FuzzRun<'a> {
         self.start()
     }
 
-    /// Generates and sends one request. On average, one in `extreme_one_in` of its fields gets an extreme value. If
-    /// `extreme_one_in` is `None`, sends an ordinary request that sets up state.
-    fn send(&mut self, node: &mut Node, api: ApiKey, extreme_one_in: Option<u64>, mut rng: SeededRng) {
+    /// Generates and sends one request. On average, one in `fields_per_extreme_value` of its fields gets an extreme value. If
+    /// `fields_per_extreme_value` is `None`, sends an ordinary request that sets up state.
+    fn send(&mut self, node: &mut Node, api: ApiKey, fields_per_extreme_value: Option<u64>, mut rng: SeededRng) {
         let versions = api.stable_versions().expect("the API should be supported");
-        let older = rng.below(versions.len() as u64) as i16 * i16::from(extreme_one_in.is_some() && rng.below(2) == 0);
+        let older = rng.below(versions.len() as u64) as i16
+            * i16::from(fields_per_extreme_value.is_some() && rng.below(2) == 0);
         let version = versions.end() - older;
-        let listener =
-            usize::from(!api.on_broker() || (api.on_controller() && extreme_one_in.is_some() && rng.below(4) == 0));
+        let listener = usize::from(
+            !api.on_broker() || (api.on_controller() && fields_per_extreme_value.is_some() && rng.below(4) == 0),
+        );
         let message = &MESSAGES[&*format!("{}Request", api.name())];
         let mut frame = [&api.code().to_be_bytes()[..], &version.to_be_bytes(), &[0; 4], b"\0\x01c"].concat();
         frame.extend(message.flexible.contains(&version).then_some(0));
         let (image, quorum_epoch) =
             (node.stepped_node.metadata(), i64::from(node.stepped_node.quorum_status().epoch.0));
-        let (learned_values, now, choices) = (&mut self.learned_values, self.clock.wall(), Default::default());
+        let (learned_values, now, choices) = (&mut self.learned_values, self.clock.wall_time(), Default::default());
         let mut values = FieldValueGenerator {
             rng,
-            extreme_one_in,
+            fields_per_extreme_value,
             api: api.name(),
             learned_values,
             image: &image,
@@ -226,7 +229,7 @@ impl<'a> FuzzRun<'a> {
             now,
             choices,
         };
-        Format::new(message, version).write(&mut frame, &message.fields, "", &mut values);
+        MessageFormat::new(message, version).write(&mut frame, &message.fields, "", &mut values);
         match node.connections[listener].send_frame(&frame) {
             Reply::Close(reason) | Reply::RespondAndClose(_, reason) => {
                 assert!(!reason.contains("failed to decode"), "the generated request should be well-formed: {reason}");
@@ -244,7 +247,7 @@ impl<'a> FuzzRun<'a> {
         for _ in 0..2 {
             let Node { pending_requests, connections, stepped_node, .. } = node;
             pending_requests.retain_mut(|(api, version, pending)| {
-                match connections[0].poll(pending.as_mut(), &mut Context::from_waker(Waker::noop())) {
+                match connections[0].poll_response(pending.as_mut(), &mut Context::from_waker(Waker::noop())) {
                     Poll::Ready(response) => response
                         .iter()
                         .for_each(|one| learn_from_response(*api, *version, one, &mut self.learned_values)),
@@ -281,7 +284,7 @@ fn learn_from_response(api: ApiKey, version: i16, response: &OutgoingResponse, k
     let has_tags = message.flexible.contains(&version) && api != ApiKey::ApiVersions;
     let mut body = FuzzInput(&response.bytes[8 + usize::from(has_tags)..]);
     let mut read = Vec::new();
-    let is_complete = Format::new(message, version).read(&mut body, &message.fields, &mut read);
+    let is_complete = MessageFormat::new(message, version).read(&mut body, &message.fields, &mut read);
     known.record_response(api.name(), read);
     assert!(!is_complete || body.is_empty(), "the {} v{version} response should match its schema", api.name());
 }

@@ -3,8 +3,8 @@
 use crate::heap::with_heap_limit;
 use crate::input::FuzzInput;
 use schema_formats::avro::JsonForm;
-use schema_formats::registry::State;
-use schema_formats::rest::{Request, RouteOutcome, respond};
+use schema_formats::registry::RegistryState;
+use schema_formats::rest::{Request, RouteOutcome, route_request};
 use schema_formats::{ReaderWriterLabels, Schema, SchemaType};
 use std::sync::LazyLock;
 use types::Timestamp;
@@ -18,8 +18,8 @@ fn parse(kind: u8, text: &str) -> Option<Schema> {
     with_heap_limit(text.len(), MEMORY_PER_SCHEMA_BYTE * text.len(), || Schema::parse(kind, text, &[])).ok()
 }
 
-/// Fuzzes a schema's text, preceded by a byte that selects its format. The stored text must parse to an equivalent,
-/// backward-compatible schema.
+/// Fuzzes schema parsing. The input is a byte that selects the format, followed by the schema text. If the schema
+/// parses, the text that the registry would store must parse to an equivalent, backward-compatible schema.
 pub fn fuzz_schema(data: &[u8]) {
     let mut take = FuzzInput(data);
     let kind = take.read_u8();
@@ -74,7 +74,7 @@ pub fn fuzz_schema_data(data: &[u8]) {
 /// by a request.
 pub fn fuzz_registry(data: &[u8]) {
     let mut take = FuzzInput(data);
-    let mut state = State::default();
+    let mut state = RegistryState::default();
     for _ in 0..take.read_u8() {
         let (key, value) = (take.read_prefixed(), take.read_prefixed());
         let input = key.len() + value.len();
@@ -84,7 +84,7 @@ pub fn fuzz_registry(data: &[u8]) {
     let address = String::from_utf8_lossy(take.read_prefixed());
     let (path, query) = address.split_once('?').unwrap_or((&address, ""));
     let request = Request { method, path, query, body: take.0, ..Request::default() };
-    if let RouteOutcome::Change(change, pending) = respond(&state, "cluster", &request) {
+    if let RouteOutcome::Change(change, pending) = route_request(&state, "cluster", &request) {
         let decided = state.plan_change(&change);
         for record in decided.iter().flat_map(|decision| &decision.records) {
             state.apply(record.key.as_bytes(), record.value.as_deref().map(str::as_bytes), Timestamp(2));

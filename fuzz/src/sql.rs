@@ -1,4 +1,4 @@
-//! Both SQL dialects, and the Postgres protocol after authentication.
+//! Fuzz targets for the streaming and Postgres SQL dialects, and for the Postgres protocol after authentication.
 
 use crate::heap::with_heap_limit;
 use pgwire::{Catalog, Column, Connection, Datum, FrontendRequest, Handshake, HandshakeStep, PgType, Query, Relation};
@@ -12,20 +12,20 @@ const POSTGRES_QUERY: usize = 4 << 30;
 /// The stack size of a service thread in production. The SQL nesting limits are chosen to fit this stack.
 const STACK_BYTES: usize = 8 << 20;
 
-/// Fuzzes a script in the streaming SQL dialect. The declaration of each source that the script creates must parse
-/// again, because the catalog is stored as these declarations and restored from them.
+/// Fuzzes a script in the streaming SQL dialect. Also checks that each source created by the script has a declaration
+/// that can be parsed again, because the catalog is restored from these declarations.
 pub fn fuzz_sql(data: &[u8]) {
     let Ok(script) = std::str::from_utf8(data) else { return };
     let mut catalog = sql_planner::Catalog::new(|| 0);
     with_heap_limit(data.len(), MEMORY_PER_INPUT_BYTE * data.len(), || {
         for (_, statement) in sql_planner::split_statements(script) {
             match catalog.execute(statement) {
-                Ok(StatementOutcome::Persistent(query)) => drop(query.state_layout()),
+                Ok(StatementOutcome::StartPersistentQuery(query)) => drop(query.describe_state_layout()),
                 Ok(_) => {}
-                Err(error) => drop(error.with_source(statement).to_string()),
+                Err(error) => drop(error.with_statement_text(statement).to_string()),
             }
         }
-        for declaration in catalog.sources().map(|source| source.declaration()) {
+        for declaration in catalog.sources().map(|source| source.to_create_statement()) {
             let restored = sql_planner::Catalog::new(|| 0).restore(&declaration);
             assert!(restored.is_ok(), "{declaration}: {:?}", restored.err());
         }
@@ -83,7 +83,7 @@ pub fn fuzz_postgres_session(data: &[u8]) {
                     connection.send_command_complete("SELECT 2");
                 }
             }
-            connection.output().clear();
+            connection.output_buffer().clear();
         }
     });
 }

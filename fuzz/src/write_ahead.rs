@@ -20,10 +20,10 @@ const LOG_DIR: &str = "/d";
 /// The number of partition logs. It is high enough that a group commit uses the write-ahead file instead of syncing
 /// each log individually.
 const LOG_COUNT: usize = 4;
-/// The number of group commits written to the write-ahead file. The file's space is reclaimed twice during these
-/// commits, so both of its areas contain blocks from several generations.
+/// The number of group commits written to the write-ahead file. The file has two regions that are written alternately.
+/// Their space is reclaimed twice during these commits, so both contain blocks from several generations.
 const GROUP_COMMIT_COUNT: usize = 9;
-const WAL_AREA_BYTES: u64 = 128 << 10;
+const WAL_REGION_BYTES: u64 = 128 << 10;
 const MAX_EDITS: usize = 8;
 /// The maximum number of bytes that an edit overwrites.
 const MAX_OVERWRITTEN_BYTES: usize = 64;
@@ -49,7 +49,7 @@ fn build_snapshots() -> LogDirSnapshots {
     let root = Path::new(LOG_DIR);
     disk.create_dir(root).expect("the in-memory disk should not fail");
     let mut rng = SeededRng::new(7);
-    let write_ahead = Arc::new(WriteAheadLog::with_area_bytes(as_dyn_disk(&disk), root, &mut rng, WAL_AREA_BYTES));
+    let write_ahead = Arc::new(WriteAheadLog::with_region_bytes(as_dyn_disk(&disk), root, &mut rng, WAL_REGION_BYTES));
     let config = Arc::new(LogConfig { segment_bytes: 1_500, ..LogConfig::default() });
     let open = |at: usize| {
         let (partition_dir, id) = (root.join(format!("t-{at}")).into(), Uuid(at as u128 + 1));
@@ -81,7 +81,7 @@ fn build_snapshots() -> LogDirSnapshots {
             logs.iter_mut().filter_map(|log| log.prepare_sync().expect("the in-memory disk should not fail")).collect();
         commit_pending_syncs(&disk, root, Some(&write_ahead), &tickets).expect("the in-memory disk should not fail");
         if round % 4 == 3 {
-            write_ahead.retire_area().expect("the in-memory disk should not fail");
+            write_ahead.sync_and_retire_region().expect("the in-memory disk should not fail");
         }
     }
     LogDirSnapshots { before_truncation, at_power_loss: read_all_files(&disk) }
@@ -151,7 +151,7 @@ pub fn fuzz_write_ahead(data: &[u8]) {
     );
     if !crc_fixed {
         after.iter().filter(|(path, _)| is_segment(path)).for_each(|(path, bytes)| {
-            assert_no_invented_bytes(path, bytes, &files);
+            assert_only_written_bytes(path, bytes, &files);
         });
     }
     // Simulate a crash after replay but before the write-ahead file was removed. Its contents are already applied, so a
@@ -167,10 +167,10 @@ fn wal_path() -> PathBuf {
     Path::new(LOG_DIR).join(WRITE_AHEAD_FILE)
 }
 
-/// Asserts that replay put no foreign bytes into a segment: each byte must match the segment before replay or an
-/// earlier version of it. Zeros are also allowed before the replayed data, because an edit may have removed synced
-/// bytes and left a hole.
-fn assert_no_invented_bytes(path: &Path, bytes: &[u8], found: &Files) {
+/// Asserts that replay wrote only known bytes to a segment: each byte must match the segment before replay or an
+/// earlier version of it. Zeros are also allowed past the segment's previous end, because an edit may have removed
+/// synced bytes and left a hole.
+fn assert_only_written_bytes(path: &Path, bytes: &[u8], found: &Files) {
     let versions =
         [found, &cached_snapshots().before_truncation, &cached_snapshots().at_power_loss].map(|files| files.get(path));
     for (at, byte) in bytes.iter().enumerate() {

@@ -1,8 +1,8 @@
 //! Runs every target on its seeds and on a fixed number of inputs that `fuzz::mutate` derives from them. Each target
-//! runs in its own process, which aborts if an input uses too much memory or stack. The input is then printed as a line
-//! for the target's file in `fuzz/seeds`.
+//! runs in its own process, which aborts if an input uses too much memory or stack. The failing input is then printed
+//! as a line that can be added to the target's file in `fuzz/seeds`.
 //!
-//! `cargo xtask test fuzz [NAME..]` runs the targets whose names contain one of the words.
+//! `cargo xtask test fuzz [NAME..]` runs only the targets whose names contain one of the given names.
 
 use fuzz::{TARGETS, find_target, mutate};
 use std::os::unix::fs::FileExt;

@@ -4,7 +4,7 @@
 mod links;
 
 use crate::process;
-use crate::steps::Steps;
+use crate::steps::StepRunner;
 use std::path::Path;
 
 const MDBOOK_VERSION: &str = "0.5.2";
@@ -17,15 +17,15 @@ const CLI_REFERENCE: &str = "docs/book/cli.md";
 /// Regenerates the configuration, metrics and CLI references, and then builds the guide.
 pub(crate) fn run(root: &Path) -> Result<(), String> {
     process::run(root, &["cargo", "run", "--quiet", "--package", "book"])?;
-    let reference = process::output(root, &["cargo", "run", "--quiet", "--", "man", "--markdown"])?;
+    let reference = process::run_for_stdout(root, &["cargo", "run", "--quiet", "--", "man", "--markdown"])?;
     std::fs::write(root.join(CLI_REFERENCE), reference).map_err(|error| format!("{CLI_REFERENCE}: {error}"))?;
-    build(&Steps::new(root))?;
+    build(&StepRunner::new(root))?;
     println!("open {OUT_DIR}/index.html to read the guide");
     Ok(())
 }
 
 /// Builds the guide. Fails if a link points to a page, image or heading that the result does not contain.
-pub(crate) fn build(steps: &Steps<'_>) -> Result<(), String> {
+pub(crate) fn build(steps: &StepRunner<'_>) -> Result<(), String> {
     steps.run("guide", &[&ensure_mdbook(steps)?, "build", "docs"])?;
     let broken = links::find_broken(&steps.root.join(OUT_DIR))?;
     if broken.is_empty() { Ok(()) } else { Err(format!("broken links in the guide:\n{}", broken.join("\n"))) }
@@ -33,7 +33,7 @@ pub(crate) fn build(steps: &Steps<'_>) -> Result<(), String> {
 
 /// Returns the path of mdBook. Installs it if needed: from conda-forge if micromamba is available (seconds), or else
 /// from source (minutes).
-fn ensure_mdbook(steps: &Steps<'_>) -> Result<String, String> {
+fn ensure_mdbook(steps: &StepRunner<'_>) -> Result<String, String> {
     let dir = steps.root.join(MDBOOK_DIR).display().to_string();
     let binary = format!("{dir}/bin/mdbook");
     if process::succeeds(steps.root, &[&binary, "--version"]) {

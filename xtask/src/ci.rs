@@ -1,8 +1,8 @@
 //! `cargo xtask ci`: the checks that must pass before a change is merged. Starts with those that need no compiler, and
 //! ends with a table of each step's duration.
 
-use crate::steps::Steps;
-use crate::{bench, book, libraries, process, suite};
+use crate::steps::StepRunner;
+use crate::{bench, book, process, published_crates, test_suite};
 use std::path::Path;
 
 /// The version that `deny.toml` is written for.
@@ -12,19 +12,19 @@ const CARGO_DENY_DIR: &str = "target/tools/cargo-deny";
 
 /// Runs all checks and tests. Then runs the deterministic performance regression check, while nothing else is running.
 pub(crate) fn run(root: &Path) -> Result<(), String> {
-    let steps = Steps::new(root);
+    let steps = StepRunner::new(root);
     if let Err(reason) = run_static_checks(&steps) {
         steps.print_timings();
         return Err(reason);
     }
-    let checked = suite::run_all(&steps, || run_code_checks(&steps));
+    let checked = test_suite::run_all(&steps, || run_code_checks(&steps));
     bench::check_regressions(&steps);
     steps.print_timings();
     checked.and(steps.print_test_summary())
 }
 
 /// Runs the checks that need no compiler.
-fn run_static_checks(steps: &Steps<'_>) -> Result<(), String> {
+fn run_static_checks(steps: &StepRunner<'_>) -> Result<(), String> {
     steps.run("format", &["cargo", "fmt", "--all", "--check"])?;
     steps.run("format of fuzz_targets", &["rustfmt", "--check", "--edition", "2024", "fuzz/fuzz_targets/guided.rs"])?;
     let this =
@@ -33,24 +33,24 @@ fn run_static_checks(steps: &Steps<'_>) -> Result<(), String> {
 }
 
 /// Runs the dependency checks and Clippy.
-fn run_code_checks(steps: &Steps<'_>) -> Result<(), String> {
+fn run_code_checks(steps: &StepRunner<'_>) -> Result<(), String> {
     run_cargo_deny(steps)?;
     steps.run_low_priority("clippy", &["cargo", "clippy", "--workspace", "--all-targets", "--", "-D", "warnings"])?;
     book::build(steps)?;
-    libraries::check(steps)
+    published_crates::check(steps)
 }
 
-/// Runs the cargo-deny checks for licenses, sources and bans. Skips `advisories` for two reasons: its database is a git
-/// repository, which a machine that only reaches package registries cannot fetch, and a database update could fail the
-/// check without any code change.
-fn run_cargo_deny(steps: &Steps<'_>) -> Result<(), String> {
+/// Runs the cargo-deny checks for licenses, sources and bans. The `advisories` check is skipped for two reasons:
+/// - Its database is a git repository, which cannot be fetched on a machine that can only reach package registries.
+/// - A database update could fail the check without any code change.
+fn run_cargo_deny(steps: &StepRunner<'_>) -> Result<(), String> {
     let binary = ensure_cargo_deny(steps)?;
     steps.run("deny", &[&binary, "--all-features", "check", "bans", "licenses", "sources"])
 }
 
 /// Returns cargo-deny from the `PATH` or an earlier run, or else installs it from a prebuilt wheel (seconds) or from
 /// source (minutes).
-fn ensure_cargo_deny(steps: &Steps<'_>) -> Result<String, String> {
+fn ensure_cargo_deny(steps: &StepRunner<'_>) -> Result<String, String> {
     let root = steps.root;
     if process::succeeds(root, &["cargo-deny", "--version"]) {
         return Ok("cargo-deny".to_owned());

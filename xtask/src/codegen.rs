@@ -36,7 +36,7 @@ pub(crate) fn run(root: &Path, check: bool) -> Result<(), String> {
         let name = format!("messages/{}.rs", names::to_snake_case(&message.name));
         files.insert(protocol.join(name), emit::emit_message(message, &messages));
     }
-    files.insert(protocol.join("messages.rs"), tables::module_list(&messages));
+    files.insert(protocol.join("messages.rs"), tables::emit_module_list(&messages));
     files.insert(protocol.join("api_key.rs"), tables::api_keys(&messages));
     files.insert(protocol.join("metadata_record.rs"), tables::metadata_records(&messages));
     files.insert(CODEC_TABLE_PATH.into(), tables::emit_codec_table(&messages));

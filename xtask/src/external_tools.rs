@@ -1,17 +1,17 @@
-//! `cargo xtask peers`: concurrently downloads the clients and tools that the test harnesses use. The harnesses would
-//! otherwise download each on first use; CI does it while the node compiles.
+//! `cargo xtask peers`: downloads the third-party clients and tools that the test harnesses use, in parallel. CI runs
+//! this while the node compiles. Without it, the harnesses download each tool on first use.
 
 use conformance::error::TestError;
 use conformance::external_tools;
 
 /// The name of one Node client script. Requesting any script installs the Node packages, so it does not matter which
 /// one this is.
-const NODE_SCRIPT: &str = "peer.mjs";
+const NODEJS_CLIENT_SCRIPT: &str = "peer.mjs";
 
 /// A package manager's name and the function that downloads its packages.
-type Download = (&'static str, fn() -> Result<(), TestError>);
+type PackageDownloader = (&'static str, fn() -> Result<(), TestError>);
 
-const DOWNLOADS: [Download; 5] = [
+const PACKAGE_DOWNLOADERS: [PackageDownloader; 5] = [
     ("apt-get", fetch_debian_packages),
     ("maven", fetch_maven_jars),
     ("pip", fetch_python_packages),
@@ -23,7 +23,7 @@ const DOWNLOADS: [Download; 5] = [
 /// report it.
 pub(crate) fn run() {
     std::thread::scope(|scope| {
-        for (manager, fetch) in DOWNLOADS {
+        for (manager, fetch) in PACKAGE_DOWNLOADERS {
             scope.spawn(move || match fetch() {
                 Ok(()) => println!("{manager}: all packages are available"),
                 Err(TestError::Failed(reason) | TestError::Skipped(reason)) => println!("{manager}: {reason}"),
@@ -52,7 +52,7 @@ fn fetch_python_packages() -> Result<(), TestError> {
 }
 
 fn fetch_npm_packages() -> Result<(), TestError> {
-    external_tools::node_script(NODE_SCRIPT)?;
+    external_tools::nodejs_client_script(NODEJS_CLIENT_SCRIPT)?;
     external_tools::node_schemas()?;
     external_tools::azurite_script()?;
     external_tools::browser_script("console.mjs").map(drop)

@@ -94,7 +94,8 @@ fn list_targets(root: &Path) -> Result<Vec<String>, String> {
 
 const LOCK_FILE_PATH: &str = "fuzz/fuzz_targets/Cargo.lock";
 
-/// Copies the root lock file, so that the same dependency versions are fuzzed.
+/// Copies the workspace's `Cargo.lock` into `fuzz/`, so that fuzzing uses the same dependency versions as the main
+/// build.
 fn copy_lock_file(root: &Path) -> Result<(), String> {
     let copied = std::fs::copy(root.join("Cargo.lock"), root.join(LOCK_FILE_PATH));
     copied.map(|_| ()).map_err(|error| format!("{LOCK_FILE_PATH}: {error}"))
@@ -103,7 +104,7 @@ fn copy_lock_file(root: &Path) -> Result<(), String> {
 /// Builds the libFuzzer binary and returns its path.
 fn build(root: &Path) -> Result<PathBuf, String> {
     copy_lock_file(root)?;
-    let host = process::output(root, &["rustc", "--version", "--verbose"])?;
+    let host = process::run_for_stdout(root, &["rustc", "--version", "--verbose"])?;
     let host =
         host.lines().find_map(|line| line.strip_prefix("host: ")).ok_or("rustc did not print its host triple")?;
     // Pass `--target` so that Cargo does not apply the coverage flags to build scripts, which do not link libFuzzer.

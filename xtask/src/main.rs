@@ -9,13 +9,13 @@ mod ci;
 mod codegen;
 mod external_tools;
 mod fuzz;
-mod libraries;
 mod package;
 mod process;
-mod repeat;
+mod published_crates;
+mod repeat_tests;
 mod steps;
-mod suite;
 mod test_counts;
+mod test_suite;
 mod tidy;
 
 use std::path::PathBuf;
@@ -28,17 +28,17 @@ fn main() -> ExitCode {
     let done = match task.as_str() {
         "codegen" => codegen::run(&workspace_root(), rest.iter().any(|arg| arg == "--check")),
         "book" => book::run(&workspace_root()),
-        "libraries" => libraries::check(&steps::Steps::new(&workspace_root())),
+        "libraries" => published_crates::check(&steps::StepRunner::new(&workspace_root())),
         "tidy" => tidy::run(&workspace_root(), &rest),
-        "test" if repeat::is_requested(&rest) => repeat::run(&workspace_root(), &rest),
-        "test" => suite::run(&workspace_root(), &rest),
-        "diff" => suite::run_diff(&workspace_root(), &rest),
-        "migration" => suite::run_migration_tests(&workspace_root()),
+        "test" if repeat_tests::is_requested(&rest) => repeat_tests::run(&workspace_root(), &rest),
+        "test" => test_suite::run(&workspace_root(), &rest),
+        "diff" => test_suite::run_diff(&workspace_root(), &rest),
+        "migration" => test_suite::run_migration_tests(&workspace_root()),
         "peers" => {
             external_tools::run();
             Ok(())
         }
-        "crash" => suite::run_crash(&workspace_root(), &rest),
+        "crash" => test_suite::run_crash(&workspace_root(), &rest),
         "bench" => bench::run(&workspace_root(), &rest),
         "fuzz" => fuzz::run(&workspace_root(), &rest),
         "package" => package::run(&workspace_root(), &rest),
@@ -59,8 +59,16 @@ fn main() -> ExitCode {
 
 /// Runs the simulator, passing the arguments through.
 fn simulate(args: &[String]) -> Result<(), String> {
-    let mut command =
-        vec!["cargo", "run", "--quiet", "--profile", suite::RELEASE_PROFILE, "--package", "thalweg-simulator", "--"];
+    let mut command = vec![
+        "cargo",
+        "run",
+        "--quiet",
+        "--profile",
+        test_suite::RELEASE_PROFILE,
+        "--package",
+        "thalweg-simulator",
+        "--",
+    ];
     command.extend(args.iter().map(String::as_str));
     process::run(&workspace_root(), &command)
 }

@@ -58,7 +58,7 @@ pub(crate) fn run(root: &Path, args: &[String]) -> Result<(), String> {
     std::fs::create_dir_all(&out).map_err(path_error(&out))?;
     let release = Release {
         version: env!("CARGO_PKG_VERSION").to_owned(),
-        time: process::output(root, &["git", "log", "-1", "--format=%ct"])?.trim().to_owned(),
+        time: process::run_for_stdout(root, &["git", "log", "-1", "--format=%ct"])?.trim().to_owned(),
     };
     let mut all = Vec::new();
     for (architecture, target) in ARCHITECTURES.into_iter().filter(|(name, _)| is_requested(name)) {
@@ -84,7 +84,7 @@ pub(crate) fn run(root: &Path, args: &[String]) -> Result<(), String> {
 
 /// Compiles the executables for a package, and returns their directory.
 fn compile(root: &Path, target: &str) -> Result<PathBuf, String> {
-    let installed = process::output(root, &["rustup", "target", "list", "--installed"])?;
+    let installed = process::run_for_stdout(root, &["rustup", "target", "list", "--installed"])?;
     if !installed.lines().any(|known| known == target) {
         process::run(root, &["rustup", "target", "add", target])?;
     }
@@ -124,7 +124,7 @@ fn create_tar_archive(root: &Path, dir: &Path, archive: &Path, release: &Release
 }
 
 fn sha256(root: &Path, file: &Path) -> Result<String, String> {
-    let output = process::output(root, &["sha256sum", &file.display().to_string()])?;
+    let output = process::run_for_stdout(root, &["sha256sum", &file.display().to_string()])?;
     Ok(output.split(' ').next().unwrap_or_default().to_owned())
 }
 

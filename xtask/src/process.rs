@@ -8,7 +8,7 @@ use std::thread::JoinHandle;
 /// Creates a command without the environment variables that `cargo run` set for xtask itself. The build script of the
 /// `ring` crate watches these variables. If they were inherited, alternating between `cargo xtask` and `cargo build`
 /// would recompile `ring` and everything that depends on it.
-pub(crate) fn command(binary: &str) -> Command {
+pub(crate) fn command_without_cargo_env(binary: &str) -> Command {
     let mut command = Command::new(binary);
     let is_own = |name: &str| name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_");
     for (name, _) in std::env::vars_os().filter(|(name, _)| name.to_str().is_some_and(is_own)) {
@@ -28,17 +28,17 @@ pub(crate) fn run_with_env(root: &Path, args: &[&str], environment: &[(&str, &st
     let command_line = args.join(" ");
     println!("$ {command_line}");
     let (binary, rest) = args.split_first().ok_or("an empty command")?;
-    let mut command = command(binary);
+    let mut command = command_without_cargo_env(binary);
     command.args(rest).current_dir(root).envs(environment.iter().copied()).stdin(Stdio::null());
     let status = command.status().map_err(|error| format!("`{command_line}`: {error}"))?;
     if status.success() { Ok(()) } else { Err(format!("`{command_line}` failed: {status}")) }
 }
 
 /// Runs a command and returns its stdout.
-pub(crate) fn output(root: &Path, args: &[&str]) -> Result<String, String> {
+pub(crate) fn run_for_stdout(root: &Path, args: &[&str]) -> Result<String, String> {
     let command_line = args.join(" ");
     let (binary, rest) = args.split_first().ok_or("an empty command")?;
-    let output = command(binary).args(rest).current_dir(root).output();
+    let output = command_without_cargo_env(binary).args(rest).current_dir(root).output();
     let output = output.map_err(|error| format!("`{command_line}`: {error}"))?;
     if !output.status.success() {
         return Err(format!("`{command_line}`: {}: {}", output.status, String::from_utf8_lossy(&output.stderr).trim()));
@@ -58,7 +58,7 @@ pub(crate) struct BackgroundCommand {
 pub(crate) fn start(root: &Path, args: &[&str]) -> Result<BackgroundCommand, String> {
     let command_line = args.join(" ");
     let (binary, rest) = args.split_first().ok_or("an empty command")?;
-    let mut command = command(binary);
+    let mut command = command_without_cargo_env(binary);
     command.args(rest).current_dir(root).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped());
     let mut child = command.spawn().map_err(|error| format!("`{command_line}`: {error}"))?;
     let mut stderr = child.stderr.take().ok_or("the command has no stderr pipe")?;
@@ -89,7 +89,7 @@ pub(crate) fn run_streaming(root: &Path, args: &[&str], line: &mut dyn FnMut(&st
     println!("$ {command_line}");
     let failed = |error: std::io::Error| format!("`{command_line}`: {error}");
     let (binary, rest) = args.split_first().ok_or("an empty command")?;
-    let mut child = command(binary)
+    let mut child = command_without_cargo_env(binary)
         .args(rest)
         .current_dir(root)
         .stdout(Stdio::piped())
@@ -109,6 +109,11 @@ pub(crate) fn run_streaming(root: &Path, args: &[&str], line: &mut dyn FnMut(&st
 /// Returns whether a command runs successfully.
 pub(crate) fn succeeds(root: &Path, args: &[&str]) -> bool {
     let Some((binary, rest)) = args.split_first() else { return false };
-    let result = command(binary).args(rest).current_dir(root).stdout(Stdio::null()).stderr(Stdio::null()).status();
+    let result = command_without_cargo_env(binary)
+        .args(rest)
+        .current_dir(root)
+        .stdout(Stdio::null())
+        .stderr(Stdio::null())
+        .status();
     result.is_ok_and(|status| status.success())
 }

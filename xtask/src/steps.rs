@@ -17,12 +17,12 @@ use std::time::Instant;
 const TIMING_SCRIPT: &str = "\"$@\"; status=$?; times; exit $status";
 
 /// All steps of one `cargo xtask` invocation.
-pub(crate) struct Steps<'a> {
+pub(crate) struct StepRunner<'a> {
     /// The working directory of the commands.
     pub(crate) root: &'a Path,
     test_counts: Mutex<TestCounts>,
     timings: Mutex<Vec<StepTiming>>,
-    /// The number of [`Steps::run_in_parallel`] calls in progress.
+    /// The number of [`StepRunner::run_in_parallel`] calls in progress.
     active_parallel_calls: AtomicUsize,
 }
 
@@ -33,9 +33,9 @@ struct StepTiming {
     cpu_seconds: f64,
 }
 
-impl<'a> Steps<'a> {
-    pub(crate) fn new(root: &'a Path) -> Steps<'a> {
-        Steps {
+impl<'a> StepRunner<'a> {
+    pub(crate) fn new(root: &'a Path) -> StepRunner<'a> {
+        StepRunner {
             root,
             test_counts: Mutex::default(),
             timings: Mutex::default(),
@@ -49,7 +49,7 @@ impl<'a> Steps<'a> {
         if status.success() { Ok(()) } else { Err(format!("{name} failed: `{}`: {status}", command.join(" "))) }
     }
 
-    /// Like [`Steps::run`], with a low priority.
+    /// Like [`StepRunner::run`], with a low priority.
     pub(crate) fn run_low_priority(&self, name: &str, command: &[&str]) -> Result<(), String> {
         self.run(name, &[&["nice", "-n", "10"], command].concat())
     }
@@ -116,7 +116,7 @@ impl<'a> Steps<'a> {
         let command_line = command.join(" ");
         let failed = |error: std::io::Error| format!("`{command_line}`: {error}");
         let (lines, writer) = std::io::pipe().map_err(failed)?;
-        let mut shell = process::command("sh");
+        let mut shell = process::command_without_cargo_env("sh");
         shell.args(["-c", TIMING_SCRIPT, "sh"]).args(command).current_dir(self.root).stdin(Stdio::null());
         shell.stdout(writer.try_clone().map_err(failed)?).stderr(writer);
         self.print(name, &format!("$ {command_line}"));
@@ -160,7 +160,7 @@ fn parse_cpu_seconds(line: &str) -> Option<f64> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Steps, parse_cpu_seconds};
+    use super::{StepRunner, parse_cpu_seconds};
     use std::path::Path;
 
     #[test]
@@ -173,7 +173,7 @@ mod tests {
 
     #[test]
     fn failing_build_step_or_crashed_test_runner_fails_the_run() {
-        let steps = Steps::new(Path::new("."));
+        let steps = StepRunner::new(Path::new("."));
         assert_eq!(steps.run("good", &["true"]), Ok(()));
         assert!(steps.run("bad", &["false"]).is_err());
         steps.run_tests("tests", &["echo", "test result: ok. 2 passed; 0 failed"]);
@@ -184,7 +184,7 @@ mod tests {
 
     #[test]
     fn parallel_steps_each_return_their_own_result_and_timing() {
-        let steps = Steps::new(Path::new("."));
+        let steps = StepRunner::new(Path::new("."));
         let run = |name, command: &[&str]| steps.run(name, command);
         let (one, other) = steps.run_in_parallel(|| run("one", &["true"]), || run("other", &["false"]));
         assert!(one.is_ok() && other.is_err());

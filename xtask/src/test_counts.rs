@@ -42,8 +42,8 @@ impl TestCounts {
         }
     }
 
-    /// Captures the reason for a failure. A harness prints it right after `FAILED`; cargo prints it later, at the test
-    /// thread's panic message.
+    /// Captures the output lines that explain a test failure. The black-box harnesses print them right after `FAILED`;
+    /// Cargo prints them later, starting with the test thread's panic message.
     fn capture_failure(&mut self, line: &str) {
         if line.contains(" ... FAILED") || (line.starts_with("thread '") && line.contains(" panicked at ")) {
             self.failure_lines_left = LINES_PER_FAILURE;
@@ -56,7 +56,7 @@ impl TestCounts {
         }
     }
 
-    /// Counts a runner that failed without a failing test as one failure.
+    /// Counts one failure for a test runner that failed without reporting a failed test.
     pub(crate) fn record_runner_failure(&mut self, reason: &str) {
         println!("{reason}: counted as one failure");
         self.failed += 1;
@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn results_of_several_binaries_add_up() {
+    fn test_counts_are_summed_across_test_binaries() {
         let tally = counts_from_lines(&[
             "test result: ok. 12 passed; 0 failed; 0 ignored; 0 measured; 0 filtered out; finished in 0.00s",
             "test result: FAILED. 3 passed; 2 failed; 0 ignored; 0 measured; 0 filtered out; finished in 0.00s",

@@ -5,12 +5,12 @@
 //! Tidy only uses git to list files, and never changes them.
 
 mod conventions;
-mod cycles;
+mod crate_layers;
 mod docs;
-mod layers;
-mod lengths;
+mod import_cycles;
+mod length_limits;
 mod manifests;
-mod rust;
+mod rust_scanner;
 
 pub(crate) use docs::resolve_relative;
 use std::path::Path;
@@ -51,13 +51,13 @@ pub(crate) fn run(root: &Path, args: &[String]) -> Result<(), String> {
         return Err("usage: cargo xtask tidy".to_owned());
     }
     let files = repository_files(root)?;
-    let mut findings = layers::check(&cargo_metadata(root)?)?;
+    let mut findings = crate_layers::check(&cargo_metadata(root)?)?;
     for file in &files {
-        findings.extend(lengths::check(file));
+        findings.extend(length_limits::check(file));
         findings.extend(conventions::check(file));
         findings.extend(manifests::check(file));
     }
-    findings.extend(cycles::check(&files));
+    findings.extend(import_cycles::check(&files));
     findings.extend(manifests::find_unreachable_tests(&files));
     findings.extend(docs::check(&files, &|path| root.join(path).exists()));
     if let Err(stale) = crate::codegen::run(root, true) {

@@ -1,5 +1,5 @@
-//! Background clients ("bystanders"), which measure how a large operation affects other clients. Each sends one request
-//! at a time for as long as the operation runs.
+//! Background clients, which measure how a large operation affects other clients. Each sends one request at a time for
+//! as long as the operation runs.
 
 use super::stats::LoadStats;
 use crate::connection::Connection;
@@ -25,7 +25,7 @@ pub fn single_record_produce_request(topic: &str) -> BackgroundRequest {
     let error_code_position = 4 + 4 + 2 + topic.len() + 4 + 4;
     BackgroundRequest {
         name: "Produce",
-        request: requests::produce(topic, -1, 0..1, &batch::batch_with_record_count(1, 200)),
+        request: requests::produce_request(topic, -1, 0..1, &batch::batch_with_record_count(1, 200)),
         error_code_position,
     }
 }

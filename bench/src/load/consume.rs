@@ -53,7 +53,7 @@ pub fn consume_repeatedly(
     let (mut offset, mut time) = (0, now());
     while !until.is_reached(time, counts.bytes) {
         let sent = now();
-        let reply = connection.round_trip(&mut requests::fetch(topic, partition, offset, max_bytes))?;
+        let reply = connection.round_trip(&mut requests::fetch_request(topic, partition, offset, max_bytes))?;
         let found = parse_fetch_response(reply, topic).context(format!("at offset {offset}"))?;
         let next = batch::for_each_batch(found.records, offset, |_| Ok(()))?;
         ensure(next > offset, || format!("no complete batch at offset {offset} in {} bytes", found.records.len()))?;
@@ -64,8 +64,8 @@ pub fn consume_repeatedly(
     Ok(counts)
 }
 
-/// The expected contents of a partition: the single record that was written to check that the new topic is ready,
-/// followed by copies of one batch.
+/// The expected contents of a partition: one probe record, followed by copies of one batch. The probe record is written
+/// to check that the new topic is ready.
 pub struct ExpectedLog {
     /// The checksum shared by all copies of the repeated batch, or `None` if a client library built the batches.
     pub crc: Option<u32>,
@@ -93,7 +93,8 @@ pub fn verify_partition(address: &str, topic: &str, partition: i32, expected: &E
         ensure(now() < until, || {
             format!("{}: timed out waiting for {} acknowledged records", location(), expected.records)
         })?;
-        let reply = connection.round_trip(&mut requests::fetch(topic, partition, offset, VERIFY_FETCH_BYTES))?;
+        let reply =
+            connection.round_trip(&mut requests::fetch_request(topic, partition, offset, VERIFY_FETCH_BYTES))?;
         let found = parse_fetch_response(reply, topic).context(location())?;
         let next = batch::for_each_batch(found.records, offset, |view| {
             ensure(view.has_valid_crc(), || format!("the batch at offset {} has an invalid checksum", view.base))?;

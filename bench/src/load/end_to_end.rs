@@ -34,12 +34,12 @@ pub struct LatencyLoadPlan<'a> {
 /// Sends one record at a time for `time`. Each is sent once the previous one is consumed and acknowledged.
 pub fn run_sequential(address: &str, plan: &LatencyLoadPlan<'_>, time: Duration) -> Result<LoadStats, TestError> {
     let batch = batch::batch_with_record_count(1, plan.record);
-    let mut produce = requests::produce(plan.topic, plan.acks, 0..1, &batch);
+    let mut produce = requests::produce_request(plan.topic, plan.acks, 0..1, &batch);
     let (mut producer, mut consumer) = (Connection::open(address)?, Connection::open(address)?);
     let mut counts = LoadStats::default();
     let (started, mut offset) = (now(), plan.start);
     while now() - started < time {
-        consumer.send(&mut requests::fetch(plan.topic, 0, offset, FETCH_BYTES))?;
+        consumer.send(&mut requests::fetch_request(plan.topic, 0, offset, FETCH_BYTES))?;
         spin_until(now() + FETCH_HEAD_START);
         let sent = now();
         producer.send(&mut produce)?;
@@ -53,7 +53,7 @@ pub fn run_sequential(address: &str, plan: &LatencyLoadPlan<'_>, time: Duration)
                 break arrived;
             }
             ensure(arrived - sent < DELIVERY_TIMEOUT, || format!("timed out waiting for record {offset}"))?;
-            consumer.send(&mut requests::fetch(plan.topic, 0, offset, FETCH_BYTES))?;
+            consumer.send(&mut requests::fetch_request(plan.topic, 0, offset, FETCH_BYTES))?;
         };
         read_produce_ack(&mut producer, plan)?;
         counts.record_request(batch.len(), arrived - sent);
@@ -73,13 +73,13 @@ pub fn run_at_fixed_rate(
     let mut confirmations = Connection::open(address)?;
     let mut sender = confirmations.send_half()?;
     let mut consumer = Connection::open(address)?;
-    // Schedule the first record for when the consumer is already waiting.
+    // Delay the first record so that the consumer is already waiting when it is sent.
     let first = now() + gap * 5;
     std::thread::scope(|scope| {
         let sending = scope.spawn(|| {
             // Linux lets a thread oversleep by its timer slack, which defaults to 50 us.
             rustix::thread::set_current_timer_slack(NonZeroU64::new(1)).context("setting the timer slack")?;
-            let mut produce = requests::produce(plan.topic, plan.acks, 0..1, &batch);
+            let mut produce = requests::produce_request(plan.topic, plan.acks, 0..1, &batch);
             for index in 0..count {
                 sleep_until(first + gap * index);
                 sender.send(&mut produce)?;
@@ -91,7 +91,7 @@ pub fn run_at_fixed_rate(
         let end = plan.start + i64::from(count);
         let mut offset = plan.start;
         while offset < end {
-            consumer.send(&mut requests::fetch(plan.topic, 0, offset, FETCH_BYTES))?;
+            consumer.send(&mut requests::fetch_request(plan.topic, 0, offset, FETCH_BYTES))?;
             let next = read_fetch_response(&mut consumer, plan, offset)?;
             let arrived = now();
             for index in offset - plan.start..next - plan.start {

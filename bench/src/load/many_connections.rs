@@ -1,4 +1,4 @@
-//! A storm of small requests: thousands of connections, one request in flight on each, driven by one event loop.
+//! A load of small requests on thousands of connections. One event loop keeps one request in flight on each connection.
 
 use super::stats::{LoadStats, StopCondition};
 use crate::connection::{Connection, set_correlation_id};
@@ -40,7 +40,7 @@ struct Client {
 impl ConnectionSet {
     /// Opens the connections and waits until the broker has accepted them.
     pub fn open(address: &str, connections: usize) -> Result<ConnectionSet, TestError> {
-        let request = requests::metadata(&[]);
+        let request = requests::metadata_request(&[]);
         let response = Connection::open(address)?.round_trip(&mut request.clone())?.to_vec();
         check_metadata(&response)?;
         let epoll = epoll::create(CreateFlags::CLOEXEC).context("epoll")?;

@@ -1,5 +1,5 @@
-//! A storm of group members: all join at once, and when every group is complete they heartbeat and commit as fast as
-//! the broker responds.
+//! A consumer group load. All members join at once. When every group has all of its members, they send heartbeats and
+//! commit offsets as fast as the broker responds.
 
 use crate::connection::Connection;
 use crate::wire::{Reader, requests};
@@ -9,7 +9,7 @@ use std::sync::Barrier;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-/// The timeout for a group to become complete.
+/// The timeout for all members of a group to join.
 const STABLE_DEADLINE: Duration = Duration::from_secs(60);
 /// The error codes returned while the coordinator's topic is being created.
 const COORDINATOR_NOT_READY_ERRORS: [i16; 3] = [14, 15, 16];
@@ -32,7 +32,7 @@ pub struct GroupLoadConfig {
 /// The combined measurements of all group members.
 #[derive(Default)]
 pub struct GroupLoadStats {
-    /// The time from the first JoinGroup until the last group was complete.
+    /// The time from the first JoinGroup until every group had all of its members.
     pub stable: Duration,
     /// The number of completed heartbeats and the time they took.
     pub heartbeat_count_and_time: (u64, Duration),
@@ -106,7 +106,7 @@ pub fn with_group_member<T>(
     let (mut member, mut connection) = (Member::new(address, group.to_owned()), Connection::open(address)?);
     await_coordinator(&mut connection, group)?;
     member.join_until_complete(&mut connection, 1, now() + STABLE_DEADLINE)?;
-    let done = work(requests::heartbeat(group, member.generation, &member.id))?;
+    let done = work(requests::heartbeat_request(group, member.generation, &member.id))?;
     member.leave(&mut connection)?;
     Ok(done)
 }
@@ -175,7 +175,7 @@ impl<'a> Member<'a> {
                 done.stable = now() - started;
             }
             1 => {
-                let mut request = requests::heartbeat(&self.group, self.generation, &self.id);
+                let mut request = requests::heartbeat_request(&self.group, self.generation, &self.id);
                 done.heartbeat_count_and_time =
                     send_repeatedly(connection, &mut request, crowd.phase_duration, |reply| {
                         Reader::error_code_at(reply, 8)
@@ -202,7 +202,7 @@ impl<'a> Member<'a> {
         ensure(error_code == 0, || format!("LeaveGroup returned error {error_code}"))
     }
 
-    /// Rejoins until the leader's assignment shows that the group is complete.
+    /// Rejoins the group until the leader's assignment shows that all members have joined.
     fn join_until_complete(
         &mut self,
         connection: &mut Connection,
@@ -231,7 +231,7 @@ impl<'a> Member<'a> {
         }
     }
 
-    /// Sends one JoinGroup. Returns all member IDs on the leader, and none on the other members.
+    /// Sends one JoinGroup. Returns the IDs of all members if this member is the leader. Other members receive no IDs.
     fn join(&mut self, connection: &mut Connection) -> Result<Option<Vec<String>>, TestError> {
         let mut reply = Reader::new(connection.round_trip(&mut requests::join_group(&self.group, &self.id))?);
         reply.position = 8;
@@ -257,9 +257,9 @@ impl<'a> Member<'a> {
     fn await_rebalance(&self, connection: &mut Connection, until: Instant) -> Result<(), TestError> {
         loop {
             ensure(now() < until, || "timed out waiting for another member to join".to_owned())?;
-            let request = &mut requests::heartbeat(&self.group, self.generation, &self.id);
+            let request = &mut requests::heartbeat_request(&self.group, self.generation, &self.id);
             match Reader::error_code_at(connection.round_trip(request)?, 8)? {
-                0 => heartbeat_backoff(),
+                0 => sleep_between_heartbeats(),
                 REBALANCE_IN_PROGRESS | ILLEGAL_GENERATION => return Ok(()),
                 error_code => return fail(format!("Heartbeat returned error {error_code}")),
             }
@@ -270,7 +270,7 @@ impl<'a> Member<'a> {
 /// Sleeps between heartbeats while the group is still waiting for members. Otherwise the broker would spend most of its
 /// time on heartbeats instead of on the joins being measured.
 #[expect(clippy::disallowed_methods, reason = "clients pause between heartbeats in real time")]
-fn heartbeat_backoff() {
+fn sleep_between_heartbeats() {
     std::thread::sleep(Duration::from_millis(2));
 }
 

@@ -25,7 +25,7 @@ pub struct ProduceLoadPlan<'a> {
 
 /// Sends the same batch repeatedly until the stop condition is met, then waits for the requests in flight.
 pub fn run_pipelined(address: &str, plan: &ProduceLoadPlan<'_>, until: &StopCondition) -> Result<LoadStats, TestError> {
-    let encode = |partition| requests::produce(plan.topic, plan.acks, partition..partition + 1, plan.batch);
+    let encode = |partition| requests::produce_request(plan.topic, plan.acks, partition..partition + 1, plan.batch);
     let mut ready: Vec<Vec<u8>> = plan.partitions.clone().map(encode).collect();
     let mut connection = Connection::open(address)?;
     let mut in_flight = VecDeque::new();
@@ -51,7 +51,7 @@ pub fn run_pipelined(address: &str, plan: &ProduceLoadPlan<'_>, until: &StopCond
 }
 
 /// Runs [`run_pipelined`] on `connections` connections, each with its own partition.
-pub fn run_per_partition(
+pub fn run_connection_per_partition(
     address: &str,
     plan: &ProduceLoadPlan<'_>,
     connections: i32,
@@ -63,12 +63,12 @@ pub fn run_per_partition(
 }
 
 /// Repeatedly sends one request that writes a batch to every partition. Each such request counts once.
-pub fn run_all_partitions(
+pub fn produce_to_all_partitions(
     address: &str,
     plan: &ProduceLoadPlan<'_>,
     until: &StopCondition,
 ) -> Result<LoadStats, TestError> {
-    let mut request = requests::produce(plan.topic, plan.acks, plan.partitions.clone(), plan.batch);
+    let mut request = requests::produce_request(plan.topic, plan.acks, plan.partitions.clone(), plan.batch);
     let mut connection = Connection::open(address)?;
     let mut counts = LoadStats::default();
     loop {

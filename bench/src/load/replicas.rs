@@ -23,13 +23,18 @@ fn new_topic(topic: &str, configs: &[(&str, &str)]) -> NewTopic {
 }
 
 /// Creates a topic with one partition on these nodes. The first is the leader.
-pub fn create_on_nodes(address: &str, topic: &str, nodes: &[i32], configs: &[(&str, &str)]) -> Result<(), TestError> {
+pub fn create_topic_on_nodes(
+    address: &str,
+    topic: &str,
+    nodes: &[i32],
+    configs: &[(&str, &str)],
+) -> Result<(), TestError> {
     let new = NewTopic { assignments: BTreeMap::from([(0, nodes.to_vec())]), ..new_topic(topic, configs) };
     with_admin(address, async |admin| admin.create_topic(&new, false).await.map(drop))
 }
 
 /// Creates a topic with replication factor 3, placed by the controller.
-pub fn create_replicated(
+pub fn create_replicated_topic(
     address: &str,
     topic: &str,
     partitions: i32,

@@ -19,12 +19,12 @@ use tokio::sync::Barrier;
 /// The record size in bytes.
 const RECORD_BYTES: usize = 100;
 /// The value of the record that is passed between members.
-const HANDOFF_VALUE: &[u8] = b"once more";
+const REDELIVERED_RECORD_VALUE: &[u8] = b"once more";
 /// How many times the same record is delivered before the benchmark switches to a new record. Brokers stop redelivering
 /// a record after five deliveries.
 const MAX_DELIVERIES: i16 = 4;
 
-/// A share group that consumes a topic with a sufficient backlog.
+/// The parameters of a share group load. The topic must have enough records to last for the whole run.
 pub struct ShareLoadPlan<'a> {
     /// The topic, which is also the group's name.
     pub topic: &'a str,
@@ -126,12 +126,12 @@ async fn poll_until_records(member: &mut ShareConsumer) -> Result<Vec<ShareRecor
 
 /// Measures the time from one member releasing a record until a waiting member receives it. The first handoff is not
 /// measured, because the other member is joining the group.
-pub fn measure_handoff(address: &str, topic: &str, time: Duration) -> Result<LoadStats, TestError> {
+pub fn measure_redelivery_latency(address: &str, topic: &str, time: Duration) -> Result<LoadStats, TestError> {
     block_on(async {
         let client = connect(address, topic).await?;
         let producer = Producer::new(client.clone(), ProducerOptions::default()).await?;
         let (mut holder, mut other) = (new_share_consumer(&client, topic, 1), new_share_consumer(&client, topic, 1));
-        send(&producer, topic, 0, HANDOFF_VALUE).await?;
+        send(&producer, topic, 0, REDELIVERED_RECORD_VALUE).await?;
         let mut record = poll_until_records(&mut holder).await?;
         let (mut counts, mut until) = (LoadStats::default(), None);
         while until.is_none_or(|until| now() < until) {
@@ -147,7 +147,7 @@ pub fn measure_handoff(address: &str, topic: &str, time: Duration) -> Result<Loa
             let ack = async {
                 holder.commit().await?;
                 if ack_type == AcknowledgeType::Accepted {
-                    send(&producer, topic, 0, HANDOFF_VALUE).await
+                    send(&producer, topic, 0, REDELIVERED_RECORD_VALUE).await
                 } else {
                     Ok(())
                 }
@@ -156,7 +156,7 @@ pub fn measure_handoff(address: &str, topic: &str, time: Duration) -> Result<Loa
             ack?;
             record = received?;
             if ack_type == AcknowledgeType::Released && until.is_some() {
-                counts.record_request(HANDOFF_VALUE.len(), now() - started);
+                counts.record_request(REDELIVERED_RECORD_VALUE.len(), now() - started);
             }
             until.get_or_insert_with(|| now() + time);
             std::mem::swap(&mut holder, &mut other);

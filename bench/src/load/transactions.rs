@@ -15,7 +15,7 @@ use std::time::Duration;
 /// The record size in bytes.
 const RECORD_BYTES: usize = 100;
 
-/// The transactions of a round.
+/// The parameters of one run of the transactional producer load.
 pub struct TransactionLoadPlan<'a> {
     /// The topic. Records go to its partitions in turn.
     pub topic: &'a str,
@@ -23,7 +23,7 @@ pub struct TransactionLoadPlan<'a> {
     pub partitions: i32,
     /// The number of concurrent producers.
     pub producers: usize,
-    /// How long new transactions are started.
+    /// How long the producers keep starting new transactions.
     pub time: Duration,
 }
 

@@ -5,7 +5,7 @@
 use super::Report;
 use super::summary::headline_metrics;
 use super::text::format_number;
-use crate::context::{OTHER_BUILD, OTHER_BUILD_PAGECACHE, THALWEG, THALWEG_PAGECACHE};
+use crate::context::{COMPARISON_BUILD, COMPARISON_BUILD_PAGECACHE, THALWEG, THALWEG_PAGECACHE};
 use crate::metrics::{BenchMetric, BetterDirection, CaseResults, RESIDENT_MEMORY};
 use std::fmt::Write;
 
@@ -17,7 +17,7 @@ pub fn write_section(run: &Report, out: &mut String) {
     let mut lines = String::new();
     for row in &run.rows {
         let Some((first, second)) = headline_metrics(row) else { continue };
-        for pair in [[THALWEG, OTHER_BUILD], [THALWEG_PAGECACHE, OTHER_BUILD_PAGECACHE]] {
+        for pair in [[THALWEG, COMPARISON_BUILD], [THALWEG_PAGECACHE, COMPARISON_BUILD_PAGECACHE]] {
             let Some(main) = format_comparison(row, pair, first) else { continue };
             let cost = format_comparison(row, pair, second).unwrap_or_else(|| "-".to_owned());
             let memory = pair
@@ -39,7 +39,8 @@ pub fn write_section(run: &Report, out: &mut String) {
     }
 }
 
-/// Formats the ratio of a metric between two contestants, with its confidence interval and a verdict.
+/// Formats the ratio of a metric between two builds, with its confidence interval and whether the difference is an
+/// improvement or a regression.
 fn format_comparison(row: &CaseResults, pair: [&str; 2], metric: &BenchMetric) -> Option<String> {
     let [ours, other] = pair.map(|name| row.results_for(name).and_then(|results| results.metric(metric.name)));
     let ratios = ours?.rounds.iter().zip(&other?.rounds).map(|(ours, other)| ours / other);
@@ -66,13 +67,13 @@ fn median_confidence_interval(sorted: &[f64]) -> Option<(f64, f64)> {
 
 #[cfg(test)]
 mod tests {
-    use super::{CaseResults, OTHER_BUILD, Report, THALWEG, write_section};
-    use crate::metrics::{ContestantResults, RoundMetrics, TIME_TO_FIRST_RESPONSE};
+    use super::{COMPARISON_BUILD, CaseResults, Report, THALWEG, write_section};
+    use crate::metrics::{BrokerResults, RoundMetrics, TIME_TO_FIRST_RESPONSE};
 
     /// Renders the comparison section for simulated startup times. In each round, this build takes `factor(round)`
     /// times as long as the other build. Both builds get slower every round, to simulate a host that slows down.
     fn render_simulated_comparison(rounds: u32, factor: impl Fn(u32) -> f64) -> String {
-        let [mut ours, mut other] = [THALWEG, OTHER_BUILD].map(ContestantResults::new);
+        let [mut ours, mut other] = [THALWEG, COMPARISON_BUILD].map(BrokerResults::new);
         for round in 1..=rounds {
             ours.add_round(RoundMetrics::default().with(TIME_TO_FIRST_RESPONSE, f64::from(round) * factor(round)));
             other.add_round(RoundMetrics::default().with(TIME_TO_FIRST_RESPONSE, f64::from(round)));
@@ -85,7 +86,7 @@ mod tests {
     }
 
     #[test]
-    fn build_is_reported_better_or_worse_only_when_enough_rounds_agree() {
+    fn difference_between_builds_is_reported_only_when_statistically_significant() {
         assert!(render_simulated_comparison(9, |_| 1.1).contains("| 1.10 (1.10-1.10) **worse** |"));
         assert!(render_simulated_comparison(9, |_| 0.9).contains("| 0.90 (0.90-0.90) better |"));
         assert!(

@@ -29,7 +29,7 @@ pub struct RunEnvironment {
     pub machine: String,
     /// The kernel release and architecture.
     pub kernel: String,
-    /// The file system that held all contestants' data.
+    /// The file system on which all brokers stored their data.
     pub file_system: String,
     /// The load average before the run started; 0.0 is an idle machine.
     pub load_before: f64,

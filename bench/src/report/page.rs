@@ -2,11 +2,11 @@
 //! range.
 
 use super::plot::Plot;
-use super::targets::{self, Bound, Target};
+use super::targets::{self, PerformanceTarget, TargetBound};
 use super::text::{format_number, format_series, metric_names_and_units};
 use super::{RESULTS_FILE_NAME, Report};
 use super::{build_comparison, summary};
-use crate::context::{CEILING, KAFKA};
+use crate::context::{KAFKA, REFERENCE_BROKER};
 use crate::metrics::CaseResults;
 use std::fmt::Write;
 
@@ -68,10 +68,10 @@ fn write_targets(run: &Report, out: &mut String) {
 
 /// Evaluates a performance target. Returns three strings for the page: the required bound, the measured value, and
 /// whether the target was met.
-fn evaluate_target(run: &Report, target: &Target) -> (String, String, &'static str) {
+fn evaluate_target(run: &Report, target: &PerformanceTarget) -> (String, String, &'static str) {
     let required = match target.bound {
-        Bound::AtLeast(bound) => format!("at least {bound}"),
-        Bound::AtMost(bound) => format!("at most {bound}"),
+        TargetBound::AtLeast(bound) => format!("at least {bound}"),
+        TargetBound::AtMost(bound) => format!("at most {bound}"),
     };
     match (target.value)(run).filter(|value| value.is_finite()) {
         Some(value) => (required, format_number(value), if target.is_met(value) { "met" } else { "**missed**" }),
@@ -86,10 +86,10 @@ fn write_case(run: &Report, row: &CaseResults, out: &mut String) {
         let _ = write!(head, " {} |", results.contestant);
     }
     let ours: Vec<&str> = row.contests.iter().map(|results| results.contestant.as_str()).collect();
-    let ours: Vec<&str> = ours.into_iter().filter(|name| *name != CEILING && *name != KAFKA).collect();
+    let ours: Vec<&str> = ours.into_iter().filter(|name| *name != REFERENCE_BROKER && *name != KAFKA).collect();
     let mut ratios = Vec::new();
     for name in &ours {
-        for other in [CEILING, KAFKA] {
+        for other in [REFERENCE_BROKER, KAFKA] {
             if row.results_for(other).is_some() {
                 let _ = write!(head, " {name} : {other} |");
                 ratios.push((*name, other));

@@ -1,9 +1,11 @@
-//! Handwritten SVG plots: grouped horizontal bars, with one color per contestant.
+//! Generates SVG plots without a plotting library. Each plot has grouped horizontal bars, with one color per broker.
 
 use super::Report;
 use super::text::format_number;
-use crate::context::{CEILING, KAFKA, THALWEG, THALWEG_PAGECACHE};
-use crate::metrics::{BYTE_RATE, BenchMetric, CPU_BYTES, CPU_REQUEST, P50, REQUEST_RATE, TIME_TO_FIRST_RESPONSE};
+use crate::context::{KAFKA, REFERENCE_BROKER, THALWEG, THALWEG_PAGECACHE};
+use crate::metrics::{
+    BYTE_RATE, BenchMetric, CPU_BYTES, CPU_REQUEST, LATENCY_P50, REQUEST_RATE, TIME_TO_FIRST_RESPONSE,
+};
 use std::fmt::Write;
 
 /// A plot file that accompanies the page.
@@ -27,14 +29,14 @@ struct BarChart {
 }
 
 const COLORS: [(&str, &str); 4] =
-    [(CEILING, "#9a9a9a"), (THALWEG, "#1768ac"), (THALWEG_PAGECACHE, "#76b5e8"), (KAFKA, "#e07a1f")];
+    [(REFERENCE_BROKER, "#9a9a9a"), (THALWEG, "#1768ac"), (THALWEG_PAGECACHE, "#76b5e8"), (KAFKA, "#e07a1f")];
 const LABEL_WIDTH: f64 = 210.0;
 const MAX_BAR_LENGTH: f64 = 520.0;
 const VALUE_LABEL_WIDTH: f64 = 110.0;
 const BAR_HEIGHT: f64 = 13.0;
 const HEADER_HEIGHT: f64 = 56.0;
 
-const STREAMING_CASES: [&str; 9] = [
+const THROUGHPUT_CASES: [&str; 9] = [
     "ingest-64k",
     "ingest-1k",
     "many-producers",
@@ -45,7 +47,7 @@ const STREAMING_CASES: [&str; 9] = [
     "tail-fetch-1m-2",
     "tail-fetch-1m-10",
 ];
-const RPC_CASES: [&str; 4] = ["rpc-1", "rpc-100", "rpc-1000", "rpc-5000"];
+const SMALL_REQUEST_CASES: [&str; 4] = ["rpc-1", "rpc-100", "rpc-1000", "rpc-5000"];
 const PARTITION_CASES: [&str; 5] =
     ["partitions-1", "partitions-100", "partitions-1000", "partitions-5000", "partitions-10000"];
 const LATENCY_CASES: [&str; 9] = [
@@ -60,14 +62,14 @@ const LATENCY_CASES: [&str; 9] = [
     "rpc-100",
 ];
 const STARTUP_CASES: [&str; 3] = ["start-empty", "start-10000", "start-kill-9"];
-const DURABLE_CASES: [&str; 3] = ["durable-depth-1", "durable-depth-64", "durable-16-connections"];
+const FSYNC_CASES: [&str; 3] = ["durable-depth-1", "durable-depth-64", "durable-16-connections"];
 
 /// Returns every plot for which the run has data.
 pub fn render_all(run: &Report) -> Vec<Plot> {
-    let requests = [&PARTITION_CASES[..], &RPC_CASES[..]].concat();
+    let requests = [&PARTITION_CASES[..], &SMALL_REQUEST_CASES[..]].concat();
     let plots = [
-        BarChart::from_report(run, "rate.svg", "Throughput, best round", false, &STREAMING_CASES, BYTE_RATE),
-        BarChart::from_report(run, "cpu-per-gb.svg", "CPU time per GB, best round", true, &STREAMING_CASES, CPU_BYTES),
+        BarChart::from_report(run, "rate.svg", "Throughput, best round", false, &THROUGHPUT_CASES, BYTE_RATE),
+        BarChart::from_report(run, "cpu-per-gb.svg", "CPU time per GB, best round", true, &THROUGHPUT_CASES, CPU_BYTES),
         BarChart::from_report(
             run,
             "cpu-per-request.svg",
@@ -81,7 +83,7 @@ pub fn render_all(run: &Report) -> Vec<Plot> {
             "durable.svg",
             "1 KiB batches synced to disk before the response, best round",
             true,
-            &DURABLE_CASES,
+            &FSYNC_CASES,
             REQUEST_RATE,
         ),
         BarChart::from_report(
@@ -90,7 +92,7 @@ pub fn render_all(run: &Report) -> Vec<Plot> {
             "Median latency to the response or the consumer, best round",
             true,
             &LATENCY_CASES,
-            P50,
+            LATENCY_P50,
         ),
         BarChart::from_report(
             run,
@@ -192,7 +194,7 @@ mod tests {
     use super::{BarChart, MAX_BAR_LENGTH};
 
     #[test]
-    fn largest_bar_has_full_length_and_none_is_negative() {
+    fn longest_bar_fills_chart_and_no_bar_has_negative_length() {
         let groups = vec![("a".to_owned(), vec![("ceiling".to_owned(), 0.5), ("kafka".to_owned(), 2_000.0)])];
         for logarithmic in [true, false] {
             let bars = BarChart { file: "x.svg", title: "X", unit: "us", logarithmic, groups: groups.clone() };

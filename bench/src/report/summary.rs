@@ -3,18 +3,18 @@
 
 use super::Report;
 use super::text::format_number;
-use crate::context::{CEILING, KAFKA, THALWEG, THALWEG_PAGECACHE};
+use crate::context::{KAFKA, REFERENCE_BROKER, THALWEG, THALWEG_PAGECACHE};
 use crate::metrics::{
-    ACK_GAP_AS_FOLLOWER, ACK_GAP_AS_LEADER, AUTHORIZE_TIME, AUTHORIZE_TIME_MANY_ACLS, BYTE_RATE, BenchMetric,
-    CATCH_UP_RATE, COMMIT_RATE, COMPACTION_CPU, COMPACTION_TIME, CPU_BYTES, CPU_RECORDS, CPU_REQUEST, CaseResults,
-    FRANZ_GO_FETCH_COUNT, HANDSHAKE_RATE, IDLE_CPU_USAGE, JAVA_FETCH_COUNT, MEMORY_PER_CONNECTION, OFFSETS_LOAD_TIME,
-    P50, P99_UNDER_LOAD, RDKAFKA_FETCH_DEVIATION, RDKAFKA_PRODUCE_DEVIATION, RECORD_RATE, REPLICA_SYNC_TIME_1X_REMOTE,
-    REPLICA_SYNC_TIME_20X_REMOTE, REQUEST_RATE, RESIDENT_MEMORY, SLOWEST_PRODUCE, SPACE_RECLAIM_TIME, START_CPU,
-    TIME_TO_FIRST_RESPONSE, TOPIC_CREATION_TIME,
+    ACK_GAP_ON_FOLLOWER_FAILURE, ACK_GAP_ON_LEADER_FAILURE, AUTHORIZE_TIME, AUTHORIZE_TIME_MANY_ACLS, BYTE_RATE,
+    BenchMetric, CATCH_UP_RATE, COMMIT_RATE, COMPACTION_CPU, COMPACTION_TIME, CPU_BYTES, CPU_RECORDS, CPU_REQUEST,
+    CaseResults, FRANZ_GO_FETCH_COUNT, HANDSHAKE_RATE, IDLE_CPU_USAGE, JAVA_FETCH_COUNT, LATENCY_P50,
+    MEMORY_PER_CONNECTION, OFFSETS_LOAD_TIME, P99_UNDER_LOAD, RDKAFKA_FETCH_QUOTA_DELTA, RDKAFKA_PRODUCE_QUOTA_DELTA,
+    RECORD_RATE, REPLICA_SYNC_TIME_1X_REMOTE, REPLICA_SYNC_TIME_20X_REMOTE, REQUEST_RATE, RESIDENT_MEMORY,
+    SLOWEST_PRODUCE, SPACE_RECLAIM_TIME, START_CPU, TIME_TO_FIRST_RESPONSE, TOPIC_CREATION_TIME,
 };
 use std::fmt::Write;
 
-/// Each workload's headline metric and a second one, usually its cost.
+/// The two metrics that the summary table shows for each workload: its main metric and, usually, a cost metric.
 const HEADLINE_METRICS: &[(&str, BenchMetric, BenchMetric)] = &[
     ("ingest-64k", BYTE_RATE, CPU_BYTES),
     ("ingest-1k", REQUEST_RATE, CPU_REQUEST),
@@ -22,8 +22,8 @@ const HEADLINE_METRICS: &[(&str, BenchMetric, BenchMetric)] = &[
     ("client-100B", RECORD_RATE, CPU_RECORDS),
     ("durable", REQUEST_RATE, CPU_REQUEST),
     ("tail-fetch", BYTE_RATE, CPU_BYTES),
-    ("cold-beside-hot", P50, CPU_REQUEST),
-    ("end-to-end", P50, CPU_REQUEST),
+    ("cold-beside-hot", LATENCY_P50, CPU_REQUEST),
+    ("end-to-end", LATENCY_P50, CPU_REQUEST),
     ("rpc", REQUEST_RATE, CPU_REQUEST),
     ("tiers", BYTE_RATE, RESIDENT_MEMORY),
     ("tiers-replica", REPLICA_SYNC_TIME_20X_REMOTE, REPLICA_SYNC_TIME_1X_REMOTE),
@@ -31,7 +31,7 @@ const HEADLINE_METRICS: &[(&str, BenchMetric, BenchMetric)] = &[
     ("tls-idle", MEMORY_PER_CONNECTION, MEMORY_PER_CONNECTION),
     ("tls-handshakes", P99_UNDER_LOAD, HANDSHAKE_RATE),
     ("acls", AUTHORIZE_TIME_MANY_ACLS, AUTHORIZE_TIME),
-    ("quotas", RDKAFKA_FETCH_DEVIATION, RDKAFKA_PRODUCE_DEVIATION),
+    ("quotas", RDKAFKA_FETCH_QUOTA_DELTA, RDKAFKA_PRODUCE_QUOTA_DELTA),
     ("groups", COMMIT_RATE, CPU_REQUEST),
     ("offsets", OFFSETS_LOAD_TIME, RESIDENT_MEMORY),
     ("shares", RECORD_RATE, CPU_RECORDS),
@@ -42,7 +42,7 @@ const HEADLINE_METRICS: &[(&str, BenchMetric, BenchMetric)] = &[
     ("compaction", COMPACTION_TIME, COMPACTION_CPU),
     ("partitions", REQUEST_RATE, CPU_REQUEST),
     ("start", TIME_TO_FIRST_RESPONSE, START_CPU),
-    ("cluster-failover", ACK_GAP_AS_LEADER, ACK_GAP_AS_FOLLOWER),
+    ("cluster-failover", ACK_GAP_ON_LEADER_FAILURE, ACK_GAP_ON_FOLLOWER_FAILURE),
     ("cluster-controller", TOPIC_CREATION_TIME, SLOWEST_PRODUCE),
     ("cluster-ingest", BYTE_RATE, CPU_BYTES),
     ("cluster-catch-up", CATCH_UP_RATE, P99_UNDER_LOAD),
@@ -76,7 +76,7 @@ pub fn write_section(run: &Report, out: &mut String) {
             metric.name,
             metric.unit
         );
-        let ratios = |metric| [CEILING, KAFKA].map(|other| format_ratio(row, ours, metric, other)).join(" | ");
+        let ratios = |metric| [REFERENCE_BROKER, KAFKA].map(|other| format_ratio(row, ours, metric, other)).join(" | ");
         let _ = write!(out, " {} | {} | {} |", ratios(metric), cost.name, ratios(cost));
         // Results from earlier versions have no duration.
         let elapsed = if row.seconds > 0.0 { format!("{:.0} s", row.seconds) } else { "-".to_owned() };
@@ -104,13 +104,13 @@ mod tests {
 
     #[test]
     fn every_workload_has_headline_metrics_for_summary_table() {
-        for entry in crate::workloads::all() {
+        for entry in crate::workloads::all_cases() {
             assert!(HEADLINE_METRICS.iter().any(|(workload, ..)| *workload == entry.workload), "{}", entry.workload);
         }
     }
 
     #[test]
-    fn summary_row_has_ratios_to_ceiling_and_kafka() {
+    fn summary_row_compares_thalweg_with_reference_broker_and_kafka() {
         let measure = |rate, cpu| RoundMetrics::default().with(BYTE_RATE, rate).with(CPU_BYTES, cpu);
         let round =
             [("ceiling", measure(500.0, 0.5)), ("thalweg", measure(400.0, 1.0)), ("kafka", measure(100.0, 4.0))];

@@ -1,10 +1,11 @@
-//! Formats a case for the terminal: each contestant's median, best and range, and the ratios of the best rounds.
+//! Formats a benchmark case for the terminal: each broker's median, best value and range, and the ratios between the
+//! brokers' best rounds.
 
-use crate::context::{CEILING, KAFKA};
+use crate::context::{KAFKA, REFERENCE_BROKER};
 use crate::metrics::{CaseResults, MetricSeries};
 
 /// Prints one case.
-pub fn print(row: &CaseResults) {
+pub fn print_case_results(row: &CaseResults) {
     println!("  {} [{}]", row.load, row.promise);
     for (name, unit) in metric_names_and_units(row) {
         for results in &row.contests {
@@ -41,7 +42,9 @@ pub fn format_series(series: &MetricSeries) -> String {
 
 fn format_ratios(row: &CaseResults, contestant: &str, metric: &str) -> String {
     let mut text = String::new();
-    for other in [CEILING, KAFKA].into_iter().filter(|other| *other != contestant && contestant != CEILING) {
+    for other in
+        [REFERENCE_BROKER, KAFKA].into_iter().filter(|other| *other != contestant && contestant != REFERENCE_BROKER)
+    {
         if let (Some(this), Some(that)) = (row.best_value(contestant, metric), row.best_value(other, metric))
             && that > 0.0
         {

@@ -6,27 +6,27 @@ use super::Writer;
 const CLIENT_ID: &str = "bench";
 
 /// An API key and the version to send: non-flexible, and supported by both Kafka 4.4 and Thalweg.
-struct Api(i16, i16);
+struct ApiKeyAndVersion(i16, i16);
 
-const PRODUCE: Api = Api(0, 7);
-const FETCH: Api = Api(1, 11);
-const METADATA: Api = Api(3, 4);
-const OFFSET_COMMIT: Api = Api(8, 5);
-const OFFSET_FETCH: Api = Api(9, 5);
-const FIND_COORDINATOR: Api = Api(10, 1);
-const JOIN_GROUP: Api = Api(11, 3);
-const HEARTBEAT: Api = Api(12, 2);
-const LEAVE_GROUP: Api = Api(13, 1);
-const SYNC_GROUP: Api = Api(14, 2);
-const CREATE_TOPICS: Api = Api(19, 4);
-const DELETE_TOPICS: Api = Api(20, 3);
-const CREATE_PARTITIONS: Api = Api(37, 1);
-/// DescribeQuorum v0. Unlike the other [`Api`] constants, this is a flexible version, because DescribeQuorum has no
+const PRODUCE: ApiKeyAndVersion = ApiKeyAndVersion(0, 7);
+const FETCH: ApiKeyAndVersion = ApiKeyAndVersion(1, 11);
+const METADATA: ApiKeyAndVersion = ApiKeyAndVersion(3, 4);
+const OFFSET_COMMIT: ApiKeyAndVersion = ApiKeyAndVersion(8, 5);
+const OFFSET_FETCH: ApiKeyAndVersion = ApiKeyAndVersion(9, 5);
+const FIND_COORDINATOR: ApiKeyAndVersion = ApiKeyAndVersion(10, 1);
+const JOIN_GROUP: ApiKeyAndVersion = ApiKeyAndVersion(11, 3);
+const HEARTBEAT: ApiKeyAndVersion = ApiKeyAndVersion(12, 2);
+const LEAVE_GROUP: ApiKeyAndVersion = ApiKeyAndVersion(13, 1);
+const SYNC_GROUP: ApiKeyAndVersion = ApiKeyAndVersion(14, 2);
+const CREATE_TOPICS: ApiKeyAndVersion = ApiKeyAndVersion(19, 4);
+const DELETE_TOPICS: ApiKeyAndVersion = ApiKeyAndVersion(20, 3);
+const CREATE_PARTITIONS: ApiKeyAndVersion = ApiKeyAndVersion(37, 1);
+/// DescribeQuorum v0. Unlike the other [`ApiKeyAndVersion`] constants, this is a flexible version, because DescribeQuorum has no
 /// non-flexible version.
-const DESCRIBE_QUORUM: Api = Api(55, 0);
+const DESCRIBE_QUORUM: ApiKeyAndVersion = ApiKeyAndVersion(55, 0);
 
 /// Encodes a request with correlation ID 0, which the sender overwrites.
-fn encode_request(api: &Api, body: impl FnOnce(&mut Writer)) -> Vec<u8> {
+fn encode_request(api: &ApiKeyAndVersion, body: impl FnOnce(&mut Writer)) -> Vec<u8> {
     let mut out = Writer(vec![0; 4]);
     out.i16(api.0).i16(api.1).i32(0).string(CLIENT_ID);
     body(&mut out);
@@ -34,7 +34,12 @@ fn encode_request(api: &Api, body: impl FnOnce(&mut Writer)) -> Vec<u8> {
 }
 
 /// Encodes a Produce v7 with one batch for each of these partitions.
-pub fn produce(topic: &str, acks: i16, partitions: impl ExactSizeIterator<Item = i32>, batch: &[u8]) -> Vec<u8> {
+pub fn produce_request(
+    topic: &str,
+    acks: i16,
+    partitions: impl ExactSizeIterator<Item = i32>,
+    batch: &[u8],
+) -> Vec<u8> {
     encode_request(&PRODUCE, |out| {
         out.null_string().i16(acks).i32(30_000).array_length(1).string(topic).array_length(partitions.len());
         for partition in partitions {
@@ -44,7 +49,7 @@ pub fn produce(topic: &str, acks: i16, partitions: impl ExactSizeIterator<Item =
 }
 
 /// Encodes a sessionless Fetch v11 for one partition, which waits up to 500 ms for the first byte.
-pub fn fetch(topic: &str, partition: i32, offset: i64, max_bytes: i32) -> Vec<u8> {
+pub fn fetch_request(topic: &str, partition: i32, offset: i64, max_bytes: i32) -> Vec<u8> {
     encode_request(&FETCH, |out| {
         out.i32(-1).i32(500).i32(1).i32(max_bytes).i8(0).i32(0).i32(-1);
         out.array_length(1).string(topic).array_length(1);
@@ -55,7 +60,7 @@ pub fn fetch(topic: &str, partition: i32, offset: i64, max_bytes: i32) -> Vec<u8
 
 /// Encodes a Metadata v4 for these topics, without auto-creation. With no topics, it is the smallest request that
 /// clients routinely send.
-pub fn metadata(topics: &[&str]) -> Vec<u8> {
+pub fn metadata_request(topics: &[&str]) -> Vec<u8> {
     encode_request(&METADATA, |out| {
         out.array_length(topics.len());
         topics.iter().for_each(|topic| {
@@ -118,7 +123,7 @@ pub fn sync_group(group: &str, generation: i32, member: &str, assignments: &[(St
 }
 
 /// Encodes a Heartbeat v2.
-pub fn heartbeat(group: &str, generation: i32, member: &str) -> Vec<u8> {
+pub fn heartbeat_request(group: &str, generation: i32, member: &str) -> Vec<u8> {
     encode_request(&HEARTBEAT, |out| {
         out.string(group).i32(generation).string(member);
     })
@@ -126,11 +131,11 @@ pub fn heartbeat(group: &str, generation: i32, member: &str) -> Vec<u8> {
 
 /// Encodes an OffsetCommit v5 for a topic's first partition.
 pub fn offset_commit(group: &str, generation: i32, member: &str, topic: &str, offset: i64) -> Vec<u8> {
-    offset_commit_all(group, generation, member, topic, 1, offset)
+    offset_commit_request(group, generation, member, topic, 1, offset)
 }
 
 /// Encodes an OffsetCommit v5 with the same offset for each of a topic's partitions.
-pub fn offset_commit_all(
+pub fn offset_commit_request(
     group: &str,
     generation: i32,
     member: &str,
@@ -173,11 +178,11 @@ pub fn leave_group(group: &str, member: &str) -> Vec<u8> {
 
 #[cfg(test)]
 mod tests {
-    use super::{fetch, metadata, produce};
+    use super::{fetch_request, metadata_request, produce_request};
 
     #[test]
     fn a_request_starts_with_its_size() {
-        for bytes in [produce("t", 1, 0..3, b"batch"), fetch("t", 0, 0, 100), metadata(&[])] {
+        for bytes in [produce_request("t", 1, 0..3, b"batch"), fetch_request("t", 0, 0, 100), metadata_request(&[])] {
             let size = u32::from_be_bytes([bytes[0], bytes[1], bytes[2], bytes[3]]);
             assert_eq!(size as usize, bytes.len() - 4);
         }

@@ -3,10 +3,10 @@
 
 use super::WorkloadCase;
 use crate::context::{BenchContext, THALWEG};
-use crate::metrics::{AUTHORIZE_TIME, AUTHORIZE_TIME_MANY_ACLS, CaseResults, ContestantResults, RoundMetrics};
-use crate::rounds::BenchCase;
+use crate::metrics::{AUTHORIZE_TIME, AUTHORIZE_TIME_MANY_ACLS, BrokerResults, CaseResults, RoundMetrics};
+use crate::rounds::CaseDescription;
 use authorizer::{
-    Acl, Action, Authorizer, Operation, Pattern, Permission, Principal, Resource, ResourceType, SuperUsers,
+    Acl, Action, Authorizer, Operation, PatternType, Permission, Principal, Resource, ResourceType, SuperUsers,
 };
 use conformance::error::{TestError, ensure};
 use conformance::process::now;
@@ -18,7 +18,7 @@ const FEW_ACLS: usize = 10;
 const MANY_ACLS: usize = 10_000;
 const ITERATIONS: u32 = 1_000_000;
 
-pub(super) fn entries() -> Vec<WorkloadCase> {
+pub(super) fn workload_cases() -> Vec<WorkloadCase> {
     vec![WorkloadCase::new("acls", format!("acls-{MANY_ACLS}"), run_case)]
 }
 
@@ -27,8 +27,8 @@ pub(super) fn entries() -> Vec<WorkloadCase> {
 fn build_authorizer(count: usize) -> Authorizer {
     let acl = |at: usize| {
         let (name, pattern) = match at % 2 {
-            0 => (format!("team-{}.topic-{at}", at % 97), Pattern::Literal),
-            _ => (format!("team-{}", at % 97), Pattern::Prefixed),
+            0 => (format!("team-{}.topic-{at}", at % 97), PatternType::Literal),
+            _ => (format!("team-{}", at % 97), PatternType::Prefixed),
         };
         Arc::new(Acl {
             resource_type: ResourceType::Topic,
@@ -66,16 +66,16 @@ fn time_authorize_ns(authorizer: &Authorizer) -> Result<f64, TestError> {
 
 fn run_case(lab: &BenchContext<'_>) -> Result<CaseResults, TestError> {
     let (few, many) = (build_authorizer(FEW_ACLS), build_authorizer(MANY_ACLS));
-    let mut results = ContestantResults::new(THALWEG);
+    let mut results = BrokerResults::new(THALWEG);
     for _ in 0..lab.options.rounds {
         let measure = RoundMetrics::default().with(AUTHORIZE_TIME, time_authorize_ns(&few)?);
         results.add_round(measure.with(AUTHORIZE_TIME_MANY_ACLS, time_authorize_ns(&many)?));
     }
-    let case = BenchCase {
+    let case = CaseDescription {
         workload: "acls",
         name: format!("acls-{MANY_ACLS}"),
         load: format!("authorizer checks of allowed writes and reads, with {FEW_ACLS} ACLs and with {MANY_ACLS}"),
-        guarantee: "none: nothing is written",
+        durability_description: "none: nothing is written",
     };
     Ok(case.into_case_results(vec![results]))
 }

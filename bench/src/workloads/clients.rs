@@ -2,32 +2,36 @@
 
 use super::{PAGE_CACHE, WorkloadCase};
 use crate::admin;
-use crate::ceiling::{CeilingConfig, DiskMode, IoModel};
-use crate::context::{BenchContext, BrokerUnderTest, CEILING, DurabilityModes};
+use crate::context::{BenchContext, BrokerUnderTest, DurabilityModes, REFERENCE_BROKER};
 use crate::load::consume::{ExpectedLog, verify_partition};
 use crate::load::rdkafka;
 use crate::metrics::{BYTE_RATE, CPU_RECORDS, RECORD_RATE, RESIDENT_MEMORY, RoundMetrics};
+use crate::reference_broker::{DiskMode, IoModel, ReferenceBrokerConfig};
 use crate::resource_usage;
-use crate::rounds::{BenchCase, Round, run_interleaved};
+use crate::rounds::{CaseDescription, Round, run_timed_rounds};
 use conformance::error::TestError;
 
 /// The record size in bytes.
 const RECORD_BYTES: usize = 100;
-/// A ceiling that discards batches, so that the client itself is measured rather than the disk.
-const NULL_BROKER: CeilingConfig = CeilingConfig { io_model: IoModel::Threads, disk: DiskMode::Discard };
+/// Configures the minimal reference broker to discard batches, so that the client is measured rather than the disk.
+const NULL_BROKER: ReferenceBrokerConfig =
+    ReferenceBrokerConfig { io_model: IoModel::Threads, disk: DiskMode::Discard };
 
-pub(super) fn entries() -> Vec<WorkloadCase> {
+pub(super) fn workload_cases() -> Vec<WorkloadCase> {
     vec![WorkloadCase::new("client-100B", "client-100B", |lab| {
-        let case = BenchCase {
+        let case = CaseDescription {
             workload: "client-100B",
             name: "client-100B".to_owned(),
             load: "librdkafka (C API), records of 100 B to one partition, linger 5 ms; the ceiling is a null broker"
                 .to_owned(),
-            guarantee: PAGE_CACHE,
+            durability_description: PAGE_CACHE,
         };
-        run_interleaved(lab.options, case, &lab.contestants(NULL_BROKER, DurabilityModes::Default)?, |on, at| {
-            run_round(lab, on, at)
-        })
+        run_timed_rounds(
+            lab.options,
+            case,
+            &lab.brokers_with_reference(NULL_BROKER, DurabilityModes::Default)?,
+            |on, at| run_round(lab, on, at),
+        )
     })]
 }
 
@@ -37,7 +41,7 @@ fn run_round(lab: &BenchContext<'_>, on: &BrokerUnderTest, round: Round) -> Resu
     let cpu = on.cpu_seconds()?;
     let results = rdkafka::produce(&on.address, &topic, RECORD_BYTES, 1, lab.options.time)?;
     let cpu = on.cpu_seconds()? - cpu;
-    if round.should_verify && on.name != CEILING {
+    if round.should_verify && on.name != REFERENCE_BROKER {
         let expected = ExpectedLog { crc: None, batches: None, records: 1 + results.records as i64 };
         verify_partition(&on.address, &topic, 0, &expected)?;
     }

@@ -12,7 +12,7 @@ use crate::metrics::{
     SPACE_RECLAIM_TIME,
 };
 use crate::resource_usage;
-use crate::rounds::{BenchCase, BenchContestant, run_alternating, run_interleaved};
+use crate::rounds::{CaseDescription, SystemUnderTest, run_timed_rounds, run_untimed_rounds};
 use crate::wire::{batch, requests};
 use conformance::error::{ErrorContext, TestError, ensure};
 use conformance::process::{CLIENT_DEADLINE, now, poll_until};
@@ -21,26 +21,29 @@ use conformance::table_peer::TablePeer;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// The topic that stays while another one is deleted.
-const OTHER_TOPIC: &str = "beside-deletion";
+/// A second topic, which is kept while the topic under test is deleted.
+const SURVIVING_TOPIC: &str = "beside-deletion";
 /// The paused consumer's fetch size. It exceeds the socket buffer, so the node is stuck in the middle of the response.
 const PAUSED_FETCH_BYTES: i32 = 32 << 20;
 /// A consumer's fetches are counted for this long after the deletion.
 const FETCH_COUNT_WINDOW: Duration = Duration::from_secs(3);
 /// The client libraries whose consumers are tested, each paired with the metric that reports its fetch count.
-const CONSUMERS: [(&str, BenchMetric); 2] = [("java", JAVA_FETCH_COUNT), ("go", FRANZ_GO_FETCH_COUNT)];
+const FETCH_METRIC_BY_CLIENT: [(&str, BenchMetric); 2] = [("java", JAVA_FETCH_COUNT), ("go", FRANZ_GO_FETCH_COUNT)];
 
-pub(super) fn entries() -> Vec<WorkloadCase> {
-    let consumers = [("deletion-fetches", OTHER_TOPIC), ("deletion-only-topic", "")];
+pub(super) fn workload_cases() -> Vec<WorkloadCase> {
+    let consumers = [("deletion-fetches", SURVIVING_TOPIC), ("deletion-only-topic", "")];
     let consumers = consumers
-        .map(|(name, other)| WorkloadCase::new("deletion", name, move |lab| run_fetches_case(lab, name, other)));
-    [WorkloadCase::new("deletion-space", "deletion-space", run_space_case)].into_iter().chain(consumers).collect()
+        .map(|(name, other)| WorkloadCase::new("deletion", name, move |lab| run_fetch_count_case(lab, name, other)));
+    [WorkloadCase::new("deletion-space", "deletion-space", run_space_reclaim_case)]
+        .into_iter()
+        .chain(consumers)
+        .collect()
 }
 
-fn run_space_case(lab: &BenchContext<'_>) -> Result<CaseResults, TestError> {
-    let contestants = lab.nodes(DurabilityModes::Default)?;
-    contestants.iter().try_for_each(|on| admin::create_topic(&on.address, OTHER_TOPIC, 1, on.fsync_configs))?;
-    let case = BenchCase {
+fn run_space_reclaim_case(lab: &BenchContext<'_>) -> Result<CaseResults, TestError> {
+    let contestants = lab.brokers_under_test(DurabilityModes::Default)?;
+    contestants.iter().try_for_each(|on| admin::create_topic(&on.address, SURVIVING_TOPIC, 1, on.fsync_configs))?;
+    let case = CaseDescription {
         workload: "deletion-space",
         name: "deletion-space".to_owned(),
         load: format!(
@@ -48,9 +51,9 @@ fn run_space_case(lab: &BenchContext<'_>) -> Result<CaseResults, TestError> {
              producer writes to another topic. The space counts as free once the file system has reclaimed 90% of it",
             lab.options.bytes_max() as f64 / 1e9
         ),
-        guarantee: "file.delete.delay.ms=0; the producer's acks=all writes are on disk before the response (Kafka: flush.messages=1)",
+        durability_description: "file.delete.delay.ms=0; the producer's acks=all writes are on disk before the response (Kafka: flush.messages=1)",
     };
-    run_interleaved(lab.options, case, &contestants, |on, at| {
+    run_timed_rounds(lab.options, case, &contestants, |on, at| {
         measure_space_reclaim(lab, on, &format!("deletion-{}", at.number))
     })
 }
@@ -64,11 +67,11 @@ fn measure_space_reclaim(lab: &BenchContext<'_>, on: &BrokerUnderTest, topic: &s
     // Sync first, because data that is only in the page cache has no disk blocks for the deletion to free.
     lab.sync_disk()?;
     let mut paused = Connection::open(&on.address)?;
-    paused.send(&mut requests::fetch(topic, 0, 0, PAUSED_FETCH_BYTES))?;
+    paused.send(&mut requests::fetch_request(topic, 0, 0, PAUSED_FETCH_BYTES))?;
     paused.read_first_byte()?;
     let target_free_bytes = free_bytes(lab)? + written / 10 * 9;
     let (elapsed, mut meanwhile) =
-        with_background_load(&on.address, &[single_record_produce_request(OTHER_TOPIC)], || {
+        with_background_load(&on.address, &[single_record_produce_request(SURVIVING_TOPIC)], || {
             let started = now();
             admin::delete_topic(&on.address, topic)?;
             let is_free = || Ok((free_bytes(lab)? >= target_free_bytes).then_some(()));
@@ -93,40 +96,41 @@ struct FetchCountingNode {
     proxy: Proxy,
 }
 
-impl BenchContestant for FetchCountingNode {
+impl SystemUnderTest for FetchCountingNode {
     fn name(&self) -> &'static str {
         self.node.name
     }
 }
 
-/// Measures fetches after a deletion. `other` is another topic that the consumers read, or empty.
-fn run_fetches_case(lab: &BenchContext<'_>, case: &str, other: &str) -> Result<CaseResults, TestError> {
+/// Measures how many Fetch requests consumers send after their topic is deleted. `other` names a second topic that they
+/// also read, or is empty if there is none.
+fn run_fetch_count_case(lab: &BenchContext<'_>, case: &str, other: &str) -> Result<CaseResults, TestError> {
     let start = |name| {
         let port = lab.scenario_context.reserve_port();
-        let plan = lab.launch_plan(name)?.with_config("auto.create.topics.enable", "false").behind_proxy(port);
+        let plan = lab.launch_config(name)?.with_config("auto.create.topics.enable", "false").behind_proxy(port);
         let proxy = Proxy::start(port, &plan.address(), ProxyFault::NoFault)?;
         let node = lab.start_dedicated_node(name, &plan)?;
-        admin::create_empty(&node.address, OTHER_TOPIC, 1, &[])?;
+        admin::create_empty(&node.address, SURVIVING_TOPIC, 1, &[])?;
         Ok(Rc::new(FetchCountingNode { node, proxy }))
     };
     let nodes =
-        lab.contestant_names(DurabilityModes::Default).into_iter().map(start).collect::<Result<Vec<_>, TestError>>()?;
+        lab.broker_names(DurabilityModes::Default).into_iter().map(start).collect::<Result<Vec<_>, TestError>>()?;
     let deleted = if other.is_empty() { "its only topic" } else { "one of its two topics" };
-    let bench_case = BenchCase {
+    let bench_case = CaseDescription {
         workload: "deletion",
         name: case.to_owned(),
         load: format!(
             "the Fetch requests of a consumer that keeps polling for {FETCH_COUNT_WINDOW:?} after {deleted} was deleted; fetch.max.wait.ms is 50"
         ),
-        guarantee: "auto.create.topics.enable=false",
+        durability_description: "auto.create.topics.enable=false",
     };
     let round = |on: &FetchCountingNode, number| {
-        CONSUMERS.into_iter().try_fold(RoundMetrics::default(), |measure, (family, metric)| {
+        FETCH_METRIC_BY_CLIENT.into_iter().try_fold(RoundMetrics::default(), |measure, (family, metric)| {
             Ok(measure
                 .with(metric, count_fetches(lab, on, family, [&format!("deleted-{family}-{number}"), other])? as f64))
         })
     };
-    run_alternating(bench_case, &nodes, |_| lab.options.rounds, round)
+    run_untimed_rounds(bench_case, &nodes, |_| lab.options.rounds, round)
 }
 
 /// Counts the Fetch requests that a consumer sends after `topic` is deleted. `family` selects the client library. The

@@ -10,18 +10,18 @@ use crate::load::background_clients::{BackgroundRequest, single_record_produce_r
 use crate::load::failover::Producer;
 use crate::load::replicas;
 use crate::metrics::{
-    ACK_GAP_AS_FOLLOWER, ACK_GAP_AS_LEADER, CaseResults, FAILED_RECORDS, RoundMetrics, SLOWEST_FETCH, SLOWEST_PRODUCE,
-    TOPIC_CREATION_TIME,
+    ACK_GAP_ON_FOLLOWER_FAILURE, ACK_GAP_ON_LEADER_FAILURE, CaseResults, FAILED_RECORDS, RoundMetrics, SLOWEST_FETCH,
+    SLOWEST_PRODUCE, TOPIC_CREATION_TIME,
 };
-use crate::rounds::{BenchCase, run_alternating};
+use crate::rounds::{CaseDescription, run_untimed_rounds};
 use crate::wire::requests;
 use conformance::error::TestError;
 use conformance::process::{CLIENT_DEADLINE, now, poll_until};
 use std::collections::BTreeMap;
 
 const PARTITIONS: i32 = 6;
-/// How many times a Thalweg node is killed for each round requested on the command line. Kafka is not killed this
-/// often, because one failover round takes it 30 seconds.
+/// The factor by which the requested number of rounds is multiplied when Thalweg nodes are killed. It does not apply to
+/// Kafka, for which one failover round takes 30 seconds.
 const KILLS_PER_ROUND: usize = 6;
 /// The timeout for a request in flight to an unresponsive host. librdkafka's default is a minute.
 const SHORT_SOCKET_TIMEOUT: &str = "socket.timeout.ms=1000";
@@ -34,7 +34,7 @@ enum FailoverFault {
     NetworkPartition,
 }
 
-pub(super) fn entries() -> Vec<WorkloadCase> {
+pub(super) fn workload_cases() -> Vec<WorkloadCase> {
     let entry = |name: &'static str, fault| {
         WorkloadCase::new("cluster-failover", name, move |lab| run_failover_case(lab, name, fault))
     };
@@ -55,8 +55,8 @@ fn run_failover_case(lab: &BenchContext<'_>, name: &str, fault: FailoverFault) -
     let configs = if fault == FailoverFault::NetworkPartition { &[SHORT_SOCKET_TIMEOUT][..] } else { &[] };
     let mut producers = BTreeMap::new();
     for on in &clusters {
-        replicas::create_replicated(&on.bootstrap(), name, PARTITIONS, MIN_ISR_CONFIGS)?;
-        producers.insert(on.name, Producer::start(&on.bootstrap(), name, PARTITIONS, configs)?);
+        replicas::create_replicated_topic(&on.bootstrap_servers(), name, PARTITIONS, MIN_ISR_CONFIGS)?;
+        producers.insert(on.name, Producer::start(&on.bootstrap_servers(), name, PARTITIONS, configs)?);
     }
     let fault_description = match fault {
         FailoverFault::Kill => "gets SIGKILL".to_owned(),
@@ -65,7 +65,7 @@ fn run_failover_case(lab: &BenchContext<'_>, name: &str, fault: FailoverFault) -
             format!("is partitioned from the network; the producer has {SHORT_SOCKET_TIMEOUT}")
         }
     };
-    let case = BenchCase {
+    let case = CaseDescription {
         workload: "cluster-failover",
         name: name.to_owned(),
         load: format!(
@@ -73,11 +73,11 @@ fn run_failover_case(lab: &BenchContext<'_>, name: &str, fault: FailoverFault) -
              20 to 100 ms. In each round a different node {fault_description}. A gap is the longest time in which a \
              partition acknowledges nothing"
         ),
-        guarantee: "default settings, three replicas, min.insync.replicas=2, acks=all; every acknowledged record is read back exactly once",
+        durability_description: "default settings, three replicas, min.insync.replicas=2, acks=all; every acknowledged record is read back exactly once",
     };
     let more = |on: &Cluster| if fault == FailoverFault::Kill && on.name != KAFKA { KILLS_PER_ROUND } else { 1 };
     let rounds = |on: &Cluster| lab.options.rounds * more(on);
-    let row = run_alternating(case, &clusters, rounds, |on, number| {
+    let row = run_untimed_rounds(case, &clusters, rounds, |on, number| {
         let producer = producers.get_mut(on.name).expect("each cluster should have a producer");
         run_round(lab, on, (name, producer), fault, NODE_IDS[number % NODE_IDS.len()])
     })?;
@@ -93,9 +93,9 @@ fn run_round(
     fault: FailoverFault,
     id: i32,
 ) -> Result<RoundMetrics, TestError> {
-    let recover = || replicas::elect_preferred_leaders(&on.bootstrap(), topic, PARTITIONS);
+    let recover = || replicas::elect_preferred_leaders(&on.bootstrap_servers(), topic, PARTITIONS);
     recover()?;
-    let before = replicas::await_partitions(&on.bootstrap(), topic, PARTITIONS, replicas::is_fully_replicated)?;
+    let before = replicas::await_partitions(&on.bootstrap_servers(), topic, PARTITIONS, replicas::is_fully_replicated)?;
     producer.start_sending()?;
     match fault {
         FailoverFault::Kill => on.kill(id)?,
@@ -116,22 +116,22 @@ fn run_round(
         partitions.map(|partition| settled.gaps_ms[partition.partition as usize]).fold(f64::NAN, f64::max)
     };
     Ok(RoundMetrics::default()
-        .with(ACK_GAP_AS_LEADER, longest(true))
-        .with(ACK_GAP_AS_FOLLOWER, longest(false))
+        .with(ACK_GAP_ON_LEADER_FAILURE, longest(true))
+        .with(ACK_GAP_ON_FOLLOWER_FAILURE, longest(false))
         .with(FAILED_RECORDS, f64::from(settled.errors)))
 }
 
 fn run_controller_failover_case(lab: &BenchContext<'_>) -> Result<CaseResults, TestError> {
-    let case = BenchCase {
+    let case = CaseDescription {
         workload: "cluster-controller",
         name: "cluster-controller".to_owned(),
         load: "the active controller gets SIGKILL; `topic creation` is the time until another node has created a topic with \
             three replicas. Meanwhile one client produces with acks=all and one fetches, on a partition hosted by \
             the other two nodes"
             .to_owned(),
-        guarantee: "default settings",
+        durability_description: "default settings",
     };
-    run_alternating(
+    run_untimed_rounds(
         case,
         &lab.clusters(DurabilityModes::Default)?,
         |_| lab.options.rounds,
@@ -140,14 +140,17 @@ fn run_controller_failover_case(lab: &BenchContext<'_>) -> Result<CaseResults, T
 }
 
 fn measure_controller_failover(lab: &BenchContext<'_>, on: &Cluster, number: usize) -> Result<RoundMetrics, TestError> {
-    let active = replicas::active_controller_id(&on.bootstrap())?;
+    let active = replicas::active_controller_id(&on.bootstrap_servers())?;
     let others: Vec<i32> = NODE_IDS.into_iter().filter(|id| *id != active).collect();
     let (address, topic) = (on.address(others[0]), format!("beside-controller-{number}"));
-    replicas::create_on_nodes(&address, &topic, &others, MIN_ISR_CONFIGS)?;
+    replicas::create_topic_on_nodes(&address, &topic, &others, MIN_ISR_CONFIGS)?;
     await_topic(&address, &topic)?;
     // The correlation ID and throttle time precede the error code.
-    let fetch =
-        BackgroundRequest { name: "Fetch", request: requests::fetch(&topic, 0, 0, 1 << 10), error_code_position: 8 };
+    let fetch = BackgroundRequest {
+        name: "Fetch",
+        request: requests::fetch_request(&topic, 0, 0, 1 << 10),
+        error_code_position: 8,
+    };
     let (elapsed, mut counts) =
         with_background_load(&address, &[single_record_produce_request(&topic), fetch], || {
             let (started, mut attempt) = (now(), 0);
@@ -155,7 +158,7 @@ fn measure_controller_failover(lab: &BenchContext<'_>, on: &Cluster, number: usi
             // A failed request may still have created its topic, so each attempt uses a new name.
             let try_create = || {
                 attempt += 1;
-                Ok(replicas::create_replicated(&address, &format!("made-{number}-{attempt}"), 1, &[]).ok())
+                Ok(replicas::create_replicated_topic(&address, &format!("made-{number}-{attempt}"), 1, &[]).ok())
             };
             poll_until(CLIENT_DEADLINE, || "still unable to create a topic".to_owned(), try_create)?;
             Ok(now() - started)

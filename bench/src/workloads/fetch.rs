@@ -3,14 +3,14 @@
 
 use super::{WorkloadCase, measure_load};
 use crate::admin;
-use crate::ceiling::{self, CeilingConfig, DiskMode, IoModel};
 use crate::context::{BenchContext, BrokerUnderTest, DurabilityModes};
 use crate::load::consume::{ExpectedLog, consume_repeatedly, verify_partition};
 use crate::load::end_to_end;
 use crate::load::produce::{ProduceLoadPlan, run_pipelined};
 use crate::load::stats::{LoadStats, StopCondition, run_parallel};
-use crate::metrics::{COLD_READ_RATE, CPU_REQUEST, CaseResults, P50, P99, P999, RoundMetrics};
-use crate::rounds::{BenchCase, Round, run_interleaved};
+use crate::metrics::{COLD_READ_RATE, CPU_REQUEST, CaseResults, LATENCY_P50, LATENCY_P99, LATENCY_P999, RoundMetrics};
+use crate::reference_broker::{self, DiskMode, IoModel, ReferenceBrokerConfig};
+use crate::rounds::{CaseDescription, Round, run_timed_rounds};
 use crate::wire::batch;
 use conformance::error::{ErrorContext, TestError};
 use rustix::fs::Advice;
@@ -29,22 +29,22 @@ const COLD_TOPIC: &str = "cold";
 /// The TLS 1.3 variant of `tail-fetch-1m-1`.
 const TLS_FETCH: &str = "tls-fetch-1m-1";
 /// The report text that describes the guarantee in read-only cases, where durability does not apply.
-const READ_ONLY_GUARANTEE: &str = "every broker serves only committed records";
+const READ_ONLY_GUARANTEE_TEXT: &str = "every broker serves only committed records";
 /// The interval between the records whose end-to-end latency is measured while another topic is read from disk.
 const RECORD_INTERVAL: Duration = Duration::from_millis(1);
 
-pub(super) fn entries() -> Vec<WorkloadCase> {
+pub(super) fn workload_cases() -> Vec<WorkloadCase> {
     let mut entries = Vec::new();
     for (size, bytes) in [("64k", 64 << 10), ("1m", 1 << 20)] {
         for readers in [1, 2, 10] {
             let name = format!("tail-fetch-{size}-{readers}");
-            let kind = ("tail-fetch", ceiling::THREADED_APPEND_CONFIG, DurabilityModes::Default);
+            let kind = ("tail-fetch", reference_broker::THREADED_APPEND_CONFIG, DurabilityModes::Default);
             entries.push(WorkloadCase::new("tail-fetch", name.clone(), move |lab| {
                 run_cached_fetch(lab, kind, &name, bytes, readers)
             }));
         }
     }
-    let kind = ("tls", CeilingConfig { io_model: IoModel::Tls, disk: DiskMode::Append }, DurabilityModes::Tls);
+    let kind = ("tls", ReferenceBrokerConfig { io_model: IoModel::Tls, disk: DiskMode::Append }, DurabilityModes::Tls);
     entries.push(WorkloadCase::new("tls", TLS_FETCH, move |lab| run_cached_fetch(lab, kind, TLS_FETCH, 1 << 20, 1)));
     entries.push(WorkloadCase::new("cold-beside-hot", "cold-beside-hot", run_cold_read_case));
     entries
@@ -52,14 +52,14 @@ pub(super) fn entries() -> Vec<WorkloadCase> {
 
 fn run_cached_fetch(
     lab: &BenchContext<'_>,
-    (workload, work, ours): (&'static str, CeilingConfig, DurabilityModes),
+    (workload, work, ours): (&'static str, ReferenceBrokerConfig, DurabilityModes),
     name: &str,
     max_bytes: i32,
     readers: i32,
 ) -> Result<CaseResults, TestError> {
-    let contestants = lab.contestants(work, ours)?;
+    let contestants = lab.brokers_with_reference(work, ours)?;
     fill_logs(&contestants, TOPIC)?;
-    let case = BenchCase {
+    let case = CaseDescription {
         workload,
         name: name.to_owned(),
         load: format!(
@@ -67,9 +67,9 @@ fn run_cached_fetch(
             if readers == 1 { "" } else { "s" },
             max_bytes >> 10
         ),
-        guarantee: READ_ONLY_GUARANTEE,
+        durability_description: READ_ONLY_GUARANTEE_TEXT,
     };
-    let row = run_interleaved(lab.options, case, &contestants, |on, _| {
+    let row = run_timed_rounds(lab.options, case, &contestants, |on, _| {
         let until = StopCondition::new(lab.options.time, u64::MAX);
         let result = measure_load(on, || {
             run_parallel(readers, |_| consume_repeatedly(&on.address, TOPIC, 0, max_bytes, &until))
@@ -105,17 +105,18 @@ fn fill_logs(contestants: &[Rc<BrokerUnderTest>], topic: &str) -> Result<(), Tes
 /// Measures the latency of one record per millisecond on one topic, while a consumer reads another topic's log from
 /// disk.
 fn run_cold_read_case(lab: &BenchContext<'_>) -> Result<CaseResults, TestError> {
-    let contestants = lab.contestants(ceiling::THREADED_APPEND_CONFIG, DurabilityModes::PageCache)?;
+    let contestants =
+        lab.brokers_with_reference(reference_broker::THREADED_APPEND_CONFIG, DurabilityModes::PageCache)?;
     fill_logs(&contestants, COLD_TOPIC)?;
-    let case = BenchCase {
+    let case = CaseDescription {
         workload: "cold-beside-hot",
         name: "cold-beside-hot".to_owned(),
         load: "one 200 B record per millisecond to a waiting consumer, timed from its intended send time, while \
             another consumer reads 256 MiB evicted from the page cache, 1 MiB per response"
             .to_owned(),
-        guarantee: super::latency::PAGE_CACHE,
+        durability_description: super::latency::PAGE_CACHE,
     };
-    let row = run_interleaved(lab.options, case, &contestants, |on, round| run_cold_read_round(lab, on, round))?;
+    let row = run_timed_rounds(lab.options, case, &contestants, |on, round| run_cold_read_round(lab, on, round))?;
     contestants.iter().try_for_each(|on| admin::delete_topic(&on.address, COLD_TOPIC))?;
     Ok(row)
 }
@@ -150,9 +151,9 @@ fn run_cold_read_round(lab: &BenchContext<'_>, on: &BrokerUnderTest, round: Roun
     let (mut hot, seconds) = (result.stats, result.seconds);
     let [p50, p99, p999] = hot.quantiles_us([0.5, 0.99, 0.999]);
     Ok(RoundMetrics::default()
-        .with(P50, p50)
-        .with(P99, p99)
-        .with(P999, p999)
+        .with(LATENCY_P50, p50)
+        .with(LATENCY_P99, p99)
+        .with(LATENCY_P999, p999)
         .with(COLD_READ_RATE, cold.bytes as f64 / 1e6 / seconds)
         .with(CPU_REQUEST, result.cpu_seconds / (hot.requests + cold.requests) as f64 * 1e6))
 }

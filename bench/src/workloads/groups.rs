@@ -1,4 +1,4 @@
-//! Consumer groups: members that all join at once, heartbeats, commits.
+//! Consumer group benchmarks, in which all members join at once and then send heartbeats and offset commits.
 
 use super::WorkloadCase;
 use crate::admin;
@@ -8,7 +8,7 @@ use crate::metrics::{
     COMMIT_RATE, CPU_REQUEST, CaseResults, HEARTBEAT_RATE, RESIDENT_MEMORY, RoundMetrics, TIME_TO_STABLE_GROUPS,
 };
 use crate::resource_usage;
-use crate::rounds::{BenchCase, Round, run_interleaved};
+use crate::rounds::{CaseDescription, Round, run_timed_rounds};
 use conformance::error::{TestError, fail};
 use std::rc::Rc;
 
@@ -16,34 +16,34 @@ const GROUP_COUNT: usize = 20;
 const MEMBERS_PER_GROUP: usize = 5;
 const TOPIC: &str = "committed";
 
-pub(super) fn entries() -> Vec<WorkloadCase> {
+pub(super) fn workload_cases() -> Vec<WorkloadCase> {
     vec![WorkloadCase::new("groups", "groups", run_groups_case)]
 }
 
 /// Runs the case on dedicated nodes, because making Kafka fsync offset commits requires a broker setting.
 fn run_groups_case(lab: &BenchContext<'_>) -> Result<CaseResults, TestError> {
-    let ours = lab.contestant_names(DurabilityModes::Default).into_iter().filter(|name| *name != KAFKA);
+    let ours = lab.broker_names(DurabilityModes::Default).into_iter().filter(|name| *name != KAFKA);
     let mut contestants = ours
-        .map(|name| lab.start_dedicated_node(name, &lab.launch_plan(name)?).map(Rc::new))
+        .map(|name| lab.start_dedicated_node(name, &lab.launch_config(name)?).map(Rc::new))
         .collect::<Result<Vec<_>, _>>()?;
     if lab.options.include_kafka {
-        let kafka =
-            lab.start_dedicated_node(KAFKA, &lab.launch_plan(KAFKA)?.with_config("log.flush.interval.messages", "1"))?;
+        let kafka = lab
+            .start_dedicated_node(KAFKA, &lab.launch_config(KAFKA)?.with_config("log.flush.interval.messages", "1"))?;
         warm_up_jvm(&kafka)?;
         contestants.push(Rc::new(kafka));
     }
     for on in &contestants {
         admin::create_topic(&on.address, TOPIC, 1, &[])?;
     }
-    let case = BenchCase {
+    let case = CaseDescription {
         workload: "groups",
         name: "groups".to_owned(),
         load: format!(
             "{GROUP_COUNT} groups of {MEMBERS_PER_GROUP} members that join concurrently (classic protocol), then each member heartbeats, then commits, 1 in flight"
         ),
-        guarantee: "both brokers sync a commit to disk before responding (Kafka: log.flush.interval.messages=1)",
+        durability_description: "both brokers sync a commit to disk before responding (Kafka: log.flush.interval.messages=1)",
     };
-    let row = run_interleaved(lab.options, case, &contestants, |on, at| run_round(lab, on, at))?;
+    let row = run_timed_rounds(lab.options, case, &contestants, |on, at| run_round(lab, on, at))?;
     for on in contestants {
         match Rc::try_unwrap(on) {
             Ok(on) => on.stop()?,

@@ -1,22 +1,22 @@
 //! Produce workloads: streams of large and small batches, and the cost of fsync.
 
-use super::{FSYNC_GUARANTEE, PAGE_CACHE, WorkloadCase, measure_load};
+use super::{FSYNC_GUARANTEE_TEXT, PAGE_CACHE, WorkloadCase, measure_load};
 use crate::admin;
-use crate::ceiling::{self, CeilingConfig, DiskMode, IoModel};
-use crate::context::{BenchContext, BrokerUnderTest, CEILING, DurabilityModes};
+use crate::context::{BenchContext, BrokerUnderTest, DurabilityModes, REFERENCE_BROKER};
 use crate::load::consume::{ExpectedLog, verify_partition};
-use crate::load::produce::{ProduceLoadPlan, run_all_partitions, run_per_partition};
+use crate::load::produce::{ProduceLoadPlan, produce_to_all_partitions, run_connection_per_partition};
 use crate::load::stats::{LoadStats, StopCondition};
 use crate::metrics::{CaseResults, FDATASYNC_P50, RoundMetrics};
 use crate::options::Options;
-use crate::rounds::{BenchCase, Round, run_interleaved};
+use crate::reference_broker::{self, DiskMode, IoModel, ReferenceBrokerConfig};
+use crate::rounds::{CaseDescription, Round, run_timed_rounds};
 use crate::wire::batch;
 use conformance::error::{ErrorContext, TestError};
 use conformance::process::now;
 use std::path::Path;
 use std::time::Duration;
 
-/// How long fdatasync is measured alongside each round of the ceiling.
+/// How long fdatasync latency is sampled in each round of the minimal reference broker.
 const FDATASYNC_SAMPLE_TIME: Duration = Duration::from_millis(200);
 /// The maximum number of partitions verified, starting with the first.
 const MAX_VERIFIED_PARTITIONS: i32 = 16;
@@ -40,18 +40,18 @@ struct IngestCase {
     batch_bytes: usize,
     max_in_flight: usize,
     acks: i16,
-    ceiling_config: CeilingConfig,
+    reference_broker_config: ReferenceBrokerConfig,
     durability_modes: DurabilityModes,
     /// The number of rounds in addition to those requested.
     extra_rounds: usize,
 }
 
-/// The number of additional rounds for streaming produce cases. Each round touches a gigabyte of memory, and reaches
-/// full speed only if the VM's host supplies that memory without delay. The default five rounds may not include such a
-/// round.
-const EXTRA_STREAM_ROUNDS: usize = 3;
+/// The number of additional rounds for streaming produce cases. Each round uses a gigabyte of memory, and runs at full
+/// speed only if the VM's host supplies that memory without delay. With the default of five rounds, it is possible that
+/// no round runs at full speed.
+const EXTRA_THROUGHPUT_ROUNDS: usize = 3;
 
-const STREAM_CASE: IngestCase = IngestCase {
+const BASE_THROUGHPUT_CASE: IngestCase = IngestCase {
     workload: "ingest-64k",
     name: "ingest-64k",
     description: "batches of 64 KiB, one connection, 5 in flight",
@@ -60,12 +60,12 @@ const STREAM_CASE: IngestCase = IngestCase {
     batch_bytes: 64 << 10,
     max_in_flight: 5,
     acks: 1,
-    ceiling_config: ceiling::THREADED_APPEND_CONFIG,
+    reference_broker_config: reference_broker::THREADED_APPEND_CONFIG,
     durability_modes: DurabilityModes::Both,
-    extra_rounds: EXTRA_STREAM_ROUNDS,
+    extra_rounds: EXTRA_THROUGHPUT_ROUNDS,
 };
 
-const DURABLE_CASE: IngestCase = IngestCase {
+const BASE_FSYNC_CASE: IngestCase = IngestCase {
     workload: "durable",
     name: "durable-depth-1",
     description: "batches of 1 KiB, one connection, 1 in flight",
@@ -73,21 +73,21 @@ const DURABLE_CASE: IngestCase = IngestCase {
     batch_bytes: 1 << 10,
     max_in_flight: 1,
     acks: -1,
-    ceiling_config: CeilingConfig { io_model: IoModel::Threads, disk: DiskMode::Sync },
+    reference_broker_config: ReferenceBrokerConfig { io_model: IoModel::Threads, disk: DiskMode::Sync },
     durability_modes: DurabilityModes::Default,
     extra_rounds: 0,
-    ..STREAM_CASE
+    ..BASE_THROUGHPUT_CASE
 };
 
 const CASES: &[IngestCase] = &[
-    STREAM_CASE,
+    BASE_THROUGHPUT_CASE,
     IngestCase {
         workload: "ingest-1k",
         name: "ingest-1k",
         description: "batches of 1 KiB, one connection, 5 in flight",
         batch_bytes: 1 << 10,
         extra_rounds: 0,
-        ..STREAM_CASE
+        ..BASE_THROUGHPUT_CASE
     },
     IngestCase {
         workload: "many-producers",
@@ -96,30 +96,30 @@ const CASES: &[IngestCase] = &[
         partitions: 10,
         batch_bytes: 1 << 10,
         extra_rounds: 0,
-        ..STREAM_CASE
+        ..BASE_THROUGHPUT_CASE
     },
     IngestCase {
         workload: "tls",
         name: "tls-ingest-64k",
         description: "batches of 64 KiB over TLS 1.3, one connection, 5 in flight",
-        ceiling_config: CeilingConfig { io_model: IoModel::Tls, disk: DiskMode::Append },
+        reference_broker_config: ReferenceBrokerConfig { io_model: IoModel::Tls, disk: DiskMode::Append },
         durability_modes: DurabilityModes::Tls,
         extra_rounds: 0,
-        ..STREAM_CASE
+        ..BASE_THROUGHPUT_CASE
     },
-    DURABLE_CASE,
+    BASE_FSYNC_CASE,
     IngestCase {
         name: "durable-depth-64",
         description: "batches of 1 KiB, one connection, 64 in flight",
         max_in_flight: 64,
-        ..DURABLE_CASE
+        ..BASE_FSYNC_CASE
     },
     IngestCase {
         name: "durable-16-connections",
         description: "batches of 1 KiB, 16 connections with a partition each, 5 in flight on each",
         partitions: 16,
         max_in_flight: 5,
-        ..DURABLE_CASE
+        ..BASE_FSYNC_CASE
     },
     IngestCase {
         name: "durable-100-partitions",
@@ -137,28 +137,28 @@ const CASES: &[IngestCase] = &[
 
 const MANY_PARTITIONS_CASE: IngestCase = IngestCase {
     distribution: BatchDistribution::SingleRequest,
-    ceiling_config: CeilingConfig { io_model: IoModel::Threads, disk: DiskMode::Wal },
-    ..DURABLE_CASE
+    reference_broker_config: ReferenceBrokerConfig { io_model: IoModel::Threads, disk: DiskMode::Wal },
+    ..BASE_FSYNC_CASE
 };
 
-pub(super) fn entries() -> Vec<WorkloadCase> {
+pub(super) fn workload_cases() -> Vec<WorkloadCase> {
     CASES.iter().map(|case| WorkloadCase::new(case.workload, case.name, move |lab| case.run_case(lab))).collect()
 }
 
 impl IngestCase {
     fn run_case(&self, lab: &BenchContext<'_>) -> Result<CaseResults, TestError> {
-        let contestants = lab.contestants(self.ceiling_config, self.durability_modes)?;
+        let contestants = lab.brokers_with_reference(self.reference_broker_config, self.durability_modes)?;
         let options = Options { rounds: lab.options.rounds + self.extra_rounds, ..lab.options.clone() };
-        let case = BenchCase {
+        let case = CaseDescription {
             workload: self.workload,
             name: self.name.to_owned(),
             load: format!("{}; records of 100 B, fresh files; {} rounds", self.description, options.rounds),
-            guarantee: if self.acks == 1 { PAGE_CACHE } else { FSYNC_GUARANTEE },
+            durability_description: if self.acks == 1 { PAGE_CACHE } else { FSYNC_GUARANTEE_TEXT },
         };
         let fdatasync_path = lab.scenario_context.path("fdatasync");
-        let row = run_interleaved(&options, case, &contestants, |on, round| {
+        let row = run_timed_rounds(&options, case, &contestants, |on, round| {
             let measure = self.run_round(lab, on, round)?;
-            if on.name == CEILING && self.ceiling_config.disk == DiskMode::Sync {
+            if on.name == REFERENCE_BROKER && self.reference_broker_config.disk == DiskMode::Sync {
                 return Ok(measure.with(FDATASYNC_P50, measure_fdatasync_us(&fdatasync_path)?));
             }
             Ok(measure)
@@ -166,7 +166,7 @@ impl IngestCase {
         Ok(row)
     }
 
-    /// Runs one round on a new topic, so that every round of every contestant writes fresh files.
+    /// Runs one round on a new topic, so that each broker writes new files in every round.
     fn run_round(&self, lab: &BenchContext<'_>, on: &BrokerUnderTest, round: Round) -> Result<RoundMetrics, TestError> {
         let topic = format!("{}-{}", self.name, round.number);
         let configs = if self.acks == 1 { &[] } else { on.fsync_configs };
@@ -181,8 +181,10 @@ impl IngestCase {
         };
         let until = StopCondition::new(lab.options.time, lab.options.bytes_max());
         let done = measure_load(on, || match self.distribution {
-            BatchDistribution::ConnectionPerPartition => run_per_partition(&on.address, &plan, self.partitions, &until),
-            BatchDistribution::SingleRequest => run_all_partitions(&on.address, &plan, &until),
+            BatchDistribution::ConnectionPerPartition => {
+                run_connection_per_partition(&on.address, &plan, self.partitions, &until)
+            }
+            BatchDistribution::SingleRequest => produce_to_all_partitions(&on.address, &plan, &until),
         })?;
         if round.should_verify {
             self.verify_log(on, &plan, &done.stats)?;

@@ -2,11 +2,13 @@
 
 use super::{WorkloadCase, measure_load};
 use crate::admin;
-use crate::ceiling::{CeilingConfig, DiskMode, IoModel};
 use crate::context::{BenchContext, BrokerUnderTest, DurabilityModes};
 use crate::load::end_to_end::{LatencyLoadPlan, run_at_fixed_rate, run_sequential};
-use crate::metrics::{CPU_REQUEST, CaseResults, P50, P99, P999, REQUEST_RATE, RESIDENT_MEMORY, RoundMetrics};
-use crate::rounds::{BenchCase, Round, run_interleaved};
+use crate::metrics::{
+    CPU_REQUEST, CaseResults, LATENCY_P50, LATENCY_P99, LATENCY_P999, REQUEST_RATE, RESIDENT_MEMORY, RoundMetrics,
+};
+use crate::reference_broker::{DiskMode, IoModel, ReferenceBrokerConfig};
+use crate::rounds::{CaseDescription, Round, run_timed_rounds};
 use conformance::error::TestError;
 use std::time::Duration;
 
@@ -20,10 +22,10 @@ pub(super) const PAGE_CACHE: &str =
     "acks=all, which every broker acknowledges from the page cache (Thalweg with log.durability=pagecache)";
 /// The report text that describes the guarantee in fsync cases: Thalweg makes records visible once they are on disk,
 /// and Kafka flushes before it responds.
-const FSYNC_VISIBILITY_GUARANTEE: &str =
+const FSYNC_VISIBILITY_TEXT: &str =
     "acks=all, on disk before the response and before a consumer sees it (Kafka: flush.messages=1)";
 
-pub(super) fn entries() -> Vec<WorkloadCase> {
+pub(super) fn workload_cases() -> Vec<WorkloadCase> {
     let mut entries = Vec::new();
     for durable in [false, true] {
         for busy in [true, false] {
@@ -38,15 +40,15 @@ pub(super) fn entries() -> Vec<WorkloadCase> {
 fn run_case(lab: &BenchContext<'_>, name: &str, durable: bool, busy: bool) -> Result<CaseResults, TestError> {
     let disk = if durable { DiskMode::Sync } else { DiskMode::Append };
     let ours = if durable { DurabilityModes::Default } else { DurabilityModes::PageCache };
-    let contestants = lab.contestants(CeilingConfig { io_model: IoModel::Events, disk }, ours)?;
+    let contestants = lab.brokers_with_reference(ReferenceBrokerConfig { io_model: IoModel::Events, disk }, ours)?;
     let rate_label = if busy { "one at a time" } else { "one per millisecond, timed from its intended send time" };
-    let case = BenchCase {
+    let case = CaseDescription {
         workload: "end-to-end",
         name: name.to_owned(),
         load: format!("a record of {RECORD_BYTES} B to a waiting consumer, {rate_label}"),
-        guarantee: if durable { FSYNC_VISIBILITY_GUARANTEE } else { PAGE_CACHE },
+        durability_description: if durable { FSYNC_VISIBILITY_TEXT } else { PAGE_CACHE },
     };
-    run_interleaved(lab.options, case, &contestants, |on, at| run_round(lab, on, at, name, durable, busy))
+    run_timed_rounds(lab.options, case, &contestants, |on, at| run_round(lab, on, at, name, durable, busy))
 }
 
 fn run_round(
@@ -71,9 +73,9 @@ fn run_round(
     let [p50, p99, p999] = done.stats.quantiles_us([0.5, 0.99, 0.999]);
     let requests = done.stats.requests as f64;
     Ok(RoundMetrics::default()
-        .with(P50, p50)
-        .with(P99, p99)
-        .with(P999, p999)
+        .with(LATENCY_P50, p50)
+        .with(LATENCY_P99, p99)
+        .with(LATENCY_P999, p999)
         .with(REQUEST_RATE, requests / done.seconds)
         .with(CPU_REQUEST, done.cpu_seconds / requests * 1e6)
         .with(RESIDENT_MEMORY, done.memory_mib))

@@ -4,15 +4,15 @@
 
 use super::{WorkloadCase, measure_load};
 use crate::admin;
-use crate::ceiling;
 use crate::context::{BenchContext, BrokerUnderTest, DurabilityModes, KAFKA};
 use crate::load::produce::{ProduceLoadPlan, run_pipelined};
 use crate::load::stats::StopCondition;
 use crate::metrics::{
-    CaseResults, ContestantResults, RESIDENT_MEMORY, RoundMetrics, SHUTDOWN_TIME, START_CPU, TIME_TO_FIRST_RESPONSE,
+    BrokerResults, CaseResults, RESIDENT_MEMORY, RoundMetrics, SHUTDOWN_TIME, START_CPU, TIME_TO_FIRST_RESPONSE,
 };
+use crate::reference_broker;
 use crate::resource_usage;
-use crate::rounds::{BenchCase, run_interleaved};
+use crate::rounds::{CaseDescription, run_timed_rounds};
 use crate::wire::batch;
 use conformance::error::{ErrorContext, TestError, fail};
 use conformance::node;
@@ -38,13 +38,13 @@ struct RestartableNode {
 /// The nodes, created by the first case that needs them and shared by all.
 type SharedNodes = Rc<RefCell<Vec<RestartableNode>>>;
 
-pub(super) fn entries() -> Vec<WorkloadCase> {
+pub(super) fn workload_cases() -> Vec<WorkloadCase> {
     let crowd = SharedNodes::default();
     let mut entries = Vec::new();
     for spread in PARTITION_COUNTS {
         let crowd = Rc::clone(&crowd);
         entries.push(WorkloadCase::new("partitions", format!("partitions-{spread}"), move |lab| {
-            discard_on_error(&crowd, run_round_robin(lab, &crowd, spread))
+            discard_on_error(&crowd, run_round_robin_produce_case(lab, &crowd, spread))
         }));
     }
     let shared = Rc::clone(&crowd);
@@ -58,8 +58,8 @@ pub(super) fn entries() -> Vec<WorkloadCase> {
     entries
 }
 
-/// Discards the shared nodes if `ran` is an error, so that later cases do not measure a node that misbehaved or was
-/// only partly restarted.
+/// Discards the shared nodes if the benchmark case failed, so that later cases do not measure a node that misbehaved or
+/// was only partly restarted.
 fn discard_on_error(crowd: &SharedNodes, ran: Result<CaseResults, TestError>) -> Result<CaseResults, TestError> {
     if ran.is_err() {
         crowd.borrow_mut().clear();
@@ -71,8 +71,8 @@ fn ensure_nodes(lab: &BenchContext<'_>, crowd: &SharedNodes) -> Result<(), TestE
     if !crowd.borrow().is_empty() {
         return Ok(());
     }
-    for name in lab.contestant_names(DurabilityModes::Default) {
-        let plan = lab.launch_plan(name)?;
+    for name in lab.broker_names(DurabilityModes::Default) {
+        let plan = lab.launch_config(name)?;
         let on = lab.start_dedicated_node(name, &plan)?;
         admin::create_topic(&on.address, TOPIC, PARTITIONS, &[]).context(name)?;
         crowd.borrow_mut().push(RestartableNode { name, plan, running: Some(Rc::new(on)) });
@@ -80,24 +80,28 @@ fn ensure_nodes(lab: &BenchContext<'_>, crowd: &SharedNodes) -> Result<(), TestE
     Ok(())
 }
 
-fn run_round_robin(lab: &BenchContext<'_>, crowd: &SharedNodes, spread: i32) -> Result<CaseResults, TestError> {
+fn run_round_robin_produce_case(
+    lab: &BenchContext<'_>,
+    crowd: &SharedNodes,
+    spread: i32,
+) -> Result<CaseResults, TestError> {
     ensure_nodes(lab, crowd)?;
-    let ceiling = lab.start_ceiling(ceiling::THREADED_APPEND_CONFIG)?;
-    // Create only the partitions that will be written to. The ceiling measures work that every broker must do, and the
-    // overhead of idle partitions is specific to each broker.
+    let ceiling = lab.start_reference_broker(reference_broker::THREADED_APPEND_CONFIG)?;
+    // Create only the partitions that will be written to. The minimal reference broker measures work that every broker
+    // must do, and the overhead of idle partitions is specific to each broker.
     admin::create_topic(&ceiling.address, TOPIC, spread, &[])?;
     let mut contestants = vec![Rc::new(ceiling)];
     contestants.extend(running_nodes(&crowd.borrow()));
-    let case = BenchCase {
+    let case = CaseDescription {
         workload: "partitions",
         name: format!("partitions-{spread}"),
         load: format!(
             "batches of 1 KiB to {spread} of {PARTITIONS} partitions in turn, one connection, 5 in flight; records of 100 B"
         ),
-        guarantee: super::PAGE_CACHE,
+        durability_description: super::PAGE_CACHE,
     };
     let batch = batch::batch_of_size(1 << 10, 100);
-    run_interleaved(lab.options, case, &contestants, |on, _| {
+    run_timed_rounds(lab.options, case, &contestants, |on, _| {
         let plan = ProduceLoadPlan { topic: TOPIC, acks: 1, max_in_flight: 5, partitions: 0..spread, batch: &batch };
         let until = StopCondition::new(lab.options.time, lab.options.bytes_max());
         Ok(measure_load(on, || run_pipelined(&on.address, &plan, &until))?.transfer_metrics())
@@ -110,9 +114,9 @@ fn running_nodes(residents: &[RestartableNode]) -> Vec<Rc<BrokerUnderTest>> {
 
 /// Measures repeated startups of a node on an empty, formatted data directory.
 fn start_empty(lab: &BenchContext<'_>, crowd: &SharedNodes) -> Result<CaseResults, TestError> {
-    let names = lab.contestant_names(DurabilityModes::Default);
-    let mut contests: Vec<ContestantResults> = names.iter().map(|name| ContestantResults::new(name)).collect();
-    let plans = names.iter().map(|name| lab.launch_plan(name)).collect::<Result<Vec<_>, _>>()?;
+    let names = lab.broker_names(DurabilityModes::Default);
+    let mut contests: Vec<BrokerResults> = names.iter().map(|name| BrokerResults::new(name)).collect();
+    let plans = names.iter().map(|name| lab.launch_config(name)).collect::<Result<Vec<_>, _>>()?;
     for round in 0..=lab.options.rounds {
         for ((&name, plan), results) in names.iter().zip(&plans).zip(&mut contests) {
             let (on, measure) =
@@ -137,8 +141,7 @@ fn measure_restart(
 ) -> Result<CaseResults, TestError> {
     ensure_nodes(lab, crowd)?;
     let mut residents = crowd.borrow_mut();
-    let mut contests: Vec<ContestantResults> =
-        residents.iter().map(|resident| ContestantResults::new(resident.name)).collect();
+    let mut contests: Vec<BrokerResults> = residents.iter().map(|resident| BrokerResults::new(resident.name)).collect();
     for round in 0..lab.options.rounds {
         for (at, results) in contests.iter_mut().enumerate() {
             if residents[at].name == KAFKA && round >= KAFKA_RESTART_ROUNDS {
@@ -176,14 +179,14 @@ fn measure_restart(
     Ok(row)
 }
 
-fn new_case(name: &str, load: &str) -> BenchCase {
-    BenchCase {
+fn new_case(name: &str, load: &str) -> CaseDescription {
+    CaseDescription {
         workload: "start",
         name: name.to_owned(),
         load: format!(
             "{load}; all other JVMs are paused meanwhile; Kafka with many partitions is started only {KAFKA_RESTART_ROUNDS} time"
         ),
-        guarantee: "default settings",
+        durability_description: "default settings",
     }
 }
 

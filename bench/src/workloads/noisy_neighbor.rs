@@ -8,11 +8,11 @@ use crate::load::background_clients::{BackgroundRequest, pause, single_record_pr
 use crate::load::members::{await_coordinator, with_group_member};
 use crate::load::stats::LoadStats;
 use crate::metrics::{
-    BenchMetric, CPU_STEAL, CaseResults, GROUP_COMMIT, P99, RoundMetrics, SLOWEST_COMMIT, SLOWEST_DESCRIBE,
+    BenchMetric, CPU_STEAL, CaseResults, GROUP_COMMIT, LATENCY_P99, RoundMetrics, SLOWEST_COMMIT, SLOWEST_DESCRIBE,
     SLOWEST_HEARTBEAT, SLOWEST_PRODUCE, TOPIC_CREATION_TIME, TOPIC_REMOVAL_TIME,
 };
 use crate::resource_usage;
-use crate::rounds::{BenchCase, run_alternating};
+use crate::rounds::{CaseDescription, run_untimed_rounds};
 use crate::wire::requests;
 use conformance::error::TestError;
 use conformance::external_tools;
@@ -30,11 +30,12 @@ const HEARTBEAT_GROUP: &str = "bystanders-member";
 const MAX_LATENCY_METRICS: [BenchMetric; 4] = [SLOWEST_PRODUCE, SLOWEST_COMMIT, SLOWEST_DESCRIBE, SLOWEST_HEARTBEAT];
 /// A command prefix that adds 5 ms to every sync of a process. With `-D` the process keeps its ID, and with
 /// `--seccomp-bpf` its other system calls run at full speed.
-const SLOW_DISK_WRAPPER: &str = "strace -D -f --seccomp-bpf -o /dev/null -e trace=fsync,fdatasync,syncfs \
+const SLOW_DISK_COMMAND_PREFIX: &str = "strace -D -f --seccomp-bpf -o /dev/null -e trace=fsync,fdatasync,syncfs \
     -e inject=fsync,fdatasync,syncfs:delay_exit=5ms";
 
-pub(super) fn entries() -> Vec<WorkloadCase> {
-    let normal_disk = |lab: &BenchContext<'_>| run_case(lab, "bystander", "", &lab.nodes(DurabilityModes::Default)?);
+pub(super) fn workload_cases() -> Vec<WorkloadCase> {
+    let normal_disk =
+        |lab: &BenchContext<'_>| run_case(lab, "bystander", "", &lab.brokers_under_test(DurabilityModes::Default)?);
     vec![
         WorkloadCase::new("bystander", "bystander", normal_disk),
         WorkloadCase::new("bystander", "bystander-slow-disk", run_slow_disk_case),
@@ -62,8 +63,8 @@ fn background_requests(heartbeat: Vec<u8>) -> Vec<BackgroundRequest> {
 /// disk.
 fn run_slow_disk_case(lab: &BenchContext<'_>) -> Result<CaseResults, TestError> {
     external_tools::debian_binary("strace", "--version")?;
-    let wrapper: Vec<String> = SLOW_DISK_WRAPPER.split_whitespace().map(str::to_owned).collect();
-    let node = lab.start_dedicated_node(THALWEG, &lab.launch_plan(THALWEG)?.with_wrapper(&wrapper))?;
+    let wrapper: Vec<String> = SLOW_DISK_COMMAND_PREFIX.split_whitespace().map(str::to_owned).collect();
+    let node = lab.start_dedicated_node(THALWEG, &lab.launch_config(THALWEG)?.with_wrapper(&wrapper))?;
     run_case(lab, "bystander-slow-disk", ". strace adds 5 ms to every sync", &[Rc::new(node)])
 }
 
@@ -78,7 +79,7 @@ fn run_case(
         admin::create_topic(&on.address, TOPIC, 1, on.fsync_configs)?;
         await_coordinator(&mut Connection::open(&on.address)?, GROUP)?;
     }
-    let case = BenchCase {
+    let case = CaseDescription {
         workload: "bystander",
         name: name.to_owned(),
         load: format!(
@@ -87,10 +88,10 @@ fn run_case(
              created, deleted and removed from disk; p99 is the acks=all baseline without that topic. `single acks=all latency` \
              is the median latency of a lone producer, which waits for one sync{disk}"
         ),
-        guarantee: super::FSYNC_GUARANTEE,
+        durability_description: super::FSYNC_GUARANTEE_TEXT,
     };
     let rounds = |on: &BrokerUnderTest| if on.name == KAFKA { 1 } else { lab.options.rounds };
-    run_alternating(case, contestants, rounds, |on, _| {
+    run_untimed_rounds(case, contestants, rounds, |on, _| {
         with_group_member(&on.address, HEARTBEAT_GROUP, |heartbeat| run_round(lab, on, &background_requests(heartbeat)))
     })
 }
@@ -118,7 +119,7 @@ fn run_round(
     })?;
     let mut measure = RoundMetrics::default()
         .with(GROUP_COMMIT, sync)
-        .with(P99, p99)
+        .with(LATENCY_P99, p99)
         .with(TOPIC_CREATION_TIME, create_ms)
         .with(TOPIC_REMOVAL_TIME, removing);
     for (metric, (mut create_stats, mut removed)) in
@@ -130,7 +131,7 @@ fn run_round(
     Ok(measure.with(CPU_STEAL, (resource_usage::cpu_steal_seconds()? - stolen) * 1e5 / (create_ms + removing)))
 }
 
-/// Returns the duration of `work` in milliseconds, and the bystanders' latencies.
+/// Returns the duration of `work` in milliseconds, and the latencies that the background clients measured.
 fn time_with_background_load(
     on: &BrokerUnderTest,
     requests: &[BackgroundRequest],

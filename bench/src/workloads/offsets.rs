@@ -7,10 +7,10 @@ use crate::connection::Connection;
 use crate::context::{BenchContext, BrokerUnderTest, KAFKA, THALWEG};
 use crate::load::members::await_coordinator;
 use crate::metrics::{
-    CaseResults, ContestantResults, OFFSETS_LOAD_TIME, RESIDENT_MEMORY, RoundMetrics, TIME_TO_FIRST_RESPONSE,
+    BrokerResults, CaseResults, OFFSETS_LOAD_TIME, RESIDENT_MEMORY, RoundMetrics, TIME_TO_FIRST_RESPONSE,
 };
 use crate::resource_usage;
-use crate::rounds::BenchCase;
+use crate::rounds::CaseDescription;
 use crate::wire::{Reader, requests};
 use conformance::error::{ErrorContext, TestError, ensure};
 use conformance::process::{now, poll_until};
@@ -24,7 +24,7 @@ const TOPIC: &str = "committed";
 const COORDINATOR_LOAD_IN_PROGRESS: i16 = 14;
 const LOAD_TIMEOUT: Duration = Duration::from_secs(120);
 
-pub(super) fn entries() -> Vec<WorkloadCase> {
+pub(super) fn workload_cases() -> Vec<WorkloadCase> {
     vec![WorkloadCase::new("offsets", "offsets", run_offset_loading_case)]
 }
 
@@ -33,12 +33,12 @@ fn run_offset_loading_case(lab: &BenchContext<'_>) -> Result<CaseResults, TestEr
     let names: &[&'static str] = if lab.options.include_kafka { &[THALWEG, KAFKA] } else { &[THALWEG] };
     let mut nodes = Vec::new();
     for &name in names {
-        let plan = lab.launch_plan(name)?.with_config("offsets.topic.num.partitions", "1");
+        let plan = lab.launch_config(name)?.with_config("offsets.topic.num.partitions", "1");
         let on = lab.start_dedicated_node(name, &plan)?;
         admin::create_topic(&on.address, TOPIC, PARTITIONS, &[])?;
         commit_all_offsets(&on.address).context(format!("committing offsets to {name}"))?;
         on.stop()?;
-        nodes.push((name, plan, ContestantResults::new(name)));
+        nodes.push((name, plan, BrokerResults::new(name)));
     }
     for _ in 0..lab.options.rounds {
         for (name, plan, results) in &mut nodes {
@@ -54,7 +54,7 @@ fn run_offset_loading_case(lab: &BenchContext<'_>) -> Result<CaseResults, TestEr
             on.stop()?;
         }
     }
-    let case = BenchCase {
+    let case = CaseDescription {
         workload: "offsets",
         name: "offsets".to_owned(),
         load: format!(
@@ -62,7 +62,7 @@ fn run_offset_loading_case(lab: &BenchContext<'_>) -> Result<CaseResults, TestEr
              __consumer_offsets has {} committed offsets of {GROUP_COUNT} groups, none committed twice",
             GROUP_COUNT * PARTITIONS as usize
         ),
-        guarantee: "default settings",
+        durability_description: "default settings",
     };
     Ok(case.into_case_results(nodes.into_iter().map(|(_, _, results)| results).collect()))
 }
@@ -76,7 +76,7 @@ fn commit_all_offsets(address: &str) -> Result<(), TestError> {
     for index in 0..GROUP_COUNT {
         let group = group_id(index);
         await_coordinator(&mut connection, &group)?;
-        let mut request = requests::offset_commit_all(&group, -1, "", TOPIC, PARTITIONS, index as i64);
+        let mut request = requests::offset_commit_request(&group, -1, "", TOPIC, PARTITIONS, index as i64);
         poll_until(
             LOAD_TIMEOUT,
             || format!("{group} still cannot commit"),

@@ -7,11 +7,11 @@ use crate::context::{BrokerUnderTest, DurabilityModes};
 use crate::load::produce::{self, ProduceLoadPlan};
 use crate::load::stats::StopCondition;
 use crate::metrics::{
-    BenchMetric, JAVA_FETCH_DEVIATION, JAVA_PRODUCE_DEVIATION, RDKAFKA_FETCH_DEVIATION, RDKAFKA_PRODUCE_DEVIATION,
-    RoundMetrics,
+    BenchMetric, JAVA_FETCH_QUOTA_DELTA, JAVA_PRODUCE_QUOTA_DELTA, RDKAFKA_FETCH_QUOTA_DELTA,
+    RDKAFKA_PRODUCE_QUOTA_DELTA, RoundMetrics,
 };
 use crate::options::Options;
-use crate::rounds::{BenchCase, run_interleaved};
+use crate::rounds::{CaseDescription, run_timed_rounds};
 use crate::wire::batch;
 use conformance::error::{ErrorContext, TestError};
 use conformance::external_tools;
@@ -33,27 +33,27 @@ const FETCH_TOPIC: &str = "limited-read";
 const PRODUCE_TOPIC: &str = "limited-write";
 
 /// Each client's ID, the quota that applies to it, and the metric that it yields.
-const CLIENTS: [(&str, &str, BenchMetric); 4] = [
-    ("rdkafka-reads", "consumer_byte_rate", RDKAFKA_FETCH_DEVIATION),
-    ("rdkafka-writes", "producer_byte_rate", RDKAFKA_PRODUCE_DEVIATION),
-    ("java-reads", "consumer_byte_rate", JAVA_FETCH_DEVIATION),
-    ("java-writes", "producer_byte_rate", JAVA_PRODUCE_DEVIATION),
+const QUOTA_TEST_CLIENTS: [(&str, &str, BenchMetric); 4] = [
+    ("rdkafka-reads", "consumer_byte_rate", RDKAFKA_FETCH_QUOTA_DELTA),
+    ("rdkafka-writes", "producer_byte_rate", RDKAFKA_PRODUCE_QUOTA_DELTA),
+    ("java-reads", "consumer_byte_rate", JAVA_FETCH_QUOTA_DELTA),
+    ("java-writes", "producer_byte_rate", JAVA_PRODUCE_QUOTA_DELTA),
 ];
 
-pub(super) fn entries() -> Vec<WorkloadCase> {
+pub(super) fn workload_cases() -> Vec<WorkloadCase> {
     vec![WorkloadCase::new("quotas", "quotas", |lab| {
-        let case = BenchCase {
+        let case = CaseDescription {
             workload: "quotas",
             name: "quotas".to_owned(),
             load: format!(
                 "librdkafka and Java clients concurrently fetch and produce {} MB each, with a quota of {QUOTA_BYTES_PER_SEC} bytes per second each",
                 EXPECTED_BYTES / 1_000_000
             ),
-            guarantee: "none: this measures how far the rate over one minute deviates from the quota",
+            durability_description: "none: this measures how far the rate over one minute deviates from the quota",
         };
         // Run a single round, because one round takes a minute and a warm-up round would take another minute.
         let options = Options { rounds: 1, ..lab.options.clone() };
-        run_interleaved(&options, case, &lab.nodes(DurabilityModes::Default)?, |on, at| match at.number {
+        run_timed_rounds(&options, case, &lab.brokers_under_test(DurabilityModes::Default)?, |on, at| match at.number {
             0 => prepare_records_and_quotas(on).map(|()| RoundMetrics::default()),
             _ => measure_quota_deviations(on),
         })
@@ -68,7 +68,7 @@ fn prepare_records_and_quotas(on: &BrokerUnderTest) -> Result<(), TestError> {
     let batch = batch::batch_with_record_count(60, RECORD_BYTES);
     let plan = ProduceLoadPlan { topic: FETCH_TOPIC, acks: 1, max_in_flight: 5, partitions: 0..1, batch: &batch };
     produce::run_pipelined(&on.address, &plan, &StopCondition::new(CLIENT_TIMEOUT, EXPECTED_BYTES * 3 / 2))?;
-    for (client, quota, _) in CLIENTS {
+    for (client, quota, _) in QUOTA_TEST_CLIENTS {
         let mut command = Command::new(external_tools::thalweg_binary()?);
         command.args([
             "quota",
@@ -93,12 +93,12 @@ fn measure_quota_deviations(on: &BrokerUnderTest) -> Result<RoundMetrics, TestEr
         _ => measure_rdkafka_rate(on, &python, client),
     };
     let rates = std::thread::scope(|scope| {
-        let clients = CLIENTS.map(|(client, ..)| (client, scope.spawn(move || rate(client))));
+        let clients = QUOTA_TEST_CLIENTS.map(|(client, ..)| (client, scope.spawn(move || rate(client))));
         let panicked = |_| TestError::Failed("a client's thread panicked".to_owned());
         let ended = clients.map(|(client, thread)| thread.join().map_err(panicked).flatten().context(client));
         ended.into_iter().collect::<Result<Vec<f64>, TestError>>()
     })?;
-    let metrics = CLIENTS.iter().zip(rates);
+    let metrics = QUOTA_TEST_CLIENTS.iter().zip(rates);
     Ok(metrics.fold(RoundMetrics::default(), |measure, ((_, _, metric), rate)| {
         measure.with(*metric, (rate / QUOTA_BYTES_PER_SEC as f64 - 1.0).abs() * 100.0)
     }))

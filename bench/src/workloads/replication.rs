@@ -3,20 +3,20 @@
 use super::ingest::measure_fdatasync_us;
 use super::{LoadResult, WorkloadCase};
 use crate::admin;
-use crate::ceiling;
 use crate::cluster::{Cluster, NODE_IDS};
-use crate::context::{BenchContext, CEILING, DurabilityModes, KAFKA, THALWEG, await_partition_dirs};
+use crate::context::{BenchContext, DurabilityModes, KAFKA, REFERENCE_BROKER, THALWEG, await_partition_dirs};
 use crate::load::background_clients::{pause, single_record_produce_request, with_background_load};
 use crate::load::consume::{ExpectedLog, verify_partition};
 use crate::load::produce::{ProduceLoadPlan, run_pipelined};
 use crate::load::replicas;
 use crate::load::stats::{LoadStats, StopCondition, run_parallel};
 use crate::metrics::{
-    BARE_REPLICAS_RATE, BYTE_RATE, CATCH_UP_RATE, CaseResults, ContestantResults, FDATASYNC_P50, IDLE_CPU_USAGE,
-    LEADER_FAILOVER_TIME, P50, P99, P99_UNDER_LOAD, P99_WITH_BARE_FOLLOWER, RESIDENT_MEMORY, RoundMetrics,
-    SLOWEST_PRODUCE, TOPIC_CREATION_TIME,
+    BYTE_RATE, BrokerResults, CATCH_UP_RATE, CaseResults, FDATASYNC_P50, IDLE_CPU_USAGE, LATENCY_P50, LATENCY_P99,
+    LEADER_FAILOVER_TIME, P99_UNDER_LOAD, P99_WITH_SIMULATED_FOLLOWER, RESIDENT_MEMORY, RoundMetrics,
+    SIMULATED_REPLICATION_RATE, SLOWEST_PRODUCE, TOPIC_CREATION_TIME,
 };
-use crate::rounds::{BenchCase, Round, run_alternating, run_interleaved};
+use crate::reference_broker;
+use crate::rounds::{CaseDescription, Round, run_timed_rounds, run_untimed_rounds};
 use crate::wire::batch;
 use conformance::error::{ErrorContext, TestError};
 use conformance::process::{CLIENT_DEADLINE, now};
@@ -25,7 +25,7 @@ use std::time::Duration;
 
 /// The configs of every replicated topic.
 pub(super) const MIN_ISR_CONFIGS: &[(&str, &str)] = &[("min.insync.replicas", "2")];
-const GUARANTEE: &str = "three replicas, min.insync.replicas=2, acks=all. `thalweg` responds when all three have the \
+const REPLICATION_GUARANTEE_TEXT: &str = "three replicas, min.insync.replicas=2, acks=all. `thalweg` responds when all three have the \
     batch on disk; `thalweg pagecache` and Kafka when all three have it in memory. CPU and \
     memory are totals for the three nodes";
 const PARTITIONS: i32 = 10_000;
@@ -41,21 +41,21 @@ const MAX_WARM_UP_BYTES: u64 = 2 << 30;
 
 /// A producer that sends batches to a single partition.
 #[derive(Clone, Copy)]
-struct StreamCase {
+struct ReplicatedProduceCase {
     name: &'static str,
     batch_bytes: usize,
     max_in_flight: usize,
 }
 
-const STREAM_CASES: [StreamCase; 3] = [
-    StreamCase { name: "cluster-ingest-64k", batch_bytes: 64 << 10, max_in_flight: 5 },
-    StreamCase { name: "cluster-ingest-1k-depth-64", batch_bytes: 1 << 10, max_in_flight: 64 },
-    StreamCase { name: "cluster-ingest-1k-depth-5", batch_bytes: 1 << 10, max_in_flight: 5 },
+const REPLICATED_PRODUCE_CASES: [ReplicatedProduceCase; 3] = [
+    ReplicatedProduceCase { name: "cluster-ingest-64k", batch_bytes: 64 << 10, max_in_flight: 5 },
+    ReplicatedProduceCase { name: "cluster-ingest-1k-depth-64", batch_bytes: 1 << 10, max_in_flight: 64 },
+    ReplicatedProduceCase { name: "cluster-ingest-1k-depth-5", batch_bytes: 1 << 10, max_in_flight: 5 },
 ];
 
-pub(super) fn entries() -> Vec<WorkloadCase> {
-    let streams =
-        STREAM_CASES.map(|stream| WorkloadCase::new("cluster-ingest", stream.name, move |lab| stream.run_case(lab)));
+pub(super) fn workload_cases() -> Vec<WorkloadCase> {
+    let streams = REPLICATED_PRODUCE_CASES
+        .map(|stream| WorkloadCase::new("cluster-ingest", stream.name, move |lab| stream.run_case(lab)));
     let others = [
         WorkloadCase::new("cluster-catch-up", "cluster-catch-up", run_catch_up_case),
         WorkloadCase::new("cluster-partitions", "cluster-partitions", run_many_partitions_case),
@@ -65,13 +65,13 @@ pub(super) fn entries() -> Vec<WorkloadCase> {
 
 /// Waits until a single-partition topic has accepted a record on its leader at `address`.
 pub(super) fn await_topic(address: &str, topic: &str) -> Result<(), TestError> {
-    admin::probe_partitions(address, topic, &[0], -1)
+    admin::produce_until_partitions_ready(address, topic, &[0], -1)
 }
 
-impl StreamCase {
+impl ReplicatedProduceCase {
     fn run_case(self, lab: &BenchContext<'_>) -> Result<CaseResults, TestError> {
         let (kib, depth) = (self.batch_bytes >> 10, self.max_in_flight);
-        let case = BenchCase {
+        let case = CaseDescription {
             workload: "cluster-ingest",
             name: self.name.to_owned(),
             load: format!(
@@ -80,12 +80,15 @@ impl StreamCase {
                  cycle. The bare replicas do the same with batches that one of them receives over loopback, \
                  validates and forwards"
             ),
-            guarantee: GUARANTEE,
+            durability_description: REPLICATION_GUARANTEE_TEXT,
         };
-        let mut disk = ContestantResults::new(CEILING);
-        let mut row = run_interleaved(lab.options, case, &lab.clusters(DurabilityModes::Both)?, |on, round| {
+        let mut disk = BrokerResults::new(REFERENCE_BROKER);
+        let mut row = run_timed_rounds(lab.options, case, &lab.clusters(DurabilityModes::Both)?, |on, round| {
             if on.name == THALWEG && round.number > 0 {
-                disk.add_round(self.measure_disk_rate(lab)?.with(BARE_REPLICAS_RATE, self.bare_replication_rate(lab)?));
+                disk.add_round(
+                    self.measure_disk_rate(lab)?
+                        .with(SIMULATED_REPLICATION_RATE, self.simulated_replication_rate(lab)?),
+                );
             }
             self.run_round(lab, on, round)
         })?;
@@ -95,7 +98,7 @@ impl StreamCase {
 
     fn run_round(self, lab: &BenchContext<'_>, on: &Cluster, round: Round) -> Result<RoundMetrics, TestError> {
         let (address, topic) = (on.address(1), format!("{}-{}", self.name, round.number));
-        replicas::create_on_nodes(&address, &topic, &NODE_IDS, MIN_ISR_CONFIGS)?;
+        replicas::create_topic_on_nodes(&address, &topic, &NODE_IDS, MIN_ISR_CONFIGS)?;
         await_topic(&address, &topic)?;
         let batch = batch::batch_of_size(self.batch_bytes, 100);
         let plan = ProduceLoadPlan {
@@ -121,10 +124,10 @@ impl StreamCase {
     }
 
     /// Returns the throughput of three replicas without a broker, in MB/s.
-    fn bare_replication_rate(self, lab: &BenchContext<'_>) -> Result<f64, TestError> {
+    fn simulated_replication_rate(self, lab: &BenchContext<'_>) -> Result<f64, TestError> {
         let paths = NODE_IDS.map(|id| lab.scenario_context.path(&format!("replica-{id}")));
         let until = StopCondition::new(lab.options.time, lab.options.bytes_max() / 3);
-        let counts = ceiling::replicas::replicate(
+        let counts = reference_broker::replicas::replicate(
             &paths,
             &batch::batch_of_size(self.batch_bytes, 100),
             self.max_in_flight,
@@ -133,7 +136,7 @@ impl StreamCase {
         Ok(counts.bytes as f64 * 1e3 / counts.latencies_ns.iter().sum::<u64>() as f64)
     }
 
-    /// Measures the rate at which the disk accepts three synced copies.
+    /// Measures the disk's throughput when three copies of the data are written and synced concurrently.
     fn measure_disk_rate(self, lab: &BenchContext<'_>) -> Result<RoundMetrics, TestError> {
         let paths = NODE_IDS.map(|id| lab.scenario_context.path(&format!("copy-{id}")));
         let block = vec![1; self.batch_bytes * self.max_in_flight];
@@ -153,7 +156,7 @@ impl StreamCase {
         let [round] = counts.quantiles_us([0.5]);
         Ok(RoundMetrics::default()
             .with(BYTE_RATE, rate)
-            .with(P50, round)
+            .with(LATENCY_P50, round)
             .with(FDATASYNC_P50, measure_fdatasync_us(&lab.scenario_context.path("fdatasync"))?))
     }
 }
@@ -165,7 +168,7 @@ fn delete_topic_and_wait(on: &Cluster, topic: &str) -> Result<(), TestError> {
 }
 
 fn run_catch_up_case(lab: &BenchContext<'_>) -> Result<CaseResults, TestError> {
-    let case = BenchCase {
+    let case = CaseDescription {
         workload: "cluster-catch-up",
         name: "cluster-catch-up".to_owned(),
         load: format!(
@@ -175,9 +178,9 @@ fn run_catch_up_case(lab: &BenchContext<'_>) -> Result<CaseResults, TestError> {
              at 0.6 of `rate`",
             lab.options.bytes_max() as f64 / 1e9
         ),
-        guarantee: "default settings",
+        durability_description: "default settings",
     };
-    run_alternating(
+    run_untimed_rounds(
         case,
         &lab.clusters(DurabilityModes::Default)?,
         |_| lab.options.rounds,
@@ -189,7 +192,7 @@ fn measure_catch_up(lab: &BenchContext<'_>, on: &Cluster, number: usize) -> Resu
     let address = on.address(1);
     let [unreplicated, missed, other] = ["alone", "missed", "other"].map(|name| format!("catch-up-{name}-{number}"));
     for (topic, nodes) in [(&unreplicated, &NODE_IDS[..1]), (&missed, &NODE_IDS[..]), (&other, &NODE_IDS[..2])] {
-        replicas::create_on_nodes(&address, topic, nodes, &[])?;
+        replicas::create_topic_on_nodes(&address, topic, nodes, &[])?;
         await_topic(&address, topic)?;
     }
     let batch = batch::batch_of_size(64 << 10, 100);
@@ -216,7 +219,7 @@ fn measure_catch_up(lab: &BenchContext<'_>, on: &Cluster, number: usize) -> Resu
     delete_topic_and_wait(on, &missed)?;
     let (bytes, rate) = (lab.options.bytes_max(), CATCH_UP_RATE_FRACTION * megabytes / seconds);
     let ((), mut control) = with_background_load(&address, &requests, || {
-        ceiling::follower::simulate_catch_up(&lab.scenario_context.dir, bytes, rate)
+        reference_broker::follower::simulate_catch_up(&lab.scenario_context.dir, bytes, rate)
     })?;
     delete_topic_and_wait(on, &other)?;
     let ([baseline_p99], [slow]) = (baseline[0].quantiles_us([0.99]), meanwhile[0].quantiles_us([0.99]));
@@ -224,13 +227,13 @@ fn measure_catch_up(lab: &BenchContext<'_>, on: &Cluster, number: usize) -> Resu
         .with(BYTE_RATE, megabytes / seconds)
         .with(CATCH_UP_RATE, megabytes / elapsed.as_secs_f64());
     Ok(rates
-        .with(P99, baseline_p99)
+        .with(LATENCY_P99, baseline_p99)
         .with(P99_UNDER_LOAD, slow)
-        .with(P99_WITH_BARE_FOLLOWER, control[0].quantiles_us([0.99])[0]))
+        .with(P99_WITH_SIMULATED_FOLLOWER, control[0].quantiles_us([0.99])[0]))
 }
 
 fn run_many_partitions_case(lab: &BenchContext<'_>) -> Result<CaseResults, TestError> {
-    let case = BenchCase {
+    let case = CaseDescription {
         workload: "cluster-partitions",
         name: "cluster-partitions".to_owned(),
         load: format!(
@@ -238,17 +241,17 @@ fn run_many_partitions_case(lab: &BenchContext<'_>) -> Result<CaseResults, TestE
              p99 is that of a concurrent client of another topic. Then the cluster idles, and then a node gets \
              SIGKILL. Kafka runs one round, which takes minutes"
         ),
-        guarantee: GUARANTEE,
+        durability_description: REPLICATION_GUARANTEE_TEXT,
     };
     let rounds = |on: &Cluster| if on.name == KAFKA { 1 } else { lab.options.rounds };
-    run_alternating(case, &lab.clusters(DurabilityModes::Default)?, rounds, |on, number| {
+    run_untimed_rounds(case, &lab.clusters(DurabilityModes::Default)?, rounds, |on, number| {
         measure_many_partitions(lab, on, number)
     })
 }
 
 fn measure_many_partitions(lab: &BenchContext<'_>, on: &Cluster, number: usize) -> Result<RoundMetrics, TestError> {
     let (address, topic, other) = (on.address(1), format!("crowd-{number}"), format!("beside-crowd-{number}"));
-    replicas::create_on_nodes(&address, &other, &NODE_IDS, MIN_ISR_CONFIGS)?;
+    replicas::create_topic_on_nodes(&address, &other, &NODE_IDS, MIN_ISR_CONFIGS)?;
     await_topic(&address, &other)?;
     let started = now();
     let ((), mut meanwhile) =
@@ -278,11 +281,11 @@ fn measure_many_partitions(lab: &BenchContext<'_>, on: &Cluster, number: usize) 
 
 /// Creates the large topic and writes a record to each partition through its leader.
 fn create_large_topic(on: &Cluster, topic: &str) -> Result<(), TestError> {
-    replicas::create_replicated(&on.address(1), topic, PARTITIONS, MIN_ISR_CONFIGS)?;
+    replicas::create_replicated_topic(&on.address(1), topic, PARTITIONS, MIN_ISR_CONFIGS)?;
     let metadata = replicas::await_partitions(&on.address(1), topic, PARTITIONS, |partition| partition.leader >= 0)?;
     NODE_IDS.into_iter().try_for_each(|id| {
         let led = metadata.partitions.iter().filter(|partition| partition.leader == id);
-        admin::probe_partitions(
+        admin::produce_until_partitions_ready(
             &on.address(id),
             topic,
             &led.map(|partition| partition.partition).collect::<Vec<_>>(),

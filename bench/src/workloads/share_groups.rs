@@ -3,10 +3,10 @@
 use super::WorkloadCase;
 use crate::admin;
 use crate::context::{BenchContext, BrokerUnderTest, DurabilityModes};
-use crate::load::share_groups::{ShareLoadPlan, consume, fill_topic, measure_handoff};
-use crate::metrics::{CPU_RECORDS, CaseResults, P50, P99, RECORD_RATE, RESIDENT_MEMORY, RoundMetrics};
+use crate::load::share_groups::{ShareLoadPlan, consume, fill_topic, measure_redelivery_latency};
+use crate::metrics::{CPU_RECORDS, CaseResults, LATENCY_P50, LATENCY_P99, RECORD_RATE, RESIDENT_MEMORY, RoundMetrics};
 use crate::resource_usage;
-use crate::rounds::{BenchCase, Round, run_interleaved};
+use crate::rounds::{CaseDescription, Round, run_timed_rounds};
 use conformance::error::TestError;
 use conformance::process::now;
 
@@ -15,7 +15,7 @@ const PARTITIONS: i32 = 10;
 /// that time.
 const BACKLOG_RECORDS_PER_SEC: f64 = 2e6;
 
-pub(super) fn entries() -> Vec<WorkloadCase> {
+pub(super) fn workload_cases() -> Vec<WorkloadCase> {
     let entry = |members: usize| {
         let name = format!("shares-{members}");
         WorkloadCase::new("shares", name.clone(), move |lab| run_consume_case(lab, &name, members))
@@ -24,15 +24,15 @@ pub(super) fn entries() -> Vec<WorkloadCase> {
 }
 
 fn run_consume_case(lab: &BenchContext<'_>, name: &str, members: usize) -> Result<CaseResults, TestError> {
-    let case = BenchCase {
+    let case = CaseDescription {
         workload: "shares",
         name: name.to_owned(),
         load: format!(
             "{members} members of a share group accept records of 100 B, up to 500 at a time, from {PARTITIONS} partitions"
         ),
-        guarantee: "default settings; CPU is measured on the broker",
+        durability_description: "default settings; CPU is measured on the broker",
     };
-    run_interleaved(lab.options, case, &lab.nodes(DurabilityModes::Default)?, |on, at| {
+    run_timed_rounds(lab.options, case, &lab.brokers_under_test(DurabilityModes::Default)?, |on, at| {
         run_round(lab, on, at, name, members)
     })
 }
@@ -61,18 +61,18 @@ fn run_round(
 }
 
 fn run_redelivery_case(lab: &BenchContext<'_>) -> Result<CaseResults, TestError> {
-    let case = BenchCase {
+    let case = CaseDescription {
         workload: "shares",
         name: "shares-released".to_owned(),
         load: "a member of a share group releases a record, and another one waits for it".to_owned(),
-        guarantee: "default settings",
+        durability_description: "default settings",
     };
-    run_interleaved(lab.options, case, &lab.nodes(DurabilityModes::Default)?, |on, at| {
+    run_timed_rounds(lab.options, case, &lab.brokers_under_test(DurabilityModes::Default)?, |on, at| {
         let topic = format!("shares-released-{}", at.number);
         admin::create_topic(&on.address, &topic, 1, &[])?;
-        let mut counts = measure_handoff(&on.address, &topic, lab.options.time)?;
+        let mut counts = measure_redelivery_latency(&on.address, &topic, lab.options.time)?;
         on.remove_topic(&topic)?;
         let [p50, p99] = counts.quantiles_us([0.5, 0.99]);
-        Ok(RoundMetrics::default().with(P50, p50).with(P99, p99))
+        Ok(RoundMetrics::default().with(LATENCY_P50, p50).with(LATENCY_P99, p99))
     })
 }

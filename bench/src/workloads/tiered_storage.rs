@@ -6,7 +6,7 @@
 use super::WorkloadCase;
 use crate::admin;
 use crate::connection::Connection;
-use crate::context::{BenchContext, CEILING, THALWEG};
+use crate::context::{BenchContext, REFERENCE_BROKER, THALWEG};
 use crate::load::background_clients::{BackgroundRequest, with_background_load};
 use crate::load::consume::parse_fetch_response;
 use crate::load::end_to_end;
@@ -14,12 +14,12 @@ use crate::load::produce::{ProduceLoadPlan, run_pipelined};
 use crate::load::replicas;
 use crate::load::stats::{LoadStats, StopCondition};
 use crate::metrics::{
-    BARE_RELAY_RATE, BYTE_RATE, CaseResults, ContestantResults, P99, P99_E2E, P99_E2E_UNDER_LOAD, P99_UNDER_LOAD,
-    P99_WITH_BARE_RELAY, REPLICA_SYNC_TIME_1X_REMOTE, REPLICA_SYNC_TIME_5X_REMOTE, REPLICA_SYNC_TIME_20X_REMOTE,
-    RESIDENT_MEMORY, RoundMetrics,
+    BYTE_RATE, BrokerResults, CaseResults, LATENCY_P99, LOOPBACK_COPY_RATE, P99_E2E, P99_E2E_UNDER_LOAD,
+    P99_UNDER_LOAD, P99_WITH_LOOPBACK_COPY, REPLICA_SYNC_TIME_1X_REMOTE, REPLICA_SYNC_TIME_5X_REMOTE,
+    REPLICA_SYNC_TIME_20X_REMOTE, RESIDENT_MEMORY, RoundMetrics,
 };
 use crate::resource_usage;
-use crate::rounds::BenchCase;
+use crate::rounds::CaseDescription;
 use crate::wire::{batch, requests};
 use conformance::error::{ErrorContext, TestError, ensure};
 use conformance::node;
@@ -44,10 +44,11 @@ const CHUNK_BYTES: usize = 4 << 20;
 const FETCH_BYTES: i32 = 4 << 20;
 /// The timeout for uploading everything to the store.
 const UPLOAD_TIMEOUT: Duration = Duration::from_secs(600);
-/// The amounts of remote data at which a replica is added, as multiples of the local data.
+/// The amounts of remote data for which the time to add a replica is measured, as multiples of the amount of local
+/// data.
 const REMOTE_DATA_MULTIPLES: [u64; 3] = [1, 5, 20];
 
-pub(super) fn entries() -> Vec<WorkloadCase> {
+pub(super) fn workload_cases() -> Vec<WorkloadCase> {
     vec![
         WorkloadCase::new("tiers", "tiers-read", run_remote_read_case),
         WorkloadCase::new("tiers-replica", "tiers-replica", run_new_replica_case),
@@ -151,7 +152,7 @@ fn read_topic(address: &str, target_bytes: u64) -> Result<u64, TestError> {
     let mut connection = Connection::open(address)?;
     let (mut offset, mut bytes) = (0, 0);
     while bytes < target_bytes {
-        let reply = connection.round_trip(&mut requests::fetch(COLD_TOPIC, 0, offset, FETCH_BYTES))?;
+        let reply = connection.round_trip(&mut requests::fetch_request(COLD_TOPIC, 0, offset, FETCH_BYTES))?;
         let found = parse_fetch_response(reply, COLD_TOPIC).context(format!("at offset {offset}"))?;
         ensure(offset < found.high_watermark, || format!("{COLD_TOPIC} ends at {offset}, after {bytes} bytes"))?;
         // The response contains no batches if the remote read took longer than the fetch's maximum wait time.
@@ -185,7 +186,7 @@ fn with_tailing_consumer(
 
 fn run_remote_read_case(lab: &BenchContext<'_>) -> Result<CaseResults, TestError> {
     let store = lab.scenario_context.path("tiers-read");
-    let on = lab.start_dedicated_node(THALWEG, &with_tiered_storage(lab.launch_plan(THALWEG)?, &store))?;
+    let on = lab.start_dedicated_node(THALWEG, &with_tiered_storage(lab.launch_config(THALWEG)?, &store))?;
     let segment = SEGMENT_BYTES.to_string();
     let configs = [("remote.storage.enable", "true"), ("local.retention.bytes", "1"), ("segment.bytes", &*segment)];
     admin::create_topic(&on.address, COLD_TOPIC, 1, &configs)?;
@@ -196,10 +197,10 @@ fn run_remote_read_case(lab: &BenchContext<'_>) -> Result<CaseResults, TestError
     // The correlation ID and throttle time precede the error code.
     let hot = [BackgroundRequest {
         name: "Fetch",
-        request: requests::fetch(HOT_TOPIC, 0, 0, 1 << 20),
+        request: requests::fetch_request(HOT_TOPIC, 0, 0, 1 << 20),
         error_code_position: 8,
     }];
-    let (mut itself, mut through) = (ContestantResults::new(CEILING), ContestantResults::new(THALWEG));
+    let (mut itself, mut through) = (BrokerResults::new(REFERENCE_BROKER), BrokerResults::new(THALWEG));
     let mut written = 0;
     for _ in 0..lab.options.rounds {
         evict_from_page_cache(&objects)?;
@@ -217,14 +218,14 @@ fn run_remote_read_case(lab: &BenchContext<'_>) -> Result<CaseResults, TestError
         let memory = resource_usage::memory_mib(on.pid())?;
         let measure = RoundMetrics::default()
             .with(BYTE_RATE, rate)
-            .with(P99, baseline_p99)
+            .with(LATENCY_P99, baseline_p99)
             .with(P99_UNDER_LOAD, slow)
             .with(RESIDENT_MEMORY, memory);
         evict_from_page_cache(&objects)?;
         let started = now();
         let (_, mut control) = with_background_load(&on.address, &hot, || send_remote_segments(&objects))?;
-        let measure = measure.with(BARE_RELAY_RATE, bytes as f64 / 1e6 / (now() - started).as_secs_f64());
-        let measure = measure.with(P99_WITH_BARE_RELAY, control[0].quantiles_us([0.99])[0]);
+        let measure = measure.with(LOOPBACK_COPY_RATE, bytes as f64 / 1e6 / (now() - started).as_secs_f64());
+        let measure = measure.with(P99_WITH_LOOPBACK_COPY, control[0].quantiles_us([0.99])[0]);
         evict_from_page_cache(&objects)?;
         let baseline_p99 = with_tailing_consumer(&on.address, &mut written, || read_store(&objects))?;
         evict_from_page_cache(&objects)?;
@@ -232,7 +233,7 @@ fn run_remote_read_case(lab: &BenchContext<'_>) -> Result<CaseResults, TestError
         through.add_round(measure.with(P99_E2E, baseline_p99).with(P99_E2E_UNDER_LOAD, slow));
     }
     on.stop()?;
-    let case = BenchCase {
+    let case = CaseDescription {
         workload: "tiers",
         name: "tiers-read".to_owned(),
         load: format!(
@@ -243,7 +244,7 @@ fn run_remote_read_case(lab: &BenchContext<'_>) -> Result<CaseResults, TestError
              to a waiting consumer. The bare relay reads the files and sends them to a socket, without a broker",
             lab.options.bytes_max() as f64 / 1e9
         ),
-        guarantee: "default settings",
+        durability_description: "default settings",
     };
     Ok(case.into_case_results(vec![itself, through]))
 }
@@ -251,10 +252,10 @@ fn run_remote_read_case(lab: &BenchContext<'_>) -> Result<CaseResults, TestError
 /// Runs two nodes, and adds and removes a replica on the second.
 fn run_new_replica_case(lab: &BenchContext<'_>) -> Result<CaseResults, TestError> {
     let store = lab.scenario_context.path("tiers-replica");
-    let plans = [(); 2].map(|()| lab.launch_plan(THALWEG).map(|plan| with_tiered_storage(plan, &store)));
+    let plans = [(); 2].map(|()| lab.launch_config(THALWEG).map(|plan| with_tiered_storage(plan, &store)));
     let plans = node::LaunchConfig::static_cluster(plans.into_iter().collect::<Result<Vec<_>, _>>()?);
     for plan in &plans {
-        plan.format(lab.scenario_context, &[])?;
+        plan.format_storage(lab.scenario_context, &[])?;
     }
     let nodes = plans.iter().map(|plan| plan.launch(lab.scenario_context)).collect::<Result<Vec<_>, _>>()?;
     for (plan, node) in plans.iter().zip(&nodes) {
@@ -265,9 +266,9 @@ fn run_new_replica_case(lab: &BenchContext<'_>) -> Result<CaseResults, TestError
     let unit = (lab.options.bytes_max() / 20).max(SEGMENT_BYTES / 8);
     let (segment, local) = ((unit / 8).max(1 << 20).to_string(), unit.to_string());
     let configs = [("remote.storage.enable", "true"), ("local.retention.bytes", &*local), ("segment.bytes", &*segment)];
-    replicas::create_on_nodes(&address, COLD_TOPIC, &[1], &configs)?;
-    admin::probe_partitions(&address, COLD_TOPIC, &[0], 1)?;
-    let (mut filled, mut results) = (0, ContestantResults::new(THALWEG));
+    replicas::create_topic_on_nodes(&address, COLD_TOPIC, &[1], &configs)?;
+    admin::produce_until_partitions_ready(&address, COLD_TOPIC, &[0], 1)?;
+    let (mut filled, mut results) = (0, BrokerResults::new(THALWEG));
     for (share, metric) in REMOTE_DATA_MULTIPLES.into_iter().zip([
         REPLICA_SYNC_TIME_1X_REMOTE,
         REPLICA_SYNC_TIME_5X_REMOTE,
@@ -286,7 +287,7 @@ fn run_new_replica_case(lab: &BenchContext<'_>) -> Result<CaseResults, TestError
     for node in nodes {
         node.kill()?;
     }
-    let case = BenchCase {
+    let case = CaseDescription {
         workload: "tiers-replica",
         name: "tiers-replica".to_owned(),
         load: format!(
@@ -294,7 +295,7 @@ fn run_new_replica_case(lab: &BenchContext<'_>) -> Result<CaseResults, TestError
              storage, timed from the request until it is in sync",
             unit as f64 / 1e9
         ),
-        guarantee: "default settings",
+        durability_description: "default settings",
     };
     Ok(case.into_case_results(vec![results]))
 }

@@ -1,14 +1,15 @@
-//! Many TLS connections: the cost of an idle one, and the effect of a thousand handshakes per second on other clients.
+//! TLS benchmarks with many connections. They measure the cost of an idle connection, and the effect of a thousand
+//! handshakes per second on other clients.
 
-use super::{FSYNC_GUARANTEE, WorkloadCase};
+use super::{FSYNC_GUARANTEE_TEXT, WorkloadCase};
 use crate::admin;
 use crate::connection::Connection;
 use crate::context::{BenchContext, BrokerUnderTest, DurabilityModes};
 use crate::load::background_clients::{pause, single_record_produce_request, with_background_load};
-use crate::metrics::{CaseResults, HANDSHAKE_RATE, MEMORY_PER_CONNECTION, P99, P99_UNDER_LOAD, RoundMetrics};
+use crate::metrics::{CaseResults, HANDSHAKE_RATE, LATENCY_P99, MEMORY_PER_CONNECTION, P99_UNDER_LOAD, RoundMetrics};
 use crate::options::Options;
 use crate::resource_usage;
-use crate::rounds::{BenchCase, run_interleaved};
+use crate::rounds::{CaseDescription, run_timed_rounds};
 use crate::wire::requests;
 use conformance::error::{ErrorContext, TestError, ensure};
 use conformance::process::now;
@@ -22,7 +23,7 @@ const HANDSHAKES_PER_SEC: u32 = 1_000;
 const HANDSHAKE_THREADS: u32 = 2;
 const TOPIC: &str = "beside-handshakes";
 
-pub(super) fn entries() -> Vec<WorkloadCase> {
+pub(super) fn workload_cases() -> Vec<WorkloadCase> {
     vec![
         WorkloadCase::new("tls-idle", format!("tls-idle-{IDLE_CONNECTIONS}"), run_idle_connections_case),
         WorkloadCase::new("tls-handshakes", format!("tls-handshakes-{HANDSHAKES_PER_SEC}"), run_handshakes_case),
@@ -30,21 +31,21 @@ pub(super) fn entries() -> Vec<WorkloadCase> {
 }
 
 fn run_idle_connections_case(lab: &BenchContext<'_>) -> Result<CaseResults, TestError> {
-    let contestants = lab.nodes(DurabilityModes::Tls)?;
-    let case = BenchCase {
+    let contestants = lab.brokers_under_test(DurabilityModes::Tls)?;
+    let case = CaseDescription {
         workload: "tls-idle",
         name: format!("tls-idle-{IDLE_CONNECTIONS}"),
         load: format!(
             "{IDLE_CONNECTIONS} TLS 1.3 connections that are idle after one request; memory is the increase that they cause"
         ),
-        guarantee: "none: nothing is written",
+        durability_description: "none: nothing is written",
     };
     // Measure before any round, because an allocator may retain the memory of a round's connections.
     let before = contestants.iter().map(|on| Ok((on.name, resource_usage::memory_mib(on.pid())?)));
     let before: BTreeMap<&str, f64> = before.collect::<Result<_, TestError>>()?;
     let options = Options { rounds: 1, ..lab.options.clone() };
-    run_interleaved(&options, case, &contestants, |on, _| {
-        let mut request = requests::metadata(&[]);
+    run_timed_rounds(&options, case, &contestants, |on, _| {
+        let mut request = requests::metadata_request(&[]);
         let mut open = Vec::new();
         for _ in 0..IDLE_CONNECTIONS {
             let mut connection = Connection::open(&on.address)?;
@@ -57,26 +58,29 @@ fn run_idle_connections_case(lab: &BenchContext<'_>) -> Result<CaseResults, Test
 }
 
 fn run_handshakes_case(lab: &BenchContext<'_>) -> Result<CaseResults, TestError> {
-    let contestants = lab.nodes(DurabilityModes::Tls)?;
+    let contestants = lab.brokers_under_test(DurabilityModes::Tls)?;
     for on in &contestants {
         admin::create_topic(&on.address, TOPIC, 1, on.fsync_configs)?;
     }
-    let case = BenchCase {
+    let case = CaseDescription {
         workload: "tls-handshakes",
         name: format!("tls-handshakes-{HANDSHAKES_PER_SEC}"),
         load: format!(
             "a client that produces 200 B with acks=all, 1 in flight, with and without {HANDSHAKES_PER_SEC} new \
              connections per second, each with a full TLS 1.3 handshake"
         ),
-        guarantee: FSYNC_GUARANTEE,
+        durability_description: FSYNC_GUARANTEE_TEXT,
     };
-    run_interleaved(lab.options, case, &contestants, |on, _| {
+    run_timed_rounds(lab.options, case, &contestants, |on, _| {
         let requests = [single_record_produce_request(TOPIC)];
         let ((), mut baseline) = with_background_load(&on.address, &requests, || pause(lab.options.time))?;
         let (handshake_rate, mut busy) =
             with_background_load(&on.address, &requests, || generate_handshakes(on, lab.options.time))?;
         let ([baseline], [busy]) = (baseline[0].quantiles_us([0.99]), busy[0].quantiles_us([0.99]));
-        Ok(RoundMetrics::default().with(HANDSHAKE_RATE, handshake_rate).with(P99, baseline).with(P99_UNDER_LOAD, busy))
+        Ok(RoundMetrics::default()
+            .with(HANDSHAKE_RATE, handshake_rate)
+            .with(LATENCY_P99, baseline)
+            .with(P99_UNDER_LOAD, busy))
     })
 }
 

@@ -10,11 +10,11 @@ use crate::load::produce;
 use crate::load::stats::{LoadStats, StopCondition};
 use crate::load::transactions::{TransactionLoadPlan, alter_topic_configs, commit_transactions, fill_keyed_topic};
 use crate::metrics::{
-    COMMIT_LATENCY_P50, COMPACTION_CPU, COMPACTION_TIME, CPU_REQUEST, CaseResults, GROUP_COMMIT, P50, P99,
-    P99_UNDER_LOAD, REQUEST_RATE, RESIDENT_MEMORY, RETAINED_SIZE, RoundMetrics,
+    COMMIT_LATENCY_P50, COMPACTION_CPU, COMPACTION_TIME, CPU_REQUEST, CaseResults, GROUP_COMMIT, LATENCY_P50,
+    LATENCY_P99, P99_UNDER_LOAD, REQUEST_RATE, RESIDENT_MEMORY, RETAINED_SIZE, RoundMetrics,
 };
 use crate::resource_usage;
-use crate::rounds::{BenchCase, Round, run_interleaved};
+use crate::rounds::{CaseDescription, Round, run_timed_rounds};
 use crate::wire::{batch, requests};
 use conformance::error::{ErrorContext, TestError, fail};
 use conformance::process::{now, poll_until};
@@ -25,13 +25,13 @@ use std::time::Duration;
 /// The number of partitions that each transaction writes to.
 const PARTITIONS: i32 = 10;
 /// The number of records in the compacted topic, 1 GB in total.
-const RECORDS: u64 = 8_500_000;
-const KEYS: u64 = 1_000_000;
+const COMPACTED_TOPIC_RECORDS: u64 = 8_500_000;
+const DISTINCT_KEY_COUNT: u64 = 1_000_000;
 /// How long to produce single batches without transactions, as a baseline for the transaction latency.
 const BASELINE_PRODUCE_TIME: Duration = Duration::from_millis(200);
 const COMPACTION_TIMEOUT: Duration = Duration::from_secs(300);
 
-pub(super) fn entries() -> Vec<WorkloadCase> {
+pub(super) fn workload_cases() -> Vec<WorkloadCase> {
     let entry = |producers: usize| {
         let name = format!("transactions-{producers}");
         WorkloadCase::new("transactions", name.clone(), move |lab| run_transactions_case(lab, &name, producers))
@@ -55,7 +55,7 @@ fn start_nodes(
         let plan = both
             .iter()
             .chain(extra_configs)
-            .fold(lab.launch_plan(name)?, |plan, (key, value)| plan.with_config(key, value));
+            .fold(lab.launch_config(name)?, |plan, (key, value)| plan.with_config(key, value));
         let node = lab.start_dedicated_node(name, &plan)?;
         if name == KAFKA {
             warm_up_jvm(&node)?;
@@ -77,15 +77,15 @@ fn stop_nodes(nodes: Vec<Rc<BrokerUnderTest>>) -> Result<(), TestError> {
 
 fn run_transactions_case(lab: &BenchContext<'_>, name: &str, producers: usize) -> Result<CaseResults, TestError> {
     let nodes = start_nodes(lab, &[], &[("log.flush.interval.messages", "1")])?;
-    let case = BenchCase {
+    let case = CaseDescription {
         workload: "transactions",
         name: name.to_owned(),
         load: format!(
             "{producers} producers, each running one transaction at a time: a record of 100 B to each of {PARTITIONS} partitions"
         ),
-        guarantee: "both brokers sync records, markers and the coordinator's log to disk before responding (Kafka: log.flush.interval.messages=1)",
+        durability_description: "both brokers sync records, markers and the coordinator's log to disk before responding (Kafka: log.flush.interval.messages=1)",
     };
-    let row = run_interleaved(lab.options, case, &nodes, |on, at| run_round(lab, on, at, name, producers))?;
+    let row = run_timed_rounds(lab.options, case, &nodes, |on, at| run_round(lab, on, at, name, producers))?;
     stop_nodes(nodes)?;
     Ok(row)
 }
@@ -120,8 +120,8 @@ fn run_round(
         .with(CPU_REQUEST, done.cpu_seconds / count * 1e6)
         .with(COMMIT_LATENCY_P50, commit)
         .with(GROUP_COMMIT, group_commit)
-        .with(P50, p50)
-        .with(P99, p99)
+        .with(LATENCY_P50, p50)
+        .with(LATENCY_P99, p99)
         .with(RESIDENT_MEMORY, done.memory_mib))
 }
 
@@ -129,15 +129,15 @@ fn run_compaction_case(lab: &BenchContext<'_>) -> Result<CaseResults, TestError>
     // Delay the deletion of old segments, as the default settings do.
     let settings = [("log.cleaner.backoff.ms", "200"), ("log.segment.delete.delay.ms", "60000")];
     let nodes = start_nodes(lab, &settings, &[])?;
-    let case = BenchCase {
+    let case = CaseDescription {
         workload: "compaction",
         name: "compaction".to_owned(),
         load: format!(
-            "a topic of {RECORDS} records of 100 B with {KEYS} keys is compacted while one client produces 200 B records one at a time (acks=all)"
+            "a topic of {COMPACTED_TOPIC_RECORDS} records of 100 B with {DISTINCT_KEY_COUNT} keys is compacted while one client produces 200 B records one at a time (acks=all)"
         ),
-        guarantee: "the same records are retained; CPU is that of the whole broker during compaction, minus the baseline cost of the client's requests",
+        durability_description: "the same records are retained; CPU is that of the whole broker during compaction, minus the baseline cost of the client's requests",
     };
-    let row = run_interleaved(lab.options, case, &nodes, |on, at| measure_compaction(lab, on, at))?;
+    let row = run_timed_rounds(lab.options, case, &nodes, |on, at| measure_compaction(lab, on, at))?;
     stop_nodes(nodes)?;
     Ok(row)
 }
@@ -146,9 +146,9 @@ fn measure_compaction(lab: &BenchContext<'_>, on: &BrokerUnderTest, at: Round) -
     let (topic, other_topic) = (format!("compaction-{}", at.number), format!("beside-{}", at.number));
     admin::create_topic(&on.address, &topic, 1, &[("segment.bytes", "104857600")])?;
     admin::create_topic(&on.address, &other_topic, 1, on.fsync_configs)?;
-    fill_keyed_topic(&on.address, &topic, RECORDS, KEYS)?;
+    fill_keyed_topic(&on.address, &topic, COMPACTED_TOPIC_RECORDS, DISTINCT_KEY_COUNT)?;
     let one = batch::batch_with_record_count(1, 200);
-    let request = requests::produce(&other_topic, -1, 0..1, &one);
+    let request = requests::produce_request(&other_topic, -1, 0..1, &one);
     let requests =
         [BackgroundRequest { name: "Produce", request, error_code_position: 4 + 4 + 2 + other_topic.len() + 4 + 4 }];
     let cpu = on.cpu_seconds()?;
@@ -179,7 +179,7 @@ fn measure_compaction(lab: &BenchContext<'_>, on: &BrokerUnderTest, at: Round) -
     Ok(RoundMetrics::default()
         .with(COMPACTION_TIME, seconds)
         .with(COMPACTION_CPU, cpu)
-        .with(P99, baseline_p99)
+        .with(LATENCY_P99, baseline_p99)
         .with(P99_UNDER_LOAD, meanwhile)
         .with(RETAINED_SIZE, retained_bytes as f64 / 1e6)
         .with(RESIDENT_MEMORY, memory))

@@ -21,7 +21,8 @@ use protocol::messages::produce_request::{PartitionProduceData, ProduceRequest, 
 use protocol::wire::{Encode, Records};
 use record::{BatchBuilder, BatchOptions, NewRecord};
 
-/// Encodes a request in the target's input format: time, length, and the frame without its size prefix.
+/// Encodes a request in the `node` fuzz target's input format: a one-byte delay, a two-byte length, and the frame
+/// without its size prefix.
 fn encode_fuzz_input(key: ApiKey, version: i16, body: &impl Encode) -> Vec<u8> {
     let frame = encode_request(key, version, 7, Some("c"), body).expect("the request should encode");
     with_time_prefix(&frame[4..])
@@ -161,8 +162,8 @@ fn offset_fetch_request(group: &'static str) -> Vec<u8> {
     encode_fuzz_input(ApiKey::OffsetFetch, 8, &OffsetFetchRequest { groups: vec![group], ..Default::default() })
 }
 
-/// Returns the request sequences that seed the node target. Each of `frames` is also added as a single request; the
-/// topics and groups that it names do not exist on the node.
+/// Returns the request sequences that seed the `node` fuzz target. Each of `frames` also becomes a seed on its own, so
+/// it refers to topics and groups that do not exist on the node.
 pub(crate) fn request_sequences(frames: &[Vec<u8>]) -> Vec<Vec<u8>> {
     let producer = encode_fuzz_input(
         ApiKey::InitProducerId,

@@ -72,7 +72,7 @@ fn add_postgres_seeds(seeds: &mut Seeds, (first, last): (&[u8], &[u8])) {
     let cancel = length_prefixed(&[&postgres_message("", &[4, 210, 22, 46, 0, 0, 0, 1, 0, 0, 0, 2])]);
     seeds.insert("postgres_startup", vec![login, cancel]);
     seeds.insert("postgres_sql", POSTGRES_QUERIES.iter().map(|query| query.as_bytes().to_vec()).collect());
-    // The type of a parameter, and a value in its binary format.
+    // Each entry is the type OID of a parameter and a sample value in that type's binary format.
     let parameters: [(u32, &[u8]); 5] = [
         (25, b"it's"),
         (1082, &[0, 0, 0, 9]),

@@ -19,7 +19,7 @@ pub(super) struct Field {
     pub(super) tag: Option<(u32, Versions)>,
     pub(super) is_never_compact: bool,
     pub(super) default: Option<&'static str>,
-    /// The entity that the value names, such as `topicName`.
+    /// The kind of entity that the field's value identifies, such as `topicName` or `brokerId`.
     pub(super) entity: &'static str,
     /// The fields of a structure.
     pub(super) fields: Vec<Field>,

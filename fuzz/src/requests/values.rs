@@ -26,10 +26,10 @@ const EDGE_CASE_STRINGS: [&str; 12] = [
 
 /// The resource types of config requests.
 mod resource {
-    pub(super) const TOPIC: i64 = 2;
-    pub(super) const BROKER: i64 = 4;
+    pub(super) const RESOURCE_TYPE_TOPIC: i64 = 2;
+    pub(super) const RESOURCE_TYPE_BROKER: i64 = 4;
     pub(super) const CLIENT_METRICS: i64 = 16;
-    pub(super) const GROUP: i64 = 32;
+    pub(super) const RESOURCE_TYPE_GROUP: i64 = 32;
 }
 
 /// A value from a response.
@@ -42,18 +42,18 @@ pub(super) enum Value {
 /// The values that the client has learned from responses.
 #[derive(Default)]
 pub(super) struct LearnedValues {
-    /// The last meaningful value of each response field.
+    /// The latest value of each response field, ignoring -1 and empty values.
     values: BTreeMap<&'static str, Value>,
     /// The next sequence number of each producer ID, epoch and partition.
     sequences: BTreeMap<(i64, i64, String, i64), i32>,
     /// The epoch of the next request in the share session.
     share_session_epoch: i64,
     /// A counter that makes the setup requests cycle through the possible values in order instead of picking at random.
-    setup_step: usize,
+    setup_cycle_counter: usize,
 }
 
 impl LearnedValues {
-    /// Records the values of a response that later requests refer to.
+    /// Saves the values in a response for use in later requests.
     pub(super) fn record_response(&mut self, api: &str, response: Vec<(&'static str, Value)>) {
         let error = response.iter().find(|(name, _)| *name == "ErrorCode").map(|(_, code)| code);
         let is = |code: ErrorCode| error == Some(&Value::Number(i64::from(code.code())));
@@ -87,7 +87,7 @@ pub(super) struct FieldValueGenerator<'a> {
     pub(super) rng: SeededRng,
     /// On average, one in this many fields gets an extreme value. `None` for setup requests, which use only ordinary
     /// values.
-    pub(super) extreme_one_in: Option<u64>,
+    pub(super) fields_per_extreme_value: Option<u64>,
     pub(super) api: &'static str,
     pub(super) learned_values: &'a mut LearnedValues,
     pub(super) image: &'a MetadataImage,
@@ -118,17 +118,17 @@ impl FieldValueGenerator<'_> {
         all[self.rng.below(all.len() as u64) as usize]
     }
 
-    fn is_extreme(&mut self) -> bool {
-        self.extreme_one_in.is_some_and(|rarity| self.one_in(rarity))
+    fn should_use_extreme_value(&mut self) -> bool {
+        self.fields_per_extreme_value.is_some_and(|rarity| self.one_in(rarity))
     }
 
     /// Picks a random element of `all`. For setup requests, cycles through the elements in order instead.
     fn pick_or_cycle<T: Copy>(&mut self, all: &[T]) -> T {
-        if self.extreme_one_in.is_some() {
+        if self.fields_per_extreme_value.is_some() {
             return self.pick(all);
         }
-        self.learned_values.setup_step += 1;
-        all[self.learned_values.setup_step % all.len()]
+        self.learned_values.setup_cycle_counter += 1;
+        all[self.learned_values.setup_cycle_counter % all.len()]
     }
 
     fn is_quorum_api(&self) -> bool {
@@ -141,22 +141,24 @@ impl FieldValueGenerator<'_> {
             "Topology" | "ProcessId" => !self.choices.is_joining,
             "ActiveTasks" | "StandbyTasks" | "WarmupTasks" => false,
             "SubscribedTopicNames" | "TopicPartitions" => !self.choices.is_joining && self.one_in(2),
-            "TransactionalId" => self.extreme_one_in.is_some() && self.one_in(8),
+            "TransactionalId" => self.fields_per_extreme_value.is_some() && self.one_in(8),
             "GroupId" | "MemberId" => false,
-            _ if field.default == Some("null") => self.extreme_one_in.is_none() || !self.one_in(16),
+            _ if field.default == Some("null") => self.fields_per_extreme_value.is_none() || !self.one_in(16),
             _ => self.one_in(3),
         };
-        is_plausible != self.is_extreme()
+        is_plausible != self.should_use_extreme_value()
     }
 
     pub(super) fn choose_array_len(&mut self, field: &Field) -> usize {
         match field.name {
-            _ if self.is_extreme() => self.pick(&[0, 0, 2, 3, if field.fields.is_empty() { 300 } else { 5 }]),
+            _ if self.should_use_extreme_value() => {
+                self.pick(&[0, 0, 2, 3, if field.fields.is_empty() { 300 } else { 5 }])
+            }
             "TopicPartitions" | "ActiveTasks" | "StandbyTasks" | "WarmupTasks" if self.choices.is_joining => 0,
             "Assignments" if self.api.starts_with("Create") => {
-                usize::from(self.extreme_one_in.is_some() && self.one_in(8))
+                usize::from(self.fields_per_extreme_value.is_some() && self.one_in(8))
             }
-            "Configs" if self.api == "CreateTopics" => usize::from(self.extreme_one_in.is_some()),
+            "Configs" if self.api == "CreateTopics" => usize::from(self.fields_per_extreme_value.is_some()),
             "SourceTopicRegex"
             | "CopartitionGroups"
             | "RepartitionSinkTopics"
@@ -173,16 +175,16 @@ impl FieldValueGenerator<'_> {
     }
 
     /// Occasionally returns one of Thalweg's own tagged fields.
-    pub(super) fn maybe_extension_tag(&mut self) -> Option<(u32, Vec<u8>)> {
+    pub(super) fn maybe_thalweg_tagged_field(&mut self) -> Option<(u32, Vec<u8>)> {
         let length = self.pick(&[0, 0, 0, 1, 17, 40]);
-        let tag = protocol::extension::REBALANCE_HISTORY_TAG + self.rng.below(3) as u32;
-        (self.extreme_one_in.is_some() && self.one_in(8))
+        let tag = protocol::custom_tagged_fields::REBALANCE_HISTORY_TAG + self.rng.below(3) as u32;
+        (self.fields_per_extreme_value.is_some() && self.one_in(8))
             .then(|| (tag, (0..length).map(|_| self.pick(&[0, 1, 0x7f, 0xff])).collect()))
     }
 
     /// Returns an integer of `width` bytes, or the bits of a float.
-    pub(super) fn number(&mut self, field: &Field, parent: &str, width: usize) -> i64 {
-        let is_extreme = self.is_extreme();
+    pub(super) fn generate_number(&mut self, field: &Field, parent: &str, width: usize) -> i64 {
+        let is_extreme = self.should_use_extreme_value();
         let number = match field.type_name {
             "float64" if is_extreme => {
                 self.pick(&[0.0, -1.0, 1e-300, f64::MAX, f64::INFINITY, f64::NAN]).to_bits() as i64
@@ -238,11 +240,11 @@ impl FieldValueGenerator<'_> {
             "ReplicationFactor" => i64::from(parent == "Topics"),
             "Partition" | "PartitionIndex" | "Index" | "Partitions" | "PartitionIndexes" => small / 2,
             "ResourceType" if self.api.contains("Config") => self.pick(&[
-                resource::TOPIC,
-                resource::TOPIC,
-                resource::BROKER,
+                resource::RESOURCE_TYPE_TOPIC,
+                resource::RESOURCE_TYPE_TOPIC,
+                resource::RESOURCE_TYPE_BROKER,
                 resource::CLIENT_METRICS,
-                resource::GROUP,
+                resource::RESOURCE_TYPE_GROUP,
             ]),
             "ResourceType" | "ResourceTypeFilter" | "Operation" => 2 + small,
             "ResourcePatternType" | "PatternTypeFilter" | "PermissionType" => 3,
@@ -260,12 +262,12 @@ impl FieldValueGenerator<'_> {
         }
     }
 
-    pub(super) fn uuid(&mut self, field: &Field) -> [u8; 16] {
+    pub(super) fn generate_uuid(&mut self, field: &Field) -> [u8; 16] {
         let id = match field.name {
-            _ if self.is_extreme() => self.pick(&[0, 1, 2, u128::MAX]),
+            _ if self.should_use_extreme_value() => self.pick(&[0, 1, 2, u128::MAX]),
             "TopicId" if self.is_quorum_api() => 1,
             "TopicId" => {
-                self.choices.topic = self.topic();
+                self.choices.topic = self.generate_topic_name();
                 self.image.topics().by_name(&self.choices.topic).map_or(0, |topic| topic.id().0)
             }
             "ClientInstanceId" => 77,
@@ -274,24 +276,24 @@ impl FieldValueGenerator<'_> {
         id.to_be_bytes()
     }
 
-    fn topic(&mut self) -> String {
+    fn generate_topic_name(&mut self) -> String {
         match self.is_quorum_api() {
             true => "__cluster_metadata",
-            false if self.extreme_one_in.is_some() && self.one_in(12) => self.pick(&SPECIAL_TOPICS),
+            false if self.fields_per_extreme_value.is_some() && self.one_in(12) => self.pick(&SPECIAL_TOPICS),
             false => self.pick_or_cycle(&TOPICS),
         }
         .to_owned()
     }
 
-    pub(super) fn string(&mut self, field: &Field, parent: &str) -> String {
-        let text = match self.is_extreme() {
+    pub(super) fn generate_string(&mut self, field: &Field, parent: &str) -> String {
+        let text = match self.should_use_extreme_value() {
             true if self.one_in(2) => "x".repeat(self.pick(&[249, 250, 4097, 32_700, 32_767])),
             true => self.pick(&EDGE_CASE_STRINGS).to_owned(),
             false => self.plausible_string(field, parent),
         };
         if field.name == "TransactionalId" {
             self.choices.is_transactional = true;
-            self.choices.uses_known_producer = self.extreme_one_in.is_some() && self.one_in(4);
+            self.choices.uses_known_producer = self.fields_per_extreme_value.is_some() && self.one_in(4);
         }
         if field.entity == "topicName" {
             self.choices.topic.clone_from(&text);
@@ -320,11 +322,11 @@ impl FieldValueGenerator<'_> {
                 let known = self.learned_values.bytes("MemberId").filter(|_| !self.one_in(8));
                 return known.and_then(|id| String::from_utf8(id).ok()).unwrap_or("AAAAAAAAAAAAAAAAAAAAAg".to_owned());
             }
-            ("ResourceName", _) if resource_type == resource::BROKER => &["", "1"],
-            ("ResourceName", _) if resource_type != resource::TOPIC => &["g"],
-            ("ResourceName" | "Topic" | "TopicName" | "TopicNames", _) => return self.topic(),
+            ("ResourceName", _) if resource_type == resource::RESOURCE_TYPE_BROKER => &["", "1"],
+            ("ResourceName", _) if resource_type != resource::RESOURCE_TYPE_TOPIC => &["g"],
+            ("ResourceName" | "Topic" | "TopicName" | "TopicNames", _) => return self.generate_topic_name(),
             (_, "StateChangelogTopics") => &["g-changelog"],
-            _ if field.entity == "topicName" => return self.topic(),
+            _ if field.entity == "topicName" => return self.generate_topic_name(),
             ("Key" | "CoordinatorKeys", _) if self.api == "FindCoordinator" => &["g:AAAAAAAAAAAAAAAAAAAAAg:0"],
             ("Key", "Ops") => {
                 &["producer_byte_rate", "consumer_byte_rate", "request_percentage", "controller_mutation_rate"]
@@ -348,12 +350,12 @@ impl FieldValueGenerator<'_> {
 
     fn config_name(&mut self) -> String {
         let rows = match self.choices.resource_type {
-            resource::BROKER => config::node_rows(),
+            resource::RESOURCE_TYPE_BROKER => config::node_rows(),
             resource::CLIENT_METRICS => config::client_metrics_rows(),
-            resource::GROUP => config::group_rows(),
+            resource::RESOURCE_TYPE_GROUP => config::group_rows(),
             _ => config::topic_rows(),
         };
-        let is_broker = self.choices.resource_type == resource::BROKER;
+        let is_broker = self.choices.resource_type == resource::RESOURCE_TYPE_BROKER;
         let rows: Vec<_> =
             rows.iter().filter(|row| !is_broker || row.update != config::DynamicUpdateMode::ReadOnly).collect();
         let row = self.pick(&rows);
@@ -367,9 +369,11 @@ impl FieldValueGenerator<'_> {
         self.pick(&[common, odd, odd, default]).to_owned()
     }
 
-    pub(super) fn bytes(&mut self, field: &Field) -> Vec<u8> {
+    pub(super) fn generate_bytes(&mut self, field: &Field) -> Vec<u8> {
         match field.name {
-            _ if self.is_extreme() => vec![self.pick(&[0, 0x7f, 0xff]); self.pick(&[0, 1, 9, 70_000, 1_100_000])],
+            _ if self.should_use_extreme_value() => {
+                vec![self.pick(&[0, 0x7f, 0xff]); self.pick(&[0, 1, 9, 70_000, 1_100_000])]
+            }
             "Hmac" => self.learned_values.bytes("Hmac").unwrap_or_default(),
             "ClientHostAddress" => vec![127, 0, 0, 1],
             // A subscription to topic `a`, and an assignment of its partition 0, in the consumer protocol.
@@ -380,7 +384,7 @@ impl FieldValueGenerator<'_> {
         }
     }
 
-    pub(super) fn records(&mut self) -> Vec<u8> {
+    pub(super) fn generate_records(&mut self) -> Vec<u8> {
         let (count, mut options) = (self.pick(&[1, 1, 4]), BatchOptions::default());
         let producer = self.learned_values.number("ProducerId").zip(self.learned_values.number("ProducerEpoch"));
         if let Some((id, epoch)) = producer.filter(|_| self.choices.is_transactional || self.one_in(2)) {
@@ -390,12 +394,13 @@ impl FieldValueGenerator<'_> {
             (options.producer_id, options.producer_epoch) = (ProducerId(id), ProducerEpoch(epoch as i16));
             options.transactional = self.choices.is_transactional && self.one_in(2);
         }
-        if self.is_extreme() {
+        if self.should_use_extreme_value() {
             options.producer_id = ProducerId(self.pick(&[0, i64::MAX]));
             options.producer_epoch = ProducerEpoch(self.pick(&[0, i16::MAX]));
             options.base_sequence = self.pick(&[0, i32::MAX]);
         }
-        let timestamp = if self.is_extreme() { Timestamp(self.pick(&[-1, 0, i64::MAX, i64::MIN])) } else { self.now };
+        let timestamp =
+            if self.should_use_extreme_value() { Timestamp(self.pick(&[-1, 0, i64::MAX, i64::MIN])) } else { self.now };
         let mut batch = BatchBuilder::new(options);
         (0..count)
             .for_each(|_| _ = batch.append(&NewRecord { timestamp, key: Some(b"k"), value: Some(b"v"), headers: &[] }));

@@ -6,7 +6,7 @@ use crate::input::FuzzInput;
 
 /// The format of one message.
 #[derive(Clone, Copy)]
-pub(super) struct Format {
+pub(super) struct MessageFormat {
     version: i16,
     is_flexible: bool,
 }
@@ -39,9 +39,9 @@ fn read_int(take: &mut FuzzInput<'_>, width: usize) -> i64 {
     (1..width).fold(first, |number, _| number << 8 | i64::from(take.read_u8()))
 }
 
-impl Format {
-    pub(super) fn new(message: &Message, version: i16) -> Format {
-        Format { version, is_flexible: message.flexible.contains(&version) }
+impl MessageFormat {
+    pub(super) fn new(message: &Message, version: i16) -> MessageFormat {
+        MessageFormat { version, is_flexible: message.flexible.contains(&version) }
     }
 
     /// Appends a structure whose values come from `values`. `parent` is the name of the field that holds it.
@@ -59,7 +59,7 @@ impl Format {
             }
         }
         if self.is_flexible {
-            tagged.extend(values.maybe_extension_tag());
+            tagged.extend(values.maybe_thalweg_tagged_field());
             tagged.sort();
             write_varint(out, tagged.len());
             for (tag, bytes) in tagged {
@@ -91,13 +91,13 @@ impl Format {
 
     fn write_value(self, out: &mut Vec<u8>, field: &Field, parent: &str, values: &mut FieldValueGenerator<'_>) {
         if let Some(width) = fixed_width_bytes(field.type_name) {
-            return out.extend(&values.number(field, parent, width).to_be_bytes()[8 - width..]);
+            return out.extend(&values.generate_number(field, parent, width).to_be_bytes()[8 - width..]);
         }
         let (width, bytes) = match field.type_name {
-            "uuid" => return out.extend(values.uuid(field)),
-            "string" => (2, values.string(field, parent).into_bytes()),
-            "bytes" => (4, values.bytes(field)),
-            "records" => (4, values.records()),
+            "uuid" => return out.extend(values.generate_uuid(field)),
+            "string" => (2, values.generate_string(field, parent).into_bytes()),
+            "bytes" => (4, values.generate_bytes(field)),
+            "records" => (4, values.generate_records()),
             _ => return self.write(out, &field.fields, field.name, values),
         };
         self.write_length(out, field, width, Some(bytes.len()));
@@ -112,8 +112,8 @@ impl Format {
         }
     }
 
-    /// Reads a structure and appends its values to `read`. Stops and returns `false` at record batches, whose bytes are
-    /// in files.
+    /// Reads a structure and appends its values to `read`. Returns `false` if it has to stop at record batches, which
+    /// are sent from files and are not in the input buffer.
     pub(super) fn read(
         self,
         take: &mut FuzzInput<'_>,

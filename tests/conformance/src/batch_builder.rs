@@ -45,7 +45,7 @@ impl HandcraftedBatch {
     }
 
     /// Encodes the batch with a correct length and CRC.
-    pub fn bytes(&self) -> Vec<u8> {
+    pub fn encode(&self) -> Vec<u8> {
         let mut checked = self.attributes.to_be_bytes().to_vec();
         checked.extend(self.last_offset_delta.to_be_bytes());
         checked.extend(self.base_timestamp.to_be_bytes());

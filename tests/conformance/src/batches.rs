@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn each_batch_edit_changes_only_its_own_field_and_keeps_crc_valid() {
+    fn batch_edits_preserve_other_fields_and_keep_crc_valid() {
         let header = [&[2_u8, b'h', 2, b'v'][..]].concat();
         let record = |headers: &[u8]| length_prefixed(&[&[0, 0, 0, 2, b'k', 1][..], headers].concat());
         let build = |headers: &[u8]| {
@@ -203,14 +203,14 @@ mod tests {
             build.producer = (7, 0, 3);
             build
         };
-        let batch = Batch(build(&[&[2][..], &header].concat()).bytes());
+        let batch = Batch(build(&[&[2][..], &header].concat()).encode());
         assert!(batch.has_producer());
-        assert_eq!(batch.clone().without_headers().0, build(&[0]).bytes());
+        assert_eq!(batch.clone().without_headers().0, build(&[0]).encode());
         let later = HandcraftedBatch { base_timestamp: 6, max_timestamp: 6, ..build(&[0]) };
-        assert_eq!(Batch(build(&[0]).bytes()).with_shifted_timestamps().0, later.bytes());
+        assert_eq!(Batch(build(&[0]).encode()).with_shifted_timestamps().0, later.encode());
         let nobodys = HandcraftedBatch { producer: (-1, -1, -1), ..build(&[0]) };
-        assert_eq!(Batch(build(&[0]).bytes()).without_producer().0, nobodys.bytes());
-        assert!(!Batch(nobodys.bytes()).has_producer());
+        assert_eq!(Batch(build(&[0]).encode()).without_producer().0, nobodys.encode());
+        assert!(!Batch(nobodys.encode()).has_producer());
     }
 
     #[test]

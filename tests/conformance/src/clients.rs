@@ -23,7 +23,8 @@ pub(crate) enum Client {
     Node(PathBuf),
 }
 
-/// Returns all available clients, and records the others as skipped.
+/// Returns the clients that are available on this machine. Each missing client is recorded as a skipped part of the
+/// scenario.
 pub(crate) fn available_clients(context: &ScenarioContext<'_>) -> Result<Vec<(&'static str, Client)>, TestError> {
     let mut clients = Vec::new();
     clients
@@ -39,7 +40,7 @@ pub(crate) fn available_clients(context: &ScenarioContext<'_>) -> Result<Vec<(&'
     }
     clients.extend(
         context
-            .tool_or_skip("node", external_tools::node_script("peer.mjs"))?
+            .tool_or_skip("node", external_tools::nodejs_client_script("peer.mjs"))?
             .map(|script| ("node", Client::Node(script))),
     );
     Ok(clients)

@@ -1,11 +1,11 @@
-//! Scenario errors: a failure, or a skip because a required peer is unavailable.
+//! Scenario errors: a failure, or a skip because a required third-party client or tool is unavailable.
 
 use std::fmt;
 
 /// The reason why a scenario did not succeed.
 #[derive(Debug)]
 pub enum TestError {
-    /// The node or a peer behaved unexpectedly.
+    /// The node, or a third-party client or tool, behaved unexpectedly.
     Failed(String),
     /// A dependency is missing on this machine. With `CI=true`, the caller treats this as a failure.
     Skipped(String),

@@ -4,7 +4,7 @@
 //! unavailable, the test is skipped with an explanation.
 
 use crate::error::{ErrorContext, TestError, fail};
-use crate::process::{run, tail};
+use crate::process::{last_lines, run};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
@@ -17,7 +17,7 @@ const C1_ONLY_JIT_FLAG: &str = "-XX:TieredStopAtLevel=1";
 /// flags would recompile Go's standard library and the clients.
 pub const GO_FLAGS: [&str; 2] = ["-gcflags=all=-dwarf=false -l", "-ldflags=-s -w"];
 
-/// Returns the directory of the manifests and scripts.
+/// Returns the directory that holds the package manifests and scripts for the third-party clients and tools.
 pub fn manifests_dir() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("peers")
 }
@@ -70,7 +70,7 @@ fn binary_from_package(name: &str, binary: &str, version: &str) -> Result<PathBu
 /// Returns the directory with Debian's `prometheus` and `promtool`. The package is unpacked rather than installed,
 /// because installing it starts a service.
 pub fn prometheus_dir() -> Result<PathBuf, TestError> {
-    let dir = cached_dir("prometheus", &[], |dir| {
+    let dir = get_or_fill_cache_dir("prometheus", &[], |dir| {
         require_binary("dpkg-deb", &["--version"])?;
         let script = "(apt-get download prometheus || (apt-get update && apt-get download prometheus)) && \
                       dpkg-deb --extract prometheus_*.deb . && rm prometheus_*.deb";
@@ -85,7 +85,9 @@ pub fn prometheus_dir() -> Result<PathBuf, TestError> {
 pub fn kafka_jars() -> Result<PathBuf, TestError> {
     require_binary("java", &["-version"])?;
     let manifest = manifests_dir().join("kafka.pom.xml");
-    cached_dir("kafka", std::slice::from_ref(&manifest), |dir| fetch_maven_jars(&manifest, dir, "Apache Kafka's jars"))
+    get_or_fill_cache_dir("kafka", std::slice::from_ref(&manifest), |dir| {
+        fetch_maven_jars(&manifest, dir, "Apache Kafka's jars")
+    })
 }
 
 /// Returns the directory with the compiled `Peer.java` and its helper classes.
@@ -93,7 +95,7 @@ pub fn java_peer(jars: &Path) -> Result<PathBuf, TestError> {
     let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("java");
     let classes = ["Peer", "Bystanders", "Command", "Members", "GroupScript", "TablePeer", "SharePeer"];
     let sources = classes.map(|name| dir.join(format!("{name}.java")));
-    cached_dir("java", &sources, |dir| {
+    get_or_fill_cache_dir("java", &sources, |dir| {
         require_binary("javac", &["-version"])?;
         let mut command = Command::new("javac");
         command.arg(format!("-J{C1_ONLY_JIT_FLAG}")).arg("-cp").arg(jars.join("*")).arg("-d").arg(dir).args(&sources);
@@ -115,7 +117,7 @@ pub fn python_with_clients() -> Result<PathBuf, TestError> {
 /// Returns the interpreter of a virtual environment with the packages in `manifest`.
 fn python_venv(name: &str, manifest: &str, description: &str) -> Result<PathBuf, TestError> {
     let manifest = manifests_dir().join(manifest);
-    let dir = cached_dir(name, std::slice::from_ref(&manifest), |dir| {
+    let dir = get_or_fill_cache_dir(name, std::slice::from_ref(&manifest), |dir| {
         require_binary("python3", &["--version"])?;
         skip_on_error(
             run(Command::new("python3").args(["-m", "venv"]).arg(dir), FETCH_DEADLINE),
@@ -133,7 +135,7 @@ fn python_venv(name: &str, manifest: &str, description: &str) -> Result<PathBuf,
 /// Returns the directory with pg8000, a pure-Python Postgres client.
 pub fn pg8000_dir() -> Result<PathBuf, TestError> {
     let manifest = manifests_dir().join("postgres.txt");
-    cached_dir("pg8000", std::slice::from_ref(&manifest), |dir| {
+    get_or_fill_cache_dir("pg8000", std::slice::from_ref(&manifest), |dir| {
         let mut command = Command::new(python_with_clients()?);
         command.args(["-m", "pip", "install", "--quiet", "--disable-pip-version-check", "--requirement"]);
         skip_on_error(run(command.arg(&manifest).arg("--target").arg(dir), FETCH_DEADLINE), "pg8000")
@@ -149,7 +151,7 @@ pub fn python_with_moto() -> Result<PathBuf, TestError> {
 pub fn azurite_script() -> Result<PathBuf, TestError> {
     require_binary("node", &["--version"])?;
     let manifest = manifests_dir().join("stores/package.json");
-    let dir = cached_dir("azurite", std::slice::from_ref(&manifest), |dir| {
+    let dir = get_or_fill_cache_dir("azurite", std::slice::from_ref(&manifest), |dir| {
         require_binary("npm", &["--version"])?;
         std::fs::copy(&manifest, dir.join("package.json")).context("copying package.json")?;
         let mut command = Command::new("npm");
@@ -166,7 +168,7 @@ pub fn node_schemas() -> Result<PathBuf, TestError> {
     require_binary("node", &["--version"])?;
     let source = manifests_dir().join("schemas");
     let files = ["package.json", "schemas.mjs"].map(|name| source.join(name));
-    let dir = cached_dir("schemas-node", &files, |dir| {
+    let dir = get_or_fill_cache_dir("schemas-node", &files, |dir| {
         require_binary("npm", &["--version"])?;
         for (name, file) in ["package.json", "schemas.mjs"].into_iter().zip(&files) {
             std::fs::copy(file, dir.join(name)).context(name)?;
@@ -183,7 +185,7 @@ pub fn browser_script(name: &str) -> Result<PathBuf, TestError> {
     require_binary("node", &["--version"])?;
     let source = manifests_dir().join("console");
     let files = ["package.json", name].map(|name| source.join(name));
-    let dir = cached_dir("console", &files[..1], |dir| {
+    let dir = get_or_fill_cache_dir("console", &files[..1], |dir| {
         require_binary("npm", &["--version"])?;
         std::fs::copy(&files[0], dir.join("package.json")).context("copying package.json")?;
         let mut command = Command::new("npm");
@@ -199,7 +201,7 @@ pub fn java_schemas() -> Result<Vec<PathBuf>, TestError> {
     require_binary("java", &["-version"])?;
     let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("java/Schemas.java");
     let files = [manifests_dir().join("schemas/flink.pom.xml"), source];
-    let dir = cached_dir("schemas-java", &files, |dir| {
+    let dir = get_or_fill_cache_dir("schemas-java", &files, |dir| {
         fetch_maven_jars(&files[0], dir, "Apache Flink's Schema Registry format")?;
         let mut command = Command::new("javac");
         command.arg(format!("-J{C1_ONLY_JIT_FLAG}")).arg("-cp").arg(dir.join("*")).arg("-d").arg(dir).arg(&files[1]);
@@ -210,10 +212,10 @@ pub fn java_schemas() -> Result<Vec<PathBuf>, TestError> {
 }
 
 /// Returns the binary that uses Rust's `schema_registry_converter`, built in a separate workspace.
-pub fn rust_schema_client() -> Result<PathBuf, TestError> {
+pub fn rust_schema_client_binary() -> Result<PathBuf, TestError> {
     let source = manifests_dir().join("schemas/rust");
     let files = ["Cargo.toml", "Cargo.lock", "src/main.rs"].map(|name| source.join(name));
-    let dir = cached_dir("schemas-rust", &files, |dir| {
+    let dir = get_or_fill_cache_dir("schemas-rust", &files, |dir| {
         let mut command = Command::new("cargo");
         command.args(["build", "--quiet", "--locked", "--manifest-path"]).arg(source.join("Cargo.toml"));
         command.arg("--target-dir").arg(dir);
@@ -223,10 +225,10 @@ pub fn rust_schema_client() -> Result<PathBuf, TestError> {
 }
 
 /// Returns the named Node client script, copied next to the installed packages.
-pub fn node_script(name: &str) -> Result<PathBuf, TestError> {
+pub fn nodejs_client_script(name: &str) -> Result<PathBuf, TestError> {
     require_binary("node", &["--version"])?;
     let manifest = manifests_dir().join("node/package.json");
-    let dir = cached_dir("node", std::slice::from_ref(&manifest), |dir| {
+    let dir = get_or_fill_cache_dir("node", std::slice::from_ref(&manifest), |dir| {
         require_binary("npm", &["--version"])?;
         std::fs::copy(&manifest, dir.join("package.json")).context("copying package.json")?;
         let mut command = Command::new("npm");
@@ -242,8 +244,8 @@ pub fn node_script(name: &str) -> Result<PathBuf, TestError> {
     Ok(dir.join(name))
 }
 
-/// Returns a compiled Go peer by its directory name. Its modules are pinned by `go.sum` and downloaded through the
-/// module proxy.
+/// Returns the compiled Go test program with the given directory name. Its modules are pinned by `go.sum` and
+/// downloaded through the module proxy.
 pub fn go_binary(name: &str) -> Result<PathBuf, TestError> {
     require_binary("go", &["version"])?;
     let source = manifests_dir().join("go");
@@ -259,7 +261,7 @@ pub fn go_binary(name: &str) -> Result<PathBuf, TestError> {
         "schemas/main.go",
     ]
     .map(|name| source.join(name));
-    let dir = cached_dir("go", &files, |dir| {
+    let dir = get_or_fill_cache_dir("go", &files, |dir| {
         let mut fetch = Command::new("go");
         skip_on_error(run(fetch.args(["mod", "download"]).current_dir(&source), FETCH_DEADLINE), "the Go clients")?;
         let mut build = Command::new("go");
@@ -271,7 +273,7 @@ pub fn go_binary(name: &str) -> Result<PathBuf, TestError> {
 }
 
 /// Returns the cache directory `name`. Calls `fill` to populate it unless it already matches `manifests`.
-fn cached_dir(
+fn get_or_fill_cache_dir(
     name: &str,
     manifests: &[PathBuf],
     fill: impl FnOnce(&Path) -> Result<(), TestError>,
@@ -328,7 +330,7 @@ fn skip_on_error<T>(done: Result<T, TestError>, description: &str) -> Result<(),
     match done {
         Ok(_) => Ok(()),
         Err(TestError::Failed(reason)) => {
-            skip(format!("could not fetch {description}: {}", tail(&reason).replace('\n', " ")))
+            skip(format!("could not fetch {description}: {}", last_lines(&reason).replace('\n', " ")))
         }
         Err(skipped) => Err(skipped),
     }

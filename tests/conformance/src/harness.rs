@@ -5,7 +5,7 @@
 
 use crate::descendants;
 use crate::error::{ErrorContext, TestError, fail};
-use crate::java::Java;
+use crate::java::JvmProcess;
 use crate::node::{BrokerKind, LaunchConfig};
 use crate::process::{CLIENT_DEADLINE, poll_until};
 use std::cell::{Cell, RefCell};
@@ -48,7 +48,7 @@ pub struct Harness {
     /// themselves.
     pub target: BrokerKind,
     run_dir: PathBuf,
-    java: RefCell<Option<Java>>,
+    java: RefCell<Option<JvmProcess>>,
     /// The threads of this process that belong to no scenario.
     threads: BTreeSet<u32>,
 }
@@ -85,12 +85,12 @@ impl Harness {
         })
     }
 
-    /// Cleans up after a scenario that ended with the result `went`. Stops any process, thread or client that the
-    /// scenario left running. If the scenario passed but left something running, returns a failure.
+    /// Cleans up after a scenario, given its result. Stops any process, thread or client that the scenario left
+    /// running. If the scenario passed but left something running, returns a failure.
     pub fn end_scenario(&self, went: Result<(), TestError>) -> Result<(), TestError> {
         // A failed scenario stops midway, so leaks are expected and need no grace period.
         let is_failure = matches!(went, Err(TestError::Failed(_)));
-        let left = self.terminate_leaked(if is_failure { Duration::ZERO } else { EXIT_GRACE_PERIOD });
+        let left = self.terminate_leaked_processes(if is_failure { Duration::ZERO } else { EXIT_GRACE_PERIOD });
         match left {
             _ if is_failure => went,
             Ok(left) if left.is_empty() => went,
@@ -99,19 +99,19 @@ impl Harness {
         }
     }
 
-    /// Waits up to `grace` for the scenario's processes, threads and Java clients to exit, then stops what remains and
-    /// returns its descriptions. If a client has leaked inside the shared JVM, the whole JVM is stopped, and the next
-    /// command starts a new one.
-    pub fn terminate_leaked(&self, grace: Duration) -> Result<Vec<String>, TestError> {
+    /// Waits up to `grace` for the scenario's processes, threads and Java clients to exit. Then stops those that are
+    /// left and returns a description of each. If a client has leaked inside the shared JVM, the whole JVM is stopped,
+    /// and the next command starts a new one.
+    pub fn terminate_leaked_processes(&self, grace: Duration) -> Result<Vec<String>, TestError> {
         let mut java = self.java.borrow_mut();
         let mut left = match java.as_mut().and_then(|java| java.is_alive().then_some(java)) {
-            Some(java) => java.leaked_commands(grace)?,
+            Some(java) => java.commands_with_leaked_threads(grace)?,
             None => Vec::new(),
         };
         if !left.is_empty() {
             *java = None;
         }
-        left.extend(descendants::terminate_all(java.as_ref().map(Java::pid), grace)?);
+        left.extend(descendants::terminate_all(java.as_ref().map(JvmProcess::pid), grace)?);
         // Harness threads need not be stopped explicitly: each exits when the process or connection that it serves
         // ends.
         let threads = || {
@@ -179,11 +179,14 @@ impl ScenarioContext<'_> {
     }
 
     /// Runs `work` with the shared JVM, which is started on first use and restarted after a tool has hung in it.
-    pub fn with_shared_jvm<T>(&self, work: impl FnOnce(&mut Java) -> Result<T, TestError>) -> Result<T, TestError> {
+    pub fn with_shared_jvm<T>(
+        &self,
+        work: impl FnOnce(&mut JvmProcess) -> Result<T, TestError>,
+    ) -> Result<T, TestError> {
         let mut slot = self.harness.java.borrow_mut();
-        let alive = slot.as_mut().is_some_and(Java::is_alive);
+        let alive = slot.as_mut().is_some_and(JvmProcess::is_alive);
         if !alive {
-            *slot = Some(Java::start(&self.harness.run_dir.join("java.log"))?);
+            *slot = Some(JvmProcess::start(&self.harness.run_dir.join("java.log"))?);
         }
         match slot.as_mut() {
             Some(java) => work(java),
@@ -191,10 +194,13 @@ impl ScenarioContext<'_> {
         }
     }
 
-    /// Like [`ScenarioContext::java`], with a JVM that exits afterward. Some tools rely on JVM exit to close their
-    /// clients.
-    pub fn with_temporary_jvm<T>(&self, work: impl FnOnce(&mut Java) -> Result<T, TestError>) -> Result<T, TestError> {
-        work(&mut Java::start(&self.harness.run_dir.join("java.log"))?)
+    /// Like [`ScenarioContext::with_shared_jvm`], but starts a new JVM that exits afterward. Some tools rely on JVM
+    /// exit to close their clients.
+    pub fn with_temporary_jvm<T>(
+        &self,
+        work: impl FnOnce(&mut JvmProcess) -> Result<T, TestError>,
+    ) -> Result<T, TestError> {
+        work(&mut JvmProcess::start(&self.harness.run_dir.join("java.log"))?)
     }
 
     /// Prints a measurement that does not affect the test result.

@@ -5,7 +5,7 @@
 
 use crate::error::{ErrorContext, TestError, ensure, fail};
 use crate::external_tools;
-use crate::process::{CLIENT_DEADLINE, kill, run, tail};
+use crate::process::{CLIENT_DEADLINE, kill, last_lines, run};
 use std::fs::File;
 use std::io::{BufRead, BufReader, Write};
 use std::path::{Path, PathBuf};
@@ -32,7 +32,7 @@ pub struct ToolOutput {
 }
 
 /// The running JVM.
-pub struct Java {
+pub struct JvmProcess {
     child: Child,
     command_stdin: ChildStdin,
     responses: Receiver<std::io::Result<ToolOutput>>,
@@ -77,9 +77,9 @@ pub fn java_command(jars: &Path, classes: Option<&Path>, flags: &[&str]) -> Comm
     command
 }
 
-impl Java {
+impl JvmProcess {
     /// Starts the JVM, with its log output appended to `log`.
-    pub fn start(log: &Path) -> Result<Java, TestError> {
+    pub fn start(log: &Path) -> Result<JvmProcess, TestError> {
         let jars = external_tools::kafka_jars()?;
         let classes = external_tools::java_peer(&jars)?;
         let stderr = File::options().create(true).append(true).open(log).context(log.display())?;
@@ -103,7 +103,7 @@ impl Java {
                 }
             })
             .context("starting a thread")?;
-        Ok(Java { child, command_stdin, responses, last_command_id: 0, log: log.to_owned() })
+        Ok(JvmProcess { child, command_stdin, responses, last_command_id: 0, log: log.to_owned() })
     }
 
     /// Runs a command and returns its response, regardless of exit code. Kills the JVM and fails if no matching
@@ -128,13 +128,13 @@ impl Java {
         // The JVM cannot be reused: a late response would be mistaken for that of the next command.
         self.kill();
         let logged = std::fs::read_to_string(&self.log).unwrap_or_default();
-        fail(format!("{}: {reason}; log: {}", describe(), tail(&logged)))
+        fail(format!("{}: {reason}; log: {}", describe(), last_lines(&logged)))
     }
 
     /// Waits up to `grace` for the threads started by earlier commands to exit, and returns a description of each
     /// command that still has running threads.
-    pub fn leaked_commands(&mut self, grace: Duration) -> Result<Vec<String>, TestError> {
-        let left = self.run_peer_command(&["left", &grace.as_millis().to_string()])?;
+    pub fn commands_with_leaked_threads(&mut self, grace: Duration) -> Result<Vec<String>, TestError> {
+        let left = self.run_java_client_command(&["left", &grace.as_millis().to_string()])?;
         Ok(left.lines().map(|line| format!("java {line}")).collect())
     }
 
@@ -169,10 +169,10 @@ impl Java {
         matches!(self.child.try_wait(), Ok(None))
     }
 
-    /// Runs a `Peer.java` command that must succeed, and returns its stdout.
-    pub fn run_peer_command(&mut self, words: &[&str]) -> Result<String, TestError> {
+    /// Runs a command of the Java test program (`Peer.java`) and returns its stdout. Fails if the command does.
+    pub fn run_java_client_command(&mut self, words: &[&str]) -> Result<String, TestError> {
         let response = self.run_command(words, CLIENT_DEADLINE)?;
-        ensure(response.code == 0, || format!("java `{}`: {}", words.join(" "), tail(&response.stderr)))?;
+        ensure(response.code == 0, || format!("java `{}`: {}", words.join(" "), last_lines(&response.stderr)))?;
         Ok(response.stdout)
     }
 
@@ -197,8 +197,8 @@ impl Java {
                 "{class} {}: exit {}; {}\n    {}",
                 args.join(" "),
                 response.code,
-                tail(&response.stderr),
-                tail(&response.stdout)
+                last_lines(&response.stderr),
+                last_lines(&response.stdout)
             )
         };
         ensure(response.code == 0, output)?;
@@ -206,7 +206,7 @@ impl Java {
     }
 }
 
-impl Drop for Java {
+impl Drop for JvmProcess {
     fn drop(&mut self) {
         self.kill();
     }

@@ -8,7 +8,7 @@ pub mod batches;
 pub mod descendants;
 pub mod error;
 pub mod external_tools;
-pub mod guide;
+pub mod guide_code_blocks;
 pub mod harness;
 pub mod java;
 pub mod network;

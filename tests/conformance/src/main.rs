@@ -1,12 +1,12 @@
 //! The conformance test harness: black-box tests of a real node with real processes and clients.
 //!
 //! `cargo run -p conformance -- [--list] [--share FOLDER] [--skip NAME] [NAME..]` runs the scenarios whose names
-//! contain one of the words, or all by default. They run sequentially, each with its own node and data directory, and
-//! results are printed in the format of cargo's test runner. Processes that are given the same `--share` directory
+//! contain one of the given names, or all by default. They run sequentially, each with its own node and data directory,
+//! and results are printed in the format of cargo's test runner. Processes that are given the same `--share` directory
 //! divide the scenarios among themselves.
 //!
-//! The harness shares no code with the node. `--diff PAGE [--only clients|requests]` compares with Apache Kafka and
-//! writes the differences to the page (`cargo xtask diff`). For environment variables, see
+//! The harness shares no code with the node. `--diff PAGE [--only clients|requests]` compares Thalweg with Apache Kafka
+//! and writes the differences to `PAGE` (`cargo xtask diff`). For environment variables, see
 //! `tests/conformance/README.md`.
 
 mod clients;
@@ -27,9 +27,8 @@ fn main() -> ExitCode {
         return ExitCode::SUCCESS;
     }
     let done = match &words[..] {
-        [flag, page, only @ ..] if flag == "--diff" => {
-            diff::Section::selected_sections(only).and_then(|parts| diff::run(std::path::Path::new(page), &parts))
-        }
+        [flag, page, only @ ..] if flag == "--diff" => diff::ReportSection::selected_sections(only)
+            .and_then(|parts| diff::compare_and_update_report(std::path::Path::new(page), &parts)),
         [flag, dir, words @ ..] if flag == "--share" => run(words, Some(&ScenarioClaimDir::from_dir(dir))),
         words => run(words, None),
     };

@@ -6,7 +6,7 @@
 use conformance::error::{ErrorContext, TestError, ensure, fail};
 use conformance::external_tools;
 use conformance::harness::ScenarioContext;
-use conformance::process::{CLIENT_DEADLINE, ChildProcess, now, tail};
+use conformance::process::{CLIENT_DEADLINE, ChildProcess, last_lines, now};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -37,7 +37,7 @@ pub(crate) struct ClientVariant {
     pub(crate) name: &'static str,
     /// Whether this client only commits offsets for partitions that it currently owns. This is `false` for the Node
     /// client, which retries a rejected commit in the next generation.
-    pub(crate) commits_only_owned: bool,
+    pub(crate) commits_only_owned_partitions: bool,
     launcher: MemberLauncher,
     options: &'static [&'static str],
 }
@@ -62,7 +62,7 @@ pub(crate) fn java_variant(name: &'static str) -> ClientVariant {
         "java-consumer" => JAVA_CONSUMER,
         _ => JAVA_OPTIONS,
     };
-    ClientVariant { name, launcher: MemberLauncher::Java, options, commits_only_owned: true }
+    ClientVariant { name, launcher: MemberLauncher::Java, options, commits_only_owned_partitions: true }
 }
 
 /// Returns all available clients. KIP-848 clients are included only if the broker supports that protocol.
@@ -78,7 +78,7 @@ pub(crate) fn client_variants(
     if let Some(interpreter) = context.tool_or_skip("python", external_tools::python_with_clients())? {
         let python = |name, client, options| {
             let launcher = MemberLauncher::Python { interpreter: interpreter.clone(), client };
-            ClientVariant { name, launcher, options, commits_only_owned: true }
+            ClientVariant { name, launcher, options, commits_only_owned_partitions: true }
         };
         all.push(python("confluent-kafka", "confluent", CONFLUENT_OPTIONS));
         all.extend(
@@ -86,12 +86,12 @@ pub(crate) fn client_variants(
         );
         all.push(python("kafka-python", "pure", KAFKA_PYTHON_OPTIONS));
     }
-    if let Some(script) = context.tool_or_skip("node", external_tools::node_script("member.mjs"))? {
+    if let Some(script) = context.tool_or_skip("node", external_tools::nodejs_client_script("member.mjs"))? {
         all.push(ClientVariant {
             name: "node",
             launcher: MemberLauncher::Node(script),
             options: NODE_JS_OPTIONS,
-            commits_only_owned: false,
+            commits_only_owned_partitions: false,
         });
     }
     Ok(all)
@@ -124,7 +124,7 @@ impl Member {
         let mut command = match &flavour.launcher {
             MemberLauncher::Java => {
                 let words = [&["member-start", name.as_str(), address, group, topic], &options[..]].concat();
-                context.with_shared_jvm(|java| java.run_peer_command(&words))?;
+                context.with_shared_jvm(|java| java.run_java_client_command(&words))?;
                 return Ok(Member { name, body: RefCell::new(Some(MemberRuntime::Java)), lines: RefCell::default() });
             }
             MemberLauncher::Python { interpreter, client } => {
@@ -163,7 +163,7 @@ impl Member {
             if let Some(found) = pick(&self.lines.borrow()) {
                 return Ok(found);
             }
-            let output = || tail(&self.lines.borrow().join("\n"));
+            let output = || last_lines(&self.lines.borrow().join("\n"));
             ensure(now() < until, || {
                 format!(
                     "{}: timed out waiting for {description} after {CLIENT_DEADLINE:?}; output: {}",
@@ -181,14 +181,15 @@ impl Member {
         let more: Vec<String> = match &*self.body.borrow() {
             Some(MemberRuntime::Java) => {
                 let (from, seconds) = (known.to_string(), seconds.to_string());
-                let output = context
-                    .with_shared_jvm(|java| java.run_peer_command(&["member-lines", &self.name, &from, &seconds]))?;
+                let output = context.with_shared_jvm(|java| {
+                    java.run_java_client_command(&["member-lines", &self.name, &from, &seconds])
+                })?;
                 output.lines().map(str::to_owned).collect()
             }
             Some(MemberRuntime::Process(running)) => {
                 let more = running.lines_from(known, Duration::from_secs(seconds));
                 ensure(!more.is_empty() || seconds == 0 || !running.has_exited(), || {
-                    format!("{} ended: {}", self.name, tail(&running.output_text()))
+                    format!("{} ended: {}", self.name, last_lines(&running.output_text()))
                 })?;
                 more
             }
@@ -204,29 +205,29 @@ impl Member {
     /// Leaves the group gracefully.
     pub(crate) fn leave(&self, context: &ScenarioContext<'_>) -> Result<(), TestError> {
         match self.body.borrow().as_ref() {
-            Some(MemberRuntime::Java) => {
-                drop(context.with_shared_jvm(|java| java.run_peer_command(&["member-stop", &self.name, "leave"]))?)
-            }
+            Some(MemberRuntime::Java) => drop(
+                context.with_shared_jvm(|java| java.run_java_client_command(&["member-stop", &self.name, "leave"]))?,
+            ),
             Some(MemberRuntime::Process(running)) => running.send_sigterm()?,
             None => return fail(format!("{} has already stopped", self.name)),
         }
         self.wait_until(context, "end", |lines| lines.iter().any(|line| line == "end").then_some(()))?;
-        self.end(context)
+        self.await_exit_and_clean_up(context)
     }
 
     /// Stops the member without leaving the group.
     pub(crate) fn stop_without_leaving(&self, context: &ScenarioContext<'_>) -> Result<(), TestError> {
         if matches!(self.body.borrow().as_ref(), Some(MemberRuntime::Java)) {
-            context.with_shared_jvm(|java| java.run_peer_command(&["member-stop", &self.name, "vanish"]))?;
+            context.with_shared_jvm(|java| java.run_java_client_command(&["member-stop", &self.name, "vanish"]))?;
         }
         if let Some(MemberRuntime::Process(running)) = self.body.borrow().as_ref() {
             running.send_sigkill()?;
         }
-        self.end(context)
+        self.await_exit_and_clean_up(context)
     }
 
     /// Collects the remaining output and releases the member's thread or process.
-    fn end(&self, context: &ScenarioContext<'_>) -> Result<(), TestError> {
+    fn await_exit_and_clean_up(&self, context: &ScenarioContext<'_>) -> Result<(), TestError> {
         if let Some(MemberRuntime::Process(running)) = self.body.borrow().as_ref() {
             running.await_exit(CLIENT_DEADLINE)?;
         }
@@ -241,7 +242,7 @@ impl Member {
     }
 }
 
-/// Returns the number of distinct partitions read in these lines.
+/// Returns the number of distinct partitions that a member read from, according to its output `lines`.
 pub(crate) fn partitions_read(lines: &[String]) -> usize {
     let mut partitions: Vec<&str> =
         lines.iter().filter_map(|line| line.strip_prefix("read ")?.split(' ').next()).collect();
@@ -250,36 +251,38 @@ pub(crate) fn partitions_read(lines: &[String]) -> usize {
     partitions.len()
 }
 
-/// Returns whether these lines show a commit at or beyond each partition's end offset.
+/// Returns whether a member's output `lines` show a commit at or beyond each partition's end offset.
 pub(crate) fn has_committed_to_end(lines: &[String], ends: &PartitionEndOffsets) -> bool {
     let reaches = |partition: u32, end: u64| {
-        lines.iter().any(|line| match Event::parse(line) {
-            Some(Event::Committed(committed_partition, offset)) => committed_partition == partition && offset >= end,
+        lines.iter().any(|line| match MemberEvent::parse(line) {
+            Some(MemberEvent::Committed(committed_partition, offset)) => {
+                committed_partition == partition && offset >= end
+            }
             _ => false,
         })
     };
     ends.iter().all(|(partition, end)| reaches(*partition, *end))
 }
 
-enum Event {
+enum MemberEvent {
     Assigned(u32),
     Read(u32, u64, u64),
     Committed(u32, u64),
     Unassigned(u32),
 }
 
-impl Event {
+impl MemberEvent {
     /// Parses an event. Returns `None` for client log output and other lines that are irrelevant to the check.
-    fn parse(line: &str) -> Option<Event> {
+    fn parse(line: &str) -> Option<MemberEvent> {
         let mut words = line.split(' ');
         let word = words.next()?;
         let mut number = || words.next()?.parse::<u64>().ok();
         let partition = u32::try_from(number()?).ok()?;
         match word {
-            "assigned" => Some(Event::Assigned(partition)),
-            "read" => Some(Event::Read(partition, number()?, number()?)),
-            "committed" => Some(Event::Committed(partition, number()?)),
-            "revoked" | "lost" => Some(Event::Unassigned(partition)),
+            "assigned" => Some(MemberEvent::Assigned(partition)),
+            "read" => Some(MemberEvent::Read(partition, number()?, number()?)),
+            "committed" => Some(MemberEvent::Committed(partition, number()?)),
+            "revoked" | "lost" => Some(MemberEvent::Unassigned(partition)),
             _ => None,
         }
     }
@@ -343,16 +346,16 @@ fn collect_ownership_periods(
     let mut close =
         |partition: u32, session: Option<OwnershipPeriod>| into.entry(partition).or_default().extend(session);
     for line in lines {
-        match Event::parse(line) {
-            Some(Event::Assigned(partition)) => {
+        match MemberEvent::parse(line) {
+            Some(MemberEvent::Assigned(partition)) => {
                 let before = open.insert(partition, None).flatten();
                 close(partition, before);
             }
-            Some(Event::Unassigned(partition)) => {
+            Some(MemberEvent::Unassigned(partition)) => {
                 let before = open.remove(&partition).flatten();
                 close(partition, before);
             }
-            Some(Event::Read(partition, start_offset, to)) => {
+            Some(MemberEvent::Read(partition, start_offset, to)) => {
                 let session = open.get_mut(&partition);
                 let session = session.ok_or_else(|| {
                     TestError::Failed(format!("{member} read a partition that it has not been assigned: {line}"))
@@ -368,7 +371,7 @@ fn collect_ownership_periods(
                 })?;
                 session.end_offset = to;
             }
-            Some(Event::Committed(partition, offset)) => {
+            Some(MemberEvent::Committed(partition, offset)) => {
                 let session = open.get_mut(&partition).and_then(Option::as_mut);
                 let session = session.ok_or_else(|| {
                     TestError::Failed(format!("{member} committed records that it has not read: {line}"))

@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 
 /// The direction in which a machine is partitioned.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum PartitionDirection {
+pub enum NetworkPartitionDirection {
     /// Drops both incoming and outgoing packets.
     Both,
     /// Drops incoming packets only.
@@ -20,15 +20,15 @@ pub enum PartitionDirection {
     Outbound,
 }
 
-impl PartitionDirection {
+impl NetworkPartitionDirection {
     /// Returns the iptables rules for this partition. Loopback traffic is unaffected.
     fn iptables_rules(self) -> &'static [[&'static str; 3]] {
         const INBOUND_RULE: [&str; 3] = ["INPUT", "!", "-i"];
         const OUTBOUND_RULE: [&str; 3] = ["OUTPUT", "!", "-o"];
         match self {
-            PartitionDirection::Both => &[INBOUND_RULE, OUTBOUND_RULE],
-            PartitionDirection::Inbound => &[INBOUND_RULE],
-            PartitionDirection::Outbound => &[OUTBOUND_RULE],
+            NetworkPartitionDirection::Both => &[INBOUND_RULE, OUTBOUND_RULE],
+            NetworkPartitionDirection::Inbound => &[INBOUND_RULE],
+            NetworkPartitionDirection::Outbound => &[OUTBOUND_RULE],
         }
     }
 }
@@ -88,7 +88,7 @@ impl Network {
     }
 
     /// Partitions a machine from the network.
-    pub fn isolate(&self, at: usize, direction: PartitionDirection) -> Result<(), TestError> {
+    pub fn isolate(&self, at: usize, direction: NetworkPartitionDirection) -> Result<(), TestError> {
         direction.iptables_rules().iter().try_for_each(|[chain, not, interface]| {
             self.run_iptables(at, &["-A", chain, not, interface, "lo", "-j", "DROP"])
         })

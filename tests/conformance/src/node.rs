@@ -12,10 +12,10 @@ use std::time::Duration;
 
 /// Disables time-based retention. Test records have fixed timestamps from years ago, so with the default of one week
 /// they would be deleted 30 seconds after startup, before a slow machine has read them.
-const DISABLE_RETENTION: (&str, &str) = ("log.retention.ms", "-1");
+const NO_RETENTION_LIMIT_CONFIG: (&str, &str) = ("log.retention.ms", "-1");
 /// Disables consumer lag history. The broker creates the history topic when the wall clock reaches a multiple of ten
 /// minutes, so a test would see an extra topic in some runs but not in others.
-const DISABLE_LAG_HISTORY: (&str, &str) = ("thalweg.group.lag.history", "false");
+const NO_LAG_HISTORY_CONFIG: (&str, &str) = ("thalweg.group.lag.history", "false");
 
 /// A broker implementation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -55,7 +55,7 @@ pub struct LaunchConfig {
     /// Additional command-line arguments.
     extra_args: Vec<String>,
     log: PathBuf,
-    /// The node ID and the quorum config line, for a node in a cluster.
+    /// For a node in a cluster, its node ID and the `controller.quorum.*` line of its config file.
     member: Option<(usize, String)>,
 }
 
@@ -72,12 +72,12 @@ pub struct Node {
 }
 
 impl LaunchConfig {
-    /// Creates a plan with a new data directory under `dir`, and the given client and controller ports.
+    /// Creates a launch configuration with a new data directory under `dir`, and the given client and controller ports.
     pub fn new(kind: BrokerKind, dir: &Path, number: u32, [port, controller_port]: [u16; 2]) -> LaunchConfig {
         let settings = if kind == BrokerKind::Thalweg {
-            &[DISABLE_RETENTION, DISABLE_LAG_HISTORY][..]
+            &[NO_RETENTION_LIMIT_CONFIG, NO_LAG_HISTORY_CONFIG][..]
         } else {
-            &[DISABLE_RETENTION]
+            &[NO_RETENTION_LIMIT_CONFIG]
         };
         LaunchConfig {
             kind,
@@ -107,13 +107,14 @@ impl LaunchConfig {
         Self::cluster_members(plans, &format!("controller.quorum.voters={voters}"))
     }
 
-    /// Formats and starts the nodes of [`LaunchConfig::static_cluster`], and waits until all are ready.
+    /// Configures `plans` as a cluster with a static quorum ([`LaunchConfig::static_cluster`]), then formats and starts
+    /// the nodes and waits until all are ready.
     pub fn start_cluster(
         plans: Vec<LaunchConfig>,
         context: &ScenarioContext<'_>,
     ) -> Result<(Vec<LaunchConfig>, Vec<ChildProcess>), TestError> {
         let plans = LaunchConfig::static_cluster(plans);
-        plans.iter().try_for_each(|plan| plan.format(context, &[]))?;
+        plans.iter().try_for_each(|plan| plan.format_storage(context, &[]))?;
         let running = plans.iter().map(|plan| plan.launch(context)).collect::<Result<Vec<_>, _>>()?;
         plans.iter().zip(&running).try_for_each(|(plan, running)| plan.await_ready(running).map(drop))?;
         Ok((plans, running))
@@ -171,7 +172,7 @@ impl LaunchConfig {
     /// Uses Kafka's default retention of one week, for tests of the defaults. Records with fixed timestamps are then
     /// deleted.
     pub fn with_default_retention(mut self) -> LaunchConfig {
-        self.settings.retain(|(key, _)| key != DISABLE_RETENTION.0);
+        self.settings.retain(|(key, _)| key != NO_RETENTION_LIMIT_CONFIG.0);
         self
     }
 
@@ -197,19 +198,20 @@ impl LaunchConfig {
     /// flags of its own start scripts instead of the flags for fast startup.
     pub fn with_benchmark_flags(mut self) -> LaunchConfig {
         self.uses_benchmark_flags = true;
-        self.settings.retain(|(key, _)| key != DISABLE_LAG_HISTORY.0);
+        self.settings.retain(|(key, _)| key != NO_LAG_HISTORY_CONFIG.0);
         self.with_default_retention()
     }
 
-    /// Starts Kafka with the JVM flags for fast startup instead of those for measurements.
+    /// Starts Kafka with the JVM flags for fast startup instead of the benchmark flags.
     #[must_use]
     pub fn with_fast_startup(mut self) -> LaunchConfig {
         self.uses_benchmark_flags = false;
         self
     }
 
-    /// Returns a plan with the same directories, ports and config for another broker implementation.
-    pub fn migrated_to(&self, kind: BrokerKind) -> LaunchConfig {
+    /// Returns a launch configuration that runs another broker implementation with the same directories, ports and
+    /// config.
+    pub fn for_broker_kind(&self, kind: BrokerKind) -> LaunchConfig {
         LaunchConfig {
             binary: self.binary.clone(),
             kind,
@@ -267,8 +269,8 @@ impl LaunchConfig {
         meta.lines().find_map(|line| line.strip_prefix("node.id=")).unwrap_or("1").to_owned()
     }
 
-    /// Formats the data directory with the broker's own tool and the `further` arguments.
-    pub fn format(&self, context: &ScenarioContext<'_>, further: &[&str]) -> Result<(), TestError> {
+    /// Formats the data directory with the broker's own storage tool, passing `further` as additional arguments.
+    pub fn format_storage(&self, context: &ScenarioContext<'_>, further: &[&str]) -> Result<(), TestError> {
         self.write_config()?;
         let config = self.config.display().to_string();
         let quorum: &[&str] = if self.member.is_some() { &[] } else { &["--standalone"] };
@@ -290,7 +292,7 @@ impl LaunchConfig {
             BrokerKind::Kafka => {
                 self.write_config()?;
                 if !self.data.join("meta.properties").exists() {
-                    self.format(context, &[])?;
+                    self.format_storage(context, &[])?;
                 }
                 let quick = [FAST_STARTUP_FLAGS, &["-Xmx512m"]].concat();
                 let mut command =
@@ -303,7 +305,7 @@ impl LaunchConfig {
         ChildProcess::start(&mut self.wrap_command(command), &self.log)
     }
 
-    /// Wraps a command in the plan's command prefix.
+    /// Prepends the wrapper command, if any, to `command`.
     fn wrap_command(&self, command: Command) -> Command {
         let Some((first, rest)) = self.wrapper_command.split_first() else { return command };
         let mut outer = Command::new(first);

@@ -19,13 +19,14 @@ use std::time::{Duration, Instant};
 pub const CLIENT_DEADLINE: Duration = Duration::from_secs(300);
 /// How long to wait for the output of a killed process. One of its children may still hold the pipes open.
 const OUTPUT_DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
-/// The number of output lines kept for error messages and waiting. A busy group member prints 75 per second.
+/// The maximum number of output lines kept in memory, for error messages and for scenarios that wait for a line. A busy
+/// group member prints 75 lines per second.
 const MAX_BUFFERED_LINES: usize = 200_000;
-/// The line that stands in for all output beyond [`MAX_BUFFERED_LINES`]. If a scenario fails because it missed a
-/// dropped line, this marker shows the reason.
+/// The marker that replaces all output after the first [`MAX_BUFFERED_LINES`] lines. If a scenario fails while waiting
+/// for a line that was dropped, the marker shows why.
 const LINES_DROPPED_MARKER: &str = "failed to keep more lines of this process: see its log file";
 
-/// Returns the real time. The harness measures and waits for real processes.
+/// Returns the current time from the real clock, because the harness times and waits for real processes.
 #[expect(clippy::disallowed_methods, reason = "deadlines and measurements of real processes need the real clock")]
 pub fn now() -> Instant {
     Instant::now()
@@ -55,7 +56,7 @@ pub fn poll_until<T>(
 }
 
 /// Spawns a named thread. `work` must return when the process that it watches exits.
-fn spawn_watcher(name: &str, work: impl FnOnce() + Send + 'static) -> Result<(), TestError> {
+fn spawn_watcher_thread(name: &str, work: impl FnOnce() + Send + 'static) -> Result<(), TestError> {
     std::thread::Builder::new().name(name.to_owned()).spawn(work).map(|_| ()).context("starting a thread")
 }
 
@@ -87,8 +88,8 @@ pub fn run(command: &mut Command, deadline: Duration) -> Result<CommandOutput, T
     fail(format!(
         "{command_line}: {}; stderr: {}; stdout: {}",
         output.status,
-        tail(&output.stderr),
-        tail(&output.stdout_text())
+        last_lines(&output.stderr),
+        last_lines(&output.stdout_text())
     ))
 }
 
@@ -99,7 +100,7 @@ pub fn run_unchecked(command: &mut Command, deadline: Duration) -> Result<Comman
     let (stdout, stderr) = (child.stdout.take(), child.stderr.take());
     let pid = child.id();
     let (send, receive) = sync_channel(1);
-    spawn_watcher("run", move || {
+    spawn_watcher_thread("run", move || {
         let errors = std::thread::Builder::new().spawn(move || read_all(stderr));
         let stdout = read_all(stdout);
         let stderr = errors.map(|thread| thread.join().unwrap_or_default()).unwrap_or_default();
@@ -118,7 +119,7 @@ pub fn run_unchecked(command: &mut Command, deadline: Duration) -> Result<Comman
             let output = output.map(|(_, stdout, stderr)| [stderr, stdout].concat()).unwrap_or_default();
             fail(format!(
                 "{command_line}: not done after {deadline:?}; output: {}",
-                tail(&String::from_utf8_lossy(&output))
+                last_lines(&String::from_utf8_lossy(&output))
             ))
         }
         Err(RecvTimeoutError::Disconnected) => fail(format!("{command_line}: the watcher thread died")),
@@ -143,7 +144,7 @@ fn format_command(command: &Command) -> String {
 }
 
 /// Returns the last few lines, for error messages.
-pub fn tail(text: &str) -> String {
+pub fn last_lines(text: &str) -> String {
     let lines: Vec<&str> = text.trim_end().lines().collect();
     lines[lines.len().saturating_sub(15)..].join("\n    ")
 }
@@ -171,13 +172,13 @@ pub fn kill(child: &mut Child) -> Result<ExitStatus, TestError> {
     reap(child)
 }
 
-struct Output {
+struct CapturedOutput {
     lines: Vec<String>,
     /// The number of pipes still open. An exiting process may write to stderr after its stdout has closed.
     open: u32,
 }
 
-impl Output {
+impl CapturedOutput {
     fn is_closed(&self) -> bool {
         self.open == 0
     }
@@ -188,7 +189,7 @@ pub struct ChildProcess {
     child: Child,
     name: String,
     /// stdout and stderr, in order of arrival.
-    output: Arc<(Mutex<Output>, Condvar)>,
+    output: Arc<(Mutex<CapturedOutput>, Condvar)>,
 }
 
 impl ChildProcess {
@@ -197,15 +198,15 @@ impl ChildProcess {
         let name = format_command(command);
         let mut child =
             command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().context(&name)?;
-        let output = Arc::new((Mutex::new(Output { lines: Vec::new(), open: 2 }), Condvar::new()));
+        let output = Arc::new((Mutex::new(CapturedOutput { lines: Vec::new(), open: 2 }), Condvar::new()));
         let file = Arc::new(Mutex::new(File::options().create(true).append(true).open(log).context(log.display())?));
         if let Some(stdout) = child.stdout.take() {
             let (output, file) = (Arc::clone(&output), Arc::clone(&file));
-            spawn_watcher("stdout", move || collect_lines(stdout, &output, &file))?;
+            spawn_watcher_thread("stdout", move || collect_lines(stdout, &output, &file))?;
         }
         if let Some(stderr) = child.stderr.take() {
             let (output, file) = (Arc::clone(&output), file);
-            spawn_watcher("stderr", move || collect_lines(stderr, &output, &file))?;
+            spawn_watcher_thread("stderr", move || collect_lines(stderr, &output, &file))?;
         }
         Ok(ChildProcess { child, name, output })
     }
@@ -230,7 +231,7 @@ impl ChildProcess {
             if output.is_closed() || left.is_zero() {
                 let reason = if output.is_closed() { "ended" } else { "timed out waiting for the expected output" };
                 let output_text = output.lines.join("\n");
-                return fail(format!("{}: {reason}; output: {}", self.name, tail(&output_text)));
+                return fail(format!("{}: {reason}; output: {}", self.name, last_lines(&output_text)));
             }
             output = changed.wait_timeout(output, left).unwrap_or_else(PoisonError::into_inner).0;
         }
@@ -298,7 +299,7 @@ impl ChildProcess {
                 return fail(format!(
                     "{}: still running after {deadline:?}; output: {}",
                     self.name,
-                    tail(&output_text)
+                    last_lines(&output_text)
                 ));
             }
             output = changed.wait_timeout(output, left).unwrap_or_else(PoisonError::into_inner).0;
@@ -337,7 +338,7 @@ impl Drop for ChildProcess {
 }
 
 /// Reads lines until the end of `from`.
-fn collect_lines(from: impl Read, output: &(Mutex<Output>, Condvar), log: &Mutex<File>) {
+fn collect_lines(from: impl Read, output: &(Mutex<CapturedOutput>, Condvar), log: &Mutex<File>) {
     for line in BufReader::new(from).split(b'\n') {
         let Ok(line) = line else { break };
         let text = String::from_utf8_lossy(&line).into_owned();

@@ -17,7 +17,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 const FRAME_BYTES_MAX: usize = 64 << 20;
 /// The bit that the proxy sets in the correlation ID of a request that it has duplicated. Real correlation IDs never
 /// have this bit, because clients count up from 0 or 1.
-const DUPLICATE_ID_BIT: i32 = 0x4000_0000;
+const DUPLICATE_CORRELATION_ID_BIT: i32 = 0x4000_0000;
 const PRODUCE_API_KEY: i16 = 0;
 const FETCH_API_KEY: i16 = 1;
 const OFFSET_COMMIT: i16 = 8;
@@ -86,9 +86,9 @@ enum ResponseAction {
     Disconnect,
     /// Send this response instead.
     Replace(Vec<u8>),
-    /// Save the response under this group ID, so that the proxy can replay it for the group's later commits, which it
-    /// discards.
-    Save(Vec<u8>),
+    /// Save the response under this group ID. The proxy discards the group's later commits and answers them with the
+    /// saved response.
+    SaveForReplay(Vec<u8>),
 }
 
 /// A group ID and a request version.
@@ -104,7 +104,7 @@ struct ProxyGlobalState {
     /// The response to the first commit, by group and request version.
     first_commit_responses: Mutex<BTreeMap<GroupVersionKey, Vec<u8>>>,
     /// The CRCs of the batches whose responses were dropped.
-    dropped_crcs: Mutex<BTreeSet<u32>>,
+    lost_response_batch_crcs: Mutex<BTreeSet<u32>>,
     /// The number of Fetch requests so far.
     fetch_count: AtomicU64,
 }
@@ -166,7 +166,8 @@ fn proxy_connection(client: TcpStream, broker: &str, shared: ConnectionState) ->
     })
 }
 
-/// Forwards the frames that `change` produces for each input frame, until it returns `None`.
+/// Reads frames from `from`, passes each to `change`, and writes the resulting frames to `to`. Stops when `change`
+/// returns `None`.
 fn forward_frames(mut from: TcpStream, mut to: TcpStream, change: impl Fn(Vec<u8>) -> Option<Vec<Vec<u8>>>) {
     while let Some(frames) = read_frame(&mut from).and_then(&change) {
         for frame in frames {
@@ -209,9 +210,9 @@ impl ConnectionState {
         let frames = match (self.fault, key) {
             (ProxyFault::DuplicatedBatch, PRODUCE_API_KEY) => {
                 track(id, ResponseAction::InjectFault);
-                track(id | DUPLICATE_ID_BIT, ResponseAction::Disconnect);
+                track(id | DUPLICATE_CORRELATION_ID_BIT, ResponseAction::Disconnect);
                 let mut second = frame.clone();
-                second[4..8].copy_from_slice(&(id | DUPLICATE_ID_BIT).to_be_bytes());
+                second[4..8].copy_from_slice(&(id | DUPLICATE_CORRELATION_ID_BIT).to_be_bytes());
                 vec![frame, second]
             }
             (ProxyFault::LostResponses | ProxyFault::StrippedProducerIds, PRODUCE_API_KEY) => {
@@ -228,7 +229,7 @@ impl ConnectionState {
                 let commits = self.global_state.first_commit_responses.lock().unwrap_or_else(PoisonError::into_inner);
                 let first = commits.get(&(group.clone(), version)).cloned();
                 let is_lost = first.is_some();
-                track(id, first.map_or(ResponseAction::Save(group), ResponseAction::Replace));
+                track(id, first.map_or(ResponseAction::SaveForReplay(group), ResponseAction::Replace));
                 vec![if is_lost { noop_request(id) } else { frame }]
             }
             (ProxyFault::StaleGeneration, OFFSET_COMMIT) if version <= 7 => {
@@ -245,7 +246,7 @@ impl ConnectionState {
 
     /// Returns whether the request contains a batch that has not been seen before.
     fn is_new(&self, frame: &[u8], version: i16) -> bool {
-        let mut lost = self.global_state.dropped_crcs.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut lost = self.global_state.lost_response_batch_crcs.lock().unwrap_or_else(PoisonError::into_inner);
         let mut is_new = false;
         map_batches(frame, version >= 9, |batches| {
             batches.iter().for_each(|batch| is_new |= lost.insert(batch.checksum()));
@@ -270,10 +271,10 @@ impl ConnectionState {
         let in_flight = self.in_flight.lock().unwrap_or_else(PoisonError::into_inner).remove(&id);
         let Some(ProxiedRequest { key, version, action }) = in_flight else { return Some(vec![frame]) };
         match action {
-            ResponseAction::Disconnect if id & DUPLICATE_ID_BIT != 0 => Some(Vec::new()),
+            ResponseAction::Disconnect if id & DUPLICATE_CORRELATION_ID_BIT != 0 => Some(Vec::new()),
             ResponseAction::Disconnect => None,
             ResponseAction::Replace(first) => Some(vec![[&frame[..4], &first[4..]].concat()]),
-            ResponseAction::Save(group) => {
+            ResponseAction::SaveForReplay(group) => {
                 let mut commits =
                     self.global_state.first_commit_responses.lock().unwrap_or_else(PoisonError::into_inner);
                 commits.insert((group, version), frame.clone());
@@ -396,8 +397,8 @@ fn find_batches_at(frame: &[u8], at: usize, flexible: bool) -> Option<(usize, us
         let len = usize::try_from(read_i32(frame, at.checked_sub(4)?)).ok()?;
         return is_complete(len).map(|len| (4, len));
     }
-    // The start of the length varint is ambiguous, because the last bytes of the previous field can look like part of
-    // it. Use the longest varint that gives a valid length.
+    // The start of the length varint is ambiguous, because the last bytes of the previous field can look like varint
+    // bytes. Use the longest varint that gives a valid length.
     (1..=5.min(at)).rev().find_map(|prefix| {
         let len = usize::try_from(decode_uvarint(&frame[at - prefix..at])?).ok()?.checked_sub(1)?;
         is_complete(len).map(|len| (prefix, len))

@@ -47,7 +47,7 @@ fn collect_lines(path: &Path, lines: &mut Vec<String>, bytes: &mut usize) -> Res
 }
 
 /// Writes at least `bytes` bytes of whole lines to `path`. Returns the number of lines.
-pub(crate) fn write(path: &Path, bytes: u64) -> Result<u64, TestError> {
+pub(crate) fn write_sample_file(path: &Path, bytes: u64) -> Result<u64, TestError> {
     let lines = corpus_lines()?;
     let mut file = BufWriter::with_capacity(1 << 20, File::create(path).context(path.display())?);
     let (mut written, mut count, mut round) = (0, 0, 0_u32);

@@ -3,12 +3,11 @@
 mod admin;
 mod attacks;
 mod authentication;
-mod bulk;
+mod cli_commands;
 mod cluster;
 mod cluster_commands;
 mod cluster_tools;
 mod codecs;
-mod commands;
 mod console;
 mod consumer_lag;
 mod crash;
@@ -17,31 +16,32 @@ pub(crate) mod differential;
 mod disk;
 mod dump_commands;
 mod durability;
-mod examples;
 mod files;
 mod group_benchmarks;
 mod group_commands;
 mod group_tools;
 mod groups;
 mod guide;
-mod harness;
+mod harness_self_tests;
+mod help_examples;
 mod http;
+mod injected_broker_faults;
+mod large_text;
 mod limits;
 mod log_dir_compat;
 mod measurements;
 mod metrics;
 mod misconfiguration;
 mod monitoring;
-mod mutants;
-mod operator;
+mod operator_tasks;
 mod permissions;
 mod record_commands;
 mod rolling_migration;
 mod schema_benchmarks;
 mod schema_races;
 mod schemas;
+mod service_supervision;
 mod share_tools;
-mod supervision;
 pub(crate) mod table;
 mod tiered_storage;
 mod transaction_commands;
@@ -54,81 +54,93 @@ pub(crate) type Scenario = fn(&ScenarioContext<'_>) -> Result<(), TestError>;
 
 /// All scenarios by name, in execution order.
 pub(crate) const ALL_SCENARIOS: &[(&str, Scenario)] = &[
-    ("rig_responses_exclude_client_logs", harness::responses_exclude_client_logs),
-    ("rig_detects_and_stops_leaks", harness::leaks_are_detected),
-    ("rig_times_out_a_hung_scenario", harness::hung_scenario_times_out),
+    ("rig_responses_exclude_client_logs", harness_self_tests::responses_exclude_client_logs),
+    ("rig_detects_and_stops_leaks", harness_self_tests::leaks_are_detected),
+    ("rig_times_out_a_hung_scenario", harness_self_tests::hung_scenario_times_out),
     ("every_api_and_version_responds_as_kafka_does", differential::all_apis_match_transcript),
     ("codec_none_every_client_reads_every_client", codecs::uncompressed_round_trip),
     ("codec_gzip_every_client_reads_every_client", codecs::gzip_round_trip),
     ("codec_snappy_every_client_reads_every_client", codecs::snappy_round_trip),
     ("codec_lz4_every_client_reads_every_client", codecs::lz4_round_trip),
     ("codec_zstd_every_client_reads_every_client", codecs::zstd_round_trip),
-    ("table_every_row_by_every_client", table::run_all_rows),
-    ("mutant_control_fault_free_proxy_passes", mutants::no_fault),
-    ("mutant_wrong_crc_is_caught", mutants::wrong_crc),
-    ("mutant_lost_batch_is_caught", mutants::lost_batch),
-    ("mutant_duplicated_batch_is_caught", mutants::duplicated_batch),
-    ("mutant_offset_off_by_one_is_caught", mutants::offsets_off_by_one),
-    ("mutant_wrong_partitioner_hash_is_caught", mutants::wrong_partitioner_hash),
-    ("mutant_stale_generation_is_caught", mutants::stale_generation),
-    ("mutant_changed_timestamps_are_caught", mutants::shifted_timestamps),
-    ("mutant_dropped_headers_are_caught", mutants::dropped_headers),
-    ("mutant_records_of_another_partition_are_caught", mutants::replayed_records),
-    ("mutant_lost_commit_is_caught", mutants::lost_commit),
-    ("mutant_control_idempotent_producers_survive_lost_responses", mutants::lost_responses),
-    ("mutant_stripped_producer_ids_are_caught", mutants::stripped_producer_ids),
+    ("table_of_test_cases_passes_with_every_client", table::run_scenario_table),
+    ("mutant_control_fault_free_proxy_passes", injected_broker_faults::passes_without_fault),
+    ("mutant_wrong_crc_is_caught", injected_broker_faults::detects_wrong_crc),
+    ("mutant_lost_batch_is_caught", injected_broker_faults::detects_lost_batch),
+    ("mutant_duplicated_batch_is_caught", injected_broker_faults::detects_duplicated_batch),
+    ("mutant_offset_off_by_one_is_caught", injected_broker_faults::detects_offsets_off_by_one),
+    ("mutant_wrong_partitioner_hash_is_caught", injected_broker_faults::detects_wrong_partitioner_hash),
+    ("mutant_stale_generation_is_caught", injected_broker_faults::detects_stale_generation),
+    ("mutant_changed_timestamps_are_caught", injected_broker_faults::detects_shifted_timestamps),
+    ("mutant_dropped_headers_are_caught", injected_broker_faults::detects_dropped_headers),
+    ("mutant_records_of_another_partition_are_caught", injected_broker_faults::detects_replayed_records),
+    ("mutant_lost_commit_is_caught", injected_broker_faults::detects_lost_commit),
+    ("mutant_control_idempotent_producers_survive_lost_responses", injected_broker_faults::tolerates_lost_responses),
+    ("mutant_stripped_producer_ids_are_caught", injected_broker_faults::detects_stripped_producer_ids),
     ("records_keep_keys_headers_nulls_and_timestamps", codecs::keys_headers_and_timestamps),
-    ("text_through_kcat_keeps_its_sha256", bulk::kcat_round_trips_large_text),
+    ("text_round_trips_through_kcat_unchanged", large_text::kcat_round_trips_large_text),
     ("kill_9_under_load_loses_nothing_acked", crash::kill_9_under_load),
     ("sigterm_under_load_is_a_clean_shutdown", crash::sigterm_under_load),
     ("acked_topics_survive_kill_9", crash::topic_changes_survive_crash),
-    ("dump_log_segments_reads_segments_and_indexes", disk::dump_log_segments),
+    ("dump_log_segments_reads_segments_and_indexes", disk::kafka_dump_tool_reads_logs),
     ("dump_log_segments_reads_the_metadata_log", disk::dump_metadata_log),
-    ("storage_dump_reads_kafkas_files", disk::storage_dump_reads_kafka),
+    ("storage_dump_reads_kafkas_files", disk::storage_dump_matches_kafka),
     ("storage_dump_prints_records_and_commits_as_json", dump_commands::dump_outputs_json),
     ("files_of_the_same_workload_match_kafka", files::same_workload_writes_same_files),
-    ("kafka_takes_over_a_data_dir_and_gives_it_back", log_dir_compat::kafka_starts_on_auto_formatted_dir),
+    (
+        "kafka_takes_over_a_data_dir_that_thalweg_formatted_automatically",
+        log_dir_compat::kafka_starts_on_auto_formatted_dir,
+    ),
     ("a_data_dir_that_kafka_formatted_is_taken_over", log_dir_compat::starts_on_kafka_formatted_dir),
-    ("a_data_dir_created_by_storage_format_is_shared", log_dir_compat::storage_format),
+    ("a_data_dir_created_by_storage_format_is_shared_by_kafka_and_thalweg", log_dir_compat::storage_format),
     ("kafka_starts_on_a_dir_created_by_storage_format", log_dir_compat::kafka_starts_on_thalweg_formatted_dir),
-    ("kafka_takes_over_two_log_dirs_after_kill_9_and_gives_them_back", crash_migration::killed_under_load),
-    ("group_members_join_leave_and_die_under_load", groups::join_and_leave),
+    ("kafka_takes_over_two_log_dirs_after_kill_9_and_gives_them_back", crash_migration::migrates_after_kill_under_load),
+    ("group_members_join_leave_and_die_under_load", groups::members_join_and_leave),
     ("groups_survive_kill_9_of_the_node", groups::groups_survive_broker_crash),
     ("group_members_of_both_protocols_share_one_group", groups::clients_share),
-    ("group_members_continue_when_kafka_takes_over_and_hands_back", groups::brokers_change),
-    ("groups_of_500_members_rebalance_and_heartbeat", group_benchmarks::many_members),
-    ("groups_of_500_members_of_kip_848_rebalance", group_benchmarks::many_kip848_members),
-    ("heartbeats_of_1000_groups_of_both_protocols", group_benchmarks::many_groups),
+    ("group_members_keep_consuming_when_kafka_takes_over_and_after_rollback", groups::brokers_change),
+    ("groups_of_500_members_rebalance_and_heartbeat", group_benchmarks::benchmark_large_group),
+    ("groups_of_500_members_rebalance_with_kip_848", group_benchmarks::benchmark_large_kip848_group),
+    ("heartbeats_stay_cheap_with_1000_groups_per_protocol", group_benchmarks::benchmark_many_groups),
     ("group_members_rejoin_and_seek_to_timestamps", groups::members_rejoin),
     ("consumer_offsets_records_match_kafka", group_tools::offsets_records_match_kafka),
     ("kafka_consumer_groups_tool", group_tools::consumer_groups_tool),
     ("kafka_share_groups_tool_and_console_share_consumer", share_tools::share_group_tools_work),
     ("kafka_topics_tool", admin::topics_tool),
     ("kafka_configs_tool", admin::configs_tool),
-    ("durability_config_is_described_altered_and_enforced", durability::config_is_enforced),
+    ("durability_config_is_described_altered_and_enforced", durability::durability_config_is_enforced),
     ("kafka_get_offsets_and_delete_records_tools", admin::offset_tools),
     ("kafka_cluster_tools", admin::cluster_tools),
-    ("unsupported_api_versions_is_answered_in_version_0", attacks::frames::api_versions_downgrade),
+    ("unsupported_api_versions_request_gets_a_v0_response", attacks::frames::api_versions_downgrade),
     ("attack_s01_to_s10_malformed_frames_close_only_their_connection", attacks::frames::malformed_frames),
     ("attack_s03_slow_and_half_open_clients_are_closed", attacks::connections::slow_clients),
     ("attack_s03_partial_large_frames_use_bounded_memory", attacks::connections::partial_large_frames),
     ("attack_s08_requests_with_a_million_entries", attacks::floods::huge_requests),
     ("attack_s12_floods_without_reading_are_backpressured", attacks::floods::floods_without_reading),
-    ("attack_s12_responses_behind_a_delayed_one_are_bounded", attacks::floods::responses_queued_behind_delayed_one),
+    (
+        "attack_s12_responses_queued_behind_a_delayed_response_use_bounded_memory",
+        attacks::floods::responses_queued_behind_delayed_one,
+    ),
     ("attack_s12_unread_responses_are_bounded", attacks::floods::unread_responses_on_many_connections),
     ("attack_s13_ten_thousand_connections", attacks::connections::ten_thousand_connections),
     ("attack_s14_non_kafka_traffic_does_not_flood_the_log", attacks::floods::non_kafka_traffic),
-    ("attack_s15_names_are_harmless_in_logs", attacks::names::names_in_logs),
-    ("attack_s16_compression_bombs", attacks::bombs::decompression_bombs),
-    ("attack_s16_zstd_windows", attacks::bombs::zstd_windows),
-    ("attack_s16_bombs_in_one_request_share_one_limit", attacks::bombs::many_bombs_in_one_request),
-    ("attack_s16_timestamp_lookups_in_bombs_do_not_block_clients", attacks::bombs::timestamp_lookups),
+    ("attack_s15_names_are_harmless_in_logs", attacks::names::control_characters_in_names),
+    ("attack_s16_compression_bombs", attacks::decompression_bombs::decompression_bombs),
+    ("attack_s16_large_zstd_windows_use_bounded_memory", attacks::decompression_bombs::zstd_windows),
+    (
+        "attack_s16_decompression_limit_applies_to_the_whole_request",
+        attacks::decompression_bombs::many_bombs_in_one_request,
+    ),
+    (
+        "attack_s16_timestamp_lookups_in_compression_bombs_do_not_block_clients",
+        attacks::decompression_bombs::timestamp_lookups_on_bomb,
+    ),
     ("attack_s17_to_s23_invalid_batches_are_rejected", attacks::invalid_batches::invalid_batches),
-    ("attack_s24_fake_replicas_get_nothing", attacks::fake_clients::fake_replicas),
-    ("attack_s46_names_cannot_traverse_paths", attacks::names::names_on_disk),
-    ("attack_s47_many_producers_and_groups_cost_little_each", attacks::fake_clients::many_producers_and_groups),
-    ("attack_s48_fetch_sessions", attacks::floods::fetch_sessions),
-    ("attack_s49_hostile_scrapers_change_nothing", metrics::hostile_scrapers),
+    ("attack_s24_fetch_with_fake_replica_id_returns_no_records", attacks::fake_clients::fake_replicas),
+    ("attack_s46_names_cannot_traverse_paths", attacks::names::path_traversal_in_topic_names),
+    ("attack_s47_many_producers_and_groups_use_bounded_memory", attacks::fake_clients::many_producers_and_groups),
+    ("attack_s48_abandoned_fetch_sessions_use_bounded_memory", attacks::floods::fetch_sessions),
+    ("attack_s49_malicious_metrics_requests_have_no_side_effects", metrics::hostile_scrapers),
     ("clients_log_in_by_certificate_password_and_token", authentication::clients_authenticate),
     ("fetches_smaller_than_a_batch_make_progress", limits::batch_larger_than_fetch_limit),
     ("a_long_poll_fetch_returns_on_append", limits::long_poll_fetch),
@@ -136,11 +148,11 @@ pub(crate) const ALL_SCENARIOS: &[(&str, Scenario)] = &[
     ("a_flush_of_many_partitions_needs_few_descriptors", limits::shutdown_with_low_fd_limit),
     ("idle_connections_are_closed", limits::idle_connections),
     ("connections_over_max_connections_per_ip_are_refused", limits::connections_per_ip),
-    ("our_cli_works_against_kafka", commands::cli_against_kafka),
-    ("our_cli_works_against_the_node", commands::cli_against_target),
-    ("every_help_example_works", examples::help_examples_run),
-    ("demo_verifies_what_it_streams", commands::demo_once_verifies_records),
-    ("a_demo_loses_nothing_when_a_node_is_killed", commands::multi_node_demo),
+    ("our_cli_works_against_kafka", cli_commands::cli_against_kafka),
+    ("our_cli_works_against_the_node", cli_commands::cli_against_broker_under_test),
+    ("every_help_example_works", help_examples::help_examples_run),
+    ("demo_once_verifies_every_record_and_exits", cli_commands::demo_once_verifies_records),
+    ("a_demo_loses_nothing_when_a_node_is_killed", cli_commands::multi_node_demo),
     ("our_cli_moves_replicas_and_reports_an_offline_node", cluster_commands::commands_manage_cluster),
     ("kafkas_tools_manage_a_cluster", cluster_tools::kafka_tools_manage_cluster),
     ("mistake_a_broker_with_a_duplicate_id_exits", misconfiguration::duplicate_broker_id),
@@ -152,48 +164,51 @@ pub(crate) const ALL_SCENARIOS: &[(&str, Scenario)] = &[
     ),
     ("mistake_a_duplicate_controller_id_is_reported", misconfiguration::duplicate_controller_id),
     ("mistake_a_voter_does_not_start_without_the_controller_role", misconfiguration::voter_without_controller_role),
-    ("mistake_commands_reject_the_wrong_nodes", misconfiguration::commands_reject_wrong_nodes),
+    ("mistake_cluster_commands_reject_invalid_target_nodes", misconfiguration::commands_reject_wrong_nodes),
     ("mistake_offline_nodes_are_reported", misconfiguration::commands_report_offline_nodes),
     ("a_kafka_cluster_is_taken_over_and_given_back_under_load", rolling_migration::migrate_and_roll_back_under_load),
     ("consumers_read_from_the_replica_in_their_rack", cluster::fetches_from_same_rack_replica),
-    ("a_signal_stops_the_demo_and_removes_its_directory", commands::demo_exits_on_ctrl_c),
-    ("the_surge_pricing_demo_counts_each_ride_once", commands::surge_pricing_demo),
-    ("each_termination_signal_causes_a_clean_shutdown", commands::signals_cause_clean_shutdown),
-    ("a_consume_follow_exits_on_a_closed_pipe", commands::consume_follow_exits_on_closed_pipe),
-    ("a_consume_follow_exits_on_timeout", operator::consume_follow_times_out),
-    ("what_the_demo_suggests_works_when_copied", operator::demo_hints_are_runnable),
+    ("a_signal_stops_the_demo_and_removes_its_directory", cli_commands::demo_exits_on_ctrl_c),
+    ("the_surge_pricing_demo_counts_each_ride_once", cli_commands::surge_pricing_demo),
+    ("each_termination_signal_causes_a_clean_shutdown", cli_commands::signals_cause_clean_shutdown),
+    ("a_consume_follow_exits_on_a_closed_pipe", cli_commands::consume_follow_exits_on_closed_pipe),
+    ("a_consume_follow_exits_on_timeout", operator_tasks::consume_follow_times_out),
+    ("what_the_demo_prints_as_example_commands_runs_verbatim", operator_tasks::demo_hints_are_runnable),
     ("the_guide_works_when_copied", guide::examples_run_verbatim),
     ("records_with_schemas_round_trip_with_python", schemas::python_and_cli_interoperate),
     ("records_with_schemas_go_between_all_clients", schemas::all_clients_interoperate),
     ("topics_reject_records_without_their_schemas", schemas::topic_schema_validation),
-    ("registrations_race_while_a_node_is_killed", schema_races::concurrent_registrations),
+    ("registrations_get_unique_schema_ids_when_a_node_is_killed", schema_races::concurrent_registrations),
     ("console_pages_work_in_a_browser", console::pages_work_in_browser),
-    ("a_groups_lag_counts_only_readable_records_in_every_tool", consumer_lag::all_tools_report_correct_lag),
+    ("a_consumer_groups_lag_excludes_unreadable_records", consumer_lag::all_tools_report_correct_lag),
     ("http_services_authenticate_the_clusters_users", http::services_use_cluster_auth),
-    ("services_restart_after_kill_9_and_exit_with_their_node", supervision::services_restart_and_exit_with_node),
-    ("services_over_their_memory_limit_are_restarted", supervision::memory_limit),
-    ("services_free_the_postgres_sessions_of_dead_clients", supervision::postgres_sessions),
-    ("services_with_an_invalid_config_fail_startup", supervision::invalid_service_configs),
+    (
+        "services_restart_after_kill_9_and_exit_with_their_node",
+        service_supervision::services_restart_and_exit_with_node,
+    ),
+    ("services_over_their_memory_limit_are_restarted", service_supervision::memory_limit),
+    ("services_free_the_postgres_sessions_of_dead_clients", service_supervision::postgres_sessions),
+    ("services_with_an_invalid_config_fail_startup", service_supervision::invalid_service_configs),
     ("services_authorize_the_callers_host", permissions::host_acls_apply),
-    ("services_authorize_aliases_and_references_of_schemas", permissions::schema_acls_apply),
+    ("services_enforce_acls_on_schema_aliases_and_references", permissions::schema_acls_apply),
     ("services_authorize_queries_as_their_author", permissions::query_acls_apply),
-    ("services_apply_or_reject_the_topic_options_of_sql", permissions::sql_topic_options_apply),
+    ("services_apply_or_reject_topic_options_in_sql_statements", permissions::sql_topic_options_apply),
     ("http_services_serve_openapi_and_server_sent_events", http::sse_and_openapi),
     ("tiered_records_survive_a_failing_s3_and_their_topics_deletion", tiered_storage::works_with_flaky_s3),
     ("tiered_records_are_read_from_azure", tiered_storage::works_with_azure),
-    ("http_operations_outlive_their_requests", http::operations_outlive_requests),
-    ("the_security_page_works_when_copied", guide::security_examples_run_verbatim),
-    ("the_demos_records_survive_the_next_retention_check", operator::demo_records_survive_retention),
-    ("configs_without_effect_cause_a_warning_when_set", operator::warns_about_no_op_configs),
-    ("a_single_node_opens_one_port", operator::single_node_opens_one_port),
-    ("a_wrong_advertised_address_is_reported", operator::wrong_advertised_address),
-    ("log_levels_can_be_set_at_startup_and_at_runtime", operator::dynamic_log_levels),
-    ("sigquit_logs_the_state_without_stopping_the_node", operator::sigquit_does_not_terminate),
-    ("the_log_records_who_changed_what", operator::changes_are_logged),
+    ("http_rest_proxy_survives_request_timeouts_and_topic_recreation", http::rest_state_outlives_requests),
+    ("the_security_guide_examples_run_verbatim", guide::security_examples_run_verbatim),
+    ("the_demos_records_survive_the_next_retention_check", operator_tasks::demo_records_survive_retention),
+    ("configs_without_effect_cause_a_warning_when_set", operator_tasks::warns_about_no_op_configs),
+    ("a_single_node_opens_one_port", operator_tasks::single_node_opens_one_port),
+    ("a_wrong_advertised_address_is_reported", operator_tasks::wrong_advertised_address),
+    ("log_levels_can_be_set_at_startup_and_at_runtime", operator_tasks::dynamic_log_levels),
+    ("sigquit_logs_the_state_without_stopping_the_node", operator_tasks::sigquit_does_not_terminate),
+    ("the_log_records_who_changed_what", operator_tasks::topic_changes_are_logged),
     ("pipelined_requests_are_answered_in_order", attacks::frames::pipelined_requests),
     ("metrics_and_health_over_http", metrics::metrics_and_health),
     ("board_queries_and_alerts_have_data", monitoring::dashboard_and_alerts),
-    ("metrics_follow_groups", metrics::group_metrics),
+    ("metrics_track_consumer_group_state", metrics::group_metrics),
     ("metrics_pushed_by_clients_are_exposed", metrics::client_pushed_metrics),
     ("metrics_report_a_nearly_full_disk", metrics::full_log_dirs),
     ("figures_of_startup_time_and_memory", measurements::startup_time_and_memory),

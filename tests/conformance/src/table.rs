@@ -1,4 +1,5 @@
-//! The scenario table: rows of commands, and the output that every client must produce against any broker.
+//! The scenario table: test cases (rows) that list commands and the output that every client must produce against any
+//! broker.
 //!
 //! A row in `tests/conformance/table` has this format:
 //!
@@ -6,7 +7,7 @@
 //! ## name
 //! needs 68                     run only if the broker supports this API key
 //! shared                       every other client must read the same digest from the row's topic
-//! also sarama kafkajs          also run by these clients, which run only such rows
+//! also sarama kafkajs          extra clients to run; they skip rows that do not list them
 //! - node: why                  a client that does not support the row, and the reason
 //! - node<java: why             in a shared row: a client that cannot read what another one wrote
 //! > command                    followed by the expected output, line by line
@@ -20,16 +21,16 @@
 use conformance::batches::Batch;
 use conformance::error::{TestError, ensure, fail};
 use conformance::process::now;
-use conformance::table_peer::{CLIENT_FAMILIES, TablePeer};
+use conformance::table_peer::{CLIENT_LIBRARIES, TablePeer};
 use conformance::wire;
 use std::fmt::Display;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 /// How long a `>?` step is retried until its output matches the expectation.
-const EVENTUAL_DEADLINE: Duration = Duration::from_secs(60);
-/// When expectations are being recorded, the number of times in a row that a retried (`>?`) step must give the same
-/// output before that output is accepted.
+const STEP_RETRY_TIMEOUT: Duration = Duration::from_secs(60);
+/// How many times in a row a retried (`>?`) step must give the same output before it is recorded as the expected
+/// output.
 const STABLE_OUTPUT_COUNT: usize = 20;
 /// The lowest timestamp that counts as generated during the current run. The timestamps that table rows set explicitly
 /// are lower, in November 2023.
@@ -53,14 +54,14 @@ pub(crate) enum StepKind {
     /// A client command that runs once.
     Once,
     /// A client command that is retried until its output matches.
-    Eventual,
+    RetryUntilMatch,
     /// A check of the log on disk by the harness.
     Check,
 }
 
-/// A scenario.
+/// One test case in the scenario table.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Row {
+pub(crate) struct ScenarioRow {
     pub(crate) name: String,
     pub(crate) required_api_key: Option<i16>,
     pub(crate) is_cross_client: bool,
@@ -77,7 +78,7 @@ pub(crate) struct Row {
 pub(crate) struct TargetNodes {
     /// The log directory of one of the nodes.
     pub(crate) data: PathBuf,
-    /// The addresses of the nodes other than the peers' bootstrap node.
+    /// The addresses of all nodes except the one that the test clients bootstrap from.
     pub(crate) other_addresses: Vec<String>,
 }
 
@@ -86,8 +87,10 @@ impl TargetNodes {
         TargetNodes { data: data.to_owned(), other_addresses: Vec::new() }
     }
 
-    /// Sets the replication factor of a `create` command for a multi-node cluster. By default, the topic gets a replica
-    /// on every node. A row only gives an explicit replica count to test one that is too large, so that count becomes
+    /// Sets the replication factor of a `create` command in a multi-node cluster, so that the topic has a replica on
+    /// every node.
+    ///
+    /// If the command already has a replica count, it is testing a count that is too large, so the count is changed to
     /// the number of nodes plus one.
     fn with_replication_factor(&self, command: String) -> String {
         let nodes = 1 + self.other_addresses.len();
@@ -114,12 +117,12 @@ impl TargetNodes {
 }
 
 /// Parses the rows of a table file.
-pub(crate) fn parse(text: &str) -> Result<Vec<Row>, TestError> {
-    let mut rows: Vec<Row> = Vec::new();
+pub(crate) fn parse(text: &str) -> Result<Vec<ScenarioRow>, TestError> {
+    let mut rows: Vec<ScenarioRow> = Vec::new();
     for line in text.lines().filter(|line| !line.is_empty()) {
         if let Some(name) = line.strip_prefix("## ") {
             let (extra_clients, limits, steps) = (Vec::new(), Vec::new(), Vec::new());
-            rows.push(Row {
+            rows.push(ScenarioRow {
                 name: name.to_owned(),
                 required_api_key: None,
                 is_cross_client: false,
@@ -132,7 +135,7 @@ pub(crate) fn parse(text: &str) -> Result<Vec<Row>, TestError> {
         let Some(row) = rows.last_mut() else { return fail(format!("`{line}` appears before the first row")) };
         let step = |kind, command: &str| Step { kind, command: command.to_owned(), expected: Vec::new() };
         if let Some(command) = line.strip_prefix(">? ") {
-            row.steps.push(step(StepKind::Eventual, command));
+            row.steps.push(step(StepKind::RetryUntilMatch, command));
         } else if let Some(command) = line.strip_prefix("> ") {
             row.steps.push(step(StepKind::Once, command));
         } else if let Some(command) = line.strip_prefix("! ") {
@@ -155,7 +158,7 @@ pub(crate) fn parse(text: &str) -> Result<Vec<Row>, TestError> {
 }
 
 /// Serializes rows to the table format, for recording.
-pub(crate) fn serialize_rows(rows: &[Row]) -> String {
+pub(crate) fn serialize_rows(rows: &[ScenarioRow]) -> String {
     let mut out = String::new();
     for row in rows {
         let between = if out.is_empty() { "" } else { "\n" };
@@ -169,7 +172,7 @@ pub(crate) fn serialize_rows(rows: &[Row]) -> String {
         for step in &row.steps {
             let prefix = match step.kind {
                 StepKind::Once => ">",
-                StepKind::Eventual => ">?",
+                StepKind::RetryUntilMatch => ">?",
                 StepKind::Check => "!",
             };
             out.push_str(&format!("{prefix} {}\n", step.command));
@@ -179,10 +182,10 @@ pub(crate) fn serialize_rows(rows: &[Row]) -> String {
     out
 }
 
-impl Row {
-    /// Returns whether this client family runs the row.
+impl ScenarioRow {
+    /// Returns whether the given client library runs this row.
     pub(crate) fn applies_to(&self, family: &str) -> bool {
-        CLIENT_FAMILIES.contains(&family) || self.extra_clients.iter().any(|also| also == family)
+        CLIENT_LIBRARIES.contains(&family) || self.extra_clients.iter().any(|also| also == family)
     }
 
     /// Returns why this client, or this `reader<writer` pair, skips the row.
@@ -197,7 +200,7 @@ impl Row {
 
     /// Runs all steps with one client. A failure names the step and the actual and expected output.
     pub(crate) fn run(&self, peer: &mut TablePeer, site: &TargetNodes) -> Result<(), TestError> {
-        let family = peer.family.to_owned();
+        let family = peer.client_library.to_owned();
         for step in &self.steps {
             let actual = self.run_step(step, peer, &family, site)?;
             ensure(actual == step.expected, || describe_mismatch(step, &actual))?;
@@ -205,16 +208,16 @@ impl Row {
         Ok(())
     }
 
-    /// Like [`Row::run`], but records the actual output as the expectation.
+    /// Like [`ScenarioRow::run`], but records the actual output as the expectation.
     pub(crate) fn record_expectations(&mut self, peer: &mut TablePeer, site: &TargetNodes) -> Result<(), TestError> {
-        let family = peer.family.to_owned();
+        let family = peer.client_library.to_owned();
         for at in 0..self.steps.len() {
             if self.steps[at].kind == StepKind::Check {
                 continue;
             }
             // Treat the output of a retried step as final once it has been the same several times in a row.
             let mut same = 0;
-            while same < if self.steps[at].kind == StepKind::Eventual { STABLE_OUTPUT_COUNT } else { 1 } {
+            while same < if self.steps[at].kind == StepKind::RetryUntilMatch { STABLE_OUTPUT_COUNT } else { 1 } {
                 let once = Step { kind: StepKind::Once, ..self.steps[at].clone() };
                 let actual = self.run_step(&once, peer, &family, site)?;
                 same = if actual == self.steps[at].expected { same + 1 } else { 1 };
@@ -226,7 +229,7 @@ impl Row {
 
     /// For a row marked `shared`, checks that another client can read the topic that `writer` wrote and computes the
     /// expected digests.
-    pub(crate) fn check_read_by(
+    pub(crate) fn check_readable_by_other_client(
         &self,
         reader: &mut TablePeer,
         writer: &str,
@@ -249,7 +252,7 @@ impl Row {
         let topic = self.topic(family);
         let group = format!("{topic}-group");
         let command = site.with_replication_factor(step.command.replace("$t", &topic).replace("$g", &group));
-        let until = now() + EVENTUAL_DEADLINE;
+        let until = now() + STEP_RETRY_TIMEOUT;
         loop {
             let actual = match step.kind {
                 StepKind::Check => check_stored_batches(&command, &site.data).map(|()| Vec::new())?,
@@ -260,7 +263,7 @@ impl Row {
             }
             let nameless = actual.iter().map(|line| line.replace(&group, "$g").replace(&topic, "$t"));
             let actual: Vec<String> = nameless.map(|line| site.normalize_line(normalize_timestamps(&line))).collect();
-            if step.kind != StepKind::Eventual || actual == step.expected || now() > until {
+            if step.kind != StepKind::RetryUntilMatch || actual == step.expected || now() > until {
                 return Ok(actual);
             }
         }
@@ -271,7 +274,7 @@ impl Row {
 /// producer's first batch arrives before its partition is ready, Kafka may accept the second batch and then reject
 /// every retry of the first.
 pub(crate) fn await_leaders<'a>(create: &str, nodes: impl IntoIterator<Item = &'a String>) -> Result<(), TestError> {
-    let until = now() + EVENTUAL_DEADLINE;
+    let until = now() + STEP_RETRY_TIMEOUT;
     let mut words = create.split(' ').skip(1);
     let (topic, count) = (words.next().unwrap_or_default(), words.next().and_then(|count| count.parse().ok()));
     let mut streams = nodes.into_iter().map(|node| wire::connect(node)).collect::<Result<Vec<_>, _>>()?;
@@ -370,7 +373,7 @@ mod tests {
         assert_eq!(rows[0].steps[0].expected, ["created"]);
         assert_eq!(
             rows[0].steps.iter().map(|step| step.kind).collect::<Vec<_>>(),
-            [StepKind::Once, StepKind::Eventual, StepKind::Check]
+            [StepKind::Once, StepKind::RetryUntilMatch, StepKind::Check]
         );
         assert_eq!(serialize_rows(&rows), SAMPLE_TABLE);
         assert!(parse("> a step before any row").is_err());

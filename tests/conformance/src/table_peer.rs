@@ -6,7 +6,7 @@
 use crate::error::{ErrorContext, TestError, fail};
 use crate::external_tools;
 use crate::java::{FAST_STARTUP_FLAGS, java_command};
-use crate::process::{kill, tail};
+use crate::process::{kill, last_lines};
 use std::fs::File;
 use std::io::{BufRead, BufReader, Write};
 use std::path::Path;
@@ -22,14 +22,14 @@ const MAX_BUFFERED_LINES: usize = 1_024;
 
 /// The client libraries that run the scenario table, under the names that table rows use to mark a client as
 /// unsupported.
-pub const CLIENT_FAMILIES: &[&str] = &["java", "librdkafka", "go", "node", "kafka-python", "kcat"];
+pub const CLIENT_LIBRARIES: &[&str] = &["java", "librdkafka", "go", "node", "kafka-python", "kcat"];
 /// Additional client libraries. Each only runs the table rows that list it in an `also` line.
-pub const EXTRA_FAMILIES: &[&str] = &["sarama", "kafkajs"];
+pub const EXTRA_CLIENT_LIBRARIES: &[&str] = &["sarama", "kafkajs"];
 
-/// A running peer.
+/// A running client program that executes commands from the scenario table.
 pub struct TablePeer {
-    /// The client family.
-    pub family: &'static str,
+    /// The client library.
+    pub client_library: &'static str,
     /// The bootstrap address.
     pub address: String,
     child: Child,
@@ -39,20 +39,26 @@ pub struct TablePeer {
 }
 
 impl TablePeer {
-    /// Starts the family's program against a broker, logging to a file in `dir`. `further` holds peer-specific
-    /// settings. Skips if the family is unavailable.
-    pub fn start(family: &'static str, address: &str, further: &[&str], dir: &Path) -> Result<TablePeer, TestError> {
-        let mut command = peer_command(family)?;
+    /// Starts the program for the client library `family` against a broker, logging to a file in `dir`. `further` holds
+    /// additional arguments for that program. Skips the test if the library is unavailable.
+    pub fn start(
+        client_library: &'static str,
+        address: &str,
+        further: &[&str],
+        dir: &Path,
+    ) -> Result<TablePeer, TestError> {
+        let mut command = peer_command(client_library)?;
         command.arg(address).args(further);
-        let log = dir.join(format!("{family}.log"));
+        let log = dir.join(format!("{client_library}.log"));
         let stderr = File::options().create(true).append(true).open(&log).context(log.display())?;
-        let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(stderr).spawn().context(family)?;
+        let mut child =
+            command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(stderr).spawn().context(client_library)?;
         let (Some(command_stdin), Some(stdout)) = (child.stdin.take(), child.stdout.take()) else {
-            return fail(format!("{family} was started without pipes"));
+            return fail(format!("{client_library} was started without pipes"));
         };
         let (send, lines) = sync_channel(MAX_BUFFERED_LINES);
         std::thread::Builder::new()
-            .name(family.to_owned())
+            .name(client_library.to_owned())
             .spawn(move || {
                 for line in BufReader::new(stdout).lines().map_while(Result::ok) {
                     if send.send(line).is_err() {
@@ -61,12 +67,12 @@ impl TablePeer {
                 }
             })
             .context("starting a thread")?;
-        Ok(TablePeer { family, address: address.to_owned(), child, command_stdin, lines, log })
+        Ok(TablePeer { client_library, address: address.to_owned(), child, command_stdin, lines, log })
     }
 
     /// Sends a command and returns its response lines.
     pub fn run_command(&mut self, command: &str) -> Result<Vec<String>, TestError> {
-        let description = format!("{} `{}`", self.family, command.chars().take(200).collect::<String>());
+        let description = format!("{} `{}`", self.client_library, command.chars().take(200).collect::<String>());
         writeln!(self.command_stdin, "{command}").and_then(|()| self.command_stdin.flush()).context(&description)?;
         let mut output = Vec::new();
         loop {
@@ -74,14 +80,15 @@ impl TablePeer {
                 Ok(line) if line == "." => return Ok(output),
                 Ok(line) => output.push(line),
                 Err(reason) => {
-                    // The peer cannot be reused: a late response would be mistaken for that of the next command.
+                    // The client program cannot be reused: a late response would be mistaken for that of the next
+                    // command.
                     drop(self.child.kill());
                     let log = std::fs::read_to_string(&self.log).unwrap_or_default();
                     let reason = match reason {
                         RecvTimeoutError::Timeout => "timed out waiting for a response",
                         RecvTimeoutError::Disconnected => "the peer exited",
                     };
-                    return fail(format!("{description}: {reason}; output: {output:?}; log: {}", tail(&log)));
+                    return fail(format!("{description}: {reason}; output: {output:?}; log: {}", last_lines(&log)));
                 }
             }
         }
@@ -95,7 +102,7 @@ impl Drop for TablePeer {
     }
 }
 
-/// Builds the command for a family's program, downloading its packages if needed.
+/// Builds the command that starts a client library's test program, downloading its packages if needed.
 fn peer_command(family: &str) -> Result<Command, TestError> {
     let python = |client: &str| {
         let mut command = Command::new(external_tools::python_with_clients()?);
@@ -104,7 +111,7 @@ fn peer_command(family: &str) -> Result<Command, TestError> {
     };
     let node = |script: &str| {
         let mut command = Command::new("node");
-        command.arg(external_tools::node_script(script)?);
+        command.arg(external_tools::nodejs_client_script(script)?);
         Ok(command)
     };
     match family {

@@ -22,7 +22,7 @@ impl Watchdog {
     /// process if the scenario still does not end.
     pub fn start(timeout: Duration) -> Result<Watchdog, TestError> {
         let (events, received) = sync_channel(0);
-        let watch = move || watch(&received, timeout);
+        let watch = move || run_watchdog_loop(&received, timeout);
         std::thread::Builder::new().name("watchdog".to_owned()).spawn(watch).context("starting a thread")?;
         Ok(Watchdog { events })
     }
@@ -40,7 +40,7 @@ impl Watchdog {
     }
 }
 
-fn watch(events: &Receiver<Option<&'static str>>, timeout: Duration) {
+fn run_watchdog_loop(events: &Receiver<Option<&'static str>>, timeout: Duration) {
     while let Ok(event) = events.recv() {
         let Some(name) = event else { continue };
         if events.recv_timeout(timeout) != Err(RecvTimeoutError::Timeout) {

@@ -7,7 +7,7 @@ use crate::wire::connection::{Connection, Request};
 use crate::wire::messages;
 use conformance::error::{ErrorContext, TestError, ensure, fail};
 use conformance::harness::ScenarioContext;
-use conformance::network::{Network, PartitionDirection};
+use conformance::network::{Network, NetworkPartitionDirection};
 use conformance::node::{BrokerKind, LaunchConfig};
 use conformance::process::{CLIENT_DEADLINE, ChildProcess, poll_until};
 use std::path::{Path, PathBuf};
@@ -27,7 +27,7 @@ pub enum NodeFault {
     /// SIGSTOP: the node's machine stays reachable, but the process stops responding.
     Pause,
     /// A network partition.
-    Isolate(PartitionDirection),
+    Isolate(NetworkPartitionDirection),
     /// A power loss.
     PowerLoss(volume::PowerLossMode),
     /// The file system fails every call, and the process keeps running until the node is recovered.
@@ -36,7 +36,7 @@ pub enum NodeFault {
     ClusterPowerLoss(volume::PowerLossMode),
 }
 
-/// The power losses that a run injects in turn: five that each hit one node, and one that hits all nodes.
+/// The sequence of power losses that a run injects: five on a single node and one on all nodes.
 pub const POWER_LOSSES: [NodeFault; 6] = [
     NodeFault::PowerLoss(JournalLost),
     NodeFault::ClusterPowerLoss(JournalLost),
@@ -51,16 +51,16 @@ pub const POWER_LOSSES: [NodeFault; 6] = [
 pub enum NodeIsolation {
     /// Each node has its own process, and shares the network and file system with the other nodes.
     Process,
-    /// A network namespace, which allows network partitions.
+    /// Each node has its own network namespace, so that network partitions can be injected.
     NetworkNamespace,
-    /// A file system, which allows power losses.
+    /// Each node has its own file system, so that power losses can be injected.
     Volume,
 }
 
-struct Member {
+struct ClusterNode {
     plan: LaunchConfig,
-    /// The binary to run after the next clean shutdown, or `None` for the current build.
-    next_binary: Option<PathBuf>,
+    /// The binary that the node runs after its next clean shutdown, or `None` for the current build.
+    binary_after_restart: Option<PathBuf>,
     process: Option<ChildProcess>,
     /// The fault that makes the running node unresponsive, if any.
     active_fault: Option<NodeFault>,
@@ -73,7 +73,7 @@ struct Member {
 /// together.
 pub struct Cluster<'a> {
     ctx: &'a ScenarioContext<'a>,
-    members: Vec<Member>,
+    members: Vec<ClusterNode>,
     /// The network, if each node has its own namespace.
     network: Option<Network>,
 }
@@ -84,8 +84,8 @@ impl<'a> Cluster<'a> {
         Cluster::start_with_version(context, isolation, None)
     }
 
-    /// Starts the nodes. If an `older` binary is given, it formats and runs the nodes at first. After each clean
-    /// shutdown, a node then switches between the older binary and the current build.
+    /// Starts the nodes. If an `older` binary is given, the nodes are formatted and first started with it. Each node
+    /// then switches between the older binary and the current build after every clean shutdown.
     pub fn start_with_version(
         context: &'a ScenarioContext<'a>,
         isolation: NodeIsolation,
@@ -94,7 +94,7 @@ impl<'a> Cluster<'a> {
         Cluster::start_with(context, isolation, older, |plan| plan)
     }
 
-    /// Starts the nodes after `adjust` has changed the plan of each.
+    /// Starts the nodes, applying `adjust` to each node's launch configuration first.
     pub fn start_with(
         ctx: &'a ScenarioContext<'a>,
         isolation: NodeIsolation,
@@ -120,8 +120,8 @@ impl<'a> Cluster<'a> {
             let volume = (isolation == NodeIsolation::Volume).then(mount).transpose()?;
             plan.data = volume.as_ref().map_or(plan.data, |volume| volume.mount_point.join("data"));
             plan.binary = older.map(Path::to_owned);
-            plan.format(ctx, &[])?;
-            members.push(Member { plan, next_binary: None, process: None, active_fault: None, volume });
+            plan.format_storage(ctx, &[])?;
+            members.push(ClusterNode { plan, binary_after_restart: None, process: None, active_fault: None, volume });
         }
         let mut cluster = Cluster { ctx, members, network };
         cluster.recover_all()?;
@@ -151,7 +151,7 @@ impl<'a> Cluster<'a> {
         match (fault, &self.network) {
             (NodeFault::Kill, _) => return member.process.take().map_or(Ok(()), ChildProcess::kill),
             (NodeFault::Terminate, _) => {
-                std::mem::swap(&mut member.plan.binary, &mut member.next_binary);
+                std::mem::swap(&mut member.plan.binary, &mut member.binary_after_restart);
                 return member.process.take().map_or(Ok(()), terminate);
             }
             (NodeFault::PowerLoss(mode) | NodeFault::ClusterPowerLoss(mode), _) => {
@@ -184,7 +184,7 @@ impl<'a> Cluster<'a> {
         }
         let in_sync = || {
             let topics = self
-                .send_to_any_node(&messages::metadata())
+                .send_to_any_node(&messages::metadata_request())
                 .map(|body| messages::parse_metadata_response(&body))
                 .transpose()?;
             let is_in_sync = |metadata: &messages::PartitionMetadata| {
@@ -205,7 +205,7 @@ impl<'a> Cluster<'a> {
     }
 
     fn current_leader(&self, topic: &str, partition: i32) -> Result<Option<i32>, TestError> {
-        let Some(body) = self.send_to_any_node(&messages::metadata()) else { return Ok(None) };
+        let Some(body) = self.send_to_any_node(&messages::metadata_request()) else { return Ok(None) };
         let topics = messages::parse_metadata_response(&body)?;
         let mut metadata = topics.iter().filter(|(name, _)| name == topic).flat_map(|(_, metadata)| metadata);
         Ok(metadata
@@ -263,7 +263,7 @@ fn terminate(node: ChildProcess) -> Result<(), TestError> {
 
 /// Cuts the power of `members`. Their processes are suspended first; otherwise they could report the disk failure,
 /// which a node that has really lost power cannot do.
-fn cut_power(members: &mut [Member], mode: volume::PowerLossMode) -> Result<(), TestError> {
+fn cut_power(members: &mut [ClusterNode], mode: volume::PowerLossMode) -> Result<(), TestError> {
     members.iter().filter_map(|member| member.process.as_ref()).try_for_each(ChildProcess::pause)?;
     for member in members {
         member.volume()?.cut_power(mode, &[])?;
@@ -281,7 +281,7 @@ fn read_segments(dir: &Path) -> Result<Vec<u8>, TestError> {
     Ok(read.collect::<Result<Vec<_>, TestError>>()?.concat())
 }
 
-impl Member {
+impl ClusterNode {
     fn volume(&self) -> Result<&Volume, TestError> {
         self.volume.as_ref().map_or_else(|| fail("this fault requires a volume"), Ok)
     }

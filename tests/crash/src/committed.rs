@@ -55,44 +55,44 @@ fn producer_id(batch: &[u8]) -> i64 {
 #[cfg(test)]
 mod tests {
     use super::{CONTROL_FLAG, CommittedRecords, TRANSACTIONAL_FLAG, read_committed_records};
-    use crate::wire::batch::{ProducerFields, build, value_bytes, write_crc};
+    use crate::wire::batch::{ProducerFields, build_record_batch, value_bytes, write_crc};
     use history_checker::RecordValueId;
 
     /// Builds a producer's batch at `offset`, with two records or one marker.
-    fn batch(producer: i64, offset: u8, attributes: u8) -> Vec<u8> {
-        let first = RecordValueId { producer: 0, counter: u64::from(offset) };
+    fn build_batch(producer: i64, offset: u8, attributes: u8) -> Vec<u8> {
+        let first = RecordValueId { producer: 0, send_index: u64::from(offset) };
         let count = if attributes & CONTROL_FLAG == 0 { 2 } else { 1 };
-        let mut bytes = build(first, count, 0, 0, ProducerFields { id: producer, epoch: 0, sequence: 0 });
+        let mut bytes = build_record_batch(first, count, 0, 0, ProducerFields { id: producer, epoch: 0, sequence: 0 });
         bytes[7] = offset;
         bytes[22] = attributes;
         write_crc(&mut bytes);
         bytes
     }
 
-    fn values(counters: &[u64]) -> Vec<String> {
-        let value = |counter: &u64| value_bytes(RecordValueId { producer: 0, counter: *counter }, 0, 0);
+    fn record_values(counters: &[u64]) -> Vec<String> {
+        let value = |counter: &u64| value_bytes(RecordValueId { producer: 0, send_index: *counter }, 0, 0);
         counters.iter().map(|counter| String::from_utf8_lossy(&value(counter)).into_owned()).collect()
     }
 
     #[test]
     fn committed_read_skips_only_records_of_aborted_transactions() {
         let log = [
-            batch(7, 0, TRANSACTIONAL_FLAG),
-            batch(8, 2, TRANSACTIONAL_FLAG),
-            batch(9, 4, 0),
-            batch(7, 6, TRANSACTIONAL_FLAG | CONTROL_FLAG),
-            batch(7, 7, TRANSACTIONAL_FLAG),
-            batch(8, 9, TRANSACTIONAL_FLAG | CONTROL_FLAG),
-            batch(7, 10, TRANSACTIONAL_FLAG | CONTROL_FLAG),
-            batch(7, 11, TRANSACTIONAL_FLAG),
-            batch(7, 13, TRANSACTIONAL_FLAG | CONTROL_FLAG),
+            build_batch(7, 0, TRANSACTIONAL_FLAG),
+            build_batch(8, 2, TRANSACTIONAL_FLAG),
+            build_batch(9, 4, 0),
+            build_batch(7, 6, TRANSACTIONAL_FLAG | CONTROL_FLAG),
+            build_batch(7, 7, TRANSACTIONAL_FLAG),
+            build_batch(8, 9, TRANSACTIONAL_FLAG | CONTROL_FLAG),
+            build_batch(7, 10, TRANSACTIONAL_FLAG | CONTROL_FLAG),
+            build_batch(7, 11, TRANSACTIONAL_FLAG),
+            build_batch(7, 13, TRANSACTIONAL_FLAG | CONTROL_FLAG),
         ]
         .concat();
         let seen = read_committed_records(&log, 0, &[(7, 0), (7, 11)]).expect("sound");
         assert_eq!(
             seen,
             CommittedRecords {
-                values: values(&[2, 3, 4, 5, 7, 8]),
+                values: record_values(&[2, 3, 4, 5, 7, 8]),
                 keys: vec![String::new(); 6],
                 aborted: 4,
                 next: 14
@@ -101,7 +101,12 @@ mod tests {
         let seen = read_committed_records(&log, 3, &[(7, 0), (7, 11)]).expect("sound");
         assert_eq!(
             seen,
-            CommittedRecords { values: values(&[3, 4, 5, 7, 8]), keys: vec![String::new(); 5], aborted: 2, next: 14 },
+            CommittedRecords {
+                values: record_values(&[3, 4, 5, 7, 8]),
+                keys: vec![String::new(); 5],
+                aborted: 2,
+                next: 14
+            },
             "from the middle of a batch"
         );
         assert_eq!(read_committed_records(&log, 0, &[]).expect("sound").aborted, 0);

@@ -3,13 +3,13 @@
 //! until all batches are acknowledged, shuts the node down cleanly, verifies all data, and starts the node once more.
 //! This module only injects the faults; the history checker validates the result.
 
-use crate::load::{Load, LoadProfile, NodeState, read_log};
+use crate::load::{LoadGenerator, LoadProfile, NodeState, read_log};
 use crate::node::{LaunchConfig, Node};
 use crate::rng::Rng;
 use crate::volume::{PowerLossMode, Volume};
 use conformance::error::{ErrorContext, TestError, fail};
 use conformance::process::{CLIENT_DEADLINE, now};
-use history_checker::{CheckReport, Event, Span, check_single_node_history};
+use history_checker::{CheckReport, Event, OperationInterval, check_single_node_history};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -21,7 +21,8 @@ const MAX_WRITEBACK_RANGES: u64 = 12;
 /// A fault injected into the node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NodeFault {
-    /// A power loss. Unless `suspend_first` is set, the node first sees its disk fail.
+    /// A power loss. With `suspend_first`, the process is suspended before the disk goes away; otherwise the node sees
+    /// disk errors before it is killed.
     LosePower {
         /// The effect on the file system journal.
         mode: PowerLossMode,
@@ -81,7 +82,7 @@ pub struct FaultStats {
     /// Records with acks=1 that were lost in a power loss, which is allowed.
     pub lost_acks_one_records: u64,
     /// Acknowledged offset commits.
-    pub commits: u64,
+    pub acked_offset_commits: u64,
     /// The slowest startup after a fault.
     pub slowest_start: Duration,
     /// The total duration.
@@ -96,8 +97,8 @@ impl FaultStats {
         self.acks_one_records += result.acks_leader_records;
         self.lost_records += result.lost_records;
         self.duplicated_records += result.duplicated_records;
-        self.lost_acks_one_records += result.allowed_losses;
-        self.commits += result.acked_commits;
+        self.lost_acks_one_records += result.lost_acks_one_records;
+        self.acked_offset_commits += result.acked_commits;
         self.anomalies.extend(result.anomalies.iter().map(|anomaly| format!("{label}: {anomaly}")));
     }
 
@@ -109,7 +110,7 @@ impl FaultStats {
             self.fault_count,
             self.acks_all_records,
             self.acks_one_records,
-            self.commits,
+            self.acked_offset_commits,
             self.lost_records,
             self.duplicated_records,
             self.lost_acks_one_records,
@@ -142,7 +143,7 @@ struct FaultRound {
     kind: FaultKind,
     // Declared before the volume, so that the node has exited when the volume is unmounted.
     node: Option<Node>,
-    load: Load,
+    load: LoadGenerator,
     plan: LaunchConfig,
     volume: Option<Volume>,
     data: PathBuf,
@@ -166,7 +167,7 @@ impl FaultRound {
         let mut plan = LaunchConfig::new(std::slice::from_ref(&data), &storm.dir.join("node.log"))
             .with_config("log.flush.offset.checkpoint.interval.ms", if rng.one_in(2) { 300 } else { 60_000 })
             .with_config("replica.high.watermark.checkpoint.interval.ms", 500);
-        let load = Load::start(storm.cast, seed)?;
+        let load = LoadGenerator::start(storm.cast, seed)?;
         let node = plan.start()?;
         // Use the index size to control the segment size: a full index rolls the segment, which gives segments smaller
         // than the minimum allowed for `segment.bytes`.
@@ -223,7 +224,7 @@ impl FaultRound {
 
     fn resume_load(&self) {
         if let Some(node) = &self.node {
-            self.load.open_gate(&node.address);
+            self.load.resume_clients(&node.address);
         }
     }
 
@@ -243,13 +244,13 @@ impl FaultRound {
             }
             NodeFault::KillThenPowerLoss => {
                 self.kill(false)?;
-                self.load.close_gate()?;
+                self.load.pause_clients()?;
                 self.node = Some(self.start()?);
                 self.read_logs()?;
                 self.cut_power(PowerLossMode::JournalLost, &[])?;
             }
         }
-        self.load.close_gate()?;
+        self.load.pause_clients()?;
         match &self.volume {
             Some(volume) => volume.remount(),
             None => Ok(()),
@@ -267,13 +268,13 @@ impl FaultRound {
     fn cut_power(&mut self, mode: PowerLossMode, ranges: &[(PathBuf, u64, u64)]) -> Result<(), TestError> {
         let Some(volume) = &self.volume else { return fail("a power loss requires a volume") };
         self.load.discard_responses();
-        let invoked = self.load.shared.tick();
+        let invoked_at = self.load.shared.next_logical_time();
         volume.cut_power(mode, ranges)?;
         self.kill(false)?;
         // Wait until the responses that were in flight at the power loss have been read.
-        self.load.close_gate()?;
+        self.load.pause_clients()?;
         self.load.accept_responses();
-        let span = Span { invoked, completed: self.load.shared.tick() };
+        let span = OperationInterval { invoked_at, completed_at: self.load.shared.next_logical_time() };
         self.load.record_event(Event::PowerLoss(span));
         Ok(())
     }

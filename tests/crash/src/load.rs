@@ -16,8 +16,8 @@ use crate::wire::connection::Connection;
 use crate::wire::messages;
 use conformance::error::{ErrorContext, TestError, ensure, fail};
 use conformance::process::CLIENT_DEADLINE;
-use gate::ClientGate;
-use history_checker::{Event, Span, Tick};
+use gate::ClientPauseGate;
+use history_checker::{Event, OperationInterval, Tick};
 pub use log::{NodeState, read_log};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -80,7 +80,7 @@ impl Default for LoadProfile {
 /// State that all clients share.
 pub struct SharedState {
     cast: LoadProfile,
-    gate: ClientGate,
+    gate: ClientPauseGate,
     logical_clock: AtomicU64,
     events: Mutex<Vec<Event>>,
     /// Whether the load is draining: clients may retry unacknowledged requests, but must not start new ones.
@@ -91,7 +91,7 @@ pub struct SharedState {
 
 impl SharedState {
     /// Returns the next logical timestamp.
-    pub fn tick(&self) -> Tick {
+    pub fn next_logical_time(&self) -> Tick {
         self.logical_clock.fetch_add(1, Ordering::SeqCst)
     }
 
@@ -108,11 +108,11 @@ impl SharedState {
         &self,
         connection: &mut Connection,
         request: &crate::wire::connection::Request,
-    ) -> Result<(Span, Vec<u8>), TestError> {
-        let invoked = self.tick();
+    ) -> Result<(OperationInterval, Vec<u8>), TestError> {
+        let invoked_at = self.next_logical_time();
         connection.send(request)?;
         let body = self.receive_response(connection)?;
-        Ok((Span { invoked, completed: self.tick() }, body))
+        Ok((OperationInterval { invoked_at, completed_at: self.next_logical_time() }, body))
     }
 
     fn record_events(&self, events: &mut Vec<Event>) {
@@ -130,7 +130,7 @@ impl SharedState {
 
 /// A load-generating client.
 trait Client: Send {
-    /// Runs until the gate closes, which returns `Ok`, or the connection breaks.
+    /// Sends requests until the gate closes or the connection breaks. Returns `Ok` if the gate closed.
     fn run(
         &mut self,
         connection: &mut Connection,
@@ -144,16 +144,16 @@ trait Client: Send {
 }
 
 /// The running clients and their history.
-pub struct Load {
+pub struct LoadGenerator {
     /// The clients' shared state.
     pub shared: Arc<SharedState>,
     threads: Vec<JoinHandle<()>>,
     history: Vec<Event>,
 }
 
-impl Load {
-    /// Starts the clients; they wait until [`Load::open`].
-    pub fn start(cast: LoadProfile, seed: u64) -> Result<Load, TestError> {
+impl LoadGenerator {
+    /// Starts the client threads. They wait until [`Load::open_gate`] is called.
+    pub fn start(cast: LoadProfile, seed: u64) -> Result<LoadGenerator, TestError> {
         let mut clients: Vec<Box<dyn Client>> = Vec::new();
         let mut number = 0;
         let mut next = || {
@@ -179,7 +179,7 @@ impl Load {
         }
         let shared = Arc::new(SharedState {
             cast,
-            gate: ClientGate::new(clients.len()),
+            gate: ClientPauseGate::new(clients.len()),
             logical_clock: AtomicU64::new(1),
             events: Mutex::new(Vec::new()),
             draining: AtomicBool::new(false),
@@ -191,7 +191,7 @@ impl Load {
             let thread = std::thread::Builder::new().name("client".to_owned());
             threads.push(thread.spawn(move || run_client(number, client, &shared)).context("starting a client")?);
         }
-        Ok(Load { shared, threads, history: Vec::new() })
+        Ok(LoadGenerator { shared, threads, history: Vec::new() })
     }
 
     /// Creates the topic. The node must be new.
@@ -202,14 +202,14 @@ impl Load {
     }
 
     /// Lets the clients connect. For a cluster, `address` is a comma-separated list of all nodes in ID order.
-    pub fn open_gate(&self, address: &str) {
+    pub fn resume_clients(&self, address: &str) {
         self.shared.gate.open(address);
     }
 
-    /// Prepares for a power loss: responses are discarded until [`Load::accept_responses`].
+    /// Prepares for a power loss: responses are discarded until [`LoadGenerator::accept_responses`] is called.
     ///
-    /// Clients also may not reconnect, because the node may not have read everything from the previous connection yet,
-    /// and requests on a new one could overtake it.
+    /// Clients are also blocked from reconnecting. The node may not have read all requests from a client's previous
+    /// connection yet, and requests on a new connection could overtake them.
     pub fn discard_responses(&self) {
         self.shared.gate.set_blocked(true);
         self.shared.power_loss_active.store(true, Ordering::SeqCst);
@@ -228,7 +228,7 @@ impl Load {
         let gate = &self.shared.gate;
         let before = gate.acked_count();
         ensure(gate.await_acks(more, deadline), || {
-            let mut lines = gate.report();
+            let mut lines = gate.describe_clients();
             let events = self.shared.events.lock().unwrap_or_else(PoisonError::into_inner);
             let rejected = events.iter().filter(|event| matches!(event, Event::Rejected { .. }));
             lines.extend(rejected.take(MAX_REPORTED_ERRORS).map(|event| format!("{event:?}")));
@@ -237,18 +237,19 @@ impl Load {
         })
     }
 
-    /// Closes the gate and waits until every client is idle. The node must either respond or be down.
-    pub fn close_gate(&mut self) -> Result<(), TestError> {
+    /// Pauses the clients and waits until all of them are idle. This only succeeds if the node is responding or is
+    /// down.
+    pub fn pause_clients(&mut self) -> Result<(), TestError> {
         let rested = self.shared.gate.close(CLIENT_DEADLINE);
         self.collect_events();
         if rested { Ok(()) } else { fail("a client is still waiting for a response") }
     }
 
-    /// Waits until every batch started by an idempotent producer is acknowledged, then closes the gate.
+    /// Waits until every batch started by an idempotent producer is acknowledged, then pauses the clients.
     pub fn drain(&mut self) -> Result<(), TestError> {
         self.shared.draining.store(true, Ordering::SeqCst);
         let drained = self.shared.gate.await_idle(CLIENT_DEADLINE);
-        self.close_gate()?;
+        self.pause_clients()?;
         self.shared.draining.store(false, Ordering::SeqCst);
         if drained { Ok(()) } else { fail("an idempotent producer still has unacknowledged batches") }
     }
@@ -274,7 +275,7 @@ impl Load {
     }
 }
 
-impl Drop for Load {
+impl Drop for LoadGenerator {
     fn drop(&mut self) {
         self.shared.gate.shut_down();
         for thread in self.threads.drain(..) {
@@ -288,7 +289,7 @@ impl Drop for Load {
 /// Runs a client's main loop: wait at the gate, connect, work and record the events.
 fn run_client(number: usize, mut client: Box<dyn Client>, world: &SharedState) {
     let mut last = 0;
-    while let Some((generation, address)) = world.gate.enter(number, last) {
+    while let Some((generation, address)) = world.gate.wait_until_reopened(number, last) {
         let mut events = Vec::new();
         let connected =
             if world.is_cluster() { leader::connect_to_leader(world, &address) } else { Connection::open(&address) };
@@ -308,6 +309,6 @@ fn run_client(number: usize, mut client: Box<dyn Client>, world: &SharedState) {
             Ok(()) => "nothing to send".to_owned(),
             Err(TestError::Failed(reason) | TestError::Skipped(reason)) => reason,
         };
-        world.gate.leave(number, client.is_done(), reason);
+        world.gate.mark_client_idle(number, client.is_done(), reason);
     }
 }

@@ -1,14 +1,14 @@
 //! The crash test harness: black-box tests of a real node with power losses, kills and disk failures under load.
 //!
-//! `cargo xtask crash [--power-losses N] [--kills N] [--seed S] [--partitions N] [--queries N] [--old-binary PROGRAM] [--list]
-//! [NAME..]` runs the scenarios whose names contain one of the words, or all by default, and prints results in the
-//! format of cargo's test runner. See `tests/crash/README.md`.
+//! `cargo xtask crash [--power-losses N] [--kills N] [--seed S] [--partitions N] [--queries N] [--old-binary PROGRAM]
+//! [--list] [NAME..]` runs the scenarios whose names contain one of the given names, or all by default, and prints
+//! results in the format of cargo's test runner. See `tests/crash/README.md`.
 
 mod cluster;
 mod committed;
 mod fault_series;
 mod load;
-mod native;
+mod native_helpers;
 mod node;
 mod rng;
 mod scenarios;
@@ -46,7 +46,8 @@ pub struct Options {
 impl Options {
     /// Parses the command-line arguments.
     fn parse(args: impl Iterator<Item = String>) -> Result<Options, TestError> {
-        // The defaults used by `cargo xtask test`: enough to find a bug, and short enough for every run.
+        // These defaults are used by `cargo xtask test`. They inject enough faults to find bugs, but are fast enough
+        // for every test run.
         let mut options = Options {
             power_loss_count: 12,
             kill_count: None,

@@ -2,7 +2,7 @@
 
 use conformance::error::{ErrorContext, TestError, ensure};
 use conformance::external_tools;
-use conformance::process::{CLIENT_DEADLINE, ChildProcess, Signal, now, run_unchecked, tail};
+use conformance::process::{CLIENT_DEADLINE, ChildProcess, Signal, last_lines, now, run_unchecked};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
@@ -36,7 +36,7 @@ pub struct Node {
 }
 
 impl LaunchConfig {
-    /// Creates a plan with the given log directories and output file.
+    /// Creates a launch configuration with the given log directories and output file.
     pub fn new(dirs: &[PathBuf], log: &Path) -> LaunchConfig {
         LaunchConfig {
             dirs: dirs.to_vec(),
@@ -93,7 +93,7 @@ impl LaunchConfig {
                 text.lines().any(|line| line.contains(": ") && line.starts_with('/') && !is_stray_or_deleted(line));
             let has_stray = text.lines().any(is_stray_or_deleted);
             ensure(output.status.success() || (has_stray && !faults), || {
-                format!("storage verify: {}{}", tail(&text), tail(&output.stderr))
+                format!("storage verify: {}{}", last_lines(&text), last_lines(&output.stderr))
             })?;
         }
         Ok(())
@@ -111,7 +111,7 @@ impl Node {
     pub fn stall_report(&self) -> String {
         let is_last = |line: &str| line.contains("threads: ").then_some(());
         match self.process.send_signal(Signal::QUIT).and_then(|()| self.process.await_line(STATE_DEADLINE, is_last)) {
-            Ok(()) => format!("node output: {}", tail(&self.process.output_text())),
+            Ok(()) => format!("node output: {}", last_lines(&self.process.output_text())),
             Err(TestError::Failed(reason) | TestError::Skipped(reason)) => reason,
         }
     }

@@ -1,21 +1,21 @@
 //! A single scripted client, for scenarios with fixed steps instead of random load. It records the same kind of
 //! history.
 
-use crate::load::{Load, LoadProfile, NodeState, TOPIC, read_log};
+use crate::load::{LoadGenerator, LoadProfile, NodeState, TOPIC, read_log};
 use crate::node::Node;
-use crate::wire::batch::{ProducerFields, build};
+use crate::wire::batch::{ProducerFields, build_record_batch};
 use crate::wire::connection::Connection;
 use crate::wire::messages;
 use conformance::error::{TestError, ensure, fail};
-use history_checker::{Acks, Event, ProduceOutcome, RecordValueId, Span, Tick};
+use history_checker::{Acks, Event, OperationInterval, ProduceOutcome, RecordValueId, Tick};
 
 /// The maximum number of value bytes after the value's identifier.
 const MAX_PADDING_BYTES: u64 = 60;
 
-/// An idempotent producer with index 0, and its history.
-pub struct Session {
+/// A scripted idempotent producer and the history of its requests. It appears in the history as producer 0.
+pub struct RecordingProducer {
     /// A load without clients, used only to store the history.
-    pub load: Load,
+    pub load: LoadGenerator,
     id: Option<(i64, i16)>,
     /// The next value of each partition.
     next: Vec<u64>,
@@ -25,14 +25,14 @@ pub struct Session {
 #[derive(Clone, Copy, Debug)]
 pub struct SentBatch {
     partition: i32,
-    first_counter: u64,
+    first_send_index: u64,
     count: u64,
     sent_at: Tick,
 }
 
-impl Session {
+impl RecordingProducer {
     /// Creates the topic, which must not exist yet, and starts a session.
-    pub fn start(node: &Node, partitions: i32, configs: &[(&str, &str)]) -> Result<Session, TestError> {
+    pub fn start(node: &Node, partitions: i32, configs: &[(&str, &str)]) -> Result<RecordingProducer, TestError> {
         let no_clients = LoadProfile {
             partitions,
             idempotent: 0,
@@ -43,9 +43,9 @@ impl Session {
             max_padding_bytes: MAX_PADDING_BYTES,
             ..LoadProfile::default()
         };
-        let load = Load::start(no_clients, 0)?;
+        let load = LoadGenerator::start(no_clients, 0)?;
         load.create_topic(&node.address, configs)?;
-        Ok(Session { load, id: None, next: vec![0; usize::try_from(partitions).unwrap_or(1)] })
+        Ok(RecordingProducer { load, id: None, next: vec![0; usize::try_from(partitions).unwrap_or(1)] })
     }
 
     /// Sends the next `count` records with acks=all, and records the result: an offset or an error code.
@@ -56,7 +56,8 @@ impl Session {
         count: u64,
     ) -> Result<(SentBatch, ProduceResult), TestError> {
         let next = &mut self.next[usize::try_from(partition).unwrap_or(0)];
-        let sent = SentBatch { partition, first_counter: *next, count, sent_at: self.load.shared.tick() };
+        let sent =
+            SentBatch { partition, first_send_index: *next, count, sent_at: self.load.shared.next_logical_time() };
         *next += count;
         Ok((sent, self.resend(connection, sent)?))
     }
@@ -64,12 +65,12 @@ impl Session {
     /// Resends a batch, like a client that got no response.
     pub fn resend(&mut self, connection: &mut Connection, sent: SentBatch) -> Result<ProduceResult, TestError> {
         let id = self.ensure_producer_id(connection)?;
-        let sequence = i32::try_from(sent.first_counter).unwrap_or(i32::MAX);
-        let first_value = RecordValueId { producer: 0, counter: sent.first_counter };
+        let sequence = i32::try_from(sent.first_send_index).unwrap_or(i32::MAX);
+        let first_value = RecordValueId { producer: 0, send_index: sent.first_send_index };
         let producer = ProducerFields { id: id.0, epoch: id.1, sequence };
-        let batch = build(first_value, sent.count, sent.partition, MAX_PADDING_BYTES, producer);
-        let event = |completed, outcome| Event::Produced {
-            span: Span { invoked: sent.sent_at, completed },
+        let batch = build_record_batch(first_value, sent.count, sent.partition, MAX_PADDING_BYTES, producer);
+        let event = |completed_at, outcome| Event::Produced {
+            span: OperationInterval { invoked_at: sent.sent_at, completed_at },
             partition: sent.partition,
             first_value,
             count: sent.count,
@@ -77,13 +78,13 @@ impl Session {
             outcome,
         };
         self.load.record_event(event(Tick::MAX, ProduceOutcome::Unknown));
-        let body = connection.call(&messages::produce(TOPIC, -1, &[(sent.partition, batch)]))?;
+        let body = connection.call(&messages::produce_request(TOPIC, -1, &[(sent.partition, batch)]))?;
         let results = messages::parse_produce_response(&body)?;
         let Some((_, (error, base))) = results.first().copied() else { return fail("an empty Produce response") };
         if error != 0 {
             return Ok(ProduceResult::Rejected(error));
         }
-        self.load.record_event(event(self.load.shared.tick(), ProduceOutcome::Acked { base }));
+        self.load.record_event(event(self.load.shared.next_logical_time(), ProduceOutcome::Acked { base }));
         Ok(ProduceResult::Acked(base))
     }
 

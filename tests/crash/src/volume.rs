@@ -3,7 +3,7 @@
 //! This needs root and loop devices; without them, the scenarios that use it are skipped. The file system is unmounted
 //! on drop.
 
-use crate::native;
+use crate::native_helpers;
 use conformance::error::{ErrorContext, TestError};
 use conformance::process::{CLIENT_DEADLINE, run};
 use std::path::{Path, PathBuf};
@@ -56,7 +56,7 @@ impl Volume {
 
     /// Writes back the given file ranges (path, offset, length), then simulates a power loss.
     pub fn cut_power(&self, mode: PowerLossMode, written_back: &[(PathBuf, u64, u64)]) -> Result<(), TestError> {
-        let mut command = Command::new(native::power_loss_binary()?);
+        let mut command = Command::new(native_helpers::power_loss_binary()?);
         command.arg(&self.mount_point).arg(if mode == PowerLossMode::JournalKept { "1" } else { "2" });
         for (path, offset, len) in written_back {
             command.arg(path).arg(offset.to_string()).arg(len.to_string());

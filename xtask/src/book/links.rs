@@ -6,18 +6,18 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 /// Every file of the site by relative path. The value is the text of an HTML page, and empty for other files.
-type Site = BTreeMap<String, String>;
+type SiteContentsByPath = BTreeMap<String, String>;
 
 /// Returns one line for each broken link in the site at `dir`.
 pub(super) fn find_broken(dir: &Path) -> Result<Vec<String>, String> {
-    let mut site = Site::new();
+    let mut site = SiteContentsByPath::new();
     read_site(dir, "", &mut site).map_err(|error| format!("failed to read {}: {error}", dir.display()))?;
     // Do not check the links in `print.html`, because it is a copy of all the other pages.
     site.insert("print.html".to_owned(), String::new());
     Ok(broken_links(&site))
 }
 
-fn read_site(dir: &Path, prefix: &str, site: &mut Site) -> std::io::Result<()> {
+fn read_site(dir: &Path, prefix: &str, site: &mut SiteContentsByPath) -> std::io::Result<()> {
     for entry in std::fs::read_dir(dir)? {
         let entry = entry?;
         let name = format!("{prefix}{}", entry.file_name().display());
@@ -31,7 +31,7 @@ fn read_site(dir: &Path, prefix: &str, site: &mut Site) -> std::io::Result<()> {
     Ok(())
 }
 
-fn broken_links(site: &Site) -> Vec<String> {
+fn broken_links(site: &SiteContentsByPath) -> Vec<String> {
     let mut broken = Vec::new();
     for (page, html) in site {
         let Some((_, content)) = html.split_once("<main>") else { continue };
@@ -51,10 +51,10 @@ fn broken_links(site: &Site) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Site, broken_links};
+    use super::{SiteContentsByPath, broken_links};
 
     fn broken_links_for(link: &str) -> Vec<String> {
-        broken_links(&Site::from([
+        broken_links(&SiteContentsByPath::from([
             ("a/page.html".to_owned(), format!("<main><h2 id=\"own\"></h2><a href=\"{link}\"></a></main>")),
             ("other.html".to_owned(), "<main><h2 id=\"part\"></h2></main>".to_owned()),
         ]))

@@ -25,7 +25,7 @@ pub(super) fn emit_message(message: &Message, all: &[Message]) -> String {
         emit_decode_impl(&mut out, message, s);
         emit_encode_impl(&mut out, message, s);
         super::errors::emit_response_impl(&mut out, message, s);
-        if message.struct_borrows(&s.name) {
+        if message.struct_borrows_input(&s.name) {
             into_owned(&mut out, message, s);
         }
     }
@@ -94,7 +94,7 @@ fn emit_consts(out: &mut String, message: &Message, all: &[Message]) {
         let module = names::to_snake_case(&response);
         let response_message = all.iter().find(|other| other.name == response);
         let response_message = response_message.unwrap_or_else(|| panic!("{name} has no response"));
-        let borrowed = if response_message.struct_borrows(&response) { "<'r>" } else { "" };
+        let borrowed = if response_message.struct_borrows_input(&response) { "<'r>" } else { "" };
         let error_method = super::error_response::emit_error_response_method(message, response_message);
         let into_owned = if borrowed.is_empty() { "" } else { ".into_owned()" };
         let _ = writeln!(
@@ -114,7 +114,7 @@ fn emit_consts(out: &mut String, message: &Message, all: &[Message]) {
 /// Returns the lifetime parameter for a generated struct, such as `<'a>`, if the struct borrows from the decoded
 /// buffer. Otherwise returns an empty string.
 fn lifetime_param(message: &Message, name: &str, lifetime: &str) -> String {
-    if message.struct_borrows(name) { format!("<{lifetime}>") } else { String::new() }
+    if message.struct_borrows_input(name) { format!("<{lifetime}>") } else { String::new() }
 }
 
 fn rust_type(message: &Message, kind: &Type, lt: &str) -> String {
@@ -167,7 +167,7 @@ fn emit_struct(out: &mut String, message: &Message, s: &Struct) {
 
 fn describe_versions(versions: Versions) -> String {
     match versions {
-        Versions { low, high: Versions::OPEN } => format!("{low} and newer"),
+        Versions { low, high: Versions::UNBOUNDED_MAX } => format!("{low} and newer"),
         Versions { low, high } if low == high => low.to_string(),
         Versions { low, high } => format!("{low} to {high}"),
     }
@@ -179,7 +179,7 @@ fn default_value(field: &Field) -> Option<String> {
     if field.is_option() {
         let value = match explicit {
             Some("null") => return None,
-            Some(value) => literal(&field.kind, value),
+            Some(value) => rust_literal(&field.kind, value),
             None => "Default::default()".to_owned(),
         };
         return Some(format!("Some({value})"));
@@ -190,10 +190,10 @@ fn default_value(field: &Field) -> Option<String> {
         Type::String | Type::Bytes | Type::Records => explicit.is_empty() || explicit == "null",
         _ => explicit == "0",
     };
-    (!natural).then(|| literal(&field.kind, explicit))
+    (!natural).then(|| rust_literal(&field.kind, explicit))
 }
 
-fn literal(kind: &Type, value: &str) -> String {
+fn rust_literal(kind: &Type, value: &str) -> String {
     match kind {
         Type::Bool => value.to_ascii_lowercase(),
         Type::String => format!("Cow::Borrowed(\"{value}\")"),
@@ -224,8 +224,8 @@ fn emit_default_impl(out: &mut String, s: &Struct, message: &Message) {
     let _ = writeln!(out, "}}\n}}\n}}\n");
 }
 
-/// Returns the Rust source for a condition that tests whether `version` is in `versions`. The generated code only runs
-/// for the versions in `known`, so this returns `None` if the condition would be true for all of them.
+/// Returns the Rust source for a condition that tests whether `version` is in `versions`, or `None` if no test is
+/// needed. `known` is the range that `version` is already known to be in, so no test is needed if `versions` covers it.
 pub(super) fn version_condition(versions: Versions, known: Versions) -> Option<String> {
     let versions = versions.intersect(known);
     if versions.covers(known) {
@@ -414,7 +414,7 @@ fn emit_encode_impl(out: &mut String, message: &Message, s: &Struct) {
     let known = s.versions.intersect(message.versions);
     for field in &s.fields {
         let path = format!("self.{}", names::field_identifier(&field.name));
-        let absent = emit_unsupported_check(message, s, field, known, &path);
+        let absent = emit_unsupported_field_check(message, s, field, known, &path);
         let write = match field.tag {
             Some((_, tagged)) if tagged.covers(field.versions.intersect(known)) => String::new(),
             _ => write_value(message, s, field, known, "sink", FieldSection::Regular),
@@ -467,7 +467,7 @@ fn emit_encode_impl(out: &mut String, message: &Message, s: &Struct) {
 
 /// Returns the encoding code for message versions that do not have the field. An ignorable field is silently omitted.
 /// For any other field, the code returns an error unless the field has its default value.
-fn emit_unsupported_check(message: &Message, s: &Struct, field: &Field, known: Versions, path: &str) -> String {
+fn emit_unsupported_field_check(message: &Message, s: &Struct, field: &Field, known: Versions, path: &str) -> String {
     if field.ignorable || version_condition(field.versions, known).is_none() {
         return String::new();
     }
@@ -521,8 +521,8 @@ fn encode_tags(message: &Message, s: &Struct, known: Versions) -> String {
     let served = known.intersect(message.flexible);
     let mut passed = 0;
     for (tag, field, versions) in &fields {
-        // Tagged fields must be written in ascending tag order (KIP-482). If some version defines this tag but not a
-        // lower one, the lower tag may have been kept as an unknown tag, and must then be written first.
+        // Tagged fields must be written in ascending tag order (KIP-482). In a version that does not define some lower
+        // tag, that tag may be stored in `unknown_tags`, and must be written before this field.
         let is_known = |lower: u32| {
             fields.iter().any(|(field_name, _, also)| {
                 *field_name == lower && also.intersect(served).covers(versions.intersect(served))
@@ -644,7 +644,7 @@ fn into_owned(out: &mut String, message: &Message, s: &Struct) {
     for field in &s.fields {
         let name = names::field_identifier(&field.name);
         let path = format!("self.{name}");
-        let value = if !message.borrows(&field.kind) {
+        let value = if !message.type_borrows_input(&field.kind) {
             path
         } else if field.is_option() {
             format!("{path}.map(|value| {})", into_owned_expr(message, &field.kind, "value"))
@@ -673,7 +673,7 @@ fn into_owned(out: &mut String, message: &Message, s: &Struct) {
 fn into_owned_expr(message: &Message, kind: &Type, path: &str) -> String {
     match kind {
         Type::String | Type::Bytes => format!("Cow::Owned({path}.into_owned())"),
-        Type::Array(element) if message.borrows(element) => {
+        Type::Array(element) if message.type_borrows_input(element) => {
             format!("{path}.into_iter().map(|element| {}).collect()", into_owned_expr(message, element, "element"))
         }
         Type::Array(_) => path.to_owned(),

@@ -25,7 +25,7 @@ const RESOURCE_ID_FIELD_NAMES: &[&[&str]] = &[
 ];
 
 /// The offset and ID fields that Kafka sets to -1 in an error response, although their schema default is not -1.
-const MINUS_ONE_FIELDS: &[&str] = &[
+const FIELDS_MINUS_ONE_ON_ERROR: &[&str] = &[
     "BaseOffset",
     "CommittedOffset",
     "HighWatermark",
@@ -44,7 +44,7 @@ pub(super) fn emit_top_level_error_impl(out: &mut String, response: &Message) {
     if !has_top_level_error(response) {
         return;
     }
-    let lifetime = if response.struct_borrows(&top.name) { "<'_>" } else { "" };
+    let lifetime = if response.struct_borrows_input(&top.name) { "<'_>" } else { "" };
     let set = emit_field_assignments(error_field_values(top, response.versions));
     let _ = writeln!(
         out,
@@ -75,7 +75,8 @@ pub(super) fn emit_error_response_method(request: &Message, response: &Message) 
         "crate::wire::FromApiError::from_error(error)".to_owned()
     } else {
         let emitter = ErrorResponseEmitter { request, response, module: &module };
-        let assignments = emit_field_assignments(emitter.error_arrays(top, request.find_struct(&request.name), "self"));
+        let assignments =
+            emit_field_assignments(emitter.error_array_assignments(top, request.find_struct(&request.name), "self"));
         let set = emit_field_assignments(error_field_values(top, response.versions));
         let top_level = top.fields.iter().find(|field| is_code(field));
         let top_level = match top_level.and_then(|code| version_condition(code.versions, response.versions)) {
@@ -102,7 +103,8 @@ fn error_field_values(s: &Struct, known: Versions) -> Vec<(String, String)> {
     if fields.is_empty() {
         return fields;
     }
-    let nowhere = s.fields.iter().filter(|field| MINUS_ONE_FIELDS.contains(&&*field.name) && field.default.is_none());
+    let nowhere =
+        s.fields.iter().filter(|field| FIELDS_MINUS_ONE_ON_ERROR.contains(&&*field.name) && field.default.is_none());
     fields.extend(nowhere.map(|field| (names::field_identifier(&field.name), "-1".to_owned())));
     if let Some(message) = s.fields.iter().find(|field| field.name == "ErrorMessage") {
         let text = "error.message.clone()";
@@ -123,9 +125,9 @@ struct ErrorResponseEmitter<'m> {
 }
 
 impl ErrorResponseEmitter<'_> {
-    /// Returns the name and generated value of each array field in the response struct `s` that carries errors. Each
-    /// array gets one element for each resource that the request struct names.
-    fn error_arrays(&self, s: &Struct, requested: &Struct, path: &str) -> Vec<(String, String)> {
+    /// Generates the array fields of the response struct `s` whose elements contain an error code. Returns each field's
+    /// name and the code for its value: one element per resource named in the request struct `requested`.
+    fn error_array_assignments(&self, s: &Struct, requested: &Struct, path: &str) -> Vec<(String, String)> {
         let arrays = s.fields.iter().filter_map(|field| {
             let element = inner_struct_name(&field.kind).filter(|_| matches!(field.kind, Type::Array(_)))?;
             if !has_error_code(self.response, element) {
@@ -138,8 +140,8 @@ impl ErrorResponseEmitter<'_> {
         arrays.collect()
     }
 
-    /// Returns the code for an array with one `element` for each resource that the request struct `requested` names, or
-    /// `None` if that struct names no such resources.
+    /// Returns the code that builds a response array, with one `element` struct per resource named in the request
+    /// struct `requested`. Returns `None` if `requested` names no matching resources.
     fn array_expr(&self, element: &Struct, requested: &Struct, path: &str) -> Option<String> {
         let arrays = || requested.fields.iter().filter(|field| field.name != FORGOTTEN_TOPICS_FIELD);
         let mut sources: Vec<_> = arrays().filter_map(|source| self.items_iter_expr(element, source, path)).collect();
@@ -153,8 +155,8 @@ impl ErrorResponseEmitter<'_> {
         Some(format!("{first}{more}.collect()"))
     }
 
-    /// Returns an iterator with one response element for each element of `source`, or `None` if `source` names a
-    /// different kind of resource.
+    /// Returns the code for an iterator that maps each element of the request array `source` to a response `element`.
+    /// Returns `None` if the two refer to different kinds of resources.
     fn items_iter_expr(&self, element: &Struct, source: &Field, path: &str) -> Option<String> {
         let Type::Array(kind) = &source.kind else { return None };
         let value = match &**kind {
@@ -183,7 +185,8 @@ impl ErrorResponseEmitter<'_> {
         Some(format!("{}.flat_map(|asked| {below})", iter_expr(source, path)))
     }
 
-    /// Returns the response element for one request element, or `None` if they name different kinds of resources.
+    /// Returns the code that builds a response `element` from the request element `requested`, or `None` if the two
+    /// refer to different kinds of resources.
     fn element_expr(&self, element: &Struct, requested: &Struct) -> Option<String> {
         let names_of = |field: &&Field| !is_code(field) && field.name != "ErrorMessage";
         let is_plain = |field: &&Field| !matches!(field.kind, Type::Array(_) | Type::Struct(_));
@@ -201,15 +204,16 @@ impl ErrorResponseEmitter<'_> {
         if fields.is_empty() && element.fields.iter().filter(names_of).any(|field| is_plain(&field)) {
             return None;
         }
-        fields.extend(self.nested_identifiers(element, requested));
+        fields.extend(self.copy_nested_identifiers(element, requested));
         if !element.fields.iter().any(is_code) {
-            fields.extend(self.error_arrays(element, requested, "asked"));
+            fields.extend(self.error_array_assignments(element, requested, "asked"));
         }
         Some(self.struct_literal(element, fields))
     }
 
-    /// Copies compound identifiers, such as the user and client of a quota entity.
-    fn nested_identifiers(&self, element: &Struct, requested: &Struct) -> Vec<(String, String)> {
+    /// Returns the code that copies compound identifiers, such as the user and client of a quota entity, from the
+    /// request to the response.
+    fn copy_nested_identifiers(&self, element: &Struct, requested: &Struct) -> Vec<(String, String)> {
         let arrays = element.fields.iter().filter_map(|field| {
             let to = self.response.find_struct(inner_struct_name(&field.kind)?);
             let source = requested.fields.iter().find(|source| source.name == field.name)?;

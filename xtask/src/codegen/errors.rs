@@ -4,7 +4,8 @@ use super::model::{Field, Message, MessageKind, Struct, Type};
 use super::names;
 use std::fmt::Write;
 
-/// Generates a response's `Response` implementation, or the helper method that it needs on a nested struct.
+/// Generates the error code check for a struct in a response: the `Response` implementation for the top-level struct,
+/// or a helper method for a nested struct.
 pub(super) fn emit_response_impl(out: &mut String, message: &Message, s: &Struct) {
     if message.kind != MessageKind::Response {
         return;
@@ -13,7 +14,7 @@ pub(super) fn emit_response_impl(out: &mut String, message: &Message, s: &Struct
     if !is_message && !has_error_code(message, &s.name) {
         return;
     }
-    let lifetime = if message.struct_borrows(&s.name) { "<'_>" } else { "" };
+    let lifetime = if message.struct_borrows_input(&s.name) { "<'_>" } else { "" };
     let terms: Vec<String> = s.fields.iter().filter_map(|field| error_check_expr(message, field)).collect();
     let (body, is) = if terms.is_empty() { ("false".to_owned(), "_is") } else { (terms.join(" || "), "is") };
     let (head, visible) =

@@ -1,6 +1,6 @@
 //! The data model of a message schema.
 
-/// An inclusive range of versions; open ranges end at [`Versions::OPEN`].
+/// An inclusive range of versions; open ranges end at [`Versions::UNBOUNDED_MAX`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Versions {
     pub(super) low: i16,
@@ -8,7 +8,7 @@ pub(super) struct Versions {
 }
 
 impl Versions {
-    pub(super) const OPEN: i16 = i16::MAX;
+    pub(super) const UNBOUNDED_MAX: i16 = i16::MAX;
     pub(super) const EMPTY: Versions = Versions { low: 1, high: 0 };
 
     pub(super) fn is_empty(self) -> bool {
@@ -106,17 +106,19 @@ impl Message {
     }
 
     /// Returns whether a decoded value of this type borrows from the input buffer.
-    pub(super) fn borrows(&self, kind: &Type) -> bool {
+    pub(super) fn type_borrows_input(&self, kind: &Type) -> bool {
         match kind {
             Type::String | Type::Bytes | Type::Records => true,
-            Type::Struct(name) => self.find_struct(name).fields.iter().any(|field| self.borrows(&field.kind)),
-            Type::Array(element) => self.borrows(element),
+            Type::Struct(name) => {
+                self.find_struct(name).fields.iter().any(|field| self.type_borrows_input(&field.kind))
+            }
+            Type::Array(element) => self.type_borrows_input(element),
             _ => false,
         }
     }
 
-    /// Returns whether the struct borrows from the frame.
-    pub(super) fn struct_borrows(&self, name: &str) -> bool {
-        self.borrows(&Type::Struct(name.to_owned()))
+    /// Returns whether the named struct, once decoded, borrows from the input buffer.
+    pub(super) fn struct_borrows_input(&self, name: &str) -> bool {
+        self.type_borrows_input(&Type::Struct(name.to_owned()))
     }
 }

@@ -94,7 +94,7 @@ fn parse_header(line: &str) -> Result<Message, String> {
 fn parse_versions(text: &str) -> Result<Versions, String> {
     let number = |text: &str| text.parse::<i16>().map_err(|_| format!("`{text}` is not a version"));
     if let Some(low) = text.strip_suffix('+') {
-        return Ok(Versions { low: number(low)?, high: Versions::OPEN });
+        return Ok(Versions { low: number(low)?, high: Versions::UNBOUNDED_MAX });
     }
     match text.split_once('-') {
         Some((low, high)) => Ok(Versions { low: number(low)?, high: number(high)? }),

@@ -11,7 +11,7 @@ const EXECUTABLE_MODE: u32 = 0o755;
 const REGULAR_FILE_MODE: u32 = 0o644;
 
 /// The package's files: source, destination and mode.
-const FILES: [(&str, &str, u32); 4] = [
+const PACKAGED_FILES: [(&str, &str, u32); 4] = [
     ("packaging/debian/server.properties", "etc/thalweg/server.properties", REGULAR_FILE_MODE),
     ("packaging/debian/thalweg.service", "usr/lib/systemd/system/thalweg.service", REGULAR_FILE_MODE),
     ("packaging/debian/copyright", "usr/share/doc/thalweg/copyright", REGULAR_FILE_MODE),
@@ -20,22 +20,22 @@ const FILES: [(&str, &str, u32); 4] = [
 const MAINTAINER_SCRIPTS: [&str; 3] = ["postinst", "prerm", "postrm"];
 /// The guide's source directory and its install location. The package includes the guide for machines without internet
 /// access.
-const GUIDE_PATHS: (&str, &str) = ("docs/book", "usr/share/doc/thalweg/guide");
+const GUIDE_SOURCE_AND_INSTALL_DIRS: (&str, &str) = ("docs/book", "usr/share/doc/thalweg/guide");
 
 pub(super) fn build_deb(root: &Path, out: &Path, release: &Release, built: &BuiltExecutables) -> Result<(), String> {
     let tree = out.join(format!("debian-{}", built.architecture));
     for name in EXECUTABLES {
         install_file(&built.dir.join(name), &tree.join("usr/bin").join(name), EXECUTABLE_MODE)?;
     }
-    for (from, to, mode) in FILES {
+    for (from, to, mode) in PACKAGED_FILES {
         install_file(&root.join(from), &tree.join(to), mode)?;
     }
     for name in LICENSE_FILES {
         install_file(&built.dir.join(name), &tree.join(DOC_DIR).join(name), REGULAR_FILE_MODE)?;
     }
-    install_dir(&root.join(GUIDE_PATHS.0), &tree.join(GUIDE_PATHS.1))?;
+    install_dir(&root.join(GUIDE_SOURCE_AND_INSTALL_DIRS.0), &tree.join(GUIDE_SOURCE_AND_INSTALL_DIRS.1))?;
     let installed =
-        process::output(root, &["du", "--summarize", "--apparent-size", "-k", &tree.display().to_string()])?;
+        process::run_for_stdout(root, &["du", "--summarize", "--apparent-size", "-k", &tree.display().to_string()])?;
     let control = tree.join("DEBIAN");
     for script in MAINTAINER_SCRIPTS {
         install_file(&root.join(SOURCE_DIR).join(script), &control.join(script), EXECUTABLE_MODE)?;

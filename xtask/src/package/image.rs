@@ -36,8 +36,8 @@ pub(super) fn build_image(root: &Path, out: &Path, release: &Release, all: &[Bui
     }
     let index =
         json!({"schemaVersion": 2, "mediaType": "application/vnd.oci.image.index.v1+json", "manifests": manifests});
-    layout.write("index.json", &index)?;
-    layout.write("oci-layout", &json!({"imageLayoutVersion": "1.0.0"}))?;
+    layout.write_json_file("index.json", &index)?;
+    layout.write_json_file("oci-layout", &json!({"imageLayoutVersion": "1.0.0"}))?;
     create_tar_archive(root, &layout.dir, &out.join(format!("thalweg-{}-oci.tar", release.version)), release, "0")
 }
 
@@ -63,7 +63,7 @@ impl OciLayout<'_> {
         self.dir.join("blobs/sha256")
     }
 
-    fn write(&self, name: &str, value: &Value) -> Result<PathBuf, String> {
+    fn write_json_file(&self, name: &str, value: &Value) -> Result<PathBuf, String> {
         let path = self.dir.join(name);
         std::fs::write(&path, value.to_string()).map_err(path_error(&path))?;
         Ok(path)
@@ -93,7 +93,7 @@ impl OciLayout<'_> {
         process::run(self.root, &[&["tar"], &options[..], &of_user].concat())?;
         process::run(self.root, &["tar", "--concatenate", "--file", &paths[1], &paths[2]])?;
         std::fs::remove_file(&rest).map_err(path_error(&rest))?;
-        let names = process::output(self.root, &["tar", "--list", "--file", &paths[1]])?;
+        let names = process::run_for_stdout(self.root, &["tar", "--list", "--file", &paths[1]])?;
         if let Some(twice) = first_duplicate(&names) {
             return Err(format!("the image layer contains {twice} twice, which podman rejects"));
         }
@@ -116,14 +116,14 @@ impl OciLayout<'_> {
             "config": config,
             "rootfs": {"type": "layers", "diff_ids": [layer.diff_id]},
         });
-        let image = self.store_blob(&self.write("config.json", &image)?)?;
+        let image = self.store_blob(&self.write_json_file("config.json", &image)?)?;
         let manifest = json!({
             "schemaVersion": 2,
             "mediaType": MANIFEST_MEDIA_TYPE,
             "config": blob_descriptor("application/vnd.oci.image.config.v1+json", &image),
             "layers": [blob_descriptor("application/vnd.oci.image.layer.v1.tar+gzip", &layer.blob)],
         });
-        let manifest = self.store_blob(&self.write("manifest.json", &manifest)?)?;
+        let manifest = self.store_blob(&self.write_json_file("manifest.json", &manifest)?)?;
         let mut entry = blob_descriptor(MANIFEST_MEDIA_TYPE, &manifest);
         entry["platform"] = json!({"architecture": built.architecture, "os": "linux"});
         entry["annotations"] = json!({
@@ -134,7 +134,7 @@ impl OciLayout<'_> {
     }
 }
 
-/// Returns the first duplicate line.
+/// Returns the first line of `names` that repeats an earlier line.
 fn first_duplicate(names: &str) -> Option<&str> {
     let mut seen = BTreeSet::new();
     names.lines().find(|name| !seen.insert(*name))

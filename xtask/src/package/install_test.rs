@@ -5,7 +5,7 @@
 
 use super::{Release, path_error};
 use crate::process;
-use conformance::guide::{CodeBlock, code_blocks};
+use conformance::guide_code_blocks::{CodeBlock, code_blocks};
 use std::path::{Path, PathBuf};
 
 /// The Debian release that the container runs. [`BASE_PACKAGES_FLAG`] lists the packages that are added to its minimal system.
@@ -15,18 +15,18 @@ const BASE_PACKAGES_FLAG: &str = "--include=systemd,systemd-sysv,dbus,curl";
 const CONTAINER_DIR: &str = "target/fresh-debian";
 
 /// The guide pages that are run before the reboot.
-const PAGES: [&str; 5] = ["start.md", "quickstart.md", "service.md", "configure.md", "backup.md"];
+const PRE_REBOOT_GUIDE_PAGES: [&str; 5] = ["start.md", "quickstart.md", "service.md", "configure.md", "backup.md"];
 /// The code block types in the guide that are run in the Debian container.
-const BLOCK_KINDS: [&str; 2] = ["sh", "sh debian"];
+const RUNNABLE_CODE_BLOCK_TYPES: [&str; 2] = ["sh", "sh debian"];
 
 /// The exit status of a container that requests a reboot.
 const REBOOT_EXIT_CODE: i32 = 133;
 
 /// The guide page in which a new user produces their first record. The test measures how long its commands take.
-const FIRST_PAGE: &str = "quickstart.md";
+const QUICKSTART_PAGE: &str = "quickstart.md";
 
-/// The systemd unit that runs the test script on each boot of the container. Each time, the script runs its next part
-/// and then reboots or powers off the container.
+/// The systemd unit that runs the test script each time the container boots. The script has two parts, and runs one per
+/// boot before it reboots or powers off the container.
 const SYSTEMD_UNIT: &str = "[Unit]\nAfter=multi-user.target thalweg.service\n[Service]\nType=oneshot\nStandardOutput=append:/root/output\n\
                     StandardError=append:/root/output\nExecStart=/bin/bash /root/try.sh\n[Install]\nWantedBy=default.target\n";
 
@@ -125,9 +125,9 @@ fn page_commands(page: &str, kinds: &[&str]) -> Result<String, String> {
 /// Returns the script for the container, in two parts with a reboot between them.
 fn container_script(next: &str) -> Result<String, String> {
     let mut first = String::new();
-    for page in PAGES {
-        first += &format!("echo '== {page}'\n{}", page_commands(page, &BLOCK_KINDS)?);
-        if page == FIRST_PAGE {
+    for page in PRE_REBOOT_GUIDE_PAGES {
+        first += &format!("echo '== {page}'\n{}", page_commands(page, &RUNNABLE_CODE_BLOCK_TYPES)?);
+        if page == QUICKSTART_PAGE {
             first += "echo \"== the first record was read after $(($(date +%s%N) / 1000000 - began)) ms\"\n";
         }
     }

@@ -16,11 +16,11 @@ const RUNTIME_NOTICES: &str = "packaging/runtime-notices.txt";
 pub(super) fn render(root: &Path, target: &str) -> Result<String, String> {
     let mut tree = vec!["cargo", "tree", "--locked", "--target", target, "--edges=normal", "--prefix=none"];
     tree.extend(EXECUTABLES.iter().flat_map(|name| ["--package", name]));
-    let tree = process::output(root, &tree)?;
+    let tree = process::run_for_stdout(root, &tree)?;
     let linked: BTreeSet<String> =
         tree.lines().map(|line| line.split(' ').take(2).collect::<Vec<_>>().join(" ")).collect();
     let metadata = ["cargo", "metadata", "--locked", "--format-version=1", "--filter-platform", target];
-    let metadata: Value = serde_json::from_str(&process::output(root, &metadata)?)
+    let metadata: Value = serde_json::from_str(&process::run_for_stdout(root, &metadata)?)
         .map_err(|error| format!("failed to parse the output of cargo metadata: {error}"))?;
 
     let mut out = String::from("Thalweg includes the following third-party software.\n\n");

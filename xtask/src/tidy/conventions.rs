@@ -1,11 +1,11 @@
 //! Per-file conventions: no placeholders, no sleeping or ignored tests, a module header in each file, and no
 //! machine-specific paths or hosts.
 
-use super::lengths::{is_generated, is_test};
-use super::{Finding, SourceFile, rust};
+use super::length_limits::{is_generated, is_test};
+use super::{Finding, SourceFile, rust_scanner};
 
 /// Placeholders that are forbidden in any Rust file.
-const PLACEHOLDERS: &[&str] = &["todo!(", "unimplemented!(", "#[ignore]", "#[ignore =", "dbg!("];
+const FORBIDDEN_PLACEHOLDERS: &[&str] = &["todo!(", "unimplemented!(", "#[ignore]", "#[ignore =", "dbg!("];
 
 /// Calls that are forbidden in test code. A test must wait for a condition with a deadline, or advance the clock
 /// itself.
@@ -52,14 +52,14 @@ fn check_machine_specific(file: &SourceFile) -> Vec<Finding> {
 }
 
 fn check_rust_conventions(file: &SourceFile) -> Vec<Finding> {
-    let blanked = rust::mask_comments_and_literals(&file.text);
-    let regions = rust::test_regions(&blanked);
+    let blanked = rust_scanner::mask_comments_and_literals(&file.text);
+    let regions = rust_scanner::test_regions(&blanked);
     let all_test = is_test(&file.path);
     let mut findings = Vec::new();
     for (index, line) in blanked.lines().enumerate() {
         let number = index + 1;
         let at = || format!("{}:{number}", file.path);
-        for placeholder in PLACEHOLDERS.iter().filter(|placeholder| line.contains(**placeholder)) {
+        for placeholder in FORBIDDEN_PLACEHOLDERS.iter().filter(|placeholder| line.contains(**placeholder)) {
             findings.push(Finding::new(at(), format!("`{placeholder}` is a placeholder: implement it or remove it")));
         }
         let in_test = all_test || regions.iter().any(|&(from, to)| (from..=to).contains(&number));

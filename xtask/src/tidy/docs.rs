@@ -93,7 +93,7 @@ pub(crate) fn resolve_relative(page: &str, target: &str) -> String {
 mod tests {
     use super::{SourceFile, check};
 
-    fn findings(path: &str, text: &str) -> Vec<String> {
+    fn finding_messages(path: &str, text: &str) -> Vec<String> {
         let file = |path: &str, text: &str| SourceFile { path: path.to_owned(), text: text.to_owned() };
         let files =
             [file(path, text), file("crates/common/types/src/lib.rs", ""), file("STYLE.md", ""), file("docs/a.md", "")];
@@ -102,26 +102,26 @@ mod tests {
     }
 
     #[test]
-    fn paths_that_exist_pass() {
+    fn existing_paths_in_docs_are_accepted() {
         let text = "`crates/common/types`, `crates/common/types/`, `crates/common/types/src/lib.rs:12`, `STYLE.md` and [a](docs/a.md#part)";
-        assert_eq!(findings("README.md", text), Vec::<String>::new());
+        assert_eq!(finding_messages("README.md", text), Vec::<String>::new());
         assert_eq!(
-            findings("docs/b.md", "[style](../STYLE.md), [a](a.md), [web](https://example.org/x)"),
+            finding_messages("docs/b.md", "[style](../STYLE.md), [a](a.md), [web](https://example.org/x)"),
             Vec::<String>::new()
         );
     }
 
     #[test]
-    fn paths_that_do_not_exist_are_caught() {
-        assert_eq!(findings("README.md", "`crates/gone`").len(), 1);
-        assert_eq!(findings("README.md", "[x](docs/gone.md)").len(), 1);
-        assert_eq!(findings("docs/b.md", "[style](STYLE.md)").len(), 1, "a link is relative to its page");
+    fn missing_paths_in_docs_are_reported() {
+        assert_eq!(finding_messages("README.md", "`crates/gone`").len(), 1);
+        assert_eq!(finding_messages("README.md", "[x](docs/gone.md)").len(), 1);
+        assert_eq!(finding_messages("docs/b.md", "[style](STYLE.md)").len(), 1, "a link is relative to its page");
     }
 
     #[test]
     fn non_repository_paths_are_ignored() {
         let text =
             "`crates/<name>` `crates/*` `a/b` `x.y` `cargo xtask tidy` `crates/{a,b}`\n```\n`crates/gone`\n```\n";
-        assert_eq!(findings("README.md", text), Vec::<String>::new());
+        assert_eq!(finding_messages("README.md", text), Vec::<String>::new());
     }
 }

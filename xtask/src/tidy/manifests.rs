@@ -4,7 +4,7 @@
 //! This parses lines, not TOML: a dependency is one line, and its reason is a comment at the end of that line or
 //! directly above it.
 
-use super::{Finding, SourceFile, rust};
+use super::{Finding, SourceFile, rust_scanner};
 
 /// Checks one file. Anything other than a workspace `Cargo.toml` always passes.
 pub(super) fn check(file: &SourceFile) -> Vec<Finding> {
@@ -27,7 +27,7 @@ pub(super) fn find_unreachable_tests(files: &[SourceFile]) -> Vec<Finding> {
         files.iter().filter(disables_tests).map(|file| file.path.replace("Cargo.toml", "src/")).collect();
     let never_runs = |file: &&SourceFile| {
         sources.iter().any(|source| file.path.starts_with(source))
-            && rust::mask_comments_and_literals(&file.text).contains("#[test]")
+            && rust_scanner::mask_comments_and_literals(&file.text).contains("#[test]")
     };
     let message =
         "this file's tests never run because its crate sets `test = false`: move them to the crate's `tests` directory";

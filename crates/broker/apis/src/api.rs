@@ -1,5 +1,5 @@
-//! The API handlers, with one directory per area and one file per API. A handler takes the parts of the node that it
-//! needs and a decoded request, and returns a reply.
+//! The API handlers, with one directory per group of related APIs and one file per API. A handler takes a decoded
+//! request and the node components that it needs, and returns a reply.
 
 use crate::request::caller::Caller;
 use controller::ControllerRequest;
@@ -37,10 +37,10 @@ where
     }))
 }
 
-/// Like [`reply_via_controller`], but for a request from which this node has already removed the items that it
-/// rejected. `finish` adds the errors for those items to the response. If `is_left` is false, no items remain and
-/// nothing is sent to the controller.
-fn forward_remaining<R>(
+/// Like [`reply_via_controller`], but for a request in which this node has already rejected some items. `request`
+/// contains only the remaining items, and `finish` adds the errors for the rejected items to the response. If `is_left`
+/// is false, no items remain and nothing is sent to the controller.
+fn forward_accepted_items<R>(
     context: &Arc<NodeContext>,
     caller: &Caller,
     timeout_ms: i32,

@@ -9,11 +9,11 @@ mod tokens;
 use arc_swap::ArcSwap;
 use auth::{
     AuthError, BearerToken, CredentialStore, MappingRules, Mechanism, ScramCredential, ScramHash, Secret, TokenKey,
-    parse_login_module, subject,
+    certificate_subject, parse_login_module,
 };
 use config::{Listener, NodeConfig, SecurityProtocol};
 use metadata::MetadataImage;
-use network::{ClientSecurity, Peer, TlsServer, TlsSettings, random_hex};
+use network::{ClientSecurity, ConnectionInfo, TlsServer, TlsSettings, random_hex};
 use node_context::{BROKER_CONFIGS, NodeContext};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -35,7 +35,7 @@ pub struct Authentication {
     dynamic_config: Mutex<DynamicSecurityConfig>,
     /// Set if the node could not apply its dynamic security settings at startup. Secured listeners then reject all
     /// connections, because falling back to the static config could admit clients that the dynamic settings exclude.
-    rejects_all: AtomicBool,
+    rejects_secured_connections: AtomicBool,
     /// The TLS and SASL settings for connections to other brokers.
     pub inter_broker_security: Option<Arc<ClientSecurity>>,
     /// The TLS and SASL settings for connections to controllers.
@@ -102,7 +102,7 @@ impl Authentication {
             tls,
             config: Arc::clone(config),
             dynamic_config: Mutex::default(),
-            rejects_all: AtomicBool::new(false),
+            rejects_secured_connections: AtomicBool::new(false),
             inter_broker_security,
             controller_security,
             failure_delay: Duration::from_millis(
@@ -131,16 +131,16 @@ impl Authentication {
         let loaded = LoadedSecurityConfig::load_with_overrides(&self.config, &following.configs);
         following.is_applied = loaded.is_ok();
         following.was_ever_applied |= following.is_applied;
-        self.rejects_all.store(!following.was_ever_applied, Ordering::Release);
-        self.install(loaded?);
+        self.rejects_secured_connections.store(!following.was_ever_applied, Ordering::Release);
+        self.activate_security_config(loaded?);
         tracing::info!("applied the updated TLS and authentication settings to new connections");
         Ok(())
     }
 
-    /// Returns the reason a listener rejects all connections, if it does.
+    /// If the listener currently rejects all connections, returns the reason.
     pub fn rejection_reason(&self, listener: &str) -> Option<&'static str> {
         let is_open = || self.config.security_protocol_for(listener) == SecurityProtocol::Plaintext;
-        (self.rejects_all.load(Ordering::Acquire) && !is_open())
+        (self.rejects_secured_connections.load(Ordering::Acquire) && !is_open())
             .then_some("failed to apply the dynamically updated TLS and authentication settings; see the node's log")
     }
 
@@ -158,7 +158,7 @@ impl Authentication {
 
     /// Activates newly loaded security settings. The listeners' TLS servers and the node's own credentials are updated
     /// in place, because other components hold references to them.
-    fn install(&self, loaded: LoadedSecurityConfig) {
+    fn activate_security_config(&self, loaded: LoadedSecurityConfig) {
         for (name, tls) in &self.tls {
             loaded.listeners.get(name).and_then(|login| login.tls.as_ref()).iter().for_each(|new| tls.update_from(new));
         }
@@ -221,11 +221,11 @@ impl Authentication {
     ///
     /// # Errors
     /// Fails if the listener's mapping rules yield no user for the certificate.
-    pub(crate) fn certificate_user(&self, peer: &Peer) -> Result<Option<String>, AuthError> {
+    pub(crate) fn user_from_certificate(&self, peer: &ConnectionInfo) -> Result<Option<String>, AuthError> {
         let Some(certificate) = &peer.certificate else { return Ok(None) };
         let listeners = self.listeners.load();
         let Some(login) = listeners.get(&*peer.listener) else { return Ok(None) };
-        let name = subject(certificate).ok_or("the client certificate has no readable subject name")?;
+        let name = certificate_subject(certificate).ok_or("the client certificate has no readable subject name")?;
         let user = login.mapping_rules.apply(&name);
         user.map(Some).ok_or_else(|| {
             format!("no rule in ssl.principal.mapping.rules matches the client certificate `{name}`").into()
@@ -245,7 +245,7 @@ impl Authentication {
             mechanism,
             image: context.image(),
             authentication: self,
-            now_ms: context.clock.wall().0,
+            now_ms: context.clock.wall_time().0,
         })
     }
 }
@@ -267,8 +267,8 @@ impl LoadedSecurityConfig {
             listeners.insert(name.clone(), Arc::new(login));
         }
         let among_brokers = (config.inter_broker_listener().to_owned(), "sasl.mechanism.inter.broker.protocol");
-        // A standalone node never connects to another node, so it needs no outbound credentials. This also lets it
-        // enable a SASL mechanism that it cannot use as a client.
+        // A standalone node never connects to another node, so it needs no outbound credentials. It can therefore
+        // enable a SASL mechanism for which it has no client credentials.
         let is_standalone = config.roles.broker && config.roles.controller && config.controller_listener().is_none();
         let inter_broker_security = if is_standalone { None } else { outbound_security(config, among_brokers)? };
         let controller_security = match config.controller_listener() {
@@ -309,7 +309,7 @@ fn listener_auth_config(config: &NodeConfig, listener: &Listener) -> Result<List
     let Listener { name, protocol, .. } = listener;
     let value = |config_name: &str| config.listener_value(name, config_name).map(str::to_owned);
     let tls = match protocol.has_tls() {
-        true => Some(TlsServer::new(TlsSettings::read(&value)?)?),
+        true => Some(TlsServer::new(TlsSettings::from_configs(&value)?)?),
         false => None,
     };
     let mapping_rules = MappingRules::parse(&value("ssl.principal.mapping.rules").unwrap_or_default());
@@ -405,7 +405,7 @@ struct KnownUsers<'b> {
 
 impl Authentication {
     /// Returns a secret that only this node knows.
-    pub(crate) fn secret(&self) -> &[u8] {
+    pub(crate) fn fake_salt_secret(&self) -> &[u8] {
         self.fake_salt_secret.as_bytes()
     }
 }
@@ -451,8 +451,11 @@ impl CredentialStore for KnownUsers<'_> {
     }
 
     fn validate_bearer_token(&self, token: &str) -> Result<BearerToken, AuthError> {
-        let provider =
-            self.mechanism_config().oauth_validator.as_ref().ok_or("the listener does not accept bearer tokens")?;
+        let provider = self
+            .mechanism_config()
+            .oauth_validator
+            .as_ref()
+            .ok_or("this listener does not accept OAuth bearer tokens")?;
         provider.validate_token(token, self.now_ms)
     }
 
@@ -460,7 +463,7 @@ impl CredentialStore for KnownUsers<'_> {
         random_hex()
     }
 
-    fn node_secret(&self) -> &[u8] {
-        self.authentication.secret()
+    fn fake_salt_secret(&self) -> &[u8] {
+        self.authentication.fake_salt_secret()
     }
 }

@@ -15,14 +15,14 @@ use node_context::NodeContext;
 use parking_lot::Mutex;
 use partition::ReplicaManager;
 use remote_log_runtime::RemoteLogManager;
-use replica_fetcher::ReplicationManager;
+use replica_fetcher::ReplicaFetcherManager;
 use replication::FetchSessions;
 use request::authorization::Authorization;
 use request::client_telemetry::ClientTelemetryStore;
 use request::liveness::LivenessProbes;
 use request::recently_fenced::RecentlyFencedBrokers;
 use request::schemas::RecordSchemas;
-use request::throttle::Throttle;
+use request::throttle::ClientQuotaManager;
 use std::sync::{Arc, OnceLock};
 
 /// The subsystems of a node, and the state of its request layer.
@@ -34,7 +34,7 @@ pub struct Broker {
     /// The group, transaction and share coordinators.
     pub coordinators: Arc<Coordinators>,
     /// The replica fetchers and pending ISR changes.
-    pub replicas: Arc<ReplicationManager>,
+    pub replicas: Arc<ReplicaFetcherManager>,
     /// Tiered storage, if it is enabled.
     pub remote_log_manager: Option<Arc<RemoteLogManager>>,
     /// Authenticates connections.
@@ -42,19 +42,19 @@ pub struct Broker {
     /// Authorizes requests.
     pub authorization: Arc<Authorization>,
     /// Enforces client quotas.
-    pub throttle: Arc<Throttle>,
+    pub throttle: Arc<ClientQuotaManager>,
     /// Limits the memory of requests that are still arriving.
     pub request_memory: Arc<RequestMemory>,
     /// The incremental fetch sessions (KIP-227).
     pub sessions: Mutex<FetchSessions>,
     /// The fetches of followers that are waiting for records.
-    pub follower_fetches: DelayedFollowerFetches,
+    pub delayed_follower_fetches: DelayedFollowerFetches,
     /// The metrics that clients push (KIP-714).
     pub client_telemetry: ClientTelemetryStore,
     /// The liveness probes that metadata requests are waiting for.
     pub liveness_probes: LivenessProbes,
     /// The recently fenced brokers.
-    pub recently_fenced: Arc<RecentlyFencedBrokers>,
+    pub recently_fenced_brokers: Arc<RecentlyFencedBrokers>,
     /// The registered schemas, for topics that validate records.
     pub schemas: OnceLock<Arc<dyn RecordSchemas>>,
 }

@@ -1,8 +1,10 @@
-//! The coordinator runtime: hosts one [`ShardLagHistories`](coordinator_core::ShardLagHistories) for each internal topic partition that this
+//! The coordinator runtime: hosts one [`Shard`](coordinator_core::Shard) for each internal topic partition that this
 //! node leads.
+//!
 //! A request locks its shard, runs the state machine, appends the resulting records and returns. The reply is delivered
 //! through a channel once the partition's high watermark has passed those records. Only the coordinator thread, which
 //! loads shards and fires timers, waits for disk I/O.
+//!
 //! Always lock the shard before the partition. A partition holds no lock while it notifies its observer.
 
 mod action_queue;
@@ -20,27 +22,27 @@ use crate::error::InternalTopicError;
 pub use action_queue::{PostCommitQueue, QueuedAction};
 pub use groups::{GroupCoordinator, group_settings};
 pub use producer_ids::ProducerIds;
-pub use pruning::StatePruning;
+pub use pruning::ShareStatePruner;
 pub use share_states::{ShareCoordinator, share_settings};
 pub use transactions::{TransactionCoordinator, transaction_settings};
 pub use waker::CoordinatorWaker;
 
-use partition::partition::Signal;
+use partition::partition::WakeupSignal;
 
-use coordinator_core::{Effects, Now, PendingRequestId, StateMachine};
+use coordinator_core::{CurrentTime, Effects, PendingRequestId, StateMachine};
 use host::ShardRuntime;
 use metadata::{MetadataChanges, MetadataImage};
 use parking_lot::RwLock;
-use partition::Partitions;
+use partition::PartitionRegistry;
 use partition::partition::Partition;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use telemetry::{CoordinatorMetrics, Metrics};
 use tokio::sync::oneshot;
-use types::{ApiError, Clock, ErrorCode, LeaderEpoch, Monotonic, Uuid};
+use types::{ApiError, Clock, ErrorCode, LeaderEpoch, MonotonicTime, Uuid};
 
 /// A state machine that is persisted in an internal topic.
-pub trait HostedStateMachine:
+pub trait CoordinatorStateMachine:
     StateMachine<Record: Send, Reply: Send, Timer: Send, PostCommitAction: Send> + Send + 'static
 {
     /// The internal topic that stores the state machine's records.
@@ -53,7 +55,13 @@ pub trait HostedStateMachine:
     fn decode(key: &[u8], value: Option<&[u8]>) -> Result<Option<Self::Record>, InternalTopicError>;
 
     /// Applies a metadata update in which `topics` were created, changed or deleted.
-    fn on_metadata(&mut self, now: Now, image: &MetadataImage, topics: &[Uuid], effects: &mut Effects<Self>);
+    fn on_metadata_update(
+        &mut self,
+        now: CurrentTime,
+        image: &MetadataImage,
+        topics: &[Uuid],
+        effects: &mut Effects<Self>,
+    );
 
     /// Returns the metrics of this type of coordinator.
     fn coordinator_metrics(metrics: &Metrics) -> &CoordinatorMetrics;
@@ -69,19 +77,19 @@ pub type ReplyReceiver<M> = oneshot::Receiver<Result<<M as StateMachine>::Reply,
 type StateMachineFactory<M> = Box<dyn Fn(&MetadataImage) -> M + Send + Sync>;
 
 /// All shards of one type of state machine on this node.
-pub struct Coordinator<M: HostedStateMachine> {
+pub struct Coordinator<M: CoordinatorStateMachine> {
     clock: Arc<dyn Clock>,
-    partitions: Arc<Partitions>,
+    partitions: Arc<PartitionRegistry>,
     metrics: Arc<Metrics>,
     factory: StateMachineFactory<M>,
     shards: RwLock<BTreeMap<i32, Arc<ShardRuntime<M>>>>,
     action_queue: Arc<PostCommitQueue<M>>,
 }
 
-impl<M: HostedStateMachine> Coordinator<M> {
+impl<M: CoordinatorStateMachine> Coordinator<M> {
     pub(crate) fn new(
         clock: Arc<dyn Clock>,
-        partitions: Arc<Partitions>,
+        partitions: Arc<PartitionRegistry>,
         metrics: Arc<Metrics>,
         factory: StateMachineFactory<M>,
         driver: &Arc<CoordinatorWaker>,
@@ -109,8 +117,8 @@ impl<M: HostedStateMachine> Coordinator<M> {
         partition_for(image, M::TOPIC, key)
     }
 
-    fn now(&self) -> Now {
-        Now { monotonic: self.clock.monotonic(), wall: self.clock.wall() }
+    fn now(&self) -> CurrentTime {
+        CurrentTime { monotonic: self.clock.monotonic(), wall: self.clock.wall_time() }
     }
 
     /// Submits a request to shard `index`.
@@ -121,9 +129,9 @@ impl<M: HostedStateMachine> Coordinator<M> {
     pub fn submit(
         &self,
         index: i32,
-        decide: impl FnOnce(&mut M, Now, PendingRequestId, &mut Effects<M>),
+        decide: impl FnOnce(&mut M, CurrentTime, PendingRequestId, &mut Effects<M>),
     ) -> Result<ReplyReceiver<M>, ApiError> {
-        self.submit_if(
+        self.check_and_submit(
             index,
             |_| Ok(()),
             |machine, now, ticket, effects, ()| decide(machine, now, ticket, effects),
@@ -132,33 +140,33 @@ impl<M: HostedStateMachine> Coordinator<M> {
     }
 
     /// Like [`Coordinator::submit`], but first runs `check` on the shard's partition and submits the request only if
-    /// the check passes. When `check` runs, everything that the shard has decided about transactions is already in the
-    /// partition's log. `signal` is notified when the reply is ready.
+    /// the check passes. When `check` runs, the partition's log already reflects all of the shard's earlier decisions
+    /// about transactions. `signal` is notified when the reply is ready.
     ///
     /// # Errors
     /// Returns the errors of `submit` and those of `check`.
-    pub fn submit_if<T>(
+    pub fn check_and_submit<T>(
         &self,
         index: i32,
         check: impl FnOnce(&Partition) -> Result<T, ApiError>,
-        decide: impl FnOnce(&mut M, Now, PendingRequestId, &mut Effects<M>, T),
-        signal: Option<Arc<Signal>>,
+        decide: impl FnOnce(&mut M, CurrentTime, PendingRequestId, &mut Effects<M>, T),
+        signal: Option<Arc<WakeupSignal>>,
     ) -> Result<ReplyReceiver<M>, ApiError> {
         let host = self.shards.read().get(&index).cloned();
         let host = host.ok_or_else(|| {
             ApiError::new(ErrorCode::NotCoordinator, format!("this node is not the leader of {}-{index}", M::TOPIC))
         })?;
         let reply = host.submit(self.now(), check, decide, signal)?;
-        self.action_queue.waker().wake_by(host.next_deadline());
+        self.action_queue.waker().wake_no_later_than(host.next_deadline());
         Ok(reply)
     }
 
     /// Runs an operation that has no reply on a shard. Does nothing if this node no longer hosts the shard.
-    pub fn run_operation(&self, index: i32, decide: impl FnOnce(&mut M, Now, &mut Effects<M>)) {
+    pub fn run_operation(&self, index: i32, decide: impl FnOnce(&mut M, CurrentTime, &mut Effects<M>)) {
         let host = self.shards.read().get(&index).cloned();
         if let Some(host) = host {
             host.run_operation(self.now(), decide);
-            self.action_queue.waker().wake_by(host.next_deadline());
+            self.action_queue.waker().wake_no_later_than(host.next_deadline());
         }
     }
 
@@ -175,8 +183,8 @@ impl<M: HostedStateMachine> Coordinator<M> {
         match image.topics().by_name(M::TOPIC) {
             Some(topic) if changes.topics.contains(&topic.id()) => {
                 for (index, registration) in topic.partitions_from(0) {
-                    // Ask the partition instead of the metadata image, because the image may name this node as leader
-                    // based on its registration before a restart.
+                    // Check leadership on the partition instead of in the metadata image. After a restart, the image
+                    // may still name this node as leader because of its previous registration.
                     let partition = self.partitions.get(topic.id(), index).filter(|partition| partition.is_leader());
                     match partition {
                         Some(partition) => self.open_shard(index, registration.leader_epoch, partition, image),
@@ -225,9 +233,9 @@ impl<M: HostedStateMachine> Coordinator<M> {
 
     /// Runs one iteration of the coordinator thread: loads pending shards, applies metadata and fires expired timers.
     /// Returns when the next iteration is due.
-    pub fn run_once(&self) -> Option<Monotonic> {
+    pub fn run_once(&self) -> Option<MonotonicTime> {
         let hosts: Vec<Arc<ShardRuntime<M>>> = self.shards.read().values().cloned().collect();
-        let mut next: Option<Monotonic> = None;
+        let mut next: Option<MonotonicTime> = None;
         for host in hosts {
             if host.is_load_due() {
                 host.load(&self.factory, self.now());
@@ -282,8 +290,7 @@ fn affects_shards(changes: &MetadataChanges) -> bool {
     !changes.topics.is_empty() || !changes.configs.is_empty() || changes.features
 }
 
-/// Returns whether the error is transient: another coordinator, or the same one a moment later, may respond
-/// differently.
+/// Returns whether the error is transient, meaning that a retry on this or another coordinator may succeed.
 pub fn is_transient_error(code: ErrorCode) -> bool {
     matches!(
         code,

@@ -11,7 +11,7 @@ mod error;
 use authorizer::Action;
 use coordinators::markers::{self, PendingTxnMarkers};
 use coordinators::{
-    CoordinatorWaker, GroupCoordinator, ProducerIds, ShareCoordinator, StatePruning, TransactionCoordinator,
+    CoordinatorWaker, GroupCoordinator, ProducerIds, ShareCoordinator, ShareStatePruner, TransactionCoordinator,
 };
 use lag::GroupLagHistories;
 use node_context::NodeContext;
@@ -22,7 +22,7 @@ use std::borrow::Cow;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
-use types::{ApiError, ErrorCode, Monotonic, ProducerId};
+use types::{ApiError, ErrorCode, MonotonicTime, ProducerId};
 
 /// How long the controller may take to allocate producer IDs.
 const CONTROLLER_TIMEOUT: Duration = Duration::from_secs(5);
@@ -59,23 +59,23 @@ pub struct Coordinators {
     /// The persisted state of share groups.
     pub share_states: Arc<ShareCoordinator>,
     /// Deletes superseded share group state records.
-    pub share_pruning: StatePruning,
+    pub share_state_pruner: ShareStatePruner,
     /// The share partitions that this node leads.
     pub share_partitions: Arc<SharePartitionManager>,
     /// Checks whether the user who configured a dead-letter topic may perform an action, and records the decision in
     /// the audit log.
-    pub authorize_dead_letters: Box<dyn Fn(&Action<'_>) -> bool + Send + Sync>,
+    pub dead_letter_authorizer: Box<dyn Fn(&Action<'_>) -> bool + Send + Sync>,
 }
 
 impl Coordinators {
     /// Runs one iteration of the coordinators' thread, and returns when the next one is due.
-    pub fn run_once(self: &Arc<Self>) -> Option<Monotonic> {
+    pub fn run_once(self: &Arc<Self>) -> Option<MonotonicTime> {
         let next = [self.groups.run_once(), self.transactions.run_once(), self.share_states.run_once()];
         let next = next
             .into_iter()
             .flatten()
             .chain(self.share_partitions.run_once(self))
-            .chain(self.share_pruning.run_once(self))
+            .chain(self.share_state_pruner.run_once(self))
             .min();
         markers::run_once(self);
         next

@@ -23,14 +23,14 @@ use share_coordinator::{Sessions, SharePartitionKey};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use types::{ApiError, ErrorCode, Monotonic, NodeId};
+use types::{ApiError, ErrorCode, MonotonicTime, NodeId};
 
 /// The share partitions and share sessions on this node.
 pub struct SharePartitionManager {
     sessions: Mutex<Sessions>,
     partitions: Mutex<BTreeMap<SharePartitionKey, Arc<HostedSharePartition>>>,
     pub(crate) defaults: ShareGroupDefaults,
-    dead_letters: DeadLetterWriteQueue,
+    dead_letter_queue: DeadLetterWriteQueue,
     config: Arc<NodeConfig>,
     connections: AtomicU64,
 }
@@ -43,7 +43,7 @@ impl SharePartitionManager {
             sessions: Mutex::new(Sessions::new(sessions_max)),
             partitions: Mutex::default(),
             defaults: ShareGroupDefaults::new(config),
-            dead_letters: DeadLetterWriteQueue::default(),
+            dead_letter_queue: DeadLetterWriteQueue::default(),
             config: Arc::clone(config),
             connections: AtomicU64::new(0),
         })
@@ -105,12 +105,18 @@ impl SharePartitionManager {
         share_partition.close(reason);
     }
 
-    /// Ends a member's share session and releases the records that the member had acquired. If `connection` is given,
-    /// that connection has closed, and the session is ended only if it belongs to that connection.
-    pub fn leave(&self, coordinators: &Arc<Coordinators>, group: &Arc<str>, member: &str, connection: Option<u64>) {
+    /// Ends a member's share session and releases the records that the member had acquired. Pass `connection` when a
+    /// connection has closed, to end the session only if it belongs to that connection.
+    pub fn end_member_session(
+        &self,
+        coordinators: &Arc<Coordinators>,
+        group: &Arc<str>,
+        member: &str,
+        connection: Option<u64>,
+    ) {
         let mut sessions = self.sessions.lock();
         let ended = match connection {
-            Some(connection) => sessions.close_on_connection(group, member, connection),
+            Some(connection) => sessions.close_if_on_connection(group, member, connection),
             None => sessions.end(group, member),
         };
         let is_last = !sessions.has_group(group);
@@ -175,7 +181,7 @@ impl SharePartitionManager {
     }
 
     /// Releases expired acquisition locks. Returns when the coordinator thread should call this again.
-    pub fn run_once(&self, coordinators: &Arc<Coordinators>) -> Option<Monotonic> {
+    pub fn run_once(&self, coordinators: &Arc<Coordinators>) -> Option<MonotonicTime> {
         let now = coordinators.context.clock.monotonic();
         let due: Vec<Arc<HostedSharePartition>> = {
             let partitions = self.partitions.lock();
@@ -186,7 +192,7 @@ impl SharePartitionManager {
                 .collect()
         };
         due.iter().for_each(|share_partition| share_partition.release_expired_locks(coordinators, now));
-        let dead_letters_due = self.dead_letters.write_due(coordinators);
+        let dead_letters_due = self.dead_letter_queue.write_due(coordinators);
         self.partitions
             .lock()
             .values()

@@ -5,7 +5,7 @@ use config::{
     ConfigEntry, ConfigOverrides, NodeConfig, describe_broker, describe_client_metrics, describe_group, describe_topic,
 };
 use metadata::MetadataImage;
-use quota::Window;
+use quota::RateWindow;
 use std::collections::BTreeMap;
 
 /// The config resource type for brokers.
@@ -26,49 +26,49 @@ pub fn broker_config(config: &NodeConfig, image: &MetadataImage, name: &str) -> 
 }
 
 /// Returns the quota measurement window from the configs whose names start with `prefix`.
-pub fn quota_window(config: &NodeConfig, prefix: &str) -> Window {
+pub fn quota_window(config: &NodeConfig, prefix: &str) -> RateWindow {
     let number = |name: &str| config.get_i64(&format!("{prefix}quota.window.{name}"));
     let seconds = u32::try_from(number("size.seconds")).unwrap_or(1);
-    Window { num_samples: u32::try_from(number("num")).unwrap_or(1), sample_ms: seconds.saturating_mul(1_000) }
+    RateWindow { num_samples: u32::try_from(number("num")).unwrap_or(1), sample_ms: seconds.saturating_mul(1_000) }
 }
 
 impl NodeContext {
-    fn configs(image: &MetadataImage, kind: i8, name: &str) -> BTreeMap<String, String> {
+    fn resource_configs(image: &MetadataImage, kind: i8, name: &str) -> BTreeMap<String, String> {
         image.configs(kind, name).map(|(key, value)| (key.to_owned(), value.to_owned())).collect()
     }
 
-    fn with_overrides<R>(&self, image: &MetadataImage, describe: impl FnOnce(ConfigOverrides<'_>) -> R) -> R {
+    fn with_config_overrides<R>(&self, image: &MetadataImage, describe: impl FnOnce(ConfigOverrides<'_>) -> R) -> R {
         let (broker, default_broker) =
-            (Self::configs(image, 4, &self.node_id.to_string()), Self::configs(image, 4, ""));
+            (Self::resource_configs(image, 4, &self.node_id.to_string()), Self::resource_configs(image, 4, ""));
         describe(ConfigOverrides { broker: &broker, default_broker: &default_broker, file: &self.config.set })
     }
 
     /// Returns all configs of a topic.
     pub fn topic_config_entries(&self, image: &MetadataImage, topic: &str) -> Vec<ConfigEntry> {
-        let overrides = Self::configs(image, 2, topic);
-        self.with_overrides(image, |node| describe_topic(&overrides, node))
+        let overrides = Self::resource_configs(image, 2, topic);
+        self.with_config_overrides(image, |node| describe_topic(&overrides, node))
     }
 
     /// Returns all configs of this broker.
     pub fn broker_config_entries(&self, image: &MetadataImage) -> Vec<ConfigEntry> {
-        self.with_overrides(image, describe_broker)
+        self.with_config_overrides(image, describe_broker)
     }
 
     /// Returns all configs of a group, whether or not the group exists.
     pub fn group_config_entries(&self, image: &MetadataImage, group: &str) -> Vec<ConfigEntry> {
-        let overrides = Self::configs(image, 32, group);
-        self.with_overrides(image, |node| describe_group(&overrides, node))
+        let overrides = Self::resource_configs(image, 32, group);
+        self.with_config_overrides(image, |node| describe_group(&overrides, node))
     }
 
     /// Returns all configs of a client metrics subscription, whether or not it exists.
     pub fn client_metrics_entries(&self, image: &MetadataImage, name: &str) -> Vec<ConfigEntry> {
-        describe_client_metrics(&Self::configs(image, CLIENT_METRICS, name))
+        describe_client_metrics(&Self::resource_configs(image, CLIENT_METRICS, name))
     }
 
     /// Returns the cluster-wide default broker configs that are set.
     pub fn default_broker_config_entries(&self, image: &MetadataImage) -> Vec<ConfigEntry> {
         let none = BTreeMap::new();
-        let all = Self::configs(image, 4, "");
+        let all = Self::resource_configs(image, 4, "");
         let entries = describe_broker(ConfigOverrides { broker: &none, default_broker: &all, file: &none });
         entries.into_iter().filter(|entry| all.contains_key(&*entry.name)).collect()
     }

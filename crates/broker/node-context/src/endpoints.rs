@@ -2,7 +2,7 @@
 
 use crate::NodeContext;
 use metadata::MetadataImage;
-use network::Address;
+use network::PeerAddress;
 use std::collections::{BTreeMap, BTreeSet};
 use types::{LeaderEpoch, NodeId, Uuid};
 
@@ -25,10 +25,10 @@ pub struct NodeEndpoint {
 
 impl NodeContext {
     /// Returns the address of a broker's inter-broker listener.
-    pub fn broker_address(&self, node: NodeId) -> Option<Address> {
+    pub fn broker_address(&self, node: NodeId) -> Option<PeerAddress> {
         let image = self.quorum.borrow_image();
         let (host, port) = image.broker(node)?.endpoint(&self.inter_broker_listener)?;
-        Some(Address { host: host.to_owned(), port })
+        Some(PeerAddress { host: host.to_owned(), port })
     }
 
     /// Returns the endpoints of the brokers that have a listener with this name.
@@ -79,7 +79,7 @@ impl NodeContext {
             (node, NodeEndpoint { node, listener, host, port, rack: None, fenced: false })
         };
         let voters = self.quorum.status().voters.into_iter().filter_map(|voter| {
-            let Address { host, port } = voter.address?;
+            let PeerAddress { host, port } = voter.address?;
             Some(endpoint(voter.node, host, port))
         });
         let mut all: BTreeMap<NodeId, NodeEndpoint> = voters.collect();

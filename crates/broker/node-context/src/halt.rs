@@ -52,7 +52,7 @@ mod tests {
     use std::sync::Arc;
 
     #[tokio::test]
-    async fn task_halts_node_on_panic_but_not_on_completion() {
+    async fn only_a_panicking_task_halts_the_node() {
         let halt = Arc::new(HaltReason::default());
         for succeeds in [true, false] {
             let shared = Arc::clone(&halt);

@@ -99,7 +99,7 @@ impl NodeContext {
     }
 
     /// Returns whether the topic is reported to clients as internal, so that pattern subscriptions exclude it.
-    pub fn is_reported_internal(&self, topic: &str) -> bool {
+    pub fn is_reported_as_internal(&self, topic: &str) -> bool {
         self.is_internal(topic) || topic == GROUP_LAG_TOPIC
     }
 

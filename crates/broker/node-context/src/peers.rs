@@ -12,7 +12,7 @@ pub struct PeerConnections {
     /// The transport for broker liveness probes. Probes have a short timeout, and a probe that times out closes its
     /// connection.
     pub liveness_probes: Arc<dyn PeerTransport>,
-    /// Queries for the leader epoch that a replica knows.
+    /// The transport for OffsetForLeaderEpoch requests, with which a leader confirms that it has not been replaced.
     pub epochs: Arc<dyn PeerTransport>,
     /// Heartbeats to the controller.
     pub heartbeats: Arc<dyn PeerTransport>,
@@ -28,7 +28,7 @@ pub struct PeerConnections {
     pub markers: Arc<dyn PeerTransport>,
     /// Requests to share coordinators.
     pub share_state: Arc<dyn PeerTransport>,
-    /// Queries of other nodes' logs for metrics.
+    /// The transport for requests that compute group lag and that read or write the lag history.
     pub metrics_queries: Arc<dyn PeerTransport>,
 }
 

@@ -2,7 +2,7 @@
 //! ms to scan. The handler yields between partitions so that it does not block the other tasks on its event loop (S16).
 
 use std::sync::Arc;
-use types::{Clock, Monotonic};
+use types::{Clock, MonotonicTime};
 
 /// The length of a time slice, in ms. Most requests finish well within it.
 const TIME_SLICE_MS: i64 = 1;
@@ -10,7 +10,7 @@ const TIME_SLICE_MS: i64 = 1;
 /// Tracks the current time slice.
 pub struct YieldBudget {
     clock: Arc<dyn Clock>,
-    slice_end: Monotonic,
+    slice_end: MonotonicTime,
 }
 
 impl YieldBudget {

@@ -14,7 +14,7 @@ use types::{NodeId, Uuid};
 const MAX_REPLICAS_PER_REQUEST: usize = 4_096;
 
 /// A directory ID, with the topic ID and partition index of a replica in it.
-type Assignment = (Uuid, Uuid, i32);
+type ReplicaDirAssignment = (Uuid, Uuid, i32);
 
 /// The latest log directory of each pending replica, by topic ID and partition index.
 #[derive(Default)]
@@ -29,7 +29,7 @@ impl PendingDirAssignments {
 
     /// Builds the requests for all pending assignments.
     pub fn build_requests(&self, node: NodeId, broker_epoch: i64) -> Vec<AssignReplicasToDirsRequest> {
-        let mut all: Vec<Assignment> = self.0.lock().iter().map(|(key, dir)| (*dir, key.0, key.1)).collect();
+        let mut all: Vec<ReplicaDirAssignment> = self.0.lock().iter().map(|(key, dir)| (*dir, key.0, key.1)).collect();
         all.sort_unstable();
         let requests = all.chunks(MAX_REPLICAS_PER_REQUEST).map(|some| AssignReplicasToDirsRequest {
             broker_id: node.0,
@@ -56,8 +56,9 @@ impl PendingDirAssignments {
     }
 }
 
-fn to_directory_data(some: &[Assignment]) -> DirectoryData {
-    let partition = |(_, _, index): &Assignment| PartitionData { partition_index: *index, ..PartitionData::default() };
+fn to_directory_data(some: &[ReplicaDirAssignment]) -> DirectoryData {
+    let partition =
+        |(_, _, index): &ReplicaDirAssignment| PartitionData { partition_index: *index, ..PartitionData::default() };
     let topics = some.chunk_by(|one, next| one.1 == next.1).map(|of_topic| TopicData {
         topic_id: of_topic[0].1,
         partitions: of_topic.iter().map(partition).collect(),
@@ -73,7 +74,7 @@ mod tests {
     use super::Uuid;
 
     #[test]
-    fn latest_assignment_is_resent_until_controller_processes_it() {
+    fn log_dir_assignment_is_resent_until_controller_processes_it() {
         let (assignments, topic) = (PendingDirAssignments::default(), Uuid(7));
         let requests = || assignments.build_requests(NodeId(1), 5);
         assignments.add((topic, 0), Uuid(1_000));

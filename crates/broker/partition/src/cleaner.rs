@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use throttle::CleanerThrottle;
 
-/// The thread that a cleaner runs on.
+/// Callbacks with which a cleaner controls the thread that it runs on.
 #[derive(Clone, Copy)]
 pub struct CleanerThreadControl<'a> {
     /// Sleeps for the given duration. Returns false, without further sleeping, once the node is shutting down.
@@ -54,9 +54,9 @@ pub fn clean_dirtiest_log(manager: &ReplicaManager, at: usize, thread: CleanerTh
 
 /// Returns the log with the highest dirty ratio. Logs that exceed their maximum compaction lag come first.
 fn dirtiest_log(manager: &ReplicaManager, at: usize) -> Option<Arc<Partition>> {
-    let now = manager.context.clock.wall();
+    let now = manager.context.clock.wall_time();
     let all = manager.partitions.in_dir(at).into_iter();
-    let dirty = all.filter_map(|partition| partition.dirty_stats(now).map(|dirty_stats| (partition, dirty_stats)));
+    let dirty = all.filter_map(|partition| partition.cleanable_stats(now).map(|dirty_stats| (partition, dirty_stats)));
     let rank = |dirty_stats: &CleanableStats| (dirty_stats.is_overdue, dirty_stats.dirty_ratio_ppm());
     dirty.max_by_key(|(_, dirty_stats)| rank(dirty_stats)).map(|(partition, _)| partition)
 }
@@ -67,11 +67,11 @@ fn clean_log(
     partition: &Arc<Partition>,
     thread: CleanerThreadControl<'_>,
 ) -> Result<CleaningStats, ReadError> {
-    let Some(plan) = partition.plan_cleaning(manager.context.clock.wall())? else {
+    let Some(plan) = partition.plan_cleaning(manager.context.clock.wall_time())? else {
         return Ok(CleaningStats::default());
     };
     match execute_plan(manager, at, partition, &plan, thread) {
-        Err(error) if partition.is_plan_stale(&plan) && may_be_from_deletion(&error) => {
+        Err(error) if partition.is_plan_stale(&plan) && may_be_deleted_file_error(&error) => {
             tracing::debug!(partition = %partition.tp, %error, "log cleaning aborted");
             Ok(CleaningStats::default())
         }
@@ -80,7 +80,7 @@ fn clean_log(
 }
 
 /// Returns whether an error can result from files being deleted during compaction, rather than from a disk failure.
-fn may_be_from_deletion(error: &ReadError) -> bool {
+fn may_be_deleted_file_error(error: &ReadError) -> bool {
     match error {
         ReadError::Disk(error) => error.source.kind() == ErrorKind::NotFound,
         ReadError::OutOfRange { .. } | ReadError::Corrupt(_) => true,
@@ -96,9 +96,9 @@ fn execute_plan(
 ) -> Result<CleaningStats, ReadError> {
     let (started, handle) = (manager.context.clock.monotonic(), &manager.log_dirs[at]);
     let throttle = CleanerThrottle::new(manager, thread);
-    // Retire the write-ahead file's current records before compacting. Otherwise crash recovery would replay the old
-    // segments' records from the write-ahead file into the compacted segments.
-    handle.wal.retire_area()?;
+    // Sync the segments that have records in the write-ahead file, and release those records, before compacting.
+    // Otherwise crash recovery would replay them into the compacted segments.
+    handle.wal.sync_and_retire_region()?;
     let limits = KeyMapConfig { map_bytes_max: map_bytes_max(manager), hash_seed: manager.context.random_secret() };
     let mut cleaning = CompactionRun::start(Arc::clone(handle.dir.disk()), plan.clone(), limits, &throttle)?;
     while let Some(segment) = cleaning.next_segment()? {
@@ -113,8 +113,8 @@ fn execute_plan(
         }
     }
     throttle.before_disk_io();
-    partition.set_compacted_to(cleaning.cleaned_end_offset());
-    handle.record_compacted(std::iter::once(&partition.tp));
+    partition.set_cleaner_offset(cleaning.cleaned_end_offset());
+    handle.mark_partitions_compacted(std::iter::once(&partition.tp));
     write_offset_checkpoint(manager, at, checkpoint_name::CLEANER_CHECKPOINT_FILE)?;
     let tally = cleaning.stats();
     let elapsed_ms = manager.context.clock.monotonic().since(started).as_millis();
@@ -136,10 +136,10 @@ mod tests {
     use std::path::Path;
 
     #[test]
-    fn disk_failure_is_not_mistaken_for_deleted_file() {
+    fn disk_failure_during_compaction_is_not_attributed_to_log_deletion() {
         let disk_error = |kind: ErrorKind| ReadError::Disk(DiskError::context("write", Path::new("log"))(kind.into()));
-        assert!(may_be_from_deletion(&disk_error(ErrorKind::NotFound)));
-        assert!(!may_be_from_deletion(&disk_error(ErrorKind::StorageFull)));
-        assert!(!may_be_from_deletion(&disk_error(ErrorKind::Other)));
+        assert!(may_be_deleted_file_error(&disk_error(ErrorKind::NotFound)));
+        assert!(!may_be_deleted_file_error(&disk_error(ErrorKind::StorageFull)));
+        assert!(!may_be_deleted_file_error(&disk_error(ErrorKind::Other)));
     }
 }

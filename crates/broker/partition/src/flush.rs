@@ -6,7 +6,7 @@
 use crate::ReplicaManager;
 use crate::partition::Partition;
 use log_dirs::{FlushTasks, LogDirHandle};
-use partition_log::{CommitMethod, DiskError, OffsetCheckpoint, PendingLogSync, checkpoint_name};
+use partition_log::{DiskError, OffsetCheckpoint, PendingLogSync, SyncMethod, checkpoint_name};
 use raft_runtime::METADATA_TOPIC;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -30,7 +30,7 @@ pub fn sync_group_commit(
     );
     metrics.disk_sync_batches.add(1);
     metrics.commit_seconds.observe(clock.monotonic().since(started));
-    if synced? == CommitMethod::WalSynced && handle.wal.should_retire() {
+    if synced? == SyncMethod::WalSynced && handle.wal.should_retire_active_region() {
         handle.flusher.request_wal_reclaim();
     }
     Ok(())
@@ -48,19 +48,20 @@ pub fn run_flush(manager: &ReplicaManager, at: usize, tasks: FlushTasks) -> bool
 }
 
 fn try_flush(manager: &ReplicaManager, at: usize, handle: &LogDirHandle, tasks: FlushTasks) -> Result<(), DiskError> {
-    if tasks.checkpoint_log_starts {
+    if tasks.checkpoint_log_start_offsets {
         write_offset_checkpoint(manager, at, checkpoint_name::LOG_START)?;
     }
     if tasks.checkpoint {
         advance_recovery_points(manager, at, handle)?;
     } else if tasks.flush_closed_segments {
-        let waiting: Vec<_> = manager.partitions.in_dir(at).into_iter().filter(|log| log.awaits_flush()).collect();
+        let waiting: Vec<_> =
+            manager.partitions.in_dir(at).into_iter().filter(|log| log.has_segment_awaiting_flush()).collect();
         waiting.chunks(FLUSH_BATCH_SIZE).try_for_each(|group| flush_group(manager, at, group, false))?;
     }
     // Reclaiming the write-ahead file requires syncing the segments that it covers. That is cheap here, because the
     // flush above has already synced most of them.
     if tasks.reclaim_wal {
-        handle.wal.retire_area()?;
+        handle.wal.sync_and_retire_region()?;
     }
     Ok(())
 }
@@ -76,8 +77,9 @@ fn advance_recovery_points(manager: &ReplicaManager, at: usize, handle: &LogDirH
     Ok(())
 }
 
-/// The maximum number of logs that are flushed together and share two syncs. The limit bounds memory use: a pending
-/// flush holds only file names and no open files, but 10,000 pending flushes still take megabytes.
+/// The maximum number of logs that are flushed as one group, which needs only two syncs in total. The limit bounds
+/// memory use: a pending flush holds only file names and no open files, but 10,000 pending flushes still take
+/// megabytes.
 const FLUSH_BATCH_SIZE: usize = 1_024;
 
 /// Flushes the logs of one log directory, in groups that share their syncs. If `closes` is set, also prepares the logs
@@ -99,11 +101,11 @@ fn flush_group(manager: &ReplicaManager, at: usize, group: &[Arc<Partition>], cl
     }
     partition_log::flush_files(disk, root, &tickets)?;
     let flushed = partitions.iter().zip(&tickets);
-    flushed.clone().try_for_each(|(partition, ticket)| partition.after_files_synced(ticket))?;
+    flushed.clone().try_for_each(|(partition, ticket)| partition.rename_flushed_files(ticket))?;
     partition_log::flush_names(disk, root, &tickets)?;
     // Check whether a concurrent group commit failed. An I/O error is reported to only one sync, so the syncs above may
     // have succeeded although data was lost.
-    handle.wal.wait_for_commit_and_check()?;
+    handle.wal.await_commit_and_check_failure()?;
     flushed.clone().try_for_each(|(partition, ticket)| partition.on_flushed(ticket))
 }
 
@@ -125,8 +127,8 @@ pub fn write_offset_checkpoint(manager: &ReplicaManager, at: usize, name: &str) 
         checkpoint
     })?;
     if name == checkpoint_name::LOG_START {
-        // Notify the partition objects that were checkpointed instead of looking them up again by name. A topic that
-        // was re-created in the meantime must not inherit the old topic's log start offset.
+        // Notify the same partition objects that were checkpointed. A lookup by name could find a topic that was
+        // re-created in the meantime, which must not inherit the old topic's log start offset.
         let dropped = partitions.iter().filter_map(|partition| partition.on_log_start_checkpointed(at, &checkpoint));
         dropped.for_each(|deletion| handle.deletions.add(deletion));
     }
@@ -148,8 +150,8 @@ fn partitions_checkpoint(
             checkpoint_name::HIGH_WATERMARK => checkpoints.high_watermark,
             // Match Kafka, which omits two kinds of entries: a log start offset that equals the first segment's base
             // offset, and the cleaner offset of a log that was never compacted.
-            checkpoint_name::CLEANER_CHECKPOINT_FILE if checkpoints.compacted_to == Offset::ZERO => continue,
-            checkpoint_name::CLEANER_CHECKPOINT_FILE => checkpoints.compacted_to,
+            checkpoint_name::CLEANER_CHECKPOINT_FILE if checkpoints.cleaner_offset == Offset::ZERO => continue,
+            checkpoint_name::CLEANER_CHECKPOINT_FILE => checkpoints.cleaner_offset,
             _ if checkpoints.log_start == Offset::ZERO => continue,
             _ => checkpoints.log_start,
         };

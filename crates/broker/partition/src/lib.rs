@@ -12,7 +12,7 @@ mod placement;
 mod preload;
 mod removal;
 
-use crate::partition::{Checkpoints, LogDirContext, Partition, log_config};
+use crate::partition::{CheckpointOffsets, LogDirContext, Partition, log_config};
 use assignments::PendingDirAssignments;
 use config::{Durability, NodeConfig, TopicConfig};
 use log_dir_moves::LogDirMoves;
@@ -40,11 +40,11 @@ pub struct ReplicaManager {
     /// The node's identity and its view of the cluster.
     pub context: Arc<node_context::NodeContext>,
     /// All partitions with a replica on this node.
-    pub partitions: Arc<Partitions>,
+    pub partitions: Arc<PartitionRegistry>,
     /// The log directories, including the metadata log directory.
     pub log_dirs: Arc<Vec<LogDirHandle>>,
     /// Reads segments that are not in the page cache, off the event loops.
-    pub cold_reads: log_dirs::ColdReads,
+    pub uncached_segment_reader: log_dirs::ColdReadPrefetcher,
 }
 
 /// Safety checks that a test can disable, to prove that the test detects the failure that the check prevents.
@@ -54,9 +54,9 @@ pub struct DisabledSafetyChecks {
     pub logs: partition_log::DisabledSafetyChecks,
     /// The checks disabled in replicas.
     pub replicas: replication::DisabledSafetyChecks,
-    /// Disables the check that keeps a replica from being re-created empty when its log directory is missing and the
-    /// partition still depends on that replica's data.
-    pub skip_lost_replica_wait: types::NegativeControl,
+    /// Allows a replica whose log directory is missing to be re-created empty, even though the partition still depends
+    /// on that replica's data.
+    pub allow_unsafe_replica_recreate: types::NegativeControl,
 }
 
 /// A partition directory found at startup.
@@ -71,7 +71,7 @@ pub struct FoundPartitionDir {
     /// The log start offset.
     pub log_start: Offset,
     /// The offset up to which the log has been compacted.
-    pub compacted_to: Offset,
+    pub cleaner_offset: Offset,
     /// Whether the log directory was shut down cleanly.
     pub is_clean_shutdown: bool,
 }
@@ -80,14 +80,14 @@ pub struct FoundPartitionDir {
 type TopicAndLogConfig = (Arc<TopicConfig>, Arc<LogConfig>);
 
 /// All partitions of this node.
-pub struct Partitions {
+pub struct PartitionRegistry {
     node: NodeId,
     clock: Arc<dyn Clock>,
     /// The incarnation ID of this process. The node does not act as leader of any partition until the metadata contains
-    /// this ID. Unset on a standalone node, where no other node can have taken over.
+    /// this ID. Not set on a standalone node, because no other node can have become leader in its place.
     incarnation: OnceLock<Uuid>,
     /// Whether the metadata contains a broker registration with this process's incarnation ID.
-    is_registered: AtomicBool,
+    is_broker_registered: AtomicBool,
     /// The safety checks that logs and replicas skip in negative-control tests.
     disabled_checks: DisabledSafetyChecks,
     dirs: Arc<Vec<LogDirHandle>>,
@@ -99,7 +99,7 @@ pub struct Partitions {
     by_id: RwLock<BTreeMap<(Uuid, i32), Arc<Partition>>>,
     /// Per-topic produce and fetch counters. They keep the traffic of partitions that have since left this node,
     /// because a counter that decreased would look like a restart to monitoring tools.
-    traffic_by_topic: Mutex<BTreeMap<Uuid, Arc<TopicTraffic>>>,
+    traffic_stats_by_topic: Mutex<BTreeMap<Uuid, Arc<TopicTraffic>>>,
     /// Partition directories that have not been opened yet.
     found_dirs: Mutex<BTreeMap<TopicPartition, FoundPartitionDir>>,
     /// Duplicate partition directories in other log directories, in addition to the one in `found_dirs`.
@@ -115,9 +115,9 @@ pub struct Partitions {
     is_tiering_enabled: bool,
     /// Replica locations that differ from the metadata and must be sent to the controller.
     pub assignments: PendingDirAssignments,
-    /// Whether any topic has required schema validation since startup. If not, the produce path skips schema checks
-    /// entirely.
-    may_validate_schemas: AtomicBool,
+    /// Whether schema validation has been enabled on any topic since startup. If not, the produce path skips schema
+    /// checks entirely.
+    may_need_schema_validation: AtomicBool,
     /// Whether any topic has been compacted since startup.
     may_have_compacted_topics: AtomicBool,
     /// Logs that were preloaded before their partitions were assigned.
@@ -125,11 +125,11 @@ pub struct Partitions {
     /// Partition directories whose logs failed to open, with their topic ID and checkpointed offsets. They are not
     /// touched again.
     failed_to_open: Mutex<BTreeMap<TopicPartition, (Uuid, FoundPartitionDir)>>,
-    moves: LogDirMoves,
+    log_dir_moves: LogDirMoves,
     rng: Mutex<SeededRng>,
 }
 
-impl Partitions {
+impl PartitionRegistry {
     /// Creates an empty set. Partitions are opened when the metadata assigns them to this node.
     pub fn new(
         config: &NodeConfig,
@@ -140,12 +140,12 @@ impl Partitions {
         clock: Arc<dyn Clock>,
         rng: SeededRng,
     ) -> Self {
-        let moves = LogDirMoves::new(found.future_logs);
+        let log_dir_moves = LogDirMoves::new(found.future_logs);
         Self {
             node: NodeId(config.node_id),
             clock,
             incarnation: OnceLock::new(),
-            is_registered: AtomicBool::new(false),
+            is_broker_registered: AtomicBool::new(false),
             is_data_dir: dirs.iter().map(|dir| config.log_dirs.iter().any(|path| path == dir.dir.path())).collect(),
             disabled_checks,
             is_tiering_enabled: config.tiered_storage.is_some(),
@@ -156,18 +156,18 @@ impl Partitions {
                 .collect(),
             dirs,
             by_id: RwLock::new(BTreeMap::new()),
-            traffic_by_topic: Mutex::default(),
+            traffic_stats_by_topic: Mutex::default(),
             found_dirs: Mutex::new(found.primary_dirs),
             duplicate_dirs: Mutex::new(found.duplicates),
             has_missing_dirs: AtomicBool::new(false),
             partitions_in_missing_dirs: Mutex::default(),
             cordoned: Mutex::default(),
             assignments: PendingDirAssignments::default(),
-            may_validate_schemas: AtomicBool::new(false),
+            may_need_schema_validation: AtomicBool::new(false),
             may_have_compacted_topics: AtomicBool::new(false),
             preloader,
             failed_to_open: Mutex::default(),
-            moves,
+            log_dir_moves,
             rng: Mutex::new(rng),
         }
     }
@@ -178,8 +178,8 @@ impl Partitions {
     }
 
     /// Returns whether any topic may require schema validation.
-    pub fn may_validate_schemas(&self) -> bool {
-        self.may_validate_schemas.load(Ordering::Relaxed)
+    pub fn may_need_schema_validation(&self) -> bool {
+        self.may_need_schema_validation.load(Ordering::Relaxed)
     }
 
     /// Returns whether any log may need compaction.
@@ -188,8 +188,8 @@ impl Partitions {
     }
 
     /// Returns a topic's produce and fetch counters on this node.
-    pub fn traffic(&self, topic: Uuid) -> Option<Arc<TopicTraffic>> {
-        self.traffic_by_topic.lock().get(&topic).cloned()
+    pub fn topic_traffic_stats(&self, topic: Uuid) -> Option<Arc<TopicTraffic>> {
+        self.traffic_stats_by_topic.lock().get(&topic).cloned()
     }
 
     /// Returns all partitions.
@@ -221,20 +221,21 @@ impl Partitions {
 
     /// Returns the partitions in a log directory whose logs are not open, with their checkpointed offsets. New
     /// checkpoint files must preserve these offsets.
-    /// A log is not open if opening it failed, or if the metadata has not listed it since startup. The latter can last
-    /// a while, because a cluster node receives metadata only after it has reached the other nodes.
-    pub(crate) fn unopened_partitions_in(&self, dir: usize) -> Vec<(TopicPartition, Checkpoints)> {
+    ///
+    /// A log is not open if opening it failed, or if the metadata has not listed its partition since startup. Metadata
+    /// can take a while to arrive, because a node in a cluster must first reach the other nodes.
+    pub(crate) fn unopened_partitions_in(&self, dir: usize) -> Vec<(TopicPartition, CheckpointOffsets)> {
         let to_checkpoints = |(tp, found): (&TopicPartition, &FoundPartitionDir)| {
-            let checkpoints = Checkpoints {
+            let checkpoints = CheckpointOffsets {
                 recovery_point: found.recovery_point,
                 high_watermark: found.high_watermark,
                 log_start: found.log_start,
-                compacted_to: found.compacted_to,
+                cleaner_offset: found.cleaner_offset,
             };
             (found.dir == dir).then(|| (tp.clone(), checkpoints))
         };
         let mut all: Vec<_> = self.found_dirs.lock().iter().filter_map(to_checkpoints).collect();
-        let arriving = self.moves.incoming_partitions.lock();
+        let arriving = self.log_dir_moves.incoming_partitions.lock();
         all.extend(arriving.iter().filter(|(_, (to, _))| *to == dir).map(|(tp, (_, known))| (tp.clone(), *known)));
         all.extend(self.failed_to_open.lock().iter().filter_map(|(tp, (_, found))| to_checkpoints((tp, found))));
         all
@@ -265,7 +266,7 @@ impl Partitions {
         image: &MetadataImage,
         changes: &'c MetadataChanges,
     ) -> Cow<'c, MetadataChanges> {
-        if self.check_newly_registered(image) {
+        if self.detect_broker_registration(image) {
             Cow::Owned(changes.with_all_topics(image))
         } else {
             Cow::Borrowed(changes)
@@ -350,17 +351,18 @@ impl Partitions {
 
     /// Returns true exactly once: the first time that the metadata contains a registration with this process's
     /// incarnation ID.
-    fn check_newly_registered(&self, image: &MetadataImage) -> bool {
+    fn detect_broker_registration(&self, image: &MetadataImage) -> bool {
         let Some(incarnation) = self.incarnation.get() else { return false };
         let is_known = image.broker(self.node).is_some_and(|broker| broker.record.incarnation_id == *incarnation);
-        is_known && !self.is_registered.swap(true, Ordering::AcqRel)
+        is_known && !self.is_broker_registered.swap(true, Ordering::AcqRel)
     }
 
     /// Applies the controller's leader and ISR state to a partition.
-    /// If the metadata names this node as leader but does not contain this process's registration yet, does nothing.
-    /// That leadership dates from before the restart, and another node may be the leader by now.
+    ///
+    /// Does nothing if the metadata names this node as leader but does not contain this process's registration yet.
+    /// Such metadata predates the restart, and another node may have become the leader since.
     fn apply_partition_state(&self, partition: &Arc<Partition>, registration: &PartitionRegistration) {
-        let is_known = self.incarnation.get().is_none() || self.is_registered.load(Ordering::Acquire);
+        let is_known = self.incarnation.get().is_none() || self.is_broker_registered.load(Ordering::Acquire);
         if registration.leader == self.node && !is_known {
             return;
         }
@@ -373,7 +375,7 @@ impl Partitions {
     fn resolve_config(&self, config: &NodeConfig, image: &MetadataImage, topic: &str) -> TopicAndLogConfig {
         let (of_topic, log) = resolve_config(config, image, topic);
         if of_topic.key_schema_validation || of_topic.value_schema_validation {
-            self.may_validate_schemas.store(true, Ordering::Relaxed);
+            self.may_need_schema_validation.store(true, Ordering::Relaxed);
         }
         self.may_have_compacted_topics.fetch_or(of_topic.is_compacted, Ordering::Relaxed);
         (Arc::new(of_topic), Arc::new(LogConfig { disabled_checks: self.disabled_checks.logs, ..log }))

@@ -10,27 +10,30 @@
 //! If a partition has a `-future` directory but no regular one, its current log must be in a missing log directory.
 //! Such a partition is re-created only if it can replicate its data from another node.
 
-use super::Partitions;
-use super::partition::{Checkpoints, LogDirMoveError, MAX_LOCKED_COPY_BYTES, Partition, append_chunk};
+use super::PartitionRegistry;
+use super::partition::{CheckpointOffsets, LogDirMoveError, MAX_BYTES_COPIED_UNDER_LOCK, Partition, append_chunk};
 use crate::ReplicaManager;
 use crate::flush::write_offset_checkpoint;
 use log_dirs::LogDirHandle;
 use node_context::{broker_config, quota_window};
 use parking_lot::Mutex;
-use partition_log::{Deletion, DiskError, Log, LogError, LogOptions, Owner, checkpoint_name, read_dir_owner};
+use partition_log::{
+    DelayedDeletion, DiskError, Log, LogError, LogOptions, PartitionDirOwner, checkpoint_name, read_dir_owner,
+};
 use quota::Rate;
 use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
-use types::{Monotonic, Offset, TopicPartition, Uuid};
+use types::{MonotonicTime, Offset, TopicPartition, Uuid};
 
 /// The number of bytes copied per step.
 const CHUNK_BYTES: usize = 1 << 20;
 /// The poll interval of a future log that has caught up.
 const POLL_INTERVAL_MS: i64 = 20;
-/// The assignment is resent to the controller if the metadata does not reflect it within this time.
+/// How long (ms) to wait for a new log directory assignment to appear in the metadata before resending it to the
+/// controller.
 const ASSIGNMENT_RETRY_MS: i64 = 5_000;
 /// The prefix of the quota window configs used to measure the combined rate of all moves.
 const WINDOW_PREFIX: &str = "alter.log.dirs.replication.";
@@ -61,8 +64,8 @@ struct LogDirMove {
     end: Offset,
     bytes: u64,
     /// When the new assignment was last sent to the controller.
-    assignment_sent_at: Option<Monotonic>,
-    paused_until: Monotonic,
+    assignment_sent_at: Option<MonotonicTime>,
+    paused_until: MonotonicTime,
 }
 
 /// A future log as reported by DescribeLogDirs.
@@ -78,13 +81,13 @@ pub struct FutureLogInfo {
 pub(super) struct LogDirMoves {
     pending: Mutex<BTreeMap<PartitionKey, LogDirMove>>,
     /// The move that ran last. Moves are served round-robin.
-    last_served: Mutex<PartitionKey>,
+    last_stepped_partition: Mutex<PartitionKey>,
     /// The recent combined copy rate of all moves.
     copy_rate: Mutex<Rate>,
     leftover_future_logs: Mutex<Vec<LeftoverFutureLog>>,
     /// The partitions that are being moved, each with its destination log directory and checkpoint offsets. The
     /// destination's checkpoint files must list a partition before its move completes.
-    pub(super) incoming_partitions: Mutex<BTreeMap<TopicPartition, (usize, Checkpoints)>>,
+    pub(super) incoming_partitions: Mutex<BTreeMap<TopicPartition, (usize, CheckpointOffsets)>>,
     preferred: Mutex<BTreeMap<TopicPartition, usize>>,
 }
 
@@ -99,7 +102,7 @@ impl LogDirMoves {
     }
 
     /// Returns whether the moves together exceed the current `replica.alter.log.dirs.io.max.bytes.per.second`.
-    fn is_throttled(&self, manager: &ReplicaManager, now: Monotonic) -> bool {
+    fn is_throttled(&self, manager: &ReplicaManager, now: MonotonicTime) -> bool {
         if self.pending.lock().is_empty() {
             return false;
         }
@@ -117,8 +120,11 @@ impl LogDirMoves {
     }
 
     /// Returns the next move that is due, and takes its future log.
-    fn take_next_due_move(&self, now: Monotonic) -> Option<(PartitionKey, usize, Option<Log>, Option<Monotonic>)> {
-        let (mut pending, mut last) = (self.pending.lock(), self.last_served.lock());
+    fn take_next_due_move(
+        &self,
+        now: MonotonicTime,
+    ) -> Option<(PartitionKey, usize, Option<Log>, Option<MonotonicTime>)> {
+        let (mut pending, mut last) = (self.pending.lock(), self.last_stepped_partition.lock());
         let is_due = |(_, one): &(&PartitionKey, &LogDirMove)| one.paused_until <= now;
         let after = pending.range((Bound::Excluded(*last), Bound::Unbounded)).find(is_due);
         let key = after.or_else(|| pending.iter().find(is_due)).map(|(key, _)| *key)?;
@@ -139,17 +145,17 @@ impl LogDirMoves {
     }
 }
 
-impl Partitions {
+impl PartitionRegistry {
     /// Starts moving a partition to another log directory, replacing any previous move.
     pub fn request_move(&self, key: PartitionKey, partition: &Partition, target_dir: usize) {
-        let mut pending = self.moves.pending.lock();
+        let mut pending = self.log_dir_moves.pending.lock();
         if pending.get(&key).is_some_and(|known| known.target_dir == target_dir) {
             return;
         }
         let before = if partition.log_dir_index() == target_dir {
             pending.remove(&key)
         } else {
-            let (tp, end, paused_until) = (partition.tp.clone(), Offset::ZERO, Monotonic(0));
+            let (tp, end, paused_until) = (partition.tp.clone(), Offset::ZERO, MonotonicTime(0));
             pending.insert(
                 key,
                 LogDirMove { tp, target_dir, future_log: None, end, bytes: 0, assignment_sent_at: None, paused_until },
@@ -157,7 +163,7 @@ impl Partitions {
         };
         drop(pending);
         if before.as_ref().is_some_and(|before| before.assignment_sent_at.is_some()) {
-            self.reassign_current_dir(key, partition);
+            self.report_current_dir(key, partition);
         }
         if let Some(copy) = before.and_then(|before| before.future_log) {
             discard_future_log(copy);
@@ -167,14 +173,14 @@ impl Partitions {
     /// After an abandoned move, tells the controller that the replica is still in its current log directory. The
     /// metadata may already name the destination directory, and the replica would then be treated as lost if the
     /// destination failed.
-    fn reassign_current_dir(&self, key: PartitionKey, partition: &Partition) {
+    fn report_current_dir(&self, key: PartitionKey, partition: &Partition) {
         let Some(directory) = self.dirs[partition.log_dir_index()].dir.meta().directory_id else { return };
         self.assignments.add(key, directory);
     }
 
     /// Records the log directory in which to create a partition once it is assigned to this node.
     pub fn set_preferred_dir(&self, tp: TopicPartition, dir: usize) {
-        let mut preferred = self.moves.preferred.lock();
+        let mut preferred = self.log_dir_moves.preferred.lock();
         if preferred.len() < PREFERRED_MAX {
             preferred.insert(tp, dir);
         }
@@ -190,15 +196,15 @@ impl Partitions {
             left.tp == *tp
                 && !matches!(
                     read_dir_owner(disk.as_ref(), &left.path, id),
-                    Ok(Owner::OtherTopic(_) | Owner::Unassigned)
+                    Ok(PartitionDirOwner::OtherTopic(_) | PartitionDirOwner::Unassigned)
                 )
         };
-        self.moves.leftover_future_logs.lock().iter().any(is_its)
+        self.log_dir_moves.leftover_future_logs.lock().iter().any(is_its)
     }
 
     /// Returns the future logs in a log directory.
     pub fn future_logs_in(&self, dir: usize) -> Vec<FutureLogInfo> {
-        let pending = self.moves.pending.lock();
+        let pending = self.log_dir_moves.pending.lock();
         let incoming = pending.iter().filter(|(_, one)| one.target_dir == dir);
         let futures = incoming.map(|((id, index), one)| {
             let log_end = self.get(*id, *index).map_or(one.end, |partition| partition.log_end());
@@ -212,17 +218,17 @@ impl Partitions {
     pub fn run_move_step(&self, manager: &ReplicaManager) -> bool {
         self.restart_interrupted_moves(manager);
         let now = manager.context.clock.monotonic();
-        if self.moves.is_throttled(manager, now) {
+        if self.log_dir_moves.is_throttled(manager, now) {
             return false;
         }
-        let Some((key, target_dir, copy, assignment_sent_at)) = self.moves.take_next_due_move(now) else {
+        let Some((key, target_dir, copy, assignment_sent_at)) = self.log_dir_moves.take_next_due_move(now) else {
             return false;
         };
         let partition = self.get(key.0, key.1);
         let Some(partition) = partition.as_ref().filter(|_| !self.dirs[target_dir].is_offline()).map(Arc::clone) else {
-            self.moves.remove_move(key, target_dir);
+            self.log_dir_moves.remove_move(key, target_dir);
             copy.into_iter().for_each(discard_future_log);
-            partition.iter().for_each(|partition| self.reassign_current_dir(key, partition));
+            partition.iter().for_each(|partition| self.report_current_dir(key, partition));
             return true;
         };
         let from = partition.log_dir_index();
@@ -230,14 +236,14 @@ impl Partitions {
             // The source log directory has failed, so abandon the move but keep the future log's directory. If the node
             // restarts without the failed log directory, the future log shows that the partition had data, and prevents
             // it from being re-created empty.
-            self.moves.remove_move(key, target_dir);
-            self.reassign_current_dir(key, &partition);
+            self.log_dir_moves.remove_move(key, target_dir);
+            self.report_current_dir(key, &partition);
             return true;
         }
         let step = LogDirMoveStep { manager, partitions: self, partition, key, target_dir, assignment_sent_at };
         match step.run(copy) {
             Ok(Some((copy, pause, assignment_sent_at))) => {
-                let mut pending = self.moves.pending.lock();
+                let mut pending = self.log_dir_moves.pending.lock();
                 match pending.get_mut(&key).filter(|one| one.target_dir == target_dir) {
                     Some(one) => {
                         (one.end, one.bytes, one.assignment_sent_at) =
@@ -248,13 +254,13 @@ impl Partitions {
                     None => discard_future_log(copy),
                 }
             }
-            Ok(None) if self.moves.remove_move(key, target_dir) => {}
-            // The move was canceled, but had already completed. Move the partition back to its original log directory.
+            Ok(None) if self.log_dir_moves.remove_move(key, target_dir) => {}
+            // The move completed after it had been canceled. Move the partition back to its original log directory.
             Ok(None) => self.request_move(key, &step.partition, from),
             Err(error) => {
                 let partition = &step.partition.tp;
                 tracing::error!(%partition, %error, "failed to copy the replica; it stays in its current log dir");
-                self.moves.remove_move(key, target_dir);
+                self.log_dir_moves.remove_move(key, target_dir);
                 if let LogError::Disk(error) = &error {
                     self.dirs[target_dir].report_failure(error);
                 }
@@ -266,7 +272,7 @@ impl Partitions {
     /// Restarts the moves that a shutdown or crash interrupted. Each move copies the log again from the beginning,
     /// because its old future log may have missed a truncation.
     fn restart_interrupted_moves(&self, manager: &ReplicaManager) {
-        if self.moves.leftover_future_logs.lock().is_empty() {
+        if self.log_dir_moves.leftover_future_logs.lock().is_empty() {
             return;
         }
         let image = manager.context.image();
@@ -275,11 +281,12 @@ impl Partitions {
             Some((id, self.get(id, left.tp.partition.0)?))
         };
         let restarted: Vec<LeftoverFutureLog> =
-            self.moves.leftover_future_logs.lock().extract_if(.., |left| hosted(left).is_some()).collect();
+            self.log_dir_moves.leftover_future_logs.lock().extract_if(.., |left| hosted(left).is_some()).collect();
         for left in restarted {
             let Some((id, partition)) = hosted(&left) else { continue };
             let handle = &self.dirs[left.dir];
-            let is_its = matches!(read_dir_owner(handle.dir.disk().as_ref(), &left.path, id), Ok(Owner::Expected));
+            let is_its =
+                matches!(read_dir_owner(handle.dir.disk().as_ref(), &left.path, id), Ok(PartitionDirOwner::Expected));
             if let Err(error) = handle.dir.disk().remove_dir_all(&left.path) {
                 tracing::warn!(path = %left.path.display(), %error, "failed to delete a future replica's log");
             }
@@ -297,23 +304,23 @@ fn discard_future_log(copy: Log) {
     }
 }
 
-/// One step of one move.
+/// A single step of moving a replica to another log directory.
 struct LogDirMoveStep<'a> {
     manager: &'a ReplicaManager,
-    partitions: &'a Partitions,
+    partitions: &'a PartitionRegistry,
     partition: Arc<Partition>,
     key: PartitionKey,
     target_dir: usize,
-    assignment_sent_at: Option<Monotonic>,
+    assignment_sent_at: Option<MonotonicTime>,
 }
 
 /// The state of an unfinished move: the future log, the pause in milliseconds, and when the assignment was sent to the
 /// controller.
-type UnfinishedMove = (Log, i64, Option<Monotonic>);
+type UnfinishedMove = (Log, i64, Option<MonotonicTime>);
 
 impl LogDirMoveStep<'_> {
     fn run(&self, copy: Option<Log>) -> Result<Option<UnfinishedMove>, LogError> {
-        let (wall, now) = (self.manager.context.clock.wall(), self.manager.context.clock.monotonic());
+        let (wall, now) = (self.manager.context.clock.wall_time(), self.manager.context.clock.monotonic());
         let from = copy.as_ref().map(Log::log_end);
         let Ok(chunk) = self.partition.read_for_future_log(from, CHUNK_BYTES) else {
             // The log was truncated or deleted. The next step restarts or ends the move.
@@ -331,10 +338,10 @@ impl LogDirMoveStep<'_> {
                 return Err(DiskError::context("copy to", &dir)(std::io::Error::other(error.message)).into());
             }
             let window = quota_window(&self.manager.context.config, WINDOW_PREFIX);
-            self.partitions.moves.copy_rate.lock().record(now, window, chunk.bytes.len() as f64);
+            self.partitions.log_dir_moves.copy_rate.lock().record(now, window, chunk.bytes.len() as f64);
             // The future log can never fully catch up with a log that is being written. Continue to the final step only
             // when the remaining data is small enough to copy while writes are blocked.
-            if !chunk.is_last || chunk.bytes.len() >= MAX_LOCKED_COPY_BYTES {
+            if !chunk.is_last || chunk.bytes.len() >= MAX_BYTES_COPIED_UNDER_LOCK {
                 return Ok(Some((copy, 0, self.assignment_sent_at)));
             }
         }
@@ -401,18 +408,18 @@ impl LogDirMoveStep<'_> {
         let (_, log_start) = self.partition.future_log_params();
         // Clear any state that an earlier partition with the same name left in the destination log directory, so that
         // it is not applied to this partition.
-        handle.purge_removed(tp)?;
+        handle.purge_stale_checkpoints(tp)?;
         handle.invalidate_wal(tp, self.key.0)?;
         let checkpoints =
-            Checkpoints { recovery_point: copy.recovery_point(), log_start, ..self.partition.checkpoints() };
-        self.partitions.moves.incoming_partitions.lock().insert(tp.clone(), (to, checkpoints));
+            CheckpointOffsets { recovery_point: copy.recovery_point(), log_start, ..self.partition.checkpoints() };
+        self.partitions.log_dir_moves.incoming_partitions.lock().insert(tp.clone(), (to, checkpoints));
         let moved = [checkpoint_name::LOG_START, checkpoint_name::RECOVERY_POINT_CHECKPOINT_FILE]
             .into_iter()
             .try_for_each(|name| write_offset_checkpoint(self.manager, to, name))
             .and_then(|()| copy.write_move_marker())
             .map_err(LogError::from)
             .map(|()| self.swap_logs(copy, log_start));
-        self.partitions.moves.incoming_partitions.lock().remove(tp);
+        self.partitions.log_dir_moves.incoming_partitions.lock().remove(tp);
         let (reason, copy) = match moved? {
             Ok(()) => {
                 // DeleteRecords may have changed the log start offset in the meantime.
@@ -421,10 +428,10 @@ impl LogDirMoveStep<'_> {
             }
             Err(failed) => failed,
         };
-        handle.record_removed(tp);
+        handle.mark_partition_removed(tp);
         match reason {
             LogDirMoveError::NotCaughtUp => Ok(Some((*copy, 0, self.assignment_sent_at))),
-            LogDirMoveError::Obsolete => {
+            LogDirMoveError::StaleFutureLog => {
                 let fresh_log = self.create_future_log(self.partition.log_start_offset())?;
                 discard_future_log(*copy);
                 Ok(Some((fresh_log, POLL_INTERVAL_MS, None)))
@@ -460,12 +467,12 @@ impl LogDirMoveStep<'_> {
             (dir_context, handle),
             copy,
             of_log,
-            self.manager.context.clock.wall(),
+            self.manager.context.clock.wall_time(),
             exchange,
         )?;
-        old.record_removed(tp);
+        old.mark_partition_removed(tp);
         if let Some(path) = retired {
-            old.deletions.add(Deletion::for_dir(path, files, delay_ms));
+            old.deletions.add(DelayedDeletion::for_dir(path, files, delay_ms));
             if let Err(error) =
                 partition_log::remove_move_marker(handle.dir.disk().as_ref(), &handle.dir.partition_dir(tp).path())
             {
@@ -494,13 +501,13 @@ pub const IDLE_SLEEP: Duration = Duration::from_millis(100);
 mod tests {
     use super::LogDirMove;
     use super::LogDirMoves;
-    use types::{Monotonic, Offset, TopicPartition, Uuid};
+    use types::{MonotonicTime, Offset, TopicPartition, Uuid};
 
     #[test]
-    fn ending_log_dir_move_keeps_newer_move_to_other_directory() {
+    fn finishing_old_log_dir_move_does_not_cancel_newer_move() {
         let (moves, key) = (LogDirMoves::default(), (Uuid(1), 0));
         let target_dir = |target_dir: usize| {
-            let (tp, paused_until) = (TopicPartition::new("t", 0), Monotonic(0));
+            let (tp, paused_until) = (TopicPartition::new("t", 0), MonotonicTime(0));
             LogDirMove {
                 tp,
                 target_dir,
@@ -512,10 +519,10 @@ mod tests {
             }
         };
         moves.pending.lock().insert(key, target_dir(1));
-        assert!(moves.remove_move(key, 1) && moves.take_next_due_move(Monotonic(0)).is_none());
+        assert!(moves.remove_move(key, 1) && moves.take_next_due_move(MonotonicTime(0)).is_none());
         moves.pending.lock().insert(key, target_dir(2));
         assert!(moves.remove_move(key, 1));
-        assert_eq!(moves.take_next_due_move(Monotonic(0)).map(|(_, target_dir, ..)| target_dir), Some(2));
+        assert_eq!(moves.take_next_due_move(MonotonicTime(0)).map(|(_, target_dir, ..)| target_dir), Some(2));
         moves.pending.lock().clear();
         assert!(!moves.remove_move(key, 1), "ending a canceled move should return false");
     }

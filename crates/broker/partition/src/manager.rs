@@ -1,14 +1,14 @@
 //! Finds the partitions of this node, and reports on its log directories.
 
 use crate::ReplicaManager;
-use crate::partition::{Partition, Signal};
+use crate::partition::{Partition, WakeupSignal};
 use log_dirs::LogDirHandle;
 use network::TimerPool;
 use node_context::broker_config;
 use protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use types::{ApiError, ErrorCode, Monotonic, Uuid};
+use types::{ApiError, ErrorCode, MonotonicTime, Uuid};
 
 impl ReplicaManager {
     /// Looks up a partition that this node should host, by topic name.
@@ -17,7 +17,7 @@ impl ReplicaManager {
         let found = image.topics().by_name(topic);
         let id = found.filter(|topic| topic.partition(index).is_some()).map(metadata::TopicImage::id);
         let id = id.ok_or_else(|| {
-            let display_name = telemetry::sanitize(topic);
+            let display_name = telemetry::truncate_and_escape(topic);
             ApiError::new(
                 ErrorCode::UnknownTopicOrPartition,
                 format!("partition {display_name}-{index} does not exist"),
@@ -55,7 +55,7 @@ impl ReplicaManager {
     }
 
     /// Waits for `signal` until `deadline`. Returns false on timeout.
-    pub async fn wait_for_signal(&self, timers: &TimerPool, signal: &Signal, deadline: Monotonic) -> bool {
+    pub async fn wait_for_signal(&self, timers: &TimerPool, signal: &WakeupSignal, deadline: MonotonicTime) -> bool {
         let left = deadline.since(self.context.clock.monotonic());
         if left.is_zero() {
             return false;

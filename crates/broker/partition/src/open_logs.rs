@@ -2,7 +2,7 @@
 //! New logs are created in groups on the metadata publisher thread, which syncs once per group. This keeps their syncs
 //! out of other topics' commits, and limits how much the file system has to write back at once.
 
-use super::Partitions;
+use super::PartitionRegistry;
 use super::partition::Partition;
 use super::placement::{OfflineLogDirId, log_missing_dirs};
 use crate::placement::UnopenedPartition;
@@ -13,9 +13,11 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use types::{Offset, TopicPartition};
 
-/// The number of partitions that are opened as one group before any of them is served, so that new partitions share
-/// their syncs. A larger group would use more memory (a few hundred bytes per partition) and cause more file system
-/// writeback that other writers must wait for.
+/// The number of partitions that are opened together, so that new partitions can share their syncs. None of them is
+/// served until the whole group is open.
+///
+/// A larger group would use more memory (a few hundred bytes per partition), and would make other writers wait for more
+/// file system writeback.
 const OPEN_BATCH_SIZE: usize = 512;
 
 /// A partition's log, before it is served.
@@ -42,18 +44,18 @@ impl NewPartitionsInDir {
     /// Checks that the log directory exists, once for the whole group.
     fn check_dir(handle: &LogDirHandle) -> NewPartitionsInDir {
         let missing_dir_error =
-            if handle.is_offline() { None } else { handle.fail_on_disk_error(handle.dir.check_exists()).err() };
+            if handle.is_offline() { None } else { handle.mark_offline_on_disk_error(handle.dir.check_exists()).err() };
         NewPartitionsInDir { missing_dir_error, temp_id_files: Vec::new(), names: Vec::new() }
     }
 }
 
-impl Partitions {
+impl PartitionRegistry {
     /// Opens or creates the partitions' logs and serves those that succeed.
     pub(super) fn open_all(&self, missing: Vec<UnopenedPartition<'_>>) {
         if missing.is_empty() {
             return;
         }
-        let mut counts = self.partition_counts();
+        let mut counts = self.partition_counts_by_dir();
         let mut missing = missing.into_iter().peekable();
         while missing.peek().is_some() {
             self.open_batch(missing.by_ref().take(OPEN_BATCH_SIZE), &mut counts);
@@ -97,7 +99,7 @@ impl Partitions {
             let named = match is_new {
                 false => return true,
                 true if written[*dir] => {
-                    self.dirs[*dir].fail_on_disk_error(log.name_topic_id().and_then(|()| log.prepare_sync()))
+                    self.dirs[*dir].mark_offline_on_disk_error(log.name_topic_id().and_then(|()| log.prepare_sync()))
                 }
                 // The failure was logged once for the whole directory.
                 true => return false,
@@ -111,7 +113,7 @@ impl Partitions {
             // Sync on this thread instead of in the log directory's group commit, so that commits of other partitions
             // do not wait for this sync.
             partition_log::commit_pending_syncs(handle.dir.disk().as_ref(), handle.dir.path(), None, &new.names)?;
-            handle.wal.wait_for_commit_and_check()
+            handle.wal.await_commit_and_check_failure()
         });
         self.run_creation_step(opened, |_, log| !log.is_new || named[log.dir]);
     }
@@ -123,12 +125,12 @@ impl Partitions {
         mut step: impl FnMut(&UnopenedPartition<'_>, &mut OpenedLog) -> bool,
     ) {
         for (missing, log) in opened.extract_if(.., |(missing, log)| !step(missing, log)) {
-            self.pin_partially_created(&missing, log.dir);
+            self.pin_to_attempted_dir(&missing, log.dir);
         }
     }
 
-    /// Runs `sync` in every log directory that has new partitions and returns where it succeeded. A failure takes the
-    /// directory offline.
+    /// Runs `sync` in every log directory that has new partitions. Returns one success flag per log directory. A
+    /// failure takes the directory offline.
     fn sync_each_dir(
         &self,
         dirs: &[NewPartitionsInDir],
@@ -169,8 +171,9 @@ impl Partitions {
                 match self.choose_dir(missing, counts) {
                     Ok(at) => {
                         dirs[at].missing_dir_error.clone().map_or(Ok(()), Err)?;
-                        let created = self.dirs[at].fail_on_disk_error(self.create_log(tp, at, Arc::clone(config)));
-                        (at, created.inspect_err(|_| self.pin_partially_created(missing, at))?, true)
+                        let created =
+                            self.dirs[at].mark_offline_on_disk_error(self.create_log(tp, at, Arc::clone(config)));
+                        (at, created.inspect_err(|_| self.pin_to_attempted_dir(missing, at))?, true)
                     }
                     Err(offline_dir) => return Ok(Err(offline_dir)),
                 }
@@ -178,8 +181,8 @@ impl Partitions {
         };
         counts[at] += 1;
         if is_new {
-            let temp_path = self.dirs[at].fail_on_disk_error(log.write_topic_id_temp(id));
-            dirs[at].temp_id_files.push(temp_path.inspect_err(|_| self.pin_partially_created(missing, at))?);
+            let temp_path = self.dirs[at].mark_offline_on_disk_error(log.write_topic_id_temp_file(id));
+            dirs[at].temp_id_files.push(temp_path.inspect_err(|_| self.pin_to_attempted_dir(missing, at))?);
         }
         log.release_files();
         let high_watermark = found.map_or(Offset::ZERO, |found| found.high_watermark);
@@ -187,7 +190,7 @@ impl Partitions {
     }
 
     /// Returns the number of partitions in each log directory.
-    fn partition_counts(&self) -> Vec<usize> {
+    fn partition_counts_by_dir(&self) -> Vec<usize> {
         self.by_id.read().values().fold(vec![0; self.dirs.len()], |mut counts, partition| {
             counts[partition.log_dir_index()] += 1;
             counts
@@ -200,7 +203,7 @@ impl Partitions {
         if handle.dir.has_partition_dir(tp)? {
             self.mark_stray(tp, dir, "belongs to a different topic with the same name")?;
         }
-        handle.purge_removed(tp)?;
+        handle.purge_stale_checkpoints(tp)?;
         let partition_dir = handle.dir.partition_dir(tp);
         let [recovery_point, log_start, first_dirty_offset] = [Offset::ZERO; 3];
         let options = LogOptions {
@@ -214,7 +217,7 @@ impl Partitions {
         Log::create(Arc::clone(handle.dir.disk()), options)
     }
 
-    /// Brings a partition whose log is open online.
+    /// Brings a partition online after its log has been opened.
     fn bring_online(&self, missing: UnopenedPartition<'_>, opened: OpenedLog) {
         let OpenedLog { dir: at, mut log, is_new, high_watermark } = opened;
         self.report_dir_assignment(&missing, at);
@@ -228,7 +231,7 @@ impl Partitions {
             .with_disabled_checks(self.disabled_checks.replicas);
         let dir_context = Arc::clone(&self.dir_contexts[at]);
         let index = tp.partition.0;
-        let traffic = Arc::clone(self.traffic_by_topic.lock().entry(id).or_default());
+        let traffic = Arc::clone(self.traffic_stats_by_topic.lock().entry(id).or_default());
         let partition = Arc::new(Partition::new(tp, dir_context, log, replica, topic, traffic));
         // Block the partition until its remote segments are known. This is needed even for a log created before this
         // startup, because the node may have crashed before it learned which segments are in tiered storage.

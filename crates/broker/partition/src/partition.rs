@@ -21,19 +21,19 @@ use metadata::MetadataImage;
 use parking_lot::{Mutex, MutexGuard};
 use partition_log::{DiskError, Log, LogConfig, PendingLogFlush, PendingLogSync, ReleasedFiles};
 use protocol::messages::describe_producers_response::ProducerState;
-use replication::{CommitBatchingPolicy, Follower, IsrProposal, LeaderAndIsr, Replica};
+use replication::{CommitBatchingPolicy, FollowerIdentity, IsrProposal, LeaderAndIsr, Replica};
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Weak};
 use telemetry::{ReplicaMetrics, TopicTraffic};
-use types::{ApiError, AwaitedOffset, ErrorCode, LeaderEpoch, Monotonic, NodeId, Offset, TopicPartition};
+use types::{ApiError, AwaitedOffset, ErrorCode, LeaderEpoch, MonotonicTime, NodeId, Offset, TopicPartition};
 
 pub use append::{AppendOutcome, end_batch};
 pub use follower::FetchPosition;
-pub use future_log::{LogDirMoveError, MAX_LOCKED_COPY_BYTES, append_chunk};
+pub use future_log::{LogDirMoveError, MAX_BYTES_COPIED_UNDER_LOCK, append_chunk};
 pub use read::PartitionView;
 pub use read::{FoundOffset, ReadOutcome, ReadRequest};
 pub use replication::Isolation;
-pub use waiters::{CommitGroup, Signal};
+pub use waiters::{CommitGroup, WakeupSignal};
 
 #[cfg(debug_assertions)]
 thread_local! {
@@ -48,7 +48,7 @@ pub struct Partition {
     /// The partition's log directory. Changes together with the log, under the state lock.
     dir_context: ArcSwap<LogDirContext>,
     /// The topic's produce and fetch counters on this node.
-    pub traffic: Arc<TopicTraffic>,
+    pub topic_traffic_stats: Arc<TopicTraffic>,
     /// The topic's config, readable without the lock.
     config: ArcSwap<TopicConfig>,
     /// Whether the cleaner has found corruption in the log.
@@ -82,7 +82,7 @@ impl LogDirContext {
 
 /// A partition's entry in each checkpoint file of its log directory.
 #[derive(Clone, Copy, Debug)]
-pub struct Checkpoints {
+pub struct CheckpointOffsets {
     /// The offset below which the log is known to be on disk.
     pub recovery_point: Offset,
     /// The offset below which records are committed.
@@ -90,7 +90,7 @@ pub struct Checkpoints {
     /// The log start offset.
     pub log_start: Offset,
     /// The offset up to which the log has been compacted.
-    pub compacted_to: Offset,
+    pub cleaner_offset: Offset,
 }
 
 /// Receives a partition's high watermark updates. Called with no lock held.
@@ -118,10 +118,10 @@ pub enum PartitionEvent {
     RecordsVisible,
     /// Records were appended. Followers replicate them before they are visible.
     Appended,
-    /// The partition changed while it was marked as idle in the fetch session of the follower with this node ID.
+    /// The partition changed while it was marked as idle in a follower's fetch session. Holds the follower's node ID.
     ChangedWhileIdle(NodeId),
     /// More of the log is on disk.
-    Durable,
+    DurableOffsetAdvanced,
     /// A follower's log start offset advanced.
     Deleted,
 }
@@ -129,27 +129,27 @@ pub enum PartitionEvent {
 struct LockedPartitionState {
     log: Log,
     replica: Replica,
-    /// The offset up to which a future log has copied this log. `None` if there is no future log, or the log was
-    /// truncated below that offset. Boxed because few partitions have one.
+    /// The offset up to which this log has been copied to its future log. `None` if there is no future log, or if this
+    /// log was truncated below that offset. Boxed because few partitions have a future log.
     future_log_end: Option<Box<Offset>>,
     /// The log start offset requested by DeleteRecords.
     requested_log_start: Offset,
     /// Whether the log's remote segments in tiered storage are known.
-    is_remote_state_known: bool,
+    are_remote_segments_known: bool,
     /// Whether this leader has found offsets for which the remote log metadata has no segment. Used to log that error
     /// only once.
     has_remote_gap: bool,
-    /// Whether this empty log is waiting to learn which records are in tiered storage, because it may have to start
-    /// after them.
+    /// Whether this log is empty and writes are blocked until its remote segments are known. If there are any, the log
+    /// must start after the last remote offset.
     awaits_remote_state: bool,
     commit_queue_status: CommitQueueStatus,
     deleted: bool,
     /// Requests that wait for records to be committed.
-    commit_waiters: Vec<(AwaitedOffset, Arc<Signal>)>,
+    commit_waiters: Vec<(AwaitedOffset, Arc<WakeupSignal>)>,
     /// The commit batching state. Created once several requests have waited concurrently.
     commit_batching: Option<Box<CommitBatchingPolicy>>,
     /// The waiters for each kind of event.
-    event_waiters: Vec<(Arc<Signal>, PartitionEvent)>,
+    event_waiters: Vec<(Arc<WakeupSignal>, PartitionEvent)>,
     /// The coordinator shard that writes to this partition, if any.
     listener: Option<Weak<dyn HighWatermarkListener>>,
 }
@@ -164,11 +164,12 @@ impl LockedPartitionState {
         Ok(())
     }
 
-    /// Raises the partition's commit queue status to `status`, and returns the status with which the caller must
-    /// enqueue the partition with the committer.
-    /// Returns `NotQueued` if the caller need not enqueue it: nothing is unsynced, the partition is already queued with
-    /// at least that urgency, or a commit batching delay is in progress.
-    fn raise_commit_status(&mut self, status: CommitQueueStatus) -> CommitQueueStatus {
+    /// Raises the partition's commit queue status to `status`. Returns the status that the caller must use to add the
+    /// partition to the committer's queue.
+    ///
+    /// Returns `NotQueued` if there is no need to add it: all records are synced, the partition is already queued with
+    /// the same or a higher priority, or the commit is being delayed for batching.
+    fn raise_commit_urgency(&mut self, status: CommitQueueStatus) -> CommitQueueStatus {
         if !self.replica.has_unsynced_records() || self.commit_queue_status >= status || self.is_delaying_commit() {
             return CommitQueueStatus::NotQueued;
         }
@@ -177,7 +178,7 @@ impl LockedPartitionState {
     }
 
     /// Removes and returns the waiters for `event`.
-    fn take_waiters(&mut self, event: PartitionEvent) -> Vec<Arc<Signal>> {
+    fn take_waiters(&mut self, event: PartitionEvent) -> Vec<Arc<WakeupSignal>> {
         self.event_waiters
             .extract_if(.., |(_, awaited_event)| *awaited_event == event)
             .map(|(signal, _)| signal)
@@ -186,15 +187,15 @@ impl LockedPartitionState {
 
     /// Removes and returns the followers' signals: those of delayed fetches and of fetch sessions in which the
     /// partition is idle.
-    fn take_follower_waiters(&mut self) -> Vec<Arc<Signal>> {
-        let is_follower = |(_, event): &mut (Arc<Signal>, PartitionEvent)| {
+    fn take_follower_waiters(&mut self) -> Vec<Arc<WakeupSignal>> {
+        let is_follower = |(_, event): &mut (Arc<WakeupSignal>, PartitionEvent)| {
             matches!(event, PartitionEvent::Appended | PartitionEvent::ChangedWhileIdle(_))
         };
         self.event_waiters.extract_if(.., is_follower).map(|(signal, _)| signal).collect()
     }
 
     /// Passes the new high watermark to the log and returns the waiters to wake.
-    fn take_ready_waiters(&mut self) -> Vec<Arc<Signal>> {
+    fn take_ready_waiters(&mut self) -> Vec<Arc<WakeupSignal>> {
         let reached = self.replica.high_watermark();
         self.log.on_high_watermark(reached);
         let mut woken = self.take_waiters(PartitionEvent::RecordsVisible);
@@ -206,8 +207,8 @@ impl LockedPartitionState {
             }
             waits
         });
-        // Wake the commit waiters newest first. A connection waits only on its oldest request, so when that one is
-        // woken, all of its responses are ready and can be sent together.
+        // Wake the commit waiters newest first. A connection waits only for its oldest request, so waking that request
+        // last lets the connection send all of its responses together.
         woken[readers..].reverse();
         woken
     }
@@ -225,8 +226,8 @@ impl LockedPartitionState {
     }
 
     /// Removes and returns all waiters, which must recheck whether their wait can still succeed.
-    fn take_all_waiters(&mut self) -> Vec<Arc<Signal>> {
-        let mut woken: Vec<Arc<Signal>> =
+    fn take_all_waiters(&mut self) -> Vec<Arc<WakeupSignal>> {
+        let mut woken: Vec<Arc<WakeupSignal>> =
             std::mem::take(&mut self.event_waiters).into_iter().map(|(one, _)| one).collect();
         woken.extend(self.commit_waiters.drain(..).map(|(_, signal)| signal));
         woken.iter().for_each(|signal| signal.mark_needs_recheck());
@@ -242,9 +243,9 @@ impl LockedPartitionState {
         // If retention has deleted the records, the log no longer knows their epoch. Assume that it is the epoch in
         // which they were appended.
         let last_epoch = self.log.epochs().epoch_for_offset(Offset(end.0 - 1)).unwrap_or(epoch);
-        if self.replica.leader().1 != epoch && (last_epoch != epoch || end > self.log.log_end()) {
+        if self.replica.leader_and_epoch().1 != epoch && (last_epoch != epoch || end > self.log.log_end()) {
             let reason = format!(
-                "the leader changed after epoch {epoch}, and the new leader lacks the records before offset {end}"
+                "the leader changed after epoch {epoch}, and the records written up to offset {end} are not in the new leader's log"
             );
             return Err(ApiError::new(ErrorCode::NotLeaderOrFollower, reason));
         }
@@ -263,7 +264,7 @@ impl LockedPartitionState {
 /// The waiters and listener to notify of a new high watermark, once no lock is held.
 #[derive(Default)]
 struct HighWatermarkWakeups {
-    waiters: Vec<Arc<Signal>>,
+    waiters: Vec<Arc<WakeupSignal>>,
     listener: Option<(Weak<dyn HighWatermarkListener>, Offset)>,
 }
 
@@ -278,7 +279,7 @@ impl HighWatermarkWakeups {
     }
 }
 
-fn wake_all(signals: Vec<Arc<Signal>>) {
+fn wake_all(signals: Vec<Arc<WakeupSignal>>) {
     signals.iter().for_each(|signal| signal.notify_one());
 }
 
@@ -293,7 +294,7 @@ impl Partition {
         log: Log,
         mut replica: Replica,
         config: Arc<TopicConfig>,
-        traffic: Arc<TopicTraffic>,
+        topic_traffic_stats: Arc<TopicTraffic>,
     ) -> Self {
         replica.reconfigure(config.durability == Durability::Fsync, config.min_insync_replicas);
         let state = LockedPartitionState {
@@ -301,7 +302,7 @@ impl Partition {
             replica,
             future_log_end: None,
             requested_log_start: Offset::ZERO,
-            is_remote_state_known: false,
+            are_remote_segments_known: false,
             has_remote_gap: false,
             awaits_remote_state: false,
             commit_queue_status: CommitQueueStatus::NotQueued,
@@ -315,7 +316,7 @@ impl Partition {
         Self {
             tp,
             dir_context: ArcSwap::new(dir_context),
-            traffic,
+            topic_traffic_stats,
             config: ArcSwap::new(config),
             is_uncleanable,
             state: Mutex::new(state),
@@ -375,14 +376,19 @@ impl Partition {
     }
 
     /// Applies the controller's leader and ISR state.
-    pub fn apply_leader_and_isr(self: &Arc<Self>, now: Monotonic, decision: &LeaderAndIsr, metrics: &ReplicaMetrics) {
+    pub fn apply_leader_and_isr(
+        self: &Arc<Self>,
+        now: MonotonicTime,
+        decision: &LeaderAndIsr,
+        metrics: &ReplicaMetrics,
+    ) {
         let mut state = self.lock();
         let (known, before, in_sync) =
-            (state.replica.leader(), state.replica.high_watermark(), state.replica.isr_size());
+            (state.replica.leader_and_epoch(), state.replica.high_watermark(), state.replica.isr_size());
         if !state.replica.apply_leader_and_isr(now, decision) {
             return;
         }
-        let is_elected = state.replica.is_leader() && state.replica.leader() != known;
+        let is_elected = state.replica.is_leader() && state.replica.leader_and_epoch() != known;
         if state.replica.is_leader() {
             let now_in_sync = state.replica.isr_size();
             metrics.leader_elections.add(u64::from(is_elected));
@@ -394,7 +400,7 @@ impl Partition {
         let mut moved = state.high_watermark_wakeups(before);
         moved.waiters.extend(state.take_waiters(PartitionEvent::Deleted));
         moved.waiters.extend(state.take_follower_waiters());
-        if state.replica.leader() != known {
+        if state.replica.leader_and_epoch() != known {
             // Only the leader records where an epoch starts; a follower learns it from the batches.
             if state.replica.is_leader() {
                 state.log.start_epoch(decision.leader_epoch);
@@ -406,7 +412,7 @@ impl Partition {
         // A newly elected leader must request the commit of the last records that it replicated, because its replica
         // fetcher no longer does so.
         let enqueue = if is_elected {
-            state.raise_commit_status(CommitQueueStatus::Immediate)
+            state.raise_commit_urgency(CommitQueueStatus::Immediate)
         } else {
             CommitQueueStatus::NotQueued
         };
@@ -441,8 +447,8 @@ impl Partition {
     }
 
     /// Returns the ISR change to propose, if this node is the leader and one is due.
-    pub fn isr_proposal(&self, now: Monotonic, lag_max_ms: i64, image: &MetadataImage) -> Option<IsrProposal> {
-        let serves = |follower: Follower| image.is_isr_eligible(follower.node, follower.broker_epoch);
+    pub fn isr_proposal(&self, now: MonotonicTime, lag_max_ms: i64, image: &MetadataImage) -> Option<IsrProposal> {
+        let serves = |follower: FollowerIdentity| image.is_isr_eligible(follower.node, follower.broker_epoch);
         let mut state = self.lock();
         let log_start = state.log.log_start();
         state.replica.on_log_start(log_start);
@@ -480,7 +486,7 @@ impl Partition {
         self.config.store(config);
         state.log.reconfigure(log);
         let woken = if moved { state.take_ready_waiters() } else { Vec::new() };
-        let enqueue = state.raise_commit_status(CommitQueueStatus::Immediate);
+        let enqueue = state.raise_commit_urgency(CommitQueueStatus::Immediate);
         drop(state);
         self.enqueue_commit(enqueue);
         wake_all(woken);
@@ -513,7 +519,7 @@ impl Partition {
 
     /// Returns the leader and its epoch, for clients that contacted the wrong node (KIP-951).
     pub fn leader_and_epoch(&self) -> (NodeId, LeaderEpoch) {
-        self.lock().replica.leader()
+        self.lock().replica.leader_and_epoch()
     }
 
     /// Returns the first offset that can be read.
@@ -528,13 +534,13 @@ impl Partition {
 
     /// Returns the partition's entry for each checkpoint file. The log start offset is the requested one, which takes
     /// effect once it is checkpointed.
-    pub fn checkpoints(&self) -> Checkpoints {
+    pub fn checkpoints(&self) -> CheckpointOffsets {
         let state = self.lock();
-        Checkpoints {
+        CheckpointOffsets {
             recovery_point: state.log.recovery_point(),
             high_watermark: state.replica.high_watermark(),
             log_start: state.log.log_start().max(state.requested_log_start),
-            compacted_to: state.log.cleaner_offset(),
+            cleaner_offset: state.log.cleaner_offset(),
         }
     }
 
@@ -554,8 +560,8 @@ impl Partition {
         if closes { state.log.start_close() } else { state.log.start_flush() }
     }
 
-    /// Runs the flush step that follows syncing the files of `ticket`.
-    pub(crate) fn after_files_synced(&self, ticket: &PendingLogFlush) -> Result<(), DiskError> {
+    /// Renames the flushed files of `ticket`. Call this after those files have been synced.
+    pub(crate) fn rename_flushed_files(&self, ticket: &PendingLogFlush) -> Result<(), DiskError> {
         let mut state = self.lock();
         if state.deleted { Ok(()) } else { state.log.rename_flushed_files(ticket) }
     }
@@ -594,7 +600,8 @@ pub(crate) fn log_config(config: &TopicConfig, producer_id_expiration_ms: i64) -
         },
         segment_index_bytes: config.segment_index_bytes,
         index_interval_bytes: config.index_interval_bytes,
-        // The leader enforces a tiered topic's remote retention: see `tiering`.
+        // Use the local retention for a tiered topic. Its remote retention is enforced separately, by the leader's
+        // tiering tasks.
         retention_ms: config.remote_log.map_or(config.retention_ms, |tiering| tiering.local_retention_ms),
         retention_bytes: config.remote_log.map_or(config.retention_bytes, |tiering| tiering.local_retention_bytes),
         tiered: config.remote_log.is_some(),
@@ -633,7 +640,7 @@ impl GroupCommitMember for Partition {
         let waited = state.commit_waiters.len();
         let mut moved = state.high_watermark_wakeups(before);
         self.start_commit_delay(&mut state, waited);
-        moved.waiters.extend(state.take_waiters(PartitionEvent::Durable));
+        moved.waiters.extend(state.take_waiters(PartitionEvent::DurableOffsetAdvanced));
         drop(state);
         moved.notify();
         ticket.evict_from_cache();
@@ -645,7 +652,7 @@ impl GroupCommitMember for Partition {
         }
     }
 
-    fn on_timer(self: Arc<Self>, at: Monotonic) {
+    fn on_timer(self: Arc<Self>, at: MonotonicTime) {
         self.expire_commit_delay(at);
     }
 }

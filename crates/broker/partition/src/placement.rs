@@ -1,26 +1,31 @@
 //! Replica placement on this node. This module decides which log directory gets a new partition, which of several
 //! directories with the same name belongs to a partition, and which partitions are in a missing log directory.
+//!
 //! If the metadata assigns a partition to a log directory (KIP-858), the partition is opened or created only in that
-//! directory. Re-creating it elsewhere would silently lose acknowledged records. When this node's controller creates a
-//! partition, its first metadata record already names a log directory ([`LogDirAssigner`]). If startup does not find
-//! such a partition, it is therefore either in that directory or was never created. It is opened or created when the
-//! directory is available again, even after several restarts.
+//! directory. Re-creating it elsewhere would silently lose acknowledged records.
+//!
+//! When this node's controller creates a partition, the partition's first metadata record already names a log directory
+//! ([`LogDirAssigner`]). If such a partition is not found at startup, it is either in the named directory or was never
+//! created. It is opened or created when that directory is available again, even after several restarts.
+//!
 //! A partition can lack an assigned log directory only if another controller created it. For example, Kafka's
-//! controller assigns none until the broker reports where it placed the partition. Startup creates such a partition
-//! only if all log directories of the node's last registration are present. If one is missing, it may contain the
-//! partition, so the partition is marked LOST. The mark is also stored in the metadata, because the next startup will
-//! not know which directories existed.
-//! A lost partition is opened wherever it is found, but is never re-created. Kafka re-creates it whenever no configured
-//! directory is offline, even if the directory that contains it was removed from `log.dirs`.
+//! controller assigns none until the broker reports where it placed the partition. Such a partition is created at
+//! startup only if all log directories from the node's last registration are present. A missing directory might contain
+//! the partition, so in that case the partition is marked LOST. The mark is also stored in the metadata, because the
+//! next startup will not know which directories existed.
+//!
+//! A lost partition is opened wherever it is found, but is never re-created. In contrast, Kafka re-creates it whenever
+//! no configured directory is offline, even if the directory that contains it was removed from `log.dirs`.
+//!
 //! There is one exception, which allows a disk to be replaced. If the partition no longer depends on this replica's
-//! data, the replica is re-created and replicates from its leader ([`Partitions::can_recreate_replica`]).
+//! data, the replica is re-created and replicates from its leader ([`PartitionRegistry::can_recreate_replica`]).
 
-use super::{FoundPartitionDir, LeftoverFutureLog, Partitions};
+use super::{FoundPartitionDir, LeftoverFutureLog, PartitionRegistry};
 use crate::TopicAndLogConfig;
 use controller::VersionedRecord;
 use log_dirs::LogDirHandle;
 use metadata::{MetadataImage, PartitionRegistration};
-use partition_log::{Owner, read_dir_owner};
+use partition_log::{PartitionDirOwner, read_dir_owner};
 use raft_runtime::LogDirAssigner;
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
@@ -33,7 +38,7 @@ pub struct FoundPartitionDirs {
     pub primary_dirs: BTreeMap<TopicPartition, FoundPartitionDir>,
     /// Further directories for the same partitions, in other log directories.
     pub(crate) duplicates: Vec<(TopicPartition, FoundPartitionDir)>,
-    /// Future logs that were to replace a log in another log directory.
+    /// The future logs left by unfinished moves between log directories.
     pub future_logs: Vec<LeftoverFutureLog>,
 }
 
@@ -51,7 +56,7 @@ impl FoundPartitionDirs {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct OfflineLogDirId(Uuid);
 
-impl Partitions {
+impl PartitionRegistry {
     /// Resolves duplicate partition directories in favor of the one whose topic ID is in the metadata. Call this before
     /// applying the first metadata change.
     pub fn resolve_duplicate_dirs(&self, image: &MetadataImage) {
@@ -78,11 +83,11 @@ impl Partitions {
     fn rank_dir(&self, tp: &TopicPartition, found: &FoundPartitionDir, id: Uuid) -> u8 {
         let dir = &self.dirs[found.dir].dir;
         match read_dir_owner(dir.disk().as_ref(), &dir.partition_dir(tp).path(), id) {
-            Ok(Owner::Expected) => 0,
+            Ok(PartitionDirOwner::Expected) => 0,
             // The error is reported when the log is opened.
             Err(_) => 1,
-            Ok(Owner::Unassigned) => 2,
-            Ok(Owner::OtherTopic(_)) => 3,
+            Ok(PartitionDirOwner::Unassigned) => 2,
+            Ok(PartitionDirOwner::OtherTopic(_)) => 3,
         }
     }
 
@@ -92,9 +97,10 @@ impl Partitions {
 
     /// Returns the log directories that may receive a new partition, each with the number of partitions that the
     /// metadata assigns to it.
-    /// If every directory is cordoned or offline, returns the cordoned ones, or failing that the offline ones. Any
-    /// assignment is better than none, because a partition without a log directory is marked lost as soon as any
-    /// directory goes missing.
+    ///
+    /// If no directory is usable, falls back to the cordoned directories, and then to the offline ones. Any assignment
+    /// is better than none, because a partition without a log directory is marked lost as soon as any directory goes
+    /// missing.
     fn count_assigned(&self, image: &MetadataImage) -> Vec<(Uuid, usize)> {
         let local_broker = image.broker(self.node);
         let dirs = self.dirs.iter().zip(&self.is_data_dir).filter(|(_, is_for_logs)| **is_for_logs);
@@ -128,8 +134,8 @@ impl Partitions {
     pub(super) fn can_recreate_replica(&self, partition: &PartitionRegistration) -> bool {
         let is_counted_on = partition.isr.contains(&self.node) || partition.elr.contains(&self.node);
         let is_spare = (partition.leader != NodeId::NONE && !is_counted_on)
-            || self.disabled_checks.skip_lost_replica_wait.is_active();
-        is_spare && self.is_registered.load(Ordering::Acquire) && !self.dirs.iter().any(LogDirHandle::is_offline)
+            || self.disabled_checks.allow_unsafe_replica_recreate.is_active();
+        is_spare && self.is_broker_registered.load(Ordering::Acquire) && !self.dirs.iter().any(LogDirHandle::is_offline)
     }
 
     /// Chooses the log directory for a partition that has no directory yet.
@@ -140,7 +146,7 @@ impl Partitions {
     ) -> Result<usize, OfflineLogDirId> {
         self.assigned_dir(missing, counts).or_else(|offline_dir| {
             let at = self.least_loaded_dir(counts).filter(|_| self.can_recreate_replica(missing.registration)).ok_or(offline_dir)?;
-            tracing::info!(partition = %missing.tp, "the replica's log dir is gone; replicating it again from the leader");
+            tracing::info!(partition = %missing.tp, "the replica's log directory is missing; re-creating the replica and replicating it from the leader");
             // Send the assignment even if the metadata already names this directory, because an earlier report that the
             // replica is lost may still be on its way to the controller.
             self.dirs[at].dir.meta().directory_id.into_iter().for_each(|id| self.queue_dir_assignment(missing, id));
@@ -157,15 +163,16 @@ impl Partitions {
     /// Returns the log directory named in the metadata, or else the one with the fewest partitions.
     fn assigned_dir(&self, missing: &UnopenedPartition<'_>, counts: &[usize]) -> Result<usize, OfflineLogDirId> {
         let assigned = missing.registration.directory_of(self.node);
-        let preferred = self.moves.take_preferred_dir(&missing.tp).filter(|at| self.is_usable(*at));
+        let preferred = self.log_dir_moves.take_preferred_dir(&missing.tp).filter(|at| self.is_usable(*at));
         match assigned {
             // The partition has a future log, so it was being moved and its current log must exist in a missing log
             // directory.
             _ if self.has_future(&missing.tp, missing.id) => Err(OfflineLogDirId(Uuid::LOST_DIR)),
             Uuid::LOST_DIR => Err(OfflineLogDirId(assigned)),
-            // A log directory from the previous run is missing and may contain the partition. The metadata does not
-            // rule this out, because it either names no directory or may reflect an unfinished or canceled move.
-            id if (id.is_reserved_dir() || may_have_moved(missing.registration))
+            // A log directory from the previous run is missing and may contain the partition. The metadata cannot
+            // exclude that possibility, because it names either no directory or one that may stem from an unfinished or
+            // canceled move.
+            id if (id.is_reserved_dir() || may_have_changed_log_dir(missing.registration))
                 && self.has_missing_dirs.load(Ordering::Relaxed) =>
             {
                 Err(OfflineLogDirId(Uuid::LOST_DIR))
@@ -187,7 +194,7 @@ impl Partitions {
 
     /// Assigns a partition to the log directory in which its creation failed. A partial partition directory may remain
     /// there, and creating a second one in another log directory would prevent the node from starting.
-    pub(super) fn pin_partially_created(&self, missing: &UnopenedPartition<'_>, dir: usize) {
+    pub(super) fn pin_to_attempted_dir(&self, missing: &UnopenedPartition<'_>, dir: usize) {
         self.report_dir_assignment(missing, dir);
         if self.dirs[dir].is_offline() {
             self.partitions_in_missing_dirs.lock().insert(missing.tp.clone(), missing.id);
@@ -208,7 +215,7 @@ impl Partitions {
     }
 }
 
-impl LogDirAssigner for Partitions {
+impl LogDirAssigner for PartitionRegistry {
     /// Assigns new replicas to the log directories with the fewest partitions. If a directory fails before a replica is
     /// created, the replica waits for that directory.
     fn assign_log_dirs(&self, image: &MetadataImage, records: &mut [VersionedRecord]) {
@@ -225,7 +232,7 @@ impl LogDirAssigner for Partitions {
 /// Returns whether the metadata may previously have assigned the partition to another log directory.
 /// A leader change increments both the leader epoch and the partition epoch, whereas a directory change increments only
 /// the partition epoch. If the two epochs are equal, the directory has never changed.
-fn may_have_moved(partition: &PartitionRegistration) -> bool {
+fn may_have_changed_log_dir(partition: &PartitionRegistration) -> bool {
     partition.partition_epoch != partition.leader_epoch.0
 }
 
@@ -239,8 +246,8 @@ pub(super) fn log_missing_dirs(offline: &[(TopicPartition, OfflineLogDirId)]) {
             directory_id = directory,
             partitions = partitions.len(),
             primary_dirs = %partitions[0],
-            "partitions are in a missing log directory; they stay offline until it is back in log.dirs, they can be \
-             replicated from a new leader, or their topics are deleted"
+            "partitions are offline because their log directory is missing; they stay offline until the directory is \
+             restored to log.dirs, a new leader is available to replicate from, or their topics are deleted"
         );
     }
 }

@@ -2,13 +2,13 @@
 //! Each log directory opens `num.recovery.threads.per.data.dir` logs concurrently. Logs that need recovery are opened
 //! first, but the order does not affect the result.
 
-use super::{FoundPartitionDir, Partitions};
+use super::{FoundPartitionDir, PartitionRegistry};
 use config::NodeConfig;
 use log_dirs::RecoveryProgress;
 use metadata::MetadataImage;
 use node_context::broker_config;
 use parking_lot::Mutex;
-use partition_log::{Log, LogConfig, LogError, LogOptions, Owner, RecoveryStats, read_dir_owner};
+use partition_log::{Log, LogConfig, LogError, LogOptions, PartitionDirOwner, RecoveryStats, read_dir_owner};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -53,7 +53,7 @@ struct LogToOpen {
     config: Arc<LogConfig>,
 }
 
-impl Partitions {
+impl PartitionRegistry {
     /// Opens the existing logs of the partitions that the metadata assigns to this node.
     pub(super) fn preload_logs(&self, config: &NodeConfig, image: &MetadataImage) {
         let queues = self.logs_to_preload(config, image);
@@ -135,14 +135,14 @@ impl Partitions {
         let handle = &self.dirs[found.dir];
         let (disk, partition_dir) = (Arc::clone(handle.dir.disk()), handle.dir.partition_dir(tp));
         let has_id = match read_dir_owner(disk.as_ref(), &partition_dir.path(), id)? {
-            Owner::Expected => true,
-            Owner::Unassigned => false,
-            Owner::OtherTopic(_) => return Ok(None),
+            PartitionDirOwner::Expected => true,
+            PartitionDirOwner::Unassigned => false,
+            PartitionDirOwner::OtherTopic(_) => return Ok(None),
         };
         let FoundPartitionDir {
             recovery_point,
             log_start,
-            compacted_to: first_dirty_offset,
+            cleaner_offset: first_dirty_offset,
             is_clean_shutdown: had_clean_shutdown,
             ..
         } = *found;

@@ -3,11 +3,11 @@
 //! A topic can have 10,000 partition directories. They are renamed one by one, and the log directory is synced after
 //! each batch of renames.
 
-use super::Partitions;
+use super::PartitionRegistry;
 use config::NodeConfig;
 use log_dirs::LogDirHandle;
 use metadata::MetadataImage;
-use partition_log::{Deletion, LogError, ReleasedFiles};
+use partition_log::{DelayedDeletion, LogError, ReleasedFiles};
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::atomic::Ordering;
@@ -25,7 +25,7 @@ pub(super) struct UnsyncedRenames {
     dirs: BTreeSet<usize>,
 }
 
-impl Partitions {
+impl PartitionRegistry {
     /// Removes a deleted topic's partitions and renames their directories for deletion.
     pub(super) fn remove_topic(
         &self,
@@ -44,7 +44,7 @@ impl Partitions {
             let delay_ms = self.resolve_config(config, image, &tp.topic).1.file_delete_delay_ms;
             self.rename_for_deletion(&tp, found.dir, ReleasedFiles::default(), delay_ms, renamed);
         }
-        self.traffic_by_topic.lock().remove(&id);
+        self.traffic_stats_by_topic.lock().remove(&id);
         // Forget the topic's partitions in missing log directories. When such a log directory returns, their
         // directories are renamed as strays.
         self.partitions_in_missing_dirs.lock().retain(|_, topic_id| *topic_id != id);
@@ -73,7 +73,7 @@ impl Partitions {
         renamed: &mut UnsyncedRenames,
     ) {
         match self.rename_with_suffix(tp, dir, "delete", renamed) {
-            Ok(path) => self.dirs[dir].deletions.add(Deletion::for_dir(path, files, delay_ms)),
+            Ok(path) => self.dirs[dir].deletions.add(DelayedDeletion::for_dir(path, files, delay_ms)),
             Err(error) => {
                 tracing::error!(partition = %tp, %error, "failed to rename the directory of a deleted partition");
             }
@@ -91,11 +91,11 @@ impl Partitions {
         renamed: &mut UnsyncedRenames,
     ) -> Result<PathBuf, LogError> {
         let handle = &self.dirs[dir];
-        handle.record_removed(tp);
+        handle.mark_partition_removed(tp);
         let unique = Uuid::random(&mut self.rng.lock());
         renamed.dir_count += 1;
         renamed.dirs.insert(dir);
-        handle.fail_on_disk_error(handle.dir.rename_with_suffix(tp, unique, reason))
+        handle.mark_offline_on_disk_error(handle.dir.rename_with_suffix(tp, unique, reason))
     }
 
     /// Makes the renames durable. A failure takes the log directory offline.
@@ -142,5 +142,5 @@ impl Partitions {
 }
 
 fn sync_names(handle: &LogDirHandle) -> Result<(), LogError> {
-    handle.fail_on_disk_error(handle.dir.sync_names())
+    handle.mark_offline_on_disk_error(handle.dir.sync_names())
 }

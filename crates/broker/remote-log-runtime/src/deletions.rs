@@ -6,7 +6,10 @@ use super::metadata_topic::leads_metadata_partition;
 use crate::error::TieringError;
 use client::{Isolation, read_to_end};
 use config::RestoreSource;
-use remote_log::{DeletionState, Event, METADATA_TOPIC, OrphanDetector, RemoteSegment, SegmentState, TopicIdPartition};
+use remote_log::{
+    DeletionState, METADATA_TOPIC, OrphanDetector, RemoteLogMetadataEvent, RemoteSegment, SegmentState,
+    TopicIdPartition,
+};
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 use std::rc::Rc;
@@ -47,11 +50,16 @@ impl TieringWorker {
         state: SegmentState,
     ) -> Result<(), TieringError> {
         let (id, broker, event_time) =
-            (segment.id, self.replica_manager.context.node_id, self.replica_manager.context.clock.wall());
+            (segment.id, self.replica_manager.context.node_id, self.replica_manager.context.clock.wall_time());
         // Repeat the custom metadata in every update. It holds the location of the segment's objects, and Kafka forgets
         // it if an update omits it.
         let custom_metadata = segment.custom_metadata.clone();
-        self.write_events(tp, &[Event::SegmentUpdated { id, broker, event_time, custom_metadata, state }], None).await
+        self.write_events(
+            tp,
+            &[RemoteLogMetadataEvent::SegmentUpdated { id, broker, event_time, custom_metadata, state }],
+            None,
+        )
+        .await
     }
 
     /// Deletes all remote segments of a partition.
@@ -77,8 +85,8 @@ impl TieringWorker {
         let retention_ms =
             i64::try_from(self.config_u64("thalweg.remote.log.deleted.topic.retention.ms")).unwrap_or(i64::MAX);
         for (key, deleted) in self.deleted_partitions() {
-            let is_over =
-                deleted.is_some_and(|at| self.replica_manager.context.clock.wall().millis_since(at) > retention_ms);
+            let is_over = deleted
+                .is_some_and(|at| self.replica_manager.context.clock.wall_time().millis_since(at) > retention_ms);
             let done = match deleted {
                 None if retention_ms > 0 => self.mark_topic_deleted(key).await,
                 Some(_) if !is_over => continue,
@@ -115,7 +123,7 @@ impl TieringWorker {
         // it sees the topic, and must not mistake the topic for a deleted one.
         let settled_ms =
             2 * i64::try_from(self.config_u64("remote.log.manager.task.interval.ms")).unwrap_or(i64::MAX / 2);
-        let (now, image) = (self.replica_manager.context.clock.wall(), self.replica_manager.context.image());
+        let (now, image) = (self.replica_manager.context.clock.wall_time(), self.replica_manager.context.image());
         let origins = image.config_resources(TOPIC_RESOURCE_TYPE).filter_map(|topic| {
             let (_, origin) =
                 image.configs(TOPIC_RESOURCE_TYPE, topic).find(|(name, _)| *name == RestoreSource::CONFIG_NAME)?;

@@ -11,7 +11,9 @@ use partition::ReplicaManager;
 use partition::partition::Partition;
 use partition_log::{DiskError, SegmentIndexes, SegmentReader};
 use remote_log::layout::Indexes;
-use remote_log::{Event, LocalLog, LocalSegment, RemoteSegment, SegmentState, TieringPlan, TopicIdPartition};
+use remote_log::{
+    LocalLog, LocalSegment, RemoteLogMetadataEvent, RemoteSegment, SegmentState, TieringPlan, TopicIdPartition,
+};
 use remote_storage::{RemoteSegmentRef, UploadSource};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
@@ -109,7 +111,7 @@ async fn connect_to_metadata_topic(manager: &ReplicaManager, cluster: &LocalClus
             Err(error) => {
                 let reason = error.to_string();
                 if manager.context.is_ready() && reason != last_logged_error {
-                    tracing::warn!(%reason, "tiered storage is waiting for {}", remote_log::METADATA_TOPIC);
+                    tracing::warn!(%reason, "tiered storage is waiting for topic {} to become available", remote_log::METADATA_TOPIC);
                     last_logged_error = reason;
                 }
                 tokio::time::sleep(CONNECT_RETRY_BACKOFF).await;
@@ -189,7 +191,7 @@ impl TieringWorker {
             let none = remote_log::RemoteLog::default();
             let remote = known.logs.get(&key).map_or(&none, |(_, log)| log);
             remote_log::plan_tiering(
-                self.replica_manager.context.clock.wall(),
+                self.replica_manager.context.clock.wall_time(),
                 self.replica_manager.context.node_id,
                 &policy,
                 &local,
@@ -202,7 +204,7 @@ impl TieringWorker {
     /// After a disk replacement, restarts the empty local log at the offset that follows the records in tiered storage.
     /// Apache Kafka 4.4 instead deletes all remote segments in this situation.
     async fn restore_from_remote(&self, key: PartitionKey, partition: &Partition) -> Result<(), TieringError> {
-        let is_undeleted = self.adopt_segments(key, partition).await?;
+        let is_undeleted = self.adopt_deleted_topic_segments(key, partition).await?;
         let newest = {
             let known = self.remote_logs.metadata_cache.lock();
             known.logs.get(&key).and_then(|(tp, log)| {
@@ -223,8 +225,10 @@ impl TieringWorker {
                 tracing::info!(partition = %partition.tp, %log_start, %end, "restored the deleted topic's records")
             }
             false => {
-                tracing::warn!(partition = %partition.tp, %log_start, %end, "the local disk was empty; resuming the log after tiered storage. Records that were not uploaded \
-                     are lost");
+                tracing::warn!(partition = %partition.tp, %log_start, %end, "the local log is empty; resuming it \
+                    after the last offset in tiered \
+                    storage. Records that were not uploaded \
+                    are lost");
             }
         }
         Ok(())
@@ -258,7 +262,9 @@ impl TieringWorker {
         for id in plan.deletions {
             self.delete_segment(tp, id).await?;
         }
-        let Some(segment) = plan.segment_to_upload else { return self.record_definition(tp).await.map(|()| false) };
+        let Some(segment) = plan.segment_to_upload else {
+            return self.record_topic_definition(tp).await.map(|()| false);
+        };
         self.upload_segment(tp, partition, local, segment).await
     }
 
@@ -274,9 +280,9 @@ impl TieringWorker {
         let failed = |error: DiskError| error.to_string();
         let Some(files) = partition.segment_files(segment.first_offset).map_err(failed)? else { return Ok(false) };
         let SegmentIndexes { offsets, time_index: timestamp_index, producers, aborted } =
-            files.read(disk.as_ref()).map_err(failed)?;
+            files.read_indexes(disk.as_ref()).map_err(failed)?;
         let indexes = Indexes { offsets, timestamp_index, producers, epochs: files.epochs.into_bytes(), aborted };
-        let now = self.replica_manager.context.clock.wall();
+        let now = self.replica_manager.context.clock.wall_time();
         let copy = RemoteSegment {
             id: Uuid::random(&mut self.replica_manager.context.secret_rng.lock()),
             first_offset: segment.first_offset,
@@ -290,7 +296,7 @@ impl TieringWorker {
             state: SegmentState::CopyStarted,
             has_aborted: indexes.aborted.is_some(),
         };
-        self.write_events(tp, &[Event::SegmentAdded(copy.clone())], None).await?;
+        self.write_events(tp, &[RemoteLogMetadataEvent::SegmentAdded(copy.clone())], None).await?;
         let rate_limit =
             self.config_u64("remote.log.manager.copy.max.bytes.per.second") / MAX_CONCURRENT_PARTITIONS as u64;
         let put = self.remote_logs.store.upload_segment((tp, &copy), &LogFile(files.log), &indexes, rate_limit).await;
@@ -302,19 +308,19 @@ impl TieringWorker {
             });
         }
         let (id, state) = (copy.id, SegmentState::CopyFinished);
-        let finished = Event::SegmentUpdated {
+        let finished = RemoteLogMetadataEvent::SegmentUpdated {
             id,
             broker: copy.broker,
-            event_time: self.replica_manager.context.clock.wall(),
+            event_time: self.replica_manager.context.clock.wall_time(),
             custom_metadata: None,
             state,
         };
-        self.write_events(tp, &[finished], self.unrecorded_definition(tp).as_deref()).await?;
+        self.write_events(tp, &[finished], self.topic_definition_if_changed(tp).as_deref()).await?;
         if !self.remote_logs.is_uploaded(tp, id) {
             // Another node has already recorded this segment as deleted, so nothing else will remove the objects that
             // were just uploaded. Delete them now.
             self.remote_logs.store.delete_segment(tp, &copy).await.map_err(|e| e.to_string())?;
-            return Err("another node abandoned this segment upload while it was in progress".into());
+            return Err("another node marked this segment as deleted while it was being uploaded".into());
         }
         let metrics = &self.replica_manager.context.metrics.tiered_storage;
         metrics.uploaded_segments.add(1);
@@ -327,11 +333,11 @@ impl TieringWorker {
     pub(super) async fn write_events(
         &self,
         tp: &TopicIdPartition,
-        events: &[Event],
+        events: &[RemoteLogMetadataEvent],
         definition: Option<&str>,
     ) -> Result<(), TieringError> {
         self.topic
-            .write_events(&self.remote_logs, tp, events, definition, self.replica_manager.context.clock.wall().0)
+            .write_events(&self.remote_logs, tp, events, definition, self.replica_manager.context.clock.wall_time().0)
             .await
     }
 

@@ -18,26 +18,26 @@ use parking_lot::Mutex;
 use partition::ReplicaManager;
 use partition::partition::Partition;
 use quota::TokenBucket;
-use remote_log::{Event, RemoteLog, RemoteSegment, TopicIdPartition};
-use remote_storage::{ObjectStore, Reader, Store, StoreSettings};
+use remote_log::{RemoteLog, RemoteLogMetadataEvent, RemoteSegment, TopicIdPartition};
+use remote_storage::{ObjectStore, RemoteSegmentReader, RemoteSegmentStore, StoreSettings};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, watch};
-use types::{ConfigError, Monotonic, Offset, Uuid};
+use types::{ConfigError, MonotonicTime, Offset, Uuid};
 
 pub use leader_tasks::{LocalClusterAccess, run};
 pub use reads::{RemoteReadRequest, TieredRecords, delay_error_response, start_read, to_file_range, wait_max};
-pub use state::DerivedLogState;
+pub use state::RemoteLogAuxState;
 
 /// A partition, identified by topic ID and index.
 type PartitionKey = (Uuid, i32);
 
 /// Tiered storage of a node.
 pub struct RemoteLogManager {
-    store: Arc<Store>,
-    reader: Arc<Reader>,
+    store: Arc<RemoteSegmentStore>,
+    reader: Arc<RemoteSegmentReader>,
     metadata_cache: Mutex<RemoteMetadataCache>,
     /// The offset up to which each metadata partition has been read.
     consumed_offsets: watch::Sender<BTreeMap<i32, Offset>>,
@@ -47,7 +47,7 @@ pub struct RemoteLogManager {
     read_permits: Arc<Semaphore>,
     /// Limits the threads that send remote records concurrently to one per core.
     send_permits: Arc<Semaphore>,
-    /// The bytes that `remote.log.manager.fetch.max.bytes.per.second` still allows.
+    /// The token bucket that enforces `remote.log.manager.fetch.max.bytes.per.second`.
     read_quota: Mutex<TokenBucket>,
 }
 
@@ -58,7 +58,8 @@ struct RemoteMetadataCache {
     /// The [`RemoteLog::deleted_end`] of each partition. It is kept even after the partition's entry in `logs` has been
     /// removed.
     deleted_end_offsets: BTreeMap<PartitionKey, Offset>,
-    /// The topic definitions from the metadata records.
+    /// The topic definitions (partition count, replication factor and configs) read from the metadata records, as JSON.
+    /// They are used to restore deleted topics.
     topic_definitions: BTreeMap<PartitionKey, Box<str>>,
     /// The metadata partitions that are fully loaded, meaning that they have been read up to the end offset they had
     /// when reading started.
@@ -68,7 +69,8 @@ struct RemoteMetadataCache {
 }
 
 impl RemoteMetadataCache {
-    /// Returns whether all of a partition's metadata written before this node started reading has been loaded.
+    /// Returns whether all metadata records that existed for the partition when this node started reading have been
+    /// loaded.
     fn is_complete(&self, key: PartitionKey) -> bool {
         self.partitions > 0 && self.complete.contains(&remote_log::metadata_partition(key.0, key.1, self.partitions))
     }
@@ -87,21 +89,21 @@ impl RemoteLogManager {
         let Some(tiering) = config.tiered_storage.as_ref().filter(|_| config.roles.broker) else { return Ok(None) };
         let settings = StoreSettings::from_config(&|name| tiering.store.get(name).cloned());
         let store = settings.and_then(|settings| match objects {
-            Some(objects) => Store::with_object_store(objects, settings),
-            None => Store::open(settings),
+            Some(objects) => RemoteSegmentStore::with_object_store(objects, settings),
+            None => RemoteSegmentStore::open(settings),
         });
         let store = store.map_err(|reason| format!("failed to initialize tiered storage: {reason}"))?;
         let store = Arc::new(store);
         let reads_max = usize::try_from(config.get_i64("remote.log.reader.max.pending.tasks")).unwrap_or(1);
         Ok(Some(Arc::new(RemoteLogManager {
-            reader: Reader::new(Arc::clone(&store)),
+            reader: RemoteSegmentReader::new(Arc::clone(&store)),
             store,
             metadata_cache: Mutex::default(),
             consumed_offsets: watch::Sender::default(),
             read_runtime: OnceLock::new(),
             read_permits: Arc::new(Semaphore::new(reads_max)),
             send_permits: Arc::new(Semaphore::new(std::thread::available_parallelism().map_or(1, usize::from))),
-            read_quota: Mutex::new(TokenBucket::new_full(Monotonic(0), Duration::ZERO, 0.0)),
+            read_quota: Mutex::new(TokenBucket::new_full(MonotonicTime(0), Duration::ZERO, 0.0)),
         })))
     }
 
@@ -117,7 +119,7 @@ impl RemoteLogManager {
         log.map_or(0, |log| log.segments().map(|segment| u64::from(segment.bytes)).sum())
     }
 
-    fn apply_event(&self, tp: TopicIdPartition, event: Event) {
+    fn apply_event(&self, tp: TopicIdPartition, event: RemoteLogMetadataEvent) {
         let mut known = self.metadata_cache.lock();
         let key = (tp.topic_id, tp.partition);
         let (_, log) = known.logs.entry(key).or_insert_with(|| (Arc::new(tp), RemoteLog::default()));

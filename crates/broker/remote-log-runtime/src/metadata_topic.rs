@@ -8,7 +8,7 @@ use client::{
 };
 use partition::ReplicaManager;
 use record::Header;
-use remote_log::{Event, METADATA_TOPIC, TopicDefinition, TopicIdPartition};
+use remote_log::{METADATA_TOPIC, RemoteLogMetadataEvent, TopicDefinition, TopicIdPartition};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
@@ -68,7 +68,7 @@ impl MetadataTopic {
         &self,
         remote_logs: &RemoteLogManager,
         tp: &TopicIdPartition,
-        events: &[Event],
+        events: &[RemoteLogMetadataEvent],
         definition: Option<&str>,
         now_ms: i64,
     ) -> Result<(), TieringError> {

@@ -12,7 +12,7 @@ use std::os::fd::BorrowedFd;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::JoinHandle;
-use types::{ApiError, ErrorCode, Monotonic, Offset, Timestamp};
+use types::{ApiError, ErrorCode, MonotonicTime, Offset, Timestamp};
 
 /// How long a read waits for the remote log metadata to load.
 const METADATA_LOAD_TIMEOUT: Duration = Duration::from_secs(10);
@@ -20,7 +20,8 @@ const METADATA_LOAD_TIMEOUT: Duration = Duration::from_secs(10);
 /// a tight loop.
 const MAX_ERROR_DELAY: Duration = Duration::from_secs(1);
 const READ_LIMIT: &str = "remote.log.manager.fetch.max.bytes.per.second";
-/// How much unused quota the remote read rate limiter saves up while idle, expressed as time at the full rate.
+/// The burst size of the remote read rate limiter. While idle, the limiter accumulates at most this much time's worth
+/// of quota.
 const QUOTA_BURST_WINDOW: Duration = Duration::from_millis(50);
 
 /// A consumer's request for records that exist only in tiered storage.
@@ -78,8 +79,9 @@ fn storage_error(error: &RemoteStorageError) -> ApiError {
 
 /// Starts a remote read. The read continues even if the request stops waiting for it, and its result then stays in the
 /// cache for the next fetch.
-/// Reads are limited by `remote.log.manager.fetch.max.bytes.per.second` (KIP-956). A read that would be throttled for
-/// most of [`wait_max`] returns no records, so that the quota is not spent on responses that arrive too late.
+///
+/// Reads are limited by `remote.log.manager.fetch.max.bytes.per.second` (KIP-956). If throttling would use up most of
+/// [`wait_max`], the read returns no records, so that the quota is not spent on a response that would arrive too late.
 pub fn start_read(
     manager: &ReplicaManager,
     remote_logs: Option<&Arc<RemoteLogManager>>,
@@ -118,7 +120,7 @@ pub fn wait_max(manager: &ReplicaManager) -> Duration {
 }
 
 /// Delays the response to a failed read, at most until `deadline`, because clients retry immediately.
-pub async fn delay_error_response(manager: &ReplicaManager, timers: &TimerPool, deadline: Monotonic) {
+pub async fn delay_error_response(manager: &ReplicaManager, timers: &TimerPool, deadline: MonotonicTime) {
     let left = deadline.since(manager.context.clock.monotonic()).min(MAX_ERROR_DELAY);
     let _is_over: Option<()> = timers.timeout(left, std::future::pending()).await;
 }
@@ -154,7 +156,7 @@ impl RemoteLogManager {
     /// Sends records on one of the remote read threads. These have lower priority than the event loops, so copying
     /// megabytes into a socket does not delay consumers at the log end. Returns `None` if all cores are already
     /// sending.
-    pub fn offload_send(&self, send: OffloadedSend) -> Option<JoinHandle<usize>> {
+    pub fn send_on_read_thread(&self, send: OffloadedSend) -> Option<JoinHandle<usize>> {
         let permit = Arc::clone(&self.send_permits).try_acquire_owned().ok()?;
         Some(self.read_runtime.get()?.spawn_blocking(move || {
             let sent = send();
@@ -198,7 +200,8 @@ impl RemoteLogManager {
         Ok(TieredRecords { records, aborted })
     }
 
-    /// Returns the aborted transactions that overlap the part of the first segment in `copies` that starts at `offset`.
+    /// Returns the aborted transactions that overlap the first segment in `copies`, from `offset` onward.
+    ///
     /// An aborted transaction is listed in the index of the segment that contains its abort marker. That may be a later
     /// remote segment or a segment that exists only locally.
     async fn read_aborted_transactions(

@@ -1,5 +1,5 @@
-//! Reads the leader epochs and producer state stored with a remote segment. A replica that has none of the records up
-//! to the end of that segment uses this state to start its log there.
+//! Reads the leader epochs and producer state stored with a remote segment. A replica needs this state to start its log
+//! at the end of that segment without replicating the earlier records.
 
 use super::{PartitionKey, RemoteLogManager};
 use bytes::Bytes;
@@ -10,7 +10,7 @@ use std::sync::Arc;
 use types::{ApiError, ErrorCode, LeaderEpoch, Offset, Uuid};
 
 /// The leader epoch history and producer state of a log as of the end of a remote segment.
-pub struct DerivedLogState {
+pub struct RemoteLogAuxState {
     /// The contents of `leader-epoch-checkpoint`.
     pub epochs: Bytes,
     /// The producer state snapshot.
@@ -22,10 +22,10 @@ impl RemoteLogManager {
     pub(super) async fn read_state_at_segment_end(
         &self,
         copied: &RemoteSegmentRef,
-    ) -> Result<DerivedLogState, RemoteStorageError> {
+    ) -> Result<RemoteLogAuxState, RemoteStorageError> {
         let epochs = self.reader.read_index(copied, IndexKind::Epochs).await?;
         let producers = self.reader.read_index(copied, IndexKind::Producers).await?;
-        Ok(DerivedLogState { epochs, producers })
+        Ok(RemoteLogAuxState { epochs, producers })
     }
 
     /// Returns whether the metadata lists the segment as fully uploaded.
@@ -49,14 +49,17 @@ impl RemoteLogManager {
     }
 
     /// Reads the state at the end of a remote segment on the remote read thread.
-    pub async fn fetch_state(self: &Arc<Self>, copied: RemoteSegmentRef) -> Result<DerivedLogState, ApiError> {
+    pub async fn fetch_state(self: &Arc<Self>, copied: RemoteSegmentRef) -> Result<RemoteLogAuxState, ApiError> {
         let remote_logs = Arc::clone(self);
         let reading = self.spawn_read_task(async move {
             let state = remote_logs.read_state_at_segment_end(&copied).await;
             state.map_err(|error| ApiError::new(ErrorCode::KafkaStorageError, error.to_string()))
         })?;
         reading.await.map_err(|_| {
-            ApiError::new(ErrorCode::UnknownServerError, "internal error: a tiered storage read violated an invariant")
+            ApiError::new(
+                ErrorCode::UnknownServerError,
+                "internal error: the tiered storage read task panicked or was canceled",
+            )
         })?
     }
 
@@ -67,7 +70,7 @@ impl RemoteLogManager {
         let known = self.metadata_cache.lock();
         let none = RemoteLog::default();
         let log = known.logs.get(&key).map_or(&none, |(_, log)| log);
-        log.contiguous_start(Offset::ZERO, end, &history)
+        log.contiguous_start_offset(Offset::ZERO, end, &history)
     }
 }
 

@@ -12,14 +12,20 @@ use crate::error::TieringError;
 use config::RestoreSource;
 use partition::partition::Partition;
 use remote_log::layout::custom_metadata_referencing;
-use remote_log::{DeletionState, Event, RemoteSegment, SegmentState, TopicDefinition, TopicIdPartition};
+use remote_log::{
+    DeletionState, RemoteLogMetadataEvent, RemoteSegment, SegmentState, TopicDefinition, TopicIdPartition,
+};
 
 const TOPIC_RESOURCE_TYPE: i8 = 2;
 
 impl TieringWorker {
-    /// Transfers the remote segments of a deleted topic to this partition, if the partition's topic is a restore of
-    /// that topic. Returns false if the topic is not a restore.
-    pub(super) async fn adopt_segments(&self, key: PartitionKey, partition: &Partition) -> Result<bool, TieringError> {
+    /// If this partition's topic was created to restore a deleted topic, transfers the deleted topic's remote segments
+    /// to this partition. Returns false for any other topic.
+    pub(super) async fn adopt_deleted_topic_segments(
+        &self,
+        key: PartitionKey,
+        partition: &Partition,
+    ) -> Result<bool, TieringError> {
         let Some(origin) = partition.restore_source() else { return Ok(false) };
         let from = (origin.topic_id, key.1);
         self.remote_logs.wait_for_metadata(from).await.map_err(|error| error.to_string())?;
@@ -37,8 +43,8 @@ impl TieringWorker {
         for copy in copies {
             let change = |state, custom_metadata| {
                 let (broker, event_time) =
-                    (self.replica_manager.context.node_id, self.replica_manager.context.clock.wall());
-                Event::SegmentUpdated { id: copy.id, broker, event_time, custom_metadata, state }
+                    (self.replica_manager.context.node_id, self.replica_manager.context.clock.wall_time());
+                RemoteLogMetadataEvent::SegmentUpdated { id: copy.id, broker, event_time, custom_metadata, state }
             };
             if !self.remote_logs.is_uploaded(&new, copy.id) {
                 if copy.state != SegmentState::CopyFinished {
@@ -48,10 +54,10 @@ impl TieringWorker {
                 }
                 let segment_ref = custom_metadata_referencing(&old, &copy);
                 let (broker, updated_at) =
-                    (self.replica_manager.context.node_id, self.replica_manager.context.clock.wall());
+                    (self.replica_manager.context.node_id, self.replica_manager.context.clock.wall_time());
                 let custom_metadata = Some(segment_ref.clone());
                 let state = SegmentState::CopyStarted;
-                adopted.push(Event::SegmentAdded(RemoteSegment {
+                adopted.push(RemoteLogMetadataEvent::SegmentAdded(RemoteSegment {
                     broker,
                     updated_at,
                     custom_metadata,
@@ -67,16 +73,16 @@ impl TieringWorker {
         Ok(true)
     }
 
-    pub(super) fn deletion_event(&self, state: DeletionState) -> Event {
-        Event::Deleted {
+    pub(super) fn deletion_event(&self, state: DeletionState) -> RemoteLogMetadataEvent {
+        RemoteLogMetadataEvent::Deleted {
             broker: self.replica_manager.context.node_id,
-            event_time: self.replica_manager.context.clock.wall(),
+            event_time: self.replica_manager.context.clock.wall_time(),
             state,
         }
     }
 
     /// Returns the topic's definition if the metadata records do not contain it yet.
-    pub(super) fn unrecorded_definition(&self, tp: &TopicIdPartition) -> Option<String> {
+    pub(super) fn topic_definition_if_changed(&self, tp: &TopicIdPartition) -> Option<String> {
         let image = self.replica_manager.context.quorum.borrow_image();
         let topic = image.topics().by_id(tp.topic_id)?;
         let first = topic.partition(0)?;
@@ -95,18 +101,18 @@ impl TieringWorker {
     }
 
     /// Records the topic's definition once it has a remote segment, and whenever the definition changes.
-    pub(super) async fn record_definition(&self, tp: &TopicIdPartition) -> Result<(), TieringError> {
+    pub(super) async fn record_topic_definition(&self, tp: &TopicIdPartition) -> Result<(), TieringError> {
         let newest = {
             let known = self.remote_logs.metadata_cache.lock();
             known.logs.get(&(tp.topic_id, tp.partition)).and_then(|(_, log)| log.latest_segment().cloned())
         };
-        let Some((newest, definition)) = newest.zip(self.unrecorded_definition(tp)) else { return Ok(()) };
+        let Some((newest, definition)) = newest.zip(self.topic_definition_if_changed(tp)) else { return Ok(()) };
         // Attach the definition to an update that repeats the newest segment's current state. Kafka treats such an
         // update as a harmless retry.
         let RemoteSegment { id, broker, updated_at: event_time, custom_metadata, state, .. } = newest;
         self.write_events(
             tp,
-            &[Event::SegmentUpdated { id, broker, event_time, custom_metadata, state }],
+            &[RemoteLogMetadataEvent::SegmentUpdated { id, broker, event_time, custom_metadata, state }],
             Some(&definition),
         )
         .await

@@ -1,7 +1,7 @@
 //! Sends ISR changes to the controller (AlterPartition), batching all partitions that need one.
 
 use super::PartitionKey;
-use crate::Dependencies;
+use crate::ReplicationContext;
 use metadata::MetadataImage;
 use parking_lot::Mutex;
 use partition::partition::Partition;
@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use tokio::sync::Notify;
 use tokio::time::Duration;
-use types::{ErrorCode, Monotonic};
+use types::{ErrorCode, MonotonicTime};
 
 /// The version that includes each replica's broker epoch (KIP-903).
 const ALTER_PARTITION_VERSION: i16 = 3;
@@ -38,7 +38,7 @@ impl AlterPartitionQueue {
         key: PartitionKey,
         partition: &Arc<Partition>,
         image: &MetadataImage,
-        now: Monotonic,
+        now: MonotonicTime,
         lag_max_ms: i64,
     ) {
         if let Some(proposal) = partition.isr_proposal(now, lag_max_ms, image) {
@@ -59,9 +59,9 @@ impl AlterPartitionQueue {
 }
 
 /// Sends queued ISR changes until dropped.
-pub(super) async fn run(deps: Arc<Dependencies>) {
+pub(super) async fn run(deps: Arc<ReplicationContext>) {
     let _panic_guard = deps.context.halt.panic_guard("the ISR change sender");
-    let in_sync = &deps.replicas.isr_changes;
+    let in_sync = &deps.replicas.alter_partition_queue;
     loop {
         let proposals = std::mem::take(&mut *in_sync.proposals.lock());
         if proposals.is_empty() {
@@ -84,7 +84,7 @@ pub(super) async fn run(deps: Arc<Dependencies>) {
     }
 }
 
-fn build_request(deps: &Dependencies, proposals: &PendingIsrChanges) -> AlterPartitionRequest {
+fn build_request(deps: &ReplicationContext, proposals: &PendingIsrChanges) -> AlterPartitionRequest {
     let broker_epoch = deps.context.epoch.load(Ordering::Acquire);
     let state = |broker_id: i32, broker_epoch: i64| BrokerState { broker_id, broker_epoch, ..BrokerState::default() };
     let mut topics: Vec<TopicData> = Vec::new();
@@ -115,8 +115,9 @@ fn build_request(deps: &Dependencies, proposals: &PendingIsrChanges) -> AlterPar
 }
 
 /// Handles an AlterPartition response.
-/// Only proposals rejected for their content need action here, and they leave the ISR unchanged. If a proposal was
-/// accepted, or was rejected as stale, the partition's new state arrives through a metadata update.
+///
+/// Action is needed here only if the controller rejected a proposal as invalid, which leaves the ISR unchanged. If a
+/// proposal was accepted, or was rejected as stale, the partition's new state arrives through a metadata update.
 fn handle_response(proposals: &PendingIsrChanges, response: &AlterPartitionResponse) {
     for topic in &response.topics {
         for result in &topic.partitions {

@@ -4,10 +4,10 @@
 //! committer if other fetchers are busy. It also does so if the node has several log directories, so that one hanging
 //! disk cannot block replication to the others.
 
-use crate::Dependencies;
+use crate::ReplicationContext;
 use log_dirs::Committer;
 use partition::flush::sync_group_commit;
-use partition::partition::{CommitGroup, Partition, Signal};
+use partition::partition::{CommitGroup, Partition, WakeupSignal};
 use partition_log::PendingLogSync;
 use std::cell::Cell;
 use std::sync::Arc;
@@ -19,16 +19,16 @@ const COMMIT_WAIT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The number of bytes that a catching-up follower may append before it must wait for them to be synced. The limit is
 /// high because the network is idle during each wait.
 const MAX_UNSYNCED_BYTES: usize = 12 << 20;
-/// Replaces `MAX_UNSYNCED_BYTES` while requests on this node are waiting for a commit. It is lower because their commit
-/// cannot start until the follower's sync has finished.
+/// The limit that applies instead of `MAX_UNSYNCED_BYTES` while requests on this node are waiting for a commit. It is
+/// lower because those requests cannot be committed until the follower's sync has finished.
 const MAX_UNSYNCED_BYTES_UNDER_LOAD: usize = 3 << 20;
 
 /// Which threads may sync replicated records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FollowerSyncMode {
     /// The replica fetcher thread as well as the committers.
-    InlineAllowed,
-    /// Only the committers. The simulator splits their group commits into steps.
+    FetcherOrCommitters,
+    /// Only the committers may sync. This lets the simulator run each group commit step by step.
     CommittersOnly,
 }
 
@@ -46,7 +46,12 @@ impl FetcherCommitState {
 
     /// Waits until the partitions replicated from `leader` have nothing left to sync, using one group commit per log
     /// directory.
-    pub(super) async fn wait_until_synced(&self, deps: &Dependencies, leader: NodeId, partitions: &[Arc<Partition>]) {
+    pub(super) async fn wait_until_synced(
+        &self,
+        deps: &ReplicationContext,
+        leader: NodeId,
+        partitions: &[Arc<Partition>],
+    ) {
         let is_same_leader = self.last_leader.replace(leader) == leader;
         wait_until_synced(
             deps,
@@ -57,7 +62,8 @@ impl FetcherCommitState {
     }
 }
 
-/// Returns whether a fetcher must wait for its disk, given that it has appended `unsynced_bytes` since it last did.
+/// Returns whether a fetcher must wait for a sync before it appends more. `unsynced_bytes` is the amount appended since
+/// its last wait.
 pub(super) fn exceeds_unsynced_limit<'a>(
     unsynced_bytes: usize,
     mut committers: impl Iterator<Item = &'a Committer>,
@@ -67,14 +73,18 @@ pub(super) fn exceeds_unsynced_limit<'a>(
 }
 
 /// Waits until `partitions` have nothing left to sync.
-pub(super) async fn wait_until_synced(deps: &Dependencies, partitions: &[Arc<Partition>], syncs: FollowerSyncMode) {
-    let signal = Arc::new(Signal::default());
+pub(super) async fn wait_until_synced(
+    deps: &ReplicationContext,
+    partitions: &[Arc<Partition>],
+    syncs: FollowerSyncMode,
+) {
+    let signal = Arc::new(WakeupSignal::default());
     loop {
         let mut group = CommitGroup::default();
         signal.wake_after_notifications(partitions.len());
         let mut waits = 0;
         for partition in partitions {
-            match partition.wait_durable(&signal, &mut group) {
+            match partition.watch_for_sync(&signal, &mut group) {
                 true => waits += 1,
                 false => signal.notify_one(),
             }
@@ -83,7 +93,7 @@ pub(super) async fn wait_until_synced(deps: &Dependencies, partitions: &[Arc<Par
             return;
         }
         match &deps.replica_manager.log_dirs[..] {
-            [handle] if syncs == FollowerSyncMode::InlineAllowed => {
+            [handle] if syncs == FollowerSyncMode::FetcherOrCommitters => {
                 let sync = |tickets: &[PendingLogSync]| {
                     sync_group_commit(handle, &deps.context.metrics, deps.context.clock.as_ref(), tickets)
                 };
@@ -118,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn catching_up_follower_has_lower_unsynced_limit_while_requests_wait_for_commit() {
+    fn catching_up_follower_syncs_sooner_when_requests_are_waiting() {
         let committer = Committer::new(Arc::new(ManualClock::default()));
         let waits = || [3, 4, 13].map(|mebibytes| exceeds_unsynced_limit(mebibytes << 20, [&committer].into_iter()));
         committer.enqueue_background(Arc::new(NoopCommitHooks));

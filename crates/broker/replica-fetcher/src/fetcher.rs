@@ -12,8 +12,8 @@ mod truncate;
 
 use super::disk_sync::{FetcherCommitState, FollowerSyncMode};
 use super::{PartitionKey, ReplicationRole, disk_sync};
-use crate::Dependencies;
-use network::{Address, PeerError, PeerRequest, PeerTransport};
+use crate::ReplicationContext;
+use network::{PeerAddress, PeerError, PeerRequest, PeerTransport};
 use parking_lot::Mutex;
 use partition::partition::{FetchPosition, Partition};
 use protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic, ForgottenTopic, ReplicaState};
@@ -32,7 +32,7 @@ use types::{ApiError, ErrorCode, LeaderEpoch, NodeId, Offset};
 const FETCH_VERSION: i16 = 18;
 /// The request timeout, in addition to the time the leader may wait for records.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
-/// The backoff after an error from the leader. Most errors clear with the next metadata change.
+/// The maximum backoff after an error from the leader. Most errors clear with the next metadata change.
 const MAX_BACKOFF: Duration = Duration::from_millis(50);
 /// The backoff after a partition's first fetch error. It doubles with each error, up to [`MAX_BACKOFF`]. It starts
 /// short because a new leader learns of its election within a few milliseconds of its followers.
@@ -95,11 +95,12 @@ enum FetchOutcome {
     },
     /// The leader's log start offset advanced.
     LogStartAdvanced,
-    /// The log diverges from the leader's. Holds the latest epoch that both may have and its end offset on the leader.
+    /// The local log diverges from the leader's. The values are the latest leader epoch that the two logs may share,
+    /// and that epoch's end offset on the leader.
     Diverged(LeaderEpoch, Offset),
-    /// The local log has records below the leader's log start offset (the value held) that may never have been
-    /// committed. The leader cannot verify them, because it has deleted that part of its log.
-    UnverifiablePrefix(Offset),
+    /// The local log has records below the leader's log start offset that may never have been committed. The leader
+    /// cannot verify them, because it has deleted that part of its log. The value is the leader's log start offset.
+    RecordsBelowLeaderStart(Offset),
     /// The fetch offset is out of the leader's range.
     OutOfRange,
     /// The leader has the records at this offset in tiered storage only.
@@ -108,12 +109,12 @@ enum FetchOutcome {
 }
 
 pub(super) struct Fetcher {
-    deps: Arc<Dependencies>,
+    deps: Arc<ReplicationContext>,
     leader: NodeId,
     mailbox: Arc<FetcherMailbox>,
     commit_state: Rc<FetcherCommitState>,
     partitions: BTreeMap<PartitionKey, PartitionFetchState>,
-    /// The partitions whose fetch position may differ from the session's.
+    /// The partitions whose fetch position may differ from the one stored in the fetch session.
     changed_partitions: BTreeSet<PartitionKey>,
     /// The partitions that are still in the session but are no longer fetched.
     forgotten_partitions: BTreeSet<PartitionKey>,
@@ -124,7 +125,7 @@ pub(super) struct Fetcher {
 
 impl Fetcher {
     pub(super) fn new(
-        deps: Arc<Dependencies>,
+        deps: Arc<ReplicationContext>,
         leader: NodeId,
         mailbox: Arc<FetcherMailbox>,
         commit_state: Rc<FetcherCommitState>,
@@ -385,16 +386,16 @@ impl Fetcher {
         let (high_watermark, log_start) = (Offset(data.high_watermark), Offset(data.log_start_offset));
         let diverges_at = Some(Offset(data.diverging_epoch.end_offset)).filter(|end| end.0 >= 0);
         if diverges_at.unwrap_or(position.log_end) == log_start
-            && self.has_unverifiable_prefix(key, partition, position, log_start)
+            && self.may_diverge_below_leader_start(key, partition, position, log_start)
         {
-            return Some(FetchOutcome::UnverifiablePrefix(log_start));
+            return Some(FetchOutcome::RecordsBelowLeaderStart(log_start));
         }
         if let Some(end) = diverges_at {
             return Some(FetchOutcome::Diverged(LeaderEpoch(data.diverging_epoch.epoch), end));
         }
         let bytes: &[u8] = match &data.records {
             Records::Bytes(bytes) => bytes,
-            Records::Null | Records::Spliced(_) => &[],
+            Records::Null | Records::FileRegionLen(_) => &[],
         };
         let contains_log_start = BatchHeader::parse(bytes).is_ok_and(|first| first.base_offset < position.log_start);
         match partition.append_as_follower(
@@ -402,7 +403,7 @@ impl Fetcher {
             bytes,
             high_watermark,
             log_start,
-            self.deps.context.clock.wall(),
+            self.deps.context.clock.wall_time(),
         ) {
             Ok(true) => Some(FetchOutcome::Appended { bytes: bytes.len(), contains_log_start }),
             Ok(false) => partition.has_pending_log_start().then_some(FetchOutcome::LogStartAdvanced),
@@ -435,7 +436,9 @@ impl Fetcher {
                     continue;
                 }
                 FetchOutcome::Diverged(shared, end) => self.truncate_diverged(&partition, epoch, (shared, end)),
-                FetchOutcome::UnverifiablePrefix(start) => self.truncate_fully_and_start_at(&partition, epoch, start),
+                FetchOutcome::RecordsBelowLeaderStart(start) => {
+                    self.truncate_fully_and_start_at(&partition, epoch, start)
+                }
                 FetchOutcome::OutOfRange => self.handle_out_of_range(&partition, epoch).await,
                 FetchOutcome::Tiered => self.start_after_remote_log(key, &partition, epoch).await,
                 FetchOutcome::Failed => Err(None),
@@ -487,7 +490,7 @@ impl Fetcher {
 }
 
 /// Returns how long a throttled partition must pause, at most [`MAX_THROTTLE_DELAY`], or `None` if it is not throttled.
-fn throttle_delay(deps: &Dependencies, partition: &Partition) -> Option<Duration> {
+fn throttle_delay(deps: &ReplicationContext, partition: &Partition) -> Option<Duration> {
     let (image, now) = (deps.context.quorum.borrow_image(), deps.context.clock.monotonic());
     let wait = deps.replicas.throttle.required_delay(
         ReplicationRole::Follower,
@@ -501,7 +504,7 @@ fn throttle_delay(deps: &Dependencies, partition: &Partition) -> Option<Duration
 
 /// Asks the leader to complete this follower's delayed fetch now. If this fails, the fetch simply waits out its
 /// timeout.
-fn wake_delayed_fetch(peers: &dyn PeerTransport, leader: &Address, follower: &ReplicaState, timeout: Duration) {
+fn wake_delayed_fetch(peers: &dyn PeerTransport, leader: &PeerAddress, follower: &ReplicaState, timeout: Duration) {
     let request = FetchRequest { replica_state: follower.clone(), session_epoch: -1, ..FetchRequest::default() };
     let request =
         PeerRequest::new(&request, FETCH_VERSION, timeout).expect("an empty Fetch request can always be encoded");

@@ -33,15 +33,15 @@ pub use throttle::{ReplicationRole, ReplicationThrottle};
 type PartitionKey = (Uuid, i32);
 
 /// The subsystems that the tasks of the replication thread share.
-struct Dependencies {
+struct ReplicationContext {
     context: Arc<NodeContext>,
     replica_manager: Arc<ReplicaManager>,
-    replicas: Arc<ReplicationManager>,
+    replicas: Arc<ReplicaFetcherManager>,
     remote_logs: Option<Arc<RemoteLogManager>>,
 }
 
 /// The replication state of the partitions that this node follows and leads.
-pub struct ReplicationManager {
+pub struct ReplicaFetcherManager {
     node: NodeId,
     /// The leader that each partition is fetched from.
     leader_by_partition: Mutex<BTreeMap<PartitionKey, NodeId>>,
@@ -50,19 +50,19 @@ pub struct ReplicationManager {
     /// Notified when a leader is added.
     has_new: Notify,
     /// The ISR changes to propose to the controller.
-    pub isr_changes: AlterPartitionQueue,
+    pub alter_partition_queue: AlterPartitionQueue,
     /// The connections to leaders.
     pub peers: Arc<dyn PeerTransport>,
     /// The replication quotas (KIP-73).
     pub throttle: ReplicationThrottle,
 }
 
-impl ReplicationManager {
+impl ReplicaFetcherManager {
     /// Creates the state of a node that follows no leader yet.
     pub fn new(config: &NodeConfig, peers: Arc<dyn PeerTransport>) -> Arc<Self> {
-        let (leader_by_partition, mailboxes, has_new, isr_changes) = Default::default();
+        let (leader_by_partition, mailboxes, has_new, alter_partition_queue) = Default::default();
         let (node, throttle) = (NodeId(config.node_id), ReplicationThrottle::new(config));
-        Arc::new(Self { node, leader_by_partition, mailboxes, has_new, isr_changes, peers, throttle })
+        Arc::new(Self { node, leader_by_partition, mailboxes, has_new, alter_partition_queue, peers, throttle })
     }
 
     /// Applies a metadata change. Call this after the partitions have applied it.
@@ -133,7 +133,7 @@ impl ReplicationManager {
         remote_logs: Option<Arc<RemoteLogManager>>,
         syncs: FollowerSyncMode,
     ) {
-        let deps = Arc::new(Dependencies {
+        let deps = Arc::new(ReplicationContext {
             context: Arc::clone(&replica_manager.context),
             replica_manager,
             replicas: self,

@@ -8,9 +8,9 @@ use config::NodeConfig;
 use metadata::MetadataImage;
 use node_context::{broker_config, quota_window};
 use parking_lot::Mutex;
-use quota::{Rate, Window};
+use quota::{Rate, RateWindow};
 use std::time::Duration;
-use types::{Monotonic, NodeId, TopicPartition};
+use types::{MonotonicTime, NodeId, TopicPartition};
 
 /// The config resource type for topics.
 const TOPIC_RESOURCE_TYPE: i8 = 2;
@@ -44,7 +44,7 @@ struct ReplicationQuota {
 /// A node's leader and follower replication throttles.
 pub struct ReplicationThrottle {
     node: NodeId,
-    window: Window,
+    window: RateWindow,
     leader: Mutex<ReplicationQuota>,
     follower: Mutex<ReplicationQuota>,
 }
@@ -78,7 +78,7 @@ impl ReplicationThrottle {
         image: &MetadataImage,
         partition: &TopicPartition,
         follower: NodeId,
-        now: Monotonic,
+        now: MonotonicTime,
     ) -> Option<Duration> {
         let mut limit = self.quota_for(side).lock();
         let quota = limit.quota?;
@@ -89,7 +89,7 @@ impl ReplicationThrottle {
     }
 
     /// Records bytes replicated for a throttled partition.
-    pub fn record_bytes(&self, side: ReplicationRole, now: Monotonic, bytes: usize) {
+    pub fn record_bytes(&self, side: ReplicationRole, now: MonotonicTime, bytes: usize) {
         self.quota_for(side).lock().rate.record(now, self.window, bytes as f64);
     }
 
@@ -122,7 +122,7 @@ mod tests {
     use protocol::messages::config_record::ConfigRecord;
     use protocol::messages::partition_record::PartitionRecord;
     use protocol::messages::topic_record::TopicRecord;
-    use types::{Monotonic, NodeId, TopicPartition, Uuid};
+    use types::{MonotonicTime, NodeId, TopicPartition, Uuid};
 
     fn config_record(kind: i8, name: &'static str, key: &'static str, value: &'static str) -> ConfigRecord<'static> {
         ConfigRecord {
@@ -157,14 +157,15 @@ mod tests {
         let throttle = ReplicationThrottle::new(&node);
         throttle.reconfigure(&node, &image);
         let t0 = TopicPartition::new("t", 0);
-        let wait =
-            |follower| throttle.required_delay(ReplicationRole::Leader, &image, &t0, NodeId(follower), Monotonic(0));
+        let wait = |follower| {
+            throttle.required_delay(ReplicationRole::Leader, &image, &t0, NodeId(follower), MonotonicTime(0))
+        };
         assert!(wait(3).is_some_and(|wait| wait.is_zero()));
-        throttle.record_bytes(ReplicationRole::Leader, Monotonic(0), 100_000);
+        throttle.record_bytes(ReplicationRole::Leader, MonotonicTime(0), 100_000);
         assert!(wait(3).is_some_and(|wait| !wait.is_zero()));
         assert_eq!(wait(2), None, "an in-sync replica should not be throttled");
         assert_eq!(
-            throttle.required_delay(ReplicationRole::Follower, &image, &t0, NodeId(3), Monotonic(0)),
+            throttle.required_delay(ReplicationRole::Follower, &image, &t0, NodeId(3), MonotonicTime(0)),
             None,
             "nothing should be throttled without a configured rate"
         );

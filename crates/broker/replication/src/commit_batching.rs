@@ -13,20 +13,21 @@
 //! requests, it was only late, and batching continues without a pause.
 
 use std::time::Duration;
-use types::Monotonic;
+use types::MonotonicTime;
 
-/// The maximum batching delay, as a multiple of the duration of one replication round. A delay this long followed by
-/// one round takes about as long as running two rounds while the requests arrive, and needs half as many syncs.
+/// The maximum batching delay, measured in replication rounds. Waiting this long and then running one round takes about
+/// as long as not batching, and needs half as many syncs.
 const MAX_DELAY_ROUNDS: u32 = 2;
-/// The maximum delay for a deep pipeline, in rounds.
+/// The maximum batching delay, in replication rounds, for a producer with a deep pipeline (many requests in flight).
 const DEEP_PIPELINE_DELAY_ROUNDS: u32 = 8;
 /// The threshold for treating a producer's pipeline as deep. A commit must complete at least
 /// `DEEP_PIPELINE_RATIO * (left + 1)` requests, where `left` is the number of requests still waiting afterward.
 /// For comparison, a producer that sends without waiting for responses reaches a ratio of only about
 /// [`MAX_DELAY_ROUNDS`].
 const DEEP_PIPELINE_RATIO: usize = 12;
-/// How many rounds a producer's pipeline still counts as deep while batching is paused. The count resets whenever the
-/// producer reaches its previous number of in-flight requests again.
+/// The number of rounds for which a producer is still treated as having a deep pipeline (many requests in flight) while
+/// batching is paused. The countdown restarts whenever the producer reaches its previous number of in-flight requests
+/// again.
 const DEEP_PIPELINE_GRACE_ROUNDS: u8 = 3;
 /// The maximum delay, however long a round takes.
 const MAX_DELAY: Duration = Duration::from_millis(5);
@@ -40,12 +41,12 @@ const MAX_BACKOFF_ROUNDS: u32 = 2_048;
 #[derive(Clone, Debug)]
 pub struct CommitBatchingPolicy {
     /// When the current round started.
-    round_start: Monotonic,
-    delay: Option<BatchingDelay>,
+    round_start: MonotonicTime,
+    delay: Option<ActiveBatchingDelay>,
     /// The number of rounds left until batching resumes.
     backoff_rounds_left: u32,
     next_backoff_rounds: u32,
-    /// The number of in-flight requests of the last deep pipeline.
+    /// The number of in-flight requests when a producer was last found to have a deep pipeline.
     pipeline_depth: Option<usize>,
     /// How many of the [`DEEP_PIPELINE_GRACE_ROUNDS`] remain. The producer's pipeline counts as deep while this is
     /// greater than zero.
@@ -53,15 +54,15 @@ pub struct CommitBatchingPolicy {
 }
 
 #[derive(Clone, Copy, Debug)]
-struct BatchingDelay {
+struct ActiveBatchingDelay {
     requests: usize,
-    deadline: Monotonic,
+    deadline: MonotonicTime,
 }
 
 impl CommitBatchingPolicy {
     /// Creates the state with a round starting at `now`.
     #[must_use]
-    pub fn new(now: Monotonic) -> Self {
+    pub fn new(now: MonotonicTime) -> Self {
         Self {
             round_start: now,
             delay: None,
@@ -73,7 +74,7 @@ impl CommitBatchingPolicy {
     }
 
     /// Records that a request started waiting on a partition that had no waiters.
-    pub fn on_first_request(&mut self, now: Monotonic) {
+    pub fn on_first_request(&mut self, now: MonotonicTime) {
         self.round_start = now;
     }
 
@@ -81,7 +82,7 @@ impl CommitBatchingPolicy {
     /// before the commit, and `left` is the number still waiting.
     /// If this starts a batching delay, returns its deadline. The caller must call
     /// [`CommitBatchingPolicy::try_end_delay`] at that time.
-    pub fn on_commit(&mut self, now: Monotonic, waited: usize, left: usize) -> Option<Monotonic> {
+    pub fn on_commit(&mut self, now: MonotonicTime, waited: usize, left: usize) -> Option<MonotonicTime> {
         if self.delay.is_some() {
             return None;
         }
@@ -102,13 +103,14 @@ impl CommitBatchingPolicy {
                 (self.pipeline_depth, self.grace_rounds_left) = (Some(waited), DEEP_PIPELINE_GRACE_ROUNDS);
             }
             let rounds = if self.grace_rounds_left > 0 { DEEP_PIPELINE_DELAY_ROUNDS } else { MAX_DELAY_ROUNDS };
-            self.delay = Some(BatchingDelay { requests: waited, deadline: now.plus((round * rounds).min(MAX_DELAY)) });
+            self.delay =
+                Some(ActiveBatchingDelay { requests: waited, deadline: now.plus((round * rounds).min(MAX_DELAY)) });
         }
         self.delay.map(|delay| delay.deadline)
     }
 
     /// Ends the delay if enough requests are `waiting` or its deadline has passed. Returns whether it ended.
-    pub fn try_end_delay(&mut self, now: Monotonic, waiting: usize) -> bool {
+    pub fn try_end_delay(&mut self, now: MonotonicTime, waiting: usize) -> bool {
         let Some(delay) = self.delay.take_if(|delay| now >= delay.deadline || waiting >= delay.requests) else {
             return false;
         };

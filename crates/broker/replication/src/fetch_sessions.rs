@@ -9,13 +9,13 @@ use active_partitions::ActivePartitions;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
-use types::{ErrorCode, Monotonic, SeededRng, Uuid};
+use types::{ErrorCode, MonotonicTime, SeededRng, Uuid};
 
 /// The session epoch with which a client fetches without a session. If the request has a session ID, that session is
 /// closed.
 const FINAL_EPOCH: i32 = -1;
-/// The maximum number of partitions in all sessions together, at about 200 bytes each (S48). Kafka limits only the
-/// number of sessions.
+/// The maximum number of partitions in all sessions together, at about 200 bytes each. Kafka limits only the number of
+/// sessions. See attack S48 in `docs/internals/attacks.md`.
 pub const SESSION_PARTITIONS_MAX: usize = 200_000;
 /// How long a session is safe from eviction.
 const MIN_EVICTION_AGE_MS: i64 = 120_000;
@@ -113,7 +113,7 @@ impl CachedPartition {
 
 struct Session {
     epoch: i32,
-    last_used: Monotonic,
+    last_used: MonotonicTime,
     uses_topic_ids: bool,
     partitions: Vec<CachedPartition>,
     index: BTreeMap<PartitionKey, usize>,
@@ -160,7 +160,7 @@ impl Session {
     }
 
     /// Returns the partitions that a fetch reads.
-    fn partitions_to_read(&mut self, now: Monotonic) -> Vec<(PartitionKey, PartitionRequest)> {
+    fn partitions_to_read(&mut self, now: MonotonicTime) -> Vec<(PartitionKey, PartitionRequest)> {
         let requested = |at: usize| self.partitions[at].to_request();
         match &mut self.active {
             Some(active) => active.start_fetch(now, self.start).map(requested).collect(),
@@ -210,7 +210,7 @@ impl FetchSessions {
     /// FETCH_SESSION_ID_NOT_FOUND, INVALID_FETCH_SESSION_EPOCH, FETCH_SESSION_TOPIC_ID_ERROR.
     pub fn start_fetch(
         &mut self,
-        now: Monotonic,
+        now: MonotonicTime,
         request: SessionRequest,
     ) -> Result<(FetchKind, Vec<(PartitionKey, PartitionRequest)>), ErrorCode> {
         if request.epoch == 0 || request.epoch == FINAL_EPOCH {
@@ -251,7 +251,7 @@ impl FetchSessions {
         Ok((FetchKind::Incremental(request.session_id), session.partitions_to_read(now)))
     }
 
-    fn create_session(&mut self, now: Monotonic, request: &SessionRequest) -> Option<i32> {
+    fn create_session(&mut self, now: MonotonicTime, request: &SessionRequest) -> Option<i32> {
         let requested = request.partitions.len();
         if self.max_sessions == 0 || requested > self.max_partitions {
             return None;
@@ -292,7 +292,7 @@ impl FetchSessions {
         &mut self,
         id: i32,
         keys: impl Iterator<Item = &'k PartitionKey>,
-        now: Monotonic,
+        now: MonotonicTime,
         period: Duration,
     ) {
         let Some(Session { active, index, .. }) = self.sessions.get_mut(&id) else { return };

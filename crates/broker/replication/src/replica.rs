@@ -22,7 +22,7 @@
 //!
 //! A node has ten thousand of these, mostly idle. A partition with one replica needs no additional allocation.
 
-use types::{ApiError, BrokerEpoch, ErrorCode, LeaderEpoch, Monotonic, NodeId, Offset};
+use types::{ApiError, BrokerEpoch, ErrorCode, LeaderEpoch, MonotonicTime, NodeId, Offset};
 
 /// The offset that bounds a read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -53,7 +53,7 @@ pub struct LeaderAndIsr {
 /// A follower, identified by node ID and broker epoch. The epoch is included because a follower may lose data in a
 /// restart, so progress from an earlier epoch cannot be trusted (KIP-903).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Follower {
+pub struct FollowerIdentity {
     /// The node.
     pub node: NodeId,
     /// The node's broker epoch.
@@ -64,14 +64,14 @@ pub struct Follower {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct IsrProposal {
     /// The followers in the proposed ISR.
-    pub followers: Vec<Follower>,
+    pub followers: Vec<FollowerIdentity>,
     /// The leader's current epoch.
     pub leader_epoch: LeaderEpoch,
     /// The partition epoch that the proposal is based on.
     pub partition_epoch: i32,
 }
 
-/// Safety rules that a replica skips. All are enforced except in negative-control tests.
+/// The safety checks that a replica skips. Only tests disable any, to prove that they detect the resulting data loss.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct DisabledSafetyChecks {
     /// Disables the rule that pending ISR additions count for the high watermark.
@@ -93,9 +93,9 @@ struct FollowerProgress {
     /// The follower's log start offset.
     log_start: Offset,
     /// The most recent time at which the follower was caught up with the leader's log end offset.
-    last_caught_up: Monotonic,
+    last_caught_up: MonotonicTime,
     /// The leader's log end offset at the follower's last fetch, and the time of that fetch.
-    last_fetch_log_end_and_time: (Offset, Monotonic),
+    last_fetch_log_end_and_time: (Offset, MonotonicTime),
 }
 
 /// The other replicas of a partition.
@@ -131,13 +131,13 @@ pub struct Replica {
     leader: NodeId,
     leader_epoch: LeaderEpoch,
     partition_epoch: i32,
-    /// The value of `min.insync.replicas`. While the ISR is smaller than this, the high watermark does not advance. The
-    /// value is capped at the replication factor when it is used.
+    /// The value of `min.insync.replicas`, before it is capped at the replication factor. The high watermark does not
+    /// advance while the ISR is smaller than the capped value.
     isr_min: u32,
     requires_fsync: bool,
     disabled_checks: DisabledSafetyChecks,
     log_end: Offset,
-    durable_end: Offset,
+    durable_end_offset: Offset,
     high_watermark: Offset,
     /// The log end offset when this epoch's leader was elected.
     epoch_start: Offset,
@@ -159,7 +159,7 @@ impl Replica {
             requires_fsync,
             disabled_checks: DisabledSafetyChecks::default(),
             log_end,
-            durable_end: log_end,
+            durable_end_offset: log_end,
             high_watermark: high_watermark.min(log_end),
             epoch_start: log_end,
             peers: None,
@@ -174,7 +174,7 @@ impl Replica {
 
     /// Applies the controller's leader and ISR state. Returns false if it is not newer than the current state. The high
     /// watermark may advance.
-    pub fn apply_leader_and_isr(&mut self, now: Monotonic, decision: &LeaderAndIsr) -> bool {
+    pub fn apply_leader_and_isr(&mut self, now: MonotonicTime, decision: &LeaderAndIsr) -> bool {
         if decision.partition_epoch <= self.partition_epoch {
             return false;
         }
@@ -222,7 +222,7 @@ impl Replica {
 
     /// Returns the leader and its epoch.
     #[must_use]
-    pub fn leader(&self) -> (NodeId, LeaderEpoch) {
+    pub fn leader_and_epoch(&self) -> (NodeId, LeaderEpoch) {
         (self.leader, self.leader_epoch)
     }
 
@@ -348,8 +348,8 @@ impl Replica {
 
     /// Returns the offset below which the log is on disk.
     #[must_use]
-    pub fn durable_end(&self) -> Offset {
-        self.durable_end
+    pub fn durable_end_offset(&self) -> Offset {
+        self.durable_end_offset
     }
 
     /// Returns whether a record is committed only once it is on disk.
@@ -361,7 +361,7 @@ impl Replica {
     /// Returns whether there are records waiting to become durable.
     #[must_use]
     pub fn has_unsynced_records(&self) -> bool {
-        self.requires_fsync && self.durable_end < self.log_end
+        self.requires_fsync && self.durable_end_offset < self.log_end
     }
 
     /// Records an append. Returns true if the high watermark advanced.
@@ -372,14 +372,14 @@ impl Replica {
 
     /// Records that everything below `up_to` is on disk. Returns true if the high watermark advanced.
     pub fn on_durable(&mut self, up_to: Offset) -> bool {
-        self.durable_end = self.durable_end.max(up_to.min(self.log_end));
+        self.durable_end_offset = self.durable_end_offset.max(up_to.min(self.log_end));
         self.advance_high_watermark()
     }
 
     /// Records on the leader that a follower fetched from `offset` and so has all earlier records. Returns true if the
     /// high watermark advanced. The caller must have checked that the follower's log does not diverge from the leader's
     /// before `offset`.
-    pub fn on_follower_fetch(&mut self, now: Monotonic, follower: Follower, offset: Offset) -> bool {
+    pub fn on_follower_fetch(&mut self, now: MonotonicTime, follower: FollowerIdentity, offset: Offset) -> bool {
         let (log_end, leads) = (self.log_end, self.is_leader());
         let Some(others) = &mut self.peers else { return false };
         let mut known = others.progress.iter_mut().filter(|progress| progress.node == follower.node);
@@ -459,16 +459,18 @@ impl Replica {
     /// followers out of the ISR.
     pub fn propose_isr(
         &mut self,
-        now: Monotonic,
+        now: MonotonicTime,
         lag_max_ms: i64,
-        serves: impl Fn(Follower) -> bool,
+        serves: impl Fn(FollowerIdentity) -> bool,
     ) -> Option<IsrProposal> {
         let (committed, disabled_checks, node) =
             (self.high_watermark.max(self.epoch_start), self.disabled_checks, self.node);
         let leads = self.is_leader();
         let others = self.peers.as_mut().filter(|others| leads && others.pending_isr.is_none())?;
-        let follower =
-            |progress: &&FollowerProgress| Follower { node: progress.node, broker_epoch: progress.broker_epoch };
+        let follower = |progress: &&FollowerProgress| FollowerIdentity {
+            node: progress.node,
+            broker_epoch: progress.broker_epoch,
+        };
         let belongs_in_isr = |progress: &&FollowerProgress| {
             if others.isr.contains(&progress.node) {
                 return progress.last_caught_up.plus_millis(lag_max_ms) > now;
@@ -509,7 +511,7 @@ impl Replica {
     /// because a fetch below the leader's high watermark neither commits a record nor admits the follower to the ISR.
     #[must_use]
     pub fn fetch_offset(&self) -> Offset {
-        if self.is_catching_up() { self.log_end } else { self.committable_end() }
+        if self.is_catching_up() { self.log_end } else { self.committable_end_offset() }
     }
 
     /// Returns whether this is a follower whose log ends below the last high watermark received from its leader.
@@ -532,21 +534,21 @@ impl Replica {
     /// Records that the log was truncated fully and restarts at `start`, because the leader no longer has the earlier
     /// records either.
     pub fn on_truncated_fully(&mut self, start: Offset) {
-        (self.log_end, self.durable_end, self.high_watermark) = (start, start, start);
+        (self.log_end, self.durable_end_offset, self.high_watermark) = (start, start, start);
     }
 
     /// Records that the log was truncated to `end`, where it diverged from the leader's.
     pub fn on_truncated(&mut self, end: Offset) {
         self.log_end = self.log_end.min(end);
-        self.durable_end = self.durable_end.min(end);
+        self.durable_end_offset = self.durable_end_offset.min(end);
         self.high_watermark = self.high_watermark.min(end);
     }
 
     /// Returns the offset below which this replica's records count toward the high watermark: the durable end offset
     /// with fsync durability, and the log end offset otherwise.
-    fn committable_end(&self) -> Offset {
+    fn committable_end_offset(&self) -> Offset {
         if self.requires_fsync && !self.disabled_checks.skip_durable_high_watermark.is_active() {
-            self.durable_end
+            self.durable_end_offset
         } else {
             self.log_end
         }
@@ -556,7 +558,7 @@ impl Replica {
         if !self.is_leader() || self.isr_size() < self.effective_min_isr() {
             return false;
         }
-        let mut end = self.committable_end();
+        let mut end = self.committable_end_offset();
         if let Some(others) = &self.peers {
             for node in others.maximal_isr(self.disabled_checks).filter(|node| **node != self.node) {
                 let known = others.progress.iter().find(|progress| progress.node == *node);

@@ -9,7 +9,7 @@ mod node;
 pub use apis::api::supported_apis;
 pub use apis::request::schemas::{RecordSchemas, RecordValidator};
 pub use node::{
-    Environment, Network, Node, SequentialExecutor, ServiceHost, StartError, SteppedConnection, SteppedNode,
+    NetworkMode, Node, NodeEnvironment, SequentialExecutor, ServiceHost, StartError, SteppedConnection, SteppedNode,
     TieredStorageDeps,
 };
 pub use node_context::PeerConnections;

@@ -10,13 +10,13 @@ mod housekeeping;
 mod interval;
 mod lifecycle;
 mod metrics_http;
-mod on_demand;
+mod metrics_scrape;
+mod on_demand_threads;
 mod pending_listeners;
-pub(crate) mod priority;
-mod scrape;
-mod services;
+mod service_host;
 mod state;
-mod stepped;
+mod stepped_node;
+pub(crate) mod thread_priority;
 mod threads;
 
 use crate::node::lifecycle::HEARTBEAT_VERSION;
@@ -28,10 +28,10 @@ use build::{UnstartedNode, build_node};
 use config::NodeConfig;
 use log_dirs::{LogDirHandle, RecoveryProgress};
 use network::{ClientSecurity, ShutdownTrigger};
-use on_demand::OnDemandThread;
+use on_demand_threads::OnDemandThread;
 use parking_lot::{Condvar, Mutex};
 use partition::flush::{flush_logs, write_offset_checkpoint};
-use partition_log::{CleanShutdown, LogError, checkpoint_name};
+use partition_log::{CleanShutdownMarker, LogError, checkpoint_name};
 use protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -43,10 +43,10 @@ use threads::SHORT_TICK_INTERVAL;
 use tokio::sync::oneshot;
 use types::{ApiError, NodeId};
 
-pub use environment::{Environment, Network, SequentialExecutor, TieredStorageDeps};
+pub use environment::{NetworkMode, NodeEnvironment, SequentialExecutor, TieredStorageDeps};
 use node_context::lifecycle_stage;
-pub use services::ServiceHost;
-pub use stepped::{SteppedConnection, SteppedNode};
+pub use service_host::ServiceHost;
+pub use stepped_node::{SteppedConnection, SteppedNode};
 
 /// How long a stopping node waits for in-flight responses.
 const SHUTDOWN_GRACE_PERIOD: Duration = Duration::from_secs(5);
@@ -97,7 +97,7 @@ pub struct Node {
     broker: Arc<Broker>,
     bound_addrs: Vec<(String, SocketAddr)>,
     monitored_node: Arc<MonitoredNode>,
-    metrics_server: Option<http_server::Service>,
+    metrics_server: Option<http_server::RunningService>,
     shutdown_trigger: Option<ShutdownTrigger>,
     event_loops: Vec<JoinHandle<()>>,
     committers: Vec<JoinHandle<()>>,
@@ -125,7 +125,7 @@ impl Node {
     ///
     /// # Errors
     /// See [`StartError`]. Anything already started is stopped again.
-    pub fn start(config: NodeConfig, environment: Environment) -> Result<Node, StartError> {
+    pub fn start(config: NodeConfig, environment: NodeEnvironment) -> Result<Node, StartError> {
         let started = environment.clock.monotonic();
         let progress = Arc::new(RecoveryProgress::new(Arc::clone(&environment.clock), Arc::default()));
         let monitored_node = Arc::new(MonitoredNode::new(Arc::clone(&progress)));
@@ -158,14 +158,14 @@ impl Node {
         node.start_cold_readers().map_err(StartError::Threads)?;
         node.start_credential_refresh().map_err(StartError::Threads)?;
         let listeners = node.start_network(sockets)?;
-        // Start these threads even on the quorum's only voter if it has a controller listener, because other brokers
-        // can then join it.
+        // Start the Raft and replication threads if there may be other nodes. That includes the case where this node is
+        // the only voter but has a controller listener, through which other brokers can join.
         if is_cluster || !node.broker.context.controllers.is_empty() {
             node.start_quorum(is_cluster)?;
             node.start_replicas().map_err(StartError::Threads)?;
         }
-        node.prepare_on_demand_threads();
-        node.prepare_lag_sampler();
+        node.register_on_demand_threads();
+        node.register_lag_sampler_thread();
         node.start_housekeeping().map_err(StartError::Threads)?;
         node.start_heartbeat(registration, listeners).map_err(StartError::Threads)?;
         node.start_coordinators().map_err(StartError::Threads)?;
@@ -204,7 +204,7 @@ impl Node {
         Ok((address, security.map_err(|error| StartError::Configuration(error.into()))?))
     }
 
-    /// Returns the handle that the supervisor of this node's services needs.
+    /// Returns the handle through which the service supervisor accesses this node.
     #[must_use]
     pub fn service_host(&self) -> ServiceHost {
         ServiceHost { broker: Arc::clone(&self.broker), bound_addrs: self.bound_addrs.clone() }
@@ -224,7 +224,7 @@ impl Node {
     /// Returns the address of the metrics and health endpoint, if it is enabled.
     #[must_use]
     pub fn metrics_addr(&self) -> Option<SocketAddr> {
-        self.metrics_server.as_ref().map(http_server::Service::address)
+        self.metrics_server.as_ref().map(http_server::RunningService::address)
     }
 
     /// Returns whether clients are served.
@@ -262,7 +262,8 @@ impl Node {
         }
         self.broker.context.ready.store(false, Ordering::Release);
         self.stop_threads();
-        // A sole voter that is stopped before it was elected has no controller to notify.
+        // Skip fencing if the quorum's only voter is stopped before it was elected, because there is then no active
+        // controller to notify.
         if is_single_node && self.broker.context.quorum.is_active() {
             request_fencing(&self.broker)?;
         }
@@ -337,7 +338,7 @@ impl Node {
         drop(self.replication_shutdown.take());
         self.broker.context.quorum.stop_event_loop();
         self.cluster.drain(..).for_each(join_thread);
-        self.broker.replica_manager.cold_reads.close();
+        self.broker.replica_manager.uncached_segment_reader.close();
         self.cold_read_threads.drain(..).for_each(join_thread);
         drop(self.metrics_server.take());
         *self.stop_signal.0.lock() = true;
@@ -355,7 +356,7 @@ impl Drop for Node {
         self.stop_disk_threads();
         // If startup failed partway, some committers never got a thread. Abandon them, so that nothing keeps waiting
         // for their commits.
-        self.broker.replica_manager.log_dirs.iter().for_each(LogDirHandle::abandon);
+        self.broker.replica_manager.log_dirs.iter().for_each(LogDirHandle::release_without_flush);
     }
 }
 
@@ -424,7 +425,7 @@ fn close_logs_cleanly(broker: &Arc<Broker>) -> Result<(), StartError> {
             ] {
                 write_offset_checkpoint(&broker.replica_manager, at, name)?;
             }
-            handle.dir.mark_clean_shutdown(CleanShutdown { broker_epoch })?;
+            handle.dir.mark_clean_shutdown(CleanShutdownMarker { broker_epoch })?;
         }
     }
     failed.map_or(Ok(()), |error| Err(error.into()))

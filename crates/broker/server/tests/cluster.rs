@@ -8,18 +8,18 @@ mod cluster {
     mod compaction;
     mod controllers;
     mod dead_letters;
-    mod disks;
     mod elections;
+    mod empty_disks;
     mod feature_levels;
     mod followers;
     mod hanging_sync;
     mod heartbeats;
-    mod intercept;
     mod internal_topics;
     mod lag;
     mod leaders;
     mod metadata_publishing;
     pub(crate) mod nodes;
+    mod peer_interception;
     mod reassignment;
     mod settings;
     mod share_groups;
@@ -83,7 +83,7 @@ async fn set_config(
 }
 
 /// Waits for the nodes and creates topic `t` with the given number of partitions.
-async fn setup(cluster: Cluster, partitions: i32) -> (Cluster, Client, Producer) {
+async fn setup_topic_and_producer(cluster: Cluster, partitions: i32) -> (Cluster, Client, Producer) {
     cluster.wait_ready().await;
     let client = connect_client(&cluster).await;
     create_topic(&client, "t", partitions).await;
@@ -135,7 +135,7 @@ async fn read_partition_values(
 
 #[tokio::test]
 async fn acknowledged_records_survive_loss_of_any_node() {
-    let (mut cluster, client, producer) = setup(Cluster::start("survives", 3), 1).await;
+    let (mut cluster, client, producer) = setup_topic_and_producer(Cluster::start("survives", 3), 1).await;
     produce(&producer, "t", 0..20).await;
     for node in 1..=3 {
         cluster.kill(node).await;
@@ -155,8 +155,8 @@ async fn acknowledged_records_survive_loss_of_any_node() {
 /// then shuts down cleanly, it must not mark those logs as clean. Otherwise the next start would trust a torn log, and
 /// would skip the divergence check for a log that has no leader epoch checkpoint.
 #[tokio::test]
-async fn logs_not_opened_since_a_crash_are_not_marked_clean() {
-    let (mut cluster, client, producer) = setup(Cluster::start("unopened", 3), 1).await;
+async fn clean_shutdown_does_not_mark_unrecovered_logs_as_clean() {
+    let (mut cluster, client, producer) = setup_topic_and_producer(Cluster::start("unopened", 3), 1).await;
     produce(&producer, "t", 0..20).await;
     for node in 1..=3 {
         cluster.kill(node).await;
@@ -174,7 +174,7 @@ async fn logs_not_opened_since_a_crash_are_not_marked_clean() {
 
 #[tokio::test]
 async fn controlled_shutdown_moves_leadership() {
-    let (mut cluster, client, producer) = setup(Cluster::start("hands-over", 3), 3).await;
+    let (mut cluster, client, producer) = setup_topic_and_producer(Cluster::start("hands-over", 3), 3).await;
     for node in 1..=3 {
         let at = (u32::try_from(node).expect("small") - 1) * 10;
         produce(&producer, "t", at..at + 10).await;
@@ -195,7 +195,7 @@ async fn controlled_shutdown_moves_leadership() {
 /// Two broker-only nodes join a node that is the only voter.
 #[tokio::test]
 async fn broker_only_nodes_host_replicas() {
-    let (mut cluster, client, producer) = setup(Cluster::start_with("brokers", 3, 1, &[]), 3).await;
+    let (mut cluster, client, producer) = setup_topic_and_producer(Cluster::start_with("brokers", 3, 1, &[]), 3).await;
     for node in 2..=3 {
         let at = (u32::try_from(node).expect("small") - 2) * 10;
         cluster.kill(node).await;
@@ -211,7 +211,7 @@ async fn broker_only_nodes_host_replicas() {
 /// dead one still looked caught up. The controller rejected the whole proposal.
 #[tokio::test]
 async fn partition_recovers_when_one_of_two_dead_followers_returns() {
-    let (mut cluster, client, producer) = setup(Cluster::start_with("one-back", 3, 1, &[]), 3).await;
+    let (mut cluster, client, producer) = setup_topic_and_producer(Cluster::start_with("one-back", 3, 1, &[]), 3).await;
     produce(&producer, "t", 0..10).await;
     cluster.kill(3).await;
     cluster.kill(2).await;

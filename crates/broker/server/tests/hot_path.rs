@@ -27,8 +27,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll, Waker};
 use test_util::TempDir;
-use thalweg_server::{Environment, SteppedConnection, SteppedNode};
-use types::{Clock, Monotonic, Timestamp};
+use thalweg_server::{NodeEnvironment, SteppedConnection, SteppedNode};
+use types::{Clock, MonotonicTime, Timestamp};
 
 #[global_allocator]
 static ALLOCATOR: counting_allocator::CountingAllocator = counting_allocator::CountingAllocator;
@@ -46,7 +46,7 @@ struct CountingFile {
 }
 
 impl DiskFileWrapper for CountingFile {
-    fn target(&self) -> &dyn DiskFile {
+    fn inner_file(&self) -> &dyn DiskFile {
         self.inner.as_ref()
     }
     fn read_at(&self, buf: &mut [u8], position: u64) -> io::Result<usize> {
@@ -70,7 +70,7 @@ impl DiskFileWrapper for CountingFile {
 static REAL_DISK: RealDisk = RealDisk::new();
 
 impl DiskWrapper for CountingDisk {
-    fn target(&self) -> &dyn Disk {
+    fn inner_disk(&self) -> &dyn Disk {
         &REAL_DISK
     }
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
@@ -86,7 +86,7 @@ impl DiskWrapper for CountingDisk {
 /// The partition count of the only topic.
 const PARTITIONS: i32 = 3;
 
-struct Bench {
+struct HotPathFixture {
     node: SteppedNode,
     connection: SteppedConnection,
     disk_calls: Arc<AtomicU64>,
@@ -97,37 +97,38 @@ struct Bench {
 /// A clock that advances only when it is read, by `step_nanos` nanoseconds each time. This keeps request costs
 /// independent of the speed of the machine.
 #[derive(Debug, Default)]
-struct StepClock {
+struct AutoAdvancingClock {
     step_nanos: u64,
-    nanos: AtomicU64,
+    now_nanos: AtomicU64,
 }
 
-impl Clock for StepClock {
-    fn wall(&self) -> Timestamp {
+impl Clock for AutoAdvancingClock {
+    fn wall_time(&self) -> Timestamp {
         node::START_TIME
     }
-    fn monotonic(&self) -> Monotonic {
-        Monotonic(self.nanos.fetch_add(self.step_nanos, Ordering::Relaxed))
+    fn monotonic(&self) -> MonotonicTime {
+        MonotonicTime(self.now_nanos.fetch_add(self.step_nanos, Ordering::Relaxed))
     }
 }
 
-impl Bench {
-    fn start(name: &str, durability: &str) -> Bench {
-        Bench::with_clock(name, durability, StepClock::default())
+impl HotPathFixture {
+    fn start(name: &str, durability: &str) -> HotPathFixture {
+        HotPathFixture::with_clock(name, durability, AutoAdvancingClock::default())
     }
 
-    fn with_clock(name: &str, durability: &str, clock: StepClock) -> Bench {
+    fn with_clock(name: &str, durability: &str, clock: AutoAdvancingClock) -> HotPathFixture {
         let dir = TempDir::new_in(Path::new(env!("CARGO_TARGET_TMPDIR")), name);
-        node::format(&dir, &[]);
-        let mut properties = node::properties(&dir);
+        node::format_storage(&dir, &[]);
+        let mut properties = node::node_properties(&dir);
         properties.set("log.durability", durability);
         let config = NodeConfig::from_properties(&properties).expect("the configuration should be valid").config;
         let disk = CountingDisk::default();
         let disk_calls = Arc::clone(&disk.call_count);
-        let environment = Environment { disk: Arc::new(disk), clock: Arc::new(clock), seed: 1, ..Environment::real() };
+        let environment =
+            NodeEnvironment { disk: Arc::new(disk), clock: Arc::new(clock), seed: 1, ..NodeEnvironment::real() };
         let mut node = SteppedNode::start(config, &environment).expect("the node should start");
         let connection = node.connect("127.0.0.1:1".parse().expect("the address should parse"));
-        let mut bench = Bench { node, connection, disk_calls, _dir: dir };
+        let mut bench = HotPathFixture { node, connection, disk_calls, _dir: dir };
         let topic = CreatableTopic {
             name: "t".into(),
             num_partitions: PARTITIONS,
@@ -236,7 +237,7 @@ fn check(label: &str, cost: (f64, f64), allocations_max: f64, calls_max: f64) {
 
 #[tokio::test]
 async fn allocations_and_disk_calls_per_request_do_not_regress() {
-    let mut bench = Bench::start("hot-path", "pagecache");
+    let mut bench = HotPathFixture::start("hot-path", "pagecache");
     check("produce 1 KiB acks=1", bench.cost_per_request(&produce(1, 9)), 5.1, 1.05);
     check("produce 64 KiB acks=1", bench.cost_per_request(&produce(1, 600)), 5.1, 1.05);
     check("produce 1 KiB acks=all, pagecache", bench.cost_per_request(&produce(-1, 9)), 6.1, 1.05);
@@ -245,18 +246,21 @@ async fn allocations_and_disk_calls_per_request_do_not_regress() {
     check("fetch of 1 KiB, read_committed", bench.cost_per_request(&fetch_with_isolation(1_000, 1)), 14.1, 2.0);
     check("fetch of 1 MiB", bench.cost_per_request(&fetch_frame(1 << 20)), 17.1, 1.0);
     check("list offsets", bench.cost_per_request(&list_offsets(&[-1])), 6.1, 0.0);
-    let mut idle =
-        Bench::with_clock("hot-path-fsync", "fsync", StepClock { step_nanos: 2_000_000, ..StepClock::default() });
+    let mut idle = HotPathFixture::with_clock(
+        "hot-path-fsync",
+        "fsync",
+        AutoAdvancingClock { step_nanos: 2_000_000, ..AutoAdvancingClock::default() },
+    );
     check("produce 1 KiB acks=all, fsync", idle.cost_per_request(&produce(-1, 9)), 16.1, 2.1);
     // Back-to-back requests cost two more disk calls, because each batch is read back and copied to the write-ahead
     // log, which is cheaper to sync.
-    let mut busy = Bench::start("hot-path-busy", "fsync");
+    let mut busy = HotPathFixture::start("hot-path-busy", "fsync");
     check("produce 1 KiB acks=all, fsync, back to back", busy.cost_per_request(&produce(-1, 9)), 16.1, 4.1);
 }
 
 #[tokio::test]
-async fn five_pipelined_small_batches_cost_one_write() {
-    let mut bench = Bench::start("hot-path-pipeline", "fsync");
+async fn five_small_pipelined_batches_share_one_disk_write() {
+    let mut bench = HotPathFixture::start("hot-path-pipeline", "fsync");
     let frame = produce(1, 9);
     drop(bench.process_frame(&frame));
     let before = bench.disk_calls.load(Ordering::Relaxed);
@@ -281,7 +285,7 @@ async fn five_pipelined_small_batches_cost_one_write() {
 #[cfg(debug_assertions)]
 #[tokio::test]
 async fn durable_produce_takes_the_partition_lock_four_times() {
-    let mut bench = Bench::start("hot-path-locks", "fsync");
+    let mut bench = HotPathFixture::start("hot-path-locks", "fsync");
     let frame = produce(-1, 9);
     drop(bench.process_frame(&frame));
     let before = thalweg_server::partition_lock_count();
@@ -294,8 +298,11 @@ async fn durable_produce_takes_the_partition_lock_four_times() {
 /// Covers attack S16 of `docs/internals/attacks.md`.
 #[tokio::test]
 async fn list_offsets_yields_after_each_slow_timestamp_lookup() {
-    let mut bench =
-        Bench::with_clock("hot-path-turns", "pagecache", StepClock { step_nanos: 2_000_000, ..StepClock::default() });
+    let mut bench = HotPathFixture::with_clock(
+        "hot-path-turns",
+        "pagecache",
+        AutoAdvancingClock { step_nanos: 2_000_000, ..AutoAdvancingClock::default() },
+    );
     drop(bench.process_frame(&produce(1, 9)));
     let frame = list_offsets(&[0; PARTITIONS as usize]);
     let Reply::Deferred(mut pending) = bench.connection.send_frame(&frame) else {

@@ -26,7 +26,7 @@ use std::sync::{Arc, Barrier};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 use test_util::TempDir;
-use thalweg_server::{Environment, SteppedConnection, SteppedNode};
+use thalweg_server::{NodeEnvironment, SteppedConnection, SteppedNode};
 
 #[global_allocator]
 static ALLOCATOR: counting_allocator::CountingAllocator = counting_allocator::CountingAllocator;
@@ -77,7 +77,7 @@ fn increment_counter(counter: &AtomicU64) {
 }
 
 impl DiskFileWrapper for CountingFile {
-    fn target(&self) -> &dyn DiskFile {
+    fn inner_file(&self) -> &dyn DiskFile {
         self.inner.as_ref()
     }
     fn read_at(&self, buf: &mut [u8], position: u64) -> io::Result<usize> {
@@ -104,7 +104,7 @@ impl DiskFileWrapper for CountingFile {
 static REAL_DISK: RealDisk = RealDisk::new();
 
 impl DiskWrapper for CountingDisk {
-    fn target(&self) -> &dyn Disk {
+    fn inner_disk(&self) -> &dyn Disk {
         &REAL_DISK
     }
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
@@ -154,21 +154,21 @@ struct ManyPartitionsFixture {
     /// A relative path, so that the directory's depth does not affect the per-partition memory measured.
     dir: TempDir,
     disk_calls: Arc<DiskCallCounts>,
-    environment: Environment,
+    environment: NodeEnvironment,
 }
 
 impl ManyPartitionsFixture {
     fn new(name: &str, segments_open_max: usize) -> ManyPartitionsFixture {
         let dir = TempDir::new_in(Path::new("."), name);
-        node::format(&dir, &[]);
+        node::format_storage(&dir, &[]);
         let disk = CountingDisk::default();
         let disk_calls = Arc::clone(&disk.0);
         let disk = Arc::new(FileLimitedDisk::new(Arc::new(disk), segments_open_max));
-        ManyPartitionsFixture { dir, disk_calls, environment: Environment { disk, ..Environment::real() } }
+        ManyPartitionsFixture { dir, disk_calls, environment: NodeEnvironment { disk, ..NodeEnvironment::real() } }
     }
 
     fn start(&self) -> (SteppedNode, SteppedConnection) {
-        let config = NodeConfig::from_properties(&node::properties(&self.dir))
+        let config = NodeConfig::from_properties(&node::node_properties(&self.dir))
             .expect("the configuration should be valid")
             .config;
         let mut node = SteppedNode::start(config, &self.environment).expect("the node should start");
@@ -272,7 +272,7 @@ async fn per_partition_cost_does_not_regress() {
 
 const PARTITIONS: i32 = 1_000;
 
-fn per_partition(count: impl Into<i64>) -> f64 {
+fn average_per_partition(count: impl Into<i64>) -> f64 {
     count.into() as f64 / f64::from(PARTITIONS)
 }
 
@@ -291,23 +291,23 @@ fn measure_create_stop_restart(dir: &str) -> [f64; 2] {
     process_frame(&mut node, &mut connection, &create("wide", PARTITIONS));
     run_group_commits(&mut node);
     assert_eq!(node.partitions().len(), PARTITIONS as usize + 1);
-    let after_create = per_partition(counting_allocator::live_bytes() - before.0);
+    let after_create = average_per_partition(counting_allocator::live_bytes() - before.0);
     check("bytes per new partition", after_create, 1_300.0);
     check("syncs for all new partitions", (calls.syncs.load(Ordering::Relaxed) - before.1) as f64, 6.0);
-    check("disk calls per new partition", per_partition((calls.total() - before.2) as i64), 8.1);
+    check("disk calls per new partition", average_per_partition((calls.total() - before.2) as i64), 8.1);
     assert!(calls.files.load(Ordering::Relaxed) <= before.3 + 1, "new partitions should not keep files open");
     drop(connection);
     let before = calls.total();
     node.stop().expect("the node should stop cleanly");
-    check("disk calls per partition at shutdown", per_partition((calls.total() - before) as i64), 0.1);
+    check("disk calls per partition at shutdown", average_per_partition((calls.total() - before) as i64), 0.1);
 
     let before = (calls.total(), calls.segment_bytes.load(Ordering::Relaxed));
     let empty = counting_allocator::live_bytes();
     let (node, connection) = wide.start();
-    let found = per_partition(counting_allocator::live_bytes() - empty);
-    // 24 of these bytes hold the tiered storage log start offset and upload progress.
+    let found = average_per_partition(counting_allocator::live_bytes() - empty);
+    // Of the bytes allowed per partition, 24 hold the tiered storage log start offset and upload progress.
     check("bytes per partition after startup, including the node's own memory", found, 1_324.0);
-    check("disk calls per partition at startup", per_partition((calls.total() - before.0) as i64), 7.2);
+    check("disk calls per partition at startup", average_per_partition((calls.total() - before.0) as i64), 7.2);
     assert_eq!(
         calls.segment_bytes.load(Ordering::Relaxed),
         before.1,

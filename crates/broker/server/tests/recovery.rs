@@ -1,8 +1,6 @@
 //! Crash recovery, isolated log directory failures, and requests that wait. The tests drive a node without threads on
 //! an in-memory disk, one request at a time.
 
-#[path = "recovery/compacted.rs"]
-mod compacted;
 #[path = "recovery/coordinators.rs"]
 mod coordinators;
 #[path = "recovery/delayed_requests.rs"]
@@ -11,6 +9,8 @@ mod delayed_requests;
 mod deletions;
 #[path = "recovery/failed_dirs.rs"]
 mod failed_dirs;
+#[path = "recovery/formerly_compacted.rs"]
+mod formerly_compacted;
 #[path = "recovery/log_dir_moves.rs"]
 mod log_dir_moves;
 #[path = "recovery/log_dirs.rs"]
@@ -43,7 +43,9 @@ use std::sync::{Arc, Condvar, Mutex};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 use test_util::{ManualClock, ReservedPort};
-use thalweg_server::{Environment, Network, Node, ParallelRunner, SequentialExecutor, SteppedConnection, SteppedNode};
+use thalweg_server::{
+    NetworkMode, Node, NodeEnvironment, ParallelRunner, SequentialExecutor, SteppedConnection, SteppedNode,
+};
 use tokio::time::Instant;
 use types::{Clock, NodeId, Offset, Timestamp, Uuid};
 
@@ -65,7 +67,7 @@ struct BreakableDisk {
     fail_writes: AtomicBool,
     /// A path that cannot be read or opened.
     unreadable_path: Mutex<Option<PathBuf>>,
-    /// Opening a file blocks until the gate is opened if the file's path contains this string.
+    /// If a file's path contains this string, opening the file blocks until the test opens the gate.
     gated_path: &'static str,
     gate: (Mutex<bool>, Condvar),
 }
@@ -74,7 +76,7 @@ struct BreakableDisk {
 struct BrokenFile(Arc<dyn DiskFile>);
 
 impl DiskFileWrapper for BrokenFile {
-    fn target(&self) -> &dyn DiskFile {
+    fn inner_file(&self) -> &dyn DiskFile {
         self.0.as_ref()
     }
     fn write_all_at(&self, _bufs: &[&[u8]], _position: u64) -> io::Result<()> {
@@ -86,7 +88,7 @@ impl DiskFileWrapper for BrokenFile {
 }
 
 impl DiskWrapper for BreakableDisk {
-    fn target(&self) -> &dyn Disk {
+    fn inner_disk(&self) -> &dyn Disk {
         &self.inner
     }
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
@@ -134,12 +136,12 @@ fn directory_id(at: usize) -> Uuid {
 }
 
 /// Writes the files that `storage format --standalone` writes.
-fn format(disk: &FaultyMemDisk, dirs: &[&str]) {
-    format_with(disk, dirs, &[]);
+fn format_storage(disk: &FaultyMemDisk, dirs: &[&str]) {
+    format_storage_with(disk, dirs, &[]);
 }
 
 /// Formats like [`format`], with extra bootstrap metadata records and their versions.
-fn format_with(disk: &FaultyMemDisk, dirs: &[&str], more: &[(MetadataRecord<'static>, i16)]) {
+fn format_storage_with(disk: &FaultyMemDisk, dirs: &[&str], more: &[(MetadataRecord<'static>, i16)]) {
     for (at, dir) in dirs.iter().enumerate() {
         let (dir, directory_id) = (Path::new(dir), directory_id(at));
         disk.create_dir(dir).expect("the directory should be created");
@@ -165,7 +167,7 @@ fn format_with(disk: &FaultyMemDisk, dirs: &[&str], more: &[(MetadataRecord<'sta
     disk.sync_filesystem(Path::new("/")).expect("the sync should succeed");
 }
 
-fn config(dirs: &[&str], more: &[(&str, &str)]) -> NodeConfig {
+fn node_config(dirs: &[&str], more: &[(&str, &str)]) -> NodeConfig {
     let mut properties = Properties::default();
     for (name, value) in [
         ("process.roles", "broker,controller"),
@@ -182,14 +184,14 @@ fn config(dirs: &[&str], more: &[(&str, &str)]) -> NodeConfig {
     NodeConfig::from_properties(&properties).expect("the configuration should be valid").config
 }
 
-fn environment(disk: Arc<dyn Disk>, clock: &Arc<ManualClock>) -> Environment {
-    Environment {
+fn test_environment(disk: Arc<dyn Disk>, clock: &Arc<ManualClock>) -> NodeEnvironment {
+    NodeEnvironment {
         clock: Arc::clone(clock) as Arc<dyn Clock>,
         disk,
-        network: Network::Frames,
+        network: NetworkMode::Frames,
         startup_runner: Arc::new(SequentialExecutor),
         seed: 5,
-        ..Environment::real()
+        ..NodeEnvironment::real()
     }
 }
 
@@ -217,12 +219,12 @@ impl SteppedNodeFixture {
 
     /// Starts a node with the given seed. A new seed yields topic IDs that no earlier start used.
     fn start_seeded(disk: Arc<dyn Disk>, dirs: &[&str], seed: u64) -> SteppedNodeFixture {
-        Self::start_with(disk, config(dirs, &[]), seed)
+        Self::start_with(disk, node_config(dirs, &[]), seed)
     }
 
     fn start_with(disk: Arc<dyn Disk>, config: NodeConfig, seed: u64) -> SteppedNodeFixture {
         let clock = Arc::new(ManualClock::default());
-        let environment = Environment { seed, ..environment(disk, &clock) };
+        let environment = NodeEnvironment { seed, ..test_environment(disk, &clock) };
         let mut node = SteppedNode::start(config, &environment).expect("the node should start");
         let connection = node.connect("127.0.0.1:1".parse().expect("the address should parse"));
         SteppedNodeFixture { node, connection, clock }
@@ -368,12 +370,13 @@ impl SteppedNodeFixture {
 #[tokio::test]
 async fn duplicate_directory_ids_prevent_startup() {
     let disk = FaultyMemDisk::new(1);
-    format(&disk, &["/d1", "/d2"]);
+    format_storage(&disk, &["/d1", "/d2"]);
     let copied = disk.read(Path::new("/d1/meta.properties")).expect("reads").expect("meta.properties should exist");
     disk.replace_atomically(Path::new("/d2/meta.properties"), &copied).expect("the copy should be written");
     let clock = Arc::new(ManualClock::default());
-    let start =
-        |dirs: &[&str]| SteppedNode::start(config(dirs, &[]), &environment(Arc::new(disk.clone()), &clock)).map(drop);
+    let start = |dirs: &[&str]| {
+        SteppedNode::start(node_config(dirs, &[]), &test_environment(Arc::new(disk.clone()), &clock)).map(drop)
+    };
     let reason =
         start(&["/d1", "/d2"]).expect_err("log dirs with the same directory ID should be rejected").to_string();
     assert!(reason.contains("/d1 and /d2") && reason.contains("directory.id"), "{reason}");
@@ -383,7 +386,7 @@ async fn duplicate_directory_ids_prevent_startup() {
 #[tokio::test]
 async fn write_ahead_log_failure_takes_only_the_affected_log_dir_offline() {
     let (disk, dirs) = (FaultyMemDisk::new(1), ["/d1", "/d2"]);
-    format(&disk, &dirs);
+    format_storage(&disk, &dirs);
     let breakable = breakable_disk(&disk, "");
     breakable.fail_writes.store(true, Ordering::Relaxed);
     let mut fixture = SteppedNodeFixture::start(Arc::clone(&breakable) as Arc<dyn Disk>, &dirs);
@@ -419,7 +422,7 @@ async fn write_ahead_log_failure_takes_only_the_affected_log_dir_offline() {
 
 /// Starts a node with a topic whose records have been synced and checkpointed. The first two records have been deleted.
 fn start_with_checkpoints(disk: &FaultyMemDisk) -> SteppedNodeFixture {
-    format(disk, &["/d1"]);
+    format_storage(disk, &["/d1"]);
     let mut fixture = SteppedNodeFixture::start(Arc::new(disk.clone()), &["/d1"]);
     fixture.create_topic("t", 1);
     (0..5).for_each(|_| assert_eq!(fixture.produce("t", 1, -1), [0]));
@@ -536,7 +539,7 @@ impl ParallelRunner for CountingExecutor {
 #[tokio::test]
 async fn log_loading_workers_are_limited_by_thread_config_and_number_of_logs() {
     let (disk, dirs) = (FaultyMemDisk::new(1), ["/d1", "/d2"]);
-    format(&disk, &dirs);
+    format_storage(&disk, &dirs);
     let mut fixture = SteppedNodeFixture::start(Arc::new(disk.clone()), &dirs);
     fixture.create_topic("t", 9);
     assert!(fixture.produce("t", 9, -1).iter().all(|code| *code == 0));
@@ -545,9 +548,9 @@ async fn log_loading_workers_are_limited_by_thread_config_and_number_of_logs() {
     for (threads, expected) in [("3", vec![6]), ("100", vec![9])] {
         let counted = Arc::new(CountingExecutor::default());
         let clock = Arc::new(ManualClock::default());
-        let mut environment = environment(Arc::new(disk.clone()), &clock);
+        let mut environment = test_environment(Arc::new(disk.clone()), &clock);
         environment.startup_runner = Arc::clone(&counted) as Arc<dyn ParallelRunner>;
-        let config = config(&dirs, &[("num.recovery.threads.per.data.dir", threads)]);
+        let config = node_config(&dirs, &[("num.recovery.threads.per.data.dir", threads)]);
         let node = SteppedNode::start(config.clone(), &environment).expect("the node should start");
         assert_eq!(*counted.0.lock().expect("the lock should not be poisoned"), expected);
         assert!(node.partitions().iter().all(|view| view.log_end == Offset(1)));
@@ -575,7 +578,7 @@ fn http_get(address: std::net::SocketAddr, path: &str) -> Option<(String, String
 #[tokio::test]
 async fn readyz_and_metrics_report_recovery_progress() {
     let disk = FaultyMemDisk::new(1);
-    format(&disk, &["/d1"]);
+    format_storage(&disk, &["/d1"]);
     let mut fixture = SteppedNodeFixture::start(Arc::new(disk.clone()), &["/d1"]);
     fixture.create_topic("t", 4);
     // Produce one partition at a time to bypass the write-ahead log, which is replayed before any log is opened.
@@ -585,10 +588,15 @@ async fn readyz_and_metrics_report_recovery_progress() {
     let breakable = breakable_disk(&disk.crash(), "/t-3/");
     let port = ReservedPort::new();
     let free = port.address();
-    let config =
-        config(&["/d1"], &[("thalweg.metrics.listen", &free.to_string()), ("num.recovery.threads.per.data.dir", "1")]);
-    let environment =
-        Environment { disk: Arc::clone(&breakable) as Arc<dyn Disk>, network: Network::Sockets, ..Environment::real() };
+    let config = node_config(
+        &["/d1"],
+        &[("thalweg.metrics.listen", &free.to_string()), ("num.recovery.threads.per.data.dir", "1")],
+    );
+    let environment = NodeEnvironment {
+        disk: Arc::clone(&breakable) as Arc<dyn Disk>,
+        network: NetworkMode::Sockets,
+        ..NodeEnvironment::real()
+    };
     let starting =
         std::thread::Builder::new().spawn(move || Node::start(config, environment)).expect("the thread should spawn");
     // There are five logs, including the metadata log.

@@ -12,11 +12,11 @@ use std::alloc::{GlobalAlloc, Layout};
 const MALLOC_ALIGNMENT: usize = align_of::<libc::max_align_t>();
 
 #[global_allocator]
-static ALLOCATOR: Allocator = Allocator;
+static ALLOCATOR: MimallocAllocator = MimallocAllocator;
 
 /// A global allocator backed by mimalloc. It uses mimalloc's aligned API only when plain `malloc` does not guarantee
 /// the requested alignment, because the aligned API is slower for most sizes.
-struct Allocator;
+struct MimallocAllocator;
 
 /// Returns whether `malloc` guarantees this alignment for a block of this size.
 fn is_malloc_aligned(bytes: usize, alignment: usize) -> bool {
@@ -25,7 +25,7 @@ fn is_malloc_aligned(bytes: usize, alignment: usize) -> bool {
 
 // SAFETY: every block comes from mimalloc, which frees and resizes blocks from both APIs the same way, and each block
 // has the alignment of its layout.
-unsafe impl GlobalAlloc for Allocator {
+unsafe impl GlobalAlloc for MimallocAllocator {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         // SAFETY: both functions accept any layout that this function may be called with.
         unsafe {

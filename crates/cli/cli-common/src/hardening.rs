@@ -1,4 +1,5 @@
-//! Keeps a node's memory and files private to its OS user, because they contain keys, passwords and user records (S45).
+//! Keeps a node's memory and files private to its OS user, because they contain keys, passwords and user records. See
+//! attack S45 in `docs/internals/attacks.md`.
 
 use rustix::fs::Mode;
 use rustix::process::{Resource, Rlimit, setrlimit, umask};

@@ -4,8 +4,8 @@
 //! one-sentence message and exits with a non-zero status.
 
 pub mod allocator;
-mod clusters;
 pub mod hardening;
+mod named_clusters;
 pub mod options;
 pub mod output;
 pub mod properties;

@@ -1,8 +1,8 @@
 //! Options shared by several commands.
 
-use crate::clusters::NamedClusters;
+use crate::named_clusters::NamedClusters;
 use crate::output::Failure;
-pub use crate::output::Format;
+pub use crate::output::OutputFormat;
 use crate::properties::{load_properties, resolve_placeholders};
 use auth::Mechanism;
 use clap::Args;
@@ -13,7 +13,7 @@ use network::ClientSecurity;
 use std::ffi::OsString;
 use std::path::PathBuf;
 use std::sync::Arc;
-use supervisor::{AnonymousAccess, ClusterAccess, Endpoint, LoginSettings};
+use supervisor::{AnonymousAccess, ClusterAccess, KafkaEndpoint, LoginSettings};
 use telemetry::{LogFormat, LogLevels};
 use tokio::time::Duration;
 
@@ -44,7 +44,7 @@ impl HttpOptions {
         Ok(ListenerOptions {
             tls: tls.map_err(|error| Failure::msg(error.to_string().replace("ssl.keystore.location", "--tls-key")))?,
             has_authentication: access.logins.is_some(),
-            is_password_safe_without_tls: false,
+            protocol_protects_passwords: false,
             allow_unauthenticated_remote: self.insecure_listener,
             limits: ListenerLimits {
                 max_connections_per_address: self.max_connections_per_ip,
@@ -80,8 +80,8 @@ pub struct ConnectionArgs {
     #[arg(long, value_name = "FILE", aliases = ["consumer.config", "producer.config"], global = true)]
     command_config: Option<PathBuf>,
     /// Output format
-    #[arg(long, short, value_enum, default_value_t = Format::Text, global = true)]
-    pub output: Format,
+    #[arg(long, short, value_enum, default_value_t = OutputFormat::Text, global = true)]
+    pub output: OutputFormat,
     /// Timeout in seconds [default: 30]
     #[arg(long, value_name = "SECONDS", global = true, value_parser = seconds_parser())]
     timeout: Option<u64>,
@@ -127,20 +127,21 @@ impl ConnectionArgs {
     }
 
     /// Returns the TLS and authentication settings.
-    pub fn security(&self) -> Result<Option<Arc<ClientSecurity>>, Failure> {
+    pub fn client_security(&self) -> Result<Option<Arc<ClientSecurity>>, Failure> {
         let settings = self.load_client_config()?;
         let security = ClientSecurity::read(&|name| settings.get(name).map(str::to_owned));
         security.map_err(|reason| Failure::msg(format!("invalid client configuration: {reason}")))
     }
 
-    /// Returns how a standalone service reaches this cluster. If the cluster uses SASL, users log in with their own
-    /// credentials.
+    /// Returns the settings that a standalone service uses to connect to this cluster. If the cluster uses SASL, users
+    /// log in with their own credentials.
     pub fn service_access(&self, http: &HttpOptions) -> Result<ClusterAccess, Failure> {
         let settings = self.load_client_config()?;
         let protocol = settings.get("security.protocol").unwrap_or_default().to_ascii_uppercase();
         let mechanism = settings.get("sasl.mechanism").and_then(|name| Mechanism::parse(name.trim()).ok());
         let owned = |(name, value): (&str, &str)| (name.to_owned(), value.to_owned());
-        let service = Endpoint { bootstrap: self.bootstrap()?, properties: settings.iter().map(owned).collect() };
+        let service =
+            KafkaEndpoint { bootstrap: self.bootstrap_servers()?, properties: settings.iter().map(owned).collect() };
         let logins = mechanism.filter(|_| protocol.starts_with("SASL_")).map(|mechanism| LoginSettings {
             endpoint: service.clone(),
             mechanisms: vec![mechanism.name().to_owned()],
@@ -155,7 +156,7 @@ impl ConnectionArgs {
 
     /// Returns the bootstrap addresses from the command line, the environment, the client config, the cluster named
     /// `default`, or localhost, in that order.
-    pub fn bootstrap(&self) -> Result<String, Failure> {
+    pub fn bootstrap_servers(&self) -> Result<String, Failure> {
         if let Some(addresses) = &self.bootstrap {
             return Ok(addresses.clone());
         }
@@ -186,10 +187,10 @@ impl ConnectionArgs {
             client_id: "thalweg-cli".to_owned(),
             connect_timeout: timeout.min(Duration::from_secs(10)),
             request_timeout: timeout,
-            security: self.security()?,
+            security: self.client_security()?,
             ..network::ChannelOptions::default()
         };
-        Ok(Client::connect(&self.bootstrap()?, ClientOptions { channel, api_timeout: timeout }).await?)
+        Ok(Client::connect(&self.bootstrap_servers()?, ClientOptions { channel, api_timeout: timeout }).await?)
     }
 }
 
@@ -206,8 +207,8 @@ pub struct LogOptions {
     #[arg(long, env = "THALWEG_LOG", value_name = "LEVEL[,LOGGER=LEVEL]")]
     log_level: Option<LogLevels>,
     /// Log format
-    #[arg(long, value_enum, default_value_t = Format::Text)]
-    log_format: Format,
+    #[arg(long, value_enum, default_value_t = OutputFormat::Text)]
+    log_format: OutputFormat,
 }
 
 impl LogOptions {
@@ -215,7 +216,7 @@ impl LogOptions {
     /// `default` as the level if the user did not set one.
     #[must_use]
     pub fn to_args(&self, default: &LogLevels) -> [OsString; 2] {
-        let format = if self.log_format == Format::Json { "json" } else { "text" };
+        let format = if self.log_format == OutputFormat::Json { "json" } else { "text" };
         let levels = self.log_level.as_ref().unwrap_or(default);
         [format!("--log-level={levels}").into(), format!("--log-format={format}").into()]
     }
@@ -223,8 +224,8 @@ impl LogOptions {
     /// Initializes logging. Uses `otherwise` as the log level if the user did not set one.
     pub fn init(&self, otherwise: LogLevels) {
         let format = match self.log_format {
-            Format::Text => LogFormat::Text,
-            Format::Json => LogFormat::Json,
+            OutputFormat::Text => LogFormat::Text,
+            OutputFormat::Json => LogFormat::Json,
         };
         telemetry::init_logs(format, self.log_level.as_ref().unwrap_or(&otherwise));
     }

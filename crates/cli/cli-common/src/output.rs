@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 /// The output format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-pub enum Format {
+pub enum OutputFormat {
     /// Human-readable text
     Text,
     /// JSON, for scripts
@@ -49,9 +49,9 @@ pub fn print_line(text: impl Display) -> Result<(), Failure> {
     writeln!(io::stdout().lock(), "{text}").map_err(Failure::from)
 }
 
-/// Explains an empty result on stderr. Prints nothing for JSON output.
-pub fn print_empty_notice(format: Format, sentence: &str) {
-    if format == Format::Text {
+/// Prints a message to stderr that explains why a result is empty. Prints nothing if the output format is JSON.
+pub fn print_empty_notice(format: OutputFormat, sentence: &str) {
+    if format == OutputFormat::Text {
         eprintln!("thalweg: {sentence}");
     }
 }
@@ -66,18 +66,18 @@ pub fn bytes_to_json(bytes: Option<&[u8]>) -> Value {
     let Some(bytes) = bytes else { return Value::Null };
     match std::str::from_utf8(bytes) {
         Ok(text) => Value::String(text.to_owned()),
-        Err(_) => hex_to_json(bytes),
+        Err(_) => bytes_to_hex_json(bytes),
     }
 }
 
 /// Converts binary data to `{"hex": ".."}`.
-pub fn hex_to_json(bytes: &[u8]) -> Value {
+pub fn bytes_to_hex_json(bytes: &[u8]) -> Value {
     json!({"hex": bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>()})
 }
 
 /// Sanitizes untrusted text, such as a client ID, for the terminal by escaping control characters and bidirectional
 /// overrides.
-pub fn sanitize(text: &str) -> Cow<'_, str> {
+pub fn sanitize_for_terminal(text: &str) -> Cow<'_, str> {
     let acts = |c: char| {
         c.is_control() || matches!(c, '\u{200e}' | '\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
     };
@@ -91,13 +91,13 @@ pub fn sanitize(text: &str) -> Cow<'_, str> {
 pub fn print_table(headings: &[&str], rows: &[Vec<String>]) -> Result<(), Failure> {
     let mut table = comfy_table::Table::new();
     table.load_style(comfy_table::presets::NOTHING).set_header(headings);
-    table.add_rows(rows.iter().map(|row| row.iter().map(|cell| sanitize(cell))));
+    table.add_rows(rows.iter().map(|row| row.iter().map(|cell| sanitize_for_terminal(cell))));
     table.column_iter_mut().for_each(|column| _ = column.set_padding((0, 2)));
     table.lines().try_for_each(|text| print_line(text.trim_end()))
 }
 
 /// The progress of a bulk command. It is shown only if standard error is a terminal.
-pub struct Progress {
+pub struct ProgressReporter {
     label: &'static str,
     bar: ProgressBar,
     started_at: Instant,
@@ -107,12 +107,12 @@ pub struct Progress {
     pub bytes: u64,
 }
 
-impl Progress {
+impl ProgressReporter {
     /// Starts counting. `label` is the verb of the message, such as `sent`.
     #[must_use]
-    pub fn new(label: &'static str, is_visible: bool) -> Progress {
+    pub fn new(label: &'static str, is_visible: bool) -> ProgressReporter {
         let bar = if is_visible { ProgressBar::new_spinner() } else { ProgressBar::hidden() };
-        Progress { label, bar, started_at: Instant::now(), records: 0, bytes: 0 }
+        ProgressReporter { label, bar, started_at: Instant::now(), records: 0, bytes: 0 }
     }
 
     /// Counts a batch of records.

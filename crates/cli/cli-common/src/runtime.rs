@@ -3,7 +3,7 @@
 use crate::output::{Failure, print_line};
 use crate::signals::ShutdownSignals;
 use crate::systemd::{READY, notify};
-use http_server::Service;
+use http_server::RunningService;
 use std::fmt::Display;
 use std::pin::Pin;
 use std::process::ExitCode;
@@ -33,7 +33,7 @@ pub fn client_command(verbose: u8, command: impl Future<Output = Result<(), Fail
 
 /// Calls `on_ready`, then waits until a shutdown signal arrives. Returns an error if any of the `services` fails first.
 pub fn serve_until_shutdown(
-    services: &[Service],
+    services: &[RunningService],
     on_ready: impl FnOnce() -> Result<(), Failure>,
 ) -> Result<(), Failure> {
     block_on(async {

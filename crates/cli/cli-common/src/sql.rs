@@ -10,14 +10,14 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 use supervisor::ClusterAccess;
 
-const EXECUTABLE: &str = "thalweg-sql";
+const SQL_EXECUTABLE_NAME: &str = "thalweg-sql";
 
 /// Returns the path of `thalweg-sql`: next to this executable, or else on the `PATH`.
 pub fn executable_path() -> Result<PathBuf, Failure> {
-    let sibling = std::env::current_exe().ok().map(|this| this.with_file_name(EXECUTABLE));
-    sibling.filter(|path| path.is_file()).or_else(|| crate::shell_command::find_on_path(EXECUTABLE)).ok_or_else(|| {
+    let sibling = std::env::current_exe().ok().map(|this| this.with_file_name(SQL_EXECUTABLE_NAME));
+    sibling.filter(|path| path.is_file()).or_else(|| crate::shell_command::find_on_path(SQL_EXECUTABLE_NAME)).ok_or_else(|| {
         Failure::msg(format!(
-            "the {EXECUTABLE} executable was not found next to thalweg or on the PATH. Packages include it; in a source \
+            "the {SQL_EXECUTABLE_NAME} executable was not found next to thalweg or on the PATH. Packages include it; in a source \
              tree, `cargo build` builds it"
         ))
     })
@@ -30,12 +30,12 @@ pub fn executable_path() -> Result<PathBuf, Failure> {
     "thalweg sql -e 'SELECT COUNT(*) AS n FROM rides' -o json",
 ))]
 pub struct ShellArgs {
-    /// SQL files to run first; `-` for standard input
+    /// SQL files to run before any --execute statements; `-` for standard input
     pub file: Vec<PathBuf>,
     /// SQL statements; may be repeated [default: standard input, if no file is given]
     #[arg(long, short, value_name = "SQL")]
     pub execute: Vec<String>,
-    /// Then serve PostgreSQL clients, such as psql, on this local port; 0 picks a free port
+    /// After running the statements, serve PostgreSQL clients such as psql on this local port; 0 picks a free port
     #[arg(long, value_name = "PORT")]
     pub postgres: Option<u16>,
     /// Schema registry for Avro, Protobuf and JSON Schema [default: schema.registry.url in the client config, or else

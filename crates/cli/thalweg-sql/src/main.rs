@@ -4,10 +4,10 @@
 //! streams depend on. `thalweg sql`, `thalweg sql-server`, `thalweg server --sql` and the console all start this
 //! executable.
 
-mod console;
+mod console_statement;
 mod server;
 mod shell;
-mod surge;
+mod surge_demo;
 
 use clap::{Parser, Subcommand};
 use cli_common::options::LogOptions;
@@ -33,9 +33,9 @@ enum Command {
     /// Run one statement for the console
     #[command(hide = true)]
     ConsoleStatement,
-    /// Run the application of `thalweg demo --surge`
+    /// Run the surge pricing application for `thalweg demo --surge`
     #[command(hide = true)]
-    SurgeDemo(surge::SurgeArgs),
+    SurgeDemo(surge_demo::SurgeDemoArgs),
 }
 
 fn main() -> ExitCode {
@@ -43,7 +43,7 @@ fn main() -> ExitCode {
         Command::Sql(args) => client_command(args.connection.verbose, shell::run(args)),
         Command::SqlServer(args) => server::run_standalone(&args),
         Command::Supervised(log) => server::run_supervised(&log),
-        Command::ConsoleStatement => client_command(0, console::run()),
-        Command::SurgeDemo(args) => client_command(0, surge::run(&args)),
+        Command::ConsoleStatement => client_command(0, console_statement::run()),
+        Command::SurgeDemo(args) => client_command(0, surge_demo::run(&args)),
     })
 }

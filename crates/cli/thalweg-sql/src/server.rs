@@ -7,19 +7,19 @@ use cli_common::options::LogOptions;
 use cli_common::output::Failure;
 use cli_common::runtime::{announce_ready, serve_until_shutdown};
 use cli_common::sql::ServerArgs;
-use http_server::{Listener, ListenerOptions, Service};
+use http_server::{Listener, ListenerOptions, RunningService};
 use network::TlsServer;
 use schema_registry::AuthConfig;
 use sql_server::{Authorizer, Engine, User, postgres_limits};
 use std::path::Path;
 use std::sync::Arc;
-use supervisor::{AnonymousAccess, Child, ClusterAccess, NodeApi, NodeLink, Port};
+use supervisor::{AnonymousAccess, ClusterAccess, NodeApi, NodeConnection, ServicePort, SupervisedProcess};
 use telemetry::LogLevels;
 
 /// Runs as a child process of a node, which authorizes requests and stores user credentials.
 pub(crate) fn run_supervised(log: &LogOptions) -> Result<(), Failure> {
     log.init(LogLevels::default());
-    let mut child = Child::attach()?;
+    let mut child = SupervisedProcess::attach_to_parent()?;
     let access = child.launch_config.access.clone();
     let node = Arc::new(ParentNodeAuth {
         node_link: Arc::clone(&child.node),
@@ -30,10 +30,10 @@ pub(crate) fn run_supervised(log: &LogOptions) -> Result<(), Failure> {
     let authorizer = access.acts_for_users.then(|| Arc::clone(&node) as Arc<dyn Authorizer>);
     let engine = Engine::start(access.cluster()?, Path::new(state_dir), authorizer)?;
     let mut services = Vec::new();
-    if let Some(listener) = child.take_listener(Port::Sql, child.limits())? {
+    if let Some(listener) = child.take_listener(ServicePort::Sql, child.limits())? {
         services.push(start_http(&engine, listener, child.auth_config()?)?);
     }
-    if let Some(listener) = child.take_listener(Port::Postgres, postgres_limits(&child.limits()))? {
+    if let Some(listener) = child.take_listener(ServicePort::Postgres, postgres_limits(&child.limits()))? {
         let accounts = (access.anonymous != AnonymousAccess::Trusted).then_some(node as _);
         services.push(start_postgres(&engine, listener, accounts, access.tls_server()?)?);
     }
@@ -64,9 +64,10 @@ pub(crate) fn run_standalone(args: &ServerArgs) -> Result<(), Failure> {
     serve_until_shutdown(&services, || announce_ready(services[0].url()))
 }
 
-fn start_http(engine: &Engine, listener: Listener, auth_config: AuthConfig) -> Result<Service, Failure> {
+fn start_http(engine: &Engine, listener: Listener, auth_config: AuthConfig) -> Result<RunningService, Failure> {
     let entry = engine.session_factory();
-    Service::start("sql", listener, |listener| sql_server::serve(listener, entry, auth_config)).map_err(Failure::msg)
+    RunningService::start("sql", listener, |listener| sql_server::serve(listener, entry, auth_config))
+        .map_err(Failure::msg)
 }
 
 fn start_postgres(
@@ -74,18 +75,18 @@ fn start_postgres(
     listener: Listener,
     accounts: Option<Arc<dyn CredentialStore + Send + Sync>>,
     tls: Option<Arc<TlsServer>>,
-) -> Result<Service, Failure> {
+) -> Result<RunningService, Failure> {
     let entry = engine.session_factory();
     let serve = async move |listener| {
         let client = schema_registry::connect(entry.cluster().clone(), "thalweg-postgres").await;
         sql_server::serve_postgres(listener, entry.session(client), accounts, tls).await
     };
-    Service::start("postgres", listener, serve).map_err(Failure::msg)
+    RunningService::start("postgres", listener, serve).map_err(Failure::msg)
 }
 
 /// The ACLs and SCRAM users of the parent node.
 struct ParentNodeAuth {
-    node_link: Arc<NodeLink>,
+    node_link: Arc<NodeConnection>,
     salt_seed: String,
 }
 
@@ -97,7 +98,7 @@ impl ParentNodeAuth {
 }
 
 impl Authorizer for ParentNodeAuth {
-    fn allows(&self, user: &User, operation: Operation, resource: Resource<'_>) -> bool {
+    fn allows_without_audit(&self, user: &User, operation: Operation, resource: Resource<'_>) -> bool {
         self.is_authorized(None, user, operation, resource)
     }
 
@@ -129,7 +130,7 @@ impl CredentialStore for ParentNodeAuth {
         network::random_hex()
     }
 
-    fn node_secret(&self) -> &[u8] {
+    fn fake_salt_secret(&self) -> &[u8] {
         self.salt_seed.as_bytes()
     }
 }

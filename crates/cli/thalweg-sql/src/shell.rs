@@ -3,7 +3,7 @@
 mod prompt;
 mod rows;
 
-use cli_common::options::{ConnectionArgs, Format};
+use cli_common::options::{ConnectionArgs, OutputFormat};
 use cli_common::output::{self, Failure};
 use cli_common::signals::ShutdownSignals;
 use cli_common::sql::ShellArgs;
@@ -12,7 +12,7 @@ use client::{Admin, Client};
 use http_server::{Listener, ListenerLimits, ListenerOptions};
 use prompt::{Prompt, PromptInput};
 use rows::RowPrinter;
-use schema_registry::Cluster;
+use schema_registry::ClusterConnectionConfig;
 use serde_json::json;
 use sql_planner::{Catalog, PersistentQuery, StatementOutcome, TransientQuery};
 use sql_server::{BuiltInRegistry, QueryRunner, QueryTimeouts, RemoteRegistry, Session};
@@ -26,7 +26,7 @@ use tokio::task::LocalSet;
 struct Shell {
     session: Session,
     connection: ConnectionArgs,
-    cluster: Cluster,
+    cluster: ClusterConnectionConfig,
     /// Persistent queries. Created when the first one starts.
     queries: Option<QueryRunner>,
     /// Number of persistent queries started so far.
@@ -35,10 +35,11 @@ struct Shell {
 
 pub(crate) async fn run(command: ShellArgs) -> Result<(), Failure> {
     let connection = command.connection;
-    let cluster = Cluster { bootstrap: connection.bootstrap()?, security: connection.security()? };
+    let cluster =
+        ClusterConnectionConfig { bootstrap: connection.bootstrap_servers()?, security: connection.client_security()? };
     let timeouts =
         QueryTimeouts { stall_timeout: connection.timeout(), push_idle_timeout: connection.explicit_timeout() };
-    let catalog = Catalog::new(now_ms).with_schemas(Arc::new(BuiltInRegistry::new(cluster.clone())));
+    let catalog = Catalog::new(now_ms).with_schema_lookup(Arc::new(BuiltInRegistry::new(cluster.clone())));
     let mut session = Session::new(connection.connect().await?, catalog, timeouts);
     let settings = connection.load_client_config()?;
     let config = |name: &str| settings.get(name).map(str::to_owned);
@@ -110,7 +111,7 @@ impl Shell {
                 Err(sql_server::Error::InvalidStatement(mut error)) => {
                     // Make the error position relative to the user's full input.
                     error.pos += at;
-                    return Err(Failure::msg(error.with_source(text)));
+                    return Err(Failure::msg(error.with_statement_text(text)));
                 }
                 outcome => outcome?,
             };
@@ -144,7 +145,7 @@ impl Shell {
                 }
                 Ok(())
             }
-            StatementOutcome::Declared(source) => Ok(self.session.prepare_topic(&source).await?),
+            StatementOutcome::SourceDeclared(source) => Ok(self.session.prepare_topic(&source).await?),
             StatementOutcome::Table { columns, rows, .. } => print_rows(format, &columns, &rows),
             StatementOutcome::Topics => {
                 let topics = Admin::new(self.session.client.clone()).list_topics().await?;
@@ -153,7 +154,9 @@ impl Shell {
                     topics.map(|topic| vec![topic.name.clone(), topic.partitions.len().to_string()]).collect();
                 print_rows(format, &["Topic", "Partitions"], &rows)
             }
-            StatementOutcome::Transient(transient_query) => self.print_results(&self.session, &transient_query).await,
+            StatementOutcome::RunTransientQuery(transient_query) => {
+                self.print_results(&self.session, &transient_query).await
+            }
             StatementOutcome::Row { columns, row } => {
                 let mut rows = RowPrinter::new(&columns, format);
                 sql_server::RowSink::push(&mut rows, &row).map_err(rows::to_failure)?;
@@ -163,7 +166,7 @@ impl Shell {
             StatementOutcome::DeleteTopic(topic) => {
                 Ok(Admin::new(self.session.client.clone()).delete_topic(&topic).await?)
             }
-            StatementOutcome::Persistent(query) => self.start_query(query).await,
+            StatementOutcome::StartPersistentQuery(query) => self.start_query(query).await,
             StatementOutcome::Queries => {
                 let row = |query: &sql_server::QuerySummary| {
                     vec![query.id.clone(), query.state.ksql_name().to_owned(), query.into.clone(), query.topic.clone()]
@@ -174,12 +177,14 @@ impl Shell {
             }
             StatementOutcome::ControlQuery { action, query } => {
                 let none = || Failure::msg("no query is running; SHOW QUERIES lists the queries of this process");
-                let steered = self.queries.as_mut().ok_or_else(none)?.control(action, query.as_deref()).await?;
-                output::print_empty_notice(format, &format!("applied to {}", steered.join(", ")));
+                let steered =
+                    self.queries.as_mut().ok_or_else(none)?.apply_control_action(action, query.as_deref()).await?;
+                output::print_empty_notice(format, &format!("applied the statement to {}", steered.join(", ")));
                 Ok(())
             }
             StatementOutcome::ExplainQuery(id) => {
-                let none = || Failure::msg("no query is running; use EXPLAIN SELECT ...");
+                let none =
+                    || Failure::msg("no query is running; to see the plan of a new query, use EXPLAIN SELECT ...");
                 output::print_line(self.queries.as_ref().ok_or_else(none)?.explain(&id)?)
             }
             StatementOutcome::Print { topic, from_beginning, limit } => {
@@ -190,11 +195,11 @@ impl Shell {
         }
     }
 
-    /// Starts a persistent query. It resumes where the last query with the same statement stopped.
+    /// Starts a persistent query. If the same statement has run before, the query resumes where it last stopped.
     async fn start_query(&mut self, query: Arc<PersistentQuery>) -> Result<(), Failure> {
         self.session.create_output_topic(&query).await?;
         if self.queries.is_none() {
-            let options = query_options(&self.session.client, &self.cluster).await?;
+            let options = query_streams_options(&self.session.client, &self.cluster).await?;
             let report = |id: &str, error: &sql_server::Error| eprintln!("thalweg: query {id} has stopped: {error}");
             self.queries = Some(QueryRunner::new(&self.cluster, options, report)?);
         }
@@ -226,7 +231,7 @@ impl Shell {
 }
 
 /// Returns the options for queries run by this process.
-async fn query_options(client: &Client, cluster: &Cluster) -> Result<StreamsOptions, Failure> {
+async fn query_streams_options(client: &Client, cluster: &ClusterConnectionConfig) -> Result<StreamsOptions, Failure> {
     let mut options = StreamsOptions::with_bootstrap(&cluster.bootstrap);
     options.client.channel.security = cluster.security.clone();
     // Keep state per cluster, because another cluster may have topics with the same names.
@@ -257,8 +262,8 @@ async fn serve_postgres(session: Session, port: u16) -> Result<(), Failure> {
     }
 }
 
-fn print_rows(format: Format, columns: &[&str], rows: &[Vec<String>]) -> Result<(), Failure> {
-    if format == Format::Text {
+fn print_rows(format: OutputFormat, columns: &[&str], rows: &[Vec<String>]) -> Result<(), Failure> {
+    if format == OutputFormat::Text {
         return output::print_table(columns, rows);
     }
     for row in rows {

@@ -129,7 +129,7 @@ pub(crate) fn usage_hint(root: &Command, words: &[OsString], error: &clap::Error
         && let Some(ours) = hints::tool_equivalent(&bad_arg)
     {
         return Some(format!(
-            "the equivalent of {bad_arg} is {ours}; see the guide's page on Kafka's tools for the full list"
+            "the equivalent of {bad_arg} is {ours}; for the full list, see \"Kafka command-line tools and their equivalents\" in the user guide"
         ));
     }
     // Kafka's tools select an action with an option (`--list`), whereas this CLI uses a subcommand (`list`). Check
@@ -137,7 +137,7 @@ pub(crate) fn usage_hint(root: &Command, words: &[OsString], error: &clap::Error
     let intended = bad_arg.strip_prefix("--").and_then(|name| command.find_subcommand(name));
     if let Some(intended) = intended {
         let path = [&["thalweg"], path.as_slice(), &[intended.get_name()]].concat().join(" ");
-        return Some(format!("`{bad_arg}` is a subcommand: `{path}`"));
+        return Some(format!("`{bad_arg}` is a subcommand, not an option; use `{path}`"));
     }
     let right = hints::argument_hint(path.first().copied().unwrap_or_default(), &bad_arg)?;
     Some(format!("{bad_arg}: {right}"))

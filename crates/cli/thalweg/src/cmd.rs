@@ -4,19 +4,19 @@ pub(crate) mod acl;
 pub(crate) mod args;
 pub(crate) mod bench;
 pub(crate) mod cluster;
+pub(crate) mod completion_and_man;
 pub(crate) mod config;
 pub(crate) mod consume;
 pub(crate) mod demo;
 pub(crate) mod doctor;
 pub(crate) mod group;
+pub(crate) mod http_services;
 pub(crate) mod migration;
 pub(crate) mod produce;
 pub(crate) mod quota;
 pub(crate) mod schema;
 pub(crate) mod security;
 pub(crate) mod server;
-pub(crate) mod services;
-pub(crate) mod shell;
 pub(crate) mod storage;
 pub(crate) mod streams;
 pub(crate) mod token;
@@ -49,12 +49,12 @@ pub(crate) fn run(args: Args, words: &[OsString]) -> Result<(), Failure> {
         Command::SchemaRegistry(command) => command.run(),
         Command::RestProxy(command) => command.run(),
         Command::Console(command) => command.run(),
-        Command::Services(log) => services::run_supervised(&log),
+        Command::Services(log) => http_services::run_supervised(&log),
         Command::Demo(command) => demo::run(&command),
         Command::Security(command) => security::run(&command),
         Command::Storage(command) => storage::run(command),
-        Command::Completion(command) => shell::print_completion_script(&command),
-        Command::Man(command) => shell::write_man_pages(&command),
+        Command::Completion(command) => completion_and_man::print_completion_script(&command),
+        Command::Man(command) => completion_and_man::write_man_pages(&command),
         Command::Bench(command) => client_command(command.connection().verbose, bench::run(command)),
         Command::Doctor(command) => client_command(command.connection.verbose, doctor::run(command)),
         Command::Migrate(command) => client_command(command.connection.verbose, migration::run(command)),

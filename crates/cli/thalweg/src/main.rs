@@ -15,7 +15,7 @@ const USAGE_EXIT_CODE: u8 = 2;
 
 fn main() -> ExitCode {
     let mut words: Vec<OsString> = std::env::args_os().collect();
-    match args::Args::parse_server_args(&words).map_or_else(|| parse(&mut words), Ok) {
+    match args::Args::parse_server_args(&words).map_or_else(|| parse_command_line(&mut words), Ok) {
         Ok(args) => cli_common::runtime::exit_code(cmd::run(args, &words)),
         Err(message) => {
             eprintln!("thalweg: {message}");
@@ -26,7 +26,7 @@ fn main() -> ExitCode {
 
 /// Parses the command line of any subcommand. If the arguments are invalid, returns a hint about what the user probably
 /// meant. If there is no such hint, clap prints its own error and exits the process.
-fn parse(words: &mut Vec<OsString>) -> Result<args::Args, String> {
+fn parse_command_line(words: &mut Vec<OsString>) -> Result<args::Args, String> {
     let root = args::Args::command();
     *words = arg_compat::normalize_args(&root, std::mem::take(words));
     args::Args::try_parse_from(words.iter())

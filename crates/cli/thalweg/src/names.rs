@@ -95,8 +95,8 @@ pub(crate) async fn resolve_topic_args(admin: &Admin, words: &[String]) -> Resul
     Ok(found)
 }
 
-/// Resolves names and patterns to topic names like [`topics`], but does not check that topics given by name exist. A
-/// pattern that matches no topic is an error unless `lenient` is true.
+/// Resolves names and patterns to topic names. Unlike [`resolve_topic_args`], does not check that topics given by name
+/// exist. A pattern that matches no topic is an error unless `lenient` is true.
 pub(crate) async fn topics_to_delete(admin: &Admin, words: &[String], lenient: bool) -> Result<Vec<String>, Failure> {
     let mut found = Vec::new();
     for word in words {

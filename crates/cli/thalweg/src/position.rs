@@ -11,49 +11,51 @@ pub(crate) const POSITION_FORMATS: &str = "earliest, latest, an offset, -N for t
 
 /// A position that applies to every partition of a topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Position {
+pub(crate) enum OffsetPosition {
     At(Start),
     /// The position this many offsets before the end of the partition.
     BeforeEnd(i64),
-    /// The first record whose timestamp is at most this many milliseconds in the past.
+    /// The first record that is no older than this many milliseconds.
     MillisAgo(i64),
 }
 
 /// Parses one of the [`POSITION_FORMATS`], or its equivalent in other tools.
-pub(crate) fn parse_position(text: &str) -> Result<Position, String> {
+pub(crate) fn parse_position(text: &str) -> Result<OffsetPosition, String> {
     match text {
-        "earliest" | "beginning" | "start" | "oldest" => return Ok(Position::At(Start::Earliest)),
-        "latest" | "end" | "newest" => return Ok(Position::At(Start::Latest)),
+        "earliest" | "beginning" | "start" | "oldest" => return Ok(OffsetPosition::At(Start::Earliest)),
+        "latest" | "end" | "newest" => return Ok(OffsetPosition::At(Start::Latest)),
         _ => {}
     }
     match text.parse::<i64>() {
-        Ok(offset @ 0..) => return Ok(Position::At(Start::Offset(offset))),
-        Ok(last) => return Ok(Position::BeforeEnd(last.saturating_neg())),
+        Ok(offset @ 0..) => return Ok(OffsetPosition::At(Start::Offset(offset))),
+        Ok(last) => return Ok(OffsetPosition::BeforeEnd(last.saturating_neg())),
         Err(_) => {}
     }
-    // `s@` is kcat's timestamp syntax, and a leading minus is rpk's relative duration.
+    // Also accept kcat's `s@<millis>` syntax for timestamps and rpk's leading minus sign for durations.
     let time = text.strip_prefix("s@").map(|millis| format!("@{millis}"));
     if let Some(millis) = parse_millis(time.as_deref().unwrap_or(text)) {
-        return Ok(Position::At(Start::Timestamp(millis)));
+        return Ok(OffsetPosition::At(Start::Timestamp(millis)));
     }
     let back = text.strip_prefix("@-").or_else(|| text.strip_prefix('-')).unwrap_or(text);
-    parse_duration_millis(back).map(Position::MillisAgo).ok_or_else(|| format!("expected one of: {POSITION_FORMATS}"))
+    parse_duration_millis(back)
+        .map(OffsetPosition::MillisAgo)
+        .ok_or_else(|| format!("expected one of: {POSITION_FORMATS}"))
 }
 
 /// Returns a start position for the time `millis` milliseconds ago. The timestamp is clamped to 0, because brokers give
 /// negative timestamps special meanings.
-fn millis_ago(millis: i64) -> Start {
+fn start_from_millis_ago(millis: i64) -> Start {
     Start::Timestamp(now_ms().saturating_sub(millis).max(0))
 }
 
-impl Position {
+impl OffsetPosition {
     /// Converts the position to a `Start` without looking up the partition's offsets. Returns `None` if the position is
     /// relative to the end of the partition, because that requires the end offset.
-    pub(crate) fn fixed_start(self) -> Option<Start> {
+    pub(crate) fn to_absolute_start(self) -> Option<Start> {
         match self {
-            Position::At(start) => Some(start),
-            Position::MillisAgo(millis) => Some(millis_ago(millis)),
-            Position::BeforeEnd(_) => None,
+            OffsetPosition::At(start) => Some(start),
+            OffsetPosition::MillisAgo(millis) => Some(start_from_millis_ago(millis)),
+            OffsetPosition::BeforeEnd(_) => None,
         }
     }
 
@@ -61,15 +63,15 @@ impl Position {
     /// outside that range, returns the nearest valid offset together with a warning message.
     pub(crate) fn resolve_in_range(self, start: i64, end: i64) -> (Start, Option<String>) {
         match self {
-            Position::BeforeEnd(count) => (Start::Offset((end - count).max(start)), None),
-            Position::MillisAgo(millis) => (millis_ago(millis), None),
-            Position::At(Start::Offset(offset)) if offset < start => {
+            OffsetPosition::BeforeEnd(count) => (Start::Offset((end - count).max(start)), None),
+            OffsetPosition::MillisAgo(millis) => (start_from_millis_ago(millis), None),
+            OffsetPosition::At(Start::Offset(offset)) if offset < start => {
                 (Start::Offset(start), Some(format!("starts at offset {start}, after the requested offset {offset}")))
             }
-            Position::At(Start::Offset(offset)) if offset > end => {
+            OffsetPosition::At(Start::Offset(offset)) if offset > end => {
                 (Start::Offset(end), Some(format!("ends at offset {end}, before the requested offset {offset}")))
             }
-            Position::At(from) => (from, None),
+            OffsetPosition::At(from) => (from, None),
         }
     }
 
@@ -86,7 +88,7 @@ impl Position {
             Start::Earliest => start,
             Start::Latest => end,
             Start::Offset(offset) => offset,
-            // With no record at or after that time, use the end offset.
+            // If no record has a timestamp at or after the requested time, use the end offset.
             Start::Timestamp(millis) => match client.list_offset(topic, partition, millis, isolation).await?.0 {
                 -1 => end,
                 found => found.clamp(start, end),
@@ -101,26 +103,26 @@ mod tests {
 
     #[test]
     fn parses_positions_including_kcat_and_rpk_syntax() {
-        assert_eq!(parse_position("earliest"), Ok(Position::At(Start::Earliest)));
-        assert_eq!(parse_position("end"), Ok(Position::At(Start::Latest)));
-        assert_eq!(parse_position("17"), Ok(Position::At(Start::Offset(17))));
-        assert_eq!(parse_position("-5"), Ok(Position::BeforeEnd(5)));
-        assert_eq!(parse_position("@17"), Ok(Position::At(Start::Timestamp(17))));
-        assert_eq!(parse_position("s@17"), Ok(Position::At(Start::Timestamp(17))));
-        assert_eq!(parse_position("2026-11-24T10:00Z"), Ok(Position::At(Start::Timestamp(1_795_514_400_000))));
+        assert_eq!(parse_position("earliest"), Ok(OffsetPosition::At(Start::Earliest)));
+        assert_eq!(parse_position("end"), Ok(OffsetPosition::At(Start::Latest)));
+        assert_eq!(parse_position("17"), Ok(OffsetPosition::At(Start::Offset(17))));
+        assert_eq!(parse_position("-5"), Ok(OffsetPosition::BeforeEnd(5)));
+        assert_eq!(parse_position("@17"), Ok(OffsetPosition::At(Start::Timestamp(17))));
+        assert_eq!(parse_position("s@17"), Ok(OffsetPosition::At(Start::Timestamp(17))));
+        assert_eq!(parse_position("2026-11-24T10:00Z"), Ok(OffsetPosition::At(Start::Timestamp(1_795_514_400_000))));
         for hour in ["1h", "-1h", "@-1h", "PT1H", "60m"] {
-            assert_eq!(parse_position(hour), Ok(Position::MillisAgo(3_600_000)), "{hour}");
+            assert_eq!(parse_position(hour), Ok(OffsetPosition::MillisAgo(3_600_000)), "{hour}");
         }
         assert!(parse_position("yesterday").is_err());
     }
 
     #[test]
     fn out_of_range_offset_is_clamped_with_a_warning() {
-        let at = |offset| Position::At(Start::Offset(offset)).resolve_in_range(3, 7);
+        let at = |offset| OffsetPosition::At(Start::Offset(offset)).resolve_in_range(3, 7);
         assert_eq!(at(2), (Start::Offset(3), Some("starts at offset 3, after the requested offset 2".to_owned())));
         assert_eq!(at(3), (Start::Offset(3), None));
         assert_eq!(at(7), (Start::Offset(7), None), "the end offset should be in range");
         assert_eq!(at(99), (Start::Offset(7), Some("ends at offset 7, before the requested offset 99".to_owned())));
-        assert_eq!(Position::BeforeEnd(9).resolve_in_range(3, 7), (Start::Offset(3), None));
+        assert_eq!(OffsetPosition::BeforeEnd(9).resolve_in_range(3, 7), (Start::Offset(3), None));
     }
 }

@@ -3,11 +3,11 @@
 //! A client has several connection pools, each with one connection per broker. Brokers respond to a connection's
 //! requests in order, so a long-polling fetch must not share a connection with other requests.
 
-pub(crate) mod idle_waits;
 pub(crate) mod members;
+pub(crate) mod shared_long_polls;
 
-use crate::client::idle_waits::SharedIdleWaits;
 use crate::client::members::HeartbeatScheduler;
+use crate::client::shared_long_polls::SharedLongPolls;
 use crate::error::{AdvertisedUnreachable, Error};
 use crate::metadata::{BrokerNode, ClusterMetadata, TopicMetadata};
 use network::{Channel, ChannelError, ChannelOptions, ResponseFrame};
@@ -132,16 +132,16 @@ struct ClientInner {
     /// Open connections. Locked while connecting, so that two users of a pool share one connection.
     channels: tokio::sync::Mutex<BTreeMap<(PoolId, i32), Channel>>,
     /// The last time closed connections were removed.
-    last_cleanup_at: Mutex<Instant>,
+    last_channel_cleanup_at: Mutex<Instant>,
     metadata: Mutex<Arc<ClusterMetadata>>,
     /// The advertised addresses that have been connected to successfully.
     known_reachable_addresses: Mutex<BTreeSet<String>>,
     pub(crate) members: HeartbeatScheduler,
-    pub(crate) idle_waits: SharedIdleWaits,
+    pub(crate) shared_long_polls: SharedLongPolls,
 }
 
-/// The boxed future returned by steps that most requests start with, such as getting a connection or refreshing
-/// metadata. Boxing means that each step is compiled once instead of once per caller.
+/// The future type of common operations, such as getting a connection or refreshing metadata. It is boxed so that each
+/// operation is compiled once instead of once per caller.
 type BoxedRequestFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T, Error>> + Send + 'a>>;
 
 /// Pseudo node ID for the connection to a bootstrap address.
@@ -167,11 +167,11 @@ impl Client {
             next_pool_id: AtomicU32::new(PoolId::FIRST_OWNED_POOL_ID),
             released_pools: Mutex::default(),
             channels: tokio::sync::Mutex::new(BTreeMap::new()),
-            last_cleanup_at: Mutex::new(Instant::now()),
+            last_channel_cleanup_at: Mutex::new(Instant::now()),
             metadata: Mutex::new(Arc::new(ClusterMetadata::default())),
             known_reachable_addresses: Mutex::default(),
             members: HeartbeatScheduler::default(),
-            idle_waits: SharedIdleWaits::default(),
+            shared_long_polls: SharedLongPolls::default(),
         };
         let client = Client { inner: Arc::new(inner) };
         client.refresh_metadata(Some(&[]), false).await?;
@@ -192,14 +192,14 @@ impl Client {
         }
     }
 
-    /// Returns the shared state of the group members that use this client.
+    /// Returns the heartbeat scheduler that all group members on this client share.
     pub(crate) fn heartbeat_scheduler(&self) -> &HeartbeatScheduler {
         &self.inner.members
     }
 
-    /// Returns the idle partitions that this client's consumers are waiting on.
-    pub(crate) fn idle_waits(&self) -> &SharedIdleWaits {
-        &self.inner.idle_waits
+    /// Returns the registry of this client's idle consumers, which wait for new data through a shared fetch.
+    pub(crate) fn shared_long_polls(&self) -> &SharedLongPolls {
+        &self.inner.shared_long_polls
     }
 
     /// Returns the cached cluster metadata.
@@ -219,7 +219,7 @@ impl Client {
                 channels.remove(&key);
             }
         }
-        if self.is_cleanup_due() {
+        if self.is_channel_cleanup_due() {
             channels.retain(|_, channel| !channel.is_closed());
         }
         if let Some(channel) = channels.get(&(pool, node)).filter(|channel| !channel.is_closed()) {
@@ -235,8 +235,8 @@ impl Client {
                 Ok(channel)
             }
             Err(Error::AdvertisedUnreachable(advertised)) => {
-                // If the cluster has only one broker and any connection is open, that broker must be running. Its
-                // advertised address is then wrong, and retrying cannot help.
+                // If the cluster has only one broker and we have an open connection, the broker is clearly running. In
+                // that case its advertised address must be wrong, so retrying cannot help.
                 let runs = metadata.brokers.len() == 1 && channels.values().any(|channel| !channel.is_closed());
                 Err(Error::AdvertisedUnreachable(AdvertisedUnreachable { is_broker_running: runs, ..advertised }))
             }
@@ -246,8 +246,8 @@ impl Client {
 
     /// Returns whether it is time to remove closed connections from `channels`. Without this periodic cleanup, a
     /// connection that was closed for being idle would stay in the map as long as its pool exists.
-    fn is_cleanup_due(&self) -> bool {
-        let mut swept_at = self.inner.last_cleanup_at.lock();
+    fn is_channel_cleanup_due(&self) -> bool {
+        let mut swept_at = self.inner.last_channel_cleanup_at.lock();
         let is_due = self.inner.options.channel.idle_max.is_some_and(|idle_max| swept_at.elapsed() >= idle_max);
         if is_due {
             *swept_at = Instant::now();
@@ -255,9 +255,9 @@ impl Client {
         is_due
     }
 
-    /// Connects to a broker at its advertised address. Logs a warning early if that address has never been reached,
-    /// because it may be misconfigured. Without the warning, the client would retry silently for as long as a broker
-    /// restart can take.
+    /// Connects to a broker at its advertised address. If the client has never reached that address, it may be
+    /// misconfigured, so a warning is logged early. Otherwise the user would see nothing until the retries run out, and
+    /// they last long enough to cover a broker restart.
     fn connect_to_broker<'a>(
         &'a self,
         metadata: &'a ClusterMetadata,

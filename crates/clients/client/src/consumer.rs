@@ -111,8 +111,8 @@ struct AssignedPartition {
     is_paused: bool,
     /// Incremented when the position is reset, which invalidates fetches in flight.
     generation: u64,
-    /// The topic ID and the highest leader epoch with which this partition has been fetched. Used to ignore stale
-    /// metadata from a lagging broker, which may name a former leader that lacks the newest records (KIP-320).
+    /// The topic ID and the highest leader epoch used so far to fetch this partition. Metadata with a lower epoch is
+    /// stale and is ignored, because it may point to a former leader that lacks the newest records (KIP-320).
     latest_leader_epoch: (Uuid, i32),
 }
 
@@ -122,9 +122,9 @@ impl AssignedPartition {
     }
 }
 
-/// A snapshot of a partition's state at the time a fetch was sent. The response is applied only if the state is
-/// unchanged, because after a leader change, fetches for the same position can be in flight to both the old and the new
-/// leader.
+/// A partition's state at the time a fetch was sent. The response is ignored if the state has changed since. This
+/// prevents duplicates after a leader change, when both the old and the new leader may answer a fetch for the same
+/// position.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct FetchState {
     position: i64,
@@ -169,14 +169,14 @@ pub struct Consumer {
     assigned: BTreeMap<TopicPartitionKey, AssignedPartition>,
     in_flight_fetches: JoinSet<CompletedFetch>,
     nodes_with_pending_fetch: BTreeSet<i32>,
-    /// For each broker, the number of fetch responses that may have reached the size limit. This count determines how
-    /// far the partition order is rotated in the next fetch to that broker.
-    full_response_counts: BTreeMap<i32, usize>,
+    /// For each broker, how many of its fetch responses were large enough to have possibly hit the size limit. Each
+    /// such response rotates the partition order in later fetches by one step, so that no partition starves.
+    size_limited_response_counts: BTreeMap<i32, usize>,
     /// Brokers whose last response had no records.
     idle_nodes: BTreeSet<i32>,
     /// This consumer's registrations in the client's shared long poll, by broker. Dropping a registration ends the
     /// wait, and the consumer then fetches from that broker again.
-    idle_waits: BTreeMap<i32, IdleWaitRegistration>,
+    long_poll_registrations: BTreeMap<i32, IdleWaitRegistration>,
     generation_counter: u64,
     /// Records that have been fetched but not yet returned.
     ready: Vec<PartitionRecords>,
@@ -197,9 +197,9 @@ impl Consumer {
             assigned,
             in_flight_fetches,
             nodes_with_pending_fetch,
-            full_response_counts: BTreeMap::new(),
+            size_limited_response_counts: BTreeMap::new(),
             idle_nodes,
-            idle_waits: BTreeMap::new(),
+            long_poll_registrations: BTreeMap::new(),
             generation_counter: 0,
             ready: Vec::new(),
         }
@@ -250,7 +250,7 @@ impl Consumer {
         };
         self.discard_buffered(&key.0, key.1);
         self.assigned.insert(key, fresh);
-        self.idle_waits.clear();
+        self.long_poll_registrations.clear();
     }
 
     /// Stops reading a partition.
@@ -269,7 +269,7 @@ impl Consumer {
     pub fn set_paused(&mut self, topic: &str, partition: i32, is_paused: bool) {
         if let Some(assigned) = self.assigned.get_mut(&(Arc::from(topic), partition)) {
             assigned.is_paused = is_paused;
-            self.idle_waits.clear();
+            self.long_poll_registrations.clear();
         }
     }
 
@@ -299,8 +299,9 @@ impl Consumer {
         })
     }
 
-    /// Waits for the next response that has records or an advanced high watermark, and returns one element per
-    /// partition. Cancel-safe: the next call returns anything already fetched.
+    /// Waits for the next fetch response that contains records or advances a high watermark, and returns its records
+    /// grouped by partition. This method is cancel-safe: records fetched by a canceled call are returned by the next
+    /// call.
     ///
     /// # Errors
     /// Fails if no partitions are assigned, or on a non-retriable error.
@@ -339,7 +340,8 @@ impl Consumer {
             self.assigned.iter().filter(|(_, assigned)| ready(assigned)).map(|(key, _)| key.clone()).collect();
         for key in keys {
             let known = self.client.metadata().partition(&key.0, key.1).map_or(-1, |partition| partition.leader);
-            // Boxed because this path is rare and its future is larger than everything else here.
+            // Box the leader lookup. It is rarely needed, and its large future would otherwise determine the size of
+            // this function's future.
             let leader = if known >= 0 { known } else { Box::pin(self.client.leader(&key.0, key.1)).await? };
             if !self.try_update_leader_epoch(&key) {
                 self.back_off_partitions([&key]);
@@ -380,7 +382,7 @@ impl Consumer {
             requested.insert(key, assigned.fetch_state());
         }
         self.nodes_with_pending_fetch.insert(node);
-        if let Some(data_ready) = self.join_shared_poll(node, &positions) {
+        if let Some(data_ready) = self.join_shared_long_poll(node, &positions) {
             self.in_flight_fetches.spawn(async move {
                 // Time out so that a lost notification cannot stall the consumer.
                 let _ = tokio::time::timeout(WAIT_MAX, data_ready).await;
@@ -389,7 +391,7 @@ impl Consumer {
             return;
         }
         let (mut topics, ids) = fetch_topics(&self.client, &positions, self.options.partition_bytes);
-        rotate_partitions(&mut topics, self.full_response_counts.get(&node).copied().unwrap_or(0));
+        rotate_partitions(&mut topics, self.size_limited_response_counts.get(&node).copied().unwrap_or(0));
         let wait = self.options.max_wait;
         let request = fetch_request(&self.options, topics, wait);
         let (client, pool) = (self.client.clone(), *self.pool);
@@ -401,7 +403,7 @@ impl Consumer {
 
     /// Registers this consumer in the client's shared long poll on a broker. Returns a future that completes when the
     /// broker has new data, or `None` if the consumer must send its own fetch.
-    fn join_shared_poll(
+    fn join_shared_long_poll(
         &mut self,
         node: i32,
         positions: &BTreeMap<TopicPartitionKey, i64>,
@@ -411,12 +413,12 @@ impl Consumer {
         let needs_own_fetch = |assigned: &AssignedPartition| assigned.is_paused || assigned.retry_at.is_some();
         let is_idle = self.idle_nodes.contains(&node) && !self.assigned.values().any(needs_own_fetch);
         if !(self.options.shared_long_poll && is_idle) {
-            self.idle_waits.remove(&node);
+            self.long_poll_registrations.remove(&node);
             return None;
         }
         let register =
             || IdleWaitRegistration::register(&self.client, (node, self.options.isolation), positions.clone());
-        let wait = self.idle_waits.entry(node).or_insert_with(register);
+        let wait = self.long_poll_registrations.entry(node).or_insert_with(register);
         wait.is_in_flight().then(|| wait.wait_for_new_data())
     }
 
@@ -428,7 +430,7 @@ impl Consumer {
         let frame = match fetched.response {
             Ok(Some(frame)) => Arc::new(frame),
             Ok(None) => {
-                self.idle_waits.remove(&fetched.node);
+                self.long_poll_registrations.remove(&fetched.node);
                 return Ok(());
             }
             Err(error) if error.is_retriable() => {
@@ -439,7 +441,7 @@ impl Consumer {
             Err(error) => return Err(error),
         };
         if frame.body().len() >= self.options.max_bytes.unsigned_abs() as usize / 2 {
-            *self.full_response_counts.entry(fetched.node).or_default() += 1;
+            *self.size_limited_response_counts.entry(fetched.node).or_default() += 1;
         }
         let response = frame.decode()?;
         if response.error_code != 0 {
@@ -525,9 +527,9 @@ impl Consumer {
                 assigned.retry_at = Some(Instant::now() + INITIAL_BACKOFF);
             }
         }
-        // Cancel all shared waits, because a partition's new leader may be a broker that this consumer is waiting on
-        // instead of fetching from.
-        self.idle_waits.clear();
+        // Withdraw from the shared long polls. Otherwise, if a partition has moved to a broker on which this consumer
+        // is only waiting, the consumer would not start fetching the partition from it.
+        self.long_poll_registrations.clear();
     }
 }
 

@@ -20,7 +20,8 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// Returns COORDINATOR_NOT_AVAILABLE while there is no coordinator, as well as authorization and connection errors.
+    /// Returns COORDINATOR_NOT_AVAILABLE while there is no coordinator. Also fails on authorization and connection
+    /// errors.
     pub(crate) async fn find_coordinator(&self, coordinator_kind: CoordinatorKind, key: &str) -> Result<i32, Error> {
         let (key_type, label) = match coordinator_kind {
             CoordinatorKind::Group => (0, "group"),

@@ -72,7 +72,7 @@ pub struct AdvertisedUnreachable {
     pub metadata_source: String,
     /// The operating system's error message.
     pub reason: String,
-    /// Whether the broker is known to be running, so that only its address can be wrong.
+    /// Whether the broker is known to be running. If so, the advertised address itself must be wrong.
     pub is_broker_running: bool,
 }
 
@@ -135,7 +135,7 @@ mod tests {
     use std::net::{Ipv4Addr, SocketAddr};
 
     #[test]
-    fn is_unsupported_is_true_only_when_client_and_broker_share_no_api_version() {
+    fn is_unsupported_detects_api_version_mismatch() {
         let (address, api) = (SocketAddr::from((Ipv4Addr::LOCALHOST, 9092)), "DescribeQuorum");
         let (broker_versions, client_versions) = ("no version of it".to_owned(), "0 to 2".to_owned());
         assert!(

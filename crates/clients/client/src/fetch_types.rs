@@ -1,4 +1,4 @@
-//! The types that consumers and their client share.
+//! Types used by both `Client` and the consumers.
 
 use std::sync::Arc;
 

@@ -1,8 +1,8 @@
 //! Group consumer: reads the partitions assigned by a consumer group and commits offsets.
 //!
 //! The only supported assignor is `range`, which is first in the Java client's default list. Heartbeats are sent from
-//! [`GroupConsumer::poll`]. If you do not call it within the session timeout, the member loses its partitions, and the
-//! next call reports the loss.
+//! [`GroupConsumer::poll`], so you must call it at least once per session timeout. Otherwise the member loses its
+//! partitions, which the next poll reports.
 
 use crate::admin::{Admin, CommittedOffset, TopicPartition};
 use crate::client::Client;
@@ -49,7 +49,7 @@ pub enum GroupConsumerEvent {
     Assigned(BTreeMap<TopicPartition, i64>),
     /// Records from the assigned partitions.
     Records(Vec<PartitionRecords>),
-    /// The group is rebalancing. Offsets can still be committed before the next poll, which rejoins.
+    /// The group is rebalancing. The next poll rejoins the group; until then, offsets can still be committed.
     Revoked,
 }
 

@@ -77,7 +77,7 @@ pub use types::{ConfigError, ErrorCode, Offset, Timestamp, Uuid};
 /// Access control list (ACL) types for [`Admin::create_acls`], [`Admin::acls`] and [`Admin::delete_acls`].
 pub mod acl {
     pub use authorizer::{
-        Acl, Action, AuthorizationReason, AuthorizationResult, Authorizer, Filter, Operation, Pattern, PatternFilter,
-        Permission, Principal, Resource, ResourceType,
+        Acl, AclFilter, Action, AuthorizationReason, AuthorizationResult, Authorizer, Operation, PatternFilter,
+        PatternType, Permission, Principal, Resource, ResourceType,
     };
 }

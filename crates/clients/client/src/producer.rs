@@ -20,7 +20,7 @@ use crate::admin::{CommittedOffset, TopicPartition};
 use crate::client::Client;
 use crate::consumer::GroupMetadata;
 use crate::error::Error;
-use accumulator::{Accumulator, BatchOutcome};
+use accumulator::{BatchOutcome, RecordAccumulator};
 use parking_lot::Mutex;
 pub use partitioner::partition_for_key;
 use protocol::ApiKey;
@@ -67,7 +67,7 @@ pub struct ProducerOptions {
     pub batch_bytes: usize,
     /// `compression.type`.
     pub compression: Compression,
-    /// `enable.idempotence`. Disabled automatically without `acks=all` or if the broker does not support it.
+    /// `enable.idempotence`. Automatically disabled if `acks` is not `all` or the broker does not support idempotence.
     pub idempotent: bool,
     /// `buffer.memory`. Sending blocks while the buffer is full.
     pub buffer_bytes: usize,
@@ -102,7 +102,8 @@ impl Default for ProducerOptions {
 /// A record to be sent.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ProducerRecord<'a> {
-    /// The partition. With `None`, the key determines it, and records without a key are spread across partitions.
+    /// The target partition. If `None`, the partition is chosen by key, and records without a key are spread across
+    /// partitions.
     pub partition: Option<i32>,
     /// The record key.
     pub key: Option<&'a [u8]>,
@@ -110,8 +111,8 @@ pub struct ProducerRecord<'a> {
     pub value: Option<&'a [u8]>,
     /// The record headers.
     pub headers: &'a [Header<'a>],
-    /// The create time in milliseconds since the Unix epoch. Always set it: the default is 0, not the current time, and
-    /// time-based retention treats such a record as expired.
+    /// The record's create time in milliseconds since the Unix epoch. Always set this field. It defaults to 0 rather
+    /// than the current time, so time-based retention would treat the record as expired.
     pub timestamp_ms: i64,
 }
 
@@ -130,8 +131,8 @@ pub struct RecordMetadata {
     pub offset: i64,
 }
 
-/// A handle for waiting on the outcome of a record that was passed to the producer. You can drop it without missing a
-/// failure, because [`Producer::flush`] also reports the first error.
+/// A handle for waiting on the result of sending one record. Dropping it does not hide failures, because
+/// [`Producer::flush`] also reports the first error.
 #[derive(Clone)]
 pub struct Delivery {
     outcome: Arc<BatchOutcome>,
@@ -174,12 +175,12 @@ impl Delivery {
 }
 
 /// The state shared between the `Producer` and its background sender task.
-struct ProducerShared {
-    accumulator: Mutex<Accumulator>,
+struct SharedProducerState {
+    accumulator: Mutex<RecordAccumulator>,
     /// Wakes the sender when a batch is ready or the producer is closing.
-    wake_sender: Notify,
+    sender_wakeup: Notify,
     /// Wakes callers when buffer space is freed or all outstanding batches have completed.
-    wake_callers: Notify,
+    caller_wakeup: Notify,
     transactions: Option<Arc<TransactionManager>>,
 }
 
@@ -230,7 +231,7 @@ struct ProducerShared {
 /// ```
 pub struct Producer {
     client: Client,
-    shared: Arc<ProducerShared>,
+    shared: Arc<SharedProducerState>,
 }
 
 impl Producer {
@@ -262,10 +263,10 @@ impl Producer {
         };
         options.idempotent = id.is_some();
         let (producer_id, producer_epoch) = id.unwrap_or((ProducerId::NONE, ProducerEpoch::NONE));
-        let shared = Arc::new(ProducerShared {
-            accumulator: Mutex::new(Accumulator::new(options.clone(), producer_id, producer_epoch)),
-            wake_sender: Notify::new(),
-            wake_callers: Notify::new(),
+        let shared = Arc::new(SharedProducerState {
+            accumulator: Mutex::new(RecordAccumulator::new(options.clone(), producer_id, producer_epoch)),
+            sender_wakeup: Notify::new(),
+            caller_wakeup: Notify::new(),
             transactions,
         });
         let sender = Sender::new(client.clone(), Arc::clone(&shared), options);
@@ -283,7 +284,7 @@ impl Producer {
             transactions.mark_transaction_started()?;
         }
         loop {
-            let progress = self.shared.wake_callers.notified();
+            let progress = self.shared.caller_wakeup.notified();
             let mut unknown = false;
             {
                 let mut accumulator = self.shared.accumulator.lock();
@@ -291,7 +292,7 @@ impl Producer {
                     accumulator::RecordAppendResult::Appended { delivery, should_wake_sender } => {
                         drop(accumulator);
                         if should_wake_sender {
-                            self.shared.wake_sender.notify_one();
+                            self.shared.sender_wakeup.notify_one();
                         }
                         return Ok(delivery);
                     }
@@ -309,7 +310,7 @@ impl Producer {
                 }
                 self.shared.accumulator.lock().set_partitions(topic, count)?;
             } else {
-                self.shared.wake_sender.notify_one();
+                self.shared.sender_wakeup.notify_one();
                 // Wait for buffer space. The `progress` notification was registered before the accumulator was locked,
                 // so a wake-up that happened since then is not missed.
                 progress.await;
@@ -330,9 +331,9 @@ impl Producer {
     /// Waits until all records sent so far have succeeded or failed.
     async fn wait_for_outstanding(&self) {
         self.shared.accumulator.lock().begin_flush();
-        self.shared.wake_sender.notify_one();
+        self.shared.sender_wakeup.notify_one();
         loop {
-            let progress = self.shared.wake_callers.notified();
+            let progress = self.shared.caller_wakeup.notified();
             tokio::pin!(progress);
             progress.as_mut().enable();
             if self.shared.accumulator.lock().outstanding_batches() == 0 {
@@ -419,7 +420,7 @@ impl Drop for Producer {
         // Closing the accumulator makes the sender task send the outstanding records and then exit. To learn the
         // outcome of those records, call `flush` before dropping the producer.
         self.shared.accumulator.lock().close();
-        self.shared.wake_sender.notify_one();
+        self.shared.sender_wakeup.notify_one();
     }
 }
 

@@ -86,7 +86,7 @@ type AcknowledgedRanges = BTreeMap<i64, (i64, AcknowledgeType)>;
 
 /// The share session with one broker.
 #[derive(Debug, Default)]
-struct Session {
+struct ShareSession {
     /// Epoch of the next request.
     epoch: i32,
     partitions: BTreeSet<TopicIdPartition>,
@@ -135,11 +135,11 @@ pub struct ShareConsumer {
     member: String,
     epoch: i32,
     next_heartbeat_at: Instant,
-    /// Whether the last heartbeat succeeded. If not, the next must be a full heartbeat, because only that makes the
-    /// coordinator resend the assignment.
+    /// Whether the last heartbeat succeeded. After a failure, the next heartbeat must include all fields, so that the
+    /// coordinator resends the assignment.
     last_heartbeat_ok: bool,
     assigned: BTreeSet<TopicIdPartition>,
-    sessions: BTreeMap<i32, Session>,
+    sessions: BTreeMap<i32, ShareSession>,
     in_flight_fetches: JoinSet<CompletedShareFetch>,
     ready: Vec<ShareRecords>,
 }
@@ -199,7 +199,7 @@ impl ShareConsumer {
             let wake = self.next_heartbeat_at.min(next_retry_at.unwrap_or(self.next_heartbeat_at));
             tokio::select! {
                 Some(fetched) = self.in_flight_fetches.join_next(), if !self.in_flight_fetches.is_empty() => {
-                    self.handle_response(flatten_join_result(fetched)?)?;
+                    self.handle_response(flatten_task_result(fetched)?)?;
                 }
                 () = tokio::time::sleep_until(wake) => {}
             }
@@ -265,7 +265,7 @@ impl ShareConsumer {
     /// Waits for in-flight fetches, since a session allows only one request at a time.
     async fn wait_for_fetches(&mut self) -> Result<(), Error> {
         while let Some(fetched) = self.in_flight_fetches.join_next().await {
-            self.handle_response(flatten_join_result(fetched)?)?;
+            self.handle_response(flatten_task_result(fetched)?)?;
         }
         Ok(())
     }
@@ -465,11 +465,11 @@ impl ShareConsumer {
         let context = self.error_context("fetch as a member of");
         let Some(session) = self.sessions.get_mut(&fetched.node) else { return Ok(()) };
         session.has_in_flight_request = false;
-        let reset_session = |session: &mut Session, error: &Error| {
+        let reset_session = |session: &mut ShareSession, error: &Error| {
             tracing::debug!(%error, "resetting the share session with node {}", fetched.node);
             // Reset the share session and retry after a backoff. The broker will redeliver any records that were not
             // acknowledged.
-            *session = Session { retry_at: Some(Instant::now() + INITIAL_BACKOFF), ..Session::default() };
+            *session = ShareSession { retry_at: Some(Instant::now() + INITIAL_BACKOFF), ..ShareSession::default() };
         };
         let frame = match fetched.response {
             Ok(frame) => Arc::new(frame),
@@ -532,7 +532,7 @@ fn next_session_epoch(epoch: i32) -> i32 {
     epoch.checked_add(1).unwrap_or(1)
 }
 
-fn flatten_join_result(
+fn flatten_task_result(
     fetched: Result<CompletedShareFetch, tokio::task::JoinError>,
 ) -> Result<CompletedShareFetch, Error> {
     fetched.map_err(|error| Error::Invalid(format!("a fetch task failed: {error}")))

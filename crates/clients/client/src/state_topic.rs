@@ -14,9 +14,9 @@ use std::time::Duration;
 use tokio::sync::watch;
 use types::ErrorCode;
 
-/// The broker config whose value is used as the replication factor of a new state topic. Writers use transactions, so
-/// they already need that many brokers. The number of live brokers is not used because it is too low while the cluster
-/// is starting.
+/// The broker config that supplies the replication factor of a new state topic. Writers use transactions, so the
+/// cluster needs at least that many brokers anyway. The number of live brokers would be a poor choice, because it is
+/// too low while the cluster is starting.
 const REPLICATION_FACTOR: &str = "transaction.state.log.replication.factor";
 /// The replication factor to use if the client is not authorized to read broker configs. It is capped at the number of
 /// brokers.
@@ -74,7 +74,8 @@ impl StateTopic {
         self.position.subscribe()
     }
 
-    /// Returns whether the record at `offset` was committed. Covers only the last few thousand records.
+    /// Returns whether the record at `offset` was committed. Only the offsets of the last few thousand records are
+    /// remembered, so older records yield `false`.
     #[must_use]
     pub fn has(&self, offset: i64) -> bool {
         self.recent_offsets.borrow().contains(&offset)
@@ -102,7 +103,10 @@ impl StateTopic {
         loop {
             let Err(error) = self.replay_until_error(state).await;
             if error.code() == Some(ErrorCode::OffsetOutOfRange) {
-                tracing::warn!("{} does not go on where it ended: it is read again from its beginning", self.name);
+                tracing::warn!(
+                    "read position in topic {} is out of range; replaying the topic from the beginning",
+                    self.name
+                );
                 state.reset();
                 self.position.send_replace(-1);
             } else if error.to_string() != logged {
@@ -175,13 +179,18 @@ impl StateTopic {
         Ok(configured.and_then(|entry| entry.value.as_deref()?.parse().ok()).unwrap_or_else(|| {
             let replicas = cluster.brokers.len().clamp(1, FALLBACK_REPLICATION_FACTOR) as i16;
             let topic = self.name;
-            tracing::warn!(topic, replicas, "cannot read {REPLICATION_FACTOR}; counting the live brokers instead");
+            tracing::warn!(
+                topic,
+                replicas,
+                "cannot read {REPLICATION_FACTOR}; choosing the replication factor from the number of live brokers"
+            );
             replicas
         }))
     }
 }
 
-/// Passes all committed records of a state topic to `take` once. Does nothing if the topic does not exist.
+/// Reads a state topic from start to end, passing its committed records to `take`. Does nothing if the topic does not
+/// exist.
 ///
 /// # Errors
 ///

@@ -1,10 +1,12 @@
-//! An in-memory mock broker on real sockets. It checks sequence numbers as Kafka does and injects faults on request.
+//! An in-memory mock broker that listens on real sockets. It checks sequence numbers as Kafka does, and tests can make
+//! it inject faults.
 
 mod transactions;
 
 use crate::{Client, ClientOptions};
 use network::{
-    ConnContext, ConnectionQuotas, Listener, ListenerOptions, OutgoingResponse, Peer, QuotaLimits, Reply, Service,
+    ConnectionContext, ConnectionInfo, ConnectionQuotas, Listener, ListenerOptions, OutgoingResponse, QuotaLimits,
+    Reply, Service,
 };
 use protocol::messages::api_versions_response::{ApiVersion, ApiVersionsResponse, FinalizedFeatureKey};
 use protocol::messages::describe_producers_response::{
@@ -46,7 +48,7 @@ pub(crate) enum ProduceFault {
 }
 
 #[derive(Clone, Default)]
-pub(crate) struct Partition {
+pub(crate) struct MockPartition {
     pub(crate) log: Vec<u8>,
     pub(crate) start: i64,
     pub(crate) end: i64,
@@ -60,7 +62,7 @@ pub(crate) struct Partition {
 
 #[derive(Default)]
 pub(crate) struct MockBrokerState {
-    pub(crate) partitions: Vec<Partition>,
+    pub(crate) partitions: Vec<MockPartition>,
     /// Faults for the next Produce requests, in order. Later requests succeed.
     pub(crate) faults: VecDeque<ProduceFault>,
     /// Number of upcoming fetches that close the connection instead of responding.
@@ -94,7 +96,7 @@ impl MockBroker {
         let state = self.state.borrow();
         let address =
             state.advertised_address.unwrap_or_else(|| self.address.borrow().expect("the broker should be listening"));
-        let partition = |(index, partition): (usize, &Partition)| MetadataResponsePartition {
+        let partition = |(index, partition): (usize, &MockPartition)| MetadataResponsePartition {
             partition_index: index as i32,
             leader_id: if partition.is_leaderless { -1 } else { 1 + partition.leader_change_count % 2 },
             leader_epoch: partition.leader_change_count,
@@ -139,7 +141,7 @@ impl MockBroker {
     }
 
     /// Appends a batch, or rejects it as duplicate or out of order, as Kafka's producer state does.
-    fn append(partition: &mut Partition, bytes: &[u8]) -> Result<i64, ErrorCode> {
+    fn append(partition: &mut MockPartition, bytes: &[u8]) -> Result<i64, ErrorCode> {
         let header = BatchHeader::parse(bytes).map_err(|_| ErrorCode::CorruptMessage)?;
         if header.has_producer_id() {
             let next = partition.next_sequence.entry((header.producer_id.0, header.producer_epoch.0)).or_insert(0);
@@ -259,7 +261,7 @@ impl MockBroker {
     }
 }
 
-impl Partition {
+impl MockPartition {
     /// Appends a batch and assigns it the next offset, as a leader does.
     pub(crate) fn push(&mut self, batch: &[u8]) {
         let header = BatchHeader::parse(batch).expect("the batch header should parse");
@@ -305,9 +307,9 @@ struct BrokerService(Rc<MockBroker>);
 impl Service for BrokerService {
     type Session = ();
 
-    fn create_session(&self, _: &Peer) {}
+    fn create_session(&self, _: &ConnectionInfo) {}
 
-    fn call(&self, _: &mut ConnContext<()>, bytes: &[u8]) -> Reply {
+    fn call(&self, _: &mut ConnectionContext<()>, bytes: &[u8]) -> Reply {
         let mut reader = Reader::new(bytes);
         let header = frame::decode_request_header(&mut reader).expect("the request header should decode");
         let (key, version, id) = (
@@ -391,7 +393,7 @@ pub(crate) async fn with_broker(
 ) {
     let local = tokio::task::LocalSet::new();
     let mut state = MockBrokerState::default();
-    state.partitions.resize_with(partitions, Partition::default);
+    state.partitions.resize_with(partitions, MockPartition::default);
     // The mock broker does not assign topic IDs, so its responses identify topics by name.
     prepare(&mut state);
     let broker = Rc::new(MockBroker { state: RefCell::new(state), address: RefCell::new(None) });

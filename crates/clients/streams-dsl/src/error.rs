@@ -17,6 +17,6 @@ pub enum TaskError {
     #[error("a record is temporarily unreadable: {0}")]
     Unavailable(String),
     /// An output record cannot be written. No state was changed.
-    #[error("cannot write a result: {0}")]
+    #[error("cannot write an output record: {0}")]
     Result(String),
 }

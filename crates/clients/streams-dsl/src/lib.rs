@@ -27,9 +27,8 @@
 //! This crate never reads a clock, topic or file, and starts no threads. The application does that: it passes records
 //! to tasks and produces what they leave in their [`Output`].
 
-mod buffered;
+mod buffered_change;
 mod datum;
-mod driver;
 mod error;
 mod murmur3;
 mod operators;
@@ -41,11 +40,11 @@ mod row_map;
 mod runtime;
 mod store;
 mod task;
+mod test_driver;
 mod topology;
 mod window;
 
 pub use datum::{Datum, DeserializationError, Key, Value};
-pub use driver::{TestDriver, TestRecord};
 pub use error::TaskError;
 pub use operators::builder::{Materialized, StreamsBuilder};
 pub use operators::cogroup::{CogroupedKStream, SessionWindowedCogroupedKStream, TimeWindowedCogroupedKStream};
@@ -53,7 +52,7 @@ pub use operators::grouped::{KGroupedStream, KGroupedTable};
 pub use operators::kstream::{BranchedKStream, KStream};
 pub use operators::ktable::{GlobalKTable, KTable};
 pub use operators::processor::{KeyValueStore, Processor, ProcessorContext};
-pub use operators::raw::RawEvent;
+pub use operators::raw_events::RawEvent;
 pub use operators::stream_table_join::Joined;
 pub use operators::suppress::Suppressed;
 pub use operators::windowed::{SessionWindowedKStream, TimeWindowedKStream, Windows};
@@ -68,6 +67,7 @@ pub use runtime::graph::{Invalid, StoreKind};
 pub use runtime::source::InputRecord;
 pub use store::{MemoryStore, Row, RowIter, StateStore, StoreChanges, overlay};
 pub use task::{GlobalStores, Task};
+pub use test_driver::{TestDriver, TestRecord};
 pub use topology::{Store, Subtopology, Topology};
 pub use window::{EmitStrategy, JoinWindows, SessionWindows, SlidingWindows, TimeWindows, Windowed};
 

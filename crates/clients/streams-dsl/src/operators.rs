@@ -2,12 +2,12 @@
 
 pub(crate) mod builder;
 pub(crate) mod cogroup;
-pub(crate) mod foreign_join;
+pub(crate) mod foreign_key_join;
 pub(crate) mod grouped;
 pub(crate) mod kstream;
 pub(crate) mod ktable;
 pub(crate) mod processor;
-pub(crate) mod raw;
+pub(crate) mod raw_events;
 pub(crate) mod stream_join;
 pub(crate) mod stream_table_join;
 pub(crate) mod suppress;

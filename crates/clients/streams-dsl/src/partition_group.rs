@@ -1,4 +1,5 @@
-//! Chooses a task's next record: the one with the lowest timestamp among the heads of its partitions.
+//! Chooses the next record for a task to process, by comparing the first buffered record of each partition and taking
+//! the one with the lowest timestamp.
 
 use std::collections::{BTreeMap, VecDeque};
 use types::Timestamp;

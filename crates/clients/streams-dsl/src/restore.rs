@@ -25,8 +25,8 @@ pub(crate) fn restore_changelog_record(
     match spec.changelog_format {
         ChangelogFormat::Timestamped => put_with_value_prefix(rows, key, value, &time),
         ChangelogFormat::Plain => put_with_value_prefix(rows, key, value, &[]),
-        ChangelogFormat::Versions { observed_time_clock } => {
-            clocks[observed_time_clock] = clocks[observed_time_clock].max(at.0);
+        ChangelogFormat::Versions { observed_time_clock_index } => {
+            clocks[observed_time_clock_index] = clocks[observed_time_clock_index].max(at.0);
             put_with_value_prefix(rows, &version_row_key(key, at), Some(&encode_version(value)), &[]);
         }
         ChangelogFormat::Segments(segments, form) => {

@@ -1,8 +1,8 @@
 //! An in-memory map of changed rows, implemented as a hash table that points into a single byte buffer.
 //!
-//! Most stores are only read by key, so this layout makes a row cost one hash computation and no allocation of its own.
-//! A sorted index of the keys is built on the first range query and maintained afterwards. The hash table's iteration
-//! order is never exposed.
+//! Most stores are only read by key. With this layout, accessing a row takes one hash computation, and rows need no
+//! individual allocations. A sorted index of the keys is built on the first range query and maintained afterwards. The
+//! hash table's iteration order is never exposed.
 
 use foldhash::fast::RandomState;
 use hashbrown::HashTable;
@@ -17,9 +17,9 @@ const HEADER_BYTES: usize = 12;
 const DELETED_LENGTH_MARKER: u32 = u32::MAX;
 /// A special value length that marks a stale copy of a row. The row outgrew its reserved space and was moved to a later
 /// position in the buffer.
-const MOVED_LENGTH_MARKER: u32 = u32::MAX - 1;
+const MOVED_ROW_MARKER: u32 = u32::MAX - 1;
 /// Approximate memory use of one key in the sorted index.
-const SORTED_KEY_BYTES: usize = 96;
+const INDEX_BYTES_PER_KEY: usize = 96;
 
 /// Updated rows by key. A value of `None` marks a deletion.
 #[derive(Debug, Default)]
@@ -50,7 +50,7 @@ impl RowMap {
     #[must_use]
     pub fn memory_bytes(&self) -> usize {
         let sorted = self.sorted_keys.get().map_or(0, BTreeSet::len);
-        self.buffer.len() + self.row_offsets.allocation_size() + sorted * SORTED_KEY_BYTES
+        self.buffer.len() + self.row_offsets.allocation_size() + sorted * INDEX_BYTES_PER_KEY
     }
 
     /// Returns a row's value: `None` if the key is not in the map, or `Some(None)` if the row is deleted.
@@ -83,7 +83,7 @@ impl RowMap {
         if try_overwrite_value(buffer, *start, parts) {
             return;
         }
-        set_value_length(buffer, *start, MOVED_LENGTH_MARKER);
+        set_value_length(buffer, *start, MOVED_ROW_MARKER);
         *unused_bytes += row_end(buffer, *start) - *start;
         *start = append_row(buffer, key, parts);
         if *unused_bytes > buffer.len() / 2 {
@@ -102,7 +102,7 @@ impl RowMap {
             })
         });
         starts
-            .filter(|&start| read_header(&self.buffer, start)[2] != MOVED_LENGTH_MARKER)
+            .filter(|&start| read_header(&self.buffer, start)[2] != MOVED_ROW_MARKER)
             .map(|start| row_at(&self.buffer, start))
     }
 
@@ -146,7 +146,7 @@ fn set_value_length(buffer: &mut [u8], start: usize, length: u32) {
 
 fn total_length(parts: &[&[u8]]) -> u32 {
     let length = u32::try_from(parts.iter().map(|part| part.len()).sum::<usize>());
-    length.ok().filter(|length| *length < MOVED_LENGTH_MARKER).expect("a key or value is smaller than 4 GiB")
+    length.ok().filter(|length| *length < MOVED_ROW_MARKER).expect("a key or value is smaller than 4 GiB")
 }
 
 /// Appends a row to the buffer and returns its offset.

@@ -34,7 +34,7 @@ pub trait StateStore: Send {
 /// Changes of a store.
 #[derive(Debug, Default)]
 pub struct StoreChanges {
-    /// All keys below this one are deleted, including those in `rows`.
+    /// All rows whose keys sort before this key are deleted, including any in `rows`.
     pub deleted_below: Vec<u8>,
     /// The new values; `None` deletes.
     pub rows: RowMap,
@@ -75,7 +75,7 @@ impl StateStore for MemoryStore {
     }
 }
 
-/// Merges sorted changes over sorted rows.
+/// Applies uncommitted changes on top of committed rows by merging the two sorted iterators.
 pub fn overlay<'a>(
     rows: impl Iterator<Item = (Cow<'a, [u8]>, Cow<'a, [u8]>)>,
     changes: impl Iterator<Item = (&'a [u8], Option<&'a [u8]>)>,
@@ -130,7 +130,7 @@ impl TransactionalStore {
     }
 
     /// Returns the row with the lowest key that satisfies the lower bound `from`.
-    pub(crate) fn first_from(&self, from: Bound<&[u8]>) -> Option<Row> {
+    pub(crate) fn first_row_from(&self, from: Bound<&[u8]>) -> Option<Row> {
         self.scan(from).next().map(|(key, value)| (key.into_owned(), value.into_owned()))
     }
 
@@ -196,7 +196,7 @@ mod tests {
 
     /// Applies random changes, commits and aborts, and compares the result with a plain map.
     #[test]
-    fn rows_match_map_across_commits_and_aborts() {
+    fn store_behaves_like_a_map_across_commits_and_aborts() {
         let mut rows = TransactionalStore::new(Box::new(MemoryStore::default()));
         let (mut map, mut committed) = (BTreeMap::<Vec<u8>, Vec<u8>>::new(), BTreeMap::new());
         let mut seed = 1_u32;
@@ -225,7 +225,10 @@ mod tests {
             }
             assert_eq!(rows.get(&key).as_deref(), map.get(&key).map(|value| &value[..]));
             let next = map.range::<[u8], _>((Bound::Excluded(&key[..]), Bound::Unbounded)).next();
-            assert_eq!(rows.first_from(Bound::Excluded(&key)), next.map(|(key, value)| (key.clone(), value.clone())));
+            assert_eq!(
+                rows.first_row_from(Bound::Excluded(&key)),
+                next.map(|(key, value)| (key.clone(), value.clone()))
+            );
         }
         let all: Vec<_> =
             rows.scan(Bound::Unbounded).map(|(key, value)| (key.into_owned(), value.into_owned())).collect();

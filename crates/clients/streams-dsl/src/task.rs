@@ -11,9 +11,11 @@ use crate::operators::suppress;
 use crate::output::Output;
 use crate::restore::restore_changelog_record;
 use crate::runtime::cache::{RecordCache, flush_cached_changes};
-use crate::runtime::context::{AnyOperator, Context, Punctuation, PunctuationType, RecordOrigin, STREAM_TIME};
-use crate::runtime::graph::{NodeRole, ScheduledNode};
-use crate::runtime::source::{InputRecord, Source};
+use crate::runtime::context::{
+    Punctuation, PunctuationType, RecordOrigin, STREAM_TIME, TaskContext, TypeErasedOperator,
+};
+use crate::runtime::graph::{NodeRole, PunctuatedNode};
+use crate::runtime::source::{InputRecord, SourceOperator};
 use crate::store::{StateStore, TransactionalStore};
 use crate::window::TIMESTAMP_MAX;
 use std::collections::BTreeMap;
@@ -70,11 +72,11 @@ pub struct Task {
     topology: Arc<Topology>,
     subtopology: usize,
     partition: PartitionId,
-    operator_slots: Vec<Option<AnyOperator>>,
+    operator_slots: Vec<Option<TypeErasedOperator>>,
     /// Source operators by topic index.
-    sources: Vec<Option<Box<dyn Source>>>,
+    sources: Vec<Option<Box<dyn SourceOperator>>>,
     stores: Vec<Option<TransactionalStore>>,
-    clocks: Vec<i64>,
+    operator_clocks: Vec<i64>,
     committed_clocks: Vec<i64>,
     output: Output,
     cache: Option<RecordCache>,
@@ -83,7 +85,7 @@ pub struct Task {
 }
 
 impl Task {
-    /// Creates the task for a subtopology and partition. `open` opens a store by name. `clocks` is the value of
+    /// Creates the task for a subtopology and partition. `open` opens a store by name. `operator_clocks` is the value of
     /// [`Task::committed_clocks`] at the last commit, or empty for a task that has never run.
     ///
     /// Bring the stores up to date with [`Task::restore`] before processing the first record.
@@ -91,13 +93,16 @@ impl Task {
         topology: &Arc<Topology>,
         subtopology: usize,
         partition: PartitionId,
-        clocks: &[i64],
+        operator_clocks: &[i64],
         mut open: impl FnMut(&str) -> Box<dyn StateStore>,
     ) -> Task {
-        // If the number of saved timestamps differs from what this topology tracks, they were saved by a different
-        // topology, so discard them.
-        let clocks =
-            if clocks.len() == topology.clock_count { clocks.to_vec() } else { vec![-1; topology.clock_count] };
+        // Discard the saved timestamps if their count is not what this topology expects, because they must come from a
+        // different topology.
+        let operator_clocks = if operator_clocks.len() == topology.clock_count {
+            operator_clocks.to_vec()
+        } else {
+            vec![-1; topology.clock_count]
+        };
         let mut task = Task {
             topology: topology.clone(),
             subtopology,
@@ -105,8 +110,8 @@ impl Task {
             operator_slots: topology.nodes.iter().map(|_| None).collect(),
             sources: topology.topics.iter().map(|_| None).collect(),
             stores: topology.stores.iter().map(|_| None).collect(),
-            committed_clocks: clocks.clone(),
-            clocks,
+            committed_clocks: operator_clocks.clone(),
+            operator_clocks,
             output: Output::default(),
             cache: None,
             dropped_records: 0,
@@ -138,8 +143,8 @@ impl Task {
     ///
     /// # Errors
     ///
-    /// Fails if the record or a row that it needs cannot be decoded. In the second case, the caller must abort the
-    /// task.
+    /// Fails if the record cannot be decoded. Also fails if a stored row cannot be decoded, in which case the caller
+    /// must abort the task.
     ///
     /// # Panics
     ///
@@ -159,16 +164,16 @@ impl Task {
         let source_index = self.topology.source_index(topic);
         let mut source =
             self.sources[source_index].take().expect("a task only receives records from its source topics");
-        let before = self.clocks[STREAM_TIME];
-        self.clocks[STREAM_TIME] = before.max(incoming.timestamp.0);
+        let before = self.operator_clocks[STREAM_TIME];
+        self.operator_clocks[STREAM_TIME] = before.max(incoming.timestamp.0);
         let origin = RecordOrigin { topic: Some(topic), offset: incoming.offset };
         let outcome = source.process(&mut self.processing_context(globals, origin, now), incoming);
         self.sources[source_index] = Some(source);
         if let Err(TaskError::Record(_)) = outcome {
-            self.clocks[STREAM_TIME] = before;
+            self.operator_clocks[STREAM_TIME] = before;
         }
         outcome?;
-        self.punctuate(globals, PunctuationType::StreamTime, Timestamp(self.clocks[STREAM_TIME]), now)
+        self.punctuate(globals, PunctuationType::StreamTime, Timestamp(self.operator_clocks[STREAM_TIME]), now)
     }
 
     /// Runs the wall-clock punctuations that are due at `now`.
@@ -201,9 +206,9 @@ impl Task {
         let mine = topology.schedules.iter().filter(|scheduled| {
             scheduled.schedule.time_type == by && topology.subtopology_of(scheduled.node) == self.subtopology
         });
-        let mut first: Option<(i64, &ScheduledNode)> = None;
+        let mut first: Option<(i64, &PunctuatedNode)> = None;
         for scheduled in mine {
-            let next = &mut self.clocks[scheduled.next];
+            let next = &mut self.operator_clocks[scheduled.next];
             if *next < 0 {
                 // As in Kafka Streams, stream-time schedules start at 0 and wall-clock schedules start now.
                 *next = if by == PunctuationType::StreamTime { 0 } else { now.0 + scheduled.schedule.interval_ms };
@@ -212,8 +217,8 @@ impl Task {
                 first = Some((*next, scheduled));
             }
         }
-        let (at, ScheduledNode { node, schedule, next }) = first?;
-        self.clocks[*next] = at + ((now.0 - at) / schedule.interval_ms + 1) * schedule.interval_ms;
+        let (at, PunctuatedNode { node, schedule, next }) = first?;
+        self.operator_clocks[*next] = at + ((now.0 - at) / schedule.interval_ms + 1) * schedule.interval_ms;
         Some(*node)
     }
 
@@ -222,12 +227,12 @@ impl Task {
         globals: &'t GlobalStores,
         origin: RecordOrigin,
         wall_clock: Timestamp,
-    ) -> Context<'t> {
-        Context {
+    ) -> TaskContext<'t> {
+        TaskContext {
             operator_slots: &mut self.operator_slots,
             stores: &mut self.stores,
             global_stores: &globals.stores,
-            clocks: &mut self.clocks,
+            operator_clocks: &mut self.operator_clocks,
             output: &mut self.output,
             cache: self.cache.as_mut(),
             store_specs: &self.topology.stores,
@@ -239,7 +244,7 @@ impl Task {
         }
     }
 
-    /// Returns the records to write that have accumulated since [`Output::clear`].
+    /// Returns the output records that have accumulated since the last call to [`Output::clear`].
     pub fn output(&mut self) -> &mut Output {
         &mut self.output
     }
@@ -286,14 +291,14 @@ impl Task {
                 rows.commit(end(spec.changelog));
             }
         }
-        self.committed_clocks.clone_from(&self.clocks);
+        self.committed_clocks.clone_from(&self.operator_clocks);
         self.committed_dropped_records = self.dropped_records;
     }
 
     /// Discards all changes since the last commit.
     pub fn abort(&mut self) {
         self.stores.iter_mut().flatten().for_each(TransactionalStore::abort);
-        self.clocks.clone_from(&self.committed_clocks);
+        self.operator_clocks.clone_from(&self.committed_clocks);
         self.dropped_records = self.committed_dropped_records;
         self.output.clear();
         self.cache.iter_mut().for_each(RecordCache::clear);
@@ -322,7 +327,7 @@ impl Task {
             stores.find(|(spec, _)| spec.changelog == changelog).expect("the changelog belongs to this task");
         let rows = rows.as_mut().expect("the changelog belongs to this task");
         let Some(key) = incoming.key else { return Ok(()) };
-        restore_changelog_record(spec, rows, &mut self.clocks, key, incoming.value, incoming.timestamp)
+        restore_changelog_record(spec, rows, &mut self.operator_clocks, key, incoming.value, incoming.timestamp)
             .map_err(TaskError::Row)
     }
 
@@ -336,7 +341,7 @@ impl Task {
     /// Returns the current timestamps that the operators track, to be committed with the offsets.
     #[must_use]
     pub fn clocks(&self) -> &[i64] {
-        &self.clocks
+        &self.operator_clocks
     }
 
     /// Returns the number of records dropped because they were late or lacked a required key.

@@ -2,7 +2,9 @@
 
 use crate::datum::DeserializationError;
 use crate::operators::builder::pattern_topic_name;
-use crate::runtime::graph::{Graph, Invalid, Node, NodeRole, ScheduledNode, StoreKind, StoreSpec, Topic};
+use crate::runtime::graph::{
+    Invalid, NodeRole, OperatorGraph, ProcessorNode, PunctuatedNode, StoreKind, StoreSpec, TopologyTopic,
+};
 use crate::runtime::source::TimestampExtractor;
 use crate::{PunctuationType, StreamsBuilder};
 use regex::Regex;
@@ -14,15 +16,15 @@ use types::Timestamp;
 /// An application's processing graph. Any number of tasks can be created from it, on any thread.
 #[derive(Clone)]
 pub struct Topology {
-    pub(crate) nodes: Arc<[Node]>,
-    pub(crate) schedules: Arc<[ScheduledNode]>,
+    pub(crate) nodes: Arc<[ProcessorNode]>,
+    pub(crate) schedules: Arc<[PunctuatedNode]>,
     /// The sub-topology of each node.
     groups: Vec<usize>,
     pub(crate) stores: Vec<StoreSpec>,
     pub(crate) topics: Vec<Arc<str>>,
-    unprefixed_topics: Vec<Topic>,
+    unprefixed_topics: Vec<TopologyTopic>,
     /// Source patterns by their index in `topics`.
-    patterns: BTreeMap<usize, Regex>,
+    source_patterns: BTreeMap<usize, Regex>,
     /// Maps the index of each matched topic to the index of its pattern.
     pattern_by_topic: BTreeMap<usize, usize>,
     /// Timestamp extractors by topic or pattern index.
@@ -76,7 +78,7 @@ impl Topology {
         let mut graph = builder.graph.borrow_mut();
         let (nodes, schedules) = graph.write_nodes()?;
         check_stores(&graph)?;
-        let decorate = |topic: &Topic| match topic.internal {
+        let decorate = |topic: &TopologyTopic| match topic.internal {
             true => format!("{application_id}-{}", topic.name).into(),
             false => topic.name.as_str().into(),
         };
@@ -88,7 +90,7 @@ impl Topology {
             stores: graph.stores.clone(),
             topics: graph.topics.iter().map(decorate).collect(),
             unprefixed_topics: graph.topics.clone(),
-            patterns: graph.patterns.clone(),
+            source_patterns: graph.source_patterns.clone(),
             pattern_by_topic: BTreeMap::new(),
             clock_count: graph.clock_count,
             copartition_groups: graph.copartition_groups.clone(),
@@ -104,7 +106,7 @@ impl Topology {
             if with.topics.iter().all(|known| **known != *name) {
                 with.pattern_by_topic.insert(with.topics.len(), pattern);
                 with.topics.push(name.into());
-                with.unprefixed_topics.push(Topic { name: name.to_owned(), internal: false });
+                with.unprefixed_topics.push(TopologyTopic { name: name.to_owned(), internal: false });
             }
         }
         Arc::new(with)
@@ -112,14 +114,14 @@ impl Topology {
 
     /// Returns the indexes of the source patterns in [`Topology::topics`].
     pub fn patterns(&self) -> impl Iterator<Item = usize> {
-        self.patterns.keys().copied()
+        self.source_patterns.keys().copied()
     }
 
     /// Returns the indexes of all matching topics if `index` refers to a source pattern. Otherwise returns just
     /// `index`.
     #[must_use]
     pub fn expand_pattern(&self, index: usize) -> Vec<usize> {
-        if !self.patterns.contains_key(&index) {
+        if !self.source_patterns.contains_key(&index) {
             return vec![index];
         }
         self.pattern_by_topic.iter().filter(|(_, pattern)| **pattern == index).map(|(topic, _)| *topic).collect()
@@ -129,7 +131,7 @@ impl Topology {
     #[must_use]
     pub fn subtopology_matching(&self, topic: &str) -> Option<usize> {
         let pattern = self.matching_pattern(topic)?;
-        let reads = |node: &Node| matches!(node.role, NodeRole::Source { topic, .. } if topic == pattern);
+        let reads = |node: &ProcessorNode| matches!(node.role, NodeRole::Source { topic, .. } if topic == pattern);
         self.nodes.iter().position(reads).map(|node| self.groups[node])
     }
 
@@ -153,7 +155,7 @@ impl Topology {
     }
 
     fn matching_pattern(&self, topic: &str) -> Option<usize> {
-        self.patterns.iter().find(|(_, pattern)| pattern.is_match(topic)).map(|(index, _)| *index)
+        self.source_patterns.iter().find(|(_, pattern)| pattern.is_match(topic)).map(|(index, _)| *index)
     }
 
     /// Returns the index under which the source node for `topic` is registered. This is the index of the pattern that
@@ -234,21 +236,27 @@ impl Topology {
     }
 }
 
-fn resolve_extractors(graph: &Graph, nodes: &[Node]) -> Result<BTreeMap<usize, TimestampExtractor>, Invalid> {
+fn resolve_extractors(
+    graph: &OperatorGraph,
+    nodes: &[ProcessorNode],
+) -> Result<BTreeMap<usize, TimestampExtractor>, Invalid> {
     let sources =
         nodes.iter().filter_map(|node| if let NodeRole::Source { topic, .. } = node.role { Some(topic) } else { None });
     let to_indexed = |(name, extractor): (&String, &TimestampExtractor)| {
         let names = [name.clone(), pattern_topic_name(name)];
         let found =
             sources.clone().find(|&topic| !graph.topics[topic].internal && names.contains(&graph.topics[topic].name));
-        let unread =
-            || Invalid(format!("{name} has a timestamp extractor, but no stream or table reads it; check the name"));
+        let unread = || {
+            Invalid(format!(
+                "topic {name} has a timestamp extractor, but the topology does not read that topic; check the topic name"
+            ))
+        };
         Ok((found.ok_or_else(unread)?, extractor.clone()))
     };
     graph.timestamp_extractors.iter().map(to_indexed).collect()
 }
 
-fn check_stores(graph: &Graph) -> Result<(), Invalid> {
+fn check_stores(graph: &OperatorGraph) -> Result<(), Invalid> {
     let mut names = BTreeSet::new();
     match graph.stores.iter().find(|store| !names.insert(&store.name)) {
         Some(twice) => Err(Invalid(format!("two stores are named {}; rename one of them", twice.name))),
@@ -257,7 +265,7 @@ fn check_stores(graph: &Graph) -> Result<(), Invalid> {
 }
 
 /// Groups nodes that are connected or share a store into subtopologies, numbered in the order of their first nodes.
-fn group_into_subtopologies(nodes: &[Node]) -> Vec<usize> {
+fn group_into_subtopologies(nodes: &[ProcessorNode]) -> Vec<usize> {
     let mut groups: Vec<usize> = (0..nodes.len()).collect();
     let mut first_with_store = BTreeMap::new();
     for (id, node) in nodes.iter().enumerate() {
@@ -305,7 +313,7 @@ impl Topology {
         1 + self.nodes[node].children.iter().map(|&child| self.reachable_node_count(child)).sum::<usize>()
     }
 
-    fn describe_node(&self, f: &mut fmt::Formatter<'_>, node: &Node) -> fmt::Result {
+    fn describe_node(&self, f: &mut fmt::Formatter<'_>, node: &ProcessorNode) -> fmt::Result {
         let names = |nodes: &[usize]| {
             let mut nodes = nodes.to_vec();
             nodes.sort_by_key(|&node| (std::cmp::Reverse(self.reachable_node_count(node)), &self.nodes[node].name));
@@ -314,7 +322,7 @@ impl Topology {
         };
         let name = &node.name;
         match &node.role {
-            NodeRole::Source { topic, .. } if self.patterns.contains_key(topic) => {
+            NodeRole::Source { topic, .. } if self.source_patterns.contains_key(topic) => {
                 let between_slashes = &self.topics[*topic];
                 writeln!(f, "    Source: {name} (topics: {})", &between_slashes[1..between_slashes.len() - 1])?;
             }

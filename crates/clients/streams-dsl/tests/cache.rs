@@ -12,7 +12,7 @@ fn process_key(task: &mut Task, globals: &GlobalStores, topology: &Topology, key
 }
 
 /// Returns the topic and count of each output record.
-fn output_counts(task: &mut Task, topology: &Topology) -> Vec<(String, i64)> {
+fn output_topics_and_counts(task: &mut Task, topology: &Topology) -> Vec<(String, i64)> {
     let number = |value: Option<&[u8]>| value.and_then(|value| value.try_into().ok()).map_or(-1, i64::from_be_bytes);
     let records = task.output().records();
     let written = records.map(|record| (topology.topics()[record.topic].to_string(), number(record.value))).collect();
@@ -33,17 +33,17 @@ fn cached_row_is_emitted_once_per_commit() {
     for key in ["a", "b", "a", "a"] {
         process_key(&mut task, &globals, &topology, key);
     }
-    assert_eq!((output_counts(&mut task, &topology), task.cached_change_count()), (vec![], 2));
+    assert_eq!((output_topics_and_counts(&mut task, &topology), task.cached_change_count()), (vec![], 2));
     task.flush(&globals, Timestamp(1)).expect("the stored rows should decode");
     task.commit(|_| Offset::ZERO);
     let both = |count| [("app-counts-changelog".to_owned(), count), ("out".to_owned(), count)];
-    assert_eq!(output_counts(&mut task, &topology), [both(1), both(3)].concat());
+    assert_eq!(output_topics_and_counts(&mut task, &topology), [both(1), both(3)].concat());
     // An abort discards the cached changes.
     process_key(&mut task, &globals, &topology, "a");
     task.abort();
     task.flush(&globals, Timestamp(1)).expect("the stored rows should decode");
-    assert_eq!(output_counts(&mut task, &topology), []);
+    assert_eq!(output_topics_and_counts(&mut task, &topology), []);
     process_key(&mut task, &globals, &topology, "a");
     task.flush(&globals, Timestamp(1)).expect("the stored rows should decode");
-    assert_eq!(output_counts(&mut task, &topology), both(4));
+    assert_eq!(output_topics_and_counts(&mut task, &topology), both(4));
 }

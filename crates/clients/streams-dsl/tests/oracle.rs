@@ -1,12 +1,12 @@
 //! Compares the engine with Kafka Streams 4.4.0, record by record. `testdata/README.md` explains where the expected
 //! results come from.
 
-#[path = "../examples/oracle/case.rs"]
-mod case;
-#[path = "../examples/oracle/functions.rs"]
-mod functions;
+#[path = "../examples/oracle/json_test_case.rs"]
+mod json_test_case;
+#[path = "../examples/oracle/named_functions.rs"]
+mod named_functions;
 
-use case::InjectedFault;
+use json_test_case::InjectedFault;
 use serde_json::Value as Json;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -25,7 +25,8 @@ fn group_by_topic(result: &Json, part: &str) -> BTreeMap<String, Vec<Json>> {
     topics
 }
 
-/// Parses the lines of a topology description. The names within a line are compared as a set.
+/// Parses a topology description into one entry per line. The names listed on a line are collected into a set, so that
+/// their order does not affect comparisons.
 fn parse_description_names(result: &Json) -> Vec<(String, BTreeSet<String>)> {
     let lines = result["topology"].as_str().unwrap_or_default().lines().map(str::trim);
     let parted = lines.filter(|line| !line.is_empty()).map(|line| {
@@ -42,7 +43,7 @@ fn check_cases(cases: &str, expected_results: &str, fault: InjectedFault) -> usi
         let [case, expected]: [Json; 2] =
             [case, result].map(|line| serde_json::from_str(line).expect("each line should be JSON"));
         assert_eq!(case["id"], expected["id"], "cases and expected results should be in the same order");
-        let got = case::run_case(&case, fault);
+        let got = json_test_case::run_case(&case, fault);
         for part in ["out", "internal"] {
             let (expected, got) = (group_by_topic(&expected, part), group_by_topic(&got, part));
             if expected != got {

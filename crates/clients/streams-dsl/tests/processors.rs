@@ -1,5 +1,5 @@
-//! Tests that the test driver's simulated aborts and restarts detect a processor that keeps state outside its stores.
-//! This shows that other abort and restart tests would catch the same mistake.
+//! Tests that the test driver's simulated aborts and restarts expose a processor that keeps state outside its stores.
+//! Other tests rely on these simulations to catch such bugs.
 
 use thalweg_streams_dsl::{
     KeyValueStore, Processor, ProcessorContext, Record, StreamsBuilder, TaskError, TestDriver, Topology,
@@ -8,8 +8,8 @@ use thalweg_streams_dsl::{
 /// A processor that assigns consecutive numbers to events. It keeps its counter either in a struct field or in a state
 /// store.
 struct NumberingProcessor {
-    field_counter: i64,
-    store_counter: Option<KeyValueStore<String, i64>>,
+    in_memory_count: i64,
+    count_store: Option<KeyValueStore<String, i64>>,
 }
 
 impl Processor<String, String> for NumberingProcessor {
@@ -22,11 +22,11 @@ impl Processor<String, String> for NumberingProcessor {
         record: Record<'_, String, String>,
     ) -> Result<(), TaskError> {
         let all = "all".to_owned();
-        let before = self.store_counter.as_ref().map(|store| context.get(store, &all)).transpose()?;
-        let number = before.map_or(self.field_counter, |number| number.unwrap_or(0)) + 1;
-        match &self.store_counter {
+        let before = self.count_store.as_ref().map(|store| context.get(store, &all)).transpose()?;
+        let number = before.map_or(self.in_memory_count, |number| number.unwrap_or(0)) + 1;
+        match &self.count_store {
             Some(store) => context.put(store, &all, Some(&number)),
-            None => self.field_counter = number,
+            None => self.in_memory_count = number,
         }
         context.forward(&record.key.cloned(), &number)
     }
@@ -36,7 +36,7 @@ fn run_numbering_processor(has_store: bool, inject_fault: impl Fn(&mut TestDrive
     let define = |builder: &StreamsBuilder| {
         let store = has_store.then(|| builder.key_value_store::<String, i64>("numbers"));
         let names: &[&str] = if has_store { &["numbers"] } else { &[] };
-        let supplier = move || NumberingProcessor { field_counter: 0, store_counter: store.clone() };
+        let supplier = move || NumberingProcessor { in_memory_count: 0, count_store: store.clone() };
         builder.stream::<String, String>("events").process(names, supplier).to("numbered");
     };
     let mut driver = TestDriver::new(&Topology::build("app", define).expect("the topology should be valid"));

@@ -3,14 +3,14 @@
 use std::time::Duration;
 use thalweg_streams_dsl::{Invalid, StoreKind, StreamsBuilder, Topology};
 
-fn build_error(define: impl FnOnce(&StreamsBuilder)) -> String {
+fn topology_build_error(define: impl FnOnce(&StreamsBuilder)) -> String {
     let Err(Invalid(reason)) = Topology::build("app", define) else { panic!("the topology should be rejected") };
     reason
 }
 
 #[test]
 fn topic_cannot_be_both_stream_and_table() {
-    let reason = build_error(|builder| {
+    let reason = topology_build_error(|builder| {
         builder.stream::<String, String>("rides").to("out");
         builder.table::<String, String>("rides").to_stream().to("rows");
     });
@@ -22,7 +22,7 @@ fn topic_cannot_be_both_stream_and_table() {
 
 #[test]
 fn duplicate_store_name_is_rejected() {
-    let reason = build_error(|builder| {
+    let reason = topology_build_error(|builder| {
         let rides = builder.stream::<String, String>("rides").group_by_key();
         rides.count("rides").to_stream().to("a");
         rides.count("rides").to_stream().to("b");
@@ -44,14 +44,15 @@ fn processor_with_unknown_store_is_rejected() {
             Ok(())
         }
     }
-    let reason =
-        build_error(|builder| builder.stream::<String, String>("rides").process(&["seen"], || NoopProcessor).to("out"));
+    let reason = topology_build_error(|builder| {
+        builder.stream::<String, String>("rides").process(&["seen"], || NoopProcessor).to("out")
+    });
     assert_eq!(reason, "KSTREAM-PROCESSOR-0000000001 uses state store seen, which does not exist; create it first");
 }
 
 #[test]
 fn join_grace_period_requires_versioned_table() {
-    let reason = build_error(|builder| {
+    let reason = topology_build_error(|builder| {
         let table = builder.table::<String, String>("drivers");
         let rides = builder.stream::<String, String>("rides");
         rides.join_table(table.grace(Duration::from_secs(1)), |ride, driver| format!("{ride}{driver}")).to("out");
@@ -85,7 +86,7 @@ fn subtopology_lists_sources_sinks_and_stores() {
 }
 
 #[test]
-fn pattern_subscription_skips_topics_that_topology_names_explicitly() {
+fn pattern_subscription_excludes_explicitly_named_topics() {
     let topology = Topology::build("app", |builder| {
         builder
             .stream_matching::<String, String>("clicks-.*")

@@ -95,14 +95,14 @@ pub(crate) struct InputPartition {
     /// The group's committed offset, or 0 if there is none. A restart resumes here.
     pub(crate) committed: i64,
     /// Whether the consumer has fetched all records that are currently available in this partition.
-    pub(crate) is_at_end: bool,
+    pub(crate) is_fully_fetched: bool,
     pub(crate) is_paused: bool,
 }
 
 impl InputPartition {
     pub(crate) fn new(topic: usize, name: Arc<str>, position: i64, committed: i64) -> InputPartition {
         let (next, fetch_position) = (position, position);
-        let (is_at_end, is_paused) = (false, false);
+        let (is_fully_fetched, is_paused) = (false, false);
         InputPartition {
             topic,
             name,
@@ -111,7 +111,7 @@ impl InputPartition {
             next,
             fetch_position,
             committed,
-            is_at_end,
+            is_fully_fetched,
             is_paused,
         }
     }
@@ -187,10 +187,10 @@ impl ActiveTask {
         Ok(())
     }
 
-    /// Returns whether the task can choose its next record in timestamp order. That requires every input partition to
-    /// have buffered records or to be fully fetched (as with `max.task.idle.ms=0`).
+    /// Returns whether the task can choose its next record in timestamp order. This is true when every input partition
+    /// either has buffered records or has nothing more to fetch, as with `max.task.idle.ms=0` in Kafka Streams.
     fn is_ready(&self) -> bool {
-        self.inputs.iter().all(|input| input.buffered_records > 0 || input.is_at_end)
+        self.inputs.iter().all(|input| input.buffered_records > 0 || input.is_fully_fetched)
     }
 
     /// Returns whether a buffered record is ready to be processed.
@@ -256,8 +256,8 @@ impl ActiveTask {
     /// Commits the local state after a successful commit on the cluster.
     pub(crate) fn commit_local_state(&mut self) {
         for (changelog, delivery) in std::mem::take(&mut self.last_changelog_deliveries) {
-            // The broker returns no offset for a batch that it recognizes as a duplicate. The store's changelog offset
-            // then stays behind, so those records are replayed after a restart, which is harmless.
+            // The broker returns no offset for a duplicate batch, so the store's changelog offset is not advanced in
+            // that case. This is harmless: the records are just replayed after a restart.
             if let Some((Ok(at), _)) =
                 delivery.try_result().filter(|(at, _)| at.as_ref().is_ok_and(|at| at.offset >= 0))
             {

@@ -2,13 +2,13 @@
 
 use crate::error::Error;
 use crate::options::{GroupProtocol, StateStorage, StreamsOptions};
-use crate::patterns::PatternResolver;
+use crate::pattern_subscriptions::PatternResolver;
 use crate::resolved_topology::ResolvedTopology;
 use crate::state_dir::StateDir;
-use crate::stores::Stores;
+use crate::stores::StoreManager;
 use crate::threads::{run_on_dedicated_threads, run_on_this_thread};
 use crate::topics;
-use crate::worker::AppShared;
+use crate::worker::SharedAppState;
 use crate::worker::global_tables::GlobalTables;
 use crate::worker::handle::Handle;
 use crate::worker::remote_queries::RemoteQueryChannel;
@@ -114,19 +114,19 @@ impl App {
         self.run_with_restarts(&client, stop, run).await
     }
 
-    /// Calls `run`, which must keep working until the stop flag passed as its second argument becomes true. Whenever
-    /// the set of topics that match the source patterns changes, stops `run` and calls it again.
+    /// Runs the application by calling `run`, and restarts it whenever the set of topics that match the source patterns
+    /// changes. The second argument of `run` is a stop flag; `run` must keep going until the flag is set.
     async fn run_with_restarts(
         &self,
         client: &Client,
         stop: impl Future<Output = ()>,
-        run: impl AsyncFn(Arc<AppShared>, watch::Sender<bool>) -> Result<(), Error>,
+        run: impl AsyncFn(Arc<SharedAppState>, watch::Sender<bool>) -> Result<(), Error>,
     ) -> Result<(), Error> {
         let App { application, topology, options, handle } = self;
         let (patterns, state, mut stop) =
             (PatternResolver { application, topology, options, client }, self.open_state()?, pin!(stop));
         loop {
-            // Boxed so that this short-lived setup does not enlarge a future that may stay idle for a long time.
+            // Box the setup future, so that it does not add to the size of this long-lived and often idle future.
             let shared = tokio::select! {
                 biased;
                 shared = Box::pin(self.prepare_shared_state(&patterns, &state)) => Arc::new(shared?),
@@ -157,7 +157,7 @@ impl App {
         &self,
         patterns: &PatternResolver<'_>,
         state: &LocalState,
-    ) -> Result<AppShared, Error> {
+    ) -> Result<SharedAppState, Error> {
         let (topology, client) = (patterns.resolve().await?, patterns.client);
         let is_topic = |index: &usize| topology.patterns().all(|pattern| pattern != *index);
         let topics: Vec<&str> =
@@ -170,12 +170,18 @@ impl App {
         let inherited = known.replication_factor(sources.map(|topic| &*topology.topics()[*topic]));
         let replication_factor = self.options.replication_factor.or(inherited);
         let options = StreamsOptions { replication_factor, ..self.options.clone() };
-        Ok(AppShared {
+        Ok(SharedAppState {
             application: self.application.clone(),
             internal: topics::ensure_topics(&Admin::new(client.clone()), &known, &resolved_topology.internal, &options)
                 .await?,
-            globals: GlobalTables::open(client, &topology, &resolved_topology, &state.stores, options.isolation())
-                .await?,
+            global_tables: GlobalTables::open(
+                client,
+                &topology,
+                &resolved_topology,
+                &state.stores,
+                options.isolation(),
+            )
+            .await?,
             topology,
             resolved_topology,
             stores: state.stores.clone(),
@@ -183,7 +189,7 @@ impl App {
             remote_queries: options.serve_remote_queries.then(RemoteQueryChannel::new),
             options,
             counters: self.handle.counters.clone(),
-            paused_rx: self.handle.subscribe_paused(),
+            paused_rx: self.handle.subscribe_to_pause_state(),
             state_dir: state.state_dir.clone(),
         })
     }
@@ -191,14 +197,14 @@ impl App {
     fn open_state(&self) -> Result<LocalState, Error> {
         if let Some(shared_dir) = &self.options.shared_state_dir {
             return Ok(LocalState {
-                stores: Arc::new(shared_dir.stores(&self.application)),
+                stores: Arc::new(shared_dir.stores_for_application(&self.application)),
                 state_dir: shared_dir.state_dir(),
             });
         }
         let dir = StateDir::lock_first_free(&self.options.state_dir, &self.application)?;
         let stores = match self.options.state_storage {
-            StateStorage::Disk => Stores::on_disk(&dir.path().join("stores"), self.options.memory_budget())?,
-            StateStorage::Memory => Stores::in_memory(),
+            StateStorage::Disk => StoreManager::on_disk(&dir.path().join("stores"), self.options.memory_budget())?,
+            StateStorage::Memory => StoreManager::in_memory(),
         };
         Ok(LocalState { stores: Arc::new(stores), state_dir: Arc::new(dir) })
     }
@@ -207,7 +213,7 @@ impl App {
 /// The local state of an application: its stores and its state directory. The stores are declared first so that they
 /// are dropped, and thus closed, before the directory is unlocked.
 struct LocalState {
-    stores: Arc<Stores>,
+    stores: Arc<StoreManager>,
     state_dir: Arc<StateDir>,
 }
 

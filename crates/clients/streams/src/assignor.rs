@@ -19,7 +19,8 @@ const SUBSCRIPTION_INFO_VERSION: u8 = 1;
 /// Size of one encoded entry: subtopology, partition and offset.
 const ENTRY_BYTES: usize = 4 + 4 + 8;
 
-/// The progress of each task's local state, as the sum of its changelog offsets.
+/// For each task, the sum of the changelog offsets that its local stores have reached. A higher sum means more
+/// up-to-date state.
 pub(crate) type TaskOffsetSums = BTreeMap<TaskId, i64>;
 
 pub(crate) struct TaskAssignor {
@@ -75,7 +76,7 @@ impl TaskAssignor {
 }
 
 /// A member's state during assignment.
-struct Member<'m> {
+struct MemberAssignment<'m> {
     id: &'m str,
     subscription: SubscriptionInfo,
     tasks: Vec<TaskId>,
@@ -100,13 +101,13 @@ impl Assignor for TaskAssignor {
             (id.clone(), decode_subscription_info(&subscription.user_data))
         };
         let subscription: Vec<(String, SubscriptionInfo)> = members.iter().map(member).collect();
-        let members = subscription.iter().map(|(id, subscription)| Member::new(id, subscription.clone()));
+        let members = subscription.iter().map(|(id, subscription)| MemberAssignment::new(id, subscription.clone()));
         let tasks = self.all_task_ids(counts);
         let mut shared = distribute_tasks(members.collect(), &tasks);
         for task in tasks.iter().filter(|task| self.stateful_subtopologies.contains(&task.subtopology)) {
             assign_standbys(&mut shared, *task, self.num_standby_replicas);
         }
-        let assignment = |member: Member<'_>| {
+        let assignment = |member: MemberAssignment<'_>| {
             let mut partitions: BTreeMap<String, Vec<i32>> = BTreeMap::new();
             for TaskId { subtopology, partition } in member.tasks {
                 let topics = &self.source_topics[&subtopology];
@@ -121,9 +122,9 @@ impl Assignor for TaskAssignor {
     }
 }
 
-impl<'m> Member<'m> {
-    fn new(id: &'m str, subscription: SubscriptionInfo) -> Member<'m> {
-        Member { id, subscription, tasks: Vec::new(), standby_tasks: Vec::new() }
+impl<'m> MemberAssignment<'m> {
+    fn new(id: &'m str, subscription: SubscriptionInfo) -> MemberAssignment<'m> {
+        MemberAssignment { id, subscription, tasks: Vec::new(), standby_tasks: Vec::new() }
     }
 }
 
@@ -132,9 +133,9 @@ pub(crate) fn decode_standby_tasks(user_data: &[u8]) -> BTreeSet<TaskId> {
     decode_subscription_info(user_data).stored.into_keys().collect()
 }
 
-/// Distributes `tasks` evenly among `members`. Each task goes to the member with the most up-to-date state for it,
-/// among the members that still have capacity. Tasks that no such member has state for go to the least loaded members.
-fn distribute_tasks<'m>(mut members: Vec<Member<'m>>, tasks: &[TaskId]) -> Vec<Member<'m>> {
+/// Distributes `tasks` evenly among `members`. Only members that still have capacity are considered for a task. Of
+/// those, the one with the most up-to-date state for the task gets it, or the least loaded one if none has any state.
+fn distribute_tasks<'m>(mut members: Vec<MemberAssignment<'m>>, tasks: &[TaskId]) -> Vec<MemberAssignment<'m>> {
     if members.is_empty() {
         return members;
     }
@@ -143,7 +144,7 @@ fn distribute_tasks<'m>(mut members: Vec<Member<'m>>, tasks: &[TaskId]) -> Vec<M
     let mut larger = tasks.len() % members.len();
     let mut rest = Vec::new();
     for task in tasks {
-        let has_capacity = |member: &&mut Member<'_>| {
+        let has_capacity = |member: &&mut MemberAssignment<'_>| {
             member.subscription.stored.contains_key(task)
                 && (member.tasks.len() < least || (member.tasks.len() == least && larger > 0))
         };
@@ -157,8 +158,9 @@ fn distribute_tasks<'m>(mut members: Vec<Member<'m>>, tasks: &[TaskId]) -> Vec<M
         }
     }
     for task in rest {
-        let same_subtopology =
-            |member: &Member<'_>| member.tasks.iter().filter(|has| has.subtopology == task.subtopology).count();
+        let same_subtopology = |member: &MemberAssignment<'_>| {
+            member.tasks.iter().filter(|has| has.subtopology == task.subtopology).count()
+        };
         let fewest = members.iter_mut().min_by_key(|member| (member.tasks.len(), same_subtopology(member)));
         fewest.expect("the group has at least one member").tasks.push(task);
     }
@@ -167,13 +169,13 @@ fn distribute_tasks<'m>(mut members: Vec<Member<'m>>, tasks: &[TaskId]) -> Vec<M
 
 /// Assigns a task's standby replicas to processes other than the one that runs the task. Prefers the member with the
 /// most up-to-date state, and breaks ties by the fewest standby tasks.
-fn assign_standbys(members: &mut [Member<'_>], task: TaskId, standbys: usize) {
-    let has = |member: &Member<'_>| member.tasks.contains(&task) || member.standby_tasks.contains(&task);
+fn assign_standbys(members: &mut [MemberAssignment<'_>], task: TaskId, standbys: usize) {
+    let has = |member: &MemberAssignment<'_>| member.tasks.contains(&task) || member.standby_tasks.contains(&task);
     for _ in 0..standbys {
         let used_processes: BTreeSet<Uuid> =
             members.iter().filter(|member| has(member)).map(|member| member.subscription.process).collect();
         let others = members.iter_mut().filter(|member| !used_processes.contains(&member.subscription.process));
-        let stored = |member: &Member<'_>| Reverse(member.subscription.stored.get(&task).copied());
+        let stored = |member: &MemberAssignment<'_>| Reverse(member.subscription.stored.get(&task).copied());
         let Some(member) = others.min_by_key(|member| (stored(member), member.standby_tasks.len())) else { return };
         member.standby_tasks.push(task);
     }
@@ -208,7 +210,7 @@ fn decode_subscription_info(bytes: &[u8]) -> SubscriptionInfo {
 #[cfg(test)]
 mod tests {
     use super::{
-        Member, SubscriptionInfo, TaskId, assign_standbys, decode_subscription_info, distribute_tasks,
+        MemberAssignment, SubscriptionInfo, TaskId, assign_standbys, decode_subscription_info, distribute_tasks,
         encode_subscription_info,
     };
     use types::Uuid;
@@ -217,13 +219,13 @@ mod tests {
         (0..count).map(|partition| TaskId { subtopology: 0, partition }).collect()
     }
 
-    fn member_with_state<'m>(id: &'m str, stored: &[(i32, i64)]) -> Member<'m> {
+    fn member_with_state<'m>(id: &'m str, stored: &[(i32, i64)]) -> MemberAssignment<'m> {
         let stored = stored.iter().map(|&(partition, offset)| (TaskId { subtopology: 0, partition }, offset));
         let process = Uuid(id.bytes().map(u128::from).sum());
-        Member::new(id, SubscriptionInfo { process, stored: stored.collect() })
+        MemberAssignment::new(id, SubscriptionInfo { process, stored: stored.collect() })
     }
 
-    fn assigned_partitions(members: Vec<Member<'_>>, count: i32) -> Vec<Vec<i32>> {
+    fn assigned_partitions(members: Vec<MemberAssignment<'_>>, count: i32) -> Vec<Vec<i32>> {
         let shared = distribute_tasks(members, &task_ids(count));
         shared.into_iter().map(|member| member.tasks.iter().map(|task| task.partition).collect()).collect()
     }
@@ -236,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn rebalance_moves_only_enough_tasks_to_balance_new_member() {
+    fn new_member_causes_minimal_task_movement() {
         let all: Vec<(i32, i64)> = (0..5).map(|partition| (partition, 7)).collect();
         assert_eq!(
             assigned_partitions(vec![member_with_state("a", &all), member_with_state("b", &[])], 5),
@@ -257,7 +259,7 @@ mod tests {
     }
 
     #[test]
-    fn standby_is_assigned_to_other_process_preferring_one_with_state() {
+    fn standby_goes_to_another_process_with_existing_state() {
         // The four members are threads: two in process a, one in process b and one in process c.
         let mut members = distribute_tasks(
             vec![
@@ -276,7 +278,7 @@ mod tests {
     }
 
     #[test]
-    fn subscription_user_data_is_decoded_only_if_format_is_known() {
+    fn subscription_data_in_unknown_format_is_ignored() {
         let subscription =
             SubscriptionInfo { process: Uuid(7), stored: [(TaskId { subtopology: 2, partition: 7 }, 99)].into() };
         assert_eq!(decode_subscription_info(&encode_subscription_info(&subscription)), subscription);

@@ -44,7 +44,7 @@ mod memory;
 mod metrics;
 mod offset_metadata;
 mod options;
-mod patterns;
+mod pattern_subscriptions;
 mod resolved_topology;
 mod shared_state_dir;
 mod state_dir;

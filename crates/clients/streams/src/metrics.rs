@@ -26,7 +26,7 @@ pub struct Metrics {
 
 /// The live counters behind the metrics, shared by all threads.
 #[derive(Default)]
-pub(crate) struct Counters {
+pub(crate) struct MetricCounters {
     pub(crate) processed: Counter,
     pub(crate) dropped: Counter,
     pub(crate) decode_errors: Counter,
@@ -36,7 +36,7 @@ pub(crate) struct Counters {
     pub(crate) restored: Counter,
 }
 
-impl Counters {
+impl MetricCounters {
     pub(crate) fn snapshot(&self, tasks: usize) -> Metrics {
         Metrics {
             tasks,

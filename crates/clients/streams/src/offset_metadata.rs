@@ -1,9 +1,9 @@
-//! Encodes the timestamps that a task's operators track (its "clocks") as offset commit metadata, in the Kafka Streams
-//! format (`TopicPartitionMetadata`).
+//! Encodes the timestamps that a task's operators track (`Task::clocks`) as offset commit metadata, in the format of
+//! Kafka Streams' `TopicPartitionMetadata`.
 //!
-//! The format is Base64 and contains a version, the stream time and a list of named numbers. Kafka Streams stores
-//! per-operator values in that list, and Thalweg stores its clocks there, named by index. Both ignore names that they
-//! do not know, so either can resume from the stream time that the other committed.
+//! The metadata is Base64 and contains a version, the stream time and a list of name-value entries. Kafka Streams uses
+//! the entries for per-operator values, and Thalweg uses them for its timestamps. Each implementation ignores entries
+//! that it does not know, so it can resume from a stream time committed by the other.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -58,7 +58,7 @@ pub(crate) fn decode_clocks(text: &str, count: usize) -> Vec<i64> {
     clocks
 }
 
-/// Decodes named numbers, stopping at the first corrupt entry.
+/// Decodes the list of name-value entries, stopping at the first corrupt one.
 fn decode_named_values(bytes: &[u8]) -> BTreeMap<&str, i64> {
     let mut numbers = BTreeMap::new();
     let Some((_, mut rest)) = bytes.split_first_chunk::<4>() else { return numbers };
@@ -79,7 +79,7 @@ mod tests {
     use super::{decode_clocks, encode_clocks};
 
     #[test]
-    fn tracked_timestamps_round_trip_only_if_topology_is_unchanged() {
+    fn operator_timestamps_are_discarded_when_topology_changes() {
         let clocks = [1_700_000_000_000, -1, 42, 7];
         assert_eq!(decode_clocks(&encode_clocks(&clocks), 4), clocks);
         assert_eq!(decode_clocks(&encode_clocks(&clocks), 3), [1_700_000_000_000, -1, -1]);

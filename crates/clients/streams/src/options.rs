@@ -73,16 +73,16 @@ pub struct StreamsOptions {
     pub state_storage: StateStorage,
     /// `state.dir`. Several processes on one machine may share it.
     pub state_dir: PathBuf,
-    /// The shared state directory of a process with many applications. If set, `state_storage` and `state_dir` are ignored.
+    /// A state directory shared with other applications in the same process. If set, `state_storage` and `state_dir`
+    /// are ignored.
     pub shared_state_dir: Option<SharedStateDir>,
     /// `replication.factor` of the topics that the application creates. `None` uses the highest replication factor
     /// among its source topics. Kafka Streams uses the broker's default instead, which is often 1.
     pub replication_factor: Option<i16>,
     /// `topic.*`: configs for the topics that the application creates.
     pub topic_configs: BTreeMap<String, String>,
-    /// `auto.offset.reset`: where to start reading, and where to continue if unread records have been deleted. With
-    /// `None`, the application starts at the earliest record, and stops if unread records have been deleted instead of
-    /// skipping them.
+    /// `auto.offset.reset`: where to start reading, and where to resume if records were deleted before they were read.
+    /// If `None`, the application starts at the earliest record and treats deleted unread records as a fatal error.
     pub start: Option<Start>,
     /// `metadata.max.age.ms`: how often an application with a source pattern checks for matching topics.
     pub metadata_max_age: Duration,
@@ -97,8 +97,9 @@ pub struct StreamsOptions {
     /// The policy for a record that cannot be decoded (`deserialization.exception.handler`).
     pub on_decode_error: ErrorPolicy,
     /// The policy for a record that makes an operator panic or whose result cannot be written
-    /// (`processing.exception.handler`). The record's state changes are rolled back. With [`ProcessingGuarantee::AtLeastOnce`],
-    /// results and changes sent since the last commit remain and are produced again, as after a crash.
+    /// (`processing.exception.handler`). The record's state changes are rolled back. With
+    /// [`ProcessingGuarantee::AtLeastOnce`], output that was already sent since the last commit cannot be withdrawn, so
+    /// it is duplicated, as it would be after a crash.
     pub failed: ErrorPolicy,
     /// `store.queries.enable`: whether instances serve each other's [`crate::Handle::query`] queries.
     pub serve_remote_queries: bool,

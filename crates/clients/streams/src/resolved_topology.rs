@@ -9,7 +9,7 @@ use streams_dsl::{StoreKind, Subtopology, Topology};
 
 /// Extra changelog retention that Kafka Streams adds for window stores
 /// (`windowstore.changelog.additional.retention.ms`).
-const ADDITIONAL_RETENTION_MS: i64 = 24 * 60 * 60 * 1000;
+const EXTRA_CHANGELOG_RETENTION_MS: i64 = 24 * 60 * 60 * 1000;
 
 /// A repartition or changelog topic created for the application.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -77,7 +77,7 @@ impl ResolvedTopology {
         })
     }
 
-    /// Returns all tasks, as needed by an application with a single instance.
+    /// Returns all tasks of the application.
     pub(crate) fn all_tasks(&self) -> BTreeSet<TaskId> {
         let tasks_for =
             |(subtopology, &count): (usize, &i32)| (0..count).map(move |partition| TaskId { subtopology, partition });
@@ -85,8 +85,8 @@ impl ResolvedTopology {
         with_tasks.flat_map(tasks_for).collect()
     }
 
-    /// Returns whether the task exists in the current topology and has stores. A task found on disk may not, because
-    /// its state may come from an older topology.
+    /// Returns whether the task exists in the current topology and has stores. This can be false for a task found on
+    /// disk, whose state may have been left by an older topology.
     pub(crate) fn has_state(&self, task: TaskId) -> bool {
         let has_stores = self.subtopologies.get(task.subtopology).is_some_and(|part| !part.stores.is_empty());
         has_stores && task.partition < self.tasks[task.subtopology]
@@ -100,8 +100,8 @@ impl ResolvedTopology {
         let Some(task) = tasks.iter().find(is_new) else { return Ok(()) };
         let topics = self.subtopologies[task.subtopology].sources.iter().map(|&topic| &*topology.topics()[topic]);
         Err(Error::Invalid(format!(
-            "a topic has more partitions than when the application first started, but state is partitioned by key: \
-             reset the application or use a different application ID ({})",
+            "a topic has more partitions than when the application first started, which changes the partitioning of \
+             its state; reset the application or use a different application ID (input topics: {})",
             topics.collect::<Vec<_>>().join(", ")
         )))
     }
@@ -170,8 +170,8 @@ impl PartitionCounts {
             };
             let mut found: Vec<(usize, i32)> = unknown.iter().filter_map(|topic| from_above(topic, true)).collect();
             if found.is_empty() {
-                // The subscription and response topics of a foreign-key join are each upstream of the other, so neither
-                // partition count can be resolved first. Derive each count from the topic's other inputs instead.
+                // A foreign-key join's subscription topic and response topic depend on each other, so neither partition
+                // count can be resolved first. Break the cycle by deriving each count from the topic's other inputs.
                 found = unknown.iter().filter_map(|topic| from_above(topic, false)).collect();
             }
             if found.is_empty() {
@@ -225,7 +225,7 @@ fn repartition_configs() -> BTreeMap<&'static str, String> {
 }
 
 fn changelog_configs(kind: StoreKind) -> BTreeMap<&'static str, String> {
-    let longer = |millis: i64| millis.saturating_add(ADDITIONAL_RETENTION_MS).to_string();
+    let longer = |millis: i64| millis.saturating_add(EXTRA_CHANGELOG_RETENTION_MS).to_string();
     let (policy, more) = match kind {
         StoreKind::KeyValue | StoreKind::Suppressed => ("compact", None),
         StoreKind::Versioned { history_ms } => ("compact", Some(("min.compaction.lag.ms", longer(history_ms)))),

@@ -4,7 +4,7 @@
 use crate::error::Error;
 use crate::memory::MemoryBudget;
 use crate::state_dir::StateDir;
-use crate::stores::{StateDatabase, Stores};
+use crate::stores::{StateDatabase, StoreManager};
 use std::fmt;
 use std::path::Path;
 use std::sync::Arc;
@@ -48,8 +48,8 @@ impl SharedStateDir {
         Arc::clone(&self.state_dir)
     }
 
-    pub(crate) fn stores(&self, application: &str) -> Stores {
-        Stores::in_shared_database(self.files.clone(), store_name_prefix(application))
+    pub(crate) fn stores_for_application(&self, application: &str) -> StoreManager {
+        StoreManager::in_shared_database(self.files.clone(), store_name_prefix(application))
     }
 }
 
@@ -71,7 +71,10 @@ mod tests {
         let shared_dir = SharedStateDir::open(&scratch).expect("the state directory should open");
         let task = TaskId { subtopology: 0, partition: 1 };
         let open = |name: &str| {
-            shared_dir.stores(name).open(task, "counts", Uuid(7), Offset(9)).expect("the store should open")
+            shared_dir
+                .stores_for_application(name)
+                .open(task, "counts", Uuid(7), Offset(9))
+                .expect("the store should open")
         };
         for (name, value) in [("a", b"1"), ("ab", b"2")] {
             let mut changes = StoreChanges::default();
@@ -79,7 +82,7 @@ mod tests {
             open(name).apply(changes, Offset(5));
         }
         assert_eq!(open("a").get(b"k").as_deref(), Some(&b"1"[..]));
-        assert_eq!(shared_dir.stores("a").task_offset_sums().expect("progress"), [(task, 5)].into());
+        assert_eq!(shared_dir.stores_for_application("a").task_offset_sums().expect("progress"), [(task, 5)].into());
         shared_dir.delete_state("a").expect("the state should be deleted");
         assert_eq!((open("a").get(b"k"), open("a").changelog()), (None, Offset(0)));
         assert_eq!(open("ab").get(b"k").as_deref(), Some(&b"2"[..]));

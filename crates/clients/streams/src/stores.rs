@@ -5,10 +5,10 @@
 //! therefore reflects some earlier commit, and only later changelog records have to be replayed.
 //!
 //! [`StateStore`] methods return no errors, because operators could not handle them. Disk errors are recorded in this
-//! module instead. [`Stores::check_disk_error`] runs before every commit, so no result computed from a failed read is published.
+//! module instead. [`StoreManager::check_disk_error`] runs before every commit, so no result computed from a failed read is published.
 
 mod disk;
-mod shared;
+mod shared_store;
 
 use crate::assignor::TaskOffsetSums;
 use crate::error::Error;
@@ -17,7 +17,7 @@ use crate::task_id::TaskId;
 pub(crate) use disk::StateDatabase;
 use disk::{DiskStores, OpenStore};
 use parking_lot::Mutex;
-use shared::SharedStore;
+use shared_store::SharedStore;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -31,7 +31,7 @@ type DiskErrorSlot = Arc<OnceLock<String>>;
 /// A task ID and a store name.
 type TaskStoreName = (TaskId, String);
 
-pub(crate) struct Stores {
+pub(crate) struct StoreManager {
     backend: StoreBackend,
     disk_error: DiskErrorSlot,
 }
@@ -41,20 +41,20 @@ enum StoreBackend {
     Memory(Mutex<BTreeMap<TaskStoreName, (Uuid, SharedStore<MemoryStore>)>>),
 }
 
-impl Stores {
-    pub(crate) fn in_memory() -> Stores {
-        Stores { backend: StoreBackend::Memory(Mutex::default()), disk_error: DiskErrorSlot::default() }
+impl StoreManager {
+    pub(crate) fn in_memory() -> StoreManager {
+        StoreManager { backend: StoreBackend::Memory(Mutex::default()), disk_error: DiskErrorSlot::default() }
     }
 
     /// Opens or creates the stores in a directory.
-    pub(crate) fn on_disk(dir: &Path, memory: MemoryBudget) -> Result<Stores, Error> {
-        Ok(Stores::in_shared_database(StateDatabase::open(dir, memory)?, String::new()))
+    pub(crate) fn on_disk(dir: &Path, memory: MemoryBudget) -> Result<StoreManager, Error> {
+        Ok(StoreManager::in_shared_database(StateDatabase::open(dir, memory)?, String::new()))
     }
 
     /// Returns the stores with the given name prefix in a shared database.
-    pub(crate) fn in_shared_database(files: StateDatabase, prefix: String) -> Stores {
+    pub(crate) fn in_shared_database(files: StateDatabase, prefix: String) -> StoreManager {
         let disk_error = DiskErrorSlot::default();
-        Stores { backend: StoreBackend::Disk(DiskStores::new(files, prefix, &disk_error)), disk_error }
+        StoreManager { backend: StoreBackend::Disk(DiskStores::new(files, prefix, &disk_error)), disk_error }
     }
 
     /// Opens a task's store. Existing rows are kept only if they came from the changelog with this topic ID and the
@@ -97,7 +97,7 @@ impl Stores {
         }
     }
 
-    /// Returns the tasks that have local state, with the progress of each.
+    /// Returns the sum of the changelog offsets of each task that has local state.
     pub(crate) fn task_offset_sums(&self) -> Result<TaskOffsetSums, Error> {
         match &self.backend {
             StoreBackend::Disk(disk) => disk.task_offset_sums(),
@@ -147,7 +147,7 @@ impl GlobalStore {
     }
 
     /// Returns the offset at which to resume reading a partition after the store is opened.
-    pub(crate) fn offset(&self, partition: usize) -> Offset {
+    pub(crate) fn resume_offset(&self, partition: usize) -> Offset {
         match &self.0 {
             GlobalStoreBackend::Disk(store) => store.for_partition(partition).changelog(),
             GlobalStoreBackend::Memory(_) => Offset(0),

@@ -61,7 +61,7 @@ impl TableReplica {
         form: impl Fn(&[u8]) -> Option<Vec<u8>> + Send + Sync + 'static,
     ) -> Result<TableReplica, Error> {
         let described = client.refresh_topic(topic, false).await?;
-        let stores = shared_dir.stores(name);
+        let stores = shared_dir.stores_for_application(name);
         // Open the stores with a random ID in place of the topic ID. It matches no existing store, so rows from earlier
         // runs are discarded.
         let run = Uuid::random(&mut SeededRng::new(crate::time::now().0.unsigned_abs()));
@@ -146,8 +146,8 @@ impl TableReplica {
         Ok(())
     }
 
-    /// Returns the rows for `key`. If `more` is not 0, the stored keys end with a suffix of that many bytes (such as a
-    /// window's timestamps), and the rows for all suffixes of `key` are returned.
+    /// Returns the rows for `key`. `more` is the length in bytes of the suffix that follows `key` in the stored keys,
+    /// such as a window's timestamps. If it is not 0, the rows with any such suffix are returned.
     #[must_use]
     pub fn rows(&self, key: &[u8], more: usize) -> Vec<TableRow> {
         let mut found = Vec::new();

@@ -4,7 +4,7 @@
 //! If any thread fails, all threads stop, because the failed thread's tasks would also fail on another thread.
 
 use crate::error::Error;
-use crate::worker::{AppShared, Worker, global_tables, remote_queries, wait_for_stop};
+use crate::worker::{SharedAppState, Worker, global_tables, remote_queries, wait_for_stop};
 use client::Client;
 use std::sync::Arc;
 use std::thread::JoinHandle;
@@ -18,10 +18,10 @@ enum ThreadRole {
     Background,
 }
 
-/// Runs each worker, and the background work, on its own thread and runtime, so that a long computation blocks nothing
-/// else.
+/// Runs each worker on its own thread and runtime, so that a long computation in one worker does not block the others.
+/// Global table updates and remote queries get one more thread.
 pub(crate) async fn run_on_dedicated_threads(
-    shared: Arc<AppShared>,
+    shared: Arc<SharedAppState>,
     stopping: watch::Sender<bool>,
 ) -> Result<(), Error> {
     let workers = (0..shared.options.threads.max(1)).map(ThreadRole::Worker);
@@ -40,9 +40,9 @@ pub(crate) async fn run_on_dedicated_threads(
     outcome.and(if has_panicked { Err(Error::State("a thread panicked".to_owned())) } else { Ok(()) })
 }
 
-/// Runs one worker and the background work on the calling thread.
+/// Runs one worker on the calling thread, together with the global table updates and remote queries.
 pub(crate) async fn run_on_this_thread(
-    shared: Arc<AppShared>,
+    shared: Arc<SharedAppState>,
     client: Client,
     stopping: watch::Sender<bool>,
 ) -> Result<(), Error> {
@@ -65,7 +65,7 @@ pub(crate) async fn run_on_this_thread(
 
 fn start_thread(
     part: ThreadRole,
-    shared: Arc<AppShared>,
+    shared: Arc<SharedAppState>,
     stop: watch::Receiver<bool>,
     exit_tx: mpsc::Sender<Result<(), Error>>,
 ) -> Result<JoinHandle<()>, Error> {
@@ -99,13 +99,13 @@ impl Drop for ThreadExitGuard {
     fn drop(&mut self) {
         // The channel has capacity for one message per thread, so sending fails only if the receiver has been dropped.
         if self.exit_tx.try_send(self.end.clone()).is_err() {
-            tracing::debug!("the application exited before one of its threads");
+            tracing::debug!("cannot report a thread's exit because the application has already stopped");
         }
     }
 }
 
 async fn run_worker(
-    shared: &Arc<AppShared>,
+    shared: &Arc<SharedAppState>,
     number: usize,
     client: Client,
     mut stop: watch::Receiver<bool>,
@@ -118,21 +118,21 @@ async fn run_worker(
     worker.run(stop).await
 }
 
-fn has_background_work(shared: &AppShared) -> bool {
-    !shared.globals.is_empty() || shared.remote_queries.is_some()
+fn has_background_work(shared: &SharedAppState) -> bool {
+    !shared.global_tables.is_empty() || shared.remote_queries.is_some()
 }
 
-async fn run_background(shared: &AppShared, client: Client, mut stop: watch::Receiver<bool>) -> Result<(), Error> {
+async fn run_background(shared: &SharedAppState, client: Client, mut stop: watch::Receiver<bool>) -> Result<(), Error> {
     let serve_queries = async {
         match &shared.remote_queries {
-            Some(queries) => remote_queries::serve(shared, queries, client.clone()).await,
+            Some(queries) => remote_queries::serve_remote_queries(shared, queries, client.clone()).await,
             None => std::future::pending().await,
         }
     };
     tokio::select! {
         biased;
         () = wait_for_stop(&mut stop) => Ok(()),
-        never = global_tables::update_forever(shared, client.clone()), if !shared.globals.is_empty() => match never? {},
+        never = global_tables::update_global_tables(shared, client.clone()), if !shared.global_tables.is_empty() => match never? {},
         never = serve_queries => match never {},
     }
 }

@@ -29,8 +29,8 @@ pub(crate) async fn ensure_topics(
         };
         if i32::try_from(partitions) != Ok(topic.partitions) {
             return Err(Error::Invalid(format!(
-                "topic {} has {partitions} partitions, but the application needs {}: its input topics changed; reset \
-                 the application or use a different application ID",
+                "internal topic {} has {partitions} partitions, but the application needs {} because its input \
+                 topics have changed; reset the application or use a different application ID",
                 topic.name, topic.partitions
             )));
         }

@@ -6,7 +6,7 @@
 //! group and the changelogs.
 
 mod commit;
-mod failures;
+mod failure_tracker;
 pub(crate) mod global_tables;
 pub(crate) mod handle;
 mod membership;
@@ -19,17 +19,17 @@ mod streams_group;
 use crate::active_task::ActiveTask;
 use crate::assignor::{SubscriptionInfo, TaskAssignor};
 use crate::error::Error;
-use crate::metrics::Counters;
+use crate::metrics::MetricCounters;
 use crate::options::StreamsOptions;
 use crate::resolved_topology::ResolvedTopology;
 use crate::state_dir::StateDir;
-use crate::stores::Stores;
+use crate::stores::StoreManager;
 use crate::task_id::TaskId;
 use crate::time;
 use crate::worker::global_tables::GlobalTables;
 use crate::worker::remote_queries::RemoteQueryChannel;
 use client::{Client, Consumer, ConsumerOptions, OffsetResetPolicy, PartitionRecords, Producer, Start};
-use failures::FailureTracker;
+use failure_tracker::FailureTracker;
 use membership::ThreadMembership;
 use parking_lot::Mutex;
 use standbys::StandbyTasks;
@@ -49,38 +49,38 @@ const MAX_BUFFERED_RECORDS: usize = 10_000;
 const WALL_CLOCK_INTERVAL: Duration = Duration::from_millis(100);
 /// Backoff after a recoverable error, before rejoining the group.
 pub(crate) const RECOVERY_BACKOFF: Duration = Duration::from_millis(100);
-/// The maximum time that stores buffer changes before flushing them to disk. It must be well under a day
-/// (`delete.retention.ms`): after that, compaction may remove a tombstone from the changelog, and an unflushed deletion
-/// could not be replayed at startup.
+/// The maximum time that stores buffer changes before flushing them to disk. This must be much shorter than the
+/// changelog's `delete.retention.ms` (one day). Otherwise compaction could remove a tombstone before the deletion was
+/// flushed, and a restart could not replay it.
 const STORE_FLUSH_INTERVAL: Duration = Duration::from_secs(600);
-/// How long to keep trying to join a group that still lists stopped members that used a different group protocol. Their
-/// sessions must expire first, which takes 45 s by default.
+/// How long to keep retrying a join that is blocked by members with a different group protocol. Even after those
+/// members have stopped, they stay in the group until their sessions expire, which takes 45 s by default.
 const PROTOCOL_SWITCH_TIMEOUT: Duration = Duration::from_secs(90);
 const PROTOCOL_SWITCH_BACKOFF: Duration = Duration::from_secs(1);
 /// How long members may take to revoke their tasks in a rebalance (`max.poll.interval.ms`).
 const REBALANCE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// State shared by all threads of an application.
-pub(crate) struct AppShared {
+pub(crate) struct SharedAppState {
     pub(crate) application: String,
     pub(crate) topology: Arc<Topology>,
     pub(crate) resolved_topology: ResolvedTopology,
     pub(crate) options: StreamsOptions,
-    pub(crate) stores: Arc<Stores>,
-    pub(crate) globals: GlobalTables,
+    pub(crate) stores: Arc<StoreManager>,
+    pub(crate) global_tables: GlobalTables,
     /// The IDs of the application's internal topics, by name.
     pub(crate) internal: BTreeMap<Arc<str>, Uuid>,
     /// The tasks whose state is up to date in this process.
     pub(crate) running_tasks: Mutex<BTreeSet<TaskId>>,
     /// `None` unless [`StreamsOptions::serve_remote_queries`] is set.
     pub(crate) remote_queries: Option<RemoteQueryChannel>,
-    pub(crate) counters: Arc<Counters>,
+    pub(crate) counters: Arc<MetricCounters>,
     pub(crate) paused_rx: watch::Receiver<bool>,
     /// The state directory, which identifies this process across restarts.
     pub(crate) state_dir: Arc<StateDir>,
 }
 
-impl AppShared {
+impl SharedAppState {
     /// Returns the options common to all of the application's consumers.
     pub(crate) fn consumer_options(&self) -> ConsumerOptions {
         let (isolation, max_bytes) = (self.options.isolation(), self.options.memory_budget().fetch_bytes());
@@ -117,13 +117,13 @@ enum ExitReason {
 }
 
 pub(crate) struct Worker {
-    shared: Arc<AppShared>,
+    shared: Arc<SharedAppState>,
     thread_index: usize,
     client: Client,
     membership: ThreadMembership,
     consumer: Consumer,
     producer: Producer,
-    globals: GlobalStores,
+    global_stores: GlobalStores,
     tasks: ActiveTasks,
     standbys: StandbyTasks,
     /// Whether a transaction is open.
@@ -140,11 +140,15 @@ pub(crate) struct Worker {
 }
 
 impl Worker {
-    pub(crate) async fn new(shared: Arc<AppShared>, thread_index: usize, client: Client) -> Result<Box<Worker>, Error> {
+    pub(crate) async fn new(
+        shared: Arc<SharedAppState>,
+        thread_index: usize,
+        client: Client,
+    ) -> Result<Box<Worker>, Error> {
         // Creating the producer aborts any transaction that a killed process left open under the same transactional ID.
         // This must happen before anything is read.
         let producer = shared.new_producer(&client, shared.thread_id(thread_index)).await?;
-        let globals = shared.globals.wait_until_restored(&shared.topology).await;
+        let global_stores = shared.global_tables.wait_until_restored(&shared.topology).await;
         let offset_reset = match shared.options.start {
             None => OffsetResetPolicy::Fail,
             Some(Start::Latest) => OffsetResetPolicy::Latest,
@@ -156,7 +160,7 @@ impl Worker {
             membership: ThreadMembership::new(&shared, &client, thread_index)?,
             consumer: Consumer::new(client.clone(), consumer),
             producer,
-            globals,
+            global_stores,
             tasks: BTreeMap::new(),
             standbys: StandbyTasks::new(&client, &shared),
             is_open: false,
@@ -327,10 +331,10 @@ impl Worker {
     async fn process_task(&mut self, id: TaskId) -> Result<usize, Error> {
         let Some(task) = self.tasks.get_mut(&id) else { return Ok(0) };
         let now = time::now();
-        let globals = &self.globals;
+        let globals = &self.global_stores;
         let dropped = task.task.dropped_records();
         let (limit, skipped) = (
-            RECORDS_PER_TIME_SLICE.min(self.failure_tracker.remaining_before_commit()),
+            RECORDS_PER_TIME_SLICE.min(self.failure_tracker.records_left_before_commit()),
             &self.failure_tracker.records_to_skip,
         );
         let outcome =
@@ -357,7 +361,7 @@ impl Worker {
             for input in &mut task.inputs {
                 let (at, end) =
                     (self.consumer.position(&input.name, partition), self.consumer.end(&input.name, partition));
-                input.is_at_end = matches!((at, end), (Some(at), Some(end)) if end >= 0 && at >= end);
+                input.is_fully_fetched = matches!((at, end), (Some(at), Some(end)) if end >= 0 && at >= end);
             }
         }
     }

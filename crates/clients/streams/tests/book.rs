@@ -1,4 +1,4 @@
-//! Checks that the guide's streams chapter shows the same programs that are compiled and run.
+//! Checks that the code samples in `docs/book/streams.md` match the example programs.
 
 use std::path::Path;
 

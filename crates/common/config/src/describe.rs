@@ -28,8 +28,7 @@ pub enum ConfigSource {
     Group = 8,
 }
 
-/// One entry in a config's list of synonyms: a value that could apply to the config, with the name it is set under and
-/// its source.
+/// A synonym of a config: one of the values that could apply to it, with that value's config name and source.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Synonym {
     /// The name that it is set under.
@@ -110,8 +109,8 @@ fn topic_entry(
         synonyms.push(Synonym { name: row.name.into(), value: Some(value.clone()), source: ConfigSource::Topic });
     }
     let (first, fallbacks) = node_synonyms(row.name).split_first().map_or((None, &[][..]), |(f, rest)| (Some(f), rest));
-    // The response lists a default only for the first synonym. A later synonym's default, such as that of
-    // `log.retention.hours`, is not listed but can still be the effective value, so keep it in `hidden`.
+    // Kafka lists the default of the first synonym only. The default of a later synonym, such as `log.retention.hours`,
+    // can still be the effective value, so remember it in `hidden` without listing it.
     let mut hidden = None;
     for name in first.into_iter().chain(fallbacks) {
         for (source, value) in node.values_by_source(name) {
@@ -137,7 +136,7 @@ fn topic_entry(
 /// Describes all configs of a broker.
 #[must_use]
 pub fn describe_broker(node: ConfigOverrides<'_>) -> Vec<ConfigEntry> {
-    let throttles = crate::dynamic::DYNAMIC_ONLY_CONFIG_DEFS.iter().filter(|row| node.get(row.name).is_some());
+    let throttles = crate::dynamic_only::DYNAMIC_ONLY_CONFIG_DEFS.iter().filter(|row| node.get(row.name).is_some());
     node_rows()
         .iter()
         .chain(throttles)

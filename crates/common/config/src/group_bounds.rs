@@ -7,7 +7,7 @@ pub(crate) fn check_group_config_bounds(number: &dyn Fn(&str) -> Option<i64>, er
         let Some((is, at_most)) = number(low).zip(number(high)) else { return };
         if is > at_most || (strictly && is == at_most) {
             let relation = if strictly { "less than" } else { "at most" };
-            errors.push(format!("{low} is {is}: it must be {relation} {high}, which is {at_most}"));
+            errors.push(format!("{low} is {is}, but must be {relation} {high}, which is {at_most}"));
         }
     };
     for row in crate::node::NODE_CONFIG_DEFS {

@@ -5,11 +5,11 @@
 
 mod client_metrics;
 mod describe;
-mod docs;
-mod dynamic;
-mod exposure;
+mod descriptions;
+mod dynamic_only;
 mod group;
 mod group_bounds;
+mod insecure_listeners;
 mod list;
 mod listener_configs;
 mod listeners;
@@ -29,13 +29,13 @@ pub use describe::{
     ConfigEntry, ConfigOverrides, ConfigSource, Synonym, describe_broker, describe_client_metrics, describe_group,
     describe_topic,
 };
-pub use docs::documentation;
+pub use descriptions::documentation;
 pub use list::{append_or_subtract, list_items};
 pub use listener_configs::{check_listener_config, has_prefix as is_of_listener};
 pub use listeners::{Endpoint, Listener, SecurityProtocol};
 pub use node_config::{ConfigWarning, NodeConfig, ParsedConfig, QuorumVoter, broker_rows};
 pub use properties::Properties;
-pub use providers::{ProviderError, ProviderSources, check_resolved, resolve_placeholders};
+pub use providers::{EnvAndFileAccess, ProviderError, check_resolved, resolve_placeholders};
 pub use row::{ConfigDef, ConfigSupport, ConfigType, DynamicUpdateMode};
 pub use synonyms::{TOPIC_SYNONYMS, node_synonyms};
 pub use tiered_storage::{RestoreSource, TieredStorageConfig, validate_tiered_storage};
@@ -53,7 +53,7 @@ pub fn node_row(name: &str) -> Option<&'static ConfigDef> {
 /// Returns the definition of a broker config, including dynamic-only ones.
 #[must_use]
 pub fn broker_row(name: &str) -> Option<&'static ConfigDef> {
-    node_row(name).or_else(|| dynamic::DYNAMIC_ONLY_CONFIG_DEFS.iter().find(|row| row.name == name))
+    node_row(name).or_else(|| dynamic_only::DYNAMIC_ONLY_CONFIG_DEFS.iter().find(|row| row.name == name))
 }
 
 /// Returns the definition of a broker config whose name may have a listener prefix.

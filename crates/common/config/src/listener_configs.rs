@@ -24,8 +24,8 @@ pub fn has_prefix(key: &str) -> bool {
     key.starts_with(LISTENER_CONFIG_PREFIX)
 }
 
-/// Reads the per-listener configs. They may also refer to the controller listener on a broker-only node, which connects
-/// to that listener but does not bind it.
+/// Reads the per-listener configs. On a broker-only node, configs for the controller listener are accepted too, because
+/// the node connects to that listener even though it does not bind it.
 pub(crate) fn parse_listener_configs(
     properties: &Properties,
     listeners: &[Listener],
@@ -122,8 +122,8 @@ pub(crate) fn check_security_config(key: &str, row: &ConfigDef, value: &str) -> 
         .into())
 }
 
-/// The Kafka plugin classes whose behavior is built into this node. Each entry is a config name and a suffix of the
-/// class name that the config may be set to.
+/// The Kafka plugin classes that Thalweg implements natively. Each entry is a config name and the suffix of a class
+/// name that is accepted as that config's value.
 pub(crate) const BUILT_IN_CLASSES: &[(&str, &str)] = &[
     ("sasl.client.callback.handler.class", ".SaslClientCallbackHandler"),
     ("sasl.login.callback.handler.class", ".OAuthBearerLoginCallbackHandler"),

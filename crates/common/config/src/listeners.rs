@@ -54,7 +54,7 @@ impl SecurityProtocol {
         }
     }
 
-    /// Returns the protocol's numeric ID in registrations.
+    /// Returns the numeric ID that identifies the protocol in broker and controller registrations.
     #[must_use]
     pub const fn id(self) -> i16 {
         match self {
@@ -83,7 +83,7 @@ pub struct Listener {
     /// The bind address.
     pub bind_endpoint: Endpoint,
     /// The address advertised to clients.
-    pub advertised: Endpoint,
+    pub advertised_endpoint: Endpoint,
     /// The security protocol.
     pub protocol: SecurityProtocol,
     /// Whether the listener is in `controller.listener.names`.
@@ -117,7 +117,7 @@ pub(crate) fn parse_listeners(
         .map(str::to_ascii_uppercase)
         .collect();
     let listeners = build_listeners(values, binds, &advertised, &controllers, errors);
-    if roles.controller && !(roles.broker && values.has_no_quorum()) {
+    if roles.controller && !(roles.broker && values.has_no_quorum_config()) {
         check_controllers(&listeners, &controllers, errors);
     }
     for listener in listeners.iter().filter(|listener| !listener.is_controller && !roles.broker) {
@@ -183,7 +183,7 @@ fn build_listeners(
         let advertised_endpoint =
             advertised.iter().find(|(other, _)| *other == name).map(|(_, endpoint)| endpoint.clone());
         let advertised = advertised_endpoint.unwrap_or_else(|| bind_endpoint.clone());
-        listeners.push(Listener { name, bind_endpoint, advertised, protocol, is_controller });
+        listeners.push(Listener { name, bind_endpoint, advertised_endpoint: advertised, protocol, is_controller });
     }
     listeners
 }
@@ -232,9 +232,9 @@ fn check_advertised_listeners(
         }
     }
     for listener in listeners.iter().filter(|listener| !listener.is_controller) {
-        if listener.advertised.host == "0.0.0.0" {
+        if listener.advertised_endpoint.host == "0.0.0.0" {
             errors.push(format!(
-                "advertised.listeners would send clients of {} to 0.0.0.0, which is not routable: set it to an address of this machine",
+                "listener {} would be advertised as 0.0.0.0, which is not routable: set advertised.listeners to an address of this machine",
                 listener.name
             ));
         }

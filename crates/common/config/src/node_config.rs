@@ -7,7 +7,7 @@ use crate::properties::Properties;
 use crate::row::{ConfigDef, ConfigSupport};
 use crate::tiered_storage::{self, TieredStorageConfig};
 use crate::values::{ProcessRoles, RawConfigValues};
-use crate::{exposure, group_bounds, node_row, node_rows, providers};
+use crate::{group_bounds, insecure_listeners, node_row, node_rows, providers};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use types::ConfigError;
@@ -102,7 +102,7 @@ impl NodeConfig {
         let mut warnings = Vec::new();
         let mut set = BTreeMap::new();
         let plug_ins = tiered_storage::plugin_prefixes(properties);
-        for key in &properties.duplicates {
+        for key in &properties.duplicate_keys {
             warnings.push(ConfigWarning(format!("{key} is set more than once: using the last value")));
         }
         for (key, value) in properties.iter() {
@@ -160,7 +160,8 @@ impl NodeConfig {
         for_clients.find(|listener| listener.name.eq_ignore_ascii_case(configured)).map_or(first, |found| &found.name)
     }
 
-    /// Returns the configured name of the inter-broker listener, even on a controller that has no such listener.
+    /// Returns the configured name of the inter-broker listener. This works even on a controller-only node, which does
+    /// not have that listener itself.
     #[must_use]
     pub fn configured_inter_broker_listener(&self) -> &str {
         let named = self.value("inter.broker.listener.name").filter(|name| !name.is_empty());
@@ -191,7 +192,7 @@ impl NodeConfig {
         let listener_props =
             listener_configs::parse_listener_configs(&listener_props, &self.listeners, &values, &mut errors);
         config.listener_configs.extend(listener_props);
-        exposure::check_insecure_listeners(&values, &self.listeners, &config.listener_configs, &mut errors);
+        insecure_listeners::check_insecure_listeners(&values, &self.listeners, &config.listener_configs, &mut errors);
         if errors.is_empty() { Ok(config) } else { Err(errors) }
     }
 
@@ -287,10 +288,10 @@ fn parse_node_config(values: &RawConfigValues<'_>, properties: &Properties) -> R
     let node_id = node_id(values, &mut errors);
     let listeners = parse_listeners(values, roles, &mut errors);
     let listener_configs = listener_configs::parse_listener_configs(properties, &listeners, values, &mut errors);
-    exposure::check_insecure_listeners(values, &listeners, &listener_configs, &mut errors);
+    insecure_listeners::check_insecure_listeners(values, &listeners, &listener_configs, &mut errors);
     check_early_start_listeners(values, &listeners, &mut errors);
     let quorum_voters = parse_quorum_voters(values, &mut errors);
-    let is_standalone = roles.broker && roles.controller && values.has_no_quorum();
+    let is_standalone = roles.broker && roles.controller && values.has_no_quorum_config();
     if !is_standalone
         && values.get_explicit("controller.quorum.voters").is_none_or(|text| list_items(text).next().is_none())
         && values.get_explicit("controller.quorum.bootstrap.servers").is_none()
@@ -344,8 +345,8 @@ fn parse_node_config(values: &RawConfigValues<'_>, properties: &Properties) -> R
     })
 }
 
-/// Returns the limit on the total memory used by partially received requests, in bytes, given the configured
-/// `queued.max.request.bytes` and the maximum request size.
+/// Returns the memory limit for partially received requests, in bytes. `configured` is the value of
+/// `queued.max.request.bytes`, and `request_bytes_max` is the maximum request size.
 fn request_memory_bytes(configured: usize, request_bytes_max: usize) -> Result<usize, ConfigError> {
     match configured {
         // Default to twice the maximum request size. Kafka's default is unlimited, which lets clients exhaust memory by

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 pub struct Properties {
     values: BTreeMap<String, String>,
     /// Keys that appear more than once. The last value wins.
-    pub duplicates: Vec<String>,
+    pub duplicate_keys: Vec<String>,
 }
 
 impl Properties {
@@ -29,7 +29,7 @@ impl Properties {
             }
             let (key, value) = split_key_value(&logical);
             if properties.values.insert(key.clone(), value).is_some() {
-                properties.duplicates.push(key);
+                properties.duplicate_keys.push(key);
             }
         }
         properties
@@ -115,7 +115,7 @@ mod tests {
             all,
             [("a", "again"), ("b", "2"), ("c", "3"), ("d", "xy"), ("e", "A\tb\\"), ("f", ""), ("k=ey", "v=w")]
         );
-        assert_eq!(p.duplicates, ["a"]);
+        assert_eq!(p.duplicate_keys, ["a"]);
     }
 
     #[test]

@@ -11,12 +11,12 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::{fmt, io};
 
-/// The config that lists the providers. Their own configs have it as a prefix.
+/// The config that lists the config providers. It is also the prefix of each provider's own settings.
 const PROVIDERS_CONFIG: &str = "config.providers";
 const PROVIDER_JAVA_PACKAGE: &str = "org.apache.kafka.common.config.provider.";
 
 /// Access to the environment variables and files that providers read.
-pub trait ProviderSources {
+pub trait EnvAndFileAccess {
     /// Returns the value of an environment variable, or `None` if it is not set.
     fn env_var(&self, name: &str) -> Option<String>;
 
@@ -24,10 +24,10 @@ pub trait ProviderSources {
     ///
     /// # Errors
     /// Returns the I/O error if the file cannot be read.
-    fn read(&self, path: &Path) -> io::Result<String>;
+    fn read_file(&self, path: &Path) -> io::Result<String>;
 }
 
-/// A provider that is misconfigured, or a placeholder without a value. The message never contains a resolved value.
+/// The error for a misconfigured provider or an unresolvable placeholder. The message never contains a resolved value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ProviderError {
     config: String,
@@ -42,7 +42,7 @@ impl fmt::Display for ProviderError {
 
 impl std::error::Error for ProviderError {}
 
-enum Provider {
+enum ConfigProvider {
     Env { allowlist: Option<Regex> },
     File(AllowedPaths),
     Directory(AllowedPaths),
@@ -57,7 +57,7 @@ struct AllowedPaths(Vec<PathBuf>);
 /// Returns an error if `config.providers` names an unsupported provider, or a placeholder cannot be resolved.
 pub fn resolve_placeholders(
     properties: &Properties,
-    sources: &dyn ProviderSources,
+    sources: &dyn EnvAndFileAccess,
 ) -> Result<Properties, ProviderError> {
     let providers = parse_providers(properties)?;
     let mut resolved = properties.clone();
@@ -127,7 +127,7 @@ fn provider_error(config: &str, reason: String) -> ProviderError {
     ProviderError { config: config.to_owned(), reason }
 }
 
-fn parse_providers(properties: &Properties) -> Result<BTreeMap<&str, Provider>, ProviderError> {
+fn parse_providers(properties: &Properties) -> Result<BTreeMap<&str, ConfigProvider>, ProviderError> {
     let (mut providers, mut used) = (BTreeMap::new(), vec![PROVIDERS_CONFIG.to_owned()]);
     for name in list_items(properties.get(PROVIDERS_CONFIG).unwrap_or_default()) {
         let mut setting = |suffix: &str| {
@@ -140,11 +140,13 @@ fn parse_providers(properties: &Properties) -> Result<BTreeMap<&str, Provider>, 
             Some("EnvVarConfigProvider") => {
                 let (pattern, key) = setting("param.allowlist.pattern");
                 let allowlist = pattern.map(|pattern| Regex::new(&format!("^(?:{pattern})$"))).transpose();
-                Provider::Env { allowlist: allowlist.map_err(|message| provider_error(&key, message.to_string()))? }
+                ConfigProvider::Env {
+                    allowlist: allowlist.map_err(|message| provider_error(&key, message.to_string()))?,
+                }
             }
-            Some("FileConfigProvider") => Provider::File(AllowedPaths::parse(setting("param.allowed.paths"))?),
+            Some("FileConfigProvider") => ConfigProvider::File(AllowedPaths::parse(setting("param.allowed.paths"))?),
             Some("DirectoryConfigProvider") => {
-                Provider::Directory(AllowedPaths::parse(setting("param.allowed.paths"))?)
+                ConfigProvider::Directory(AllowedPaths::parse(setting("param.allowed.paths"))?)
             }
             _ => {
                 let reason = format!(
@@ -157,30 +159,34 @@ fn parse_providers(properties: &Properties) -> Result<BTreeMap<&str, Provider>, 
         providers.insert(name, provider);
     }
     match properties.iter().find(|(key, _)| is_provider_config(key) && !used.iter().any(|known| known == key)) {
-        Some((key, _)) => Err(provider_error(key, format!("not a setting of any provider in {PROVIDERS_CONFIG}"))),
+        Some((key, _)) => {
+            Err(provider_error(key, format!("this config is not a setting of any provider in {PROVIDERS_CONFIG}")))
+        }
         None => Ok(providers),
     }
 }
 
-impl Provider {
+impl ConfigProvider {
     /// Returns the value for `location`, which is `[path:]key`, or the reason why there is none.
-    fn get(&self, location: &str, sources: &dyn ProviderSources) -> Result<String, String> {
+    fn get(&self, location: &str, sources: &dyn EnvAndFileAccess) -> Result<String, String> {
         let (path, key) = location.split_once(':').unwrap_or(("", location));
         match self {
-            Provider::Env { .. } if !path.is_empty() => {
+            ConfigProvider::Env { .. } if !path.is_empty() => {
                 Err("an environment variable placeholder cannot have a path".to_owned())
             }
-            Provider::Env { allowlist: Some(allowlist) } if !allowlist.is_match(key) => {
+            ConfigProvider::Env { allowlist: Some(allowlist) } if !allowlist.is_match(key) => {
                 Err("the variable does not match allowlist.pattern".to_owned())
             }
-            Provider::Env { .. } => sources.env_var(key).ok_or_else(|| "the variable is not set".to_owned()),
-            Provider::File(_) | Provider::Directory(_) if path.is_empty() => Err("the path is missing".to_owned()),
-            Provider::File(allowed) => {
+            ConfigProvider::Env { .. } => sources.env_var(key).ok_or_else(|| "the variable is not set".to_owned()),
+            ConfigProvider::File(_) | ConfigProvider::Directory(_) if path.is_empty() => {
+                Err("the placeholder must include a path".to_owned())
+            }
+            ConfigProvider::File(allowed) => {
                 let file = Properties::parse(&allowed.read(Path::new(path), sources)?);
                 file.get(key).map(str::to_owned).ok_or_else(|| "the file has no such key".to_owned())
             }
-            Provider::Directory(_) if key.contains('/') => Err("the key must be a file name".to_owned()),
-            Provider::Directory(allowed) => allowed.read(&Path::new(path).join(key), sources),
+            ConfigProvider::Directory(_) if key.contains('/') => Err("the key must be a file name".to_owned()),
+            ConfigProvider::Directory(allowed) => allowed.read(&Path::new(path).join(key), sources),
         }
     }
 }
@@ -194,18 +200,18 @@ impl AllowedPaths {
         }
     }
 
-    fn read(&self, path: &Path, sources: &dyn ProviderSources) -> Result<String, String> {
+    fn read(&self, path: &Path, sources: &dyn EnvAndFileAccess) -> Result<String, String> {
         let has_parent_dir = path.components().any(|component| component == std::path::Component::ParentDir);
         if !self.0.is_empty() && (has_parent_dir || !self.0.iter().any(|allowed| path.starts_with(allowed))) {
             return Err("the path is not in allowed.paths".to_owned());
         }
-        sources.read(path).map_err(|error| format!("failed to read {}: {error}", path.display()))
+        sources.read_file(path).map_err(|error| format!("failed to read {}: {error}", path.display()))
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Path, Properties, ProviderSources, io, resolve_placeholders};
+    use super::{EnvAndFileAccess, Path, Properties, io, resolve_placeholders};
     use crate::NodeConfig;
 
     const ALL_PROVIDERS_PROPERTIES: &str = "config.providers=env,file,dir\n\
@@ -213,14 +219,14 @@ mod tests {
         config.providers.file.class=org.apache.kafka.common.config.provider.FileConfigProvider\n\
         config.providers.dir.class=org.apache.kafka.common.config.provider.DirectoryConfigProvider\n";
 
-    struct FakeSources;
+    struct FakeEnvAndFiles;
 
-    impl ProviderSources for FakeSources {
+    impl EnvAndFileAccess for FakeEnvAndFiles {
         fn env_var(&self, name: &str) -> Option<String> {
             (name == "PASSWORD").then(|| "from-env".to_owned())
         }
 
-        fn read(&self, path: &Path) -> io::Result<String> {
+        fn read_file(&self, path: &Path) -> io::Result<String> {
             match path.to_str() {
                 Some("/secrets/all.properties") => Ok("password=from-file\n".to_owned()),
                 Some("/secrets/password") => Ok("from-directory".to_owned()),
@@ -231,7 +237,7 @@ mod tests {
 
     fn resolve_config_value(providers: &str, key: &str, value: &str) -> Result<String, String> {
         let properties = Properties::parse(&format!("{providers}\n{key}={value}"));
-        let resolved = resolve_placeholders(&properties, &FakeSources).map_err(|error| error.to_string())?;
+        let resolved = resolve_placeholders(&properties, &FakeEnvAndFiles).map_err(|error| error.to_string())?;
         Ok(resolved.get(key).expect("the key should still be present").to_owned())
     }
 

@@ -60,7 +60,7 @@ pub struct ConfigDef {
     /// The default value, or `None` if it is null or the config is required.
     pub default: Option<&'static str>,
     /// The values that are allowed, in Kafka's notation: `[0,...]`, `[1,...,9] or -1`, `[a, b]`.
-    pub valid_values: &'static str,
+    pub valid_values_rule: &'static str,
     /// The dynamic update mode.
     pub update: DynamicUpdateMode,
     /// Whether the config is implemented.
@@ -114,7 +114,7 @@ impl ConfigDef {
     }
 
     fn check_range(&self, number: f64) -> Result<(), ConfigError> {
-        let (range, or) = self.valid_values.split_once(" or ").unwrap_or((self.valid_values, ""));
+        let (range, or) = self.valid_values_rule.split_once(" or ").unwrap_or((self.valid_values_rule, ""));
         if or.parse() == Ok(number) {
             return Ok(());
         }
@@ -129,24 +129,24 @@ impl ConfigDef {
         }
     }
 
-    /// Returns the values that an `[a, b]` rule allows.
-    fn allowed_values(&self) -> Option<Vec<&'static str>> {
-        let (_, list) = self.valid_values.split_once('[')?;
+    /// Returns the allowed values if `valid_values` is an enumeration such as `[a, b]`.
+    fn enumerated_values(&self) -> Option<Vec<&'static str>> {
+        let (_, list) = self.valid_values_rule.split_once('[')?;
         let list = list.strip_suffix(']')?;
         (!list.contains(':')).then(|| list.split(", ").collect())
     }
 
     fn validate_string(&self, value: &str) -> Result<(), ConfigError> {
-        let reason = match self.allowed_values() {
+        let reason = match self.enumerated_values() {
             Some(allowed) => {
-                let any_case = self.valid_values.starts_with("(case insensitive)");
+                let any_case = self.valid_values_rule.starts_with("(case insensitive)");
                 let fits = |word: &&str| if any_case { word.eq_ignore_ascii_case(value) } else { *word == value };
                 if allowed.iter().any(fits) {
                     return Ok(());
                 }
                 format!("String must be one of: {}", allowed.join(", "))
             }
-            None if self.valid_values == "non-empty string" && value.is_empty() => {
+            None if self.valid_values_rule == "non-empty string" && value.is_empty() => {
                 "String must be non-empty".to_owned()
             }
             None => return Ok(()),
@@ -155,7 +155,7 @@ impl ConfigDef {
     }
 
     fn validate_list(&self, value: &str) -> Result<(), ConfigError> {
-        let Some(allowed) = self.allowed_values() else { return Ok(()) };
+        let Some(allowed) = self.enumerated_values() else { return Ok(()) };
         if has_empty_item(value) {
             return Err(format!(
                 "Invalid value {value} for configuration {}: the list contains an empty entry",

@@ -42,7 +42,7 @@ fn parses_kafka_default_server_properties() {
     let config = parse_config_with("").unwrap();
     assert_eq!((config.node_id, config.listeners.len(), config.is_fsync_enabled), (1, 2, true));
     assert!(config.listener("CONTROLLER").unwrap().is_controller);
-    assert_eq!(config.listener("PLAINTEXT").unwrap().advertised.host, "localhost");
+    assert_eq!(config.listener("PLAINTEXT").unwrap().advertised_endpoint.host, "localhost");
     assert_eq!(config.get_i64("log.retention.hours"), 168);
 }
 
@@ -85,7 +85,7 @@ fn listener_prefixed_configs_take_precedence() {
 /// are silently ignored when prefixed. Thalweg rejects those prefixed configs, both at startup and in a request to
 /// alter configs.
 #[test]
-fn rejects_listener_configs_that_kafka_4_4_0_ignores() {
+fn rejects_listener_prefix_on_configs_that_do_not_support_it() {
     let config = parse_config_with("listener.name.plaintext.connections.max.reauth.ms=5000").unwrap();
     assert_eq!(config.listener_value("PLAINTEXT", "connections.max.reauth.ms"), Some("5000"));
     for name in ["connections.max.idle.ms", "max.connections.per.ip", "socket.request.max.bytes"] {
@@ -118,8 +118,8 @@ fn errors_name_the_invalid_config() {
     }
 }
 
-/// With any of these settings, the node's actual addresses or node ID would differ from what its config file says.
-/// Kafka also refuses to start with each of them.
+/// Each of these settings conflicts with another one, so the node could not use the addresses or node ID that its
+/// config file specifies. Kafka also refuses to start in each case.
 #[test]
 fn conflicting_listeners_and_ids_prevent_startup() {
     let map = "listener.security.protocol.map=PLAINTEXT:PLAINTEXT,B:PLAINTEXT,CONTROLLER:PLAINTEXT";
@@ -335,7 +335,6 @@ fn group_config_synonyms_name_the_broker_config() {
 
 /// DescribeConfigs must never return a password, regardless of where it was set, and must treat unknown configs as
 /// sensitive (S45 in docs/internals/attacks.md).
-/// Covers attack S45 of `docs/internals/attacks.md`.
 #[test]
 fn describe_configs_hides_secrets() {
     let passwords: Vec<_> = crate::node_rows().iter().filter(|row| row.config_type == ConfigType::Password).collect();
@@ -363,7 +362,7 @@ fn every_node_config_is_found_by_name() {
 
 /// The expected values are the responses that Apache Kafka 4.4.0 gives in its `DynamicGroupConfigIntegrationTest`.
 #[test]
-fn group_config_synonyms_list_dynamic_static_and_default_broker_values() {
+fn group_config_synonyms_include_every_broker_level() {
     use crate::ConfigSource::{Default, DynamicBroker, DynamicDefaultBroker, StaticBroker};
     let set = |value: &str| BTreeMap::from([("group.consumer.assignment.interval.ms".to_owned(), value.to_owned())]);
     let node = ConfigOverrides { broker: &set("1"), default_broker: &set("2"), file: &set("3") };

@@ -23,8 +23,8 @@ pub struct TieredStorageConfig {
     pub metadata_replicas: i16,
 }
 
-/// Identifies the deleted topic whose data in tiered storage is restored into a new topic
-/// (`thalweg.remote.log.restore.source`).
+/// The value of `thalweg.remote.log.restore.source`. It identifies a deleted topic whose remote segments are restored
+/// into a new topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RestoreSource {
     /// The deleted topic's ID.

@@ -88,7 +88,7 @@ pub struct TopicConfig {
     pub remote_delete_on_disable: bool,
 }
 
-/// A tiered topic's own settings.
+/// The settings of a topic that has tiered storage enabled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RemoteLogConfig {
     /// `local.retention.ms`. -1 means unlimited.
@@ -97,9 +97,11 @@ pub struct RemoteLogConfig {
     pub local_retention_bytes: i64,
     /// Whether segments are uploaded: the inverse of `remote.log.copy.disable`.
     pub copy_enabled: bool,
-    /// remote.copy.lag.ms; -1 for never.
+    /// `remote.copy.lag.ms`, or the local retention time if that config is -1. If the result is -1, a segment's age
+    /// never triggers its upload.
     pub copy_lag_ms: i64,
-    /// remote.copy.lag.bytes; -1 for never.
+    /// `remote.copy.lag.bytes`, or the local retention size if that config is -1. If the result is -1, the log's size
+    /// never triggers an upload.
     pub copy_lag_bytes: i64,
     /// `thalweg.remote.log.restore.source`: the deleted topic whose data in tiered storage is restored into this topic.
     pub restore_source: Option<RestoreSource>,

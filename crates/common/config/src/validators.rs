@@ -20,11 +20,11 @@ pub(crate) fn run_extra_validator(name: &str, value: &str) -> Result<(), &'stati
         "group.consumer.assignors" => validate_consumer_assignors(value),
         "log.cleaner.dedupe.buffer.size" => {
             let is_too_small = value.parse::<i64>().is_ok_and(|bytes| bytes < CLEANER_BYTES_MIN);
-            if is_too_small { Err("each cleaner thread needs 1 MiB: it must be at least 1048576") } else { Ok(()) }
+            if is_too_small { Err("the value must be at least 1048576, because each cleaner thread needs 1 MiB") } else { Ok(()) }
         }
         "share.auto.offset.reset" => offset_reset(value),
         "match" => parse_client_patterns(value).map(drop).map_err(|_| {
-            "it must be a list of KEY=EXPRESSION, where KEY is client_id, client_instance_id, client_software_name, client_software_version or client_source_address"
+            "the value must be a list of KEY=EXPRESSION, where KEY is client_id, client_instance_id, client_software_name, client_software_version or client_source_address"
         }),
         "streams.rack.aware.assignment.tags" => check_unique_items(value),
         _ => Ok(()),
@@ -56,7 +56,7 @@ fn validate_throttled_replicas(value: &str) -> Result<(), &'static str> {
     let is_number = |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
     let is_pair = |pair: &str| pair.split_once(':').is_some_and(|(left, right)| is_number(left) && is_number(right));
     let fits = value.is_empty() || value == "*" || value.split(',').map(str::trim).all(is_pair);
-    if fits { Ok(()) } else { Err("it must be the literal '*' or a list of PARTITION:BROKER") }
+    if fits { Ok(()) } else { Err("the value must be the literal '*' or a list of PARTITION:BROKER") }
 }
 
 fn offset_reset(value: &str) -> Result<(), &'static str> {
@@ -64,7 +64,11 @@ fn offset_reset(value: &str) -> Result<(), &'static str> {
         Some(duration) => is_duration(duration),
         None => value == "latest" || value == "earliest",
     };
-    if fits { Ok(()) } else { Err("it must be latest, earliest or by_duration:DURATION, such as by_duration:PT1H30M") }
+    if fits {
+        Ok(())
+    } else {
+        Err("the value must be latest, earliest or by_duration:DURATION, such as by_duration:PT1H30M")
+    }
 }
 
 /// Returns whether `text` is a non-negative ISO 8601 duration (`PnDTnHnMn.nS`) with at least one component.
@@ -132,8 +136,8 @@ pub fn parse_client_patterns(value: &str) -> Result<Vec<(&'static str, Regex)>, 
         let built = RegexBuilder::new(&anchored).size_limit(MAX_REGEX_BYTES).dfa_size_limit(MAX_REGEX_BYTES).build();
         built.map(|regex| (key, regex)).map_err(|_| format!("the pattern for {key} is not a valid regular expression"))
     };
-    if list_items(value).count() > MAX_PATTERNS {
-        return Err(format!("a subscription can have at most {MAX_PATTERNS} client match patterns").into());
+    if list_items(value).count() > MAX_CLIENT_MATCH_PATTERNS {
+        return Err(format!("a subscription can have at most {MAX_CLIENT_MATCH_PATTERNS} client match patterns").into());
     }
     Ok(list_items(value).map(pattern).collect::<Result<_, String>>()?)
 }
@@ -145,9 +149,10 @@ pub(crate) const MATCHABLE_CLIENT_ATTRIBUTES: [&str; 5] =
 
 pub(crate) const MAX_REGEX_BYTES: usize = 1 << 18;
 
-/// The maximum number of regular expressions in one client metrics subscription. `MAX_REGEX_BYTES` separately limits
-/// the memory that each expression uses, both when compiled and while matching.
-pub(crate) const MAX_PATTERNS: usize = 16;
+/// The maximum number of regular expressions in one client metrics subscription.
+///
+/// The memory that each expression may use is limited separately, by `MAX_REGEX_BYTES`.
+pub(crate) const MAX_CLIENT_MATCH_PATTERNS: usize = 16;
 
 #[cfg(test)]
 mod tests {

@@ -1,9 +1,9 @@
-//! Connection limits and timeouts of a listener, for HTTP and for the Postgres protocol.
+//! Connection limits and timeouts for HTTP and Postgres protocol listeners.
 //!
 //! A connection is *busy* while the server is handling a request or session on it, and *idle* otherwise. Only busy
-//! connections count against the limits. A few spare connections may be open beyond each limit, and when the spares are
-//! used up too, the oldest idle connection is closed. Idle connections therefore cannot lock other clients out, and a
-//! client that exceeds a limit gets an error response instead of a timeout.
+//! connections count against the limits. The number of open connections may exceed each limit by a small margin; beyond
+//! that margin, the oldest idle connection is closed. As a result, idle connections cannot lock other clients out, and
+//! a client that exceeds a limit gets an error response instead of a timeout.
 
 use crate::limit_error::LimitError;
 use crate::memory::MemoryBudget;
@@ -17,7 +17,7 @@ use tokio::task::AbortHandle;
 use tokio::time::Instant;
 
 /// How often deadlines are checked. One sweep over all connections is cheaper than a timer for each request.
-const SWEEP_INTERVAL: Duration = Duration::from_secs(2);
+const DEADLINE_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// How long a new connection may take for its TLS handshake and its first request header or login.
 pub(crate) const FIRST_REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a connection may be idle between requests.
@@ -26,7 +26,7 @@ pub(crate) const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 pub(crate) const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
 /// How many connections may be open in addition to each connection limit. The spare connections let the server send an
 /// error response to clients that exceed the limit.
-pub(crate) const SPARE_CONNECTIONS: usize = 32;
+pub(crate) const OVER_LIMIT_CONNECTION_SLACK: usize = 32;
 
 /// The limits of a listener.
 #[derive(Clone, Debug)]
@@ -46,7 +46,7 @@ impl Default for ListenerLimits {
 }
 
 /// The open connections of a listener.
-pub(crate) struct Connections {
+pub(crate) struct OpenConnections {
     limits: ListenerLimits,
     open: RefCell<Vec<(AbortHandle, Connection)>>,
 }
@@ -57,10 +57,10 @@ pub struct Connection(Rc<ConnectionState>);
 
 struct ConnectionState {
     address: IpAddr,
-    listener: Weak<Connections>,
+    listener: Weak<OpenConnections>,
     /// The number of live [`BusyGuard`]s.
     requests: Cell<usize>,
-    /// Whether the current request is waiting for the body of a client that has not authenticated.
+    /// Whether the server is waiting for the request body of an unauthenticated client.
     is_awaiting_body: Cell<bool>,
     /// The time at which the connection will be closed if it is still idle.
     idle_deadline: Cell<Instant>,
@@ -80,7 +80,7 @@ impl Drop for BusyGuard {
 }
 
 impl Connection {
-    pub(crate) fn new(address: IpAddr, listener: Weak<Connections>) -> Connection {
+    pub(crate) fn new(address: IpAddr, listener: Weak<OpenConnections>) -> Connection {
         Connection(Rc::new(ConnectionState {
             address,
             listener,
@@ -123,7 +123,7 @@ impl Connection {
         self.0.is_awaiting_body.set(is_paused);
     }
 
-    /// Records whether a write has made progress.
+    /// Records whether the latest write to the socket was blocked.
     pub(crate) fn record_write(&self, is_blocked: bool) {
         match (is_blocked, self.0.write_blocked_since.get()) {
             (true, None) => self.0.write_blocked_since.set(Some(Instant::now())),
@@ -156,9 +156,9 @@ pub(crate) fn address_group(address: IpAddr) -> IpAddr {
     }
 }
 
-impl Connections {
-    pub(crate) fn new(limits: ListenerLimits) -> Rc<Connections> {
-        Rc::new(Connections { limits, open: RefCell::default() })
+impl OpenConnections {
+    pub(crate) fn new(limits: ListenerLimits) -> Rc<OpenConnections> {
+        Rc::new(OpenConnections { limits, open: RefCell::default() })
     }
 
     /// Makes room for a new connection from `address`, closing an idle connection if necessary. Returns false if there
@@ -166,11 +166,11 @@ impl Connections {
     pub(crate) fn try_free_slot(&self, address: IpAddr) -> bool {
         self.open.borrow_mut().retain(|(task, _)| !task.is_finished());
         if self.count(|other| other.address_for_limits() == address)
-            >= self.limits.max_connections_per_address + SPARE_CONNECTIONS
+            >= self.limits.max_connections_per_address + OVER_LIMIT_CONNECTION_SLACK
         {
             return self.evict_idle(Some(address));
         }
-        let is_full = self.open.borrow().len() >= self.limits.connections + SPARE_CONNECTIONS;
+        let is_full = self.open.borrow().len() >= self.limits.connections + OVER_LIMIT_CONNECTION_SLACK;
         !is_full || self.evict_idle(None)
     }
 
@@ -220,7 +220,7 @@ impl Connections {
     /// Closes connections that miss a deadline. Never returns.
     pub(crate) async fn enforce_deadlines(self: Rc<Self>) {
         loop {
-            tokio::time::sleep(SWEEP_INTERVAL).await;
+            tokio::time::sleep(DEADLINE_CHECK_INTERVAL).await;
             let now = Instant::now();
             self.open.borrow_mut().retain(|(task, connection)| {
                 let has_timed_out = connection.has_timed_out(now);

@@ -1,13 +1,15 @@
-//! The HTTP/1.1 server of the schema registry, the REST proxy, the console, SQL and the metrics endpoint.
+//! The HTTP/1.1 server used by the schema registry, the REST proxy, the console, SQL and the metrics endpoint.
 //!
-//! A service authenticates its own clients ([`Request::credentials`]). A listener without authentication binds only to
-//! loopback unless the operator allows more, and accepts only local host names, which defeats DNS rebinding.
+//! Each service authenticates its own clients ([`Request::credentials`]). A listener without authentication binds only
+//! to loopback unless the operator allows remote access. It also accepts only local host names, which prevents DNS
+//! rebinding attacks.
 //!
-//! Every listener limits its connections, the time that a client may take, and the memory of bodies: see [`ListenerLimits`].
+//! Every listener limits the number of connections, how long it waits for a client, and the memory used for request and
+//! response bodies. See [`ListenerLimits`].
 //!
-//! The server is `hyper` without a framework. `axum` needs `Send` handlers, and services keep their Kafka clients on
-//! one thread. Services route with slice patterns over the decoded path, which a router such as `matchit` would
-//! duplicate.
+//! The server uses `hyper` directly. `axum` is unsuitable because it requires `Send` handlers, while services keep
+//! their Kafka clients on one thread. A router such as `matchit` is unnecessary because services route requests by
+//! matching slice patterns against the decoded path.
 
 mod body;
 mod connections;
@@ -28,8 +30,8 @@ pub use memory::MemoryBudget;
 pub use request::Request;
 pub use response::{EVENT_STREAM_CONTENT_TYPE, Response, ResponseWithHeaders};
 pub use server::{serve, serve_connection};
-pub use service::Service;
-pub use stream::Stream;
+pub use service::RunningService;
+pub use stream::ConnectionStream;
 
 #[cfg(test)]
 mod tests;

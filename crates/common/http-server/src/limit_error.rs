@@ -1,4 +1,4 @@
-//! The error for a request over a limit.
+//! The error for a request that exceeds a limit.
 
 /// A request that exceeds a limit, or whose body could not be read.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

@@ -1,7 +1,7 @@
 //! The listening socket of a service.
 
-use crate::connections::{Connection, Connections, ListenerLimits, address_group};
-use crate::stream::Stream;
+use crate::connections::{Connection, ListenerLimits, OpenConnections, address_group};
+use crate::stream::ConnectionStream;
 use network::TlsServer;
 use socket2::{SockRef, TcpKeepalive};
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, ToSocketAddrs};
@@ -27,7 +27,7 @@ pub struct ListenerOptions {
     /// Whether clients can authenticate.
     pub has_authentication: bool,
     /// Whether the protocol protects passwords without TLS, as SCRAM does.
-    pub is_password_safe_without_tls: bool,
+    pub protocol_protects_passwords: bool,
     /// Whether the operator allows other machines to connect without authentication.
     pub allow_unauthenticated_remote: bool,
     /// The limits on connections and memory.
@@ -49,7 +49,7 @@ pub enum ListenError {
     /// Other machines could connect without authentication.
     #[error(
         "{0} can be reached from other machines without authentication: use 127.0.0.1:PORT, or add a SASL listener \
-         to the brokers so that the same users can log in here"
+         to the brokers so that this service can authenticate the brokers' users"
     )]
     Unauthenticated(String),
     /// The socket could not be bound.
@@ -89,7 +89,7 @@ impl Listener {
         let socket = TcpListener::bind(resolved.as_slice());
         let listener = socket.and_then(|socket| Listener::from_socket(socket, tls, options.limits.clone()));
         let listener = listener.map_err(|error| ListenError::Bind(address.to_owned(), error))?;
-        if !is_local && options.has_authentication && !listener.is_secure() && !options.is_password_safe_without_tls {
+        if !is_local && options.has_authentication && !listener.is_secure() && !options.protocol_protects_passwords {
             tracing::warn!(address, "passwords are sent in cleartext; use https:// unless a proxy terminates TLS");
         }
         Ok(listener)
@@ -124,7 +124,7 @@ impl Listener {
 
     /// Returns whether other machines can connect.
     #[must_use]
-    pub fn is_public(&self) -> bool {
+    pub fn is_remotely_reachable(&self) -> bool {
         !self.address.ip().is_loopback()
     }
 
@@ -136,7 +136,7 @@ impl Listener {
 
     /// Runs `serve` in a task for each connection, and aborts the tasks that miss a deadline. Returns only if the
     /// socket cannot be used. Must run inside a `LocalSet`.
-    pub async fn accept_loop<F>(self, serve: impl Fn(Stream) -> F) -> io::Error
+    pub async fn accept_loop<F>(self, serve: impl Fn(ConnectionStream) -> F) -> io::Error
     where
         F: Future<Output = io::Result<()>> + 'static,
     {
@@ -144,7 +144,7 @@ impl Listener {
             Ok(socket) => socket,
             Err(error) => return error,
         };
-        let connections = Connections::new(self.limits);
+        let connections = OpenConnections::new(self.limits);
         spawn_local(Rc::clone(&connections).enforce_deadlines());
         loop {
             let (socket, client) = match socket.accept().await {
@@ -160,7 +160,7 @@ impl Listener {
                 continue;
             }
             let connection = Connection::new(client, Rc::downgrade(&connections));
-            let served = serve(Stream::new(socket, connection.clone()));
+            let served = serve(ConnectionStream::new(socket, connection.clone()));
             let task = spawn_local(async move {
                 if let Err(error) = served.await {
                     tracing::debug!(%error, %client, "connection closed");
@@ -195,7 +195,8 @@ impl fmt::Display for Listener {
     }
 }
 
-/// Resolves `HOST:PORT`. An empty host is handled here because some C libraries resolve it to nothing.
+/// Resolves `HOST:PORT`. An empty host means all interfaces, and is special-cased because some C libraries return no
+/// address for it.
 pub(crate) fn resolve_address(address: &str) -> io::Result<Vec<SocketAddr>> {
     match address.strip_prefix(':') {
         Some(port) => {

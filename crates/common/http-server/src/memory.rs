@@ -51,7 +51,7 @@ impl MemoryBudget {
         let share = self.total_bytes / 4;
         if usage.bytes_by_owner.get(owner).copied().unwrap_or(0) + bytes > share {
             let message = format!(
-                "your requests and unread responses already use your share of the server's memory ({} MiB); retry later",
+                "this client's pending requests and unread responses have reached the per-client memory limit ({} MiB); retry later",
                 share >> 20
             );
             return Err(LimitError::new(429, message));
@@ -78,7 +78,7 @@ impl MemoryReservation {
         MemoryReservation { budget, owner, bytes: 0 }
     }
 
-    /// Returns an empty reservation of the same owner.
+    /// Returns a new, empty reservation that is charged to the same client.
     pub(crate) fn new_empty(&self) -> MemoryReservation {
         MemoryReservation::new(Arc::clone(&self.budget), self.owner.clone())
     }

@@ -22,12 +22,12 @@ use tokio::time::Instant;
 const MAX_ANONYMOUS_BODY_BYTES: usize = 16 << 10;
 /// The maximum body size for an authenticated client.
 const BODY_BYTES_MAX: usize = 16 << 20;
-/// The fixed amount of memory charged to every authenticated request for its headers and its handler. The charge also
-/// limits how many concurrent requests one user can have, including requests that keep running after the client has
-/// disconnected.
+/// The fixed amount of memory charged to every authenticated request for its headers and its handler. As a side effect,
+/// this limits the number of concurrent requests per user, including requests that are still running after the client
+/// has disconnected.
 pub(crate) const REQUEST_BYTES: usize = 256 << 10;
-/// The grace period for receiving a request body, in addition to the time that the body would take at
-/// [`MIN_BODY_BYTES_PER_SECOND`].
+/// The base timeout for receiving a request body. The time needed to transfer the body at [`MIN_BODY_BYTES_PER_SECOND`]
+/// is added to it.
 pub(crate) const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 const MIN_BODY_BYTES_PER_SECOND: u32 = 4096;
 /// How long a streamed body may pause between chunks.
@@ -50,7 +50,7 @@ pub struct Request {
     connection: Connection,
     is_authenticated: bool,
     budget: Arc<MemoryBudget>,
-    /// The memory of this request. The server charges the response to the same client.
+    /// The memory reserved for this request. The response's memory is later charged to the same client.
     pub(crate) memory: Rc<RefCell<MemoryReservation>>,
 }
 
@@ -193,7 +193,7 @@ impl Request {
     }
 
     /// Returns the next chunk of a streamed body, or `None` at its end. Chunks count against the memory budget until
-    /// [`Request::release_chunks`].
+    /// [`Request::release_chunk_memory`].
     ///
     /// # Errors
     /// Fails if the client sends nothing for ten minutes, or if the chunk does not fit the memory budget.
@@ -203,7 +203,7 @@ impl Request {
 
     /// Releases the memory reserved for the body chunks read so far, except for the `buffered` bytes that the caller
     /// still holds.
-    pub fn release_chunks(&mut self, buffered: &[u8]) {
+    pub fn release_chunk_memory(&mut self, buffered: &[u8]) {
         self.memory.borrow_mut().force_resize(REQUEST_BYTES + estimate_parsed_size(buffered));
     }
 
@@ -224,8 +224,8 @@ impl Request {
     }
 
     /// Checks the `Host` and `Origin` headers, to reject requests that a browser sends on behalf of another website. A
-    /// loopback listener accepts only loopback names in both headers. A public listener accepts any `Host`, and also an
-    /// `Origin` that equals the `Host`.
+    /// loopback listener requires a loopback name in both headers. A public listener accepts any `Host`, and requires
+    /// the `Origin` to be either a loopback name or equal to the `Host`.
     pub(crate) fn has_valid_host_and_origin(&self, is_for_others: bool) -> bool {
         let origin =
             self.header(ORIGIN.as_str()).map(|origin| origin.split_once("://").map_or(origin, |(_, host)| host));

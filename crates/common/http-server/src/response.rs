@@ -58,7 +58,7 @@ impl Response {
     }
 }
 
-/// A response with additional headers, which replace the default ones.
+/// A response with custom headers. Each overrides the default header of the same name.
 pub struct ResponseWithHeaders {
     /// The status and body.
     pub response: Response,

@@ -7,7 +7,7 @@ use crate::listener::Listener;
 use crate::memory::{MemoryBudget, MemoryReservation};
 use crate::request::Request;
 use crate::response::{Response, ResponseWithHeaders};
-use crate::stream::Stream;
+use crate::stream::ConnectionStream;
 use bytes::Bytes;
 use hyper::body::{Frame, Incoming, SizeHint};
 use hyper::header::ORIGIN;
@@ -30,7 +30,7 @@ const HEADER_BYTES_MAX: usize = 64 << 10;
 const CLOSE_LINGER_TIMEOUT: Duration = Duration::from_secs(5);
 /// The minimum size of a response that counts against the memory budget. Smaller responses are exempt because they fit
 /// in the socket's send buffer.
-const MIN_CHARGED_RESPONSE_BYTES: usize = 16 << 10;
+const MIN_BUDGETED_RESPONSE_BYTES: usize = 16 << 10;
 
 /// The fixed amount of memory charged to a streamed response, to cover the records that its handler has fetched.
 const STREAM_BYTES: usize = 1 << 20;
@@ -51,7 +51,7 @@ pub async fn serve<F: Future<Output: Into<ResponseWithHeaders>> + 'static>(
     let (tls, memory) = (listener.tls.clone(), Arc::clone(&listener.limits.memory));
     let server = Server { handler, memory, allows_any_host: listener.allows_any_host, is_secure: tls.is_some() };
     let server = Rc::new(server);
-    let serve_client = async move |mut stream: Stream| {
+    let serve_client = async move |mut stream: ConnectionStream| {
         if let Some(tls) = tls {
             stream = stream.upgrade_to_tls(&tls).await?;
         }
@@ -64,10 +64,10 @@ pub async fn serve<F: Future<Output: Into<ResponseWithHeaders>> + 'static>(
     listener.accept_loop(move |stream| serve_client.clone()(stream)).await
 }
 
-/// Serves one local client over any transport, such as a buffer in a fuzz target.
+/// Serves a single connection from a local client over any transport, such as an in-memory buffer in a fuzz target.
 ///
 /// # Errors
-/// Fails if the transport does, or if the client does not speak HTTP/1.1.
+/// Fails on a transport error, or if the client does not speak HTTP/1.1.
 pub async fn serve_connection<F: Future<Output: Into<ResponseWithHeaders>> + 'static>(
     stream: impl AsyncRead + AsyncWrite + Unpin,
     handler: impl Fn(Request) -> F + 'static,
@@ -107,7 +107,7 @@ impl<F: Future<Output: Into<ResponseWithHeaders>>, H: Fn(Request) -> F> Server<H
         let (head, body) = reply.into_hyper(origin).into_parts();
         let mut memory = memory.borrow().new_empty();
         let (body, stream_memory) = match body {
-            Body::Full(bytes) if bytes.len() >= MIN_CHARGED_RESPONSE_BYTES => {
+            Body::Full(bytes) if bytes.len() >= MIN_BUDGETED_RESPONSE_BYTES => {
                 memory.force_resize(bytes.len());
                 (Body::Full(Bytes::from_owner(BudgetedBytes { bytes, _memory: memory })), None)
             }

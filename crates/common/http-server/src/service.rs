@@ -11,7 +11,7 @@ use tokio::task::{LocalSet, spawn_local};
 const THREAD_STACK_BYTES: usize = 8 << 20;
 
 /// A running service. It stops when dropped.
-pub struct Service {
+pub struct RunningService {
     name: &'static str,
     address: SocketAddr,
     url: String,
@@ -19,7 +19,7 @@ pub struct Service {
     thread: Option<JoinHandle<()>>,
 }
 
-impl Service {
+impl RunningService {
     /// Runs `serve` on a new thread called `name`. Its tasks need not be `Send`.
     ///
     /// # Errors
@@ -29,7 +29,7 @@ impl Service {
         name: &'static str,
         listener: Listener,
         serve: impl FnOnce(Listener) -> F + Send + 'static,
-    ) -> std::io::Result<Service> {
+    ) -> std::io::Result<RunningService> {
         let (address, url) = (listener.address(), listener.to_string());
         let (stop, stopped) = oneshot::channel::<()>();
         let run = move || {
@@ -41,7 +41,8 @@ impl Service {
                 }
             };
             match runtime {
-                // Spawn a separate task, because the future passed to `block_on` is woken along with every other task.
+                // Run the server in a separate task. If it were passed to `block_on` directly, it would be polled
+                // whenever any other task wakes up.
                 Ok(runtime) => {
                     let served = LocalSet::new().block_on(&runtime, async { spawn_local(serving).await });
                     if let Err(error) = served {
@@ -52,7 +53,7 @@ impl Service {
             }
         };
         let thread = std::thread::Builder::new().name(name.to_owned()).stack_size(THREAD_STACK_BYTES).spawn(run)?;
-        Ok(Service { name, address, url, stop_tx: Some(stop), thread: Some(thread) })
+        Ok(RunningService { name, address, url, stop_tx: Some(stop), thread: Some(thread) })
     }
 
     /// Returns whether the service's thread has ended, which means that it has failed.
@@ -74,7 +75,7 @@ impl Service {
     }
 }
 
-impl Drop for Service {
+impl Drop for RunningService {
     fn drop(&mut self) {
         drop(self.stop_tx.take());
         if self.thread.take().is_some_and(|thread| thread.join().is_err()) {

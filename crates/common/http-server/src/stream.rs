@@ -11,14 +11,14 @@ use tokio_util::either::Either;
 
 /// The byte stream of an accepted connection. It reports blocked writes to the listener, which closes the connection if
 /// writes stay blocked for too long.
-pub struct Stream {
+pub struct ConnectionStream {
     transport: Either<TcpStream, Box<network::TlsSocket>>,
     connection: Connection,
 }
 
-impl Stream {
-    pub(crate) fn new(socket: TcpStream, connection: Connection) -> Stream {
-        Stream { transport: Either::Left(socket), connection }
+impl ConnectionStream {
+    pub(crate) fn new(socket: TcpStream, connection: Connection) -> ConnectionStream {
+        ConnectionStream { transport: Either::Left(socket), connection }
     }
 
     /// Returns the connection's state.
@@ -31,10 +31,13 @@ impl Stream {
     ///
     /// # Errors
     /// Fails if the handshake does.
-    pub async fn upgrade_to_tls(self, tls: &TlsServer) -> io::Result<Stream> {
+    pub async fn upgrade_to_tls(self, tls: &TlsServer) -> io::Result<ConnectionStream> {
         let Either::Left(socket) = self.transport else { return Ok(self) };
         tls.reload_if_changed();
-        Ok(Stream { transport: Either::Right(Box::new(tls.accept(socket).await?)), connection: self.connection })
+        Ok(ConnectionStream {
+            transport: Either::Right(Box::new(tls.accept(socket).await?)),
+            connection: self.connection,
+        })
     }
 
     fn track_write<T>(&self, write: Poll<T>) -> Poll<T> {
@@ -43,13 +46,13 @@ impl Stream {
     }
 }
 
-impl AsyncRead for Stream {
+impl AsyncRead for ConnectionStream {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         Pin::new(&mut self.transport).poll_read(cx, buffer)
     }
 }
 
-impl AsyncWrite for Stream {
+impl AsyncWrite for ConnectionStream {
     fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         self.poll_write_vectored(cx, &[IoSlice::new(bytes)])
     }

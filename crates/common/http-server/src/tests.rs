@@ -12,7 +12,7 @@ fn public_listener_requires_authentication_or_opt_in() {
     let with_login = ListenerOptions { has_authentication: true, ..ListenerOptions::default() };
     let on_purpose = ListenerOptions { allow_unauthenticated_remote: true, ..ListenerOptions::default() };
     let loopback = Listener::open("127.0.0.1:0", &ListenerOptions::default()).expect("a loopback listener should open");
-    assert!(!loopback.is_public() && loopback.to_string().starts_with("http://127.0.0.1:"), "{loopback}");
+    assert!(!loopback.is_remotely_reachable() && loopback.to_string().starts_with("http://127.0.0.1:"), "{loopback}");
     for other in ["0.0.0.0:0", "[::]:0"] {
         let error = Listener::open(other, &ListenerOptions::default())
             .expect_err("an unauthenticated public listener should be rejected")
@@ -22,7 +22,7 @@ fn public_listener_requires_authentication_or_opt_in() {
             assert!(
                 Listener::open(other, options)
                     .expect("an authenticated or explicitly insecure listener should open")
-                    .is_public()
+                    .is_remotely_reachable()
             );
         }
     }

@@ -1,17 +1,17 @@
 //! Resolves placeholders in a node's or client's properties from the real environment and file system.
 
-use config::{Properties, ProviderError, ProviderSources};
+use config::{EnvAndFileAccess, Properties, ProviderError};
 use std::io;
 use std::path::Path;
 
-struct SystemSources;
+struct SystemEnvAndFiles;
 
-impl ProviderSources for SystemSources {
+impl EnvAndFileAccess for SystemEnvAndFiles {
     fn env_var(&self, name: &str) -> Option<String> {
         std::env::var(name).ok()
     }
 
-    fn read(&self, path: &Path) -> io::Result<String> {
+    fn read_file(&self, path: &Path) -> io::Result<String> {
         std::fs::read_to_string(path)
     }
 }
@@ -21,5 +21,5 @@ impl ProviderSources for SystemSources {
 /// # Errors
 /// See [`config::resolve_placeholders`].
 pub fn resolve_placeholders(properties: &Properties) -> Result<Properties, ProviderError> {
-    config::resolve_placeholders(properties, &SystemSources)
+    config::resolve_placeholders(properties, &SystemEnvAndFiles)
 }

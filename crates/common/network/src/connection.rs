@@ -10,16 +10,16 @@
 pub(crate) mod input;
 mod output;
 
+use crate::buffer_pool::BufferPool;
 use crate::log_limit::{LogRateLimiter, sanitize_for_log};
 use crate::options::ListenerOptions;
-use crate::pool::BufferPool;
 use crate::request_memory::RequestReservation;
 use crate::response_memory::ResponseReservation;
 use crate::service::{
-    BlockingReply, ClientSoftware, ConnContext, ConnectionThrottle, DeferredResponse, OutgoingResponse, Peer, Reply,
-    Service,
+    BlockingReply, ClientSoftware, ConnectionContext, ConnectionInfo, ConnectionThrottle, DeferredResponse,
+    OutgoingResponse, Reply, Service,
 };
-use crate::shutdown::Shutdown;
+use crate::shutdown::ShutdownSignal;
 use crate::transport::Transport;
 use input::{CONTENDED_GRACE_PERIOD, ReceiveBuffer, ReceiveOutcome};
 use output::{SendOutcome, SendQueue};
@@ -39,17 +39,17 @@ const IO_ROUNDS_BEFORE_YIELD: usize = 8;
 const FRAME_TIME_BEFORE_YIELD: Duration = Duration::from_millis(1);
 
 /// How long a connection closed by the node waits for the peer to read its last responses and close.
-const MAX_LINGER: Duration = Duration::from_millis(500);
+const CLOSE_LINGER_TIMEOUT: Duration = Duration::from_millis(500);
 /// Size of the buffer for input that is discarded while lingering.
 const DISCARD_BUFFER_BYTES: usize = 16 * 1024;
 
-/// State that a connection shares with others.
+/// The resources that all connections of a listener share.
 pub(crate) struct ConnectionResources<S> {
     pub(crate) service: Rc<S>,
     pub(crate) pool: Rc<BufferPool>,
     pub(crate) options: Arc<ListenerOptions>,
     pub(crate) log: Arc<LogRateLimiter>,
-    pub(crate) shutdown: Shutdown,
+    pub(crate) shutdown: ShutdownSignal,
 }
 
 impl<S: Service> ConnectionResources<S> {
@@ -97,7 +97,7 @@ impl FrameTimeBudget {
 
 struct Connection<S: Service> {
     transport: Transport,
-    cx: ConnContext<S::Session>,
+    cx: ConnectionContext<S::Session>,
     resources: ConnectionResources<S>,
     input: ReceiveBuffer<Rc<BufferPool>>,
     response_slots: VecDeque<ResponseSlot>,
@@ -108,7 +108,7 @@ struct Connection<S: Service> {
     /// Memory used by the ready responses in `replies`, in bytes.
     ready_memory_bytes: usize,
     output: SendQueue,
-    unsent_reservation: ResponseReservation,
+    unsent_response_reservation: ResponseReservation,
     time_budget: FrameTimeBudget,
     last_active_at: Instant,
     /// Set when the peer, the service or the node is closing the connection. No more frames are accepted.
@@ -118,7 +118,7 @@ struct Connection<S: Service> {
 }
 
 /// Runs a connection until it closes.
-pub(crate) async fn run<S: Service>(transport: Transport, peer: Peer, resources: ConnectionResources<S>) {
+pub(crate) async fn run<S: Service>(transport: Transport, peer: ConnectionInfo, resources: ConnectionResources<S>) {
     let session = resources.service.create_session(&peer);
     let request_bytes_max = resources.request_bytes_max(&session);
     let input = ReceiveBuffer::new(
@@ -127,10 +127,10 @@ pub(crate) async fn run<S: Service>(transport: Transport, peer: Peer, resources:
         request_bytes_max,
     );
     let mut shutdown = resources.shutdown.clone();
-    let unsent_reservation = ResponseReservation::new(&resources.options.response_memory);
+    let unsent_response_reservation = ResponseReservation::new(&resources.options.response_memory);
     let mut connection = Connection {
         transport,
-        cx: ConnContext {
+        cx: ConnectionContext {
             peer,
             client: ClientSoftware::default(),
             session,
@@ -144,7 +144,7 @@ pub(crate) async fn run<S: Service>(transport: Transport, peer: Peer, resources:
         ready_bytes: 0,
         ready_memory_bytes: 0,
         output: SendQueue::default(),
-        unsent_reservation,
+        unsent_response_reservation,
         time_budget: FrameTimeBudget::default(),
         last_active_at: Instant::now(),
         is_closing: false,
@@ -154,10 +154,10 @@ pub(crate) async fn run<S: Service>(transport: Transport, peer: Peer, resources:
     let (mut is_registered, mut ending_seen) = (false, false);
     let mut idle = pin!(tokio::time::sleep(connection.resources.options.idle_max.unwrap_or(Duration::ZERO)));
     let end = std::future::poll_fn(|cx| {
-        // Poll the shutdown future only once, to register the waker, and then again when shutdown has started. The
-        // task's waker never changes, and each poll takes a lock shared by all connections. A poll made after Tokio's
-        // cooperative scheduling budget has run out does not register the waker, so it must be repeated.
-        let may_end = !is_registered || connection.resources.shutdown.is_newly_started();
+        // Poll the shutdown future once to register the waker, and not again until shutdown starts, because each poll
+        // takes a lock shared by all connections. The task's waker never changes. If Tokio's cooperative scheduling
+        // budget has run out, the poll does not register the waker and must be repeated.
+        let may_end = !is_registered || connection.resources.shutdown.has_unobserved_start();
         is_registered = is_registered || tokio::task::coop::has_budget_remaining();
         if may_end && !ending_seen && ending.as_mut().poll(cx).is_ready() {
             ending_seen = true;
@@ -165,7 +165,7 @@ pub(crate) async fn run<S: Service>(transport: Transport, peer: Peer, resources:
         }
         let turned = connection.poll_connection(cx);
         connection
-            .unsent_reservation
+            .unsent_response_reservation
             .set_reserved_bytes(connection.output.memory_bytes() + connection.ready_memory_bytes);
         match turned {
             Poll::Ready(end) => Poll::Ready(end),
@@ -184,7 +184,7 @@ pub(crate) async fn run<S: Service>(transport: Transport, peer: Peer, resources:
     if ending_seen {
         // Box the `linger` future so that its buffer does not increase the size of every connection's future (S13 in
         // docs/internals/attacks.md).
-        Box::pin(linger(connection.transport.socket())).await;
+        Box::pin(linger_until_peer_closes(connection.transport.socket())).await;
     }
 }
 
@@ -199,7 +199,7 @@ fn wake_after_io_poll(cx: &mut Context<'_>) {
 /// Shuts down the write side of the socket and discards input until the peer closes its side. Closing a socket with
 /// unread requests would make the kernel reset the connection, which discards responses that the peer has not read yet.
 /// The peer would then resend requests that had already been acknowledged.
-async fn linger(stream: &TcpStream) {
+async fn linger_until_peer_closes(stream: &TcpStream) {
     let socket = socket2::SockRef::from(stream);
     if socket.shutdown(std::net::Shutdown::Write).is_err() {
         return;
@@ -215,7 +215,7 @@ async fn linger(stream: &TcpStream) {
         }
     };
     // Stop waiting for a peer that keeps sending.
-    let _in_time = tokio::time::timeout(MAX_LINGER, drained).await;
+    let _in_time = tokio::time::timeout(CLOSE_LINGER_TIMEOUT, drained).await;
 }
 
 impl<S: Service> Connection<S> {
@@ -281,7 +281,7 @@ impl<S: Service> Connection<S> {
             && unsent < self.resources.options.max_response_bytes
             // A connection with no unsent responses may always accept a request, even if other connections have
             // exhausted the shared response memory.
-            && (unsent == 0 || !self.unsent_reservation.is_exhausted())
+            && (unsent == 0 || !self.unsent_response_reservation.is_exhausted())
     }
 
     /// Returns whether a quota is throttling the peer. If so, the task is woken when the throttle ends.
@@ -468,8 +468,8 @@ impl<S: Service> Connection<S> {
         Poll::Pending
     }
 
-    /// Returns the time at which this connection is closed for being too slow if other connections need the memory that
-    /// it holds.
+    /// Returns the deadline after which this connection is closed as too slow, provided that other connections need its
+    /// memory.
     fn slow_peer_deadline(&self) -> Option<Instant> {
         self.input.slow_peer_deadline().into_iter().chain(self.peer_read_deadline()).min()
     }
@@ -480,7 +480,7 @@ impl<S: Service> Connection<S> {
         (self.output.memory_bytes() > 0).then(|| self.last_active_at + CONTENDED_GRACE_PERIOD)
     }
 
-    /// Returns the reason to close the connection if it has held contended memory for too long.
+    /// Returns the reason to close the connection if it has spent too long holding memory that other connections need.
     fn slow_close_reason(&self, now: Instant) -> Option<&'static str> {
         let is_over = |until: Option<Instant>| until.is_some_and(|until| until <= now);
         if is_over(self.input.slow_peer_deadline()) && self.input.is_memory_contended() {
@@ -489,7 +489,7 @@ impl<S: Service> Connection<S> {
             );
         }
         let reason = "the client did not read its responses while unsent responses were at the memory limit (queued.max.request.bytes)";
-        (is_over(self.peer_read_deadline()) && self.unsent_reservation.is_exhausted()).then_some(reason)
+        (is_over(self.peer_read_deadline()) && self.unsent_response_reservation.is_exhausted()).then_some(reason)
     }
 
     fn idle_deadline(&self, now: Instant, idle_max: Duration) -> Instant {

@@ -28,7 +28,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_IDLE_CONNECTIONS_PER_HOST: usize = 16;
 /// The maximum size of an identity provider's response. A key takes a few hundred bytes.
-const MAX_PROVIDER_RESPONSE_BYTES: usize = 1 << 20;
+const MAX_IDP_RESPONSE_BYTES: usize = 1 << 20;
 
 type BoxError = Box<dyn Error + Send + Sync>;
 
@@ -105,30 +105,34 @@ pub async fn fetch(
 
 /// A form to post to an identity provider.
 #[derive(Debug)]
-pub struct Form<'f> {
+pub struct PostForm<'f> {
     /// The value of the `Authorization` header.
     pub authorization: &'f str,
     /// The URL-encoded fields.
     pub body: &'f str,
 }
 
-/// Gets `url` from an identity provider, or posts `form` to it, and returns the response body.
+/// Sends a GET request to an identity provider, or a POST request if `form` is given, and returns the response body.
 ///
 /// # Errors
 /// Fails if `url` is not `https://`, or if the provider does not respond with status 200.
-pub async fn fetch_from_provider(tls: &Arc<TlsClient>, url: &str, form: Option<Form<'_>>) -> Result<Bytes, HttpError> {
+pub async fn fetch_from_identity_provider(
+    tls: &Arc<TlsClient>,
+    url: &str,
+    form: Option<PostForm<'_>>,
+) -> Result<Bytes, HttpError> {
     if !url.starts_with("https://") {
         return Err(HttpError::NotHttps(url.to_owned()));
     }
     let request = match form {
         None => Request::get(url).header(ACCEPT, "application/json").body(String::new()),
-        Some(Form { authorization, body }) => Request::post(url)
+        Some(PostForm { authorization, body }) => Request::post(url)
             .header(ACCEPT, "application/json")
             .header(AUTHORIZATION, authorization)
             .header(CONTENT_TYPE, "application/x-www-form-urlencoded")
             .body(body.to_owned()),
     };
-    let response = fetch(Some(Arc::clone(tls)), request?, MAX_PROVIDER_RESPONSE_BYTES).await?;
+    let response = fetch(Some(Arc::clone(tls)), request?, MAX_IDP_RESPONSE_BYTES).await?;
     match response.status() {
         StatusCode::OK => Ok(response.into_body()),
         status => Err(HttpError::Status(status)),
@@ -142,7 +146,7 @@ struct Connector {
 }
 
 impl Service<Uri> for Connector {
-    type Response = TokioIo<Socket>;
+    type Response = TokioIo<MaybeTlsSocket>;
     type Error = BoxError;
     type Future = Pin<Box<dyn Future<Output = Result<Self::Response, BoxError>> + Send>>;
 
@@ -155,25 +159,25 @@ impl Service<Uri> for Connector {
         let connect = async move {
             let socket = connecting.await?.into_inner();
             if url.scheme_str() != Some("https") {
-                return Ok(TokioIo::new(Socket(Either::Left(socket))));
+                return Ok(TokioIo::new(MaybeTlsSocket(Either::Left(socket))));
             }
             let tls = tls.ok_or("TLS is not configured for https:// URLs")?;
             let socket = tls.connect(url.host().unwrap_or_default(), socket).await?;
-            Ok(TokioIo::new(Socket(Either::Right(Box::new(socket)))))
+            Ok(TokioIo::new(MaybeTlsSocket(Either::Right(Box::new(socket)))))
         };
         Box::pin(async move { tokio::time::timeout(CONNECT_TIMEOUT, connect).await? })
     }
 }
 
-struct Socket(Either<TcpStream, Box<TlsSocket>>);
+struct MaybeTlsSocket(Either<TcpStream, Box<TlsSocket>>);
 
-impl Connection for Socket {
+impl Connection for MaybeTlsSocket {
     fn connected(&self) -> Connected {
         Connected::new()
     }
 }
 
-impl AsyncRead for Socket {
+impl AsyncRead for MaybeTlsSocket {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         // Some servers close without TLS's close_notify. HTTP's own framing shows whether the body is complete.
         Pin::new(&mut self.0).poll_read(cx, buffer).map(|read| match read {
@@ -183,7 +187,7 @@ impl AsyncRead for Socket {
     }
 }
 
-impl AsyncWrite for Socket {
+impl AsyncWrite for MaybeTlsSocket {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         Pin::new(&mut self.0).poll_write(cx, bytes)
     }

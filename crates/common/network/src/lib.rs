@@ -11,6 +11,7 @@
 //! - The server side handles frames and their sizes but never parses their content. Only [`Channel`] reads headers.
 //! - Everything runs on current-thread runtimes inside a `LocalSet`.
 
+mod buffer_pool;
 mod config_providers;
 mod connection;
 mod error;
@@ -19,7 +20,6 @@ mod listener;
 mod log_limit;
 mod options;
 mod outbound;
-mod pool;
 mod quotas;
 mod request_memory;
 mod response_memory;
@@ -30,24 +30,25 @@ mod transport;
 
 pub use config_providers::resolve_placeholders;
 pub use error::ProtocolError;
-pub use http_client::{Form, HttpClient, HttpError, fetch, fetch_from_provider};
+pub use http_client::{HttpClient, HttpError, PostForm, fetch, fetch_from_identity_provider};
 pub use listener::{Acceptor, ConnectionLoop, Listener, ReservedSocket};
 pub use options::ListenerOptions;
 pub use outbound::channel::{
-    Channel, ChannelError, ChannelOptions, InFlight, OnBehalfOf, RawInFlight, ResponseBody, ResponseFrame, VersionRange,
+    Channel, ChannelError, ChannelOptions, ImpersonatedUser, InFlightRequest, RawInFlightRequest, ResponseBody,
+    ResponseFrame, VersionRange,
 };
 pub use outbound::client_security::{ClientSecurity, ConfigValues, UserLoginConfig, random_bytes, random_hex};
 pub use outbound::peers::{
-    Address, PeerError, PeerExitCallback, PeerRequest, PeerTransport, PendingResponse, ResponseCallback,
-    SocketPeerTransport, WatchGuard,
+    ExitWatchGuard, PeerAddress, PeerError, PeerExitCallback, PeerRequest, PeerTransport, PendingResponse,
+    ResponseCallback, SocketPeerTransport,
 };
 pub use quotas::{ConnectionQuotas, QuotaLimits};
 pub use request_memory::RequestMemory;
 pub use response_memory::ResponseMemory;
 pub use service::{
-    BlockingReply, ClientSoftware, ConnContext, ConnectionObserver, ConnectionThrottle, FileRange, FileSplice,
-    NoObserver, OffloadedSend, OutgoingResponse, Peer, PrefetchFuture, Reply, SendFile, Service,
+    BlockingReply, ClientSoftware, ConnectionContext, ConnectionInfo, ConnectionObserver, ConnectionThrottle,
+    FileRange, FileSplice, NoObserver, OffloadedSend, OutgoingResponse, PrefetchFuture, Reply, SendFile, Service,
 };
-pub use shutdown::{Shutdown, ShutdownTrigger};
+pub use shutdown::{ShutdownSignal, ShutdownTrigger};
 pub use timers::TimerPool;
 pub use transport::tls::{ClientAuth, TlsClient, TlsServer, TlsSettings, TlsSocket};

@@ -3,13 +3,13 @@
 //! A single acceptor is used rather than SO_REUSEPORT, so that counts and limits stay exact and even a few connections
 //! are spread evenly.
 
+use crate::buffer_pool::BufferPool;
 use crate::connection::{self, ConnectionResources};
 use crate::log_limit::{LogRateLimiter, sanitize_for_log};
 use crate::options::ListenerOptions;
-use crate::pool::BufferPool;
 use crate::quotas::ConnectionPermit;
-use crate::service::{Peer, Service};
-use crate::shutdown::Shutdown;
+use crate::service::{ConnectionInfo, Service};
+use crate::shutdown::ShutdownSignal;
 use crate::transport::Transport;
 use crate::transport::tls::TlsServer;
 use std::io;
@@ -22,23 +22,24 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::Duration;
 
-/// Capacity of the queue from the acceptor to one loop. When it is full, the acceptor waits and connections stay in the
-/// backlog.
+/// Capacity of the queue from the acceptor to one event loop. When the queue is full, the acceptor waits and new
+/// connections stay in the listen backlog.
 const ACCEPT_QUEUE_CAPACITY: usize = 256;
 /// Backoff after a failed accept (usually EMFILE), so that the acceptor does not spin.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
 /// The name prefix of the TCP congestion control algorithms (BBR) that use a kernel timer to space out, or pace,
 /// outgoing segments.
-const PACED_ALGORITHM_PREFIX: &[u8] = b"bbr";
+const BBR_CONGESTION_CONTROL_PREFIX: &[u8] = b"bbr";
 /// A TCP congestion control algorithm that does not pace outgoing segments and is available in every Linux kernel.
-const UNPACED_ALGORITHM: &[u8] = b"reno";
+const UNPACED_CONGESTION_CONTROL: &[u8] = b"reno";
 
 /// A bound socket.
 pub struct Listener {
     socket: std::net::TcpListener,
     options: Arc<ListenerOptions>,
-    /// The congestion control algorithm to restore for remote connections. See [`disable_pacing`].
+    /// The system's default congestion control algorithm, which is restored on connections from other machines. See
+    /// [`disable_pacing`].
     congestion_control: Option<Arc<[u8]>>,
 }
 
@@ -74,7 +75,8 @@ impl Listener {
         Ok(Listener { socket: socket.into(), options: Arc::new(options), congestion_control })
     }
 
-    /// Calls [`Listener::bind_without_listening`] for all addresses: IPv6 and IPv4, or only IPv4 if IPv6 is unavailable.
+    /// Calls [`Listener::bind_without_listening`] with the wildcard address. The socket accepts both IPv6 and IPv4, or
+    /// only IPv4 if IPv6 is unavailable.
     ///
     /// # Errors
     ///
@@ -131,7 +133,7 @@ pub struct ReservedSocket {
 }
 
 impl ReservedSocket {
-    /// Starts listening. Connections wait in the backlog until [`Acceptor::run`], which must not be called earlier.
+    /// Starts listening. Call this before [`Acceptor::run`]; connections wait in the backlog until the acceptor runs.
     ///
     /// # Errors
     /// Returns the error of listen(2): another process may have started to listen on the port since it was reserved.
@@ -140,10 +142,10 @@ impl ReservedSocket {
     }
 }
 
-/// An accepted connection being handed to a loop.
+/// An accepted connection that is being handed to an event loop.
 struct AcceptedConnection {
     stream: std::net::TcpStream,
-    peer: Peer,
+    peer: ConnectionInfo,
     permit: ConnectionPermit,
 }
 
@@ -156,20 +158,20 @@ pub struct Acceptor {
     congestion_control: Option<Arc<[u8]>>,
 }
 
-/// Makes a listener's connections start with an unpaced congestion control algorithm if the system default paces
-/// segments, as BBR does. Returns the system default, which must be restored on connections from other machines.
+/// Switches a listening socket to a congestion control algorithm without pacing if the system default uses pacing, as
+/// BBR does. Returns the system default, which must be restored on connections from other machines.
 ///
-/// Pacing is useless on local connections, which have no congestion, and its timer costs three times as much as sending
-/// the segment (docs/internals/hot-path.md). A connection that has started pacing never stops, so the algorithm must be
-/// changed before connections are accepted.
+/// Local connections have no congestion, so pacing is useless for them, and the pacing timer costs three times as much
+/// as sending the segment (docs/internals/hot-path.md). Pacing cannot be turned off once a connection has started it,
+/// so the algorithm must be changed before connections are accepted.
 fn disable_pacing(socket: &socket2::Socket) -> Option<Arc<[u8]>> {
     let name = socket.tcp_congestion().ok()?;
-    let name = name.split(|byte| *byte == 0).next().filter(|name| name.starts_with(PACED_ALGORITHM_PREFIX))?;
-    socket.set_tcp_congestion(UNPACED_ALGORITHM).ok().map(|()| Arc::from(name))
+    let name = name.split(|byte| *byte == 0).next().filter(|name| name.starts_with(BBR_CONGESTION_CONTROL_PREFIX))?;
+    socket.set_tcp_congestion(UNPACED_CONGESTION_CONTROL).ok().map(|()| Arc::from(name))
 }
 
-/// Returns whether an IPv6 socket failed because IPv6 is missing from the kernel or disabled. Other errors, such as a
-/// port in use, are reported.
+/// Returns whether `error` means that IPv6 is disabled or not supported by the kernel. Returns `false` for other
+/// errors, such as a port in use.
 fn is_ipv6_unavailable(error: &io::Error) -> bool {
     use rustix::io::Errno;
     let none = [Errno::AFNOSUPPORT, Errno::ADDRNOTAVAIL, Errno::PROTONOSUPPORT];
@@ -192,7 +194,7 @@ impl Acceptor {
     /// # Errors
     ///
     /// Fails if the socket cannot be registered with the runtime.
-    pub async fn run(self, mut shutdown: Shutdown) -> io::Result<()> {
+    pub async fn run(self, mut shutdown: ShutdownSignal) -> io::Result<()> {
         let socket = TcpListener::from_std(self.socket.try_clone()?)?;
         let accepting = async {
             let mut loop_index = 0_usize;
@@ -228,7 +230,7 @@ impl Acceptor {
             ));
             return Ok(());
         };
-        // Deregister from this runtime's reactor, since the loop's runtime takes over.
+        // Deregister the socket from this runtime's reactor, since it moves to the event loop's runtime.
         let stream = stream.into_std()?;
         stream.set_nodelay(true)?;
         let socket = socket2::SockRef::from(&stream);
@@ -247,7 +249,7 @@ impl Acceptor {
             ));
         }
         let listener = Arc::clone(&self.options.name);
-        let peer = Peer { id: next_connection_id(), remote, local, listener, certificate: None };
+        let peer = ConnectionInfo { id: next_connection_id(), remote, local, listener, certificate: None };
         let target = &self.loop_senders[loop_index % self.loop_senders.len()];
         target
             .send(AcceptedConnection { stream, peer, permit })
@@ -277,7 +279,7 @@ pub struct ConnectionLoop {
 impl ConnectionLoop {
     /// Runs connections until shutdown starts, and then until they have sent their responses or the deadline passes.
     /// Must run inside a `LocalSet`. Listeners on the same loop may share one service `Rc`.
-    pub async fn run<S: Service>(mut self, service: Rc<S>, mut shutdown: Shutdown) {
+    pub async fn run<S: Service>(mut self, service: Rc<S>, mut shutdown: ShutdownSignal) {
         let pool = Rc::new(BufferPool::default());
         let mut tasks = JoinSet::new();
         let signal = shutdown.clone();
@@ -307,7 +309,7 @@ impl ConnectionLoop {
         accepted: AcceptedConnection,
         service: &Rc<S>,
         pool: &Rc<BufferPool>,
-        shutdown: &Shutdown,
+        shutdown: &ShutdownSignal,
         tasks: &mut JoinSet<()>,
     ) {
         let stream = match TcpStream::from_std(accepted.stream) {
@@ -333,7 +335,7 @@ impl ConnectionLoop {
             // Box the handshake future so that TLS does not increase the size of every plaintext connection's future
             // (S13 in docs/internals/attacks.md).
             if let Some(transport) = Box::pin(tls_handshake(&tls, stream, &accepted.peer, &wiring)).await {
-                let peer = Peer { certificate: transport.peer_certificate(), ..accepted.peer };
+                let peer = ConnectionInfo { certificate: transport.peer_certificate(), ..accepted.peer };
                 Box::pin(connection::run(transport, peer, wiring)).await;
             }
         });
@@ -344,7 +346,7 @@ impl ConnectionLoop {
 async fn tls_handshake<S>(
     tls: &TlsServer,
     stream: TcpStream,
-    peer: &Peer,
+    peer: &ConnectionInfo,
     wiring: &ConnectionResources<S>,
 ) -> Option<Transport> {
     let mut shutdown = wiring.shutdown.clone();
@@ -354,8 +356,8 @@ async fn tls_handshake<S>(
     };
     match shaken {
         Ok(transport) => Some(transport),
-        // Log only at debug level, because timeouts are expected: a controller that does not have the brokers'
-        // certificates monitors each broker through a connection on which it sends nothing.
+        // Log only at debug level, because handshake timeouts are expected. If a controller does not have the brokers'
+        // certificates, it monitors each broker by opening a connection and sending nothing.
         Err(error) if error.kind() == std::io::ErrorKind::TimedOut => {
             tracing::debug!(listener = %peer.listener, remote = %peer.remote, "closed a connection: TLS handshake timed out");
             None

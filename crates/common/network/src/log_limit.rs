@@ -6,7 +6,7 @@ use tokio::time::{Duration, Instant};
 const LINES_PER_WINDOW: u32 = 10;
 const RATE_LIMIT_WINDOW: Duration = Duration::from_secs(1);
 /// Maximum number of characters logged from a peer's text.
-const MAX_TEXT_CHARS: usize = 256;
+const MAX_LOGGED_PEER_CHARS: usize = 256;
 
 #[derive(Debug)]
 struct RateLimitWindow {
@@ -43,7 +43,7 @@ impl LogRateLimiter {
 /// Escapes and truncates text that may contain bytes sent by a peer, so that it is safe to log (S15 in
 /// docs/internals/attacks.md).
 pub(crate) fn sanitize_for_log(text: &str) -> String {
-    text.chars().take(MAX_TEXT_CHARS).flat_map(char::escape_debug).collect()
+    text.chars().take(MAX_LOGGED_PEER_CHARS).flat_map(char::escape_debug).collect()
 }
 
 #[cfg(test)]
@@ -64,6 +64,6 @@ mod tests {
     #[test]
     fn peer_text_is_escaped_and_truncated_for_logging() {
         assert_eq!(sanitize_for_log("a\nb\u{1b}[31m\0"), "a\\nb\\u{1b}[31m\\0");
-        assert_eq!(sanitize_for_log(&"x".repeat(40_000)).len(), MAX_TEXT_CHARS);
+        assert_eq!(sanitize_for_log(&"x".repeat(40_000)).len(), MAX_LOGGED_PEER_CHARS);
     }
 }

@@ -4,14 +4,14 @@
 //! Counts are exact: one lock is taken when a connection opens and again when it closes.
 
 use parking_lot::Mutex;
-use quota::{Rate, Table, Window};
+use quota::{QuotaTable, Rate, RateWindow};
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::Instant;
-use types::Monotonic;
+use types::MonotonicTime;
 
 /// Once connection creation rates are tracked for this many addresses, the entries of idle addresses are evicted.
 const MAX_TRACKED_IPS: usize = 50_000;
@@ -19,18 +19,19 @@ const MAX_TRACKED_IPS: usize = 50_000;
 /// The connection limits of a node.
 #[derive(Clone, Debug)]
 pub struct QuotaLimits {
-    /// `max.connections`, across all listeners. Beyond it, accepted connections wait until another one closes.
+    /// `max.connections`, across all listeners. At this limit, newly accepted connections wait until another connection
+    /// closes.
     pub connections_max: usize,
     /// `max.connections.per.ip`. Further connections from that address are closed immediately.
     pub max_connections_per_ip: usize,
-    /// `max.connections.per.ip.overrides`, addresses already resolved.
+    /// `max.connections.per.ip.overrides`, with host names already resolved to IP addresses.
     pub per_ip_overrides: BTreeMap<IpAddr, usize>,
-    /// `max.connection.creation.rate`: beyond it, accepted connections wait.
+    /// `max.connection.creation.rate`. Accepted connections wait while this rate is exceeded.
     pub creation_rate_max: f64,
     /// Per-address quotas on the connection creation rate. A connection that exceeds one is closed immediately.
-    pub creation_rates: Table,
+    pub creation_rates: QuotaTable,
     /// The measurement window for both the node-wide and the per-address connection creation rates.
-    pub window: Window,
+    pub window: RateWindow,
 }
 
 impl Default for QuotaLimits {
@@ -41,8 +42,8 @@ impl Default for QuotaLimits {
             max_connections_per_ip: i32::MAX as usize,
             per_ip_overrides: BTreeMap::new(),
             creation_rate_max: f64::INFINITY,
-            creation_rates: Table::default(),
-            window: Window { num_samples: 11, sample_ms: 1_000 },
+            creation_rates: QuotaTable::default(),
+            window: RateWindow { num_samples: 11, sample_ms: 1_000 },
         }
     }
 }
@@ -94,35 +95,35 @@ impl ConnectionQuotas {
             tokio::pin!(closed);
             closed.as_mut().enable();
             match self.try_admit(ip) {
-                Admission::Admitted => return Some(ConnectionPermit { quotas: Arc::clone(self), ip }),
-                Admission::Rejected => return None,
-                Admission::NodeAtLimit => closed.await,
-                Admission::Throttled(wait) => tokio::time::sleep(wait).await,
+                AdmissionDecision::Admitted => return Some(ConnectionPermit { quotas: Arc::clone(self), ip }),
+                AdmissionDecision::Rejected => return None,
+                AdmissionDecision::NodeAtLimit => closed.await,
+                AdmissionDecision::Throttled(wait) => tokio::time::sleep(wait).await,
             }
         }
     }
 
-    fn try_admit(&self, ip: IpAddr) -> Admission {
+    fn try_admit(&self, ip: IpAddr) -> AdmissionDecision {
         let limits = self.limits.lock();
         let mut counts = self.counts.lock();
         let from_ip = counts.per_ip.get(&ip).copied().unwrap_or(0);
         if from_ip >= limits.per_ip_overrides.get(&ip).copied().unwrap_or(limits.max_connections_per_ip) {
-            return Admission::Rejected;
+            return AdmissionDecision::Rejected;
         }
-        let now = Monotonic(0).plus(self.started_at.elapsed());
+        let now = MonotonicTime(0).plus(self.started_at.elapsed());
         let quota = limits.creation_rates.ip_quota(&ip.to_string());
         if let Some(quota) = quota
             && !counts.creation_rate(now, limits.window, ip).throttle_time(now, limits.window, quota).is_zero()
         {
-            return Admission::Rejected;
+            return AdmissionDecision::Rejected;
         }
         if counts.total >= limits.connections_max {
-            return Admission::NodeAtLimit;
+            return AdmissionDecision::NodeAtLimit;
         }
         if limits.creation_rate_max.is_finite() {
             let wait = counts.rate.throttle_time(now, limits.window, limits.creation_rate_max);
             if !wait.is_zero() {
-                return Admission::Throttled(wait);
+                return AdmissionDecision::Throttled(wait);
             }
             counts.rate.record(now, limits.window, 1.0);
         }
@@ -131,12 +132,12 @@ impl ConnectionQuotas {
         }
         counts.total += 1;
         counts.per_ip.insert(ip, from_ip + 1);
-        Admission::Admitted
+        AdmissionDecision::Admitted
     }
 }
 
 impl ConnectionCounts {
-    fn creation_rate(&mut self, now: Monotonic, window: Window, ip: IpAddr) -> &mut Rate {
+    fn creation_rate(&mut self, now: MonotonicTime, window: RateWindow, ip: IpAddr) -> &mut Rate {
         if self.creation_rates_by_ip.len() >= MAX_TRACKED_IPS {
             self.creation_rates_by_ip.retain(|_, rate| !rate.is_idle(now, window));
         }
@@ -144,14 +145,14 @@ impl ConnectionCounts {
     }
 }
 
-enum Admission {
+enum AdmissionDecision {
     Admitted,
     Rejected,
     NodeAtLimit,
     Throttled(Duration),
 }
 
-/// A counted connection. Dropping it releases the slot.
+/// A permit that counts one connection toward the connection limits until it is dropped.
 #[derive(Debug)]
 pub(crate) struct ConnectionPermit {
     quotas: Arc<ConnectionQuotas>,

@@ -28,28 +28,28 @@ pub type PrefetchFuture = Pin<Box<dyn Future<Output = ()>>>;
 /// A send that can be offloaded to another thread. See [`Service::offload_send`].
 pub type OffloadedSend = Box<dyn FnOnce() -> usize + Send>;
 
-/// Handles request frames. One instance serves all connections of one loop.
+/// Handles request frames. One instance serves all connections of an event loop.
 pub trait Service: 'static {
     /// State that the service keeps for each connection.
     type Session: 'static;
 
     /// Creates the session state for a newly accepted connection.
-    fn create_session(&self, peer: &Peer) -> Self::Session;
+    fn create_session(&self, peer: &ConnectionInfo) -> Self::Session;
 
     /// Handles one frame, without its size prefix. Called in frame order, one at a time per connection, and possibly
     /// before earlier replies are ready. Anything that must happen in request order must happen here, not in a
     /// [`Reply::Deferred`].
-    fn call(&self, cx: &mut ConnContext<Self::Session>, frame: &[u8]) -> Reply;
+    fn call(&self, cx: &mut ConnectionContext<Self::Session>, frame: &[u8]) -> Reply;
 
-    /// Returns the largest request that this connection may send now, if that is below the listener's limit. An
-    /// unauthenticated client needs only small requests (S01).
+    /// Returns the maximum request size currently allowed on this connection, if it is lower than the listener's limit.
+    /// An unauthenticated client needs only small requests (S01 in docs/internals/attacks.md).
     fn request_bytes_max(&self, session: &Self::Session) -> Option<usize> {
         let _ = session;
         None
     }
 
-    /// Called before `len` bytes of a file at `position` are sent. When they may not be in memory, the returned future
-    /// is awaited first, so that a cold read never blocks the loop (KAFKA-7504).
+    /// Called before sending `len` bytes of a file at `position`. If the bytes may not be in memory, returns a future
+    /// that the connection awaits first, so that a disk read never blocks the event loop (KAFKA-7504).
     fn prefetch(&self, file: &Arc<dyn SendFile>, position: u64, len: usize) -> Option<PrefetchFuture> {
         let _ = (file, position, len);
         None
@@ -66,7 +66,7 @@ pub trait Service: 'static {
 
 /// The endpoints and identity of a connection.
 #[derive(Clone, Debug)]
-pub struct Peer {
+pub struct ConnectionInfo {
     /// The connection ID, unique within this process.
     pub id: u64,
     /// The remote address.
@@ -106,7 +106,7 @@ impl ConnectionThrottle {
         self.0.take()
     }
 
-    /// Returns whether a throttle has been set and not yet taken.
+    /// Returns whether a throttle has been set since the last call to `take_deadline`.
     pub(crate) fn is_set(&self) -> bool {
         self.0.get().is_some()
     }
@@ -114,17 +114,17 @@ impl ConnectionThrottle {
 
 /// One connection as the service sees it.
 #[derive(Debug)]
-pub struct ConnContext<S> {
+pub struct ConnectionContext<S> {
     /// The connection's endpoints.
-    pub peer: Peer,
+    pub peer: ConnectionInfo,
     /// The client software, set by the service when the client reports it.
     pub client: ClientSoftware,
     /// The service's state for this connection.
     pub session: S,
     /// The quota throttle.
     pub throttle: ConnectionThrottle,
-    /// Whether bytes of a later frame arrived with the current one. If so, the current frame's [`Reply::Deferred`] is
-    /// polled a second time without a wakeup.
+    /// Whether part of a later frame was already received along with the current frame. If so, a [`Reply::Deferred`]
+    /// for the current frame is polled again even if it has not woken the task.
     pub has_next_frame: bool,
 }
 
@@ -136,8 +136,8 @@ pub enum Reply {
     /// responses have been sent. Nothing outside this connection may therefore depend on its progress. The future is
     /// dropped when the connection closes.
     Deferred(DeferredResponse),
-    /// The reply is not known yet, and the connection's later frames depend on it: none is handled until it resolves.
-    /// It must resolve quickly.
+    /// The reply is not known yet, and later frames on the connection depend on it. No further frames are handled until
+    /// the future resolves, so it must resolve quickly.
     Blocking(BlockingReply),
     /// The request has no reply (Produce with acks=0).
     NoResponse,
@@ -252,7 +252,7 @@ pub trait SendFile: fmt::Debug + Send + Sync {
         let _ = (position, len);
     }
 
-    /// Hints that a range loaded into memory is no longer needed there.
+    /// Hints that a previously loaded range no longer needs to be cached in memory.
     fn evict_from_cache(&self, position: u64, len: usize) {
         let _ = (position, len);
     }
@@ -265,9 +265,9 @@ pub trait SendFile: fmt::Debug + Send + Sync {
     fn read_at(&self, position: u64, buf: &mut [u8]) -> io::Result<usize>;
 }
 
-/// Receives connection events for metrics. It is called on the connection's loop and must not block.
+/// Receives connection events for metrics. The methods are called on the connection's event loop and must not block.
 pub trait ConnectionObserver: Send + Sync {
-    /// Called when a connection has been accepted and assigned to a loop.
+    /// Called when a connection has been accepted and assigned to an event loop.
     fn connection_opened(&self, listener: &str) {
         let _ = listener;
     }

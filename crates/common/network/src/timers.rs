@@ -11,11 +11,11 @@ use std::pin::{Pin, pin};
 use std::task::{Context, Poll};
 use tokio::time::{Duration, Instant, Sleep};
 
-/// The maximum number of unused timers kept running for reuse. More timers are needed at once only when waits are long,
-/// and reuse matters little for long waits.
+/// The maximum number of unused timers kept running for reuse. More timers than this are in use at once only when
+/// requests wait a long time, in which case reuse saves little.
 const MAX_IDLE_TIMERS: usize = 64;
 
-/// The timers of one loop. All waits must be polled on the same runtime.
+/// The reusable timers of one event loop. All futures that use them must be polled on the same runtime.
 #[derive(Debug, Default)]
 pub struct TimerPool {
     idle: RefCell<Vec<Pin<Box<Sleep>>>>,
@@ -44,7 +44,7 @@ impl TimerPool {
     }
 }
 
-/// A timer borrowed by a wait.
+/// A timer borrowed from the pool for the duration of one `timeout` call.
 struct TimerGuard<'t> {
     timers: &'t TimerPool,
     /// The timer. It is `None` only after being returned to the pool.

@@ -22,7 +22,7 @@ pub(crate) enum Transport {
     /// TLS in user space. Boxed so that it does not enlarge every plaintext connection.
     Tls(Box<TlsStream<ReadAheadSocket>>),
     /// Kernel TLS: this process reads and writes plaintext, and the kernel encrypts it.
-    Kernel(Box<KernelTls>),
+    KernelTls(Box<KernelTls>),
 }
 
 impl Transport {
@@ -31,7 +31,7 @@ impl Transport {
         match self {
             Transport::Plain(stream) => stream,
             Transport::Tls(stream) => stream.get_ref().0.socket(),
-            Transport::Kernel(tls) => &tls.socket,
+            Transport::KernelTls(tls) => &tls.socket,
         }
     }
 
@@ -40,14 +40,14 @@ impl Transport {
         match self {
             Transport::Plain(_) => None,
             Transport::Tls(stream) => peer_certificate(stream.get_ref().1),
-            Transport::Kernel(tls) => tls.peer_certificate.clone(),
+            Transport::KernelTls(tls) => tls.peer_certificate.clone(),
         }
     }
 
     /// Returns whether TLS records are buffered that the socket has not accepted yet.
     pub(crate) fn has_buffered_output(&self) -> bool {
         match self {
-            Transport::Plain(_) | Transport::Kernel(_) => false,
+            Transport::Plain(_) | Transport::KernelTls(_) => false,
             Transport::Tls(stream) => stream.get_ref().1.wants_write(),
         }
     }
@@ -58,14 +58,14 @@ impl Transport {
             Transport::Plain(_) => {}
             // Ignore failures: a peer that does not receive close_notify still sees the socket close.
             Transport::Tls(stream) => drop(Pin::new(&mut **stream).poll_shutdown(cx)),
-            Transport::Kernel(tls) => tls.send_close_notify(),
+            Transport::KernelTls(tls) => tls.send_close_notify(),
         }
     }
 
     /// Flushes the buffered TLS records.
     pub(crate) fn poll_flush(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         match self {
-            Transport::Plain(_) | Transport::Kernel(_) => Poll::Ready(Ok(())),
+            Transport::Plain(_) | Transport::KernelTls(_) => Poll::Ready(Ok(())),
             Transport::Tls(stream) => Pin::new(&mut **stream).poll_flush(cx),
         }
     }

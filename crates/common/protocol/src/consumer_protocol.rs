@@ -30,8 +30,8 @@ pub fn subscription(metadata: &[u8]) -> Result<ConsumerProtocolSubscription<'_>,
     decode_version_prefixed(metadata)
 }
 
-/// Decodes an assignment, including the user data that only client-side assignors understand. A member without an
-/// assignment yet has empty bytes, which are not a valid assignment.
+/// Decodes an assignment, including the user data that only client-side assignors understand. Empty bytes, which
+/// indicate that a member has no assignment yet, are rejected as invalid.
 ///
 /// # Errors
 ///

@@ -26,7 +26,8 @@ pub enum HeaderError {
         /// The requested API key.
         key: i16,
     },
-    /// The API version is not supported. ApiVersions responds to this with version 0 (KIP-511).
+    /// The API version is not supported. For an ApiVersions request, the broker reports this error in a version 0
+    /// response (KIP-511).
     UnsupportedVersion {
         /// The requested API key.
         key: i16,
@@ -123,7 +124,8 @@ fn write_request_header<S: Sink>(
     Ok(())
 }
 
-/// Appends a complete response frame to `writer`, including the size prefix. The size includes spliced bytes.
+/// Appends a complete response frame to `writer`, including the size prefix. The size also counts record bytes that
+/// will be sent directly from a file.
 ///
 /// # Errors
 ///

@@ -6,7 +6,7 @@
 
 mod api_key;
 pub mod consumer_protocol;
-pub mod extension;
+pub mod custom_tagged_fields;
 pub mod frame;
 pub mod messages;
 pub mod metadata_record;

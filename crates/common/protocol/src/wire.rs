@@ -60,7 +60,7 @@ pub trait Encode {
     }
 }
 
-/// The constants of a message.
+/// The name and version range of a message type.
 pub trait Message {
     /// Kafka's name of the message.
     const NAME: &'static str;
@@ -95,7 +95,7 @@ pub trait FromApiError {
 
 /// A response message.
 pub trait Response: Encode {
-    /// Returns whether the predicate `is` returns `true` for the top-level error code or for any nested error code.
+    /// Returns whether the top-level error code or any nested error code matches the given predicate.
     fn has_error_matching(&self, is: impl Fn(i16) -> bool + Copy) -> bool;
 
     /// Returns whether the response has a top-level or nested error.

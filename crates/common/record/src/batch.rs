@@ -3,7 +3,7 @@
 pub(crate) mod records;
 
 use crate::batch::records::{RecordIter, RecordView};
-use crate::compress::{Codec, CompressError, Scratch, decompress};
+use crate::compress::{Codec, CompressError, CompressionScratch, decompress};
 use crate::crc::crc32c;
 use crate::header::{BATCH_OVERHEAD, BatchError, BatchHeader, CRC_COVERAGE_START};
 use std::ops::ControlFlow;
@@ -55,7 +55,7 @@ impl<'a> BatchView<'a> {
     }
 
     /// Returns an iterator over the records. Compressed records are first decompressed into `scratch` and borrow from
-    /// it. To read many batches, keep a [`Scratch`] and use [`BatchView::records_with_scratch`]. To avoid holding a whole batch
+    /// it. To read many batches, keep a [`CompressionScratch`] and use [`BatchView::records_with_scratch`]. To avoid holding a whole batch
     /// in memory, use [`BatchView::for_each_record`].
     ///
     /// # Errors
@@ -85,7 +85,7 @@ impl<'a> BatchView<'a> {
     /// See [`BatchView::records`].
     pub fn records_with_scratch<'s>(
         &self,
-        scratch: &'s mut Scratch,
+        scratch: &'s mut CompressionScratch,
         bytes_max: usize,
     ) -> Result<RecordIter<'s>, BatchError>
     where
@@ -113,7 +113,7 @@ impl<'a> BatchView<'a> {
     /// then.
     pub fn for_each_record(
         &self,
-        scratch: &mut Scratch,
+        scratch: &mut CompressionScratch,
         record_bytes_max: usize,
         visit: impl FnMut(&RecordView<'_>) -> ControlFlow<()>,
     ) -> Result<(), BatchError> {
@@ -130,10 +130,10 @@ impl<'a> BatchView<'a> {
     ///
     /// # Errors
     ///
-    /// See [`BatchView::for_each_record`], except that keys, values and headers are skipped.
+    /// Fails like [`BatchView::for_each_record`], except that keys, values and headers are not checked.
     pub fn for_each_timestamp(
         &self,
-        scratch: &mut Scratch,
+        scratch: &mut CompressionScratch,
         record_bytes_max: usize,
         visit: impl FnMut(Timestamp, Offset) -> ControlFlow<()>,
     ) -> Result<(), BatchError> {
@@ -158,7 +158,7 @@ impl<'a> BatchView<'a> {
     /// See [`BatchView::for_each_record`].
     pub fn offset_of_max_timestamp(
         &self,
-        scratch: &mut Scratch,
+        scratch: &mut CompressionScratch,
         record_bytes_max: usize,
     ) -> Result<Option<Offset>, BatchError> {
         let mut found = None;

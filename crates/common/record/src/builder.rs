@@ -1,8 +1,8 @@
 //! Builds record batches for producers, the metadata log and control records.
 
-use crate::compress::{Codec, Compression, Scratch};
+use crate::compress::{Codec, Compression, CompressionScratch};
 use crate::crc::crc32c;
-use crate::header::{BATCH_OVERHEAD, BatchHeader, CRC_COVERAGE_START, TimestampType, attribute};
+use crate::header::{BATCH_OVERHEAD, BatchHeader, CRC_COVERAGE_START, TimestampType, attribute_bits};
 use crate::varint::{len_i64, put_i32, put_i64};
 use types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Timestamp};
 
@@ -28,12 +28,12 @@ pub struct NewRecord<'a> {
     pub headers: &'a [Header<'a>],
 }
 
-/// The fixed fields of a batch to be built.
+/// The header fields and compression settings of a batch to be built.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BatchOptions {
-    /// Offset of the first record; a producer's batch has 0.
+    /// The offset of the first record, or 0 for a batch built by a producer.
     pub base_offset: Offset,
-    /// Epoch of the leader that appends it; -1 in a producer's batch.
+    /// The epoch of the leader that appends the batch, or -1 for a batch built by a producer.
     pub leader_epoch: LeaderEpoch,
     /// How the records are compressed.
     pub compression: Compression,
@@ -123,7 +123,7 @@ impl BatchBuilder {
     ///
     /// See [`BatchBuilder::append`].
     pub fn try_append(&mut self, record: &NewRecord<'_>, bytes_max: usize) -> Option<i32> {
-        (self.is_empty() || self.size_with(record) <= bytes_max).then(|| self.append(record))
+        (self.is_empty() || self.size_after_append(record) <= bytes_max).then(|| self.append(record))
     }
 
     /// Clears the builder for the next batch, keeping its allocation.
@@ -146,7 +146,7 @@ impl BatchBuilder {
 
     /// Returns the uncompressed size in bytes that the batch would have after adding `record`.
     #[must_use]
-    pub fn size_with(&self, record: &NewRecord<'_>) -> usize {
+    pub fn size_after_append(&self, record: &NewRecord<'_>) -> usize {
         let delta =
             record.timestamp.0.wrapping_sub(if self.count == 0 { record.timestamp.0 } else { self.base_timestamp.0 });
         let body = body_len(record, delta, self.count);
@@ -165,14 +165,14 @@ impl BatchBuilder {
         self.count == 0
     }
 
-    /// Encodes the batch. To build many, keep a [`Scratch`] and use [`BatchBuilder::build_with_scratch`].
+    /// Encodes the batch. To build many, keep a [`CompressionScratch`] and use [`BatchBuilder::build_with_scratch`].
     ///
     /// # Panics
     ///
     /// Panics if there are no records, since an empty batch cannot be appended.
     #[must_use]
     pub fn build(&self) -> Vec<u8> {
-        self.build_with_scratch(&mut Scratch::default())
+        self.build_with_scratch(&mut CompressionScratch::default())
     }
 
     /// Encodes the batch, reusing compression contexts across batches.
@@ -181,7 +181,7 @@ impl BatchBuilder {
     ///
     /// See [`BatchBuilder::build`].
     #[must_use]
-    pub fn build_with_scratch(&self, scratch: &mut Scratch) -> Vec<u8> {
+    pub fn build_with_scratch(&self, scratch: &mut CompressionScratch) -> Vec<u8> {
         assert!(self.count > 0, "a batch must contain at least one record");
         let options = &self.options;
         let capacity =
@@ -190,8 +190,8 @@ impl BatchBuilder {
         bytes.resize(BATCH_OVERHEAD, 0);
         scratch.compress(options.compression, &self.records, &mut bytes);
         let mut attributes = options.compression.codec as i16;
-        attributes |= if options.transactional { attribute::TRANSACTIONAL_FLAG } else { 0 };
-        attributes |= if options.control { attribute::CONTROL_FLAG } else { 0 };
+        attributes |= if options.transactional { attribute_bits::TRANSACTIONAL_FLAG } else { 0 };
+        attributes |= if options.control { attribute_bits::CONTROL_FLAG } else { 0 };
         let mut header = BatchHeader {
             base_offset: options.base_offset,
             size: bytes.len(),

@@ -10,8 +10,8 @@ mod stream;
 mod xerial;
 mod zstandard;
 
+pub use stream::CompressionScratch;
 pub(crate) use stream::Reader;
-pub use stream::Scratch;
 
 use std::ops::RangeInclusive;
 
@@ -75,7 +75,7 @@ impl Codec {
     /// Returns the valid range of `compression.<codec>.level` (KIP-780), or `None` if the codec has no levels. For
     /// gzip, the range does not include the special value -1, which selects the default level.
     #[must_use]
-    pub const fn levels(self) -> Option<RangeInclusive<i32>> {
+    pub const fn level_range(self) -> Option<RangeInclusive<i32>> {
         match self {
             Codec::None | Codec::Snappy => None,
             Codec::Gzip => Some(1..=9),
@@ -90,7 +90,7 @@ impl Codec {
 pub struct Compression {
     /// The codec.
     pub codec: Codec,
-    /// Compression level; see [`Codec::levels`]. `None` (or -1 for gzip) selects the codec's default. Out-of-range
+    /// Compression level; see [`Codec::level_range`]. `None` (or -1 for gzip) selects the codec's default. Out-of-range
     /// levels are clamped. As in Kafka, LZ4's default of 9 selects the fast compressor and any other level selects the
     /// high-compression one.
     pub level: Option<i32>,
@@ -108,7 +108,7 @@ impl Compression {
 
     /// Returns the level clamped to the codec's range, or `default` if it is unset (or -1 for gzip).
     fn level_or(self, default: i32) -> i32 {
-        match (self.level, self.codec.levels()) {
+        match (self.level, self.codec.level_range()) {
             (Some(-1), _) if self.codec == Codec::Gzip => default,
             (Some(level), Some(range)) => level.clamp(*range.start(), *range.end()),
             _ => default,
@@ -131,20 +131,20 @@ pub enum CompressError {
     TooLarge(usize),
 }
 
-/// Compresses `input` and appends the result to `out`. For repeated calls, keep a [`Scratch`] and use
-/// [`Scratch::compress`].
+/// Compresses `input` and appends the result to `out`. For repeated calls, keep a [`CompressionScratch`] and use
+/// [`CompressionScratch::compress`].
 pub fn compress(compression: Compression, input: &[u8], out: &mut Vec<u8>) {
-    Scratch::default().compress(compression, input, out);
+    CompressionScratch::default().compress(compression, input, out);
 }
 
-/// Decompresses `input` and appends at most `bytes_max` bytes to `out`. For repeated calls, keep a [`Scratch`] and use
-/// [`Scratch::decompress`].
+/// Decompresses `input` and appends at most `bytes_max` bytes to `out`. For repeated calls, keep a [`CompressionScratch`] and use
+/// [`CompressionScratch::decompress`].
 ///
 /// # Errors
 ///
 /// Fails if the input is corrupt or decompresses to more than `bytes_max` bytes.
 pub fn decompress(codec: Codec, input: &[u8], bytes_max: usize, out: &mut Vec<u8>) -> Result<(), CompressError> {
-    Scratch::default().decompress(codec, input, bytes_max, out)
+    CompressionScratch::default().decompress(codec, input, bytes_max, out)
 }
 
 #[cfg(test)]

@@ -16,7 +16,7 @@ pub const LOG_OVERHEAD: usize = 12;
 pub(crate) const CRC_COVERAGE_START: usize = 21;
 const MAGIC: u8 = 2;
 
-pub(crate) mod attribute {
+pub(crate) mod attribute_bits {
     pub(crate) const CODEC_MASK: i16 = 0x07;
     pub(crate) const LOG_APPEND_TIME: i16 = 0x08;
     pub(crate) const TRANSACTIONAL_FLAG: i16 = 0x10;
@@ -30,7 +30,7 @@ pub enum BatchError {
     /// The input is shorter than the batch or its header.
     #[error("truncated batch: need {needed_bytes} bytes, but only {available_bytes} are available")]
     Truncated {
-        /// Bytes required, as far as known.
+        /// The number of bytes required. This is only a lower bound if the header itself is incomplete.
         needed_bytes: usize,
         /// Bytes available.
         available_bytes: usize,
@@ -178,13 +178,13 @@ impl BatchHeader {
     /// Returns the compression codec, or `None` if it is unknown.
     #[must_use]
     pub fn codec(&self) -> Option<Codec> {
-        Codec::from_id(self.attributes & attribute::CODEC_MASK)
+        Codec::from_id(self.attributes & attribute_bits::CODEC_MASK)
     }
 
     /// Returns the timestamp type.
     #[must_use]
     pub fn timestamp_type(&self) -> TimestampType {
-        if self.attributes & attribute::LOG_APPEND_TIME != 0 {
+        if self.attributes & attribute_bits::LOG_APPEND_TIME != 0 {
             TimestampType::LogAppendTime
         } else {
             TimestampType::CreateTime
@@ -194,19 +194,19 @@ impl BatchHeader {
     /// Returns whether the batch is part of a transaction.
     #[must_use]
     pub fn is_transactional(&self) -> bool {
-        self.attributes & attribute::TRANSACTIONAL_FLAG != 0
+        self.attributes & attribute_bits::TRANSACTIONAL_FLAG != 0
     }
 
     /// Returns whether this is a control batch.
     #[must_use]
     pub fn is_control(&self) -> bool {
-        self.attributes & attribute::CONTROL_FLAG != 0
+        self.attributes & attribute_bits::CONTROL_FLAG != 0
     }
 
     /// Returns whether the base timestamp holds the time after which compaction may remove tombstones (KIP-534).
     #[must_use]
     pub fn has_delete_horizon(&self) -> bool {
-        self.attributes & attribute::DELETE_HORIZON_FLAG != 0
+        self.attributes & attribute_bits::DELETE_HORIZON_FLAG != 0
     }
 
     /// Returns whether the batch was written by an idempotent producer.

@@ -17,10 +17,12 @@ mod varint;
 pub use batch::records::{DeleteHorizon, FilterResult, HeaderIter, RecordFilter, RecordIter, RecordView};
 pub use batch::{BatchView, Batches};
 pub use builder::{BatchBuilder, BatchOptions, Header, NewRecord};
-pub use compress::{Codec, CompressError, Compression, MAX_DECOMPRESSED_BATCH_BYTES, Scratch, compress, decompress};
+pub use compress::{
+    Codec, CompressError, Compression, CompressionScratch, MAX_DECOMPRESSED_BATCH_BYTES, compress, decompress,
+};
 pub use crc::crc32c;
 pub use header::{BATCH_OVERHEAD, BatchError, BatchHeader, LOG_OVERHEAD, TimestampType};
-pub use validate::{BatchRejection, ProducePolicy, StampedHeader, ValidBatch, validate};
+pub use validate::{BatchRejection, BatchValidationConfig, StampedHeader, ValidBatch, validate};
 
 #[cfg(test)]
 mod tests;

@@ -20,16 +20,16 @@
 mod scan;
 
 use crate::batch::BatchView;
-use crate::compress::{Codec, CompressError, Compression, MAX_DECOMPRESSED_BATCH_BYTES, Scratch};
+use crate::compress::{Codec, CompressError, Compression, CompressionScratch, MAX_DECOMPRESSED_BATCH_BYTES};
 use crate::crc::crc32c_concat;
-use crate::header::{BATCH_OVERHEAD, BatchError, BatchHeader, CRC_COVERAGE_START, TimestampType, attribute};
+use crate::header::{BATCH_OVERHEAD, BatchError, BatchHeader, CRC_COVERAGE_START, TimestampType, attribute_bits};
 use scan::{DecompressionLimits, RecordScanError, ScannedRecord};
 use std::borrow::Cow;
 use types::{ErrorCode, LeaderEpoch, Offset, Timestamp};
 
 /// The topic and broker settings that validation needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct ProducePolicy {
+pub struct BatchValidationConfig {
     /// `max.message.bytes`: maximum size of a batch as stored, in bytes.
     pub batch_bytes_max: usize,
     /// `max.decompressed.message.bytes`: maximum decompressed size of one record in a compressed batch.
@@ -45,7 +45,7 @@ pub struct ProducePolicy {
     /// `message.timestamp.after.max.ms`: how far in the future a create time may be.
     pub timestamp_after_max_ms: i64,
     /// `cleanup.policy` contains `compact`: every record needs a key.
-    pub compacted: bool,
+    pub is_compacted_topic: bool,
     /// `compression.type`. `None` stands for `producer`, which keeps the producer's codec.
     pub compression: Option<Compression>,
     /// Wall-clock time of the append.
@@ -68,7 +68,7 @@ impl BatchRejection {
         Self { code, message: message.into(), record_errors: Vec::new() }
     }
 
-    fn invalid(message: impl Into<String>) -> Self {
+    fn invalid_record(message: impl Into<String>) -> Self {
         Self::new(ErrorCode::InvalidRecord, message)
     }
 }
@@ -138,7 +138,7 @@ impl ValidBatch<'_> {
 
     /// Returns the header bytes with the base offset and leader epoch set. The checksum covers neither.
     #[must_use]
-    pub fn stamp(&self, base_offset: Offset, leader_epoch: LeaderEpoch) -> StampedHeader {
+    pub fn stamped_header(&self, base_offset: Offset, leader_epoch: LeaderEpoch) -> StampedHeader {
         BatchHeader { base_offset, leader_epoch, ..self.header }.to_bytes()
     }
 
@@ -185,19 +185,21 @@ impl ValidBatch<'_> {
 /// Returns a [`BatchRejection`] if the batch is invalid. No part of a rejected batch may be appended.
 pub fn validate<'a>(
     bytes: &'a [u8],
-    policy: &ProducePolicy,
-    scratch: &mut Scratch,
+    policy: &BatchValidationConfig,
+    scratch: &mut CompressionScratch,
 ) -> Result<ValidBatch<'a>, BatchRejection> {
     let (batch, rest) = BatchView::parse(bytes)?;
     if !rest.is_empty() {
-        return Err(BatchRejection::invalid("a Produce request must contain exactly one record batch per partition"));
+        return Err(BatchRejection::invalid_record(
+            "a Produce request must contain exactly one record batch per partition",
+        ));
     }
     if batch.header.base_offset != Offset::ZERO {
         let reason = format!("the base offset of a produced batch must be 0, not {}", batch.header.base_offset);
-        return Err(BatchRejection::invalid(reason));
+        return Err(BatchRejection::invalid_record(reason));
     }
     if batch.header.size > policy.batch_bytes_max {
-        return Err(too_large(batch.header.size, policy));
+        return Err(too_large_rejection(batch.header.size, policy));
     }
     batch.verify_crc()?;
     let codec = check_header(&batch.header)?;
@@ -207,14 +209,14 @@ pub fn validate<'a>(
     done
 }
 
-fn too_large(size: usize, policy: &ProducePolicy) -> BatchRejection {
+fn too_large_rejection(size: usize, policy: &BatchValidationConfig) -> BatchRejection {
     let reason = format!("the batch of {size} bytes exceeds max.message.bytes ({})", policy.batch_bytes_max);
     BatchRejection::new(ErrorCode::MessageTooLarge, reason)
 }
 
 fn check_header(header: &BatchHeader) -> Result<Codec, BatchRejection> {
     if header.is_control() {
-        return Err(BatchRejection::invalid("clients may not write control records"));
+        return Err(BatchRejection::invalid_record("clients may not write control records"));
     }
     if header.timestamp_type() == TimestampType::LogAppendTime {
         return Err(BatchRejection::new(
@@ -223,25 +225,25 @@ fn check_header(header: &BatchHeader) -> Result<Codec, BatchRejection> {
         ));
     }
     if header.has_delete_horizon() {
-        return Err(BatchRejection::invalid("a producer may not set a delete horizon"));
+        return Err(BatchRejection::invalid_record("a producer may not set a delete horizon"));
     }
     if header.record_count <= 0 || header.last_offset_delta != header.record_count - 1 {
         let reason = format!(
             "record count {} does not match last offset delta {}",
             header.record_count, header.last_offset_delta
         );
-        return Err(BatchRejection::invalid(reason));
+        return Err(BatchRejection::invalid_record(reason));
     }
     if header.has_producer_id() {
         if header.base_sequence < 0 || header.producer_epoch.0 < 0 {
             let reason = format!(
-                "sequence {} or epoch {} of producer {} is negative",
+                "the base sequence ({}) and epoch ({}) of producer {} must not be negative",
                 header.base_sequence, header.producer_epoch, header.producer_id
             );
-            return Err(BatchRejection::invalid(reason));
+            return Err(BatchRejection::invalid_record(reason));
         }
     } else if header.is_transactional() {
-        return Err(BatchRejection::invalid("a transactional batch requires a producer ID"));
+        return Err(BatchRejection::invalid_record("a transactional batch requires a producer ID"));
     }
     header.codec().ok_or_else(|| CompressError::UnknownCodec.into())
 }
@@ -256,15 +258,15 @@ struct RecordScanSummary {
 fn scan_records(
     batch: &BatchView<'_>,
     codec: Codec,
-    policy: &ProducePolicy,
-    scratch: &mut Scratch,
+    policy: &BatchValidationConfig,
+    scratch: &mut CompressionScratch,
 ) -> Result<RecordScanSummary, BatchRejection> {
     let mut checks = RecordValidator::new(policy);
     let base = batch.header.base_timestamp.0;
-    // Start the maximum at -1 (no timestamp), so that lower timestamps are ignored, as in Kafka. It is a local variable
-    // rather than a struct field so that it stays in a register.
+    // Start with a maximum timestamp of -1 (no timestamp), so that lower timestamps are ignored, as in Kafka. A local
+    // variable is used rather than a struct field so that the value stays in a register.
     let mut largest = Timestamp::NONE.0;
-    let (needs_key, timestamps) = (policy.compacted, checks.timestamp_min..=checks.timestamp_max);
+    let (needs_key, timestamps) = (policy.is_compacted_topic, checks.timestamp_min..=checks.timestamp_max);
     let mut check = |record: ScannedRecord| {
         let timestamp = base.wrapping_add(record.timestamp_delta);
         largest = largest.max(timestamp);
@@ -285,7 +287,7 @@ fn scan_records(
             };
             let source = scratch.contexts.reader(codec, payload, limits.total)?;
             let (decompressed, walked) = scan::scan_stream(source, limits, &mut scratch.window, count, &mut check);
-            scratch.decompressed_bytes = scratch.decompressed_bytes.saturating_add(decompressed);
+            scratch.decompressed_byte_count = scratch.decompressed_byte_count.saturating_add(decompressed);
             walked.map_err(scan_error_to_rejection)?;
             decompressed
         }
@@ -299,15 +301,15 @@ fn scan_error_to_rejection((index, scan_error): (i32, RecordScanError)) -> Batch
     match scan_error {
         RecordScanError::Malformed(reason) => BatchError::Record { index, reason }.into(),
         RecordScanError::Compression(error) => error.into(),
-        RecordScanError::RecordTooLarge(len) => {
-            BatchRejection::invalid(format!("record {index} of {len} bytes exceeds max.decompressed.message.bytes"))
-        }
+        RecordScanError::RecordTooLarge(len) => BatchRejection::invalid_record(format!(
+            "record {index} decompresses to {len} bytes, which exceeds max.decompressed.message.bytes"
+        )),
     }
 }
 
 /// Checks each record against the policy. The timestamp bounds are computed once.
 struct RecordValidator<'p> {
-    policy: &'p ProducePolicy,
+    config: &'p BatchValidationConfig,
     timestamp_min: i64,
     timestamp_max: i64,
     errors: Vec<(u32, String)>,
@@ -318,12 +320,12 @@ struct RecordValidator<'p> {
 const RECORD_ERRORS_MAX: usize = 1_000;
 
 impl<'p> RecordValidator<'p> {
-    fn new(policy: &'p ProducePolicy) -> Self {
-        let bounded = policy.timestamp_type == TimestampType::CreateTime;
+    fn new(config: &'p BatchValidationConfig) -> Self {
+        let bounded = config.timestamp_type == TimestampType::CreateTime;
         RecordValidator {
-            policy,
-            timestamp_min: if bounded { policy.now.0.saturating_sub(policy.timestamp_before_max_ms) } else { i64::MIN },
-            timestamp_max: if bounded { policy.now.0.saturating_add(policy.timestamp_after_max_ms) } else { i64::MAX },
+            config,
+            timestamp_min: if bounded { config.now.0.saturating_sub(config.timestamp_before_max_ms) } else { i64::MIN },
+            timestamp_max: if bounded { config.now.0.saturating_add(config.timestamp_after_max_ms) } else { i64::MAX },
             errors: Vec::new(),
             code: None,
         }
@@ -334,7 +336,7 @@ impl<'p> RecordValidator<'p> {
     /// text.
     #[cold]
     fn add_record_error(&mut self, index: i32, has_key: bool, timestamp: i64) {
-        let (code, reason) = if self.policy.compacted && !has_key {
+        let (code, reason) = if self.config.is_compacted_topic && !has_key {
             (ErrorCode::InvalidRecord, "Compacted topic cannot accept message without key".to_owned())
         } else {
             let (min, max) = (self.timestamp_min, self.timestamp_max);
@@ -368,13 +370,13 @@ fn build_valid_batch<'a>(
     batch: &BatchView<'a>,
     codec: Codec,
     walked: RecordScanSummary,
-    policy: &ProducePolicy,
-    scratch: &mut Scratch,
+    policy: &BatchValidationConfig,
+    scratch: &mut CompressionScratch,
 ) -> Result<ValidBatch<'a>, BatchRejection> {
     let mut header = batch.header;
     header.max_timestamp = walked.max_timestamp;
     if policy.timestamp_type == TimestampType::LogAppendTime {
-        header.attributes |= attribute::LOG_APPEND_TIME;
+        header.attributes |= attribute_bits::LOG_APPEND_TIME;
         header.max_timestamp = policy.now;
     }
     let mut payload = Cow::Borrowed(batch.payload());
@@ -382,7 +384,7 @@ fn build_valid_batch<'a>(
         && target.codec != codec
     {
         payload = Cow::Owned(recompress(batch.payload(), codec, walked.records_bytes, target, policy, scratch)?);
-        header.attributes = (header.attributes & !attribute::CODEC_MASK) | target.codec as i16;
+        header.attributes = (header.attributes & !attribute_bits::CODEC_MASK) | target.codec as i16;
         header.size = BATCH_OVERHEAD + payload.len();
     }
     if header != batch.header {
@@ -397,8 +399,8 @@ fn recompress(
     from: Codec,
     records_bytes: usize,
     to: Compression,
-    policy: &ProducePolicy,
-    scratch: &mut Scratch,
+    policy: &BatchValidationConfig,
+    scratch: &mut CompressionScratch,
 ) -> Result<Vec<u8>, BatchRejection> {
     let mut out = Vec::new();
     // Use separate contexts for compressing. Decompression and compression run at the same time here, and the
@@ -415,13 +417,13 @@ fn recompress(
         }
         writer.write(&window[..n], &mut out);
         if out.len() + BATCH_OVERHEAD > policy.batch_bytes_max {
-            return Err(too_large(out.len() + BATCH_OVERHEAD, policy));
+            return Err(too_large_rejection(out.len() + BATCH_OVERHEAD, policy));
         }
     }
     writer.finish(&mut out);
     scratch.target = target;
     if out.len() + BATCH_OVERHEAD > policy.batch_bytes_max {
-        return Err(too_large(out.len() + BATCH_OVERHEAD, policy));
+        return Err(too_large_rejection(out.len() + BATCH_OVERHEAD, policy));
     }
     Ok(out)
 }

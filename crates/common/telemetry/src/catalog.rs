@@ -49,7 +49,7 @@ catalog! {
     "thalweg_log_size_bytes" Gauge None, "Total size of all logs in bytes.";
     "thalweg_offline_log_dirs" Gauge None, "Log directories that are offline after a failure.";
     "thalweg_full_log_dirs" Gauge None, "Log directories that reject produce requests because their disk is nearly full.";
-    "thalweg_compactions_total" Counter None, "Logs that were compacted.";
+    "thalweg_compactions_total" Counter None, "Number of log compactions performed.";
     "thalweg_compaction_read_bytes_total" Counter None, "Bytes read by compaction.";
     "thalweg_compaction_written_bytes_total" Counter None, "Bytes written by compaction.";
     "thalweg_uncleanable_partitions" Gauge None, "Partitions that cannot be compacted because their log is corrupt.";
@@ -80,12 +80,12 @@ catalog! {
     "thalweg_streams_groups" Gauge Some("state"), "Groups using the streams protocol that this node coordinates, by state.";
     "thalweg_share_groups" Gauge Some("state"), "Groups using the share protocol that this node coordinates, by state.";
     "thalweg_group_offsets" Gauge None, "Committed offsets of the groups that this node coordinates.";
-    "thalweg_group_rebalances_total" Counter Some("type"), "Rebalances, by group type: generations assigned by a group leader, or new epochs.";
+    "thalweg_group_rebalances_total" Counter Some("type"), "Rebalances, by group type. Counts completed rebalances for classic groups, and group epoch increases for other types.";
     "thalweg_offset_commits_total" Counter None, "Offset commits by groups.";
     "thalweg_offset_expirations_total" Counter None, "Committed offsets removed because their retention period expired.";
-    "thalweg_offset_deletions_total" Counter None, "Committed offsets deleted by OffsetDelete, or with their group by DeleteGroups.";
+    "thalweg_offset_deletions_total" Counter None, "Committed offsets deleted by OffsetDelete or DeleteGroups requests.";
     "thalweg_group_coordinator_partitions" Gauge Some("state"), "Partitions of __consumer_offsets that this node coordinates, by state.";
-    "thalweg_group_coordinator_waiting_requests" Gauge None, "Requests waiting for other members or for a commit.";
+    "thalweg_group_coordinator_waiting_requests" Gauge None, "Group requests waiting for other group members or for the coordinator's writes to be committed.";
     "thalweg_group_coordinator_load_seconds" Histogram None, "Time to load a partition's groups.";
     "thalweg_group_coordinator_append_seconds" Histogram None, "Time to append a batch of group records.";
     "thalweg_group_coordinator_commit_seconds" Histogram None, "Time from appending a batch of group records until its responses can be sent.";
@@ -93,7 +93,7 @@ catalog! {
     "thalweg_transactions_total" Counter Some("outcome"), "Transactions that have ended, by outcome.";
     "thalweg_transaction_timeouts_total" Counter None, "Transactions aborted because they exceeded the producer's transaction timeout.";
     "thalweg_transaction_coordinator_partitions" Gauge Some("state"), "Partitions of __transaction_state that this node coordinates, by state.";
-    "thalweg_transaction_coordinator_waiting_requests" Gauge None, "Requests waiting for a commit, or for the end of a transaction.";
+    "thalweg_transaction_coordinator_waiting_requests" Gauge None, "Transaction requests waiting for the coordinator's writes to be committed or for a transaction to end.";
     "thalweg_transaction_coordinator_load_seconds" Histogram None, "Time to load a partition's transactional IDs.";
     "thalweg_transaction_coordinator_append_seconds" Histogram None, "Time to append a batch of transaction state records.";
     "thalweg_transaction_coordinator_commit_seconds" Histogram None, "Time from appending a batch of transaction state records until its responses can be sent.";
@@ -101,9 +101,9 @@ catalog! {
     "thalweg_share_deliveries_total" Counter None, "Records delivered to share group members, including redeliveries.";
     "thalweg_share_acknowledgements_total" Counter None, "Records acknowledged by share group members, with any acknowledge type.";
     "thalweg_share_expired_locks_total" Counter None, "Records whose lock expired while a share group member held them.";
-    "thalweg_share_dead_letters_total" Counter Some("outcome"), "Records that share groups dead-lettered, by whether the write to the dead-letter topic succeeded.";
+    "thalweg_share_dead_letters_total" Counter Some("outcome"), "Records that share groups tried to write to a dead-letter topic, by outcome.";
     "thalweg_share_coordinator_partitions" Gauge Some("state"), "Partitions of __share_group_state that this node coordinates, by state.";
-    "thalweg_share_coordinator_waiting_requests" Gauge None, "Share group state requests waiting for a commit.";
+    "thalweg_share_coordinator_waiting_requests" Gauge None, "Share group state requests waiting for the coordinator's writes to be committed.";
     "thalweg_share_coordinator_load_seconds" Histogram None, "Time to load a partition's share groups.";
     "thalweg_share_coordinator_append_seconds" Histogram None, "Time to append a batch of share group state records.";
     "thalweg_share_coordinator_commit_seconds" Histogram None, "Time from appending a batch of share group state records until its responses can be sent.";
@@ -112,7 +112,7 @@ catalog! {
 /// Renders two Markdown tables for the user guide: one of Thalweg's own metrics, and one of the metrics that reuse the
 /// names of other Kafka exporters.
 #[must_use]
-pub fn render_markdown() -> [String; 2] {
+pub fn render_markdown_tables() -> [String; 2] {
     let own_metrics =
         CATALOG.iter().map(|row| (row.name, row.kind, row.label.unwrap_or_default().to_owned(), row.help));
     let exported = EXPORTED.iter().map(|row| (row.name, row.kind, row.labels.join(", "), row.help));

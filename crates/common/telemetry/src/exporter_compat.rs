@@ -76,7 +76,7 @@ exported! {
     "thalweg_service_memory_bytes" Gauge &["service"], "Anonymous memory of a service process. The memory limit applies to this value.";
     "process_open_fds" Gauge &[], "Open file descriptors.";
     "kafka_brokers" Gauge &[], "Active brokers, reported by the active controller.";
-    "kafka_broker_info" Gauge &["address", "id"], "1 for this broker.";
+    "kafka_broker_info" Gauge &["address", "id"], "Always 1. The labels give this broker's address and ID.";
     "kafka_controller_kafkacontroller_activecontrollercount" Gauge &[], "1 if this node is the active controller.";
     "kafka_controller_kafkacontroller_offlinepartitionscount" Gauge &[], "Partitions without a leader, reported by the active controller.";
     "kafka_log_logmanager_offlinelogdirectorycount" Gauge &[], "Log directories that are offline after a failure.";
@@ -88,11 +88,11 @@ exported! {
     "kafka_server_brokertopicmetrics_bytesout_total" Counter &["topic"], "Bytes of record batches sent to consumers, by topic. The unlabeled series is the total for all topics.";
     "kafka_server_brokertopicmetrics_messagesin_total" Counter &["topic"], "Records appended for producers, by topic. The unlabeled series is the total for all topics.";
     "kafka_server_brokertopicmetrics_totalproducerequests_total" Counter &["topic"], "Batches that producers sent, by topic. The unlabeled series is the total for all topics.";
-    "kafka_server_brokertopicmetrics_totalfetchrequests_total" Counter &["topic"], "Partition reads by consumers, by topic. The unlabeled series is the total for all topics.";
+    "kafka_server_brokertopicmetrics_totalfetchrequests_total" Counter &["topic"], "Consumer fetches, counted once per partition, by topic. The unlabeled series is the total for all topics.";
     "kafka_consumergroup_members" Gauge &["consumergroup"], "Members of a group, reported by its coordinator.";
     "kafka_consumergroup_lag_sum" Untyped GROUP_TOPIC, "Consumer group lag in records, by topic.";
     "kafka_consumergroup_current_offset_sum" Untyped GROUP_TOPIC, "Sum of a group's committed offsets, by topic.";
-    "kafka_consumergroup_lag" Gauge GROUP_PARTITION, "Consumer group lag: committed records not yet read, counted from the group's offset or the log start offset.";
+    "kafka_consumergroup_lag" Gauge GROUP_PARTITION, "Consumer group lag: the number of committed records that the group has not read yet. Counted from the group's offset, or from the log start offset if that is higher.";
     "kafka_consumergroup_current_offset" Gauge GROUP_PARTITION, "The group's committed offset, or -1 if there is none.";
     "kminion_kafka_consumer_group_members" Gauge &["group_id"], "Members of a group, under kminion's metric name.";
     "kminion_kafka_consumer_group_info" Gauge &["coordinator_id", "group_id", "protocol", "protocol_type", "state"], "1 for each group, reported by its coordinator.";
@@ -133,8 +133,8 @@ impl PrometheusWriter {
         Self { text: String::new(), last_metric: "", remaining_series: series_max, omitted_series: 0 }
     }
 
-    /// Writes one series of the metric `name` for each item in `series`. An item consists of label values and a sample
-    /// value, and must supply either a value for every label of the metric or no label values. All series of a metric
+    /// Writes one series of the metric `name` for each item in `series`. Each item consists of label values and a
+    /// sample value. The label values must either cover all of the metric's labels or be empty. All series of a metric
     /// must be written consecutively.
     ///
     /// # Panics
@@ -162,7 +162,12 @@ impl PrometheusWriter {
     /// Writes a metric pushed by clients (KIP-714). These metrics have their own name prefix.
     pub fn write_client_metric(&mut self, metric: &ClientMetricName, series: &BTreeMap<ClientMetricLabels, f64>) {
         if self.remaining_series > 0 {
-            write_metric_header(&mut self.text, &metric.0, MetricKind::Gauge, "Pushed by clients.");
+            write_metric_header(
+                &mut self.text,
+                &metric.0,
+                MetricKind::Gauge,
+                "A client metric pushed to the broker (KIP-714).",
+            );
         }
         for (labels, value) in series {
             self.write_series(

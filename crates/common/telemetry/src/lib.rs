@@ -12,12 +12,14 @@ mod metrics;
 mod otlp;
 mod stderr;
 
-pub use catalog::{CATALOG, MetricDefinition, render_markdown};
+pub use catalog::{CATALOG, MetricDefinition, render_markdown_tables};
 pub use exporter_compat::{
     ClientMetricLabels, ClientMetricName, EXPORTED, ExportedMetric, PrometheusWriter, ServiceStatus,
 };
 pub use format::MetricKind;
-pub use logs::{LogFormat, LogLevels, ROOT_LOGGER, STATE_DUMP_TARGET, change_log_levels, init_logs, sanitize};
+pub use logs::{
+    LogFormat, LogLevels, ROOT_LOGGER, STATE_DUMP_LOG_TARGET, change_log_levels, init_logs, truncate_and_escape,
+};
 pub use metrics::{
     CleanerMetrics, CoordinatorMetrics, Counter, Gauge, GroupMetrics, Histogram, LabeledGauge, Metrics, ReplicaMetrics,
     ShareMetrics, TieredStorageMetrics, TopicTraffic, TransactionMetrics,

@@ -42,7 +42,7 @@ const LOGGERS: &[&str] = &[
 pub const ROOT_LOGGER: &str = "root";
 /// Log target for explicitly requested output, such as the state dump after SIGQUIT. It is written regardless of the
 /// log levels.
-pub const STATE_DUMP_TARGET: &str = "state";
+pub const STATE_DUMP_LOG_TARGET: &str = "state";
 /// Maximum number of loggers that can have their own level.
 const MAX_LEVEL_OVERRIDES: usize = 1000;
 
@@ -100,7 +100,7 @@ impl LogLevels {
             _ => {
                 return Err(format!(
                     "`{}` is not a valid log level: use off, error, warn, info, debug or trace",
-                    sanitize(level)
+                    truncate_and_escape(level)
                 )
                 .into());
             }
@@ -151,7 +151,7 @@ impl LogLevels {
     }
 
     fn to_target_filter(&self) -> Targets {
-        let always = (STATE_DUMP_TARGET.to_owned(), LevelFilter::INFO);
+        let always = (STATE_DUMP_LOG_TARGET.to_owned(), LevelFilter::INFO);
         // Give every known logger an explicit level. `tracing` matches targets by string prefix, so a level set for
         // `thalweg` would otherwise apply to `thalweg_client` too.
         let known = LOGGERS.iter().map(|logger| (*logger).to_owned()).chain(self.overrides.keys().cloned());
@@ -173,8 +173,12 @@ fn check_logger(logger: &str) -> Result<(), ConfigError> {
     if logger == ROOT_LOGGER || LOGGERS.contains(&first) {
         return Ok(());
     }
-    Err(format!("unknown logger `{}`: use root, {}, or a module in one of them", sanitize(logger), LOGGERS.join(", "))
-        .into())
+    Err(format!(
+        "unknown logger `{}`: use root, {}, or a module in one of them",
+        truncate_and_escape(logger),
+        LOGGERS.join(", ")
+    )
+    .into())
 }
 
 /// Returns Kafka's name for `level`.
@@ -203,13 +207,13 @@ pub fn init_logs(format: LogFormat, levels: &LogLevels) {
         LogFormat::Json => lines.json().boxed(),
     };
     if tracing_subscriber::registry().with(filter).with(lines).try_init().is_ok() {
-        // Setting `LOG` cannot fail, because only the one call that installed the subscriber reaches this line.
+        // Setting the handle cannot fail, because only the call that installed the subscriber reaches this line.
         drop(FILTER_RELOAD_HANDLE.set(handle));
     }
     change_log_levels(|in_force| in_force.clone_from(levels));
 }
 
-/// Changes this process's log levels at runtime and returns the result of `change`.
+/// Applies the `change` closure to this process's log levels at runtime, and returns the closure's result.
 pub fn change_log_levels<T>(change: impl FnOnce(&mut LogLevels) -> T) -> T {
     let mut levels = CURRENT_LOG_LEVELS.lock().unwrap_or_else(PoisonError::into_inner);
     let levels = levels.get_or_insert_default();
@@ -227,20 +231,20 @@ pub fn change_log_levels<T>(change: impl FnOnce(&mut LogLevels) -> T) -> T {
 /// Sanitizes untrusted text for display: truncates it to 64 characters and escapes it (S15 in
 /// `docs/internals/attacks.md`).
 #[must_use]
-pub fn sanitize(text: &str) -> String {
+pub fn truncate_and_escape(text: &str) -> String {
     text.chars().take(64).flat_map(char::escape_debug).collect()
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{LOGGERS, LogLevels, sanitize};
+    use super::{LOGGERS, LogLevels, truncate_and_escape};
     use std::path::{Path, PathBuf};
 
     /// Covers attack S15 of `docs/internals/attacks.md`.
     #[test]
     fn untrusted_text_is_escaped_and_truncated() {
-        assert_eq!(sanitize("a\nb\u{1b}[31m\u{202e}"), "a\\nb\\u{1b}[31m\\u{202e}");
-        assert_eq!(sanitize(&"x".repeat(40_000)).len(), 64);
+        assert_eq!(truncate_and_escape("a\nb\u{1b}[31m\u{202e}"), "a\\nb\\u{1b}[31m\\u{202e}");
+        assert_eq!(truncate_and_escape(&"x".repeat(40_000)).len(), 64);
     }
 
     #[test]

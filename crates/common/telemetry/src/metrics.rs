@@ -190,12 +190,12 @@ pub struct Metrics {
     /// Bytes of memory held by requests that are still being received.
     pub request_memory: Gauge,
     /// Connections waiting for request memory.
-    pub memory_waiters: Gauge,
+    pub connections_awaiting_memory: Gauge,
     /// Number of times a connection had to wait for request memory.
     pub request_memory_waits: Counter,
     /// Number of connections closed for sending a request too slowly while other connections were waiting for request
     /// memory.
-    pub slow_requests_closed: Counter,
+    pub slow_connections_closed: Counter,
     /// Bytes of batches appended for producers.
     pub produced_bytes: Counter,
     /// Records appended for producers.
@@ -204,7 +204,7 @@ pub struct Metrics {
     pub fetched_bytes: Counter,
     /// Group commits (batched disk syncs) performed.
     pub disk_sync_batches: Counter,
-    /// Duration of a group commit.
+    /// Duration of a group commit (a batched disk sync).
     pub commit_seconds: Histogram,
     /// Partitions on this node.
     pub partitions: Gauge,
@@ -250,9 +250,9 @@ impl Default for Metrics {
             rejected_connections: Counter::default(),
             throttled_requests: Counter::default(),
             request_memory: Gauge::default(),
-            memory_waiters: Gauge::default(),
+            connections_awaiting_memory: Gauge::default(),
             request_memory_waits: Counter::default(),
-            slow_requests_closed: Counter::default(),
+            slow_connections_closed: Counter::default(),
             produced_bytes: Counter::default(),
             produced_records: Counter::default(),
             fetched_bytes: Counter::default(),
@@ -349,9 +349,9 @@ impl Metrics {
             "thalweg_rejected_connections_total" => counter(&self.rejected_connections),
             "thalweg_throttled_requests_total" => counter(&self.throttled_requests),
             "thalweg_request_memory_bytes" => self.request_memory.get(),
-            "thalweg_waiting_requests" => self.memory_waiters.get(),
+            "thalweg_waiting_requests" => self.connections_awaiting_memory.get(),
             "thalweg_request_waits_total" => counter(&self.request_memory_waits),
-            "thalweg_slow_requests_closed_total" => counter(&self.slow_requests_closed),
+            "thalweg_slow_requests_closed_total" => counter(&self.slow_connections_closed),
             "thalweg_produced_bytes_total" => counter(&self.produced_bytes),
             "thalweg_produced_records_total" => counter(&self.produced_records),
             "thalweg_fetched_bytes_total" => counter(&self.fetched_bytes),
@@ -406,7 +406,7 @@ mod tests {
             &metrics.rejected_connections,
             &metrics.throttled_requests,
             &metrics.request_memory_waits,
-            &metrics.slow_requests_closed,
+            &metrics.slow_connections_closed,
             &metrics.produced_bytes,
             &metrics.produced_records,
             &metrics.fetched_bytes,
@@ -421,7 +421,7 @@ mod tests {
             &metrics.omitted_series,
             &metrics.connections,
             &metrics.request_memory,
-            &metrics.memory_waiters,
+            &metrics.connections_awaiting_memory,
             &metrics.partitions,
             &metrics.log_size_bytes,
             &metrics.offline_log_dirs,

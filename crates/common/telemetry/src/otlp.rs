@@ -26,7 +26,7 @@ const DELTA_TEMPORALITY: u64 = 1;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MalformedMetrics;
 
-/// Calls `see` for each data point, stopping at the first malformed field.
+/// Calls the `see` callback for each data point, stopping at the first malformed field.
 ///
 /// # Errors
 ///
@@ -75,8 +75,8 @@ fn read_point(
     let (mut labels, mut value) = (Vec::new(), None);
     for_each_field(point, &mut |number, field| {
         match (number, field) {
-            (AS_DOUBLE_FIELD, FieldValue::Fixed(bits)) => value = Some(f64::from_bits(bits)),
-            (AS_INT_FIELD, FieldValue::Fixed(bits)) => value = Some(bits.cast_signed() as f64),
+            (AS_DOUBLE_FIELD, FieldValue::FixedWidth(bits)) => value = Some(f64::from_bits(bits)),
+            (AS_INT_FIELD, FieldValue::FixedWidth(bits)) => value = Some(bits.cast_signed() as f64),
             (ATTRIBUTES_FIELD, FieldValue::Bytes(bytes)) if labels.len() < MAX_LABELS => {
                 labels.extend(parse_label(bytes)?)
             }
@@ -117,11 +117,11 @@ fn parse_utf8(bytes: &[u8]) -> Result<&str, MalformedMetrics> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum FieldValue<'a> {
     Varint(u64),
-    Fixed(u64),
+    FixedWidth(u64),
     Bytes(&'a [u8]),
 }
 
-/// Calls `see` for each embedded message with field number `field_number`.
+/// Calls the `see` callback for each embedded message with field number `field_number`.
 fn for_each_message<'a>(
     bytes: &'a [u8],
     field_number: u64,
@@ -141,7 +141,9 @@ fn for_each_field<'a>(
         let tag = read_varint(&mut bytes)?;
         let field = match tag & 7 {
             0 => FieldValue::Varint(read_varint(&mut bytes)?),
-            1 => FieldValue::Fixed(u64::from_le_bytes(take(&mut bytes, 8)?.try_into().map_err(|_| MalformedMetrics)?)),
+            1 => FieldValue::FixedWidth(u64::from_le_bytes(
+                take(&mut bytes, 8)?.try_into().map_err(|_| MalformedMetrics)?,
+            )),
             2 => {
                 let len = usize::try_from(read_varint(&mut bytes)?).map_err(|_| MalformedMetrics)?;
                 FieldValue::Bytes(take(&mut bytes, len)?)

@@ -94,7 +94,7 @@ mod tests {
     use std::io::Write;
 
     #[test]
-    fn nonblocking_thread_logs_while_stderr_is_blocked() {
+    fn nonblocking_logging_does_not_wait_for_blocked_stderr() {
         let _blocked = std::io::stderr().lock();
         let (done, is_done) = std::sync::mpsc::sync_channel(1);
         let thread = std::thread::Builder::new().spawn(move || {

@@ -1,4 +1,4 @@
-//! Time types. State machines take a [`Timestamp`] or [`Monotonic`] as an argument; only the node's I/O layer holds a
+//! Time types. State machines take a [`Timestamp`] or [`MonotonicTime`] as an argument; only the node's I/O layer holds a
 //! [`Clock`].
 
 use std::time::Duration;
@@ -28,24 +28,24 @@ impl Timestamp {
 
 /// Monotonic time in nanoseconds since the node started. Used for deadlines; never decreases.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Default)]
-pub struct Monotonic(pub u64);
+pub struct MonotonicTime(pub u64);
 
-impl Monotonic {
+impl MonotonicTime {
     /// Adds `by`, saturating. A saturated deadline is never reached.
     #[must_use]
-    pub fn plus(self, by: Duration) -> Monotonic {
-        Monotonic(self.0.saturating_add(u64::try_from(by.as_nanos()).unwrap_or(u64::MAX)))
+    pub fn plus(self, by: Duration) -> MonotonicTime {
+        MonotonicTime(self.0.saturating_add(u64::try_from(by.as_nanos()).unwrap_or(u64::MAX)))
     }
 
     /// Adds `millis`, treating a negative value as 0.
     #[must_use]
-    pub fn plus_millis(self, millis: i64) -> Monotonic {
+    pub fn plus_millis(self, millis: i64) -> MonotonicTime {
         self.plus(Duration::from_millis(u64::try_from(millis).unwrap_or(0)))
     }
 
     /// Returns the time from `earlier` to `self`, or zero if `earlier` is later.
     #[must_use]
-    pub const fn since(self, earlier: Monotonic) -> Duration {
+    pub const fn since(self, earlier: MonotonicTime) -> Duration {
         Duration::from_nanos(self.0.saturating_sub(earlier.0))
     }
 }
@@ -53,7 +53,7 @@ impl Monotonic {
 /// The time source of the I/O layer: the system clock in production, a virtual clock in simulation and tests.
 pub trait Clock: Send + Sync + std::fmt::Debug {
     /// Returns the current wall-clock time.
-    fn wall(&self) -> Timestamp;
+    fn wall_time(&self) -> Timestamp;
     /// Returns the current monotonic time.
-    fn monotonic(&self) -> Monotonic;
+    fn monotonic(&self) -> MonotonicTime;
 }

@@ -123,8 +123,8 @@ pub struct TopicIdPartition {
     pub partition: PartitionId,
 }
 
-/// The log position that must be reached before a response is sent: all records below an offset, as written by the
-/// leader of a given epoch. The epoch is included because the same offsets may hold different records after a leader
+/// The log position that must be reached before a response is sent, given as an end offset and the epoch of the leader
+/// that wrote the records. The epoch is included because the same offsets may hold different records after a leader
 /// change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AwaitedOffset {

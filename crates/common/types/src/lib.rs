@@ -13,7 +13,7 @@ mod rng;
 mod uuid;
 
 pub use api_error::ApiError;
-pub use clock::{Clock, Monotonic, Timestamp};
+pub use clock::{Clock, MonotonicTime, Timestamp};
 pub use error_code::ErrorCode;
 pub use ids::{
     AwaitedOffset, BrokerEpoch, LeaderEpoch, NodeId, Offset, PartitionId, ProducerEpoch, ProducerId, TopicIdPartition,

@@ -66,8 +66,8 @@ impl fmt::Display for Uuid {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut text = [0_u8; 22];
         for (i, slot) in text.iter_mut().enumerate() {
-            // The 22 base64 characters hold 132 bits, but the ID has only 128. The last character therefore holds the
-            // ID's final 2 bits, shifted into the character's highest bits.
+            // The 22 base64 characters hold 132 bits, but the ID has only 128. The last character holds the ID's final
+            // 2 bits, followed by 4 zero bits.
             let group = if i < 21 { self.0 >> (122 - 6 * i) } else { self.0 << 4 };
             *slot = BASE64_URL_ALPHABET[(group & 0x3f) as usize];
         }

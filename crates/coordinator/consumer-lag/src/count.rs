@@ -19,8 +19,8 @@ pub struct LogOffsets {
 pub enum CommittedOffsetStatus {
     /// An offset is committed.
     Committed,
-    /// No offset is committed. The starting position is a consumer setting, so lag is counted from the log start
-    /// offset.
+    /// No offset is committed. Lag is counted from the log start offset, because the position where a consumer would
+    /// start depends on that consumer's own configuration.
     NoCommittedOffset,
     /// A negative offset is committed. The KafkaJS client commits negative offsets to make consumers start at the
     /// beginning or end of the log.
@@ -52,8 +52,8 @@ pub struct PartitionLag {
     pub state: CommittedOffsetStatus,
     /// Unread records that a `read_committed` consumer would receive. `None` if the partition is unreachable.
     pub records: Option<u64>,
-    /// Whether `records` is only an upper bound. This happens if there were too many batches to scan and some unscanned
-    /// offsets may be transaction markers or may have been removed by compaction.
+    /// Whether `records` is only an upper bound. This happens if there were too many batches to scan, because the
+    /// unscanned offsets may include transaction markers and records removed by compaction.
     pub is_upper_bound: bool,
     /// Offsets that were deleted before the group read them.
     pub deleted_unread_offsets: u64,
@@ -99,7 +99,7 @@ pub fn next_read_offset(committed: Option<i64>, log: &LogOffsets) -> i64 {
 
 /// Computes a group's lag in one partition.
 ///
-/// `readable` is the result of a [`crate::BatchScan`] starting at [`next_read_offset`]. If it is `None`, the number of
+/// `readable` is the result of a [`crate::ReadableRecordScanner`] starting at [`next_read_offset`]. If it is `None`, the number of
 /// offsets up to the last stable offset is used as an upper bound. For a share group, `done` is the number of records
 /// after the group's start offset that are already completed.
 #[must_use]
@@ -143,7 +143,7 @@ mod tests {
 
     const LOG_OFFSETS: LogOffsets = LogOffsets { start: 0, stable_end: 100, end: 100 };
 
-    fn exact_records(records: u64) -> ReadableRecords {
+    fn exact_readable_records(records: u64) -> ReadableRecords {
         ReadableRecords { records, is_upper_bound: false, oldest_timestamp: Some(Timestamp(5)) }
     }
 
@@ -156,13 +156,13 @@ mod tests {
     #[test]
     fn lag_counts_only_readable_records() {
         assert_eq!(
-            lag_counts(compute_partition_lag(Some(40), &LOG_OFFSETS, Some(&exact_records(60)), 0)),
+            lag_counts(compute_partition_lag(Some(40), &LOG_OFFSETS, Some(&exact_readable_records(60)), 0)),
             (Some(60), 0, 0)
         );
         let trimmed = LogOffsets { start: 80, ..LOG_OFFSETS };
         assert_eq!(next_read_offset(Some(50), &trimmed), 80);
         assert_eq!(
-            lag_counts(compute_partition_lag(Some(50), &trimmed, Some(&exact_records(20)), 0)),
+            lag_counts(compute_partition_lag(Some(50), &trimmed, Some(&exact_readable_records(20)), 0)),
             (Some(20), 30, 0)
         );
         let emptied = LogOffsets { start: 100, ..LOG_OFFSETS };
@@ -172,22 +172,22 @@ mod tests {
         // A `read_uncommitted` consumer has advanced past the last stable offset.
         assert_eq!(lag_counts(compute_partition_lag(Some(35), &open, None, 0)), (Some(0), 0, 5));
         assert_eq!(
-            lag_counts(compute_partition_lag(None, &LOG_OFFSETS, Some(&exact_records(100)), 0)),
+            lag_counts(compute_partition_lag(None, &LOG_OFFSETS, Some(&exact_readable_records(100)), 0)),
             (Some(100), 0, 0)
         );
         assert_eq!(
-            lag_counts(compute_partition_lag(Some(0), &LOG_OFFSETS, Some(&exact_records(100)), 30)),
+            lag_counts(compute_partition_lag(Some(0), &LOG_OFFSETS, Some(&exact_readable_records(100)), 30)),
             (Some(70), 0, 0),
             "a share group's completed records should not count as lag"
         );
     }
 
     #[test]
-    fn commit_that_is_negative_or_past_log_end_never_yields_negative_lag() {
+    fn out_of_range_committed_offset_never_yields_negative_lag() {
         let past = compute_partition_lag(Some(100), &LogOffsets { start: 0, stable_end: 10, end: 10 }, None, 0);
         assert_eq!((past.state, lag_counts(past)), (CommittedOffsetStatus::PastLogEnd, (Some(0), 0, 0)));
         for committed in [-1, -2, i64::MIN] {
-            let negative = compute_partition_lag(Some(committed), &LOG_OFFSETS, Some(&exact_records(100)), 0);
+            let negative = compute_partition_lag(Some(committed), &LOG_OFFSETS, Some(&exact_readable_records(100)), 0);
             assert_eq!(
                 (negative.state, negative.records, negative.is_upper_bound),
                 (CommittedOffsetStatus::NegativeCommit, Some(100), true)
@@ -199,7 +199,7 @@ mod tests {
 
     #[test]
     fn time_lag_is_age_of_first_unread_record() {
-        let behind = compute_partition_lag(Some(40), &LOG_OFFSETS, Some(&exact_records(60)), 0);
+        let behind = compute_partition_lag(Some(40), &LOG_OFFSETS, Some(&exact_readable_records(60)), 0);
         assert_eq!(behind.time_lag_ms(Timestamp(1_005)), Some(1_000));
         assert_eq!(
             behind.time_lag_ms(Timestamp(1)),

@@ -1,23 +1,26 @@
-//! A group's lag history. It covers one day at minute resolution per topic, one hour at minute resolution per
-//! partition, and one month at hour resolution for both topics and partitions.
+//! A group's lag history. It retains:
 //!
-//! The history is stored in a compacted topic. Each record holds a [`Chunk`]: a few minutes or hours of samples for all
-//! topics of a group. The record key identifies one of a fixed number of slots, and a slot is reused once its chunk is
-//! too old to retain. Compaction therefore bounds the log size, and nothing needs to be deleted.
+//! - Per-minute samples for each topic, for one day.
+//! - Per-minute samples for each partition, for one hour.
+//! - Hourly samples for each topic and partition, for one month.
 //!
-//! Rewriting a chunk only adds samples, because chunks for the same period are merged by taking the maximum of each
-//! sample. It is therefore safe for the old and the new coordinator to both write during a coordinator change, or for a
+//! The history is stored in a compacted topic. Each record holds a [`LagHistoryChunk`]: a few minutes or hours of
+//! samples for all topics of a group. The record key identifies one of a fixed number of slots, and a slot is reused
+//! once its chunk is too old to retain. Compaction therefore bounds the log size, and nothing needs to be deleted.
+//!
+//! Chunks for the same period are merged by taking the maximum of each sample, so rewriting a chunk only adds samples.
+//! It is therefore safe for both the old and the new coordinator to write during a coordinator change, or for a
 //! coordinator to restart in the middle of a chunk.
 
 mod chunk;
 mod view;
 
 use crate::trend::LagMeasurement;
-pub use chunk::{Chunk, ChunkKind};
+pub use chunk::{ChunkKind, LagHistoryChunk};
 pub use view::{LagSeries, build_series};
 
 use crate::count::PartitionLag;
-use crate::trend::Trend;
+use crate::trend::LagTrend;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use types::Timestamp;
@@ -93,13 +96,13 @@ pub struct GroupLagSample {
 /// The part of a group's lag history that the group's coordinator keeps in memory: the chunks that are still being
 /// filled, and the last hour of total lag. Older history is stored only in the lag history topic.
 #[derive(Clone, Debug, Default)]
-pub struct GroupHistory {
-    open: Vec<Chunk>,
+pub struct GroupLagHistory {
+    open: Vec<LagHistoryChunk>,
     recent_totals: VecDeque<(i64, LagMeasurement)>,
     last_sample: GroupLagSample,
 }
 
-impl GroupHistory {
+impl GroupLagHistory {
     /// Returns the minute that contains `at`, counted from the Unix epoch.
     #[must_use]
     pub fn epoch_minute(at: Timestamp) -> i64 {
@@ -119,18 +122,22 @@ impl GroupHistory {
 
     /// Returns the lag trend.
     #[must_use]
-    pub fn trend(&self) -> Trend {
-        Trend::from_samples(self.recent_totals.iter().copied())
+    pub fn trend(&self) -> LagTrend {
+        LagTrend::from_samples(self.recent_totals.iter().copied())
     }
 
     /// Returns the chunks that are still being filled.
     #[must_use]
-    pub fn open_chunks(&self) -> &[Chunk] {
+    pub fn open_chunks(&self) -> &[LagHistoryChunk] {
         &self.open
     }
 
     /// Records a sample, given as each topic's lag by partition index. Returns the chunks that are due to be written.
-    pub fn record_sample(&mut self, now: Timestamp, topics: &BTreeMap<Arc<str>, Vec<PartitionLag>>) -> Vec<Chunk> {
+    pub fn record_sample(
+        &mut self,
+        now: Timestamp,
+        topics: &BTreeMap<Arc<str>, Vec<PartitionLag>>,
+    ) -> Vec<LagHistoryChunk> {
         let minute = Self::epoch_minute(now);
         let due = self.roll_chunks(minute);
         let by_partition = topics.values().map(Vec::len).sum::<usize>() <= PARTITIONS_MAX;
@@ -153,21 +160,21 @@ impl GroupHistory {
         due
     }
 
-    /// Replaces each chunk whose period has ended with an empty one, and returns the chunks to write to the log. Both
-    /// minute-resolution chunks are written whenever any chunk's period ends. The hour-resolution chunk is written once
-    /// an hour.
-    fn roll_chunks(&mut self, minute: i64) -> Vec<Chunk> {
+    /// Replaces each chunk whose period has ended with an empty one, and returns the chunks to write to the log. The
+    /// two chunks with per-minute samples are written every ten minutes, when the shortest period ends. The chunk with
+    /// hourly samples is written once an hour.
+    fn roll_chunks(&mut self, minute: i64) -> Vec<LagHistoryChunk> {
         if self.open.is_empty() {
-            self.open = ChunkKind::ALL.iter().map(|kind| Chunk::for_minute(*kind, minute)).collect();
+            self.open = ChunkKind::ALL.iter().map(|kind| LagHistoryChunk::for_minute(*kind, minute)).collect();
             return Vec::new();
         }
-        let is_over = |chunk: &Chunk| !chunk.contains_minute(minute);
+        let is_over = |chunk: &LagHistoryChunk| !chunk.contains_minute(minute);
         let ended: Vec<bool> = self.open.iter().map(is_over).collect();
         let (any_ended, hour) = (ended.iter().any(|ended| *ended), ended[1..].iter().any(|ended| *ended));
-        let is_due = |kind: ChunkKind| if kind == ChunkKind::Hours { hour } else { any_ended };
+        let is_due = |kind: ChunkKind| if kind == ChunkKind::Hourly { hour } else { any_ended };
         let due = self.open.iter().filter(|chunk| is_due(chunk.kind())).cloned().collect();
         for (chunk, _) in self.open.iter_mut().zip(ended).filter(|(_, ended)| *ended) {
-            *chunk = Chunk::for_minute(chunk.kind(), minute);
+            *chunk = LagHistoryChunk::for_minute(chunk.kind(), minute);
         }
         due
     }
@@ -182,10 +189,10 @@ impl GroupHistory {
     /// Restores the in-memory history from chunks that a previous coordinator wrote to the log. Chunks for the current
     /// period are merged into the chunks being filled. Older chunks are used only to restore the past hour of total
     /// lag.
-    pub fn restore_from_chunks(&mut self, chunks: &[Chunk], now: Timestamp) {
+    pub fn restore_from_chunks(&mut self, chunks: &[LagHistoryChunk], now: Timestamp) {
         let minute = Self::epoch_minute(now);
         if self.open.is_empty() {
-            self.open = ChunkKind::ALL.iter().map(|kind| Chunk::for_minute(*kind, minute)).collect();
+            self.open = ChunkKind::ALL.iter().map(|kind| LagHistoryChunk::for_minute(*kind, minute)).collect();
         }
         for open in &mut self.open {
             for chunk in chunks {
@@ -196,7 +203,7 @@ impl GroupHistory {
         }
         let known: BTreeMap<i64, LagMeasurement> = self.recent_totals.iter().copied().collect();
         let mut minutes: BTreeMap<i64, TotalLag> = BTreeMap::new();
-        for chunk in chunks.iter().filter(|chunk| chunk.kind() == ChunkKind::TopicMinutes) {
+        for chunk in chunks.iter().filter(|chunk| chunk.kind() == ChunkKind::PerMinuteByTopic) {
             for (at, measure) in
                 chunk.topic_samples().filter(|(at, _)| (minute - MAX_RECENT_MINUTES as i64 + 1..=minute).contains(at))
             {
@@ -210,7 +217,7 @@ impl GroupHistory {
 }
 
 /// Returns the tombstones that delete a group's history.
-pub fn tombstones(group: &str) -> impl Iterator<Item = LagHistoryRecord> {
+pub fn history_tombstones(group: &str) -> impl Iterator<Item = LagHistoryRecord> {
     ChunkKind::ALL.into_iter().flat_map(move |kind| {
         (0..kind.retained_chunks()).map(move |slot| LagHistoryRecord { key: kind.record_key(slot, group), value: None })
     })

@@ -3,8 +3,8 @@
 //!
 //! Request: one byte (1 for exact timestamps), then the committed offsets, 8 bytes each.
 //!
-//! Response: the log's three offsets, then for each committed offset the number of unread records, one byte (1 if that
-//! number is an upper bound) and the timestamp of the first unread record.
+//! Response: the log start offset, last stable offset and high watermark. Then, for each committed offset: the number
+//! of unread records, one byte (1 if that number is an upper bound) and the timestamp of the first unread record.
 
 use crate::count::LogOffsets;
 use crate::scan::ReadableRecords;

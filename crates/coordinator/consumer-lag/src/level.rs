@@ -1,7 +1,8 @@
-//! Quantizes numbers into a few thousand levels, so that a change takes one or two bytes to encode.
+//! Rounds numbers to one of a few thousand quantization levels, so that the difference between two samples takes only
+//! one or two bytes to encode.
 //!
-//! Numbers below 64 are exact. Larger ones are rounded to 1/64 of the next lower power of two, an error of less than
-//! 1%. Levels preserve order. Level 0 means "no value".
+//! Numbers below 64 are exact. Above that, the range between two consecutive powers of two is divided into 64 levels,
+//! which gives an error of less than 1%. Levels preserve order. Level 0 means "no value".
 
 /// Number of quantization levels between one power of two and the next.
 const STEPS_PER_POWER_OF_TWO: u64 = 64;
@@ -120,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn levels_round_trip_in_at_most_two_bytes_each() {
+    fn quantized_samples_round_trip_in_at_most_two_bytes_each() {
         let top = quantize(Some(u64::MAX));
         let series: [&[u16]; 5] =
             [&[0; 60], &[1, 1, 1, 5, 5, 2, 2], &[top, 0, top, 0, top], &[0, 0, 0, 7], &[top, top, 1]];

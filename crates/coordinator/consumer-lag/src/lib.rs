@@ -19,8 +19,8 @@ pub mod scan;
 pub mod trend;
 
 pub use count::{CommittedOffsetStatus, LogOffsets, PartitionLag, compute_partition_lag};
-pub use history::{Chunk, GroupHistory, LagHistoryRecord, LagSeries};
+pub use history::{GroupLagHistory, LagHistoryChunk, LagHistoryRecord, LagSeries};
 pub use lag_request::{LagRequest, LagResponse};
-pub use scan::{BatchScan, ReadableRecords};
+pub use scan::{ReadableRecordScanner, ReadableRecords};
 pub use trend::LagMeasurement;
-pub use trend::Trend;
+pub use trend::LagTrend;

@@ -1,8 +1,8 @@
 //! JSON lag reports returned to clients. The fields are documented in `docs/internals/groups.md`.
 
 use crate::count::{LogOffsets, PartitionLag};
-use crate::history::{GroupHistory, GroupLagSample, LagSeries, MINUTE_MS, TotalLag};
-use crate::trend::{LagMeasurement, Trend, TrendDirection};
+use crate::history::{GroupLagHistory, GroupLagSample, LagSeries, MINUTE_MS, TotalLag};
+use crate::trend::{LagMeasurement, LagTrend, TrendDirection};
 use serde_json::{Map, Value, json};
 use types::Timestamp;
 
@@ -42,7 +42,7 @@ fn total_to_json(sum: &TotalLag) -> Map<String, Value> {
     if let Value::Object(fields) = value { fields } else { Map::new() }
 }
 
-fn trend_to_json(trend: &Trend) -> Value {
+fn trend_to_json(trend: &LagTrend) -> Value {
     let caught_up_in =
         if let TrendDirection::CatchingUp { seconds } = trend.direction { Some(seconds.round()) } else { None };
     // Round to two decimals; further digits are noise.
@@ -53,11 +53,11 @@ fn trend_to_json(trend: &Trend) -> Value {
     })
 }
 
-/// Builds a JSON report of a group's latest lag sample, or returns `None` if there is no sample yet. Only topics for
-/// which `may_know` returns true are reported. The group's trend and its past hour of total lag are included only if no
-/// topic was filtered out.
+/// Builds a JSON report of a group's latest lag sample, or returns `None` if there is no sample yet. A topic is
+/// reported only if the authorization callback `may_know` returns `true` for it. The group's trend and its past hour of
+/// total lag are included only if no topic was filtered out.
 #[must_use]
-pub fn summary_report(history: &GroupHistory, may_know: &dyn Fn(&str) -> bool) -> Option<Value> {
+pub fn summary_report(history: &GroupLagHistory, may_know: &dyn Fn(&str) -> bool) -> Option<Value> {
     let GroupLagSample { sampled_at, topics } = history.last_sample();
     let (minute, _) = history.recent_totals().last()?;
     let (mut total, mut reports) = (TotalLag::default(), Vec::new());
@@ -96,7 +96,7 @@ pub fn summary_report(history: &GroupHistory, may_know: &dyn Fn(&str) -> bool) -
 pub fn detailed_report(
     now: Timestamp,
     partitions: &[PartitionLagEntry<'_>],
-    trend: &Trend,
+    trend: &LagTrend,
     history: &[LagSeries],
 ) -> Value {
     let mut total = TotalLag::default();
@@ -138,15 +138,15 @@ pub fn detailed_report(
 mod tests {
     use super::{PartitionLagEntry, detailed_report, summary_report};
     use crate::count::{LogOffsets, PartitionLag, compute_partition_lag};
-    use crate::history::GroupHistory;
+    use crate::history::GroupLagHistory;
     use crate::scan::ReadableRecords;
-    use crate::trend::Trend;
+    use crate::trend::LagTrend;
     use std::collections::BTreeMap;
     use types::Timestamp;
 
     const LOG_OFFSETS: LogOffsets = LogOffsets { start: 0, stable_end: 100, end: 100 };
 
-    fn lag_from(committed: i64) -> PartitionLag {
+    fn lag_for_committed_offset(committed: i64) -> PartitionLag {
         let records = u64::try_from(100 - committed).expect("the committed offset should not be past the log end");
         compute_partition_lag(
             Some(committed),
@@ -163,11 +163,11 @@ mod tests {
             partition,
             committed: Some(committed),
             log: Some(LOG_OFFSETS),
-            count: lag_from(committed),
+            count: lag_for_committed_offset(committed),
             member,
         };
         let partitions = [entry(0, 100, None), entry(1, 40, Some("b")), entry(2, 90, Some("c"))];
-        let report = detailed_report(Timestamp(2_500), &partitions, &Trend::from_samples(std::iter::empty()), &[]);
+        let report = detailed_report(Timestamp(2_500), &partitions, &LagTrend::from_samples(std::iter::empty()), &[]);
         assert_eq!((report["records"].as_u64(), report["seconds"].as_f64()), (Some(70), Some(2.5)));
         assert_eq!(
             (report["most_lagging"]["partition"].as_i64(), report["most_lagging"]["member"].as_str()),
@@ -175,17 +175,17 @@ mod tests {
         );
         assert_eq!(report["partitions"][0]["state"], "committed");
         assert!(
-            detailed_report(Timestamp(0), &partitions[..1], &Trend::from_samples(std::iter::empty()), &[])["most_lagging"]
+            detailed_report(Timestamp(0), &partitions[..1], &LagTrend::from_samples(std::iter::empty()), &[])["most_lagging"]
                 .is_null()
         );
     }
 
     #[test]
     fn unauthorized_topic_is_omitted() {
-        let mut history = GroupHistory::default();
+        let mut history = GroupLagHistory::default();
         assert!(summary_report(&history, &|_| true).is_none());
-        let topics =
-            [("rides", 40), ("secret", 10)].map(|(topic, committed)| (topic.into(), vec![lag_from(committed)]));
+        let topics = [("rides", 40), ("secret", 10)]
+            .map(|(topic, committed)| (topic.into(), vec![lag_for_committed_offset(committed)]));
         history.record_sample(Timestamp(60_000), &BTreeMap::from(topics));
         let all = summary_report(&history, &|_| true).expect("the history should have a sample");
         assert_eq!((all["records"].as_u64(), all["recent"]["records"][0].as_u64()), (Some(150), Some(150)));

@@ -3,7 +3,7 @@
 //! Markers and aborted or compacted records occupy offsets but cannot be read. A header holds the batch's record count,
 //! so a batch that is truncated after its header is still counted.
 
-use record::{BATCH_OVERHEAD, BatchHeader, BatchView, Scratch, TimestampType};
+use record::{BATCH_OVERHEAD, BatchHeader, BatchView, CompressionScratch, TimestampType};
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 use types::{Offset, Timestamp};
@@ -24,7 +24,7 @@ pub struct ReadableRecords {
 
 /// A scan of the batches between two offsets.
 #[derive(Debug)]
-pub struct BatchScan {
+pub struct ReadableRecordScanner {
     start_offset: i64,
     end: i64,
     /// The offset after the last batch that was scanned.
@@ -39,12 +39,12 @@ pub struct BatchScan {
     has_gaps: bool,
 }
 
-impl BatchScan {
+impl ReadableRecordScanner {
     /// Starts a scan at `start_offset`, the offset that a group reads next.
     #[must_use]
-    pub fn new(start_offset: i64, end: i64) -> BatchScan {
+    pub fn new(start_offset: i64, end: i64) -> ReadableRecordScanner {
         let (aborted, aborted_producers) = Default::default();
-        BatchScan {
+        ReadableRecordScanner {
             start_offset,
             end,
             next_offset: start_offset,
@@ -70,8 +70,8 @@ impl BatchScan {
 
     /// Adds aborted transactions as (producer ID, first offset) pairs.
     pub fn add_aborted(&mut self, aborted: impl IntoIterator<Item = (i64, i64)>) {
-        // Keep the existing entries, because an aborted transaction that started before the current batches was already
-        // added together with earlier batches.
+        // Add to the existing entries instead of replacing them. An aborted transaction that was reported with earlier
+        // batches may extend into the current ones.
         self.aborted.extend(aborted.into_iter().map(|(producer, first)| (first, producer)));
     }
 
@@ -148,7 +148,7 @@ fn count_records_from(bytes: &[u8], from: i64) -> Option<(i64, Option<Timestamp>
         }
         ControlFlow::Continue(())
     };
-    batch.for_each_timestamp(&mut Scratch::default(), RECORD_BYTES_MAX, visit).ok()?;
+    batch.for_each_timestamp(&mut CompressionScratch::default(), RECORD_BYTES_MAX, visit).ok()?;
     Some((count, oldest))
 }
 

@@ -8,15 +8,15 @@ const MIN_SAMPLES: usize = 3;
 /// delay.
 const KEEPING_UP_MAX_LAG_MS: u64 = 10_000;
 /// A group counts as stalled if its time lag grows by at least this many seconds per second of elapsed time.
-const STALLED_THRESHOLD: f64 = 0.95;
+const STALLED_MIN_LAG_GROWTH_RATE: f64 = 0.95;
 /// Lag counts as steady if it changes by less than this fraction per minute.
-const STEADY_THRESHOLD: f64 = 0.002;
+const STEADY_MAX_CHANGE_PER_MINUTE: f64 = 0.002;
 /// Longest catch-up estimate that is reported, in seconds. Estimates beyond a month are meaningless.
 const MAX_CATCH_UP_SECS: f64 = 31.0 * 24.0 * 3600.0;
 
 /// The direction and rate of change of a group's lag.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub struct Trend {
+pub struct LagTrend {
     /// The direction.
     pub direction: TrendDirection,
     /// Growth of the record lag per minute. Negative if it is shrinking.
@@ -63,16 +63,16 @@ impl TrendDirection {
     }
 }
 
-impl Trend {
+impl LagTrend {
     /// Computes the trend from (minute, lag) samples, oldest first.
     #[must_use]
-    pub fn from_samples(samples: impl DoubleEndedIterator<Item = (i64, LagMeasurement)>) -> Trend {
+    pub fn from_samples(samples: impl DoubleEndedIterator<Item = (i64, LagMeasurement)>) -> LagTrend {
         let mut last: Vec<(i64, LagMeasurement)> = samples.rev().take(WINDOW_MINUTES).collect();
         last.reverse();
         let records = least_squares_slope(last.iter().filter_map(|(at, measure)| Some((*at, measure.records? as f64))));
         let seconds =
             least_squares_slope(last.iter().filter_map(|(at, measure)| Some((*at, measure.time_lag_ms? as f64 / 1e3))));
-        let trend = |direction| Trend {
+        let trend = |direction| LagTrend {
             direction,
             records_per_minute: records.unwrap_or(0.0),
             lag_seconds_per_minute: seconds.unwrap_or(0.0),
@@ -84,12 +84,12 @@ impl Trend {
             TrendDirection::CaughtUp
         } else if newest.time_lag_ms.is_some_and(|waiting| waiting < KEEPING_UP_MAX_LAG_MS) {
             TrendDirection::KeepingUp
-        } else if by_clock >= 60.0 * STALLED_THRESHOLD {
+        } else if by_clock >= 60.0 * STALLED_MIN_LAG_GROWTH_RATE {
             TrendDirection::Stalled
-        } else if -by_records > left as f64 * STEADY_THRESHOLD {
+        } else if -by_records > left as f64 * STEADY_MAX_CHANGE_PER_MINUTE {
             let seconds = left as f64 / -by_records * 60.0;
             if seconds > MAX_CATCH_UP_SECS { TrendDirection::Steady } else { TrendDirection::CatchingUp { seconds } }
-        } else if by_clock >= 0.5 || (seconds.is_none() && by_records > left as f64 * STEADY_THRESHOLD) {
+        } else if by_clock >= 0.5 || (seconds.is_none() && by_records > left as f64 * STEADY_MAX_CHANGE_PER_MINUTE) {
             TrendDirection::FallingBehind
         } else {
             TrendDirection::Steady
@@ -150,7 +150,7 @@ pub struct LagMeasurement {
 
 #[cfg(test)]
 mod tests {
-    use super::{Trend, format_duration};
+    use super::{LagTrend, format_duration};
     use crate::trend::LagMeasurement;
 
     /// Returns the description of the trend for ten minutes of samples. `records` and `seconds` define the record lag
@@ -163,7 +163,7 @@ mod tests {
                 LagMeasurement { records: at(records, minute), time_lag_ms: at(seconds, minute).map(|s| s * 1_000) },
             )
         };
-        Trend::from_samples((0..10).map(sample)).describe()
+        LagTrend::from_samples((0..10).map(sample)).describe()
     }
 
     #[test]
@@ -180,7 +180,7 @@ mod tests {
             "without a time lag, the trend should use records"
         );
         let two = [(0, LagMeasurement { records: Some(9), time_lag_ms: Some(99_000) }); 2];
-        assert_eq!(Trend::from_samples(two.into_iter()).describe(), "has no trend yet");
+        assert_eq!(LagTrend::from_samples(two.into_iter()).describe(), "has no trend yet");
     }
 
     #[test]

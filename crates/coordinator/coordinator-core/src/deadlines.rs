@@ -2,13 +2,13 @@
 //! needs no update here: when the old deadline fires, the caller checks its own state and schedules a new one.
 
 use std::collections::{BTreeMap, BTreeSet};
-use types::Monotonic;
+use types::MonotonicTime;
 
 /// A set of deadlines, at most one per key.
 #[derive(Debug)]
 pub struct Deadlines<K> {
-    by_key: BTreeMap<K, Monotonic>,
-    by_time: BTreeSet<(Monotonic, K)>,
+    by_key: BTreeMap<K, MonotonicTime>,
+    by_time: BTreeSet<(MonotonicTime, K)>,
 }
 
 impl<K> Default for Deadlines<K> {
@@ -19,7 +19,7 @@ impl<K> Default for Deadlines<K> {
 
 impl<K: Clone + Ord> Deadlines<K> {
     /// Schedules `key` for `at`, unless it already has an earlier deadline.
-    pub fn schedule(&mut self, key: K, at: Monotonic) {
+    pub fn schedule(&mut self, key: K, at: MonotonicTime) {
         match self.by_key.get_mut(&key) {
             Some(known) if *known <= at => return,
             Some(known) => {
@@ -35,12 +35,12 @@ impl<K: Clone + Ord> Deadlines<K> {
 
     /// Returns the earliest deadline.
     #[must_use]
-    pub fn earliest(&self) -> Option<Monotonic> {
+    pub fn earliest(&self) -> Option<MonotonicTime> {
         self.by_time.first().map(|(at, _)| *at)
     }
 
     /// Removes and returns the key with the earliest deadline, if it is due.
-    pub fn pop_due(&mut self, now: Monotonic) -> Option<K> {
+    pub fn pop_due(&mut self, now: MonotonicTime) -> Option<K> {
         if self.earliest()? > now {
             return None;
         }
@@ -65,20 +65,20 @@ impl<K: Clone + Ord> Deadlines<K> {
 #[cfg(test)]
 mod tests {
     use super::Deadlines;
-    use types::Monotonic;
+    use types::MonotonicTime;
 
     #[test]
     fn keys_pop_in_order_of_their_earliest_deadline() {
         let mut deadlines = Deadlines::default();
-        deadlines.schedule("b", Monotonic(20));
-        deadlines.schedule("a", Monotonic(30));
-        deadlines.schedule("b", Monotonic(40));
-        deadlines.schedule("a", Monotonic(10));
-        assert_eq!((deadlines.len(), deadlines.earliest()), (2, Some(Monotonic(10))));
-        assert_eq!(deadlines.pop_due(Monotonic(9)), None);
-        assert_eq!(deadlines.pop_due(Monotonic(25)), Some("a"));
-        assert_eq!(deadlines.pop_due(Monotonic(25)), Some("b"));
-        assert_eq!(deadlines.pop_due(Monotonic(u64::MAX)), None);
+        deadlines.schedule("b", MonotonicTime(20));
+        deadlines.schedule("a", MonotonicTime(30));
+        deadlines.schedule("b", MonotonicTime(40));
+        deadlines.schedule("a", MonotonicTime(10));
+        assert_eq!((deadlines.len(), deadlines.earliest()), (2, Some(MonotonicTime(10))));
+        assert_eq!(deadlines.pop_due(MonotonicTime(9)), None);
+        assert_eq!(deadlines.pop_due(MonotonicTime(25)), Some("a"));
+        assert_eq!(deadlines.pop_due(MonotonicTime(25)), Some("b"));
+        assert_eq!(deadlines.pop_due(MonotonicTime(u64::MAX)), None);
         assert!(deadlines.is_empty());
     }
 }

@@ -1,28 +1,29 @@
-//! The framework shared by all coordinators. A [`StateMachine`] derives its state by replaying the records of one partition
-//! of an internal topic, and a [`Shard`] is that partition's only writer.
+//! The framework shared by all coordinators. A [`StateMachine`] derives its state by replaying the records of one
+//! partition of an internal topic, and a [`Shard`] is that partition's only writer.
 //!
 //! A request is processed in four steps:
 //!
-//! 1. A decision reads the state and produces records and responses ([`Shard::run_operation`]).
+//! 1. An operation reads the state and produces records and responses ([`Shard::run_operation`]).
 //! 2. The shard applies the records immediately and stages them.
 //! 3. The runtime appends them in batches ([`Shard::take_batch`], [`Shard::on_appended`]).
 //! 4. When the high watermark passes the records that a response depends on, the shard releases the response
 //!    ([`Shard::on_high_watermark`], [`Shard::take_ready_responses`]).
 //!
-//! A machine can write records inside a transaction that another coordinator ends, and can write transaction markers to
-//! its partition ([`Effects::append_in_transaction`], [`Effects::end_transaction`]). It can also request a post-commit
-//! action: external work that runs once a decision is committed ([`Effects::after_commit`]).
+//! A state machine can write records inside a transaction that another coordinator ends, and can write transaction
+//! markers to its partition ([`Effects::append_in_transaction`], [`Effects::end_transaction`]). It can also request a
+//! post-commit action: external work that runs once an operation's records are committed ([`Effects::after_commit`]).
 //!
 //! Invariants:
 //!
 //! - A response is not sent until all the state it was computed from is committed, so clients never see anything that a
 //!   crash could undo.
-//! - A batch never ends inside a decision, so loading never finds half of one.
-//! - A failed append closes the shard, because its machine is then ahead of the log. The shard is reloaded.
+//! - An operation's records are written in one batch, so loading never finds half of an operation. An operation can opt
+//!   out by dividing its records into atomic parts ([`Effects::end_atomic_part`]).
+//! - A failed append closes the shard, because the state machine is then ahead of the log. The shard is reloaded.
 //! - Every waiting request gets exactly one response, at the latest when the shard closes.
 //!
 //! This crate uses no clock, locks, async runtime or I/O. It knows nothing about topics, wire formats or the purpose of
-//! a machine.
+//! a state machine.
 
 mod deadlines;
 mod shard;
@@ -33,7 +34,7 @@ pub use deadlines::Deadlines;
 pub use shard::{BatchKind, ReadyResponse, Shard, StagedBatch};
 
 use std::fmt;
-use types::{ApiError, Monotonic, Offset, ProducerEpoch, ProducerId, Timestamp};
+use types::{ApiError, MonotonicTime, Offset, ProducerEpoch, ProducerId, Timestamp};
 
 /// Identifies a request that is waiting for its response. Assigned by the runtime and unique within a shard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -41,9 +42,9 @@ pub struct PendingRequestId(pub u64);
 
 /// The monotonic and wall-clock time. Both clocks are read once for each operation or timer tick of a state machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Now {
+pub struct CurrentTime {
     /// Monotonic time, for deadlines.
-    pub monotonic: Monotonic,
+    pub monotonic: MonotonicTime,
     /// Wall-clock time, for timestamps in records.
     pub wall: Timestamp,
 }
@@ -60,7 +61,7 @@ pub enum RecordOrigin {
         transaction: Option<ProducerIdAndEpoch>,
     },
     /// The record was read from the log while loading the shard.
-    Loaded {
+    Replayed {
         /// The record's offset.
         offset: Offset,
         /// The transaction that the record's batch belongs to, if any.
@@ -73,7 +74,7 @@ impl RecordOrigin {
     #[must_use]
     pub fn transaction(self) -> Option<ProducerIdAndEpoch> {
         match self {
-            RecordOrigin::Live { transaction } | RecordOrigin::Loaded { transaction, .. } => transaction,
+            RecordOrigin::Live { transaction } | RecordOrigin::Replayed { transaction, .. } => transaction,
         }
     }
 }
@@ -123,11 +124,11 @@ pub trait StateMachine {
     fn end_transaction(&mut self, producer: ProducerId, outcome: TransactionOutcome);
 
     /// Called when the log is fully replayed. Session timers start here.
-    fn on_loaded(&mut self, now: Now, effects: &mut Effects<Self>);
+    fn on_loaded(&mut self, now: CurrentTime, effects: &mut Effects<Self>);
 
-    /// Called when a timer set with [`Effects::schedule_timer`] fires. It may fire early if the machine has since extended the
-    /// deadline; the machine then sets it again.
-    fn on_timer(&mut self, now: Now, timer: &Self::Timer, effects: &mut Effects<Self>);
+    /// Called when a timer set with [`Effects::schedule_timer`] fires. If the state machine has since extended the
+    /// deadline, the timer may still fire at the old one, and the state machine must then schedule it again.
+    fn on_timer(&mut self, now: CurrentTime, timer: &Self::Timer, effects: &mut Effects<Self>);
 
     /// Returns the approximate encoded size of the record, used to limit the batch size.
     fn record_bytes(record: &Self::Record) -> usize;
@@ -137,11 +138,11 @@ pub trait StateMachine {
 /// executes them after the operation returns.
 pub struct Effects<M: StateMachine + ?Sized> {
     pub(crate) log_changes: Vec<LogChange<M::Record>>,
-    /// For each atomic part (a run of changes that must go into the same batch), the total number of changes up to the
-    /// end of that part. See `end_atomic_part`.
-    pub(crate) atomic_part_ends: Vec<usize>,
+    /// The end index of each atomic part within the list of changes. An atomic part is a run of changes that must be
+    /// written in the same batch. See `allow_batch_split`.
+    pub(crate) batch_split_points: Vec<usize>,
     pub(crate) replies: Vec<ReadyResponse<M::Reply>>,
-    pub(crate) timers: Vec<(M::Timer, Monotonic)>,
+    pub(crate) timers: Vec<(M::Timer, MonotonicTime)>,
     pub(crate) post_commit_actions: Vec<M::PostCommitAction>,
 }
 
@@ -164,7 +165,7 @@ impl<M: StateMachine + ?Sized> Default for Effects<M> {
     fn default() -> Self {
         Self {
             log_changes: Vec::new(),
-            atomic_part_ends: Vec::new(),
+            batch_split_points: Vec::new(),
             replies: Vec::new(),
             timers: Vec::new(),
             post_commit_actions: Vec::new(),
@@ -179,7 +180,7 @@ impl<M: StateMachine + ?Sized> Effects<M> {
     }
 
     /// Appends a record that takes effect when `transaction` commits. Transactional records must not share an atomic
-    /// part (see `end_atomic_part`) with other kinds of records.
+    /// part (see `allow_batch_split`) with other kinds of records.
     pub fn append_in_transaction(&mut self, record: M::Record, transaction: ProducerIdAndEpoch) {
         self.log_changes.push(LogChange::Record { record, is_applied: false, transaction: Some(transaction) });
     }
@@ -198,8 +199,8 @@ impl<M: StateMachine + ?Sized> Effects<M> {
     /// Ends an atomic part: a run of records that must be written in the same batch. Records appended after this call
     /// may go into a later batch, so a crash can lose them while keeping the earlier records. Without this call, all
     /// records of an operation go into one batch, however large.
-    pub fn end_atomic_part(&mut self) {
-        self.atomic_part_ends.push(self.log_changes.len());
+    pub fn allow_batch_split(&mut self) {
+        self.batch_split_points.push(self.log_changes.len());
     }
 
     /// Schedules `action` to run once everything staged or appended so far is committed.
@@ -214,7 +215,7 @@ impl<M: StateMachine + ?Sized> Effects<M> {
 
     /// Schedules [`StateMachine::on_timer`] for `at` at the latest. If a timer is set several times, the earliest deadline
     /// wins.
-    pub fn schedule_timer(&mut self, timer: M::Timer, at: Monotonic) {
+    pub fn schedule_timer(&mut self, timer: M::Timer, at: MonotonicTime) {
         self.timers.push((timer, at));
     }
 

@@ -1,13 +1,13 @@
-//! The only writer of one partition. Stages the machine's records and holds back responses until the records they
-//! depend on are committed.
+//! A coordinator shard, the only writer of one partition. It stages the state machine's records for appending, and
+//! holds back responses until the records they depend on are committed.
 
 use crate::{
-    Deadlines, Effects, LogChange, Now, PendingRequestId, ProducerIdAndEpoch, RecordOrigin, StateMachine,
+    CurrentTime, Deadlines, Effects, LogChange, PendingRequestId, ProducerIdAndEpoch, RecordOrigin, StateMachine,
     TransactionEnd, TransactionOutcome,
 };
 use std::collections::VecDeque;
 use std::fmt;
-use types::{ApiError, Monotonic, Offset, ProducerId};
+use types::{ApiError, MonotonicTime, Offset, ProducerId};
 
 /// Maximum bytes of records per batch. Further records go into the next batch, unless they must be written atomically.
 const BATCH_BYTES_MAX: usize = 512 * 1024;
@@ -25,7 +25,7 @@ pub struct ReadyResponse<R> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BatchKind {
     /// Non-transactional records, which take effect immediately.
-    Plain,
+    NonTransactional,
     /// Records of a transaction.
     InTransaction(ProducerIdAndEpoch),
     /// The marker that ends a transaction.
@@ -41,12 +41,12 @@ pub struct StagedBatch<R> {
     pub kind: BatchKind,
 }
 
-/// The condition that a held response waits for.
+/// The condition under which a deferred response can be sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum ReleaseCondition {
     /// The response is released once the shard has appended this many records since it opened, and those records are
     /// committed.
-    Staged(u64),
+    CommittedChangeCount(u64),
     /// This offset must be committed.
     Committed(Offset),
 }
@@ -57,7 +57,7 @@ struct StagedChange<R> {
     record: Option<R>,
     kind: BatchKind,
     /// Whether this change completes an atomic part, so that a batch may end after it.
-    ends_atomic_part: bool,
+    allows_split_after: bool,
 }
 
 /// A response or action that waits for a commit.
@@ -68,18 +68,18 @@ enum DeferredEvent<M: StateMachine> {
 
 /// A state machine with its staged records, held responses and timers.
 pub struct Shard<M: StateMachine> {
-    machine: M,
+    state_machine: M,
     timers: Deadlines<M::Timer>,
     staged_changes: VecDeque<StagedChange<M::Record>>,
     /// Number of changes staged since the shard opened. The next field counts how many of them have been appended to
     /// the log.
     staged_count: u64,
     appended_count: u64,
-    /// Changes up to this count, which starts at 0 when the shard opens, may be appended without waiting for the
-    /// previous batch to commit.
-    appendable_count: u64,
+    /// Staged changes may be appended without waiting for the previous batch to commit, until `appended_count` reaches
+    /// this value.
+    immediate_append_limit: u64,
     /// Number of changes in the batch that was taken but not yet reported as appended.
-    appending_count: u64,
+    in_flight_change_count: u64,
     /// Held responses and actions, ordered by the position they wait for.
     deferred_events: VecDeque<(ReleaseCondition, DeferredEvent<M>)>,
     ready: Vec<ReadyResponse<M::Reply>>,
@@ -90,15 +90,15 @@ pub struct Shard<M: StateMachine> {
 
 impl<M: StateMachine> Shard<M> {
     /// Creates a shard that has not replayed any records.
-    pub fn new(machine: M) -> Self {
+    pub fn new(state_machine: M) -> Self {
         Self {
-            machine,
+            state_machine,
             timers: Deadlines::default(),
             staged_changes: VecDeque::new(),
             staged_count: 0,
             appended_count: 0,
-            appendable_count: 0,
-            appending_count: 0,
+            immediate_append_limit: 0,
+            in_flight_change_count: 0,
             deferred_events: VecDeque::new(),
             ready: Vec::new(),
             ready_actions: Vec::new(),
@@ -109,62 +109,63 @@ impl<M: StateMachine> Shard<M> {
 
     /// Replays a record from the log while loading.
     pub fn replay_record(&mut self, record: &M::Record, origin: RecordOrigin) {
-        self.machine.apply(record, origin);
+        self.state_machine.apply(record, origin);
     }
 
     /// Replays a transaction marker from the log while loading.
     pub fn load_transaction_end(&mut self, producer: ProducerId, outcome: TransactionOutcome) {
-        self.machine.end_transaction(producer, outcome);
+        self.state_machine.end_transaction(producer, outcome);
     }
 
-    /// Finishes loading at `log_end`. Must be called before the first decision.
-    pub fn finish_loading(&mut self, now: Now, log_end: Offset, high_watermark: Offset) {
+    /// Finishes loading the log, which ends at `log_end`. Must be called before the first operation.
+    pub fn finish_loading(&mut self, now: CurrentTime, log_end: Offset, high_watermark: Offset) {
         self.log_end = log_end;
         self.high_watermark = high_watermark;
         let mut effects = Effects::default();
-        self.machine.on_loaded(now, &mut effects);
+        self.state_machine.on_loaded(now, &mut effects);
         self.apply_effects(effects);
     }
 
     /// Returns the state machine for inspection. Its state may include uncommitted changes, so any response based on it
     /// must be sent with [`Effects::reply`], which waits for the commit.
-    pub fn machine(&self) -> &M {
-        &self.machine
+    pub fn state_machine(&self) -> &M {
+        &self.state_machine
     }
 
     /// Runs the operation `decide` on the state machine, then applies the records that the operation produced and
     /// stages them for appending.
     pub fn run_operation<T>(&mut self, decide: impl FnOnce(&mut M, &mut Effects<M>) -> T) -> T {
         let mut effects = Effects::default();
-        let result = decide(&mut self.machine, &mut effects);
+        let result = decide(&mut self.state_machine, &mut effects);
         self.apply_effects(effects);
         result
     }
 
     fn apply_effects(&mut self, effects: Effects<M>) {
-        let Effects { log_changes, atomic_part_ends, replies, timers, post_commit_actions } = effects;
+        let Effects { log_changes, batch_split_points, replies, timers, post_commit_actions } = effects;
         let count = log_changes.len();
-        let mut atomic_part_ends = atomic_part_ends.into_iter().chain([count]).peekable();
+        let mut batch_split_points = batch_split_points.into_iter().chain([count]).peekable();
         for (at, change) in log_changes.into_iter().enumerate() {
             let (record, kind) = self.apply_change(change);
-            while atomic_part_ends.next_if(|end| *end <= at).is_some() {}
+            while batch_split_points.next_if(|end| *end <= at).is_some() {}
             self.staged_changes.push_back(StagedChange {
                 record,
                 kind,
-                ends_atomic_part: atomic_part_ends.peek() == Some(&(at + 1)),
+                allows_split_after: batch_split_points.peek() == Some(&(at + 1)),
             });
             self.staged_count += 1;
-            // The state of a transaction is looked up in the partition's log, not in this shard. All changes staged so
-            // far must therefore be appended without waiting for the previous batch to commit.
-            if kind != BatchKind::Plain {
-                self.appendable_count = self.staged_count;
+            // A transaction's state is looked up in the partition's log rather than in this shard, so transactional
+            // changes must reach the log promptly. Allow all changes staged so far to be appended without waiting for
+            // the previous batch to commit.
+            if kind != BatchKind::NonTransactional {
+                self.immediate_append_limit = self.staged_count;
             }
         }
         for (timer, at) in timers {
             self.timers.schedule(timer, at);
         }
         let condition = if self.staged_count > self.appended_count {
-            ReleaseCondition::Staged(self.staged_count)
+            ReleaseCondition::CommittedChangeCount(self.staged_count)
         } else {
             ReleaseCondition::Committed(self.log_end)
         };
@@ -185,12 +186,12 @@ impl<M: StateMachine> Shard<M> {
         match change {
             LogChange::Record { record, is_applied, transaction } => {
                 if !is_applied {
-                    self.machine.apply(&record, RecordOrigin::Live { transaction });
+                    self.state_machine.apply(&record, RecordOrigin::Live { transaction });
                 }
-                (Some(record), transaction.map_or(BatchKind::Plain, BatchKind::InTransaction))
+                (Some(record), transaction.map_or(BatchKind::NonTransactional, BatchKind::InTransaction))
             }
             LogChange::End(end) => {
-                self.machine.end_transaction(end.transaction.0, end.outcome);
+                self.state_machine.end_transaction(end.transaction.0, end.outcome);
                 (None, BatchKind::End(end))
             }
         }
@@ -204,16 +205,16 @@ impl<M: StateMachine> Shard<M> {
     }
 
     /// Fires all timers that are due.
-    pub fn tick(&mut self, now: Now) {
+    pub fn tick(&mut self, now: CurrentTime) {
         while let Some(timer) = self.timers.pop_due(now.monotonic) {
             let mut effects = Effects::default();
-            self.machine.on_timer(now, &timer, &mut effects);
+            self.state_machine.on_timer(now, &timer, &mut effects);
             self.apply_effects(effects);
         }
     }
 
     /// Returns when [`Shard::tick`] must next be called.
-    pub fn next_deadline(&self) -> Option<Monotonic> {
+    pub fn next_deadline(&self) -> Option<MonotonicTime> {
         self.timers.earliest()
     }
 
@@ -223,7 +224,7 @@ impl<M: StateMachine> Shard<M> {
     /// the records of many requests, while an idle shard adds no delay. Transactional records are never held back. A
     /// batch never ends inside an atomic part of an operation, because only a whole batch is written atomically.
     pub fn take_batch(&mut self) -> Option<StagedBatch<M::Record>> {
-        if self.appending_count > 0 {
+        if self.in_flight_change_count > 0 {
             return None;
         }
         let kind = self.staged_changes.front()?.kind;
@@ -239,32 +240,32 @@ impl<M: StateMachine> Shard<M> {
             if bytes > BATCH_BYTES_MAX && count > 0 {
                 break;
             }
-            if staged.ends_atomic_part {
+            if staged.allows_split_after {
                 count = at + 1;
             }
         }
         if self.log_end <= self.high_watermark {
-            self.appendable_count = self.staged_count;
+            self.immediate_append_limit = self.staged_count;
         }
-        if bytes <= BATCH_BYTES_MAX && self.appended_count >= self.appendable_count {
+        if bytes <= BATCH_BYTES_MAX && self.appended_count >= self.immediate_append_limit {
             return None;
         }
-        self.appending_count = count as u64;
+        self.in_flight_change_count = count as u64;
         let records = self.staged_changes.drain(..count).filter_map(|staged| staged.record).collect();
         Some(StagedBatch { records, kind })
     }
 
     /// Reports that the last taken batch was appended and the log now ends at `log_end`.
     pub fn on_appended(&mut self, log_end: Offset) {
-        self.appended_count += self.appending_count;
-        self.appending_count = 0;
+        self.appended_count += self.in_flight_change_count;
+        self.in_flight_change_count = 0;
         self.log_end = log_end;
         for (condition, _) in &mut self.deferred_events {
             match *condition {
-                ReleaseCondition::Staged(count) if count <= self.appended_count => {
+                ReleaseCondition::CommittedChangeCount(count) if count <= self.appended_count => {
                     *condition = ReleaseCondition::Committed(log_end)
                 }
-                ReleaseCondition::Staged(_) => break,
+                ReleaseCondition::CommittedChangeCount(_) => break,
                 ReleaseCondition::Committed(_) => {}
             }
         }
@@ -294,12 +295,12 @@ impl<M: StateMachine> Shard<M> {
     }
 
     /// Returns the number of changes that are applied but not yet in the log.
-    pub fn staged_len(&self) -> usize {
-        self.staged_changes.len() + usize::try_from(self.appending_count).unwrap_or(usize::MAX)
+    pub fn unappended_change_count(&self) -> usize {
+        self.staged_changes.len() + usize::try_from(self.in_flight_change_count).unwrap_or(usize::MAX)
     }
 
     /// Returns the number of responses and actions that wait for a commit.
-    pub fn deferred_len(&self) -> usize {
+    pub fn deferred_event_count(&self) -> usize {
         self.deferred_events.len()
     }
 }

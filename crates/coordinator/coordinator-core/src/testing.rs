@@ -7,11 +7,11 @@
 //! - No due timer is left unfired.
 //! - Replaying the log produces the same state as the running state machine has.
 
-use crate::{BatchKind, Effects, Now, PendingRequestId, RecordOrigin, Shard, StagedBatch, StateMachine};
+use crate::{BatchKind, CurrentTime, Effects, PendingRequestId, RecordOrigin, Shard, StagedBatch, StateMachine};
 use std::collections::BTreeMap;
-use types::{Monotonic, Offset, SeededRng, Timestamp};
+use types::{MonotonicTime, Offset, SeededRng, Timestamp};
 
-/// Drives a machine in the test harness.
+/// Drives a state machine in the test harness.
 pub trait TestDriver {
     /// The machine under test.
     type Machine: StateMachine;
@@ -24,7 +24,7 @@ pub trait TestDriver {
         &mut self,
         rng: &mut SeededRng,
         machine: &mut Self::Machine,
-        now: Now,
+        now: CurrentTime,
         ticket: PendingRequestId,
         effects: &mut Effects<Self::Machine>,
     );
@@ -74,7 +74,7 @@ impl<R> InMemoryLog<R> {
 pub fn run_random_steps<S: TestDriver>(script: &mut S, seed: u64, steps: usize) {
     let mut rng = SeededRng::new(seed);
     let mut log = InMemoryLog { entries: Vec::new(), committed: 0 };
-    let mut now = Now { monotonic: Monotonic(0), wall: Timestamp(1_700_000_000_000) };
+    let mut now = CurrentTime { monotonic: MonotonicTime(0), wall: Timestamp(1_700_000_000_000) };
     let mut shard = Shard::new(script.new_machine());
     shard.finish_loading(now, Offset::ZERO, Offset::ZERO);
     // For each pending request, the number of records that the state machine had produced before the request arrived.
@@ -84,7 +84,7 @@ pub fn run_random_steps<S: TestDriver>(script: &mut S, seed: u64, steps: usize) 
         match rng.below(100) {
             0..70 => {
                 let ticket = PendingRequestId(step as u64);
-                open.insert(ticket, log.entries.len() + shard.staged_len());
+                open.insert(ticket, log.entries.len() + shard.unappended_change_count());
                 shard.run_operation(|machine, effects| {
                     script.send_random_request(&mut rng, machine, now, ticket, effects)
                 });
@@ -95,7 +95,7 @@ pub fn run_random_steps<S: TestDriver>(script: &mut S, seed: u64, steps: usize) 
             }
             90..98 => {
                 let ms = 1 << rng.below(16);
-                now = Now { monotonic: now.monotonic.plus_millis(ms), wall: now.wall.plus_millis(ms) };
+                now = CurrentTime { monotonic: now.monotonic.plus_millis(ms), wall: now.wall.plus_millis(ms) };
                 shard.tick(now);
                 assert!(
                     shard.next_deadline().is_none_or(|at| at > now.monotonic),
@@ -106,7 +106,7 @@ pub fn run_random_steps<S: TestDriver>(script: &mut S, seed: u64, steps: usize) 
             _ => {
                 append_all(&mut shard, &mut log);
                 let folded = replay_log(script, &log, now);
-                if let Err(reason) = script.check_same_state(shard.machine(), folded.machine()) {
+                if let Err(reason) = script.check_same_state(shard.state_machine(), folded.state_machine()) {
                     panic!("{}: the replayed state differs from the live state: {reason}", context());
                 }
                 shard = folded;
@@ -139,7 +139,7 @@ fn count_to_offset(count: usize) -> Offset {
 }
 
 fn append_all<M: StateMachine>(shard: &mut Shard<M>, log: &mut InMemoryLog<M::Record>) {
-    while shard.staged_len() > 0 {
+    while shard.unappended_change_count() > 0 {
         shard.on_high_watermark(count_to_offset(log.entries.len()));
         let batch = shard.take_batch().expect("a staged batch should be available once everything is committed");
         log.append(batch);
@@ -151,7 +151,7 @@ fn append_all<M: StateMachine>(shard: &mut Shard<M>, log: &mut InMemoryLog<M::Re
 fn replay_log<S: TestDriver>(
     script: &mut S,
     log: &InMemoryLog<<S::Machine as StateMachine>::Record>,
-    now: Now,
+    now: CurrentTime,
 ) -> Shard<S::Machine> {
     let mut shard = Shard::new(script.new_machine());
     for (at, (record, kind)) in log.entries.iter().enumerate() {
@@ -160,11 +160,11 @@ fn replay_log<S: TestDriver>(
             (Some(record), BatchKind::InTransaction(transaction)) => {
                 shard.replay_record(
                     record,
-                    RecordOrigin::Loaded { offset: count_to_offset(at), transaction: Some(transaction) },
+                    RecordOrigin::Replayed { offset: count_to_offset(at), transaction: Some(transaction) },
                 );
             }
-            (Some(record), BatchKind::Plain) => {
-                shard.replay_record(record, RecordOrigin::Loaded { offset: count_to_offset(at), transaction: None });
+            (Some(record), BatchKind::NonTransactional) => {
+                shard.replay_record(record, RecordOrigin::Replayed { offset: count_to_offset(at), transaction: None });
             }
             (None, _) => unreachable!("only a transaction marker has no record"),
         }

@@ -40,9 +40,8 @@ pub struct GroupSpec<'a> {
     pub members: BTreeMap<&'a str, MemberSpec<'a>>,
     /// The partition count of each subscribed topic.
     pub partition_counts: BTreeMap<Uuid, i32>,
-    /// Whether all members have the same subscription. As in Kafka, subscriptions are compared as written, including
-    /// nonexistent topics and regular expressions. Two subscriptions that are written differently therefore differ even
-    /// if they match the same topics.
+    /// Whether all members have the same subscription. As in Kafka, this compares the topic names and regular
+    /// expressions that members sent, including nonexistent topics, rather than the topics that they match.
     pub is_homogeneous: bool,
 }
 

@@ -1,8 +1,8 @@
 //! Handles OffsetFetch, one group at a time.
 
 use crate::groups::offsets::CommittedOffset;
-use crate::groups::share::no_offsets_error;
-use crate::groups::{Group, Groups, Reply, RequestContext};
+use crate::groups::share::not_consumer_group_error;
+use crate::groups::{Group, GroupShardState, Reply, RequestContext};
 use coordinator_core::Effects;
 use protocol::messages::offset_fetch_request::{OffsetFetchRequestGroup, OffsetFetchRequestTopics};
 use protocol::messages::offset_fetch_response::{
@@ -11,7 +11,7 @@ use protocol::messages::offset_fetch_response::{
 use std::borrow::Cow;
 use types::{ErrorCode, Uuid};
 
-impl Groups {
+impl GroupShardState {
     /// Handles one group of an OffsetFetch request. A null topic list means all topics.
     ///
     /// # Errors
@@ -22,7 +22,7 @@ impl Groups {
         cx: RequestContext<'_>,
         request: &OffsetFetchRequestGroup<'_>,
         require_stable: bool,
-        effects: &mut Effects<Groups>,
+        effects: &mut Effects<GroupShardState>,
     ) {
         let group = &*request.group_id;
         let checked = match self.groups.get(group) {
@@ -32,7 +32,7 @@ impl Groups {
             Some(Group::Streams(known, _)) => {
                 known.check_fetch(group, request.member_id.as_deref(), request.member_epoch)
             }
-            Some(Group::Share(..)) => Err(no_offsets_error(group)),
+            Some(Group::Share(..)) => Err(not_consumer_group_error(group)),
             Some(Group::Classic(_)) | None => Ok(()),
         };
         if let Err(error) = checked {

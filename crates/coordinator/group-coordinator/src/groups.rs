@@ -3,21 +3,21 @@
 pub mod classic;
 pub mod consumer;
 pub mod offsets;
+pub(crate) mod operation_context;
 pub mod share;
 pub(crate) mod stats;
-pub(crate) mod step;
 pub mod streams;
 
 use crate::group_id::GroupId;
-use crate::groups::classic::{ClassicGroup, StepContext};
-use crate::groups::consumer::{ConsumerGroup, ConsumerRuntimeState, GroupConfigOverrides, TopicHashes};
+use crate::groups::classic::{ClassicGroup, OperationContext};
+use crate::groups::consumer::{ConsumerGroup, ConsumerRuntimeState, GroupConfigOverrides, TopicHashCache};
 use crate::groups::offsets::Offsets;
+use crate::groups::operation_context::ReplayableGroup;
 use crate::groups::share::ShareGroup;
-use crate::groups::step::ReplayableGroup;
-use crate::groups::streams::{SoftState, StreamsGroup};
+use crate::groups::streams::{StreamsGroup, StreamsRuntimeState};
 use crate::rebalance_history::RebalanceHistories;
 use crate::{EventCounters, Record, Settings};
-use coordinator_core::{Effects, Now, PendingRequestId, RecordOrigin, StateMachine, TransactionOutcome};
+use coordinator_core::{CurrentTime, Effects, PendingRequestId, RecordOrigin, StateMachine, TransactionOutcome};
 use metadata::MetadataImage;
 use protocol::messages as m;
 use std::collections::{BTreeMap, BTreeSet};
@@ -30,7 +30,7 @@ use types::{ProducerId, SeededRng, Uuid};
 #[derive(Clone, Copy, Debug)]
 pub struct RequestContext<'a> {
     /// The current time.
-    pub now: Now,
+    pub now: CurrentTime,
     /// The handle for responding to the request.
     pub request_id: PendingRequestId,
     /// Version of the request.
@@ -49,9 +49,9 @@ pub enum Group {
     /// A consumer group, whose assignment the coordinator computes (KIP-848).
     Consumer(ConsumerGroup, ConsumerRuntimeState),
     /// A streams group, whose members are assigned tasks of an application's topology (KIP-1071).
-    Streams(StreamsGroup, SoftState),
+    Streams(StreamsGroup, StreamsRuntimeState),
     /// A share group, whose members consume the same partitions cooperatively (KIP-932).
-    Share(ShareGroup, share::SoftState),
+    Share(ShareGroup, share::ShareRuntimeState),
 }
 
 impl Group {
@@ -93,7 +93,7 @@ pub enum Reply {
     /// This shard's part of the ConsumerGroupDescribe response.
     ConsumerDescribe(Vec<m::consumer_group_describe_response::DescribedGroup<'static>>),
     /// The StreamsGroupHeartbeat response.
-    StreamsHeartbeat(Box<streams::Heartbeat>),
+    StreamsHeartbeat(Box<streams::StreamsHeartbeatResult>),
     /// This shard's part of the StreamsGroupDescribe response.
     StreamsDescribe(Vec<m::streams_group_describe_response::DescribedGroup<'static>>),
     /// The ShareGroupHeartbeat response.
@@ -127,18 +127,18 @@ pub enum Timer {
 
 /// All groups of one partition of `__consumer_offsets`.
 #[derive(Debug)]
-pub struct Groups {
+pub struct GroupShardState {
     pub(crate) settings: Arc<Settings>,
     pub(crate) image: MetadataImage,
     pub(crate) rng: SeededRng,
     pub(crate) groups: BTreeMap<GroupId, Group>,
     pub(crate) offsets: Offsets,
-    pub(crate) history: RebalanceHistories,
+    pub(crate) rebalance_history: RebalanceHistories,
     pub(crate) counters: EventCounters,
-    pub(crate) topic_hashes: TopicHashes,
+    pub(crate) topic_hashes: TopicHashCache,
     config_overrides: GroupConfigOverrides,
-    streams_configs: streams::Configs,
-    share_configs: share::Configs,
+    streams_configs: streams::StreamsGroupConfigs,
+    share_configs: share::ShareGroupConfigs,
     /// The metadata offset at which a topic was last created.
     last_new_topic_offset: i64,
     /// During log replay, the ID of the group that the last offset record belonged to. That group is known to exist, so
@@ -146,21 +146,21 @@ pub struct Groups {
     last_replayed_group: Option<Box<str>>,
 }
 
-impl Groups {
+impl GroupShardState {
     /// Creates a shard state with no groups.
     #[must_use]
     pub fn new(settings: Arc<Settings>, image: MetadataImage, rng: SeededRng) -> Self {
         Self {
             config_overrides: GroupConfigOverrides::from_image(&image, settings.node_id),
-            streams_configs: streams::Configs::from_metadata(&image, &settings),
-            share_configs: share::Configs::from_image(&image, &settings),
+            streams_configs: streams::StreamsGroupConfigs::from_metadata(&image, &settings),
+            share_configs: share::ShareGroupConfigs::from_image(&image, &settings),
             settings,
             rng,
             groups: BTreeMap::new(),
             offsets: Offsets::default(),
-            history: RebalanceHistories::default(),
+            rebalance_history: RebalanceHistories::default(),
             counters: EventCounters::default(),
-            topic_hashes: TopicHashes::default(),
+            topic_hashes: TopicHashCache::default(),
             last_new_topic_offset: image.provenance().offset.0,
             last_replayed_group: None,
             image,
@@ -174,7 +174,7 @@ impl Groups {
     }
 
     /// Returns the IDs of all groups, in order.
-    pub fn ids(&self) -> impl Iterator<Item = &GroupId> {
+    pub fn group_ids(&self) -> impl Iterator<Item = &GroupId> {
         self.groups.keys()
     }
 
@@ -186,13 +186,19 @@ impl Groups {
 
     /// Returns the groups' recent event history.
     #[must_use]
-    pub fn history(&self) -> &RebalanceHistories {
-        &self.history
+    pub fn rebalance_history(&self) -> &RebalanceHistories {
+        &self.rebalance_history
     }
 
     /// Applies a metadata update: deletes the offsets of deleted topics, and marks groups that use a changed topic for
     /// refresh.
-    pub fn on_metadata(&mut self, _now: Now, image: MetadataImage, topics: &[Uuid], effects: &mut Effects<Groups>) {
+    pub fn on_metadata(
+        &mut self,
+        _now: CurrentTime,
+        image: MetadataImage,
+        topics: &[Uuid],
+        effects: &mut Effects<GroupShardState>,
+    ) {
         let name = |image: &MetadataImage, id: &Uuid| Some(Arc::clone(image.topics().by_id(*id)?.name()));
         let changed = topics.iter().flat_map(|id| name(&self.image, id).into_iter().chain(name(&image, id)));
         let changed: BTreeSet<Arc<str>> = changed.collect();
@@ -206,10 +212,10 @@ impl Groups {
             self.last_new_topic_offset = image.provenance().offset.0;
         }
         self.config_overrides = GroupConfigOverrides::from_image(&image, self.settings.node_id);
-        let streams_configs = streams::Configs::from_metadata(&image, &self.settings);
+        let streams_configs = streams::StreamsGroupConfigs::from_metadata(&image, &self.settings);
         let has_other_configs = streams_configs != self.streams_configs;
         self.streams_configs = streams_configs;
-        self.share_configs = share::Configs::from_image(&image, &self.settings);
+        self.share_configs = share::ShareGroupConfigs::from_image(&image, &self.settings);
         self.image = image;
         if !deleted.is_empty() {
             let ids: Vec<Uuid> = deleted.iter().map(|(id, _)| *id).collect();
@@ -218,7 +224,7 @@ impl Groups {
         for (id, name) in deleted {
             for record in self.offsets.topic_tombstones(id, &name) {
                 effects.append(record);
-                effects.end_atomic_part();
+                effects.allow_batch_split();
             }
         }
         if changed.is_empty() && !has_other_configs {
@@ -228,15 +234,15 @@ impl Groups {
         for group in self.groups.values_mut() {
             match group {
                 Group::Consumer(group, sessions) if changed.iter().any(|name| group.is_subscribed_to(name)) => {
-                    sessions.invalidate_hash();
+                    sessions.invalidate_metadata_hash();
                 }
                 Group::Streams(group, live)
-                    if has_other_configs || changed.iter().any(|name| group.depends_on(name)) =>
+                    if has_other_configs || changed.iter().any(|name| group.topology_depends_on(name)) =>
                 {
                     live.invalidate_topology();
                 }
                 Group::Share(group, live) if changed.iter().any(|name| group.is_subscribed_to(name)) => {
-                    live.invalidate_hash();
+                    live.invalidate_metadata_hash();
                 }
                 Group::Classic(_) | Group::Consumer(..) | Group::Streams(..) | Group::Share(..) => {}
             }
@@ -247,17 +253,17 @@ impl Groups {
     pub(crate) fn classic_context<'a>(
         &'a mut self,
         id: &str,
-        now: Now,
-        effects: &'a mut Effects<Groups>,
-    ) -> Option<(&'a mut ClassicGroup, StepContext<'a>)> {
+        now: CurrentTime,
+        effects: &'a mut Effects<GroupShardState>,
+    ) -> Option<(&'a mut ClassicGroup, OperationContext<'a>)> {
         match get_id_and_group_mut(&mut self.groups, id)? {
             (id, Group::Classic(group)) => {
-                let step = StepContext {
+                let step = OperationContext {
                     id,
                     now,
                     settings: &self.settings,
                     rng: &mut self.rng,
-                    history: &mut self.history,
+                    history: &mut self.rebalance_history,
                     counters: &mut self.counters,
                     effects,
                 };
@@ -271,12 +277,12 @@ impl Groups {
     pub(crate) fn consumer_context<'a>(
         &'a mut self,
         id: &str,
-        now: Now,
-        effects: &'a mut Effects<Groups>,
-    ) -> Option<(&'a mut ConsumerGroup, &'a mut ConsumerRuntimeState, consumer::StepContext<'a>)> {
+        now: CurrentTime,
+        effects: &'a mut Effects<GroupShardState>,
+    ) -> Option<(&'a mut ConsumerGroup, &'a mut ConsumerRuntimeState, consumer::OperationContext<'a>)> {
         let (id, Group::Consumer(group, sessions)) = get_id_and_group_mut(&mut self.groups, id)? else { return None };
-        let step = consumer::StepContext {
-            config: consumer::Config {
+        let step = consumer::OperationContext {
+            config: consumer::ConsumerGroupConfig {
                 settings: &self.settings,
                 overrides: self.config_overrides.for_group(&id),
                 last_new_topic_offset: self.last_new_topic_offset,
@@ -285,7 +291,7 @@ impl Groups {
             now,
             image: &self.image,
             topic_hashes: &mut self.topic_hashes,
-            rebalance_history: &mut self.history,
+            rebalance_history: &mut self.rebalance_history,
             event_counters: &mut self.counters,
             effects,
         };
@@ -296,17 +302,17 @@ impl Groups {
     pub(crate) fn streams_context<'a>(
         &'a mut self,
         id: &str,
-        now: Now,
-        effects: &'a mut Effects<Groups>,
-    ) -> Option<(&'a mut StreamsGroup, &'a mut SoftState, streams::StepContext<'a>)> {
+        now: CurrentTime,
+        effects: &'a mut Effects<GroupShardState>,
+    ) -> Option<(&'a mut StreamsGroup, &'a mut StreamsRuntimeState, streams::OperationContext<'a>)> {
         let (id, Group::Streams(group, live)) = get_id_and_group_mut(&mut self.groups, id)? else { return None };
-        let step = streams::StepContext {
+        let step = streams::OperationContext {
             config: self.streams_configs.group_config(&id),
             id,
             now,
             image: &self.image,
             topic_hashes: &mut self.topic_hashes,
-            rebalance_history: &mut self.history,
+            rebalance_history: &mut self.rebalance_history,
             event_counters: &mut self.counters,
             effects,
         };
@@ -317,17 +323,17 @@ impl Groups {
     pub(crate) fn share_context<'a>(
         &'a mut self,
         id: &str,
-        now: Now,
-        effects: &'a mut Effects<Groups>,
-    ) -> Option<(&'a mut ShareGroup, &'a mut share::SoftState, share::StepContext<'a>)> {
+        now: CurrentTime,
+        effects: &'a mut Effects<GroupShardState>,
+    ) -> Option<(&'a mut ShareGroup, &'a mut share::ShareRuntimeState, share::OperationContext<'a>)> {
         let (id, Group::Share(group, live)) = get_id_and_group_mut(&mut self.groups, id)? else { return None };
-        let step = share::StepContext {
+        let step = share::OperationContext {
             config: self.share_configs.for_group(&id),
             id,
             now,
             image: &self.image,
             topic_hashes: &mut self.topic_hashes,
-            rebalance_history: &mut self.history,
+            rebalance_history: &mut self.rebalance_history,
             event_counters: &mut self.counters,
             effects,
         };
@@ -342,7 +348,7 @@ impl Groups {
 
     pub(crate) fn remove(&mut self, id: &str) {
         self.groups.remove(id);
-        self.history.remove_group(id);
+        self.rebalance_history.remove_group(id);
     }
 
     /// Applies a record of a group of type `G`. A tombstone never creates a group, and records in an unexpected order
@@ -353,9 +359,9 @@ impl Groups {
             Some(_) if G::is_removed_by(record) => self.remove(id),
             Some(group) => group.apply(record),
             None if record.is_tombstone() => {}
-            // No group of type `G` has this ID, so create one. It replaces any group of another type: either a classic
-            // group that only holds offsets and has no group record of its own, or a group whose records came earlier
-            // in the log.
+            // No group of type `G` has this ID, so create one. It may replace a group of another type with the same ID.
+            // That is either a classic group that exists only to hold offsets, or an older group from earlier in the
+            // log.
             None => {
                 let mut group = G::default();
                 group.apply(record);
@@ -366,7 +372,7 @@ impl Groups {
     }
 
     fn ensure_classic_group(&mut self, id: &str, origin: RecordOrigin) {
-        let is_read = matches!(origin, RecordOrigin::Loaded { .. });
+        let is_read = matches!(origin, RecordOrigin::Replayed { .. });
         if is_read && self.last_replayed_group.as_deref() == Some(id) {
             return;
         }
@@ -377,14 +383,14 @@ impl Groups {
     }
 }
 
-/// Returns a group and its reference-counted ID with a single map lookup. Avoiding a second lookup matters because one
-/// lookup accounts for half the cost of a heartbeat.
+/// Returns a group and its reference-counted ID with a single map lookup. This matters because one lookup accounts for
+/// half the cost of a heartbeat.
 fn get_id_and_group_mut<'a>(groups: &'a mut BTreeMap<GroupId, Group>, id: &str) -> Option<(GroupId, &'a mut Group)> {
     let (known, group) = groups.range_mut::<str, _>((Bound::Included(id), Bound::Unbounded)).next()?;
     (**known == *id).then(|| (Arc::clone(known), group))
 }
 
-impl StateMachine for Groups {
+impl StateMachine for GroupShardState {
     type Record = Record;
     type Reply = Reply;
     type Timer = Timer;
@@ -434,7 +440,7 @@ impl StateMachine for Groups {
         self.offsets.end_transaction(producer, outcome);
     }
 
-    fn on_loaded(&mut self, now: Now, effects: &mut Effects<Self>) {
+    fn on_loaded(&mut self, now: CurrentTime, effects: &mut Effects<Self>) {
         self.last_replayed_group = None;
         let ids: Vec<GroupId> = self.groups.keys().cloned().collect();
         for id in ids {
@@ -448,10 +454,10 @@ impl StateMachine for Groups {
                 share::on_loaded(group, live, &mut step);
             }
         }
-        self.schedule_retention(now, effects);
+        self.schedule_offset_expiration(now, effects);
     }
 
-    fn on_timer(&mut self, now: Now, timer: &Timer, effects: &mut Effects<Self>) {
+    fn on_timer(&mut self, now: CurrentTime, timer: &Timer, effects: &mut Effects<Self>) {
         match timer {
             Timer::Group(id) => match self.groups.get(id) {
                 Some(Group::Consumer(..)) => consumer::on_timer(self, id, now, effects),
@@ -465,7 +471,7 @@ impl StateMachine for Groups {
             },
             Timer::OffsetRetention => {
                 self.expire_offsets(now, effects);
-                self.schedule_retention(now, effects);
+                self.schedule_offset_expiration(now, effects);
             }
         }
     }

@@ -2,7 +2,7 @@
 
 use crate::groups::classic::ClassicGroup;
 use crate::groups::offsets::{CommittedOffset, TopicOffsets};
-use crate::groups::{Group, Groups};
+use crate::groups::{Group, GroupShardState};
 use crate::rebalance_history::PartitionOwners;
 use metadata::TopicImage;
 use std::collections::{BTreeMap, BTreeSet};
@@ -39,7 +39,7 @@ pub struct ConsumedTopic {
     pub committed: BTreeMap<i32, i64>,
 }
 
-impl Groups {
+impl GroupShardState {
     /// Returns a group's topics and offsets, or `None` if the group does not exist.
     #[must_use]
     pub fn lag_view(&self, id: &str) -> Option<GroupLagView> {
@@ -63,7 +63,7 @@ impl Groups {
                 ("streams", group.state().name(), "", "streams")
             }
             Group::Share(group, _) => {
-                names.extend(group.topics());
+                names.extend(group.subscribed_or_state_topics());
                 ("share", group.state().name(), "", "share")
             }
         };
@@ -83,7 +83,7 @@ impl Groups {
 
     /// Returns the owner of each topic-partition. Empty for a share group, whose partitions have no single owner.
     #[must_use]
-    pub fn owners(&self, id: &str) -> PartitionOwners {
+    pub fn partition_owners(&self, id: &str) -> PartitionOwners {
         match self.groups.get(id) {
             Some(Group::Classic(group)) => group.partition_owners(),
             Some(Group::Consumer(group, _)) => group.partition_owners(&self.image),

@@ -1,4 +1,4 @@
-//! The group coordinator. [`Groups`] holds all groups of one `__consumer_offsets` partition. It is a replicated
+//! The group coordinator. [`GroupShardState`] holds all groups of one `__consumer_offsets` partition. It is a replicated
 //! [`StateMachine`](coordinator_core::StateMachine) that uses Kafka's record formats.
 //!
 //! Invariants:
@@ -27,10 +27,10 @@ pub use groups::classic::ClassicGroup;
 pub use groups::consumer::regex::compile_anchored;
 pub use groups::consumer::{ConsumerGroup, TopicAuthorizer};
 pub use groups::stats::{EventCounters, GroupCounts};
-pub use groups::{Group, Groups, Reply, RequestContext, Timer};
+pub use groups::{Group, GroupShardState, Reply, RequestContext, Timer};
 pub use groups::{classic, consumer, offsets, share, streams};
 pub use lag_view::{ConsumedTopic, GroupLagView};
-pub use list::Filter;
+pub use list::ListGroupsFilter;
 pub use record::Record;
 pub use settings::Settings;
 
@@ -45,30 +45,50 @@ use protocol::messages::sync_group_request::SyncGroupRequest;
 use types::{ApiError, ErrorCode};
 
 /// Requests of the classic protocol.
-impl Groups {
+impl GroupShardState {
     /// Handles a JoinGroup request. The response is sent immediately or when the join phase completes.
-    pub fn join(&mut self, cx: RequestContext<'_>, request: &JoinGroupRequest<'_>, effects: &mut Effects<Groups>) {
+    pub fn join(
+        &mut self,
+        cx: RequestContext<'_>,
+        request: &JoinGroupRequest<'_>,
+        effects: &mut Effects<GroupShardState>,
+    ) {
         classic::join(self, cx, request, effects);
     }
 
     /// Handles a SyncGroup request. The response is sent immediately or when the leader's assignment arrives.
-    pub fn sync(&mut self, cx: RequestContext<'_>, request: &SyncGroupRequest<'_>, effects: &mut Effects<Groups>) {
+    pub fn sync(
+        &mut self,
+        cx: RequestContext<'_>,
+        request: &SyncGroupRequest<'_>,
+        effects: &mut Effects<GroupShardState>,
+    ) {
         classic::sync(self, cx, request, effects);
     }
 
     /// Handles a Heartbeat request.
-    pub fn heartbeat(&mut self, cx: RequestContext<'_>, request: &HeartbeatRequest<'_>, effects: &mut Effects<Groups>) {
+    pub fn heartbeat(
+        &mut self,
+        cx: RequestContext<'_>,
+        request: &HeartbeatRequest<'_>,
+        effects: &mut Effects<GroupShardState>,
+    ) {
         classic::heartbeat(self, cx, request, effects);
     }
 
     /// Handles a LeaveGroup request.
-    pub fn leave(&mut self, cx: RequestContext<'_>, request: &LeaveGroupRequest<'_>, effects: &mut Effects<Groups>) {
+    pub fn leave(
+        &mut self,
+        cx: RequestContext<'_>,
+        request: &LeaveGroupRequest<'_>,
+        effects: &mut Effects<GroupShardState>,
+    ) {
         classic::leave(self, cx, request, effects);
     }
 }
 
 /// Requests of the consumer protocol (KIP-848).
-impl Groups {
+impl GroupShardState {
     /// Handles a ConsumerGroupHeartbeat request.
     ///
     /// # Errors
@@ -78,7 +98,7 @@ impl Groups {
         &mut self,
         cx: RequestContext<'_>,
         request: &ConsumerGroupHeartbeatRequest<'_>,
-        effects: &mut Effects<Groups>,
+        effects: &mut Effects<GroupShardState>,
     ) {
         consumer::heartbeat(self, cx, request, effects);
     }
@@ -93,7 +113,7 @@ impl Groups {
 }
 
 /// Requests of the streams protocol (KIP-1071).
-impl Groups {
+impl GroupShardState {
     /// Handles a StreamsGroupHeartbeat request.
     ///
     /// # Errors
@@ -103,14 +123,14 @@ impl Groups {
         &mut self,
         cx: RequestContext<'_>,
         request: &StreamsGroupHeartbeatRequest<'_>,
-        effects: &mut Effects<Groups>,
+        effects: &mut Effects<GroupShardState>,
     ) {
         streams::heartbeat(self, cx, request, effects);
     }
 }
 
 /// Requests of the share protocol (KIP-932).
-impl Groups {
+impl GroupShardState {
     /// Handles a ShareGroupHeartbeat request.
     ///
     /// # Errors
@@ -120,7 +140,7 @@ impl Groups {
         &mut self,
         cx: RequestContext<'_>,
         request: &ShareGroupHeartbeatRequest<'_>,
-        effects: &mut Effects<Groups>,
+        effects: &mut Effects<GroupShardState>,
     ) {
         share::heartbeat(self, cx, request, effects);
     }

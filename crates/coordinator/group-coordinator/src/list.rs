@@ -2,10 +2,10 @@
 
 use crate::groups::classic::{CONSUMER_PROTOCOL_TYPE, State};
 use crate::groups::offsets::Offsets;
-use crate::groups::{Group, Groups, Reply, RequestContext, share, streams};
+use crate::groups::{Group, GroupShardState, Reply, RequestContext, share, streams};
 use crate::{ClassicGroup, error_from_code};
 use coordinator_core::Effects;
-use protocol::extension::REBALANCE_HISTORY_TAG;
+use protocol::custom_tagged_fields::REBALANCE_HISTORY_TAG;
 use protocol::messages::delete_groups_response::DeletableGroupResult;
 use protocol::messages::describe_groups_response::{DescribedGroup, DescribedGroupMember};
 use protocol::messages::list_groups_response::ListedGroup;
@@ -20,16 +20,16 @@ const DESCRIBE_NOT_FOUND_MIN_VERSION: i16 = 6;
 
 /// The ListGroups filter. Names are lowercase, and an empty list matches all groups.
 #[derive(Clone, Debug, Default)]
-pub struct Filter {
+pub struct ListGroupsFilter {
     /// States, such as `stable`.
     pub states: Vec<String>,
     /// Types, such as `classic`.
     pub types: Vec<String>,
 }
 
-impl Groups {
+impl GroupShardState {
     /// Handles this shard's part of a ListGroups request.
-    pub fn list(&mut self, cx: RequestContext<'_>, filter: &Filter, effects: &mut Effects<Groups>) {
+    pub fn list(&mut self, cx: RequestContext<'_>, filter: &ListGroupsFilter, effects: &mut Effects<GroupShardState>) {
         let listed = self.groups.iter().map(|(id, group)| match group {
             Group::Classic(group) => ListedGroup {
                 group_id: Cow::Owned(id.to_string()),
@@ -75,7 +75,7 @@ impl Groups {
         cx: RequestContext<'_>,
         ids: &[&str],
         with_history: bool,
-        effects: &mut Effects<Groups>,
+        effects: &mut Effects<GroupShardState>,
     ) {
         let mut seen = BTreeSet::new();
         let ids = ids.iter().filter(|id| !self.groups.contains_key(**id) || seen.insert(**id));
@@ -85,7 +85,7 @@ impl Groups {
                     let mut described = describe_classic(id, group);
                     if with_history {
                         described.unknown_tags =
-                            UnknownTags::single(REBALANCE_HISTORY_TAG, self.history.rebalances_json(id));
+                            UnknownTags::single(REBALANCE_HISTORY_TAG, self.rebalance_history.rebalances_json(id));
                     }
                     return described;
                 }
@@ -110,10 +110,10 @@ impl Groups {
     }
 
     /// Handles this shard's part of a DeleteGroups request.
-    pub fn delete(&mut self, cx: RequestContext<'_>, ids: &[&str], effects: &mut Effects<Groups>) {
+    pub fn delete(&mut self, cx: RequestContext<'_>, ids: &[&str], effects: &mut Effects<GroupShardState>) {
         let results = ids.iter().map(|id| {
             let deleted = self.try_delete_group(id, effects);
-            effects.end_atomic_part();
+            effects.allow_batch_split();
             DeletableGroupResult {
                 group_id: Cow::Owned((*id).to_owned()),
                 error_code: deleted.map_or_else(|error| error.code.code(), |()| 0),
@@ -124,7 +124,7 @@ impl Groups {
         effects.reply(cx.request_id, Ok(Reply::Delete(results)));
     }
 
-    fn try_delete_group(&mut self, id: &str, effects: &mut Effects<Groups>) -> Result<(), ApiError> {
+    fn try_delete_group(&mut self, id: &str, effects: &mut Effects<GroupShardState>) -> Result<(), ApiError> {
         match self.groups.get(id) {
             Some(Group::Classic(group)) => {
                 group.check_delete()?;
@@ -155,7 +155,7 @@ impl Groups {
 }
 
 /// Deletes all offsets of a group and returns their number.
-fn delete_offsets(offsets: &Offsets, id: &str, effects: &mut Effects<Groups>) -> u64 {
+fn delete_offsets(offsets: &Offsets, id: &str, effects: &mut Effects<GroupShardState>) -> u64 {
     let records = offsets.group_tombstones(id);
     let count = records.len() as u64;
     records.into_iter().for_each(|record| effects.append(record));

@@ -5,7 +5,7 @@
 //! and never affects the coordinator's behavior.
 
 use crate::group_id::GroupId;
-use coordinator_core::Now;
+use coordinator_core::CurrentTime;
 use serde_json::json;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -19,7 +19,7 @@ pub const EVENTS_MAX: usize = 64;
 /// clients.
 pub const MAX_EVENT_TEXT_BYTES: usize = 4_096;
 /// Maximum number of partition moves retained per rebalance. Further moves are only counted.
-pub const MAX_MOVES: usize = 256;
+pub const MAX_PARTITION_MOVES: usize = 256;
 /// Maximum number of partitions per group whose owners are tracked between rebalances. For a group with more
 /// partitions, the history lists no partition moves.
 pub const OWNED_MAX: usize = 10_000;
@@ -30,14 +30,14 @@ pub const SHARD_BYTES_MAX: usize = 1 << 20;
 /// hold.
 const REBALANCE_BYTES: usize = 200;
 const EVENT_BYTES: usize = 40;
-const MOVE_BYTES: usize = 72;
+const BYTES_PER_PARTITION_MOVE: usize = 72;
 
 /// The owner of each partition.
 pub type PartitionOwners = BTreeMap<(Arc<str>, i32), Arc<str>>;
 
 /// An event that triggered a rebalance or occurred during one.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Event {
+pub struct RebalanceEvent {
     /// Wall-clock time of the event.
     pub timestamp: Timestamp,
     /// Human-readable description.
@@ -67,22 +67,22 @@ pub struct Rebalance {
     pub ended_at: Option<Timestamp>,
     /// Duration in ms, measured by the monotonic clock.
     pub duration_ms: Option<u64>,
-    /// Whether this entry is a real rebalance, in which members had to rejoin or change partitions. False if the entry
-    /// only records the return of a static member.
+    /// Whether members had to rejoin or change partitions. False if this entry only records that a static member
+    /// returned without causing a rebalance.
     pub is_rebalance: bool,
     /// The resulting generation or epoch.
     pub generation: i32,
     /// The number of members in the group when the rebalance ended.
     pub members: usize,
     /// The events that triggered the rebalance or occurred during it.
-    pub events: Vec<Event>,
+    pub events: Vec<RebalanceEvent>,
     /// Number of events dropped beyond [`EVENTS_MAX`].
     pub events_dropped: usize,
     /// Partitions that changed owner, sorted by topic and partition.
     pub moves: Vec<PartitionMove>,
-    /// Number of moves dropped beyond [`MAX_MOVES`].
+    /// Number of moves dropped beyond [`MAX_PARTITION_MOVES`].
     pub moves_dropped: usize,
-    started_mono: types::Monotonic,
+    started_at_monotonic: types::MonotonicTime,
     /// The position of this entry among the history entries of all groups in the shard. Entries with the lowest numbers
     /// are evicted first.
     sequence: u64,
@@ -107,7 +107,7 @@ impl GroupRebalanceHistory {
 }
 
 impl Rebalance {
-    fn start(now: Now, sequence: u64) -> Rebalance {
+    fn start(now: CurrentTime, sequence: u64) -> Rebalance {
         Rebalance {
             started_at: now.wall,
             ended_at: None,
@@ -119,7 +119,7 @@ impl Rebalance {
             events_dropped: 0,
             moves: Vec::new(),
             moves_dropped: 0,
-            started_mono: now.monotonic,
+            started_at_monotonic: now.monotonic,
             sequence,
             bytes: REBALANCE_BYTES,
         }
@@ -144,7 +144,7 @@ pub struct RebalanceHistories {
 
 impl RebalanceHistories {
     /// Records an event, starting a new rebalance entry if none is in progress.
-    pub(crate) fn record_event(&mut self, group: &GroupId, now: Now, mut description: String) {
+    pub(crate) fn record_event(&mut self, group: &GroupId, now: CurrentTime, mut description: String) {
         if description.len() > MAX_EVENT_TEXT_BYTES {
             description.truncate(description.floor_char_boundary(MAX_EVENT_TEXT_BYTES));
             description.push_str("..");
@@ -163,7 +163,7 @@ impl RebalanceHistories {
         if let Some(last) = history.rebalances.back_mut() {
             if last.events.len() < EVENTS_MAX {
                 self.bytes += last.add_bytes(EVENT_BYTES + description.len());
-                last.events.push(Event { timestamp: now.wall, description });
+                last.events.push(RebalanceEvent { timestamp: now.wall, description });
             } else {
                 last.events_dropped += 1;
             }
@@ -176,7 +176,7 @@ impl RebalanceHistories {
     pub(crate) fn record_standalone_event(
         &mut self,
         group: &GroupId,
-        now: Now,
+        now: CurrentTime,
         description: String,
         generation: i32,
         members: usize,
@@ -220,9 +220,9 @@ impl RebalanceHistories {
             .filter(|one| one.from != one.to)
             .collect();
         moves.sort_by(|a, b| (&a.topic, a.partition).cmp(&(&b.topic, b.partition)));
-        running.moves_dropped += moves.len().saturating_sub(MAX_MOVES);
-        moves.truncate(MAX_MOVES);
-        self.bytes += running.add_bytes(moves.len() * MOVE_BYTES);
+        running.moves_dropped += moves.len().saturating_sub(MAX_PARTITION_MOVES);
+        moves.truncate(MAX_PARTITION_MOVES);
+        self.bytes += running.add_bytes(moves.len() * BYTES_PER_PARTITION_MOVE);
         running.moves = moves;
         self.evict_to_limit();
     }
@@ -234,19 +234,19 @@ impl RebalanceHistories {
     }
 
     /// Updates the tracked owners after a member's ID changed.
-    pub(crate) fn rename_member(&mut self, group: &GroupId, old: &str, new: &str) {
+    pub(crate) fn replace_member_id(&mut self, group: &GroupId, old: &str, new: &str) {
         let Some(history) = self.groups.get_mut(group) else { return };
         let new: Arc<str> = new.into();
         history.owners.values_mut().filter(|owner| ***owner == *old).for_each(|owner| *owner = Arc::clone(&new));
     }
 
     /// Closes the current rebalance entry, because the group is stable or empty.
-    pub(crate) fn finish_rebalance(&mut self, group: &GroupId, now: Now, generation: i32, members: usize) {
+    pub(crate) fn finish_rebalance(&mut self, group: &GroupId, now: CurrentTime, generation: i32, members: usize) {
         let last = self.groups.get_mut(group).and_then(|history| history.rebalances.back_mut());
         if let Some(last) = last.filter(|last| last.ended_at.is_none()) {
             last.ended_at = Some(now.wall);
             last.duration_ms =
-                Some(u64::try_from(now.monotonic.since(last.started_mono).as_millis()).unwrap_or(u64::MAX));
+                Some(u64::try_from(now.monotonic.since(last.started_at_monotonic).as_millis()).unwrap_or(u64::MAX));
             last.generation = generation;
             last.members = members;
         }
@@ -299,9 +299,9 @@ fn rebalance_json(rebalance: &Rebalance) -> serde_json::Value {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use types::Monotonic;
+    use types::MonotonicTime;
 
-    const NOW: Now = Now { monotonic: Monotonic(1), wall: Timestamp(7) };
+    const NOW: CurrentTime = CurrentTime { monotonic: MonotonicTime(1), wall: Timestamp(7) };
 
     fn total_rebalance_bytes(histories: &RebalanceHistories) -> usize {
         histories.groups.values().flat_map(|history| &history.rebalances).map(|one| one.bytes).sum()
@@ -355,7 +355,7 @@ mod tests {
         assert_eq!(histories.rebalances("g").count(), MAX_REBALANCES);
         assert_eq!(histories.rebalances("g").next().map(|oldest| oldest.generation), Some(68));
         let last = histories.rebalances("g").last().expect("kept");
-        assert_eq!((last.moves.len(), last.moves_dropped), (MAX_MOVES, 1000 - MAX_MOVES));
+        assert_eq!((last.moves.len(), last.moves_dropped), (MAX_PARTITION_MOVES, 1000 - MAX_PARTITION_MOVES));
         assert_eq!(histories.bytes, total_rebalance_bytes(&histories));
     }
 }

@@ -27,7 +27,7 @@ pub(crate) use keys;
 pub enum RecordError {
     /// The key has fewer than two bytes.
     MissingType,
-    /// A record type that this coordinator does not store, although another Kafka coordinator may.
+    /// The record type is not one that this coordinator stores. Another Kafka coordinator may have written it.
     UnknownType(i16),
     /// The bytes are invalid for their record type and version.
     Corrupt {
@@ -42,7 +42,7 @@ impl fmt::Display for RecordError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             RecordError::MissingType => f.write_str("the key is too short to contain a record type"),
-            RecordError::UnknownType(kind) => write!(f, "records of type {kind} are not stored"),
+            RecordError::UnknownType(kind) => write!(f, "record type {kind} is not supported by this coordinator"),
             RecordError::Corrupt { message, cause } => write!(f, "failed to decode {message}: {cause}"),
         }
     }
@@ -248,12 +248,12 @@ records! {
     /// The topics that a regular expression matches.
     16 ConsumerRegex: m::consumer_group_regular_expression_key::ConsumerGroupRegularExpressionKey<'static>,
         m::consumer_group_regular_expression_value::ConsumerGroupRegularExpressionValue<'static>, consumer_regex_key, consumer_regex_value, |_value| 0, group_id;
-    /// A streams group's epoch, and the group's metadata from the time when that epoch began.
+    /// A streams group's epoch, and the group's metadata as of the start of that epoch.
     17 Streams: m::streams_group_metadata_key::StreamsGroupMetadataKey<'static>, m::streams_group_metadata_value::StreamsGroupMetadataValue<'static>, streams_key, streams_value, |_value| 0, group_id;
     /// A streams group member's metadata.
     19 StreamsMember: m::streams_group_member_metadata_key::StreamsGroupMemberMetadataKey<'static>,
         m::streams_group_member_metadata_value::StreamsGroupMemberMetadataValue<'static>, streams_member_key, streams_member_value, |_value| 0, group_id;
-    /// The epoch of a target assignment of tasks.
+    /// The epoch of a streams group's target assignment.
     20 StreamsTarget: m::streams_group_target_assignment_metadata_key::StreamsGroupTargetAssignmentMetadataKey<'static>,
         m::streams_group_target_assignment_metadata_value::StreamsGroupTargetAssignmentMetadataValue, streams_target_key, decode_message, |_value| 0, group_id;
     /// A streams group member's target assignment.

@@ -1,19 +1,19 @@
 //! Test fixture: a shard with an in-memory log that commits immediately, and helpers that send requests and return the
 //! responses.
 
-use crate::{Groups, Record, Reply, RequestContext, Settings};
-use coordinator_core::{Effects, Now, PendingRequestId, RecordOrigin, Shard};
+use crate::{GroupShardState, Record, Reply, RequestContext, Settings};
+use coordinator_core::{CurrentTime, Effects, PendingRequestId, RecordOrigin, Shard};
 use metadata::MetadataImage;
 use protocol::messages as m;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use types::{ApiError, ErrorCode, Monotonic, Offset, SeededRng, Timestamp, Uuid};
+use types::{ApiError, ErrorCode, MonotonicTime, Offset, SeededRng, Timestamp, Uuid};
 
 /// A shard under test.
 pub(crate) struct Harness {
-    pub(crate) shard: Shard<Groups>,
-    pub(crate) now: Now,
+    pub(crate) shard: Shard<GroupShardState>,
+    pub(crate) now: CurrentTime,
     pub(crate) log: Vec<Record>,
     replies: BTreeMap<u64, Result<Reply, ApiError>>,
     next_request_id: u64,
@@ -93,9 +93,9 @@ impl Harness {
 
     pub(crate) fn with_image(settings: Settings, image: MetadataImage) -> Self {
         let settings = Arc::new(settings);
-        let groups = Groups::new(Arc::clone(&settings), image.clone(), SeededRng::new(7));
+        let groups = GroupShardState::new(Arc::clone(&settings), image.clone(), SeededRng::new(7));
         let mut shard = Shard::new(groups);
-        let now = Now { monotonic: Monotonic(1), wall: Timestamp(1_000_000) };
+        let now = CurrentTime { monotonic: MonotonicTime(1), wall: Timestamp(1_000_000) };
         shard.finish_loading(now, Offset::ZERO, Offset::ZERO);
         Self { shard, now, log: Vec::new(), replies: BTreeMap::new(), next_request_id: 1, settings, image }
     }
@@ -149,11 +149,12 @@ impl Harness {
         }
     }
 
-    /// Runs a request and returns its ticket (the request ID used to take the response).
+    /// Sends a request to the shard and returns its request ID, which [`Harness::take_reply`] uses to look up the
+    /// response.
     pub(crate) fn send_request(
         &mut self,
         version: i16,
-        decide: impl FnOnce(&mut Groups, RequestContext<'_>, &mut Effects<Groups>),
+        decide: impl FnOnce(&mut GroupShardState, RequestContext<'_>, &mut Effects<GroupShardState>),
     ) -> u64 {
         let ticket = self.next_request_id;
         self.next_request_id += 1;
@@ -190,7 +191,7 @@ impl Harness {
             let next = self.shard.next_deadline().filter(|at| *at <= end).unwrap_or(end);
             let passed = next.since(start.monotonic).as_millis();
             let wall = start.wall.plus_millis(i64::try_from(passed).expect("short"));
-            self.now = Now { monotonic: next.max(self.now.monotonic), wall };
+            self.now = CurrentTime { monotonic: next.max(self.now.monotonic), wall };
             self.shard.tick(self.now);
             self.commit_staged_batches();
             if next >= end {
@@ -210,13 +211,13 @@ impl Harness {
 
     /// Replaces the shard with a new one loaded from the log.
     pub(crate) fn reload(&mut self) {
-        let groups = Groups::new(Arc::clone(&self.settings), self.image.clone(), SeededRng::new(8));
+        let groups = GroupShardState::new(Arc::clone(&self.settings), self.image.clone(), SeededRng::new(8));
         let mut shard = Shard::new(groups);
         for (at, record) in self.log.iter().enumerate() {
             let (key, value) = record.encode();
             let record = Record::decode(&key, value.as_deref()).expect("the encoded record should decode");
             let offset = Offset(i64::try_from(at).expect("few"));
-            shard.replay_record(&record, RecordOrigin::Loaded { offset, transaction: None });
+            shard.replay_record(&record, RecordOrigin::Replayed { offset, transaction: None });
         }
         let end = Offset(i64::try_from(self.log.len()).expect("few"));
         shard.finish_loading(self.now, end, end);

@@ -11,7 +11,7 @@ mod record;
 pub use record::Record;
 
 use crate::{SharePartitionKey, StateBatch};
-use coordinator_core::{Effects, Now, PendingRequestId, RecordOrigin, StateMachine, TransactionOutcome};
+use coordinator_core::{CurrentTime, Effects, PendingRequestId, RecordOrigin, StateMachine, TransactionOutcome};
 use metadata::MetadataImage;
 use protocol::messages::share_snapshot_value::ShareSnapshotValue;
 use protocol::messages::share_update_value::ShareUpdateValue;
@@ -66,7 +66,7 @@ pub struct StateUpdate {
 
 /// A share-partition's progress, without per-record state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Summary {
+pub struct ShareStateSummary {
     /// The state epoch.
     pub state_epoch: i32,
     /// The epoch of the leader that last read or wrote the state.
@@ -92,14 +92,14 @@ pub enum Reply {
         batches: Vec<StateBatch>,
     },
     /// The ReadShareGroupStateSummary response.
-    Summary(Summary),
+    Summary(ShareStateSummary),
 }
 
 /// The state of one share-partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct State {
+struct SharePartitionState {
     snapshot_epoch: i32,
-    summary: Summary,
+    summary: ShareStateSummary,
     /// The highest leader epoch seen. It is retained across resets.
     highest_leader_epoch: i32,
     batches: Vec<StateBatch>,
@@ -112,20 +112,20 @@ struct State {
 pub struct ShareStates {
     settings: Settings,
     image: MetadataImage,
-    states: BTreeMap<SharePartitionKey, State>,
-    /// Number of records appended to the log since the last time a snapshot was written for every share-partition.
+    states: BTreeMap<SharePartitionKey, SharePartitionState>,
+    /// Number of records appended to the log since [`ShareStates::snapshot_all`] last wrote its snapshots.
     records: u64,
 }
 
 /// The summary of a share-partition that has no state.
-const UNINITIALIZED_SUMMARY: Summary = Summary {
+const UNINITIALIZED_SUMMARY: ShareStateSummary = ShareStateSummary {
     state_epoch: 0,
     leader_epoch: 0,
     start: UNINITIALIZED_START_OFFSET,
     complete_count: UNINITIALIZED_COMPLETE_COUNT,
 };
 
-fn invalid(reason: &'static str) -> ApiError {
+fn invalid_request_error(reason: &'static str) -> ApiError {
     ApiError::new(ErrorCode::InvalidRequest, reason)
 }
 
@@ -158,7 +158,7 @@ impl ShareStates {
         }
         for key in self.states.keys().filter(|key| deleted.contains(&key.topic)) {
             effects.append(Record::Snapshot(key.clone(), None));
-            effects.end_atomic_part();
+            effects.allow_batch_split();
         }
     }
 
@@ -176,8 +176,8 @@ impl ShareStates {
         key: &SharePartitionKey,
         leader_epoch: i32,
         unknown: &'static str,
-    ) -> Result<&State, ApiError> {
-        let state = self.states.get(key).ok_or_else(|| invalid(unknown))?;
+    ) -> Result<&SharePartitionState, ApiError> {
+        let state = self.states.get(key).ok_or_else(|| invalid_request_error(unknown))?;
         if leader_epoch < state.highest_leader_epoch {
             let reason = "The leader epoch in the request is older than the epoch on the broker.";
             return Err(ApiError::new(ErrorCode::FencedLeaderEpoch, reason));
@@ -192,7 +192,7 @@ impl ShareStates {
     /// The response carries INVALID_REQUEST, FENCED_STATE_EPOCH or UNKNOWN_TOPIC_OR_PARTITION.
     pub fn initialize(
         &mut self,
-        now: Now,
+        now: CurrentTime,
         ticket: PendingRequestId,
         key: &SharePartitionKey,
         initial: InitialState,
@@ -208,8 +208,12 @@ impl ShareStates {
         let reply = checked.map(|snapshot_epoch| {
             let complete_count =
                 if initial.start == UNINITIALIZED_START_OFFSET { UNINITIALIZED_COMPLETE_COUNT } else { 0 };
-            let summary =
-                Summary { state_epoch: initial.state_epoch, leader_epoch: 0, start: initial.start, complete_count };
+            let summary = ShareStateSummary {
+                state_epoch: initial.state_epoch,
+                leader_epoch: 0,
+                start: initial.start,
+                complete_count,
+            };
             effects.append(snapshot_record(now, key, snapshot_epoch, summary, &[]));
             Reply::Done
         });
@@ -225,7 +229,7 @@ impl ShareStates {
     /// UNKNOWN_TOPIC_OR_PARTITION.
     pub fn read(
         &mut self,
-        now: Now,
+        now: CurrentTime,
         ticket: PendingRequestId,
         key: &SharePartitionKey,
         leader_epoch: i32,
@@ -236,10 +240,10 @@ impl ShareStates {
             .and_then(|()| self.state_for_leader(key, leader_epoch, unknown));
         let read = known.and_then(|state| self.check_exists(key).map(|()| state)).map(|state| {
             if state.highest_leader_epoch != leader_epoch {
-                let summary = Summary { leader_epoch, ..state.summary };
+                let summary = ShareStateSummary { leader_epoch, ..state.summary };
                 effects.append(self.update_or_snapshot_record(now, key, state, summary, &[]));
             }
-            let Summary { state_epoch, start, .. } = state.summary;
+            let ShareStateSummary { state_epoch, start, .. } = state.summary;
             Reply::Read { state_epoch, start, batches: state.batches.clone() }
         });
         effects.reply(ticket, read);
@@ -252,7 +256,7 @@ impl ShareStates {
     /// The response carries INVALID_REQUEST, FENCED_LEADER_EPOCH, FENCED_STATE_EPOCH or UNKNOWN_TOPIC_OR_PARTITION.
     pub fn write(
         &mut self,
-        now: Now,
+        now: CurrentTime,
         ticket: PendingRequestId,
         key: &SharePartitionKey,
         written: &StateUpdate,
@@ -274,7 +278,7 @@ impl ShareStates {
             });
         let reply = checked.map(|state| {
             let known = state.summary;
-            let summary = Summary {
+            let summary = ShareStateSummary {
                 start: known.start.max(written.start),
                 complete_count: match written.start.cmp(&known.start) {
                     std::cmp::Ordering::Less => known.complete_count,
@@ -294,7 +298,7 @@ impl ShareStates {
     /// # Errors
     ///
     /// The response carries INVALID_REQUEST or UNKNOWN_TOPIC_OR_PARTITION.
-    pub fn summary(&mut self, ticket: PendingRequestId, key: &SharePartitionKey, effects: &mut Effects<Self>) {
+    pub fn read_summary(&mut self, ticket: PendingRequestId, key: &SharePartitionKey, effects: &mut Effects<Self>) {
         let checked = validate_request_fields(key, None, None).and_then(|()| self.check_exists(key));
         let summary = self.states.get(key).map_or(UNINITIALIZED_SUMMARY, |state| state.summary);
         effects.reply(ticket, checked.map(|()| Reply::Summary(summary)));
@@ -317,14 +321,14 @@ impl ShareStates {
     /// Kafka, `__share_group_state` is not compacted, so the coordinator must prune the log itself.
     ///
     /// Returns `false` and writes nothing if the log is too short to be worth pruning.
-    pub fn snapshot_all(&mut self, now: Now, effects: &mut Effects<Self>) -> bool {
+    pub fn snapshot_all(&mut self, now: CurrentTime, effects: &mut Effects<Self>) -> bool {
         if self.records < MIN_RECORDS_TO_SNAPSHOT_ALL.max(4 * self.states.len() as u64) {
             return false;
         }
         self.records = 0;
         for (key, state) in &self.states {
             effects.append(snapshot_record(now, key, state.snapshot_epoch + 1, state.summary, &state.batches));
-            effects.end_atomic_part();
+            effects.allow_batch_split();
         }
         true
     }
@@ -333,10 +337,10 @@ impl ShareStates {
     /// snapshot once `updates_per_snapshot` updates have been written.
     fn update_or_snapshot_record(
         &self,
-        now: Now,
+        now: CurrentTime,
         key: &SharePartitionKey,
-        state: &State,
-        summary: Summary,
+        state: &SharePartitionState,
+        summary: ShareStateSummary,
         changed: &[StateBatch],
     ) -> Record {
         if state.updates >= self.settings.updates_per_snapshot {
@@ -379,18 +383,18 @@ fn validate_request_fields(
 ) -> Result<(), ApiError> {
     let is_negative = |epoch: Option<i32>| epoch.is_some_and(|epoch| epoch < 0);
     if key.partition < 0 {
-        return Err(invalid("The partition id cannot be a negative number."));
+        return Err(invalid_request_error("The partition id cannot be a negative number."));
     }
     if is_negative(leader_epoch) {
-        return Err(invalid("The leader epoch cannot be a negative number."));
+        return Err(invalid_request_error("The leader epoch cannot be a negative number."));
     }
     if is_negative(state_epoch) {
-        return Err(invalid("The state epoch cannot be a negative number."));
+        return Err(invalid_request_error("The state epoch cannot be a negative number."));
     }
     Ok(())
 }
 
-fn check_state_epoch(known: Option<&State>, epoch: i32) -> Result<(), ApiError> {
+fn check_state_epoch(known: Option<&SharePartitionState>, epoch: i32) -> Result<(), ApiError> {
     if known.is_none_or(|known| known.summary.state_epoch <= epoch) {
         return Ok(());
     }
@@ -399,10 +403,10 @@ fn check_state_epoch(known: Option<&State>, epoch: i32) -> Result<(), ApiError> 
 }
 
 fn snapshot_record(
-    now: Now,
+    now: CurrentTime,
     key: &SharePartitionKey,
     snapshot_epoch: i32,
-    summary: Summary,
+    summary: ShareStateSummary,
     batches: &[StateBatch],
 ) -> Record {
     let value = ShareSnapshotValue {
@@ -432,9 +436,9 @@ impl StateMachine for ShareStates {
             Record::Snapshot(key, Some(value)) => {
                 let highest_leader_epoch =
                     self.states.get(key).map_or(0, |known| known.highest_leader_epoch).max(value.leader_epoch);
-                let state = State {
+                let state = SharePartitionState {
                     snapshot_epoch: value.snapshot_epoch,
-                    summary: Summary {
+                    summary: ShareStateSummary {
                         state_epoch: value.state_epoch,
                         leader_epoch: value.leader_epoch,
                         start: value.start_offset,
@@ -447,7 +451,7 @@ impl StateMachine for ShareStates {
                 self.states.insert(key.clone(), state);
             }
             Record::Update(key, value) => {
-                let state = self.states.entry(key.clone()).or_insert_with(|| State {
+                let state = self.states.entry(key.clone()).or_insert_with(|| SharePartitionState {
                     snapshot_epoch: value.snapshot_epoch,
                     summary: UNINITIALIZED_SUMMARY,
                     highest_leader_epoch: 0,
@@ -474,9 +478,9 @@ impl StateMachine for ShareStates {
     /// Does nothing. Clients cannot write to this topic, so it has no transactions.
     fn end_transaction(&mut self, _: types::ProducerId, _: TransactionOutcome) {}
 
-    fn on_loaded(&mut self, _: Now, _: &mut Effects<Self>) {}
+    fn on_loaded(&mut self, _: CurrentTime, _: &mut Effects<Self>) {}
 
-    fn on_timer(&mut self, _: Now, timer: &Self::Timer, _: &mut Effects<Self>) {
+    fn on_timer(&mut self, _: CurrentTime, timer: &Self::Timer, _: &mut Effects<Self>) {
         match *timer {}
     }
 

@@ -20,10 +20,10 @@ pub mod coordinator;
 pub mod partition;
 pub mod sessions;
 
-pub use coordinator::{InitialState, Record, ShareStates, StateUpdate, Summary, check_offsets};
+pub use coordinator::{InitialState, Record, ShareStateSummary, ShareStates, StateUpdate, check_offsets};
 pub use partition::{
-    Acknowledgement, AcquireMode, AcquireRequest, AcquiredRange, DeadLetterRange, Limits, LogBatch, SharePartition,
-    StateWrite,
+    Acknowledgement, AcquireMode, AcquireRequest, AcquiredRange, DeadLetterRange, LogBatch, SharePartition,
+    SharePartitionConfig, StateWrite,
 };
 pub use sessions::{Session, Sessions};
 

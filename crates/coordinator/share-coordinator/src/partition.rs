@@ -30,20 +30,20 @@
 
 mod acknowledge;
 mod acquire;
-mod key_order;
+mod key_ordered_acquire;
 
 pub use acknowledge::Acknowledgement;
 pub use acquire::{AcquireMode, AcquireRequest, AcquiredRange, LogBatch};
-pub use key_order::KeyedRecord;
+pub use key_ordered_acquire::KeyedRecord;
 
 use crate::{StateBatch, delivery_state};
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use types::Monotonic;
+use types::MonotonicTime;
 
 /// The share group settings that a partition leader enforces.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Limits {
+pub struct SharePartitionConfig {
     /// `share.record.lock.duration.ms`.
     pub lock_ms: i32,
     /// `share.partition.max.record.locks`: the maximum number of records in flight.
@@ -60,7 +60,7 @@ pub struct Limits {
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct AcquisitionLock {
     member: Arc<str>,
-    expires_at: Monotonic,
+    expires_at: MonotonicTime,
 }
 
 /// The state of records that are not acquired.
@@ -110,7 +110,7 @@ struct InFlightRange {
     /// The delivery count.
     count: i16,
     state: RangeState,
-    /// The first and last offsets of the larger range that these records were part of when they were first acquired.
+    /// The first and last offsets of the range in which these records were first acquired, before that range was split.
     original_range: (i64, i64),
 }
 
@@ -130,9 +130,9 @@ impl InFlightRange {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DeadLetterRange {
     /// The first offset.
-    pub first: i64,
+    pub first_offset: i64,
     /// The last offset.
-    pub last: i64,
+    pub last_offset: i64,
     /// The delivery count.
     pub count: i16,
     /// True if a member rejected the records, false if they reached the delivery limit.
@@ -161,7 +161,7 @@ pub struct SharePartition {
     ranges: BTreeMap<i64, InFlightRange>,
     write_count: u64,
     /// A lower bound on the earliest lock expiry.
-    next_lock_expiry: Option<Monotonic>,
+    next_lock_expiry: Option<MonotonicTime>,
 }
 
 impl SharePartition {
@@ -204,11 +204,11 @@ impl SharePartition {
 
     /// Returns the records that are not yet known to have reached the dead-letter topic.
     #[must_use]
-    pub fn pending_dead_letters(&self, limits: &Limits) -> Vec<DeadLetterRange> {
+    pub fn pending_dead_letters(&self, limits: &SharePartitionConfig) -> Vec<DeadLetterRange> {
         let dying = self.ranges.iter().filter(|(_, run)| run.state == RangeState::Is(DeliveryState::Archiving));
         let dead_letters = dying.map(|(first, run)| DeadLetterRange {
-            first: *first,
-            last: run.last_offset,
+            first_offset: *first,
+            last_offset: run.last_offset,
             count: run.count,
             is_rejected: run.count < limits.max_deliveries,
         });
@@ -217,7 +217,7 @@ impl SharePartition {
 
     /// Returns a lower bound on the earliest lock expiry.
     #[must_use]
-    pub fn next_deadline(&self) -> Option<Monotonic> {
+    pub fn next_deadline(&self) -> Option<MonotonicTime> {
         self.next_lock_expiry
     }
 
@@ -289,7 +289,7 @@ impl SharePartition {
 }
 
 /// Returns the state of a record that is released after `count` deliveries.
-fn state_after_release(count: i16, limits: &Limits) -> DeliveryState {
+fn state_after_release(count: i16, limits: &SharePartitionConfig) -> DeliveryState {
     match (count >= limits.max_deliveries, limits.has_dlq) {
         (false, _) => DeliveryState::Available,
         (true, true) => DeliveryState::Archiving,

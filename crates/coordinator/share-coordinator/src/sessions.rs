@@ -157,7 +157,7 @@ impl Sessions {
     }
 
     /// Closes a member's session if it was opened on this connection.
-    pub fn close_on_connection(&mut self, group: &str, member: &str, connection: u64) -> Option<Session> {
+    pub fn close_if_on_connection(&mut self, group: &str, member: &str, connection: u64) -> Option<Session> {
         let session = self.groups.get(group)?.get(member)?;
         if session.connection == connection { self.end(group, member) } else { None }
     }
@@ -203,14 +203,18 @@ mod tests {
             Ok(vec![topic_partition(1), topic_partition(2)])
         );
         assert_eq!(error_code_of(sessions.advance_epoch("g", "a", FINAL_EPOCH)), ErrorCode::None);
-        assert_eq!(sessions.close_on_connection("g", "a", 8), None, "another connection should not close the session");
-        assert!(sessions.close_on_connection("g", "a", 7).is_some());
+        assert_eq!(
+            sessions.close_if_on_connection("g", "a", 8),
+            None,
+            "another connection should not close the session"
+        );
+        assert!(sessions.close_if_on_connection("g", "a", 7).is_some());
         assert!(!sessions.has_group("g"));
         assert_eq!(sessions.partitions, 0);
     }
 
     #[test]
-    fn session_limit_rejects_new_members_but_lets_members_replace_their_session() {
+    fn full_session_cache_rejects_new_members_but_allows_reopening_a_session() {
         let mut sessions = Sessions::new(2);
         let group: Arc<str> = "g".into();
         let mut open = |member: &str| error_code_of(sessions.open(&group, &member.into(), vec![topic_partition(0)], 0));

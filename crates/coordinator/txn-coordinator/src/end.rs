@@ -3,10 +3,10 @@
 //! With KIP-890, every transaction end bumps the producer epoch, so that a request from one transaction cannot be
 //! mistaken for one from the next. Older clients keep their epoch unless the coordinator ends the transaction itself.
 
-use crate::entry::{Entry, Partitions, State};
+use crate::entry::{Partitions, State, TransactionMetadata};
 use crate::waiting_requests::{EndTxnParams, Request};
-use crate::{TransactionalId, Transactions, TxnReply};
-use coordinator_core::{Effects, Now, PendingRequestId, ProducerIdAndEpoch, TransactionOutcome};
+use crate::{TransactionShardState, TransactionalId, TxnReply};
+use coordinator_core::{CurrentTime, Effects, PendingRequestId, ProducerIdAndEpoch, TransactionOutcome};
 use types::{ApiError, ErrorCode, ProducerEpoch, ProducerId};
 
 /// Backoff in ms before a failed marker write is retried.
@@ -20,7 +20,7 @@ enum EndTxnValidation {
     Retry,
 }
 
-impl Transactions {
+impl TransactionShardState {
     /// Handles EndTxn. The response is sent once the outcome is committed to the log; the markers are written
     /// afterward.
     ///
@@ -29,13 +29,13 @@ impl Transactions {
     /// The response carries INVALID_PRODUCER_ID_MAPPING, PRODUCER_FENCED or INVALID_TXN_STATE.
     pub fn end_txn(
         &mut self,
-        now: Now,
+        now: CurrentTime,
         ticket: PendingRequestId,
         end: &EndTxnParams,
-        effects: &mut Effects<Transactions>,
+        effects: &mut Effects<TransactionShardState>,
     ) {
-        // The producer is ending its next transaction, which is still empty, while the markers of the previous
-        // transaction are being written. Make the request wait until the previous transaction completes.
+        // The markers of the previous transaction are still being written, and the producer is already ending a new,
+        // empty transaction. Make the request wait until the previous transaction completes.
         if end.client_version >= 2
             && self.entries.get(&end.id).is_some_and(|entry| entry.is_starting_before_markers(end.producer))
         {
@@ -53,7 +53,12 @@ impl Transactions {
         effects.reply(ticket, reply);
     }
 
-    fn prepare_end(&mut self, now: Now, end: &EndTxnParams, effects: &mut Effects<Transactions>) -> TxnReply {
+    fn prepare_end(
+        &mut self,
+        now: CurrentTime,
+        end: &EndTxnParams,
+        effects: &mut Effects<TransactionShardState>,
+    ) -> TxnReply {
         let mut entry = self.entries[&end.id].clone();
         entry.client_version = end.client_version;
         if entry.bumps_epoch_on_end() {
@@ -70,7 +75,7 @@ impl Transactions {
 
     /// Returns the response to a retried EndTxn. If the producer was fenced when its epoch was already exhausted, it is
     /// given a new producer ID so that it can continue.
-    fn respond_to_retry(&mut self, end: &EndTxnParams, effects: &mut Effects<Transactions>) -> TxnReply {
+    fn respond_to_retry(&mut self, end: &EndTxnParams, effects: &mut Effects<TransactionShardState>) -> TxnReply {
         let entry = &self.entries[&end.id];
         if entry.producer.1 < ProducerEpoch(i16::MAX) || entry.next_id != ProducerId::NONE {
             return TxnReply::Producer(entry.next_producer());
@@ -88,7 +93,12 @@ impl Transactions {
     }
 
     /// Bumps the epoch to fence the producer, and aborts its open transaction.
-    pub(crate) fn fence_producer(&mut self, now: Now, id: &TransactionalId, effects: &mut Effects<Transactions>) {
+    pub(crate) fn fence_producer(
+        &mut self,
+        now: CurrentTime,
+        id: &TransactionalId,
+        effects: &mut Effects<TransactionShardState>,
+    ) {
         let mut entry = self.entries[id].clone();
         bump_epoch(&mut entry);
         // Before `transaction.version` 2, a fenced producer cannot resume with its previous epoch.
@@ -101,11 +111,11 @@ impl Transactions {
 
     fn start_end_txn(
         &mut self,
-        now: Now,
+        now: CurrentTime,
         id: &TransactionalId,
-        mut entry: Entry,
+        mut entry: TransactionMetadata,
         outcome: TransactionOutcome,
-        effects: &mut Effects<Transactions>,
+        effects: &mut Effects<TransactionShardState>,
     ) {
         if entry.state != State::Ongoing {
             entry.started_at = now.wall;
@@ -120,7 +130,7 @@ impl Transactions {
         entry.retry_markers_at = None;
         let markers = entry.pending_markers(id).filter(|markers| !markers.partitions.is_empty());
         self.store_entry(id, entry, effects);
-        self.counters.count(outcome);
+        self.counters.record_outcome(outcome);
         match markers {
             Some(markers) => effects.after_commit(markers),
             None => self.complete_transaction(now, id, effects),
@@ -131,14 +141,14 @@ impl Transactions {
     /// written. `failed` holds the partitions whose marker write failed and will be retried.
     pub fn on_markers_written(
         &mut self,
-        now: Now,
+        now: CurrentTime,
         id: &TransactionalId,
         transaction: ProducerIdAndEpoch,
         written: &Partitions,
         failed: &Partitions,
-        effects: &mut Effects<Transactions>,
+        effects: &mut Effects<TransactionShardState>,
     ) {
-        let is_same_txn = |entry: &&mut Entry| entry.state.is_prepared() && entry.producer == transaction;
+        let is_same_txn = |entry: &&mut TransactionMetadata| entry.state.is_prepared() && entry.producer == transaction;
         let Some(entry) = self.entries.get_mut(id).filter(is_same_txn) else { return };
         for (topic, partitions) in written {
             if let Some(untold) = entry.pending_markers.get_mut(topic) {
@@ -156,7 +166,12 @@ impl Transactions {
     }
 
     /// Completes a transaction after all its markers have been written.
-    pub(crate) fn complete_transaction(&mut self, now: Now, id: &TransactionalId, effects: &mut Effects<Transactions>) {
+    pub(crate) fn complete_transaction(
+        &mut self,
+        now: CurrentTime,
+        id: &TransactionalId,
+        effects: &mut Effects<TransactionShardState>,
+    ) {
         let mut entry = self.entries[id].clone();
         entry.state = match entry.state {
             State::PrepareCommit => State::CompleteCommit,
@@ -168,17 +183,17 @@ impl Transactions {
         entry.retry_markers_at = None;
         entry.updated_at = now.wall;
         self.store_entry(id, entry, effects);
-        self.process_waiting(now, id, effects);
+        self.process_waiting_requests(now, id, effects);
     }
 }
 
-fn bump_epoch(entry: &mut Entry) {
+fn bump_epoch(entry: &mut TransactionMetadata) {
     let (id, epoch) = entry.producer;
     entry.last_epoch = epoch;
     entry.producer = (id, ProducerEpoch(epoch.0.saturating_add(1)));
 }
 
-fn invalid_state(entry: &Entry, outcome: TransactionOutcome) -> ApiError {
+fn invalid_state(entry: &TransactionMetadata, outcome: TransactionOutcome) -> ApiError {
     let operation = if outcome == TransactionOutcome::Commit { "commit" } else { "abort" };
     ApiError::new(
         ErrorCode::InvalidTxnState,
@@ -186,7 +201,7 @@ fn invalid_state(entry: &Entry, outcome: TransactionOutcome) -> ApiError {
     )
 }
 
-fn producer_fenced_error(entry: &Entry, (id, epoch): ProducerIdAndEpoch) -> ApiError {
+fn producer_fenced_error(entry: &TransactionMetadata, (id, epoch): ProducerIdAndEpoch) -> ApiError {
     let (current, newest) = entry.producer;
     let reason = format!(
         "producer {id} with epoch {epoch} is fenced and can no longer write: the current producer is {current} with epoch {newest}"
@@ -196,7 +211,7 @@ fn producer_fenced_error(entry: &Entry, (id, epoch): ProducerIdAndEpoch) -> ApiE
 
 /// Validates an EndTxn from a client whose epoch is bumped with each transaction.
 fn check_end_with_epoch_bump(
-    entry: &Entry,
+    entry: &TransactionMetadata,
     producer: ProducerIdAndEpoch,
     outcome: TransactionOutcome,
 ) -> Result<EndTxnValidation, ApiError> {
@@ -219,8 +234,8 @@ fn check_end_with_epoch_bump(
         _ if !is_repeated => Err(producer_fenced_error(entry, producer)),
         state => match state.outcome() {
             Some(ended) if ended == outcome => Ok(EndTxnValidation::Retry),
-            // The transaction timed out and was aborted before the commit arrived. Return PRODUCER_FENCED, because
-            // applications can recover from that error but not from the alternatives.
+            // The transaction timed out and was aborted before the commit arrived. Return PRODUCER_FENCED rather than a
+            // fatal error such as INVALID_TXN_STATE, so that the application can recover.
             Some(TransactionOutcome::Abort) | None => Err(producer_fenced_error(entry, producer)),
             Some(TransactionOutcome::Commit) => Err(invalid_state(entry, outcome)),
         },
@@ -229,7 +244,7 @@ fn check_end_with_epoch_bump(
 
 /// Validates an EndTxn from a client that keeps its epoch across transactions.
 fn check_end_without_epoch_bump(
-    entry: &Entry,
+    entry: &TransactionMetadata,
     producer: ProducerIdAndEpoch,
     outcome: TransactionOutcome,
 ) -> Result<EndTxnValidation, ApiError> {

@@ -1,12 +1,12 @@
 //! The state of one transactional ID: its producer and its current transaction.
 
 use crate::waiting_requests::WaitingTxnRequest;
-use crate::{Markers, TransactionalId};
+use crate::{TransactionalId, TxnMarkerWrite};
 use coordinator_core::{ProducerIdAndEpoch, TransactionOutcome};
 use protocol::messages::transaction_log_value::{PartitionsSchema, TransactionLogValue};
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
-use types::{Monotonic, ProducerEpoch, ProducerId, Timestamp};
+use types::{MonotonicTime, ProducerEpoch, ProducerId, Timestamp};
 
 /// The highest epoch that a producer may write with. A producer that reaches it gets a new producer ID for its next
 /// transaction, so that one higher epoch always remains for fencing.
@@ -83,7 +83,7 @@ pub type Partitions = BTreeMap<Box<str>, BTreeSet<i32>>;
 
 /// The metadata of one transactional ID.
 #[derive(Clone, Debug)]
-pub struct Entry {
+pub struct TransactionMetadata {
     /// The current producer ID and epoch. While markers are being written, these are the values that the markers carry.
     pub producer: ProducerIdAndEpoch,
     /// The producer ID of the last transaction.
@@ -109,15 +109,15 @@ pub struct Entry {
     /// The partitions whose marker write is not yet acknowledged.
     pub(crate) pending_markers: Partitions,
     /// When to retry the failed marker writes.
-    pub(crate) retry_markers_at: Option<Monotonic>,
+    pub(crate) retry_markers_at: Option<MonotonicTime>,
     /// Requests that wait for the transaction to complete.
     pub(crate) waiting_requests: Vec<WaitingTxnRequest>,
 }
 
-impl Entry {
+impl TransactionMetadata {
     /// Creates the entry for a new producer, at epoch 0.
-    pub(crate) fn new(id: ProducerId, timeout_ms: i32, now: Timestamp) -> Entry {
-        Entry {
+    pub(crate) fn new(id: ProducerId, timeout_ms: i32, now: Timestamp) -> TransactionMetadata {
+        TransactionMetadata {
             producer: (id, ProducerEpoch(0)),
             previous_id: id,
             next_id: ProducerId::NONE,
@@ -135,7 +135,7 @@ impl Entry {
     }
 
     /// Restores an entry from a log record. Returns `None` if the state is unknown.
-    pub(crate) fn from_record(value: &TransactionLogValue<'_>) -> Option<Entry> {
+    pub(crate) fn from_record(value: &TransactionLogValue<'_>) -> Option<TransactionMetadata> {
         let state = State::from_code(value.transaction_status)?;
         let partitions: Partitions = value
             .transaction_partitions
@@ -143,7 +143,7 @@ impl Entry {
             .flatten()
             .map(|topic| ((&*topic.topic).into(), topic.partition_ids.iter().copied().collect()))
             .collect();
-        let mut entry = Entry {
+        let mut entry = TransactionMetadata {
             producer: (ProducerId(value.producer_id), ProducerEpoch(value.producer_epoch)),
             previous_id: ProducerId(value.previous_producer_id),
             next_id: ProducerId(value.next_producer_id),
@@ -152,7 +152,7 @@ impl Entry {
             client_version: value.client_transaction_version,
             pending_markers: if state.is_prepared() { partitions.clone() } else { Partitions::new() },
             partitions,
-            ..Entry::new(
+            ..TransactionMetadata::new(
                 ProducerId(value.producer_id),
                 value.transaction_timeout_ms,
                 Timestamp(value.transaction_last_update_timestamp_ms),
@@ -162,8 +162,8 @@ impl Entry {
         Some(entry)
     }
 
-    /// Returns the epoch that the client had before the end of its last transaction bumped it, or `NONE` if there was
-    /// no bump. The result is derived from the persisted state alone.
+    /// Returns the producer epoch from before the bump that ended the last transaction, or `NONE` if ending that
+    /// transaction did not bump the epoch. Uses only persisted state.
     fn epoch_before_end(&self) -> ProducerEpoch {
         let (id, epoch) = self.producer;
         match self.state.outcome() {
@@ -230,9 +230,9 @@ impl Entry {
     }
 
     /// Returns the markers that remain to be written.
-    pub(crate) fn pending_markers(&self, id: &TransactionalId) -> Option<Markers> {
+    pub(crate) fn pending_markers(&self, id: &TransactionalId) -> Option<TxnMarkerWrite> {
         let outcome = self.state.outcome().filter(|_| self.state.is_prepared())?;
-        Some(Markers {
+        Some(TxnMarkerWrite {
             id: TransactionalId::clone(id),
             transaction: self.producer,
             outcome,

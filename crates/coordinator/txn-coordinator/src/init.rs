@@ -1,9 +1,9 @@
 //! Handles InitProducerId, which determines the producer that may use a transactional ID (KIP-98, KIP-360).
 
-use crate::entry::{Entry, State, is_epoch_exhausted};
+use crate::entry::{State, TransactionMetadata, is_epoch_exhausted};
 use crate::waiting_requests::{InitProducerIdParams, Request};
-use crate::{TransactionalId, Transactions, TxnReply};
-use coordinator_core::{Effects, Now, PendingRequestId, ProducerIdAndEpoch};
+use crate::{TransactionShardState, TransactionalId, TxnReply};
+use coordinator_core::{CurrentTime, Effects, PendingRequestId, ProducerIdAndEpoch};
 use types::{ApiError, ErrorCode, ProducerEpoch, Timestamp};
 
 /// The producer ID and epoch that InitProducerId returns.
@@ -17,7 +17,7 @@ enum ProducerIdAction {
     Id,
 }
 
-impl Transactions {
+impl TransactionShardState {
     /// Assigns the transactional ID to a producer. The previous producer is fenced and its open transaction is aborted.
     ///
     /// # Errors
@@ -25,10 +25,10 @@ impl Transactions {
     /// The response carries INVALID_TRANSACTION_TIMEOUT, PRODUCER_FENCED or CONCURRENT_TRANSACTIONS.
     pub fn init_producer_id(
         &mut self,
-        now: Now,
+        now: CurrentTime,
         ticket: PendingRequestId,
         init: InitProducerIdParams,
-        effects: &mut Effects<Transactions>,
+        effects: &mut Effects<TransactionShardState>,
     ) {
         if init.timeout_ms <= 0 || init.timeout_ms > self.settings.timeout_ms_max {
             let reason = format!(
@@ -41,7 +41,7 @@ impl Transactions {
         let Some(entry) = self.entries.get(&init.id) else {
             let reply = match init.new_producer_id {
                 Some(spare) => {
-                    let entry = Entry::new(spare, init.timeout_ms, now.wall);
+                    let entry = TransactionMetadata::new(spare, init.timeout_ms, now.wall);
                     TxnReply::Producer(self.store_entry(&init.id, entry, effects))
                 }
                 None => TxnReply::NeedsProducerId,
@@ -76,10 +76,10 @@ impl Transactions {
 
     fn renew_producer(
         &mut self,
-        now: Now,
+        now: CurrentTime,
         init: &InitProducerIdParams,
         next: &ProducerIdAction,
-        effects: &mut Effects<Transactions>,
+        effects: &mut Effects<TransactionShardState>,
     ) -> TxnReply {
         let entry = &self.entries[&init.id];
         let (id, epoch) = entry.producer;
@@ -91,14 +91,14 @@ impl Transactions {
             (ProducerIdAction::Id, Some(spare)) => ((spare, ProducerEpoch(0)), last_epoch),
             (ProducerIdAction::Id, None) => return TxnReply::NeedsProducerId,
         };
-        let entry = Entry {
+        let entry = TransactionMetadata {
             producer,
             last_epoch,
             client_version: entry.client_version,
             previous_id: id,
             started_at: Timestamp::NONE,
             waiting_requests: entry.waiting_requests.clone(),
-            ..Entry::new(id, init.timeout_ms, now.wall)
+            ..TransactionMetadata::new(id, init.timeout_ms, now.wall)
         };
         TxnReply::Producer(self.store_entry(&init.id, entry, effects))
     }
@@ -109,7 +109,10 @@ impl Transactions {
 /// # Errors
 ///
 /// Returns PRODUCER_FENCED if another producer has replaced that client.
-fn choose_producer_id_action(entry: &Entry, known: Option<ProducerIdAndEpoch>) -> Result<ProducerIdAction, ApiError> {
+fn choose_producer_id_action(
+    entry: &TransactionMetadata,
+    known: Option<ProducerIdAndEpoch>,
+) -> Result<ProducerIdAction, ApiError> {
     let (id, epoch) = entry.producer;
     let action = if entry.is_epoch_exhausted() { ProducerIdAction::Id } else { ProducerIdAction::Epoch };
     let Some((known_id, known_epoch)) = known else { return Ok(action) };

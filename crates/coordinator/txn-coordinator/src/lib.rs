@@ -1,5 +1,5 @@
-//! The transaction coordinator. [`Transactions`] holds all transactional IDs of one `__transaction_state` partition. It
-//! is a replicated state [`StateMachine`] that uses Kafka's record formats.
+//! The transaction coordinator. [`TransactionShardState`] holds all transactional IDs of one `__transaction_state`
+//! partition. It is a replicated [`StateMachine`] that uses Kafka's record formats.
 //!
 //! A transaction starts when its first partition is added and ends in two phases: its outcome is committed to this log,
 //! then a marker is written to each of its partitions. No failure can change the outcome after the first phase.
@@ -30,14 +30,14 @@ mod partitions;
 mod record;
 mod waiting_requests;
 
-pub use entry::{Entry, Partitions, State};
-pub use list::Filter;
+pub use entry::{Partitions, State, TransactionMetadata};
+pub use list::ListTransactionsFilter;
 pub use record::Record;
 pub use waiting_requests::AddPartitionsParams;
 pub use waiting_requests::EndTxnParams;
 pub use waiting_requests::InitProducerIdParams;
 
-use coordinator_core::{Effects, Now, ProducerIdAndEpoch, RecordOrigin, StateMachine, TransactionOutcome};
+use coordinator_core::{CurrentTime, Effects, ProducerIdAndEpoch, RecordOrigin, StateMachine, TransactionOutcome};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use types::{ErrorCode, ProducerId};
@@ -68,12 +68,13 @@ impl Default for Settings {
 pub enum TxnReply {
     /// The InitProducerId or EndTxn response: the producer ID and epoch to use next.
     Producer(ProducerIdAndEpoch),
-    /// The caller must retry the InitProducerId or EndTxn with an unused producer ID.
+    /// A new producer ID is needed. The caller must allocate one and resubmit the InitProducerId or EndTxn request with
+    /// it.
     NeedsProducerId,
     /// The AddPartitionsToTxn response: an error code per partition, in request order.
     Partitions(Vec<ErrorCode>),
     /// The DescribeTransactions response.
-    Described(Option<Box<Entry>>),
+    Described(Option<Box<TransactionMetadata>>),
     /// The ListTransactions response.
     Listed(Vec<(TransactionalId, ProducerId, State)>),
 }
@@ -89,16 +90,16 @@ pub enum Timer {
 }
 
 /// Transaction markers to write. The result for each partition must be reported to
-/// [`Transactions::on_markers_written`].
+/// [`TransactionShardState::on_markers_written`].
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Markers {
+pub struct TxnMarkerWrite {
     /// The transactional id.
     pub id: TransactionalId,
     /// Producer id and epoch that the markers carry.
     pub transaction: ProducerIdAndEpoch,
     /// Whether the transaction commits or aborts.
     pub outcome: TransactionOutcome,
-    /// The transaction.version of the transaction.
+    /// The `transaction.version` level that this transaction uses.
     pub version: i16,
     /// Topics and partitions.
     pub partitions: Partitions,
@@ -116,7 +117,7 @@ pub struct TxnCounters {
 }
 
 impl TxnCounters {
-    fn count(&mut self, outcome: TransactionOutcome) {
+    fn record_outcome(&mut self, outcome: TransactionOutcome) {
         match outcome {
             TransactionOutcome::Commit => self.commits += 1,
             TransactionOutcome::Abort => self.aborts += 1,
@@ -126,15 +127,15 @@ impl TxnCounters {
 
 /// All transactional ids of one partition of `__transaction_state`.
 #[derive(Debug)]
-pub struct Transactions {
+pub struct TransactionShardState {
     settings: Settings,
-    /// The cluster's level of transaction.version.
+    /// The cluster's finalized `transaction.version` level.
     version: i16,
-    entries: BTreeMap<TransactionalId, Entry>,
+    entries: BTreeMap<TransactionalId, TransactionMetadata>,
     counters: TxnCounters,
 }
 
-impl Transactions {
+impl TransactionShardState {
     /// Creates an empty coordinator state for a cluster at the given `transaction.version`.
     #[must_use]
     pub fn new(settings: Settings, version: i16) -> Self {
@@ -147,7 +148,7 @@ impl Transactions {
     }
 
     /// Returns all transactional IDs and their metadata, in order.
-    pub fn entries(&self) -> impl Iterator<Item = (&TransactionalId, &Entry)> {
+    pub fn entries(&self) -> impl Iterator<Item = (&TransactionalId, &TransactionMetadata)> {
         self.entries.iter()
     }
 
@@ -160,8 +161,8 @@ impl Transactions {
     fn store_entry(
         &mut self,
         id: &TransactionalId,
-        entry: Entry,
-        effects: &mut Effects<Transactions>,
+        entry: TransactionMetadata,
+        effects: &mut Effects<TransactionShardState>,
     ) -> ProducerIdAndEpoch {
         let producer = entry.producer;
         // Keep writing record version 1 for a transaction that uses the KIP-890 protocol, even after
@@ -175,7 +176,12 @@ impl Transactions {
     }
 
     /// Schedules the timeout of an open transaction.
-    fn schedule_timeout(&mut self, now: Now, id: &TransactionalId, effects: &mut Effects<Transactions>) {
+    fn schedule_timeout(
+        &mut self,
+        now: CurrentTime,
+        id: &TransactionalId,
+        effects: &mut Effects<TransactionShardState>,
+    ) {
         let Some(entry) = self.entries.get_mut(id) else { return };
         // The start time is in the future if the clock was set back or the previous coordinator's clock was ahead.
         entry.started_at = entry.started_at.min(now.wall);
@@ -185,8 +191,13 @@ impl Transactions {
         }
     }
 
-    fn process_deadlines(&mut self, now: Now, id: &TransactionalId, effects: &mut Effects<Transactions>) {
-        self.reject_expired(now, id, effects);
+    fn process_deadlines(
+        &mut self,
+        now: CurrentTime,
+        id: &TransactionalId,
+        effects: &mut Effects<TransactionShardState>,
+    ) {
+        self.reject_expired_requests(now, id, effects);
         let Some(entry) = self.entries.get_mut(id) else { return };
         if entry.times_out_at().is_some_and(|at| at <= now.wall) {
             self.counters.timeouts += 1;
@@ -197,25 +208,25 @@ impl Transactions {
             entry.retry_markers_at = None;
             entry.pending_markers(id).into_iter().for_each(|markers| effects.after_commit(markers));
         }
-        // A timer was set only for the earliest of this transactional ID's deadlines, so schedule one for the next
-        // deadline.
+        // Each transactional ID has a timer only for its earliest deadline. That timer has just fired, so schedule the
+        // next one.
         let again = entry.waiting_requests.iter().map(|waiting| waiting.deadline).chain(entry.retry_markers_at).min();
         again.into_iter().for_each(|at| effects.schedule_timer(Timer::Id(TransactionalId::clone(id)), at));
         self.schedule_timeout(now, id, effects);
     }
 }
 
-impl StateMachine for Transactions {
+impl StateMachine for TransactionShardState {
     type Record = Record;
     type Reply = TxnReply;
     type Timer = Timer;
-    type PostCommitAction = Markers;
+    type PostCommitAction = TxnMarkerWrite;
 
     fn apply(&mut self, record: &Record, _: RecordOrigin) {
         match &record.value {
             // If the record has a transaction state that this version does not know, the entry cannot be used. The
             // transactional ID is then treated as new.
-            Some(value) => match Entry::from_record(value) {
+            Some(value) => match TransactionMetadata::from_record(value) {
                 Some(entry) => drop(self.entries.insert(TransactionalId::clone(&record.id), entry)),
                 None => drop(self.entries.remove(&record.id)),
             },
@@ -226,7 +237,7 @@ impl StateMachine for Transactions {
     /// Does nothing. Records in this log are never transactional.
     fn end_transaction(&mut self, _: ProducerId, _: TransactionOutcome) {}
 
-    fn on_loaded(&mut self, now: Now, effects: &mut Effects<Self>) {
+    fn on_loaded(&mut self, now: CurrentTime, effects: &mut Effects<Self>) {
         let ids: Vec<TransactionalId> = self.entries.keys().cloned().collect();
         for id in ids {
             self.schedule_timeout(now, &id, effects);
@@ -236,10 +247,10 @@ impl StateMachine for Transactions {
                 None => {}
             }
         }
-        self.schedule_expiry(now, effects);
+        self.schedule_id_expiration_check(now, effects);
     }
 
-    fn on_timer(&mut self, now: Now, timer: &Timer, effects: &mut Effects<Self>) {
+    fn on_timer(&mut self, now: CurrentTime, timer: &Timer, effects: &mut Effects<Self>) {
         match timer {
             Timer::Id(id) => self.process_deadlines(now, id, effects),
             Timer::Expiry => self.expire_idle_ids(now, effects),

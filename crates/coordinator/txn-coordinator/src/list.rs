@@ -1,13 +1,13 @@
 //! Handles DescribeTransactions, ListTransactions (KIP-664) and the expiration of unused transactional IDs.
 
-use crate::entry::{Entry, State};
-use crate::{Record, Timer, TransactionalId, Transactions, TxnReply};
-use coordinator_core::{Effects, Now, PendingRequestId};
+use crate::entry::{State, TransactionMetadata};
+use crate::{Record, Timer, TransactionShardState, TransactionalId, TxnReply};
+use coordinator_core::{CurrentTime, Effects, PendingRequestId};
 use types::ProducerId;
 
 /// The ListTransactions filter. An empty list matches all transactional IDs.
 #[derive(Clone, Debug, Default)]
-pub struct Filter {
+pub struct ListTransactionsFilter {
     /// The states to match.
     pub states: Vec<State>,
     /// The producer IDs to match.
@@ -16,8 +16,8 @@ pub struct Filter {
     pub min_duration_ms: Option<i64>,
 }
 
-impl Filter {
-    fn matches(&self, now: Now, entry: &Entry) -> bool {
+impl ListTransactionsFilter {
+    fn matches(&self, now: CurrentTime, entry: &TransactionMetadata) -> bool {
         let is_long = |ms| {
             let is_open = entry.state == State::Ongoing || entry.state.is_prepared();
             is_open && now.wall.millis_since(entry.started_at) > ms
@@ -28,34 +28,40 @@ impl Filter {
     }
 }
 
-impl Transactions {
+impl TransactionShardState {
     /// Responds with a transactional ID's metadata, or `None` if it is unknown.
-    pub fn describe(&self, ticket: PendingRequestId, id: &str, effects: &mut Effects<Transactions>) {
+    pub fn describe(&self, ticket: PendingRequestId, id: &str, effects: &mut Effects<TransactionShardState>) {
         let entry = self.entries.get(id).cloned();
         effects.reply(ticket, Ok(TxnReply::Described(entry.map(Box::new))));
     }
 
     /// Lists this shard's transactional ids.
-    pub fn list(&self, now: Now, ticket: PendingRequestId, filter: &Filter, effects: &mut Effects<Transactions>) {
+    pub fn list(
+        &self,
+        now: CurrentTime,
+        ticket: PendingRequestId,
+        filter: &ListTransactionsFilter,
+        effects: &mut Effects<TransactionShardState>,
+    ) {
         let admitted = self.entries.iter().filter(|(_, entry)| filter.matches(now, entry));
         let listed = admitted.map(|(id, entry)| (TransactionalId::clone(id), entry.producer.0, entry.state));
         effects.reply(ticket, Ok(TxnReply::Listed(listed.collect())));
     }
 
     /// Deletes transactional IDs that have been idle for `transactional.id.expiration.ms`.
-    pub(crate) fn expire_idle_ids(&mut self, now: Now, effects: &mut Effects<Transactions>) {
-        let is_idle = |entry: &Entry| {
+    pub(crate) fn expire_idle_ids(&mut self, now: CurrentTime, effects: &mut Effects<TransactionShardState>) {
+        let is_idle = |entry: &TransactionMetadata| {
             !matches!(entry.state, State::Ongoing | State::PrepareCommit | State::PrepareAbort)
                 && now.wall.millis_since(entry.updated_at) >= self.settings.expiration_ms
         };
         for (id, _) in self.entries.iter().filter(|(_, entry)| is_idle(entry)) {
             effects.append(Record { id: TransactionalId::clone(id), value: None, version: 0 });
-            effects.end_atomic_part();
+            effects.allow_batch_split();
         }
-        self.schedule_expiry(now, effects);
+        self.schedule_id_expiration_check(now, effects);
     }
 
-    pub(crate) fn schedule_expiry(&self, now: Now, effects: &mut Effects<Transactions>) {
+    pub(crate) fn schedule_id_expiration_check(&self, now: CurrentTime, effects: &mut Effects<TransactionShardState>) {
         effects.schedule_timer(Timer::Expiry, now.monotonic.plus_millis(self.settings.expiry_check_ms));
     }
 }

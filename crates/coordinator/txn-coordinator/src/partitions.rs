@@ -1,9 +1,9 @@
 //! Handles AddPartitionsToTxn and AddOffsetsToTxn, which add partitions to a transaction.
 
-use crate::entry::{Entry, State};
+use crate::entry::{State, TransactionMetadata};
 use crate::waiting_requests::{AddPartitionsParams, Request};
-use crate::{TransactionalId, Transactions, TxnReply};
-use coordinator_core::{Effects, Now, PendingRequestId, ProducerIdAndEpoch};
+use crate::{TransactionShardState, TransactionalId, TxnReply};
+use coordinator_core::{CurrentTime, Effects, PendingRequestId, ProducerIdAndEpoch};
 use types::{ApiError, ErrorCode};
 
 impl AddPartitionsParams {
@@ -14,7 +14,7 @@ impl AddPartitionsParams {
     }
 }
 
-impl Transactions {
+impl TransactionShardState {
     /// Adds partitions to the producer's transaction, starting it if necessary. In verify-only mode, reports whether
     /// each partition is already part of it.
     ///
@@ -23,10 +23,10 @@ impl Transactions {
     /// The response carries INVALID_PRODUCER_ID_MAPPING, PRODUCER_FENCED or CONCURRENT_TRANSACTIONS.
     pub fn add_partitions(
         &mut self,
-        now: Now,
+        now: CurrentTime,
         ticket: PendingRequestId,
         add: AddPartitionsParams,
-        effects: &mut Effects<Transactions>,
+        effects: &mut Effects<TransactionShardState>,
     ) {
         if self.entries.get(&add.id).is_some_and(|entry| entry.is_starting_before_markers(add.producer)) {
             let id = TransactionalId::clone(&add.id);
@@ -65,7 +65,7 @@ impl Transactions {
     /// Kafka lacks this check, and needlessly fences the producer if a partition leader sends the request to the old
     /// coordinator.
     fn is_stale_coordinator(&self, id: &str, (producer_id, epoch): ProducerIdAndEpoch) -> bool {
-        let known = self.entries.get(id).map(Entry::next_producer);
+        let known = self.entries.get(id).map(TransactionMetadata::next_producer);
         known.is_some_and(|(known_id, newest)| known_id == producer_id && epoch > newest)
     }
 
@@ -75,14 +75,18 @@ impl Transactions {
     ///
     /// Returns INVALID_PRODUCER_ID_MAPPING if the transactional ID is unknown or has another producer ID, or
     /// PRODUCER_FENCED if the epoch does not match.
-    fn validated_entry(&self, id: &str, (producer_id, epoch): ProducerIdAndEpoch) -> Result<&Entry, ApiError> {
+    fn validated_entry(
+        &self,
+        id: &str,
+        (producer_id, epoch): ProducerIdAndEpoch,
+    ) -> Result<&TransactionMetadata, ApiError> {
         let entry = self.entries.get(id).filter(|entry| entry.producer.0 == producer_id);
         let Some(entry) = entry else {
             let reason = format!("producer {producer_id} is not assigned to this transactional ID");
             return Err(ApiError::new(ErrorCode::InvalidProducerIdMapping, reason));
         };
-        // While a transaction is ending, reject even a matching epoch. That epoch can be the producer ID's maximum,
-        // which exists only to fence the previous epoch and which no producer may write with.
+        // While a transaction is ending, reject the request even if its epoch matches. The current epoch may be the
+        // maximum epoch, which is reserved for fencing and must never be used to write.
         if entry.producer.1 != epoch || entry.state.is_prepared() {
             let reason = format!("the current epoch of producer {producer_id} is {}, not {epoch}", entry.producer.1);
             return Err(ApiError::new(ErrorCode::ProducerFenced, reason));
@@ -91,7 +95,7 @@ impl Transactions {
     }
 }
 
-fn with_partitions(mut entry: Entry, now: Now, add: &AddPartitionsParams) -> Entry {
+fn with_partitions(mut entry: TransactionMetadata, now: CurrentTime, add: &AddPartitionsParams) -> TransactionMetadata {
     if entry.state != State::Ongoing {
         entry.started_at = now.wall;
         entry.partitions.clear();

@@ -1,15 +1,17 @@
 //! Tests of the coordinator's responses, transaction markers and log records.
 
 mod kafka;
-mod machine;
+mod state_machine;
 
 use crate::{
-    AddPartitionsParams, EndTxnParams, InitProducerIdParams, Markers, Partitions, Settings, State, TransactionalId,
-    Transactions, TxnReply,
+    AddPartitionsParams, EndTxnParams, InitProducerIdParams, Partitions, Settings, State, TransactionShardState,
+    TransactionalId, TxnMarkerWrite, TxnReply,
 };
-use coordinator_core::{Effects, Now, PendingRequestId, ProducerIdAndEpoch, RecordOrigin, Shard, TransactionOutcome};
+use coordinator_core::{
+    CurrentTime, Effects, PendingRequestId, ProducerIdAndEpoch, RecordOrigin, Shard, TransactionOutcome,
+};
 use std::collections::BTreeMap;
-use types::{ApiError, ErrorCode, Monotonic, Offset, ProducerEpoch, ProducerId, Timestamp};
+use types::{ApiError, ErrorCode, MonotonicTime, Offset, ProducerEpoch, ProducerId, Timestamp};
 
 /// Builds a producer ID and epoch pair.
 pub(super) fn producer(id: i64, epoch: i16) -> ProducerIdAndEpoch {
@@ -19,10 +21,10 @@ pub(super) fn producer(id: i64, epoch: i16) -> ProducerIdAndEpoch {
 /// Test fixture: a shard with an in-memory log that commits immediately. Transaction markers stay pending until the
 /// test explicitly acknowledges them.
 pub(super) struct TxnFixture {
-    pub(super) shard: Shard<Transactions>,
-    pub(super) now: Now,
+    pub(super) shard: Shard<TransactionShardState>,
+    pub(super) now: CurrentTime,
     pub(super) log: Vec<crate::Record>,
-    pub(super) markers: Vec<Markers>,
+    pub(super) markers: Vec<TxnMarkerWrite>,
     replies: BTreeMap<u64, Result<TxnReply, ApiError>>,
     next_request_id: u64,
     next_producer: i64,
@@ -31,9 +33,9 @@ pub(super) struct TxnFixture {
 
 impl TxnFixture {
     pub(super) fn new(version: i16) -> TxnFixture {
-        let now = Now { monotonic: Monotonic(1), wall: Timestamp(1_000_000) };
+        let now = CurrentTime { monotonic: MonotonicTime(1), wall: Timestamp(1_000_000) };
         let mut world = TxnFixture {
-            shard: Shard::new(Transactions::new(Settings::default(), version)),
+            shard: Shard::new(TransactionShardState::new(Settings::default(), version)),
             now,
             log: Vec::new(),
             markers: Vec::new(),
@@ -48,7 +50,7 @@ impl TxnFixture {
 
     pub(super) fn send_request(
         &mut self,
-        decide: impl FnOnce(&mut Transactions, Now, PendingRequestId, &mut Effects<Transactions>),
+        decide: impl FnOnce(&mut TransactionShardState, CurrentTime, PendingRequestId, &mut Effects<TransactionShardState>),
     ) -> u64 {
         let (ticket, now) = (self.next_request_id, self.now);
         self.next_request_id += 1;
@@ -102,7 +104,7 @@ impl TxnFixture {
         ProducerId(self.next_producer - 1)
     }
 
-    pub(super) fn init(
+    pub(super) fn init_producer_id(
         &mut self,
         id: &str,
         known: Option<ProducerIdAndEpoch>,
@@ -123,7 +125,11 @@ impl TxnFixture {
         self.send_request(|machine, now, ticket, effects| machine.add_partitions(now, ticket, add, effects))
     }
 
-    pub(super) fn add(&mut self, producer: ProducerIdAndEpoch, partitions: &[(&str, i32)]) -> Result<(), ErrorCode> {
+    pub(super) fn add_partitions(
+        &mut self,
+        producer: ProducerIdAndEpoch,
+        partitions: &[(&str, i32)],
+    ) -> Result<(), ErrorCode> {
         let ticket = self.start_add(producer, partitions, false);
         self.error_codes(ticket).map(|codes| assert!(codes.iter().all(|code| *code == ErrorCode::None), "{codes:?}"))
     }
@@ -136,7 +142,7 @@ impl TxnFixture {
         }
     }
 
-    pub(super) fn end(
+    pub(super) fn end_txn(
         &mut self,
         producer: ProducerIdAndEpoch,
         outcome: TransactionOutcome,
@@ -158,7 +164,7 @@ impl TxnFixture {
         }
     }
 
-    fn on_markers_written(&mut self, markers: &Markers, written: &Partitions, failed: &Partitions) {
+    fn on_markers_written(&mut self, markers: &TxnMarkerWrite, written: &Partitions, failed: &Partitions) {
         let now = self.now;
         self.shard.run_operation(|machine, effects| {
             machine.on_markers_written(now, &markers.id, markers.transaction, written, failed, effects);
@@ -167,26 +173,26 @@ impl TxnFixture {
     }
 
     pub(super) fn advance_time(&mut self, ms: i64) {
-        self.now = Now { monotonic: self.now.monotonic.plus_millis(ms), wall: self.now.wall.plus_millis(ms) };
+        self.now = CurrentTime { monotonic: self.now.monotonic.plus_millis(ms), wall: self.now.wall.plus_millis(ms) };
         let now = self.now;
         self.shard.tick(now);
         self.commit();
     }
 
     pub(super) fn state(&self) -> State {
-        self.shard.machine().entries().find(|(id, _)| ***id == *"tx").expect("known").1.state
+        self.shard.state_machine().entries().find(|(id, _)| ***id == *"tx").expect("known").1.state
     }
 
     /// Simulates a coordinator move by loading a new shard from the log.
     pub(super) fn reload(&mut self) {
-        let mut shard = Shard::new(Transactions::new(Settings::default(), self.version));
+        let mut shard = Shard::new(TransactionShardState::new(Settings::default(), self.version));
         for (at, record) in self.log.iter().enumerate() {
             let (key, value) = record.encode();
             let record = crate::Record::decode(&key, value.as_deref())
                 .expect("readable")
                 .expect("the record type should be known");
             let offset = Offset(i64::try_from(at).expect("few"));
-            shard.replay_record(&record, RecordOrigin::Loaded { offset, transaction: None });
+            shard.replay_record(&record, RecordOrigin::Replayed { offset, transaction: None });
         }
         let end = Offset(i64::try_from(self.log.len()).expect("few"));
         shard.finish_loading(self.now, end, end);
@@ -207,14 +213,19 @@ fn partitions(all: &[(&str, i32)]) -> Partitions {
 #[test]
 fn each_end_txn_bumps_the_producer_epoch_in_its_markers() {
     let mut world = TxnFixture::new(2);
-    assert_eq!(world.init("tx", None), Ok(producer(1, 0)));
+    assert_eq!(world.init_producer_id("tx", None), Ok(producer(1, 0)));
     for (epoch, outcome) in [(0, TransactionOutcome::Commit), (1, TransactionOutcome::Abort)] {
-        world.add(producer(1, epoch), &[("t", 2), ("t", 0)]).unwrap();
-        world.add(producer(1, epoch), &[("u", 0), ("t", 0)]).unwrap();
-        assert_eq!(world.end(producer(1, epoch), outcome, 2), Ok(producer(1, epoch + 1)));
+        world.add_partitions(producer(1, epoch), &[("t", 2), ("t", 0)]).unwrap();
+        world.add_partitions(producer(1, epoch), &[("u", 0), ("t", 0)]).unwrap();
+        assert_eq!(world.end_txn(producer(1, epoch), outcome, 2), Ok(producer(1, epoch + 1)));
         let all = partitions(&[("t", 0), ("t", 2), ("u", 0)]);
-        let markers =
-            Markers { id: "tx".into(), transaction: producer(1, epoch + 1), outcome, version: 2, partitions: all };
+        let markers = TxnMarkerWrite {
+            id: "tx".into(),
+            transaction: producer(1, epoch + 1),
+            outcome,
+            version: 2,
+            partitions: all,
+        };
         assert_eq!(world.markers, [markers], "the marker should fence the previous epoch");
         world.ack_all_markers();
     }
@@ -225,28 +236,32 @@ fn each_end_txn_bumps_the_producer_epoch_in_its_markers() {
 #[test]
 fn delayed_end_txn_does_not_end_next_transaction() {
     let mut world = TxnFixture::new(2);
-    let first = world.init("tx", None).unwrap();
-    world.add(first, &[("t", 0)]).unwrap();
-    let second = world.end(first, TransactionOutcome::Commit, 2).unwrap();
+    let first = world.init_producer_id("tx", None).unwrap();
+    world.add_partitions(first, &[("t", 0)]).unwrap();
+    let second = world.end_txn(first, TransactionOutcome::Commit, 2).unwrap();
     assert_eq!(
-        world.end(first, TransactionOutcome::Commit, 2),
+        world.end_txn(first, TransactionOutcome::Commit, 2),
         Ok(second),
         "a retry should succeed while markers are being written"
     );
     world.ack_all_markers();
     assert_eq!(
-        world.end(first, TransactionOutcome::Commit, 2),
+        world.end_txn(first, TransactionOutcome::Commit, 2),
         Ok(second),
         "a retry should succeed after the markers are written"
     );
     assert_eq!(
-        world.end(first, TransactionOutcome::Abort, 2),
+        world.end_txn(first, TransactionOutcome::Abort, 2),
         Err(ErrorCode::InvalidTxnState),
         "aborting a committed transaction should fail"
     );
-    world.add(second, &[("t", 0)]).unwrap();
+    world.add_partitions(second, &[("t", 0)]).unwrap();
     for outcome in [TransactionOutcome::Commit, TransactionOutcome::Abort] {
-        assert_eq!(world.end(first, outcome, 2), Err(ErrorCode::ProducerFenced), "a delayed EndTxn should be fenced");
+        assert_eq!(
+            world.end_txn(first, outcome, 2),
+            Err(ErrorCode::ProducerFenced),
+            "a delayed EndTxn should be fenced"
+        );
     }
     assert_eq!(world.state(), State::Ongoing);
 }
@@ -254,16 +269,16 @@ fn delayed_end_txn_does_not_end_next_transaction() {
 #[test]
 fn old_client_keeps_its_epoch_across_transactions() {
     let mut world = TxnFixture::new(2);
-    let txn = world.init("tx", None).unwrap();
+    let txn = world.init_producer_id("tx", None).unwrap();
     for outcome in [TransactionOutcome::Commit, TransactionOutcome::Abort] {
-        world.add(txn, &[("t", 0)]).unwrap();
-        assert_eq!(world.end(txn, outcome, 0), Ok(txn));
+        world.add_partitions(txn, &[("t", 0)]).unwrap();
+        assert_eq!(world.end_txn(txn, outcome, 0), Ok(txn));
         assert_eq!((world.markers[0].transaction, world.markers[0].version), (txn, 0));
-        assert_eq!(world.end(txn, outcome, 0), Ok(txn), "repeated");
+        assert_eq!(world.end_txn(txn, outcome, 0), Ok(txn), "repeated");
         world.ack_all_markers();
-        assert_eq!(world.end(txn, outcome, 0), Ok(txn), "repeated");
+        assert_eq!(world.end_txn(txn, outcome, 0), Ok(txn), "repeated");
     }
-    assert_eq!(world.end(txn, TransactionOutcome::Commit, 0), Err(ErrorCode::InvalidTxnState));
+    assert_eq!(world.end_txn(txn, TransactionOutcome::Commit, 0), Err(ErrorCode::InvalidTxnState));
 }
 
 /// Requests that arrive while markers are being written wait for the markers. Kafka instead rejects them with
@@ -271,14 +286,14 @@ fn old_client_keeps_its_epoch_across_transactions() {
 #[test]
 fn requests_wait_until_markers_of_previous_transaction_are_written() {
     let mut world = TxnFixture::new(2);
-    let first = world.init("tx", None).unwrap();
-    world.add(first, &[("t", 0)]).unwrap();
-    let second = world.end(first, TransactionOutcome::Commit, 2).unwrap();
+    let first = world.init_producer_id("tx", None).unwrap();
+    world.add_partitions(first, &[("t", 0)]).unwrap();
+    let second = world.end_txn(first, TransactionOutcome::Commit, 2).unwrap();
     let early = world.start_add(second, &[("t", 1)], false);
     assert!(world.take_reply(early).is_none());
     world.ack_all_markers();
     assert_eq!(world.error_codes(early), Ok(vec![ErrorCode::None]));
-    world.end(second, TransactionOutcome::Abort, 2).unwrap();
+    world.end_txn(second, TransactionOutcome::Abort, 2).unwrap();
     let early = world.start_add(producer(1, 2), &[("t", 1)], false);
     world.advance_time(1_000);
     assert_eq!(world.error_codes(early), Err(ErrorCode::ConcurrentTransactions), "the wait should time out");
@@ -287,15 +302,15 @@ fn requests_wait_until_markers_of_previous_transaction_are_written() {
 /// If a client aborts a transaction before sending anything in it, the coordinator receives an EndTxn for a transaction
 /// that it has never seen.
 #[test]
-fn abort_sent_while_previous_commit_is_completing_waits_instead_of_being_fenced() {
+fn abort_waits_for_previous_commit_to_complete() {
     for used_up in [false, true] {
         let mut world = TxnFixture::new(2);
-        let mut txn = world.init("tx", None).unwrap();
+        let mut txn = world.init_producer_id("tx", None).unwrap();
         while used_up && txn.1.0 < i16::MAX - 1 {
-            txn = world.end(txn, TransactionOutcome::Abort, 2).unwrap();
+            txn = world.end_txn(txn, TransactionOutcome::Abort, 2).unwrap();
         }
-        world.add(txn, &[("t", 0)]).unwrap();
-        let next = world.end(txn, TransactionOutcome::Commit, 2).unwrap();
+        world.add_partitions(txn, &[("t", 0)]).unwrap();
+        let next = world.end_txn(txn, TransactionOutcome::Commit, 2).unwrap();
         let end = EndTxnParams {
             id: "tx".into(),
             producer: next,
@@ -306,7 +321,7 @@ fn abort_sent_while_previous_commit_is_completing_waits_instead_of_being_fenced(
         let early = world.send_request(|machine, now, ticket, effects| machine.end_txn(now, ticket, &end, effects));
         let added = world.start_add(next, &[("t", 0)], false);
         assert!(world.take_reply(early).is_none() && world.take_reply(added).is_none());
-        assert_eq!(world.end(txn, TransactionOutcome::Commit, 2), Ok(next), "repeated");
+        assert_eq!(world.end_txn(txn, TransactionOutcome::Commit, 2), Ok(next), "repeated");
         world.ack_all_markers();
         assert_eq!(world.producer_from_reply(early), Ok(producer(next.0.0, next.1.0 + 1)));
         assert_eq!(
@@ -321,16 +336,16 @@ fn abort_sent_while_previous_commit_is_completing_waits_instead_of_being_fenced(
 #[test]
 fn new_producer_aborts_open_transaction() {
     let mut world = TxnFixture::new(2);
-    let old = world.init("tx", None).unwrap();
-    world.add(old, &[("t", 0)]).unwrap();
+    let old = world.init_producer_id("tx", None).unwrap();
+    world.add_partitions(old, &[("t", 0)]).unwrap();
     let coming = world.start_init("tx", None);
     assert_eq!((world.markers[0].transaction, world.markers[0].outcome), (producer(1, 1), TransactionOutcome::Abort));
     assert!(world.take_reply(coming).is_none(), "the response should wait for the markers");
     world.ack_all_markers();
     assert_eq!(world.producer_from_reply(coming), Ok(producer(1, 2)));
-    assert_eq!(world.add(old, &[("t", 0)]), Err(ErrorCode::ProducerFenced));
-    assert_eq!(world.end(old, TransactionOutcome::Commit, 2), Err(ErrorCode::ProducerFenced));
-    assert_eq!(world.init("tx", Some(old)), Err(ErrorCode::ProducerFenced));
+    assert_eq!(world.add_partitions(old, &[("t", 0)]), Err(ErrorCode::ProducerFenced));
+    assert_eq!(world.end_txn(old, TransactionOutcome::Commit, 2), Err(ErrorCode::ProducerFenced));
+    assert_eq!(world.init_producer_id("tx", Some(old)), Err(ErrorCode::ProducerFenced));
 }
 
 /// When a producer commits a transaction that has timed out, Kafka 4.4.0 returns the fatal INVALID_TXN_STATE error.
@@ -339,8 +354,8 @@ fn new_producer_aborts_open_transaction() {
 fn producer_can_recover_after_its_transaction_times_out() {
     for reloads in [false, true] {
         let mut world = TxnFixture::new(2);
-        let txn = world.init("tx", None).unwrap();
-        world.add(txn, &[("t", 0)]).unwrap();
+        let txn = world.init_producer_id("tx", None).unwrap();
+        world.add_partitions(txn, &[("t", 0)]).unwrap();
         world.advance_time(30_000);
         if reloads {
             world.reload();
@@ -353,14 +368,14 @@ fn producer_can_recover_after_its_transaction_times_out() {
         if reloads {
             world.reload();
         }
-        assert_eq!(world.end(txn, TransactionOutcome::Commit, 2), Err(ErrorCode::ProducerFenced));
+        assert_eq!(world.end_txn(txn, TransactionOutcome::Commit, 2), Err(ErrorCode::ProducerFenced));
         assert_eq!(
-            world.end(txn, TransactionOutcome::Abort, 2),
+            world.end_txn(txn, TransactionOutcome::Abort, 2),
             Ok(producer(1, 1)),
             "the abort should succeed as if the producer had aborted first"
         );
         assert_eq!(
-            world.init("tx", Some(txn)),
+            world.init_producer_id("tx", Some(txn)),
             Ok(producer(1, 1)),
             "older clients should recover with InitProducerId (KIP-360)"
         );
@@ -373,8 +388,8 @@ fn producer_can_recover_after_its_transaction_times_out() {
 fn transaction_times_out_after_clock_is_set_back() {
     for reloads in [false, true] {
         let mut world = TxnFixture::new(2);
-        let txn = world.init("tx", None).unwrap();
-        world.add(txn, &[("t", 0)]).unwrap();
+        let txn = world.init_producer_id("tx", None).unwrap();
+        world.add_partitions(txn, &[("t", 0)]).unwrap();
         world.now.wall = world.now.wall.plus_millis(-3_600_000);
         if reloads {
             world.reload();
@@ -390,9 +405,9 @@ fn transaction_times_out_after_clock_is_set_back() {
 #[test]
 fn new_coordinator_resumes_writing_markers() {
     let mut world = TxnFixture::new(2);
-    let txn = world.init("tx", None).unwrap();
-    world.add(txn, &[("t", 0), ("t", 1), ("u", 5)]).unwrap();
-    world.end(txn, TransactionOutcome::Commit, 2).unwrap();
+    let txn = world.init_producer_id("tx", None).unwrap();
+    world.add_partitions(txn, &[("t", 0), ("t", 1), ("u", 5)]).unwrap();
+    world.end_txn(txn, TransactionOutcome::Commit, 2).unwrap();
     let markers = world.markers.remove(0);
     world.on_markers_written(&markers, &partitions(&[("t", 0)]), &partitions(&[("t", 1), ("u", 5)]));
     assert!(world.markers.is_empty(), "failed markers should not be retried immediately");
@@ -409,22 +424,22 @@ fn new_coordinator_resumes_writing_markers() {
 #[test]
 fn epoch_exhaustion_assigns_new_producer_id() {
     let mut world = TxnFixture::new(2);
-    let mut txn = world.init("tx", None).unwrap();
+    let mut txn = world.init_producer_id("tx", None).unwrap();
     while txn.1.0 < i16::MAX - 1 {
-        txn = world.end(txn, TransactionOutcome::Abort, 2).unwrap();
+        txn = world.end_txn(txn, TransactionOutcome::Abort, 2).unwrap();
     }
-    world.add(txn, &[("t", 0)]).unwrap();
-    assert_eq!(world.end(txn, TransactionOutcome::Commit, 2), Ok(producer(2, 0)));
+    world.add_partitions(txn, &[("t", 0)]).unwrap();
+    assert_eq!(world.end_txn(txn, TransactionOutcome::Commit, 2), Ok(producer(2, 0)));
     assert_eq!(world.markers[0].transaction, producer(1, i16::MAX));
-    assert_eq!(world.end(txn, TransactionOutcome::Commit, 2), Ok(producer(2, 0)), "repeated");
+    assert_eq!(world.end_txn(txn, TransactionOutcome::Commit, 2), Ok(producer(2, 0)), "repeated");
     world.ack_all_markers();
-    assert_eq!(world.end(txn, TransactionOutcome::Commit, 2), Ok(producer(2, 0)), "repeated");
+    assert_eq!(world.end_txn(txn, TransactionOutcome::Commit, 2), Ok(producer(2, 0)), "repeated");
     assert_eq!(
-        world.init("tx", Some(txn)),
+        world.init_producer_id("tx", Some(txn)),
         Ok(producer(2, 0)),
         "a retry with InitProducerId should return the same producer"
     );
-    world.add(producer(2, 0), &[("t", 0)]).unwrap();
+    world.add_partitions(producer(2, 0), &[("t", 0)]).unwrap();
 }
 
 /// A coordinator that has been replaced, but does not know it yet, must not fence producers whose epoch was issued by
@@ -432,32 +447,32 @@ fn epoch_exhaustion_assigns_new_producer_id() {
 #[test]
 fn epoch_from_newer_coordinator_returns_not_coordinator() {
     let mut world = TxnFixture::new(2);
-    assert_eq!(world.init("tx", None), Ok(producer(1, 0)));
-    assert_eq!(world.add(producer(1, 1), &[("t", 0)]), Err(ErrorCode::NotCoordinator));
-    assert_eq!(world.init("tx", None), Ok(producer(1, 1)));
-    assert_eq!(world.add(producer(1, 0), &[("t", 0)]), Err(ErrorCode::ProducerFenced));
-    assert_eq!(world.add(producer(1, 1), &[("t", 0)]), Ok(()));
+    assert_eq!(world.init_producer_id("tx", None), Ok(producer(1, 0)));
+    assert_eq!(world.add_partitions(producer(1, 1), &[("t", 0)]), Err(ErrorCode::NotCoordinator));
+    assert_eq!(world.init_producer_id("tx", None), Ok(producer(1, 1)));
+    assert_eq!(world.add_partitions(producer(1, 0), &[("t", 0)]), Err(ErrorCode::ProducerFenced));
+    assert_eq!(world.add_partitions(producer(1, 1), &[("t", 0)]), Ok(()));
 }
 
 #[test]
 fn producer_fenced_at_maximum_epoch_gets_new_producer_id() {
     let mut world = TxnFixture::new(2);
-    let mut txn = world.init("tx", None).unwrap();
+    let mut txn = world.init_producer_id("tx", None).unwrap();
     while txn.1.0 < i16::MAX - 1 {
-        txn = world.end(txn, TransactionOutcome::Abort, 2).unwrap();
+        txn = world.end_txn(txn, TransactionOutcome::Abort, 2).unwrap();
     }
-    world.add(txn, &[("t", 0)]).unwrap();
+    world.add_partitions(txn, &[("t", 0)]).unwrap();
     world.advance_time(60_000);
     world.ack_all_markers();
-    assert_eq!(world.end(txn, TransactionOutcome::Abort, 2), Ok(producer(2, 0)));
-    world.add(producer(2, 0), &[("t", 0)]).unwrap();
+    assert_eq!(world.end_txn(txn, TransactionOutcome::Abort, 2), Ok(producer(2, 0)));
+    world.add_partitions(producer(2, 0), &[("t", 0)]).unwrap();
 }
 
 #[test]
 fn verification_reports_partitions_not_in_transaction() {
     let mut world = TxnFixture::new(2);
-    let txn = world.init("tx", None).unwrap();
-    world.add(txn, &[("t", 0)]).unwrap();
+    let txn = world.init_producer_id("tx", None).unwrap();
+    world.add_partitions(txn, &[("t", 0)]).unwrap();
     let request_id = world.start_add(txn, &[("t", 0), ("t", 1)], true);
     assert_eq!(world.error_codes(request_id), Ok(vec![ErrorCode::None, ErrorCode::TransactionAbortable]));
     let request_id = world.start_add(producer(9, 0), &[("t", 0)], true);
@@ -467,13 +482,13 @@ fn verification_reports_partitions_not_in_transaction() {
 #[test]
 fn idle_transactional_id_expires_but_active_one_does_not() {
     let mut world = TxnFixture::new(2);
-    let txn = world.init("tx", None).unwrap();
-    world.init("idle", None).unwrap();
+    let txn = world.init_producer_id("tx", None).unwrap();
+    world.init_producer_id("idle", None).unwrap();
     let week = 7 * 86_400_000;
     world.advance_time(week - 1_000);
-    world.add(txn, &[("t", 0)]).unwrap();
+    world.add_partitions(txn, &[("t", 0)]).unwrap();
     world.advance_time(3_600_000);
-    let known: Vec<_> = world.shard.machine().entries().map(|(id, _)| TransactionalId::clone(id)).collect();
+    let known: Vec<_> = world.shard.state_machine().entries().map(|(id, _)| TransactionalId::clone(id)).collect();
     assert_eq!(known, ["tx".into()]);
     assert!(world.log.last().is_some_and(|record| record.value.is_none() && &*record.id == "idle"));
 }

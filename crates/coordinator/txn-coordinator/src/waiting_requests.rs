@@ -2,9 +2,9 @@
 //! and clients retry after 20 to 100 ms. Thalweg instead makes them wait until the markers are written, which takes a
 //! few milliseconds.
 
-use crate::{Timer, TransactionalId, Transactions, TxnReply};
-use coordinator_core::{Effects, Now, PendingRequestId, ProducerIdAndEpoch, TransactionOutcome};
-use types::{ApiError, ErrorCode, Monotonic, ProducerId};
+use crate::{Timer, TransactionShardState, TransactionalId, TxnReply};
+use coordinator_core::{CurrentTime, Effects, PendingRequestId, ProducerIdAndEpoch, TransactionOutcome};
+use types::{ApiError, ErrorCode, MonotonicTime, ProducerId};
 
 /// Maximum time in ms that a request waits for transaction markers to be written. The limit is needed because markers
 /// cannot be written while a partition has no leader.
@@ -16,7 +16,7 @@ const MAX_WAITING_REQUESTS: usize = 32;
 #[derive(Clone, Debug)]
 pub(crate) struct WaitingTxnRequest {
     pub(crate) request_id: PendingRequestId,
-    pub(crate) deadline: Monotonic,
+    pub(crate) deadline: MonotonicTime,
     request: Request,
 }
 
@@ -28,15 +28,15 @@ pub(crate) enum Request {
     End(EndTxnParams),
 }
 
-impl Transactions {
+impl TransactionShardState {
     /// Parks a request until the transaction of `id` completes.
     pub(crate) fn park_request(
         &mut self,
-        now: Now,
+        now: CurrentTime,
         request_id: PendingRequestId,
         id: &TransactionalId,
         request: Request,
-        effects: &mut Effects<Transactions>,
+        effects: &mut Effects<TransactionShardState>,
     ) {
         match self.entries.get_mut(id) {
             Some(entry) if entry.waiting_requests.len() < MAX_WAITING_REQUESTS => {
@@ -49,7 +49,12 @@ impl Transactions {
     }
 
     /// Processes the requests that waited for the transaction to complete, in arrival order.
-    pub(crate) fn process_waiting(&mut self, now: Now, id: &TransactionalId, effects: &mut Effects<Transactions>) {
+    pub(crate) fn process_waiting_requests(
+        &mut self,
+        now: CurrentTime,
+        id: &TransactionalId,
+        effects: &mut Effects<TransactionShardState>,
+    ) {
         let waiting =
             self.entries.get_mut(id).map(|entry| std::mem::take(&mut entry.waiting_requests)).unwrap_or_default();
         for WaitingTxnRequest { request_id, request, .. } in waiting {
@@ -62,7 +67,12 @@ impl Transactions {
     }
 
     /// Rejects waiting requests whose deadline has passed.
-    pub(crate) fn reject_expired(&mut self, now: Now, id: &TransactionalId, effects: &mut Effects<Transactions>) {
+    pub(crate) fn reject_expired_requests(
+        &mut self,
+        now: CurrentTime,
+        id: &TransactionalId,
+        effects: &mut Effects<TransactionShardState>,
+    ) {
         let Some(entry) = self.entries.get_mut(id) else { return };
         for late in entry.waiting_requests.extract_if(.., |waiting| waiting.deadline <= now.monotonic) {
             effects.reply(late.request_id, concurrent_txn_error());

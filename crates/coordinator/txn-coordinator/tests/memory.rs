@@ -1,22 +1,22 @@
 //! Measures the memory used by a transactional ID with an open transaction. Runs in its own process because it counts
 //! the entire heap.
 
-use coordinator_core::{Effects, Now, PendingRequestId, Shard};
+use coordinator_core::{CurrentTime, Effects, PendingRequestId, Shard};
 use thalweg_txn_coordinator::{
-    AddPartitionsParams, InitProducerIdParams, Settings, TransactionalId, Transactions, TxnReply,
+    AddPartitionsParams, InitProducerIdParams, Settings, TransactionShardState, TransactionalId, TxnReply,
 };
-use types::{Monotonic, Offset, ProducerId, Timestamp};
+use types::{MonotonicTime, Offset, ProducerId, Timestamp};
 
 #[global_allocator]
 static ALLOCATOR: counting_allocator::CountingAllocator = counting_allocator::CountingAllocator;
 
 const TRANSACTIONAL_ID_COUNT: i64 = 100_000;
 const BYTES_MAX: i64 = 1_024;
-const NOW: Now = Now { monotonic: Monotonic(1), wall: Timestamp(1_000_000) };
+const NOW: CurrentTime = CurrentTime { monotonic: MonotonicTime(1), wall: Timestamp(1_000_000) };
 
 /// A shard whose log commits immediately and discards its records.
 struct AutoCommitShard {
-    shard: Shard<Transactions>,
+    shard: Shard<TransactionShardState>,
     end: i64,
     request_count: u64,
 }
@@ -24,7 +24,7 @@ struct AutoCommitShard {
 impl AutoCommitShard {
     fn send_request(
         &mut self,
-        decide: impl FnOnce(&mut Transactions, PendingRequestId, &mut Effects<Transactions>),
+        decide: impl FnOnce(&mut TransactionShardState, PendingRequestId, &mut Effects<TransactionShardState>),
     ) -> TxnReply {
         self.request_count += 1;
         let ticket = PendingRequestId(self.request_count);
@@ -40,8 +40,11 @@ impl AutoCommitShard {
 
 #[test]
 fn open_transaction_uses_at_most_one_kilobyte() {
-    let mut log =
-        AutoCommitShard { shard: Shard::new(Transactions::new(Settings::default(), 2)), end: 0, request_count: 0 };
+    let mut log = AutoCommitShard {
+        shard: Shard::new(TransactionShardState::new(Settings::default(), 2)),
+        end: 0,
+        request_count: 0,
+    };
     log.shard.finish_loading(NOW, Offset::ZERO, Offset::ZERO);
     let before = counting_allocator::live_bytes();
     for number in 0..TRANSACTIONAL_ID_COUNT {

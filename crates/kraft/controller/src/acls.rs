@@ -1,7 +1,7 @@
 //! Creates and deletes ACLs (KIP-11, KIP-290).
 
 use crate::{Controller, ControllerResult, VersionedRecord};
-use authorizer::{Acl, Filter, Operation, Pattern, Permission, ResourceType};
+use authorizer::{Acl, AclFilter, Operation, PatternType, Permission, ResourceType};
 use protocol::messages::access_control_entry_record::AccessControlEntryRecord;
 use protocol::messages::create_acls_request::{AclCreation, CreateAclsRequest};
 use protocol::messages::create_acls_response::{AclCreationResult, CreateAclsResponse};
@@ -88,7 +88,7 @@ impl Controller {
         let acl = Acl::from_codes(codes, &requested.resource_name, &requested.principal, &requested.host);
         let acl = acl.ok_or_else(|| invalid_field_error(codes))?;
         acl.validate()?;
-        if acl.has_host_range() && !self.version().supports_acl_host_ranges() {
+        if acl.has_host_range() && !self.metadata_version().supports_acl_host_ranges() {
             let reason = format!("The host {} is an address range, which requires metadata.version 4.4-IV1", acl.host);
             return Err(ApiError::new(ErrorCode::UnsupportedVersion, reason));
         }
@@ -100,7 +100,7 @@ impl Controller {
 fn invalid_field_error([kind, pattern, operation, permission]: [i8; 4]) -> ApiError {
     let words = [
         (ResourceType::from_code(kind).is_none(), "resourceType", kind),
-        (Pattern::from_code(pattern).is_none(), "patternType", pattern),
+        (PatternType::from_code(pattern).is_none(), "patternType", pattern),
         (Operation::from_code(operation).is_none(), "operation", operation),
         (Permission::from_code(permission).is_none(), "permissionType", permission),
     ];
@@ -120,13 +120,13 @@ fn too_many_acls_error() -> ApiError {
     ApiError::new(ErrorCode::InvalidRequest, reason)
 }
 
-fn parse_acl_filter(requested: &DeleteAclsFilter<'_>) -> Result<Filter, ApiError> {
+fn parse_acl_filter(requested: &DeleteAclsFilter<'_>) -> Result<AclFilter, ApiError> {
     let codes =
         [requested.resource_type_filter, requested.pattern_type_filter, requested.operation, requested.permission_type];
     let text = |text: &Option<Cow<'_, str>>| text.as_deref().map(Box::from);
     let texts = [&requested.resource_name_filter, &requested.principal_filter, &requested.host_filter].map(text);
     let unknown = || ApiError::new(ErrorCode::InvalidRequest, "The filter contains an unknown element");
-    Filter::from_codes(codes, texts).ok_or_else(unknown)
+    AclFilter::from_codes(codes, texts).ok_or_else(unknown)
 }
 
 fn acl_record(id: Uuid, acl: &Acl) -> AccessControlEntryRecord<'static> {

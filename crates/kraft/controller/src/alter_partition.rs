@@ -80,8 +80,8 @@ impl Controller {
         if partition.leader != leader || !has_leader || !followers.iter().all(is_replica) {
             return Err(ErrorCode::InvalidRequest);
         }
-        // A replica that was re-created may join the ISR only once its log directory is recorded in the metadata,
-        // because its broker relies on that record at startup.
+        // A re-created replica may join the ISR only after the metadata records its log directory, because its broker
+        // relies on that directory assignment at startup.
         let is_eligible = |node: NodeId| partition.isr.contains(&node) || self.can_lead(partition, node);
         if !followers.iter().all(|(node, epoch)| self.image.is_isr_eligible(*node, *epoch) && is_eligible(*node)) {
             return Err(ErrorCode::IneligibleReplica);
@@ -93,7 +93,7 @@ impl Controller {
         let changed = self.build_partition_change(topic, partition, spec, |node| self.can_lead(partition, node));
         let Some((next, record)) = changed else { return Ok(partition.clone()) };
         let record = PartitionChangeRecord { partition_id: requested.partition_index, topic_id: topic.id(), ..record };
-        records.push((record.into(), self.version().partition_version()));
+        records.push((record.into(), self.metadata_version().partition_version()));
         Ok(next)
     }
 }

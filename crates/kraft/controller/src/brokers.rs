@@ -31,10 +31,10 @@ use protocol::messages::unregister_broker_request::UnregisterBrokerRequest;
 use protocol::messages::unregister_broker_response::UnregisterBrokerResponse;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
-use types::{ApiError, BrokerEpoch, ErrorCode, Monotonic, NodeId, Offset, Uuid};
+use types::{ApiError, BrokerEpoch, ErrorCode, MonotonicTime, NodeId, Offset, Uuid};
 
 /// Number of consecutive heartbeats that a broker may miss before its session expires, regardless of its heartbeat
-/// interval. This accommodates Apache Kafka brokers, which send a heartbeat only every 2 s although Thalweg's session
+/// interval. Apache Kafka brokers need this allowance: they send a heartbeat only every 2 s, and Thalweg's session
 /// timeout is shorter than Kafka's.
 const MAX_MISSED_HEARTBEATS: i64 = 4;
 /// Upper bound on a broker's estimated heartbeat interval, equal to Kafka's default interval. A longer gap between two
@@ -69,7 +69,7 @@ impl Controller {
     /// finalized feature levels.
     pub fn register_broker(
         &self,
-        now: Monotonic,
+        now: MonotonicTime,
         request: &BrokerRegistrationRequest<'_>,
         log_end: Offset,
     ) -> Result<ControllerResult<BrokerRegistrationResponse>, ApiError> {
@@ -101,7 +101,7 @@ impl Controller {
         }
         self.check_features(request)?;
         let mut records = self.fence_old_incarnation(request);
-        let version = self.version();
+        let version = self.metadata_version();
         let record = RegisterBrokerRecord {
             broker_id: request.broker_id,
             incarnation_id: request.incarnation_id,
@@ -195,7 +195,10 @@ impl Controller {
         match self.image.broker(node) {
             Some(broker) if broker.epoch() == epoch => Ok(()),
             Some(broker) => {
-                let reason = format!("broker {node} has epoch {}, not {epoch}", broker.epoch());
+                let reason = format!(
+                    "broker epoch mismatch: the current epoch of broker {node} is {}, but the request has epoch {epoch}",
+                    broker.epoch()
+                );
                 Err(ApiError::new(ErrorCode::StaleBrokerEpoch, reason))
             }
             None => Err(ApiError::new(ErrorCode::BrokerIdNotRegistered, format!("broker {node} is not registered"))),
@@ -217,7 +220,7 @@ impl Controller {
     /// Fails if the broker is not registered or its epoch is stale.
     pub fn heartbeat(
         &mut self,
-        now: Monotonic,
+        now: MonotonicTime,
         request: &BrokerHeartbeatRequest,
         log_end: Offset,
     ) -> Result<ControllerResult<BrokerHeartbeatResponse>, ApiError> {
@@ -247,7 +250,7 @@ impl Controller {
     }
 
     /// Extends a broker's session for a heartbeat that arrived at time `received`. Does not change any metadata.
-    pub fn extend_session(&mut self, received: Monotonic, request: &BrokerHeartbeatRequest) {
+    pub fn extend_session(&mut self, received: MonotonicTime, request: &BrokerHeartbeatRequest) {
         let node = NodeId(request.broker_id);
         if self.check_broker(node, BrokerEpoch(request.broker_epoch)).is_ok() {
             let before = self.sessions.get(&node).copied().unwrap_or(received);
@@ -261,7 +264,7 @@ impl Controller {
 
     /// Renews a broker's session. The session length depends on the broker's heartbeat interval, which is estimated as
     /// the shorter of the last two gaps between heartbeats. One late heartbeat therefore does not lengthen the session.
-    fn renew_session(&mut self, node: NodeId, now: Monotonic) {
+    fn renew_session(&mut self, node: NodeId, now: MonotonicTime) {
         let [earlier, last] = self.heartbeat_times.get(&node).copied().unwrap_or([now; 2]);
         self.heartbeat_times.insert(node, [last, now]);
         let interval = now.since(last).min(last.since(earlier));
@@ -299,14 +302,14 @@ impl Controller {
             in_controlled_shutdown: 1,
             ..BrokerRegistrationChangeRecord::default()
         };
-        let mut records = vec![(record.into(), self.version().registration_change_version())];
+        let mut records = vec![(record.into(), self.metadata_version().registration_change_version())];
         records.extend(self.handle_offline_brokers(&[node], &[]));
         self.shutdown_offsets.insert(node, log_end.plus(records.len() as i64 - 1));
         records
     }
 
-    /// Returns the records that unfence a broker, update its offline and cordoned log directories, and elect it as
-    /// leader of the partitions that need a leader and that it can lead.
+    /// Returns the records that unfence a broker and update its offline and cordoned log directories. The records also
+    /// make the broker the leader of any leaderless partitions that it is able to lead.
     fn unfence_and_update_dirs(
         &self,
         node: NodeId,
@@ -321,19 +324,19 @@ impl Controller {
             records.push(self.fencing_record(node, epoch, -1));
         }
         let (lost, online): (Vec<Uuid>, Vec<Uuid>) = broker.record.log_dirs.iter().partition(|id| offline.contains(id));
-        if !lost.is_empty() && self.version().has_directories() {
+        if !lost.is_empty() && self.metadata_version().has_directories() {
             let record = BrokerRegistrationChangeRecord {
                 broker_id: node.0,
                 broker_epoch: epoch.0,
                 log_dirs: online.clone(),
                 ..BrokerRegistrationChangeRecord::default()
             };
-            records.push((record.into(), self.version().registration_change_version()));
+            records.push((record.into(), self.metadata_version().registration_change_version()));
         }
         // KIP-1066: no new replica is placed in a cordoned log directory.
         let known = broker.record.cordoned_log_dirs.as_deref().unwrap_or_default();
         if let Some(cordoned) = request.cordoned_log_dirs.as_ref().filter(|cordoned| cordoned[..] != *known)
-            && self.version().supports_cordoned_dirs()
+            && self.metadata_version().supports_cordoned_dirs()
         {
             let record = BrokerRegistrationChangeRecord {
                 broker_id: node.0,
@@ -341,7 +344,7 @@ impl Controller {
                 cordoned_log_dirs: Some(cordoned.clone()),
                 ..BrokerRegistrationChangeRecord::default()
             };
-            records.push((record.into(), self.version().registration_change_version()));
+            records.push((record.into(), self.metadata_version().registration_change_version()));
         }
         // Reevaluate the broker's partitions even if no directory has newly failed, because a replica may have been
         // assigned to a directory that was already offline.
@@ -365,13 +368,18 @@ impl Controller {
     }
 
     /// Starts the broker sessions when this controller becomes active. The controller has received no heartbeats yet,
-    /// so each broker gets a full session timeout. The exception is `local_node`, the broker that runs in this process,
+    /// so each broker gets a full session timeout. `local_node`, the broker that runs in this process, gets no session,
     /// because its previous incarnation must have ended.
     ///
-    /// `predecessor` is the node of the previous active controller and the time when the quorum last heard from it. The
-    /// session of the broker on that node starts at that time rather than now. Otherwise, detecting that the node is
-    /// unresponsive would take the duration of the controller election plus a full session timeout.
-    pub fn start_sessions(&mut self, now: Monotonic, local_node: NodeId, predecessor: Option<(NodeId, Monotonic)>) {
+    /// `predecessor` holds the node ID of the previous active controller and the time when the quorum last heard from
+    /// that node. If the node also runs a broker, that broker's session starts at the time of last contact. Otherwise,
+    /// an unresponsive node would be detected only after the controller election plus a full session timeout.
+    pub fn start_sessions(
+        &mut self,
+        now: MonotonicTime,
+        local_node: NodeId,
+        predecessor: Option<(NodeId, MonotonicTime)>,
+    ) {
         let started_at =
             |node| predecessor.filter(|(last, _)| *last == node).map_or(now, |(_, last_contact)| last_contact);
         let until = |node| started_at(node).plus_millis(self.settings.session_timeout_ms);
@@ -386,9 +394,9 @@ impl Controller {
     /// exited broker to the broker epoch that it had. `local_node` is the broker in this controller's process, whose
     /// session never expires.
     #[must_use]
-    pub fn fence_expired(
+    pub fn fence_expired_brokers(
         &self,
-        now: Monotonic,
+        now: MonotonicTime,
         local_node: NodeId,
         exited: &BTreeMap<NodeId, BrokerEpoch>,
     ) -> Vec<VersionedRecord> {
@@ -438,7 +446,7 @@ impl Controller {
             fenced,
             ..BrokerRegistrationChangeRecord::default()
         };
-        (record.into(), self.version().registration_change_version())
+        (record.into(), self.metadata_version().registration_change_version())
     }
 
     /// Returns the partition changes for a broker that has just been unfenced or whose log directories have changed.
@@ -464,18 +472,18 @@ impl Controller {
         })
     }
 
-    /// Returns the partition changes for brokers that go offline: new leaders and smaller ISRs. Brokers in `unclean_shutdown` may
+    /// Returns the partition changes for brokers that go offline: new leaders and smaller ISRs. Brokers in `unclean_shutdown_replicas` may
     /// have lost committed records.
-    fn handle_offline_brokers(&self, offline: &[NodeId], unclean_shutdown: &[NodeId]) -> Vec<VersionedRecord> {
+    fn handle_offline_brokers(&self, offline: &[NodeId], unclean_shutdown_replicas: &[NodeId]) -> Vec<VersionedRecord> {
         self.change_partitions(|topic, partition| {
             if !partition.replicas.iter().any(|replica| offline.contains(replica)) {
                 return None;
             }
-            let (offline_nodes, unclean_shutdown, elect) =
-                (offline.to_vec(), unclean_shutdown.to_vec(), self.election_type_for(topic));
+            let (offline_nodes, unclean_shutdown_replicas, elect) =
+                (offline.to_vec(), unclean_shutdown_replicas.to_vec(), self.election_type_for(topic));
             let spec = PartitionChangeSpec {
                 offline: offline_nodes,
-                unclean_shutdown,
+                unclean_shutdown_replicas,
                 elect,
                 ..PartitionChangeSpec::default()
             };
@@ -490,7 +498,7 @@ impl Controller {
         &self,
         change: impl Fn(&TopicImage, &PartitionRegistration) -> Option<(PartitionRegistration, PartitionChangeRecord)>,
     ) -> Vec<VersionedRecord> {
-        let version = self.version().partition_version();
+        let version = self.metadata_version().partition_version();
         let mut records = Vec::new();
         for topic in self.image.topics().iter() {
             for (partition_id, partition) in topic.partitions_from(0) {

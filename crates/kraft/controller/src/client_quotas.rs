@@ -5,14 +5,14 @@ use metadata::QuotaEntity;
 use protocol::messages::alter_client_quotas_request::{self as asked, AlterClientQuotasRequest};
 use protocol::messages::alter_client_quotas_response::{self as told, AlterClientQuotasResponse};
 use protocol::messages::client_quota_record::{ClientQuotaRecord, EntityData};
-use quota::{EntityKind, Quota};
+use quota::{EntityKind, QuotaType};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use types::{ApiError, ErrorCode};
 
 /// Tolerance for integer quota values, which the request carries as floating-point numbers.
-const EPSILON: f64 = 1e-6;
+const INTEGER_QUOTA_TOLERANCE: f64 = 1e-6;
 
 impl Controller {
     /// Handles AlterClientQuotas.
@@ -122,7 +122,7 @@ fn parse_quota_entity(parts: &[asked::EntityData<'_>]) -> Result<quota::Entity, 
 
 fn check_value(entity: &quota::Entity, key: &str, value: f64) -> Result<(), ApiError> {
     let is_of_ip = entity.contains_key(&EntityKind::Ip);
-    let quota = Quota::from_name(key).filter(|quota| (*quota == Quota::ConnectionCreationRate) == is_of_ip);
+    let quota = QuotaType::from_name(key).filter(|quota| (*quota == QuotaType::ConnectionCreationRate) == is_of_ip);
     let Some(quota) = quota else { return invalid_request(format!("Invalid configuration key {key}")) };
     if value.is_nan() || value <= 0.0 {
         return invalid_request(format!("Quota {key} must be greater than 0"));
@@ -131,7 +131,7 @@ fn check_value(entity: &quota::Entity, key: &str, value: f64) -> Result<(), ApiE
     if quota.is_integer() && value > max {
         return invalid_request(format!("Proposed value for {key} is too large for {kind}."));
     }
-    if quota.is_integer() && (value - value.round()).abs() > EPSILON {
+    if quota.is_integer() && (value - value.round()).abs() > INTEGER_QUOTA_TOLERANCE {
         return invalid_request(format!("{key} cannot be a fractional value."));
     }
     Ok(())

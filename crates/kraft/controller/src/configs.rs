@@ -33,7 +33,7 @@ mod operation {
     pub(super) const OP_SUBTRACT: i8 = 3;
 }
 
-type Values = BTreeMap<String, String>;
+type ConfigValues = BTreeMap<String, String>;
 
 const MIN_ISR: &str = "min.insync.replicas";
 
@@ -93,7 +93,7 @@ impl Controller {
             };
             let changed = changed.and_then(|mut values| {
                 self.check_values(kind, name, &values)?;
-                self.set_author(&mut values, author);
+                self.set_dead_letter_author(&mut values, author);
                 Ok(values)
             });
             let error = self.push_config_records(kind, name, changed, request.validate_only, &mut records);
@@ -109,7 +109,7 @@ impl Controller {
         ControllerResult { records, response: AlterConfigsResponse { responses, ..AlterConfigsResponse::default() } }
     }
 
-    fn current_configs(&self, kind: i8, name: &str) -> Values {
+    fn current_configs(&self, kind: i8, name: &str) -> ConfigValues {
         self.image.configs(kind, name).map(|(key, value)| (key.to_owned(), value.to_owned())).collect()
     }
 
@@ -119,7 +119,7 @@ impl Controller {
         name: &str,
         changes: impl Iterator<Item = (&'a str, i8, Option<&'a str>)>,
         author: Option<&DeadLetterAuthor>,
-    ) -> Result<Values, ApiError> {
+    ) -> Result<ConfigValues, ApiError> {
         let mut values = self.current_configs(kind, name);
         let last_author = values.remove_entry(dead_letters::DLQ_AUTHOR_CONFIG);
         let mut seen = BTreeSet::new();
@@ -133,7 +133,7 @@ impl Controller {
         self.check_values(kind, name, &values)?;
         values.extend(last_author);
         if seen.iter().any(|key| key.starts_with(dead_letters::DLQ_CONFIG_PREFIX)) {
-            self.set_author(&mut values, author);
+            self.set_dead_letter_author(&mut values, author);
         }
         Ok(values)
     }
@@ -141,7 +141,7 @@ impl Controller {
     fn alter_resource_configs(
         &self,
         kind: i8,
-        values: &mut Values,
+        values: &mut ConfigValues,
         key: &str,
         operation: i8,
         value: Option<&str>,
@@ -178,7 +178,7 @@ impl Controller {
         Ok(())
     }
 
-    fn check_values(&self, kind: i8, name: &str, values: &Values) -> Result<(), ApiError> {
+    fn check_values(&self, kind: i8, name: &str, values: &ConfigValues) -> Result<(), ApiError> {
         let invalid = |reason: String| ApiError::new(ErrorCode::InvalidConfig, reason);
         match kind {
             resource_type::TOPIC_RESOURCE_TYPE if name.is_empty() => {
@@ -215,8 +215,8 @@ impl Controller {
                 }
                 let check = |(key, value): (&String, &String)| {
                     group_row(key).map_or(Ok(()), |row| row.validate_value(value))?;
-                    self.check_group_bounds(key, value)?;
-                    self.check_group_constraints(key, value.trim())
+                    self.check_group_config_bounds(key, value)?;
+                    self.check_group_config_constraints(key, value.trim())
                 };
                 values
                     .iter()
@@ -232,7 +232,7 @@ impl Controller {
     }
 
     /// Validates a topic's tiered storage configs and the change from its current ones.
-    pub(crate) fn check_tiered_storage(&self, before: &Values, topic: &Values) -> Result<(), ConfigError> {
+    pub(crate) fn check_tiered_storage(&self, before: &ConfigValues, topic: &ConfigValues) -> Result<(), ConfigError> {
         let of_all = |name: &str| {
             self.image
                 .configs(resource_type::BROKER_RESOURCE_TYPE, "")
@@ -245,7 +245,7 @@ impl Controller {
 
     /// Checks that a group config, such as the session timeout or heartbeat interval, is within the broker's bounds
     /// (KIP-848).
-    pub(crate) fn check_group_bounds(&self, key: &str, value: &str) -> Result<(), ConfigError> {
+    pub(crate) fn check_group_config_bounds(&self, key: &str, value: &str) -> Result<(), ConfigError> {
         let Some((kind, rest)) = key.split_once('.') else { return Ok(()) };
         let Ok(number) = value.trim().parse::<i64>() else { return Ok(()) };
         let bound = |which: &str| {
@@ -271,7 +271,7 @@ impl Controller {
 
     /// Checks that the effective session timeout exceeds the effective heartbeat interval, whether set on the group or
     /// the broker.
-    fn check_group_sessions(&self, values: &Values) -> Result<(), ConfigError> {
+    fn check_group_sessions(&self, values: &ConfigValues) -> Result<(), ConfigError> {
         for kind in ["consumer", "share", "streams"] {
             let (session, heartbeat) = (format!("{kind}.session.timeout.ms"), format!("{kind}.heartbeat.interval.ms"));
             if !values.contains_key(&session) && !values.contains_key(&heartbeat) {
@@ -290,7 +290,7 @@ impl Controller {
 
     /// Checks the group configs that a broker config restricts in some way other than a minimum and a maximum. For
     /// example, `streams.assignor.name` must be listed in `group.streams.assignors`.
-    fn check_group_constraints(&self, key: &str, value: &str) -> Result<(), ConfigError> {
+    fn check_group_config_constraints(&self, key: &str, value: &str) -> Result<(), ConfigError> {
         let node = |name: &str| self.node_config(name).unwrap_or_default();
         match key {
             "streams.assignor.name" if !list_items(node("group.streams.assignors")).any(|known| known == value) => {
@@ -310,7 +310,7 @@ impl Controller {
         }
     }
 
-    fn check_broker_values(&self, name: &str, values: &Values) -> Result<(), ApiError> {
+    fn check_broker_values(&self, name: &str, values: &ConfigValues) -> Result<(), ApiError> {
         if !name.is_empty() {
             let known = name.parse::<i32>().ok().filter(|id| self.image.broker(NodeId(*id)).is_some());
             if known.is_none() {
@@ -356,8 +356,9 @@ impl Controller {
 
     /// Returns the record that clears the eligible leader replicas when `min.insync.replicas` changes (KIP-966).
     ///
-    /// A replica is eligible to lead because it left the ISR while the ISR was too small to commit any records. That
-    /// guarantee no longer holds once the minimum changes.
+    /// An eligible leader replica has all committed records because it left the ISR when the ISR was below
+    /// `min.insync.replicas`, so nothing was committed afterward. That guarantee no longer holds once
+    /// `min.insync.replicas` changes.
     fn clear_elr_record(&self, kind: i8, name: &str, key: &str) -> Option<VersionedRecord> {
         let is_bound =
             key == MIN_ISR && matches!(kind, resource_type::TOPIC_RESOURCE_TYPE | resource_type::BROKER_RESOURCE_TYPE);
@@ -398,7 +399,7 @@ impl Controller {
         &self,
         kind: i8,
         name: &str,
-        changed: Result<Values, ApiError>,
+        changed: Result<ConfigValues, ApiError>,
         validate_only: bool,
         records: &mut Vec<VersionedRecord>,
     ) -> Option<ApiError> {
@@ -429,7 +430,7 @@ impl Controller {
 }
 
 /// Validates a client metrics subscription (KIP-714).
-fn check_client_metrics(name: &str, values: &Values) -> Result<(), ApiError> {
+fn check_client_metrics(name: &str, values: &ConfigValues) -> Result<(), ApiError> {
     let invalid = |reason: String| ApiError::new(ErrorCode::InvalidRequest, reason);
     if name.is_empty() {
         return Err(invalid("Subscription name can't be empty".to_owned()));
@@ -454,7 +455,7 @@ fn unique_resources<'a>(named: impl Iterator<Item = (i8, &'a str)>) -> BTreeSet<
 }
 
 /// Checks each config's update mode: some are read-only and some can only be set per broker (KIP-226).
-fn check_update_modes(name: &str, values: &Values) -> Result<(), ApiError> {
+fn check_update_modes(name: &str, values: &ConfigValues) -> Result<(), ApiError> {
     let reject = |reason: &str, is_invalid: &dyn Fn(&str) -> bool| {
         let invalid_keys: Vec<&str> = values.keys().map(String::as_str).filter(|key| is_invalid(key)).collect();
         if invalid_keys.is_empty() {
@@ -484,9 +485,9 @@ fn duplicate_resource_error() -> ApiError {
 }
 
 /// Collects the values that replace all configs of a resource, rejecting nulls and duplicates.
-fn replacement_values<'a>(entries: impl Iterator<Item = (&'a str, Option<&'a str>)>) -> Result<Values, ApiError> {
+fn replacement_values<'a>(entries: impl Iterator<Item = (&'a str, Option<&'a str>)>) -> Result<ConfigValues, ApiError> {
     let reject = |reason: String| Err(ApiError::new(ErrorCode::InvalidRequest, reason));
-    let mut values = Values::new();
+    let mut values = ConfigValues::new();
     for (key, value) in entries {
         let Some(value) = value else { return reject(format!("Null value not supported for {key}")) };
         if values.insert(key.to_owned(), value.to_owned()).is_some() {

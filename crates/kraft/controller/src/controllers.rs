@@ -20,7 +20,7 @@ impl Controller {
         request: &ControllerRegistrationRequest<'_>,
     ) -> ControllerResult<ControllerRegistrationResponse<'static>> {
         self.controllers.insert(NodeId(request.controller_id), registration_record(request));
-        let records = self.missing_registration_records(self.version());
+        let records = self.missing_registration_records(self.metadata_version());
         ControllerResult { records, response: ControllerRegistrationResponse::default() }
     }
 
@@ -34,7 +34,7 @@ impl Controller {
         request: &UnregisterControllerRequest,
     ) -> Result<ControllerResult<UnregisterControllerResponse<'static>>, ApiError> {
         let node = NodeId(request.controller_id);
-        if !self.version().can_unregister_controllers() {
+        if !self.metadata_version().can_unregister_controllers() {
             let reason = "unregistering a controller requires metadata.version 4.4-IV2 or later: upgrade it first";
             return Err(ApiError::new(ErrorCode::UnsupportedVersion, reason));
         }
@@ -47,8 +47,8 @@ impl Controller {
         Ok(ControllerResult { records: vec![(record.into(), 0)], response: UnregisterControllerResponse::default() })
     }
 
-    /// Returns the controller registration records that are not in the log yet and that `metadata.version` `version`
-    /// supports.
+    /// Returns the controller registration records that are not in the log yet. Returns none if the given
+    /// `metadata.version` does not support controller registration.
     pub(crate) fn missing_registration_records(&self, version: MetadataVersion) -> Vec<VersionedRecord> {
         let registered = self.controllers.iter().filter(|_| version.has_controller_registration());
         let missing = registered.filter(|(node, record)| self.image.controller(**node) != Some(record));

@@ -44,7 +44,11 @@ impl DeadLetterAuthor {
 
 impl Controller {
     /// Sets or removes the author in a group's configs, after a request has changed its dead-letter configs.
-    pub(crate) fn set_author(&self, configs: &mut BTreeMap<String, String>, author: Option<&DeadLetterAuthor>) {
+    pub(crate) fn set_dead_letter_author(
+        &self,
+        configs: &mut BTreeMap<String, String>,
+        author: Option<&DeadLetterAuthor>,
+    ) {
         let has_authorizer = self.settings.node_configs.get("authorizer.class.name").is_some_and(|set| !set.is_empty());
         match author.filter(|_| has_authorizer && configs.contains_key(DLQ_TOPIC_CONFIG)) {
             Some(author) => {

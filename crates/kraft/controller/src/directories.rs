@@ -10,9 +10,9 @@ use types::{ApiError, BrokerEpoch, ErrorCode, NodeId, Uuid};
 /// For each new partition in `records`, assigns a log directory to the replica on `node` if that replica has none yet.
 /// `choose` supplies the directory.
 ///
-/// In KIP-858, the broker reports the directory only after creating the replica. A broker that runs in the controller's
-/// process can choose the directory up front. After a restart, that broker therefore never has to guess where an
-/// unreported replica is stored.
+/// In KIP-858, a broker reports a replica's directory only after creating the replica. A broker that runs in the
+/// controller's process instead chooses the directory in advance, so the metadata always says where its replicas are
+/// stored, even right after a restart.
 pub fn assign_replica_dirs(records: &mut [VersionedRecord], node: NodeId, mut choose: impl FnMut() -> Option<Uuid>) {
     for (record, _) in records {
         let MetadataRecord::Partition(partition) = record else { continue };
@@ -74,7 +74,7 @@ impl Controller {
         if !partition.replicas.contains(&node) {
             return Err(ErrorCode::NotLeaderOrFollower);
         }
-        if !self.version().has_directories() || partition.directory_of(node) == directory {
+        if !self.metadata_version().has_directories() || partition.directory_of(node) == directory {
             return Ok(None);
         }
         let directories: Vec<Uuid> = partition
@@ -88,6 +88,6 @@ impl Controller {
             directories: Some(directories),
             ..PartitionChangeRecord::default()
         };
-        Ok(Some((record.into(), self.version().partition_version())))
+        Ok(Some((record.into(), self.metadata_version().partition_version())))
     }
 }

@@ -26,7 +26,7 @@ impl Controller {
                 self.check_threads(name, key, number)
             }
             key => match key.strip_prefix("group.") {
-                Some(of_groups) => self.check_group_bounds(of_groups, value),
+                Some(of_groups) => self.check_group_config_bounds(of_groups, value),
                 None => Ok(()),
             },
         }
@@ -41,7 +41,9 @@ impl Controller {
         let text = dynamic(name).or_else(|| dynamic("")).or(file).or(default);
         let Some(now) = text.and_then(|text| text.trim().parse::<i64>().ok()) else { return Ok(()) };
         if number < 1 || number < now / 2 || number > now.saturating_mul(2) {
-            return Err(format!("{key} is {now}: a single update can at most halve or double it").into());
+            return Err(
+                format!("{key} is currently {now}: a single update can at most halve or double the value").into()
+            );
         }
         Ok(())
     }
@@ -54,7 +56,7 @@ fn check_list_value(key: &str, value: &str) -> Result<(), ConfigError> {
     };
     match key {
         "max.connections.per.ip.overrides" if !list_items(value).all(is_count) => {
-            Err(format!("{key} must be a list of ADDRESS:COUNT, got `{value}`").into())
+            Err(format!("{key} must be a list of ADDRESS:COUNT entries, but is `{value}`").into())
         }
         "log.cleanup.policy" => {
             let all: Vec<&str> = list_items(value).collect();

@@ -95,7 +95,7 @@ impl Controller {
         match changed {
             Some((_, record)) => {
                 let record = PartitionChangeRecord { partition_id: index, topic_id: topic.id(), ..record };
-                records.push((record.into(), self.version().partition_version()));
+                records.push((record.into(), self.metadata_version().partition_version()));
                 Ok(())
             }
             None if elect == LeaderElectionType::Preferred => {
@@ -138,7 +138,8 @@ impl Controller {
             let set = self.effective_topic_config(topic, "min.insync.replicas");
             set.and_then(|value| value.trim().parse().ok()).unwrap_or(1)
         };
-        let min_isr = (self.image.feature_level(ELIGIBLE_REPLICAS) > 0 && self.version().has_elr()).then(min_isr);
+        let min_isr =
+            (self.image.feature_level(ELIGIBLE_REPLICAS) > 0 && self.metadata_version().has_elr()).then(min_isr);
         compute_partition_change(partition, PartitionChangeSpec { min_isr, ..spec }, can_lead)
     }
 

@@ -13,7 +13,7 @@ const UPDATE_FAILED_PREFIX: &str = "The update failed for all features since the
 
 /// The kind of downgrade that a request allows.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Downgrade {
+enum AllowedDowngrade {
     Disallowed,
     Safe,
     Unsafe,
@@ -34,7 +34,7 @@ impl Controller {
         let mut first_error = None;
         let raised = request.feature_updates.iter().find(|update| update.feature == METADATA_VERSION);
         let raised = raised.and_then(|update| MetadataVersion::from_level(update.max_version_level));
-        let next_version = raised.unwrap_or(self.version());
+        let next_version = raised.unwrap_or(self.metadata_version());
         for update in &request.feature_updates {
             let checked = self.check_update(update, version, kraft_version);
             match checked.and_then(|()| self.check_cluster_supports(update, next_version)) {
@@ -51,7 +51,7 @@ impl Controller {
                 ..UpdatableFeatureResult::default()
             });
         }
-        // Apply all updates or none, so that the cluster is never left between two sets of levels.
+        // Apply all updates or none, so that a failed request never changes only some of the feature levels.
         if first_error.is_some() || request.validate_only {
             records.clear();
         } else {
@@ -81,10 +81,10 @@ impl Controller {
         let name = &*update.feature;
         let invalid = |reason: String| Err(ApiError::new(ErrorCode::InvalidUpdateVersion, reason));
         let downgrade = match (version, update.upgrade_type) {
-            (0, _) if update.allow_downgrade => Downgrade::Safe,
-            (0, _) | (_, 1) => Downgrade::Disallowed,
-            (_, 2) => Downgrade::Safe,
-            (_, 3) => Downgrade::Unsafe,
+            (0, _) if update.allow_downgrade => AllowedDowngrade::Safe,
+            (0, _) | (_, 1) => AllowedDowngrade::Disallowed,
+            (_, 2) => AllowedDowngrade::Safe,
+            (_, 3) => AllowedDowngrade::Unsafe,
             (_, other) => return invalid(format!("The controller does not support the given upgrade type {other}.")),
         };
         let level = update.max_version_level;
@@ -93,7 +93,9 @@ impl Controller {
             return Ok(());
         }
         if name == KRAFT_VERSION && level < kraft_version {
-            return invalid("Can't downgrade kraft.version: a dynamic quorum stores its voters in the log.".into());
+            return invalid(
+                "Can't downgrade kraft.version: a dynamic quorum can't be converted back to a static quorum.".into(),
+            );
         }
         let Some(supported) = supported_feature(name) else {
             return invalid(format!("The controller does not support the given feature {name}."));
@@ -104,12 +106,12 @@ impl Controller {
                 self.settings.node_id, supported.min, supported.max
             ));
         }
-        if level > now && downgrade != Downgrade::Disallowed {
+        if level > now && downgrade != AllowedDowngrade::Disallowed {
             return invalid(format!(
                 "Invalid update version {level} for feature {name}. Can't downgrade to a newer version."
             ));
         }
-        if level < now && downgrade == Downgrade::Disallowed {
+        if level < now && downgrade == AllowedDowngrade::Disallowed {
             return invalid(format!(
                 "Invalid update version {level} for feature {name}. Can't downgrade the version of this feature without setting the upgrade type to either safe or unsafe downgrade."
             ));

@@ -14,7 +14,7 @@ const RETAIN_FOREVER_CONFIGS: &[(&str, &str)] =
     &[("cleanup.policy", "delete"), ("retention.ms", "-1"), ("retention.bytes", "-1")];
 /// Configs that have only one permitted value on an internal topic. The topic may leave such a config unset, but if it
 /// sets the config, it must use the listed value.
-const FIXED_CONFIGS: [(&str, &str); 5] = [
+const SINGLE_VALUE_CONFIGS: [(&str, &str); 5] = [
     ("durability", "fsync"),
     ("remote.storage.enable", "false"),
     ("unclean.leader.election.enable", "false"),
@@ -30,35 +30,39 @@ pub(crate) struct InternalTopic {
     name: &'static str,
     /// Configs that the topic must have.
     required: &'static [(&'static str, &'static str)],
-    owner: Owner,
+    owner: InternalTopicOwner,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Owner {
+enum InternalTopicOwner {
     /// The brokers own the topic and spread keys over its partitions.
     Brokers,
     /// A service owns the topic and needs exactly one partition. Deleting the topic resets the service.
     Service,
 }
 
-const TOPICS: [InternalTopic; 6] = [
-    InternalTopic { name: "__consumer_offsets", required: COMPACTED_CONFIGS, owner: Owner::Brokers },
-    InternalTopic { name: "__transaction_state", required: COMPACTED_CONFIGS, owner: Owner::Brokers },
-    InternalTopic { name: "__share_group_state", required: RETAIN_FOREVER_CONFIGS, owner: Owner::Brokers },
-    InternalTopic { name: "__remote_log_metadata", required: RETAIN_FOREVER_CONFIGS, owner: Owner::Brokers },
-    InternalTopic { name: "_schemas", required: COMPACTED_CONFIGS, owner: Owner::Service },
-    InternalTopic { name: "_thalweg_sql", required: COMPACTED_CONFIGS, owner: Owner::Service },
+const INTERNAL_TOPICS: [InternalTopic; 6] = [
+    InternalTopic { name: "__consumer_offsets", required: COMPACTED_CONFIGS, owner: InternalTopicOwner::Brokers },
+    InternalTopic { name: "__transaction_state", required: COMPACTED_CONFIGS, owner: InternalTopicOwner::Brokers },
+    InternalTopic { name: "__share_group_state", required: RETAIN_FOREVER_CONFIGS, owner: InternalTopicOwner::Brokers },
+    InternalTopic {
+        name: "__remote_log_metadata",
+        required: RETAIN_FOREVER_CONFIGS,
+        owner: InternalTopicOwner::Brokers,
+    },
+    InternalTopic { name: "_schemas", required: COMPACTED_CONFIGS, owner: InternalTopicOwner::Service },
+    InternalTopic { name: "_thalweg_sql", required: COMPACTED_CONFIGS, owner: InternalTopicOwner::Service },
 ];
 
 impl InternalTopic {
     /// Returns the rules for a topic, or `None` if it is an ordinary one.
     pub(crate) fn by_name(name: &str) -> Option<&'static InternalTopic> {
-        TOPICS.iter().find(|topic| topic.name == name)
+        INTERNAL_TOPICS.iter().find(|topic| topic.name == name)
     }
 
     /// Returns the names of all internal topics.
     pub(crate) fn names() -> impl Iterator<Item = &'static str> {
-        TOPICS.iter().map(|topic| topic.name)
+        INTERNAL_TOPICS.iter().map(|topic| topic.name)
     }
 
     /// Completes the configs of a new internal topic. Adds each required config that is missing, then validates all of
@@ -73,7 +77,7 @@ impl InternalTopic {
     /// Validates a config change on an internal topic. Only configs that differ between `before` and `after` are
     /// checked, because a topic that was created by Kafka may already lack required configs.
     pub(crate) fn check_configs(&self, before: &Configs, after: &Configs) -> Result<(), ApiError> {
-        let fixed = FIXED_CONFIGS.iter().filter(|(key, _)| after.contains_key(*key));
+        let fixed = SINGLE_VALUE_CONFIGS.iter().filter(|(key, _)| after.contains_key(*key));
         let changed = self.required.iter().chain(fixed).filter(|(key, _)| before.get(*key) != after.get(*key));
         for (key, value) in changed {
             if !after.get(*key).is_some_and(|set| set.trim().eq_ignore_ascii_case(value)) {
@@ -92,21 +96,23 @@ impl InternalTopic {
 
     /// Returns the partition count that this internal topic must have, or `None` if any count is allowed.
     pub(crate) fn partition_count(&self) -> Option<i32> {
-        (self.owner == Owner::Service).then_some(1)
+        (self.owner == InternalTopicOwner::Service).then_some(1)
     }
 
     /// Returns the error for a request that would give the topic another partition count.
     pub(crate) fn partition_count_error(&self) -> ApiError {
         let reason = match self.owner {
-            Owner::Brokers => "cannot get more partitions: existing state would no longer be found",
-            Owner::Service => "must have exactly one partition",
+            InternalTopicOwner::Brokers => {
+                "cannot be given more partitions, because keys would then map to partitions that do not hold their state"
+            }
+            InternalTopicOwner::Service => "must have exactly one partition",
         };
         ApiError::new(ErrorCode::InvalidPartitions, format!("Internal topic {} {reason}.", self.name))
     }
 
     /// Rejects the deletion of a topic that the brokers depend on.
     pub(crate) fn check_deletion(&self) -> Result<(), ApiError> {
-        if self.owner == Owner::Service {
+        if self.owner == InternalTopicOwner::Service {
             return Ok(());
         }
         let reason = format!("Internal topic {} cannot be deleted: the brokers store their state in it.", self.name);

@@ -48,7 +48,7 @@ use protocol::messages::register_controller_record::RegisterControllerRecord;
 use protocol::metadata_record::MetadataRecord;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
-use types::{ApiError, BrokerEpoch, Monotonic, NodeId, Offset, SeededRng, Uuid};
+use types::{ApiError, BrokerEpoch, MonotonicTime, NodeId, Offset, SeededRng, Uuid};
 
 /// Number of producer IDs allocated to a broker at a time.
 pub const PRODUCER_ID_BLOCK: i32 = 1_000;
@@ -102,9 +102,9 @@ pub struct Controller {
     /// The registrations that the quorum's controllers have sent to the active controller.
     controllers: BTreeMap<NodeId, RegisterControllerRecord<'static>>,
     /// When each broker's session expires.
-    sessions: BTreeMap<NodeId, Monotonic>,
+    sessions: BTreeMap<NodeId, MonotonicTime>,
     /// The arrival times of each broker's last two heartbeats.
-    heartbeat_times: BTreeMap<NodeId, [Monotonic; 2]>,
+    heartbeat_times: BTreeMap<NodeId, [MonotonicTime; 2]>,
     /// The metadata offset that each broker reported in its last heartbeat.
     metadata_offsets: BTreeMap<NodeId, i64>,
     /// For each broker in controlled shutdown, the offset of the last record that hands over its partitions.
@@ -147,7 +147,7 @@ impl Controller {
         self.image = image;
     }
 
-    fn version(&self) -> MetadataVersion {
+    fn metadata_version(&self) -> MetadataVersion {
         self.image.metadata_version().unwrap_or(MetadataVersion::LATEST)
     }
 

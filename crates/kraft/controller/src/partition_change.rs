@@ -35,7 +35,7 @@ pub(crate) enum LeaderElectionType {
 /// The replicas of a partition under reassignment, each with its log directory (KIP-455).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ReassignmentReplicas {
-    pub(crate) all: Vec<(NodeId, Uuid)>,
+    pub(crate) all_replicas: Vec<(NodeId, Uuid)>,
     pub(crate) adding: Vec<NodeId>,
     pub(crate) removing: Vec<NodeId>,
 }
@@ -47,7 +47,7 @@ pub(crate) struct PartitionChangeSpec {
     /// Replicas that went offline and leave the ISR.
     pub(crate) offline: Vec<NodeId>,
     /// Replicas that may have lost committed records and are no longer eligible to lead.
-    pub(crate) unclean_shutdown: Vec<NodeId>,
+    pub(crate) unclean_shutdown_replicas: Vec<NodeId>,
     /// The topic's `min.insync.replicas`, if eligible leader replicas are enabled.
     pub(crate) min_isr: Option<usize>,
     pub(crate) replicas: Option<ReassignmentReplicas>,
@@ -75,12 +75,13 @@ pub(crate) fn compute_partition_change(
     if let Some(replicas) = spec.replicas {
         // Before `metadata.version` 3.7-IV2, log directories are not recorded.
         let has_directories = !partition.directories.is_empty();
-        next.directories = replicas.all.iter().filter(|_| has_directories).map(|(_, directory)| *directory).collect();
-        next.replicas = replicas.all.into_iter().map(|(node, _)| node).collect();
+        next.directories =
+            replicas.all_replicas.iter().filter(|_| has_directories).map(|(_, directory)| *directory).collect();
+        next.replicas = replicas.all_replicas.into_iter().map(|(node, _)| node).collect();
         (next.adding, next.removing) = (replicas.adding, replicas.removing);
     }
     let ends = end_reassignment(&mut next);
-    update_elr(partition, &mut next, spec.min_isr, &spec.unclean_shutdown);
+    update_elr(partition, &mut next, spec.min_isr, &spec.unclean_shutdown_replicas);
     elect(&mut next, spec.elect, can_lead);
     if spec.min_isr.is_some() && next.leader == NodeId::NONE && partition.leader != NodeId::NONE {
         next.last_known_elr = vec![partition.leader];
@@ -256,7 +257,7 @@ mod tests {
 
     /// The expected states are those observed in Kafka 4.4.0 with three replicas and `min.insync.replicas=2`.
     #[test]
-    fn replicas_with_all_committed_records_stay_eligible_leader_replicas() {
+    fn replica_leaving_isr_below_min_isr_stays_eligible_to_lead() {
         let offline =
             |node| PartitionChangeSpec { offline: nodes(&[node]), min_isr: Some(2), ..PartitionChangeSpec::default() };
         let (two, record) =
@@ -280,7 +281,7 @@ mod tests {
 
         // After all eligible leader replicas have had an unclean shutdown, only the last known leader may be elected,
         // and the election is marked as unclean.
-        let lossy = |node| PartitionChangeSpec { unclean_shutdown: nodes(&[node]), ..back() };
+        let lossy = |node| PartitionChangeSpec { unclean_shutdown_replicas: nodes(&[node]), ..back() };
         let (none, _) = compute_partition_change(&none, lossy(2), |node| node == NodeId(2)).unwrap();
         let (none, _) = compute_partition_change(&none, lossy(1), |_| false).unwrap();
         assert_eq!(compute_partition_change(&none, back(), |node| node == NodeId(2)), None);
@@ -308,8 +309,8 @@ mod tests {
     #[test]
     fn reassignment_completes_when_adding_replicas_are_in_sync() {
         let before = partition(&[1, 3, 2], &[1, 2, 3], 1);
-        let all = [4, 1, 3, 2].map(|id| (NodeId(id), Uuid(id as u128))).to_vec();
-        let replicas = Some(ReassignmentReplicas { all, adding: nodes(&[4]), removing: nodes(&[2]) });
+        let all_replicas = [4, 1, 3, 2].map(|id| (NodeId(id), Uuid(id as u128))).to_vec();
+        let replicas = Some(ReassignmentReplicas { all_replicas, adding: nodes(&[4]), removing: nodes(&[2]) });
         let (moving, record) = compute_partition_change(
             &before,
             PartitionChangeSpec { replicas, ..PartitionChangeSpec::default() },

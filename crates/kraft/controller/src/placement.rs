@@ -62,7 +62,7 @@ mod tests {
     use types::{NodeId, SeededRng};
 
     /// Builds brokers 0, 1, ... with one letter per broker for its rack. An uppercase letter marks an inactive broker.
-    fn brokers(racks: &str) -> Vec<UsableBroker> {
+    fn brokers_from_racks(racks: &str) -> Vec<UsableBroker> {
         let broker = |(rack, id): (char, i32)| UsableBroker {
             node: NodeId(id),
             rack: Some(rack.to_lowercase().to_string()),
@@ -73,7 +73,7 @@ mod tests {
 
     /// Returns the distinct three-replica assignments that placement produces.
     fn distinct_assignments(racks: &str) -> Vec<Vec<i32>> {
-        let assignments = assign_replicas(&brokers(racks), 30, 3, &mut SeededRng::new(1));
+        let assignments = assign_replicas(&brokers_from_racks(racks), 30, 3, &mut SeededRng::new(1));
         let ids = assignments.iter().map(|replicas| replicas.iter().map(|node| node.0).collect());
         ids.collect::<BTreeSet<_>>().into_iter().collect()
     }
@@ -84,15 +84,15 @@ mod tests {
     }
 
     #[test]
-    fn inactive_broker_gets_replica_only_if_no_other_broker_or_rack_is_left() {
+    fn inactive_broker_gets_a_replica_only_as_a_last_resort() {
         assert_eq!(distinct_assignments("aAa"), [[0, 2, 1], [2, 0, 1]]);
         assert_eq!(distinct_assignments("aAaa"), [[0, 2, 3], [2, 3, 0], [3, 0, 2]]);
         assert!(distinct_assignments("aabbC").iter().all(|replicas| replicas[2] == 4));
     }
 
     #[test]
-    fn replicas_are_distinct_and_racks_differ() {
-        let usable = brokers("abcabc");
+    fn replicas_are_placed_on_different_brokers_and_racks() {
+        let usable = brokers_from_racks("abcabc");
         for replicas in assign_replicas(&usable, 30, 3, &mut SeededRng::new(1)) {
             let nodes: BTreeSet<_> = replicas.iter().collect();
             let racks: BTreeSet<_> = replicas.iter().map(|node| node.0 % 3).collect();
@@ -102,7 +102,7 @@ mod tests {
 
     #[test]
     fn leaders_are_spread_evenly() {
-        let assignments = assign_replicas(&brokers("aaaa"), 40, 2, &mut SeededRng::new(2));
+        let assignments = assign_replicas(&brokers_from_racks("aaaa"), 40, 2, &mut SeededRng::new(2));
         for node in 0..4 {
             assert_eq!(assignments.iter().filter(|replicas| replicas[0] == NodeId(node)).count(), 10);
         }

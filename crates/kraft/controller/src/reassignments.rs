@@ -72,7 +72,7 @@ impl Controller {
         {
             let record =
                 PartitionChangeRecord { partition_id: requested.partition_index, topic_id: topic.id(), ..record };
-            records.push((record.into(), self.version().partition_version()));
+            records.push((record.into(), self.metadata_version().partition_version()));
         }
         Ok(())
     }
@@ -89,8 +89,10 @@ impl Controller {
         let settled = original_replicas(partition);
         let factor = partition.replicas.iter().filter(|node| !partition.removing.contains(node)).count();
         if target.len() != factor && !may_change_factor {
-            let reason =
-                format!("the reassignment would change the replication factor from {factor} to {}", target.len());
+            let reason = format!(
+                "the reassignment would change the replication factor from {factor} to {}, which the request does not allow",
+                target.len()
+            );
             return Err(ApiError::new(ErrorCode::InvalidReplicationFactor, reason));
         }
         let missing = |source: &[NodeId], from: &[NodeId]| -> Vec<NodeId> {
@@ -104,9 +106,9 @@ impl Controller {
             open if open.is_open_dir() => self.default_directory(node),
             known => known,
         };
-        let all = target.iter().chain(&removing).map(|node| (*node, directory(*node))).collect();
+        let all_replicas = target.iter().chain(&removing).map(|node| (*node, directory(*node))).collect();
         Ok(PartitionChangeSpec {
-            replicas: Some(ReassignmentReplicas { all, adding, removing }),
+            replicas: Some(ReassignmentReplicas { all_replicas, adding, removing }),
             ..PartitionChangeSpec::default()
         })
     }
@@ -165,14 +167,14 @@ fn cancel_reassignment(partition: &PartitionRegistration) -> Result<PartitionCha
     if partition.adding.is_empty() && partition.removing.is_empty() {
         return Err(ApiError::new(ErrorCode::NoReassignmentInProgress, "No partition reassignment is in progress."));
     }
-    let all: Vec<(NodeId, Uuid)> =
+    let all_replicas: Vec<(NodeId, Uuid)> =
         original_replicas(partition).into_iter().map(|node| (node, partition.directory_of(node))).collect();
-    let is_left = |node: &NodeId| all.iter().any(|(left, _)| left == node);
+    let is_left = |node: &NodeId| all_replicas.iter().any(|(left, _)| left == node);
     let isr: Vec<NodeId> = partition.isr.iter().copied().filter(is_left).collect();
     if isr.is_empty() {
         let reason = "cannot cancel the reassignment: none of the original replicas is in sync";
         return Err(ApiError::new(ErrorCode::InvalidReplicaAssignment, reason));
     }
-    let replicas = Some(ReassignmentReplicas { all, adding: Vec::new(), removing: Vec::new() });
+    let replicas = Some(ReassignmentReplicas { all_replicas, adding: Vec::new(), removing: Vec::new() });
     Ok(PartitionChangeSpec { isr: Some(isr), replicas, ..PartitionChangeSpec::default() })
 }

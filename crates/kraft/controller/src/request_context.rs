@@ -1,7 +1,7 @@
 //! The context of a request to the controller.
 
 use std::net::IpAddr;
-use types::{ApiError, Monotonic, Offset, Timestamp};
+use types::{ApiError, MonotonicTime, Offset, Timestamp};
 
 /// The context that a controller request handler needs besides the request itself and the cluster metadata.
 #[derive(Clone, Copy)]
@@ -9,7 +9,7 @@ pub struct ControllerRequestContext<'a> {
     /// The request's API version.
     pub version: i16,
     /// The current monotonic time.
-    pub now: Monotonic,
+    pub now: MonotonicTime,
     /// The current wall-clock time.
     pub wall_time: Timestamp,
     /// The end offset of the metadata log, which is the offset that the request's first record will get.

@@ -210,8 +210,7 @@ mod tests {
         assert_eq!(controller.image().scram_credentials().count(), 0);
     }
 
-    /// A user named `*` or `ANONYMOUS` would be mistaken for the wildcard or anonymous principal (S37 in
-    /// `docs/internals/attacks.md`).
+    /// A user named `*` or `ANONYMOUS` would be mistaken for the wildcard or anonymous principal.
     /// Covers attack S37 of `docs/internals/attacks.md`.
     #[test]
     fn reserved_user_names_are_rejected() {

@@ -22,7 +22,7 @@ use protocol::messages::register_controller_record::RegisterControllerRecord;
 use protocol::messages::update_features_request::{FeatureUpdateKey, UpdateFeaturesRequest};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
-use types::{ErrorCode, LeaderEpoch, Monotonic, NodeId, Offset, SeededRng, Uuid};
+use types::{ErrorCode, LeaderEpoch, MonotonicTime, NodeId, Offset, SeededRng, Uuid};
 
 /// Test fixture: a controller whose records are applied as soon as a request produces them.
 struct ControllerFixture {
@@ -56,10 +56,11 @@ impl ControllerFixture {
         let records = rig.controller.activation_records(&[(level.into(), 0)]);
         rig.commit(ControllerResult { records, response: () });
         for id in 1..=brokers {
-            let request = registration(id);
-            let decision = rig.controller.register_broker(Monotonic(0), &request, Offset(i64::from(id))).unwrap();
+            let request = registration_request(id);
+            let decision = rig.controller.register_broker(MonotonicTime(0), &request, Offset(i64::from(id))).unwrap();
             let epoch = rig.commit(decision).broker_epoch;
-            let decision = rig.controller.heartbeat(Monotonic(0), &heartbeat(id, epoch, &[]), Offset(0)).unwrap();
+            let decision =
+                rig.controller.heartbeat(MonotonicTime(0), &heartbeat_request(id, epoch, &[]), Offset(0)).unwrap();
             rig.commit(decision);
         }
         rig
@@ -106,7 +107,7 @@ fn new_controller_aborts_open_metadata_transaction() {
 }
 
 #[test]
-fn reelected_controller_discards_controller_registrations_from_its_earlier_term() {
+fn reelected_controller_does_not_write_stale_controller_registrations() {
     let request = |controller_id| ControllerRegistrationRequest { controller_id, ..Default::default() };
     let mut rig = ControllerFixture::new(1);
     let image_before = rig.controller.image().clone();
@@ -115,7 +116,7 @@ fn reelected_controller_discards_controller_registrations_from_its_earlier_term(
     assert_eq!(rig.controller.register_controller(&request(3)).records.len(), 1);
 }
 
-fn registration(id: i32) -> BrokerRegistrationRequest<'static> {
+fn registration_request(id: i32) -> BrokerRegistrationRequest<'static> {
     let feature = |feature: &metadata::Feature| Feature {
         name: Cow::Borrowed(feature.name),
         min_supported_version: feature.min,
@@ -139,7 +140,7 @@ fn registration(id: i32) -> BrokerRegistrationRequest<'static> {
 }
 
 /// Builds the heartbeat of a broker that has replayed all metadata.
-fn heartbeat(id: i32, epoch: i64, offline: &[Uuid]) -> BrokerHeartbeatRequest {
+fn heartbeat_request(id: i32, epoch: i64, offline: &[Uuid]) -> BrokerHeartbeatRequest {
     BrokerHeartbeatRequest {
         broker_id: id,
         broker_epoch: epoch,
@@ -149,7 +150,7 @@ fn heartbeat(id: i32, epoch: i64, offline: &[Uuid]) -> BrokerHeartbeatRequest {
     }
 }
 
-fn topic(name: &str, partitions: i32, factor: i16) -> CreatableTopic<'_> {
+fn creatable_topic(name: &str, partitions: i32, factor: i16) -> CreatableTopic<'_> {
     CreatableTopic {
         name: Cow::Borrowed(name),
         num_partitions: partitions,
@@ -161,7 +162,7 @@ fn topic(name: &str, partitions: i32, factor: i16) -> CreatableTopic<'_> {
 #[test]
 fn topics_are_created_with_defaults_and_directories() {
     let mut rig = ControllerFixture::new(1);
-    assert_eq!(rig.create(topic("t", -1, -1)).0, ErrorCode::None);
+    assert_eq!(rig.create(creatable_topic("t", -1, -1)).0, ErrorCode::None);
     let created = rig.controller.image().topics().by_name("t").unwrap();
     assert_eq!(created.partition_count(), 2);
     let partition = created.partition(1).unwrap();
@@ -172,15 +173,15 @@ fn topics_are_created_with_defaults_and_directories() {
 #[test]
 fn invalid_topics_are_rejected_with_kafka_error_codes() {
     let mut rig = ControllerFixture::new(1);
-    assert_eq!(rig.create(topic("a.b", 1, 1)).0, ErrorCode::None);
+    assert_eq!(rig.create(creatable_topic("a.b", 1, 1)).0, ErrorCode::None);
     for (bad, code, word) in [
-        (topic("a.b", 1, 1), ErrorCode::TopicAlreadyExists, "already exists"),
-        (topic("a_b", 1, 1), ErrorCode::InvalidTopicException, "collides"),
-        (topic("no/slash", 1, 1), ErrorCode::InvalidTopicException, "alphanumerics"),
-        (topic("x", 0, 1), ErrorCode::InvalidPartitions, "non-positive"),
-        (topic("x", 1, 0), ErrorCode::InvalidReplicationFactor, "larger than 0"),
-        (topic("x", 1, 2), ErrorCode::InvalidReplicationFactor, "only 1 broker"),
-        (topic("x", 20_000, 1), ErrorCode::PolicyViolation, "at most"),
+        (creatable_topic("a.b", 1, 1), ErrorCode::TopicAlreadyExists, "already exists"),
+        (creatable_topic("a_b", 1, 1), ErrorCode::InvalidTopicException, "collides"),
+        (creatable_topic("no/slash", 1, 1), ErrorCode::InvalidTopicException, "alphanumerics"),
+        (creatable_topic("x", 0, 1), ErrorCode::InvalidPartitions, "non-positive"),
+        (creatable_topic("x", 1, 0), ErrorCode::InvalidReplicationFactor, "larger than 0"),
+        (creatable_topic("x", 1, 2), ErrorCode::InvalidReplicationFactor, "only 1 broker"),
+        (creatable_topic("x", 20_000, 1), ErrorCode::PolicyViolation, "at most"),
     ] {
         let (got, message) = rig.create(bad);
         assert_eq!(got, code, "{message}");
@@ -193,12 +194,15 @@ fn invalid_topics_are_rejected_with_kafka_error_codes() {
         config("retention.ms", Some(Cow::Borrowed("x"))),
         config("retention.ms", None),
     ] {
-        assert_eq!(rig.create(CreatableTopic { configs: vec![bad], ..topic("x", 1, 1) }).0, ErrorCode::InvalidConfig);
+        assert_eq!(
+            rig.create(CreatableTopic { configs: vec![bad], ..creatable_topic("x", 1, 1) }).0,
+            ErrorCode::InvalidConfig
+        );
     }
-    let twice = rig.create_topics(vec![topic("d", 1, 1), topic("d", 1, 1)], false);
+    let twice = rig.create_topics(vec![creatable_topic("d", 1, 1), creatable_topic("d", 1, 1)], false);
     assert_eq!(twice.iter().map(|(code, _)| *code).collect::<Vec<_>>(), [ErrorCode::InvalidRequest]);
     let before = rig.log.len();
-    assert_eq!(rig.create_topics(vec![topic("v", 1, 1)], true)[0].0, ErrorCode::None);
+    assert_eq!(rig.create_topics(vec![creatable_topic("v", 1, 1)], true)[0].0, ErrorCode::None);
     assert_eq!(rig.log.len(), before, "validate-only should write no records");
 }
 
@@ -214,7 +218,7 @@ fn manual_assignments_are_checked() {
                 ..CreatableReplicaAssignment::default()
             })
             .collect(),
-        ..topic("m", -1, -1)
+        ..creatable_topic("m", -1, -1)
     };
     for bad in
         [&[(1, &[1][..])][..], &[(0, &[9][..])], &[(0, &[1, 1][..])], &[(0, &[][..])], &[(0, &[1][..]), (0, &[2][..])]]
@@ -228,7 +232,7 @@ fn manual_assignments_are_checked() {
 #[test]
 fn partition_count_can_only_increase() {
     let mut rig = ControllerFixture::new(1);
-    rig.create(topic("t", 3, 1));
+    rig.create(creatable_topic("t", 3, 1));
     for (count, code) in [(3, ErrorCode::InvalidPartitions), (2, ErrorCode::InvalidPartitions), (5, ErrorCode::None)] {
         let topics = vec![CreatePartitionsTopic {
             name: Cow::Borrowed("t"),
@@ -248,7 +252,7 @@ fn partition_count_can_only_increase() {
 #[test]
 fn recreated_topic_gets_a_new_id() {
     let mut rig = ControllerFixture::new(1);
-    rig.create(topic("t", 1, 1));
+    rig.create(creatable_topic("t", 1, 1));
     let id = rig.controller.image().topics().by_name("t").unwrap().id();
     let request = DeleteTopicsRequest {
         topic_names: vec![Cow::Borrowed("t"), Cow::Borrowed("gone")],
@@ -257,14 +261,14 @@ fn recreated_topic_gets_a_new_id() {
     let decision = rig.controller.delete_topics(&request, 5, crate::UNLIMITED_QUOTA);
     let codes: Vec<_> = rig.commit(decision).responses.iter().map(|r| r.error_code).collect();
     assert_eq!(codes, [0, ErrorCode::UnknownTopicOrPartition.code()]);
-    rig.create(topic("t", 1, 1));
+    rig.create(creatable_topic("t", 1, 1));
     assert_ne!(rig.controller.image().topics().by_name("t").unwrap().id(), id);
 }
 
 #[test]
 fn configs_are_altered_incrementally() {
     let mut rig = ControllerFixture::new(1);
-    rig.create(topic("t", 1, 1));
+    rig.create(creatable_topic("t", 1, 1));
     let mut alter = |kind: i8, name: &'static str, key: &'static str, op: i8, value: Option<&'static str>| {
         let config = AlterableConfig {
             name: Cow::Borrowed(key),
@@ -300,35 +304,47 @@ fn configs_are_altered_incrementally() {
 #[test]
 fn fenced_broker_loses_and_regains_leadership() {
     let mut rig = ControllerFixture::new(1);
-    rig.create(topic("t", 1, 1));
+    rig.create(creatable_topic("t", 1, 1));
     let leader =
         |rig: &ControllerFixture| rig.controller.image().topics().by_name("t").unwrap().partition(0).unwrap().clone();
-    assert!(rig.controller.fence_expired(Monotonic(0).plus_millis(8_999), NodeId::NONE, &BTreeMap::new()).is_empty());
-    let records = rig.controller.fence_expired(Monotonic(0).plus_millis(9_000), NodeId::NONE, &BTreeMap::new());
+    assert!(
+        rig.controller
+            .fence_expired_brokers(MonotonicTime(0).plus_millis(8_999), NodeId::NONE, &BTreeMap::new())
+            .is_empty()
+    );
+    let records =
+        rig.controller.fence_expired_brokers(MonotonicTime(0).plus_millis(9_000), NodeId::NONE, &BTreeMap::new());
     rig.commit(ControllerResult { records, response: () });
     assert_eq!(
         (leader(&rig).leader, leader(&rig).leader_epoch, leader(&rig).isr.clone()),
         (NodeId::NONE, LeaderEpoch(1), vec![NodeId(1)])
     );
     assert_eq!(
-        rig.create(topic("u", 1, 1)).0,
+        rig.create(creatable_topic("u", 1, 1)).0,
         ErrorCode::InvalidReplicationFactor,
         "creation should fail when no broker can lead"
     );
-    let decision = rig.controller.heartbeat(Monotonic(0).plus_millis(9_500), &heartbeat(1, 1, &[]), Offset(0)).unwrap();
+    let decision = rig
+        .controller
+        .heartbeat(MonotonicTime(0).plus_millis(9_500), &heartbeat_request(1, 1, &[]), Offset(0))
+        .unwrap();
     rig.commit(decision);
     assert_eq!((leader(&rig).leader, leader(&rig).leader_epoch), (NodeId(1), LeaderEpoch(2)));
 }
 
 #[test]
-fn broker_is_unfenced_only_between_catching_up_and_completing_shutdown() {
+fn broker_is_unfenced_after_catching_up_and_fenced_after_shutdown() {
     let mut rig = ControllerFixture::new(1);
-    let decision = rig.controller.register_broker(Monotonic(0), &registration(2), Offset(70)).unwrap();
+    let decision = rig.controller.register_broker(MonotonicTime(0), &registration_request(2), Offset(70)).unwrap();
     rig.commit(decision);
     let mut send_heartbeat = |current_metadata_offset: i64, want_fence: bool, want_shut_down: bool| {
-        let request =
-            BrokerHeartbeatRequest { current_metadata_offset, want_fence, want_shut_down, ..heartbeat(2, 70, &[]) };
-        let decision = rig.controller.heartbeat(Monotonic(0), &request, Offset(0)).unwrap();
+        let request = BrokerHeartbeatRequest {
+            current_metadata_offset,
+            want_fence,
+            want_shut_down,
+            ..heartbeat_request(2, 70, &[])
+        };
+        let decision = rig.controller.heartbeat(MonotonicTime(0), &request, Offset(0)).unwrap();
         let reply = rig.commit(decision);
         assert_eq!(reply.is_fenced, rig.controller.image().broker(NodeId(2)).unwrap().is_fenced());
         (reply.is_caught_up, reply.is_fenced, reply.should_shut_down)
@@ -348,23 +364,23 @@ fn broker_is_unfenced_only_between_catching_up_and_completing_shutdown() {
 fn invalid_heartbeats_and_registrations_are_rejected() {
     let mut rig = ControllerFixture::new(1);
     for (id, epoch, code) in [(1, 99, ErrorCode::StaleBrokerEpoch), (7, 1, ErrorCode::BrokerIdNotRegistered)] {
-        let rejected = rig.controller.heartbeat(Monotonic(0), &heartbeat(id, epoch, &[]), Offset(0));
+        let rejected = rig.controller.heartbeat(MonotonicTime(0), &heartbeat_request(id, epoch, &[]), Offset(0));
         assert_eq!(rejected.unwrap_err().code, code);
     }
-    let foreign = BrokerRegistrationRequest { cluster_id: Cow::Borrowed("other"), ..registration(2) };
+    let foreign = BrokerRegistrationRequest { cluster_id: Cow::Borrowed("other"), ..registration_request(2) };
     assert_eq!(
-        rig.controller.register_broker(Monotonic(0), &foreign, Offset(9)).unwrap_err().code,
+        rig.controller.register_broker(MonotonicTime(0), &foreign, Offset(9)).unwrap_err().code,
         ErrorCode::InconsistentClusterId
     );
-    let usurper = BrokerRegistrationRequest { incarnation_id: Uuid(1), ..registration(1) };
+    let usurper = BrokerRegistrationRequest { incarnation_id: Uuid(1), ..registration_request(1) };
     assert_eq!(
-        rig.controller.register_broker(Monotonic(0), &usurper, Offset(9)).unwrap_err().code,
+        rig.controller.register_broker(MonotonicTime(0), &usurper, Offset(9)).unwrap_err().code,
         ErrorCode::DuplicateBrokerRegistration
     );
-    assert!(rig.controller.register_broker(Monotonic(0).plus_millis(9_000), &usurper, Offset(9)).is_ok());
-    let old = BrokerRegistrationRequest { features: vec![], ..registration(3) };
+    assert!(rig.controller.register_broker(MonotonicTime(0).plus_millis(9_000), &usurper, Offset(9)).is_ok());
+    let old = BrokerRegistrationRequest { features: vec![], ..registration_request(3) };
     assert_eq!(
-        rig.controller.register_broker(Monotonic(0), &old, Offset(9)).unwrap_err().code,
+        rig.controller.register_broker(MonotonicTime(0), &old, Offset(9)).unwrap_err().code,
         ErrorCode::UnsupportedVersion
     );
 }
@@ -454,9 +470,9 @@ fn controller_registration_is_written_to_log_from_metadata_version_3_7_iv0() {
 #[test]
 fn replaying_the_log_gives_the_same_state() {
     let mut rig = ControllerFixture::new(2);
-    rig.create(topic("a", 4, 2));
-    rig.create(topic("b", 1, 1));
-    let records = rig.controller.fence_expired(Monotonic(u64::MAX), NodeId::NONE, &BTreeMap::new());
+    rig.create(creatable_topic("a", 4, 2));
+    rig.create(creatable_topic("b", 1, 1));
+    let records = rig.controller.fence_expired_brokers(MonotonicTime(u64::MAX), NodeId::NONE, &BTreeMap::new());
     rig.commit(ControllerResult { records, response: () });
     let settings = rig.controller.settings.clone();
     let mut fresh = Controller::new(settings, SeededRng::new(9));
@@ -467,13 +483,13 @@ fn replaying_the_log_gives_the_same_state() {
 #[test]
 fn replica_log_dirs_are_recorded_as_in_kafka() {
     let mut rig = ControllerFixture::new(1);
-    let mut request = registration(2);
+    let mut request = registration_request(2);
     request.log_dirs = vec![Uuid(6_001), Uuid(6_002)];
-    let decision = rig.controller.register_broker(Monotonic(0), &request, Offset(50)).unwrap();
+    let decision = rig.controller.register_broker(MonotonicTime(0), &request, Offset(50)).unwrap();
     rig.commit(decision);
-    let decision = rig.controller.heartbeat(Monotonic(0), &heartbeat(2, 50, &[]), Offset(0)).unwrap();
+    let decision = rig.controller.heartbeat(MonotonicTime(0), &heartbeat_request(2, 50, &[]), Offset(0)).unwrap();
     rig.commit(decision);
-    assert_eq!(rig.create(topic("t", 1, 2)).0, ErrorCode::None);
+    assert_eq!(rig.create(creatable_topic("t", 1, 2)).0, ErrorCode::None);
     let created = rig.controller.image().topics().by_name("t").unwrap();
     let (id, partition) = (created.id(), created.partition(0).unwrap());
     // The expected directory ID is the one that an Apache Kafka 4.4.0 controller wrote for a replica that has no log
@@ -513,9 +529,9 @@ fn replica_log_dirs_are_recorded_as_in_kafka() {
     // The broker restarts without the log directory.
     request.log_dirs = vec![Uuid(6_001)];
     request.incarnation_id = Uuid(2);
-    let decision = rig.controller.register_broker(Monotonic(i64::MAX as u64), &request, Offset(60)).unwrap();
+    let decision = rig.controller.register_broker(MonotonicTime(i64::MAX as u64), &request, Offset(60)).unwrap();
     let epoch = rig.commit(decision).broker_epoch;
-    let decision = rig.controller.heartbeat(Monotonic(0), &heartbeat(2, epoch, &[]), Offset(0)).unwrap();
+    let decision = rig.controller.heartbeat(MonotonicTime(0), &heartbeat_request(2, epoch, &[]), Offset(0)).unwrap();
     rig.commit(decision);
     assert_eq!(rig.controller.image().offline_replicas(&partition), [NodeId(2)]);
 }

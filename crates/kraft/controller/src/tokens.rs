@@ -17,7 +17,7 @@ use types::{ApiError, ErrorCode, Timestamp};
 /// Maximum number of delegation tokens per requester. The limit is needed because any user can create tokens and every
 /// node keeps all tokens in memory (S47 in `docs/internals/attacks.md`).
 const TOKENS_MAX: usize = 10_000;
-/// The limit on the bytes of the owner's and renewers' names in one token.
+/// Maximum combined size in bytes of the owner's name and the renewers' names in one token.
 const PRINCIPAL_BYTES_MAX: usize = 2_048;
 
 /// The only principal type that can authenticate.
@@ -46,7 +46,7 @@ impl Controller {
     ) -> ControllerResult<CreateDelegationTokenResponse<'static>> {
         let requester =
             Principal::parse(ctx.principal).unwrap_or(Principal { principal_type: USER_PRINCIPAL_TYPE, name: "" });
-        let owner = owner(request).unwrap_or(requester);
+        let owner = requested_owner(request).unwrap_or(requester);
         let reported_requester = Some(requester).filter(|_| ctx.version >= REQUESTER_MIN_VERSION);
         let response = CreateDelegationTokenResponse {
             principal_type: Cow::Owned(owner.principal_type.to_owned()),
@@ -83,7 +83,7 @@ impl Controller {
         ctx: &ControllerRequestContext<'_>,
     ) -> Result<(DelegationTokenRecord<'static>, Vec<u8>), ErrorCode> {
         let rules = self.settings.tokens.clone().ok_or(ErrorCode::DelegationTokenAuthDisabled)?;
-        if !self.version().has_delegation_tokens() {
+        if !self.metadata_version().has_delegation_tokens() {
             return Err(ErrorCode::UnsupportedVersion);
         }
         // The owner must be an ordinary `User`. Kafka accepts other principal types, with the result that a token for
@@ -191,7 +191,7 @@ impl Controller {
 }
 
 /// Returns the owner specified in the request, if any.
-fn owner<'a>(request: &'a CreateDelegationTokenRequest<'_>) -> Option<Principal<'a>> {
+fn requested_owner<'a>(request: &'a CreateDelegationTokenRequest<'_>) -> Option<Principal<'a>> {
     let name = request.owner_principal_name.as_deref().filter(|name| !name.is_empty())?;
     Some(Principal { principal_type: request.owner_principal_type.as_deref().unwrap_or_default(), name })
 }
@@ -218,7 +218,10 @@ fn check_owner_or_renewer(token: &DelegationTokenRecord<'_>, principal: &str) ->
     if token.owner == principal || token.renewers.iter().any(|renewer| renewer == principal) {
         return Ok(());
     }
-    Err(api_error(ErrorCode::DelegationTokenOwnerMismatch, "only the token's owner or a renewer can change it"))
+    Err(api_error(
+        ErrorCode::DelegationTokenOwnerMismatch,
+        "only the token's owner or one of its renewers can renew or expire the token",
+    ))
 }
 
 fn with_expiry_after(

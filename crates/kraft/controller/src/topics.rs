@@ -131,7 +131,7 @@ impl Controller {
             let reason = "Replication factor must be larger than 0, or -1 to use the default value.";
             return Err(ApiError::new(ErrorCode::InvalidReplicationFactor, reason));
         }
-        charge_budget(budget, partitions)?;
+        charge_partition_budget(budget, partitions)?;
         self.place_partitions(partitions as usize, factor as usize)
     }
 
@@ -165,7 +165,7 @@ impl Controller {
             let reason = "A manual partition assignment was specified, but numPartitions or replicationFactor was not set to -1.";
             return Err(ApiError::new(ErrorCode::InvalidRequest, reason));
         }
-        charge_budget(budget, i32::try_from(topic.assignments.len()).unwrap_or(i32::MAX))?;
+        charge_partition_budget(budget, i32::try_from(topic.assignments.len()).unwrap_or(i32::MAX))?;
         let mut by_index = BTreeMap::new();
         for assignment in &topic.assignments {
             if by_index.insert(assignment.partition_index, self.check_replicas(&assignment.broker_ids)?).is_some() {
@@ -253,7 +253,7 @@ impl Controller {
         replicas: &[NodeId],
         leader_epoch: LeaderEpoch,
     ) -> VersionedRecord {
-        let version = self.version();
+        let version = self.metadata_version();
         // A broker that is shutting down does not lead new partitions and is left out of their ISR.
         let serves = |node: &NodeId| self.image.broker(*node).is_some_and(|b| !b.is_fenced() && !b.is_shutting_down());
         let isr: Vec<NodeId> = replicas.iter().copied().filter(serves).collect();
@@ -455,7 +455,7 @@ impl Controller {
         }
         let factor = topic.partition(0).map_or(1, |first| first.replicas.len());
         let more = requested.count - now;
-        charge_budget(budget, more)?;
+        charge_partition_budget(budget, more)?;
         let assignments = match &requested.assignments {
             Some(manual_assignments) if manual_assignments.len() as i64 != i64::from(more) => {
                 let reason = format!(
@@ -474,7 +474,7 @@ impl Controller {
     }
 }
 
-fn charge_budget(budget: &mut usize, partitions: i32) -> Result<(), ApiError> {
+fn charge_partition_budget(budget: &mut usize, partitions: i32) -> Result<(), ApiError> {
     match budget.checked_sub(usize::try_from(partitions).unwrap_or(usize::MAX)) {
         Some(left) => {
             *budget = left;

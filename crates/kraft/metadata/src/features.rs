@@ -50,7 +50,7 @@ pub fn supported_feature(name: &str) -> Option<Feature> {
 }
 
 /// All levels of metadata.version, with Kafka's names.
-const LEVELS: &[(i16, &str)] = &[
+const METADATA_VERSION_NAMES: &[(i16, &str)] = &[
     (7, "3.3-IV3"),
     (8, "3.4-IV0"),
     (9, "3.5-IV0"),
@@ -105,8 +105,10 @@ impl MetadataVersion {
         let release = |full: &str| full.split('-').next().unwrap_or(full).to_owned();
         // A patch release such as 4.1.2 has the same level as its minor release, 4.1.
         let minor: String = name.split('.').take(2).collect::<Vec<_>>().join(".");
-        let found =
-            LEVELS.iter().rev().find(|(_, full)| *full == name || release(full) == name || release(full) == minor);
+        let found = METADATA_VERSION_NAMES
+            .iter()
+            .rev()
+            .find(|(_, full)| *full == name || release(full) == name || release(full) == minor);
         found.map(|(level, _)| MetadataVersion(*level))
     }
 
@@ -119,7 +121,7 @@ impl MetadataVersion {
     /// Returns Kafka's name for the level.
     #[must_use]
     pub fn name(self) -> &'static str {
-        LEVELS.iter().find(|(level, _)| *level == self.0).map_or("?", |(_, name)| name)
+        METADATA_VERSION_NAMES.iter().find(|(level, _)| *level == self.0).map_or("?", |(_, name)| name)
     }
 
     /// Returns whether ACL hosts may be address ranges.
@@ -223,11 +225,11 @@ impl MetadataVersion {
 
 #[cfg(test)]
 mod tests {
-    use super::{LEVELS, MetadataVersion};
+    use super::{METADATA_VERSION_NAMES, MetadataVersion};
 
     #[test]
     fn metadata_version_is_parsed_from_level_name_or_release_name() {
-        for (level, name) in LEVELS {
+        for (level, name) in METADATA_VERSION_NAMES {
             assert_eq!(MetadataVersion::from_level(*level).unwrap().name(), *name);
             assert_eq!(MetadataVersion::from_name(name).unwrap().level(), *level);
         }

@@ -342,11 +342,11 @@ impl MetadataImage {
                     level => self.features.insert(r.name.to_string(), level),
                 };
             }
-            record => self.apply_topic_or_security(record, changes),
+            record => self.apply_topic_or_security_record(record, changes),
         }
     }
 
-    fn apply_topic_or_security(&mut self, record: &MetadataRecord<'_>, changes: &mut MetadataChanges) {
+    fn apply_topic_or_security_record(&mut self, record: &MetadataRecord<'_>, changes: &mut MetadataChanges) {
         match record {
             MetadataRecord::Topic(r) => {
                 changes.topics.insert(r.topic_id);

@@ -23,7 +23,7 @@ pub struct PartitionRegistration {
     pub last_known_elr: Vec<NodeId>,
     /// The leader, or [`NodeId::NONE`] if there is none.
     pub leader: NodeId,
-    /// 1 while the leader is recovering from an unclean election.
+    /// The leader recovery state (KIP-704): 1 while the leader is recovering from an unclean election, and 0 otherwise.
     pub leader_recovery_state: i8,
     /// The leader epoch, incremented on every leader change.
     pub leader_epoch: LeaderEpoch,

@@ -12,12 +12,12 @@ impl LoadedMetadata {
     /// Returns an error that names the cause and the fix if this node is a voter but no longer has the controller role,
     /// or if too many voters were added to `controller.quorum.voters` at once.
     pub fn check_quorum_config(&self, config: &NodeConfig) -> Result<(), ConfigError> {
-        if config.roles.controller { self.check_new_voters(config) } else { self.check_not_voter() }
+        if config.roles.controller { self.check_new_voters(config) } else { self.check_broker_is_not_voter() }
     }
 
     /// Fails if this node is a voter but does not have the controller role. Such a node could win an election, but it
     /// has no controller listener from which the other nodes could fetch.
-    fn check_not_voter(&self) -> Result<(), ConfigError> {
+    fn check_broker_is_not_voter(&self) -> Result<(), ConfigError> {
         let node = self.node;
         if !self.quorum.has_voter(node, self.nodes.directory_id) {
             return Ok(());
@@ -46,11 +46,11 @@ impl LoadedMetadata {
         }
         let remedy = match is_static {
             true => "remove the added voters and upgrade to a dynamic quorum",
-            false => "replace that setting with controller.quorum.bootstrap.servers",
+            false => "replace controller.quorum.voters with controller.quorum.bootstrap.servers",
         };
         Err(format!(
-            "controller.quorum.voters adds {new:?}, which could elect a leader without this node's metadata: \
-             {remedy}. Then add one voter at a time with `thalweg cluster add-controller`"
+            "controller.quorum.voters adds {new:?}; these new voters form a majority and could elect a leader that \
+             lacks this node's metadata: {remedy}. Then add one voter at a time with `thalweg cluster add-controller`"
         )
         .into())
     }

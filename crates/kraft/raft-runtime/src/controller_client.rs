@@ -8,7 +8,7 @@ use controller::{
     VersionedRecord,
 };
 use metadata::MetadataImage;
-use network::{Address, PeerError, PeerRequest, PeerTransport};
+use network::{PeerAddress, PeerError, PeerRequest, PeerTransport};
 use protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
 use protocol::messages::broker_heartbeat_response::BrokerHeartbeatResponse;
 use protocol::wire::{Encode, Request};
@@ -37,9 +37,10 @@ pub struct RequestCaller<'a> {
 }
 
 /// The caller for a node's own requests.
-const NODE_CALLER: RequestCaller<'static> = RequestCaller { principal: "", host: None, charge_quota: UNLIMITED_QUOTA };
+const INTERNAL_CALLER: RequestCaller<'static> =
+    RequestCaller { principal: "", host: None, charge_quota: UNLIMITED_QUOTA };
 
-/// The outcome of a request.
+/// A request that the local controller has handled, but whose response must wait until its records are committed.
 #[derive(Clone, Copy, Debug)]
 pub struct PendingResponse {
     /// The log position that must be committed before the response is sent.
@@ -147,8 +148,7 @@ impl ControllerClient {
         let image = self.quorum.committed_image();
         image.broker(NodeId(request.broker_id)).filter(|broker| broker.epoch().0 == request.broker_epoch)?;
         let response = controller::no_op_heartbeat_response(&image, request).filter(|_| self.is_local());
-        // Record the heartbeat unless the local controller is about to handle the request and record the heartbeat
-        // itself.
+        // Record the heartbeat here unless the local controller is about to handle the request, which also records it.
         if response.is_some() || !self.is_local() || self.quorum.is_lock_held() {
             self.quorum.sessions.record_heartbeat(self.clock.monotonic(), request);
         }
@@ -182,7 +182,7 @@ impl ControllerClient {
                 reply.map_err(|error| no_response_error(&address, &error))
             }
             next = self.wait_for_new_controller(target) => {
-                Err(ApiError::new(ErrorCode::NotController, format!("controller {next} has taken over from {target}")))
+                Err(ApiError::new(ErrorCode::NotController, format!("the active controller is now node {next} instead of node {target}")))
             }
         }
     }
@@ -201,7 +201,7 @@ impl ControllerClient {
     }
 
     /// Returns the ID and address of the remote active controller.
-    fn remote_controller(&self) -> Result<(NodeId, Address), ApiError> {
+    fn remote_controller(&self) -> Result<(NodeId, PeerAddress), ApiError> {
         let status = self.quorum.status();
         status.leader_address.map(|address| (status.leader, address)).ok_or_else(|| {
             ApiError::new(
@@ -223,11 +223,11 @@ impl ControllerClient {
         request: &R,
     ) -> Result<(R::Response<'static>, PendingResponse), ApiError> {
         let inner = self.quorum.lock_active_controller().await?;
-        self.submit(inner, NODE_CALLER, version, request, |_, _| ())
+        self.submit(inner, INTERNAL_CALLER, version, request, |_, _| ())
     }
 
-    /// Like [`ControllerClient::submit_local`], on behalf of a client. `see` receives the resulting records and the
-    /// image before they are applied.
+    /// Like [`ControllerClient::submit_local`], but for a request from a client. The `see` callback is called with the
+    /// resulting records and with the metadata image from before those records are applied.
     ///
     /// # Errors
     /// See [`ControllerClient::submit_local`].
@@ -261,8 +261,8 @@ impl ControllerClient {
         Ok((reply, PendingResponse { commit_position, records }))
     }
 
-    /// Like [`ControllerClient::submit_local`], but syncs and publishes before returning. Used at startup and shutdown
-    /// of a sole voter, when nothing else is running.
+    /// Like [`ControllerClient::submit_local`], but syncs the metadata log and publishes the change before returning.
+    /// Used when the quorum's only voter starts or shuts down, while nothing else is running.
     ///
     /// # Errors
     /// See [`ControllerClient::submit_local`].
@@ -272,7 +272,7 @@ impl ControllerClient {
         request: &R,
     ) -> Result<R::Response<'static>, ApiError> {
         self.quorum.submit_and_sync(|controller, log_end| {
-            self.handle_request(controller, log_end, version, NODE_CALLER, request)
+            self.handle_request(controller, log_end, version, INTERNAL_CALLER, request)
         })
     }
 
@@ -287,8 +287,8 @@ impl ControllerClient {
         request: &R,
     ) -> Result<R::Response<'static>, ApiError> {
         let decide =
-            |controller: &mut _, log_end| self.handle_request(controller, log_end, version, NODE_CALLER, request);
-        self.quorum.run_controller(&mut self.quorum.inner.lock(), decide)
+            |controller: &mut _, log_end| self.handle_request(controller, log_end, version, INTERNAL_CALLER, request);
+        self.quorum.run_controller_operation(&mut self.quorum.inner.lock(), decide)
     }
 
     fn handle_request<R: ControllerRequest>(
@@ -303,7 +303,7 @@ impl ControllerClient {
         let ctx = ControllerRequestContext {
             version,
             now: self.clock.monotonic(),
-            wall_time: self.clock.wall(),
+            wall_time: self.clock.wall_time(),
             log_end,
             kraft_version,
             principal: by.principal,
@@ -322,7 +322,7 @@ impl ControllerClient {
     }
 }
 
-fn no_response_error(address: &Address, error: &PeerError) -> ApiError {
+fn no_response_error(address: &PeerAddress, error: &PeerError) -> ApiError {
     let code = match error {
         PeerError::TimedOut => ErrorCode::RequestTimedOut,
         PeerError::PeerExited | PeerError::Disconnected(_) => ErrorCode::NotController,

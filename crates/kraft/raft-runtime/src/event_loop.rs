@@ -3,18 +3,20 @@
 //! Requests and responses from other nodes are queued for the quorum's own thread, because a vote must be synced to
 //! disk before it is sent and network event loops must not block on that.
 
-use super::{Entry, LockedQuorumState, MetadataQuorum};
+use super::{LockedQuorumState, MetadataLogEntry, MetadataQuorum};
 use crate::publisher::CommittedEntries;
 use crate::wire;
 use metadata::{MetadataChanges, MetadataImage, MetadataProvenance};
-use network::{Address, PeerError};
+use network::{PeerAddress, PeerError};
 use parking_lot::{Condvar, Mutex};
 use partition_log::{DiskError, LogError};
 use protocol::metadata_record::MetadataRecord;
-use raft::{Output, QuorumStateVersion, RaftInput, Request, RequestId, Response, SnapshotId, SnapshotReader, VoterSet};
+use raft::{
+    QuorumStateVersion, RaftInput, RaftOutput, Request, RequestId, Response, SnapshotId, SnapshotReader, VoterSet,
+};
 use record::Batches;
 use std::collections::VecDeque;
-use types::{AwaitedOffset, LeaderEpoch, Monotonic, NodeId, Offset};
+use types::{AwaitedOffset, LeaderEpoch, MonotonicTime, NodeId, Offset};
 
 /// Maximum number of queued events. Further events are dropped, and their senders retry.
 const MAX_QUEUED_EVENTS: usize = 10_000;
@@ -29,11 +31,11 @@ const SNAPSHOT_BYTES_MAX: usize = 4 << 30;
 pub(crate) type ResponseCallback = Box<dyn FnOnce(Response) + Send>;
 
 /// An event for the quorum thread.
-pub(crate) enum Event {
+pub(crate) enum QuorumEvent {
     /// An input that is passed unchanged to the Raft core.
     Input(RaftInput),
     /// A node reported a leader's address.
-    LeaderDiscovered { node: NodeId, address: Address },
+    LeaderDiscovered { node: NodeId, address: PeerAddress },
     /// A request from another node.
     Request { from: NodeId, request: Request, respond: ResponseCallback },
     /// A snapshot chunk from the leader; `chunk` is `None` if the fetch failed.
@@ -45,20 +47,20 @@ pub(crate) enum Event {
 /// The event queue of the quorum thread.
 #[derive(Default)]
 pub(crate) struct EventQueue {
-    state: Mutex<State>,
+    state: Mutex<EventQueueState>,
     wakeup: Condvar,
 }
 
 #[derive(Default)]
-struct State {
-    events: VecDeque<Event>,
+struct EventQueueState {
+    events: VecDeque<QuorumEvent>,
     /// Whether the controller has appended records that are not written yet.
     has_deferred_writes: bool,
     is_closing: bool,
 }
 
 impl EventQueue {
-    pub(crate) fn push(&self, event: Event) {
+    pub(crate) fn push(&self, event: QuorumEvent) {
         let mut state = self.state.lock();
         if state.events.len() < MAX_QUEUED_EVENTS {
             state.events.push_back(event);
@@ -102,18 +104,18 @@ impl MetadataQuorum {
     }
 
     /// Processes all queued events and expired timers. Returns the next deadline.
-    pub fn process_events(&self) -> Option<Monotonic> {
+    pub fn process_events(&self) -> Option<MonotonicTime> {
         let events = std::mem::take(&mut self.event_queue.state.lock().events);
         let mut inner = self.inner.lock();
         if self.failed.get().is_some() {
             return None;
         }
-        let written = self.write_deferred(&mut inner);
+        let written = self.execute_deferred_outputs(&mut inner);
         let mut done =
             written.and_then(|()| events.into_iter().try_for_each(|event| self.handle_event(&mut inner, event)));
         let now = self.deps.clock.monotonic();
         if done.is_ok() && inner.quorum.next_deadline().is_some_and(|at| at <= now) {
-            done = self.step(&mut inner, RaftInput::Tick);
+            done = self.step_raft(&mut inner, RaftInput::Tick);
         }
         if let Err(error) = done {
             tracing::error!(%error, "the metadata log failed");
@@ -128,7 +130,7 @@ impl MetadataQuorum {
     /// Resigns leadership if this node is the leader. This is the first step of shutdown.
     pub fn resign(&self) {
         let mut inner = self.inner.lock();
-        let resigned = self.write_deferred(&mut inner).and_then(|()| {
+        let resigned = self.execute_deferred_outputs(&mut inner).and_then(|()| {
             let mut out = Vec::new();
             inner.quorum.resign(&mut out);
             self.execute_outputs(&mut inner, out)
@@ -138,21 +140,23 @@ impl MetadataQuorum {
         }
     }
 
-    fn handle_event(&self, inner: &mut LockedQuorumState, event: Event) -> Result<(), DiskError> {
+    fn handle_event(&self, inner: &mut LockedQuorumState, event: QuorumEvent) -> Result<(), DiskError> {
         match event {
-            Event::Input(input) => self.step(inner, input),
-            Event::LeaderDiscovered { node, address } => {
+            QuorumEvent::Input(input) => self.step_raft(inner, input),
+            QuorumEvent::LeaderDiscovered { node, address } => {
                 inner.nodes.cache_leader_address(node, address);
                 Ok(())
             }
-            Event::Request { from, request, respond } => {
+            QuorumEvent::Request { from, request, respond } => {
                 inner.next_request += 1;
                 let id = RequestId(inner.next_request);
                 inner.pending_responses.insert(id, respond);
-                self.step(inner, RaftInput::Request { from, id, request })
+                self.step_raft(inner, RaftInput::Request { from, id, request })
             }
-            Event::SnapshotChunk { from, snapshot, chunk } => self.append_snapshot_chunk(inner, from, snapshot, chunk),
-            Event::Read(read) => {
+            QuorumEvent::SnapshotChunk { from, snapshot, chunk } => {
+                self.append_snapshot_chunk(inner, from, snapshot, chunk)
+            }
+            QuorumEvent::Read(read) => {
                 read(self);
                 Ok(())
             }
@@ -160,9 +164,9 @@ impl MetadataQuorum {
     }
 
     /// Steps the Raft core and executes its outputs. Activates the controller if this node has won an election.
-    pub(crate) fn step(&self, inner: &mut LockedQuorumState, input: RaftInput) -> Result<(), DiskError> {
-        self.write_deferred(inner)?;
-        let (now, wall) = (self.deps.clock.monotonic(), self.deps.clock.wall());
+    pub(crate) fn step_raft(&self, inner: &mut LockedQuorumState, input: RaftInput) -> Result<(), DiskError> {
+        self.execute_deferred_outputs(inner)?;
+        let (now, wall) = (self.deps.clock.monotonic(), self.deps.clock.wall_time());
         let (led, epoch) = (inner.quorum.is_leader(), inner.quorum.epoch());
         let mut out = Vec::new();
         inner.quorum.step(now, wall, input, &mut out);
@@ -172,7 +176,7 @@ impl MetadataQuorum {
             tracing::info!(epoch = %inner.quorum.epoch(), "this node is no longer the active controller");
         }
         if inner.quorum.epoch() > epoch {
-            self.publisher.fail_earlier_epochs(inner.quorum.epoch());
+            self.publisher.fail_waiters_before_epoch(inner.quorum.epoch());
         }
         if leads && !(led && inner.quorum.epoch() == epoch) {
             self.activate_controller(inner)?;
@@ -198,10 +202,10 @@ impl MetadataQuorum {
         let records = inner.controller.activation_records(&inner.bootstrap);
         let frames = super::encode_records(&records).map_err(|reason| self.read_error(reason))?;
         self.append(inner, &records, &frames);
-        self.write_deferred(inner)
+        self.execute_deferred_outputs(inner)
     }
 
-    pub(crate) fn execute_outputs(&self, inner: &mut LockedQuorumState, out: Vec<Output>) -> Result<(), DiskError> {
+    pub(crate) fn execute_outputs(&self, inner: &mut LockedQuorumState, out: Vec<RaftOutput>) -> Result<(), DiskError> {
         inner.nodes.update_voters(inner.quorum.voter_history().latest());
         assert!(inner.deferred_outputs.is_empty(), "deferred outputs must be executed before the Raft state changes");
         let mut out = out.into_iter().peekable();
@@ -210,30 +214,31 @@ impl MetadataQuorum {
                 // When two writes of the election state are consecutive, skip the first, because no message that
                 // depends on it is sent in between. This happens when a sole voter goes directly from candidate to
                 // leader.
-                Output::PersistElectionState(_) if matches!(out.peek(), Some(Output::PersistElectionState(_))) => {}
-                Output::PersistElectionState(state) => {
+                RaftOutput::PersistElectionState(_)
+                    if matches!(out.peek(), Some(RaftOutput::PersistElectionState(_))) => {}
+                RaftOutput::PersistElectionState(state) => {
                     let path = self.dir.join("quorum-state");
                     let is_dynamic = inner.quorum.voter_history().latest().kraft_version > 0;
                     let layout = if is_dynamic { QuorumStateVersion::Dynamic } else { QuorumStateVersion::Static };
                     let text = state.to_json(layout);
                     self.disk.replace_atomically(&path, text.as_bytes()).map_err(DiskError::context("write", &path))?;
                 }
-                Output::Append(bytes) => self.append_batches(inner, &bytes)?,
-                Output::Truncate(end) => {
+                RaftOutput::Append(bytes) => self.append_batches(inner, &bytes)?,
+                RaftOutput::Truncate(end) => {
                     tracing::info!(%end, "truncating uncommitted records from the metadata log");
                     inner.pending.retain(|entry| entry.provenance.offset < end);
                     inner.log.truncate_to(end).map_err(|error| self.to_disk_error(error))?;
                     inner.log.sync_after_truncation()?;
-                    self.event_queue.push(Event::Input(RaftInput::LogDurableUpTo(inner.log.log_end())));
+                    self.event_queue.push(QuorumEvent::Input(RaftInput::LogDurableUpTo(inner.log.log_end())));
                 }
-                Output::HighWatermark(offset) => self.enqueue_committed(inner, offset),
-                Output::SendRequest { to, request } => self.send_request(inner, to, request),
-                Output::Respond { request, response } => respond(inner, request, response),
-                Output::RespondWithRecords { request, start_offset, mut response } => {
+                RaftOutput::HighWatermark(offset) => self.enqueue_committed(inner, offset),
+                RaftOutput::SendRequest { to, request } => self.send_request(inner, to, request),
+                RaftOutput::Respond { request, response } => respond_to_request(inner, request, response),
+                RaftOutput::RespondWithRecords { request, start_offset, mut response } => {
                     response.records = self.read_batches(inner, start_offset)?;
-                    respond(inner, request, Response::Fetch(response));
+                    respond_to_request(inner, request, Response::Fetch(response));
                 }
-                Output::Load { from: start_offset, snapshot } => {
+                RaftOutput::Load { from: start_offset, snapshot } => {
                     tracing::info!(snapshot = snapshot.file_name(), %start_offset, "loading metadata from the leader's snapshot");
                     inner.snapshot_buffer.clear();
                     self.fetch_snapshot_chunk(inner, start_offset, snapshot);
@@ -241,10 +246,10 @@ impl MetadataQuorum {
             }
         }
         if inner.quorum.disable_auto_join() {
-            let path = self.dir.join(super::AUTO_JOINED_FILE);
+            let path = self.dir.join(super::AUTO_JOINED_MARKER_FILE);
             self.disk.replace_atomically(&path, &[]).map_err(DiskError::context("write", &path))?;
         }
-        let status = super::Status::from_quorum(&inner.quorum, self.node, &inner.nodes);
+        let status = super::QuorumStatus::from_quorum(&inner.quorum, self.node, &inner.nodes);
         let leader = status.leader;
         if self.status.swap(status.into()).leader != leader {
             self.leader_changed.notify_waiters();
@@ -257,7 +262,7 @@ impl MetadataQuorum {
 
     /// Appends batches to the log. Only followers decode them; a leader already has its own records.
     fn append_batches(&self, inner: &mut LockedQuorumState, bytes: &[u8]) -> Result<(), DiskError> {
-        let now = self.deps.clock.wall();
+        let now = self.deps.clock.wall_time();
         inner.bytes_since_snapshot += bytes.len() as u64;
         inner.has_unsynced_records = true;
         inner.log.append_as_follower(now, bytes).map_err(|error| match error {
@@ -287,7 +292,7 @@ impl MetadataQuorum {
     fn send_request(&self, inner: &LockedQuorumState, to: NodeId, request: Request) {
         let is_voter_change = matches!(request, Request::ChangeVoters(_));
         let Some(address) = inner.nodes.address(to) else {
-            return self.event_queue.push(Event::Input(RaftInput::RequestFailed(to)));
+            return self.event_queue.push(QuorumEvent::Input(RaftInput::RequestFailed(to)));
         };
         let (outbound, kind) = wire::encode_request(&inner.nodes, to, &request);
         let (me, target) = (self.weak_self.clone(), address.clone());
@@ -301,7 +306,7 @@ impl MetadataQuorum {
             let input = match outcome.map(|body| kind.decode_response(&body)) {
                 Ok(Some((response, leader))) => {
                     if let Some((node, address)) = leader {
-                        me.event_queue.push(Event::LeaderDiscovered { node, address });
+                        me.event_queue.push(QuorumEvent::LeaderDiscovered { node, address });
                     }
                     RaftInput::Response { from: to, response }
                 }
@@ -311,14 +316,14 @@ impl MetadataQuorum {
                 Ok(None) | Err(_) if is_voter_change => return,
                 Ok(None) | Err(PeerError::Disconnected(_) | PeerError::TimedOut) => RaftInput::RequestFailed(to),
             };
-            me.event_queue.push(Event::Input(input));
+            me.event_queue.push(QuorumEvent::Input(input));
         };
         let transport = if is_voter_change { &self.deps.voter_change_transport } else { &self.deps.peer_transport };
         transport.send(&address, outbound, Box::new(on_response));
     }
 
     fn fetch_snapshot_chunk(&self, inner: &LockedQuorumState, from: NodeId, snapshot: SnapshotId) {
-        let none = || Event::SnapshotChunk { from, snapshot, chunk: None };
+        let none = || QuorumEvent::SnapshotChunk { from, snapshot, chunk: None };
         let Some(address) = inner.nodes.address(from) else { return self.event_queue.push(none()) };
         let outbound =
             wire::fetch_snapshot_request(&inner.nodes, inner.quorum.epoch(), snapshot, inner.snapshot_buffer.len());
@@ -326,7 +331,7 @@ impl MetadataQuorum {
         let on_response = move |outcome: Result<network::ResponseBody, PeerError>| {
             let Some(me) = me.upgrade() else { return };
             let chunk = outcome.ok().and_then(|body| wire::SnapshotChunk::from_response_body(&body));
-            me.event_queue.push(Event::SnapshotChunk { from, snapshot, chunk });
+            me.event_queue.push(QuorumEvent::SnapshotChunk { from, snapshot, chunk });
         };
         self.deps.peer_transport.send(&address, outbound, Box::new(on_response));
     }
@@ -346,17 +351,17 @@ impl MetadataQuorum {
             part.filter(|part| part.position == inner.snapshot_buffer.len() && part.size <= SNAPSHOT_BYTES_MAX)
         else {
             inner.snapshot_buffer = Vec::new();
-            return self.step(inner, RaftInput::SnapshotFailed);
+            return self.step_raft(inner, RaftInput::SnapshotFailed);
         };
         inner.snapshot_buffer.extend_from_slice(&part.bytes);
         if inner.snapshot_buffer.len() < part.size && !part.bytes.is_empty() {
             self.fetch_snapshot_chunk(inner, from, snapshot);
-            return self.step(inner, RaftInput::SnapshotProgress);
+            return self.step_raft(inner, RaftInput::SnapshotChunkReceived);
         }
         let bytes = std::mem::take(&mut inner.snapshot_buffer);
         let Some((image, voters)) = decode_snapshot(&bytes, snapshot) else {
             tracing::error!(snapshot = snapshot.file_name(), "failed to read the snapshot received from the leader");
-            return self.step(inner, RaftInput::SnapshotFailed);
+            return self.step_raft(inner, RaftInput::SnapshotFailed);
         };
         let path = self.dir.join(snapshot.file_name());
         self.disk.replace_atomically(&path, &bytes).map_err(DiskError::context("write", &path))?;
@@ -370,10 +375,11 @@ impl MetadataQuorum {
             image: Some(image),
             is_snapshot: true,
         });
-        self.step(inner, RaftInput::SnapshotLoaded { snapshot, voters })
+        self.step_raft(inner, RaftInput::SnapshotLoaded { snapshot, voters })
     }
 
-    /// Removes the metadata log from the recovery point checkpoint. Required before a full truncation.
+    /// Removes the metadata log's entry from the recovery point checkpoint. Must be called before the log is fully
+    /// truncated.
     fn remove_recovery_point(&self) -> Result<(), DiskError> {
         let root = self.dir.parent().expect("the metadata partition should be inside a log directory");
         crate::load::remove_recovery_point(self.disk.as_ref(), root).map_err(|error| self.to_disk_error(error))
@@ -391,14 +397,14 @@ impl MetadataQuorum {
     }
 }
 
-fn respond(inner: &mut LockedQuorumState, request: RequestId, response: Response) {
+fn respond_to_request(inner: &mut LockedQuorumState, request: RequestId, response: Response) {
     if let Some(respond) = inner.pending_responses.remove(&request) {
         respond(response);
     }
 }
 
 /// Decodes the metadata records in batches fetched from the leader.
-fn decode_entries(bytes: &[u8]) -> Result<Vec<Entry>, String> {
+fn decode_entries(bytes: &[u8]) -> Result<Vec<MetadataLogEntry>, String> {
     let mut entries = Vec::new();
     let mut scratch = Vec::new();
     for batch in Batches::new(bytes) {
@@ -412,7 +418,7 @@ fn decode_entries(bytes: &[u8]) -> Result<Vec<Entry>, String> {
                 .map_err(|error| format!("failed to decode the record at offset {}: {error}", record.offset))?;
             let epoch: LeaderEpoch = batch.header.leader_epoch;
             let provenance = MetadataProvenance { offset: record.offset, epoch, timestamp: record.timestamp };
-            entries.push(Entry { provenance, record: decoded.into_owned() });
+            entries.push(MetadataLogEntry { provenance, record: decoded.into_owned() });
         }
     }
     Ok(entries)

@@ -1,9 +1,9 @@
 //! Handlers for quorum requests from other nodes. The error codes match Kafka's.
 
-use crate::event_loop::Event;
+use crate::event_loop::QuorumEvent;
 use crate::wire::host_and_port;
 use crate::{METADATA_TOPIC, MetadataQuorum};
-use network::Address;
+use network::PeerAddress;
 use partition_log::OpenMode;
 use protocol::messages::begin_quorum_epoch_request::BeginQuorumEpochRequest;
 use protocol::messages::begin_quorum_epoch_response::{self as begun, BeginQuorumEpochResponse};
@@ -59,7 +59,7 @@ impl MetadataQuorum {
         let (respond, response) = oneshot::channel();
         // The receiver is gone if the connection has closed.
         let respond = Box::new(|response| drop(respond.send(response)));
-        self.event_queue.push(Event::Request { from, request, respond });
+        self.event_queue.push(QuorumEvent::Request { from, request, respond });
         response
     }
 
@@ -166,8 +166,8 @@ impl MetadataQuorum {
         let (epoch, leader) = (LeaderEpoch(requested.leader_epoch), NodeId(requested.leader_id));
         let endpoints = &request.leader_endpoints;
         if let Some(endpoint) = endpoints.iter().find(|one| *one.name == *self.listener).or(endpoints.first()) {
-            let address = Address { host: endpoint.host.to_string(), port: endpoint.port };
-            self.event_queue.push(Event::LeaderDiscovered { node: leader, address });
+            let address = PeerAddress { host: endpoint.host.to_string(), port: endpoint.port };
+            self.event_queue.push(QuorumEvent::LeaderDiscovered { node: leader, address });
         }
         let response = self.enqueue_request(leader, Request::BeginQuorumEpoch { epoch });
         Box::pin(async move {
@@ -294,7 +294,8 @@ impl MetadataQuorum {
         request: FetchSnapshotRequest<'static>,
     ) -> ResponseFuture<FetchSnapshotResponse<'static>> {
         let (respond, response) = oneshot::channel();
-        self.event_queue.push(Event::Read(Box::new(move |quorum| drop(respond.send(quorum.read_snapshot(&request))))));
+        self.event_queue
+            .push(QuorumEvent::Read(Box::new(move |quorum| drop(respond.send(quorum.read_snapshot(&request))))));
         let error_code = ErrorCode::BrokerNotAvailable.code();
         Box::pin(async move {
             response.await.unwrap_or_else(|_| FetchSnapshotResponse { error_code, ..Default::default() })

@@ -6,7 +6,7 @@ use config::NodeConfig;
 use controller::{Controller, VersionedRecord};
 use log_dirs::RecoveryProgress;
 use metadata::{MetadataChanges, MetadataImage, MetadataProvenance};
-use network::Address;
+use network::PeerAddress;
 use partition_log::{Disk, DiskError, Log, LogConfig, LogError, LogOptions, OffsetCheckpoint, checkpoint_name};
 use protocol::metadata_record::MetadataRecord;
 use raft::{
@@ -28,7 +28,7 @@ const READ_BYTES: usize = 1 << 20;
 
 /// The contents of the bootstrap files that `format` wrote for a new cluster.
 #[derive(Clone, Debug, Default)]
-pub struct Bootstrap {
+pub struct BootstrapMetadata {
     /// The first records of the log.
     pub records: Vec<VersionedRecord>,
     /// The initial voters, if the cluster was formatted with a dynamic quorum.
@@ -60,7 +60,7 @@ pub struct LoadedMetadata {
     pub bytes_since_snapshot: u64,
     /// Bootstrap records, written first if this node becomes the leader of a new cluster.
     pub bootstrap: Vec<VersionedRecord>,
-    /// The voters of a static quorum at the last election that this node has seen.
+    /// For a static quorum, the voters at the time of the last election that this node saw.
     pub(crate) last_static_voters: Vec<NodeId>,
 }
 
@@ -84,8 +84,8 @@ fn decode_snapshot_records(path: &Path, reader: &SnapshotReader) -> Result<Vec<V
 
 /// Reads the bootstrap records. Since Kafka 4.4 they are in a snapshot in the metadata directory (KIP-1170); earlier
 /// versions use a file in the log directory.
-fn read_bootstrap_records(disk: &dyn Disk, root: &Path, dir: &Path) -> Result<Bootstrap, LogError> {
-    let mut found = Bootstrap::default();
+fn read_bootstrap_records(disk: &dyn Disk, root: &Path, dir: &Path) -> Result<BootstrapMetadata, LogError> {
+    let mut found = BootstrapMetadata::default();
     for path in [dir.join(SnapshotId::BOOTSTRAP.file_name()), root.join("bootstrap.checkpoint")] {
         if let Some(reader) = read_snapshot(disk, &path)? {
             found.voters = found.voters.or(reader.voters.clone());
@@ -164,7 +164,7 @@ pub fn load(
     align_log_with_snapshot(&mut log, newest, disk.as_ref(), &config.metadata_log_dir)?;
     let mut settings = raft_settings(config, found.directory_id, bootstrap.voters, &dir)?;
     if settings.auto_join {
-        let joined = dir.join(super::AUTO_JOINED_FILE);
+        let joined = dir.join(super::AUTO_JOINED_MARKER_FILE);
         settings.auto_join = disk.read(&joined).map_err(DiskError::context("read", &joined))?.is_none();
     }
     let first = match voters {
@@ -212,7 +212,8 @@ pub fn load(
     })
 }
 
-/// Removes the metadata log from the recovery point checkpoint. Required before a full truncation.
+/// Removes the metadata log's entry from the recovery point checkpoint. Must be called before the log is fully
+/// truncated.
 pub(crate) fn remove_recovery_point(disk: &dyn Disk, root: &Path) -> Result<(), LogError> {
     let path = root.join(checkpoint_name::RECOVERY_POINT_CHECKPOINT_FILE);
     let mut points = OffsetCheckpoint::load(disk, &path)?;
@@ -230,7 +231,7 @@ fn align_log_with_snapshot(
     root: &Path,
 ) -> Result<(), LogError> {
     let start = newest.map_or(Offset::ZERO, |id| id.end_offset);
-    if newest.is_some_and(|id| is_superseded(log, id)) {
+    if newest.is_some_and(|id| is_superseded_by_snapshot(log, id)) {
         remove_recovery_point(disk, root)?;
         log.truncate_fully(start)?;
     }
@@ -248,7 +249,7 @@ fn align_log_with_snapshot(
 /// Returns whether the log lacks the snapshot's last record. This happens if the node crashed after writing a snapshot
 /// fetched from the leader but before truncating its log. Such a log may even extend past the snapshot's end offset,
 /// with uncommitted records from an older epoch.
-fn is_superseded(log: &Log, snapshot: SnapshotId) -> bool {
+fn is_superseded_by_snapshot(log: &Log, snapshot: SnapshotId) -> bool {
     let is_older = log.log_start() < snapshot.end_offset && log.last_epoch() < snapshot.epoch;
     log.log_end() < snapshot.end_offset || is_older
 }
@@ -366,15 +367,15 @@ fn epoch_before_log_start(
 }
 
 /// Returns the bootstrap addresses used to discover the quorum's leader.
-fn bootstrap_servers(config: &NodeConfig) -> Vec<Address> {
+fn bootstrap_servers(config: &NodeConfig) -> Vec<PeerAddress> {
     let configured = config::list_items(config.value("controller.quorum.bootstrap.servers").unwrap_or_default());
     let configured = configured.filter_map(|server| {
         let (host, port) = server.rsplit_once(':')?;
         let host = host.trim_start_matches('[').trim_end_matches(']').to_owned();
-        Some(Address { host, port: port.parse().ok()? })
+        Some(PeerAddress { host, port: port.parse().ok()? })
     });
     let voters = config.quorum_voters.iter().map(|voter| &voter.endpoint);
-    configured.chain(voters.map(|endpoint| Address { host: endpoint.host.clone(), port: endpoint.port })).collect()
+    configured.chain(voters.map(|endpoint| PeerAddress { host: endpoint.host.clone(), port: endpoint.port })).collect()
 }
 
 /// Builds the Raft settings. The initial voters come from `format`, or else from `controller.quorum.voters`.
@@ -418,8 +419,8 @@ fn local_voter(config: &NodeConfig, directory_id: Uuid) -> Voter {
     let mut endpoints: Vec<VoterEndpoint> = listeners
         .map(|listener| VoterEndpoint {
             name: listener.name.clone(),
-            host: listener.advertised.host.clone(),
-            port: listener.advertised.port,
+            host: listener.advertised_endpoint.host.clone(),
+            port: listener.advertised_endpoint.port,
         })
         .collect();
     let is_reached =
@@ -524,7 +525,7 @@ mod tests {
     /// preceding its log start offset. As a result, the leader lost the start offsets of all epochs up to the
     /// snapshot's epoch, and told a follower to truncate committed records.
     #[test]
-    fn epochs_between_log_start_and_latest_snapshot_keep_their_end_offsets() {
+    fn log_start_epoch_is_not_taken_from_a_later_snapshot() {
         let (disk, dir) = (FaultyMemDisk::new(1), Path::new(DIR));
         let log = log_with_epochs(&disk, 76, &[4, 6, 9, 12, 14]);
         let newest = SnapshotId { end_offset: Offset(80), epoch: LeaderEpoch(12) };

@@ -1,6 +1,6 @@
 //! Addresses of the quorum's nodes, and the cluster and node identifiers that they exchange.
 
-use network::Address;
+use network::PeerAddress;
 use raft::VoterSet;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -25,9 +25,9 @@ pub struct NodeAddressBook {
     /// The current voter set.
     pub(crate) voters: VoterSet,
     /// Bootstrap addresses, from `controller.quorum.bootstrap.servers`.
-    pub(crate) bootstrap_servers: Vec<Address>,
+    pub(crate) bootstrap_servers: Vec<PeerAddress>,
     /// Leader addresses reported by other nodes. They may be newer than the voters record.
-    pub(crate) discovered_leaders: BTreeMap<NodeId, Address>,
+    pub(crate) discovered_leaders: BTreeMap<NodeId, PeerAddress>,
 }
 
 impl NodeAddressBook {
@@ -37,14 +37,14 @@ impl NodeAddressBook {
     }
 
     /// Returns the address of a node or bootstrap server, if known.
-    pub(crate) fn address(&self, node: NodeId) -> Option<Address> {
+    pub(crate) fn address(&self, node: NodeId) -> Option<PeerAddress> {
         if let Ok(at) = usize::try_from(-2 - i64::from(node.0)) {
             return self.bootstrap_servers.get(at).cloned();
         }
         let named = || {
             let endpoints = &self.voters.voters.get(&node)?.endpoints;
             let endpoint = endpoints.iter().find(|one| one.name == self.listener).or(endpoints.first())?;
-            Some(Address { host: endpoint.host.clone(), port: endpoint.port })
+            Some(PeerAddress { host: endpoint.host.clone(), port: endpoint.port })
         };
         self.discovered_leaders.get(&node).cloned().or_else(named)
     }
@@ -55,7 +55,7 @@ impl NodeAddressBook {
     }
 
     /// Caches a leader's address. The cache is bounded because any peer can claim to be a leader.
-    pub(crate) fn cache_leader_address(&mut self, node: NodeId, address: Address) {
+    pub(crate) fn cache_leader_address(&mut self, node: NodeId, address: PeerAddress) {
         if self.discovered_leaders.len() >= MAX_DISCOVERED_LEADERS {
             self.discovered_leaders.clear();
         }
@@ -70,7 +70,8 @@ impl NodeAddressBook {
         }
         let is_removed = |node: &&NodeId| !voters.voters.contains_key(*node);
         let removed = self.voters.voters.keys().filter(is_removed);
-        let removed: Vec<(NodeId, Address)> = removed.filter_map(|node| Some((*node, self.address(*node)?))).collect();
+        let removed: Vec<(NodeId, PeerAddress)> =
+            removed.filter_map(|node| Some((*node, self.address(*node)?))).collect();
         self.discovered_leaders.retain(|node, _| self.voters.voters.get(node) == voters.voters.get(node));
         self.discovered_leaders.extend(removed);
         self.voters.clone_from(voters);
@@ -80,15 +81,15 @@ impl NodeAddressBook {
 #[cfg(test)]
 mod tests {
     use super::NodeAddressBook;
-    use network::Address;
+    use network::PeerAddress;
     use raft::VoterSet;
     use record::control::{Voter, VoterEndpoint, Voters};
     use std::time::Duration;
     use types::{NodeId, Uuid};
 
     #[test]
-    fn moved_leader_is_reached_at_its_reported_address() {
-        let address = |port| Address { host: "localhost".into(), port };
+    fn leader_that_changed_address_is_reached_at_its_new_address() {
+        let address = |port| PeerAddress { host: "localhost".into(), port };
         let endpoint = |name: &str, port| VoterEndpoint { name: name.into(), host: "localhost".into(), port };
         let voter = Voter {
             node: NodeId(1),

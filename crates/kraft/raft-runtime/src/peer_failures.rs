@@ -1,6 +1,6 @@
 //! Tracks the last failed request to each controller, so that a node without a leader can report what to fix.
 
-use network::{Address, PeerError};
+use network::{PeerAddress, PeerError};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use types::{ApiError, ErrorCode, NodeId};
@@ -17,12 +17,12 @@ impl PeerFailures {
         self.0.lock().remove(&node);
     }
 
-    pub(crate) fn record_unreachable(&self, node: NodeId, address: &Address, error: &PeerError) {
+    pub(crate) fn record_unreachable(&self, node: NodeId, address: &PeerAddress, error: &PeerError) {
         self.record_failure(node, ApiError::new(ErrorCode::NotController, format!("{address}: {error}")));
     }
 
     /// Records that `node` rejected a whole request. `cluster_id` is the local cluster ID.
-    pub(crate) fn record_rejection(&self, node: NodeId, address: &Address, code: ErrorCode, cluster_id: &str) {
+    pub(crate) fn record_rejection(&self, node: NodeId, address: &PeerAddress, code: ErrorCode, cluster_id: &str) {
         let reason = match code {
             ErrorCode::InconsistentClusterId => format!(
                 "{address} belongs to a different cluster: this node's meta.properties has cluster ID {cluster_id}"
@@ -64,11 +64,11 @@ impl PeerFailures {
 
 #[cfg(test)]
 mod tests {
-    use super::{Address, ErrorCode, NodeId, PeerError, PeerFailures};
+    use super::{ErrorCode, NodeId, PeerAddress, PeerError, PeerFailures};
 
     #[test]
-    fn cluster_id_mismatch_is_reported_only_if_all_failures_agree() {
-        let (unanswered, at) = (PeerFailures::default(), |port| Address { host: "host".into(), port });
+    fn inconsistent_cluster_id_is_returned_only_if_all_controllers_report_it() {
+        let (unanswered, at) = (PeerFailures::default(), |port| PeerAddress { host: "host".into(), port });
         assert_eq!(unanswered.summary().code, ErrorCode::NotController);
         unanswered.record_rejection(NodeId(1), &at(1), ErrorCode::InconsistentClusterId, "ours");
         unanswered.record_unreachable(NodeId(2), &at(2), &PeerError::PeerExited);

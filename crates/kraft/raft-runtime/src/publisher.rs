@@ -20,21 +20,21 @@ use types::{ApiError, AwaitedOffset, ErrorCode, LeaderEpoch, Offset};
 pub type MetadataListener = Box<dyn Fn(&MetadataImage, &MetadataChanges) + Send + Sync>;
 
 /// A record of the log.
-pub(crate) struct Entry {
+pub(crate) struct MetadataLogEntry {
     pub(crate) provenance: MetadataProvenance,
     pub(crate) record: MetadataRecord<'static>,
 }
 
 /// A run of consecutive committed records.
 pub(crate) struct CommittedEntries {
-    pub(crate) entries: Vec<Entry>,
+    pub(crate) entries: Vec<MetadataLogEntry>,
     /// The high watermark at which these entries were committed, and the leader epoch at that time.
     pub(crate) commit_position: AwaitedOffset,
     /// If set, an image of exactly the committed state, to use instead of the image built by replaying records. It
     /// comes from a snapshot or from the controller. Reusing the controller's image lets the controller and the
     /// publisher share each partition's registration in memory.
     pub(crate) image: Option<MetadataImage>,
-    /// Whether `image` comes from a snapshot of records that this node never had.
+    /// Whether `image` was loaded from a snapshot, in which case this node never saw the individual records.
     pub(crate) is_snapshot: bool,
 }
 
@@ -76,7 +76,7 @@ impl PublishedPosition {
             ))),
             PublishedPosition::UpTo(reached) if reached.epoch > awaited.epoch => Some(Err(ApiError::new(
                 ErrorCode::NotController,
-                "the active controller changed while the change was in progress; it may still have taken effect",
+                "a new controller became active before the metadata change was confirmed; the change may still have taken effect",
             ))),
             PublishedPosition::UpTo(reached) => (reached.end >= awaited.end).then_some(Ok(())),
         }
@@ -147,7 +147,7 @@ impl MetadataPublisher {
         let committed = std::mem::take(&mut self.queue.lock().committed);
         for CommittedEntries { entries, commit_position, image: same, is_snapshot } in committed {
             let UnpublishedImage { image, changes, .. } = &mut *folded;
-            for Entry { provenance, record } in entries {
+            for MetadataLogEntry { provenance, record } in entries {
                 image.apply(&record, changes);
                 image.set_provenance(provenance);
             }
@@ -210,7 +210,7 @@ impl MetadataPublisher {
 
     /// Fails the requests that are waiting for records from an epoch before `epoch`. Called when another controller
     /// takes over.
-    pub(crate) fn fail_earlier_epochs(&self, epoch: LeaderEpoch) {
+    pub(crate) fn fail_waiters_before_epoch(&self, epoch: LeaderEpoch) {
         self.published_position.send_if_modified(|released| match released {
             PublishedPosition::UpTo(reached) if reached.epoch < epoch => {
                 reached.epoch = epoch;
@@ -243,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn metadata_change_is_acknowledged_only_if_committed_in_its_own_epoch() {
+    fn metadata_change_is_not_acknowledged_after_controller_failover() {
         let settles = |reached, requested| {
             let settled = PublishedPosition::UpTo(reached).commit_result(requested);
             settled.map(|done| done.map_err(|error| error.code))

@@ -8,19 +8,19 @@ use controller::Controller;
 use parking_lot::Mutex;
 use protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
 use std::collections::BTreeMap;
-use types::{ApiError, BrokerEpoch, Monotonic, NodeId};
+use types::{ApiError, BrokerEpoch, MonotonicTime, NodeId};
 
 /// Broker heartbeats and process exits that the controller has not processed yet. Holds at most one heartbeat and one
 /// exit per registered broker.
 #[derive(Default)]
 pub(crate) struct SessionEvents {
-    heartbeats: Mutex<BTreeMap<NodeId, (Monotonic, BrokerHeartbeatRequest)>>,
+    heartbeats: Mutex<BTreeMap<NodeId, (MonotonicTime, BrokerHeartbeatRequest)>>,
     exited_brokers: Mutex<BTreeMap<NodeId, BrokerEpoch>>,
 }
 
 impl SessionEvents {
     /// Records a heartbeat. The caller has checked that the broker is registered.
-    pub(crate) fn record_heartbeat(&self, now: Monotonic, request: &BrokerHeartbeatRequest) {
+    pub(crate) fn record_heartbeat(&self, now: MonotonicTime, request: &BrokerHeartbeatRequest) {
         self.heartbeats.lock().insert(NodeId(request.broker_id), (now, request.clone()));
     }
 
@@ -36,7 +36,7 @@ impl MetadataQuorum {
     ///
     /// # Errors
     /// Returns KAFKA_STORAGE_ERROR if the metadata log has failed.
-    pub fn fence_exited(&self, broker: NodeId, epoch: BrokerEpoch) -> Result<(), ApiError> {
+    pub fn fence_exited_broker(&self, broker: NodeId, epoch: BrokerEpoch) -> Result<(), ApiError> {
         self.sessions.exited_brokers.lock().insert(broker, epoch);
         self.fence_brokers()
     }
@@ -55,7 +55,7 @@ impl MetadataQuorum {
         let now = self.deps.clock.monotonic();
         let fence = |controller: &Controller| {
             let exited = std::mem::take(&mut *self.sessions.exited_brokers.lock());
-            controller.fence_expired(now, self.node, &exited)
+            controller.fence_expired_brokers(now, self.node, &exited)
         };
         self.try_append(fence).map(drop)
     }

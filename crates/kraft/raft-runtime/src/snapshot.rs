@@ -11,7 +11,7 @@ use types::{Offset, Timestamp};
 
 /// When snapshots are created, and how long snapshots and log segments are retained.
 #[derive(Clone, Copy, Debug)]
-pub struct SnapshotPolicy {
+pub struct SnapshotConfig {
     /// `metadata.log.max.record.bytes.between.snapshots`.
     interval_bytes: u64,
     /// `metadata.log.max.snapshot.interval.ms`; 0 disables time-based snapshots.
@@ -22,11 +22,11 @@ pub struct SnapshotPolicy {
     retention_ms: i64,
 }
 
-impl SnapshotPolicy {
+impl SnapshotConfig {
     /// Reads the policy from the node configuration.
-    pub fn from_config(config: &NodeConfig) -> SnapshotPolicy {
+    pub fn from_config(config: &NodeConfig) -> SnapshotConfig {
         let bytes_between = config.get_i64("metadata.log.max.record.bytes.between.snapshots");
-        SnapshotPolicy {
+        SnapshotConfig {
             interval_bytes: u64::try_from(bytes_between).unwrap_or(u64::MAX),
             interval_ms: config.get_i64("metadata.log.max.snapshot.interval.ms"),
             retention_bytes: config.get_i64("metadata.max.retention.bytes"),
@@ -69,7 +69,7 @@ impl MetadataQuorum {
     ///
     /// Works on a cheap clone of the published image, so the quorum keeps running during the write. Only one thread
     /// calls this.
-    pub fn snapshot_if_due(&self, now: Timestamp, policy: &SnapshotPolicy) -> Result<(), LogError> {
+    pub fn snapshot_if_due(&self, now: Timestamp, policy: &SnapshotConfig) -> Result<(), LogError> {
         let covered_bytes = {
             let inner = self.inner.lock();
             if !policy.is_due(&inner, now) {
@@ -100,17 +100,17 @@ impl MetadataQuorum {
     /// While the size or time limit is exceeded, deletes the oldest snapshot and the log segments that the
     /// second-oldest snapshot covers. The latest snapshot and the log after it are always retained, so the node can
     /// restart after a crash at any step.
-    fn apply_retention(&self, now: Timestamp, policy: &SnapshotPolicy) -> Result<(), LogError> {
+    fn apply_retention(&self, now: Timestamp, policy: &SnapshotConfig) -> Result<(), LogError> {
         let mut retained = self.snapshots()?;
         retained.reverse();
         while let [.., next, oldest] = &retained[..] {
             let bytes =
                 self.inner.lock().log.size_bytes() + retained.iter().map(|retained| retained.bytes).sum::<u64>();
             let is_too_much = u64::try_from(policy.retention_bytes).is_ok_and(|most| bytes > most);
-            if !is_too_much && !self.is_too_old(oldest.id, now, policy)? {
+            if !is_too_much && !self.is_snapshot_expired(oldest.id, now, policy)? {
                 break;
             }
-            self.remove_log_below(now, next.id)?;
+            self.delete_log_before_snapshot(now, next.id)?;
             let path = self.dir.join(oldest.id.file_name());
             self.disk.remove_file(&path).map_err(DiskError::context("remove", &path))?;
             retained.pop();
@@ -127,7 +127,7 @@ impl MetadataQuorum {
     }
 
     /// Returns whether a snapshot's last record is past the retention time. An unreadable snapshot counts as expired.
-    fn is_too_old(&self, id: SnapshotId, now: Timestamp, policy: &SnapshotPolicy) -> Result<bool, DiskError> {
+    fn is_snapshot_expired(&self, id: SnapshotId, now: Timestamp, policy: &SnapshotConfig) -> Result<bool, DiskError> {
         if policy.retention_ms < 0 {
             return Ok(false);
         }
@@ -142,9 +142,9 @@ impl MetadataQuorum {
         }
     }
 
-    /// Deletes the whole segments that `snapshot` covers. A node that is fetching from them retries and receives the
-    /// snapshot.
-    fn remove_log_below(&self, now: Timestamp, snapshot: SnapshotId) -> Result<(), LogError> {
+    /// Deletes the log segments that `snapshot` covers completely. A node that was fetching from those segments retries
+    /// and receives the snapshot instead.
+    fn delete_log_before_snapshot(&self, now: Timestamp, snapshot: SnapshotId) -> Result<(), LogError> {
         let mut inner = self.inner.lock();
         let high_watermark = inner.quorum.high_watermark();
         let moved = inner.log.delete_records(snapshot.end_offset, high_watermark);

@@ -17,7 +17,8 @@ pub(crate) struct StateLock<T> {
     released: Notify,
 }
 
-/// Gives access to the state. Fields drop in order, so waiters are woken after the mutex is released.
+/// A guard for the locked quorum state. Its fields are dropped in declaration order, so the mutex is released before
+/// waiters are woken.
 pub(crate) struct StateGuard<'a, T> {
     state: MutexGuard<'a, T>,
     _wake: WakeOnDrop<'a>,

@@ -1,18 +1,18 @@
 //! A snapshot of the quorum state that can be read without the lock.
 
 use crate::nodes::NodeAddressBook;
-use network::Address;
+use network::PeerAddress;
 use raft::{Quorum, ReplicaState};
 use std::collections::BTreeMap;
 use types::{LeaderEpoch, NodeId, Offset, Timestamp, Uuid};
 
 /// The quorum state, as reported by DescribeQuorum.
 #[derive(Clone, Debug)]
-pub struct Status {
+pub struct QuorumStatus {
     /// The leader of this epoch.
     pub leader: NodeId,
     /// The leader's address, if known.
-    pub leader_address: Option<Address>,
+    pub leader_address: Option<PeerAddress>,
     /// The quorum's epoch.
     pub epoch: LeaderEpoch,
     /// The kraft.version level; 0 for a static quorum.
@@ -43,11 +43,11 @@ pub struct ReplicaStatus {
     /// The last time the replica was caught up.
     pub last_caught_up_at: Timestamp,
     /// The replica's address, if known.
-    pub address: Option<Address>,
+    pub address: Option<PeerAddress>,
 }
 
-impl Status {
-    pub(crate) fn from_quorum(quorum: &Quorum, node: NodeId, nodes: &NodeAddressBook) -> Status {
+impl QuorumStatus {
+    pub(crate) fn from_quorum(quorum: &Quorum, node: NodeId, nodes: &NodeAddressBook) -> QuorumStatus {
         let known: BTreeMap<NodeId, ReplicaState> = quorum.replicas().collect();
         let seen = |replica: NodeId, directory_id: Uuid, log_end_offset: Offset| {
             let state = known.get(&replica).filter(|state| state.directory_id == directory_id);
@@ -68,22 +68,22 @@ impl Status {
         });
         let observers = known.iter().filter(|(node, state)| !quorum.has_voter(**node, state.directory_id));
         let leader = quorum.leader();
-        Status {
+        QuorumStatus {
             leader: leader.unwrap_or(NodeId::NONE),
             leader_address: leader.and_then(|leader| nodes.address(leader)),
             epoch: quorum.epoch(),
             kraft_version: quorum.voter_history().latest().kraft_version,
             high_watermark: quorum.high_watermark(),
-            log_start: quorum.log().epoch_before_start().end,
+            log_start: quorum.log_epochs().epoch_before_start().end,
             log_end: quorum.log_end(),
             voters: voters.collect(),
             observers: observers.map(|(node, state)| seen(*node, state.directory_id, state.log_end)).collect(),
         }
     }
 
-    /// Returns a copy of the status. If `node` is the leader, the copy reports it as having fetched and caught up at
+    /// Returns a copy of the status. If `node` is the leader, its last fetch time and last caught-up time are set to
     /// `now`.
-    pub(crate) fn as_of(&self, node: NodeId, now: Timestamp) -> Status {
+    pub(crate) fn with_leader_caught_up_at(&self, node: NodeId, now: Timestamp) -> QuorumStatus {
         let mut status = self.clone();
         if status.leader == node {
             for voter in status.voters.iter_mut().filter(|voter| voter.node == node) {

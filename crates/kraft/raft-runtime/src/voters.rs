@@ -5,7 +5,7 @@
 
 use crate::MetadataQuorum;
 use metadata::KRAFT_VERSION;
-use network::Address;
+use network::PeerAddress;
 use protocol::ApiKey;
 use protocol::messages::add_raft_voter_request::AddRaftVoterRequest;
 use protocol::messages::api_versions_request::ApiVersionsRequest;
@@ -18,7 +18,8 @@ use std::time::Duration;
 use tokio::time::Instant;
 use types::{ApiError, ErrorCode, NodeId, Uuid};
 
-/// The first ApiVersions version that reports features with a minimum level of 0.
+/// The ApiVersions request version used to query a new voter. It is the first version whose response includes features
+/// with a minimum level of 0.
 const API_VERSIONS: i16 = 4;
 /// Timeout for changes whose request does not specify one.
 const CHANGE_MAX: Duration = Duration::from_secs(30);
@@ -97,7 +98,7 @@ impl MetadataQuorum {
     ///
     /// # Errors
     /// Returns an error if a voter has not reported its details yet, or the change is not committed in time.
-    pub async fn upgrade_to_dynamic(&self) -> Result<(), ApiError> {
+    pub async fn upgrade_to_dynamic_quorum(&self) -> Result<(), ApiError> {
         self.change_voters(&VoterChange::Upgrade, CHANGE_MAX).await
     }
 
@@ -118,12 +119,12 @@ impl MetadataQuorum {
     ) -> Result<(i16, i16), ApiError> {
         let Some(endpoint) = endpoints.iter().find(|endpoint| endpoint.name == self.listener) else {
             let reason = format!(
-                "voter {voter} has no endpoint for listener {}: use this listener name on all controllers",
+                "voter {voter} has no endpoint for listener {}: all controllers must use that listener name",
                 self.listener
             );
             return Err(ApiError::new(ErrorCode::InvalidRequest, reason));
         };
-        let address = Address { host: endpoint.host.clone(), port: endpoint.port };
+        let address = PeerAddress { host: endpoint.host.clone(), port: endpoint.port };
         let request = ApiVersionsRequest {
             client_software_name: Cow::Borrowed("thalweg"),
             client_software_version: Cow::Borrowed(env!("CARGO_PKG_VERSION")),
@@ -137,7 +138,7 @@ impl MetadataQuorum {
             });
         let (votes, levels) = resp.await.map_err(|error| {
             let reason = format!(
-                "voter {voter} is unreachable at {address}, which all controllers must be able to reach: {error}"
+                "voter {voter} is unreachable at {address} (every controller must be able to reach this address): {error}"
             );
             ApiError::new(ErrorCode::RequestTimedOut, reason)
         })?;
@@ -146,7 +147,8 @@ impl MetadataQuorum {
             return Err(ApiError::new(ErrorCode::InvalidRequest, reason));
         }
         levels.filter(|(_, max)| *max > 0).ok_or_else(|| {
-            let reason = format!("the node at {address} does not support {KRAFT_VERSION} 1, which a voter requires");
+            let reason =
+                format!("the node at {address} cannot become a voter because it does not support {KRAFT_VERSION} 1");
             ApiError::new(ErrorCode::InvalidRequest, reason)
         })
     }
@@ -216,7 +218,7 @@ fn voter_change_error(node: NodeId, directory: Uuid, outcome: VoterChangeOutcome
         VoterChangeOutcome::Unknown => {
             (ErrorCode::VoterNotFound, format!("there is no voter {node} with directory {directory}"))
         }
-        VoterChangeOutcome::NoMajority => {
+        VoterChangeOutcome::NoReachableMajority => {
             let reason = format!("removing voter {node} would leave the quorum without a reachable majority");
             (ErrorCode::InvalidRequest, reason)
         }

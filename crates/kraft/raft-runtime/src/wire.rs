@@ -4,7 +4,7 @@
 //! and the leader from a response; the error codes are for operators and other implementations.
 
 use crate::nodes::NodeAddressBook;
-use network::{Address, PeerRequest};
+use network::{PeerAddress, PeerRequest};
 use protocol::messages::add_raft_voter_request::{self as add, AddRaftVoterRequest};
 use protocol::messages::add_raft_voter_response::AddRaftVoterResponse;
 use protocol::messages::begin_quorum_epoch_request::{self as begin, BeginQuorumEpochRequest};
@@ -231,7 +231,7 @@ fn node_id_from_wire(id: i32) -> Option<NodeId> {
 }
 
 /// A leader and the address of its controller listener.
-type LeaderAddress = (NodeId, Address);
+type LeaderAddress = (NodeId, PeerAddress);
 
 /// Pairs a response with the leader's address, if the response includes it.
 fn with_leader_address(
@@ -240,7 +240,7 @@ fn with_leader_address(
     endpoint: Option<(i32, &str, i64)>,
 ) -> Option<(Response, Option<LeaderAddress>)> {
     let leader_address = endpoint.filter(|(node, ..)| *node == leader).and_then(|(node, host, port)| {
-        Some((NodeId(node), Address { host: host.to_owned(), port: u16::try_from(port).ok()? }))
+        Some((NodeId(node), PeerAddress { host: host.to_owned(), port: u16::try_from(port).ok()? }))
     });
     Some((response, leader_address))
 }
@@ -330,7 +330,7 @@ fn to_raft_fetch_response(correlation: u64, one: PartitionData<'_>) -> raft::Fet
             .then_some(SnapshotId { end_offset: Offset(snapshot.end_offset), epoch: LeaderEpoch(snapshot.epoch) }),
         records: match one.records {
             Records::Bytes(bytes) => bytes.into_owned(),
-            Records::Null | Records::Spliced(_) => Vec::new(),
+            Records::Null | Records::FileRegionLen(_) => Vec::new(),
         },
     }
 }
@@ -391,7 +391,7 @@ impl SnapshotChunk {
         let one = response.topics.into_iter().next()?.partitions.into_iter().next()?;
         let bytes = match one.unaligned_records {
             Records::Bytes(bytes) => bytes.into_owned(),
-            Records::Null | Records::Spliced(_) => Vec::new(),
+            Records::Null | Records::FileRegionLen(_) => Vec::new(),
         };
         let (size, position) = (usize::try_from(one.size).ok()?, usize::try_from(one.position).ok()?);
         (one.error_code == NO_ERROR && response.error_code == NO_ERROR).then_some(SnapshotChunk {
@@ -403,6 +403,6 @@ impl SnapshotChunk {
 }
 
 /// Converts an address to the host and port fields of a message.
-pub(crate) fn host_and_port(address: &Address) -> (Cow<'static, str>, u16) {
+pub(crate) fn host_and_port(address: &PeerAddress) -> (Cow<'static, str>, u16) {
     (Cow::Owned(address.host.clone()), address.port)
 }

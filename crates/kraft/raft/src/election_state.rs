@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn quorum_state_parser_accepts_kafka_file_but_not_malformed_json() {
+    fn quorum_state_file_from_kafka_is_parsed_and_malformed_file_is_rejected() {
         let kafka = r#"{"clusterId":"","leaderId":1,"leaderEpoch":2,"votedId":-1,"appliedOffset":0,"currentVoters":[{"voterId":1}],"data_version":0}"#;
         let state = ElectionState::from_json(kafka).unwrap();
         assert_eq!((state.epoch, state.leader, state.voted), (LeaderEpoch(2), Some(NodeId(1)), None));

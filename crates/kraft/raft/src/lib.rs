@@ -24,6 +24,6 @@ pub use message::{
     EpochResponse, FetchRequest, FetchResponse, Request, Response, VoteRequest, VoteResponse, VoterChange,
     VoterChangeOutcome,
 };
-pub use quorum::{Output, Quorum, QuorumTimeouts, RaftInput, ReplicaState, RequestId, Settings, VoterState};
+pub use quorum::{Quorum, QuorumTimeouts, RaftInput, RaftOutput, ReplicaState, RequestId, Settings, VoterState};
 pub use snapshot::{SnapshotError, SnapshotId, SnapshotReader, SnapshotWriter};
 pub use voters::{VoterHistory, VoterSet};

@@ -93,7 +93,11 @@ impl LogEpochs {
 
     /// Records the append of a batch of `epoch` that ends at `end`.
     pub(crate) fn append(&mut self, epoch: LeaderEpoch, end: Offset) {
-        assert!(end > self.end, "a batch must extend the log: the batch ends at {end}, the log at {}", self.end);
+        assert!(
+            end > self.end,
+            "an appended batch must advance the log end offset: the batch ends at {end}, but the log already ends at {}",
+            self.end
+        );
         self.start_epoch(epoch, self.end);
         self.end = end;
     }
@@ -140,13 +144,13 @@ mod tests {
         EpochEnd { epoch: LeaderEpoch(epoch), end: Offset(end) }
     }
 
-    fn epochs() -> LogEpochs {
+    fn sample_log_epochs() -> LogEpochs {
         LogEpochs::new(EpochEnd::EMPTY, [(LeaderEpoch(1), Offset(0)), (LeaderEpoch(4), Offset(5))], Offset(9))
     }
 
     #[test]
-    fn epoch_end_is_start_of_next_epoch_before_and_after_truncation() {
-        let mut log = epochs();
+    fn epoch_ends_where_the_next_epoch_starts() {
+        let mut log = sample_log_epochs();
         assert_eq!(log.epoch_end(LeaderEpoch(0)), epoch_end(-1, 0));
         assert_eq!(log.epoch_end(LeaderEpoch(1)), epoch_end(1, 5));
         assert_eq!(log.epoch_end(LeaderEpoch(3)), epoch_end(1, 5));
@@ -159,7 +163,7 @@ mod tests {
 
     #[test]
     fn epoch_before_log_start_is_retained_when_log_start_advances() {
-        let mut log = epochs();
+        let mut log = sample_log_epochs();
         log.advance_start(epoch_end(1, 3));
         assert_eq!((log.epoch_end(LeaderEpoch(1)), log.last_epoch_end()), (epoch_end(1, 5), epoch_end(4, 9)));
         log.advance_start(epoch_end(4, 9));

@@ -77,7 +77,7 @@ pub enum VoterChange {
 /// The outcome of a [`VoterChange`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum VoterChangeOutcome {
-    /// The voter set is as requested.
+    /// The change succeeded, or the voter set already matched the request.
     Done,
     /// This node is not the leader. If it lost leadership during the change, the change may still take effect.
     NotLeader,
@@ -92,7 +92,7 @@ pub enum VoterChangeOutcome {
     /// There is no voter with this id and directory.
     Unknown,
     /// The remaining voters would not form a reachable majority, so nothing could be committed.
-    NoMajority,
+    NoReachableMajority,
     /// A voter has not reported its directory ID, or does not support kraft.version 1.
     VoterNotReady,
 }
@@ -163,8 +163,9 @@ pub struct FetchResponse {
     /// The leader's high watermark; all records below it are committed. [`Offset::NONE`] until the leader has committed
     /// a record of its own epoch.
     pub high_watermark: Offset,
-    /// Set when the logs have diverged: the newest epoch that both logs may share, and its end in the leader's log. The
-    /// replica truncates its log to where they agree, and fetches again (KIP-595).
+    /// Set if the replica's log has diverged from the leader's. Holds the newest epoch that both logs may share, and
+    /// that epoch's end offset in the leader's log. The replica truncates its log to the last offset at which the logs
+    /// agree, and fetches again (KIP-595).
     pub diverging: Option<EpochEnd>,
     /// The snapshot that the replica must load first. Set if the replica's log ends before the leader's log start
     /// offset (KIP-630).

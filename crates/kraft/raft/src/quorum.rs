@@ -8,7 +8,7 @@
 //! - A replica truncates its log only where the leader reports that the logs diverge.
 //!
 //! `election` implements role transitions, `replication` implements fetching, and `membership` implements voter
-//! changes. The state machine does not store batches. It emits [`Output::RespondWithRecords`], and the server reads the
+//! changes. The state machine does not store batches. It emits [`RaftOutput::RespondWithRecords`], and the server reads the
 //! batches from the log.
 
 mod election;
@@ -25,7 +25,7 @@ use record::control::{ControlType, LeaderChange, LeaderVoter, Voter};
 use record::{BatchBuilder, BatchOptions, NewRecord};
 use std::collections::BTreeMap;
 use std::time::Duration;
-use types::{LeaderEpoch, Monotonic, NodeId, Offset, SeededRng, Timestamp, Uuid};
+use types::{LeaderEpoch, MonotonicTime, NodeId, Offset, SeededRng, Timestamp, Uuid};
 
 /// The highest epoch that a peer's request can make this node jump to. The epoch is persisted and never decreases, so
 /// accepting a value near `i32::MAX` would leave no epochs for later elections.
@@ -52,8 +52,8 @@ pub struct QuorumTimeouts {
     pub fetch_wait: Duration,
     /// Backoff after an unusable response, before the next request.
     pub retry_backoff: Duration,
-    /// When the leader is known to be gone, each voter starts its election this much later than the previous voter, so
-    /// that two voters rarely become candidates at the same time.
+    /// The delay between the elections that successive voters start after losing the leader. It makes it unlikely that
+    /// two voters become candidates at the same time.
     pub election_stagger: Duration,
 }
 
@@ -88,8 +88,9 @@ pub struct Settings {
     /// Pseudo node IDs for the addresses in `controller.quorum.bootstrap.servers`. An observer that knows no voter uses
     /// them to discover the leader.
     pub bootstrap: Vec<NodeId>,
-    /// `controller.quorum.auto.join.enable`: a caught-up observer requests to become a voter (KIP-1186). False if the
-    /// node has already been a voter with this disk.
+    /// Whether this node asks to become a voter once it has caught up as an observer
+    /// (`controller.quorum.auto.join.enable`, KIP-1186). False if the node has already been a voter with its current
+    /// disk.
     pub auto_join: bool,
     /// The timeouts.
     pub timeouts: QuorumTimeouts,
@@ -116,7 +117,7 @@ pub struct ReplicaState {
     /// The high watermark known to the replica.
     pub high_watermark: Offset,
     /// Monotonic time of the last fetch.
-    pub fetched_at: Monotonic,
+    pub last_fetch_at: MonotonicTime,
     /// Wall-clock time of the last fetch.
     pub last_fetch_wall_time: Timestamp,
     /// The last time the replica was caught up.
@@ -129,7 +130,7 @@ pub struct RequestId(pub u64);
 
 /// An action for the server to perform. Actions must be executed in order.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Output {
+pub enum RaftOutput {
     /// Write `quorum-state` and sync it before the next action.
     PersistElectionState(ElectionState),
     /// Append these batches to the log. Their offsets and epochs are set.
@@ -200,7 +201,7 @@ pub enum RaftInput {
     /// The local log is on disk up to this offset. Also reported once at startup, after the recovered log is synced.
     LogDurableUpTo(Offset),
     /// A snapshot chunk arrived from the leader.
-    SnapshotProgress,
+    SnapshotChunkReceived,
     /// The snapshot is loaded. The log is empty and starts at the snapshot's end offset.
     SnapshotLoaded {
         /// The snapshot.
@@ -222,15 +223,15 @@ enum InjectedBug {
     /// The high watermark counts records that are not on disk.
     CountsUnsyncedRecords,
     /// A node grants pre-votes while its leader is still responding.
-    PreVoteDespiteLeader,
+    GrantsPreVoteWithLiveLeader,
     /// A leader sends records to a replica whose log has diverged.
     DivergenceIgnored,
     /// A leader starts a voter change before the previous one is committed.
     OverlappingVoterChanges,
     /// A voter whose disk was replaced still votes.
-    ReplacedDiskVotes,
+    VotesAfterDiskReplaced,
     /// A leader changes the voters before a record of its own epoch is committed.
-    EarlyVoterChange,
+    VoterChangeBeforeEpochCommit,
 }
 
 /// A node of the quorum.
@@ -250,17 +251,19 @@ pub struct Quorum {
     /// only once the record at this offset is committed.
     epoch_start: Offset,
     rng: SeededRng,
-    now: Monotonic,
+    now: MonotonicTime,
     wall_time: Timestamp,
     correlation: u64,
     /// The number of leader discovery attempts so far.
     discovery_attempts: usize,
-    /// Whether this node must run for election although it considers itself an observer. Set when a candidate asks for
-    /// this node's vote, based on a voters record that this node lacks, and the candidate's log is behind this node's
-    /// log. The candidate cannot get the vote, so only this node can win.
+    /// Whether this node must run for election although it considers itself an observer.
+    ///
+    /// A candidate's log may contain a voters record that lists this node before this node has fetched that record. If
+    /// the candidate's log is also behind this node's log, this node must deny its vote, so only this node can win the
+    /// election.
     must_start_election: bool,
     /// The last leader that responded to this node, and the time of the last message from it.
-    last_leader: Option<(NodeId, Monotonic)>,
+    last_leader: Option<(NodeId, MonotonicTime)>,
     /// The latest snapshot, for replicas whose log ends before the local log start offset.
     snapshot: Option<SnapshotId>,
     #[cfg(test)]
@@ -281,7 +284,7 @@ impl Quorum {
             snapshot: (log.epoch_before_start().end > Offset::ZERO).then(|| log.epoch_before_start().into()),
             epoch_start: log.log_end(),
             rng: SeededRng::new(settings.seed),
-            now: Monotonic(0),
+            now: MonotonicTime(0),
             wall_time: Timestamp(0),
             correlation: 0,
             discovery_attempts: 0,
@@ -300,7 +303,7 @@ impl Quorum {
 
     /// Handles one event and appends the resulting actions to `out`. `wall` is used only as the timestamp of records
     /// that a leader writes.
-    pub fn step(&mut self, now: Monotonic, wall: Timestamp, input: RaftInput, out: &mut Vec<Output>) {
+    pub fn step(&mut self, now: MonotonicTime, wall: Timestamp, input: RaftInput, out: &mut Vec<RaftOutput>) {
         self.now = self.now.max(now);
         self.wall_time = wall;
         if let (RaftInput::Request { from, .. } | RaftInput::Response { from, .. }, Some((leader, last_contact))) =
@@ -315,26 +318,26 @@ impl Quorum {
             RaftInput::Response { from, response } => self.on_response(from, response, out),
             RaftInput::PeerExited(node) => self.on_peer_exited(node, out),
             RaftInput::RequestFailed(node) => self.on_request_failed(node),
-            RaftInput::LogDurableUpTo(end) => self.on_durable(self.local_id(), end, out),
-            RaftInput::SnapshotProgress => self.on_snapshot_progress(),
+            RaftInput::LogDurableUpTo(end) => self.on_log_durable(self.local_id(), end, out),
+            RaftInput::SnapshotChunkReceived => self.on_snapshot_progress(),
             RaftInput::SnapshotLoaded { snapshot, voters } => self.on_snapshot_loaded(snapshot, voters, out),
             RaftInput::SnapshotFailed => self.on_snapshot_failed(),
         }
     }
 
-    fn on_request(&mut self, from: NodeId, id: RequestId, request: Request, out: &mut Vec<Output>) {
+    fn on_request(&mut self, from: NodeId, id: RequestId, request: Request, out: &mut Vec<RaftOutput>) {
         match request {
             Request::Vote(vote) if !self.is_acceptable_epoch(vote.epoch, REQUEST_EPOCH_MAX) => {
                 let (epoch, leader, pre_vote) = (self.state.epoch, self.leader(), vote.pre_vote);
                 let response = Response::Vote(VoteResponse { epoch, leader, granted: false, pre_vote });
-                out.push(Output::Respond { request: id, response });
+                out.push(RaftOutput::Respond { request: id, response });
             }
             Request::BeginQuorumEpoch { epoch } if !self.is_acceptable_epoch(epoch, REQUEST_EPOCH_MAX) => {
                 self.respond_with_epoch(id, out);
             }
             Request::Vote(request) => self.on_vote(from, id, request, out),
             Request::BeginQuorumEpoch { epoch } => {
-                self.learn_leader(epoch, Some(from), out);
+                self.adopt_epoch_and_leader(epoch, Some(from), out);
                 self.respond_with_epoch(id, out);
             }
             Request::EndQuorumEpoch { epoch, successors } => {
@@ -346,7 +349,7 @@ impl Quorum {
         }
     }
 
-    fn on_response(&mut self, from: NodeId, response: Response, out: &mut Vec<Output>) {
+    fn on_response(&mut self, from: NodeId, response: Response, out: &mut Vec<RaftOutput>) {
         match response {
             Response::Vote(VoteResponse { epoch, .. })
             | Response::Epoch(EpochResponse { epoch, .. })
@@ -356,7 +359,7 @@ impl Quorum {
                 self.on_request_failed(from);
             }
             Response::Vote(response) => self.on_vote_response(from, response, out),
-            Response::Epoch(response) => self.learn_leader(response.epoch, response.leader, out),
+            Response::Epoch(response) => self.adopt_epoch_and_leader(response.epoch, response.leader, out),
             Response::Fetch(response) => self.on_fetch_response(from, response, out),
             Response::ChangeVoters(outcome) => self.on_voter_change_response(from, outcome),
         }
@@ -368,13 +371,13 @@ impl Quorum {
         epoch.0 <= limit.max(self.state.epoch.0.saturating_add(1))
     }
 
-    fn respond_with_epoch(&self, id: RequestId, out: &mut Vec<Output>) {
+    fn respond_with_epoch(&self, id: RequestId, out: &mut Vec<RaftOutput>) {
         let response = EpochResponse { epoch: self.state.epoch, leader: self.leader() };
-        out.push(Output::Respond { request: id, response: Response::Epoch(response) });
+        out.push(RaftOutput::Respond { request: id, response: Response::Epoch(response) });
     }
 
-    fn send_request(to: NodeId, request: Request, out: &mut Vec<Output>) {
-        out.push(Output::SendRequest { to, request });
+    fn send_request(to: NodeId, request: Request, out: &mut Vec<RaftOutput>) {
+        out.push(RaftOutput::SendRequest { to, request });
     }
 
     fn local_id(&self) -> NodeId {
@@ -424,7 +427,7 @@ impl Quorum {
 
     /// Returns the last leader that this node followed since startup, and when it last heard from it.
     #[must_use]
-    pub fn last_leader(&self) -> Option<(NodeId, Monotonic)> {
+    pub fn last_leader(&self) -> Option<(NodeId, MonotonicTime)> {
         self.last_leader
     }
 
@@ -434,8 +437,8 @@ impl Quorum {
         matches!(self.role, Role::Leader { .. })
     }
 
-    /// Returns whether this node has everything that was committed when the current epoch started, and has reached the
-    /// high watermark last reported by its leader.
+    /// Returns whether this node's high watermark covers all records committed before the current epoch. A follower
+    /// must also have reached the high watermark that its leader last reported.
     #[must_use]
     pub fn is_caught_up(&self) -> bool {
         let epoch_committed = self.log.epoch_start(self.state.epoch).is_some_and(|start| self.high_watermark > start);
@@ -460,7 +463,7 @@ impl Quorum {
 
     /// Returns the log's leader epoch history.
     #[must_use]
-    pub fn log(&self) -> &LogEpochs {
+    pub fn log_epochs(&self) -> &LogEpochs {
         &self.log
     }
 
@@ -506,15 +509,15 @@ impl Quorum {
     }
 
     /// Becomes a candidate in a new epoch, skipping the pre-vote. A sole voter does this in its first step.
-    pub fn start_election(&mut self, now: Timestamp, out: &mut Vec<Output>) {
+    pub fn start_election(&mut self, now: Timestamp, out: &mut Vec<RaftOutput>) {
         self.wall_time = now;
         self.become_candidate(out);
     }
 
-    fn start_leader_epoch(&mut self, out: &mut Vec<Output>) {
+    fn start_leader_epoch(&mut self, out: &mut Vec<RaftOutput>) {
         self.state.leader = Some(self.local_id());
         self.state.voted = None;
-        out.push(Output::PersistElectionState(self.state.clone()));
+        out.push(RaftOutput::PersistElectionState(self.state.clone()));
         self.become_leader(out);
         self.epoch_start = self.log_end();
         let mut batch = self.batch_builder(true);
@@ -544,16 +547,16 @@ impl Quorum {
         })
     }
 
-    fn append_batch(&mut self, batch: BatchBuilder, out: &mut Vec<Output>) {
+    fn append_batch(&mut self, batch: BatchBuilder, out: &mut Vec<RaftOutput>) {
         self.log.append(self.state.epoch, self.log_end().plus(i64::from(batch.record_count())));
-        out.push(Output::Append(batch.build()));
+        out.push(RaftOutput::Append(batch.build()));
     }
 
     /// Appends one batch with these record values and returns its last offset.
     ///
     /// # Panics
     /// Panics if this node is not the leader or `values` is empty.
-    pub fn append(&mut self, now: Timestamp, values: &[Vec<u8>], out: &mut Vec<Output>) -> Offset {
+    pub fn append(&mut self, now: Timestamp, values: &[Vec<u8>], out: &mut Vec<RaftOutput>) -> Offset {
         assert!(self.is_leader(), "node {} tried to append but is not the leader", self.local_id());
         assert!(!values.is_empty(), "a batch must contain at least one record");
         let mut batch = self.batch_builder(false);
@@ -567,7 +570,7 @@ impl Quorum {
 
     /// Records that a voter's log is on disk up to `end`. The server reports this for the local node; other voters
     /// report it through their fetches.
-    pub fn on_durable(&mut self, voter: NodeId, end: Offset, out: &mut Vec<Output>) {
+    pub fn on_log_durable(&mut self, voter: NodeId, end: Offset, out: &mut Vec<RaftOutput>) {
         if voter == self.local_id() {
             self.durable_end_offset = self.durable_end_offset.max(end.min(self.log_end()));
         }
@@ -578,11 +581,11 @@ impl Quorum {
             self.advance_leader_high_watermark(out);
         } else if voter == self.local_id() {
             self.advance_follower_high_watermark(out);
-            self.fetch_when_durable(out);
+            self.fetch_if_none_in_flight(out);
         }
     }
 
-    fn advance_leader_high_watermark(&mut self, out: &mut Vec<Output>) {
+    fn advance_leader_high_watermark(&mut self, out: &mut Vec<RaftOutput>) {
         let me = self.local_id();
         let end_of = |(node, state): (&NodeId, &VoterState)| {
             if *node == me && self.has_injected_bug(InjectedBug::CountsUnsyncedRecords) {
@@ -593,12 +596,13 @@ impl Quorum {
         };
         let mut ends: Vec<Offset> = self.voter_states.iter().map(end_of).collect();
         ends.sort_unstable();
-        // The voters' synced offsets are sorted, so a majority of voters has reached the offset at this index.
+        // The voters' synced offsets are in ascending order, so the entry at this index is the highest offset that a
+        // majority has synced.
         let committed = ends[(ends.len() - 1) / 2];
         let has_own_record = committed > self.epoch_start || self.has_injected_bug(InjectedBug::CommitsEarlierEpochs);
         if has_own_record && committed > self.high_watermark {
             self.high_watermark = committed;
-            out.push(Output::HighWatermark(committed));
+            out.push(RaftOutput::HighWatermark(committed));
             self.complete_ready_fetches(out);
             self.on_voters_committed(out);
         }

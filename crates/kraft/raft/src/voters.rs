@@ -41,9 +41,10 @@ impl VoterSet {
 /// The voters at each offset of the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct VoterHistory {
-    /// Each voter set with the offset of the record that defined it. The first set comes from a snapshot or the
-    /// configuration, not from a log record, so its offset is the last offset at which it is known to apply.
-    sets: Vec<(Offset, VoterSet)>,
+    /// Each voter set, with the offset of the record that defined it. The first set comes from a snapshot or the
+    /// configuration and has no record. Its offset is the last offset that the snapshot covers, or [`Offset::NONE`] if
+    /// there is no snapshot.
+    voter_sets: Vec<(Offset, VoterSet)>,
 }
 
 impl VoterHistory {
@@ -51,12 +52,12 @@ impl VoterHistory {
     /// voters that are not in any log yet, such as those from the configuration or `storage format`.
     #[must_use]
     pub fn new(last: Offset, first: VoterSet) -> VoterHistory {
-        VoterHistory { sets: vec![(last, first)] }
+        VoterHistory { voter_sets: vec![(last, first)] }
     }
 
     /// Returns the current voters and the offset of their record.
     fn latest_entry(&self) -> &(Offset, VoterSet) {
-        self.sets.last().expect("a voter history is never empty")
+        self.voter_sets.last().expect("a voter history is never empty")
     }
 
     /// Returns the current voters.
@@ -73,13 +74,13 @@ impl VoterHistory {
     /// Returns the voters after applying all records below `end`.
     #[must_use]
     pub fn voters_at(&self, end: Offset) -> &VoterSet {
-        let known = self.sets.partition_point(|(offset, _)| *offset < end);
-        &self.sets[known.saturating_sub(1)].1
+        let known = self.voter_sets.partition_point(|(offset, _)| *offset < end);
+        &self.voter_sets[known.saturating_sub(1)].1
     }
 
     /// Returns whether a record below `end` lists this node and directory ID as a voter.
     pub(crate) fn was_voter(&self, node: NodeId, directory_id: Uuid, end: Offset) -> bool {
-        let mut earlier = self.sets.iter().take_while(|(offset, _)| *offset < end);
+        let mut earlier = self.voter_sets.iter().take_while(|(offset, _)| *offset < end);
         earlier.any(|(_, set)| set.voters.get(&node).is_some_and(|voter| voter.directory_id == directory_id))
     }
 
@@ -114,20 +115,20 @@ impl VoterHistory {
             "voter set at offset {offset} must come after the latest one at {}",
             self.latest_offset()
         );
-        self.sets.push((offset, set));
+        self.voter_sets.push((offset, set));
     }
 
     /// Rolls back the voter sets removed by a truncation to `end`.
     pub(crate) fn truncate(&mut self, end: Offset) {
-        let retained = self.sets.partition_point(|(offset, _)| *offset < end);
-        self.sets.truncate(retained.max(1));
+        let retained = self.voter_sets.partition_point(|(offset, _)| *offset < end);
+        self.voter_sets.truncate(retained.max(1));
     }
 
     /// Drops the voter sets that a later set replaced before offset `end`. They are no longer needed for rollback,
     /// because the log cannot be truncated below `end`.
     pub(crate) fn prune_before(&mut self, end: Offset) {
-        let replaced = self.sets.partition_point(|(offset, _)| *offset < end).saturating_sub(1);
-        self.sets.drain(..replaced);
+        let replaced = self.voter_sets.partition_point(|(offset, _)| *offset < end).saturating_sub(1);
+        self.voter_sets.drain(..replaced);
     }
 }
 

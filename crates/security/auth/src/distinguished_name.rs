@@ -22,7 +22,7 @@ const ESCAPED_CHARS: &str = ",=+<>#;\"\\";
 
 /// Returns the subject of a DER certificate, or `None` if it cannot be parsed.
 #[must_use]
-pub fn subject(certificate: &[u8]) -> Option<String> {
+pub fn certificate_subject(certificate: &[u8]) -> Option<String> {
     format_name(parse_certificate(certificate)?.subject())
 }
 
@@ -126,7 +126,7 @@ mod tests {
     #[test]
     fn malformed_certificate_has_no_subject() {
         for malformed in [&[][..], &[0x30, 0], &[0x30, 2, 0x30, 0], b"-----BEGIN"] {
-            assert_eq!(super::subject(malformed), None);
+            assert_eq!(super::certificate_subject(malformed), None);
         }
     }
 }

@@ -75,7 +75,7 @@ impl KeyStore {
             (StoreKind::Java, [0xfe, 0xed, 0xfe, 0xed, ..]) => jks::read_store(bytes, password, key_password),
             (StoreKind::Java, [0x30, ..]) => pkcs12::read_store(bytes, password, key_password),
             (StoreKind::Java, [0xce, 0xce, 0xce, 0xce, ..]) => {
-                Err("JCEKS stores are not supported: convert it with `keytool -importkeystore -deststoretype PKCS12`"
+                Err("JCEKS stores are not supported: convert the store with `keytool -importkeystore -deststoretype PKCS12`"
                     .into())
             }
             (StoreKind::Java, _) if bytes.trim_ascii_start().starts_with(b"-----BEGIN") => {

@@ -19,7 +19,7 @@ mod scram;
 mod secret;
 
 pub use delegation::TokenKey;
-pub use distinguished_name::subject;
+pub use distinguished_name::certificate_subject;
 pub use error::AuthError;
 pub use jaas::{LoginModule, parse_login_module};
 pub use key_store::{KeyEntry, KeyStore, StoreKind};
@@ -27,7 +27,7 @@ pub use mapping_rules::MappingRules;
 pub use mechanism::Mechanism;
 pub use oauth_bearer::{BearerToken, BearerValidator, KeySet, unverified_user};
 pub use sasl_exchange::{
-    AuthenticatedClient, AuthenticationFailure, CredentialStore, Credentials, SaslClient, SaslServer, SaslStep,
+    AuthenticatedClient, AuthenticationFailure, CredentialStore, Credentials, SaslClient, SaslServer, SaslStepResult,
 };
 pub use scram::{ITERATIONS_MAX, ITERATIONS_MIN, ScramCredential, ScramHash};
 pub use secret::Secret;

@@ -68,8 +68,11 @@ fn parse_rule(text: &str) -> Result<(Rule, &str), ConfigError> {
     if let Some(rest) = text.strip_prefix("DEFAULT") {
         return Ok((Rule::Unchanged, rest));
     }
-    let invalid =
-        || format!("`{text}` is neither DEFAULT nor RULE:PATTERN/REPLACEMENT/ with an optional L or U suffix");
+    let invalid = || {
+        format!(
+            "invalid rule `{text}`: expected DEFAULT or RULE:PATTERN/REPLACEMENT/, the latter optionally followed by L or U"
+        )
+    };
     let rule = text.strip_prefix("RULE:").ok_or_else(invalid)?;
     let (pattern, rest) = split_at_slash(rule).ok_or_else(invalid)?;
     let (replacement, rest) = split_at_slash(rest).ok_or_else(invalid)?;
@@ -99,8 +102,8 @@ fn split_at_slash(text: &str) -> Option<(&str, &str)> {
     None
 }
 
-/// Substitutes group references such as `$1`. As in Java, a reference takes as many digits as still form a valid group
-/// number.
+/// Substitutes capture group references such as `$1`. As in Java, `$12` refers to group 12 if the pattern has that many
+/// groups, and otherwise to group 1 followed by the digit `2`.
 fn expand_replacement(replacement: &str, groups: &regex::Captures<'_>) -> String {
     let mut out = String::new();
     let mut chars = replacement.chars().peekable();
@@ -153,7 +156,7 @@ mod tests {
         assert_eq!(map_name(r"RULE:^CN=(.)(.*)$/$11\/\$$9/", "CN=ab").as_deref(), Some("a1/$"));
     }
 
-    /// A mapping rule's pattern must match the whole name and run in linear time (S35 in `docs/internals/attacks.md`).
+    /// A mapping rule's pattern must match the whole name and run in linear time.
     /// Covers attack S35 of `docs/internals/attacks.md`.
     #[test]
     fn crafted_name_cannot_cause_partial_match_or_regex_backtracking() {

@@ -17,14 +17,15 @@ use serde_json::Value;
 pub(crate) const INVALID_TOKEN_RESPONSE: &str = "{\"status\":\"invalid_token\"}";
 pub(crate) const ERROR_ACK: &[u8] = &[1];
 /// The separator between the parts of a client message.
-const SEPARATOR: char = '\u{1}';
+const KEY_VALUE_PAIR_SEPARATOR: char = '\u{1}';
 /// Maximum number of keys in a key set. The limit is needed because a token without a key ID is checked against every
 /// key, and it is well above what identity providers use.
 const KEYS_MAX: usize = 64;
 
 /// Builds the client's initial response.
 pub(crate) fn initial_response(token: &str) -> Vec<u8> {
-    format!("n,,{SEPARATOR}auth=Bearer {token}{SEPARATOR}{SEPARATOR}").into_bytes()
+    format!("n,,{KEY_VALUE_PAIR_SEPARATOR}auth=Bearer {token}{KEY_VALUE_PAIR_SEPARATOR}{KEY_VALUE_PAIR_SEPARATOR}")
+        .into_bytes()
 }
 
 /// A parsed client message. SASL extensions are meant for custom callback handlers and are ignored.
@@ -35,10 +36,10 @@ pub(crate) struct ClientMessage<'m> {
 
 pub(crate) fn parse_message(message: &[u8]) -> Option<ClientMessage<'_>> {
     let text = std::str::from_utf8(message).ok()?;
-    let (header, pairs) = text.strip_suffix(SEPARATOR)?.split_once(SEPARATOR)?;
+    let (header, pairs) = text.strip_suffix(KEY_VALUE_PAIR_SEPARATOR)?.split_once(KEY_VALUE_PAIR_SEPARATOR)?;
     let authorization_id = header.strip_prefix("n,")?.strip_suffix(',')?;
     let authorization_id = if authorization_id.is_empty() { "" } else { authorization_id.strip_prefix("a=")? };
-    let bearer = pairs.split(SEPARATOR).find_map(|pair| pair.strip_prefix("auth="))?;
+    let bearer = pairs.split(KEY_VALUE_PAIR_SEPARATOR).find_map(|pair| pair.strip_prefix("auth="))?;
     let (scheme, token) = bearer.split_once(' ')?;
     scheme.eq_ignore_ascii_case("bearer").then_some(ClientMessage { authorization_id, token: token.trim() })
 }
@@ -119,7 +120,8 @@ impl BearerValidator {
     }
 }
 
-/// Returns the user in the given claim of a token. Does not validate the token; the server that receives it does.
+/// Returns the username stored in the given claim of a token. Does not validate the token, which is left to the server
+/// that receives it.
 #[must_use]
 pub fn unverified_user(token: &str, claim: &str) -> Option<String> {
     let claims = decode_jwt_part(token.split('.').nth(1)?)?;
@@ -132,10 +134,10 @@ fn decode_jwt_part(part: &str) -> Option<Value> {
 
 /// The public keys of an identity provider (RFC 7517).
 #[derive(Clone, Debug, Default)]
-pub struct KeySet(Vec<ProviderKey>);
+pub struct KeySet(Vec<JsonWebKey>);
 
 #[derive(Clone, Debug)]
-struct ProviderKey {
+struct JsonWebKey {
     id: Option<String>,
     /// The algorithm that the key is restricted to, if any.
     algorithm: Option<String>,
@@ -159,7 +161,7 @@ impl KeySet {
         let set: Value =
             serde_json::from_slice(text).map_err(|error| format!("the key set is not valid JSON: {error}"))?;
         let keys = set.get("keys").and_then(Value::as_array).ok_or("the key set has no `keys` array")?;
-        let keys: Vec<ProviderKey> = keys.iter().filter_map(parse_jwk).collect();
+        let keys: Vec<JsonWebKey> = keys.iter().filter_map(parse_jwk).collect();
         match keys.len() {
             0 => Err("the key set contains no RSA, EC or Ed25519 signing key".into()),
             1..=KEYS_MAX => Ok(KeySet(keys)),
@@ -194,7 +196,7 @@ fn sanitize_algorithm(algorithm: &str) -> String {
     algorithm.chars().filter(char::is_ascii_alphanumeric).take(8).collect()
 }
 
-fn parse_jwk(key: &Value) -> Option<ProviderKey> {
+fn parse_jwk(key: &Value) -> Option<JsonWebKey> {
     let text = |name: &str| key.get(name).and_then(Value::as_str);
     let bytes = |name: &str| URL_SAFE_NO_PAD.decode(text(name)?.trim_end_matches('=')).ok();
     if text("use").is_some_and(|purpose| purpose != "sig") {
@@ -213,7 +215,7 @@ fn parse_jwk(key: &Value) -> Option<ProviderKey> {
         ("OKP", Some("Ed25519")) => PublicKeyMaterial::Ed25519(bytes("x")?),
         _ => return None,
     };
-    Some(ProviderKey { id: text("kid").map(str::to_owned), algorithm: text("alg").map(str::to_owned), material })
+    Some(JsonWebKey { id: text("kid").map(str::to_owned), algorithm: text("alg").map(str::to_owned), material })
 }
 
 impl PublicKeyMaterial {

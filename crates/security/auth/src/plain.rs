@@ -37,7 +37,7 @@ mod tests {
     use super::{ClientMessage, encode_client_message, parse_client_message};
 
     #[test]
-    fn plain_message_is_rejected_unless_it_has_three_parts_and_a_password() {
+    fn malformed_or_incomplete_plain_message_is_rejected() {
         let parsed = ClientMessage { authorization_id: "", user: "alice", password: "pass word" };
         assert_eq!(parse_client_message(&encode_client_message("alice", "pass word")), Ok(parsed));
         for invalid in [&b""[..], b"alice", b"\0alice", b"\0alice\0", b"\0\0secret", b"\0a\0b\0c", b"\0\xff\0b"] {

@@ -6,7 +6,7 @@ use crate::error::AuthError;
 use crate::mechanism::Mechanism;
 use crate::oauth_bearer::{self, BearerToken};
 use crate::plain;
-use crate::scram::{Client, ClientFirst, ScramChallenge, ScramCredential, ScramHash};
+use crate::scram::{ClientFirstMessage, ScramChallenge, ScramClient, ScramCredential, ScramHash};
 use crate::secret::Secret;
 
 /// The server's source of user credentials.
@@ -30,7 +30,7 @@ pub trait CredentialStore {
     fn new_nonce(&self) -> String;
 
     /// Returns the node's secret, from which fake SCRAM salts are derived so that unknown users look like real ones.
-    fn node_secret(&self) -> &[u8];
+    fn fake_salt_secret(&self) -> &[u8];
 }
 
 /// The identity of an authenticated client.
@@ -68,7 +68,7 @@ impl AuthenticationFailure {
 
 /// The server's response to a client message.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum SaslStep {
+pub enum SaslStepResult {
     /// The client must send another message.
     Continue(Vec<u8>),
     /// Authentication succeeded.
@@ -81,11 +81,11 @@ pub struct SaslServer {
     mechanism: Mechanism,
     /// The username, if the application protocol sent it before the SASL exchange began, as Postgres does.
     preset_username: Option<String>,
-    state: State,
+    state: SaslServerState,
 }
 
 #[derive(Debug)]
-enum State {
+enum SaslServerState {
     Initial,
     ChallengeSent(Box<ScramChallenge>, AuthenticatedClient),
     /// The client's token was rejected, and the client has yet to acknowledge the error (RFC 7628).
@@ -96,14 +96,18 @@ impl SaslServer {
     /// Starts an exchange with the given mechanism.
     #[must_use]
     pub fn new(mechanism: Mechanism) -> Self {
-        Self { mechanism, preset_username: None, state: State::Initial }
+        Self { mechanism, preset_username: None, state: SaslServerState::Initial }
     }
 
     /// Starts a SCRAM exchange for a protocol that sends the username first, as Postgres does. The username in the
     /// SCRAM messages is ignored.
     #[must_use]
     pub fn scram_for_user(hash: ScramHash, user: &str) -> Self {
-        Self { mechanism: Mechanism::Scram(hash), preset_username: Some(user.to_owned()), state: State::Initial }
+        Self {
+            mechanism: Mechanism::Scram(hash),
+            preset_username: Some(user.to_owned()),
+            state: SaslServerState::Initial,
+        }
     }
 
     /// Returns the mechanism that the client chose.
@@ -116,26 +120,31 @@ impl SaslServer {
     ///
     /// # Errors
     /// Returns an error if authentication failed, which ends the exchange.
-    pub fn step(&mut self, message: &[u8], accounts: &dyn CredentialStore) -> Result<SaslStep, AuthenticationFailure> {
-        match (std::mem::replace(&mut self.state, State::Initial), self.mechanism) {
-            (State::ChallengeSent(challenge, authenticated), mechanism) => match challenge.verify_client_final(message)
-            {
-                Some(server_final) => Ok(SaslStep::Done(server_final, authenticated)),
-                None if challenge.is_from_old_librdkafka(message) => {
-                    let reason = "the client uses librdkafka older than 2.6.1, whose SCRAM messages are rejected by \
+    pub fn step(
+        &mut self,
+        message: &[u8],
+        accounts: &dyn CredentialStore,
+    ) -> Result<SaslStepResult, AuthenticationFailure> {
+        match (std::mem::replace(&mut self.state, SaslServerState::Initial), self.mechanism) {
+            (SaslServerState::ChallengeSent(challenge, authenticated), mechanism) => {
+                match challenge.verify_client_final(message) {
+                    Some(server_final) => Ok(SaslStepResult::Done(server_final, authenticated)),
+                    None if challenge.is_from_old_librdkafka(message) => {
+                        let reason = "the client uses librdkafka older than 2.6.1, whose SCRAM messages are rejected by \
                         Kafka 4 and by this node: upgrade the client";
-                    Err(AuthenticationFailure::invalid_credentials(mechanism, Some(reason.to_owned())))
+                        Err(AuthenticationFailure::invalid_credentials(mechanism, Some(reason.to_owned())))
+                    }
+                    None => Err(AuthenticationFailure::invalid_credentials(mechanism, None)),
                 }
-                None => Err(AuthenticationFailure::invalid_credentials(mechanism, None)),
-            },
-            (State::BearerRejected(reason), mechanism) => Err(AuthenticationFailure {
+            }
+            (SaslServerState::BearerRejected(reason), mechanism) => Err(AuthenticationFailure {
                 message: oauth_bearer::INVALID_TOKEN_RESPONSE.to_owned(),
                 detail: Some(reason),
             }
-            .unless_malformed_ack(message, mechanism)),
-            (State::Initial, Mechanism::Plain) => authenticate_plain(message, accounts),
-            (State::Initial, Mechanism::Scram(hash)) => self.scram_challenge(hash, message, accounts),
-            (State::Initial, Mechanism::OauthBearer) => self.authenticate_bearer(message, accounts),
+            .check_error_ack(message, mechanism)),
+            (SaslServerState::Initial, Mechanism::Plain) => authenticate_plain(message, accounts),
+            (SaslServerState::Initial, Mechanism::Scram(hash)) => self.scram_challenge(hash, message, accounts),
+            (SaslServerState::Initial, Mechanism::OauthBearer) => self.authenticate_bearer(message, accounts),
         }
     }
 
@@ -144,10 +153,10 @@ impl SaslServer {
         hash: ScramHash,
         message: &[u8],
         accounts: &dyn CredentialStore,
-    ) -> Result<SaslStep, AuthenticationFailure> {
+    ) -> Result<SaslStepResult, AuthenticationFailure> {
         let first = match &self.preset_username {
-            None => ClientFirst::parse(message),
-            Some(user) => ClientFirst::parse_for_user(user, message),
+            None => ClientFirstMessage::parse(message),
+            Some(user) => ClientFirstMessage::parse_for_user(user, message),
         };
         let first = first.ok_or_else(|| {
             AuthenticationFailure::invalid_credentials(self.mechanism, Some("malformed SCRAM client message".into()))
@@ -159,7 +168,11 @@ impl SaslServer {
             }
         };
         let (user, credential, credential_expiry_ms) = found.unwrap_or_else(|| {
-            (first.user.clone(), ScramCredential::for_unknown_user(hash, &first.user, accounts.node_secret()), None)
+            (
+                first.user.clone(),
+                ScramCredential::for_unknown_user(hash, &first.user, accounts.fake_salt_secret()),
+                None,
+            )
         });
         if !first.authorization_id.is_empty() && first.authorization_id != first.user {
             return Err(AuthenticationFailure::with_message(
@@ -169,15 +182,15 @@ impl SaslServer {
         let authenticated = AuthenticatedClient { user, credential_expiry_ms, via_delegation_token: first.is_token };
         let challenge = ScramChallenge::new(hash, credential, first, &accounts.new_nonce());
         let message = challenge.server_first_message().to_vec();
-        self.state = State::ChallengeSent(Box::new(challenge), authenticated);
-        Ok(SaslStep::Continue(message))
+        self.state = SaslServerState::ChallengeSent(Box::new(challenge), authenticated);
+        Ok(SaslStepResult::Continue(message))
     }
 
     fn authenticate_bearer(
         &mut self,
         message: &[u8],
         accounts: &dyn CredentialStore,
-    ) -> Result<SaslStep, AuthenticationFailure> {
+    ) -> Result<SaslStepResult, AuthenticationFailure> {
         let first = oauth_bearer::parse_message(message).ok_or_else(|| {
             AuthenticationFailure::invalid_credentials(
                 self.mechanism,
@@ -190,13 +203,13 @@ impl SaslServer {
                     "Authentication failed: Client requested an authorization id that is different from the token's principal name",
                 ))
             }
-            Ok(BearerToken { principal: user, expires_at_ms }) => Ok(SaslStep::Done(
+            Ok(BearerToken { principal: user, expires_at_ms }) => Ok(SaslStepResult::Done(
                 Vec::new(),
                 AuthenticatedClient { user, credential_expiry_ms: Some(expires_at_ms), via_delegation_token: false },
             )),
             Err(reason) => {
-                self.state = State::BearerRejected(reason.into());
-                Ok(SaslStep::Continue(oauth_bearer::INVALID_TOKEN_RESPONSE.as_bytes().to_vec()))
+                self.state = SaslServerState::BearerRejected(reason.into());
+                Ok(SaslStepResult::Continue(oauth_bearer::INVALID_TOKEN_RESPONSE.as_bytes().to_vec()))
             }
         }
     }
@@ -205,7 +218,7 @@ impl SaslServer {
 impl AuthenticationFailure {
     /// Returns `self` if `message` is the one-byte reply with which a client acknowledges an OAUTHBEARER error.
     /// Otherwise returns a generic "invalid credentials" failure.
-    fn unless_malformed_ack(self, message: &[u8], mechanism: Mechanism) -> AuthenticationFailure {
+    fn check_error_ack(self, message: &[u8], mechanism: Mechanism) -> AuthenticationFailure {
         if message == oauth_bearer::ERROR_ACK {
             self
         } else {
@@ -214,7 +227,7 @@ impl AuthenticationFailure {
     }
 }
 
-fn authenticate_plain(message: &[u8], accounts: &dyn CredentialStore) -> Result<SaslStep, AuthenticationFailure> {
+fn authenticate_plain(message: &[u8], accounts: &dyn CredentialStore) -> Result<SaslStepResult, AuthenticationFailure> {
     let plain::ClientMessage { authorization_id, user, password } =
         plain::parse_client_message(message).map_err(AuthenticationFailure::with_message)?;
     // An unknown user and a wrong password produce the same failure, so a client cannot learn which users exist (S26 in
@@ -227,7 +240,7 @@ fn authenticate_plain(message: &[u8], accounts: &dyn CredentialStore) -> Result<
             "Authentication failed: Client requested an authorization id that is different from username",
         ));
     }
-    Ok(SaslStep::Done(
+    Ok(SaslStepResult::Done(
         Vec::new(),
         AuthenticatedClient { user: user.to_owned(), credential_expiry_ms: None, via_delegation_token: false },
     ))
@@ -257,7 +270,7 @@ pub struct SaslClient(ClientState);
 enum ClientState {
     /// The mechanism needs only one client message.
     SingleMessage(Vec<u8>),
-    Scram(Client),
+    Scram(ScramClient),
 }
 
 impl SaslClient {
@@ -271,7 +284,7 @@ impl SaslClient {
                 ClientState::SingleMessage(plain::encode_client_message(user, password.expose_secret()))
             }
             (Mechanism::Scram(hash), Credentials::Password { user, password, is_token }) => {
-                ClientState::Scram(Client::new(hash, user, password, *is_token, nonce))
+                ClientState::Scram(ScramClient::new(hash, user, password, *is_token, nonce))
             }
             (Mechanism::OauthBearer, Credentials::Bearer(token)) => {
                 ClientState::SingleMessage(oauth_bearer::initial_response(token.expose_secret()))
@@ -291,7 +304,7 @@ impl SaslClient {
     pub fn first_message(&self) -> Vec<u8> {
         match &self.0 {
             ClientState::SingleMessage(message) => message.clone(),
-            ClientState::Scram(client) => client.client_first(),
+            ClientState::Scram(client) => client.client_first_message(),
         }
     }
 

@@ -130,7 +130,7 @@ pub(crate) const SALT_BYTES: usize = 16;
 
 /// The SCRAM client-first message.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct ClientFirst {
+pub(crate) struct ClientFirstMessage {
     /// The GS2 header: `n,,` or `n,a=NAME,`.
     header: String,
     /// The client-first message without its GS2 header. The client's proof is computed over this text.
@@ -142,14 +142,14 @@ pub(crate) struct ClientFirst {
     pub(crate) is_token: bool,
 }
 
-impl ClientFirst {
+impl ClientFirstMessage {
     /// Parses the client-first message of a client whose username is already known. Accepts the GS2 flag `y`, which
     /// means that the client supports channel binding but believes that the server does not.
-    pub(crate) fn parse_for_user(user: &str, message: &[u8]) -> Option<ClientFirst> {
+    pub(crate) fn parse_for_user(user: &str, message: &[u8]) -> Option<ClientFirstMessage> {
         let text = std::str::from_utf8(message).ok()?;
         let bare = text.strip_prefix("n,,").or_else(|| text.strip_prefix("y,,"))?;
         let nonce = bare.split(',').nth(1)?.strip_prefix("r=").filter(|nonce| is_valid_nonce(nonce))?;
-        Some(ClientFirst {
+        Some(ClientFirstMessage {
             header: text[..text.len() - bare.len()].to_owned(),
             client_first_bare: bare.to_owned(),
             authorization_id: String::new(),
@@ -160,7 +160,7 @@ impl ClientFirst {
     }
 
     /// Parses a message. Returns `None` if it is malformed, requests channel binding, or has a mandatory extension.
-    pub(crate) fn parse(message: &[u8]) -> Option<ClientFirst> {
+    pub(crate) fn parse(message: &[u8]) -> Option<ClientFirstMessage> {
         let text = std::str::from_utf8(message).ok()?;
         let (authorization_id, bare) = text.strip_prefix("n,")?.split_once(',')?;
         let authorization_id = match authorization_id {
@@ -175,7 +175,7 @@ impl ClientFirst {
         }
         let is_token = parts.any(|extension| extension.eq_ignore_ascii_case(TOKEN_EXTENSION));
         let header = text[..text.len() - bare.len()].to_owned();
-        Some(ClientFirst {
+        Some(ClientFirstMessage {
             header,
             client_first_bare: bare.to_owned(),
             authorization_id,
@@ -191,14 +191,19 @@ impl ClientFirst {
 pub(crate) struct ScramChallenge {
     hash: ScramHash,
     credential: ScramCredential,
-    client_first: ClientFirst,
+    client_first: ClientFirstMessage,
     nonce: String,
     message: String,
 }
 
 impl ScramChallenge {
     /// Creates the challenge for a client-first message. `nonce` must never be reused.
-    pub(crate) fn new(hash: ScramHash, credential: ScramCredential, client_first: ClientFirst, nonce: &str) -> Self {
+    pub(crate) fn new(
+        hash: ScramHash,
+        credential: ScramCredential,
+        client_first: ClientFirstMessage,
+        nonce: &str,
+    ) -> Self {
         let nonce = format!("{}{nonce}", client_first.nonce);
         let message = format!("r={nonce},s={},i={}", STANDARD.encode(&credential.salt), credential.iterations);
         Self { hash, credential, client_first, nonce, message }
@@ -239,7 +244,7 @@ impl ScramChallenge {
 
 /// The client side of a SCRAM exchange.
 #[derive(Debug)]
-pub(crate) struct Client {
+pub(crate) struct ScramClient {
     hash: ScramHash,
     password: crate::Secret,
     client_first_bare: String,
@@ -248,7 +253,7 @@ pub(crate) struct Client {
     expected_server_final: Option<String>,
 }
 
-impl Client {
+impl ScramClient {
     pub(crate) fn new(hash: ScramHash, user: &str, password: &crate::Secret, is_token: bool, nonce: &str) -> Self {
         let extension = if is_token { format!(",{TOKEN_EXTENSION}") } else { String::new() };
         let client_first_bare = format!("n={},r={nonce}{extension}", escape_username(user));
@@ -261,7 +266,7 @@ impl Client {
         }
     }
 
-    pub(crate) fn client_first(&self) -> Vec<u8> {
+    pub(crate) fn client_first_message(&self) -> Vec<u8> {
         format!("{GS2_HEADER_NO_BINDING}{}", self.client_first_bare).into_bytes()
     }
 

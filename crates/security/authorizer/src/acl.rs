@@ -1,6 +1,6 @@
 //! An ACL and its parts, with their codes in Kafka's protocol.
 
-use crate::host::Host;
+use crate::host::AclHost;
 use std::fmt;
 use types::{ApiError, ErrorCode};
 
@@ -103,7 +103,7 @@ words! {
 
 words! {
     /// How an ACL's resource name is matched.
-    Pattern {
+    PatternType {
         /// Matches the exact name, or every name if it is `*`.
         Literal = 3, "LITERAL";
         /// Matches resource names that start with the ACL's resource name (KIP-290). `*` has no special meaning.
@@ -225,7 +225,7 @@ pub struct Acl {
     /// The resource name or prefix.
     pub name: Box<str>,
     /// Whether `name` is a literal or a prefix.
-    pub pattern: Pattern,
+    pub pattern: PatternType,
     /// The principal, such as `User:alice`, or `User:*` for all users.
     pub principal: Box<str>,
     /// An IP address, a CIDR range, or `*`. Stored exactly as written.
@@ -245,7 +245,7 @@ impl Acl {
         Some(Self {
             resource_type: ResourceType::from_code(kind)?,
             name: name.into(),
-            pattern: Pattern::from_code(pattern)?,
+            pattern: PatternType::from_code(pattern)?,
             principal: principal.into(),
             host: host.into(),
             operation: Operation::from_code(operation)?,
@@ -272,19 +272,20 @@ impl Acl {
                 self.principal
             ));
         }
-        Host::validate(&self.host).map_err(|reason| ApiError::new(ErrorCode::InvalidRequest, reason))
+        AclHost::validate(&self.host).map_err(|reason| ApiError::new(ErrorCode::InvalidRequest, reason))
     }
 
     /// Returns whether the host is a CIDR range, which Kafka supports from metadata.version 4.4-IV1.
     #[must_use]
     pub fn has_host_range(&self) -> bool {
-        matches!(Host::parse(&self.host), Host::Range { .. })
+        matches!(AclHost::parse(&self.host), AclHost::Range { .. })
     }
 
-    /// Returns whether the host is not an address, a range or `*`. Kafka accepts such an ACL, but it never matches.
+    /// Returns whether the host can never match a client, because it is neither an IP address, a CIDR range nor `*`.
+    /// Kafka accepts such an ACL anyway.
     #[must_use]
     pub fn has_unmatchable_host(&self) -> bool {
-        matches!(Host::parse(&self.host), Host::Unmatchable)
+        matches!(AclHost::parse(&self.host), AclHost::Unmatchable)
     }
 }
 

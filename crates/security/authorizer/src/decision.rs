@@ -1,7 +1,7 @@
 //! Authorization of a single action.
 
-use crate::acl::{Acl, Operation, Pattern, Permission, Principal, Resource, ResourceType};
-use crate::index::{AclRule, Index};
+use crate::acl::{Acl, Operation, PatternType, Permission, Principal, Resource, ResourceType};
+use crate::index::{AclIndex, AclRule};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::net::IpAddr;
@@ -87,7 +87,7 @@ pub struct AuthorizationResult<'a> {
 pub struct Authorizer {
     super_users: Arc<SuperUsers>,
     allow_if_no_acl: bool,
-    index_by_type: BTreeMap<ResourceType, Index>,
+    index_by_type: BTreeMap<ResourceType, AclIndex>,
 }
 
 impl Authorizer {
@@ -95,7 +95,7 @@ impl Authorizer {
     #[must_use]
     pub fn new(super_users: Arc<SuperUsers>, allow_if_no_acl: bool, acls: &[Arc<Acl>]) -> Self {
         let index_for =
-            |kind: &ResourceType| (*kind, Index::from_acls(acls.iter().filter(|acl| acl.resource_type == *kind)));
+            |kind: &ResourceType| (*kind, AclIndex::from_acls(acls.iter().filter(|acl| acl.resource_type == *kind)));
         Self { super_users, allow_if_no_acl, index_by_type: ResourceType::ALL.iter().map(index_for).collect() }
     }
 
@@ -128,7 +128,7 @@ impl Authorizer {
     /// that resource exists (KIP-679). Used to authorize idempotent producers, which need write access to at least one
     /// topic.
     #[must_use]
-    pub fn allows_any(
+    pub fn allows_any_resource(
         &self,
         principal: Principal<'_>,
         host: IpAddr,
@@ -138,7 +138,7 @@ impl Authorizer {
         // As in Kafka, first authorize a placeholder name that is unlikely to have an ACL of its own. This tests
         // whether the operation is allowed by default.
         let nameless = Action { principal, host, operation, resource: Resource { resource_type, name: "hardcode" } };
-        self.authorize(&nameless).is_allowed || self.index_by_type[&resource_type].allows_any(&nameless)
+        self.authorize(&nameless).is_allowed || self.index_by_type[&resource_type].allows_any_resource(&nameless)
     }
 
     /// Returns the authorized operations for a resource as a bit field of `1 << code` (KIP-430).
@@ -155,14 +155,14 @@ impl Authorizer {
 /// Returns whether a rule that matches the action's principal and resource also matches its host and operation.
 fn rule_matches(rule: &AclRule, action: &Action<'_>) -> bool {
     let acl = &rule.acl;
-    let is_implied = acl.permission == Permission::Allow && implies(acl.operation, action.operation);
+    let is_implied = acl.permission == Permission::Allow && operation_implies(acl.operation, action.operation);
     (acl.operation == Operation::All || acl.operation == action.operation || is_implied)
         && rule.host.matches(action.host)
 }
 
 /// Returns whether an ALLOW ACL for `granted` also allows `requested`, as READ allows DESCRIBE. Such implications do
 /// not apply to DENY ACLs.
-fn implies(granted: Operation, requested: Operation) -> bool {
+fn operation_implies(granted: Operation, requested: Operation) -> bool {
     match requested {
         Operation::Describe => {
             matches!(granted, Operation::Read | Operation::Write | Operation::Delete | Operation::Alter)
@@ -172,23 +172,23 @@ fn implies(granted: Operation, requested: Operation) -> bool {
     }
 }
 
-impl Index {
+impl AclIndex {
     /// Returns whether at least one ALLOW ACL covers a resource name that no DENY ACL covers.
-    fn allows_any(&self, action: &Action<'_>) -> bool {
+    fn allows_any_resource(&self, action: &Action<'_>) -> bool {
         let rules = self
             .all_rules
             .rules_for(action.principal)
             .filter(|rule| rule_matches_exactly(rule, action))
             .map(|rule| &*rule.acl);
         let (denials, permissions): (Vec<&Acl>, Vec<&Acl>) = rules.partition(|acl| acl.permission == Permission::Deny);
-        let is_every = |acl: &Acl| acl.pattern == Pattern::Literal && *acl.name == *"*";
+        let is_every = |acl: &Acl| acl.pattern == PatternType::Literal && *acl.name == *"*";
         if denials.iter().any(|acl| is_every(acl)) {
             return false;
         }
-        let literal: BTreeSet<&str> = resource_names(&denials, Pattern::Literal);
-        let prefixed: BTreeSet<&str> = resource_names(&denials, Pattern::Prefixed);
+        let literal: BTreeSet<&str> = resource_names(&denials, PatternType::Literal);
+        let prefixed: BTreeSet<&str> = resource_names(&denials, PatternType::Prefixed);
         permissions.into_iter().any(|acl| {
-            let is_denied = (acl.pattern == Pattern::Literal && literal.contains(&*acl.name))
+            let is_denied = (acl.pattern == PatternType::Literal && literal.contains(&*acl.name))
                 || prefixed.iter().any(|prefix| acl.name.starts_with(prefix));
             is_every(acl) || !is_denied
         })
@@ -202,6 +202,6 @@ fn rule_matches_exactly(rule: &AclRule, action: &Action<'_>) -> bool {
     (operation == Operation::All || operation == action.operation) && rule.host.matches(action.host)
 }
 
-fn resource_names<'a>(acls: &[&'a Acl], pattern: Pattern) -> BTreeSet<&'a str> {
+fn resource_names<'a>(acls: &[&'a Acl], pattern: PatternType) -> BTreeSet<&'a str> {
     acls.iter().filter(|acl| acl.pattern == pattern).map(|acl| &*acl.name).collect()
 }

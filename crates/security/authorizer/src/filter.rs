@@ -1,6 +1,6 @@
 //! ACL filters for DescribeAcls and DeleteAcls.
 
-use crate::acl::{Acl, Operation, Pattern, Permission, ResourceType};
+use crate::acl::{Acl, Operation, PatternType, Permission, ResourceType};
 
 /// How a filter matches the resource names of ACLs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -10,7 +10,7 @@ pub enum PatternFilter {
     /// ACLs that apply to a resource with this name.
     Match,
     /// ACLs of this pattern type with exactly this name.
-    Exact(Pattern),
+    Exact(PatternType),
 }
 
 impl PatternFilter {
@@ -20,7 +20,7 @@ impl PatternFilter {
         match code {
             1 => Some(PatternFilter::Any),
             2 => Some(PatternFilter::Match),
-            code => Pattern::from_code(code).map(PatternFilter::Exact),
+            code => PatternType::from_code(code).map(PatternFilter::Exact),
         }
     }
 
@@ -37,7 +37,7 @@ impl PatternFilter {
 
 /// An ACL filter. A `None` field matches any value.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Filter {
+pub struct AclFilter {
     /// The type of the resources.
     pub resource_type: Option<ResourceType>,
     /// The resource name.
@@ -54,9 +54,9 @@ pub struct Filter {
     pub permission: Option<Permission>,
 }
 
-impl Filter {
+impl AclFilter {
     /// Selects every ACL.
-    pub const MATCH_ALL: Filter = Filter {
+    pub const MATCH_ALL: AclFilter = AclFilter {
         resource_type: None,
         name: None,
         pattern: PatternFilter::Any,
@@ -108,8 +108,8 @@ impl Filter {
         }
         let Some(name) = &self.name else { return true };
         match (self.pattern, acl.pattern) {
-            (PatternFilter::Match, Pattern::Literal) => *name == acl.name || *acl.name == *"*",
-            (PatternFilter::Match, Pattern::Prefixed) => name.starts_with(&*acl.name),
+            (PatternFilter::Match, PatternType::Literal) => *name == acl.name || *acl.name == *"*",
+            (PatternFilter::Match, PatternType::Prefixed) => name.starts_with(&*acl.name),
             (PatternFilter::Any | PatternFilter::Exact(_), _) => *name == acl.name,
         }
     }

@@ -5,7 +5,7 @@ use types::ConfigError;
 
 /// The hosts that an ACL applies to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Host {
+pub(crate) enum AclHost {
     /// `*`.
     Wildcard,
     /// A single address.
@@ -24,26 +24,26 @@ pub(crate) enum Host {
     Unmatchable,
 }
 
-impl Host {
-    pub(crate) fn parse(text: &str) -> Host {
+impl AclHost {
+    pub(crate) fn parse(text: &str) -> AclHost {
         if text == "*" {
-            return Host::Wildcard;
+            return AclHost::Wildcard;
         }
         if let Some((address, bits)) = text.split_once('/') {
-            return parse_cidr_range(address, bits).unwrap_or(Host::Unmatchable);
+            return parse_cidr_range(address, bits).unwrap_or(AclHost::Unmatchable);
         }
         match text.parse::<IpAddr>() {
             // As in Java, a client with an IPv4-mapped IPv6 address is identified by its IPv4 address.
-            Ok(address) if address.to_canonical() == address => Host::Address(address),
-            _ => Host::Unmatchable,
+            Ok(address) if address.to_canonical() == address => AclHost::Address(address),
+            _ => AclHost::Unmatchable,
         }
     }
 
     /// Rejects an empty host and malformed CIDR notation, as Kafka 4.4.0 does.
     pub(crate) fn validate(text: &str) -> Result<(), ConfigError> {
-        match Host::parse(text) {
-            Host::Unmatchable if text.is_empty() => Err("Host pattern cannot be null or empty".into()),
-            Host::Unmatchable if text.contains('/') => {
+        match AclHost::parse(text) {
+            AclHost::Unmatchable if text.is_empty() => Err("Host pattern cannot be null or empty".into()),
+            AclHost::Unmatchable if text.contains('/') => {
                 Err(format!("Invalid CIDR notation '{text}': expected an address range such as 10.0.0.0/8 or fd00::/8")
                     .into())
             }
@@ -54,22 +54,22 @@ impl Host {
     /// Returns whether this host matches `address`, which must be in canonical form.
     pub(crate) fn matches(self, address: IpAddr) -> bool {
         match self {
-            Host::Wildcard => true,
-            Host::Address(one) => one == address,
-            Host::Range { base, prefix_len, is_v4 } => {
+            AclHost::Wildcard => true,
+            AclHost::Address(one) => one == address,
+            AclHost::Range { base, prefix_len, is_v4 } => {
                 is_v4 == address.is_ipv4() && mask_to_prefix(address_bits(address), prefix_len) == base
             }
-            Host::Unmatchable => false,
+            AclHost::Unmatchable => false,
         }
     }
 }
 
-fn parse_cidr_range(address: &str, prefix_len: &str) -> Option<Host> {
+fn parse_cidr_range(address: &str, prefix_len: &str) -> Option<AclHost> {
     let address: IpAddr = address.parse().ok().filter(|address: &IpAddr| address.to_canonical() == *address)?;
     let is_number = !prefix_len.is_empty() && prefix_len.bytes().all(|digit| digit.is_ascii_digit());
     let prefix_len: u8 = prefix_len.parse().ok().filter(|_| is_number)?;
     let is_v4 = address.is_ipv4();
-    (prefix_len <= if is_v4 { 32 } else { 128 }).then(|| Host::Range {
+    (prefix_len <= if is_v4 { 32 } else { 128 }).then(|| AclHost::Range {
         base: mask_to_prefix(address_bits(address), prefix_len),
         prefix_len,
         is_v4,
@@ -89,10 +89,10 @@ fn mask_to_prefix(address: u128, bits: u8) -> u128 {
 
 #[cfg(test)]
 mod tests {
-    use super::Host;
+    use super::AclHost;
 
     fn host_matches(host: &str, address: &str) -> bool {
-        Host::parse(host).matches(address.parse().expect("the address should parse"))
+        AclHost::parse(host).matches(address.parse().expect("the address should parse"))
     }
 
     #[test]
@@ -114,10 +114,10 @@ mod tests {
     #[test]
     fn acl_host_name_is_accepted_but_never_matches_as_in_kafka() {
         for host in ["localhost", "::ffff:127.0.0.1"] {
-            assert_eq!((Host::parse(host), Host::validate(host)), (Host::Unmatchable, Ok(())), "{host}");
+            assert_eq!((AclHost::parse(host), AclHost::validate(host)), (AclHost::Unmatchable, Ok(())), "{host}");
         }
         for host in ["", "10.0.0.0/33", "10.0.0.0/", "10.0.0.0/+8", "a/8", "*/8", "::/129", "::ffff:10.0.0.0/104"] {
-            assert!(Host::validate(host).is_err(), "{host}");
+            assert!(AclHost::validate(host).is_err(), "{host}");
         }
     }
 }

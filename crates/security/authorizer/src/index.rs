@@ -1,14 +1,14 @@
 //! An index over the ACLs of one resource type, which finds the ACLs for a name without a full scan.
 
-use crate::acl::{Acl, Pattern, Permission, Principal, WILDCARD_PRINCIPAL};
-use crate::host::Host;
+use crate::acl::{Acl, PatternType, Permission, Principal, WILDCARD_PRINCIPAL};
+use crate::host::AclHost;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 /// An ACL with its host parsed for matching.
 #[derive(Clone, Debug)]
 pub(crate) struct AclRule {
-    pub(crate) host: Host,
+    pub(crate) host: AclHost,
     pub(crate) acl: Arc<Acl>,
 }
 
@@ -23,7 +23,7 @@ impl RulesByPrincipal {
             Some(known) => known,
             None => self.0.entry(name.into()).or_default(),
         };
-        let rule = AclRule { host: Host::parse(&acl.host), acl: Arc::clone(acl) };
+        let rule = AclRule { host: AclHost::parse(&acl.host), acl: Arc::clone(acl) };
         match acl.permission {
             Permission::Deny => rules.insert(0, rule),
             Permission::Allow => rules.push(rule),
@@ -44,14 +44,15 @@ impl RulesByPrincipal {
 #[derive(Clone, Debug)]
 struct PrefixRules {
     prefix: Box<str>,
-    /// The index of the longest other prefix in the sorted list that is itself a prefix of this entry's prefix.
+    /// The index of this entry's parent: the entry with the longest prefix that this entry's prefix starts with. For
+    /// example, `orders-` can be the parent of `orders-eu-`.
     parent_prefix_index: Option<usize>,
     rules: RulesByPrincipal,
 }
 
 /// The ACLs of one type of resource.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Index {
+pub(crate) struct AclIndex {
     /// All rules, regardless of pattern.
     pub(crate) all_rules: RulesByPrincipal,
     literal_rules: HashMap<Box<str>, RulesByPrincipal>,
@@ -61,16 +62,16 @@ pub(crate) struct Index {
     prefixed_rules: Vec<PrefixRules>,
 }
 
-impl Index {
-    pub(crate) fn from_acls<'a>(acls: impl Iterator<Item = &'a Arc<Acl>>) -> Index {
-        let mut index = Index::default();
+impl AclIndex {
+    pub(crate) fn from_acls<'a>(acls: impl Iterator<Item = &'a Arc<Acl>>) -> AclIndex {
+        let mut index = AclIndex::default();
         let mut prefixes: BTreeMap<&str, RulesByPrincipal> = BTreeMap::new();
         for acl in acls {
             index.all_rules.add(acl);
             match acl.pattern {
-                Pattern::Prefixed => prefixes.entry(&acl.name).or_default().add(acl),
-                Pattern::Literal if *acl.name == *"*" => index.wildcard_rules.get_or_insert_default().add(acl),
-                Pattern::Literal => index.literal_rules.entry(acl.name.clone()).or_default().add(acl),
+                PatternType::Prefixed => prefixes.entry(&acl.name).or_default().add(acl),
+                PatternType::Literal if *acl.name == *"*" => index.wildcard_rules.get_or_insert_default().add(acl),
+                PatternType::Literal => index.literal_rules.entry(acl.name.clone()).or_default().add(acl),
             }
         }
         for (prefix, rules) in prefixes {
@@ -97,7 +98,8 @@ impl Index {
     }
 }
 
-/// Returns the index of the longest prefix of `name`, following `parent_prefix_index` links from `at`.
+/// Returns the index of the entry with the longest prefix that `name` starts with. The search begins at index `at` and
+/// follows `parent_prefix_index` links.
 fn longest_prefix(prefixed: &[PrefixRules], mut at: Option<usize>, name: &str) -> Option<usize> {
     while let Some(index) = at {
         if name.starts_with(&*prefixed[index].prefix) {

@@ -12,9 +12,9 @@ mod filter;
 mod host;
 mod index;
 
-pub use acl::{Acl, Operation, Pattern, Permission, Principal, Resource, ResourceType};
+pub use acl::{Acl, Operation, PatternType, Permission, Principal, Resource, ResourceType};
 pub use decision::{Action, AuthorizationReason, AuthorizationResult, Authorizer, SuperUsers};
-pub use filter::{Filter, PatternFilter};
+pub use filter::{AclFilter, PatternFilter};
 
 #[cfg(test)]
 mod tests;

@@ -1,8 +1,8 @@
 //! Tests the rules of Kafka's `StandardAuthorizer`, and compares the index with a linear scan of all ACLs.
 
 use crate::{
-    Acl, Action, AuthorizationReason, Authorizer, Filter, Operation, Pattern, PatternFilter, Permission, Principal,
-    Resource, ResourceType, SuperUsers,
+    Acl, AclFilter, Action, AuthorizationReason, Authorizer, Operation, PatternFilter, PatternType, Permission,
+    Principal, Resource, ResourceType, SuperUsers,
 };
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -11,7 +11,8 @@ use types::SeededRng;
 const ALICE: &str = "User:alice";
 const HOST: IpAddr = IpAddr::V4(std::net::Ipv4Addr::LOCALHOST);
 
-/// Parses a test ACL such as `deny User:* ALL topic orders-*`. A trailing `*` on a longer name makes it a prefix.
+/// Parses a test ACL such as `deny User:* ALL topic orders-*`. A resource name that ends in `*` is a prefixed pattern,
+/// except for `*` alone, which is the wildcard.
 fn acl(text: &str) -> Acl {
     let words: Vec<&str> = text.split(' ').collect();
     let [permission, principal, operation, kind, name] = words[..] else { panic!("{text}") };
@@ -22,7 +23,7 @@ fn acl(text: &str) -> Acl {
             .find(|one| one.name().eq_ignore_ascii_case(kind))
             .expect("the resource type should be valid"),
         name: prefix.unwrap_or(name).into(),
-        pattern: if prefix.is_some() { Pattern::Prefixed } else { Pattern::Literal },
+        pattern: if prefix.is_some() { PatternType::Prefixed } else { PatternType::Literal },
         principal: principal.into(),
         host: "*".into(),
         operation: *Operation::ALL.iter().find(|one| one.name() == operation).expect("the operation should be valid"),
@@ -68,7 +69,7 @@ fn deny_acl_overrides_allow_acl_for_every_pattern_type() {
 }
 
 #[test]
-fn allow_acl_implies_describe_but_deny_acl_does_not_deny_describe() {
+fn implied_operations_apply_only_to_allow_acls() {
     for operation in ["READ", "WRITE", "DELETE", "ALTER", "ALL"] {
         let allowed = authorizer_with(&[&format!("allow {ALICE} {operation} topic orders")]);
         assert!(is_allowed(&allowed, ALICE, Operation::Describe, "orders"), "{operation}");
@@ -83,7 +84,7 @@ fn allow_acl_implies_describe_but_deny_acl_does_not_deny_describe() {
 
 #[test]
 fn star_is_a_wildcard_only_in_literal_patterns() {
-    let star = Acl { pattern: Pattern::Prefixed, ..acl("allow User:alice READ topic *") };
+    let star = Acl { pattern: PatternType::Prefixed, ..acl("allow User:alice READ topic *") };
     let authorizer = build_authorizer(&[star], false);
     assert!(
         !is_allowed(&authorizer, ALICE, Operation::Read, "orders")
@@ -104,7 +105,7 @@ fn allow_everyone_config_applies_only_to_resources_without_acls() {
 /// Observed in Kafka 4.4.0 with `allow.everyone.if.no.acl.found=true`: once a prefixed ACL exists for one user, all
 /// other users are denied access to the topics with that prefix. Other topics stay open to everyone.
 #[test]
-fn acl_for_one_user_denies_other_users_despite_allow_everyone_config() {
+fn allow_everyone_config_does_not_apply_once_any_user_has_an_acl_on_the_topic() {
     let authorizer = build_authorizer(&[acl("allow User:bob READ topic orders-*")], true);
     assert!(
         !is_allowed(&authorizer, ALICE, Operation::Read, "orders-1")
@@ -153,7 +154,7 @@ fn acl_with_host_name_is_reported_as_never_matching() {
 fn idempotent_producer_needs_write_access_to_some_topic() {
     let any = |acls: &[&str]| {
         let principal = Principal::parse(ALICE).expect("the principal should parse");
-        authorizer_with(acls).allows_any(principal, HOST, Operation::Write, ResourceType::Topic)
+        authorizer_with(acls).allows_any_resource(principal, HOST, Operation::Write, ResourceType::Topic)
     };
     assert!(!any(&[]) && !any(&["allow User:alice READ topic a"]) && any(&["allow User:alice WRITE topic a"]));
     assert!(!any(&["allow User:alice WRITE topic a", "deny User:alice WRITE topic a"]));
@@ -184,15 +185,15 @@ fn filters_match_as_in_kafka() {
         .map(|name| acl(&format!("allow {ALICE} READ topic {name}")))
         .collect();
     let selected = |pattern, name: &str| {
-        let filter = Filter { name: Some(name.into()), pattern, ..Filter::MATCH_ALL };
+        let filter = AclFilter { name: Some(name.into()), pattern, ..AclFilter::MATCH_ALL };
         acls.iter().filter(|acl| filter.matches(acl)).map(|acl| &*acl.name).collect::<Vec<_>>()
     };
     assert_eq!(selected(PatternFilter::Match, "orders"), ["orders", "ord", "*"]);
     assert_eq!(selected(PatternFilter::Any, "ord"), ["ord"]);
-    assert_eq!(selected(PatternFilter::Exact(Pattern::Literal), "ord"), [""; 0]);
-    assert_eq!(selected(PatternFilter::Exact(Pattern::Literal), "*"), ["*"]);
+    assert_eq!(selected(PatternFilter::Exact(PatternType::Literal), "ord"), [""; 0]);
+    assert_eq!(selected(PatternFilter::Exact(PatternType::Literal), "*"), ["*"]);
     let ranged = Acl { host: "10.0.0.0/8".into(), ..acls[0].clone() };
-    let by_host = |host: &str| Filter { host: Some(host.into()), ..Filter::MATCH_ALL }.matches(&ranged);
+    let by_host = |host: &str| AclFilter { host: Some(host.into()), ..AclFilter::MATCH_ALL }.matches(&ranged);
     assert!(by_host("10.0.0.0/8") && !by_host("10.1.2.3"), "hosts are compared as text");
 }
 
@@ -216,8 +217,8 @@ fn authorize_by_scan(acls: &[Acl], action: &Action<'_>) -> bool {
     let covers = |acl: &&Acl| {
         acl.resource_type == action.resource.resource_type
             && match acl.pattern {
-                Pattern::Literal => *acl.name == *action.resource.name || *acl.name == *"*",
-                Pattern::Prefixed => action.resource.name.starts_with(&*acl.name),
+                PatternType::Literal => *acl.name == *action.resource.name || *acl.name == *"*",
+                PatternType::Prefixed => action.resource.name.starts_with(&*acl.name),
             }
     };
     let principals = [action.principal.to_string(), "User:*".to_owned()];

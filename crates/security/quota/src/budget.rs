@@ -8,40 +8,40 @@
 //! client was idle before. The burst is a loan: one sixth of each later refill goes toward repaying it.
 
 use std::time::Duration;
-use types::Monotonic;
+use types::MonotonicTime;
 
 /// The cap on a client's balance, expressed as time: a client can save up at most one second of its quota.
-const MAX_BALANCE_DURATION: Duration = Duration::from_secs(1);
+const MAX_SAVED_QUOTA_DURATION: Duration = Duration::from_secs(1);
 /// The fraction of each refill that repays borrowed burst credit. At this rate, a burst of ten seconds of quota is
 /// repaid within a minute.
-const REPAYMENT_FRACTION: f64 = 1.0 / 6.0;
+const BURST_REPAYMENT_FRACTION: f64 = 1.0 / 6.0;
 
 /// A client's budget, in the unit of its quota.
 #[derive(Clone, Copy, Debug)]
 pub struct QuotaBudget {
     /// The available balance. The client is throttled while it is negative.
     balance: f64,
-    /// The amount that a request larger than the maximum balance may borrow without being throttled. Once used, it is
-    /// restored only while the client is idle.
+    /// The amount that the client may borrow, without being throttled, for a request that exceeds the maximum balance.
+    /// Once used, this credit is restored only while the client is idle.
     burst_credit: f64,
     /// The amount borrowed and not yet repaid.
     borrowed_credit: f64,
-    last_refill: Monotonic,
+    last_refill: MonotonicTime,
     /// The estimated time at which the budget is full again.
-    full_at: Monotonic,
+    full_at: MonotonicTime,
 }
 
 impl QuotaBudget {
     /// Creates a full budget for a new client. Its balance and burst credit add up to the amount that `quota` allows in
     /// `span`.
     #[must_use]
-    pub fn new_full(now: Monotonic, span: Duration, quota: f64) -> Self {
+    pub fn new_full(now: MonotonicTime, span: Duration, quota: f64) -> Self {
         let (most, burst_credit) = max_balance_and_credit(span, quota);
         Self { balance: most, burst_credit, borrowed_credit: 0.0, last_refill: now, full_at: now }
     }
 
     /// Spends an amount of any size and returns the throttle time.
-    pub fn spend(&mut self, now: Monotonic, span: Duration, quota: f64, amount: f64) -> Duration {
+    pub fn spend(&mut self, now: MonotonicTime, span: Duration, quota: f64, amount: f64) -> Duration {
         let (most, credit_max) = max_balance_and_credit(span, quota);
         self.refill(quota * now.since(self.last_refill).as_secs_f64(), most, credit_max);
         self.last_refill = now;
@@ -57,7 +57,7 @@ impl QuotaBudget {
     }
 
     fn refill(&mut self, earned: f64, most: f64, credit_max: f64) {
-        let repaid = self.borrowed_credit.min(earned * REPAYMENT_FRACTION);
+        let repaid = self.borrowed_credit.min(earned * BURST_REPAYMENT_FRACTION);
         self.borrowed_credit -= repaid;
         self.balance += earned - repaid;
         // A balance above the maximum means that the client has been idle. The excess first repays the borrowed amount
@@ -71,14 +71,15 @@ impl QuotaBudget {
 
     /// Returns whether the budget is full, and so equivalent to a new one.
     #[must_use]
-    pub fn is_full(&self, now: Monotonic) -> bool {
+    pub fn is_full(&self, now: MonotonicTime) -> bool {
         now >= self.full_at
     }
 }
 
-/// Returns the maximum balance and the maximum credit.
+/// Returns the maximum balance and the maximum burst credit. Together they equal the amount that `quota` allows in
+/// `span`.
 fn max_balance_and_credit(span: Duration, quota: f64) -> (f64, f64) {
-    let at_hand = MAX_BALANCE_DURATION.min(span);
+    let at_hand = MAX_SAVED_QUOTA_DURATION.min(span);
     (quota * at_hand.as_secs_f64(), quota * (span - at_hand).as_secs_f64())
 }
 
@@ -91,13 +92,13 @@ pub(crate) fn duration_from_seconds(seconds: f64) -> Duration {
 mod tests {
     use super::QuotaBudget;
     use std::time::Duration;
-    use types::Monotonic;
+    use types::MonotonicTime;
 
     const WINDOW_DURATION: Duration = Duration::from_secs(10);
     const QUOTA_PER_SECOND: f64 = 1_000.0;
 
-    fn at_ms(ms: i64) -> Monotonic {
-        Monotonic(0).plus_millis(ms)
+    fn at_ms(ms: i64) -> MonotonicTime {
+        MonotonicTime(0).plus_millis(ms)
     }
 
     /// Returns the bytes sent in each second by a client that sends `amount` whenever it is not throttled. The client
@@ -138,10 +139,10 @@ mod tests {
         }
     }
 
-    /// When each request is worth several seconds of quota, the first two requests are sent immediately, and the total
-    /// for the first minute exceeds the quota by at most one request.
+    /// Each request here uses several seconds of quota. The first two requests are not delayed, but the total for the
+    /// first minute still exceeds the quota by at most one request.
     #[test]
-    fn large_requests_exceed_first_minute_quota_by_at_most_one_request() {
+    fn large_requests_exceed_the_quota_by_at_most_one_request() {
         for amount in [3_000.0, 5_000.0, 10_000.0] {
             let sum: f64 = bytes_sent_per_second(amount, i64::MAX, 0)[..60].iter().sum();
             assert!((60_000.0 - amount..=60_000.0 + amount).contains(&sum), "{sum} by {amount}");

@@ -14,6 +14,6 @@ mod token_bucket;
 
 pub use budget::QuotaBudget;
 pub use meters::QuotaMeters;
-pub use rate::{Rate, Window};
-pub use table::{Entity, EntityKind, Limit, Quota, QuotaScope, Table};
+pub use rate::{Rate, RateWindow};
+pub use table::{EffectiveQuota, Entity, EntityKind, QuotaScope, QuotaTable, QuotaType};
 pub use token_bucket::TokenBucket;

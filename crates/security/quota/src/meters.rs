@@ -1,12 +1,12 @@
 //! Usage meters that are compared with quotas. Clients that share a quota share one meter.
 
 use crate::budget::QuotaBudget;
-use crate::rate::Window;
-use crate::table::{Limit, Quota, QuotaScope, Table};
+use crate::rate::RateWindow;
+use crate::table::{EffectiveQuota, QuotaScope, QuotaTable, QuotaType};
 use crate::token_bucket::TokenBucket;
 use std::collections::HashMap;
 use std::time::Duration;
-use types::Monotonic;
+use types::MonotonicTime;
 
 /// Maximum number of meters. Clients beyond this limit share a single meter, so an attacker cannot evade quotas by
 /// using many client IDs (S47 in `docs/internals/attacks.md`).
@@ -18,20 +18,20 @@ const OVERFLOW_SCOPE: QuotaScope = QuotaScope { user: None, client_id: None };
 /// The quota meters of a node.
 #[derive(Debug)]
 pub struct QuotaMeters {
-    table: Table,
-    window: Window,
+    table: QuotaTable,
+    window: RateWindow,
     /// The window for the controller mutation quota.
-    mutation_window: Window,
-    budgets: HashMap<(Quota, QuotaScope), QuotaBudget>,
+    mutation_window: RateWindow,
+    budgets: HashMap<(QuotaType, QuotaScope), QuotaBudget>,
     mutation_buckets: HashMap<QuotaScope, TokenBucket>,
 }
 
 impl QuotaMeters {
     /// Creates empty meters.
     #[must_use]
-    pub fn new(window: Window, mutation_window: Window) -> Self {
+    pub fn new(window: RateWindow, mutation_window: RateWindow) -> Self {
         Self {
-            table: Table::default(),
+            table: QuotaTable::default(),
             window,
             mutation_window,
             budgets: HashMap::new(),
@@ -40,12 +40,19 @@ impl QuotaMeters {
     }
 
     /// Replaces the quotas. Recorded usage is kept, so a quota change does not reset it.
-    pub fn set_table(&mut self, table: Table) {
+    pub fn set_table(&mut self, table: QuotaTable) {
         self.table = table;
     }
 
     /// Records a client's usage and returns its throttle time.
-    pub fn record(&mut self, now: Monotonic, quota: Quota, user: &str, client_id: &str, amount: f64) -> Duration {
+    pub fn record(
+        &mut self,
+        now: MonotonicTime,
+        quota: QuotaType,
+        user: &str,
+        client_id: &str,
+        amount: f64,
+    ) -> Duration {
         let Some(limit) = self.table.client_quota(quota, user, client_id) else { return Duration::ZERO };
         let key = (quota, limit.scope);
         if self.budgets.len() >= MAX_METERS && !self.budgets.contains_key(&key) {
@@ -58,26 +65,26 @@ impl QuotaMeters {
         let budget = budget.or_insert_with(|| QuotaBudget::new_full(now, span, limit.quota));
         let wait = budget.spend(now, span, limit.quota, amount);
         // For request time quotas, cap the throttle time at the window length, because measured request time is only an
-        // estimate on a busy machine. Kafka's cap of one sample is too low: it never holds a client to its quota if the
-        // client's lookups take half a second each.
-        if quota == Quota::RequestPercentage { wait.min(self.window.duration()) } else { wait }
+        // estimate on a busy machine. Kafka caps it at the length of one sample, which is too short to enforce the
+        // quota on a client whose requests take half a second each.
+        if quota == QuotaType::RequestPercentage { wait.min(self.window.duration()) } else { wait }
     }
 
     /// Returns a client's quota per second, or `None` if it is unlimited.
     #[must_use]
-    pub fn quota_per_second(&self, quota: Quota, user: &str, client_id: &str) -> Option<f64> {
+    pub fn quota_per_second(&self, quota: QuotaType, user: &str, client_id: &str) -> Option<f64> {
         self.table.client_quota(quota, user, client_id).map(|limit| limit.quota)
     }
 
     /// Returns how long a client must wait before its next controller mutation. Call [`QuotaMeters::record_mutations`]
     /// only when this is zero.
-    pub fn mutation_throttle_time(&mut self, now: Monotonic, user: &str, client_id: &str) -> Duration {
+    pub fn mutation_throttle_time(&mut self, now: MonotonicTime, user: &str, client_id: &str) -> Duration {
         self.mutation_bucket(now, user, client_id, |bucket, span, quota| bucket.throttle_time(now, span, quota))
     }
 
     /// Charges a number of created or deleted partitions to the client's controller mutation quota, and returns the
     /// throttle time.
-    pub fn record_mutations(&mut self, now: Monotonic, user: &str, client_id: &str, partitions: f64) -> Duration {
+    pub fn record_mutations(&mut self, now: MonotonicTime, user: &str, client_id: &str, partitions: f64) -> Duration {
         self.mutation_bucket(now, user, client_id, |bucket, span, quota| {
             bucket.throttle_time(now, span, quota);
             bucket.consume(partitions);
@@ -87,13 +94,13 @@ impl QuotaMeters {
 
     fn mutation_bucket(
         &mut self,
-        now: Monotonic,
+        now: MonotonicTime,
         user: &str,
         client_id: &str,
         with: impl FnOnce(&mut TokenBucket, Duration, f64) -> Duration,
     ) -> Duration {
-        let limit = self.table.client_quota(Quota::ControllerMutationRate, user, client_id);
-        let Some(Limit { quota, scope }) = limit else { return Duration::ZERO };
+        let limit = self.table.client_quota(QuotaType::ControllerMutationRate, user, client_id);
+        let Some(EffectiveQuota { quota, scope }) = limit else { return Duration::ZERO };
         if self.mutation_buckets.len() >= MAX_METERS && !self.mutation_buckets.contains_key(&scope) {
             self.mutation_buckets.retain(|_, bucket| !bucket.is_full(now));
         }
@@ -107,14 +114,14 @@ impl QuotaMeters {
 #[cfg(test)]
 mod tests {
     use super::{MAX_METERS, QuotaMeters};
-    use crate::{Entity, EntityKind, Quota, Table, Window};
-    use types::Monotonic;
+    use crate::{Entity, EntityKind, QuotaTable, QuotaType, RateWindow};
+    use types::MonotonicTime;
 
-    const WINDOW: Window = Window { num_samples: 11, sample_ms: 1_000 };
+    const WINDOW: RateWindow = RateWindow { num_samples: 11, sample_ms: 1_000 };
 
     fn meters_with_quota(entity: &[(EntityKind, Option<&str>)]) -> QuotaMeters {
         let entity: Entity = entity.iter().map(|(kind, name)| (*kind, name.map(str::to_owned))).collect();
-        let mut table = Table::default();
+        let mut table = QuotaTable::default();
         table.set(&entity, "producer_byte_rate", 100.0);
         let mut meters = QuotaMeters::new(WINDOW, WINDOW);
         meters.set_table(table);
@@ -125,10 +132,11 @@ mod tests {
     #[test]
     fn all_client_ids_of_a_user_share_the_user_quota() {
         let mut meters = meters_with_quota(&[(EntityKind::User, Some("ann"))]);
-        let mut produce = |client: &str| meters.record(Monotonic(0), Quota::ProducerByteRate, "ann", client, 600.0);
+        let mut produce =
+            |client: &str| meters.record(MonotonicTime(0), QuotaType::ProducerByteRate, "ann", client, 600.0);
         assert!(produce("one").is_zero());
         assert!(!produce("two").is_zero());
-        assert!(meters.record(Monotonic(0), Quota::ProducerByteRate, "bob", "one", 6_000.0).is_zero());
+        assert!(meters.record(MonotonicTime(0), QuotaType::ProducerByteRate, "bob", "one", 6_000.0).is_zero());
     }
 
     /// Observed in Kafka 4.4.0: with `producer_byte_rate=1000`, one request of 100,122 bytes is throttled for 90,122
@@ -136,7 +144,7 @@ mod tests {
     #[test]
     fn throttle_time_for_one_large_request_matches_kafka() {
         let mut meters = meters_with_quota(&[(EntityKind::User, Some("ann"))]);
-        let wait = meters.record(Monotonic(0), Quota::ProducerByteRate, "ann", "one", 10_012.2);
+        let wait = meters.record(MonotonicTime(0), QuotaType::ProducerByteRate, "ann", "one", 10_012.2);
         assert_eq!(wait.as_millis(), 90_122);
     }
 
@@ -146,7 +154,7 @@ mod tests {
         let mut meters = meters_with_quota(&[(EntityKind::ClientId, None)]);
         let mut waits = 0;
         for client in 0..MAX_METERS + 10 {
-            let wait = meters.record(Monotonic(0), Quota::ProducerByteRate, "ann", &client.to_string(), 600.0);
+            let wait = meters.record(MonotonicTime(0), QuotaType::ProducerByteRate, "ann", &client.to_string(), 600.0);
             waits += usize::from(!wait.is_zero());
         }
         assert_eq!(
@@ -154,20 +162,20 @@ mod tests {
             (MAX_METERS + 1, 9),
             "clients beyond the limit should share one meter"
         );
-        meters.record(Monotonic(0).plus_millis(120_000), Quota::ProducerByteRate, "ann", "later", 1.0);
+        meters.record(MonotonicTime(0).plus_millis(120_000), QuotaType::ProducerByteRate, "ann", "later", 1.0);
         assert_eq!(meters.budgets.len(), 1, "idle meters should be evicted");
     }
 
     #[test]
     fn idle_mutation_quota_buckets_are_evicted_when_the_limit_is_reached() {
-        let mut table = Table::default();
+        let mut table = QuotaTable::default();
         table.set(&[(EntityKind::ClientId, None)].into_iter().collect(), "controller_mutation_rate", 1.0);
         let mut meters = QuotaMeters::new(WINDOW, WINDOW);
         meters.set_table(table);
         for client in 0..MAX_METERS {
-            meters.record_mutations(Monotonic(0), "ann", &client.to_string(), 1.0);
+            meters.record_mutations(MonotonicTime(0), "ann", &client.to_string(), 1.0);
         }
-        let later = Monotonic(0).plus_millis(120_000);
+        let later = MonotonicTime(0).plus_millis(120_000);
         assert!(!meters.record_mutations(later, "ann", "busy", 100.0).is_zero());
         assert!(
             meters.mutation_throttle_time(later, "ann", "quiet").is_zero(),

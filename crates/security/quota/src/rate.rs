@@ -2,18 +2,18 @@
 
 use std::collections::VecDeque;
 use std::time::Duration;
-use types::Monotonic;
+use types::MonotonicTime;
 
 /// The window of a rate: a number of fixed-length samples, the last of which is in progress.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Window {
+pub struct RateWindow {
     /// `quota.window.num`.
     pub num_samples: u32,
     /// `quota.window.size.seconds`, in ms.
     pub sample_ms: u32,
 }
 
-impl Window {
+impl RateWindow {
     fn window_ms(self) -> i64 {
         i64::from(self.num_samples) * i64::from(self.sample_ms)
     }
@@ -35,12 +35,12 @@ impl Window {
 #[derive(Clone, Debug, Default)]
 pub struct Rate {
     /// The start time and sum of each sample.
-    samples: VecDeque<(Monotonic, f64)>,
+    samples: VecDeque<(MonotonicTime, f64)>,
 }
 
 impl Rate {
     /// Records an amount.
-    pub fn record(&mut self, now: Monotonic, window: Window, amount: f64) {
+    pub fn record(&mut self, now: MonotonicTime, window: RateWindow, amount: f64) {
         self.purge_old_samples(now, window);
         match self.samples.back_mut() {
             Some((started_at, sum)) if age_ms(now, *started_at) < i64::from(window.sample_ms) => *sum += amount,
@@ -50,7 +50,7 @@ impl Rate {
 
     /// Returns how long to wait until the rate drops to `quota` per second. The result is not capped at the window
     /// length, because one large request can use several minutes of quota.
-    pub fn throttle_time(&mut self, now: Monotonic, window: Window, quota: f64) -> Duration {
+    pub fn throttle_time(&mut self, now: MonotonicTime, window: RateWindow, quota: f64) -> Duration {
         self.purge_old_samples(now, window);
         let Some((started_at, _)) = self.samples.front() else { return Duration::ZERO };
         let sum: f64 = self.samples.iter().map(|(_, sum)| sum).sum();
@@ -59,26 +59,26 @@ impl Rate {
     }
 
     /// Returns whether nothing was recorded within the window.
-    pub fn is_idle(&mut self, now: Monotonic, window: Window) -> bool {
+    pub fn is_idle(&mut self, now: MonotonicTime, window: RateWindow) -> bool {
         self.purge_old_samples(now, window);
         self.samples.is_empty()
     }
 
-    fn purge_old_samples(&mut self, now: Monotonic, window: Window) {
+    fn purge_old_samples(&mut self, now: MonotonicTime, window: RateWindow) {
         while self.samples.front().is_some_and(|(started_at, _)| age_ms(now, *started_at) >= window.window_ms()) {
             self.samples.pop_front();
         }
     }
 }
 
-fn age_ms(now: Monotonic, started_at: Monotonic) -> i64 {
+fn age_ms(now: MonotonicTime, started_at: MonotonicTime) -> i64 {
     i64::try_from(now.since(started_at).as_millis()).unwrap_or(i64::MAX)
 }
 
 /// Returns the duration in ms by which the recorded total is divided to get the rate. The duration is at least the
 /// window length minus one sample. Otherwise a client's first request would be divided by a very short time and look
 /// like a spike.
-fn effective_window_ms(elapsed_ms: i64, window: Window) -> i64 {
+fn effective_window_ms(elapsed_ms: i64, window: RateWindow) -> i64 {
     let sample_ms = i64::from(window.sample_ms).max(1);
     let missing = (i64::from(window.num_samples) - 1 - elapsed_ms / sample_ms).max(0);
     (elapsed_ms + missing * sample_ms).max(sample_ms)
@@ -86,14 +86,14 @@ fn effective_window_ms(elapsed_ms: i64, window: Window) -> i64 {
 
 #[cfg(test)]
 mod tests {
-    use super::{Rate, Window};
+    use super::{Rate, RateWindow};
     use std::time::Duration;
-    use types::Monotonic;
+    use types::MonotonicTime;
 
-    const WINDOW: Window = Window { num_samples: 11, sample_ms: 1_000 };
+    const WINDOW: RateWindow = RateWindow { num_samples: 11, sample_ms: 1_000 };
 
-    fn at_ms(ms: i64) -> Monotonic {
-        Monotonic(0).plus_millis(ms)
+    fn at_ms(ms: i64) -> MonotonicTime {
+        MonotonicTime(0).plus_millis(ms)
     }
 
     /// Observed in Kafka 4.4.0: with `producer_byte_rate=1000`, one request of 100,122 bytes is throttled for 90,122
@@ -117,7 +117,7 @@ mod tests {
                 let wait = rate.throttle_time(at_ms(now_ms), WINDOW, 1_000.0);
                 now_ms += 1 + i64::try_from(wait.as_millis()).expect("the throttle time should fit in i64");
             }
-            // The first ten seconds' worth may be sent as a burst.
+            // The upper bound allows for an initial burst of ten seconds of quota.
             assert!((57_000.0..=75_000.0).contains(&sum), "{sum} bytes in requests of {request}");
         }
     }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 /// A quota type. The names match Kafka's quota configs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Quota {
+pub enum QuotaType {
     /// Bytes produced per second.
     ProducerByteRate,
     /// Bytes fetched per second.
@@ -17,38 +17,38 @@ pub enum Quota {
     ConnectionCreationRate,
 }
 
-impl Quota {
+impl QuotaType {
     /// All quota types.
-    pub const ALL: [Quota; 5] = [
-        Quota::ProducerByteRate,
-        Quota::ConsumerByteRate,
-        Quota::RequestPercentage,
-        Quota::ControllerMutationRate,
-        Quota::ConnectionCreationRate,
+    pub const ALL: [QuotaType; 5] = [
+        QuotaType::ProducerByteRate,
+        QuotaType::ConsumerByteRate,
+        QuotaType::RequestPercentage,
+        QuotaType::ControllerMutationRate,
+        QuotaType::ConnectionCreationRate,
     ];
 
     /// Returns the config name.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
-            Quota::ProducerByteRate => "producer_byte_rate",
-            Quota::ConsumerByteRate => "consumer_byte_rate",
-            Quota::RequestPercentage => "request_percentage",
-            Quota::ControllerMutationRate => "controller_mutation_rate",
-            Quota::ConnectionCreationRate => "connection_creation_rate",
+            QuotaType::ProducerByteRate => "producer_byte_rate",
+            QuotaType::ConsumerByteRate => "consumer_byte_rate",
+            QuotaType::RequestPercentage => "request_percentage",
+            QuotaType::ControllerMutationRate => "controller_mutation_rate",
+            QuotaType::ConnectionCreationRate => "connection_creation_rate",
         }
     }
 
     /// Returns the quota type for a config name.
     #[must_use]
-    pub fn from_name(name: &str) -> Option<Quota> {
-        Quota::ALL.into_iter().find(|quota| quota.name() == name)
+    pub fn from_name(name: &str) -> Option<QuotaType> {
+        QuotaType::ALL.into_iter().find(|quota| quota.name() == name)
     }
 
     /// Returns whether the quota's value must be an integer.
     #[must_use]
     pub const fn is_integer(self) -> bool {
-        !matches!(self, Quota::RequestPercentage | Quota::ControllerMutationRate)
+        !matches!(self, QuotaType::RequestPercentage | QuotaType::ControllerMutationRate)
     }
 }
 
@@ -84,7 +84,7 @@ impl EntityKind {
     }
 }
 
-/// A quota entity: a name for each entity type, where `None` is the default entity.
+/// A quota entity. Maps each entity type to a name, or to `None` for the default entity of that type.
 pub type Entity = BTreeMap<EntityKind, Option<String>>;
 
 /// The clients that share a quota: those with the same user, client ID, or both.
@@ -98,7 +98,7 @@ pub struct QuotaScope {
 
 /// The quota that applies to a client.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Limit {
+pub struct EffectiveQuota {
     /// The allowed rate per second.
     pub quota: f64,
     /// The clients that share this quota.
@@ -107,25 +107,25 @@ pub struct Limit {
 
 /// All quotas of a cluster.
 #[derive(Clone, Debug, Default)]
-pub struct Table(BTreeMap<Quota, BTreeMap<Entity, f64>>);
+pub struct QuotaTable(BTreeMap<QuotaType, BTreeMap<Entity, f64>>);
 
-impl Table {
+impl QuotaTable {
     /// Sets a quota. Unknown config names are ignored.
     pub fn set(&mut self, entity: &Entity, config: &str, value: f64) {
-        if let Some(quota) = Quota::from_name(config) {
+        if let Some(quota) = QuotaType::from_name(config) {
             self.0.entry(quota).or_default().insert(entity.clone(), value);
         }
     }
 
     /// Returns whether any entity has a quota of this type.
     #[must_use]
-    pub fn has_quota_type(&self, quota: Quota) -> bool {
+    pub fn has_quota_type(&self, quota: QuotaType) -> bool {
         self.0.contains_key(&quota)
     }
 
     /// Returns the quota for a client. The most specific user match wins, then the most specific client ID match.
     #[must_use]
-    pub fn client_quota(&self, quota: Quota, user: &str, client_id: &str) -> Option<Limit> {
+    pub fn client_quota(&self, quota: QuotaType, user: &str, client_id: &str) -> Option<EffectiveQuota> {
         let all = self.0.get(&quota)?;
         let (named_user, named_client) = (Some(Some(user)), Some(Some(client_id)));
         let default = Some(None);
@@ -145,14 +145,14 @@ impl Table {
             let quota = *all.get(&entity.collect::<Entity>())?;
             let scope =
                 QuotaScope { user: of_user.map(|_| user.into()), client_id: of_client.map(|_| client_id.into()) };
-            Some(Limit { quota, scope })
+            Some(EffectiveQuota { quota, scope })
         })
     }
 
     /// Returns the connection creation rate quota for an IP address.
     #[must_use]
     pub fn ip_quota(&self, ip: &str) -> Option<f64> {
-        let all = self.0.get(&Quota::ConnectionCreationRate)?;
+        let all = self.0.get(&QuotaType::ConnectionCreationRate)?;
         let lookup = |name: Option<&str>| all.get(&Entity::from([(EntityKind::Ip, name.map(str::to_owned))])).copied();
         lookup(Some(ip)).or_else(|| lookup(None))
     }
@@ -160,7 +160,7 @@ impl Table {
 
 #[cfg(test)]
 mod tests {
-    use super::{Entity, EntityKind, Quota, QuotaScope, Table};
+    use super::{Entity, EntityKind, QuotaScope, QuotaTable, QuotaType};
 
     fn entity(user: Option<&str>, client_id: Option<&str>) -> Entity {
         let part = |kind, name: Option<&str>| name.map(|name| (kind, Some(name.to_owned()).filter(|name| name != "*")));
@@ -168,7 +168,7 @@ mod tests {
     }
 
     /// Kafka's precedence order, from most to least specific.
-    const PRECEDENCE: [(Option<&str>, Option<&str>); 8] = [
+    const ENTITY_PRECEDENCE: [(Option<&str>, Option<&str>); 8] = [
         (Some("ann"), Some("app")),
         (Some("ann"), Some("*")),
         (Some("ann"), None),
@@ -181,12 +181,12 @@ mod tests {
 
     #[test]
     fn most_specific_quota_applies() {
-        for (first, (user, client_id)) in PRECEDENCE.iter().enumerate() {
-            let mut table = Table::default();
-            for (at, (user, client_id)) in PRECEDENCE.iter().enumerate().skip(first) {
+        for (first, (user, client_id)) in ENTITY_PRECEDENCE.iter().enumerate() {
+            let mut table = QuotaTable::default();
+            for (at, (user, client_id)) in ENTITY_PRECEDENCE.iter().enumerate().skip(first) {
                 table.set(&entity(*user, *client_id), "producer_byte_rate", at as f64);
             }
-            let limit = table.client_quota(Quota::ProducerByteRate, "ann", "app").expect("a quota should apply");
+            let limit = table.client_quota(QuotaType::ProducerByteRate, "ann", "app").expect("a quota should apply");
             assert_eq!(limit.quota, first as f64);
             let shared = QuotaScope { user: user.map(|_| "ann".into()), client_id: client_id.map(|_| "app".into()) };
             assert_eq!(limit.scope, shared, "{user:?} {client_id:?}");
@@ -197,17 +197,17 @@ mod tests {
     /// with a specific client ID.
     #[test]
     fn user_quota_takes_precedence_over_default_user_with_client_id() {
-        let mut table = Table::default();
+        let mut table = QuotaTable::default();
         table.set(&entity(Some("ann"), None), "consumer_byte_rate", 1.0);
         table.set(&entity(Some("*"), Some("app")), "consumer_byte_rate", 2.0);
-        let quota = |user| table.client_quota(Quota::ConsumerByteRate, user, "app").map(|limit| limit.quota);
+        let quota = |user| table.client_quota(QuotaType::ConsumerByteRate, user, "app").map(|limit| limit.quota);
         assert_eq!((quota("ann"), quota("bob")), (Some(1.0), Some(2.0)));
-        assert_eq!(table.client_quota(Quota::ProducerByteRate, "ann", "app"), None);
+        assert_eq!(table.client_quota(QuotaType::ProducerByteRate, "ann", "app"), None);
     }
 
     #[test]
     fn ip_quota_falls_back_to_the_default() {
-        let mut table = Table::default();
+        let mut table = QuotaTable::default();
         assert_eq!(table.ip_quota("10.0.0.1"), None);
         table.set(&Entity::from([(EntityKind::Ip, None)]), "connection_creation_rate", 5.0);
         table.set(&Entity::from([(EntityKind::Ip, Some("10.0.0.1".to_owned()))]), "connection_creation_rate", 1.0);

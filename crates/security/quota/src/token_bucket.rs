@@ -3,26 +3,26 @@
 
 use crate::budget::duration_from_seconds;
 use std::time::Duration;
-use types::Monotonic;
+use types::MonotonicTime;
 
 /// A client's token bucket.
 #[derive(Clone, Copy, Debug)]
 pub struct TokenBucket {
     tokens: f64,
-    last_refill: Monotonic,
+    last_refill: MonotonicTime,
     /// The estimated time at which the bucket is full again.
-    full_at: Monotonic,
+    full_at: MonotonicTime,
 }
 
 impl TokenBucket {
     /// Creates a full bucket, which holds as many tokens as `quota` adds during `span`.
     #[must_use]
-    pub fn new_full(now: Monotonic, span: Duration, quota: f64) -> Self {
+    pub fn new_full(now: MonotonicTime, span: Duration, quota: f64) -> Self {
         Self { tokens: quota * span.as_secs_f64(), last_refill: now, full_at: now }
     }
 
     /// Refills the bucket and returns how long until its balance is no longer negative.
-    pub fn throttle_time(&mut self, now: Monotonic, span: Duration, quota: f64) -> Duration {
+    pub fn throttle_time(&mut self, now: MonotonicTime, span: Duration, quota: f64) -> Duration {
         let earned = quota * now.since(self.last_refill).as_secs_f64();
         let most = quota * span.as_secs_f64();
         self.tokens = (self.tokens + earned).min(most);
@@ -38,7 +38,7 @@ impl TokenBucket {
 
     /// Returns whether the bucket is full, and so equivalent to a new one.
     #[must_use]
-    pub fn is_full(&self, now: Monotonic) -> bool {
+    pub fn is_full(&self, now: MonotonicTime) -> bool {
         now >= self.full_at
     }
 }
@@ -47,12 +47,12 @@ impl TokenBucket {
 mod tests {
     use super::TokenBucket;
     use std::time::Duration;
-    use types::Monotonic;
+    use types::MonotonicTime;
 
     const WINDOW_DURATION: Duration = Duration::from_secs(11);
 
-    fn at_ms(ms: i64) -> Monotonic {
-        Monotonic(0).plus_millis(ms)
+    fn at_ms(ms: i64) -> MonotonicTime {
+        MonotonicTime(0).plus_millis(ms)
     }
 
     /// Observed in Kafka 4.4.0: with `controller_mutation_rate=1`, a request creates 100 partitions, and the next

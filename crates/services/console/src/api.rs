@@ -4,11 +4,11 @@
 //! request also needs a custom header, which a cross-site page cannot send.
 
 use crate::query::{Query, read_json_body};
-use crate::response::{HandlerResult, HttpError, JSON_CONTENT_TYPE, NDJSON_CONTENT_TYPE, ok};
+use crate::response::{HandlerResult, HttpError, JSON_CONTENT_TYPE, NDJSON_CONTENT_TYPE, ok_json_response};
 use crate::session::{SESSION_COOKIE, set_cookie_header};
 use crate::{
-    Service, UserContext, access, audit, cluster, configs, groups, login, offset_reset, overview, produce, records,
-    search, sql, topics,
+    ConsoleService, UserContext, access, audit, cluster, configs, groups, login, offset_reset, overview, produce,
+    records, search, sql, topics,
 };
 use auth::{Credentials, Secret};
 use http_server::{Request, ResponseWithHeaders};
@@ -21,52 +21,54 @@ use tokio::time::Instant;
 const CSRF_HEADER: &str = "x-thalweg-console";
 
 const fn get_endpoint(path: &'static str, summary: &'static str) -> Endpoint {
-    Endpoint::new("GET", path, summary).response("Object", &[JSON_CONTENT_TYPE])
+    Endpoint::new("GET", path, summary).with_response("Object", &[JSON_CONTENT_TYPE])
 }
 
 const fn lines_endpoint(path: &'static str, summary: &'static str) -> Endpoint {
-    Endpoint::new("GET", path, summary).response("Lines", &[NDJSON_CONTENT_TYPE])
+    Endpoint::new("GET", path, summary).with_response("Lines", &[NDJSON_CONTENT_TYPE])
 }
 
 const fn post_endpoint(path: &'static str, summary: &'static str) -> Endpoint {
-    Endpoint::new("POST", path, summary).body("Object", &[JSON_CONTENT_TYPE]).response("Object", &[JSON_CONTENT_TYPE])
+    Endpoint::new("POST", path, summary)
+        .with_request_body("Object", &[JSON_CONTENT_TYPE])
+        .with_response("Object", &[JSON_CONTENT_TYPE])
 }
 
 #[rustfmt::skip] // one endpoint per line
 pub(crate) const ENDPOINTS: &[Endpoint] = &[
-    get_endpoint("/api/session", "Shows the current user and what this console allows"),
+    get_endpoint("/api/session", "Shows the current user and the actions that this console allows"),
     post_endpoint("/api/session", "Logs in, with `user` and `password`"),
     Endpoint::new("DELETE", "/api/session", "Logs out"),
     get_endpoint("/api/logins", "Lists the available login methods"),
-    Endpoint::new("GET", "/api/login", "Redirects the browser to the identity provider, and then to the page `then`").query(&["then"]),
-    Endpoint::new("GET", "/api/login/done", "Handles the identity provider's callback").query(&["state", "code", "error", "error_description"]),
+    Endpoint::new("GET", "/api/login", "Redirects the browser to the identity provider, and after login to the page given in `then`").with_query_params(&["then"]),
+    Endpoint::new("GET", "/api/login/done", "Handles the identity provider's callback").with_query_params(&["state", "code", "error", "error_description"]),
     get_endpoint("/api/overview", "Lists problems that need attention, each with a suggested action"),
     get_endpoint("/api/topics", "Lists topics"),
     post_endpoint("/api/topics", "Creates a topic from `name`, `partitions`, `replicas` and `configs`"),
-    get_endpoint("/api/record-counts", "Shows the current record counts of topics").query(&["topic"]),
+    get_endpoint("/api/record-counts", "Shows the current record counts of topics").with_query_params(&["topic"]),
     get_endpoint("/api/sizes", "Shows the size of every topic in bytes"),
     get_endpoint("/api/topics/{topic}", "Shows a topic with its partitions"),
     Endpoint::new("DELETE", "/api/topics/{topic}", "Deletes a topic"),
     get_endpoint("/api/topics/{topic}/configs", "Shows the configs of a topic, and which differ from the default"),
     post_endpoint("/api/topics/{topic}/configs", "Sets configs by name; null resets a config to its default"),
-    lines_endpoint("/api/topics/{topic}/records", "Searches records, newest first, or tails the topic").query(&["text", "key", "where", "partition:integer", "from:integer", "to:integer", "offset:integer", "uncommitted:boolean", "limit:integer", "follow:boolean"]),
+    lines_endpoint("/api/topics/{topic}/records", "Searches records, newest first, or tails the topic").with_query_params(&["text", "key", "where", "partition:integer", "from:integer", "to:integer", "offset:integer", "uncommitted:boolean", "limit:integer", "follow:boolean"]),
     get_endpoint("/api/topics/{topic}/records/{partition}/{offset}", "Shows a record with all of its bytes"),
-    post_endpoint("/api/topics/{topic}/records", "Produces a record; omitted fields are copied from the record `like`"),
-    lines_endpoint("/api/topics/{topic}/download", "Downloads records as JSON lines or CSV, oldest first").query(&["as", "text", "key", "where", "partition:integer", "from:integer", "to:integer", "offset:integer", "uncommitted:boolean", "limit:integer"]),
+    post_endpoint("/api/topics/{topic}/records", "Produces a record; omitted fields are copied from the existing record identified by `like`"),
+    lines_endpoint("/api/topics/{topic}/download", "Downloads records as JSON lines or CSV, oldest first").with_query_params(&["as", "text", "key", "where", "partition:integer", "from:integer", "to:integer", "offset:integer", "uncommitted:boolean", "limit:integer"]),
     post_endpoint("/api/topics/{topic}/redrive", "Sends dead-letter records back to their source topics, or previews their destinations"),
     get_endpoint("/api/groups", "Lists groups with their lag"),
-    get_endpoint("/api/groups/{group}", "Shows a group: members, offsets, lag with its history, rebalances").query(&["since:integer", "topic"]),
+    get_endpoint("/api/groups/{group}", "Shows a group: members, offsets, lag with its history, rebalances").with_query_params(&["since:integer", "topic"]),
     post_endpoint("/api/groups/{group}/plan", "Previews an offset reset without applying it"),
     post_endpoint("/api/groups/{group}/offsets", "Resets offsets according to a plan"),
     Endpoint::new("DELETE", "/api/groups/{group}", "Deletes an empty group"),
-    lines_endpoint("/api/sql", "Runs a read-only SQL statement").query(&["statement"]),
+    lines_endpoint("/api/sql", "Runs a read-only SQL statement").with_query_params(&["statement"]),
     get_endpoint("/api/cluster", "Shows brokers, disks, controllers, under-replicated partitions and reassignments"),
-    get_endpoint("/api/cluster/plan", "Previews a reassignment that drains a broker or balances replicas").query(&["drain:integer"]),
+    get_endpoint("/api/cluster/plan", "Previews a reassignment that drains a broker or balances replicas").with_query_params(&["drain:integer"]),
     post_endpoint("/api/cluster/moves", "Reassigns replicas according to a plan"),
     get_endpoint("/api/access", "Lists users, ACLs and quotas"),
-    get_endpoint("/api/access/audit", "Shows the latest entries of the node's audit log").query(&["text", "limit:integer"]),
-    get_endpoint("/api/access/why", "Shows whether a principal is allowed an operation, and which rule applies").query(&["principal", "host", "operation", "type", "name"]),
-    get_endpoint("/api/openapi.json", "Shows this document"),
+    get_endpoint("/api/access/audit", "Shows the latest entries of the node's audit log").with_query_params(&["text", "limit:integer"]),
+    get_endpoint("/api/access/why", "Shows whether a principal is allowed an operation, and which rule applies").with_query_params(&["principal", "host", "operation", "type", "name"]),
+    get_endpoint("/api/openapi.json", "Shows this OpenAPI document"),
 ];
 
 /// Returns whether a non-GET endpoint leaves the cluster unchanged.
@@ -84,7 +86,11 @@ pub(crate) fn openapi_document() -> Value {
 }
 
 /// Handles an API request. `path` excludes the leading `api` segment.
-pub(crate) async fn handle_request(service: &Rc<Service>, path: &[&str], request: Request) -> ResponseWithHeaders {
+pub(crate) async fn handle_request(
+    service: &Rc<ConsoleService>,
+    path: &[&str],
+    request: Request,
+) -> ResponseWithHeaders {
     let result = match check_request(service, path, &request) {
         Ok(()) => route(service, path, request).await,
         Err(failure) => Err(failure),
@@ -92,7 +98,7 @@ pub(crate) async fn handle_request(service: &Rc<Service>, path: &[&str], request
     result.unwrap_or_else(HttpError::into_response)
 }
 
-fn check_request(service: &Service, path: &[&str], request: &Request) -> Result<(), HttpError> {
+fn check_request(service: &ConsoleService, path: &[&str], request: &Request) -> Result<(), HttpError> {
     let full_path: Vec<&str> = std::iter::once("api").chain(path.iter().copied()).collect();
     match match_endpoint(ENDPOINTS, &request.method, &full_path) {
         EndpointMatch::Found => {}
@@ -124,7 +130,7 @@ fn check_request(service: &Service, path: &[&str], request: &Request) -> Result<
 }
 
 /// Returns the credentials of the request's session, or else those in its headers.
-async fn credentials(service: &Service, request: &Request) -> Result<Option<Credentials>, HttpError> {
+async fn credentials(service: &ConsoleService, request: &Request) -> Result<Option<Credentials>, HttpError> {
     let named = match request.cookie(SESSION_COOKIE) {
         Some(name) => {
             login::refresh_session_token(service, name).await;
@@ -136,11 +142,11 @@ async fn credentials(service: &Service, request: &Request) -> Result<Option<Cred
     if named.is_some() { Ok(named) } else { request.credentials().map_err(malformed) }
 }
 
-async fn route(service: &Rc<Service>, path: &[&str], mut request: Request) -> HandlerResult {
+async fn route(service: &Rc<ConsoleService>, path: &[&str], mut request: Request) -> HandlerResult {
     match (request.method.as_str(), path) {
-        ("GET", ["openapi.json"]) => return Ok(ok(&openapi_document())),
+        ("GET", ["openapi.json"]) => return Ok(ok_json_response(&openapi_document())),
         ("GET", ["logins"]) => {
-            return Ok(ok(
+            return Ok(ok_json_response(
                 &json!({"password": service.accepts_passwords, "provider": service.settings.oidc.is_some()}),
             ));
         }
@@ -166,7 +172,7 @@ async fn route(service: &Rc<Service>, path: &[&str], mut request: Request) -> Ha
         ("DELETE", ["topics", topic]) => topics::delete_topic(&ctx, topic).await,
         ("POST", ["topics", topic, "configs"]) => configs::set_topic_configs(&ctx, topic, &body).await,
         ("POST", ["topics", topic, "records"]) => produce::produce_record(service, &ctx, topic, &body).await,
-        ("POST", ["topics", topic, "redrive"]) => produce::redrive(service, &ctx, topic, &body).await,
+        ("POST", ["topics", topic, "redrive"]) => produce::redrive_dead_letters(service, &ctx, topic, &body).await,
         ("POST", ["groups", group, "plan"]) => offset_reset::plan_reset(&ctx, group, &body).await,
         ("POST", ["groups", group, "offsets"]) => offset_reset::execute_reset(&ctx, group, &body).await,
         ("POST", ["cluster", "moves"]) => cluster::execute_reassignment(&ctx, &body).await,
@@ -175,13 +181,13 @@ async fn route(service: &Rc<Service>, path: &[&str], mut request: Request) -> Ha
     }
 }
 
-async fn route_get(service: &Rc<Service>, ctx: Rc<UserContext>, path: &[&str], query: &Query) -> HandlerResult {
+async fn route_get(service: &Rc<ConsoleService>, ctx: Rc<UserContext>, path: &[&str], query: &Query) -> HandlerResult {
     match path {
         ["session"] => Ok(describe_session(service, &ctx).await),
         ["overview"] => overview::get_overview(&ctx).await,
         ["topics"] => topics::list_topics(&ctx).await,
-        ["record-counts"] => topics::get_offset_totals(&ctx, query).await,
-        ["sizes"] => topics::get_sizes(&ctx).await,
+        ["record-counts"] => topics::get_topic_offset_totals(&ctx, query).await,
+        ["sizes"] => topics::get_topic_sizes(&ctx).await,
         ["topics", topic] => topics::get_topic(service, &ctx, topic).await,
         ["topics", topic, "configs"] => configs::get_configs(&ctx, topic).await,
         ["topics", topic, "records"] => search::handle_search(service, ctx, topic, query).await,
@@ -200,9 +206,9 @@ async fn route_get(service: &Rc<Service>, ctx: Rc<UserContext>, path: &[&str], q
     }
 }
 
-async fn describe_session(service: &Service, ctx: &UserContext) -> ResponseWithHeaders {
+async fn describe_session(service: &ConsoleService, ctx: &UserContext) -> ResponseWithHeaders {
     let metadata = ctx.client.metadata();
-    ok(&json!({
+    ok_json_response(&json!({
         "user": ctx.user.to_string(),
         "can_log_in": service.accepts_passwords || service.settings.oidc.is_some(),
         "has_sql": service.settings.sql.is_some(),
@@ -212,7 +218,7 @@ async fn describe_session(service: &Service, ctx: &UserContext) -> ResponseWithH
     }))
 }
 
-async fn log_in(service: &Service, request: &mut Request) -> HandlerResult {
+async fn log_in(service: &ConsoleService, request: &mut Request) -> HandlerResult {
     let body = read_json_body(request).await?;
     let text = |name: &str| body[name].as_str().filter(|text| !text.is_empty()).map(str::to_owned);
     let (Some(user), Some(password)) = (text("user"), text("password").map(Secret::new)) else {
@@ -226,16 +232,16 @@ async fn log_in(service: &Service, request: &mut Request) -> HandlerResult {
     let credentials = Credentials::Password { user, password, is_token: false };
     let found = service.users.authenticate(Some(credentials.clone()), request.client_ip).await?;
     let name = service.sessions.borrow_mut().create(Instant::now(), credentials, None);
-    let mut response = ok(&json!({"user": found.to_string()}));
+    let mut response = ok_json_response(&json!({"user": found.to_string()}));
     response.headers.push(set_cookie_header(Some(&name), request.is_secure));
     Ok(response)
 }
 
-fn log_out(service: &Service, request: &Request) -> ResponseWithHeaders {
+fn log_out(service: &ConsoleService, request: &Request) -> ResponseWithHeaders {
     if let Some(name) = request.cookie(SESSION_COOKIE) {
         service.sessions.borrow_mut().end(name);
     }
-    let mut response = ok(&json!({}));
+    let mut response = ok_json_response(&json!({}));
     response.headers.push(set_cookie_header(None, request.is_secure));
     response
 }
@@ -254,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn guide_lists_every_endpoint() {
+    fn console_documentation_lists_every_endpoint() {
         let guide = include_str!("../../../../docs/book/console.md");
         for (method, path) in ENDPOINTS.iter().map(schema_formats::openapi::Endpoint::method_and_path) {
             assert!(guide.contains(&format!("| `{method} {path}` |")), "{method} {path}");

@@ -68,7 +68,7 @@ pub(crate) fn serve_asset(request: &Request) -> ResponseWithHeaders {
 mod tests {
     use super::{ASSETS, INDEX_PAGE};
 
-    /// Limits the total size of a page with all of its assets.
+    /// The combined size of the console's static assets must not exceed 150 KiB.
     #[test]
     fn total_asset_size_is_bounded() {
         let bytes: usize = ASSETS.iter().map(|asset| asset.content.len()).sum();

@@ -1,8 +1,8 @@
 //! Reads the audit log of the console's own node, newest lines first. Other nodes' audit logs are not available.
 
 use crate::query::Query;
-use crate::response::{HandlerResult, HttpError, ok};
-use crate::{Service, UserContext};
+use crate::response::{HandlerResult, HttpError, ok_json_response};
+use crate::{ConsoleService, UserContext};
 use authorizer::Operation;
 use serde_json::{Value, json};
 use std::fs::File;
@@ -13,7 +13,7 @@ use std::path::Path;
 const BYTES_MAX: u64 = 4 << 20;
 const MAX_LINES: usize = 500;
 
-pub(crate) async fn get_audit_log(service: &Service, ctx: &UserContext, query: &Query) -> HandlerResult {
+pub(crate) async fn get_audit_log(service: &ConsoleService, ctx: &UserContext, query: &Query) -> HandlerResult {
     let path = service.settings.audit_log_path.as_deref().ok_or_else(|| {
         HttpError::new(
             404,
@@ -29,7 +29,7 @@ pub(crate) async fn get_audit_log(service: &Service, ctx: &UserContext, query: &
     let limit = query.get_parsed::<usize>("limit")?.unwrap_or(MAX_LINES).min(MAX_LINES);
     let end = read_end(path, BYTES_MAX)
         .map_err(|error| HttpError::new(503, format!("failed to read the audit log {}: {error}", path.display())))?;
-    Ok(ok(&json!({"lines": newest_matching_lines(&end, &text, limit)})))
+    Ok(ok_json_response(&json!({"lines": newest_matching_lines(&end, &text, limit)})))
 }
 
 /// Reads the tail of a file, starting at a line boundary.

@@ -2,7 +2,7 @@
 
 use crate::UserContext;
 use crate::query::Query;
-use crate::response::{self, HandlerResult, HttpError, ok};
+use crate::response::{self, HandlerResult, HttpError, ok_json_response};
 use client::plan::{PlannedReassignment, plan_balance, plan_drain};
 use client::{Admin, BrokerNode, Error, LogDirDescription, QuorumDescription, QuorumReplica};
 use serde_json::{Value, json};
@@ -27,13 +27,13 @@ pub(crate) async fn get_cluster(ctx: &UserContext) -> HandlerResult {
         let level = |one: &client::FeatureLevel| json!({"name": one.name, "level": one.finalized});
         Value::from(features.iter().filter(|one| one.finalized.is_some()).map(level).collect::<Vec<_>>())
     });
-    Ok(ok(&json!({
+    Ok(ok_json_response(&json!({
         "id": described.cluster_id,
         "brokers": brokers,
-        "quorum": value_or_error(admin.describe_quorum().await.map(|found| quorum_json(&found))),
-        "problems": value_or_error(admin.check_health().await.map(|health| health_problems(&health))),
-        "moves": value_or_error(moves),
-        "features": value_or_error(features),
+        "quorum": value_or_error_json(admin.describe_quorum().await.map(|found| quorum_json(&found))),
+        "problems": value_or_error_json(admin.check_health().await.map(|health| health_problems(&health))),
+        "moves": value_or_error_json(moves),
+        "features": value_or_error_json(features),
     })))
 }
 
@@ -51,7 +51,7 @@ pub(crate) async fn plan_reassignment(ctx: &UserContext, query: &Query) -> Handl
             "new_replicas": copies,
         })
     };
-    Ok(ok(&json!({"moves": moves.iter().map(one).collect::<Vec<_>>()})))
+    Ok(ok_json_response(&json!({"moves": moves.iter().map(one).collect::<Vec<_>>()})))
 }
 
 /// Reassigns partitions to the replicas in `to`. A null `to` cancels a reassignment in progress.
@@ -74,12 +74,12 @@ pub(crate) async fn execute_reassignment(ctx: &UserContext, body: &Value) -> Han
             format!("{} of {} reassignments were rejected: {}", rejected.len(), moves.len(), first.error),
         ));
     }
-    Ok(ok(&json!({"moved": moves.len()})))
+    Ok(ok_json_response(&json!({"moved": moves.len()})))
 }
 
 /// Returns the JSON for one section of a response. If the section could not be loaded, for example because the user is
 /// not authorized to see it, returns the error message instead.
-pub(crate) fn value_or_error(part: Result<Value, Error>) -> Value {
+pub(crate) fn value_or_error_json(part: Result<Value, Error>) -> Value {
     part.unwrap_or_else(|error| json!({"error_message": error.to_string()}))
 }
 
@@ -88,7 +88,7 @@ async fn broker_json(admin: &Admin, node: &BrokerNode, is_fenced: bool, controll
         true => json!({"error_message": "the broker is fenced and does not serve requests"}),
         false => {
             let dirs = admin.describe_log_dirs(node.id).await;
-            value_or_error(dirs.map(|dirs| dirs.iter().map(log_dir).collect()))
+            value_or_error_json(dirs.map(|dirs| dirs.iter().map(log_dir).collect()))
         }
     };
     json!({
@@ -107,8 +107,8 @@ fn log_dir(dir: &LogDirDescription) -> Value {
 }
 
 fn quorum_json(found: &QuorumDescription) -> Value {
-    // The leader always reports itself as caught up at the current time, so the newest timestamp among the voters is
-    // the leader's current time.
+    // Use the newest last-caught-up timestamp among the voters as the leader's current time. This works because the
+    // leader always reports itself as caught up at the time of its response.
     let newest = found.voters.iter().map(|voter| voter.last_caught_up_ms).max().unwrap_or(-1);
     let replica = |replica: &QuorumReplica| {
         let known = replica.last_caught_up_ms > 0 && newest > 0;

@@ -2,14 +2,14 @@
 //! if that source did not set it.
 
 use crate::UserContext;
-use crate::response::{HandlerResult, HttpError, ok};
+use crate::response::{HandlerResult, HttpError, ok_json_response};
 use client::{ConfigEntry, ConfigResource};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
 pub(crate) async fn get_configs(ctx: &UserContext, topic: &str) -> HandlerResult {
     let entries = ctx.admin.describe_configs(&ConfigResource::Topic(topic.to_owned())).await?;
-    Ok(ok(&json!({"configs": entries.iter().map(config_json).collect::<Vec<_>>()})))
+    Ok(ok_json_response(&json!({"configs": entries.iter().map(config_json).collect::<Vec<_>>()})))
 }
 
 fn config_json(entry: &ConfigEntry) -> Value {

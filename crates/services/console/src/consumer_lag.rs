@@ -16,11 +16,11 @@ use tokio::time::{Duration, Instant};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Lag {
     records: i64,
-    lost_records: i64,
+    deleted_unread_records: i64,
 }
 
 fn compute_lag(committed: i64, start: i64, end: i64) -> Lag {
-    Lag { records: (end - committed.max(start)).max(0), lost_records: (start - committed.max(0)).max(0) }
+    Lag { records: (end - committed.max(start)).max(0), deleted_unread_records: (start - committed.max(0)).max(0) }
 }
 
 /// Lag summaries by group ID.
@@ -29,8 +29,8 @@ pub(crate) type LagsByGroup = BTreeMap<String, Value>;
 /// How long the offset-based lag summaries are cached.
 const CACHE_TTL: Duration = Duration::from_secs(15);
 
-/// Returns all groups with their lag, as reported by the coordinator or else computed from offsets. A group without
-/// committed offsets has no lag.
+/// Returns all groups with their lag. Uses the lag that the coordinator reports if there is one, and otherwise computes
+/// it from offsets. The lag is `None` for a group without committed offsets.
 pub(crate) async fn list_groups_with_lag(ctx: &UserContext) -> Result<Vec<(ListedGroup, Option<Value>)>, HttpError> {
     let groups = ctx.admin.list_groups_with_lag(&[], &[], true).await?;
     let others: Vec<&ListedGroup> = groups.iter().filter(|group| group.lag.is_none()).collect();
@@ -79,12 +79,15 @@ async fn compute_summaries(ctx: &UserContext, groups: &[&ListedGroup]) -> Result
             let (Some(start), Some(end)) = (starts.get(&tp), ends.get(&tp)) else { continue };
             let (one, sum) = (
                 compute_lag(*offset, *start, *end),
-                topics.entry(topic).or_insert(Lag { records: 0, lost_records: 0 }),
+                topics.entry(topic).or_insert(Lag { records: 0, deleted_unread_records: 0 }),
             );
-            *sum = Lag { records: sum.records + one.records, lost_records: sum.lost_records + one.lost_records };
+            *sum = Lag {
+                records: sum.records + one.records,
+                deleted_unread_records: sum.deleted_unread_records + one.deleted_unread_records,
+            };
         }
         let all: i64 = topics.values().map(|lag| lag.records).sum();
-        let lost: i64 = topics.values().map(|lag| lag.lost_records).sum();
+        let lost: i64 = topics.values().map(|lag| lag.deleted_unread_records).sum();
         let topic = |(topic, lag): (&&str, &Lag)| json!({"topic": topic, "records": lag.records, "is_upper_bound": lag.records > 0, "seconds": null});
         json!({
             "records": all, "is_upper_bound": all > 0, "seconds": null, "lost": lost, "in_transactions": null,
@@ -146,7 +149,7 @@ fn partition_lag_json(
         "topic": topic, "partition": number, "state": state, "committed": entry.committed, "log_start": known(entry.log_start),
         "log_end": known(entry.log_end), "records": found.map(|lag| lag.records),
         "is_upper_bound": found.is_some_and(|lag| lag.records > 0), "seconds": seconds,
-        "lost": entry.committed.and(found).map(|lag| lag.lost_records), "in_transactions": null, "member": member,
+        "lost": entry.committed.and(found).map(|lag| lag.deleted_unread_records), "in_transactions": null, "member": member,
     })
 }
 
@@ -169,9 +172,9 @@ mod tests {
 
     #[test]
     fn lag_is_never_negative() {
-        assert_eq!(compute_lag(40, 0, 100), Lag { records: 60, lost_records: 0 });
-        assert_eq!(compute_lag(50, 80, 100), Lag { records: 20, lost_records: 30 });
-        assert_eq!(compute_lag(100, 0, 10), Lag { records: 0, lost_records: 0 });
-        assert_eq!(compute_lag(-2, 5, 10), Lag { records: 5, lost_records: 5 });
+        assert_eq!(compute_lag(40, 0, 100), Lag { records: 60, deleted_unread_records: 0 });
+        assert_eq!(compute_lag(50, 80, 100), Lag { records: 20, deleted_unread_records: 30 });
+        assert_eq!(compute_lag(100, 0, 10), Lag { records: 0, deleted_unread_records: 0 });
+        assert_eq!(compute_lag(-2, 5, 10), Lag { records: 5, deleted_unread_records: 5 });
     }
 }

@@ -20,7 +20,7 @@ struct DeadLetterHeaderNames {
     reason: &'static str,
 }
 
-const FRAMEWORKS: [DeadLetterHeaderNames; 4] = [
+const HEADER_NAMES_BY_FRAMEWORK: [DeadLetterHeaderNames; 4] = [
     DeadLetterHeaderNames {
         name: "Kafka Connect",
         prefix: "__connect.errors.",
@@ -68,8 +68,8 @@ pub(crate) struct DeadLetterOrigin {
     pub(crate) topic: String,
     pub(crate) partition: Option<i32>,
     pub(crate) offset: Option<i64>,
-    /// The timestamp of the original record. Set only if the dead-letter record's own timestamp is the time of the
-    /// failure.
+    /// The timestamp of the original record. Set only if the framework stamps dead-letter records with the time of the
+    /// failure instead of keeping the original timestamp.
     pub(crate) timestamp: Option<i64>,
     /// The error message from the framework.
     pub(crate) reason: Option<String>,
@@ -78,7 +78,7 @@ pub(crate) struct DeadLetterOrigin {
 impl DeadLetterOrigin {
     /// Returns whether the original record must be read in order to send it back to its source topic. This is the case
     /// for share groups, whose dead-letter records lack the original headers.
-    pub(crate) fn needs_original(&self) -> bool {
+    pub(crate) fn needs_original_record(&self) -> bool {
         self.framework == SHARE_GROUP
     }
 }
@@ -110,7 +110,7 @@ pub(crate) fn original_headers(headers: &Headers) -> Headers {
 }
 
 fn framework_for(header: &str) -> Option<&'static DeadLetterHeaderNames> {
-    FRAMEWORKS.iter().find(|family| header.starts_with(family.prefix))
+    HEADER_NAMES_BY_FRAMEWORK.iter().find(|family| header.starts_with(family.prefix))
 }
 
 #[cfg(test)]
@@ -123,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn spring_dead_letter_has_binary_partition_and_offset() {
+    fn spring_dead_letter_partition_and_offset_headers_are_parsed_as_binary() {
         let mut dead_letter = headers(&[
             ("trace", b"a"),
             ("kafka_dlt-original-topic", b"old"),
@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn connect_streams_and_share_group_dead_letter_headers_are_parsed_as_text() {
+    fn connect_streams_and_share_group_dead_letters_are_recognized() {
         for (prefix, by) in [
             ("__connect.errors.", "Kafka Connect"),
             ("__streams.errors.", "Kafka Streams"),
@@ -161,7 +161,7 @@ mod tests {
                 (found.framework, &*found.topic, found.partition, found.offset),
                 (by, "orders", Some(1), Some(70))
             );
-            assert_eq!(found.needs_original(), by == "a share group");
+            assert_eq!(found.needs_original_record(), by == "a share group");
             assert!(original_headers(&dead_letter).is_empty());
         }
     }

@@ -34,7 +34,7 @@ pub(crate) struct DecodedRecord<'a> {
 
 /// A parsed filter expression.
 #[derive(Debug)]
-pub(crate) struct Filter(Expression);
+pub(crate) struct RecordFilter(Expression);
 
 #[derive(Debug)]
 enum Expression {
@@ -44,14 +44,14 @@ enum Expression {
     Test(Operand, Predicate),
 }
 
-/// The part of a record that a test applies to.
+/// The part of a record that a predicate is evaluated on.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Operand {
     Key(Vec<PathStep>),
     Value(Vec<PathStep>),
     Header(String),
     /// Key, value and headers.
-    Anywhere,
+    KeyValueOrHeaders,
     Partition,
     Offset,
     Timestamp,
@@ -84,25 +84,28 @@ enum CompareOp {
     GreaterOrEqual,
 }
 
-impl Filter {
+impl RecordFilter {
     /// Parses an expression.
-    pub(crate) fn parse(text: &str) -> Result<Filter, SyntaxError> {
-        parse::parse(text).map(Filter)
+    pub(crate) fn parse(text: &str) -> Result<RecordFilter, SyntaxError> {
+        parse::parse(text).map(RecordFilter)
     }
 
     /// Returns a filter that matches records containing `text` anywhere.
-    pub(crate) fn containing(text: &str) -> Filter {
-        Filter(Expression::Test(Operand::Anywhere, Predicate::contains(text)))
+    pub(crate) fn containing(text: &str) -> RecordFilter {
+        RecordFilter(Expression::Test(Operand::KeyValueOrHeaders, Predicate::contains(text)))
     }
 
     /// Returns a filter that matches records with exactly this key.
-    pub(crate) fn with_key(key: &str) -> Filter {
-        Filter(Expression::Test(Operand::Key(Vec::new()), Predicate::Compare(CompareOp::Equal, Literal::new(key))))
+    pub(crate) fn with_key(key: &str) -> RecordFilter {
+        RecordFilter(Expression::Test(
+            Operand::Key(Vec::new()),
+            Predicate::Compare(CompareOp::Equal, Literal::new(key)),
+        ))
     }
 
     /// Returns a filter that matches records that all of `filters` match.
-    pub(crate) fn all_of(filters: Vec<Filter>) -> Filter {
-        Filter(Expression::All(filters.into_iter().map(|filter| filter.0).collect()))
+    pub(crate) fn all_of(filters: Vec<RecordFilter>) -> RecordFilter {
+        RecordFilter(Expression::All(filters.into_iter().map(|filter| filter.0).collect()))
     }
 
     pub(crate) fn matches(&self, record: &DecodedRecord<'_>) -> bool {
@@ -146,7 +149,7 @@ impl Expression {
             Expression::All(all) => all.iter().find_map(Expression::prefilter),
             Expression::Any(_) | Expression::Not(_) => None,
             Expression::Test(Operand::Key(path) | Operand::Value(path), test) if path.is_empty() => test.prefilter(),
-            Expression::Test(Operand::Header(_) | Operand::Anywhere, test) => test.prefilter(),
+            Expression::Test(Operand::Header(_) | Operand::KeyValueOrHeaders, test) => test.prefilter(),
             Expression::Test(..) => None,
         }
     }
@@ -165,7 +168,7 @@ impl Operand {
                     Some(_) => named.any(|(_, value)| matches_at_path(value.as_deref(), &[], test)),
                 }
             }
-            Operand::Anywhere => {
+            Operand::KeyValueOrHeaders => {
                 let passes = |bytes: Option<&[u8]>| bytes.is_some_and(|bytes| test.matches(bytes));
                 passes(record.key.as_deref())
                     || passes(record.value.as_deref())
@@ -227,7 +230,7 @@ impl Predicate {
         Predicate::Contains(Box::new(Finder::new(text).into_owned()))
     }
 
-    /// Returns a substring that a whole key, value or header must contain to pass this test.
+    /// Returns a substring that a key, value or header must contain to satisfy this predicate, if there is one.
     fn prefilter(&self) -> Option<SubstringPrefilter> {
         match self {
             Predicate::Contains(finder) => {
@@ -257,7 +260,7 @@ impl Predicate {
         }
     }
 
-    /// Returns whether a missing or null value passes.
+    /// Returns whether a missing or null value satisfies this predicate.
     fn matches_if_missing(&self) -> bool {
         matches!(self, Predicate::IsNull | Predicate::Compare(CompareOp::NotEqual, _))
     }

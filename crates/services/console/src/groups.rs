@@ -2,7 +2,7 @@
 
 use crate::consumer_lag::parse_coordinator_json;
 use crate::query::Query;
-use crate::response::{HandlerResult, HttpError, ok};
+use crate::response::{HandlerResult, HttpError, ok_json_response};
 use crate::{UserContext, consumer_lag, produce};
 use client::{DescribeGroupOptions, GroupDescription, ListedGroup, TopicPartition};
 use serde_json::{Value, json};
@@ -15,7 +15,7 @@ pub(crate) async fn list_groups(ctx: &UserContext) -> HandlerResult {
             "id": group.id, "type": group.group_type, "state": group.state, "protocol": group.protocol_type, "lag": lag,
         })
     };
-    Ok(ok(&json!({"groups": groups.iter().map(group).collect::<Vec<_>>()})))
+    Ok(ok_json_response(&json!({"groups": groups.iter().map(group).collect::<Vec<_>>()})))
 }
 
 pub(crate) async fn get_group(ctx: &UserContext, group: &str, query: &Query) -> HandlerResult {
@@ -32,7 +32,7 @@ pub(crate) async fn get_group(ctx: &UserContext, group: &str, query: &Query) -> 
             "host": member.client_host.trim_start_matches('/'), "epoch": member.epoch, "partitions": member.assignment,
         })
     };
-    Ok(ok(&json!({
+    Ok(ok_json_response(&json!({
         "id": found.id,
         "type": found.group_type,
         "state": found.state,
@@ -67,5 +67,5 @@ fn rebalance_history(group: &GroupDescription) -> Result<Value, HttpError> {
 
 pub(crate) async fn delete_group(ctx: &UserContext, group: &str) -> HandlerResult {
     ctx.admin.delete_group(group).await?;
-    Ok(ok(&json!({})))
+    Ok(ok_json_response(&json!({})))
 }

@@ -1,7 +1,7 @@
 //! Web console and its JSON API. Both work with any Kafka cluster, because all data comes through the Kafka protocol.
 //!
 //! Each request runs on a client authenticated as the requesting user, so the cluster's ACLs determine what that user
-//! can see and do. Pages load nothing from other hosts, and never show data that the console does not have.
+//! can see and do. Pages load nothing from other hosts, and show only data that is actually available to the console.
 
 mod access;
 mod api;
@@ -12,12 +12,12 @@ mod configs;
 mod consumer_lag;
 mod dead_letters;
 mod decimal;
-mod editing;
+mod editable_json;
 mod filter;
 mod groups;
 mod json;
 mod login;
-mod mask;
+mod masking;
 mod offset_reset;
 mod oidc;
 mod overview;
@@ -34,13 +34,13 @@ mod topics;
 
 use client::{Admin, Client, ClientOptions, Producer};
 use http_server::{Listener, Request, Response, ResponseWithHeaders};
-pub use mask::Masks;
+pub use masking::MaskingRules;
 pub use oidc::OidcConfig;
 use response::HttpError;
-use schema_formats::data::Reader;
-use schema_registry::{AuthConfig, Cluster, LoginConfig, User, Users};
+use schema_formats::data::SchemaRecordDecoder;
+use schema_registry::{AuthConfig, AuthenticatedUsers, ClusterConnectionConfig, LoginConfig, User};
 use session::Sessions;
-pub use sql::{Sql, SqlRequest, StatementFuture};
+pub use sql::{SqlExecutor, SqlRequest, StatementFuture};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -80,27 +80,27 @@ pub struct Settings {
     /// Whether to reject all changes, even those that a user's ACLs allow.
     pub is_read_only: bool,
     /// Fields that are masked for all users.
-    pub masks: Masks,
+    pub masks: MaskingRules,
     /// The audit log of the console's own node.
     pub audit_log_path: Option<PathBuf>,
     /// The SQL engine. Without one, there is no SQL page.
-    pub sql: Option<Arc<dyn Sql>>,
+    pub sql: Option<Arc<dyn SqlExecutor>>,
     /// The OIDC identity provider for logins. The brokers must accept its tokens.
     pub oidc: Option<Arc<OidcConfig>>,
-    /// The console's external base URL, if it differs from the one in requests.
+    /// The URL at which browsers reach the console. If `None`, the URL is derived from each request.
     pub url: Option<String>,
 }
 
 /// Serves until the listener fails. Must run inside a `LocalSet`.
 pub async fn serve(
     listener: Listener,
-    cluster: Cluster,
+    cluster: ClusterConnectionConfig,
     auth_config: AuthConfig,
     settings: Settings,
 ) -> std::io::Error {
     let accepts_passwords = auth_config.login_config.as_ref().is_some_and(LoginConfig::accepts_passwords);
-    let service = Rc::new(Service {
-        users: Users::new(SERVICE_NAME, "Console", auth_config, listener.is_public()),
+    let service = Rc::new(ConsoleService {
+        users: AuthenticatedUsers::new(SERVICE_NAME, "Console", auth_config, listener.is_remotely_reachable()),
         accepts_passwords,
         cluster,
         service_client: OnceCell::new(),
@@ -116,10 +116,10 @@ pub async fn serve(
 }
 
 /// State shared by all users.
-pub(crate) struct Service {
-    users: Users,
+pub(crate) struct ConsoleService {
+    users: AuthenticatedUsers,
     accepts_passwords: bool,
-    cluster: Cluster,
+    cluster: ClusterConnectionConfig,
     /// The console's own client. Connected lazily, so the console can start before the cluster is up.
     service_client: OnceCell<Client>,
     sessions: RefCell<Sessions>,
@@ -128,9 +128,9 @@ pub(crate) struct Service {
     /// The state of each logged-in user, keyed by login.
     user_contexts: RefCell<BTreeMap<String, Rc<UserContext>>>,
     /// The decoder for schema-encoded records.
-    reader: RefCell<Reader>,
+    reader: RefCell<SchemaRecordDecoder>,
     schemas_read: Cell<Option<Instant>>,
-    /// Whether any schemas are known that a record could reference.
+    /// Whether any schemas have been loaded. If not, no record can be decoded with a schema.
     has_schemas: Cell<bool>,
     pub(crate) settings: Settings,
 }
@@ -147,7 +147,7 @@ pub(crate) struct UserContext {
     producer: OnceCell<Producer>,
 }
 
-impl Service {
+impl ConsoleService {
     /// Returns the console's own client, which has the permissions of users who are not logged in.
     async fn service_client(&self) -> Result<&Client, HttpError> {
         let connect = async || {
@@ -164,7 +164,7 @@ impl Service {
 
     /// Returns the user's connection and cached state, which last as long as the login.
     pub(crate) async fn user_context(&self, user: Rc<User>) -> Result<Rc<UserContext>, HttpError> {
-        let name = user.key().to_owned();
+        let name = user.login_key().to_owned();
         let known = self.user_contexts.borrow().get(&name).filter(|ctx| Rc::ptr_eq(&ctx.user, &user)).map(Rc::clone);
         if let Some(ctx) = known {
             return Ok(ctx);
@@ -199,7 +199,7 @@ impl Service {
                 let contexts = state.contexts_json();
                 let has_others = contexts.as_array().is_some_and(|contexts| contexts.len() > 1);
                 self.has_schemas.set(has_others || state.highest_id(None) > 0);
-                *self.reader.borrow_mut() = Reader::new(state);
+                *self.reader.borrow_mut() = SchemaRecordDecoder::new(state);
             }
             // Only log the failure. Without schemas, the console can still show records as raw bytes.
             Err(failure) => tracing::warn!(reason = failure.message(), "failed to load record schemas"),
@@ -216,13 +216,13 @@ impl UserContext {
     }
 }
 
-async fn handle_request(service: Rc<Service>, request: Request) -> ResponseWithHeaders {
-    let path = schema_formats::rest::segments(&request.path);
+async fn handle_request(service: Rc<ConsoleService>, request: Request) -> ResponseWithHeaders {
+    let path = schema_formats::rest::path_segments(&request.path);
     let path: Vec<&str> = path.iter().map(String::as_str).collect();
     let mut response = match path.split_first() {
         Some((&"api", rest)) => api::handle_request(&service, rest, request).await,
         _ if request.method != "GET" && request.method != "HEAD" => {
-            Response::text(405, "pages only support GET and HEAD").into()
+            Response::text(405, "console pages support only the GET and HEAD methods").into()
         }
         _ => assets::serve_asset(&request),
     };

@@ -1,6 +1,6 @@
 //! Browser side of an OIDC login: the redirect to the identity provider, and the callback with the authorization code.
 
-use crate::Service;
+use crate::ConsoleService;
 use crate::oidc::{CALLBACK_PATH, OidcConfig, STATE_COOKIE};
 use crate::query::Query;
 use crate::response::HttpError;
@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 /// Handles an OIDC login request and responds with a redirect to the next page. Errors are returned as plain text
 /// instead of JSON, because the browser shows them directly to the user.
-pub(crate) async fn handle_request(service: &Service, path: &[&str], request: &Request) -> ResponseWithHeaders {
+pub(crate) async fn handle_request(service: &ConsoleService, path: &[&str], request: &Request) -> ResponseWithHeaders {
     let Some(oidc) = &service.settings.oidc else {
         return Response::text(404, "no identity provider is configured: set one with --console-oidc").into();
     };
@@ -31,13 +31,13 @@ fn redirect_to(page: &str, cookie: (&'static str, String)) -> ResponseWithHeader
 }
 
 /// Returns the redirect URI registered with the provider.
-fn redirect_uri(service: &Service, request: &Request) -> String {
+fn redirect_uri(service: &ConsoleService, request: &Request) -> String {
     let base = service.settings.url.clone().unwrap_or_else(|| request.base_url("localhost"));
     format!("{}{CALLBACK_PATH}", base.trim_end_matches('/'))
 }
 
 async fn start_login(
-    service: &Service,
+    service: &ConsoleService,
     oidc: &OidcConfig,
     request: &Request,
     query: &Query,
@@ -50,7 +50,7 @@ async fn start_login(
 }
 
 async fn finish_login(
-    service: &Service,
+    service: &ConsoleService,
     oidc: &OidcConfig,
     request: &Request,
     query: &Query,
@@ -76,7 +76,7 @@ async fn finish_login(
 }
 
 /// Refreshes a session's token shortly before it expires. Without a refresh token, the user must log in again.
-pub(crate) async fn refresh_session_token(service: &Service, session: &str) {
+pub(crate) async fn refresh_session_token(service: &ConsoleService, session: &str) {
     let due = service.sessions.borrow_mut().take_due_refresh(Instant::now(), session);
     let (Some(oidc), Some(renewal)) = (&service.settings.oidc, due) else { return };
     match service.pending_logins.refresh_token(oidc, &renewal).await {

@@ -3,7 +3,7 @@
 //!
 //! The plan includes the group's current offsets, so you can undo a reset by resetting to those offsets.
 
-use crate::response::{self, HandlerResult, HttpError, ok};
+use crate::response::{self, HandlerResult, HttpError, ok_json_response};
 use crate::{EARLIEST_TIMESTAMP, LATEST_TIMESTAMP, UserContext};
 use client::{CommittedOffset, Isolation, TopicPartition};
 use serde_json::{Value, json};
@@ -53,12 +53,14 @@ struct PartitionOffsets {
     start: i64,
     end: i64,
     committed: Option<i64>,
-    /// The offset for the target time, or the other group's offset.
+    /// For a reset to a time, the offset at that time. For a reset to another group's offsets, that group's committed
+    /// offset.
     target_offset: Option<i64>,
 }
 
 impl OffsetResetTarget {
-    /// Returns the new offset, or `None` if the target has none for this partition.
+    /// Returns the offset to reset the partition to, clamped to the log's start and end offsets. Returns `None` if the
+    /// reset depends on a committed offset that does not exist.
     fn offset(&self, at: &PartitionOffsets) -> Option<i64> {
         let target = match self {
             OffsetResetTarget::Earliest => at.start,
@@ -75,7 +77,7 @@ impl OffsetResetTarget {
 
 pub(crate) async fn plan_reset(ctx: &UserContext, group: &str, body: &Value) -> HandlerResult {
     let target = OffsetResetTarget::from_json(&body["to"])?;
-    let (is_share, blocked_reason) = group_kind_and_reset_blocker(ctx, group).await?;
+    let (is_share, blocked_reason) = check_group_resettable(ctx, group).await?;
     let committed = committed_offsets(ctx, group, is_share).await?;
     let partitions = selected_partitions(ctx, &body["topics"], &committed).await?;
     let requested: Vec<(&str, i32)> = partitions.iter().map(|tp| (tp.0.as_str(), tp.1)).collect();
@@ -88,7 +90,7 @@ pub(crate) async fn plan_reset(ctx: &UserContext, group: &str, body: &Value) -> 
     };
     let others = match &target {
         OffsetResetTarget::Group(other) => {
-            let (is_share, _) = group_kind_and_reset_blocker(ctx, other).await?;
+            let (is_share, _) = check_group_resettable(ctx, other).await?;
             self::committed_offsets(ctx, other, is_share).await?
         }
         _ => BTreeMap::new(),
@@ -107,11 +109,13 @@ pub(crate) async fn plan_reset(ctx: &UserContext, group: &str, body: &Value) -> 
             "to": target.offset(&at).map(response::json_integer), "start": response::json_integer(at.start), "end": response::json_integer(at.end),
         })
     };
-    Ok(ok(&json!({"moves": partitions.iter().map(row).collect::<Vec<_>>(), "error_message": blocked_reason})))
+    Ok(ok_json_response(
+        &json!({"moves": partitions.iter().map(row).collect::<Vec<_>>(), "error_message": blocked_reason}),
+    ))
 }
 
 /// Returns whether the group is a share group, and the reason that its offsets cannot be reset now, if any.
-async fn group_kind_and_reset_blocker(ctx: &UserContext, group: &str) -> Result<(bool, Option<String>), HttpError> {
+async fn check_group_resettable(ctx: &UserContext, group: &str) -> Result<(bool, Option<String>), HttpError> {
     match ctx.admin.describe_group(group, false).await {
         Ok(found) => {
             let members = found.members.len();
@@ -177,7 +181,7 @@ pub(crate) async fn execute_reset(ctx: &UserContext, group: &str, body: &Value) 
             to => drop(set.insert(tp, to.as_i64().filter(|offset| *offset >= 0).ok_or_else(invalid)?)),
         }
     }
-    let (is_share, blocked_reason) = group_kind_and_reset_blocker(ctx, group).await?;
+    let (is_share, blocked_reason) = check_group_resettable(ctx, group).await?;
     if let Some(blocked_reason) = blocked_reason {
         return Err(HttpError::new(409, blocked_reason));
     }
@@ -188,7 +192,7 @@ pub(crate) async fn execute_reset(ctx: &UserContext, group: &str, body: &Value) 
         if !topics.is_empty() {
             ctx.admin.delete_share_offsets(group, &topics).await?;
         }
-        return Ok(ok(&json!({"moved": count})));
+        return Ok(ok_json_response(&json!({"moved": count})));
     }
     if !set.is_empty() {
         let commit = |offset| CommittedOffset { offset, leader_epoch: -1, metadata: String::new() };
@@ -199,7 +203,7 @@ pub(crate) async fn execute_reset(ctx: &UserContext, group: &str, body: &Value) 
     if !removed.is_empty() {
         ctx.admin.delete_group_offsets(group, &removed).await?;
     }
-    Ok(ok(&json!({"moved": count})))
+    Ok(ok_json_response(&json!({"moved": count})))
 }
 
 #[cfg(test)]

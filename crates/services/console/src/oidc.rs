@@ -14,7 +14,7 @@ use crate::response::HttpError;
 use auth::{Secret, unverified_user};
 use base64::Engine;
 use base64::prelude::{BASE64_STANDARD, BASE64_URL_SAFE_NO_PAD};
-use network::{Form, TlsClient, fetch_from_provider, random_hex};
+use network::{PostForm, TlsClient, fetch_from_identity_provider, random_hex};
 use ring::digest::{SHA256, digest};
 use schema_formats::rest::percent_encode;
 use serde_json::Value;
@@ -29,7 +29,7 @@ pub(crate) const CALLBACK_PATH: &str = "/api/login/done";
 /// The name of the cookie that holds the OIDC `state` of a pending login. The cookie cannot use `SameSite=Strict`,
 /// because the browser would then omit it from the provider's cross-site redirect to the callback.
 pub(crate) const STATE_COOKIE: &str = "thalweg-console-login";
-/// Time limit for a login, long enough for users to find their second factor.
+/// Time limit for a login, long enough for users to complete two-factor authentication.
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(10 * 60);
 /// Maximum number of pending logins. The limit is needed because unauthenticated clients can start logins.
 const MAX_PENDING_LOGINS: usize = 1_000;
@@ -55,13 +55,13 @@ pub struct OidcConfig {
 
 /// The provider's endpoints.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Endpoints {
+struct OidcProviderEndpoints {
     authorization: String,
     token: String,
 }
 
-impl Endpoints {
-    fn from_discovery_document(document: &[u8], issuer: &str) -> Result<Endpoints, String> {
+impl OidcProviderEndpoints {
+    fn from_discovery_document(document: &[u8], issuer: &str) -> Result<OidcProviderEndpoints, String> {
         let document: Value = serde_json::from_slice(document)
             .map_err(|error| format!("the discovery document is not valid JSON: {error}"))?;
         let text = |name: &str| document[name].as_str().unwrap_or_default();
@@ -74,7 +74,7 @@ impl Endpoints {
                 .then(|| url.to_owned())
                 .ok_or_else(|| format!("the discovery document's {name} is not an https:// URL"))
         };
-        Ok(Endpoints { authorization: url("authorization_endpoint")?, token: url("token_endpoint")? })
+        Ok(OidcProviderEndpoints { authorization: url("authorization_endpoint")?, token: url("token_endpoint")? })
     }
 }
 
@@ -89,7 +89,7 @@ struct PendingLogin {
 
 /// A user's token for the cluster, with its refresh token if there is one.
 #[derive(Clone, Debug)]
-pub(crate) struct Token {
+pub(crate) struct OidcTokens {
     pub(crate) token: Secret,
     pub(crate) refresh: Option<TokenRefresh>,
 }
@@ -110,7 +110,7 @@ impl TokenRefresh {
 /// The logins in progress.
 #[derive(Default)]
 pub(crate) struct PendingLogins {
-    endpoints: OnceCell<Endpoints>,
+    endpoints: OnceCell<OidcProviderEndpoints>,
     /// Pending logins, keyed by their `state` parameter.
     pending: RefCell<HashMap<String, PendingLogin>>,
 }
@@ -156,7 +156,7 @@ impl PendingLogins {
         back: &str,
         state: &str,
         code: &str,
-    ) -> Result<(Token, String), HttpError> {
+    ) -> Result<(OidcTokens, String), HttpError> {
         let pending =
             self.pending.borrow_mut().remove(state).filter(|login| login.started_at.elapsed() < LOGIN_TIMEOUT);
         let pending = pending.ok_or_else(|| HttpError::new(403, "this login has expired: log in again"))?;
@@ -181,7 +181,11 @@ impl PendingLogins {
     }
 
     /// Exchanges a refresh token for a new token.
-    pub(crate) async fn refresh_token(&self, oidc: &OidcConfig, renewal: &TokenRefresh) -> Result<Token, HttpError> {
+    pub(crate) async fn refresh_token(
+        &self,
+        oidc: &OidcConfig,
+        renewal: &TokenRefresh,
+    ) -> Result<OidcTokens, HttpError> {
         let body = encode_form(&[
             ("grant_type", "refresh_token"),
             ("refresh_token", renewal.token.expose_secret()),
@@ -190,14 +194,14 @@ impl PendingLogins {
         token_from_response(&self.request_token(oidc, &body).await?, Some(&renewal.token))
     }
 
-    async fn endpoints(&self, oidc: &OidcConfig) -> Result<&Endpoints, HttpError> {
+    async fn endpoints(&self, oidc: &OidcConfig) -> Result<&OidcProviderEndpoints, HttpError> {
         if let Some(known) = self.endpoints.get() {
             return Ok(known);
         }
         let issuer = oidc.issuer.trim_end_matches('/');
         let url = format!("{issuer}/.well-known/openid-configuration");
-        let document = fetch_from_provider(&oidc.tls, &url, None).await.map_err(|error| error.to_string());
-        let found = document.and_then(|document| Endpoints::from_discovery_document(&document, issuer));
+        let document = fetch_from_identity_provider(&oidc.tls, &url, None).await.map_err(|error| error.to_string());
+        let found = document.and_then(|document| OidcProviderEndpoints::from_discovery_document(&document, issuer));
         let found = found
             .map_err(|reason| HttpError::new(502, format!("login with {issuer} is currently unavailable: {reason}")))?;
         Ok(self.endpoints.get_or_init(|| found))
@@ -208,8 +212,12 @@ impl PendingLogins {
         // RFC 6749, section 2.3.1: the client ID and secret are URL-encoded before they are joined.
         let login = format!("{}:{}", percent_encode(&oidc.client), percent_encode(oidc.client_secret.expose_secret()));
         let authorization = format!("Basic {}", BASE64_STANDARD.encode(login));
-        let response =
-            fetch_from_provider(&oidc.tls, &endpoints.token, Some(Form { authorization: &authorization, body })).await;
+        let response = fetch_from_identity_provider(
+            &oidc.tls,
+            &endpoints.token,
+            Some(PostForm { authorization: &authorization, body }),
+        )
+        .await;
         let response = response.map_err(|reason| {
             HttpError::new(502, format!("failed to get a token from the identity provider: {reason}"))
         })?;
@@ -218,21 +226,22 @@ impl PendingLogins {
     }
 }
 
-/// Selects the token for the brokers: the access token if it is a JWT, or else the ID token. Some providers issue no
-/// new refresh token, in which case `before` is reused.
-fn token_from_response(response: &Value, before: Option<&Secret>) -> Result<Token, HttpError> {
+/// Selects the token to send to the brokers: the access token if it is a JWT, or else the ID token. If the response has
+/// no new refresh token, the previous one (`before`) is kept.
+fn token_from_response(response: &Value, before: Option<&Secret>) -> Result<OidcTokens, HttpError> {
     let text = |name: &str| response[name].as_str().filter(|text| !text.is_empty());
     let is_readable = |token: &&str| token.split('.').count() == 3;
     let token = text("access_token").filter(is_readable).or_else(|| text("id_token"));
-    let token =
-        token.ok_or_else(|| HttpError::new(502, "the identity provider returned no token that brokers can read"))?;
+    let token = token.ok_or_else(|| {
+        HttpError::new(502, "the identity provider returned no JWT; brokers cannot validate opaque tokens")
+    })?;
     let lifetime = response["expires_in"]
         .as_u64()
         .map_or(DEFAULT_TOKEN_LIFETIME, Duration::from_secs)
         .saturating_sub(REFRESH_MARGIN);
     let next = text("refresh_token").map(Secret::new).or_else(|| before.cloned());
     let refresh = next.map(|token| TokenRefresh { token, due_at: Instant::now() + lifetime });
-    Ok(Token { token: Secret::new(token), refresh })
+    Ok(OidcTokens { token: Secret::new(token), refresh })
 }
 
 /// Returns `then` if it is a local path, and `/` otherwise, to prevent open redirects.
@@ -249,7 +258,7 @@ fn encode_form(fields: &[(&str, &str)]) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::{Endpoints, local_path_or_root, percent_encode, token_from_response};
+    use super::{OidcProviderEndpoints, local_path_or_root, percent_encode, token_from_response};
     use serde_json::json;
 
     #[test]
@@ -258,7 +267,8 @@ mod tests {
             json!({"issuer": issuer, "authorization_endpoint": "https://id.example/a", "token_endpoint": token})
                 .to_string()
         };
-        let read = |text: &str| Endpoints::from_discovery_document(text.as_bytes(), "https://id.example/realm");
+        let read =
+            |text: &str| OidcProviderEndpoints::from_discovery_document(text.as_bytes(), "https://id.example/realm");
         assert!(read(&document("https://id.example/realm/", "https://id.example/t")).is_ok());
         assert!(read(&document("https://other.example", "https://id.example/t")).is_err());
         assert!(read(&document("https://id.example/realm", "http://id.example/t")).is_err());

@@ -1,12 +1,13 @@
-//! Overview page: problems that need attention, each with its next step, and the size of the cluster.
+//! The overview page, which shows the size of the cluster and any problems that need attention, each with a suggested
+//! action.
 
-use crate::response::{HandlerResult, ok};
+use crate::response::{HandlerResult, ok_json_response};
 use crate::{UserContext, cluster, consumer_lag};
 use client::{ClusterHealth, Error, HealthProblem};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
-/// A disk is reported when its free fraction drops below this.
+/// The overview reports a disk when the fraction of its space that is free drops below this ratio.
 const MIN_FREE_DISK_RATIO: f64 = 0.1;
 /// Maximum number of partitions with the same problem to list individually. If there are more, they are combined into
 /// one notice.
@@ -32,12 +33,12 @@ pub(crate) async fn get_overview(ctx: &UserContext) -> HandlerResult {
         .extend(groups.iter().filter_map(|(group, lag)| consumer_group_notice(&group.id, &group.state, lag.as_ref()?)));
     let sizes =
         health.map(|found| json!({"brokers": found.brokers, "topics": found.topics, "partitions": found.partitions}));
-    Ok(ok(
-        &json!({"notes": notices, "sizes": cluster::value_or_error(sizes), "groups": groups.len(), "disk_used": disk_used}),
+    Ok(ok_json_response(
+        &json!({"notes": notices, "sizes": cluster::value_or_error_json(sizes), "groups": groups.len(), "disk_used": disk_used}),
     ))
 }
 
-fn notice(weight: &str, subject: &str, text: String, next: String, page: String) -> Value {
+fn notice_json(weight: &str, subject: &str, text: String, next: String, page: String) -> Value {
     json!({"severity": weight, "subject": subject, "text": text, "next": next, "page": page})
 }
 
@@ -53,13 +54,13 @@ fn health_notices(health: &ClusterHealth) -> Vec<Value> {
         let page = || "/cluster".to_owned();
         if faults.len() <= MAX_LISTED_PARTITIONS {
             notices.extend(
-                faults
-                    .iter()
-                    .map(|problem| notice("error", &problem.subject, reason.to_owned(), remedy.to_owned(), page())),
+                faults.iter().map(|problem| {
+                    notice_json("error", &problem.subject, reason.to_owned(), remedy.to_owned(), page())
+                }),
             );
         } else {
             let subject = format!("{} and {} more", faults[0].subject, faults.len() - 1);
-            notices.push(notice("error", &subject, reason.to_owned(), remedy.to_owned(), page()));
+            notices.push(notice_json("error", &subject, reason.to_owned(), remedy.to_owned(), page()));
         }
     }
     notices
@@ -80,7 +81,7 @@ async fn disk_notices(ctx: &UserContext) -> Result<(Vec<Value>, Option<f64>), Er
             }
             if let Some(error) = &dir.error {
                 let text = format!("has an offline log dir {}: {error}", dir.path);
-                notices.push(notice(
+                notices.push(notice_json(
                     "error",
                     &subject,
                     text,
@@ -91,7 +92,7 @@ async fn disk_notices(ctx: &UserContext) -> Result<(Vec<Value>, Option<f64>), Er
                 let percent = dir.usable_bytes.max(0).saturating_mul(100) / dir.total_bytes;
                 let text = format!("has {percent}% free disk space for {}", dir.path);
                 let next = "delete topics, shorten their retention, or add a disk".to_owned();
-                notices.push(notice("warning", &subject, text, next, page));
+                notices.push(notice_json("warning", &subject, text, next, page));
             }
         }
     }
@@ -109,7 +110,7 @@ fn consumer_group_notice(group: &str, state: &str, lag: &Value) -> Option<Value>
     };
     if state.eq_ignore_ascii_case("empty") {
         let text = format!("has a lag of {count_text} records and no members");
-        return Some(notice(
+        return Some(notice_json(
             "warning",
             group,
             text,
@@ -122,7 +123,7 @@ fn consumer_group_notice(group: &str, state: &str, lag: &Value) -> Option<Value>
             "has a lag of {count_text} records and {}",
             lag["trend"]["text"].as_str().unwrap_or("is falling behind")
         );
-        notice("warning", group, text, "check which partition and member have the most lag".to_owned(), page)
+        notice_json("warning", group, text, "check which partition and member have the most lag".to_owned(), page)
     })
 }
 
@@ -169,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn lagging_group_gets_a_notice_if_it_has_no_members_or_its_lag_grows() {
+    fn lagging_group_is_reported_if_empty_or_falling_behind() {
         let lag = |records, trend| json!({"records": records, "is_upper_bound": false, "trend": {"state": trend, "text": "is falling behind by 3 s per minute"}});
         assert_eq!(consumer_group_notice("g", "Empty", &lag(0, "caught_up")), None);
         assert_eq!(consumer_group_notice("g", "Stable", &lag(5, "keeping_up")), None);

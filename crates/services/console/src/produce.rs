@@ -7,13 +7,13 @@
 use crate::dead_letters::{self, DeadLetterOrigin};
 use crate::filter::Headers;
 use crate::records::{OwnedRecord, PartitionAndOffset, read_records};
-use crate::response::{self, HandlerResult, HttpError, ok};
-use crate::{Service, UserContext, editing};
+use crate::response::{self, HandlerResult, HttpError, ok_json_response};
+use crate::{ConsoleService, UserContext, editable_json};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use client::ProducerRecord;
 use record::Header;
-use schema_formats::wire;
+use schema_formats::wire_format;
 use serde_json::{Map, Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,7 +22,12 @@ const MAX_REDRIVE_RECORDS: usize = 5_000;
 const REQUEST_FIELD_NAMES: [&str; 6] = ["like", "partition", "timestamp", "key", "value", "headers"];
 
 /// Produces one record.
-pub(crate) async fn produce_record(service: &Service, ctx: &UserContext, topic: &str, body: &Value) -> HandlerResult {
+pub(crate) async fn produce_record(
+    service: &ConsoleService,
+    ctx: &UserContext,
+    topic: &str,
+    body: &Value,
+) -> HandlerResult {
     let fields = body.as_object().ok_or_else(|| HttpError::bad_request("a record must be a JSON object"))?;
     if let Some(unknown) = fields.keys().find(|name| !REQUEST_FIELD_NAMES.contains(&name.as_str())) {
         return Err(HttpError::bad_request(format!(
@@ -32,17 +37,22 @@ pub(crate) async fn produce_record(service: &Service, ctx: &UserContext, topic: 
     }
     let like = match &body["like"] {
         Value::Null => None,
-        like => Some(read_original(service, ctx, like).await?),
+        like => Some(read_original_record(service, ctx, like).await?),
     };
     if ["key", "value"].iter().any(|part| body[part]["json"].is_string()) {
         service.refresh_schemas().await;
     }
-    let key =
-        key_or_value_bytes(service, "key", wire::KEY_HEADER, fields, like.as_ref().map(|like| (&like.key, like)))?;
+    let key = key_or_value_bytes(
+        service,
+        "key",
+        wire_format::KEY_HEADER,
+        fields,
+        like.as_ref().map(|like| (&like.key, like)),
+    )?;
     let value = key_or_value_bytes(
         service,
         "value",
-        wire::VALUE_HEADER,
+        wire_format::VALUE_HEADER,
         fields,
         like.as_ref().map(|like| (&like.value, like)),
     )?;
@@ -60,14 +70,17 @@ pub(crate) async fn produce_record(service: &Service, ctx: &UserContext, topic: 
     let partition = number("partition")?.map(i32::try_from).transpose();
     let partition = partition.map_err(|_| HttpError::bad_request("the partition number is out of range"))?;
     let timestamp = number("timestamp")?.unwrap_or_else(now_ms);
-    let written = send(ctx, topic, partition, &OwnedRecord { timestamp, key, value, headers }).await?;
-    Ok(ok(&json!({"partition": written.partition, "offset": response::json_integer(written.offset)})))
+    let written = send_record(ctx, topic, partition, &OwnedRecord { timestamp, key, value, headers }).await?;
+    Ok(ok_json_response(&json!({"partition": written.partition, "offset": response::json_integer(written.offset)})))
 }
 
-/// Returns the bytes of a key or value, from the request or else from the original record. `{"json": ".."}` is encoded
-/// with the original's schema; `schema` is the name of the header that may identify it.
+/// Returns the bytes of the key or value to produce. If the request omits it, the bytes are copied from the original
+/// record.
+///
+/// Input of the form `{"json": ".."}` is encoded with the original record's schema. `schema` is the name of the record
+/// header that may identify that schema.
 fn key_or_value_bytes(
-    service: &Service,
+    service: &ConsoleService,
     name: &str,
     schema: &str,
     fields: &Map<String, Value>,
@@ -78,15 +91,15 @@ fn key_or_value_bytes(
     let original = like.and_then(|(bytes, record)| Some((bytes.as_deref()?, record)));
     let (original, record) = original.ok_or_else(|| {
         HttpError::bad_request(format!(
-            "`{name}` as JSON uses the original record's schema: set `like` to a record that has a {name}"
+            "a {name} given as JSON is encoded with the schema of an existing record: set `like` to a record that has a {name}"
         ))
     })?;
     let header = record.headers.iter().find(|(known, _)| known == schema).and_then(|(_, value)| value.as_deref());
-    let rewritten = editing::encode_edited_json(&mut service.reader.borrow_mut(), text, original, header);
+    let rewritten = editable_json::encode_edited_json(&mut service.reader.borrow_mut(), text, original, header);
     rewritten.map(Some).map_err(|reason| HttpError::new(422, format!("the {name} does not match its schema: {reason}")))
 }
 
-async fn send(
+async fn send_record(
     ctx: &UserContext,
     topic: &str,
     partition: Option<i32>,
@@ -108,7 +121,11 @@ async fn send(
 }
 
 /// Reads the original record that `like` identifies as `{topic, partition, offset}`.
-async fn read_original(service: &Service, ctx: &UserContext, like: &Value) -> Result<OwnedRecord, HttpError> {
+async fn read_original_record(
+    service: &ConsoleService,
+    ctx: &UserContext,
+    like: &Value,
+) -> Result<OwnedRecord, HttpError> {
     let invalid = || HttpError::bad_request("`like` must identify a record by topic, partition and offset");
     let topic = like["topic"].as_str().ok_or_else(invalid)?;
     let position = parse_position(&like["partition"], &like["offset"]).ok_or_else(invalid)?;
@@ -147,7 +164,12 @@ fn parse_headers(input: &Value) -> Result<Headers, HttpError> {
 }
 
 /// Redrives dead-letter records to their source topics. Without `execute`, only reports the destinations.
-pub(crate) async fn redrive(service: &Service, ctx: &UserContext, topic: &str, body: &Value) -> HandlerResult {
+pub(crate) async fn redrive_dead_letters(
+    service: &ConsoleService,
+    ctx: &UserContext,
+    topic: &str,
+    body: &Value,
+) -> HandlerResult {
     let invalid = || HttpError::bad_request("`records` must be a list of {\"partition\": .., \"offset\": ..}");
     let records = body["records"].as_array().ok_or_else(invalid)?;
     if records.len() > MAX_REDRIVE_RECORDS {
@@ -164,7 +186,7 @@ pub(crate) async fn redrive(service: &Service, ctx: &UserContext, topic: &str, b
     for position in &positions {
         let outcome = match dead_letters.get(position) {
             None => Err(HttpError::new(404, "the record no longer exists")),
-            Some(dead_letter) => redrive_one(service, ctx, topic, dead_letter, executes).await,
+            Some(dead_letter) => redrive_dead_letter(service, ctx, topic, dead_letter, executes).await,
         };
         sent += usize::from(executes && outcome.is_ok());
         let (to, reason) = match &outcome {
@@ -177,12 +199,12 @@ pub(crate) async fn redrive(service: &Service, ctx: &UserContext, topic: &str, b
             json!({"partition": position.0, "offset": response::json_integer(position.1), "to": to, "error_message": reason}),
         );
     }
-    Ok(ok(&json!({"records": results, "sent": sent})))
+    Ok(ok_json_response(&json!({"records": results, "sent": sent})))
 }
 
 /// Redrives one record. Returns the destination topic and partition, and the new offset if it was produced.
-async fn redrive_one(
-    service: &Service,
+async fn redrive_dead_letter(
+    service: &ConsoleService,
     ctx: &UserContext,
     topic: &str,
     dead_letter: &OwnedRecord,
@@ -199,21 +221,21 @@ async fn redrive_one(
     // If the source partition no longer exists, partition by key.
     let exists = |partition: &i32| usize::try_from(*partition).is_ok_and(|number| number < partitions);
     let partition = origin.partition.filter(exists);
-    let record = restore_original(ctx, dead_letter, &origin).await?;
+    let record = restore_original_record(ctx, dead_letter, &origin).await?;
     if !executes {
         return Ok((origin.topic, partition, None));
     }
-    let written = send(ctx, &origin.topic, partition, &record).await?;
+    let written = send_record(ctx, &origin.topic, partition, &record).await?;
     Ok((origin.topic, Some(written.partition), Some(written.offset)))
 }
 
 /// Reconstructs the original record from a dead-letter record.
-async fn restore_original(
+async fn restore_original_record(
     ctx: &UserContext,
     dead_letter: &OwnedRecord,
     origin: &DeadLetterOrigin,
 ) -> Result<OwnedRecord, HttpError> {
-    if origin.needs_original() {
+    if origin.needs_original_record() {
         let (Some(partition), Some(offset)) = (origin.partition, origin.offset) else {
             return Err(HttpError::new(422, "the record's headers do not identify the original record"));
         };
@@ -260,7 +282,7 @@ mod tests {
     }
 
     #[test]
-    fn headers_must_be_given_as_a_json_array_of_named_entries() {
+    fn headers_must_be_a_json_array_and_each_needs_a_name() {
         let input = json!([{"name": "a", "value": {"text": "1"}}, {"name": "a", "value": null}, {"name": ""}]);
         let read = parse_headers(&input).expect("headers");
         assert_eq!(read, [("a".to_owned(), Some(b"1".to_vec())), ("a".to_owned(), None), (String::new(), None)]);

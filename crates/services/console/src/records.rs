@@ -2,11 +2,11 @@
 
 use crate::filter::Headers;
 use crate::render::{DecodedField, RecordRenderer, header, payload_label};
-use crate::response::{self, HandlerResult, HttpError, ok};
-use crate::{REQUEST_TIMEOUT, Service, UserContext, dead_letters, editing};
+use crate::response::{self, HandlerResult, HttpError, ok_json_response};
+use crate::{ConsoleService, REQUEST_TIMEOUT, UserContext, dead_letters, editable_json};
 use client::{Consumer, ConsumerOptions, Start};
 use record::RecordView;
-use schema_formats::wire;
+use schema_formats::wire_format;
 use serde_json::{Value, json};
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -109,7 +109,7 @@ async fn visit_records(
 
 /// Responds with a record's position, its full bytes, and their decoded form.
 pub(crate) async fn get_record(
-    service: &Service,
+    service: &ConsoleService,
     ctx: &UserContext,
     topic: &str,
     position: PartitionAndOffset,
@@ -122,7 +122,7 @@ pub(crate) async fn get_record(
     })
     .await?;
     let not_found = || HttpError::new(404, format!("{topic}-{} has no record at offset {}", position.0, position.1));
-    rendered.as_ref().map(ok).ok_or_else(not_found)
+    rendered.as_ref().map(ok_json_response).ok_or_else(not_found)
 }
 
 fn render_full_record(renderer: &RecordRenderer<'_>, partition: i32, record: &RecordView<'_>) -> Value {
@@ -131,8 +131,9 @@ fn render_full_record(renderer: &RecordRenderer<'_>, partition: i32, record: &Re
     let raw_value = record.value.filter(|_| !renderer.masks.masks_value());
     let part = |part: &DecodedField<'_>, raw: Option<&[u8]>, schema: &str| {
         let mut rendered = part.full_view(raw);
-        let editable = raw
-            .and_then(|raw| editing::to_editable_json(&mut renderer.reader.borrow_mut(), raw, header(record, schema)));
+        let editable = raw.and_then(|raw| {
+            editable_json::to_editable_json(&mut renderer.reader.borrow_mut(), raw, header(record, schema))
+        });
         if let Some(editable) = editable {
             rendered["edit"] = json!({"text": editable.text, "is_lossless": editable.is_lossless});
         }
@@ -153,8 +154,8 @@ fn render_full_record(renderer: &RecordRenderer<'_>, partition: i32, record: &Re
         "partition": partition,
         "offset": response::json_integer(record.offset.0),
         "timestamp": response::json_integer(record.timestamp.0),
-        "key": key.as_ref().map(|key| part(key, raw_key, wire::KEY_HEADER)),
-        "value": value.as_ref().map(|value| part(value, raw_value, wire::VALUE_HEADER)),
+        "key": key.as_ref().map(|key| part(key, raw_key, wire_format::KEY_HEADER)),
+        "value": value.as_ref().map(|value| part(value, raw_value, wire_format::VALUE_HEADER)),
         "kind": value.as_ref().and_then(payload_label),
         "headers": headers.iter().map(header).collect::<Vec<_>>(),
         "bytes": record.size(),

@@ -2,14 +2,14 @@
 //! every digit.
 
 use crate::filter::{DecodedRecord, Headers, decode_integer};
-use crate::mask::TopicMasks;
+use crate::masking::TopicMasks;
 use crate::{dead_letters, json, response};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use record::RecordView;
 use schema_formats::avro::JsonForm;
-use schema_formats::data::Reader;
-use schema_formats::{Schema, SchemaType, wire};
+use schema_formats::data::SchemaRecordDecoder;
+use schema_formats::{Schema, SchemaType, wire_format};
 use serde_json::{Value, json};
 use std::borrow::Cow;
 use std::cell::RefCell;
@@ -68,7 +68,8 @@ impl<'a> DecodedField<'a> {
         view
     }
 
-    /// Returns the form that `thalweg produce` accepts: a string, or an object with hex digits for binary data.
+    /// Returns the data as JSON that `thalweg produce` accepts: a string if it is valid UTF-8, and `{"hex": ".."}`
+    /// otherwise.
     pub(crate) fn to_produce_json(&self) -> Value {
         match std::str::from_utf8(&self.bytes) {
             Ok(text) => json!(text),
@@ -115,7 +116,7 @@ pub(crate) fn to_hex(bytes: &[u8]) -> String {
 pub(crate) fn payload_label(part: &DecodedField<'_>) -> Option<&'static str> {
     let value = &*part.bytes;
     if value == b"null" && part.schema.is_none() {
-        return Some("the text null, not a tombstone");
+        return Some("the literal string \"null\" (not a tombstone)");
     }
     if part.format() == "text" || part.format() == "binary" {
         return None;
@@ -147,17 +148,17 @@ pub(crate) fn payload_label(part: &DecodedField<'_>) -> Option<&'static str> {
 /// Decodes one topic's records for display, applying schemas and masks.
 pub(crate) struct RecordRenderer<'a> {
     pub(crate) masks: TopicMasks,
-    pub(crate) reader: &'a RefCell<Reader>,
+    pub(crate) reader: &'a RefCell<SchemaRecordDecoder>,
 }
 
 impl RecordRenderer<'_> {
     pub(crate) fn key<'r>(&self, record: &RecordView<'r>) -> Option<DecodedField<'r>> {
-        let part = self.decode_field(record.key?, header(record, wire::KEY_HEADER));
+        let part = self.decode_field(record.key?, header(record, wire_format::KEY_HEADER));
         Some(DecodedField { bytes: self.masks.mask_key(part.bytes), schema: part.schema })
     }
 
     pub(crate) fn value<'r>(&self, record: &RecordView<'r>) -> Option<DecodedField<'r>> {
-        let part = self.decode_field(record.value?, header(record, wire::VALUE_HEADER));
+        let part = self.decode_field(record.value?, header(record, wire_format::VALUE_HEADER));
         Some(DecodedField { bytes: self.masks.mask_value(part.bytes), schema: part.schema })
     }
 
@@ -173,14 +174,14 @@ impl RecordRenderer<'_> {
     pub(crate) fn lacks_schema(&self, record: &RecordView<'_>) -> bool {
         let is_missing = |bytes: Option<&[u8]>, name: &str| {
             let (Some(bytes), header) = (bytes, header(record, name)) else { return false };
-            let is_named = header.is_some() || wire::split_schema_id(bytes).is_some();
+            let is_named = header.is_some() || wire_format::split_schema_id(bytes).is_some();
             is_named && !matches!(self.reader.borrow_mut().split_schema_and_payload(bytes, header), Ok(Some(_)))
         };
-        is_missing(record.key, wire::KEY_HEADER) || is_missing(record.value, wire::VALUE_HEADER)
+        is_missing(record.key, wire_format::KEY_HEADER) || is_missing(record.value, wire_format::VALUE_HEADER)
     }
 
     fn decode_field<'r>(&self, bytes: &'r [u8], header: Option<&[u8]>) -> DecodedField<'r> {
-        if header.is_none() && wire::split_schema_id(bytes).is_none() {
+        if header.is_none() && wire_format::split_schema_id(bytes).is_none() {
             return DecodedField::without_schema(Cow::Borrowed(bytes));
         }
         let named = self.reader.borrow_mut().split_schema_and_payload(bytes, header).ok().flatten();
@@ -197,13 +198,13 @@ impl RecordRenderer<'_> {
     }
 
     /// Calls `visit` with the decoded and masked record.
-    pub(crate) fn with_decoded<T>(
+    pub(crate) fn with_decoded_record<T>(
         &self,
         partition: i32,
         record: &RecordView<'_>,
         visit: impl FnOnce(&DecodedRecord<'_>) -> T,
     ) -> T {
-        let is_framed = |part: Option<&[u8]>| part.and_then(wire::split_schema_id).is_some();
+        let is_framed = |part: Option<&[u8]>| part.and_then(wire_format::split_schema_id).is_some();
         let may_name_schema = is_framed(record.key) || is_framed(record.value) || record.headers().next().is_some();
         // Fast path: most records need no decoding, and a search scans millions per second.
         let (key, value) = match may_name_schema || !self.masks.is_empty() {
@@ -282,7 +283,7 @@ mod tests {
             (r#"{"schema":{},"payload":{"op":"d","source":{}}}"#, Some("Debezium: row deleted")),
             (r#"{"schema":{},"payload":{"a":1}}"#, Some("Kafka Connect JSON with schema")),
             (r#"{"id":"1","source":"/a","specversion":"1.0","type":"t"}"#, Some("CloudEvents")),
-            ("null", Some("the text null, not a tombstone")),
+            ("null", Some("the literal string \"null\" (not a tombstone)")),
             (r#"{"a":1}"#, None),
             ("hello", None),
         ] {

@@ -41,7 +41,7 @@ impl HttpError {
     }
 
     pub(crate) fn into_response(self) -> ResponseWithHeaders {
-        let mut response = ok(&json!({"error": self.message}));
+        let mut response = ok_json_response(&json!({"error": self.message}));
         response.response.status = self.status;
         if self.status == 401 {
             // Name a custom authentication scheme, because a standard scheme such as `Basic` would make the browser
@@ -87,7 +87,7 @@ impl From<RegistryError> for HttpError {
 }
 
 /// Creates a 200 response with a JSON body.
-pub(crate) fn ok(json: &Value) -> ResponseWithHeaders {
+pub(crate) fn ok_json_response(json: &Value) -> ResponseWithHeaders {
     Response { status: 200, content_type: Some(JSON_CONTENT_TYPE.to_owned()), body: Body::from(json.to_string()) }
         .into()
 }

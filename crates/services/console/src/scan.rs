@@ -11,7 +11,7 @@ use std::ops::Range;
 /// Target size of a window, in bytes.
 const WINDOW_BYTES: u64 = 64 << 20;
 /// Maximum growth factor from one window to the next.
-const MAX_WINDOW_GROWTH: i64 = 8;
+const MAX_WINDOW_GROWTH_FACTOR: i64 = 8;
 
 /// The offsets of a partition that are still to be read.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -28,7 +28,7 @@ impl PartitionScan {
     }
 
     /// Returns the next window, to be read in ascending order.
-    pub(crate) fn next(&mut self) -> Option<Range<i64>> {
+    pub(crate) fn next_window(&mut self) -> Option<Range<i64>> {
         if self.remaining.is_empty() {
             return None;
         }
@@ -38,12 +38,13 @@ impl PartitionScan {
         Some(window)
     }
 
-    /// Sizes the next window based on the bytes that the last one contained.
+    /// Records that `window` contained `bytes` bytes, and adjusts the size of the next window to approach
+    /// `WINDOW_BYTES`.
     pub(crate) fn has_read(&mut self, window: &Range<i64>, bytes: u64) {
         let offsets = u64::try_from(window.end - window.start).unwrap_or(0).max(1);
         let fitting = WINDOW_BYTES.saturating_mul(offsets) / bytes.max(1);
         self.window =
-            i64::try_from(fitting).unwrap_or(i64::MAX).clamp(1, self.window.saturating_mul(MAX_WINDOW_GROWTH));
+            i64::try_from(fitting).unwrap_or(i64::MAX).clamp(1, self.window.saturating_mul(MAX_WINDOW_GROWTH_FACTOR));
     }
 }
 
@@ -83,7 +84,7 @@ mod tests {
     fn backward_scan_windows_cover_every_offset_exactly_once() {
         let mut walk = PartitionScan::new_backward(5..10_000, 50);
         let (mut end, mut sizes) = (10_000, Vec::new());
-        while let Some(window) = walk.next() {
+        while let Some(window) = walk.next_window() {
             assert_eq!(window.end, end);
             end = window.start;
             sizes.push(window.end - window.start);
@@ -91,15 +92,15 @@ mod tests {
         }
         assert_eq!(end, 5);
         assert_eq!(sizes, [50, 400, 3_200, 6_345], "windows should grow gradually");
-        assert_eq!(PartitionScan::new_backward(5..5, 50).next(), None);
+        assert_eq!(PartitionScan::new_backward(5..5, 50).next_window(), None);
     }
 
     #[test]
     fn window_shrinks_for_large_records() {
         let mut walk = PartitionScan::new_backward(0..1_000, 50);
-        let window = walk.next().expect("there should be a first window");
+        let window = walk.next_window().expect("there should be a first window");
         walk.has_read(&window, 800 << 20);
-        assert_eq!(walk.next(), Some(946..950));
+        assert_eq!(walk.next_window(), Some(946..950));
     }
 
     #[test]

@@ -12,7 +12,7 @@ use crate::query::Query;
 use crate::render::RecordRenderer;
 use crate::response::{HandlerResult, HttpError, NDJSON_CONTENT_TYPE};
 use crate::scan::{NewestMatches, PartitionScan};
-use crate::{Service, UserContext};
+use crate::{ConsoleService, UserContext};
 use client::{Consumer, ConsumerOptions, PartitionRecords, Start};
 use criteria::SearchCriteria;
 pub(crate) use download::download;
@@ -73,7 +73,7 @@ impl SearchProgress {
 
 /// Starts a search. An invalid search is rejected before streaming begins.
 pub(crate) async fn handle_search(
-    service: &Rc<Service>,
+    service: &Rc<ConsoleService>,
     ctx: Rc<UserContext>,
     topic: &str,
     query: &Query,
@@ -94,8 +94,8 @@ pub(crate) async fn handle_search(
         };
         match searched {
             Ok(()) => {}
-            Err(SearchAbort::Disconnected) => tracing::debug!(topic, "search canceled by the client"),
-            Err(SearchAbort::Failed(failure)) => {
+            Err(SearchAbortReason::Disconnected) => tracing::debug!(topic, "search canceled by the client"),
+            Err(SearchAbortReason::Failed(failure)) => {
                 drop(send_line(&lines, &json!({"error_message": failure.message()})).await)
             }
         }
@@ -104,20 +104,20 @@ pub(crate) async fn handle_search(
 }
 
 /// The reason that a search ended early.
-enum SearchAbort {
+enum SearchAbortReason {
     /// The client disconnected.
     Disconnected,
     Failed(HttpError),
 }
 
-impl<E: Into<HttpError>> From<E> for SearchAbort {
-    fn from(error: E) -> SearchAbort {
-        SearchAbort::Failed(error.into())
+impl<E: Into<HttpError>> From<E> for SearchAbortReason {
+    fn from(error: E) -> SearchAbortReason {
+        SearchAbortReason::Failed(error.into())
     }
 }
 
-async fn send_line(lines: &BodySender, line: &Value) -> Result<(), SearchAbort> {
-    lines.send(format!("{line}\n").into()).await.map_err(|_| SearchAbort::Disconnected)
+async fn send_line(lines: &BodySender, line: &Value) -> Result<(), SearchAbortReason> {
+    lines.send(format!("{line}\n").into()).await.map_err(|_| SearchAbortReason::Disconnected)
 }
 
 /// A running search.
@@ -130,20 +130,20 @@ struct Search<'a> {
     consumer: Consumer,
     partitions: BTreeMap<i32, PartitionSearchState>,
     progress: SearchProgress,
-    newest: NewestMatches,
+    newest_matches: NewestMatches,
     /// The results of an unfiltered search, which are buffered instead of streamed because such a search finishes
     /// quickly. Holds at most the requested number of records.
     buffered_results: BTreeMap<RecordSortKey, Value>,
 }
 
 async fn search(
-    service: &Service,
+    service: &ConsoleService,
     ctx: &UserContext,
     topic: &str,
     criteria: &SearchCriteria,
     ranges: Vec<(i32, Range<i64>)>,
     output: &BodySender,
-) -> Result<(), SearchAbort> {
+) -> Result<(), SearchAbortReason> {
     // Only existing records are fetched, so the broker need not wait for more.
     let options = ConsumerOptions {
         isolation: criteria.isolation,
@@ -162,7 +162,7 @@ async fn search(
         consumer: Consumer::new(ctx.client.clone(), options),
         partitions: BTreeMap::new(),
         progress: SearchProgress::new(ranges.iter().map(|(_, range)| range.end - range.start).sum()),
-        newest: NewestMatches::new(criteria.limit),
+        newest_matches: NewestMatches::new(criteria.limit),
         buffered_results: BTreeMap::new(),
     };
     // Most producers partition by key hash, so search that partition first.
@@ -178,11 +178,11 @@ async fn search(
 
 impl Search<'_> {
     /// Scans these partitions until they can yield no more results.
-    async fn scan_partitions(&mut self, ranges: Vec<(i32, Range<i64>)>) -> Result<(), SearchAbort> {
+    async fn scan_partitions(&mut self, ranges: Vec<(i32, Range<i64>)>) -> Result<(), SearchAbortReason> {
         let first = i64::try_from(self.criteria.limit).unwrap_or(i64::MAX);
         for (partition, range) in ranges {
             let mut scan = PartitionScan::new_backward(range, first);
-            if let Some(window) = scan.next() {
+            if let Some(window) = scan.next_window() {
                 self.consumer.assign(self.topic, partition, Start::Offset(window.start)).await?;
                 self.partitions
                     .insert(partition, PartitionSearchState { scan, window, bytes: 0, earliest_timestamp: i64::MAX });
@@ -206,7 +206,7 @@ impl Search<'_> {
         Ok(())
     }
 
-    async fn scan_records(&mut self, records: &PartitionRecords) -> Result<(), SearchAbort> {
+    async fn scan_records(&mut self, records: &PartitionRecords) -> Result<(), SearchAbortReason> {
         let Some(state) = self.partitions.get_mut(&records.partition) else { return Ok(()) };
         let passed = self.prefilter.as_ref().and_then(|needle| try_skip_batches(records.bytes(), needle));
         let (found, decode_error) = match passed {
@@ -214,7 +214,7 @@ impl Search<'_> {
                 state.earliest_timestamp = state.earliest_timestamp.min(earliest);
                 (Vec::new(), None)
             }
-            None => state.scan_records(records, &self.renderer, self.criteria, &mut self.newest),
+            None => state.scan_records(records, &self.renderer, self.criteria, &mut self.newest_matches),
         };
         let bytes = records.bytes().len() as u64;
         self.progress.bytes += bytes;
@@ -234,7 +234,7 @@ impl Search<'_> {
         }
         if records.next_offset() >= state.window.end {
             self.progress.read += state.window.end - state.window.start;
-            match state.next_window_start(&self.newest) {
+            match state.next_window_start(&self.newest_matches) {
                 Some(start) => {
                     self.consumer.assign(self.topic, records.partition, Start::Offset(start)).await?;
                 }
@@ -297,7 +297,7 @@ impl PartitionSearchState {
         if !newest.accepts_older_than(self.earliest_timestamp) {
             return None;
         }
-        self.window = self.scan.next()?;
+        self.window = self.scan.next_window()?;
         self.bytes = 0;
         Some(self.window.start)
     }
@@ -305,13 +305,13 @@ impl PartitionSearchState {
 
 /// Streams new records as they are produced, until the client disconnects.
 async fn tail(
-    service: &Service,
+    service: &ConsoleService,
     ctx: &UserContext,
     topic: &str,
     criteria: &SearchCriteria,
     partitions: &[i32],
     lines: &BodySender,
-) -> Result<(), SearchAbort> {
+) -> Result<(), SearchAbortReason> {
     let renderer = RecordRenderer { masks: service.settings.masks.for_topic(topic), reader: &service.reader };
     let options = ConsumerOptions {
         isolation: criteria.isolation,

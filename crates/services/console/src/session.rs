@@ -1,10 +1,10 @@
 //! Browser sessions.
 //!
 //! A session stores the user's credentials, not permissions. The credentials are revalidated against the cluster every
-//! minute (`schema_registry::Users`), so a password change ends the session. This module does no I/O, except that
+//! minute (`schema_registry::AuthenticatedUsers`), so a password change ends the session. This module does no I/O, except that
 //! session IDs come from the system's random source.
 
-use crate::oidc::{Token, TokenRefresh};
+use crate::oidc::{OidcTokens, TokenRefresh};
 use auth::Credentials;
 use std::collections::HashMap;
 use std::time::Duration;
@@ -54,7 +54,7 @@ impl Sessions {
     }
 
     /// Replaces the session's token after a refresh.
-    pub(crate) fn replace_token(&mut self, name: &str, next: Token) {
+    pub(crate) fn replace_token(&mut self, name: &str, next: OidcTokens) {
         if let Some(session) = self.0.get_mut(name) {
             session.credentials = Credentials::Bearer(next.token);
             session.refresh = next.refresh;

@@ -1,7 +1,7 @@
 //! SQL in the console. The binary that starts the console provides the SQL engine.
 
-use crate::Service;
-use crate::mask::Masks;
+use crate::ConsoleService;
+use crate::masking::MaskingRules;
 use crate::query::Query;
 use crate::response::{HandlerResult, HttpError, NDJSON_CONTENT_TYPE};
 use auth::Credentials;
@@ -22,20 +22,21 @@ pub struct SqlRequest {
     /// The read-only SQL statement.
     pub statement: String,
     /// The masking rules. Topics with masked fields cannot be queried.
-    pub masks: Masks,
+    pub masks: MaskingRules,
 }
 
 /// The future that executes a SQL statement. If it fails, the error message is shown to the user.
 pub type StatementFuture = Pin<Box<dyn Future<Output = std::io::Result<()>>>>;
 
-/// Executes statements and streams JSON lines: `{"columns": [..]}`, then `{"row": [..]}` with a string for each column.
-pub trait Sql: Send + Sync + fmt::Debug {
+/// A SQL engine. It streams a statement's results as JSON lines: first `{"columns": [..]}`, then one `{"row": [..]}`
+/// per row, with each value as a string.
+pub trait SqlExecutor: Send + Sync + fmt::Debug {
     /// Starts executing a statement. Stops early if the client disconnects.
     fn execute(&self, request: SqlRequest, lines: BodySender) -> StatementFuture;
 }
 
 pub(crate) fn execute(
-    service: &Service,
+    service: &ConsoleService,
     principal: String,
     credentials: Option<Credentials>,
     host: IpAddr,

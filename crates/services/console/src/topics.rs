@@ -1,8 +1,8 @@
 //! Topic endpoints: list, offsets and sizes, describe, create and delete.
 
 use crate::query::Query;
-use crate::response::{self, HandlerResult, HttpError, ok};
-use crate::{EARLIEST_TIMESTAMP, LATEST_TIMESTAMP, Service, UserContext};
+use crate::response::{self, HandlerResult, HttpError, ok_json_response};
+use crate::{ConsoleService, EARLIEST_TIMESTAMP, LATEST_TIMESTAMP, UserContext};
 use client::{Isolation, NewTopic, TopicMetadata};
 use serde_json::{Map, Value, json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,11 +21,12 @@ pub(crate) async fn list_topics(ctx: &UserContext) -> HandlerResult {
     };
     let topics: Vec<Value> = ctx.admin.list_topics().await?.iter().map(row).collect();
     let columns = ["name", "partitions", "replicas", "is_internal", "under_replicated", "offline"];
-    Ok(ok(&json!({"columns": columns, "topics": topics})))
+    Ok(ok_json_response(&json!({"columns": columns, "topics": topics})))
 }
 
-/// Returns each topic's summed log start and end offsets, or null if a partition has no leader.
-pub(crate) async fn get_offset_totals(ctx: &UserContext, query: &Query) -> HandlerResult {
+/// Returns, for each topic, the sum of its partitions' log start offsets and the sum of their log end offsets. A
+/// topic's entry is null if any of its partitions has no leader.
+pub(crate) async fn get_topic_offset_totals(ctx: &UserContext, query: &Query) -> HandlerResult {
     let requested: BTreeSet<&str> = query.get_all("topic").take(MAX_TOPICS_PER_REQUEST).collect();
     let mut metadata = ctx.client.metadata();
     if requested.iter().any(|name| !metadata.topics.contains_key(*name)) {
@@ -42,7 +43,7 @@ pub(crate) async fn get_offset_totals(ctx: &UserContext, query: &Query) -> Handl
         };
         (topic.name.clone(), total)
     });
-    Ok(ok(&json!({"topics": totals.collect::<Map<_, _>>()})))
+    Ok(ok_json_response(&json!({"topics": totals.collect::<Map<_, _>>()})))
 }
 
 /// Returns the start and end offsets of each partition that has a leader.
@@ -60,7 +61,7 @@ async fn offset_ranges<'t>(
 
 /// Returns each topic's size in bytes, for one replica and for all replicas. Also lists the brokers that did not
 /// respond.
-pub(crate) async fn get_sizes(ctx: &UserContext) -> HandlerResult {
+pub(crate) async fn get_topic_sizes(ctx: &UserContext) -> HandlerResult {
     let brokers: Vec<i32> = ctx.client.metadata().brokers.keys().copied().collect();
     let (mut largest, mut all): (BTreeMap<(String, i32), i64>, BTreeMap<String, i64>) = Default::default();
     let mut unresponsive = Vec::new();
@@ -80,13 +81,13 @@ pub(crate) async fn get_sizes(ctx: &UserContext) -> HandlerResult {
     let sizes = all
         .iter()
         .map(|(topic, bytes)| (topic.clone(), json!([once.get(topic.as_str()).copied().unwrap_or(0), bytes])));
-    Ok(ok(
+    Ok(ok_json_response(
         &json!({"columns": ["single_replica", "all_replicas"], "topics": sizes.collect::<Map<_, _>>(), "unresponsive_brokers": unresponsive}),
     ))
 }
 
 /// Describes a topic and its partitions.
-pub(crate) async fn get_topic(service: &Service, ctx: &UserContext, name: &str) -> HandlerResult {
+pub(crate) async fn get_topic(service: &ConsoleService, ctx: &UserContext, name: &str) -> HandlerResult {
     let topic = ctx.admin.describe_topic(name).await?;
     let ranges = offset_ranges(ctx, &[&topic]).await?;
     let partition = |one: &client::PartitionMetadata| {
@@ -102,7 +103,7 @@ pub(crate) async fn get_topic(service: &Service, ctx: &UserContext, name: &str) 
     };
     let partitions: Vec<Value> = topic.partitions.iter().map(partition).collect();
     let has_hidden = !service.settings.masks.for_topic(name).is_empty();
-    Ok(ok(&json!({
+    Ok(ok_json_response(&json!({
         "name": topic.name, "id": topic.id.to_string(), "is_internal": topic.internal, "partitions": partitions,
         "has_hidden": has_hidden,
     })))
@@ -129,10 +130,10 @@ pub(crate) async fn create_topic(ctx: &UserContext, body: &Value) -> HandlerResu
         configs: configs.collect(),
     };
     let created = ctx.admin.create_topic(&topic, false).await?;
-    Ok(ok(&json!({"name": name, "id": created.id.to_string()})))
+    Ok(ok_json_response(&json!({"name": name, "id": created.id.to_string()})))
 }
 
 pub(crate) async fn delete_topic(ctx: &UserContext, name: &str) -> HandlerResult {
     ctx.admin.delete_topic(name).await?;
-    Ok(ok(&json!({})))
+    Ok(ok_json_response(&json!({})))
 }

@@ -4,14 +4,14 @@
 //! completion even if its HTTP client disconnects, because a consumer that abandoned a join partway would stall the
 //! group's rebalance.
 
-use crate::Proxy;
+use crate::UserProxy;
 use crate::entity::{Format, UNREADABLE_RECORD_CODE};
 use crate::reply::{ProxyError, Reply};
 use client::{
     CommittedOffset, Consumer, ConsumerOptions, GroupConsumer, GroupConsumerEvent, GroupConsumerOptions, Isolation,
     OffsetResetPolicy, PartitionRecords, Start, TopicPartition,
 };
-use schema_formats::wire;
+use schema_formats::wire_format;
 use serde_json::{Value, json};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
@@ -46,11 +46,11 @@ const CONSUMER_SETTING_NAMES: [&str; 7] = [
 /// A request to create a consumer instance.
 pub(crate) struct CreateConsumerRequest {
     name: Option<String>,
-    settings: Settings,
+    settings: ConsumerSettings,
 }
 
 #[derive(Clone, Copy)]
-struct Settings {
+struct ConsumerSettings {
     format: Format,
     start: Start,
     /// Whether auto-commit is enabled. If so, each request for records first commits the offsets of the records
@@ -92,7 +92,7 @@ impl CreateConsumerRequest {
         let min_bytes = number("fetch.min.bytes", -1)?.map_or(1, |bytes| bytes.clamp(1, FETCH_BYTES_MAX));
         let wait = number("consumer.request.timeout.ms", 0)?
             .map_or(DEFAULT_POLL_TIMEOUT, |millis| Duration::from_millis(millis as u64));
-        let settings = Settings { format, start, auto_commit, min_bytes, wait };
+        let settings = ConsumerSettings { format, start, auto_commit, min_bytes, wait };
         Ok(CreateConsumerRequest { name: text("name").or(text("id")).map(str::to_owned), settings })
     }
 }
@@ -114,11 +114,11 @@ pub(crate) struct ConsumerInstances {
 }
 
 struct InstanceEntry {
-    instance: Rc<Mutex<Instance>>,
+    instance: Rc<Mutex<ConsumerInstance>>,
     last_used: Instant,
 }
 
-enum Reader {
+enum ConsumerState {
     /// The consumer has no subscription and no assigned partitions.
     Idle,
     /// Manually assigned partitions.
@@ -134,16 +134,16 @@ enum Reader {
 
 type GroupPollResult = (Box<GroupConsumer>, Result<GroupConsumerEvent, client::Error>);
 
-impl Reader {
+impl ConsumerState {
     /// Starts joining the group if the consumer is subscribed but not a member.
     fn join(&mut self) {
-        *self = match std::mem::replace(self, Reader::Idle) {
-            Reader::NotJoined(mut member, topics) => {
+        *self = match std::mem::replace(self, ConsumerState::Idle) {
+            ConsumerState::NotJoined(mut member, topics) => {
                 let joining = tokio::task::spawn_local(async move {
                     let polled = member.poll().await;
                     (member, polled)
                 });
-                Reader::Joining(joining, topics)
+                ConsumerState::Joining(joining, topics)
             }
             other => other,
         };
@@ -151,8 +151,10 @@ impl Reader {
 
     fn topics(&self) -> &[String] {
         match self {
-            Reader::NotJoined(_, topics) | Reader::Member(_, topics) | Reader::Joining(_, topics) => topics,
-            Reader::Idle | Reader::Assigned(_) => &[],
+            ConsumerState::NotJoined(_, topics)
+            | ConsumerState::Member(_, topics)
+            | ConsumerState::Joining(_, topics) => topics,
+            ConsumerState::Idle | ConsumerState::Assigned(_) => &[],
         }
     }
 
@@ -160,39 +162,43 @@ impl Reader {
     async fn poll(&mut self, deadline: Instant) -> Result<Option<GroupConsumerEvent>, ProxyError> {
         self.join();
         let (joined, topics) = match self {
-            Reader::Idle | Reader::NotJoined(..) => {
+            ConsumerState::Idle | ConsumerState::NotJoined(..) => {
                 return Err(ProxyError::new(500, "the consumer has no subscription and no assignment"));
             }
-            Reader::Assigned(consumer) => {
+            ConsumerState::Assigned(consumer) => {
                 let polled = timeout_at(deadline, consumer.poll()).await.ok().transpose()?;
                 return Ok(polled.map(GroupConsumerEvent::Records));
             }
-            Reader::Member(member, topics) => {
+            ConsumerState::Member(member, topics) => {
                 let polled = timeout_at(deadline, member.poll()).await.ok().transpose()?;
                 if let Some(GroupConsumerEvent::Revoked) = polled {
                     let topics = std::mem::take(topics);
-                    if let Reader::Member(member, _) = std::mem::replace(self, Reader::Idle) {
-                        *self = Reader::NotJoined(member, topics);
+                    if let ConsumerState::Member(member, _) = std::mem::replace(self, ConsumerState::Idle) {
+                        *self = ConsumerState::NotJoined(member, topics);
                     }
                 }
                 return Ok(polled);
             }
-            Reader::Joining(joining, topics) => match timeout_at(deadline, joining).await {
+            ConsumerState::Joining(joining, topics) => match timeout_at(deadline, joining).await {
                 Err(_) => return Ok(None),
                 Ok(joined) => (joined, std::mem::take(topics)),
             },
         };
-        *self = Reader::Idle;
+        *self = ConsumerState::Idle;
         let (member, polled) = joined.map_err(|error| ProxyError::new(500, format!("the consumer failed: {error}")))?;
-        *self = if polled.is_ok() { Reader::Member(member, topics) } else { Reader::NotJoined(member, topics) };
+        *self = if polled.is_ok() {
+            ConsumerState::Member(member, topics)
+        } else {
+            ConsumerState::NotJoined(member, topics)
+        };
         Ok(Some(polled?))
     }
 
     /// Stops consuming. A group member leaves its group.
     async fn stop(self) -> Result<(), ProxyError> {
         match self {
-            Reader::NotJoined(member, _) | Reader::Member(member, _) => Ok(member.leave().await?),
-            Reader::Joining(joining, _) => {
+            ConsumerState::NotJoined(member, _) | ConsumerState::Member(member, _) => Ok(member.leave().await?),
+            ConsumerState::Joining(joining, _) => {
                 tokio::task::spawn_local(async move {
                     let Ok((member, _)) = joining.await else { return };
                     if let Err(error) = member.leave().await {
@@ -201,15 +207,15 @@ impl Reader {
                 });
                 Ok(())
             }
-            Reader::Idle | Reader::Assigned(_) => Ok(()),
+            ConsumerState::Idle | ConsumerState::Assigned(_) => Ok(()),
         }
     }
 }
 
-struct Instance {
+struct ConsumerInstance {
     group: String,
-    settings: Settings,
-    reader: Reader,
+    settings: ConsumerSettings,
+    reader: ConsumerState,
     /// The assigned partitions.
     partitions: Vec<TopicPartition>,
     /// Records that were fetched but not yet returned to the client.
@@ -250,10 +256,10 @@ impl ConsumerInstances {
                 format!("the proxy has reached its limit of {MAX_CONSUMERS} consumers: delete unused ones"),
             ));
         }
-        let instance = Instance {
+        let instance = ConsumerInstance {
             group: group.to_owned(),
             settings: new.settings,
-            reader: Reader::Idle,
+            reader: ConsumerState::Idle,
             partitions: Vec::new(),
             buffered: VecDeque::new(),
             read: BTreeMap::new(),
@@ -264,7 +270,7 @@ impl ConsumerInstances {
 
     pub(crate) async fn handle_request(
         &self,
-        proxy: &Proxy,
+        proxy: &UserProxy,
         group: &str,
         name: &str,
         request: &InstanceRequest<'_>,
@@ -288,15 +294,15 @@ impl ConsumerInstances {
     }
 }
 
-impl Instance {
+impl ConsumerInstance {
     async fn stop(&mut self) -> Result<(), ProxyError> {
         self.read.clear();
         self.buffered.clear();
         self.partitions.clear();
-        std::mem::replace(&mut self.reader, Reader::Idle).stop().await
+        std::mem::replace(&mut self.reader, ConsumerState::Idle).stop().await
     }
 
-    async fn handle_request(&mut self, proxy: &Proxy, request: &InstanceRequest<'_>) -> Result<Reply, ProxyError> {
+    async fn handle_request(&mut self, proxy: &UserProxy, request: &InstanceRequest<'_>) -> Result<Reply, ProxyError> {
         match (request.method, request.path) {
             ("GET", ["records"]) => self.handle_get_records(proxy, request).await,
             ("POST", ["subscription"]) => self.subscribe(proxy, request.body).await,
@@ -330,9 +336,9 @@ impl Instance {
         }
     }
 
-    async fn subscribe(&mut self, proxy: &Proxy, body: &Value) -> Result<Reply, ProxyError> {
-        if let Reader::Assigned(..) = self.reader {
-            return Err(mutually_exclusive_error());
+    async fn subscribe(&mut self, proxy: &UserProxy, body: &Value) -> Result<Reply, ProxyError> {
+        if let ConsumerState::Assigned(..) = self.reader {
+            return Err(subscription_conflict_error());
         }
         let topics = match (body.get("topics"), body.get("topic_pattern")) {
             (Some(Value::Array(topics)), None) => {
@@ -356,14 +362,14 @@ impl Instance {
                 rebalance_timeout: IDLE_MAX,
                 consumer: self.settings.to_consumer_options(),
             };
-            self.reader = Reader::NotJoined(Box::new(GroupConsumer::new(proxy.client.clone(), options)), topics);
+            self.reader = ConsumerState::NotJoined(Box::new(GroupConsumer::new(proxy.client.clone(), options)), topics);
         }
         Ok(Reply::no_content())
     }
 
-    async fn assign(&mut self, proxy: &Proxy, partitions: Vec<TopicPartition>) -> Result<Reply, ProxyError> {
+    async fn assign(&mut self, proxy: &UserProxy, partitions: Vec<TopicPartition>) -> Result<Reply, ProxyError> {
         if !self.reader.topics().is_empty() {
-            return Err(mutually_exclusive_error());
+            return Err(subscription_conflict_error());
         }
         let committed = proxy.admin.group_offsets(&self.group, Isolation::ReadUncommitted).await?;
         let mut consumer = Consumer::new(proxy.client.clone(), self.settings.to_consumer_options());
@@ -373,7 +379,7 @@ impl Instance {
         }
         self.stop().await?;
         if !partitions.is_empty() {
-            (self.reader, self.partitions) = (Reader::Assigned(Box::new(consumer)), partitions);
+            (self.reader, self.partitions) = (ConsumerState::Assigned(Box::new(consumer)), partitions);
         }
         Ok(Reply::no_content())
     }
@@ -381,22 +387,26 @@ impl Instance {
     async fn seek(&mut self, tp: TopicPartition, start: Start) -> Result<(), ProxyError> {
         let illegal = |reason: String| ProxyError::new(40903, format!("Illegal state: {reason}"));
         match &mut self.reader {
-            Reader::Assigned(consumer) if self.partitions.contains(&tp) => {
+            ConsumerState::Assigned(consumer) if self.partitions.contains(&tp) => {
                 consumer.assign(&tp.0, tp.1, start).await?;
                 self.read.remove(&tp);
                 self.buffered.retain(|record| record.topic_partition != tp);
                 Ok(())
             }
-            Reader::Idle | Reader::Assigned(_) => {
+            ConsumerState::Idle | ConsumerState::Assigned(_) => {
                 Err(illegal(format!("No current assignment for partition {}-{}", tp.0, tp.1)))
             }
-            Reader::NotJoined(..) | Reader::Member(..) | Reader::Joining(..) => {
+            ConsumerState::NotJoined(..) | ConsumerState::Member(..) | ConsumerState::Joining(..) => {
                 Err(illegal("seeking is supported only with a manual assignment, not with a subscription".to_owned()))
             }
         }
     }
 
-    async fn handle_get_records(&mut self, proxy: &Proxy, request: &InstanceRequest<'_>) -> Result<Reply, ProxyError> {
+    async fn handle_get_records(
+        &mut self,
+        proxy: &UserProxy,
+        request: &InstanceRequest<'_>,
+    ) -> Result<Reply, ProxyError> {
         if request.accept_format.is_some_and(|requested| requested != self.settings.format) {
             let message =
                 "The requested embedded data format does not match the deserializer for this consumer instance";
@@ -439,8 +449,8 @@ impl Instance {
             self.buffered.push_back(BufferedRecord {
                 topic_partition: tp.clone(),
                 offset: record.offset.0,
-                key: (record.key.map(<[u8]>::to_vec), header(wire::KEY_HEADER)),
-                value: (record.value.map(<[u8]>::to_vec), header(wire::VALUE_HEADER)),
+                key: (record.key.map(<[u8]>::to_vec), header(wire_format::KEY_HEADER)),
+                value: (record.value.map(<[u8]>::to_vec), header(wire_format::VALUE_HEADER)),
             });
             ControlFlow::Continue(())
         })?;
@@ -449,7 +459,7 @@ impl Instance {
 
     /// Responds with buffered records. If a record cannot be decoded, the response ends before that record. The next
     /// request gets an error for the record, and later requests skip it.
-    async fn respond_with_records(&mut self, proxy: &Proxy, bytes_max: usize) -> Result<Reply, ProxyError> {
+    async fn respond_with_records(&mut self, proxy: &UserProxy, bytes_max: usize) -> Result<Reply, ProxyError> {
         let (mut found, mut bytes) = (Vec::new(), 0);
         while let Some(record) = self.buffered.pop_front() {
             let size = record.key.0.as_ref().map_or(0, Vec::len) + record.value.0.as_ref().map_or(0, Vec::len);
@@ -478,27 +488,31 @@ impl Instance {
         Ok(Reply::ok(Value::Array(found)))
     }
 
-    async fn decode(&self, proxy: &Proxy, record: &BufferedRecord) -> Result<Value, ProxyError> {
-        let key = proxy.decode(self.settings.format, record.key.0.as_deref(), record.key.1.as_deref()).await?;
-        let value = proxy.decode(self.settings.format, record.value.0.as_deref(), record.value.1.as_deref()).await?;
+    async fn decode(&self, proxy: &UserProxy, record: &BufferedRecord) -> Result<Value, ProxyError> {
+        let key =
+            proxy.decode_in_format(self.settings.format, record.key.0.as_deref(), record.key.1.as_deref()).await?;
+        let value =
+            proxy.decode_in_format(self.settings.format, record.value.0.as_deref(), record.value.1.as_deref()).await?;
         let (topic, partition) = &record.topic_partition;
         Ok(json!({"topic": topic, "key": key, "value": value, "partition": partition, "offset": record.offset}))
     }
 
     /// Commits the returned records if auto-commit is enabled.
-    async fn maybe_auto_commit(&mut self, proxy: &Proxy) -> Result<(), ProxyError> {
+    async fn maybe_auto_commit(&mut self, proxy: &UserProxy) -> Result<(), ProxyError> {
         if self.settings.auto_commit { self.commit(proxy, &Value::Null).await.map(drop) } else { Ok(()) }
     }
 
-    /// Commits the returned records, or the offsets in `body`, which identify the last consumed records.
-    async fn commit(&mut self, proxy: &Proxy, body: &Value) -> Result<Reply, ProxyError> {
+    /// Commits offsets for the group. If `body` is null, commits the position after the records returned to the client
+    /// so far. Otherwise `body` gives the offset of the last consumed record in each partition, and the next offset is
+    /// committed.
+    async fn commit(&mut self, proxy: &UserProxy, body: &Value) -> Result<Reply, ProxyError> {
         let read = match body {
             Value::Null => self.read.clone(),
             body => parse_offsets(body)?.into_iter().map(|(tp, offset)| (tp, offset + 1)).collect(),
         };
         match &self.reader {
             _ if read.is_empty() => {}
-            Reader::Member(member, _) => member.commit(&read).await?,
+            ConsumerState::Member(member, _) => member.commit(&read).await?,
             _ => {
                 let committed =
                     |(tp, offset)| (tp, CommittedOffset { offset, leader_epoch: -1, metadata: String::new() });
@@ -508,7 +522,7 @@ impl Instance {
         Ok(Reply::ok(json!([])))
     }
 
-    async fn get_committed_offsets(&self, proxy: &Proxy, body: &Value) -> Result<Reply, ProxyError> {
+    async fn get_committed_offsets(&self, proxy: &UserProxy, body: &Value) -> Result<Reply, ProxyError> {
         let committed = proxy.admin.group_offsets(&self.group, Isolation::ReadUncommitted).await?;
         let requested = parse_partitions(body, "partitions")?;
         let offsets = requested.into_iter().filter_map(|tp| {
@@ -519,7 +533,7 @@ impl Instance {
     }
 }
 
-impl Settings {
+impl ConsumerSettings {
     fn to_consumer_options(self) -> ConsumerOptions {
         ConsumerOptions {
             offset_reset: if self.start == Start::Latest {
@@ -534,7 +548,7 @@ impl Settings {
     }
 }
 
-fn mutually_exclusive_error() -> ProxyError {
+fn subscription_conflict_error() -> ProxyError {
     ProxyError::new(40903, "Illegal state: Subscription to topics, partitions and pattern are mutually exclusive")
 }
 

@@ -1,15 +1,15 @@
 //! Converts keys and values between JSON and bytes.
 
-use crate::Proxy;
+use crate::UserProxy;
 use crate::reply::ProxyError;
 use authorizer::Operation;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use schema_formats::avro::JsonForm;
-use schema_formats::data::Reader;
-use schema_formats::registry::{Change, NewSchema, State, VersionSelector};
+use schema_formats::data::SchemaRecordDecoder;
+use schema_formats::registry::{NewSchema, RegistryChange, RegistryState, VersionSelector};
 use schema_formats::rest::RequiredPermission;
-use schema_formats::{Schema, SchemaType, wire};
+use schema_formats::{Schema, SchemaType, wire_format};
 use serde_json::{Value, json};
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -93,7 +93,7 @@ impl ResolvedSchema {
             .schema
             .encode(data, JsonForm::Avro)
             .map_err(|reason| ProxyError::new(400, format!("Bad Request: {reason}")))?;
-        Ok(Some(wire::prefix_with_schema_id(self.id, &written)))
+        Ok(Some(wire_format::prefix_with_schema_id(self.id, &written)))
     }
 }
 
@@ -108,8 +108,8 @@ pub(crate) struct SchemaSelector<'a> {
     pub(crate) version: Option<i32>,
 }
 
-fn lookup_schema(state: &State, subject: &str, which: VersionSelector) -> Result<ResolvedSchema, ProxyError> {
-    let version = state.version(subject, which, false)?;
+fn lookup_schema(state: &RegistryState, subject: &str, which: VersionSelector) -> Result<ResolvedSchema, ProxyError> {
+    let version = state.find_version(subject, which, false)?;
     let schema = Arc::new(state.parse_version_schema(version)?);
     Ok(ResolvedSchema {
         subject: subject.to_owned(),
@@ -120,7 +120,7 @@ fn lookup_schema(state: &State, subject: &str, which: VersionSelector) -> Result
     })
 }
 
-impl Proxy {
+impl UserProxy {
     /// Looks up or registers a schema. Defaults to the subject's latest version.
     pub(crate) async fn resolve_schema(
         &self,
@@ -148,7 +148,8 @@ impl Proxy {
             // Register the schema only if the lookup fails. It is usually registered already, and a lookup needs no
             // write to the `_schemas` topic.
             if state.lookup_schema(&subject, &schema, false, false).is_err() {
-                let change = Change::Register { subject: subject.clone(), schema: schema.clone(), normalize: false };
+                let change =
+                    RegistryChange::Register { subject: subject.clone(), schema: schema.clone(), normalize: false };
                 let to_error = |reason: schema_formats::registry::RegistryError| {
                     ProxyError::new(
                         42207,
@@ -171,7 +172,7 @@ impl Proxy {
     }
 
     /// Decodes a key or value to JSON in a consumer's format.
-    pub(crate) async fn decode(
+    pub(crate) async fn decode_in_format(
         &self,
         format: Format,
         bytes: Option<&[u8]>,
@@ -194,7 +195,7 @@ impl Proxy {
                     Ok(Some(found)) => found,
                     // The schema may have been registered after the schemas were cached, so reload them and try again.
                     Ok(None) | Err(_) => {
-                        *reader = Reader::new(self.schemas().await.read().await?);
+                        *reader = SchemaRecordDecoder::new(self.schemas().await.read().await?);
                         let found =
                             reader.split_schema_and_payload(bytes, header).map_err(|reason| unreadable(reason.0))?;
                         found.ok_or_else(|| unreadable("the record does not reference a schema".to_owned()))?
@@ -210,7 +211,7 @@ impl Proxy {
     ///
     /// Reloads the schemas if the bytes reference an unknown one. `newest` holds the time of the last reload and is
     /// used to limit how often that happens.
-    pub(crate) async fn decode_to_json(
+    pub(crate) async fn detect_format_and_decode(
         &self,
         bytes: Option<&[u8]>,
         header: Option<&[u8]>,
@@ -218,13 +219,13 @@ impl Proxy {
     ) -> Value {
         let Some(bytes) = bytes else { return Value::Null };
         let to_json = |format: Format, data: Value| json!({"type": format.name(), "data": data});
-        if header.is_some() || wire::split_schema_id(bytes).is_some() {
+        if header.is_some() || wire_format::split_schema_id(bytes).is_some() {
             let mut reader = self.shared.reader.lock().await;
             let mut found = reader.split_schema_and_payload(bytes, header).ok().flatten();
             if found.is_none() && newest.is_none_or(|read| read.elapsed() >= MIN_SCHEMA_RELOAD_INTERVAL) {
                 *newest = Some(Instant::now());
                 if let Ok(state) = self.schemas().await.read().await {
-                    *reader = Reader::new(state);
+                    *reader = SchemaRecordDecoder::new(state);
                     found = reader.split_schema_and_payload(bytes, header).ok().flatten();
                 }
             }

@@ -3,12 +3,12 @@
 //! Each event is one record. The event ID holds the resume offset of every partition, and a browser that reconnects
 //! sends the last ID that it received.
 
-use crate::Proxy;
+use crate::UserProxy;
 use crate::reply::{ProxyError, Reply, parse_number_param};
 use client::{Consumer, ConsumerOptions, Isolation, OffsetResetPolicy, PartitionRecords, Start};
 use http_server::{Body, BodySender, EVENT_STREAM_CONTENT_TYPE, Request, Response};
 use record::RecordView;
-use schema_formats::wire;
+use schema_formats::wire_format;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -21,7 +21,7 @@ use tokio::time::{Instant, timeout};
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(15);
 
 /// Starts streaming a topic. Returns an error response immediately if the topic cannot be read.
-pub(crate) async fn stream_topic(proxy: Rc<Proxy>, topic: &str, request: &Request) -> Response {
+pub(crate) async fn stream_topic(proxy: Rc<UserProxy>, topic: &str, request: &Request) -> Response {
     match TopicTailer::new(&proxy, topic, request).await {
         Err(failure) => Reply::from(failure).into_response(),
         Ok(mut follower) => {
@@ -49,7 +49,7 @@ struct BufferedRecord {
 }
 
 impl TopicTailer {
-    async fn new(proxy: &Proxy, topic: &str, request: &Request) -> Result<TopicTailer, ProxyError> {
+    async fn new(proxy: &UserProxy, topic: &str, request: &Request) -> Result<TopicTailer, ProxyError> {
         let query = |name: &str| {
             request
                 .query
@@ -86,7 +86,7 @@ impl TopicTailer {
     }
 
     /// Streams events. Returns `None` when the client disconnects.
-    async fn run(&mut self, proxy: &Proxy, events: &BodySender) -> Option<()> {
+    async fn run(&mut self, proxy: &UserProxy, events: &BodySender) -> Option<()> {
         // Tell the client immediately that it is connected.
         events.send(": following\n\n".into()).await.ok()?;
         loop {
@@ -105,7 +105,7 @@ impl TopicTailer {
         }
     }
 
-    async fn send_records(&mut self, proxy: &Proxy, records: &PartitionRecords, events: &BodySender) -> Option<()> {
+    async fn send_records(&mut self, proxy: &UserProxy, records: &PartitionRecords, events: &BodySender) -> Option<()> {
         let mut buffered = Vec::new();
         let read = records.for_each(&mut |record| {
             buffered.push(BufferedRecord::new(records.partition, record));
@@ -113,10 +113,11 @@ impl TopicTailer {
         });
         for record in buffered {
             self.positions.insert(record.partition, record.offset + 1);
-            let key =
-                proxy.decode_to_json(record.key.0.as_deref(), record.key.1.as_deref(), &mut self.schemas_read).await;
+            let key = proxy
+                .detect_format_and_decode(record.key.0.as_deref(), record.key.1.as_deref(), &mut self.schemas_read)
+                .await;
             let value = proxy
-                .decode_to_json(record.value.0.as_deref(), record.value.1.as_deref(), &mut self.schemas_read)
+                .detect_format_and_decode(record.value.0.as_deref(), record.value.1.as_deref(), &mut self.schemas_read)
                 .await;
             let data = json!({"partition_id": record.partition, "offset": record.offset, "timestamp": record.timestamp,
                 "key": key, "value": value});
@@ -141,8 +142,8 @@ impl BufferedRecord {
             partition,
             offset: record.offset.0,
             timestamp: record.timestamp.0,
-            key: (record.key.map(<[u8]>::to_vec), header(wire::KEY_HEADER)),
-            value: (record.value.map(<[u8]>::to_vec), header(wire::VALUE_HEADER)),
+            key: (record.key.map(<[u8]>::to_vec), header(wire_format::KEY_HEADER)),
+            value: (record.value.map(<[u8]>::to_vec), header(wire_format::VALUE_HEADER)),
         }
     }
 }

@@ -17,9 +17,9 @@ use client::{Admin, BrokerNode, Client, Producer, ProducerOptions};
 use consumers::ConsumerInstances;
 use http_server::{Listener, Request, Response};
 use reply::{ProxyError, Reply};
-use schema_formats::data::Reader;
+use schema_formats::data::SchemaRecordDecoder;
 use schema_formats::openapi::{EndpointMatch, match_endpoint};
-use schema_registry::{AuthConfig, Cluster, SchemaStore, User, Users};
+use schema_registry::{AuthConfig, AuthenticatedUsers, ClusterConnectionConfig, SchemaStore, User};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -27,27 +27,27 @@ use std::time::Duration;
 use tokio::sync::{Mutex, OnceCell};
 
 /// Serves until the listener fails. Must run inside a `LocalSet`.
-pub async fn serve(listener: Listener, cluster: Cluster, auth_config: AuthConfig) -> std::io::Error {
+pub async fn serve(listener: Listener, cluster: ClusterConnectionConfig, auth_config: AuthConfig) -> std::io::Error {
     const SERVICE_NAME: &str = "thalweg-rest-proxy";
     let address = listener.address().to_string();
-    let users = Users::new(SERVICE_NAME, "RestProxy", auth_config, listener.is_public());
+    let users = AuthenticatedUsers::new(SERVICE_NAME, "RestProxy", auth_config, listener.is_remotely_reachable());
     let client = schema_registry::connect(cluster, SERVICE_NAME).await;
     let shared = Rc::new(SharedState { client, schemas: OnceCell::new(), reader: Mutex::default(), address });
-    let service = Rc::new(Service { users, shared, proxies: RefCell::default() });
+    let service = Rc::new(RestProxyService { users, shared, proxies: RefCell::default() });
     http_server::serve(listener, move |request| handle_request(Rc::clone(&service), request)).await
 }
 
-struct Service {
-    users: Users,
+struct RestProxyService {
+    users: AuthenticatedUsers,
     shared: Rc<SharedState>,
-    /// Per-user proxies, keyed by login.
-    proxies: RefCell<BTreeMap<String, Rc<Proxy>>>,
+    /// The proxy state of each user, keyed by login.
+    proxies: RefCell<BTreeMap<String, Rc<UserProxy>>>,
 }
 
-impl Service {
-    fn proxy(&self, user: Rc<User>) -> Rc<Proxy> {
+impl RestProxyService {
+    fn proxy(&self, user: Rc<User>) -> Rc<UserProxy> {
         let mut proxies = self.proxies.borrow_mut();
-        let name = user.key().to_owned();
+        let name = user.login_key().to_owned();
         if let Some(proxy) = proxies.get(&name).filter(|proxy| Rc::ptr_eq(&proxy.user, &user)) {
             return Rc::clone(proxy);
         }
@@ -55,7 +55,7 @@ impl Service {
         // user.
         proxies.retain(|_, proxy| Rc::strong_count(&proxy.user) > 1);
         let client = user.client().unwrap_or(&self.shared.client).clone();
-        let proxy = Rc::new(Proxy {
+        let proxy = Rc::new(UserProxy {
             admin: Admin::new(client.clone()),
             client,
             shared: Rc::clone(&self.shared),
@@ -74,12 +74,12 @@ struct SharedState {
     /// The cluster's schemas, loaded when the first record with a schema is seen.
     schemas: OnceCell<SchemaStore>,
     /// The decoder for schema-encoded records.
-    reader: Mutex<Reader>,
+    reader: Mutex<SchemaRecordDecoder>,
     address: String,
 }
 
-/// The proxy of one user.
-pub(crate) struct Proxy {
+/// The proxy's state for one user: their Kafka client, producer and consumer instances.
+pub(crate) struct UserProxy {
     client: Client,
     admin: Admin,
     shared: Rc<SharedState>,
@@ -89,7 +89,7 @@ pub(crate) struct Proxy {
     consumers: ConsumerInstances,
 }
 
-impl Proxy {
+impl UserProxy {
     async fn producer(&self) -> Result<&Producer, ProxyError> {
         // Disable idempotence, because many HTTP clients share this producer and one rejected record would put an
         // idempotent producer in a failed state.
@@ -117,7 +117,7 @@ impl Proxy {
 }
 
 /// Handles a request to completion, even if its client disconnects; see [`consumers`].
-async fn handle_request(service: Rc<Service>, mut request: Request) -> Response {
+async fn handle_request(service: Rc<RestProxyService>, mut request: Request) -> Response {
     let user = match schema_registry::authenticate_request(&service.users, &mut request).await {
         Ok(user) => user,
         Err(response) => return response,
@@ -128,8 +128,8 @@ async fn handle_request(service: Rc<Service>, mut request: Request) -> Response 
     })
 }
 
-async fn route(proxy: Rc<Proxy>, mut request: Request) -> Response {
-    let path: Vec<String> = schema_formats::rest::segments(&request.path);
+async fn route(proxy: Rc<UserProxy>, mut request: Request) -> Response {
+    let path: Vec<String> = schema_formats::rest::path_segments(&request.path);
     let path: Vec<&str> = path.iter().map(String::as_str).collect();
     let error_response = |failure: ProxyError| {
         let reply = Reply::from(failure);
@@ -149,7 +149,7 @@ async fn route(proxy: Rc<Proxy>, mut request: Request) -> Response {
             let is_this_cluster = *cluster == proxy.cluster_id();
             match request.method.as_str() {
                 "POST" | "GET" if !is_this_cluster => return Reply::from(ProxyError::not_found()).into_response(),
-                "POST" => return produce::stream(proxy, (*topic).to_owned(), request),
+                "POST" => return produce::stream_produce_responses(proxy, (*topic).to_owned(), request),
                 "GET" => return events::stream_topic(proxy, topic, &request).await,
                 _ => {}
             }

@@ -3,7 +3,7 @@
 //!
 //! The HTTP status is always 200. Each record's outcome is in its own response object.
 
-use crate::Proxy;
+use crate::UserProxy;
 use crate::entity::{Format, ResolvedSchema, SchemaSelector};
 use crate::reply::{JSON_CONTENT_TYPE, ProxyError, check_known_fields};
 use base64::Engine;
@@ -26,7 +26,7 @@ const RECORD_ATTRIBUTES: [&str; 5] = ["partition_id", "headers", "key", "value",
 const KEY_OR_VALUE_ATTRIBUTES: [&str; 6] = ["type", "data", "subject", "schema", "schema_id", "schema_version"];
 
 /// Starts streaming responses while the request body is still arriving.
-pub(crate) fn stream(proxy: Rc<Proxy>, topic: String, mut request: Request) -> Response {
+pub(crate) fn stream_produce_responses(proxy: Rc<UserProxy>, topic: String, mut request: Request) -> Response {
     let (responses, body) = Body::streamed();
     tokio::task::spawn_local(async move {
         let (schemas, pending) = (BTreeMap::new(), Vec::new());
@@ -37,14 +37,14 @@ pub(crate) fn stream(proxy: Rc<Proxy>, topic: String, mut request: Request) -> R
     Response { status: 200, content_type: Some(JSON_CONTENT_TYPE.to_owned()), body }
 }
 
-/// A sent record and the fields of its response.
+/// A record that was sent to the producer and is awaiting delivery, with the response fields known so far.
 struct PendingProduce {
     delivery: Result<Delivery, ProxyError>,
     response: Map<String, Value>,
 }
 
 struct ProduceStream<'a> {
-    proxy: &'a Proxy,
+    proxy: &'a UserProxy,
     client_ip: IpAddr,
     topic: &'a str,
     /// Resolved schemas, keyed by the request fields that identify them.
@@ -84,7 +84,7 @@ impl ProduceStream<'_> {
                     .await;
             }
             self.flush().await?;
-            request.release_chunks(&buffer);
+            request.release_chunk_memory(&buffer);
             if is_end {
                 return Some(());
             }
@@ -168,7 +168,7 @@ impl ProduceStream<'_> {
             Some(format @ (Format::Binary | Format::Text | Format::Json)) => {
                 (format.encode(data)?, json!({"type": format.name()}))
             }
-            // If nothing else is specified, use the topic's latest schema.
+            // The data needs a schema. If the request does not identify one, the topic's latest schema is used.
             None | Some(Format::Schema(_)) => {
                 let kind = if let Some(Format::Schema(kind)) = format { Some(kind) } else { None };
                 let mut named = entity.clone();

@@ -1,6 +1,6 @@
 //! v2 API: topics, batch produce and consumers. The content type determines how records are embedded in the body.
 
-use crate::Proxy;
+use crate::UserProxy;
 use crate::api::V2_CONTENT_TYPE;
 use crate::consumers::CreateConsumerRequest;
 use crate::entity::{Format, ResolvedSchema, SchemaSelector};
@@ -11,7 +11,7 @@ use schema_formats::SchemaType;
 use serde_json::{Map, Value, json};
 use std::net::IpAddr;
 
-/// The content types of records.
+/// The content types for records, each with the embedded format that it selects.
 const EMBEDDED_FORMATS: [(&str, Format); 5] = [
     ("application/vnd.kafka.binary.v2+json", Format::Binary),
     ("application/vnd.kafka.json.v2+json", Format::Json),
@@ -29,7 +29,7 @@ type HandlerResult = Result<Reply, ProxyError>;
 
 /// A request, with its body.
 struct V2Request<'a> {
-    proxy: &'a Proxy,
+    proxy: &'a UserProxy,
     base: String,
     client_ip: IpAddr,
     method: String,
@@ -37,11 +37,11 @@ struct V2Request<'a> {
     /// The embedded format of the request body.
     body_format: Option<Format>,
     /// The content type and record format that the client requested in its `Accept` header.
-    accept: Option<(&'static str, Format)>,
+    accepted_format: Option<(&'static str, Format)>,
     body: Vec<u8>,
 }
 
-pub(crate) async fn handle_request(proxy: &Proxy, path: &[&str], mut request: Request) -> Reply {
+pub(crate) async fn handle_request(proxy: &UserProxy, path: &[&str], mut request: Request) -> Reply {
     let bare = |text: Option<&str>| text.and_then(|text| text.split(';').next()).unwrap_or_default().trim().to_owned();
     let (sent, accept) = (bare(request.content_type()), request.accept_header().unwrap_or_default().to_owned());
     let embedded = |name: &str| EMBEDDED_FORMATS.iter().find(|(known, _)| *known == name).copied();
@@ -60,11 +60,11 @@ pub(crate) async fn handle_request(proxy: &Proxy, path: &[&str], mut request: Re
         method: request.method.clone(),
         query: request.query.clone(),
         body_format: embedded(&sent).map(|(_, format)| format),
-        accept: accept.split(',').find_map(|name| embedded(&bare(Some(name)))),
+        accepted_format: accept.split(',').find_map(|name| embedded(&bare(Some(name)))),
         body,
     };
     let reads_records = matches!(path, ["consumers", _, "instances", _, "records"]);
-    let content_type = call.accept.filter(|_| reads_records).map_or(V2_CONTENT_TYPE, |(name, _)| name);
+    let content_type = call.accepted_format.filter(|_| reads_records).map_or(V2_CONTENT_TYPE, |(name, _)| name);
     let mut reply = call.route(path).await.unwrap_or_else(Reply::from);
     if reply.content_type == JSON_CONTENT_TYPE {
         reply.content_type = content_type;
@@ -113,7 +113,7 @@ impl V2Request<'_> {
                     path: rest,
                     query: &self.query,
                     body: &body,
-                    accept_format: self.accept.map(|(_, format)| format),
+                    accept_format: self.accepted_format.map(|(_, format)| format),
                 };
                 self.proxy.consumers.handle_request(self.proxy, group, name, &request).await
             }
@@ -150,7 +150,12 @@ impl V2Request<'_> {
     }
 
     /// Resolves the key or value schema, if the format needs one.
-    async fn schema(&self, body: &Value, topic: &str, part: &str) -> Result<Option<ResolvedSchema>, ProxyError> {
+    async fn resolve_schema(
+        &self,
+        body: &Value,
+        topic: &str,
+        part: &str,
+    ) -> Result<Option<ResolvedSchema>, ProxyError> {
         let Some(Format::Schema(kind)) = self.body_format else { return Ok(None) };
         let mut records = body["records"].as_array().into_iter().flatten();
         let is_needed = records.any(|record| record.get(part).is_some_and(|data| !data.is_null()));
@@ -174,7 +179,8 @@ impl V2Request<'_> {
         check_known_fields(&body, &PRODUCE_REQUEST_FIELDS)?;
         let records = body["records"].as_array().filter(|records| !records.is_empty());
         let records = records.ok_or_else(|| ProxyError::new(422, "records must not be empty (was [])"))?;
-        let (key, value) = (self.schema(&body, topic, "key").await?, self.schema(&body, topic, "value").await?);
+        let (key, value) =
+            (self.resolve_schema(&body, topic, "key").await?, self.resolve_schema(&body, topic, "value").await?);
         let encode = |schema: &Option<ResolvedSchema>, data: &Value| match (
             schema,
             self.body_format.unwrap_or(Format::Binary),

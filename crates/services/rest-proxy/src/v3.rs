@@ -4,7 +4,7 @@ mod acls;
 mod groups;
 mod reassignments;
 
-use crate::Proxy;
+use crate::UserProxy;
 use crate::reply::{ProxyError, Reply, check_known_fields, scalar_to_string};
 use client::{ConfigEntry, ConfigResource, NewTopic, PartitionMetadata, TopicMetadata};
 use serde_json::{Value, json};
@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 
 /// A request to a resource.
 pub(crate) struct V3Request<'a> {
-    pub(crate) proxy: &'a Proxy,
+    pub(crate) proxy: &'a UserProxy,
     /// The proxy's base URL as seen by the client.
     pub(crate) base: String,
     pub(crate) method: &'a str,
@@ -372,7 +372,8 @@ fn topic_configs(name: &str) -> ConfigurableResource {
     }
 }
 
-/// Returns the cluster-wide default broker configs. A per-broker value takes precedence.
+/// Returns the resource that holds the cluster-wide default broker configs. A config set on an individual broker
+/// overrides its default.
 fn default_broker_resource() -> ConfigurableResource {
     ConfigurableResource {
         resource: ConfigResource::Broker(None),

@@ -7,11 +7,11 @@
 //! - `load` replays `count` schemas, as when reading the `_schemas` topic.
 //! - `look-up` serves `count` lookups by ID among 10,000 schemas.
 
-use record::{BatchBuilder, BatchOptions, BatchView, Codec, Compression, NewRecord, Scratch};
+use record::{BatchBuilder, BatchOptions, BatchView, Codec, Compression, CompressionScratch, NewRecord};
 use std::ops::ControlFlow;
-use thalweg_schema_formats::registry::{Change, NewSchema, State};
-use thalweg_schema_formats::rest::{Request, RouteOutcome, respond};
-use thalweg_schema_formats::{schema_id_validator, wire};
+use thalweg_schema_formats::registry::{NewSchema, RegistryChange, RegistryState};
+use thalweg_schema_formats::rest::{Request, RouteOutcome, route_request};
+use thalweg_schema_formats::{schema_id_validator, wire_format};
 use types::Timestamp;
 
 /// Records per batch.
@@ -28,7 +28,7 @@ fn main() {
         "check-zstd" => bench_record_check(count, Compression::new(Codec::Zstd)),
         "load" => {
             let records = register_subjects(SCHEMA_COUNT.min(count)).1;
-            let mut state = State::default();
+            let mut state = RegistryState::default();
             for (key, value) in records.iter().cycle().take(count) {
                 state.apply(key.as_bytes(), value.as_deref().map(str::as_bytes), Timestamp(1));
             }
@@ -40,7 +40,7 @@ fn main() {
             for number in 0..count {
                 let path = format!("/schemas/ids/{}", number * 7 % SCHEMA_COUNT + 1);
                 let request = Request { method: "GET", path: &path, ..Request::default() };
-                let RouteOutcome::Respond(response) = respond(&state, "cluster", &request) else {
+                let RouteOutcome::Respond(response) = route_request(&state, "cluster", &request) else {
                     panic!("a lookup should not change the state")
                 };
                 assert_eq!(response.status, 200);
@@ -55,15 +55,15 @@ fn main() {
 type Records = Vec<(String, Option<String>)>;
 
 /// Registers `count` subjects with one schema each. Returns the state and the resulting records.
-fn register_subjects(count: usize) -> (State, Records) {
-    let (mut state, mut records) = (State::default(), Records::new());
+fn register_subjects(count: usize) -> (RegistryState, Records) {
+    let (mut state, mut records) = (RegistryState::default(), Records::new());
     for number in 0..count {
         let fields: Vec<String> = (0..10)
             .map(|at| format!("{{\"name\":\"f{at}_{number}\",\"type\":[\"null\",\"string\"],\"default\":null}}"))
             .collect();
         let text = format!("{{\"type\":\"record\",\"name\":\"R\",\"fields\":[{}]}}", fields.join(","));
         let schema = NewSchema { text, ..NewSchema::default() };
-        let change = Change::Register { subject: format!("topic-{number}-value"), schema, normalize: false };
+        let change = RegistryChange::Register { subject: format!("topic-{number}-value"), schema, normalize: false };
         for record in state.plan_change(&change).expect("the schema should register").records {
             state.apply(record.key.as_bytes(), record.value.as_deref().map(str::as_bytes), Timestamp(1));
             records.push((record.key, record.value));
@@ -75,13 +75,13 @@ fn register_subjects(count: usize) -> (State, Records) {
 fn bench_record_check(count: usize, compression: Compression) {
     let state = register_subjects(SCHEMA_COUNT).0;
     let mut builder = BatchBuilder::new(BatchOptions { compression, ..BatchOptions::default() });
-    let value = wire::prefix_with_schema_id(7_001, &[b'x'; 95]);
+    let value = wire_format::prefix_with_schema_id(7_001, &[b'x'; 95]);
     for number in 0..RECORDS_PER_BATCH as i64 {
         builder.append(&NewRecord { timestamp: Timestamp(number), key: None, value: Some(&value), headers: &[] });
     }
     let bytes = builder.build();
     let (batch, _) = BatchView::parse(&bytes).expect("the batch should parse");
-    let (mut scratch, mut rejected) = (Scratch::default(), 0);
+    let (mut scratch, mut rejected) = (CompressionScratch::default(), 0);
     for _ in 0..count / RECORDS_PER_BATCH {
         let mut validator = schema_id_validator(state.clone(), "topic-7000", (false, true));
         let visit = |record: &record::RecordView<'_>| {

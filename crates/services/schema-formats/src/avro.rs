@@ -15,7 +15,7 @@ mod print;
 mod resolve;
 mod value;
 
-use crate::parsing::{Import, ValidationError};
+use crate::parsing::{ReferencedSchema, ValidationError};
 pub(crate) use compatibility::find_incompatibilities;
 use serde_json::{Map, Value as Json};
 pub use value::{JsonForm, Value};
@@ -29,19 +29,19 @@ const MAX_DEPTH: usize = 100;
 pub struct Schema {
     names: Vec<NamedType>,
     /// The number of types at the start of `names` that were imported from referenced schemas.
-    imported_count: usize,
-    root: Node,
+    imported_type_count: usize,
+    root: TypeNode,
 }
 
 /// One occurrence of a type in a schema, with the custom attributes given there.
 #[derive(Clone, Debug)]
-struct Node {
-    kind: Kind,
+struct TypeNode {
+    kind: TypeKind,
     attributes: Map<String, Json>,
 }
 
 #[derive(Clone, Debug)]
-enum Kind {
+enum TypeKind {
     Null,
     Boolean,
     Int,
@@ -50,9 +50,9 @@ enum Kind {
     Double,
     Bytes,
     String,
-    Array(Box<Node>),
-    Map(Box<Node>),
-    Union(Vec<Node>),
+    Array(Box<TypeNode>),
+    Map(Box<TypeNode>),
+    Union(Vec<TypeNode>),
     /// An index into [`Schema::names`], which allows recursive types.
     Named(usize),
 }
@@ -63,11 +63,11 @@ struct NamedType {
     doc: Option<String>,
     aliases: Vec<Name>,
     attributes: Map<String, Json>,
-    body: Body,
+    body: NamedTypeBody,
 }
 
 #[derive(Clone, Debug)]
-enum Body {
+enum NamedTypeBody {
     Record { is_error: bool, fields: Vec<Field> },
     Enum { symbols: Vec<String>, default: Option<String> },
     Fixed { size: usize },
@@ -77,7 +77,7 @@ enum Body {
 struct Field {
     name: String,
     doc: Option<String>,
-    node: Node,
+    node: TypeNode,
     default: Option<Json>,
     /// `descending` or `ignore`; ascending is the default.
     order: Option<String>,
@@ -118,26 +118,26 @@ impl Schema {
     ///
     /// # Errors
     /// Returns an error if the text is not a valid Avro schema.
-    pub fn parse(text: &str, imports: &[Import]) -> Result<Schema, ValidationError> {
+    pub fn parse(text: &str, imports: &[ReferencedSchema]) -> Result<Schema, ValidationError> {
         parse::parse(text, imports)
     }
 
     /// Returns the schema as Avro's Java library prints it, which is the form that registries store.
     #[must_use]
     pub fn to_text(&self) -> String {
-        print::print(self, print::Style::Registered)
+        print::print(self, print::PrintStyle::Registered)
     }
 
     /// Returns the schema text with custom attributes sorted by name.
     #[must_use]
     pub fn to_normalized_text(&self) -> String {
-        print::print(self, print::Style::Normalized)
+        print::print(self, print::PrintStyle::Normalized)
     }
 
     /// Returns the schema text with each referenced type inlined at its first use.
     #[must_use]
     pub fn to_resolved_text(&self) -> String {
-        print::print(self, print::Style::Resolved)
+        print::print(self, print::PrintStyle::Resolved)
     }
 
     /// Decodes one value that was written with this schema.
@@ -174,26 +174,26 @@ impl Schema {
     /// Returns whether the whole schema is `bytes`. Such records hold the bytes without a length prefix.
     #[must_use]
     pub fn is_plain_bytes(&self) -> bool {
-        matches!(self.root.kind, Kind::Bytes)
+        matches!(self.root.kind, TypeKind::Bytes)
     }
 }
 
-impl Node {
+impl TypeNode {
     /// Returns the type name used in error messages and as the JSON tag of a union branch.
     fn name(&self, schema: &Schema) -> String {
         match &self.kind {
-            Kind::Null => "null".to_owned(),
-            Kind::Boolean => "boolean".to_owned(),
-            Kind::Int => "int".to_owned(),
-            Kind::Long => "long".to_owned(),
-            Kind::Float => "float".to_owned(),
-            Kind::Double => "double".to_owned(),
-            Kind::Bytes => "bytes".to_owned(),
-            Kind::String => "string".to_owned(),
-            Kind::Array(_) => "array".to_owned(),
-            Kind::Map(_) => "map".to_owned(),
-            Kind::Union(_) => "union".to_owned(),
-            Kind::Named(index) => schema.names[*index].name.full_name(),
+            TypeKind::Null => "null".to_owned(),
+            TypeKind::Boolean => "boolean".to_owned(),
+            TypeKind::Int => "int".to_owned(),
+            TypeKind::Long => "long".to_owned(),
+            TypeKind::Float => "float".to_owned(),
+            TypeKind::Double => "double".to_owned(),
+            TypeKind::Bytes => "bytes".to_owned(),
+            TypeKind::String => "string".to_owned(),
+            TypeKind::Array(_) => "array".to_owned(),
+            TypeKind::Map(_) => "map".to_owned(),
+            TypeKind::Union(_) => "union".to_owned(),
+            TypeKind::Named(index) => schema.names[*index].name.full_name(),
         }
     }
 }

@@ -2,9 +2,9 @@
 
 use crate::avro::JsonForm;
 use crate::parsing::ValidationError;
-use crate::registry::{Guid, State, Version};
+use crate::registry::{Guid, RegistryState, SchemaVersion};
 use crate::schema::Schema;
-use crate::wire;
+use crate::wire_format;
 use serde_json::Value as Json;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -26,7 +26,7 @@ impl Schema {
             Schema::Json(_) => serde_json::from_slice(data)
                 .map_err(|error| ValidationError(format!("the data is not valid JSON: {error}"))),
             Schema::Protobuf(schema) => {
-                let indexes = wire::read_message_indexes(data)
+                let indexes = wire_format::read_message_indexes(data)
                     .ok_or_else(|| ValidationError("the data has no valid Protobuf message indexes".to_owned()))?;
                 schema.decode(&indexes.0, indexes.1)
             }
@@ -55,7 +55,7 @@ impl Schema {
                 Ok(json.to_string().into_bytes())
             }
             Schema::Protobuf(schema) => {
-                let mut data = wire::encode_message_indexes(&[0]);
+                let mut data = wire_format::encode_message_indexes(&[0]);
                 data.extend(schema.encode(&[0], json)?);
                 Ok(data)
             }
@@ -68,16 +68,16 @@ pub type SchemaAndPayload = (Arc<Schema>, Vec<u8>);
 
 /// Decodes records using a registry's schemas. Parsed schemas are cached.
 #[derive(Default)]
-pub struct Reader {
-    state: State,
+pub struct SchemaRecordDecoder {
+    state: RegistryState,
     cache: BTreeMap<i32, Arc<Schema>>,
 }
 
-impl Reader {
+impl SchemaRecordDecoder {
     /// Creates a reader over a registry's state.
     #[must_use]
-    pub fn new(state: State) -> Reader {
-        Reader { state, cache: BTreeMap::new() }
+    pub fn new(state: RegistryState) -> SchemaRecordDecoder {
+        SchemaRecordDecoder { state, cache: BTreeMap::new() }
     }
 
     /// Splits a key or value into its schema and payload. The schema is identified by an ID prefix or by a header.
@@ -90,12 +90,12 @@ impl Reader {
         bytes: &[u8],
         header: Option<&[u8]>,
     ) -> Result<Option<SchemaAndPayload>, ValidationError> {
-        if let Some((guid, indexes)) = header.and_then(wire::split_header_guid) {
+        if let Some((guid, indexes)) = header.and_then(wire_format::split_header_guid) {
             let id =
                 self.id_for_guid(guid).ok_or_else(|| ValidationError(format!("schema {guid} is not registered")))?;
             return Ok(Some((self.schema(id)?, [indexes, bytes].concat())));
         }
-        match wire::split_schema_id(bytes) {
+        match wire_format::split_schema_id(bytes) {
             // Data without a schema can also start with a zero byte, so treat the prefix as a schema ID only if that ID
             // is registered.
             Some((id, data)) if self.state.schema_by_id(id, None).is_ok() => {
@@ -116,7 +116,7 @@ impl Reader {
         let found = self
             .state
             .schema_by_id(id, None)
-            .and_then(|version: &Arc<Version>| self.state.parse_version_schema(version));
+            .and_then(|version: &Arc<SchemaVersion>| self.state.parse_version_schema(version));
         let schema = Arc::new(found.map_err(|error| ValidationError(error.message))?);
         if self.cache.len() >= MAX_CACHED_SCHEMAS {
             self.cache.clear();

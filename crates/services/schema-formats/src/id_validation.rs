@@ -1,16 +1,17 @@
-//! Schema ID validation: checks that a record references a schema of its topic's subject. Only the ID prefix or the
-//! GUID header is checked, not the data.
+//! Schema ID validation: checks that a record references a schema registered under its topic's subject. Only the ID
+//! prefix or the GUID header is checked, not the data.
 
-use crate::registry::{State, context_of};
-use crate::wire;
+use crate::registry::{RegistryState, context_of};
+use crate::wire_format;
 use record::RecordView;
 
-/// A validator that returns why a record is rejected, or `None` if it references a schema of its topic.
+/// A function that returns the reason for rejecting a record, or `None` if the record references a schema registered
+/// for its topic.
 pub type SchemaIdValidator = Box<dyn FnMut(&RecordView<'_>) -> Option<String>>;
 
 /// Creates a validator for a topic whose keys, values or both must reference a schema.
 #[must_use]
-pub fn schema_id_validator(state: State, topic: &str, (keys, values): (bool, bool)) -> SchemaIdValidator {
+pub fn schema_id_validator(state: RegistryState, topic: &str, (keys, values): (bool, bool)) -> SchemaIdValidator {
     let part = |is_enabled: bool, key_or_value: &'static str, header: &'static str| {
         is_enabled.then(|| SubjectValidator {
             key_or_value,
@@ -19,8 +20,8 @@ pub fn schema_id_validator(state: State, topic: &str, (keys, values): (bool, boo
             last_valid_id: None,
         })
     };
-    let mut key = part(keys, "key", wire::KEY_HEADER);
-    let mut value = part(values, "value", wire::VALUE_HEADER);
+    let mut key = part(keys, "key", wire_format::KEY_HEADER);
+    let mut value = part(values, "value", wire_format::VALUE_HEADER);
     Box::new(move |record| {
         let of_key = key.as_mut().and_then(|part| part.rejection_reason(&state, record.key?, record));
         of_key.or_else(|| value.as_mut().and_then(|part| part.rejection_reason(&state, record.value?, record)))
@@ -38,13 +39,14 @@ struct SubjectValidator {
 }
 
 impl SubjectValidator {
-    fn rejection_reason(&mut self, state: &State, data: &[u8], record: &RecordView<'_>) -> Option<String> {
-        let found = wire::split_schema_id(data).map(|(id, _)| id);
+    fn rejection_reason(&mut self, state: &RegistryState, data: &[u8], record: &RecordView<'_>) -> Option<String> {
+        let found = wire_format::split_schema_id(data).map(|(id, _)| id);
         if found.is_some() && found == self.last_valid_id {
             return None;
         }
         let mut headers = record.headers();
-        let guid = headers.find(|(name, _)| name == self.header).and_then(|(_, value)| wire::split_header_guid(value?));
+        let guid =
+            headers.find(|(name, _)| name == self.header).and_then(|(_, value)| wire_format::split_header_guid(value?));
         let SubjectValidator { key_or_value, subject, .. } = self;
         if let Some((guid, _)) = guid {
             let is_known = state.schema_by_guid(&guid.to_string()).is_ok_and(|(_, ids)| {
@@ -70,17 +72,17 @@ impl SubjectValidator {
 #[cfg(test)]
 mod tests {
     use super::schema_id_validator;
-    use crate::registry::{Change, NewSchema, State};
-    use crate::wire;
-    use record::{BatchBuilder, BatchOptions, BatchView, Header, NewRecord, Scratch};
+    use crate::registry::{NewSchema, RegistryChange, RegistryState};
+    use crate::wire_format;
+    use record::{BatchBuilder, BatchOptions, BatchView, CompressionScratch, Header, NewRecord};
     use std::ops::ControlFlow;
     use types::Timestamp;
 
-    fn state_with_schemas() -> State {
-        let mut state = State::default();
+    fn state_with_schemas() -> RegistryState {
+        let mut state = RegistryState::default();
         for (subject, text) in [("rides-value", "int"), ("other-value", "string"), ("rides-key", "string")] {
             let schema = NewSchema { text: format!("\"{text}\""), ..NewSchema::default() };
-            let change = Change::Register { subject: subject.to_owned(), schema, normalize: false };
+            let change = RegistryChange::Register { subject: subject.to_owned(), schema, normalize: false };
             for record in state.plan_change(&change).expect("the schema should register").records {
                 state.apply(record.key.as_bytes(), record.value.as_deref().map(str::as_bytes), Timestamp(1));
             }
@@ -104,17 +106,17 @@ mod tests {
             messages.push(validator(record).unwrap_or_default());
             ControlFlow::Continue(())
         };
-        batch.for_each_record(&mut Scratch::default(), 1 << 20, visit).expect("records");
+        batch.for_each_record(&mut CompressionScratch::default(), 1 << 20, visit).expect("records");
         messages
     }
 
     #[test]
     fn record_must_reference_a_schema_of_its_subject() {
-        let (valid, other) = (wire::prefix_with_schema_id(1, b"x"), wire::prefix_with_schema_id(2, b"x"));
+        let (valid, other) = (wire_format::prefix_with_schema_id(1, b"x"), wire_format::prefix_with_schema_id(2, b"x"));
         let guid = state_with_schemas().schema_by_id(1, None).expect("registered").guid.0.to_be_bytes();
         let in_header = [&[1], &guid[..]].concat();
         let unknown = [&[1], &[7; 16][..]].concat();
-        let header = |value| [Header { key: wire::VALUE_HEADER, value: Some(value) }];
+        let header = |value| [Header { key: wire_format::VALUE_HEADER, value: Some(value) }];
         let found = validation_messages(
             (false, true),
             &[
@@ -134,7 +136,7 @@ mod tests {
 
     #[test]
     fn keys_are_validated_against_their_own_subject() {
-        let (key, value) = (wire::prefix_with_schema_id(2, b"x"), wire::prefix_with_schema_id(1, b"x"));
+        let (key, value) = (wire_format::prefix_with_schema_id(2, b"x"), wire_format::prefix_with_schema_id(1, b"x"));
         let records: [RecordParts<'_>; 3] =
             [(Some(&key), Some(b"any"), &[]), (Some(&value), Some(&value), &[]), (None, Some(&value), &[])];
         assert_eq!(validation_messages((true, false), &records).iter().filter(|reason| reason.is_empty()).count(), 2);

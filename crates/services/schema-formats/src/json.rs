@@ -8,7 +8,7 @@ mod compatibility;
 mod shape;
 mod validate;
 
-use crate::parsing::{Import, ValidationError};
+use crate::parsing::{ReferencedSchema, ValidationError};
 use crate::text;
 pub(crate) use compatibility::find_incompatibilities;
 use serde_json::Value as Json;
@@ -32,7 +32,7 @@ impl Schema {
     ///
     /// # Errors
     /// Returns an error if the text is not a valid JSON Schema or refers to a missing document.
-    pub fn parse(source: &str, imports: &[Import]) -> Result<Schema, ValidationError> {
+    pub fn parse(source: &str, imports: &[ReferencedSchema]) -> Result<Schema, ValidationError> {
         let document = |name: &str, source: &str| {
             let json = serde_json::from_str(source)
                 .map_err(|error| ValidationError(format!("the schema is not valid JSON: {error}")))?;

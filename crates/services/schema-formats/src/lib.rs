@@ -6,8 +6,8 @@
 
 pub mod avro;
 pub mod data;
-mod difference;
 mod id_validation;
+mod incompatibility;
 pub mod json;
 pub mod openapi;
 mod parsing;
@@ -16,9 +16,9 @@ pub mod registry;
 pub mod rest;
 mod schema;
 mod text;
-pub mod wire;
+pub mod wire_format;
 
-pub use difference::{Difference, ReaderWriterLabels};
 pub use id_validation::{SchemaIdValidator, schema_id_validator};
-pub use parsing::{Import, ValidationError};
+pub use incompatibility::{Incompatibility, ReaderWriterLabels};
+pub use parsing::{ReferencedSchema, ValidationError};
 pub use schema::{Schema, SchemaType};

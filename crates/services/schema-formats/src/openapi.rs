@@ -27,19 +27,19 @@ impl Endpoint {
 
     /// Sets the query parameters, such as `deleted:boolean`.
     #[must_use]
-    pub const fn query(self, query: &'static [&'static str]) -> Endpoint {
+    pub const fn with_query_params(self, query: &'static [&'static str]) -> Endpoint {
         Endpoint { query, ..self }
     }
 
     /// Sets the request body's schema and content types.
     #[must_use]
-    pub const fn body(self, schema: &'static str, types: &'static [&'static str]) -> Endpoint {
+    pub const fn with_request_body(self, schema: &'static str, types: &'static [&'static str]) -> Endpoint {
         Endpoint { body: Some((schema, types)), ..self }
     }
 
     /// Sets the response's schema and content types.
     #[must_use]
-    pub const fn response(self, schema: &'static str, types: &'static [&'static str]) -> Endpoint {
+    pub const fn with_response(self, schema: &'static str, types: &'static [&'static str]) -> Endpoint {
         Endpoint { response: Some((schema, types)), ..self }
     }
 
@@ -60,7 +60,7 @@ impl Endpoint {
         is_same && parts.next().is_none()
     }
 
-    fn describe(&self) -> Json {
+    fn to_operation_json(&self) -> Json {
         let parameter = |name: &str, location: &str, kind: &str| json!({"name": name, "in": location, "required": location == "path", "schema": {"type": kind}});
         let in_query = self.query.iter().map(|word| {
             let (name, kind) = word.split_once(':').unwrap_or((word, "string"));
@@ -124,7 +124,7 @@ pub fn build_document(title: &str, description: &str, calls: &[Endpoint], schema
     let mut paths = Map::new();
     for call in calls {
         let path = paths.entry(call.path.to_owned()).or_insert_with(|| json!({}));
-        path[call.method.to_ascii_lowercase()] = call.describe();
+        path[call.method.to_ascii_lowercase()] = call.to_operation_json();
     }
     let error = json!({"application/json": {"schema": {"$ref": "#/components/schemas/Error"}}});
     json!({
@@ -146,7 +146,9 @@ mod tests {
     use serde_json::json;
 
     const ENDPOINTS: [Endpoint; 3] = [
-        Endpoint::new("GET", "/things/{id}", "One").query(&["deep:boolean"]).response("Thing", &["application/json"]),
+        Endpoint::new("GET", "/things/{id}", "One")
+            .with_query_params(&["deep:boolean"])
+            .with_response("Thing", &["application/json"]),
         Endpoint::new("DELETE", "/things/{id}", "Forget it"),
         Endpoint::new("GET", "/", "Nothing"),
     ];

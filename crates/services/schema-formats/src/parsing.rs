@@ -2,7 +2,7 @@
 
 /// A schema that another one refers to.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Import {
+pub struct ReferencedSchema {
     /// The name that it is referred to by: an Avro type's full name, a `$ref`, or the path of a Protobuf import.
     pub name: String,
     /// The schema text.

@@ -8,7 +8,7 @@ mod describe;
 mod print;
 mod well_known;
 
-use crate::parsing::{Import, ValidationError};
+use crate::parsing::{ReferencedSchema, ValidationError};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD as STANDARD;
 pub(crate) use compatibility::find_incompatibilities;
@@ -20,10 +20,10 @@ use serde_json::Value as Json;
 /// The file name of the schema itself in the descriptor pool.
 const ROOT_FILE_NAME: &str = "default";
 
-/// A schema, with all that it imports.
+/// A Protobuf schema, together with the files that it imports.
 #[derive(Clone, Debug)]
 pub struct Schema {
-    /// The file as written, with unresolved names.
+    /// The file descriptor as parsed, before its type names are resolved.
     file: FileDescriptorProto,
     root_file: FileDescriptor,
 }
@@ -36,7 +36,7 @@ impl Schema {
     ///
     /// # Errors
     /// Returns an error if the text is not a valid Protobuf schema or a type is undefined.
-    pub fn parse(source: &str, imports: &[Import]) -> Result<Schema, ValidationError> {
+    pub fn parse(source: &str, imports: &[ReferencedSchema]) -> Result<Schema, ValidationError> {
         let file = parse_file_descriptor(source, ROOT_FILE_NAME)?;
         let mut pool = DescriptorPool::global();
         let mut earlier = Vec::new();
@@ -60,7 +60,7 @@ impl Schema {
     /// names.
     #[must_use]
     pub fn to_normalized_proto(&self) -> String {
-        print::print(&describe::normalized(&self.file, self.root_file.file_descriptor_proto()))
+        print::print(&describe::normalize_file(&self.file, self.root_file.file_descriptor_proto()))
     }
 
     /// Returns the base64 FileDescriptorProto, which Confluent's clients request with `format=serialized`.
@@ -72,7 +72,7 @@ impl Schema {
 
     /// Returns the message at `indexes`: the index of a top-level message, followed by those of nested messages.
     #[must_use]
-    pub fn message(&self, indexes: &[usize]) -> Option<MessageDescriptor> {
+    pub fn find_message(&self, indexes: &[usize]) -> Option<MessageDescriptor> {
         let (first, rest) = indexes.split_first()?;
         let top = self.root_file.messages().nth(*first)?;
         // Skip map entry messages, which exist in the descriptor but not in the text.
@@ -121,7 +121,7 @@ impl Schema {
     }
 
     fn message_at(&self, indexes: &[usize]) -> Result<MessageDescriptor, ValidationError> {
-        self.message(indexes).ok_or_else(|| ValidationError(format!("the schema has no message at {indexes:?}")))
+        self.find_message(indexes).ok_or_else(|| ValidationError(format!("the schema has no message at {indexes:?}")))
     }
 }
 

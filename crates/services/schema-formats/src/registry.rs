@@ -1,6 +1,6 @@
 //! Schema registry state, built by replaying Confluent's `_schemas` topic, and the changes that requests make to it.
 //!
-//! [`State::apply`] is the only mutation. [`State::plan_change`] returns the records that implement a change, and the
+//! [`RegistryState::apply`] is the only mutation. [`RegistryState::plan_change`] returns the records that implement a change, and the
 //! response to send once they are written. Both are pure, so every node that has read the topic reaches the same
 //! decision.
 
@@ -19,22 +19,22 @@ mod tags;
 mod view;
 
 pub use associations::NewAssociation;
-pub use compatibility::{Conflict, Level};
+pub use compatibility::{CompatibilityLevel, IncompatibleVersion};
 pub use error::RegistryError;
 pub use guid::Guid;
-pub use metadata::Metadata;
+pub use metadata::SchemaMetadata;
 pub use record::Record;
 pub use register::{CanonicalSchema, NewSchema};
 pub use settings::Mode;
-pub use state::{Reference, State, Version, VersionSelector};
+pub use state::{Reference, RegistryState, SchemaVersion, VersionSelector};
 pub use subject::{ALL_CONTEXTS, DEFAULT_CONTEXT, context_of, is_context, qualify, topic_of};
-pub use view::{Format, ListFilter, SchemaWithIds};
+pub use view::{ListFilter, SchemaTextFormat, SchemaWithIds};
 
 use serde_json::{Map, Value as Json};
 
 /// A mutating request.
 #[derive(Clone, Debug)]
-pub enum Change {
+pub enum RegistryChange {
     /// Registers a schema, or returns the existing registration.
     Register {
         /// The subject.
@@ -67,7 +67,7 @@ pub enum Change {
         /// The configs as the REST API names them.
         config: Map<String, Json>,
     },
-    /// Deletes the configs, so that those of the enclosing level apply.
+    /// Deletes the configs set at one level, so that they are inherited from the context or global level.
     DeleteConfig {
         /// The subject or context; `None` for the global level.
         subject: Option<String>,
@@ -81,7 +81,7 @@ pub enum Change {
         /// Whether to allow IMPORT mode even if schemas exist.
         force: bool,
     },
-    /// Deletes the mode, so that the mode of the enclosing level applies.
+    /// Deletes the mode set at one level, so that it is inherited from the context or global level.
     DeleteMode {
         /// The subject or context; `None` for the global level.
         subject: Option<String>,
@@ -122,26 +122,28 @@ pub struct ChangePlan {
     pub response: Json,
 }
 
-impl State {
+impl RegistryState {
     /// Validates a change and returns its records and response.
     ///
     /// # Errors
     /// Returns an error if the change is rejected.
-    pub fn plan_change(&self, change: &Change) -> Result<ChangePlan, RegistryError> {
+    pub fn plan_change(&self, change: &RegistryChange) -> Result<ChangePlan, RegistryError> {
         match change {
-            Change::Register { subject, schema, normalize } => self.register(subject, schema, *normalize),
-            Change::DeleteVersion { subject, version, permanent } => self.delete_version(subject, *version, *permanent),
-            Change::DeleteSubject { subject, permanent } => self.delete_subject(subject, *permanent),
-            Change::SetConfig { subject, config } => self.set_config(subject.as_deref(), config),
-            Change::DeleteConfig { subject } => self.delete_config(subject.as_deref()),
-            Change::SetMode { subject, mode, force } => self.set_mode(subject.as_deref(), mode, *force),
-            Change::DeleteMode { subject } => self.delete_mode(subject.as_deref()),
-            Change::DeleteContext { context } => self.delete_context(context),
-            Change::Associate(association) => self.associate(association),
-            Change::Dissociate { resource, resource_type, association_types } => {
+            RegistryChange::Register { subject, schema, normalize } => self.register(subject, schema, *normalize),
+            RegistryChange::DeleteVersion { subject, version, permanent } => {
+                self.delete_version(subject, *version, *permanent)
+            }
+            RegistryChange::DeleteSubject { subject, permanent } => self.delete_subject(subject, *permanent),
+            RegistryChange::SetConfig { subject, config } => self.set_config(subject.as_deref(), config),
+            RegistryChange::DeleteConfig { subject } => self.delete_config(subject.as_deref()),
+            RegistryChange::SetMode { subject, mode, force } => self.set_mode(subject.as_deref(), mode, *force),
+            RegistryChange::DeleteMode { subject } => self.delete_mode(subject.as_deref()),
+            RegistryChange::DeleteContext { context } => self.delete_context(context),
+            RegistryChange::Associate(association) => self.associate(association),
+            RegistryChange::Dissociate { resource, resource_type, association_types } => {
                 Ok(self.dissociate(resource, resource_type.as_deref(), association_types))
             }
-            Change::Tag { subject, version, tags } => self.update_tags(subject, *version, tags),
+            RegistryChange::Tag { subject, version, tags } => self.update_tags(subject, *version, tags),
         }
     }
 }

@@ -9,12 +9,13 @@ mod request;
 
 use crate::openapi::{EndpointMatch, match_endpoint};
 use crate::registry::{
-    Change, Format, ListFilter, NewAssociation, NewSchema, RegistryError, State, Version, VersionSelector, qualify,
+    ListFilter, NewAssociation, NewSchema, RegistryChange, RegistryError, RegistryState, SchemaTextFormat,
+    SchemaVersion, VersionSelector, qualify,
 };
 pub use crate::text::{percent_decode, percent_encode};
 pub use permissions::{AclResource, RequiredPermission};
 use request::{ParsedRequest, V1_MEDIA_TYPE};
-pub use request::{Request, Response, segments};
+pub use request::{Request, Response, path_segments};
 use serde_json::{Value as Json, json};
 use std::sync::Arc;
 
@@ -24,7 +25,7 @@ pub enum RouteOutcome {
     /// The response is ready.
     Respond(Response),
     /// The request makes a change. Once it is written, pass the result to [`PendingResponse::finish`].
-    Change(Change, PendingResponse),
+    Change(RegistryChange, PendingResponse),
 }
 
 /// A response that is waiting for its change to be written.
@@ -55,8 +56,8 @@ impl PendingResponse {
 
 /// Handles a request against a registry state. `cluster` is the Kafka cluster ID.
 #[must_use]
-pub fn respond(state: &State, cluster: &str, request: &Request<'_>) -> RouteOutcome {
-    let parsed = match ParsedRequest::read(request) {
+pub fn route_request(state: &RegistryState, cluster: &str, request: &Request<'_>) -> RouteOutcome {
+    let parsed = match ParsedRequest::parse(request) {
         Ok(parsed) => parsed,
         Err(response) => return RouteOutcome::Respond(response),
     };
@@ -75,7 +76,9 @@ pub fn respond(state: &State, cluster: &str, request: &Request<'_>) -> RouteOutc
         }
         Ok(Reply::Change(change)) => {
             let base64_schema = match &change {
-                Change::Register { schema, .. } => Some(schema.text.clone()).filter(|_| is_serialized(schema)),
+                RegistryChange::Register { schema, .. } => {
+                    Some(schema.text.clone()).filter(|_| is_serialized_protobuf(schema))
+                }
                 _ => None,
             };
             RouteOutcome::Change(change, PendingResponse { content_type: parsed.content_type, base64_schema })
@@ -96,7 +99,7 @@ fn split_context<'a>(path: &'a [&'a str]) -> (Option<&'a str>, &'a [&'a str]) {
     }
 }
 
-fn is_serialized(schema: &NewSchema) -> bool {
+fn is_serialized_protobuf(schema: &NewSchema) -> bool {
     let is_text = schema.text.contains(|c: char| c.is_whitespace() || c == ';');
     schema.kind.as_deref() == Some("PROTOBUF") && !schema.text.is_empty() && !is_text
 }
@@ -104,7 +107,7 @@ fn is_serialized(schema: &NewSchema) -> bool {
 enum Reply {
     Json(Json),
     Text(String),
-    Change(Change),
+    Change(RegistryChange),
 }
 
 enum RouteError {
@@ -124,7 +127,7 @@ impl From<RegistryError> for RouteError {
 type RouteResult = Result<Reply, RouteError>;
 
 struct Router<'a> {
-    state: &'a State,
+    state: &'a RegistryState,
     cluster: &'a str,
     request: &'a ParsedRequest<'a>,
     /// The context that the path names.
@@ -140,7 +143,7 @@ impl Router<'_> {
             ["schemas", rest @ ..] => self.route_schemas(rest),
             ["contexts"] => self.require_method("GET", || Ok(self.state.contexts_json())),
             ["contexts", context] => match self.request.method {
-                "DELETE" => Ok(Reply::Change(Change::DeleteContext { context: (*context).to_owned() })),
+                "DELETE" => Ok(Reply::Change(RegistryChange::DeleteContext { context: (*context).to_owned() })),
                 _ => Err(RouteError::MethodNotAllowed),
             },
             ["compatibility", "subjects", subject, "versions", rest @ ..] => {
@@ -177,7 +180,7 @@ impl Router<'_> {
 
     fn list_filter(&self) -> Result<ListFilter, RegistryError> {
         let request = self.request;
-        let prefix = request.query("subjectPrefix");
+        let prefix = request.query_param("subjectPrefix");
         let prefix = match self.context {
             Some(context) => Some(format!(":{}:{}", context.trim_matches(':'), prefix.unwrap_or_default())),
             None => prefix.map(str::to_owned),
@@ -192,11 +195,11 @@ impl Router<'_> {
         })
     }
 
-    fn requested_format(&self) -> Format {
-        match self.request.query("format") {
-            Some("resolved") => Format::Resolved,
-            Some("serialized") => Format::Serialized,
-            _ => Format::Stored,
+    fn requested_format(&self) -> SchemaTextFormat {
+        match self.request.query_param("format") {
+            Some("resolved") => SchemaTextFormat::Resolved,
+            Some("serialized") => SchemaTextFormat::Serialized,
+            _ => SchemaTextFormat::Stored,
         }
     }
 
@@ -205,7 +208,7 @@ impl Router<'_> {
         let owned = || subject.to_owned();
         match (request.method, path) {
             ("POST", []) => {
-                let schema = NewSchema::from_json(&request.body("lookUpSchemaUnderSubject")?)?;
+                let schema = NewSchema::from_json(&request.body_as_json("lookUpSchemaUnderSubject")?)?;
                 Ok(Reply::Json(state.lookup_schema(
                     subject,
                     &schema,
@@ -213,14 +216,14 @@ impl Router<'_> {
                     request.bool_param("deleted"),
                 )?))
             }
-            ("DELETE", []) => Ok(Reply::Change(Change::DeleteSubject {
+            ("DELETE", []) => Ok(Reply::Change(RegistryChange::DeleteSubject {
                 subject: owned(),
                 permanent: request.bool_param("permanent"),
             })),
             ("GET", ["versions"]) => Ok(Reply::Json(state.versions_json(subject, &self.list_filter()?)?)),
             ("POST", ["versions"]) => {
-                let schema = NewSchema::from_json(&request.body("register")?)?;
-                Ok(Reply::Change(Change::Register {
+                let schema = NewSchema::from_json(&request.body_as_json("register")?)?;
+                Ok(Reply::Change(RegistryChange::Register {
                     subject: owned(),
                     schema,
                     normalize: request.bool_param("normalize"),
@@ -242,7 +245,7 @@ impl Router<'_> {
 
     fn route_version(&self, subject: &str, which: VersionSelector, path: &[&str]) -> RouteResult {
         let request = self.request;
-        let find = || self.state.version(subject, which, request.bool_param("deleted"));
+        let find = || self.state.find_version(subject, which, request.bool_param("deleted"));
         match (request.method, path) {
             ("GET", []) => Ok(Reply::Json(self.state.version_json(find()?, self.requested_format())?)),
             ("GET", ["schema"]) => {
@@ -253,11 +256,11 @@ impl Router<'_> {
             }
             ("DELETE", []) => {
                 let (subject, permanent) = (subject.to_owned(), request.bool_param("permanent"));
-                Ok(Reply::Change(Change::DeleteVersion { subject, version: which, permanent }))
+                Ok(Reply::Change(RegistryChange::DeleteVersion { subject, version: which, permanent }))
             }
             ("POST", ["tags"]) => {
                 let tags = request.body_as_object("tags")?;
-                Ok(Reply::Change(Change::Tag { subject: subject.to_owned(), version: which, tags }))
+                Ok(Reply::Change(RegistryChange::Tag { subject: subject.to_owned(), version: which, tags }))
             }
             (_, [] | ["schema" | "referencedby" | "tags"]) => Err(RouteError::MethodNotAllowed),
             _ => Err(RouteError::NotFound),
@@ -267,7 +270,7 @@ impl Router<'_> {
     fn route_schemas(&self, path: &[&str]) -> RouteResult {
         let (state, request) = (self.state, self.request);
         match path {
-            [] => self.require_method("GET", || match request.query("ruleType") {
+            [] => self.require_method("GET", || match request.query_param("ruleType") {
                 // This registry does not support data contract rules, so filtering by `ruleType` matches no schemas.
                 Some(_) => Ok(json!([])),
                 None => Ok(state.schemas_json(&self.list_filter()?)),
@@ -275,7 +278,7 @@ impl Router<'_> {
             ["types"] => self.require_method("GET", || Ok(json!(["JSON", "PROTOBUF", "AVRO"]))),
             ["ids", id, rest @ ..] => {
                 let id = id.parse().map_err(|_| RegistryError::new(404, "HTTP 404 Not Found"))?;
-                let subject = request.query("subject").map(|subject| self.qualify(subject));
+                let subject = request.query_param("subject").map(|subject| self.qualify(subject));
                 let subject = subject.or_else(|| self.context.map(|_| self.qualify("")));
                 self.route_schema_id(id, subject.as_deref(), rest)
             }
@@ -300,8 +303,8 @@ impl Router<'_> {
         if request.method != "GET" {
             return Err(RouteError::MethodNotAllowed);
         }
-        let version = || -> Result<&Arc<Version>, RegistryError> { state.schema_by_id(id, subject) };
-        let uses = || state.id_usages(id, subject, request.bool_param("deleted"));
+        let version = || -> Result<&Arc<SchemaVersion>, RegistryError> { state.schema_by_id(id, subject) };
+        let uses = || state.subject_versions_with_id(id, subject, request.bool_param("deleted"));
         Ok(match path {
             [] => {
                 let mut text = state.serialize_version(version()?, self.requested_format(), &["id"])?;
@@ -333,7 +336,7 @@ impl Router<'_> {
             (_, [] | [_]) => return Err(RouteError::MethodNotAllowed),
             _ => return Err(RouteError::NotFound),
         };
-        let schema = NewSchema::from_json(&request.body("testCompatibilityBySubjectName")?)?;
+        let schema = NewSchema::from_json(&request.body_as_json("testCompatibilityBySubjectName")?)?;
         let conflict = self.state.test_compatibility(subject, which, &schema, request.bool_param("normalize"))?;
         let mut json = json!({"is_compatible": conflict.is_none()});
         if request.bool_param("verbose") {
@@ -348,11 +351,11 @@ impl Router<'_> {
             "GET" => {
                 Reply::Json(self.state.config_json(config_scope(&subject), request.bool_param("defaultToGlobal"))?)
             }
-            "PUT" => Reply::Change(Change::SetConfig {
+            "PUT" => Reply::Change(RegistryChange::SetConfig {
                 subject,
                 config: request.body_as_object("updateSubjectLevelConfig")?,
             }),
-            "DELETE" => Reply::Change(Change::DeleteConfig { subject }),
+            "DELETE" => Reply::Change(RegistryChange::DeleteConfig { subject }),
             _ => return Err(RouteError::MethodNotAllowed),
         })
     }
@@ -364,9 +367,9 @@ impl Router<'_> {
             "PUT" => {
                 let body = request.body_as_object("updateMode")?;
                 let mode = body.get("mode").and_then(Json::as_str).unwrap_or_default().to_owned();
-                Reply::Change(Change::SetMode { subject, mode, force: request.bool_param("force") })
+                Reply::Change(RegistryChange::SetMode { subject, mode, force: request.bool_param("force") })
             }
-            "DELETE" => Reply::Change(Change::DeleteMode { subject }),
+            "DELETE" => Reply::Change(RegistryChange::DeleteMode { subject }),
             _ => return Err(RouteError::MethodNotAllowed),
         })
     }
@@ -374,22 +377,22 @@ impl Router<'_> {
     fn route_associations(&self, path: &[&str]) -> RouteResult {
         let request = self.request;
         let association_types: Vec<String> = request.query_values("associationType").map(str::to_owned).collect();
-        let kind = request.query("resourceType");
+        let kind = request.query_param("resourceType");
         let list = |by: &[(&str, &str)]| {
             let kind = kind.map(|kind| ("resourceType", kind));
             let by: Vec<(&str, &str)> = by.iter().copied().chain(kind).collect();
             Reply::Json(self.state.associations_json(&by, &association_types))
         };
         Ok(match (request.method, path) {
-            ("POST" | "PUT", []) => {
-                Reply::Change(Change::Associate(NewAssociation::from_json(&request.body("createAssociation")?)?))
-            }
+            ("POST" | "PUT", []) => Reply::Change(RegistryChange::Associate(NewAssociation::from_json(
+                &request.body_as_json("createAssociation")?,
+            )?)),
             ("GET", ["subjects", subject]) => list(&[("subject", subject)]),
             ("GET", ["resources", namespace, name]) => {
                 list(&[("resourceNamespace", namespace), ("resourceName", name)])
             }
             ("GET", ["resources", id]) => list(&[("resourceId", id)]),
-            ("DELETE", ["resources", id]) => Reply::Change(Change::Dissociate {
+            ("DELETE", ["resources", id]) => Reply::Change(RegistryChange::Dissociate {
                 resource: (*id).to_owned(),
                 resource_type: kind.map(str::to_owned),
                 association_types,
@@ -400,12 +403,13 @@ impl Router<'_> {
     }
 }
 
-/// Returns the config level that a path names. The default context is the global level.
+/// Returns the subject or context whose configs a request addresses, or `None` for the global configs. The default
+/// context uses the global configs.
 fn config_scope(subject: &Option<String>) -> Option<&str> {
     subject.as_deref().filter(|subject| !subject.is_empty())
 }
 
-/// The response content type for clients that accept any.
+/// The content type of responses when the client accepts any content type.
 pub const CONTENT_TYPE: &str = V1_MEDIA_TYPE;
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! A schema of any of the three formats.
 
-use crate::difference::{Difference, ReaderWriterLabels};
-use crate::parsing::{Import, ValidationError};
+use crate::incompatibility::{Incompatibility, ReaderWriterLabels};
+use crate::parsing::{ReferencedSchema, ValidationError};
 use crate::{avro, json, protobuf};
 
 /// The format of a schema.
@@ -49,7 +49,7 @@ impl Schema {
     ///
     /// # Errors
     /// Returns an error if the text is not a valid schema of this type, or a reference is missing.
-    pub fn parse(kind: SchemaType, text: &str, imports: &[Import]) -> Result<Schema, ValidationError> {
+    pub fn parse(kind: SchemaType, text: &str, imports: &[ReferencedSchema]) -> Result<Schema, ValidationError> {
         Ok(match kind {
             SchemaType::Avro => Schema::Avro(avro::Schema::parse(text, imports)?),
             SchemaType::Json => Schema::Json(json::Schema::parse(text, imports)?),
@@ -91,7 +91,7 @@ impl Schema {
     /// Returns the reasons that this schema cannot read everything that `writer` allows; empty if it can. Returns
     /// `None` if the schema types differ.
     #[must_use]
-    pub fn find_incompatibilities(&self, writer: &Schema, roles: ReaderWriterLabels) -> Option<Vec<Difference>> {
+    pub fn find_incompatibilities(&self, writer: &Schema, roles: ReaderWriterLabels) -> Option<Vec<Incompatibility>> {
         match (self, writer) {
             (Schema::Avro(reader), Schema::Avro(writer)) => Some(avro::find_incompatibilities(reader, writer, roles)),
             (Schema::Json(reader), Schema::Json(writer)) => Some(json::find_incompatibilities(reader, writer, roles)),

@@ -1,10 +1,10 @@
 //! A local cache of a cluster's schemas, for callers that cannot wait, such as a broker that validates each record. A
 //! dedicated thread, started on first use, keeps it up to date.
 
-use crate::topic::Topic;
+use crate::topic::SchemasTopic;
 use crate::topic::writer::REQUEST_TIMEOUT;
-use crate::{Cluster, connect};
-use schema_formats::registry::{RegistryError, State};
+use crate::{ClusterConnectionConfig, connect};
+use schema_formats::registry::{RegistryError, RegistryState};
 use schema_formats::{SchemaIdValidator, schema_id_validator};
 use std::rc::Rc;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
@@ -17,28 +17,28 @@ const MAX_PENDING_REQUESTS: usize = 1_000;
 type CatchUpSender = oneshot::Sender<Result<(), RegistryError>>;
 
 /// The schema cache.
-pub struct Follower {
-    cluster: Cluster,
+pub struct SchemaCache {
+    cluster: ClusterConnectionConfig,
     worker: OnceLock<CacheWorker>,
 }
 
 struct CacheWorker {
-    state: Arc<Mutex<State>>,
+    state: Arc<Mutex<RegistryState>>,
     /// The request queue. Dropping it stops the thread.
     requests: mpsc::Sender<CatchUpSender>,
 }
 
-impl Follower {
+impl SchemaCache {
     /// Creates the cache. It does not connect until first use.
     #[must_use]
-    pub fn new(cluster: Cluster) -> Follower {
-        Follower { cluster, worker: OnceLock::new() }
+    pub fn new(cluster: ClusterConnectionConfig) -> SchemaCache {
+        SchemaCache { cluster, worker: OnceLock::new() }
     }
 
     fn worker(&self) -> &CacheWorker {
         self.worker.get_or_init(|| {
             let (requests, request_rx) = mpsc::channel(MAX_PENDING_REQUESTS);
-            let (state, cluster) = (Arc::<Mutex<State>>::default(), self.cluster.clone());
+            let (state, cluster) = (Arc::<Mutex<RegistryState>>::default(), self.cluster.clone());
             let copy = Arc::clone(&state);
             let started = std::thread::Builder::new()
                 .name("schemas".to_owned())
@@ -52,7 +52,7 @@ impl Follower {
     }
 
     /// Returns a validator for a topic whose keys, values or both must reference a schema.
-    pub fn validator(&self, topic: &str, parts: (bool, bool)) -> SchemaIdValidator {
+    pub fn schema_id_validator(&self, topic: &str, parts: (bool, bool)) -> SchemaIdValidator {
         let state = self.worker().state.lock().unwrap_or_else(PoisonError::into_inner).clone();
         schema_id_validator(state, topic, parts)
     }
@@ -61,7 +61,7 @@ impl Follower {
     ///
     /// # Errors
     /// Returns an error if the schemas cannot be read.
-    pub fn read(&self) -> Result<State, String> {
+    pub fn read_latest_blocking(&self) -> Result<RegistryState, String> {
         let (requests, (reply, reply_rx)) = (&self.worker().requests, oneshot::channel());
         requests.try_send(reply).map_err(|_| "too many pending schema reads".to_owned())?;
         // Wait on another thread, because the caller may be in an async runtime, which forbids blocking.
@@ -93,7 +93,11 @@ impl Follower {
     }
 }
 
-fn run_cache_thread(cluster: Cluster, copy: Arc<Mutex<State>>, request_rx: mpsc::Receiver<CatchUpSender>) {
+fn run_cache_thread(
+    cluster: ClusterConnectionConfig,
+    copy: Arc<Mutex<RegistryState>>,
+    request_rx: mpsc::Receiver<CatchUpSender>,
+) {
     match tokio::runtime::Builder::new_current_thread().enable_all().build() {
         Ok(runtime) => LocalSet::new().block_on(&runtime, follow_schemas_topic(cluster, copy, request_rx)),
         Err(error) => tracing::error!(%error, "failed to start the schema reader's runtime"),
@@ -101,12 +105,12 @@ fn run_cache_thread(cluster: Cluster, copy: Arc<Mutex<State>>, request_rx: mpsc:
 }
 
 async fn follow_schemas_topic(
-    cluster: Cluster,
-    copy: Arc<Mutex<State>>,
+    cluster: ClusterConnectionConfig,
+    copy: Arc<Mutex<RegistryState>>,
     mut request_rx: mpsc::Receiver<CatchUpSender>,
 ) {
-    let topic = Topic::open(connect(cluster, "thalweg-schemas").await);
-    let publish = |topic: &Rc<Topic>| *copy.lock().unwrap_or_else(PoisonError::into_inner) = topic.state();
+    let topic = SchemasTopic::open(connect(cluster, "thalweg-schemas").await);
+    let publish = |topic: &Rc<SchemasTopic>| *copy.lock().unwrap_or_else(PoisonError::into_inner) = topic.state();
     let mut positions = topic.watch_position();
     loop {
         tokio::select! {

@@ -12,21 +12,22 @@ mod users;
 
 use crate::topic::writer;
 use client::{Client, ClientOptions};
-pub use follower::Follower;
+pub use follower::SchemaCache;
 use http_server::{Listener, Request, Response};
 use network::ClientSecurity;
 use response_cache::ResponseCache;
-use schema_formats::registry::{Change, RegistryError, State};
+use schema_formats::registry::{RegistryChange, RegistryError, RegistryState};
 use schema_formats::rest::{self, RequiredPermission, RouteOutcome};
 use serde_json::Value as Json;
 use std::net::IpAddr;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
-use topic::Topic;
+use topic::SchemasTopic;
 pub use topic::load_schemas;
 pub use users::{
-    AnonymousPolicy, AuditCallback, AuthConfig, AuthzDecision, LoginConfig, User, Users, authenticate_request,
+    AnonymousPolicy, AuditCallback, AuthConfig, AuthenticatedUsers, AuthzDecision, LoginConfig, User,
+    authenticate_request,
 };
 
 /// Backoff between attempts to connect to the cluster.
@@ -34,7 +35,7 @@ const CONNECT_RETRY_BACKOFF: Duration = Duration::from_millis(250);
 
 /// A cluster, and how to connect to it.
 #[derive(Clone)]
-pub struct Cluster {
+pub struct ClusterConnectionConfig {
     /// The bootstrap servers.
     pub bootstrap: String,
     /// TLS and SASL settings; `None` for unauthenticated plaintext.
@@ -43,20 +44,20 @@ pub struct Cluster {
 
 /// Read and write access to a cluster's schemas, for applications other than the registry. Must be used inside a
 /// `LocalSet`.
-pub struct SchemaStore(Rc<Topic>);
+pub struct SchemaStore(Rc<SchemasTopic>);
 
 impl SchemaStore {
-    /// Opens the schemas using this client.
+    /// Opens the cluster's schema store, using `client` to read and write the `_schemas` topic.
     #[must_use]
     pub fn open(client: Client) -> SchemaStore {
-        SchemaStore(Topic::open(client))
+        SchemaStore(SchemasTopic::open(client))
     }
 
     /// Returns the current schemas.
     ///
     /// # Errors
     /// Returns an error if the `_schemas` topic cannot be read.
-    pub async fn read(&self) -> Result<State, RegistryError> {
+    pub async fn read(&self) -> Result<RegistryState, RegistryError> {
         self.0.wait_until_loaded().await?;
         self.0.catch_up().await?;
         Ok(self.0.state())
@@ -66,13 +67,13 @@ impl SchemaStore {
     ///
     /// # Errors
     /// Returns an error if the change is rejected or cannot be written.
-    pub async fn apply_change(&self, change: Change) -> Result<Json, RegistryError> {
+    pub async fn apply_change(&self, change: RegistryChange) -> Result<Json, RegistryError> {
         self.0.wait_until_loaded().await?;
         self.0.submit_change(change).await
     }
 
     /// Applies changes in order, batching many into one transaction. A rejected change does not affect the others.
-    pub async fn apply_changes(&self, changes: Vec<Change>) -> Vec<Result<Json, RegistryError>> {
+    pub async fn apply_changes(&self, changes: Vec<RegistryChange>) -> Vec<Result<Json, RegistryError>> {
         let mut waiting = Vec::with_capacity(changes.len());
         for change in changes {
             waiting.push(self.0.enqueue(change).await);
@@ -86,16 +87,17 @@ impl SchemaStore {
 }
 
 /// Serves until the listener fails. Must run inside a `LocalSet`.
-pub async fn serve(listener: Listener, cluster: Cluster, auth_config: AuthConfig) -> std::io::Error {
+pub async fn serve(listener: Listener, cluster: ClusterConnectionConfig, auth_config: AuthConfig) -> std::io::Error {
     const SERVICE_NAME: &str = "thalweg-schema-registry";
-    let users = Rc::new(Users::new(SERVICE_NAME, "SchemaRegistry", auth_config, listener.is_public()));
-    let topic = Topic::open(connect(cluster, SERVICE_NAME).await);
+    let users =
+        Rc::new(AuthenticatedUsers::new(SERVICE_NAME, "SchemaRegistry", auth_config, listener.is_remotely_reachable()));
+    let topic = SchemasTopic::open(connect(cluster, SERVICE_NAME).await);
     http_server::serve(listener, move |request| handle_request(Rc::clone(&topic), Rc::clone(&users), request)).await
 }
 
 /// Connects to a cluster, retrying until it is available.
-pub async fn connect(cluster: Cluster, client_id: &str) -> Client {
-    connect_with(
+pub async fn connect(cluster: ClusterConnectionConfig, client_id: &str) -> Client {
+    connect_with_options(
         cluster,
         network::ChannelOptions { client_id: client_id.to_owned(), ..network::ChannelOptions::default() },
     )
@@ -104,8 +106,8 @@ pub async fn connect(cluster: Cluster, client_id: &str) -> Client {
 
 /// Connects with custom `channel` options, retrying until the cluster is available. The security settings come from
 /// `cluster`.
-pub async fn connect_with(cluster: Cluster, channel: network::ChannelOptions) -> Client {
-    let Cluster { bootstrap, security } = cluster;
+pub async fn connect_with_options(cluster: ClusterConnectionConfig, channel: network::ChannelOptions) -> Client {
+    let ClusterConnectionConfig { bootstrap, security } = cluster;
     let channel = network::ChannelOptions { security, ..channel };
     let options = ClientOptions { channel, api_timeout: writer::REQUEST_TIMEOUT };
     let client_id = options.channel.client_id.clone();
@@ -123,7 +125,7 @@ pub async fn connect_with(cluster: Cluster, channel: network::ChannelOptions) ->
     }
 }
 
-async fn handle_request(topic: Rc<Topic>, users: Rc<Users>, mut request: Request) -> Response {
+async fn handle_request(topic: Rc<SchemasTopic>, users: Rc<AuthenticatedUsers>, mut request: Request) -> Response {
     let user = match authenticate_request(&users, &mut request).await {
         Ok(user) => user,
         Err(response) => return response,
@@ -161,7 +163,7 @@ async fn handle_request(topic: Rc<Topic>, users: Rc<Users>, mut request: Request
 }
 
 async fn handle_rest_request(
-    topic: &Rc<Topic>,
+    topic: &Rc<SchemasTopic>,
     user: &User,
     from: IpAddr,
     rest_request: &rest::Request<'_>,
@@ -175,7 +177,7 @@ async fn handle_rest_request(
             user.check_permissions(from, &RequiredPermission::for_path(&state, rest_request)).await?;
             user.check_permissions(from, &RequiredPermission::for_body(&state, rest_request)).await?;
         }
-        Ok(rest::respond(&state, &topic.cluster_id(), rest_request))
+        Ok(rest::route_request(&state, &topic.cluster_id(), rest_request))
     };
     let mut outcome = respond().await?;
     if matches!(&outcome, RouteOutcome::Respond(response) if response.status == 404 && response.content_type.is_some())
@@ -189,7 +191,7 @@ async fn handle_rest_request(
         RouteOutcome::Change(change, pending) => {
             // Most producers register a schema that already exists, which needs no write.
             let known = topic.state().plan_change(&change).ok().filter(|decision| decision.records.is_empty());
-            let is_registration = matches!(change, Change::Register { .. });
+            let is_registration = matches!(change, RegistryChange::Register { .. });
             match known.filter(|_| is_registration) {
                 Some(decision) => Ok(pending.finish(Ok(decision.response))),
                 None => Ok(pending.finish(topic.submit_change(change).await)),

@@ -5,7 +5,7 @@ pub(crate) mod writer;
 use crate::response_cache::ResponseCache;
 use crate::topic::writer::{QueuedChange, REQUEST_TIMEOUT};
 use client::{Client, Error, PartitionRecords, ReplayState, StateTopic, read_state};
-use schema_formats::registry::{Change, RegistryError, State};
+use schema_formats::registry::{RegistryChange, RegistryError, RegistryState};
 use serde_json::Value as Json;
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -23,14 +23,14 @@ const MAX_QUEUED_CHANGES: usize = 1024;
 ///
 /// # Errors
 /// Returns an error if the topic cannot be read.
-pub async fn load_schemas(client: &Client) -> Result<State, Error> {
-    let mut state = State::default();
+pub async fn load_schemas(client: &Client) -> Result<RegistryState, Error> {
+    let mut state = RegistryState::default();
     read_state(client, SCHEMAS_TOPIC, &mut |records| apply_committed_records(records, &mut state).map(drop)).await?;
     Ok(state)
 }
 
 /// Applies committed records and returns their offsets.
-fn apply_committed_records(records: &PartitionRecords, state: &mut State) -> Result<BTreeSet<i64>, Error> {
+fn apply_committed_records(records: &PartitionRecords, state: &mut RegistryState) -> Result<BTreeSet<i64>, Error> {
     let mut committed = BTreeSet::new();
     records.for_each(&mut |record| {
         if let Some(key) = record.key {
@@ -49,23 +49,23 @@ pub(crate) async fn await_response(pending: PendingResponse) -> Result<Json, Reg
     pending.await.unwrap_or_else(|_| Err(RegistryError::new(50001, "the registry is stopping")))
 }
 
-pub(crate) struct Topic {
+pub(crate) struct SchemasTopic {
     log: StateTopic,
-    state: RefCell<State>,
+    state: RefCell<RegistryState>,
     /// Cached responses for the current state.
     pub(crate) response_cache: ResponseCache,
-    changes: mpsc::Sender<QueuedChange>,
+    change_sender: mpsc::Sender<QueuedChange>,
 }
 
-impl Topic {
+impl SchemasTopic {
     /// Starts the tasks that consume the topic and write changes.
-    pub(crate) fn open(client: Client) -> Rc<Topic> {
-        let (changes, change_rx) = mpsc::channel(MAX_QUEUED_CHANGES);
-        let topic = Rc::new(Topic {
+    pub(crate) fn open(client: Client) -> Rc<SchemasTopic> {
+        let (change_sender, change_rx) = mpsc::channel(MAX_QUEUED_CHANGES);
+        let topic = Rc::new(SchemasTopic {
             log: StateTopic::new(client, SCHEMAS_TOPIC),
             state: RefCell::default(),
             response_cache: ResponseCache::default(),
-            changes,
+            change_sender,
         });
         let followed = Rc::clone(&topic);
         tokio::task::spawn_local(async move { followed.log.replay_forever(&*followed).await });
@@ -82,11 +82,12 @@ impl Topic {
     }
 
     /// Returns a cheap clone of the state read so far.
-    pub(crate) fn state(&self) -> State {
+    pub(crate) fn state(&self) -> RegistryState {
         self.state.borrow().clone()
     }
 
-    /// Returns a receiver of the read position, which is notified as the state changes.
+    /// Returns a watch receiver for the offset up to which the topic has been read. It is notified when the state
+    /// changes.
     pub(crate) fn watch_position(&self) -> watch::Receiver<i64> {
         self.log.watch_position()
     }
@@ -120,23 +121,23 @@ impl Topic {
     }
 
     /// Submits a change and waits for its result.
-    pub(crate) async fn submit_change(&self, change: Change) -> Result<Json, RegistryError> {
+    pub(crate) async fn submit_change(&self, change: RegistryChange) -> Result<Json, RegistryError> {
         await_response(self.enqueue(change).await).await
     }
 
     /// Queues a change for the writer.
-    pub(crate) async fn enqueue(&self, change: Change) -> PendingResponse {
+    pub(crate) async fn enqueue(&self, change: RegistryChange) -> PendingResponse {
         let (reply, pending) = oneshot::channel();
         // Ignore a send error. If the writer task has exited, `reply` is dropped and awaiting the reply returns an
         // error.
-        drop(self.changes.send(QueuedChange { change, reply }).await);
+        drop(self.change_sender.send(QueuedChange { change, reply }).await);
         pending
     }
 }
 
-impl ReplayState for Topic {
+impl ReplayState for SchemasTopic {
     fn reset(&self) {
-        *self.state.borrow_mut() = State::default();
+        *self.state.borrow_mut() = RegistryState::default();
         self.response_cache.clear();
     }
 
@@ -151,7 +152,7 @@ impl ReplayState for Topic {
 
 /// Reserves the schema IDs in records whose transactions were never committed. Confluent Schema Registry also reads
 /// uncommitted records, and would report an error if a different schema later got the same ID.
-fn reserve_uncommitted_ids(records: &PartitionRecords, committed: &BTreeSet<i64>, state: &mut State) {
+fn reserve_uncommitted_ids(records: &PartitionRecords, committed: &BTreeSet<i64>, state: &mut RegistryState) {
     let mut scratch = Vec::new();
     for batch in record::Batches::new(records.bytes()).map_while(Result::ok) {
         if !batch.header.is_transactional() || batch.header.is_control() {
@@ -160,7 +161,7 @@ fn reserve_uncommitted_ids(records: &PartitionRecords, committed: &BTreeSet<i64>
         let Ok(all) = batch.records(&mut scratch, record::MAX_DECOMPRESSED_BATCH_BYTES) else { continue };
         for record in all.flatten().filter(|record| !committed.contains(&record.offset.0)) {
             if let (Some(key), Some(value)) = (record.key, record.value) {
-                state.reserve_id(key, value);
+                state.reserve_schema_id(key, value);
             }
         }
     }

@@ -2,12 +2,12 @@
 //! same permissions as in the cluster. The service asks the cluster to verify credentials and to check permissions, so
 //! users and ACLs are configured only once.
 
-use crate::Cluster;
+use crate::ClusterConnectionConfig;
 use auth::{Credentials, unverified_user};
 use authorizer::{Operation, Resource};
 use client::{Admin, AuthorizedOperations, Client, ClientOptions};
 use http_server::Request;
-use network::{Channel, ChannelError, ChannelOptions, ClientSecurity, OnBehalfOf, UserLoginConfig};
+use network::{Channel, ChannelError, ChannelOptions, ClientSecurity, ImpersonatedUser, UserLoginConfig};
 use schema_formats::registry::RegistryError;
 use schema_formats::rest::{AclResource, RequiredPermission};
 use std::cell::RefCell;
@@ -33,12 +33,12 @@ const TOKEN_SUFFIX_LEN: usize = 16;
 #[derive(Clone)]
 pub struct AuthConfig {
     /// The permissions of requests without credentials.
-    pub anonymous: AnonymousPolicy,
+    pub anonymous_policy: AnonymousPolicy,
     /// How credentials are verified. If `None`, they are ignored.
     pub login_config: Option<LoginConfig>,
-    /// The node's own connection to the cluster, if a node started this service. When set, host-based ACLs are checked
-    /// against the user's real IP address. Otherwise the brokers see the service's IP address.
-    pub node: Option<Cluster>,
+    /// If a node started this service, the settings for connecting to the cluster as that node. With them, host-based
+    /// ACLs are checked against the user's real IP address. Without them, the brokers see the service's IP address.
+    pub node: Option<ClusterConnectionConfig>,
     /// Callback for each authorization decision.
     pub audit_callback: Option<AuditCallback>,
 }
@@ -46,8 +46,8 @@ pub struct AuthConfig {
 impl AuthConfig {
     /// Creates a configuration without logins.
     #[must_use]
-    pub fn without_login(anonymous: AnonymousPolicy) -> AuthConfig {
-        AuthConfig { anonymous, login_config: None, node: None, audit_callback: None }
+    pub fn without_login(anonymous_policy: AnonymousPolicy) -> AuthConfig {
+        AuthConfig { anonymous_policy, login_config: None, node: None, audit_callback: None }
     }
 }
 
@@ -57,9 +57,9 @@ pub enum AnonymousPolicy {
     /// Requests without credentials are rejected.
     Rejected,
     /// Requests without credentials get the permissions of an unauthenticated client of this cluster.
-    Client(Cluster),
+    Client(ClusterConnectionConfig),
     /// Requests without credentials get the service's own permissions.
-    Trusted,
+    ServicePermissions,
 }
 
 /// The SASL listener that verifies users' credentials.
@@ -131,7 +131,7 @@ pub struct AuthzDecision<'a> {
 }
 
 /// The authenticated users of a service.
-pub struct Users {
+pub struct AuthenticatedUsers {
     service: &'static str,
     api: &'static str,
     auth_config: AuthConfig,
@@ -145,14 +145,24 @@ struct CachedUser {
     user: Rc<User>,
 }
 
-impl Users {
+impl AuthenticatedUsers {
     /// Creates the user cache of a service. `service` is the service's Kafka client ID, and `api` is its name in the
     /// audit log. If `is_public` is true and logins are configured, anonymous requests are rejected.
     #[must_use]
-    pub fn new(service: &'static str, api: &'static str, auth_config: AuthConfig, is_public: bool) -> Users {
+    pub fn new(
+        service: &'static str,
+        api: &'static str,
+        auth_config: AuthConfig,
+        is_public: bool,
+    ) -> AuthenticatedUsers {
         let is_open = !is_public || auth_config.login_config.is_none();
-        let anonymous = if is_open { auth_config.anonymous } else { AnonymousPolicy::Rejected };
-        Users { service, api, auth_config: AuthConfig { anonymous, ..auth_config }, cache: RefCell::default() }
+        let anonymous_policy = if is_open { auth_config.anonymous_policy } else { AnonymousPolicy::Rejected };
+        AuthenticatedUsers {
+            service,
+            api,
+            auth_config: AuthConfig { anonymous_policy, ..auth_config },
+            cache: RefCell::default(),
+        }
     }
 
     /// Authenticates a request that came from `host`, and returns its user.
@@ -180,13 +190,13 @@ impl Users {
         if let Some(user) = remembered(true) {
             return Ok(user);
         }
-        let cluster = match (login, &self.auth_config.anonymous) {
+        let cluster = match (login, &self.auth_config.anonymous_policy) {
             (Some((logins, credentials)), _) => self.verify_credentials(logins, credentials).await.map(Some),
             (None, AnonymousPolicy::Rejected) => {
                 Err(RegistryError::new(401, "authentication required: log in with your Kafka username and password"))
             }
             (None, AnonymousPolicy::Client(cluster)) => Ok(Some(cluster.clone())),
-            (None, AnonymousPolicy::Trusted) => Ok(None),
+            (None, AnonymousPolicy::ServicePermissions) => Ok(None),
         };
         if cluster.as_ref().is_err_and(|error| error.code == 401) && remembered(false).is_some() {
             self.cache.borrow_mut().remove(&key);
@@ -217,10 +227,11 @@ impl Users {
         ChannelOptions { client_id: self.service.to_owned(), security, ..ChannelOptions::default() }
     }
 
-    /// Creates a user whose requests are authorized by `login`, or by the service's own login if there is none.
+    /// Creates a user with a Kafka client that is authorized as `user_credentials`. If `user_credentials` is `None`,
+    /// the user gets no client and has the service's own permissions.
     async fn connect(
         &self,
-        login: Option<Cluster>,
+        user_credentials: Option<ClusterConnectionConfig>,
         name: &str,
         host: IpAddr,
         key: String,
@@ -231,13 +242,15 @@ impl Users {
                 .await
         };
         let mut principal = format!("User:{name}");
-        let client = match (login, &self.auth_config.node) {
+        let client = match (user_credentials, &self.auth_config.node) {
             (None, _) => None,
-            (Some(login), None) => {
-                Some(connect(&login.bootstrap, self.channel_options(login.security)).await.map_err(unreachable)?)
-            }
-            (Some(Cluster { bootstrap: login_address, security: login }), Some(node)) => {
-                let on_behalf_of = Some(Arc::new(OnBehalfOf { login_address, login, host }));
+            (Some(user_credentials), None) => Some(
+                connect(&user_credentials.bootstrap, self.channel_options(user_credentials.security))
+                    .await
+                    .map_err(unreachable)?,
+            ),
+            (Some(ClusterConnectionConfig { bootstrap: login_address, security: user_credentials }), Some(node)) => {
+                let on_behalf_of = Some(Arc::new(ImpersonatedUser { login_address, user_credentials, host }));
                 let channel = ChannelOptions { on_behalf_of, ..self.channel_options(node.security.clone()) };
                 let client = connect(&node.bootstrap, channel).await.map_err(unreachable)?;
                 let channel = client.any_channel().await.map_err(unreachable)?;
@@ -263,7 +276,7 @@ impl Users {
         &self,
         logins: &LoginConfig,
         credentials: &Credentials,
-    ) -> Result<Cluster, RegistryError> {
+    ) -> Result<ClusterConnectionConfig, RegistryError> {
         let unavailable =
             |message: String| RegistryError::new(50302, format!("authentication is currently unavailable: {message}"));
         let is_password = matches!(credentials, Credentials::Password { .. });
@@ -275,7 +288,12 @@ impl Users {
                 .channel_options(mechanism.for_credentials(credentials).map_err(|error| unavailable(error.into()))?);
             for address in logins.bootstrap.split(',') {
                 match Channel::connect(address.trim(), channel.clone()).await {
-                    Ok(_) => return Ok(Cluster { bootstrap: logins.bootstrap.clone(), security: channel.security }),
+                    Ok(_) => {
+                        return Ok(ClusterConnectionConfig {
+                            bootstrap: logins.bootstrap.clone(),
+                            security: channel.security,
+                        });
+                    }
                     Err(ChannelError::AuthenticationFailed { reason, .. }) => {
                         tracing::debug!(%reason, "HTTP login rejected");
                         last = RegistryError::new(
@@ -312,7 +330,7 @@ impl fmt::Display for User {
 }
 
 impl User {
-    /// Lets `request` use this user's limits on body size and memory.
+    /// Marks `request` as authenticated, so that it gets this user's limits on body size and memory.
     ///
     /// # Errors
     /// See [`Request::set_authenticated`].
@@ -322,7 +340,7 @@ impl User {
 
     /// Returns the key that uniquely identifies this login.
     #[must_use]
-    pub fn key(&self) -> &str {
+    pub fn login_key(&self) -> &str {
         &self.key
     }
 
@@ -408,8 +426,11 @@ impl User {
 /// Authenticates a request and returns its user.
 ///
 /// # Errors
-/// Returns the response for invalid credentials, or for a user over the memory budget.
-pub async fn authenticate_request(users: &Users, request: &mut Request) -> Result<Rc<User>, http_server::Response> {
+/// Returns the HTTP error response to send if the credentials are invalid or the user has exceeded their memory budget.
+pub async fn authenticate_request(
+    users: &AuthenticatedUsers,
+    request: &mut Request,
+) -> Result<Rc<User>, http_server::Response> {
     let user = users.authenticate(request.credentials()?, request.client_ip).await.map_err(|error| {
         let error_response = schema_formats::rest::Response::from_error("application/json", &error);
         let (status, content_type) = (error_response.status, error_response.content_type.map(str::to_owned));

@@ -2,14 +2,14 @@
 
 use auth::Mechanism;
 use network::{ClientSecurity, TlsServer, TlsSettings, UserLoginConfig};
-use schema_registry::{AnonymousPolicy, AuthConfig, Cluster, LoginConfig};
+use schema_registry::{AnonymousPolicy, AuthConfig, ClusterConnectionConfig, LoginConfig};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// A Kafka listener, and the client configuration for it.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Endpoint {
+pub struct KafkaEndpoint {
     /// `HOST:PORT[,HOST:PORT]..`.
     pub bootstrap: String,
     /// `security.protocol`, `ssl.*` and `sasl.*`. May contain secrets.
@@ -32,7 +32,7 @@ pub enum AnonymousAccess {
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LoginSettings {
     /// The listener.
-    pub endpoint: Endpoint,
+    pub endpoint: KafkaEndpoint,
     /// The names of the listener's SASL mechanisms.
     pub mechanisms: Vec<String>,
 }
@@ -40,13 +40,14 @@ pub struct LoginSettings {
 /// Everything that a service needs to know about its cluster.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterAccess {
-    /// The service's own connection.
-    pub service: Endpoint,
+    /// The endpoint that the service uses for its own connection to the cluster.
+    pub service: KafkaEndpoint,
     /// The permissions of requests without credentials.
     pub anonymous: AnonymousAccess,
-    /// Where users log in, if they can.
+    /// The settings for verifying user logins; `None` if users cannot log in.
     pub logins: Option<LoginSettings>,
-    /// Whether the service connects as a node of a cluster with an authorizer, and so can act on behalf of users.
+    /// Whether the service may send requests on behalf of users. True if the service connects with a node's identity
+    /// and the cluster has an authorizer.
     pub acts_for_users: bool,
     /// The `ssl.*` configuration for `https://` listeners. May contain secrets.
     pub tls: Option<BTreeMap<String, String>>,
@@ -65,18 +66,18 @@ impl ClusterAccess {
     /// Describes a cluster without TLS, authentication or ACLs.
     #[must_use]
     pub fn unsecured(bootstrap: &str) -> ClusterAccess {
-        let service = Endpoint { bootstrap: bootstrap.to_owned(), ..Endpoint::default() };
+        let service = KafkaEndpoint { bootstrap: bootstrap.to_owned(), ..KafkaEndpoint::default() };
         ClusterAccess { service, ..ClusterAccess::default() }
     }
 
-    /// Returns the service's own connection.
+    /// Returns the settings for the service's own connection to the cluster.
     ///
     /// # Errors
     /// Fails if a setting is invalid or a key store cannot be read.
-    pub fn cluster(&self) -> Result<Cluster, AccessError> {
+    pub fn cluster(&self) -> Result<ClusterConnectionConfig, AccessError> {
         let security =
             ClientSecurity::read(&|name| self.service.properties.get(name).cloned()).map_err(to_access_error)?;
-        Ok(Cluster { bootstrap: self.service.bootstrap.clone(), security })
+        Ok(ClusterConnectionConfig { bootstrap: self.service.bootstrap.clone(), security })
     }
 
     /// Returns how the service authenticates its users.
@@ -84,16 +85,16 @@ impl ClusterAccess {
     /// # Errors
     /// Fails if a setting is invalid or a key store cannot be read.
     pub fn auth_config(&self) -> Result<AuthConfig, AccessError> {
-        let anonymous = match &self.anonymous {
+        let anonymous_policy = match &self.anonymous {
             AnonymousAccess::Rejected => AnonymousPolicy::Rejected,
             AnonymousAccess::Listener(address) => {
-                AnonymousPolicy::Client(Cluster { bootstrap: address.clone(), security: None })
+                AnonymousPolicy::Client(ClusterConnectionConfig { bootstrap: address.clone(), security: None })
             }
-            AnonymousAccess::Trusted => AnonymousPolicy::Trusted,
+            AnonymousAccess::Trusted => AnonymousPolicy::ServicePermissions,
         };
         let login_config = self.logins.as_ref().map(LoginSettings::to_login_config).transpose()?;
         let node = self.acts_for_users.then(|| self.cluster()).transpose()?;
-        Ok(AuthConfig { anonymous, login_config, node, audit_callback: None })
+        Ok(AuthConfig { anonymous_policy, login_config, node, audit_callback: None })
     }
 
     /// Loads the certificate for `https://` listeners, if there is one.
@@ -101,7 +102,8 @@ impl ClusterAccess {
     /// # Errors
     /// Fails if a setting is invalid or a key store cannot be read.
     pub fn tls_server(&self) -> Result<Option<Arc<TlsServer>>, AccessError> {
-        let load = |tls: &BTreeMap<String, String>| TlsServer::new(TlsSettings::read(&|name| tls.get(name).cloned())?);
+        let load =
+            |tls: &BTreeMap<String, String>| TlsServer::new(TlsSettings::from_configs(&|name| tls.get(name).cloned())?);
         self.tls.as_ref().map(load).transpose().map_err(to_access_error)
     }
 }

@@ -2,7 +2,9 @@
 
 use crate::access::AccessError;
 use crate::limits::{exit_with_parent, limit_memory};
-use crate::protocol::{Hello, LaunchConfig, NodeApi, NodeCall, OwnedAction, Port, StoredCredential, VERSION, send};
+use crate::protocol::{
+    HelloMessage, LaunchConfig, NodeApi, NodeCall, OwnedAction, RELEASE_VERSION, ServicePort, StoredCredential, send,
+};
 use auth::{ScramCredential, ScramHash};
 use authorizer::{Action, Principal};
 use http_server::{Listener, ListenerLimits, MemoryBudget};
@@ -21,9 +23,9 @@ use std::sync::Arc;
 pub enum AttachError {
     /// Standard input is not the node's socket, or the node has exited.
     #[error("failed to connect to the node (this process must be started by a node): {0}")]
-    Link(#[from] io::Error),
+    NodeConnection(#[from] io::Error),
     /// The two executables are from different releases.
-    #[error("the node runs version {0} and this executable is version {VERSION}: restart the node")]
+    #[error("the node runs version {0} and this executable is version {RELEASE_VERSION}: restart the node")]
     Version(String),
     /// The certificate could not be loaded.
     #[error(transparent)]
@@ -31,28 +33,28 @@ pub enum AttachError {
 }
 
 /// A process that a [`crate::Supervisor`] has started.
-pub struct Child {
+pub struct SupervisedProcess {
     /// The child's configuration.
     pub launch_config: LaunchConfig,
     /// The child's connection to the node.
-    pub node: Arc<NodeLink>,
+    pub node: Arc<NodeConnection>,
     limits: ListenerLimits,
-    sockets: Vec<(Port, OwnedFd, bool)>,
+    sockets: Vec<(ServicePort, OwnedFd, bool)>,
 }
 
-impl Child {
+impl SupervisedProcess {
     /// Reads the launch configuration from the parent node. From then on, this process exits if it exceeds its memory
     /// limit or if the node exits.
     ///
     /// # Errors
     /// See [`AttachError`].
-    pub fn attach() -> Result<Child, AttachError> {
+    pub fn attach_to_parent() -> Result<SupervisedProcess, AttachError> {
         exit_with_parent()?;
         let socket = UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
         let sockets = receive_sockets(&socket)?;
         let mut socket = BufReader::new(socket);
-        let Hello { version, launch: launch_config, ports } = receive(&mut socket)?;
-        if version != VERSION {
+        let HelloMessage { version, launch: launch_config, ports } = receive(&mut socket)?;
+        if version != RELEASE_VERSION {
             return Err(AttachError::Version(version));
         }
         limit_memory(launch_config.memory_bytes_max)?;
@@ -62,7 +64,7 @@ impl Child {
             ..ListenerLimits::default()
         };
         let sockets = ports.iter().zip(sockets).map(|(spec, socket)| (spec.port, socket, spec.is_secure)).collect();
-        Ok(Child { launch_config, node: Arc::new(NodeLink(Mutex::new(socket))), limits, sockets })
+        Ok(SupervisedProcess { launch_config, node: Arc::new(NodeConnection(Mutex::new(socket))), limits, sockets })
     }
 
     /// Returns the limits of this process's HTTP listeners.
@@ -75,7 +77,11 @@ impl Child {
     ///
     /// # Errors
     /// Fails if the certificate cannot be loaded.
-    pub fn take_listener(&mut self, port: Port, limits: ListenerLimits) -> Result<Option<Listener>, AttachError> {
+    pub fn take_listener(
+        &mut self,
+        port: ServicePort,
+        limits: ListenerLimits,
+    ) -> Result<Option<Listener>, AttachError> {
         let Some(index) = self.sockets.iter().position(|(other, ..)| *other == port) else { return Ok(None) };
         let (_, socket, is_secure) = self.sockets.swap_remove(index);
         let tls = if is_secure { self.launch_config.access.tls_server()? } else { None };
@@ -103,9 +109,9 @@ impl Child {
 }
 
 /// A child's connection to its node. Calls block the calling thread for one round trip over a Unix socket.
-pub struct NodeLink(Mutex<BufReader<UnixStream>>);
+pub struct NodeConnection(Mutex<BufReader<UnixStream>>);
 
-impl NodeLink {
+impl NodeConnection {
     /// Reports that this process is serving its ports.
     pub fn report_ready(&self) {
         self.call(&NodeCall::Ready)
@@ -118,9 +124,9 @@ impl NodeLink {
     }
 }
 
-impl NodeApi for NodeLink {
+impl NodeApi for NodeConnection {
     fn authorize(&self, api: Option<&str>, action: &Action<'_>) -> bool {
-        is_valid_name(action.resource.name)
+        is_name_within_limit(action.resource.name)
             && self.call(&NodeCall::Authorize { api: api.map(str::to_owned), action: OwnedAction::new(action) })
     }
 
@@ -137,7 +143,7 @@ impl NodeApi for NodeLink {
 
     fn scram_credential(&self, hash: ScramHash, user: &str) -> Option<ScramCredential> {
         let call = NodeCall::ScramCredential { is_sha512: hash == ScramHash::Sha512, user: user.to_owned() };
-        let stored = is_valid_name(user).then(|| self.call::<Option<StoredCredential>>(&call))??;
+        let stored = is_name_within_limit(user).then(|| self.call::<Option<StoredCredential>>(&call))??;
         let StoredCredential { salt, stored_key, server_key, iterations } = stored;
         Some(ScramCredential { salt, stored_key, server_key, iterations })
     }
@@ -147,7 +153,7 @@ impl NodeApi for NodeLink {
 /// from users, so without this limit a long name could make a call exceed the maximum call size.
 const NAME_BYTES_MAX: usize = i16::MAX as usize;
 
-fn is_valid_name(name: &str) -> bool {
+fn is_name_within_limit(name: &str) -> bool {
     name.len() <= NAME_BYTES_MAX
 }
 

@@ -5,7 +5,7 @@
 //!   binds the service's ports
 //!   Supervisor::start ── sockets, Launch ──►    Child::attach
 //!                     ◄── Call::Ready ──────    starts its services
-//!   NodeApi           ◄── Call::Authorize ..    NodeLink
+//!   NodeApi           ◄── Call::Authorize ..    NodeConnection
 //!   restarts it with back-off when it exits     exits when it exceeds its memory limit, or when the node does
 //! ```
 //!
@@ -19,8 +19,8 @@ mod limits;
 mod protocol;
 mod supervisor;
 
-pub use access::{AccessError, AnonymousAccess, ClusterAccess, Endpoint, LoginSettings};
-pub use child::{AttachError, Child, NodeLink};
+pub use access::{AccessError, AnonymousAccess, ClusterAccess, KafkaEndpoint, LoginSettings};
+pub use child::{AttachError, NodeConnection, SupervisedProcess};
 pub use limits::{exit_with_parent, limit_memory};
-pub use protocol::{LaunchConfig, NodeApi, Port};
+pub use protocol::{LaunchConfig, NodeApi, ServicePort};
 pub use supervisor::{ProcessSpec, Supervisor};

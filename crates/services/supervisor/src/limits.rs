@@ -17,11 +17,11 @@ pub fn exit_with_parent() -> io::Result<()> {
     Ok(set_parent_process_death_signal(Some(Signal::KILL))?)
 }
 
-/// Exits this process when its anonymous memory exceeds `bytes_max`, and makes it the kernel's first choice when the
-/// machine or the container runs out of memory.
+/// Limits this process's anonymous memory: the process exits if it uses more than `bytes_max`. Also makes this process
+/// the OOM killer's first choice when the machine or container runs out of memory.
 ///
-/// A thread polls the resident size. `RLIMIT_AS` and `RLIMIT_DATA` would count address space that the allocator only
-/// reserves, and a cgroup needs privileges.
+/// The limit is enforced by a thread that polls the resident size. `RLIMIT_AS` and `RLIMIT_DATA` are unsuitable because
+/// they count address space that the allocator has only reserved, and a cgroup would need privileges.
 ///
 /// # Errors
 /// Fails if `/proc` is not mounted or the thread cannot be spawned.

@@ -9,13 +9,13 @@ use std::io::{self, Write};
 use std::net::IpAddr;
 
 /// The release of this executable.
-pub(crate) const VERSION: &str = env!("CARGO_PKG_VERSION");
+pub(crate) const RELEASE_VERSION: &str = env!("CARGO_PKG_VERSION");
 /// The maximum size of a call from a child.
-pub(crate) const MAX_CALL_BYTES: usize = 1 << 20;
+pub(crate) const MAX_NODE_CALL_BYTES: usize = 1 << 20;
 
 /// A port that a child serves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Port {
+pub enum ServicePort {
     /// The schema registry's REST API.
     SchemaRegistry,
     /// The REST proxy.
@@ -49,7 +49,7 @@ pub struct LaunchConfig {
 /// The first message from the node to a child. Before this message, the node passes one listening socket for each entry
 /// of `ports`, in the same order.
 #[derive(Serialize, Deserialize)]
-pub(crate) struct Hello {
+pub(crate) struct HelloMessage {
     pub(crate) version: String,
     pub(crate) launch: LaunchConfig,
     pub(crate) ports: Vec<PortSpec>,
@@ -57,13 +57,14 @@ pub(crate) struct Hello {
 
 #[derive(Serialize, Deserialize)]
 pub(crate) struct PortSpec {
-    pub(crate) port: Port,
+    pub(crate) port: ServicePort,
     pub(crate) is_secure: bool,
 }
 
 /// Node operations that child services need but that are not available through the Kafka protocol.
 pub trait NodeApi: Send + Sync {
-    /// Returns whether the ACLs allow `action`. With `api`, also records the decision in the audit log under that name.
+    /// Returns whether the ACLs allow `action`. If `api` is given, also records the decision in the audit log under
+    /// that service name.
     fn authorize(&self, api: Option<&str>, action: &Action<'_>) -> bool;
 
     /// Records a decision of the service `api` in the audit log.

@@ -10,7 +10,8 @@
 
 use crate::limits::{OUT_OF_MEMORY_STATUS, anonymous_rss_bytes};
 use crate::protocol::{
-    Hello, LaunchConfig, MAX_CALL_BYTES, NodeApi, NodeCall, Port, PortSpec, StoredCredential, VERSION, send,
+    HelloMessage, LaunchConfig, MAX_NODE_CALL_BYTES, NodeApi, NodeCall, PortSpec, RELEASE_VERSION, ServicePort,
+    StoredCredential, send,
 };
 use auth::ScramHash;
 use http_server::Listener;
@@ -43,12 +44,12 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 pub struct ProcessSpec {
     /// The process name in logs and metrics.
     pub name: &'static str,
-    /// The executable, which must call [`crate::Child::attach`].
+    /// The executable, which must call [`crate::Child::attach_to_parent`].
     pub program: PathBuf,
     /// The command-line arguments.
     pub args: Vec<OsString>,
     /// The ports that the process serves.
-    pub listeners: Vec<(Port, Listener)>,
+    pub listeners: Vec<(ServicePort, Listener)>,
     /// Returns the current configuration of the process.
     pub launch_config: Box<dyn Fn() -> LaunchConfig + Send>,
     /// Handles calls from the process. `None` denies every authorization request.
@@ -57,18 +58,18 @@ pub struct ProcessSpec {
 
 /// Keeps a child process running, and restarts it if it exits. Dropping the supervisor stops the child.
 pub struct Supervisor {
-    shared: Arc<Shared>,
+    shared: Arc<SupervisorShared>,
     thread: Option<JoinHandle<()>>,
 }
 
-struct Shared {
+struct SupervisorShared {
     name: &'static str,
-    state: Mutex<State>,
+    state: Mutex<ChildProcessState>,
     state_changed: Condvar,
 }
 
 #[derive(Default)]
-struct State {
+struct ChildProcessState {
     /// The child process, kept until it is reaped so that its PID cannot be reused while it may still be signaled.
     child: Option<Child>,
     is_up: bool,
@@ -77,7 +78,7 @@ struct State {
     last_failure: Option<String>,
 }
 
-impl State {
+impl ChildProcessState {
     fn signal(&self, signal: Signal) {
         if let Some(Err(error)) = self.child.as_ref().map(|child| kill_process(Pid::from_child(child), signal)) {
             tracing::warn!(%error, "failed to signal a service process");
@@ -91,7 +92,8 @@ impl Supervisor {
     /// # Errors
     /// Fails if the supervising thread cannot be spawned.
     pub fn start(spec: ProcessSpec) -> io::Result<Supervisor> {
-        let shared = Arc::new(Shared { name: spec.name, state: Mutex::default(), state_changed: Condvar::new() });
+        let shared =
+            Arc::new(SupervisorShared { name: spec.name, state: Mutex::default(), state_changed: Condvar::new() });
         let thread_shared = Arc::clone(&shared);
         let thread =
             std::thread::Builder::new().name("supervisor".to_owned()).spawn(move || thread_shared.supervise(&spec))?;
@@ -119,7 +121,7 @@ impl Supervisor {
 
 impl Drop for Supervisor {
     fn drop(&mut self) {
-        let Shared { name, state, state_changed } = &*self.shared;
+        let SupervisorShared { name, state, state_changed } = &*self.shared;
         let mut state = state.lock();
         state.is_stopping = true;
         state.signal(Signal::TERM);
@@ -135,7 +137,7 @@ impl Drop for Supervisor {
     }
 }
 
-impl Shared {
+impl SupervisorShared {
     #[expect(clippy::disallowed_methods, reason = "child processes run in real time, and never in the simulator")]
     fn supervise(&self, spec: &ProcessSpec) {
         let mut backoff = MIN_BACKOFF;
@@ -190,12 +192,12 @@ impl Shared {
         let (mut reader, mut line) = (BufReader::new(socket), Vec::new());
         let (mut polled, mut stop_deadline) = (Instant::now(), None);
         loop {
-            match reader.by_ref().take((MAX_CALL_BYTES - line.len()) as u64).read_until(b'\n', &mut line) {
+            match reader.by_ref().take((MAX_NODE_CALL_BYTES - line.len()) as u64).read_until(b'\n', &mut line) {
                 Ok(_) if line.ends_with(b"\n") => {
                     self.respond(socket, spec.node.as_deref(), serde_json::from_slice(&line)?)?;
                     line.clear();
                 }
-                Ok(_) if line.len() == MAX_CALL_BYTES => {
+                Ok(_) if line.len() == MAX_NODE_CALL_BYTES => {
                     return Err(io::Error::other("a message from the service process is too large"));
                 }
                 Ok(_) => return Ok(()),
@@ -269,7 +271,7 @@ impl Shared {
     }
 }
 
-fn send_hello(socket: &UnixStream, launch: LaunchConfig, listeners: &[(Port, Listener)]) -> io::Result<()> {
+fn send_hello(socket: &UnixStream, launch: LaunchConfig, listeners: &[(ServicePort, Listener)]) -> io::Result<()> {
     let sockets: Vec<_> = listeners.iter().map(|(_, listener)| listener.as_fd()).collect();
     let message = SendAncillaryMessage::ScmRights(&sockets);
     let mut space = vec![MaybeUninit::uninit(); message.size()];
@@ -277,5 +279,5 @@ fn send_hello(socket: &UnixStream, launch: LaunchConfig, listeners: &[(Port, Lis
     control.push(message);
     sendmsg(socket, &[IoSlice::new(&[0])], &mut control, SendFlags::NOSIGNAL)?;
     let ports = listeners.iter().map(|(port, listener)| PortSpec { port: *port, is_secure: listener.is_secure() });
-    send(socket, &Hello { version: VERSION.to_owned(), launch, ports: ports.collect() })
+    send(socket, &HelloMessage { version: RELEASE_VERSION.to_owned(), launch, ports: ports.collect() })
 }

@@ -173,7 +173,7 @@ const SYSTEM_TABLES: &[(&str, &str)] = &[
 ];
 
 /// The settings that clients query, with their values.
-pub(crate) const SETTINGS: &[(&str, &str)] = &[
+pub(crate) const SESSION_SETTINGS: &[(&str, &str)] = &[
     ("application_name", ""),
     ("bytea_output", "hex"),
     ("client_encoding", "UTF8"),
@@ -202,7 +202,7 @@ pub(crate) const SETTINGS: &[(&str, &str)] = &[
 /// Returns the value of a setting as reported to clients.
 #[must_use]
 pub fn setting_value(name: &str) -> Option<&'static str> {
-    SETTINGS.iter().find(|(known, _)| *known == name).map(|(_, value)| *value)
+    SESSION_SETTINGS.iter().find(|(known, _)| *known == name).map(|(_, value)| *value)
 }
 
 /// OIDs of the schemas, the only user and the only database.
@@ -283,7 +283,7 @@ fn type_from_abbreviation(short: &str) -> PgType {
 }
 
 impl Table {
-    /// Adds a row. Unlisted columns get their type's empty value.
+    /// Adds a row. Columns that are not in `values` get a default for their type, such as 0 or false.
     fn add_row(&mut self, values: &[(&str, Datum)]) {
         let value = |(name, ty): &(String, PgType)| match values.iter().find(|(known, _)| known == name) {
             Some((_, value)) => value.clone(),
@@ -300,11 +300,11 @@ impl Table {
     }
 }
 
-fn int(number: impl Into<i64>) -> Datum {
+fn int_datum(number: impl Into<i64>) -> Datum {
     Datum::Int(number.into())
 }
 
-fn text(text: &str) -> Datum {
+fn text_datum(text: &str) -> Datum {
     Datum::text(text)
 }
 
@@ -330,7 +330,7 @@ impl Catalog {
 
     /// Returns the name of the relation that a scan reads.
     #[must_use]
-    pub fn relation_name(&self, scan: &crate::Scan) -> &str {
+    pub fn relation_name(&self, scan: &crate::RelationScan) -> &str {
         &self.relations[scan.relation_index].name
     }
 
@@ -418,40 +418,65 @@ impl SystemTableBuilder<'_> {
     }
 
     fn add_server_rows(&mut self) {
-        let database = text(self.database);
+        let database = text_datum(self.database);
         for (oid, name) in
             [(PG_CATALOG_OID, "pg_catalog"), (PUBLIC_SCHEMA_OID, "public"), (INFORMATION_SCHEMA, "information_schema")]
         {
-            self.add_row("pg_namespace", &[("oid", int(oid)), ("nspname", text(name)), ("nspowner", int(OWNER_OID))]);
-            let names =
-                [("catalog_name", database.clone()), ("schema_name", text(name)), ("schema_owner", text(USER_NAME))];
+            self.add_row(
+                "pg_namespace",
+                &[("oid", int_datum(oid)), ("nspname", text_datum(name)), ("nspowner", int_datum(OWNER_OID))],
+            );
+            let names = [
+                ("catalog_name", database.clone()),
+                ("schema_name", text_datum(name)),
+                ("schema_owner", text_datum(USER_NAME)),
+            ];
             self.add_row("information_schema.schemata", &names);
         }
-        let collation = [("datcollate", text("C.UTF-8")), ("datctype", text("C.UTF-8")), ("datlocprovider", text("c"))];
-        let named =
-            [("oid", int(DATABASE_OID + 1)), ("datname", database), ("datdba", int(OWNER_OID)), ("encoding", int(6))];
-        let open = [("datallowconn", Datum::Bool(true)), ("datconnlimit", int(-1)), ("dattablespace", int(1663))];
+        let collation = [
+            ("datcollate", text_datum("C.UTF-8")),
+            ("datctype", text_datum("C.UTF-8")),
+            ("datlocprovider", text_datum("c")),
+        ];
+        let named = [
+            ("oid", int_datum(DATABASE_OID + 1)),
+            ("datname", database),
+            ("datdba", int_datum(OWNER_OID)),
+            ("encoding", int_datum(6)),
+        ];
+        let open =
+            [("datallowconn", Datum::Bool(true)), ("datconnlimit", int_datum(-1)), ("dattablespace", int_datum(1663))];
         self.add_row("pg_database", &[&named[..], &collation, &open].concat());
         for (oid, name, kind) in [(2, "heap", "t"), (403, "btree", "i")] {
-            self.add_row("pg_am", &[("oid", int(oid)), ("amname", text(name)), ("amtype", text(kind))]);
+            self.add_row(
+                "pg_am",
+                &[("oid", int_datum(oid)), ("amname", text_datum(name)), ("amtype", text_datum(kind))],
+            );
         }
         for (oid, name) in [(1663, "pg_default"), (1664, "pg_global")] {
-            self.add_row("pg_tablespace", &[("oid", int(oid)), ("spcname", text(name)), ("spcowner", int(OWNER_OID))]);
+            self.add_row(
+                "pg_tablespace",
+                &[("oid", int_datum(oid)), ("spcname", text_datum(name)), ("spcowner", int_datum(OWNER_OID))],
+            );
         }
         self.add_row(
             "pg_collation",
-            &[("oid", int(100)), ("collname", text("default")), ("collnamespace", int(PG_CATALOG_OID))],
+            &[
+                ("oid", int_datum(100)),
+                ("collname", text_datum("default")),
+                ("collnamespace", int_datum(PG_CATALOG_OID)),
+            ],
         );
         let role_flags = ["rolinherit", "rolcanlogin"].map(|name| (name, Datum::Bool(true)));
-        let role = [("rolname", text(USER_NAME)), ("oid", int(OWNER_OID)), ("rolconnlimit", int(-1))];
+        let role = [("rolname", text_datum(USER_NAME)), ("oid", int_datum(OWNER_OID)), ("rolconnlimit", int_datum(-1))];
         self.add_row("pg_roles", &[&role[..], &role_flags].concat());
-        self.add_row("pg_user", &[("usename", text(USER_NAME)), ("usesysid", int(OWNER_OID))]);
-        for (name, value) in SETTINGS {
+        self.add_row("pg_user", &[("usename", text_datum(USER_NAME)), ("usesysid", int_datum(OWNER_OID))]);
+        for (name, value) in SESSION_SETTINGS {
             let values = [
-                ("name", text(name)),
-                ("setting", text(value)),
-                ("context", text("user")),
-                ("vartype", text("string")),
+                ("name", text_datum(name)),
+                ("setting", text_datum(value)),
+                ("context", text_datum("user")),
+                ("vartype", text_datum("string")),
             ];
             self.add_row("pg_settings", &values);
         }
@@ -463,26 +488,30 @@ impl SystemTableBuilder<'_> {
             let procedure = |suffix: &str| Datum::NamedOid(i64::from(oid), format!("{name}{suffix}").into());
             let common = |size: i16, kind: &str, category: char| {
                 vec![
-                    ("typnamespace", int(PG_CATALOG_OID)),
-                    ("typowner", int(OWNER_OID)),
-                    ("typlen", int(size)),
-                    ("typtype", text(kind)),
-                    ("typcategory", text(&category.to_string())),
+                    ("typnamespace", int_datum(PG_CATALOG_OID)),
+                    ("typowner", int_datum(OWNER_OID)),
+                    ("typlen", int_datum(size)),
+                    ("typtype", text_datum(kind)),
+                    ("typcategory", text_datum(&category.to_string())),
                     ("typisdefined", Datum::Bool(true)),
-                    ("typdelim", text(",")),
-                    ("typtypmod", int(-1)),
-                    ("typalign", text("i")),
-                    ("typstorage", text("p")),
+                    ("typdelim", text_datum(",")),
+                    ("typtypmod", int_datum(-1)),
+                    ("typalign", text_datum("i")),
+                    ("typstorage", text_datum("p")),
                 ]
             };
             let mut fields = common(size, if pseudo { "p" } else { "b" }, category);
-            fields.extend([("oid", int(oid)), ("typname", text(name)), ("typarray", int(array))]);
+            fields.extend([("oid", int_datum(oid)), ("typname", text_datum(name)), ("typarray", int_datum(array))]);
             fields.extend([("typinput", procedure("in")), ("typoutput", procedure("out"))]);
             fields.extend([("typreceive", procedure("recv")), ("typsend", procedure("send"))]);
             self.add_row("pg_type", &fields);
             if array != 0 {
                 let mut fields = common(-1, "b", 'A');
-                fields.extend([("oid", int(array)), ("typname", text(&format!("_{name}"))), ("typelem", int(oid))]);
+                fields.extend([
+                    ("oid", int_datum(array)),
+                    ("typname", text_datum(&format!("_{name}"))),
+                    ("typelem", int_datum(oid)),
+                ]);
                 let procedure = |name: &str| Datum::NamedOid(750, name.into());
                 fields.extend([("typinput", procedure("array_in")), ("typoutput", procedure("array_out"))]);
                 fields.extend([("typreceive", procedure("array_recv")), ("typsend", procedure("array_send"))]);
@@ -496,13 +525,13 @@ impl SystemTableBuilder<'_> {
         let (is_view, index) = (relation.view.is_some(), relation.index_name());
         let class = |oid: i64, name: &str, kind: &str, columns: usize| {
             vec![
-                ("oid", int(oid)),
-                ("relname", text(name)),
-                ("relnamespace", int(PUBLIC_SCHEMA_OID)),
-                ("relowner", int(OWNER_OID)),
+                ("oid", int_datum(oid)),
+                ("relname", text_datum(name)),
+                ("relnamespace", int_datum(PUBLIC_SCHEMA_OID)),
+                ("relowner", int_datum(OWNER_OID)),
                 (
                     "relam",
-                    int(if kind == "i" {
+                    int_datum(if kind == "i" {
                         403
                     } else if kind == "r" {
                         2
@@ -511,11 +540,11 @@ impl SystemTableBuilder<'_> {
                     }),
                 ),
                 ("reltuples", Datum::Float(-1.0)),
-                ("relpersistence", text("p")),
-                ("relkind", text(kind)),
-                ("relnatts", int(columns as i64)),
+                ("relpersistence", text_datum("p")),
+                ("relkind", text_datum(kind)),
+                ("relnatts", int_datum(columns as i64)),
                 ("relispopulated", Datum::Bool(true)),
-                ("relreplident", text("d")),
+                ("relreplident", text_datum("d")),
             ]
         };
         let mut fields = class(oid, name, if is_view { "v" } else { "r" }, relation.columns.len());
@@ -525,33 +554,44 @@ impl SystemTableBuilder<'_> {
             self.add_row("pg_class", &class(oid_for_name(index), index, "i", relation.keys));
             self.add_primary_key(relation, index);
         }
-        let table =
-            [("table_catalog", text(self.database)), ("table_schema", text("public")), ("table_name", text(name))];
+        let table = [
+            ("table_catalog", text_datum(self.database)),
+            ("table_schema", text_datum("public")),
+            ("table_name", text_datum(name)),
+        ];
         let kind = [
-            ("table_type", text(if is_view { "VIEW" } else { "BASE TABLE" })),
-            ("is_insertable_into", text("NO")),
-            ("is_typed", text("NO")),
+            ("table_type", text_datum(if is_view { "VIEW" } else { "BASE TABLE" })),
+            ("is_insertable_into", text_datum("NO")),
+            ("is_typed", text_datum("NO")),
         ];
         self.add_row("information_schema.tables", &[&table[..], &kind].concat());
         if let Some(view) = &relation.view {
-            let owner = [("schemaname", text("public")), ("viewname", text(name)), ("viewowner", text(USER_NAME))];
-            self.add_row("pg_views", &[&owner[..], &[("definition", text(view))]].concat());
-            self.add_row("information_schema.views", &[&table[..], &[("view_definition", text(view))]].concat());
+            let owner = [
+                ("schemaname", text_datum("public")),
+                ("viewname", text_datum(name)),
+                ("viewowner", text_datum(USER_NAME)),
+            ];
+            self.add_row("pg_views", &[&owner[..], &[("definition", text_datum(view))]].concat());
+            self.add_row("information_schema.views", &[&table[..], &[("view_definition", text_datum(view))]].concat());
             let rule = [
-                ("oid", int(oid_for_name(view))),
-                ("rulename", text("_RETURN")),
-                ("ev_class", int(oid)),
-                ("ev_type", text("1")),
+                ("oid", int_datum(oid_for_name(view))),
+                ("rulename", text_datum("_RETURN")),
+                ("ev_class", int_datum(oid)),
+                ("ev_type", text_datum("1")),
             ];
             self.add_row("pg_rewrite", &rule);
         } else {
             self.add_row(
                 "pg_tables",
-                &[("schemaname", text("public")), ("tablename", text(name)), ("tableowner", text(USER_NAME))],
+                &[
+                    ("schemaname", text_datum("public")),
+                    ("tablename", text_datum(name)),
+                    ("tableowner", text_datum(USER_NAME)),
+                ],
             );
             self.add_row(
                 "pg_stat_user_tables",
-                &[("relid", int(oid)), ("schemaname", text("public")), ("relname", text(name))],
+                &[("relid", int_datum(oid)), ("schemaname", text_datum("public")), ("relname", text_datum(name))],
             );
         }
         for (at, (column, ty)) in (1_i64..).zip(&relation.columns) {
@@ -572,36 +612,40 @@ impl SystemTableBuilder<'_> {
         self.add_row(
             "pg_attribute",
             &[
-                ("attrelid", int(relation.oid())),
-                ("attname", text(column)),
-                ("atttypid", int(ty.0)),
-                ("attstattarget", int(-1)),
-                ("attlen", int(ty.size())),
-                ("attnum", int(at)),
-                ("atttypmod", int(-1)),
+                ("attrelid", int_datum(relation.oid())),
+                ("attname", text_datum(column)),
+                ("atttypid", int_datum(ty.0)),
+                ("attstattarget", int_datum(-1)),
+                ("attlen", int_datum(ty.size())),
+                ("attnum", int_datum(at)),
+                ("atttypmod", int_datum(-1)),
                 ("attnotnull", Datum::Bool(is_key)),
                 ("attislocal", Datum::Bool(true)),
-                ("attstorage", text("p")),
+                ("attstorage", text_datum("p")),
             ],
         );
-        let yes_or_no = |yes: bool| text(if yes { "YES" } else { "NO" });
+        let yes_or_no = |yes: bool| text_datum(if yes { "YES" } else { "NO" });
         let fields = [
-            ("column_name", text(column)),
-            ("ordinal_position", int(at)),
+            ("column_name", text_datum(column)),
+            ("ordinal_position", int_datum(at)),
             ("is_nullable", yes_or_no(!is_key)),
-            ("data_type", text(&ty.name())),
-            ("udt_catalog", text(self.database)),
-            ("udt_schema", text("pg_catalog")),
-            ("udt_name", text(ty.type_info().map_or("text", |row| row.1))),
-            ("dtd_identifier", text(&at.to_string())),
-            ("is_self_referencing", text("NO")),
-            ("is_identity", text("NO")),
-            ("identity_cycle", text("NO")),
-            ("is_generated", text("NEVER")),
-            ("is_updatable", text("NO")),
+            ("data_type", text_datum(&ty.name())),
+            ("udt_catalog", text_datum(self.database)),
+            ("udt_schema", text_datum("pg_catalog")),
+            ("udt_name", text_datum(ty.type_info().map_or("text", |row| row.1))),
+            ("dtd_identifier", text_datum(&at.to_string())),
+            ("is_self_referencing", text_datum("NO")),
+            ("is_identity", text_datum("NO")),
+            ("identity_cycle", text_datum("NO")),
+            ("is_generated", text_datum("NEVER")),
+            ("is_updatable", text_datum("NO")),
         ];
         let size = |bits: i32| {
-            [("numeric_precision", int(bits)), ("numeric_precision_radix", int(2)), ("numeric_scale", int(0))]
+            [
+                ("numeric_precision", int_datum(bits)),
+                ("numeric_precision_radix", int_datum(2)),
+                ("numeric_scale", int_datum(0)),
+            ]
         };
         let precision = match ty {
             PgType::INT2 => Some(size(16)),
@@ -622,10 +666,10 @@ impl SystemTableBuilder<'_> {
         self.add_row(
             "pg_index",
             &[
-                ("indexrelid", int(index_oid)),
-                ("indrelid", int(oid)),
-                ("indnatts", int(relation.keys as i64)),
-                ("indnkeyatts", int(relation.keys as i64)),
+                ("indexrelid", int_datum(index_oid)),
+                ("indrelid", int_datum(oid)),
+                ("indnatts", int_datum(relation.keys as i64)),
+                ("indnkeyatts", int_datum(relation.keys as i64)),
                 ("indkey", Datum::Array(key_positions.clone())),
                 ("indoption", Datum::Array(zeros.clone())),
                 ("indclass", Datum::Array(zeros.clone())),
@@ -641,37 +685,44 @@ impl SystemTableBuilder<'_> {
         self.add_row(
             "pg_constraint",
             &[
-                ("oid", int(index_oid + 1)),
-                ("conname", text(index)),
-                ("connamespace", int(PUBLIC_SCHEMA_OID)),
-                ("contype", text("p")),
-                ("conrelid", int(oid)),
-                ("conindid", int(index_oid)),
+                ("oid", int_datum(index_oid + 1)),
+                ("conname", text_datum(index)),
+                ("connamespace", int_datum(PUBLIC_SCHEMA_OID)),
+                ("contype", text_datum("p")),
+                ("conrelid", int_datum(oid)),
+                ("conindid", int_datum(index_oid)),
                 ("conkey", Datum::Array(key_positions)),
                 yes("convalidated"),
                 yes("conislocal"),
             ],
         );
-        let names = ["constraint_catalog", "table_catalog"].map(|name| (name, text(self.database)));
-        let schemas = ["constraint_schema", "table_schema"].map(|name| (name, text("public")));
-        let fields = [("constraint_name", text(index)), ("table_name", text(&relation.name))];
+        let names = ["constraint_catalog", "table_catalog"].map(|name| (name, text_datum(self.database)));
+        let schemas = ["constraint_schema", "table_schema"].map(|name| (name, text_datum("public")));
+        let fields = [("constraint_name", text_datum(index)), ("table_name", text_datum(&relation.name))];
         let common = [&names[..], &schemas, &fields].concat();
-        let kind = [("constraint_type", text("PRIMARY KEY")), ("is_deferrable", text("NO")), ("enforced", text("YES"))];
+        let kind = [
+            ("constraint_type", text_datum("PRIMARY KEY")),
+            ("is_deferrable", text_datum("NO")),
+            ("enforced", text_datum("YES")),
+        ];
         self.add_row("information_schema.table_constraints", &[&common[..], &kind].concat());
         for (at, (column, _)) in (1_i64..).zip(relation.columns.iter().take(relation.keys)) {
-            let column = [("column_name", text(column)), ("ordinal_position", int(at))];
+            let column = [("column_name", text_datum(column)), ("ordinal_position", int_datum(at))];
             self.add_row("information_schema.key_column_usage", &[&common[..], &column].concat());
             self.add_row("information_schema.constraint_column_usage", &[&common[..], &column].concat());
         }
-        let index_row =
-            [("schemaname", text("public")), ("tablename", text(&relation.name)), ("indexname", text(index))];
+        let index_row = [
+            ("schemaname", text_datum("public")),
+            ("tablename", text_datum(&relation.name)),
+            ("indexname", text_datum(index)),
+        ];
         self.add_row("pg_indexes", &index_row);
     }
 }
 
 /// The rows of a user relation that a query needs.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Scan {
+pub struct RelationScan {
     /// The relation's index in the catalog.
     pub relation_index: usize,
     /// Pushed-down conditions that every relevant row satisfies: a column index, an operator such as `<=`, and a value.

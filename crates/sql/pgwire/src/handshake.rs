@@ -4,7 +4,7 @@
 
 use crate::messages::{Reader, Writer, take_message, write_error};
 use crate::{CancelKey, Connection, ProtocolError};
-use auth::{CredentialStore, SaslServer, SaslStep, ScramHash};
+use auth::{CredentialStore, SaslServer, SaslStepResult, ScramHash};
 
 /// Special request codes that a client sends instead of a protocol version in its first message.
 const SSL_REQUEST_CODE: i32 = 80_877_103;
@@ -22,14 +22,14 @@ pub struct Handshake<'a> {
     credential_store: Option<&'a dyn CredentialStore>,
     offers_tls: bool,
     input: Vec<u8>,
-    /// Set by the startup message.
+    /// The state of the SCRAM login. `None` until the startup message has been received.
     login: Option<Box<Login<'a>>>,
 }
 
 struct Login<'a> {
     store: &'a dyn CredentialStore,
     user: String,
-    exchange: SaslServer,
+    sasl_server: SaslServer,
     has_started: bool,
 }
 
@@ -44,7 +44,8 @@ pub enum HandshakeStep<'a> {
     Cancel(CancelKey),
     /// Authentication failed. Send the output and close the connection.
     Rejected,
-    /// The client can run statements. The connection may already have input and output.
+    /// The handshake is complete, and the client can run statements. The connection's buffers may already hold input to
+    /// process and output to send.
     Ready(Box<Connection>),
 }
 
@@ -99,8 +100,8 @@ impl<'a> Handshake<'a> {
                         _ => drop(body.read_cstring()?),
                     }
                 }
-                let exchange = SaslServer::scram_for_user(ScramHash::Sha256, user);
-                self.login = Some(Box::new(Login { store, user: user.to_owned(), exchange, has_started: false }));
+                let sasl_server = SaslServer::scram_for_user(ScramHash::Sha256, user);
+                self.login = Some(Box::new(Login { store, user: user.to_owned(), sasl_server, has_started: false }));
                 write_authentication(output, 10, format!("{SCRAM_MECHANISM}\0\0").as_bytes());
             }
             _ => return Err(ProtocolError("only protocol version 3 is supported")),
@@ -123,13 +124,13 @@ impl<'a> Handshake<'a> {
                 .map_err(|_| ProtocolError("a login must include an initial SASL response"))?;
             message = body.read_bytes(length)?;
         }
-        Ok(match login.exchange.step(message, login.store) {
-            Ok(SaslStep::Continue(challenge)) => {
+        Ok(match login.sasl_server.step(message, login.store) {
+            Ok(SaslStepResult::Continue(challenge)) => {
                 write_authentication(output, 11, &challenge);
                 self.login = Some(login);
                 HandshakeStep::Pending(self)
             }
-            Ok(SaslStep::Done(server_final, authenticated)) => {
+            Ok(SaslStepResult::Done(server_final, authenticated)) => {
                 write_authentication(output, 12, &server_final);
                 self.accept(Some(authenticated.user))
             }
@@ -143,7 +144,7 @@ impl<'a> Handshake<'a> {
 
     fn accept(self, user: Option<String>) -> HandshakeStep<'a> {
         let mut connection = Connection::new(user, self.input);
-        let output = connection.output();
+        let output = connection.output_buffer();
         write_authentication(output, 0, &[]);
         for (name, value) in [
             ("server_version", crate::SERVER_VERSION),

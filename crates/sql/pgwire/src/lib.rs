@@ -5,19 +5,19 @@
 
 mod catalog;
 mod datum;
-mod dialect;
 mod handshake;
 mod messages;
 mod portals;
+mod query_engine;
 mod rows;
 mod types;
 
-pub use catalog::Scan;
+pub use catalog::RelationScan;
 pub use catalog::{Catalog, Relation, setting_value};
 pub use datum::Datum;
-pub use dialect::{PgError, Query};
 pub use handshake::{Handshake, HandshakeStep};
 use messages::{Reader, Writer, take_message, write_error};
+pub use query_engine::{PgError, Query};
 use std::collections::{BTreeMap, VecDeque};
 pub use types::PgType;
 
@@ -51,29 +51,31 @@ pub struct Column {
 /// A client request that the caller must handle.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum FrontendRequest {
-    /// Run these statements in order. Respond to each with [`Connection::columns`], [`Connection::row`] and
-    /// [`Connection::send_command_complete`], or fail the rest with [`Connection::refuse`]. Finish with [`Connection::send_ready_for_query`].
+    /// Run these statements in order. Respond to each with [`Connection::send_row_description`],
+    /// [`Connection::buffer_row`] and [`Connection::send_command_complete`]. If a statement fails, call
+    /// [`Connection::send_error`] and skip the rest. Finish with [`Connection::send_ready_for_query`].
     SimpleQuery(String),
-    /// Report a statement's parameter types with [`Connection::parameter_types`]. Nonzero types are already known.
+    /// Report a statement's parameter types with [`Connection::describe_parameters`]. The types whose OID is not 0 are
+    /// already known.
     DescribeParameters(String, Vec<PgType>),
-    /// Report a statement's columns with [`Connection::columns`], or call [`Connection::send_no_data`] if it returns no
-    /// rows.
+    /// Report a statement's columns with [`Connection::send_row_description`], or call [`Connection::send_no_data`] if
+    /// it returns no rows.
     Describe(String),
     /// Run a statement and send its rows, without the column description, then call [`Connection::send_command_complete`].
     Execute(String),
 }
 
-enum Phase {
+enum ConnectionPhase {
     Ready,
     /// After an error, all messages are discarded until the next Sync.
     Skip,
     Terminated,
 }
 
-struct Statement {
+struct PreparedStatement {
     text: String,
     /// The parameter type OIDs, as far as they are known.
-    parameter_types: Vec<u32>,
+    parameter_type_oids: Vec<u32>,
 }
 
 struct Portal {
@@ -113,10 +115,10 @@ pub type CancelKey = (i32, i32);
 pub struct Connection {
     user: Option<String>,
     cursors: BTreeMap<String, Cursor>,
-    phase: Phase,
+    phase: ConnectionPhase,
     input: Vec<u8>,
     output: Vec<u8>,
-    statements: BTreeMap<String, Statement>,
+    statements: BTreeMap<String, PreparedStatement>,
     portals: BTreeMap<String, Portal>,
     /// The running portal and its row limit; `None` for a simple query.
     running_portal: Option<(String, usize)>,
@@ -134,7 +136,7 @@ impl Connection {
         Connection {
             user,
             cursors: BTreeMap::new(),
-            phase: Phase::Ready,
+            phase: ConnectionPhase::Ready,
             input,
             output: Vec::new(),
             statements: BTreeMap::new(),
@@ -157,14 +159,14 @@ impl Connection {
     }
 
     /// Returns the bytes to send. The caller clears them after sending.
-    pub fn output(&mut self) -> &mut Vec<u8> {
+    pub fn output_buffer(&mut self) -> &mut Vec<u8> {
         &mut self.output
     }
 
     /// Returns whether the client has sent Terminate.
     #[must_use]
     pub fn is_terminated(&self) -> bool {
-        matches!(self.phase, Phase::Terminated)
+        matches!(self.phase, ConnectionPhase::Terminated)
     }
 
     /// Sets whether a transaction is open, as reported by the next [`Connection::send_ready_for_query`].
@@ -178,7 +180,7 @@ impl Connection {
     /// Returns an error if the client violates the protocol.
     pub fn next_request(&mut self) -> Result<Option<FrontendRequest>, ProtocolError> {
         loop {
-            if let Phase::Terminated = self.phase {
+            if let ConnectionPhase::Terminated = self.phase {
                 return Ok(None);
             }
             let Some((kind, body)) = take_message(&mut self.input, true, MESSAGE_BYTES_MAX)? else { return Ok(None) };
@@ -191,29 +193,29 @@ impl Connection {
 
     fn handle_message(&mut self, kind: u8, body: &mut Reader<'_>) -> Result<Option<FrontendRequest>, ProtocolError> {
         match (kind, &mut self.phase) {
-            (b'X', _) => self.phase = Phase::Terminated,
+            (b'X', _) => self.phase = ConnectionPhase::Terminated,
             (b'S', _) => {
-                self.phase = Phase::Ready;
+                self.phase = ConnectionPhase::Ready;
                 if !self.in_transaction {
                     self.portals.clear();
                 }
                 self.send_ready_for_query();
             }
-            (_, Phase::Skip) => {}
+            (_, ConnectionPhase::Skip) => {}
             (b'Q', _) => {
                 self.running_portal = None;
                 return Ok(Some(FrontendRequest::SimpleQuery(body.read_cstring()?.to_owned())));
             }
             (b'P', _) => {
                 let (name, text) = (body.read_cstring()?.to_owned(), body.read_cstring()?.to_owned());
-                let parameter_types = body.read_list(|body| Ok(body.read_i32()? as u32))?;
+                let parameter_type_oids = body.read_list(|body| Ok(body.read_i32()? as u32))?;
                 if self.statements.len() >= MAX_STATEMENTS_OR_PORTALS
                     || self.statement_text_bytes() > MAX_STATEMENT_TEXT_BYTES
                 {
                     self.send_error("53400", "too many prepared statements (limit: 1,000 or 16 MiB); close some", None);
                     return Ok(None);
                 }
-                self.statements.insert(name, Statement { text, parameter_types });
+                self.statements.insert(name, PreparedStatement { text, parameter_type_oids });
                 Writer::write_message(&mut self.output, b'1', |_| {});
             }
             (b'B', _) => self.handle_bind(body)?,
@@ -250,16 +252,16 @@ impl Connection {
     /// # Errors
     /// Fails if the connection already has too many open cursors or unfetched rows.
     pub fn declare_cursor(&mut self, name: &str, columns: Vec<Column>, rows: Vec<Vec<Datum>>) -> Result<(), PgError> {
-        self.check_buffered_rows()?;
+        self.check_buffer_limits()?;
         let bytes = name.len() + rows.iter().flatten().map(Datum::memory_bytes).sum::<usize>();
         self.cursors.insert(name.to_owned(), Cursor { columns, rows: rows.into(), bytes });
         Ok(())
     }
 
-    fn check_buffered_rows(&self) -> Result<(), PgError> {
+    fn check_buffer_limits(&self) -> Result<(), PgError> {
         let sizes = self.portals.values().map(|portal| portal.bytes).chain(self.cursors.values().map(|one| one.bytes));
         if self.cursors.len() >= MAX_STATEMENTS_OR_PORTALS || sizes.sum::<usize>() > MAX_BUFFERED_ROW_BYTES {
-            return dialect::query_error(
+            return query_engine::query_error(
                 "53400",
                 "too many open cursors (limit: 1,000 or 256 MiB of rows); close some",
             );
@@ -269,7 +271,7 @@ impl Connection {
 
     fn statement_text_bytes(&self) -> usize {
         let statements =
-            self.statements.iter().map(|(name, one)| name.len() + one.text.len() + one.parameter_types.len());
+            self.statements.iter().map(|(name, one)| name.len() + one.text.len() + one.parameter_type_oids.len());
         statements.chain(self.portals.iter().map(|(name, portal)| name.len() + portal.text.len())).sum()
     }
 
@@ -301,12 +303,12 @@ impl Connection {
         // An error aborts the transaction, which closes its portals.
         self.portals.clear();
         self.cursors.clear();
-        self.phase = Phase::Skip;
+        self.phase = ConnectionPhase::Skip;
     }
 
     /// Sends ReadyForQuery, which ends a simple query and clears any error state.
     pub fn send_ready_for_query(&mut self) {
-        self.phase = Phase::Ready;
+        self.phase = ConnectionPhase::Ready;
         let state = if self.in_transaction { b'T' } else { b'I' };
         Writer::write_message(&mut self.output, b'Z', |to| to.write_byte(state));
     }

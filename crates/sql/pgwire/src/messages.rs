@@ -39,8 +39,10 @@ pub(crate) struct Reader<'a>(pub(crate) &'a [u8]);
 
 impl<'a> Reader<'a> {
     pub(crate) fn read_bytes(&mut self, length: usize) -> Result<&'a [u8], ProtocolError> {
-        let (bytes, rest) =
-            self.0.split_at_checked(length).ok_or(ProtocolError("a message is shorter than its contents require"))?;
+        let (bytes, rest) = self
+            .0
+            .split_at_checked(length)
+            .ok_or(ProtocolError("the message is truncated: a field extends past its end"))?;
         self.0 = rest;
         Ok(bytes)
     }

@@ -3,7 +3,7 @@
 use crate::messages::{Reader, Writer};
 use crate::{
     Connection, FrontendRequest, MAX_STATEMENT_TEXT_BYTES, MAX_STATEMENTS_OR_PORTALS, MESSAGE_BYTES_MAX, PgType,
-    Portal, ProtocolError, Statement, datum,
+    Portal, PreparedStatement, ProtocolError, datum,
 };
 use std::collections::VecDeque;
 
@@ -21,14 +21,14 @@ impl Connection {
                 .map(Some),
         })?;
         let results = body.read_list(Reader::read_i16)?;
-        let Some(Statement { text, parameter_types }) = self.statements.get(statement) else {
+        let Some(PreparedStatement { text, parameter_type_oids }) = self.statements.get(statement) else {
             self.send_error("26000", "the prepared statement does not exist", None);
             return Ok(());
         };
         let (mut literals, mut bytes) = (Vec::new(), 0);
         for (at, value) in values.iter().enumerate() {
             let is_binary = formats.get(at).or(formats.first().filter(|_| formats.len() == 1)) == Some(&1);
-            let kind = parameter_types.get(at).copied().unwrap_or(0);
+            let kind = parameter_type_oids.get(at).copied().unwrap_or(0);
             let Some(literal) = datum::parameter_to_literal(*value, kind, is_binary) else {
                 self.send_error("22P03", "a parameter value is invalid for its type; send it as text", None);
                 return Ok(());
@@ -67,16 +67,16 @@ impl Connection {
             self.running_portal = Some((name.to_owned(), 0));
             return Ok(Some(FrontendRequest::Describe(portal.text.clone())));
         }
-        let Some(Statement { text, parameter_types }) = self.statements.get(name) else {
+        let Some(PreparedStatement { text, parameter_type_oids }) = self.statements.get(name) else {
             self.send_error("26000", "the prepared statement does not exist", None);
             return Ok(None);
         };
-        let count = parameter_count(text).max(parameter_types.len());
+        let count = parameter_count(text).max(parameter_type_oids.len());
         if count > MAX_PARAMETERS {
             self.send_error("54023", &format!("a statement can have at most {MAX_PARAMETERS} parameters"), None);
             return Ok(None);
         }
-        let kinds = (0..count).map(|at| PgType(parameter_types.get(at).copied().unwrap_or(0))).collect();
+        let kinds = (0..count).map(|at| PgType(parameter_type_oids.get(at).copied().unwrap_or(0))).collect();
         let demand = FrontendRequest::DescribeParameters(text.clone(), kinds);
         self.running_portal = None;
         self.described = Some(name.to_owned());
@@ -93,7 +93,7 @@ impl Connection {
         });
         let described = self.described.take().and_then(|name| self.statements.get_mut(&name));
         let Some(statement) = described else { return String::new() };
-        statement.parameter_types = kinds.iter().map(|kind| kind.0).collect();
+        statement.parameter_type_oids = kinds.iter().map(|kind| kind.0).collect();
         let filled =
             substitute_parameters(&statement.text, |at| kinds.get(at).map(|kind| datum::placeholder_literal(kind.0)));
         filled.unwrap_or_else(|| statement.text.clone())
@@ -111,7 +111,7 @@ impl Connection {
             return Ok(None);
         }
         let text = portal.text.clone();
-        if let Err(error) = self.check_buffered_rows() {
+        if let Err(error) = self.check_buffer_limits() {
             self.send_error(error.code, &error.message, None);
             return Ok(None);
         }
@@ -136,7 +136,8 @@ impl Connection {
     }
 }
 
-/// Replaces each `$1` outside of quotes with its literal. Returns `None` if the result is too large.
+/// Replaces each parameter reference, such as `$1`, with the parameter's value as a SQL literal. References inside
+/// quotes are left unchanged. Returns `None` if the result is too large.
 pub(super) fn substitute_parameters(text: &str, literal: impl Fn(usize) -> Option<String>) -> Option<String> {
     let (mut output, mut rest, mut quote) = (String::new(), text, None);
     while let Some(ch) = rest.chars().next() {

@@ -17,8 +17,8 @@ fn new_connection() -> Connection {
         panic!("the handshake should complete without a login")
     };
     assert_eq!(output, b"N");
-    assert!(connection.output().starts_with(b"R") && connection.output().ends_with(b"Z\0\0\0\x05I"));
-    connection.output().clear();
+    assert!(connection.output_buffer().starts_with(b"R") && connection.output_buffer().ends_with(b"Z\0\0\0\x05I"));
+    connection.output_buffer().clear();
     *connection
 }
 
@@ -34,7 +34,7 @@ fn simple_query_returns_rows() {
     let expected =
         [encode_message(b'D', b"\0\x01\0\0\0\x011"), encode_message(b'C', b"SELECT 1\0"), encode_message(b'Z', b"I")]
             .concat();
-    assert!(connection.output().ends_with(&expected));
+    assert!(connection.output_buffer().ends_with(&expected));
 }
 
 #[test]
@@ -44,17 +44,17 @@ fn extended_query_binds_parameters_and_returns_rows_in_pages() {
     connection.receive(&encode_message(b'B', b"p\0s\0\0\0\0\x01\0\0\0\x03a'b\0\x01\0\x01"));
     connection.receive(&encode_message(b'E', b"p\0\0\0\0\x01"));
     assert_eq!(connection.next_request(), Ok(Some(FrontendRequest::Execute("SELECT 'a''b', '$1'".to_owned()))));
-    connection.output().clear();
+    connection.output_buffer().clear();
     for number in 1..=2 {
         connection.buffer_row(&[Datum::Int(number)], &[Column { name: "n".to_owned(), ty: PgType::INT4 }]);
     }
     connection.send_command_complete("SELECT 2");
     let first = encode_message(b'D', &[0, 1, 0, 0, 0, 4, 0, 0, 0, 1]);
-    assert_eq!(*connection.output(), [first, encode_message(b's', b"")].concat());
-    connection.output().clear();
+    assert_eq!(*connection.output_buffer(), [first, encode_message(b's', b"")].concat());
+    connection.output_buffer().clear();
     connection.receive(&encode_message(b'E', b"p\0\0\0\0\0"));
     assert_eq!(connection.next_request(), Ok(None));
-    assert!(connection.output().ends_with(&encode_message(b'C', b"SELECT 2\0")));
+    assert!(connection.output_buffer().ends_with(&encode_message(b'C', b"SELECT 2\0")));
 }
 
 #[test]
@@ -64,7 +64,7 @@ fn messages_after_an_error_are_skipped_until_sync() {
     connection.receive(&encode_message(b'P', b"\0SELECT 1\0\0\0"));
     connection.receive(&encode_message(b'S', b""));
     assert_eq!(connection.next_request(), Ok(None));
-    let kinds = connection.output().clone();
+    let kinds = connection.output_buffer().clone();
     assert!(kinds.starts_with(b"E") && kinds.ends_with(&encode_message(b'Z', b"I")) && !kinds.contains(&b'1'));
 }
 
@@ -88,7 +88,7 @@ impl CredentialStore for SingleUserCredentials {
     fn new_nonce(&self) -> String {
         "server".to_owned()
     }
-    fn node_secret(&self) -> &[u8] {
+    fn fake_salt_secret(&self) -> &[u8] {
         b"node"
     }
 }
@@ -153,7 +153,7 @@ fn statement_with_too_many_or_too_large_parameters_is_rejected() {
     connection.receive(&encode_message(b'P', b"\0SELECT $40000\0\0\0"));
     connection.receive(&encode_message(b'D', b"S\0"));
     assert_eq!(connection.next_request(), Ok(None));
-    assert!(String::from_utf8_lossy(connection.output()).contains("54023"));
+    assert!(String::from_utf8_lossy(connection.output_buffer()).contains("54023"));
 }
 
 /// Runs a query on a thread with the same stack size as the production service. Returns the row count or the SQLSTATE
@@ -199,7 +199,7 @@ fn query_nested_beyond_depth_limit_is_rejected() {
 }
 
 #[test]
-fn query_with_oversized_value_or_wrong_argument_count_is_rejected() {
+fn oversized_or_malformed_queries_are_rejected() {
     for (text, expected) in [
         ("SELECT * FROM generate_series(1, 1000)", Ok(1000)),
         ("SELECT * FROM generate_series(1, 5000000)", Err("54000")),

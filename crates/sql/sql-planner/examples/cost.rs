@@ -30,7 +30,9 @@ fn main() {
         "CREATE STREAM events (k STRING KEY, v STRING) WITH (KAFKA_TOPIC = 'events', VALUE_FORMAT = '{format}')"
     );
     catalog.execute(&events).expect("the statement should be valid");
-    let Ok(StatementOutcome::Persistent(query)) = catalog.execute(query) else { panic!("the query should be valid") };
+    let Ok(StatementOutcome::StartPersistentQuery(query)) = catalog.execute(query) else {
+        panic!("the query should be valid")
+    };
     let topology = query.topology("app").expect("the topology should build");
     let events = topology
         .topics()

@@ -1,8 +1,9 @@
-//! Runs the statements of test cases and reports the results, for an external checker to compare with the expected
-//! ones.
+//! Runs SQL test cases and prints their results, so that an external checker can compare them with the expected
+//! results.
 //!
-//! Reads one case per line from standard input and writes one result per line. A case has statements in `sql` and input
-//! records in `in`. A result has the records of all topics that queries wrote, the sources, and the query results.
+//! Reads one case per line from standard input and writes one result per line. A case has its statements in the `sql`
+//! field and its input records in the `in` field. A result contains the records that queries wrote to topics, the
+//! streams and tables that were defined, and the query results.
 
 use schema_formats::SchemaType;
 use serde::{Deserialize, Serialize};
@@ -13,8 +14,8 @@ use std::ops::Range;
 use std::sync::Arc;
 use streams_dsl::{Headers, TestDriver, TestRecord};
 use thalweg_sql_planner::{
-    Catalog, InsertedRecord, PersistentQuery, SchemaToRegister, Source, StatementOutcome, TestRegistry, TransientQuery,
-    Type, Windowing,
+    Catalog, InsertedRecord, KeyWindowType, PersistentQuery, SchemaToRegister, Source, StatementOutcome, TestRegistry,
+    TransientQuery, Type,
 };
 
 #[derive(Deserialize)]
@@ -24,14 +25,14 @@ struct Case<'a> {
     set: BTreeMap<String, serde_json::Value>,
     sql: Vec<String>,
     #[serde(borrow, default, rename = "in")]
-    records: Vec<Input<'a>>,
+    records: Vec<JsonInputRecord<'a>>,
     /// Formats and schemas of topics: `key`, `key_schema`, `key_schema_id`, and the same for `value`.
     #[serde(default)]
     topics: BTreeMap<String, serde_json::Value>,
 }
 
 #[derive(Deserialize)]
-struct Input<'a> {
+struct JsonInputRecord<'a> {
     t: String,
     #[serde(borrow, default)]
     k: Option<&'a RawValue>,
@@ -45,7 +46,7 @@ struct Input<'a> {
 }
 
 #[derive(Serialize)]
-struct Output {
+struct JsonOutputRecord {
     t: String,
     k: Box<RawValue>,
     v: Box<RawValue>,
@@ -72,7 +73,7 @@ struct QueryOutput {
 #[derive(Default, Serialize)]
 struct CaseResult {
     id: String,
-    out: Vec<Output>,
+    out: Vec<JsonOutputRecord>,
     sources: BTreeMap<String, SourceDescription>,
     answers: Vec<Option<QueryOutput>>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -84,7 +85,7 @@ struct CaseResult {
 /// The records of all topics, keyed by topic name. Each record is paired with the sequence number of the input record
 /// that caused it, so that records from several topics can be merged in order.
 #[derive(Default)]
-struct Topics(HashMap<String, Vec<(usize, TestRecord)>>);
+struct RecordsByTopic(HashMap<String, Vec<(usize, TestRecord)>>);
 
 /// Creates a registry with the schemas that the case's topics have before its first statement.
 fn registry_for_case(case: &Case<'_>) -> std::result::Result<TestRegistry, schema_formats::ValidationError> {
@@ -119,7 +120,7 @@ fn expected_schema_id(case: &Case<'_>, topic: &str, side: &str) -> Option<i32> {
 }
 
 #[expect(clippy::disallowed_methods, reason = "UNIX_TIMESTAMP() needs the wall-clock time")]
-fn now() -> i64 {
+fn now_ms() -> i64 {
     std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).map_or(0, |now| now.as_millis() as i64)
 }
 
@@ -143,12 +144,12 @@ fn run_case(case: &Case<'_>) -> CaseResult {
             return CaseResult { error: Some(invalid.to_string()), unsupported: true, ..CaseResult::default() };
         }
     };
-    let mut catalog = Catalog::new(now).with_schemas(registry.clone());
+    let mut catalog = Catalog::new(now_ms).with_schema_lookup(registry.clone());
     for (name, value) in &case.set {
         catalog.set_property(name, &value.as_str().map_or_else(|| value.to_string(), str::to_owned));
     }
     let (mut queries, mut selects, mut expected) = (Vec::new(), Vec::new(), Vec::new());
-    let (mut topics, mut written) = (Topics::default(), Vec::new());
+    let (mut topics, mut written) = (RecordsByTopic::default(), Vec::new());
     for (at, text) in case.sql.iter().enumerate() {
         for (_, statement) in thalweg_sql_planner::split_statements(text) {
             let outcome = catalog.execute(statement);
@@ -156,8 +157,8 @@ fn run_case(case: &Case<'_>) -> CaseResult {
                 registry.register_if_absent(source).expect("the derived schemas should be valid");
             }
             match outcome {
-                Ok(StatementOutcome::Persistent(query)) => queries.push((at, query)),
-                Ok(StatementOutcome::Transient(select_query)) => selects.push((at, select_query)),
+                Ok(StatementOutcome::StartPersistentQuery(query)) => queries.push((at, query)),
+                Ok(StatementOutcome::RunTransientQuery(select_query)) => selects.push((at, select_query)),
                 Ok(StatementOutcome::Insert(InsertedRecord { topic, key, value, timestamp })) => {
                     let timestamp = types::Timestamp(timestamp.unwrap_or(0));
                     written.push(topic.clone());
@@ -211,12 +212,12 @@ fn describe_source(source: &Source) -> SourceDescription {
     SourceDescription { kind: if source.is_table { "TABLE" } else { "STREAM" }, schema: source.format_columns() }
 }
 
-impl Topics {
+impl RecordsByTopic {
     fn push(&mut self, topic: &str, number: usize, record: TestRecord) {
         self.0.entry(topic.to_owned()).or_default().push((number, record));
     }
 
-    /// Feeds a query the input records in the range `part`, and stores its output.
+    /// Runs a query on the input records whose sequence numbers are in the range `part`, and stores its output.
     fn feed_query(&mut self, query: &PersistentQuery, part: Range<usize>) {
         let mut driver = TestDriver::new(&query.topology("judge").expect("an accepted plan should build"));
         let records = self.records_in_order(&query.topics()).into_iter();
@@ -301,7 +302,7 @@ fn raw_json(json: String) -> Box<RawValue> {
     RawValue::from_string(json).expect("the value should be valid JSON")
 }
 
-fn encode_input(input: &Input<'_>, source: &Source) -> TestRecord {
+fn encode_input(input: &JsonInputRecord<'_>, source: &Source) -> TestRecord {
     let text = |raw: &Option<&RawValue>| raw.map(|raw| raw.get().to_owned()).filter(|raw| raw != "null");
     let mut key = text(&input.k).and_then(|key| source.key_from_json(&key));
     if let (Some(key), Some((start, end, kind))) = (&mut key, &input.w) {
@@ -319,7 +320,7 @@ fn encode_input(input: &Input<'_>, source: &Source) -> TestRecord {
     TestRecord { key, value, timestamp: types::Timestamp(input.ts), headers: Headers(headers) }
 }
 
-fn decode_output(topic: &str, source: &Source, record: &TestRecord) -> Output {
+fn decode_output(topic: &str, source: &Source, record: &TestRecord) -> JsonOutputRecord {
     let (mut key, mut w) = (record.key.clone(), None);
     if let Some(key) = &mut key {
         let time = |key: &mut Vec<u8>| {
@@ -327,8 +328,8 @@ fn decode_output(topic: &str, source: &Source, record: &TestRecord) -> Output {
             times.try_into().map_or(0, i64::from_be_bytes)
         };
         w = source.windowing().map(|windowing| match (time(key), windowing) {
-            (start, Windowing::Time(size)) => (start, start + size.as_millis() as i64, "TIME"),
-            (start, Windowing::Session) => (start, time(key), "SESSION"),
+            (start, KeyWindowType::Time(size)) => (start, start + size.as_millis() as i64, "TIME"),
+            (start, KeyWindowType::Session) => (start, time(key), "SESSION"),
         });
     }
     let base64 = |value: &Vec<u8>| {
@@ -337,7 +338,7 @@ fn decode_output(topic: &str, source: &Source, record: &TestRecord) -> Output {
         formatted.trim_matches('"').to_owned()
     };
     let json = |text: Option<String>| raw_json(text.unwrap_or_else(|| "null".to_owned()));
-    Output {
+    JsonOutputRecord {
         t: topic.to_owned(),
         k: json(key.and_then(|key| source.key_to_json(&key))),
         v: json(record.value.as_ref().and_then(|value| source.value_to_json(value))),

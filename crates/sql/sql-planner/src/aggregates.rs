@@ -18,14 +18,14 @@ enum AggregateKind {
     Sum,
     SumList,
     Average,
-    /// The sample variance, or its square root.
+    /// The sample variance, or the sample standard deviation if `is_root` is set.
     Variance {
         is_root: bool,
     },
     Correlation,
     Min,
     Max,
-    Attribute,
+    CommonValue,
     Collect {
         is_set: bool,
     },
@@ -41,7 +41,7 @@ enum AggregateKind {
 #[derive(Debug)]
 pub(crate) struct Aggregate {
     pub(crate) name: &'static str,
-    pub(crate) overloads: &'static str,
+    pub(crate) overload_signatures: &'static str,
     pub(crate) description: &'static str,
     kind: AggregateKind,
     /// Whether the aggregate can undo the contribution of a row that was updated or deleted. Required for aggregating a
@@ -49,65 +49,95 @@ pub(crate) struct Aggregate {
     pub(crate) can_retract: bool,
 }
 
-const fn aggregate(
+const fn define_aggregate(
     name: &'static str,
-    overloads: &'static str,
+    overload_signatures: &'static str,
     description: &'static str,
     kind: AggregateKind,
     can_retract: bool,
 ) -> Aggregate {
-    Aggregate { name, overloads, description, kind, can_retract }
+    Aggregate { name, overload_signatures, description, kind, can_retract }
 }
 
 pub(crate) static ALL_AGGREGATES: &[Aggregate] = &[
-    aggregate("COUNT", "T? -> BIGINT", "the number of rows, or of non-NULL values", AggregateKind::Count, true),
-    aggregate("COUNT_DISTINCT", "T -> BIGINT", "the number of distinct values", AggregateKind::CountDistinct, true),
-    aggregate("SUM", "N -> N", "the sum", AggregateKind::Sum, true),
-    aggregate("SUM_LIST", "ARRAY<N> -> N", "the sum of all array elements", AggregateKind::SumList, true),
-    aggregate("AVG", "N -> DOUBLE", "the mean", AggregateKind::Average, true),
-    aggregate("STDDEV_SAMP", "N -> DOUBLE", "the sample variance", AggregateKind::Variance { is_root: false }, true),
-    aggregate(
+    define_aggregate("COUNT", "T? -> BIGINT", "the number of rows, or of non-NULL values", AggregateKind::Count, true),
+    define_aggregate(
+        "COUNT_DISTINCT",
+        "T -> BIGINT",
+        "the number of distinct values",
+        AggregateKind::CountDistinct,
+        true,
+    ),
+    define_aggregate("SUM", "N -> N", "the sum", AggregateKind::Sum, true),
+    define_aggregate("SUM_LIST", "ARRAY<N> -> N", "the sum of all array elements", AggregateKind::SumList, true),
+    define_aggregate("AVG", "N -> DOUBLE", "the mean", AggregateKind::Average, true),
+    define_aggregate(
+        "STDDEV_SAMP",
+        "N -> DOUBLE",
+        "the sample variance",
+        AggregateKind::Variance { is_root: false },
+        true,
+    ),
+    define_aggregate(
         "STDDEV_SAMPLE",
         "N -> DOUBLE",
         "the sample standard deviation",
         AggregateKind::Variance { is_root: true },
         true,
     ),
-    aggregate(
+    define_aggregate(
         "CORRELATION",
         "DOUBLE, DOUBLE -> DOUBLE",
         "the Pearson correlation coefficient",
         AggregateKind::Correlation,
         true,
     ),
-    aggregate("MIN", "T -> T", "the smallest value", AggregateKind::Min, false),
-    aggregate("MAX", "T -> T", "the largest value", AggregateKind::Max, false),
-    aggregate("ATTR", "T -> T", "the common value, if all values are equal", AggregateKind::Attribute, true),
-    aggregate(
+    define_aggregate("MIN", "T -> T", "the smallest value", AggregateKind::Min, false),
+    define_aggregate("MAX", "T -> T", "the largest value", AggregateKind::Max, false),
+    define_aggregate("ATTR", "T -> T", "the common value, if all values are equal", AggregateKind::CommonValue, true),
+    define_aggregate(
         "COLLECT_LIST",
         "T -> ARRAY<T>",
         "an array of all values",
         AggregateKind::Collect { is_set: false },
         true,
     ),
-    aggregate(
+    define_aggregate(
         "COLLECT_SET",
         "T -> ARRAY<T>",
         "an array of the distinct values",
         AggregateKind::Collect { is_set: true },
         false,
     ),
-    aggregate(
+    define_aggregate(
         "HISTOGRAM",
         "STRING -> MAP<STRING, BIGINT>",
         "the count of each distinct value",
         AggregateKind::Histogram,
         true,
     ),
-    aggregate("EARLIEST_BY_OFFSET", "T -> T", "the first value, or the first N values", AggregateKind::Earliest, false),
-    aggregate("LATEST_BY_OFFSET", "T -> T", "the last value, or the last N values", AggregateKind::Latest, false),
-    aggregate("TOPK", "T, U.. -> ARRAY<T>", "the K largest values", AggregateKind::TopK { is_distinct: false }, false),
-    aggregate(
+    define_aggregate(
+        "EARLIEST_BY_OFFSET",
+        "T -> T",
+        "the first value, or the first N values",
+        AggregateKind::Earliest,
+        false,
+    ),
+    define_aggregate(
+        "LATEST_BY_OFFSET",
+        "T -> T",
+        "the last value, or the last N values",
+        AggregateKind::Latest,
+        false,
+    ),
+    define_aggregate(
+        "TOPK",
+        "T, U.. -> ARRAY<T>",
+        "the K largest values",
+        AggregateKind::TopK { is_distinct: false },
+        false,
+    ),
+    define_aggregate(
         "TOPKDISTINCT",
         "T -> ARRAY<T>",
         "the K largest distinct values",
@@ -173,7 +203,7 @@ impl AggregateCall {
                         return error_at(
                             at,
                             format!(
-                                "after the value, {} takes only a positive count and an ignore-NULLs flag",
+                                "the only optional arguments of {} are a positive count and a boolean that says whether to ignore NULLs",
                                 aggregate.name
                             ),
                         );
@@ -199,9 +229,9 @@ impl AggregateCall {
             limit = Some(limits(aggregate.name).unwrap_or(ITEMS_MAX));
         }
         let types: Vec<Type> = arguments.iter().map(|argument| argument.ty.clone()).collect();
-        let Some(signature) = overloads::best_overload(aggregate.overloads, &types) else {
+        let Some(signature) = overloads::best_overload(aggregate.overload_signatures, &types) else {
             let types: Vec<String> = types.iter().map(Type::to_string).collect();
-            let takes = aggregate.overloads.split("->").next().unwrap_or_default().trim();
+            let takes = aggregate.overload_signatures.split("->").next().unwrap_or_default().trim();
             return error_at(
                 at,
                 format!("{} does not accept ({}); expected {takes}", aggregate.name, types.join(", ")),
@@ -237,11 +267,13 @@ impl AggregateCall {
                 Type::Decimal(_, scale) => Value::decimal(Decimal { unscaled: 0, scale: *scale }),
                 _ => Value::Double(0.0),
             },
-            AggregateKind::Average => double_array(&[0.0; 2]),
-            AggregateKind::Variance { .. } => double_array(&[0.0; 3]),
-            AggregateKind::Correlation => double_array(&[0.0; 6]),
+            AggregateKind::Average => to_double_array(&[0.0; 2]),
+            AggregateKind::Variance { .. } => to_double_array(&[0.0; 3]),
+            AggregateKind::Correlation => to_double_array(&[0.0; 6]),
             AggregateKind::Min | AggregateKind::Max => Value::Null,
-            AggregateKind::Attribute | AggregateKind::Histogram | AggregateKind::CountDistinct => Value::Map([].into()),
+            AggregateKind::CommonValue | AggregateKind::Histogram | AggregateKind::CountDistinct => {
+                Value::Map([].into())
+            }
             AggregateKind::Collect { .. }
             | AggregateKind::Earliest
             | AggregateKind::Latest
@@ -275,17 +307,17 @@ impl AggregateCall {
                     items.iter().for_each(|item| update_sum(state, item, sign));
                 }
             }
-            (AggregateKind::Average, _) => update_moments(state, value.as_f64(), sign, |x| [1.0, x]),
-            (AggregateKind::Variance { .. }, _) => update_moments(state, value.as_f64(), sign, |x| [1.0, x, x * x]),
+            (AggregateKind::Average, _) => update_power_sums(state, value.as_f64(), sign, |x| [1.0, x]),
+            (AggregateKind::Variance { .. }, _) => update_power_sums(state, value.as_f64(), sign, |x| [1.0, x, x * x]),
             (AggregateKind::Correlation, _) => {
                 let other = self.arguments[1].eval_or_null(row).as_f64();
                 let pair = value.as_f64().zip(other);
-                update_moments(state, pair, sign, |(x, y)| [1.0, x, y, x * x, y * y, x * y]);
+                update_power_sums(state, pair, sign, |(x, y)| [1.0, x, y, x * x, y * y, x * y]);
             }
             (AggregateKind::Min, state) if !value.is_null() && (state.is_null() || value < *state) => *state = value,
             (AggregateKind::Max, state) if !value.is_null() && (state.is_null() || value > *state) => *state = value,
             (AggregateKind::CountDistinct | AggregateKind::Histogram, _) if value.is_null() => {}
-            (AggregateKind::Attribute | AggregateKind::CountDistinct | AggregateKind::Histogram, _) => {
+            (AggregateKind::CommonValue | AggregateKind::CountDistinct | AggregateKind::Histogram, _) => {
                 adjust_value_count(state, value, sign)
             }
             (AggregateKind::Collect { is_set }, Value::Array(items)) => {
@@ -368,7 +400,7 @@ impl AggregateCall {
             (AggregateKind::Min, a, b) if !a.is_null() && !b.is_null() => a.min(b),
             (AggregateKind::Min | AggregateKind::Max, a, b) => a.max(b),
             (
-                AggregateKind::Attribute | AggregateKind::Histogram | AggregateKind::CountDistinct,
+                AggregateKind::CommonValue | AggregateKind::Histogram | AggregateKind::CountDistinct,
                 mut a,
                 Value::Map(pairs),
             ) => {
@@ -420,7 +452,7 @@ impl AggregateCall {
                 }
                 _ => Value::Double(f64::NAN),
             },
-            (AggregateKind::Attribute, Value::Map(pairs)) => match &pairs[..] {
+            (AggregateKind::CommonValue, Value::Map(pairs)) => match &pairs[..] {
                 [(value, _)] => value.clone(),
                 _ => Value::Null,
             },
@@ -433,7 +465,7 @@ impl AggregateCall {
     }
 }
 
-fn double_array(parts: &[f64]) -> Value {
+fn to_double_array(parts: &[f64]) -> Value {
     parts.iter().map(|part| Value::Double(*part)).collect::<Vec<_>>().into()
 }
 
@@ -450,12 +482,17 @@ fn update_sum(state: &mut Value, value: &Value, sign: i64) {
     }
 }
 
-/// Updates the running sums that statistical aggregates keep in `state`. `powers` computes the terms for `value`, such
-/// as its square. They are added if `sign` is 1 and subtracted if it is -1.
-fn update_moments<T, const N: usize>(state: &mut Value, value: Option<T>, sign: i64, powers: impl Fn(T) -> [f64; N]) {
+/// Updates the running sums that statistical aggregates keep in `state`. `powers` computes what `value` contributes to
+/// each sum, such as its square. The contributions are added if `sign` is 1 and subtracted if it is -1.
+fn update_power_sums<T, const N: usize>(
+    state: &mut Value,
+    value: Option<T>,
+    sign: i64,
+    powers: impl Fn(T) -> [f64; N],
+) {
     let (Value::Array(parts), Some(value)) = (&*state, value) else { return };
     let changed = parts.iter().zip(powers(value)).map(|(part, more)| part.as_f64().unwrap_or(0.0) + more * sign as f64);
-    *state = double_array(&changed.collect::<Vec<_>>());
+    *state = to_double_array(&changed.collect::<Vec<_>>());
 }
 
 /// Adjusts a value's count, and removes the value when the count reaches zero.

@@ -1,7 +1,7 @@
 //! The abstract syntax tree of statements.
 
 use crate::decimal::Decimal;
-use crate::names::{Name, TypeName};
+use crate::names::{Identifier, TypeName};
 use crate::types::Type;
 use crate::value::Value;
 use std::time::Duration;
@@ -25,8 +25,8 @@ pub(crate) enum BinaryOp {
     LessOrEqual,
     Greater,
     GreaterOrEqual,
-    Distinct,
-    NotDistinct,
+    IsDistinctFrom,
+    IsNotDistinctFrom,
     Concat,
     Add,
     Subtract,
@@ -104,7 +104,7 @@ pub(crate) enum DeclaredColumnRole {
 
 #[derive(Clone, Debug)]
 pub(crate) struct ColumnDefinition {
-    pub(crate) name: Name,
+    pub(crate) name: Identifier,
     pub(crate) ty: TypeName,
     pub(crate) role: DeclaredColumnRole,
 }
@@ -112,24 +112,24 @@ pub(crate) struct ColumnDefinition {
 /// `name = value` in `WITH (..)`.
 #[derive(Clone, Debug)]
 pub(crate) struct WithOption {
-    pub(crate) name: Name,
+    pub(crate) name: Identifier,
     pub(crate) value: String,
 }
 
 #[derive(Clone, Debug)]
 pub(crate) enum SelectItem {
     Wildcard,
-    QualifiedWildcard(Name),
+    QualifiedWildcard(Identifier),
     /// `struct->*`, which selects every field of a struct.
     Fields(Expression),
-    Value(Expression, Option<Name>),
+    Value(Expression, Option<Identifier>),
 }
 
 #[derive(Clone, Debug)]
 pub(crate) struct FromClause {
     /// The source name; empty for a `SELECT` without `FROM`.
-    pub(crate) name: Name,
-    pub(crate) alias: Option<Name>,
+    pub(crate) name: Identifier,
+    pub(crate) alias: Option<Identifier>,
     /// The subqueries that provide the rows, whose results are concatenated. Empty if `name` refers to a stream or
     /// table.
     pub(crate) queries: Vec<Select>,
@@ -138,12 +138,12 @@ pub(crate) struct FromClause {
 }
 
 impl FromClause {
-    pub(crate) fn source(name: Name) -> FromClause {
+    pub(crate) fn from_source(name: Identifier) -> FromClause {
         FromClause { name, alias: None, queries: Vec::new(), latest_window_only: false }
     }
 
-    pub(crate) fn queries(name: Name, queries: Vec<Select>) -> FromClause {
-        FromClause { queries, ..FromClause::source(name) }
+    pub(crate) fn from_queries(name: Identifier, queries: Vec<Select>) -> FromClause {
+        FromClause { queries, ..FromClause::from_source(name) }
     }
 }
 
@@ -232,7 +232,7 @@ impl Select {
 /// The part of a `CREATE` statement other than its columns or query.
 #[derive(Clone, Debug)]
 pub(crate) struct CreateHeader {
-    pub(crate) name: Name,
+    pub(crate) name: Identifier,
     pub(crate) is_table: bool,
     pub(crate) or_replace: bool,
     pub(crate) if_not_exists: bool,
@@ -242,10 +242,10 @@ pub(crate) struct CreateHeader {
 
 /// An `ASSERT` statement in a test script.
 #[derive(Clone, Debug)]
-pub(crate) enum Assert {
-    Values { name: Name, columns: Vec<Name>, values: Vec<Expression> },
-    Source { name: Name, is_table: bool, columns: Vec<ColumnDefinition>, settings: Vec<WithOption> },
-    Topic { name: Name },
+pub(crate) enum AssertStatement {
+    Values { name: Identifier, columns: Vec<Identifier>, values: Vec<Expression> },
+    Source { name: Identifier, is_table: bool, columns: Vec<ColumnDefinition>, settings: Vec<WithOption> },
+    Topic { name: Identifier },
 }
 
 /// A control command for a running query.
@@ -263,30 +263,30 @@ pub enum QueryControl {
 pub(crate) enum Statement {
     CreateSource(CreateHeader, Vec<ColumnDefinition>),
     CreateAs(CreateHeader, Box<Select>),
-    InsertSelect(Name, Box<Select>),
+    InsertSelect(Identifier, Box<Select>),
     InsertValues {
-        name: Name,
-        columns: Vec<Name>,
+        name: Identifier,
+        columns: Vec<Identifier>,
         values: Vec<Expression>,
     },
     Drop {
-        name: Name,
+        name: Identifier,
         is_table: bool,
         if_exists: bool,
         delete_topic: bool,
     },
     Alter {
-        name: Name,
+        name: Identifier,
         is_table: bool,
         columns: Vec<ColumnDefinition>,
     },
     CreateType {
-        name: Name,
+        name: Identifier,
         if_not_exists: bool,
         ty: TypeName,
     },
     DropType {
-        name: Name,
+        name: Identifier,
         if_exists: bool,
     },
     Set(String, String),
@@ -294,22 +294,22 @@ pub(crate) enum Statement {
     Define(String, String),
     Undefine(String),
     Show {
-        object_type: Name,
+        object_type: Identifier,
     },
     Describe {
-        name: Name,
+        name: Identifier,
         is_function: bool,
     },
     Explain(Box<Statement>),
     /// `EXPLAIN` of a running query.
-    ExplainQuery(Name),
+    ExplainQuery(Identifier),
     /// Terminates, pauses or resumes a query, or all queries if `None`.
-    QueryControl(QueryControl, Option<Name>),
+    QueryControl(QueryControl, Option<Identifier>),
     Select(Box<Select>),
     Print {
-        topic: Name,
+        topic: Identifier,
         from_beginning: bool,
         limit: Option<usize>,
     },
-    Assert(Assert),
+    Assert(AssertStatement),
 }

@@ -22,7 +22,7 @@ pub(crate) enum ColumnRole {
     Key,
     Value,
     Header,
-    /// A pseudocolumn provided by the engine, which `*` excludes.
+    /// A pseudocolumn provided by the engine. `SELECT *` does not include it.
     Pseudo,
     /// A pseudocolumn that holds a time, and can be compared with a string.
     Time,
@@ -41,7 +41,8 @@ pub(crate) struct Column {
 /// User-defined types, by name.
 pub(crate) type UserDefinedTypes = BTreeMap<String, Type>;
 
-/// A hook for calls with context-dependent meaning: aggregates and table functions.
+/// A hook that compiles calls to aggregate functions and table functions, whose meaning depends on where they appear in
+/// the query.
 pub(crate) trait CallResolver {
     /// Compiles an expression, or returns `None` to leave it to the compiler.
     fn resolve_call(&mut self, compiler: &mut Compiler<'_>, written: &Expression) -> Result<Option<Expr>>;
@@ -83,7 +84,7 @@ impl<'a> Compiler<'a> {
     }
 
     /// Compiles an expression of type `to`. A string literal is parsed as that type.
-    pub(crate) fn compile_as(&mut self, written: &Expression, to: &Type) -> Result<Expr> {
+    pub(crate) fn compile_as_type(&mut self, written: &Expression, to: &Type) -> Result<Expr> {
         if let Written::Text(text) = &written.kind
             && *to != Type::String
         {
@@ -113,12 +114,12 @@ impl<'a> Compiler<'a> {
 
     pub(crate) fn compile(&mut self, written: &Expression) -> Result<Expr> {
         self.add_to_operator_count(written.pos, 1)?;
-        // Handle binary operators here instead of in `compile_non_binary`. Long operator chains cause the deepest
+        // Handle binary operators here instead of in `compile_non_binary_expr`. Long operator chains cause the deepest
         // recursion, and that function has a large stack frame.
-        let compiled = match (self.compile_special_call(written)?, &written.kind) {
+        let compiled = match (self.compile_via_call_resolver(written)?, &written.kind) {
             (Some(call), _) => Ok(call),
             (None, Written::Binary(operator, a, b)) => self.compile_binary(written.pos, *operator, a, b),
-            (None, _) => self.compile_non_binary(written),
+            (None, _) => self.compile_non_binary_expr(written),
         }?;
         if compiled.as_column().is_none() {
             check_type(written.pos, &compiled.ty)?;
@@ -138,14 +139,14 @@ impl<'a> Compiler<'a> {
 
     /// Compiles an aggregate or table function call through the [`CallResolver`]. Returns `None` if the resolver does
     /// not handle the expression.
-    fn compile_special_call(&mut self, written: &Expression) -> Result<Option<Expr>> {
+    fn compile_via_call_resolver(&mut self, written: &Expression) -> Result<Option<Expr>> {
         let Some(calls) = self.call_resolver.take() else { return Ok(None) };
         let resolved = calls.resolve_call(self, written);
         self.call_resolver = Some(calls);
         resolved
     }
 
-    fn compile_non_binary(&mut self, written: &Expression) -> Result<Expr> {
+    fn compile_non_binary_expr(&mut self, written: &Expression) -> Result<Expr> {
         if let Some(literal) = compile_literal(written) {
             return Ok(literal);
         }
@@ -178,7 +179,7 @@ impl<'a> Compiler<'a> {
             Written::In { value, list } => self.compile_in_list(value, list)?,
             Written::Like { value, pattern, escape } => {
                 let (value, pattern) =
-                    (self.compile_as(value, &Type::String)?, self.compile_as(pattern, &Type::String)?);
+                    (self.compile_as_type(value, &Type::String)?, self.compile_as_type(pattern, &Type::String)?);
                 (ExprKind::Like(Box::new(value), Box::new(pattern), *escape), Type::Boolean)
             }
             Written::IsNull(a) => (ExprKind::IsNull(Box::new(self.compile(a)?)), Type::Boolean),
@@ -190,7 +191,7 @@ impl<'a> Compiler<'a> {
             Written::Field(a, name) => self.compile_field_access(at, a, name)?,
             Written::SubqueryResult(values, ty) => return scalar_subquery_literal(at, values, ty),
             Written::Query(_) => {
-                let fix = "move it to WHERE, or select it as a column in FROM (SELECT ..)";
+                let fix = "move the subquery to WHERE, or select it as a column in FROM (SELECT ..)";
                 return error_at(at, format!("a continuous query cannot have a subquery here; {fix}"));
             }
             _ => return self.compile_collection(written),
@@ -253,10 +254,10 @@ impl<'a> Compiler<'a> {
                 let kind = if operator == BinaryOp::And { ExprKind::And(a, b) } else { ExprKind::Or(a, b) };
                 return Ok(Expr { kind, ty: Type::Boolean });
             }
-            BinaryOp::Distinct | BinaryOp::NotDistinct => {
+            BinaryOp::IsDistinctFrom | BinaryOp::IsNotDistinctFrom => {
                 let (a, b) = self.compile_operands(at, a, b)?;
-                let test = Expr { kind: ExprKind::Distinct(Box::new(a), Box::new(b)), ty: Type::Boolean };
-                let is_not = operator == BinaryOp::NotDistinct;
+                let test = Expr { kind: ExprKind::IsDistinctFrom(Box::new(a), Box::new(b)), ty: Type::Boolean };
+                let is_not = operator == BinaryOp::IsNotDistinctFrom;
                 return Ok(if is_not { Expr { kind: ExprKind::Not(Box::new(test)), ty: Type::Boolean } } else { test });
             }
             BinaryOp::Concat
@@ -343,7 +344,7 @@ impl<'a> Compiler<'a> {
             _ => {
                 return error_at(
                     at,
-                    format!("|| concatenates strings, not {} and {}; CAST them AS STRING", a.ty, b.ty),
+                    format!("the || operator requires strings, not {} and {}; use CAST(.. AS STRING)", a.ty, b.ty),
                 );
             }
         };
@@ -362,7 +363,7 @@ impl<'a> Compiler<'a> {
         if let [Expression { kind: Written::SubqueryResult(values, ty), pos }] = list {
             return compile_in_subquery(*pos, found, values, ty);
         }
-        // The items, grouped by the type in which they are compared.
+        // Group the list's items by the type to which both sides are converted for the comparison.
         let mut groups = vec![(found.ty.clone(), Vec::new())];
         for item in list.iter().filter(|item| !matches!(item.kind, Written::Null)) {
             let other = match &item.kind {
@@ -440,18 +441,15 @@ impl<'a> Compiler<'a> {
             Type::Array(ty) => {
                 let found = self.compile(index)?;
                 if !matches!(found.ty, Type::Int | Type::BigInt) {
-                    return error_at(
-                        index.pos,
-                        format!("an array index must be an integer, not {}; for example, [1]", found.ty),
-                    );
+                    return error_at(index.pos, format!("an array index must be an integer, not {}", found.ty));
                 }
                 Ok((ExprKind::Item(Box::new(value), Box::new(found)), (*ty).clone()))
             }
             Type::Map(key, ty) => {
-                let key = self.compile_as(index, &key)?;
+                let key = self.compile_as_type(index, &key)?;
                 Ok((ExprKind::Entry(Box::new(value), Box::new(key)), (*ty).clone()))
             }
-            ty => error_at(at, format!("[..] requires an ARRAY or a MAP, not {ty}")),
+            ty => error_at(at, format!("a subscript [..] requires an ARRAY or a MAP, not {ty}")),
         }
     }
 
@@ -487,13 +485,15 @@ impl<'a> Compiler<'a> {
         }
         let (written, mut arguments) = (arguments, Vec::new());
         // String literals take the type of the other arguments.
-        if function.overloads.starts_with("T, T") {
+        if function.overload_signatures.starts_with("T, T") {
             arguments = self.compile_to_common_type(written)?.0;
         }
         for (index, argument) in written.iter().enumerate().skip(arguments.len()) {
             // Units of time are written without quotes.
             arguments.push(match &argument.kind {
-                Written::Column { table: None, name: unit } if index == 0 && function.overloads.starts_with("UNIT") => {
+                Written::Column { table: None, name: unit }
+                    if index == 0 && function.overload_signatures.starts_with("UNIT") =>
+                {
                     if crate::parser::time_unit_ms(unit).is_none() {
                         return error_at(
                             argument.pos,
@@ -547,7 +547,7 @@ fn compile_in_subquery(at: usize, value: Expr, values: &[Value], ty: &Type) -> R
     all.retain(|value| !value.is_null());
     all.sort_unstable();
     all.dedup();
-    Ok((ExprKind::InSorted(Box::new(cast_to(value, &common)), all.into()), Type::Boolean))
+    Ok((ExprKind::InSortedList(Box::new(cast_to(value, &common)), all.into()), Type::Boolean))
 }
 
 fn compile_literal(written: &Expression) -> Option<Expr> {

@@ -37,18 +37,18 @@ impl SqlError {
 
     /// Formats the error with the line that it points at. `text` is the rejected statement.
     #[must_use]
-    pub fn with_source<'a>(&'a self, text: &'a str) -> ErrorWithSource<'a> {
-        ErrorWithSource { error: self, text }
+    pub fn with_statement_text<'a>(&'a self, text: &'a str) -> ErrorWithStatementText<'a> {
+        ErrorWithStatementText { error: self, text }
     }
 }
 
 /// An error with its statement text. Displays the line, the column and a caret.
-pub struct ErrorWithSource<'a> {
+pub struct ErrorWithStatementText<'a> {
     error: &'a SqlError,
     text: &'a str,
 }
 
-impl fmt::Display for ErrorWithSource<'_> {
+impl fmt::Display for ErrorWithStatementText<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut at = self.error.pos.min(self.text.len());
         while !self.text.is_char_boundary(at) {
@@ -63,7 +63,8 @@ impl fmt::Display for ErrorWithSource<'_> {
 }
 
 ::types::message_error! {
-    /// A schema could not be found, or a value does not fit its format.
+    /// An error that occurs when a schema cannot be found, or when a value cannot be represented in its serialization
+    /// format.
     pub struct FormatError
 }
 
@@ -74,7 +75,7 @@ mod tests {
     #[test]
     fn error_shows_line_column_and_caret() {
         let error = SqlError::new(10, "unknown column b");
-        let formatted = error.with_source("SELECT a,\n b\nFROM t").to_string();
+        let formatted = error.with_statement_text("SELECT a,\n b\nFROM t").to_string();
         assert_eq!(formatted, "line 2:1: unknown column b\n   b\n  ^");
     }
 }

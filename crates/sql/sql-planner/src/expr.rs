@@ -72,7 +72,7 @@ pub(crate) enum ExprKind {
     Local(usize),
     Compare(ComparisonOp, Box<Expr>, Box<Expr>),
     /// `IS DISTINCT FROM`: true if the values differ, treating `NULL` as a value.
-    Distinct(Box<Expr>, Box<Expr>),
+    IsDistinctFrom(Box<Expr>, Box<Expr>),
     And(Box<Expr>, Box<Expr>),
     Or(Box<Expr>, Box<Expr>),
     Not(Box<Expr>),
@@ -82,7 +82,7 @@ pub(crate) enum ExprKind {
     Concat(Box<Expr>, Box<Expr>),
     In(Box<Expr>, Vec<Expr>),
     /// Whether the value is in this sorted list.
-    InSorted(Box<Expr>, Arc<[Value]>),
+    InSortedList(Box<Expr>, Arc<[Value]>),
     Like(Box<Expr>, Box<Expr>, Option<char>),
     Case(Vec<(Expr, Expr)>, Option<Box<Expr>>),
     Cast(Box<Expr>),
@@ -97,7 +97,8 @@ pub(crate) enum ExprKind {
     Now(Clock),
     /// A value serialized as JSON.
     Json(Box<Expr>),
-    /// A higher-order function, with its collection and initial value, and its lambda bodies.
+    /// A call to a higher-order function. Holds the function, its value arguments (the collection and, for `REDUCE`,
+    /// the initial value), and the bodies of its lambdas.
     HigherOrder(HigherOrderFn, Vec<Expr>, Vec<Expr>),
 }
 
@@ -108,7 +109,7 @@ macro_rules! visit_parts {
         match $kind {
             ExprKind::Literal(_) | ExprKind::Column(_) | ExprKind::Local(_) | ExprKind::Now(_) => {}
             ExprKind::Compare(_, a, b)
-            | ExprKind::Distinct(a, b)
+            | ExprKind::IsDistinctFrom(a, b)
             | ExprKind::And(a, b)
             | ExprKind::Or(a, b)
             | ExprKind::Arithmetic(_, a, b)
@@ -125,7 +126,7 @@ macro_rules! visit_parts {
             | ExprKind::Cast(a)
             | ExprKind::Field(a, _)
             | ExprKind::Json(a)
-            | ExprKind::InSorted(a, _) => $look(a),
+            | ExprKind::InSortedList(a, _) => $look(a),
             ExprKind::In(value, list) => {
                 $look(value);
                 for item in list {
@@ -244,7 +245,7 @@ impl Expr {
             ExprKind::Column(at) => return Cow::Borrowed(&scope.row[*at]),
             ExprKind::Local(at) => return Cow::Borrowed(&scope.lambda_arguments[*at]),
             ExprKind::Compare(comparison, a, b) => Value::Boolean(compare(*comparison, &a.eval(scope), &b.eval(scope))),
-            ExprKind::Distinct(a, b) => Value::Boolean(a.eval(scope) != b.eval(scope)),
+            ExprKind::IsDistinctFrom(a, b) => Value::Boolean(a.eval(scope) != b.eval(scope)),
             ExprKind::And(a, b) => return eval_and_or(a, b, scope, false),
             ExprKind::Or(a, b) => return eval_and_or(a, b, scope, true),
             ExprKind::Not(a) => match *a.eval(scope) {
@@ -266,7 +267,7 @@ impl Expr {
                 let value = value.eval(scope);
                 Value::Boolean(list.iter().any(|item| compare(ComparisonOp::Equal, &value, &item.eval(scope))))
             }
-            ExprKind::InSorted(value, all) => {
+            ExprKind::InSortedList(value, all) => {
                 let value = value.eval(scope);
                 Value::Boolean(!value.is_null() && all.binary_search(&value).is_ok())
             }
@@ -341,7 +342,7 @@ impl Expr {
             ExprKind::HigherOrder(walk, values, lambdas) => {
                 crate::expr::lambda::eval_higher_order(*walk, &eval_all(values, scope), lambdas, scope)
             }
-            _ => unreachable!("other kinds are evaluated inline"),
+            _ => unreachable!("all other expression kinds should have been evaluated by the caller"),
         }
     }
 }

@@ -1,17 +1,22 @@
 //! Infers the columns of an undeclared topic from sample records.
 
 use crate::ast::DeclaredColumnRole;
-use crate::formats::{Format, KeyOrValue, Layout, NameCase, Registry, SchemaOptions};
+use crate::formats::{Format, KeyOrValue, NameCase, Registry, SchemaOptions, SerdeLayout};
 use crate::json::Reader;
 use crate::source::{DeclaredColumn, PSEUDO_COLUMNS, Source};
 use crate::types::Type;
 
 /// The key and value of a sample record.
-pub type Sample<'a> = (Option<&'a [u8]>, Option<&'a [u8]>);
+pub type SampleRecord<'a> = (Option<&'a [u8]>, Option<&'a [u8]>);
 
 /// Infers a stream definition from a topic's sample records. The columns are the fields of the records' schemas or JSON
 /// objects. If there are no such fields, the whole value becomes one text column.
-pub(crate) fn infer_source(name: &str, topic: &str, samples: &[Sample<'_>], registry: Option<&Registry>) -> Source {
+pub(crate) fn infer_source(
+    name: &str,
+    topic: &str,
+    samples: &[SampleRecord<'_>],
+    registry: Option<&Registry>,
+) -> Source {
     let values: Vec<&[u8]> = samples.iter().filter_map(|(_, value)| *value).collect();
     let keys: Vec<&[u8]> = samples.iter().filter_map(|(key, _)| *key).collect();
     let registered = registry.and_then(|registry| infer_from_schemas(registry, &values));
@@ -19,12 +24,13 @@ pub(crate) fn infer_source(name: &str, topic: &str, samples: &[Sample<'_>], regi
     // and could be mistaken for a schema ID prefix.
     let registered_key =
         registry.filter(|_| registered.is_some()).and_then(|registry| infer_from_schemas(registry, &keys));
-    let mut value = value_layout(registered, &values);
+    let mut value = infer_value_layout(registered, &values);
     value.columns.retain(|(name, _)| !PSEUDO_COLUMNS.contains(&name.as_str()));
-    let key = key_layout(registered_key, &keys, &value);
+    let key = infer_key_layout(registered_key, &keys, &value);
     value.columns.retain(|(name, _)| key.columns.iter().all(|(of_key, _)| of_key != name));
-    let with_schemas =
-        |layout: Layout, side: KeyOrValue| layout.with_schemas(registry, side.subject(topic), SchemaOptions::default());
+    let with_schemas = |layout: SerdeLayout, side: KeyOrValue| {
+        layout.with_schemas(registry, side.subject(topic), SchemaOptions::default())
+    };
     let declared = |role: DeclaredColumnRole| {
         move |(name, ty): &(String, Type)| DeclaredColumn {
             name: name.clone(),
@@ -47,22 +53,25 @@ pub(crate) fn infer_source(name: &str, topic: &str, samples: &[Sample<'_>], regi
     }
 }
 
-/// Returns the key layout: a single column, or the fields of a Protobuf message as in a declared source.
-fn key_layout(registered: Option<(Format, Type)>, keys: &[&[u8]], value: &Layout) -> Layout {
+/// Infers the layout of a topic's keys. A key is a single column, except that each field of a Protobuf key becomes its
+/// own column, as in a declared stream.
+fn infer_key_layout(registered: Option<(Format, Type)>, keys: &[&[u8]], value: &SerdeLayout) -> SerdeLayout {
     let name = if value.columns.iter().any(|(name, _)| name == "KEY") { "ROWKEY" } else { "KEY" };
     match registered.unwrap_or_else(|| (Format::Kafka, key_type(keys))) {
-        (format, _) if keys.is_empty() => Layout::for_keys(format, Vec::new()),
-        (format, Type::Struct(fields)) if format.always_wraps() => Layout::for_keys(format, fields.to_vec()),
-        (format, ty) => Layout::for_keys(format, vec![(name.to_owned(), ty)]),
+        (format, _) if keys.is_empty() => SerdeLayout::for_keys(format, Vec::new()),
+        (format, Type::Struct(fields)) if format.always_wraps_single_value() => {
+            SerdeLayout::for_keys(format, fields.to_vec())
+        }
+        (format, ty) => SerdeLayout::for_keys(format, vec![(name.to_owned(), ty)]),
     }
 }
 
-fn value_layout(registered: Option<(Format, Type)>, values: &[&[u8]]) -> Layout {
+fn infer_value_layout(registered: Option<(Format, Type)>, values: &[&[u8]]) -> SerdeLayout {
     let single = |ty: Type| vec![("VALUE".to_owned(), ty)];
     match registered.or_else(|| Some((Format::Json, Type::Struct(infer_fields(values)?.into())))) {
-        Some((format, Type::Struct(fields))) => Layout::new(format, fields.to_vec(), true),
-        Some((format, ty)) => Layout::new(format, single(ty), false),
-        None => Layout::new(Format::Kafka, single(text_or_bytes(values)), true),
+        Some((format, Type::Struct(fields))) => SerdeLayout::new(format, fields.to_vec(), true),
+        Some((format, ty)) => SerdeLayout::new(format, single(ty), false),
+        None => SerdeLayout::new(Format::Kafka, single(infer_string_or_bytes(values)), true),
     }
 }
 
@@ -79,7 +88,7 @@ fn infer_from_schemas(registry: &Registry, samples: &[&[u8]]) -> Option<(Format,
     Some((Format::SchemaBased(format), unlisted.map_or(ty, |fields| Type::Struct(fields.into()))))
 }
 
-fn text_or_bytes(samples: &[&[u8]]) -> Type {
+fn infer_string_or_bytes(samples: &[&[u8]]) -> Type {
     if samples.iter().all(|sample| std::str::from_utf8(sample).is_ok()) { Type::String } else { Type::Bytes }
 }
 

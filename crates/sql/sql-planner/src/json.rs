@@ -162,7 +162,7 @@ impl<'a> Reader<'a> {
         Ok(match ty {
             Type::String if first == b'"' => Value::Text(self.read_string()?.into()),
             Type::String => match self.skip()? {
-                raw if first == b'{' || first == b'[' => Value::text(compact(raw)),
+                raw if first == b'{' || first == b'[' => Value::text(strip_whitespace(raw)),
                 raw => Value::text(raw),
             },
             Type::Boolean => match self.skip()? {
@@ -295,7 +295,7 @@ fn unescape(inner: &str) -> Result<String> {
 }
 
 /// Removes insignificant whitespace from JSON.
-pub(crate) fn compact(raw: &str) -> String {
+pub(crate) fn strip_whitespace(raw: &str) -> String {
     let (mut text, mut is_quoted, mut is_escaped) = (String::with_capacity(raw.len()), false, false);
     for ch in raw.chars() {
         if !is_quoted && ch.is_ascii_whitespace() {
@@ -395,10 +395,10 @@ pub(crate) fn write_object<'a>(
 
 #[cfg(test)]
 mod tests {
-    use super::{InvalidJson, Reader, TimeFormat, compact, write_value};
+    use super::{InvalidJson, Reader, TimeFormat, strip_whitespace, write_value};
     use crate::types::Type;
 
-    fn read(text: &str, ty: &Type) -> Option<String> {
+    fn round_trip_json(text: &str, ty: &Type) -> Option<String> {
         let mut reader = Reader::new(text);
         let value = reader.read_value(ty).ok().filter(|_| reader.is_at_end())?;
         let mut written = String::new();
@@ -411,18 +411,18 @@ mod tests {
         let ty = Type::Struct(vec![("A".to_owned(), Type::Int), ("B".to_owned(), Type::array(Type::String))].into());
         let text = r#" { "b" : [ "x\n\u00e9\ud83d\ude00", 1, {"c" : [ 2 ]}, null ], "other": {"a": [1]}, "a": "7" } "#;
         let expected = r#"{"A":7,"B":["x\né😀","1","{\"c\":[2]}",null]}"#;
-        assert_eq!(read(text, &ty).as_deref(), Some(expected));
-        assert_eq!(read("1.50", &Type::Decimal(4, 2)).as_deref(), Some("1.50"));
-        assert_eq!(read("tru", &Type::Boolean).as_deref(), Some("true"));
+        assert_eq!(round_trip_json(text, &ty).as_deref(), Some(expected));
+        assert_eq!(round_trip_json("1.50", &Type::Decimal(4, 2)).as_deref(), Some("1.50"));
+        assert_eq!(round_trip_json("tru", &Type::Boolean).as_deref(), Some("true"));
     }
 
     #[test]
     fn invalid_json_is_rejected() {
         for text in ["", "{", "[1", "\"a", "{\"a\" 1}", "{\"a\":}", "[,]", "\"\\u12\""] {
             let ty = if text.starts_with('"') { Type::String } else { Type::Struct(vec![].into()) };
-            assert_eq!(read(text, &ty), None, "{text}");
+            assert_eq!(round_trip_json(text, &ty), None, "{text}");
         }
         assert_eq!(Reader::new("}").skip(), Err(InvalidJson));
-        assert_eq!(compact("{ \"a b\" : 1 }"), "{\"a b\":1}");
+        assert_eq!(strip_whitespace("{ \"a b\" : 1 }"), "{\"a b\":1}");
     }
 }

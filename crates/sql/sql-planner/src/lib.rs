@@ -11,7 +11,7 @@
 //! let mut catalog = Catalog::new(|| 0);
 //! catalog.execute("CREATE STREAM orders (price INT) WITH (KAFKA_TOPIC = 'orders', VALUE_FORMAT = 'JSON')")?;
 //! let outcome = catalog.execute("SELECT price * 2 AS twice FROM orders WHERE price > 1;")?;
-//! let StatementOutcome::Transient(query) = outcome else {
+//! let StatementOutcome::RunTransientQuery(query) = outcome else {
 //!     unreachable!("a SELECT is a transient query");
 //! };
 //! let mut driver = TestDriver::new(&query.topology()?);
@@ -28,6 +28,7 @@ mod decimal;
 mod encoding;
 mod error;
 mod expr;
+mod expression_parser;
 mod formats;
 mod functions;
 mod infer;
@@ -37,7 +38,6 @@ mod limits;
 mod names;
 mod parser;
 mod planner;
-mod pratt;
 mod pushdown;
 mod select;
 mod source;
@@ -47,14 +47,14 @@ mod value;
 
 pub use ast::QueryControl;
 pub use error::FormatError;
-pub use error::{ErrorWithSource, SqlError};
+pub use error::{ErrorWithStatementText, SqlError};
 pub use formats::{Format, SchemaLookup, SchemaToRegister, TestRegistry};
-pub use infer::Sample;
+pub use infer::SampleRecord;
 pub use planner::catalog::{Catalog, InsertedRecord, ListingKind, StatementOutcome, is_change, split_statements};
 pub use planner::local::{LocalQueryRunner, SourceRecord};
 pub use planner::query::{PersistentQuery, ResultUpdate, TransientQuery};
 pub use pushdown::ReadFilter;
-pub use source::{Source, TopicSettings, Windowing};
+pub use source::{KeyWindowType, Source, TopicSettings};
 pub use streams_dsl::Headers;
 pub use types::Type;
 pub use value::{Row, Value};

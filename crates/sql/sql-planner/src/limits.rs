@@ -19,10 +19,10 @@ pub(crate) const MAX_SUBSTITUTED_BYTES: usize = 1 << 20;
 /// Maximum size in bytes of the values that one evaluation of an expression holds at a time.
 pub(crate) const VALUE_BYTES_MAX: usize = 64 << 20;
 /// Maximum total size in bytes of the values that one evaluation creates. Bounds the running time of nested lambdas.
-const MAX_WORK_BYTES: u64 = 4 << 30;
+const MAX_TOTAL_ALLOCATED_BYTES: u64 = 4 << 30;
 /// Fixed cost that each created value adds to the evaluation's work total, on top of the value's size in bytes. The
-/// total is limited by `MAX_WORK_BYTES`.
-const WORK_PER_VALUE: u64 = 256;
+/// total is limited by `MAX_TOTAL_ALLOCATED_BYTES`.
+const VALUE_OVERHEAD_BYTES: u64 = 256;
 
 /// Checks the depth and size of a type. `at` is the position for the error.
 pub(crate) fn check_type(at: usize, ty: &Type) -> Result<()> {
@@ -51,19 +51,19 @@ pub(crate) fn check_type(at: usize, ty: &Type) -> Result<()> {
 #[derive(Default)]
 pub(crate) struct EvalBudget {
     memory: Cell<usize>,
-    work_bytes: Cell<u64>,
+    total_allocated_bytes: Cell<u64>,
 }
 
 impl EvalBudget {
     pub(crate) fn is_exceeded(&self) -> bool {
-        self.work_bytes.get() > MAX_WORK_BYTES
+        self.total_allocated_bytes.get() > MAX_TOTAL_ALLOCATED_BYTES
     }
 
     /// Returns whether a value of size `bytes` fits in the evaluation's budget. If the value does not fit, the budget
     /// is marked as exceeded, so all later allocations fail too.
     pub(crate) fn try_allocate(&self, bytes: usize) -> bool {
         if self.memory.get().saturating_add(bytes) > VALUE_BYTES_MAX {
-            self.work_bytes.set(u64::MAX);
+            self.total_allocated_bytes.set(u64::MAX);
         }
         !self.is_exceeded()
     }
@@ -76,7 +76,8 @@ impl EvalBudget {
         }
         let value = self.with_scoped_memory(create);
         let size = value_size_bytes(&value, ty, VALUE_BYTES_MAX);
-        self.work_bytes.set(self.work_bytes.get().saturating_add(size as u64 + WORK_PER_VALUE));
+        self.total_allocated_bytes
+            .set(self.total_allocated_bytes.get().saturating_add(size as u64 + VALUE_OVERHEAD_BYTES));
         if !self.try_allocate(size) {
             return Value::Null;
         }
@@ -122,11 +123,11 @@ mod tests {
     use crate::{Catalog, StatementOutcome, Value};
 
     /// Returns `leaf` wrapped `times` times in `pattern`, where `#` stands for the inner text.
-    fn nested(pattern: &str, leaf: &str, times: usize) -> String {
+    fn nest_in_pattern(pattern: &str, leaf: &str, times: usize) -> String {
         (0..times).fold(leaf.to_owned(), |inner, _| pattern.replace('#', &inner))
     }
 
-    fn select(expression: &str) -> Result<Value, String> {
+    fn eval_select(expression: &str) -> Result<Value, String> {
         match Catalog::new(|| 0).execute(&format!("SELECT {expression};")) {
             Ok(StatementOutcome::Row { mut row, .. }) => Ok(row.remove(0)),
             Ok(_) => panic!("a SELECT without FROM should return a row"),
@@ -135,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn create_type_is_rejected_once_nesting_exceeds_depth_or_size_limit() {
+    fn type_that_is_too_deep_or_too_large_is_rejected() {
         for (pattern, accepted) in [("ARRAY<#>", 63), ("STRUCT<a #, b #>", 16)] {
             let mut catalog = Catalog::new(|| 0);
             catalog.execute("CREATE TYPE t0 AS INT").expect("the type should be created");
@@ -148,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn define_is_rejected_once_repeated_substitution_exceeds_size_limit() {
+    fn variable_that_expands_beyond_size_limit_is_rejected() {
         let mut catalog = Catalog::new(|| 0);
         catalog.execute("DEFINE v = 'x'").expect("the variable should be defined");
         assert!((0..24).any(|_| catalog.execute("DEFINE v = '${v}${v}'").is_err()));
@@ -159,9 +160,9 @@ mod tests {
         let (text, many) = ("LPAD('a', 100000, 'a')", "GENERATE_SERIES(1, 100000)");
         let wide: Vec<String> = (0..2000).map(|n| format!("f{n} INT")).collect();
         for expression in [
-            nested("CAST((# BETWEEN 'a' AND 'b') AS STRING)", "'a'", 20),
-            nested("LEN(CAST((# IN (1, 1.5)) AS STRING))", "1", 20),
-            nested("TRANSFORM(#, x => STRUCT(a := x, b := x))", "ARRAY[1]", 20),
+            nest_in_pattern("CAST((# BETWEEN 'a' AND 'b') AS STRING)", "'a'", 20),
+            nest_in_pattern("LEN(CAST((# IN (1, 1.5)) AS STRING))", "1", 20),
+            nest_in_pattern("TRANSFORM(#, x => STRUCT(a := x, b := x))", "ARRAY[1]", 20),
             "LPAD('a', 2000000000, 'a')".to_owned(),
             format!("REPLACE({text}, 'a', {text})"),
             format!("REGEXP_REPLACE({text}, 'a', {text})"),
@@ -171,7 +172,7 @@ mod tests {
             format!("TRANSFORM({many}, x => {many})"),
             format!("CAST(TRANSFORM({many}, x => STRUCT(f0 := x)) AS ARRAY<STRUCT<{}>>)", wide.join(", ")),
         ] {
-            let error = select(&expression).map(drop).expect_err(&expression);
+            let error = eval_select(&expression).map(drop).expect_err(&expression);
             assert!(error.contains("too large"), "{expression}: {error}");
         }
     }
@@ -179,9 +180,9 @@ mod tests {
     #[test]
     fn large_expressions_within_the_limits_are_evaluated() {
         let decimals: Vec<String> = (0..20_000).map(|n| format!("{n}.0")).collect();
-        assert_eq!(select(&format!("19999 IN ({})", decimals.join(", "))), Ok(Value::Boolean(true)));
+        assert_eq!(eval_select(&format!("19999 IN ({})", decimals.join(", "))), Ok(Value::Boolean(true)));
         let many = "GENERATE_SERIES(1, 20000)";
-        assert_eq!(select(&format!("LEN(REDUCE({many}, '', (s, x) => s + 'a'))")), Ok(Value::Int(20_000)));
-        assert_eq!(select(&format!("ARRAY_LENGTH(ARRAY_UNION({many}, {many}))")), Ok(Value::Int(20_000)));
+        assert_eq!(eval_select(&format!("LEN(REDUCE({many}, '', (s, x) => s + 'a'))")), Ok(Value::Int(20_000)));
+        assert_eq!(eval_select(&format!("ARRAY_LENGTH(ARRAY_UNION({many}, {many}))")), Ok(Value::Int(20_000)));
     }
 }

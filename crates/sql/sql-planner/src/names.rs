@@ -2,7 +2,7 @@
 
 /// An identifier and its byte offset in the statement.
 #[derive(Clone, Debug)]
-pub(crate) struct Name {
+pub(crate) struct Identifier {
     pub(crate) text: String,
     pub(crate) position: usize,
 }
@@ -10,8 +10,8 @@ pub(crate) struct Name {
 /// An unresolved type, which may refer to a user-defined type.
 #[derive(Clone, Debug)]
 pub(crate) enum TypeName {
-    Named(Name),
-    Decimal(Name, u32, u32),
+    Named(Identifier),
+    Decimal(Identifier, u32, u32),
     Array(Box<TypeName>),
     Map(Box<TypeName>, Box<TypeName>),
     Struct(Vec<(String, TypeName)>),

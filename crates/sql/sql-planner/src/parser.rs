@@ -1,11 +1,11 @@
 //! SQL parser: shared helpers, and all statements except queries and expressions.
 
 use crate::ast::{
-    Assert, ColumnDefinition, CreateHeader, DeclaredColumnRole, QueryControl, Select, Statement, WithOption,
+    AssertStatement, ColumnDefinition, CreateHeader, DeclaredColumnRole, QueryControl, Select, Statement, WithOption,
 };
 use crate::error::{Result, SqlError, error_at};
 use crate::lexer::{Token, TokenType, tokenize};
-use crate::names::{Name, TypeName};
+use crate::names::{Identifier, TypeName};
 use std::time::Duration;
 
 /// Reserved words, which must be quoted to be used as identifiers.
@@ -68,7 +68,7 @@ pub(crate) struct Parser {
     next: usize,
     pub(crate) depth: u32,
     /// Tree height of the subexpressions of the current expression.
-    pub(crate) height: u32,
+    pub(crate) expr_tree_height: u32,
     /// The common table expressions (`WITH name AS (..)`), each with the number of queries it contains.
     pub(crate) ctes: Vec<(String, Select, usize)>,
     /// Number of queries parsed so far.
@@ -77,14 +77,17 @@ pub(crate) struct Parser {
 
 impl Parser {
     pub(crate) fn new(text: &str) -> Result<Parser> {
-        Ok(Parser { tokens: tokenize(text)?, next: 0, depth: 0, height: 0, ctes: Vec::new(), queries: 0 })
+        Ok(Parser { tokens: tokenize(text)?, next: 0, depth: 0, expr_tree_height: 0, ctes: Vec::new(), queries: 0 })
     }
 
     /// Enters a recursive construct and checks the depth limit. The caller decrements `depth` on leaving it.
     pub(crate) fn enter_nested(&mut self) -> Result<()> {
         self.depth += 1;
         match self.depth > MAX_DEPTH {
-            true => error_at(self.token_pos(), "this is nested too deeply; split it into several columns or queries"),
+            true => error_at(
+                self.token_pos(),
+                "the statement is nested too deeply; split it into several columns or queries",
+            ),
             false => Ok(()),
         }
     }
@@ -113,20 +116,20 @@ impl Parser {
         kind
     }
 
-    pub(crate) fn is_word(&self, word: &str) -> bool {
+    pub(crate) fn next_is_word(&self, word: &str) -> bool {
         matches!(self.peek(), TokenType::Word(found) if found == word)
     }
 
-    pub(crate) fn is_nth_word(&self, tokens: usize, word: &str) -> bool {
+    pub(crate) fn nth_is_word(&self, tokens: usize, word: &str) -> bool {
         matches!(self.peek_nth(tokens), TokenType::Word(found) if found == word)
     }
 
-    pub(crate) fn is_symbol(&self, symbol: &str) -> bool {
+    pub(crate) fn next_is_symbol(&self, symbol: &str) -> bool {
         matches!(self.peek(), TokenType::Symbol(found) if *found == symbol)
     }
 
     pub(crate) fn eat_word(&mut self, word: &str) -> bool {
-        let is = self.is_word(word);
+        let is = self.next_is_word(word);
         if is {
             self.advance();
         }
@@ -135,7 +138,7 @@ impl Parser {
 
     /// Consumes `words` if all of them come next, and otherwise nothing.
     pub(crate) fn eat_words(&mut self, words: &[&str]) -> bool {
-        let are = words.iter().enumerate().all(|(at, word)| self.is_nth_word(at, word));
+        let are = words.iter().enumerate().all(|(at, word)| self.nth_is_word(at, word));
         if are {
             words.iter().for_each(|_| drop(self.advance()));
         }
@@ -143,7 +146,7 @@ impl Parser {
     }
 
     pub(crate) fn eat_symbol(&mut self, symbol: &str) -> bool {
-        let is = self.is_symbol(symbol);
+        let is = self.next_is_symbol(symbol);
         if is {
             self.advance();
         }
@@ -179,7 +182,7 @@ impl Parser {
         }
     }
 
-    pub(crate) fn parse_name(&mut self, expected: &str) -> Result<Name> {
+    pub(crate) fn parse_name(&mut self, expected: &str) -> Result<Identifier> {
         let position = self.token_pos();
         if !self.is_name() {
             return match self.peek() {
@@ -190,7 +193,7 @@ impl Parser {
             };
         }
         match self.advance() {
-            TokenType::Word(text) | TokenType::QuotedIdentifier(text) => Ok(Name { text, position }),
+            TokenType::Word(text) | TokenType::QuotedIdentifier(text) => Ok(Identifier { text, position }),
             _ => unreachable!("a name should be a word or a quoted identifier"),
         }
     }
@@ -235,7 +238,10 @@ impl Parser {
     }
 
     /// Parses a comma-separated list in parentheses.
-    pub(crate) fn parenthesized_list<T>(&mut self, mut each: impl FnMut(&mut Parser) -> Result<T>) -> Result<Vec<T>> {
+    pub(crate) fn parse_parenthesized_list<T>(
+        &mut self,
+        mut each: impl FnMut(&mut Parser) -> Result<T>,
+    ) -> Result<Vec<T>> {
         self.expect_symbol("(")?;
         let mut found = Vec::new();
         if self.eat_symbol(")") {
@@ -306,7 +312,7 @@ impl Parser {
                     return error_at(position, "expected SHOW STREAMS or SHOW TABLES");
                 };
                 self.eat_word("EXTENDED");
-                Ok(Statement::Show { object_type: Name { text, position } })
+                Ok(Statement::Show { object_type: Identifier { text, position } })
             }
             "DESCRIBE" => {
                 let is_function = self.eat_word("FUNCTION");
@@ -338,7 +344,7 @@ impl Parser {
             TokenType::Text(text) => {
                 let position = self.token_pos();
                 self.advance();
-                Name { text, position }
+                Identifier { text, position }
             }
             _ => self.parse_name("a topic name")?,
         };
@@ -359,21 +365,22 @@ impl Parser {
         let is_table = self.parse_is_table()?;
         let if_not_exists = self.eat_words(&["IF", "NOT", "EXISTS"]);
         let name = self.parse_name("a name")?;
-        let has_columns = self.is_symbol("(");
-        let columns = if has_columns { self.parenthesized_list(Parser::parse_column_definition)? } else { Vec::new() };
-        let settings = self.parse_with_options()?;
+        let has_columns = self.next_is_symbol("(");
+        let columns =
+            if has_columns { self.parse_parenthesized_list(Parser::parse_column_definition)? } else { Vec::new() };
+        let settings = self.parse_with_clause()?;
         let create = CreateHeader { name, is_table, or_replace, if_not_exists, read_only, settings };
         if self.eat_word("AS") {
             if has_columns {
                 return error_at(
                     create.name.position,
-                    "the query defines the columns; remove the column list after the name",
+                    "CREATE .. AS SELECT takes its columns from the query; remove the column list",
                 );
             }
             if read_only {
                 return error_at(
                     create.name.position,
-                    "a query cannot write to a SOURCE, which is read-only; remove SOURCE",
+                    "a SOURCE stream or table is read-only, so it cannot be created with AS SELECT; remove the SOURCE keyword",
                 );
             }
             return Ok(Statement::CreateAs(create, Box::new(self.parse_query()?)));
@@ -391,11 +398,11 @@ impl Parser {
     }
 
     /// Parses an optional `WITH (name = value, ..)` clause.
-    fn parse_with_options(&mut self) -> Result<Vec<WithOption>> {
+    fn parse_with_clause(&mut self) -> Result<Vec<WithOption>> {
         if !self.eat_word("WITH") {
             return Ok(Vec::new());
         }
-        self.parenthesized_list(|parser| {
+        self.parse_parenthesized_list(|parser| {
             let name = parser.parse_name("an option name")?;
             parser.expect_symbol("=")?;
             let sign = if parser.eat_symbol("-") { "-" } else { "" };
@@ -428,16 +435,16 @@ impl Parser {
 
     pub(crate) fn type_name(&mut self) -> Result<TypeName> {
         self.enter_nested()?;
-        let ty = self.named_type()?;
+        let ty = self.parse_named_type()?;
         self.depth -= 1;
         Ok(ty)
     }
 
-    fn named_type(&mut self) -> Result<TypeName> {
+    fn parse_named_type(&mut self) -> Result<TypeName> {
         let name = self.parse_name("a type")?;
         match name.text.as_str() {
-            "DECIMAL" | "NUMERIC" if self.is_symbol("(") => {
-                let digits = self.parenthesized_list(Parser::expect_integer)?;
+            "DECIMAL" | "NUMERIC" if self.next_is_symbol("(") => {
+                let digits = self.parse_parenthesized_list(Parser::expect_integer)?;
                 let digits: Vec<u32> = digits.iter().map(|digits| u32::try_from(*digits).unwrap_or(u32::MAX)).collect();
                 match digits[..] {
                     [precision] => Ok(TypeName::Decimal(name, precision, 0)),
@@ -475,8 +482,8 @@ impl Parser {
             }
             // A length is accepted for compatibility with other databases, but ignored.
             "VARCHAR" | "STRING"
-                if self.is_symbol("(")
-                    && (self.is_nth_word(1, "STRING") || matches!(self.peek_nth(1), TokenType::Integer(_))) =>
+                if self.next_is_symbol("(")
+                    && (self.nth_is_word(1, "STRING") || matches!(self.peek_nth(1), TokenType::Integer(_))) =>
             {
                 self.advance();
                 self.advance();
@@ -490,19 +497,19 @@ impl Parser {
     fn parse_insert(&mut self) -> Result<Statement> {
         self.expect_word("INTO")?;
         let name = self.parse_name("a stream or table name")?;
-        if self.is_word("WITH") {
-            self.parse_with_options()?;
+        if self.next_is_word("WITH") {
+            self.parse_with_clause()?;
         }
-        if self.is_word("SELECT") {
+        if self.next_is_word("SELECT") {
             return Ok(Statement::InsertSelect(name, Box::new(self.parse_query()?)));
         }
-        let columns = if self.is_symbol("(") {
-            self.parenthesized_list(|parser| parser.parse_name("a column name"))?
+        let columns = if self.next_is_symbol("(") {
+            self.parse_parenthesized_list(|parser| parser.parse_name("a column name"))?
         } else {
             Vec::new()
         };
         self.expect_word("VALUES")?;
-        Ok(Statement::InsertValues { name, columns, values: self.parenthesized_list(Parser::parse_expression)? })
+        Ok(Statement::InsertValues { name, columns, values: self.parse_parenthesized_list(Parser::parse_expression)? })
     }
 
     fn parse_drop(&mut self) -> Result<Statement> {
@@ -529,33 +536,36 @@ impl Parser {
     }
 
     fn parse_assert(&mut self) -> Result<Statement> {
-        let names = |parser: &mut Parser| parser.parenthesized_list(|parser| parser.parse_name("a column name"));
+        let names = |parser: &mut Parser| parser.parse_parenthesized_list(|parser| parser.parse_name("a column name"));
         if self.eat_words(&["NULL", "VALUES"]) {
             let (name, columns) = (self.parse_name("a name")?, names(self)?);
             self.expect_word("KEY")?;
-            let values = self.parenthesized_list(Parser::parse_expression)?;
-            return Ok(Statement::Assert(Assert::Values { name, columns, values }));
+            let values = self.parse_parenthesized_list(Parser::parse_expression)?;
+            return Ok(Statement::Assert(AssertStatement::Values { name, columns, values }));
         }
         if self.eat_word("VALUES") {
             let (name, columns) = (self.parse_name("a name")?, names(self)?);
             self.expect_word("VALUES")?;
-            let values = self.parenthesized_list(Parser::parse_expression)?;
-            return Ok(Statement::Assert(Assert::Values { name, columns, values }));
+            let values = self.parse_parenthesized_list(Parser::parse_expression)?;
+            return Ok(Statement::Assert(AssertStatement::Values { name, columns, values }));
         }
         self.eat_words(&["NOT", "EXISTS"]);
         if self.eat_word("TOPIC") {
             let name = self.parse_name("a topic name")?;
-            self.parse_with_options()?;
+            self.parse_with_clause()?;
             if self.eat_word("TIMEOUT") {
                 self.parse_duration()?;
             }
-            return Ok(Statement::Assert(Assert::Topic { name }));
+            return Ok(Statement::Assert(AssertStatement::Topic { name }));
         }
         let is_table = self.parse_is_table()?;
         let name = self.parse_name("a name")?;
-        let columns =
-            if self.is_symbol("(") { self.parenthesized_list(Parser::parse_column_definition)? } else { Vec::new() };
-        Ok(Statement::Assert(Assert::Source { name, is_table, columns, settings: self.parse_with_options()? }))
+        let columns = if self.next_is_symbol("(") {
+            self.parse_parenthesized_list(Parser::parse_column_definition)?
+        } else {
+            Vec::new()
+        };
+        Ok(Statement::Assert(AssertStatement::Source { name, is_table, columns, settings: self.parse_with_clause()? }))
     }
 }
 

@@ -8,7 +8,7 @@ use crate::cast::{cast, is_implicit_cast};
 use crate::expr::{ComparisonOp, Expr, ExprKind};
 use crate::planner::plan::Plan;
 use crate::planner::query::TransientQuery;
-use crate::planner::reader::split_window;
+use crate::planner::reader::split_window_suffix;
 use crate::planner::relation::RelationNode;
 use crate::source::Source;
 use crate::types::Type;
@@ -71,7 +71,7 @@ impl TransientQuery {
     pub fn read_filters(&self) -> Vec<ReadFilter> {
         let relation = &self.plan.relation;
         let windows =
-            if let RelationNode::LatestWindows(windows) = &relation.node { &windows.node } else { &relation.node };
+            if let RelationNode::LatestWindowPerKey(windows) = &relation.node { &windows.node } else { &relation.node };
         let RelationNode::Source(source, _) = windows else {
             return relation.sources().iter().map(ReadFilter::unfiltered).collect();
         };
@@ -136,7 +136,7 @@ fn allowed_keys(source: &Source, tests: &[&Expr]) -> Option<Vec<Vec<u8>>> {
 
 /// Returns the values that a condition allows for column `target_column`.
 fn allowed_values(test: &Expr, target_column: usize) -> Option<Vec<Value>> {
-    if let ExprKind::InSorted(value, all) = &test.kind {
+    if let ExprKind::InSortedList(value, all) = &test.kind {
         return (value.as_column() == Some(target_column) && has_canonical_encoding(&value.ty)).then(|| all.to_vec());
     }
     if let ExprKind::In(value, list) = &test.kind {
@@ -209,7 +209,7 @@ impl Source {
     /// `None` if the bytes are not a valid key of this source.
     #[must_use]
     pub fn canonical_key(&self, key: &[u8]) -> Option<Vec<u8>> {
-        let (bare, _) = split_window(key, self.window)?;
+        let (bare, _) = split_window_suffix(key, self.window)?;
         let mut values = vec![Value::Null; self.key_column_count()];
         self.key.decode(bare, |_| true, |at, value| values[at] = value)?;
         let mut plain = self.key.internal_key_layout().encode_without_schema(&values)?;
@@ -222,8 +222,8 @@ impl Source {
     pub fn window_bytes(&self) -> usize {
         match self.window {
             None => 0,
-            Some(crate::Windowing::Time(_)) => 8,
-            Some(crate::Windowing::Session) => 16,
+            Some(crate::KeyWindowType::Time(_)) => 8,
+            Some(crate::KeyWindowType::Session) => 16,
         }
     }
 }
@@ -232,12 +232,12 @@ impl Source {
 mod tests {
     use crate::{Catalog, ReadFilter, StatementOutcome};
 
-    fn filter_for(condition: &str) -> ReadFilter {
+    fn read_filter_for(condition: &str) -> ReadFilter {
         let mut catalog = Catalog::new(|| 1_000);
         let declared = "CREATE TABLE t (id BIGINT PRIMARY KEY, n INT) WITH (KAFKA_TOPIC = 't', VALUE_FORMAT = 'JSON')";
         catalog.execute(declared).expect("the table should be declared");
         match catalog.execute(&format!("SELECT * FROM t WHERE {condition}")) {
-            Ok(StatementOutcome::Transient(query)) => query.read_filters().remove(0),
+            Ok(StatementOutcome::RunTransientQuery(query)) => query.read_filters().remove(0),
             other => panic!("{condition}: {other:?}"),
         }
     }
@@ -246,21 +246,21 @@ mod tests {
     fn key_conditions_narrow_read_to_matching_keys() {
         let key = |id: i64| id.to_be_bytes().to_vec();
         for condition in ["id = 7", "7 = id AND n > 3", "n > 3 AND (id = '7' AND n < 9)", "id IN (7)", "id = 14 / 2"] {
-            assert_eq!(filter_for(condition).keys, Some(vec![key(7)]), "{condition}");
+            assert_eq!(read_filter_for(condition).keys, Some(vec![key(7)]), "{condition}");
         }
-        assert_eq!(filter_for("id IN (1, 2)").keys, Some(vec![key(1), key(2)]));
+        assert_eq!(read_filter_for("id IN (1, 2)").keys, Some(vec![key(1), key(2)]));
         for condition in ["id = 7 OR n = 1", "id > 7", "NOT id = 7", "id + 1 = 7", "n = 7", "id = 7.5"] {
-            assert_eq!(filter_for(condition).keys, None, "{condition}");
+            assert_eq!(read_filter_for(condition).keys, None, "{condition}");
         }
     }
 
     #[test]
     fn time_partition_and_offset_conditions_narrow_read() {
-        assert_eq!(filter_for("ROWTIME >= 5 AND ROWTIME > 6").min_timestamp_ms, Some(7));
-        assert_eq!(filter_for("ROWTIME > UNIX_TIMESTAMP() - 400").min_timestamp_ms, Some(601));
-        assert_eq!(filter_for("ROWTIME >= '1970-01-01T00:00:01'").min_timestamp_ms, Some(1_000));
-        assert_eq!(filter_for("ROWTIME < 5").min_timestamp_ms, None);
-        let filter = filter_for("ROWPARTITION = 3 AND ROWOFFSET >= 10 AND ROWOFFSET < 20");
+        assert_eq!(read_filter_for("ROWTIME >= 5 AND ROWTIME > 6").min_timestamp_ms, Some(7));
+        assert_eq!(read_filter_for("ROWTIME > UNIX_TIMESTAMP() - 400").min_timestamp_ms, Some(601));
+        assert_eq!(read_filter_for("ROWTIME >= '1970-01-01T00:00:01'").min_timestamp_ms, Some(1_000));
+        assert_eq!(read_filter_for("ROWTIME < 5").min_timestamp_ms, None);
+        let filter = read_filter_for("ROWPARTITION = 3 AND ROWOFFSET >= 10 AND ROWOFFSET < 20");
         assert_eq!((filter.partition, filter.offsets), (Some(3), 10..20));
     }
 }

@@ -3,7 +3,7 @@
 use crate::ast::{Emit, Expression, FromClause, Join, JoinKind, Select, SelectItem, Window, WindowKind, WithinClause};
 use crate::error::{Result, error_at};
 use crate::lexer::TokenType;
-use crate::names::Name;
+use crate::names::Identifier;
 use crate::parser::Parser;
 
 /// Maximum number of queries in one statement.
@@ -13,7 +13,7 @@ const MAX_JOINS: usize = 50;
 
 /// Returns a query that selects everything from the union of `queries`.
 fn select_from_union(position: usize, queries: Vec<Select>, is_distinct: bool) -> Select {
-    let from = FromClause::queries(Name { text: "QUERY".to_owned(), position }, queries);
+    let from = FromClause::from_queries(Identifier { text: "QUERY".to_owned(), position }, queries);
     Select { distinct: is_distinct, ..Select::new(position, vec![(position, SelectItem::Wildcard)], from) }
 }
 
@@ -28,8 +28,8 @@ impl Parser {
         while items.is_empty() || self.eat_symbol(",") {
             items.push((self.token_pos(), self.parse_select_item()?));
         }
-        if *self.peek() == TokenType::End || self.is_symbol(";") {
-            let from = FromClause::source(Name { text: String::new(), position: self.token_pos() });
+        if *self.peek() == TokenType::End || self.next_is_symbol(";") {
+            let from = FromClause::from_source(Identifier { text: String::new(), position: self.token_pos() });
             return Ok(Select::new(at, items, from));
         }
         self.expect_word("FROM")?;
@@ -65,8 +65,8 @@ impl Parser {
                 self.advance();
                 select.having.replace(self.parse_expression()?).is_some()
             }
-            "GROUP" => !std::mem::replace(&mut select.group_by, self.parse_by_list()?).is_empty(),
-            "PARTITION" => !std::mem::replace(&mut select.partition_by, self.parse_by_list()?).is_empty(),
+            "GROUP" => !std::mem::replace(&mut select.group_by, self.parse_group_or_partition_by()?).is_empty(),
+            "PARTITION" => !std::mem::replace(&mut select.partition_by, self.parse_group_or_partition_by()?).is_empty(),
             "ORDER" => {
                 self.advance();
                 self.expect_word("BY")?;
@@ -108,7 +108,7 @@ impl Parser {
     }
 
     /// Parses `GROUP BY` or `PARTITION BY` with its list, which may be parenthesized.
-    fn parse_by_list(&mut self) -> Result<Vec<Expression>> {
+    fn parse_group_or_partition_by(&mut self) -> Result<Vec<Expression>> {
         self.advance();
         self.expect_word("BY")?;
         let mut found = Vec::new();
@@ -209,10 +209,10 @@ impl Parser {
             self.expect_symbol(")")?;
             let has_name = self.eat_word("AS") || self.is_name();
             let name =
-                if has_name { self.parse_name("an alias")? } else { Name { text: "QUERY".to_owned(), position } };
-            return Ok(FromClause::queries(name, vec![query]));
+                if has_name { self.parse_name("an alias")? } else { Identifier { text: "QUERY".to_owned(), position } };
+            return Ok(FromClause::from_queries(name, vec![query]));
         }
-        let latest_window_only = self.is_word("LATEST") && *self.peek_nth(1) == TokenType::Symbol("(");
+        let latest_window_only = self.next_is_word("LATEST") && *self.peek_nth(1) == TokenType::Symbol("(");
         if latest_window_only {
             self.advance();
             self.advance();
@@ -226,9 +226,9 @@ impl Parser {
         if let Some((_, query, count)) = known {
             let (query, count) = (query.clone(), *count);
             self.count_queries(count)?;
-            return Ok(FromClause::queries(alias.unwrap_or(name), vec![query]));
+            return Ok(FromClause::from_queries(alias.unwrap_or(name), vec![query]));
         }
-        Ok(FromClause { alias, latest_window_only, ..FromClause::source(name) })
+        Ok(FromClause { alias, latest_window_only, ..FromClause::from_source(name) })
     }
 
     fn parse_join(&mut self) -> Result<Option<Join>> {
@@ -238,10 +238,10 @@ impl Parser {
             () if self.eat_word("LEFT") => JoinKind::Left,
             () if self.eat_word("RIGHT") => JoinKind::Right,
             () if self.eat_word("FULL") => JoinKind::Full,
-            () if self.is_word("CROSS") || self.is_symbol(",") => {
+            () if self.next_is_word("CROSS") || self.next_is_symbol(",") => {
                 return error_at(pos, "cross joins are not supported; use JOIN .. ON a.x = b.y");
             }
-            () if self.is_word("JOIN") => JoinKind::Inner,
+            () if self.next_is_word("JOIN") => JoinKind::Inner,
             () => return Ok(None),
         };
         if kind != JoinKind::Inner {

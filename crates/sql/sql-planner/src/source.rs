@@ -3,7 +3,7 @@
 use crate::ast::{ColumnDefinition, CreateHeader, DeclaredColumnRole, WithOption};
 use crate::compile::{Column, ColumnRole, UserDefinedTypes};
 use crate::error::{Result, error_at};
-use crate::formats::{Format, KeyOrValue, Layout, Registry};
+use crate::formats::{Format, KeyOrValue, Registry, SerdeLayout};
 use crate::time::DateTimePattern;
 use crate::types::{Type, quote_identifier};
 use std::collections::BTreeMap;
@@ -12,14 +12,14 @@ use std::time::Duration;
 
 mod schema_inference;
 
-pub(crate) use schema_inference::Subject;
+pub(crate) use schema_inference::SchemaSubject;
 
 /// Names of the pseudo columns that the engine provides.
 pub(crate) const PSEUDO_COLUMNS: [&str; 5] = ["ROWTIME", "ROWPARTITION", "ROWOFFSET", "WINDOWSTART", "WINDOWEND"];
 
 /// How windows are encoded in a topic's keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Windowing {
+pub enum KeyWindowType {
     /// Fixed-size time windows of the given duration. The serialized key ends with the window's start timestamp.
     Time(Duration),
     /// Session windows. The serialized key ends with the session's end timestamp followed by its start timestamp.
@@ -63,14 +63,14 @@ pub struct Source {
     pub is_table: bool,
     /// The underlying Kafka topic.
     pub topic: String,
-    /// The settings that the topic is created with, and that an existing topic must have.
+    /// The settings used to create the topic. If the topic already exists, it must have these settings.
     pub topic_settings: TopicSettings,
     /// Whether this was declared with `CREATE SOURCE`, so that SQL statements cannot write to it.
     pub is_read_only: bool,
     pub(crate) columns: Vec<DeclaredColumn>,
-    pub(crate) key: Layout,
-    pub(crate) value: Layout,
-    pub(crate) window: Option<Windowing>,
+    pub(crate) key: SerdeLayout,
+    pub(crate) value: SerdeLayout,
+    pub(crate) window: Option<KeyWindowType>,
     pub(crate) time: Option<TimeColumn>,
 }
 
@@ -115,7 +115,7 @@ impl Source {
 
     /// Returns a statement that recreates this stream or table, independent of session settings.
     #[must_use]
-    pub fn declaration(&self) -> String {
+    pub fn to_create_statement(&self) -> String {
         let column = |DeclaredColumn { name, data_type, role }: &DeclaredColumn| {
             let role = match role {
                 DeclaredColumnRole::Key | DeclaredColumnRole::PrimaryKey if self.is_table => " PRIMARY KEY".to_owned(),
@@ -149,10 +149,10 @@ impl Source {
             _ => None,
         };
         let emits_wrap_option =
-            self.value.columns.len() == 1 && (self.value.format == Format::Json || !self.value.is_wrapped);
+            self.value.columns.len() == 1 && (self.value.format == Format::Json || !self.value.wraps_single_value);
         let window = self.window.map(|window| match window {
-            Windowing::Session => ("SESSION", None),
-            Windowing::Time(size) => ("TUMBLING", Some(format!("{} MILLISECONDS", size.as_millis()))),
+            KeyWindowType::Session => ("SESSION", None),
+            KeyWindowType::Time(size) => ("TUMBLING", Some(format!("{} MILLISECONDS", size.as_millis()))),
         });
         [
             ("KAFKA_TOPIC", Some(self.topic.clone())),
@@ -160,7 +160,7 @@ impl Source {
             ("KEY_DELIMITER", delimiter(self.key.format)),
             ("VALUE_FORMAT", Some(self.value.format.name().to_owned())),
             ("VALUE_DELIMITER", delimiter(self.value.format)),
-            ("WRAP_SINGLE_VALUE", emits_wrap_option.then(|| self.value.is_wrapped.to_string())),
+            ("WRAP_SINGLE_VALUE", emits_wrap_option.then(|| self.value.wraps_single_value.to_string())),
             ("PARTITIONS", self.topic_settings.partitions.map(|partitions| partitions.to_string())),
             ("REPLICAS", self.topic_settings.replicas.map(|replicas| replicas.to_string())),
             ("RETENTION_MS", self.topic_settings.retention_ms.map(|millis| millis.to_string())),
@@ -182,7 +182,7 @@ impl Source {
 
     /// Returns how windows are encoded in the keys.
     #[must_use]
-    pub fn windowing(&self) -> Option<Windowing> {
+    pub fn windowing(&self) -> Option<KeyWindowType> {
         self.window
     }
 
@@ -248,7 +248,7 @@ impl Source {
 }
 
 /// Returns the schema options for keys or values, with `None` for those that are unset.
-fn schema_options(side: KeyOrValue, layout: &Layout) -> impl Iterator<Item = (&'static str, Option<String>)> {
+fn schema_options(side: KeyOrValue, layout: &SerdeLayout) -> impl Iterator<Item = (&'static str, Option<String>)> {
     let options = layout.schemas.as_ref().map(|schemas| schemas.options.clone()).unwrap_or_default();
     let nulls = options.uses_wrapper_types.then(|| "WRAPPER".to_owned());
     side.schema_option_names().into_iter().zip([options.id.map(|id| id.to_string()), options.full_name, nulls])
@@ -256,7 +256,7 @@ fn schema_options(side: KeyOrValue, layout: &Layout) -> impl Iterator<Item = (&'
 
 /// The options of `WITH (..)`.
 #[derive(Debug, Default)]
-pub(crate) struct WithOptions {
+pub(crate) struct WithClauseOptions {
     entries: BTreeMap<String, (usize, String)>,
     pub(crate) pos: usize,
 }
@@ -284,8 +284,8 @@ const KNOWN_OPTIONS: [&str; 20] = [
     "VALUE_PROTOBUF_NULLABLE_REPRESENTATION",
 ];
 
-impl WithOptions {
-    pub(crate) fn new(pos: usize, settings: &[WithOption]) -> Result<WithOptions> {
+impl WithClauseOptions {
+    pub(crate) fn new(pos: usize, settings: &[WithOption]) -> Result<WithClauseOptions> {
         let mut entries = BTreeMap::new();
         for WithOption { name, value } in settings {
             if !KNOWN_OPTIONS.contains(&name.text.as_str()) {
@@ -303,7 +303,7 @@ impl WithOptions {
                 return error_at(*pos, format!("FORMAT sets both the key and value formats; remove FORMAT or {one}"));
             }
         }
-        Ok(WithOptions { entries, pos })
+        Ok(WithClauseOptions { entries, pos })
     }
 
     pub(crate) fn string_option(&self, name: &str) -> Option<&str> {
@@ -341,7 +341,7 @@ impl WithOptions {
     }
 
     /// Returns the key or value format, or `None` if the statement specifies none.
-    pub(crate) fn format(&self, is_key: bool) -> Result<Option<Format>> {
+    pub(crate) fn parse_format(&self, is_key: bool) -> Result<Option<Format>> {
         let (format_option, delimiter) =
             if is_key { ("KEY_FORMAT", "KEY_DELIMITER") } else { ("VALUE_FORMAT", "VALUE_DELIMITER") };
         let Some((at, name)) = self.entries.get(format_option).or_else(|| self.entries.get("FORMAT")) else {
@@ -366,7 +366,7 @@ impl WithOptions {
     }
 
     /// Parses `WRAP_SINGLE_VALUE`, rejecting it where it does not apply.
-    pub(crate) fn wrap_single_value(&self, format: Format, columns: usize) -> Result<Option<bool>> {
+    pub(crate) fn parse_wrap_single_value(&self, format: Format, columns: usize) -> Result<Option<bool>> {
         let Some((at, value)) = self.entries.get("WRAP_SINGLE_VALUE") else { return Ok(None) };
         if columns != 1 {
             return error_at(*at, "WRAP_SINGLE_VALUE requires exactly one value column; remove it");
@@ -374,7 +374,7 @@ impl WithOptions {
         let Ok(is_wrapped) = value.to_lowercase().parse::<bool>() else {
             return error_at(*at, "WRAP_SINGLE_VALUE must be true or false");
         };
-        if !is_wrapped && format.always_wraps() {
+        if !is_wrapped && format.always_wraps_single_value() {
             return error_at(
                 *at,
                 format!("{} always wraps values in a message; remove WRAP_SINGLE_VALUE", format.name()),
@@ -389,7 +389,7 @@ impl WithOptions {
         Ok(Some(is_wrapped))
     }
 
-    fn parse_windowing(&self) -> Result<Option<Windowing>> {
+    fn parse_windowing(&self) -> Result<Option<KeyWindowType>> {
         let size = self.entries.get("WINDOW_SIZE");
         let Some((at, kind)) = self.entries.get("WINDOW_TYPE") else {
             return match size {
@@ -398,12 +398,12 @@ impl WithOptions {
             };
         };
         match (kind.to_uppercase().as_str(), size) {
-            ("SESSION", None) => Ok(Some(Windowing::Session)),
+            ("SESSION", None) => Ok(Some(KeyWindowType::Session)),
             ("SESSION", Some((at, _))) => error_at(*at, "session windows have no size; remove WINDOW_SIZE"),
             ("TUMBLING" | "HOPPING", Some((at, size))) => {
                 let mut parser = crate::parser::Parser::new(size)?;
                 match parser.parse_duration() {
-                    Ok(size) => Ok(Some(Windowing::Time(size))),
+                    Ok(size) => Ok(Some(KeyWindowType::Time(size))),
                     Err(_) => {
                         error_at(*at, format!("WINDOW_SIZE must be a duration such as '30 SECONDS', not '{size}'"))
                     }
@@ -456,7 +456,7 @@ impl WithOptions {
 pub(crate) struct FormatDefaults {
     pub(crate) key: Format,
     pub(crate) value: Option<Format>,
-    pub(crate) is_wrapped: bool,
+    pub(crate) wraps_single_value: bool,
     pub(crate) registry: Option<Registry>,
     /// Whether a previously accepted statement is being replayed. If so, schemas in the registry are ignored, because
     /// they may have changed since the statement was accepted.
@@ -465,26 +465,26 @@ pub(crate) struct FormatDefaults {
 
 impl FormatDefaults {
     /// Returns a topic's key and value layouts. Fails if the formats cannot represent the columns.
-    pub(crate) fn layouts(
+    pub(crate) fn key_and_value_layouts(
         &self,
-        options: &WithOptions,
+        options: &WithClauseOptions,
         topic: &str,
         key_format: Format,
         value_format: Format,
         columns: &[DeclaredColumn],
-    ) -> Result<(Layout, Layout)> {
-        let with_schemas = |layout: Layout, side: KeyOrValue| {
+    ) -> Result<(SerdeLayout, SerdeLayout)> {
+        let with_schemas = |layout: SerdeLayout, side: KeyOrValue| {
             let schema = options.parse_schema_options(side, layout.format)?;
             let layout = layout.with_schemas(self.registry.as_ref(), side.subject(topic), schema);
             layout.check_columns_supported(options.pos, side == KeyOrValue::Key).map(|()| layout)
         };
         let values = columns_with_role(columns, &DeclaredColumnRole::Value);
-        let wraps_one = options.wrap_single_value(value_format, values.len())?.unwrap_or(self.is_wrapped);
+        let wraps_one = options.parse_wrap_single_value(value_format, values.len())?.unwrap_or(self.wraps_single_value);
         let key = with_schemas(
-            Layout::for_keys(key_format, columns_with_role(columns, &DeclaredColumnRole::Key)),
+            SerdeLayout::for_keys(key_format, columns_with_role(columns, &DeclaredColumnRole::Key)),
             KeyOrValue::Key,
         )?;
-        Ok((key, with_schemas(Layout::new(value_format, values, wraps_one), KeyOrValue::Value)?))
+        Ok((key, with_schemas(SerdeLayout::new(value_format, values, wraps_one), KeyOrValue::Value)?))
     }
 
     /// Returns the schema registry to use for inferring and validating columns, or `None` if the registry should not be
@@ -552,7 +552,7 @@ pub(crate) fn build_declared_source(
     defaults: FormatDefaults,
 ) -> Result<Source> {
     let name = &create.name;
-    let options = WithOptions::new(name.position, &create.settings)?;
+    let options = WithClauseOptions::new(name.position, &create.settings)?;
     let Some(topic) = options.string_option("KAFKA_TOPIC") else {
         return error_at(
             name.position,
@@ -560,18 +560,18 @@ pub(crate) fn build_declared_source(
         );
     };
     let mut columns = resolve_columns(columns, create.is_table, types)?;
-    let key_format = match options.format(true)? {
+    let key_format = match options.parse_format(true)? {
         Some(format) => format.check_registry(options.pos, defaults.registry.is_some())?,
         None => options.apply_delimiter(defaults.key, "KEY_DELIMITER")?,
     };
-    let value_format = match (options.format(false)?, defaults.value) {
+    let value_format = match (options.parse_format(false)?, defaults.value) {
         (Some(format), _) => format.check_registry(options.pos, defaults.registry.is_some())?,
         (None, Some(format)) => options.apply_delimiter(format, "VALUE_DELIMITER")?,
         (None, None) => return error_at(name.position, "specify the value format: WITH (VALUE_FORMAT = 'JSON', ..)"),
     };
     if let Some(registry) = defaults.registry_for_inference() {
         for (side, format) in [(KeyOrValue::Key, key_format), (KeyOrValue::Value, value_format)] {
-            Subject { registry, options: &options, topic, side, format }.infer_columns(&mut columns)?;
+            SchemaSubject { registry, options: &options, topic, side, format }.infer_columns(&mut columns)?;
         }
     }
     let (keys, values) = (
@@ -587,7 +587,7 @@ pub(crate) fn build_declared_source(
     if create.is_table && keys.is_empty() {
         return error_at(name.position, "a table requires a PRIMARY KEY, for example (id INT PRIMARY KEY, ..)");
     }
-    let (key, value) = defaults.layouts(&options, topic, key_format, value_format, &columns)?;
+    let (key, value) = defaults.key_and_value_layouts(&options, topic, key_format, value_format, &columns)?;
     let window = options.parse_windowing()?;
     if window.is_some() && key.columns.is_empty() {
         return error_at(name.position, "a windowed source requires a KEY column: the window is part of the key");

@@ -50,7 +50,7 @@ pub(crate) fn date_from_epoch_days(days: i32) -> Option<Date> {
 }
 
 /// Converts a date to days since the Unix epoch.
-pub(crate) fn epoch_days(date: Date) -> Option<i32> {
+pub(crate) fn to_epoch_days(date: Date) -> Option<i32> {
     i32::try_from(to_epoch_ms(date.to_datetime(Time::midnight()), 0)?.div_euclid(MS_PER_DAY)).ok()
 }
 
@@ -229,7 +229,7 @@ impl DateTimePattern {
         let at = zone.to_datetime(moment);
         let info = zone.to_offset_info(moment);
         let mut text = String::new();
-        write_parts(&self.0, at, i64::from(info.offset().seconds()), info.abbreviation(), &mut text);
+        format_pattern_parts(&self.0, at, i64::from(info.offset().seconds()), info.abbreviation(), &mut text);
         Some(text)
     }
 
@@ -242,7 +242,7 @@ impl DateTimePattern {
     pub(crate) fn read_start<'t>(&self, text: &'t str, zone: &TimeZone) -> Option<(i64, &'t str)> {
         let mut fields = DateTimeFields::default();
         let mut rest = text;
-        read_parts(&self.0, &mut rest, &mut fields)?;
+        parse_pattern_parts(&self.0, &mut rest, &mut fields)?;
         let year = i16::try_from(fields.year.unwrap_or(1970)).ok()?;
         let date = match fields.day_of_year {
             Some(day) => Date::new(year, 1, 1).ok()?.checked_add(SignedDuration::from_hours(24 * (day - 1))).ok()?,
@@ -270,11 +270,11 @@ impl DateTimePattern {
     }
 }
 
-fn write_parts(parts: &[PatternPart], at: DateTime, offset_s: i64, zone: &str, text: &mut String) {
+fn format_pattern_parts(parts: &[PatternPart], at: DateTime, offset_s: i64, zone: &str, text: &mut String) {
     for part in parts {
         match part {
             PatternPart::Text(literal) => text.push_str(literal),
-            PatternPart::Optional(parts) => write_parts(parts, at, offset_s, zone, text),
+            PatternPart::Optional(parts) => format_pattern_parts(parts, at, offset_s, zone, text),
             PatternPart::Field(ch, count) => text.push_str(&format_field(*ch, *count, at, offset_s, zone)),
         }
     }
@@ -317,13 +317,13 @@ fn format_field(ch: char, count: usize, at: DateTime, offset_s: i64, zone: &str)
     }
 }
 
-fn read_parts(parts: &[PatternPart], rest: &mut &str, fields: &mut DateTimeFields) -> Option<()> {
+fn parse_pattern_parts(parts: &[PatternPart], rest: &mut &str, fields: &mut DateTimeFields) -> Option<()> {
     for (at, part) in parts.iter().enumerate() {
         match part {
             PatternPart::Text(literal) => *rest = rest.strip_prefix(literal.as_str())?,
             PatternPart::Optional(parts) => {
                 let (mut tried, mut found) = (*rest, fields.clone());
-                if read_parts(parts, &mut tried, &mut found).is_some() {
+                if parse_pattern_parts(parts, &mut tried, &mut found).is_some() {
                     (*rest, *fields) = (tried, found);
                 }
             }

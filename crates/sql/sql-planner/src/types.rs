@@ -2,7 +2,7 @@
 
 use crate::decimal::MAX_PRECISION;
 use crate::error::{Result, error_at};
-use crate::names::{Name, TypeName};
+use crate::names::{Identifier, TypeName};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
@@ -119,7 +119,7 @@ impl Type {
         })
     }
 
-    fn resolve_named(name: &Name, user_types: &BTreeMap<String, Type>) -> Result<Type> {
+    fn resolve_named(name: &Identifier, user_types: &BTreeMap<String, Type>) -> Result<Type> {
         Ok(match name.text.as_str() {
             "BOOLEAN" => Type::Boolean,
             "INT" | "INTEGER" => Type::Int,

@@ -26,7 +26,7 @@ CREATE STREAM t AS SELECT id FROM s;
 CREATE TABLE t AS SELECT id, v FROM s;
 ! use CREATE STREAM, or add GROUP BY
 CREATE TABLE t AS SELECT id, v, COUNT(*) FROM s GROUP BY id;
-! V can differ within a group
+! column V is neither grouped nor aggregated
 
 # types
 CREATE STREAM s (v INT, t STRING) WITH (KAFKA_TOPIC = 's', VALUE_FORMAT = 'JSON');

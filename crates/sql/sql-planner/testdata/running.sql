@@ -173,6 +173,6 @@ SELECT v FROM s WHERE v IN (SELECT id, v FROM t) EMIT CHANGES;
 SELECT k, COUNT(*) FROM s GROUP BY k HAVING COUNT(*) > (SELECT COUNT(*) FROM t) EMIT CHANGES;
 ! select it as a column in FROM (SELECT ..)
 CREATE TABLE n AS SELECT v, COUNT(*) AS n FROM (SELECT v FROM t UNION ALL SELECT v FROM s) GROUP BY v;
-! use UNION on only streams or only tables
+! the queries in a UNION must be all streams or all tables
 CREATE STREAM o AS SELECT v FROM (SELECT v FROM s);
 ! add it to the select lists of both the subquery and this query

@@ -72,7 +72,7 @@ CREATE STREAM r WITH (KAFKA_TOPIC = 'r', VALUE_FORMAT = 'PROTOBUF');
 CREATE STREAM r WITH (KAFKA_TOPIC = 'r', VALUE_FORMAT = 'AVRO', VALUE_SCHEMA_ID = 9);
 ! schema ID 9 is not in the registry
 CREATE STREAM r (fare INT) WITH (KAFKA_TOPIC = 'r', VALUE_FORMAT = 'AVRO', VALUE_SCHEMA_ID = 1);
-! remove either VALUE_SCHEMA_ID or the columns
+! remove either VALUE_SCHEMA_ID or the column definitions
 CREATE STREAM r (fare INT) WITH (KAFKA_TOPIC = 'r', VALUE_FORMAT = 'JSON', VALUE_SCHEMA_FULL_NAME = 'R');
 ! does not apply to format JSON
 CREATE STREAM r (fare INT, tip INT) WITH (KAFKA_TOPIC = 'r', VALUE_FORMAT = 'AVRO');

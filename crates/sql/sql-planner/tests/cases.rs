@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use streams_dsl::{TestDriver, TestRecord};
 use thalweg_sql_planner::{
-    Catalog, PersistentQuery, SchemaToRegister, StatementOutcome, TestRegistry, TransientQuery, Windowing,
+    Catalog, KeyWindowType, PersistentQuery, SchemaToRegister, StatementOutcome, TestRegistry, TransientQuery,
 };
 
 /// A record in a test case: topic, key, value and timestamp.
@@ -59,7 +59,7 @@ impl Case {
     /// Runs one case. `text` excludes the name line.
     fn run(name: &str, text: &str) {
         let registry = Arc::new(TestRegistry::default());
-        let mut catalog = Catalog::new(|| 0).with_schemas(registry.clone());
+        let mut catalog = Catalog::new(|| 0).with_schema_lookup(registry.clone());
         let (mut case, mut statement, mut rejection) = (Case::default(), String::new(), None::<String>);
         for line in text.lines().chain([""]) {
             match line.split_at_checked(2) {
@@ -86,10 +86,10 @@ impl Case {
             if statement.trim_end().ends_with(';') {
                 assert_eq!(rejection, None, "{name}: refused");
                 match catalog.execute(&statement) {
-                    Ok(StatementOutcome::Persistent(query)) => case.queries.push(query),
-                    Ok(StatementOutcome::Transient(transient)) => case.transient_query = Some(transient),
+                    Ok(StatementOutcome::StartPersistentQuery(query)) => case.queries.push(query),
+                    Ok(StatementOutcome::RunTransientQuery(transient)) => case.transient_query = Some(transient),
                     Ok(_) => {}
-                    Err(error) => rejection = Some(error.with_source(&statement).to_string()),
+                    Err(error) => rejection = Some(error.with_statement_text(&statement).to_string()),
                 }
                 catalog
                     .sources()
@@ -103,9 +103,11 @@ impl Case {
 
     fn check(self, name: &str, catalog: &Catalog) {
         for source in catalog.sources() {
-            let declaration = source.declaration();
-            let mut again = Catalog::new(|| 0).with_schemas(Arc::new(TestRegistry::default()));
-            again.restore(&declaration).unwrap_or_else(|reason| panic!("{name}: {}", reason.with_source(&declaration)));
+            let declaration = source.to_create_statement();
+            let mut again = Catalog::new(|| 0).with_schema_lookup(Arc::new(TestRegistry::default()));
+            again
+                .restore(&declaration)
+                .unwrap_or_else(|reason| panic!("{name}: {}", reason.with_statement_text(&declaration)));
             let again = again.source(&source.name).map(|again| format!("{again:?}"));
             assert_eq!(again, Some(format!("{source:?}")), "{name}: {declaration}");
         }
@@ -119,7 +121,7 @@ impl Case {
             timestamp: types::Timestamp(*time),
             ..TestRecord::default()
         };
-        // Each query also reads the output of the preceding queries.
+        // A query's input includes both the case's input records and the records that earlier queries wrote.
         let mut topics: Vec<(String, TestRecord)> =
             self.input.iter().map(|line| (line.0.clone(), record(line))).collect();
         let mut written: BTreeMap<String, Vec<CaseRecord>> = BTreeMap::new();
@@ -133,8 +135,8 @@ impl Case {
             for record in produced {
                 // Strip the window suffix from the key.
                 let window = match into.windowing() {
-                    Some(Windowing::Session) => 16,
-                    Some(Windowing::Time(_)) => 8,
+                    Some(KeyWindowType::Session) => 16,
+                    Some(KeyWindowType::Time(_)) => 8,
                     None => 0,
                 };
                 let key = record.key.as_deref().map(|key| &key[..key.len() - window]);

@@ -7,17 +7,18 @@
 //! and types, and queries that Thalweg's SQL does not support.
 
 mod login;
+mod query_execution;
 mod session_statements;
-mod tables;
 
 use crate::error::Error;
 use crate::permissions::User;
 use crate::session::Session;
 use auth::CredentialStore;
-use http_server::{BusyGuard, LimitError, Listener, ListenerLimits, Stream};
+use http_server::{BusyGuard, ConnectionStream, LimitError, Listener, ListenerLimits};
 use login::HandshakeOutcome;
 use network::TlsServer;
 use pgwire::{CancelKey, Catalog, Column, Connection, Datum, FrontendRequest, PgType};
+use query_execution::{CatalogVersion, ResultSet};
 use session_statements::StatementWords;
 use sql_planner::StatementOutcome;
 use std::cell::RefCell;
@@ -26,7 +27,6 @@ use std::io;
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use std::time::Duration;
-use tables::{CatalogVersion, ResultSet};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::Notify;
 
@@ -47,7 +47,7 @@ pub fn postgres_limits(http: &ListenerLimits) -> ListenerLimits {
 }
 
 /// The state that all connections share.
-struct Server {
+struct PostgresServer {
     session: Session,
     credentials: Option<Arc<dyn CredentialStore + Send + Sync>>,
     tls: Option<Arc<TlsServer>>,
@@ -70,13 +70,13 @@ pub async fn serve_postgres(
     credentials: Option<Arc<dyn CredentialStore + Send + Sync>>,
     tls: Option<Arc<TlsServer>>,
 ) -> io::Error {
-    let server = Rc::new(Server { session, credentials, tls, sessions: RefCell::default() });
+    let server = Rc::new(PostgresServer { session, credentials, tls, sessions: RefCell::default() });
     listener.accept_loop(move |stream| Rc::clone(&server).serve(stream)).await
 }
 
-impl Server {
+impl PostgresServer {
     /// Admits a new session if the per-user, per-address and per-listener session limits allow it.
-    fn admit_session(&self, stream: &Stream, user: Option<&str>) -> Result<BusyGuard, LimitError> {
+    fn admit_session(&self, stream: &ConnectionStream, user: Option<&str>) -> Result<BusyGuard, LimitError> {
         let mut sessions = self.sessions.borrow_mut();
         sessions.retain(|_, session| session.cancel.strong_count() > 0);
         let user_sessions =
@@ -84,13 +84,15 @@ impl Server {
         if user_sessions >= SESSIONS_MAX / 2 {
             return Err(LimitError {
                 status: 429,
-                message: format!("you already have {user_sessions} sessions; close one"),
+                message: format!(
+                    "too many sessions: this user already has {user_sessions} open; close one and try again"
+                ),
             });
         }
         stream.connection().mark_busy()
     }
 
-    async fn serve(self: Rc<Self>, stream: Stream) -> io::Result<()> {
+    async fn serve(self: Rc<Self>, stream: ConnectionStream) -> io::Result<()> {
         let host = stream.connection().address();
         // Generate the session's cancellation key. Clients treat `id` as a backend process ID and expect it to be
         // positive, so its sign bit is cleared below.
@@ -102,9 +104,9 @@ impl Server {
                 let _busy = match self.admit_session(&stream, connection.user()) {
                     Ok(busy) => busy,
                     Err(rejected) => {
-                        connection.output().clear();
+                        connection.output_buffer().clear();
                         connection.send_error("53300", &rejected.message, None);
-                        return stream.write_all(connection.output()).await;
+                        return stream.write_all(connection.output_buffer()).await;
                     }
                 };
                 let cancelled = Rc::new(Notify::new());
@@ -112,7 +114,8 @@ impl Server {
                     OpenSession { user: connection.user().map(str::to_owned), cancel: Rc::downgrade(&cancelled) };
                 self.sessions.borrow_mut().insert(key, open);
                 let user = User { principal: format!("User:{}", connection.user().unwrap_or("ANONYMOUS")), host };
-                let client = Client { session: self.session.clone().for_user(user), catalog: None, timeout: None };
+                let client =
+                    PostgresClient { session: self.session.clone().for_user(user), catalog: None, timeout: None };
                 client.serve(stream, *connection, &cancelled).await
             }
             HandshakeOutcome::Cancel(key) => {
@@ -127,11 +130,11 @@ impl Server {
 }
 
 /// A connected Postgres client.
-struct Client {
+struct PostgresClient {
     session: Session,
     /// The cached Postgres catalog, with the declarations it was built from.
     catalog: Option<(CatalogVersion, Rc<Catalog>)>,
-    /// `statement_timeout`.
+    /// The session's `statement_timeout` setting.
     timeout: Option<Duration>,
 }
 
@@ -144,7 +147,7 @@ enum StatementResult {
 }
 
 /// Buffers the client's next messages while a statement runs, and returns when the client disconnects.
-async fn read_until_closed(stream: &mut Stream, pipelined: &mut Vec<u8>) -> io::Result<()> {
+async fn read_until_closed(stream: &mut ConnectionStream, pipelined: &mut Vec<u8>) -> io::Result<()> {
     while pipelined.len() < MAX_PIPELINED_BYTES {
         if stream.read_buf(pipelined).await? == 0 {
             return Ok(());
@@ -153,8 +156,13 @@ async fn read_until_closed(stream: &mut Stream, pipelined: &mut Vec<u8>) -> io::
     std::future::pending().await
 }
 
-impl Client {
-    async fn serve(mut self, mut stream: Stream, mut connection: Connection, cancelled: &Notify) -> io::Result<()> {
+impl PostgresClient {
+    async fn serve(
+        mut self,
+        mut stream: ConnectionStream,
+        mut connection: Connection,
+        cancelled: &Notify,
+    ) -> io::Result<()> {
         let (mut bytes, mut pipelined) = (vec![0; 16 * 1024], Vec::new());
         loop {
             while let Some(demand) = connection.next_request().map_err(io::Error::other)? {
@@ -171,9 +179,9 @@ impl Client {
                         connection.send_ready_for_query();
                     }
                 }
-                stream.write_all(&std::mem::take(connection.output())).await?;
+                stream.write_all(&std::mem::take(connection.output_buffer())).await?;
             }
-            stream.write_all(&std::mem::take(connection.output())).await?;
+            stream.write_all(&std::mem::take(connection.output_buffer())).await?;
             if !pipelined.is_empty() && !connection.is_terminated() {
                 connection.receive(&std::mem::take(&mut pipelined));
                 continue;
@@ -194,7 +202,7 @@ impl Client {
                     connection.send_empty_query();
                 }
                 for (_, statement) in statements {
-                    if connection.output().len() > MAX_SCRIPT_OUTPUT_BYTES {
+                    if connection.output_buffer().len() > MAX_SCRIPT_OUTPUT_BYTES {
                         let message = "the results of one query message exceed 64 MiB; send its statements separately";
                         connection.send_error("54000", message, None);
                         break;

@@ -1,20 +1,20 @@
 //! The SQL engine of a node: runs the cluster's persistent queries and materializes tables for key lookups.
 
 use crate::error::Error;
-use crate::feed::QueryTimeouts;
 use crate::materialized::MaterializedTables;
 use crate::permissions::Authorizer;
+use crate::query_feed::QueryTimeouts;
 use crate::query_runner::QueryRunner;
 use crate::registry::BuiltInRegistry;
-use crate::session::{EngineLink, Session};
-use crate::shared::{EngineRequest, EngineShared};
+use crate::session::{EngineHandle, Session};
+use crate::shared_state::{EngineRequest, SharedEngineState};
 use crate::statements::CommandTopic;
 use crate::stored_state::StoredQuery;
 use crate::threads::QueryThreadPool;
 use crate::time::now_millis;
 use client::Client;
 use parking_lot::Mutex;
-use schema_registry::Cluster;
+use schema_registry::ClusterConnectionConfig;
 use sql_planner::{Catalog, QueryControl};
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -31,7 +31,7 @@ const QUERY_TIMEOUTS: QueryTimeouts = QueryTimeouts { stall_timeout: Duration::f
 
 /// A running SQL engine. Dropping it stops the engine.
 pub struct Engine {
-    shared: Arc<EngineShared>,
+    shared: Arc<SharedEngineState>,
     requests: mpsc::Sender<EngineRequest>,
     /// The worker threads, which are joined when the engine is dropped.
     _threads: QueryThreadPool,
@@ -40,7 +40,7 @@ pub struct Engine {
 /// A handle for creating engine sessions on any thread.
 #[derive(Clone)]
 pub struct SessionFactory {
-    shared: Arc<EngineShared>,
+    shared: Arc<SharedEngineState>,
     requests: mpsc::Sender<EngineRequest>,
 }
 
@@ -51,7 +51,11 @@ impl Engine {
     /// # Errors
     ///
     /// Fails if the state directory cannot be used or a thread cannot be spawned.
-    pub fn start(cluster: Cluster, dir: &Path, authorizer: Option<Arc<dyn Authorizer>>) -> Result<Engine, Error> {
+    pub fn start(
+        cluster: ClusterConnectionConfig,
+        dir: &Path,
+        authorizer: Option<Arc<dyn Authorizer>>,
+    ) -> Result<Engine, Error> {
         let state_dir = SharedStateDir::open(dir)?;
         let count = std::thread::available_parallelism().map_or(1, usize::from);
         let threads = QueryThreadPool::start(count, &cluster).map_err(Error::other)?;
@@ -59,7 +63,7 @@ impl Engine {
         options.client.channel.security = cluster.security.clone();
         options.shared_state_dir = Some(state_dir.clone());
         let queries = QueryRunner::for_engine(threads.spawner(), options);
-        let shared = Arc::new(EngineShared {
+        let shared = Arc::new(SharedEngineState {
             materialized_tables: MaterializedTables::new(state_dir, threads.spawner(), threads.stop_signal())?,
             registry: Arc::new(BuiltInRegistry::new(cluster.clone())),
             authorizer,
@@ -84,13 +88,13 @@ impl SessionFactory {
     /// Creates a session that uses `client`.
     #[must_use]
     pub fn session(&self, client: Client) -> Session {
-        let catalog = Catalog::new(now_millis).with_schemas(self.shared.schemas());
+        let catalog = Catalog::new(now_millis).with_schema_lookup(self.shared.schemas());
         let (shared, request_tx) = (Arc::clone(&self.shared), self.requests.clone());
         Session::for_engine(
             client,
             catalog,
             QUERY_TIMEOUTS,
-            EngineLink { shared, request_tx, cached_state: None, version: 0 },
+            EngineHandle { shared, request_tx, cached_state: None, version: 0 },
         )
     }
 
@@ -102,7 +106,7 @@ impl SessionFactory {
 
     /// Returns the cluster that the engine is connected to.
     #[must_use]
-    pub fn cluster(&self) -> &Cluster {
+    pub fn cluster(&self) -> &ClusterConnectionConfig {
         &self.shared.cluster
     }
 }
@@ -110,7 +114,7 @@ impl SessionFactory {
 /// Keeps the running queries in sync with the command topic, and executes the statements that write to that topic.
 async fn run_engine_loop(
     client: Client,
-    shared: Arc<EngineShared>,
+    shared: Arc<SharedEngineState>,
     mut queries: QueryRunner,
     mut requests: mpsc::Receiver<EngineRequest>,
     mut stopped: watch::Receiver<bool>,
@@ -145,14 +149,14 @@ async fn run_engine_loop(
         _ = stopped.wait_for(|stopped| *stopped) => {}
     }
     if let Err(error) = queries.stop_all().await {
-        tracing::info!(%error, "queries stopped with an error");
+        tracing::info!(%error, "some queries were in a failed state when the engine stopped");
     }
 }
 
 /// Starts, pauses, resumes and terminates queries so that they match the definitions stored in the command topic.
 /// `running` holds the definitions that were last applied.
 async fn reconcile_queries(
-    shared: &EngineShared,
+    shared: &SharedEngineState,
     queries: &mut QueryRunner,
     running: &mut BTreeMap<String, Arc<StoredQuery>>,
 ) {
@@ -160,7 +164,7 @@ async fn reconcile_queries(
     let removed: Vec<String> = running.keys().filter(|id| !stored.queries.contains_key(*id)).cloned().collect();
     for id in removed {
         running.remove(&id);
-        queries.purge(&id).await;
+        queries.terminate_and_purge(&id).await;
     }
     for (id, query) in &stored.queries {
         let known = running.get(id);
@@ -170,7 +174,7 @@ async fn reconcile_queries(
         let is_steered = known.is_some_and(|known| known.with_paused(query.is_paused) == **query);
         if is_steered && queries.contains_query(id) {
             let action = if query.is_paused { QueryControl::Pause } else { QueryControl::Resume };
-            if let Err(error) = queries.control(action, Some(id)).await {
+            if let Err(error) = queries.apply_control_action(action, Some(id)).await {
                 tracing::warn!(%error, "failed to pause or resume query {id}");
             }
         } else {

@@ -2,7 +2,7 @@
 //! kept up to date.
 
 use crate::error::Error;
-use crate::threads::Spawner;
+use crate::threads::JobSpawner;
 use client::Client;
 use parking_lot::Mutex;
 use sql_planner::Source;
@@ -23,7 +23,7 @@ type MaterializeResult = Option<Result<Arc<TableReplica>, Error>>;
 /// The materialized tables of this process, keyed by table declaration.
 pub(crate) struct MaterializedTables {
     state_dir: SharedStateDir,
-    spawner: Spawner,
+    spawner: JobSpawner,
     /// The local copy of each materialized table. A copy stops updating once the last receiver of its watch channel is
     /// dropped.
     tables: Mutex<BTreeMap<String, watch::Receiver<MaterializeResult>>>,
@@ -37,7 +37,7 @@ impl MaterializedTables {
     /// Creates an empty set and deletes any copies left by an earlier process.
     pub(crate) fn new(
         state_dir: SharedStateDir,
-        spawner: Spawner,
+        spawner: JobSpawner,
         stopped: watch::Receiver<bool>,
     ) -> Result<MaterializedTables, Error> {
         state_dir.delete_state(TABLE_COPIES_SUBDIR)?;
@@ -47,7 +47,7 @@ impl MaterializedTables {
     /// Returns the local copy of a table, creating the copy on the first lookup. Waits until the copy has loaded all
     /// rows that existed at that first lookup. Returns `None` if the table must be read from its topic instead.
     pub(crate) async fn get_or_materialize(&self, table: &Arc<Source>) -> Result<Option<Arc<TableReplica>>, Error> {
-        let name = table.declaration();
+        let name = table.to_create_statement();
         let (ready, new_sender) = {
             let mut known = self.tables.lock();
             match known.get(&name) {
@@ -95,7 +95,7 @@ async fn materialize(
     mut stopped: watch::Receiver<bool>,
 ) {
     let mut hasher = DefaultHasher::new();
-    table.declaration().hash(&mut hasher);
+    table.to_create_statement().hash(&mut hasher);
     let (name, form) = (format!("{TABLE_COPIES_SUBDIR}/{:016x}", hasher.finish()), Arc::clone(&table));
     let copy = TableReplica::new(&state_dir, &name, &client, &table.topic, move |key| form.canonical_key(key)).await;
     let copy = match copy {

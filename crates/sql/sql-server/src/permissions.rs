@@ -33,7 +33,7 @@ pub struct User {
 /// The cluster's ACLs.
 pub trait Authorizer: Send + Sync {
     /// Returns whether the ACLs allow an operation. Writes nothing to the audit log.
-    fn allows(&self, user: &User, operation: Operation, resource: Resource<'_>) -> bool;
+    fn allows_without_audit(&self, user: &User, operation: Operation, resource: Resource<'_>) -> bool;
 
     /// Returns whether the ACLs allow an operation, and records the decision in the audit log.
     fn authorize(&self, user: &User, operation: Operation, resource: Resource<'_>) -> bool;
@@ -49,7 +49,7 @@ pub(crate) struct Permissions {
 
 impl Permissions {
     pub(crate) fn allows(&self, operation: Operation, resource: Resource<'_>) -> bool {
-        self.authorizer.allows(&self.user, operation, resource)
+        self.authorizer.allows_without_audit(&self.user, operation, resource)
     }
 
     pub(crate) fn require(&self, operation: Operation, resource: Resource<'_>) -> Result<(), Error> {
@@ -95,9 +95,9 @@ impl Permissions {
 
     /// Limits `catalog` to the schemas that the user may read, and to the streams and tables whose topics the user may
     /// describe. Returns the names of the removed streams and tables.
-    pub(crate) fn restrict(&self, catalog: &mut Catalog) -> BTreeSet<String> {
+    pub(crate) fn restrict_catalog(&self, catalog: &mut Catalog) -> BTreeSet<String> {
         let schemas = UserSchemas { permissions: self.clone(), read_checks_by_id: Mutex::default() };
-        *catalog = catalog.clone().with_schemas(Arc::new(schemas));
+        *catalog = catalog.clone().with_schema_lookup(Arc::new(schemas));
         let hidden =
             catalog.sources().filter(|resource| !self.allows(Operation::Describe, Resource::topic(&resource.topic)));
         let hidden: BTreeSet<String> = hidden.map(|source| source.name.clone()).collect();

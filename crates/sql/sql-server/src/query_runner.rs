@@ -3,9 +3,9 @@
 
 use crate::error::Error;
 use crate::permissions::{Permissions, RECHECK_INTERVAL};
-use crate::threads::{QueryThreadPool, Spawner};
+use crate::threads::{JobSpawner, QueryThreadPool};
 use client::{Admin, Client};
-use schema_registry::Cluster;
+use schema_registry::ClusterConnectionConfig;
 use sql_planner::{PersistentQuery, QueryControl};
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -21,7 +21,7 @@ const MAX_BACKOFF: Duration = Duration::from_secs(30);
 
 /// The state of a persistent query.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum State {
+pub enum QueryState {
     /// The query is running.
     Running,
     /// The query is paused until it is resumed.
@@ -30,14 +30,14 @@ pub enum State {
     Failed(String),
 }
 
-impl State {
+impl QueryState {
     /// Returns ksqlDB's name for this state.
     #[must_use]
     pub fn ksql_name(&self) -> &'static str {
         match self {
-            State::Running => "RUNNING",
-            State::Paused => "PAUSED",
-            State::Failed(_) => "ERROR",
+            QueryState::Running => "RUNNING",
+            QueryState::Paused => "PAUSED",
+            QueryState::Failed(_) => "ERROR",
         }
     }
 }
@@ -48,7 +48,7 @@ pub struct QuerySummary {
     /// The query ID.
     pub id: String,
     /// The current state.
-    pub state: State,
+    pub state: QueryState,
     /// The output stream or table.
     pub into: String,
     /// The output topic.
@@ -78,7 +78,7 @@ struct RunningQuery {
     application: String,
     desired_state: watch::Sender<DesiredQueryState>,
     /// The query's state. The channel closes once the query has been asked to stop and has stopped.
-    state: watch::Receiver<State>,
+    state: watch::Receiver<QueryState>,
 }
 
 /// Callback invoked with the query ID and the error when a query fails.
@@ -88,12 +88,12 @@ type QueryFailureCallback = Arc<dyn Fn(&str, &Error) + Send + Sync>;
 pub struct QueryRunner {
     running: BTreeMap<String, RunningQuery>,
     /// Queries that could not be started, each with its application ID and error.
-    start_failures: BTreeMap<String, (String, watch::Receiver<State>)>,
+    start_failures: BTreeMap<String, (String, watch::Receiver<QueryState>)>,
     options: StreamsOptions,
     report: QueryFailureCallback,
     /// Whether failed queries are restarted automatically.
     auto_restart: bool,
-    spawner: Spawner,
+    spawner: JobSpawner,
     /// The worker threads, unless an engine owns them. Dropped last, because the queries run on them.
     _threads: Option<QueryThreadPool>,
 }
@@ -106,7 +106,7 @@ impl QueryRunner {
     ///
     /// Fails if a thread cannot be spawned.
     pub fn new(
-        cluster: &Cluster,
+        cluster: &ClusterConnectionConfig,
         options: StreamsOptions,
         on_failure: impl Fn(&str, &Error) + Send + Sync + 'static,
     ) -> Result<QueryRunner, Error> {
@@ -117,7 +117,7 @@ impl QueryRunner {
     }
 
     /// Creates a query runner for an engine. Failed queries are restarted until they are terminated.
-    pub(crate) fn for_engine(spawner: Spawner, options: StreamsOptions) -> QueryRunner {
+    pub(crate) fn for_engine(spawner: JobSpawner, options: StreamsOptions) -> QueryRunner {
         let on_failure = |id: &str, error: &Error| tracing::warn!(%error, "query {id} failed; will retry");
         let (running, start_failures) = (BTreeMap::new(), BTreeMap::new());
         QueryRunner {
@@ -131,15 +131,16 @@ impl QueryRunner {
         }
     }
 
-    /// Starts a query, resuming from the committed progress of `application` if there is any.
+    /// Starts a query as the streams application `application`, resuming from that application's committed offsets if
+    /// it has any.
     pub async fn start(&mut self, id: &str, application: &str, query: Arc<PersistentQuery>, is_paused: bool) {
         self.start_as_user(None, id, application, query, is_paused).await;
     }
 
-    /// Starts a query that runs only while its `author` has the permissions for it.
+    /// Starts a query that runs only while its `creator_permissions` has the permissions for it.
     pub(crate) async fn start_as_user(
         &mut self,
-        author: Option<Permissions>,
+        creator_permissions: Option<Permissions>,
         id: &str,
         application: &str,
         query: Arc<PersistentQuery>,
@@ -149,13 +150,13 @@ impl QueryRunner {
         options.replication_factor = query.into.topic_settings.replicas.or(options.replication_factor);
         let desired_state =
             watch::Sender::new(if is_paused { DesiredQueryState::Pause } else { DesiredQueryState::Run });
-        let (state, states) = watch::channel(if is_paused { State::Paused } else { State::Running });
+        let (state, states) = watch::channel(if is_paused { QueryState::Paused } else { QueryState::Running });
         let work = PersistentQueryTask {
             id: id.to_owned(),
             application: application.to_owned(),
             query: Arc::clone(&query),
             options,
-            author,
+            creator_permissions,
             report: Arc::clone(&self.report),
             auto_restart: self.auto_restart,
             desired_state: desired_state.subscribe(),
@@ -177,7 +178,7 @@ impl QueryRunner {
     /// # Errors
     ///
     /// Fails if there is no query with this ID.
-    pub async fn control(&mut self, action: QueryControl, id: Option<&str>) -> Result<Vec<String>, Error> {
+    pub async fn apply_control_action(&mut self, action: QueryControl, id: Option<&str>) -> Result<Vec<String>, Error> {
         let is_match = |known: &String| id.is_none_or(|id| id.eq_ignore_ascii_case(known));
         let ids: Vec<String> = self.running.keys().filter(|known| is_match(known)).cloned().collect();
         if let Some(id) = id.filter(|_| ids.is_empty()) {
@@ -188,7 +189,7 @@ impl QueryRunner {
                 QueryControl::Pause => DesiredQueryState::Pause,
                 QueryControl::Resume => DesiredQueryState::Run,
                 QueryControl::Terminate => {
-                    self.purge(id).await;
+                    self.terminate_and_purge(id).await;
                     continue;
                 }
             };
@@ -200,12 +201,12 @@ impl QueryRunner {
     /// Records a query that could not be started.
     pub(crate) fn record_start_failure(&mut self, id: &str, application: &str, error: &Error) {
         tracing::error!(%error, "failed to start query {id}");
-        let (_, state) = watch::channel(State::Failed(error.to_string()));
+        let (_, state) = watch::channel(QueryState::Failed(error.to_string()));
         self.start_failures.insert(id.to_owned(), (application.to_owned(), state));
     }
 
     /// Terminates a query permanently and deletes its state.
-    pub(crate) async fn purge(&mut self, id: &str) {
+    pub(crate) async fn terminate_and_purge(&mut self, id: &str) {
         if let Some(running) = self.running.remove(id) {
             running.desired_state.send_replace(DesiredQueryState::Terminate);
         }
@@ -240,7 +241,7 @@ impl QueryRunner {
     }
 
     /// Returns a receiver that watches the state of each query.
-    pub(crate) fn states(&self) -> BTreeMap<String, watch::Receiver<State>> {
+    pub(crate) fn states(&self) -> BTreeMap<String, watch::Receiver<QueryState>> {
         let failed = self.start_failures.iter().map(|(id, (_, state))| (id.clone(), state.clone()));
         self.running.iter().map(|(id, running)| (id.clone(), running.state.clone())).chain(failed).collect()
     }
@@ -252,7 +253,7 @@ impl QueryRunner {
     /// Fails if there is no query with this ID.
     pub fn explain(&self, id: &str) -> Result<String, Error> {
         let found = self.running.iter().find(|(known, _)| known.eq_ignore_ascii_case(id));
-        found.ok_or_else(|| query_not_found(id))?.1.query.state_layout().map_err(Error::other)
+        found.ok_or_else(|| query_not_found(id))?.1.query.describe_state_layout().map_err(Error::other)
     }
 
     /// Waits until each currently running query has stopped, or has failed and will not be restarted.
@@ -263,7 +264,7 @@ impl QueryRunner {
             for mut state in states {
                 // `wait_for` fails when the state channel closes, which means that the query has stopped, so the error
                 // can be ignored.
-                let _ = state.wait_for(|state| !retries && matches!(state, State::Failed(_))).await;
+                let _ = state.wait_for(|state| !retries && matches!(state, QueryState::Failed(_))).await;
             }
         }
     }
@@ -280,7 +281,7 @@ impl QueryRunner {
         for running in self.running.values_mut() {
             while running.state.changed().await.is_ok() {}
         }
-        let has_failed = |running: &&RunningQuery| matches!(*running.state.borrow(), State::Failed(_));
+        let has_failed = |running: &&RunningQuery| matches!(*running.state.borrow(), QueryState::Failed(_));
         match self.running.values().filter(has_failed).count() {
             0 => Ok(()),
             failed => Err(Error::other(format!("failed queries: {failed}"))),
@@ -298,11 +299,11 @@ struct PersistentQueryTask {
     application: String,
     query: Arc<PersistentQuery>,
     options: StreamsOptions,
-    author: Option<Permissions>,
+    creator_permissions: Option<Permissions>,
     report: QueryFailureCallback,
     auto_restart: bool,
     desired_state: watch::Receiver<DesiredQueryState>,
-    state: watch::Sender<State>,
+    state: watch::Sender<QueryState>,
 }
 
 impl PersistentQueryTask {
@@ -312,7 +313,7 @@ impl PersistentQueryTask {
             let started = Instant::now();
             let Err(error) = self.run_once(client.clone()).await else { break };
             (self.report)(&self.id, &error);
-            self.state.send_replace(State::Failed(error.to_string()));
+            self.state.send_replace(QueryState::Failed(error.to_string()));
             if desired.borrow_and_update().is_terminal() {
                 break;
             }
@@ -342,7 +343,7 @@ impl PersistentQueryTask {
         let until = async {
             tokio::select! {
                 () = self.forward_control_requests(handle) => {}
-                error = self.wait_for_revocation(), if self.author.is_some() => revoked = Some(error),
+                error = self.wait_for_revocation(), if self.creator_permissions.is_some() => revoked = Some(error),
             }
         };
         app.run_on_current_thread(client, until).await?;
@@ -350,7 +351,7 @@ impl PersistentQueryTask {
     }
 
     fn authorize(&self) -> Result<(), Error> {
-        self.author.as_ref().map_or(Ok(()), |author| author.require_to_run(&self.query))
+        self.creator_permissions.as_ref().map_or(Ok(()), |author| author.require_to_run(&self.query))
     }
 
     /// Waits until the user who created the query loses a permission that the query needs, and returns the resulting
@@ -372,11 +373,11 @@ impl PersistentQueryTask {
             let state = match *desired.borrow_and_update() {
                 DesiredQueryState::Run => {
                     handle.resume();
-                    State::Running
+                    QueryState::Running
                 }
                 DesiredQueryState::Pause => {
                     handle.pause();
-                    State::Paused
+                    QueryState::Paused
                 }
                 DesiredQueryState::Stop | DesiredQueryState::Terminate => return,
             };
@@ -401,7 +402,7 @@ async fn purge_application(client: Client, application: &str, options: &StreamsO
     // The reset can fail while other processes are still running the query. In that case, the last process to stop
     // deletes the offsets and topics.
     if let Err(error) = Admin::new(client).reset_streams_application(application).await {
-        tracing::debug!(%error, "the topics of {application} were not deleted yet");
+        tracing::debug!(%error, "could not delete the internal topics of {application}; another process may still be running the query");
     }
     if let Some(Err(error)) = options.shared_state_dir.as_ref().map(|state_dir| state_dir.delete_state(application)) {
         tracing::warn!(%error, "failed to delete the local state of {application}");

@@ -7,8 +7,8 @@ use client::Client;
 use parking_lot::Mutex;
 pub use remote::RemoteRegistry;
 use schema_formats::Schema;
-use schema_formats::registry::{Change, NewSchema, State, VersionSelector};
-use schema_registry::{Cluster, Follower};
+use schema_formats::registry::{NewSchema, RegistryChange, RegistryState, VersionSelector};
+use schema_registry::{ClusterConnectionConfig, SchemaCache};
 use sql_planner::{FormatError, SchemaLookup, SchemaToRegister};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -25,7 +25,7 @@ const MAX_PARSED_SCHEMAS: usize = 1000;
 
 /// The built-in registry in the `_schemas` topic, loaded when a record first refers to a schema.
 pub struct BuiltInRegistry {
-    follower: Follower,
+    follower: SchemaCache,
     cache: Mutex<ParsedSchemaCache>,
 }
 
@@ -68,8 +68,9 @@ struct MissingSchemaIds {
 }
 
 impl MissingSchemaIds {
-    /// Returns whether to query the registry for the unknown schema `id`. Lookups are throttled per ID. With a shared
-    /// throttle, if two schemas were registered in quick succession, records that use the second one would be skipped.
+    /// Returns whether to query the registry for the unknown schema `id`. Each ID is throttled separately. If all IDs
+    /// shared one throttle and two schemas were registered in quick succession, the second would not be looked up in
+    /// time and its records would be skipped.
     fn should_look_up(&mut self, id: i32, now: Instant) -> bool {
         if self.last_cleared_at.is_none_or(|since| now - since >= UNKNOWN_ID_TTL) {
             *self = MissingSchemaIds { ids: BTreeSet::new(), last_cleared_at: Some(now) };
@@ -79,7 +80,7 @@ impl MissingSchemaIds {
 }
 
 /// Builds the request that registers a schema or finds its existing ID.
-fn registration_change(schema: &SchemaToRegister) -> Change {
+fn registration_change(schema: &SchemaToRegister) -> RegistryChange {
     let new = NewSchema {
         text: schema.text.clone(),
         kind: Some(schema.kind.name().to_owned()),
@@ -88,26 +89,26 @@ fn registration_change(schema: &SchemaToRegister) -> Change {
         version: None,
         id: None,
     };
-    Change::Register { subject: schema.subject.clone(), schema: new, normalize: false }
+    RegistryChange::Register { subject: schema.subject.clone(), schema: new, normalize: false }
 }
 
-/// Registers the writer schemas of topics.
+/// The schema registry in which the schemas used to write records are registered.
 #[derive(Clone, Copy)]
-pub(crate) enum Registrar<'a> {
+pub(crate) enum SchemaRegistrar<'a> {
     /// The built-in registry, accessed with this client's permissions.
     Cluster(&'a Client),
     Remote(&'a RemoteRegistry),
 }
 
-impl Registrar<'_> {
+impl SchemaRegistrar<'_> {
     pub(crate) async fn register(self, schema: &SchemaToRegister) -> Result<(), Error> {
         let registered = match self {
-            Registrar::Cluster(client) => {
+            SchemaRegistrar::Cluster(client) => {
                 let changed =
                     schema_registry::SchemaStore::open(client.clone()).apply_change(registration_change(schema)).await;
                 changed.map(drop).map_err(|error| error.message)
             }
-            Registrar::Remote(remote) => Ok(remote.register(schema)?),
+            SchemaRegistrar::Remote(remote) => Ok(remote.register(schema)?),
         };
         registered.map_err(|reason| {
             Error::other(format!("failed to register the schema for subject {}: {reason}", schema.subject))
@@ -118,21 +119,21 @@ impl Registrar<'_> {
     /// that existing schema.
     pub(crate) async fn register_if_absent(self, schema: &SchemaToRegister) -> Result<(), Error> {
         let latest = match self {
-            Registrar::Cluster(client) => {
+            SchemaRegistrar::Cluster(client) => {
                 let state = schema_registry::SchemaStore::open(client.clone()).read().await;
                 state
                     .map(|state| latest_id(&state, &schema.subject))
                     .map_err(|error| read_error_message(&error.message))
             }
-            Registrar::Remote(remote) => Ok(remote.latest_id(&schema.subject)?),
+            SchemaRegistrar::Remote(remote) => Ok(remote.latest_id(&schema.subject)?),
         };
         if latest.map_err(Error::other)?.is_some() { Ok(()) } else { self.register(schema).await }
     }
 }
 
-fn latest_id(state: &State, subject: &str) -> Option<i32> {
+fn latest_id(state: &RegistryState, subject: &str) -> Option<i32> {
     // The only possible error is that the subject has no version.
-    state.version(subject, VersionSelector::Latest, false).ok().map(|version| version.id)
+    state.find_version(subject, VersionSelector::Latest, false).ok().map(|version| version.id)
 }
 
 fn read_error_message(reason: &str) -> String {
@@ -142,12 +143,12 @@ fn read_error_message(reason: &str) -> String {
 impl BuiltInRegistry {
     /// Creates a view of the cluster's built-in registry.
     #[must_use]
-    pub fn new(cluster: Cluster) -> BuiltInRegistry {
-        BuiltInRegistry { follower: Follower::new(cluster), cache: Mutex::default() }
+    pub fn new(cluster: ClusterConnectionConfig) -> BuiltInRegistry {
+        BuiltInRegistry { follower: SchemaCache::new(cluster), cache: Mutex::default() }
     }
 
-    pub(crate) fn state(&self) -> Result<State, FormatError> {
-        Ok(self.follower.read().map_err(|reason| read_error_message(&reason))?)
+    pub(crate) fn state(&self) -> Result<RegistryState, FormatError> {
+        Ok(self.follower.read_latest_blocking().map_err(|reason| read_error_message(&reason))?)
     }
 }
 

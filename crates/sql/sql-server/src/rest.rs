@@ -7,12 +7,12 @@ mod rows;
 
 use crate::engine::SessionFactory;
 use crate::error::Error;
-use crate::feed::RowSink;
+use crate::query_feed::RowSink;
 use crate::session::Session;
 use client::Client;
 use http_server::{Body, Listener, Request, Response};
 use rows::{RowOutputFormat, RowResponseWriter};
-use schema_registry::{AuthConfig, User, Users};
+use schema_registry::{AuthConfig, AuthenticatedUsers, User};
 use serde_json::{Value as Json, json};
 use sql_planner::{StatementOutcome, TransientQuery};
 use std::cell::{Cell, RefCell};
@@ -35,14 +35,14 @@ const KSQLDB_API_VERSION: &str = "0.29.0";
 /// Serves until the listener fails. Must run inside a `LocalSet`.
 pub async fn serve(listener: Listener, entry: SessionFactory, auth_config: AuthConfig) -> std::io::Error {
     const SERVICE_NAME: &str = "thalweg-sql";
-    let users = Users::new(SERVICE_NAME, "Sql", auth_config, listener.is_public());
+    let users = AuthenticatedUsers::new(SERVICE_NAME, "Sql", auth_config, listener.is_remotely_reachable());
     let client = schema_registry::connect(entry.cluster().clone(), SERVICE_NAME).await;
     let rest = Rc::new(SqlRestServer { users, client, entry, push_queries: RefCell::default(), queries: Cell::new(0) });
     http_server::serve(listener, move |request| handle_request(Rc::clone(&rest), request)).await
 }
 
 struct SqlRestServer {
-    users: Users,
+    users: AuthenticatedUsers,
     client: Client,
     entry: SessionFactory,
     /// The running push queries, keyed by user principal and query ID. Dropping a query's sender terminates the query.
@@ -69,7 +69,7 @@ impl RestError {
     /// Creates the response for a failed statement. `done` holds the results of the preceding statements.
     fn for_statement(error: &Error, statement: &str, done: Vec<Json>) -> RestError {
         let message = match error {
-            Error::InvalidStatement(to_rest_error) => to_rest_error.with_source(statement).to_string(),
+            Error::InvalidStatement(to_rest_error) => to_rest_error.with_statement_text(statement).to_string(),
             other => other.to_string(),
         };
         let (status, code) = if matches!(error, Error::Forbidden(_)) {
@@ -109,7 +109,7 @@ async fn handle_request(rest: Rc<SqlRestServer>, mut request: Request) -> Respon
     };
     let caller = (user, request.client_ip);
     let result = match (request.method.as_str(), request.path.trim_end_matches('/')) {
-        ("GET", "" | "/info") => Ok(json_response(200, &rest.info())),
+        ("GET", "" | "/info") => Ok(json_response(200, &rest.server_info())),
         ("GET", "/healthcheck") => Ok(rest.health().await),
         ("POST", "/ksql") => rest.execute_statements(&caller, &body).await,
         ("POST", "/query") => Rc::clone(&rest).stream_query(caller, &body, RowOutputFormat::ObjectArray).await,
@@ -162,7 +162,7 @@ impl StatementRequestBody {
 }
 
 impl SqlRestServer {
-    fn info(&self) -> Json {
+    fn server_info(&self) -> Json {
         let cluster = self.client.metadata().cluster_id.clone().unwrap_or_default();
         json!({ "KsqlServerInfo": {
             "version": KSQLDB_API_VERSION,
@@ -221,13 +221,13 @@ impl SqlRestServer {
         request.apply_to_session(&mut session);
         let to_rest_error = |error: &Error| RestError::for_statement(error, &request.statement, Vec::new());
         match session.execute(&request.statement).await.map_err(|error| to_rest_error(&error))? {
-            StatementOutcome::Transient(query) => {
+            StatementOutcome::RunTransientQuery(query) => {
                 self.stream_rows(&caller, session, query, form).await.map_err(|error| to_rest_error(&error))
             }
             StatementOutcome::Row { columns, row } => {
                 let (mut rows, response) = RowResponseWriter::new(form, &columns, None);
                 rows.push_row(&row);
-                rows.end(None).await.map_err(|error| to_rest_error(&error))?;
+                rows.close_body(None).await.map_err(|error| to_rest_error(&error))?;
                 Ok(response)
             }
             StatementOutcome::Print { topic, from_beginning, limit } => {
@@ -266,15 +266,15 @@ impl SqlRestServer {
             rows.flush().await?;
         }
         tokio::task::spawn_local(async move {
-            let disconnected = rows.disconnected();
+            let disconnected = rows.wait_for_disconnect();
             let result = tokio::select! {
                 result = session.run_query(&query, &mut rows) => result,
                 () = disconnected => Err(Error::Disconnected),
                 _ = closed, if id.is_some() => Ok(()),
             };
             let limit_reached = query.is_push && query.limit().is_some_and(|limit| rows.row_count() >= limit);
-            if let Err(error) = rows.finish(result, limit_reached).await {
-                tracing::debug!(%error, "the client of a query disconnected");
+            if let Err(error) = rows.finish_with_result(result, limit_reached).await {
+                tracing::debug!(%error, "the client disconnected before the query response was complete");
             }
             if let Some(id) = id {
                 self.push_queries.borrow_mut().remove(&(principal, id));
@@ -306,9 +306,9 @@ async fn run_statement(session: &mut Session, statement: &str) -> Result<Option<
     }
     match session.execute(statement).await? {
         StatementOutcome::Insert(record) => session.insert(record).await.map(|()| None),
-        StatementOutcome::Transient(_) | StatementOutcome::Row { .. } | StatementOutcome::Print { .. } => {
+        StatementOutcome::RunTransientQuery(_) | StatementOutcome::Row { .. } | StatementOutcome::Print { .. } => {
             Err(Error::other("use POST /query-stream for statements that return rows"))
         }
-        other => entities::read_only_entity(session, other, statement).await.map(Some),
+        other => entities::read_only_statement_entity(session, other, statement).await.map(Some),
     }
 }

@@ -1,12 +1,12 @@
 //! SQL sessions: execute one user's statements in order and run transient queries.
 
 use crate::error::Error;
-use crate::feed::{self, QueryTimeouts, RowSink, TransientQueryFeed};
 use crate::materialized::MaterializedTables;
 use crate::permissions::{Permissions, RECHECK_INTERVAL, User};
-use crate::query_runner::State;
-use crate::registry::{Registrar, RemoteRegistry};
-use crate::shared::{CommandResult, EngineRequest, EngineShared};
+use crate::query_feed::{self, QueryTimeouts, RowSink, TransientQueryFeed};
+use crate::query_runner::QueryState;
+use crate::registry::{RemoteRegistry, SchemaRegistrar};
+use crate::shared_state::{CommandResult, EngineRequest, SharedEngineState};
 use crate::stored_state::{StoredQuery, StoredState};
 use crate::time::now_millis;
 use crate::topics::TopicPreparer;
@@ -35,7 +35,7 @@ pub struct Session {
     pub client: Client,
     /// Timeouts for transient queries.
     pub timeouts: QueryTimeouts,
-    engine: Option<EngineLink>,
+    engine: Option<EngineHandle>,
     /// The user's permissions, which the session checks itself. `None` if the user is restricted only by what the
     /// brokers allow `client` to do.
     permissions: Option<Permissions>,
@@ -48,8 +48,8 @@ const INNER_ROWS_MAX: usize = 1_000_000;
 
 /// A session's link to its engine.
 #[derive(Clone)]
-pub(crate) struct EngineLink {
-    pub(crate) shared: Arc<EngineShared>,
+pub(crate) struct EngineHandle {
+    pub(crate) shared: Arc<SharedEngineState>,
     pub(crate) request_tx: mpsc::Sender<EngineRequest>,
     /// The state that the session's catalog was built from, and when it was built.
     pub(crate) cached_state: Option<(Arc<StoredState>, Instant)>,
@@ -68,20 +68,26 @@ impl Session {
     #[must_use]
     pub fn with_registry(self, registry: RemoteRegistry) -> Session {
         let registry = Arc::new(registry);
-        Session { catalog: self.catalog.with_schemas(registry.clone()), registry: Some(registry), ..self }
+        Session { catalog: self.catalog.with_schema_lookup(registry.clone()), registry: Some(registry), ..self }
     }
 
-    fn topics(&self) -> TopicPreparer<'_> {
-        let registrar = self.registry.as_deref().map_or(Registrar::Cluster(&self.client), Registrar::Remote);
+    fn topic_preparer(&self) -> TopicPreparer<'_> {
+        let registrar =
+            self.registry.as_deref().map_or(SchemaRegistrar::Cluster(&self.client), SchemaRegistrar::Remote);
         TopicPreparer { client: &self.client, registrar, permissions: self.permissions.as_ref() }
     }
 
-    pub(crate) fn for_engine(client: Client, catalog: Catalog, timeouts: QueryTimeouts, engine: EngineLink) -> Session {
+    pub(crate) fn for_engine(
+        client: Client,
+        catalog: Catalog,
+        timeouts: QueryTimeouts,
+        engine: EngineHandle,
+    ) -> Session {
         Session { catalog, client, timeouts, engine: Some(engine), permissions: None, registry: None }
     }
 
     /// Returns the cluster's persistent queries that the user may see, with their states.
-    pub(crate) async fn queries(&self) -> Vec<(Arc<StoredQuery>, State)> {
+    pub(crate) async fn queries(&self) -> Vec<(Arc<StoredQuery>, QueryState)> {
         let Some(engine) = &self.engine else { return Vec::new() };
         let mut queries = engine.shared.queries().await;
         if let Some(permissions) = &self.permissions {
@@ -96,7 +102,7 @@ impl Session {
     ///
     /// Fails if the statement is rejected or a request to the cluster fails.
     pub async fn execute(&mut self, statement: &str) -> Result<StatementOutcome, Error> {
-        self.refresh().await;
+        self.refresh_catalog().await;
         loop {
             match self.catalog.execute(statement) {
                 Err(error) => match &error.missing_source_name {
@@ -110,7 +116,7 @@ impl Session {
     }
 
     /// Updates the catalog with the declarations made by other sessions.
-    pub(crate) async fn refresh(&mut self) {
+    pub(crate) async fn refresh_catalog(&mut self) {
         let Some(engine) = &mut self.engine else { return };
         let stored = engine.shared.stored_state().await;
         let is_fresh = |since: &Instant| self.permissions.is_none() || since.elapsed() < RECHECK_INTERVAL;
@@ -119,14 +125,14 @@ impl Session {
         }
         self.catalog = stored.catalog.with_session_settings(&self.catalog);
         if let Some(permissions) = &self.permissions {
-            permissions.restrict(&mut self.catalog);
+            permissions.restrict_catalog(&mut self.catalog);
         }
         engine.cached_state = Some((stored, Instant::now()));
         engine.version += 1;
     }
 
     /// Returns the version of the session's declarations, or `None` without an engine.
-    pub(crate) fn version(&self) -> Option<u64> {
+    pub(crate) fn catalog_version(&self) -> Option<u64> {
         self.engine.as_ref().map(|engine| engine.version)
     }
 
@@ -169,7 +175,7 @@ impl Session {
         self.run_resolved_query(&self.resolve_subqueries(query).await?, rows).await
     }
 
-    /// Evaluates the subqueries of a query and substitutes their rows.
+    /// Runs each subquery and returns a copy of the query in which the subqueries are replaced by their results.
     fn resolve_subqueries<'a>(
         &'a self,
         query: &'a Arc<TransientQuery>,
@@ -190,7 +196,7 @@ impl Session {
 
     async fn run_resolved_query(&self, query: &Arc<TransientQuery>, rows: &mut impl RowSink) -> Result<(), Error> {
         if let Some((copy, needed)) = self.materialized_table_for(query).await? {
-            lookup_key(query, &needed, &copy, rows)?;
+            serve_key_lookup(query, &needed, &copy, rows)?;
         } else {
             let starts_late = self.catalog.setting_value("auto.offset.reset") == Some("latest") && query.is_push;
             TransientQueryFeed::new(&self.client, query, starts_late).await?.run(rows, self.timeouts).await?;
@@ -229,15 +235,15 @@ impl Session {
         let found = found
             .ok_or_else(|| Error::other(format!("topic {topic} does not exist; use SHOW TOPICS to list topics")))?;
         let topic = &found.name;
-        let samples = feed::sample_latest(&self.client, &found, INFERENCE_TIMEOUT).await?;
-        let samples: Vec<sql_planner::Sample<'_>> =
+        let samples = query_feed::sample_latest_records(&self.client, &found, INFERENCE_TIMEOUT).await?;
+        let samples: Vec<sql_planner::SampleRecord<'_>> =
             samples.iter().map(|(key, value)| (key.as_deref(), value.as_deref())).collect();
         session.catalog.infer_stream(topic, topic, &samples)?;
         session.catalog.set_property("auto.offset.reset", if from_beginning { "earliest" } else { "latest" });
         let limit = limit.map(|limit| format!(" LIMIT {limit}")).unwrap_or_default();
         let query = format!("SELECT ROWTIME, ROWPARTITION, ROWOFFSET, * FROM `{topic}` EMIT CHANGES{limit}");
         match session.catalog.execute(&query)? {
-            StatementOutcome::Transient(transient) => Ok((session, transient)),
+            StatementOutcome::RunTransientQuery(transient) => Ok((session, transient)),
             _ => Err(Error::other("internal error: SELECT did not return a result set")),
         }
     }
@@ -270,7 +276,7 @@ impl Session {
         if source.topic_settings == TopicSettings::default() {
             return Ok(());
         }
-        self.topics().prepare_source_topic(source).await
+        self.topic_preparer().prepare_source_topic(source).await
     }
 
     /// Creates a query's output topic, by default with as many partitions as its largest source.
@@ -279,7 +285,7 @@ impl Session {
     ///
     /// Fails if the cluster rejects the request or a source topic does not exist.
     pub async fn create_output_topic(&self, query: &PersistentQuery) -> Result<(), Error> {
-        self.topics().prepare_result_topic(query).await
+        self.topic_preparer().prepare_result_topic(query).await
     }
 }
 
@@ -290,7 +296,7 @@ impl RowSink for SubqueryRows {
     fn push(&mut self, row: &[Value]) -> Result<(), Error> {
         if self.0.len() == INNER_ROWS_MAX {
             return Err(Error::other(format!(
-                "a subquery returned more than {INNER_ROWS_MAX} rows; use JOIN (SELECT ..) q ON .."
+                "a subquery returned more than {INNER_ROWS_MAX} rows; rewrite it as a join: JOIN (SELECT ...) q ON ..."
             )));
         }
         self.0.push(row.to_vec());
@@ -329,18 +335,18 @@ pub(crate) async fn infer_stream(
         }
         permissions.require(Operation::Read, Resource::topic(&topic.name))?;
     }
-    let samples = feed::sample_latest(client, &topic, INFERENCE_TIMEOUT).await?;
+    let samples = query_feed::sample_latest_records(client, &topic, INFERENCE_TIMEOUT).await?;
     if samples.is_empty() {
         return Err(Error::other(format!("cannot infer columns: {} has no records", topic.name)));
     }
-    let samples: Vec<sql_planner::Sample<'_>> =
+    let samples: Vec<sql_planner::SampleRecord<'_>> =
         samples.iter().map(|(key, value)| (key.as_deref(), value.as_deref())).collect();
     catalog.infer_stream(name, &topic.name, &samples)?;
     Ok(true)
 }
 
 /// Serves a key lookup from a materialized table.
-fn lookup_key(
+fn serve_key_lookup(
     query: &Arc<TransientQuery>,
     needed: &ReadFilter,
     copy: &TableReplica,

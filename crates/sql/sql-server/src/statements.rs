@@ -7,7 +7,7 @@
 mod plan_change;
 
 use crate::error::Error;
-use crate::shared::{CommandResult, EngineRequest, EngineShared};
+use crate::shared_state::{CommandResult, EngineRequest, SharedEngineState};
 use crate::stored_state::{COMMAND_TOPIC, CommandRecord, StoredQuery, StoredState};
 use crate::time::now_millis;
 use client::{
@@ -31,29 +31,29 @@ const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 const TRANSACTIONAL_ID: &str = "thalweg-sql";
 
 /// The reason why a change was not applied.
-enum ChangeFailure {
+enum ApplyChangeError {
     /// A permanent failure.
     Permanent(Error),
     /// A retriable failure: another engine fenced this one, or the cluster was unavailable.
     Retriable(Error),
 }
 
-impl<E: Into<Error>> From<E> for ChangeFailure {
-    fn from(error: E) -> ChangeFailure {
-        ChangeFailure::Permanent(error.into())
+impl<E: Into<Error>> From<E> for ApplyChangeError {
+    fn from(error: E) -> ApplyChangeError {
+        ApplyChangeError::Permanent(error.into())
     }
 }
 
 pub(crate) struct CommandTopic {
     log: StateTopic,
-    shared: Arc<EngineShared>,
+    shared: Arc<SharedEngineState>,
     state: RefCell<StoredState>,
     /// The transactional producer, reused until another engine fences it.
     producer: RefCell<Option<Rc<Producer>>>,
 }
 
 impl CommandTopic {
-    pub(crate) fn new(client: Client, shared: Arc<EngineShared>) -> Rc<CommandTopic> {
+    pub(crate) fn new(client: Client, shared: Arc<SharedEngineState>) -> Rc<CommandTopic> {
         Rc::new(CommandTopic {
             state: RefCell::new(StoredState::new(shared.schemas())),
             log: StateTopic::new(client, COMMAND_TOPIC),
@@ -73,9 +73,9 @@ impl CommandTopic {
         self.log.replay_forever(&*self).await;
     }
 
-    async fn wait_for_offset(&self, end: i64) -> Result<(), ChangeFailure> {
+    async fn wait_for_offset(&self, end: i64) -> Result<(), ApplyChangeError> {
         let late = || {
-            ChangeFailure::Permanent(Error::other(format!(
+            ApplyChangeError::Permanent(Error::other(format!(
                 "timed out reading {COMMAND_TOPIC}; check the server log and try again"
             )))
         };
@@ -89,26 +89,28 @@ impl CommandTopic {
         loop {
             match self.try_apply(request, &mut unsure).await {
                 Ok(changed) => return Ok(changed),
-                Err(ChangeFailure::Retriable(error)) if Instant::now() < deadline => {
+                Err(ApplyChangeError::Retriable(error)) if Instant::now() < deadline => {
                     tracing::debug!(%error, "statement interrupted; retrying");
                     self.producer.replace(None);
                     tokio::time::sleep(RETRY_BACKOFF).await;
                 }
-                Err(ChangeFailure::Permanent(error) | ChangeFailure::Retriable(error)) => return Err(error),
+                Err(ApplyChangeError::Permanent(error) | ApplyChangeError::Retriable(error)) => return Err(error),
             }
         }
     }
 
-    /// Makes one attempt to apply a statement. If an earlier attempt wrote records but got no acknowledgement of the
-    /// commit, `unsure` holds that write's offset and response, so that the statement is not applied twice.
+    /// Makes one attempt to apply a statement.
+    ///
+    /// If an earlier attempt wrote records but its commit was not acknowledged, `unsure` holds the offset and the
+    /// response of that attempt. They are used to avoid applying the statement twice.
     async fn try_apply(
         &self,
         request: &EngineRequest,
         unsure: &mut Option<(i64, CommandResult)>,
-    ) -> Result<CommandResult, ChangeFailure> {
+    ) -> Result<CommandResult, ApplyChangeError> {
         self.wait_for_offset(0).await?;
-        let producer = self.acquire_producer().await.map_err(|error| ChangeFailure::Retriable(error.into()))?;
-        let end = self.log.end().await.map_err(|error| ChangeFailure::Retriable(error.into()))?;
+        let producer = self.acquire_producer().await.map_err(|error| ApplyChangeError::Retriable(error.into()))?;
+        let end = self.log.end().await.map_err(|error| ApplyChangeError::Retriable(error.into()))?;
         self.wait_for_offset(end).await?;
         if let Some((offset, result)) = unsure.take()
             && self.log.has(offset)
@@ -120,7 +122,7 @@ impl CommandTopic {
         if !records.is_empty() {
             let written =
                 write_in_transaction(&producer, &records, |offset| *unsure = Some((offset, result.clone()))).await;
-            let last = written.map_err(|error| ChangeFailure::Retriable(error.into()))?;
+            let last = written.map_err(|error| ApplyChangeError::Retriable(error.into()))?;
             self.wait_for_offset(last + 1).await?;
         }
         if let Some(topic) = topic_to_delete {

@@ -47,7 +47,7 @@ pub struct StoredQuery {
     /// The user whose permissions the query runs with; `None` if it was created without an authorizer.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub author: Option<User>,
-    /// Declarations of the sources and types that the query uses, as of its start.
+    /// Declarations of the sources and types that the query uses, as they were when the query started.
     declarations: Vec<String>,
     settings: BTreeMap<String, String>,
     /// The state layout; see [`PersistentQuery::state_layout`].
@@ -72,11 +72,11 @@ impl StoredQuery {
         let NewQueryIdentity { id, application, author } = beginning;
         let sources = query.sources();
         let mut declarations = catalog.referenced_types(statement);
-        declarations.extend(sources.iter().map(|source| source.declaration()));
+        declarations.extend(sources.iter().map(|source| source.to_create_statement()));
         // Also store the declaration of the `INSERT INTO` target, because the target must exist when the stored
         // statement is planned again.
         if query.kind == "INSERTQUERY" && !sources.iter().any(|source| source.name == query.into.name) {
-            declarations.push(query.into.declaration());
+            declarations.push(query.into.to_create_statement());
         }
         Ok(StoredQuery {
             id,
@@ -90,7 +90,7 @@ impl StoredQuery {
             author,
             declarations,
             settings: catalog.settings().clone(),
-            layout: query.state_layout().map_err(Error::other)?,
+            layout: query.describe_state_layout().map_err(Error::other)?,
         })
     }
 
@@ -100,15 +100,15 @@ impl StoredQuery {
     ///
     /// Fails if this engine version cannot plan the statement or would use a different state layout.
     pub(crate) fn plan(&self, schemas: &Arc<dyn SchemaLookup>) -> Result<Arc<PersistentQuery>, Error> {
-        let mut catalog = Catalog::new(now_millis).with_schemas(Arc::clone(schemas));
+        let mut catalog = Catalog::new(now_millis).with_schema_lookup(Arc::clone(schemas));
         for declaration in &self.declarations {
             catalog.restore(declaration)?;
         }
         self.settings.iter().for_each(|(name, value)| catalog.set_property(name, value));
-        let StatementOutcome::Persistent(query) = catalog.restore(&self.statement)? else {
+        let StatementOutcome::StartPersistentQuery(query) = catalog.restore(&self.statement)? else {
             return Err(Error::other(format!("the statement of {} is not a persistent query", self.id)));
         };
-        if query.state_layout().map_err(Error::other)? != self.layout {
+        if query.describe_state_layout().map_err(Error::other)? != self.layout {
             return Err(Error::other(format!(
                 "the state of {} is incompatible with this version; run it with the version that started it, or DROP \
                  {} and create it again",
@@ -154,7 +154,7 @@ pub(crate) struct StoredState {
 
 impl StoredState {
     pub(crate) fn new(schemas: Arc<dyn SchemaLookup>) -> StoredState {
-        let catalog = Catalog::new(now_millis).with_schemas(schemas);
+        let catalog = Catalog::new(now_millis).with_schema_lookup(schemas);
         StoredState { catalog, queries: BTreeMap::new(), owners: BTreeMap::new(), record_sizes: BTreeMap::new() }
     }
 
@@ -257,10 +257,10 @@ impl StoredState {
 }
 
 /// Returns the records that turn the declarations of `before` into those of `after`.
-pub(crate) fn diff_records(before: &Catalog, after: &Catalog) -> Vec<CommandRecord> {
+pub(crate) fn catalog_diff_records(before: &Catalog, after: &Catalog) -> Vec<CommandRecord> {
     let all = |catalog: &Catalog| -> BTreeMap<String, String> {
         let types = catalog.types().map(|(name, declaration)| (format!("type/{name}"), declaration));
-        let sources = catalog.sources().map(|source| (format!("source/{}", source.name), source.declaration()));
+        let sources = catalog.sources().map(|source| (format!("source/{}", source.name), source.to_create_statement()));
         types.chain(sources).collect()
     };
     let (before, after) = (all(before), all(after));
@@ -271,7 +271,7 @@ pub(crate) fn diff_records(before: &Catalog, after: &Catalog) -> Vec<CommandReco
 
 #[cfg(test)]
 mod tests {
-    use super::{NewQueryIdentity, StoredQuery, StoredState, diff_records};
+    use super::{NewQueryIdentity, StoredQuery, StoredState, catalog_diff_records};
     use crate::time::now_millis;
     use sql_planner::{Catalog, SchemaLookup, StatementOutcome, TestRegistry};
     use std::sync::Arc;
@@ -289,15 +289,15 @@ mod tests {
         let run = |catalog: &mut Catalog, statement: &str| {
             let before = catalog.clone();
             let outcome =
-                catalog.execute(statement).unwrap_or_else(|reason| panic!("{}", reason.with_source(statement)));
-            (diff_records(&before, catalog), outcome)
+                catalog.execute(statement).unwrap_or_else(|reason| panic!("{}", reason.with_statement_text(statement)));
+            (catalog_diff_records(&before, catalog), outcome)
         };
         records.extend(run(&mut catalog, "CREATE TYPE p AS STRUCT<x DOUBLE, y DOUBLE>").0);
         records.extend(run(&mut catalog, CREATE_RIDES_STREAM).0);
         let statement =
             "CREATE TABLE busy AS SELECT city, COUNT(*) AS n, MAX(CAST(at AS p)->x) AS x FROM rides GROUP BY city";
         let (changes, outcome) = run(&mut catalog, statement);
-        let StatementOutcome::Persistent(query) = outcome else { panic!("expected a persistent query") };
+        let StatementOutcome::StartPersistentQuery(query) = outcome else { panic!("expected a persistent query") };
         let beginning =
             NewQueryIdentity { id: "CTAS_BUSY_1".to_owned(), application: "sql-busy".to_owned(), author: None };
         let stored =
@@ -312,8 +312,8 @@ mod tests {
         assert_eq!(state.catalog.sources().count(), 2);
         let again = state.queries["CTAS_BUSY_1"].plan(&schemas).expect("the stored query should be planned again");
         assert_eq!(
-            again.state_layout().expect("the topology should build"),
-            query.state_layout().expect("the topology should build")
+            again.describe_state_layout().expect("the topology should build"),
+            query.describe_state_layout().expect("the topology should build")
         );
         let other = StoredQuery { layout: String::new(), ..stored };
         assert!(

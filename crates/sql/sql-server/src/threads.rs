@@ -2,7 +2,7 @@
 
 use client::Client;
 use network::ChannelOptions;
-use schema_registry::Cluster;
+use schema_registry::ClusterConnectionConfig;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -21,7 +21,7 @@ type Job = Box<dyn FnOnce(Client) -> Pin<Box<dyn Future<Output = ()>>> + Send>;
 
 /// Spawns jobs on the thread pool.
 #[derive(Clone)]
-pub(crate) struct Spawner(Arc<Vec<WorkerQueue>>);
+pub(crate) struct JobSpawner(Arc<Vec<WorkerQueue>>);
 
 struct WorkerQueue {
     jobs: mpsc::Sender<Job>,
@@ -29,7 +29,7 @@ struct WorkerQueue {
     count: Arc<AtomicUsize>,
 }
 
-impl Spawner {
+impl JobSpawner {
     /// Runs a future on the least loaded thread, passing it that thread's client.
     pub(crate) async fn spawn<F: Future<Output = ()> + 'static>(&self, job: impl FnOnce(Client) -> F + Send + 'static) {
         let (jobs, job) = self.prepare_job(job);
@@ -52,7 +52,7 @@ impl Spawner {
         let least = self.0.iter().min_by_key(|queue| queue.count.load(Ordering::Relaxed));
         let WorkerQueue { jobs, count } = least.expect("there is at least one thread");
         count.fetch_add(1, Ordering::Relaxed);
-        let done = JobGuard(Arc::clone(count));
+        let done = JobCountGuard(Arc::clone(count));
         let job = move |client: Client| -> Pin<Box<dyn Future<Output = ()>>> {
             Box::pin(async move {
                 job(client).await;
@@ -64,9 +64,9 @@ impl Spawner {
 }
 
 /// Guard that decrements the job count when a job finishes or is canceled.
-struct JobGuard(Arc<AtomicUsize>);
+struct JobCountGuard(Arc<AtomicUsize>);
 
-impl Drop for JobGuard {
+impl Drop for JobCountGuard {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Ordering::Relaxed);
     }
@@ -74,13 +74,13 @@ impl Drop for JobGuard {
 
 /// The thread pool. Dropping it stops and joins the threads.
 pub(crate) struct QueryThreadPool {
-    spawner: Spawner,
+    spawner: JobSpawner,
     stop_tx: watch::Sender<bool>,
     threads: Vec<JoinHandle<()>>,
 }
 
 impl QueryThreadPool {
-    pub(crate) fn start(count: usize, cluster: &Cluster) -> std::io::Result<QueryThreadPool> {
+    pub(crate) fn start(count: usize, cluster: &ClusterConnectionConfig) -> std::io::Result<QueryThreadPool> {
         let stop_tx = watch::Sender::new(false);
         let (mut queues, mut threads) = (Vec::new(), Vec::new());
         for _ in 0..count.max(1) {
@@ -91,10 +91,10 @@ impl QueryThreadPool {
             let work = move || LocalSet::new().block_on(&runtime, run_worker(cluster, waiting, stopped));
             threads.push(std::thread::Builder::new().name("queries".to_owned()).spawn(work)?);
         }
-        Ok(QueryThreadPool { spawner: Spawner(Arc::new(queues)), stop_tx, threads })
+        Ok(QueryThreadPool { spawner: JobSpawner(Arc::new(queues)), stop_tx, threads })
     }
 
-    pub(crate) fn spawner(&self) -> Spawner {
+    pub(crate) fn spawner(&self) -> JobSpawner {
         self.spawner.clone()
     }
 
@@ -115,14 +115,14 @@ impl Drop for QueryThreadPool {
     }
 }
 
-/// Returns connection options that close broker connections when their queries are idle.
+/// Returns connection options under which idle broker connections are closed.
 fn channel_options() -> ChannelOptions {
     ChannelOptions { client_id: "thalweg-sql".to_owned(), idle_max: Some(IDLE_MAX), ..ChannelOptions::default() }
 }
 
-async fn run_worker(cluster: Cluster, mut jobs: mpsc::Receiver<Job>, mut stop: watch::Receiver<bool>) {
+async fn run_worker(cluster: ClusterConnectionConfig, mut jobs: mpsc::Receiver<Job>, mut stop: watch::Receiver<bool>) {
     let client = tokio::select! {
-        client = schema_registry::connect_with(cluster, channel_options()) => client,
+        client = schema_registry::connect_with_options(cluster, channel_options()) => client,
         _ = stop.wait_for(|stop| *stop) => return,
     };
     let mut working = JoinSet::new();
@@ -142,7 +142,9 @@ async fn run_worker(cluster: Cluster, mut jobs: mpsc::Receiver<Job>, mut stop: w
         }
     };
     if tokio::time::timeout(SHUTDOWN_TIMEOUT, rest).await.is_err() {
-        tracing::warn!("timed out stopping queries; other instances resume from the last commit");
+        tracing::warn!(
+            "timed out waiting for queries to stop; other instances will resume them from their last commit"
+        );
     }
 }
 

@@ -2,7 +2,7 @@
 
 use crate::error::Error;
 use crate::permissions::Permissions;
-use crate::registry::Registrar;
+use crate::registry::SchemaRegistrar;
 use authorizer::{Operation, Resource};
 use client::{Admin, Client, ClusterMetadata, ConfigResource, NewTopic};
 use sql_planner::{PersistentQuery, Source, TopicSettings};
@@ -10,14 +10,15 @@ use sql_planner::{PersistentQuery, Source, TopicSettings};
 /// Prepares topics for statements.
 pub(crate) struct TopicPreparer<'a> {
     pub(crate) client: &'a Client,
-    pub(crate) registrar: Registrar<'a>,
+    pub(crate) registrar: SchemaRegistrar<'a>,
     /// The permissions to check before each topic operation. Set when `client` is not authenticated as the user, so the
     /// brokers cannot enforce the user's ACLs.
     pub(crate) permissions: Option<&'a Permissions>,
 }
 
 impl TopicPreparer<'_> {
-    /// Prepares the topic of `CREATE STREAM` or `CREATE TABLE`. Without `PARTITIONS` it must exist already.
+    /// Prepares the topic for `CREATE STREAM` or `CREATE TABLE`. If the statement does not specify `PARTITIONS`, the
+    /// topic must already exist.
     pub(crate) async fn prepare_source_topic(&self, source: &Source) -> Result<(), Error> {
         let (name, is_owned) = (&source.topic, source.topic_settings.partitions.is_some());
         if let Some(permissions) = self.permissions {
@@ -69,7 +70,8 @@ impl TopicPreparer<'_> {
         source.writer_schemas().try_for_each(|one| permissions.require_on_subject(Operation::Write, &one.subject))
     }
 
-    /// Creates the topic of `source`, or checks that the existing one has the settings that the statement names.
+    /// Creates the topic of `source`. If the topic already exists, checks that it has the settings specified in the
+    /// statement.
     async fn ensure_topic(
         &self,
         metadata: &ClusterMetadata,

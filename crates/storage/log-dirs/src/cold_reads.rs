@@ -45,7 +45,7 @@ struct PrefetchedRanges {
 
 /// Queue of file ranges waiting to be read from disk.
 #[derive(Default)]
-pub struct ColdReads {
+pub struct ColdReadPrefetcher {
     queue: Mutex<PrefetchQueue>,
     wakeup: Condvar,
     prefetched: Mutex<PrefetchedRanges>,
@@ -66,7 +66,7 @@ impl Future for RangeReadFuture {
     }
 }
 
-impl ColdReads {
+impl ColdReadPrefetcher {
     /// Queues a range and returns a future that completes when it has been read. Returns `None` during shutdown, in
     /// which case the connection reads the range itself.
     pub fn prefetch(&self, file: &Arc<dyn SendFile>, position: u64, len: usize) -> Option<PrefetchFuture> {
@@ -86,7 +86,7 @@ impl ColdReads {
         }))
     }
 
-    /// Reads ranges until [`ColdReads::close`] is called. This is the main loop of a reader thread.
+    /// Reads ranges until [`ColdReadPrefetcher::close`] is called. This is the main loop of a reader thread.
     pub fn run(&self) {
         while let Some(range) = self.wait_for_next_range() {
             self.read_range(range);
@@ -94,7 +94,7 @@ impl ColdReads {
     }
 
     /// Reads one queued range. Returns false if there is none.
-    pub fn read_one(&self) -> bool {
+    pub fn read_next_range(&self) -> bool {
         let Some(range) = self.queue.lock().ranges.pop_front() else { return false };
         self.read_range(range);
         true
@@ -134,7 +134,7 @@ impl ColdReads {
         }
     }
 
-    /// Makes every [`ColdReads::run`] return once the queue is empty.
+    /// Makes every [`ColdReadPrefetcher::run`] return once the queue is empty.
     pub fn close(&self) {
         self.queue.lock().is_closed = true;
         self.wakeup.notify_all();
@@ -152,8 +152,9 @@ impl PrefetchRange {
 }
 
 impl PrefetchedRanges {
-    /// Removes the oldest ranges until at most `bytes_max` bytes remain and at least `least` ranges have been examined.
-    /// Ranges that are waiting to be sent move to the back of the queue instead.
+    /// Removes and returns the oldest ranges, until the remaining ranges total at most `bytes_max` bytes and at least
+    /// `least` ranges have been examined. A range that is waiting to be sent is not removed; it moves to the back of
+    /// the queue.
     fn remove_oldest(&mut self, bytes_max: usize, least: usize) -> Vec<PrefetchRange> {
         let mut removed = Vec::new();
         for examined in 0..self.ranges.len() {
@@ -174,7 +175,7 @@ impl PrefetchedRanges {
 
 #[cfg(test)]
 mod tests {
-    use super::{ColdReads, MAX_PREFETCHED_BYTES};
+    use super::{ColdReadPrefetcher, MAX_PREFETCHED_BYTES};
     use network::SendFile;
     use parking_lot::Mutex;
     use std::io;
@@ -209,7 +210,7 @@ mod tests {
 
     #[test]
     fn prefetch_completes_only_after_range_is_in_page_cache() {
-        let (reads, file) = (ColdReads::default(), Arc::new(UncachedFile::default()));
+        let (reads, file) = (ColdReadPrefetcher::default(), Arc::new(UncachedFile::default()));
         let sent: Arc<dyn SendFile> = Arc::clone(&file) as Arc<dyn SendFile>;
         let mut waits: Vec<_> = (0..3).map(|at| reads.prefetch(&sent, at * 100, 100).unwrap()).collect();
         let mut cx = Context::from_waker(Waker::noop());
@@ -224,12 +225,12 @@ mod tests {
 
     #[test]
     fn oldest_ranges_are_evicted_unless_waiting_to_be_sent() {
-        let (reads, file) = (ColdReads::default(), Arc::new(UncachedFile::default()));
+        let (reads, file) = (ColdReadPrefetcher::default(), Arc::new(UncachedFile::default()));
         let sent: Arc<dyn SendFile> = Arc::clone(&file) as Arc<dyn SendFile>;
         let range = MAX_PREFETCHED_BYTES / 4;
         let prefetch = |at: usize| {
             let wait = reads.prefetch(&sent, (at * range) as u64, range).unwrap();
-            assert!(reads.read_one());
+            assert!(reads.read_next_range());
             wait
         };
         let slow = prefetch(0);

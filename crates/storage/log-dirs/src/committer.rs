@@ -14,7 +14,7 @@ use parking_lot::{Condvar, Mutex, MutexGuard};
 use partition_log::{DiskError, PendingLogSync};
 use std::sync::Arc;
 use std::time::Duration;
-use types::{Clock, Monotonic};
+use types::{Clock, MonotonicTime};
 
 /// Maximum delay in milliseconds between an append that no request waits for and the start of its commit. With a longer
 /// delay, an `acks=all` commit could have to wait for tens of megabytes of `acks=1` data to be synced.
@@ -22,7 +22,7 @@ pub const LAG_MS_MAX: i64 = 10;
 
 /// [`Committer::commit_inline`] commits on the calling thread only if the previous commit round took at most this long.
 /// Committing inline saves two context switches, which is negligible when syncs are slower than this.
-const MAX_INLINE_COMMIT_TIME: Duration = Duration::from_millis(2);
+const INLINE_COMMIT_THRESHOLD: Duration = Duration::from_millis(2);
 
 /// A participant in group commit, such as a partition with unsynced data in this log directory.
 ///
@@ -38,7 +38,7 @@ pub trait GroupCommitMember: Send + Sync {
     /// sync.
     fn on_disk_failure(&self, committer: &Committer, error: &DiskError);
     /// Called when the time `at` that was passed to [`Committer::set_timer`] is reached.
-    fn on_timer(self: Arc<Self>, at: Monotonic) {
+    fn on_timer(self: Arc<Self>, at: MonotonicTime) {
         let _ = at;
     }
 }
@@ -50,11 +50,12 @@ struct CommitQueue {
     has_waiters: bool,
     /// Queued partitions with unsynced data that no request is waiting for. They are committed at `deferred_deadline`.
     deferred_members: Vec<Arc<dyn GroupCommitMember>>,
-    deferred_deadline: Option<Monotonic>,
+    deferred_deadline: Option<MonotonicTime>,
     /// Pending timers, each with its deadline and the partition to notify. Deadlines are only a few milliseconds away.
     /// See [`Committer::set_timer`].
-    timers: Vec<(Monotonic, Arc<dyn GroupCommitMember>)>,
-    /// Whether a round is in progress. `is_thread_waiting` is set while the committer thread waits for it to end.
+    timers: Vec<(MonotonicTime, Arc<dyn GroupCommitMember>)>,
+    /// Whether a commit round is in progress. While the committer thread waits for that round to end,
+    /// `is_thread_waiting` is also set.
     is_committing: bool,
     is_thread_waiting: bool,
     /// Duration of the last round.
@@ -73,16 +74,16 @@ pub struct GroupCommit {
     pending_syncs: Vec<PendingLogSync>,
     /// The disk error that prevents any further sync.
     error: Option<DiskError>,
-    started_at: Monotonic,
+    started_at: MonotonicTime,
 }
 
 impl GroupCommit {
     /// Collects the pending syncs of all members.
-    fn collect(
+    fn collect_pending_syncs(
         committer: &Committer,
         members: Vec<Arc<dyn GroupCommitMember>>,
         error: Option<DiskError>,
-        started_at: Monotonic,
+        started_at: MonotonicTime,
     ) -> GroupCommit {
         let mut round =
             GroupCommit { members, member_index_per_sync: Vec::new(), pending_syncs: Vec::new(), error, started_at };
@@ -112,23 +113,24 @@ impl GroupCommit {
 
 impl CommitQueue {
     /// Returns whether there are queued partitions to commit or a disk failure to report.
-    fn has_work(&self, now: Monotonic) -> bool {
+    fn has_work(&self, now: MonotonicTime) -> bool {
         !self.dirty_members.is_empty()
             || (self.failure.is_some() && !self.is_failure_reported)
             || self.is_deferred_due(now)
     }
 
-    /// Returns whether the deadline for committing the partitions in `deferred` has been reached.
-    fn is_deferred_due(&self, now: Monotonic) -> bool {
+    /// Returns whether the partitions in `deferred_members` must be committed now, because their deadline has passed,
+    /// the committer is closing or the log directory has failed.
+    fn is_deferred_due(&self, now: MonotonicTime) -> bool {
         self.deferred_deadline.is_some_and(|due| due <= now || self.is_closing || self.failure.is_some())
     }
 
     /// Returns the earliest deadline of a timer or deferred commit.
-    fn next_deadline(&self) -> Option<Monotonic> {
+    fn next_deadline(&self) -> Option<MonotonicTime> {
         self.timers.iter().map(|(at, _)| *at).chain(self.deferred_deadline).min()
     }
 
-    fn take_members(&mut self, now: Monotonic) -> Vec<Arc<dyn GroupCommitMember>> {
+    fn take_members(&mut self, now: MonotonicTime) -> Vec<Arc<dyn GroupCommitMember>> {
         let mut members = std::mem::take(&mut self.dirty_members);
         self.has_waiters = false;
         if self.is_deferred_due(now) {
@@ -178,8 +180,8 @@ impl Committer {
         self.push_members(members, true);
     }
 
-    /// Queues a member like [`Committer::enqueue`], but for a commit that no request waits for, such as that of a
-    /// follower that is catching up.
+    /// Like [`Committer::enqueue`], but for a commit that no request is waiting for, such as a commit for a follower
+    /// that is catching up.
     pub fn enqueue_background(&self, member: Arc<dyn GroupCommitMember>) {
         self.push_members(vec![member], false);
     }
@@ -206,8 +208,10 @@ impl Committer {
     }
 
     /// Commits `members` on the calling thread if no commit round is in progress and the previous round was fast.
-    /// Otherwise queues them like [`Committer::enqueue_all`]. As in [`Committer::run`], `sync` performs the sync and
-    /// `lost` receives the first disk error.
+    /// Otherwise queues them like [`Committer::enqueue_all`].
+    ///
+    /// As in [`Committer::run`], the `sync` callback performs the sync, and the `lost` callback is called with the
+    /// first disk error.
     pub fn commit_inline(
         &self,
         members: Vec<Arc<dyn GroupCommitMember>>,
@@ -215,7 +219,7 @@ impl Committer {
         lost: &dyn Fn(&DiskError),
     ) {
         let mut queue = self.queue.lock();
-        if queue.is_committing || queue.last_commit_duration > MAX_INLINE_COMMIT_TIME {
+        if queue.is_committing || queue.last_commit_duration > INLINE_COMMIT_THRESHOLD {
             drop(queue);
             return self.enqueue_all(members);
         }
@@ -227,7 +231,7 @@ impl Committer {
     /// Schedules a call to [`GroupCommitMember::on_timer`] at time `at`. If a commit round is running at that time, the call is
     /// made after the round. Any previous timer of `member` is canceled, so that it does not wake the committer
     /// needlessly.
-    pub fn set_timer(&self, at: Monotonic, member: Arc<dyn GroupCommitMember>) {
+    pub fn set_timer(&self, at: MonotonicTime, member: Arc<dyn GroupCommitMember>) {
         let mut queue = self.queue.lock();
         let is_first = queue.next_deadline().is_none_or(|due| at < due);
         queue.timers.retain(|(_, known)| !Arc::ptr_eq(known, &member));
@@ -239,7 +243,7 @@ impl Committer {
     }
 
     /// Returns the current time of the node's monotonic clock.
-    pub fn now(&self) -> Monotonic {
+    pub fn now(&self) -> MonotonicTime {
         self.clock.monotonic()
     }
 
@@ -256,8 +260,9 @@ impl Committer {
         self.wakeup.notify_one();
     }
 
-    /// Drops all queued members without committing them, which breaks their reference cycle with the committer.
-    pub fn abandon(&self) {
+    /// Drops all queued members without committing them. This breaks the reference cycle between the members and the
+    /// committer.
+    pub fn drop_queued_members(&self) {
         let mut queue = self.queue.lock();
         let waiting = (std::mem::take(&mut queue.dirty_members), std::mem::take(&mut queue.deferred_members));
         let reminders = std::mem::take(&mut queue.timers);
@@ -317,7 +322,7 @@ impl Committer {
         queue.is_committing = true;
         let (members, broken) = (queue.take_members(now), queue.failure.clone());
         drop(queue);
-        Some(GroupCommit::collect(self, members, broken, now))
+        Some(GroupCommit::collect_pending_syncs(self, members, broken, now))
     }
 
     /// Ends a round and notifies its members of success or failure.

@@ -4,15 +4,15 @@
 //! that no request waits for. Files left behind at shutdown are recognized by name and removed on the next start.
 
 use parking_lot::Mutex;
-use partition_log::{Deletion, LogDir};
+use partition_log::{DelayedDeletion, LogDir};
 use std::sync::Arc;
-use types::{Clock, Monotonic};
+use types::{Clock, MonotonicTime};
 
 /// The pending deletions of one log directory.
 pub struct PendingDeletions {
     clock: Arc<dyn Clock>,
     /// Pending deletions, each with its due time.
-    pending: Mutex<Vec<(Monotonic, Deletion)>>,
+    pending: Mutex<Vec<(MonotonicTime, DelayedDeletion)>>,
 }
 
 impl PendingDeletions {
@@ -22,7 +22,7 @@ impl PendingDeletions {
     }
 
     /// Schedules the removal of files that were just renamed for deletion.
-    pub fn add(&self, deletion: Deletion) {
+    pub fn add(&self, deletion: DelayedDeletion) {
         let due = self.clock.monotonic().plus_millis(deletion.delay_ms);
         self.pending.lock().push((due, deletion));
     }
@@ -42,7 +42,8 @@ impl PendingDeletions {
     /// for the next startup.
     pub fn remove_due(&self, dir: &LogDir, has_space: bool, should_continue: &dyn Fn() -> bool) {
         let now = self.clock.monotonic();
-        let is_due = |(due, deletion): &mut (Monotonic, Deletion)| *due <= now || (!has_space && !deletion.is_read());
+        let is_due =
+            |(due, deletion): &mut (MonotonicTime, DelayedDeletion)| *due <= now || (!has_space && !deletion.is_read());
         let due: Vec<_> = self.pending.lock().extract_if(.., is_due).collect();
         // The removals are not synced here. The next commit of a partition makes the completed removals durable, and
         // the next startup repeats any that a crash undoes.

@@ -14,7 +14,7 @@ pub struct FlushTasks {
     /// Advance and checkpoint the recovery points.
     pub checkpoint: bool,
     /// Write the log start offset checkpoint, which DeleteRecords requests are waiting for.
-    pub checkpoint_log_starts: bool,
+    pub checkpoint_log_start_offsets: bool,
     /// Flush the logs whose closed segments must be on disk before they can be compacted or uploaded.
     pub flush_closed_segments: bool,
     is_closing: bool,
@@ -54,7 +54,7 @@ impl Flusher {
     pub fn request_log_start_checkpoint(&self) -> oneshot::Receiver<bool> {
         let (sender, receiver) = oneshot::channel();
         self.checkpoint_waiters.lock().push(sender);
-        self.pending.lock().checkpoint_log_starts = true;
+        self.pending.lock().checkpoint_log_start_offsets = true;
         self.wakeup.notify_one();
         receiver
     }

@@ -13,7 +13,7 @@ mod recovery;
 mod send_file;
 mod space_budget;
 
-pub use cold_reads::ColdReads;
+pub use cold_reads::ColdReadPrefetcher;
 pub use committer::{Committer, GroupCommit, GroupCommitMember, LAG_MS_MAX};
 pub use deletions::PendingDeletions;
 pub use flusher::{FlushTasks, Flusher};

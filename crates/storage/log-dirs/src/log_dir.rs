@@ -33,13 +33,13 @@ pub struct LogDirHandle {
     /// For each checkpoint file, the partitions that have been removed from this directory but may still have an entry
     /// in that file. The mutex is also held while a checkpoint is built and written.
     removed_partitions: Mutex<BTreeMap<&'static str, BTreeSet<TopicPartition>>>,
-    /// Partitions that are, or were, in the cleaner's checkpoint.
+    /// Partitions that have, or once had, an entry in the log cleaner's checkpoint file.
     compacted_partitions: Mutex<BTreeSet<TopicPartition>>,
 }
 
 /// The checkpoint files that identify partitions only by topic name and partition number. At startup, a stale entry in
 /// one of them would be applied to a new partition with the same name.
-const NAME_KEYED_CHECKPOINTS: [&str; 4] = [
+const CHECKPOINTS_WITHOUT_TOPIC_ID: [&str; 4] = [
     checkpoint_name::RECOVERY_POINT_CHECKPOINT_FILE,
     checkpoint_name::HIGH_WATERMARK,
     checkpoint_name::LOG_START,
@@ -69,17 +69,17 @@ impl LogDirHandle {
     ///
     /// Call this once no thread reads or writes the directory anymore. Dropping the handle is not enough, because an
     /// in-flight request to another node may still hold a reference to it.
-    pub fn abandon(&self) {
-        self.committer.abandon();
+    pub fn release_without_flush(&self) {
+        self.committer.drop_queued_members();
         self.dir.release_lock();
     }
 
     /// Records that a partition was removed but may still be listed in the checkpoint files. Call this after removing
     /// it from the node's partitions.
-    pub fn record_removed(&self, tp: &TopicPartition) {
+    pub fn mark_partition_removed(&self, tp: &TopicPartition) {
         let mut removed = self.removed_partitions.lock();
         let was_compacted = self.compacted_partitions.lock().contains(tp);
-        for name in NAME_KEYED_CHECKPOINTS
+        for name in CHECKPOINTS_WITHOUT_TOPIC_ID
             .into_iter()
             .filter(|name| was_compacted || *name != checkpoint_name::CLEANER_CHECKPOINT_FILE)
         {
@@ -88,7 +88,7 @@ impl LogDirHandle {
     }
 
     /// Records that the cleaner's checkpoint lists these partitions, or is about to.
-    pub fn record_compacted<'a>(&self, all: impl Iterator<Item = &'a TopicPartition>) {
+    pub fn mark_partitions_compacted<'a>(&self, all: impl Iterator<Item = &'a TopicPartition>) {
         self.compacted_partitions.lock().extend(all.cloned());
     }
 
@@ -99,9 +99,9 @@ impl LogDirHandle {
     /// - The recovery point, which would make a partially written last batch look like corruption.
     /// - The log start offset, which would hide records.
     /// - The high watermark, which would expose uncommitted records.
-    pub fn purge_removed(&self, tp: &TopicPartition) -> Result<(), LogError> {
+    pub fn purge_stale_checkpoints(&self, tp: &TopicPartition) -> Result<(), LogError> {
         let mut all_removed = self.removed_partitions.lock();
-        for name in NAME_KEYED_CHECKPOINTS {
+        for name in CHECKPOINTS_WITHOUT_TOPIC_ID {
             // Purge every removed partition, not just `tp`. Otherwise, recreating a topic with 10,000 partitions would
             // rewrite the file 10,000 times.
             let Some(removed) = all_removed.get(name).filter(|removed| removed.contains(tp)) else { continue };
@@ -164,9 +164,9 @@ impl LogDirHandle {
         self.committer.report_failure(error);
     }
 
-    /// Returns the result `done` of an operation on this log directory. If the result is a disk error, also takes the
-    /// whole directory offline.
-    pub fn fail_on_disk_error<T>(&self, done: Result<T, impl Into<LogError>>) -> Result<T, LogError> {
+    /// Passes through the result of an operation on this log directory. If the result is a disk error, takes the whole
+    /// directory offline.
+    pub fn mark_offline_on_disk_error<T>(&self, done: Result<T, impl Into<LogError>>) -> Result<T, LogError> {
         done.map_err(Into::into).inspect_err(|error| {
             if let LogError::Disk(error) = error {
                 self.report_failure(error);
@@ -198,6 +198,6 @@ impl LogDirHandle {
 
     /// Returns the disk's total and usable space, or `None` if it cannot be determined.
     pub fn disk_space(&self) -> Option<DiskSpace> {
-        self.dir.disk().space(self.dir.path()).ok()
+        self.dir.disk().disk_space(self.dir.path()).ok()
     }
 }

@@ -8,24 +8,25 @@ use partition_log::{RecoveryListener, RecoveryStats};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use telemetry::Metrics;
-use types::{Clock, Monotonic};
+use types::{Clock, MonotonicTime};
 
 /// Interval between progress log messages, in milliseconds.
 const PROGRESS_LOG_INTERVAL_MS: i64 = 2_000;
 /// Number of scanned bytes between checks for whether a progress message is due.
-const PROGRESS_CHECK_BYTES: u64 = 4 << 20;
+const PROGRESS_CHECK_INTERVAL_BYTES: u64 = 4 << 20;
 
 /// Progress of log recovery.
 pub struct RecoveryProgress {
     clock: Arc<dyn Clock>,
     metrics: Arc<Metrics>,
-    /// Number of logs that need recovery. `recovered_log_count` counts those that are recovered or have failed.
+    /// Total number of logs that need recovery. `recovered_log_count` is the number of logs whose recovery has finished
+    /// or failed.
     logs: AtomicU64,
     recovered_log_count: AtomicU64,
     scanned_bytes: AtomicU64,
     truncated_bytes: AtomicU64,
-    started_at: Monotonic,
-    next_log_at: Mutex<Monotonic>,
+    started_at: MonotonicTime,
+    next_log_at: Mutex<MonotonicTime>,
 }
 
 impl RecoveryProgress {
@@ -106,7 +107,7 @@ impl RecoveryListener for RecoveryProgress {
 
     fn on_bytes_scanned(&self, bytes: u64) {
         let before = self.scanned_bytes.fetch_add(bytes, Ordering::Relaxed);
-        if before / PROGRESS_CHECK_BYTES != (before + bytes) / PROGRESS_CHECK_BYTES {
+        if before / PROGRESS_CHECK_INTERVAL_BYTES != (before + bytes) / PROGRESS_CHECK_INTERVAL_BYTES {
             self.log_if_due();
         }
     }

@@ -12,7 +12,7 @@ pub struct SegmentFile {
     pub file: SegmentReader,
     /// The file position at which recently written data starts. Data from this position onward is assumed to be in the
     /// page cache.
-    pub cached_from_position: u64,
+    pub page_cache_start_position: u64,
 }
 
 impl SendFile for SegmentFile {
@@ -22,8 +22,8 @@ impl SendFile for SegmentFile {
 
     fn is_in_memory(&self, position: u64, len: usize) -> bool {
         // Report a removed file as being in memory. There is nothing to prefetch, and the send will fail immediately.
-        position >= self.cached_from_position
-            || self.file.file_if_open().is_none_or(|file| file.is_in_memory(position, len))
+        position >= self.page_cache_start_position
+            || self.file.file_if_open().is_none_or(|file| file.is_in_page_cache(position, len))
     }
 
     fn read_ahead(&self, position: u64, len: usize) {

@@ -60,8 +60,8 @@ impl DiskSpaceBudget {
         }
         self.has_rejected.store(true, Ordering::Relaxed);
         let reason = format!(
-            "not enough disk space in the log dir for {bytes} more bytes above the {} bytes of \
-             thalweg.disk.reserve.bytes; delete records or topics, or add disk space",
+            "not enough disk space in the log dir to write {bytes} bytes while keeping {} bytes free \
+             (thalweg.disk.reserve.bytes); delete records or topics, or add disk space",
             self.reserve_bytes
         );
         Err(ApiError::new(ErrorCode::KafkaStorageError, reason))

@@ -54,7 +54,7 @@ impl ScanBuffer {
         let header = BatchHeader::parse(head).map_err(|error| InvalidBatchReason::Bytes(error.to_string()))?;
         if header.size > left {
             return Err(InvalidBatchReason::Bytes(format!(
-                "a batch of {} bytes is truncated after {left} bytes",
+                "truncated batch: expected {} bytes, but only {left} bytes remain in the file",
                 header.size
             )));
         }

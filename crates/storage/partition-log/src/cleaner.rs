@@ -24,7 +24,9 @@ use crate::partition_dir::PartitionDirPath;
 use crate::{LogConfig, TxnEntry};
 use key_map::{KeyLookup, KeyMap, LatestOffsetBitmap};
 use record::control::ControlType;
-use record::{BATCH_OVERHEAD, BatchHeader, BatchView, DeleteHorizon, FilterResult, RecordFilter, RecordView, Scratch};
+use record::{
+    BATCH_OVERHEAD, BatchHeader, BatchView, CompressionScratch, DeleteHorizon, FilterResult, RecordFilter, RecordView,
+};
 use segment::NewSegment;
 use std::collections::BTreeMap;
 use std::ops::{ControlFlow, Range};
@@ -64,7 +66,8 @@ pub(crate) struct SourceSegment {
     pub(crate) index_bytes: u64,
 }
 
-/// The last write of a producer that the broker still tracks. `records_end` is `None` if that write was a marker.
+/// The last batch written by a producer whose state the broker still holds. `records_end` is `None` if that batch was a
+/// transaction marker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct LastProducerWrite {
     pub(crate) epoch: ProducerEpoch,
@@ -135,7 +138,7 @@ pub struct CompactionRun<'a> {
     transactions: CleanerTxnState,
     /// Indexes of the input segments that remain to be rewritten.
     remaining_segments: Range<usize>,
-    scratch: Scratch,
+    scratch_buffers: CompressionScratch,
     stats: CleaningStats,
 }
 
@@ -158,7 +161,7 @@ impl<'a> CompactionRun<'a> {
             key_map_end: plan.first_dirty_offset,
             transactions: CleanerTxnState::new(dirty),
             remaining_segments: 0..0,
-            scratch: Scratch::default(),
+            scratch_buffers: CompressionScratch::default(),
             stats: CleaningStats::default(),
             plan,
             disk,
@@ -203,7 +206,7 @@ impl<'a> CompactionRun<'a> {
             }
         } else if !self.transactions.on_data_batch(header) {
             let (keys, mut has_capacity) = (&mut self.keys, true);
-            batch.for_each_record(&mut self.scratch, self.plan.config.max_decompressed_bytes, |record| {
+            batch.for_each_record(&mut self.scratch_buffers, self.plan.config.max_decompressed_bytes, |record| {
                 if let Some(key) = record.key.filter(|_| record.offset >= from) {
                     has_capacity = keys.buffer_key(key, record.offset);
                 }
@@ -298,7 +301,7 @@ impl<'a> CompactionRun<'a> {
         }
         let horizon = DeleteHorizon {
             timestamp: now.plus_millis(self.plan.config.delete_retention_ms),
-            set_without_tombstones: is_idle_marker,
+            applies_without_tombstones: is_idle_marker,
         };
         let mut newest = LatestRecordFilter {
             keys: &self.keys,
@@ -307,12 +310,12 @@ impl<'a> CompactionRun<'a> {
             now,
             header,
             discards_batch,
-            retained_flags: Vec::new(),
+            is_retained_by_record: Vec::new(),
             pending_lookups: Vec::new(),
         };
-        let (scratch, bytes_max) = (&mut self.scratch, self.plan.config.max_decompressed_bytes);
+        let (scratch, bytes_max) = (&mut self.scratch_buffers, self.plan.config.max_decompressed_bytes);
         let mut out = Vec::new();
-        let left = batch.retain(scratch, bytes_max, horizon, &mut newest, &mut out)?;
+        let left = batch.filter_into(scratch, bytes_max, horizon, &mut newest, &mut out)?;
         if left == FilterResult::Empty && is_producers_last_batch(&self.plan.producers, header) {
             batch.write_empty_batch(&mut out);
         }
@@ -331,7 +334,7 @@ struct LatestRecordFilter<'a> {
     /// Whether all records of the batch are discarded, either because its transaction was aborted or because it is a
     /// transaction marker that is no longer needed.
     discards_batch: bool,
-    retained_flags: Vec<bool>,
+    is_retained_by_record: Vec<bool>,
     /// Records that need a key map lookup, each with its index in `retained`.
     pending_lookups: Vec<(usize, KeyLookup)>,
 }
@@ -342,23 +345,23 @@ impl RecordFilter for LatestRecordFilter<'_> {
             !self.discards_batch && (self.header.is_control() || !is_expired_tombstone(self.header, record, self.now));
         let is_known = should_retain && !self.header.is_control() && record.offset < self.key_map_end;
         let Some(key) = record.key.filter(|_| is_known) else {
-            // This record needs no key lookup. If it is in the range covered by the key map but has no key, discard it;
-            // such records were written before compaction was enabled for the topic.
-            return self.retained_flags.push(should_retain && !is_known);
+            // This record needs no lookup in the key map. A record without a key is discarded if it lies in the range
+            // that the key map covers. Such records were written before compaction was enabled for the topic.
+            return self.is_retained_by_record.push(should_retain && !is_known);
         };
         let is_newest = self.latest_offsets.and_then(|newest| newest.is_latest(record.offset));
         if is_newest.is_none() {
-            self.pending_lookups.push((self.retained_flags.len(), self.keys.prepare_lookup(key, record.offset)));
+            self.pending_lookups.push((self.is_retained_by_record.len(), self.keys.prepare_lookup(key, record.offset)));
         }
-        self.retained_flags.push(is_newest.unwrap_or(true));
+        self.is_retained_by_record.push(is_newest.unwrap_or(true));
     }
 
-    fn retain_flags(&mut self) -> Vec<bool> {
+    fn retention_decisions(&mut self) -> Vec<bool> {
         let (indexes, lookups): (Vec<usize>, Vec<KeyLookup>) = self.pending_lookups.drain(..).unzip();
         for (at, is_newest) in indexes.into_iter().zip(self.keys.are_latest(&lookups)) {
-            self.retained_flags[at] = is_newest;
+            self.is_retained_by_record[at] = is_newest;
         }
-        std::mem::take(&mut self.retained_flags)
+        std::mem::take(&mut self.is_retained_by_record)
     }
 }
 
@@ -454,7 +457,7 @@ impl SourceBatches<'_> {
         // cleaner reads it twice and disk reads delay producers' syncs. Data that had to be read from disk is evicted
         // afterward, because nothing else is reading it and it would displace recent records.
         self.throttle.before_disk_io();
-        let is_cold = !self.file.is_in_memory(self.position, read_len);
+        let is_cold = !self.file.is_in_page_cache(self.position, read_len);
         let read = self
             .file
             .read_at(&mut self.buffer[buffered_len..], self.position)

@@ -6,11 +6,12 @@
 use crate::disk::{Disk, DiskFile, OpenMode};
 use crate::error::DiskError;
 use crate::pending_sync::{PendingLogFlush, PendingLogSync};
-use crate::write_ahead::{WriteAheadLog, end_of_slice};
+use crate::write_ahead::{WriteAheadLog, write_back_chunk_end};
 use std::path::{Path, PathBuf};
 
-/// A commit round with at most this many dirty files syncs them directly instead of using the write-ahead file. Small
-/// rounds are an exception; see `MAX_SMALL_COMMIT_BYTES`. See docs/rfcs/0002-write-ahead.md for measurements.
+/// If a commit round has at most this many dirty files, they are synced directly instead of through the write-ahead
+/// file. Rounds that contain few bytes are an exception; see `MAX_SMALL_COMMIT_BYTES`. For measurements, see
+/// docs/rfcs/0002-write-ahead.md.
 const FILES_MAX: usize = 2;
 /// In a busy log directory, a commit round of up to this many bytes uses the write-ahead file even if only one segment
 /// is dirty. Syncing the segment directly would cost more, because it must also persist the new file length.
@@ -18,16 +19,16 @@ const MAX_SMALL_COMMIT_BYTES: u64 = 128 << 10;
 /// Maximum number of files or directories synced individually when the write-ahead file cannot be used. Beyond this,
 /// the whole file system is synced.
 const MAX_INDIVIDUAL_SYNCS: usize = 8;
-/// Maximum average bytes per segment for a round to use the write-ahead file. Larger rounds are limited by device
-/// throughput, so writing the data twice costs more than a sync.
+/// A commit round uses the write-ahead file only if it has at most this many bytes per segment on average. Larger
+/// rounds are limited by device throughput, so writing their data twice would cost more than syncing the segments.
 const MAX_WAL_BYTES_PER_FILE: u64 = 256 << 10;
-/// Maximum number of bytes by which a write-back extends its range to include data appended while it runs. Without a
+/// Limit on the newly appended bytes that `write_back_growing` writes in addition to the range it was given. Without a
 /// limit, continuous appends could keep the commit round from finishing.
 const MAX_WRITE_BACK_GROWTH_BYTES: u64 = 16 << 20;
 
 /// How a round was made durable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum CommitMethod {
+pub enum SyncMethod {
     /// There was nothing to sync.
     NothingToSync,
     /// Each file was synced.
@@ -49,7 +50,7 @@ pub fn commit_pending_syncs(
     root: &Path,
     write_ahead: Option<&WriteAheadLog>,
     tickets: &[PendingLogSync],
-) -> Result<CommitMethod, DiskError> {
+) -> Result<SyncMethod, DiskError> {
     let round = || make_durable(disk, root, write_ahead, tickets);
     match write_ahead {
         Some(write_ahead) => write_ahead.run_commit(round),
@@ -62,28 +63,28 @@ fn make_durable(
     root: &Path,
     write_ahead: Option<&WriteAheadLog>,
     tickets: &[PendingLogSync],
-) -> Result<CommitMethod, DiskError> {
+) -> Result<SyncMethod, DiskError> {
     let dirs: Vec<&PathBuf> = distinct_dirs(tickets.iter().flat_map(|ticket| &ticket.dirs));
     let writes: usize = tickets.iter().map(|ticket| ticket.writes.len()).sum();
     if dirs.len() > MAX_INDIVIDUAL_SYNCS {
         return sync_filesystem(disk, root);
     }
-    let mut method = CommitMethod::NothingToSync;
+    let mut method = SyncMethod::NothingToSync;
     if let Some(write_ahead) = write_ahead
         && should_use_wal(write_ahead, tickets)
         && write_ahead.append(tickets)?
     {
-        sync_each(disk, root, tickets.iter().filter(|ticket| ticket.key.is_none()))?;
-        method = CommitMethod::WalSynced;
+        sync_individually(disk, root, tickets.iter().filter(|ticket| ticket.key.is_none()))?;
+        method = SyncMethod::WalSynced;
     } else if writes > MAX_INDIVIDUAL_SYNCS {
         return sync_filesystem(disk, root);
     } else if writes > 0 {
-        sync_each(disk, root, tickets.iter())?;
-        method = CommitMethod::Files;
+        sync_individually(disk, root, tickets.iter())?;
+        method = SyncMethod::Files;
     }
     for dir in dirs {
         sync_partition_dir(disk, dir)?;
-        method = if method == CommitMethod::NothingToSync { CommitMethod::Files } else { method };
+        method = if method == SyncMethod::NothingToSync { SyncMethod::Files } else { method };
     }
     Ok(method)
 }
@@ -109,7 +110,7 @@ fn distinct_dirs<'a>(dirs: impl Iterator<Item = &'a PathBuf>) -> Vec<&'a PathBuf
     dirs
 }
 
-fn sync_each<'a>(
+fn sync_individually<'a>(
     disk: &dyn Disk,
     root: &Path,
     tickets: impl Iterator<Item = &'a PendingLogSync>,
@@ -118,7 +119,7 @@ fn sync_each<'a>(
         for write in &ticket.writes {
             if let Some(file) = write.get_or_reopen_file(disk, root, ticket.key.as_ref())? {
                 if ticket.is_low_priority {
-                    write_back_growing(file.as_ref(), write.start, write.end)
+                    write_back_growing_file(file.as_ref(), write.start, write.end)
                         .map_err(DiskError::context("write back a file in", root))?;
                 }
                 file.sync_data().map_err(DiskError::context("sync a file in", root))?;
@@ -128,19 +129,21 @@ fn sync_each<'a>(
     Ok(())
 }
 
-/// Writes a file range to the device in slices, like [`write_back`], but starts each slice before waiting for the
-/// previous one, so that the device is never idle. Also writes data that is appended in the meantime, which the
-/// following sync would otherwise have to write all at once.
-fn write_back_growing(file: &dyn DiskFile, mut from: u64, mut end: u64) -> std::io::Result<()> {
+/// Writes a file range to the device in slices, like [`write_back`]. To keep the device busy, each slice is started
+/// before the previous one has finished.
+///
+/// Data appended to the file in the meantime is written too. Otherwise, the sync that follows would have to write all
+/// of that data at once.
+fn write_back_growing_file(file: &dyn DiskFile, mut from: u64, mut end: u64) -> std::io::Result<()> {
     let end_max = end + MAX_WRITE_BACK_GROWTH_BYTES;
-    file.start_write_back(from, end_of_slice(from, end) - from)?;
+    file.start_write_back(from, write_back_chunk_end(from, end) - from)?;
     while from < end {
-        let to = end_of_slice(from, end);
+        let to = write_back_chunk_end(from, end);
         if to == end {
             end = file.len()?.min(end_max);
         }
         if to < end {
-            file.start_write_back(to, end_of_slice(to, end) - to)?;
+            file.start_write_back(to, write_back_chunk_end(to, end) - to)?;
         }
         file.write_back(from, to - from)?;
         from = to;
@@ -148,9 +151,9 @@ fn write_back_growing(file: &dyn DiskFile, mut from: u64, mut end: u64) -> std::
     Ok(())
 }
 
-fn sync_filesystem(disk: &dyn Disk, root: &Path) -> Result<CommitMethod, DiskError> {
+fn sync_filesystem(disk: &dyn Disk, root: &Path) -> Result<SyncMethod, DiskError> {
     disk.sync_filesystem(root).map_err(DiskError::context("sync the file system of", root))?;
-    Ok(CommitMethod::FileSystemSynced)
+    Ok(SyncMethod::FileSystemSynced)
 }
 
 /// Performs the first half of a flush: syncs the files of all pending flushes. Afterward, call

@@ -9,13 +9,13 @@ use crate::error::DiskError;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-/// Open files that a log has released for removal.
+/// The open files that a log no longer uses because they are about to be deleted.
 #[derive(Debug, Default)]
 pub struct ReleasedFiles(pub(crate) Vec<Arc<OpenFile>>);
 
 /// Renamed files or a renamed directory awaiting removal.
 #[derive(Debug)]
-pub struct Deletion {
+pub struct DelayedDeletion {
     /// The renamed files, or the renamed partition directory.
     pub paths: Vec<PathBuf>,
     /// Delay before removal, in milliseconds.
@@ -24,16 +24,16 @@ pub struct Deletion {
     files: ReleasedFiles,
 }
 
-impl Deletion {
+impl DelayedDeletion {
     /// Creates the deletion of segment files.
-    pub(crate) fn for_files(paths: Vec<PathBuf>, files: ReleasedFiles, delay_ms: i64) -> Deletion {
-        Deletion { paths, delay_ms, is_dir: false, files }
+    pub(crate) fn for_files(paths: Vec<PathBuf>, files: ReleasedFiles, delay_ms: i64) -> DelayedDeletion {
+        DelayedDeletion { paths, delay_ms, is_dir: false, files }
     }
 
     /// Creates the deletion of a partition directory and its contents. `files` are the files that its log had open.
     #[must_use]
-    pub fn for_dir(path: PathBuf, files: ReleasedFiles, delay_ms: i64) -> Deletion {
-        Deletion { paths: vec![path], delay_ms, is_dir: true, files }
+    pub fn for_dir(path: PathBuf, files: ReleasedFiles, delay_ms: i64) -> DelayedDeletion {
+        DelayedDeletion { paths: vec![path], delay_ms, is_dir: true, files }
     }
 
     /// Returns whether any of the files is currently being read.

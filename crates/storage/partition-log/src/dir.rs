@@ -86,7 +86,7 @@ impl MetaProperties {
 
 /// The marker written by a clean shutdown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct CleanShutdown {
+pub struct CleanShutdownMarker {
     /// The broker epoch at shutdown (KIP-966), or -1 if unknown.
     pub broker_epoch: i64,
 }
@@ -108,8 +108,8 @@ pub enum PartitionDir {
 /// data.
 const SYSTEM_DIRS: [&str; 1] = ["lost+found"];
 
-/// Returns whether a directory has no user content and can therefore become a log directory. A missing directory counts
-/// as blank.
+/// Returns whether a directory can become a new log directory: it does not exist, or it contains nothing except entries
+/// created by the file system, such as `lost+found`.
 ///
 /// # Errors
 ///
@@ -150,7 +150,7 @@ pub fn parse_partition_dir(name: &str) -> Option<PartitionDir> {
 #[derive(Clone, Debug)]
 pub struct LogDirState {
     /// The clean shutdown marker, which must be removed before the first write.
-    pub clean_shutdown: Option<CleanShutdown>,
+    pub clean_shutdown: Option<CleanShutdownMarker>,
     /// Recovery points by partition.
     pub recovery_points: OffsetCheckpoint,
     /// High watermarks by partition.
@@ -311,7 +311,7 @@ impl LogDir {
     /// # Errors
     ///
     /// Fails on a disk error.
-    pub fn mark_clean_shutdown(&self, marker: CleanShutdown) -> Result<(), DiskError> {
+    pub fn mark_clean_shutdown(&self, marker: CleanShutdownMarker) -> Result<(), DiskError> {
         let path = self.path.join(CLEAN_SHUTDOWN_FILE);
         let text = serde_json::json!({ "version": 0, "brokerEpoch": marker.broker_epoch }).to_string();
         self.disk.replace_atomically(&path, text.as_bytes()).map_err(DiskError::context("write", &path))
@@ -351,9 +351,9 @@ impl LogDir {
         }
     }
 
-    /// Renames a partition directory and returns its new path. `dir_suffix` is the suffix: `delete` for removal, or `stray`
-    /// for a partition that belongs to no topic. `unique` makes the name unique. The rename is durable after
-    /// [`LogDir::sync_names`].
+    /// Renames a partition directory to `<topic>-<partition>.<unique>-<dir_suffix>` and returns the new path.
+    /// `dir_suffix` is `delete` for a partition that will be removed, or `stray` for one that belongs to no topic. The
+    /// rename becomes durable when [`LogDir::sync_names`] is called.
     ///
     /// # Errors
     ///
@@ -383,14 +383,14 @@ impl LogDir {
     }
 }
 
-fn read_clean_shutdown(disk: &dyn Disk, dir: &Path) -> Result<Option<CleanShutdown>, LogError> {
+fn read_clean_shutdown(disk: &dyn Disk, dir: &Path) -> Result<Option<CleanShutdownMarker>, LogError> {
     let path = dir.join(CLEAN_SHUTDOWN_FILE);
     let Some(bytes) = disk.read(&path).map_err(DiskError::context("read", &path))? else { return Ok(None) };
     // Kafka versions before 4.0 wrote an empty clean shutdown marker. If the contents are not JSON, the file still
     // indicates a clean shutdown.
     let json: Option<serde_json::Value> = serde_json::from_slice(&bytes).ok();
     let broker_epoch = json.and_then(|json| json.get("brokerEpoch")?.as_i64()).unwrap_or(-1);
-    Ok(Some(CleanShutdown { broker_epoch }))
+    Ok(Some(CleanShutdownMarker { broker_epoch }))
 }
 
 #[cfg(test)]

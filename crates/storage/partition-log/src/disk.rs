@@ -92,7 +92,7 @@ pub trait DiskFile: Send + Sync + Debug {
         Ok(self.len()? == 0)
     }
     /// Returns whether a range can be read without blocking on the device. Returns true if this cannot be determined.
-    fn is_in_memory(&self, position: u64, len: usize) -> bool {
+    fn is_in_page_cache(&self, position: u64, len: usize) -> bool {
         let _ = (position, len);
         true
     }
@@ -245,7 +245,7 @@ pub trait Disk: Send + Sync + Debug {
     /// # Errors
     ///
     /// Returns any I/O error.
-    fn space(&self, path: &Path) -> io::Result<DiskSpace>;
+    fn disk_space(&self, path: &Path) -> io::Result<DiskSpace>;
     /// Locks a file for this process. Returns `None` if it is already locked.
     ///
     /// # Errors

@@ -23,7 +23,7 @@ impl DiskError {
     }
 
     /// Works like [`DiskError::context`], but builds the path lazily so that hot paths do not allocate.
-    pub(crate) fn with_context(
+    pub(crate) fn lazy_context(
         action: &'static str,
         path: impl FnOnce() -> PathBuf,
     ) -> impl FnOnce(std::io::Error) -> DiskError {

@@ -121,7 +121,7 @@ impl OffsetEntry {
     /// Parses the entries of a file, ignoring the trailing zeros of a preallocated file.
     #[must_use]
     pub fn parse_all(bytes: &[u8]) -> Vec<OffsetEntry> {
-        ascending_entries(bytes.chunks_exact(Self::SIZE).map(Self::decode))
+        take_while_ascending(bytes.chunks_exact(Self::SIZE).map(Self::decode))
     }
 }
 
@@ -132,11 +132,11 @@ impl TimeEntry {
     /// Parses the entries of a file, ignoring the trailing zeros of a preallocated file.
     #[must_use]
     pub fn parse_all(bytes: &[u8]) -> Vec<TimeEntry> {
-        ascending_entries(bytes.chunks_exact(Self::SIZE).map(Self::decode))
+        take_while_ascending(bytes.chunks_exact(Self::SIZE).map(Self::decode))
     }
 }
 
-fn ascending_entries<E: IndexEntry>(entries: impl Iterator<Item = E>) -> Vec<E> {
+fn take_while_ascending<E: IndexEntry>(entries: impl Iterator<Item = E>) -> Vec<E> {
     let mut retained: Vec<E> = Vec::new();
     for entry in entries {
         if retained.last().is_some_and(|last| entry.key() <= last.key()) {
@@ -153,17 +153,17 @@ fn truncated_index_error() -> std::io::Error {
 
 /// A sparse index, consisting of the entries on disk and those still buffered.
 #[derive(Clone, Debug)]
-pub(crate) struct Index<E> {
+pub(crate) struct SparseIndex<E> {
     entries_on_disk: usize,
     buffered_entries: Vec<E>,
     last: Option<E>,
     /// The last index page read from disk. Boxed because most idle logs have none.
-    page: Option<Box<Page<E>>>,
+    page: Option<Box<IndexPage<E>>>,
 }
 
 /// Consecutive entries read from disk, starting at index `from`.
 #[derive(Clone, Debug)]
-struct Page<E> {
+struct IndexPage<E> {
     first_index: usize,
     entries: Vec<E>,
 }
@@ -173,12 +173,12 @@ enum PageSearchResult<E> {
     /// The entry is in the page.
     Found(E),
     /// The entry being searched for comes before this page, if it exists at all.
-    Before,
+    BeforePage,
     /// The entry being searched for is either the last entry of this page or on a later page.
-    After,
+    AtEndOrAfterPage,
 }
 
-impl<E: IndexEntry> Index<E> {
+impl<E: IndexEntry> SparseIndex<E> {
     /// Creates an empty index.
     pub(crate) fn empty() -> Self {
         Self { entries_on_disk: 0, buffered_entries: Vec::new(), last: None, page: None }
@@ -323,16 +323,16 @@ impl<E: IndexEntry> Index<E> {
         }
         match self.search_page(&predicate) {
             PageSearchResult::Found(entry) => return Ok(Some(entry)),
-            PageSearchResult::Before if self.page.as_ref().is_some_and(|page| page.first_index == 0) => {
+            PageSearchResult::BeforePage if self.page.as_ref().is_some_and(|page| page.first_index == 0) => {
                 return Ok(None);
             }
-            PageSearchResult::Before | PageSearchResult::After => {}
+            PageSearchResult::BeforePage | PageSearchResult::AtEndOrAfterPage => {}
         }
         let path = &path();
         let file = disk.open(path, OpenMode::Read).map_err(DiskError::context("open", path))?;
         // If the entry is after the cached page, try the next page first, because most readers move through the log
         // sequentially.
-        if let (PageSearchResult::After, Some(page)) = (self.search_page(&predicate), &self.page) {
+        if let (PageSearchResult::AtEndOrAfterPage, Some(page)) = (self.search_page(&predicate), &self.page) {
             let next = page.first_index + page.entries.len() - 1;
             self.load_page(file.as_ref(), path, next)?;
             if let PageSearchResult::Found(entry) = self.search_page(&predicate) {
@@ -363,15 +363,15 @@ impl<E: IndexEntry> Index<E> {
     }
 
     fn search_page(&self, predicate: &impl Fn(E) -> bool) -> PageSearchResult<E> {
-        let Some(page) = &self.page else { return PageSearchResult::Before };
-        let Page { first_index, entries } = page.as_ref();
+        let Some(page) = &self.page else { return PageSearchResult::BeforePage };
+        let IndexPage { first_index, entries } = page.as_ref();
         let found = entries.partition_point(|entry| predicate(*entry));
         match found.checked_sub(1) {
-            None => PageSearchResult::Before,
+            None => PageSearchResult::BeforePage,
             Some(at) if found < entries.len() || first_index + found == self.entries_on_disk => {
                 PageSearchResult::Found(entries[at])
             }
-            Some(_) => PageSearchResult::After,
+            Some(_) => PageSearchResult::AtEndOrAfterPage,
         }
     }
 
@@ -382,7 +382,7 @@ impl<E: IndexEntry> Index<E> {
         if read < buf.len() {
             return Err(DiskError::context("read", path)(truncated_index_error()));
         }
-        let page = self.page.get_or_insert_with(|| Box::new(Page { first_index, entries: Vec::new() }));
+        let page = self.page.get_or_insert_with(|| Box::new(IndexPage { first_index, entries: Vec::new() }));
         page.first_index = first_index;
         page.entries.clear();
         page.entries.extend(buf.chunks_exact(E::SIZE).map(E::decode));

@@ -33,9 +33,11 @@ mod write_ahead;
 
 pub use checkpoint::{OffsetCheckpoint, checkpoint_name};
 pub use cleaner::{CleanedSegment, CleaningPlan, CleaningStats, CompactionRun, CompactionThrottle, KeyMapConfig};
-pub use commit::{CommitMethod, commit_pending_syncs, flush_files, flush_names, sync_files};
-pub use deletion::{Deletion, ReleasedFiles};
-pub use dir::{CleanShutdown, LogDir, LogDirState, MetaProperties, PartitionDir, is_empty_dir, parse_partition_dir};
+pub use commit::{SyncMethod, commit_pending_syncs, flush_files, flush_names, sync_files};
+pub use deletion::{DelayedDeletion, ReleasedFiles};
+pub use dir::{
+    CleanShutdownMarker, LogDir, LogDirState, MetaProperties, PartitionDir, is_empty_dir, parse_partition_dir,
+};
 pub use disk::{
     DirEntry, Disk, DiskFile, DiskFileWrapper, DiskLock, DiskSpace, DiskWrapper, OpenFile, OpenMode, RealDisk,
     SegmentReader, segments_open_max,
@@ -45,8 +47,8 @@ pub use error::{AppendError, DiskError, LogError, ReadError};
 pub use file_names::parse_file_name;
 pub use index::{OffsetEntry, TimeEntry, TxnEntry};
 pub use log::{
-    AppendInfo, CleanableStats, ClosedSegment, FoundTimestamp, Log, LogOptions, RecoveryListener, RecoveryStats,
-    SegmentFiles, SegmentIndexes, SegmentSlice, has_move_marker, remove_move_marker,
+    AppendInfo, CleanableStats, ClosedSegment, Log, LogOptions, RecoveryListener, RecoveryStats, SegmentFiles,
+    SegmentIndexes, SegmentSlice, TimestampLookupResult, has_move_marker, remove_move_marker,
 };
 pub use log_config::{DisabledSafetyChecks, LogConfig};
 pub use mem_disk::{DiskFault, FaultyMemDisk};
@@ -54,5 +56,5 @@ pub use open_files::FileLimitedDisk;
 pub use partition_dir::PartitionDirPath;
 pub use pending_sync::{PendingLogFlush, PendingLogSync, UnsyncedWrite, WriteAheadKey};
 pub use producers::{ProducerBatch, ProducerEntry, ProducerStateError, ProducerStates, TxnVerificationGuard};
-pub use topic_id::{Owner, read_dir_owner, topic_id};
-pub use write_ahead::{AREA_BYTES, STALE_WAL_FILE, WRITE_AHEAD_FILE, WalReplayStats, WriteAheadLog, replay};
+pub use topic_id::{PartitionDirOwner, read_dir_owner, topic_id};
+pub use write_ahead::{STALE_WAL_FILE, WAL_REGION_BYTES, WRITE_AHEAD_FILE, WalReplayStats, WriteAheadLog, replay};

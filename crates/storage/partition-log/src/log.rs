@@ -36,11 +36,11 @@ use crate::write_ahead::WriteAheadLog;
 use record::{BATCH_OVERHEAD, BatchHeader, BatchView, TimestampType, ValidBatch};
 use std::path::PathBuf;
 use std::sync::Arc;
-use types::{LeaderEpoch, Monotonic, Offset, Timestamp, Uuid};
+use types::{LeaderEpoch, MonotonicTime, Offset, Timestamp, Uuid};
 
 pub use compaction::CleanableStats;
 pub use future_replica::{has_move_marker, remove_move_marker};
-pub use read::{FoundTimestamp, SegmentSlice};
+pub use read::{SegmentSlice, TimestampLookupResult};
 pub use recover::{RecoveryListener, RecoveryStats};
 pub(crate) use swap::SWAP_SUFFIX;
 pub use tiered::{ClosedSegment, SegmentFiles, SegmentIndexes};
@@ -91,7 +91,7 @@ pub struct Log {
     /// The log start offset when the oldest records exist only in tiered storage, and `None` otherwise. If set, it is
     /// below `log_start`, the local log start offset.
     tiered_start: Option<Offset>,
-    /// The offset up to which the log has been uploaded to tiered storage; see `tiered`.
+    /// The offset up to which the log has been uploaded to tiered storage. See the `tiered` module.
     remote_end_offset: Offset,
     log_end: Offset,
     recovery_point: Offset,
@@ -114,20 +114,21 @@ pub struct Log {
     epoch_pending: bool,
     /// Whether anything was written since the log was opened or last flushed.
     has_unflushed_writes: bool,
-    /// Whether closing the log must still write files even if nothing has been appended since the last flush. Set by a
-    /// flush, because a flush skips some data that a close writes, such as the final time index entry.
-    needs_close: bool,
+    /// Whether the log was flushed but not closed since it was last written to. A flush skips some data that closing
+    /// the log writes, such as the final time index entry. If this is set, closing must write that data even if nothing
+    /// was appended after the flush.
+    needs_write_on_close: bool,
     /// Offset of the producer snapshot written by the last flush. The next flush replaces it.
     flushed_snapshot_offset: Option<Offset>,
     /// Number of times that the log has been truncated. Used to detect a sync that started before a truncation, since
     /// that sync does not cover records appended after the truncation.
     truncation_count: u64,
-    /// The write-ahead file that can make appends durable before the segments are synced, and the topic ID to tag them
-    /// with.
+    /// The write-ahead file, which can make appends durable before the segments are synced, and the topic ID that
+    /// identifies this log's entries in that file.
     wal: Option<(Arc<WriteAheadLog>, Uuid)>,
     /// Cached progress of the search for the largest timestamp in a segment whose first records have been deleted. See
     /// the `max_timestamp` module.
-    max_timestamp_scan: Option<Box<max_timestamp::StartSegmentScan>>,
+    max_timestamp_scan: Option<Box<max_timestamp::MaxTimestampScan>>,
     /// The error that took the log offline.
     offline: Option<Box<DiskError>>,
 }
@@ -284,7 +285,7 @@ impl Log {
             });
         }
         let first_offset = self.log_end;
-        let stamped = batch.stamp(first_offset, epoch);
+        let stamped = batch.stamped_header(first_offset, epoch);
         let header = BatchHeader { base_offset: first_offset, leader_epoch: epoch, ..*batch.header() };
         self.write_batch(now, &[&stamped, batch.payload()], &header, write)?;
         Ok(AppendInfo {
@@ -371,8 +372,8 @@ impl Log {
         }
     }
 
-    /// Applies a batch appended at `now` to the producer state, and returns the transaction that it aborts, if any.
-    /// `bytes` is read only for markers.
+    /// Updates the producer state with a batch appended at time `now`. If the batch is an abort marker, returns the
+    /// aborted transaction. `bytes` is read only if the batch is a transaction marker.
     fn apply_producer_batch(&mut self, header: &BatchHeader, bytes: &[&[u8]], now: Timestamp) -> Option<TxnEntry> {
         if !header.has_producer_id() {
             return None;
@@ -403,8 +404,9 @@ impl Log {
         if segment.size == 0 {
             return Ok(false);
         }
-        // Roll while the time index still has room for the final entry that a roll writes. Kafka memory-maps at most
-        // `segment.index.bytes` of an index, and fails to start if the active segment's index is larger.
+        // Roll the segment before its time index is full, because rolling appends one more entry to that index. Kafka
+        // memory-maps at most `segment.index.bytes` of an index, and fails to start if the active segment's index is
+        // larger.
         if segment.size + header.size as u64 > config.segment_bytes
             || !segment.can_hold_offset(header.last_offset())
             || segment.offsets.size_bytes() + 8 > config.segment_index_bytes
@@ -451,8 +453,8 @@ impl Log {
         if may_have_holes {
             // Sync this segment before creating the next one. Otherwise, a power loss could keep the next segment but
             // lose the end of this one, and recovery could not tell that offset gap from one left by compaction.
-            let synced = segment.file(disk.as_ref(), partition_dir)?.sync_data();
-            synced.map_err(DiskError::with_context("sync", || partition_dir.segment_file_path(rolled, "log")))?;
+            let synced = segment.write_buffered_and_get_file(disk.as_ref(), partition_dir)?.sync_data();
+            synced.map_err(DiskError::lazy_context("sync", || partition_dir.segment_file_path(rolled, "log")))?;
         }
         self.store_producers(base)?;
         self.schedule_index_sync(rolled);
@@ -478,7 +480,8 @@ impl Log {
         }
     }
 
-    /// Writes a snapshot of the producer state before `offset`. Like Kafka, writes one even if the state is empty.
+    /// Writes a producer snapshot that covers the batches before `offset`. As in Kafka, the snapshot is written even if
+    /// there are no producers.
     fn store_producers(&mut self, offset: Offset) -> Result<(), DiskError> {
         let file_path = self.partition_dir.segment_file_path(offset, SNAPSHOT);
         let file =
@@ -494,7 +497,7 @@ impl Log {
     }
 
     /// Expires idle producer IDs.
-    pub fn expire_producers(&mut self, now: Monotonic) {
+    pub fn expire_producers(&mut self, now: MonotonicTime) {
         self.producers.expire_idle_producers(now, self.config.producer_id_expiration_ms);
     }
 
@@ -503,8 +506,8 @@ impl Log {
         self.segments.iter_mut().for_each(Segment::release_resources);
     }
 
-    /// Records that `epoch` starts at the log end offset. The entry is persisted only with the epoch's first record,
-    /// because an empty epoch carries no information.
+    /// Records that `epoch` starts at the log end offset. The entry is not persisted until a record is appended in that
+    /// epoch, because an epoch without records carries no information.
     pub fn start_epoch(&mut self, epoch: LeaderEpoch) {
         self.epoch_pending |= self.epochs.assign(epoch, self.log_end);
     }
@@ -524,7 +527,8 @@ struct ActiveSegment<'l> {
     partition_dir: &'l PartitionDirPath,
 }
 
-/// Returns `newest` as the append time if the batch uses `LogAppendTime`.
+/// Returns the log append time to report for a batch: `newest` if the batch uses `LogAppendTime`, and `Timestamp::NONE`
+/// otherwise.
 fn append_time(header: &BatchHeader, newest: Timestamp) -> Timestamp {
     match header.timestamp_type() {
         TimestampType::LogAppendTime => newest,

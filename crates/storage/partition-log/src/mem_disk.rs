@@ -11,7 +11,7 @@ mod names;
 
 use crate::disk::{DirEntry, Disk, DiskFile, DiskLock, DiskSpace, OpenMode};
 use file::File;
-use names::{DirectoryTree, Node, not_found_error};
+use names::{DirEntryTarget, DirectoryTree, not_found_error};
 use std::collections::BTreeSet;
 use std::io;
 use std::os::fd::BorrowedFd;
@@ -213,12 +213,12 @@ impl FaultyMemDisk {
     }
 
     /// Lets `operations` more writes and syncs succeed and fails all later ones. `None` clears the failure.
-    pub fn fail_after(&self, operations: Option<u64>) {
+    pub fn fail_after_operations(&self, operations: Option<u64>) {
         lock_unpoisoned(&self.shared).ops_until_failure = operations;
     }
 
     /// Injects `fault` once, after `operations` more matching operations.
-    pub fn inject(&self, fault: DiskFault, operations: u64) {
+    pub fn inject_fault(&self, fault: DiskFault, operations: u64) {
         lock_unpoisoned(&self.shared).faults.push((fault, operations));
     }
 
@@ -281,7 +281,9 @@ impl FaultyMemDisk {
     /// Panics if the file does not exist.
     pub fn overwrite(&self, path: &Path, bytes: &[u8]) {
         let mut shared = lock_unpoisoned(&self.shared);
-        let Some(Node::File(number)) = shared.names.get(path) else { panic!("{} does not exist", path.display()) };
+        let Some(DirEntryTarget::File(number)) = shared.names.get(path) else {
+            panic!("{} does not exist", path.display())
+        };
         shared.files[number] = File::new_synced(bytes.to_vec(), shared.now);
     }
 
@@ -292,7 +294,9 @@ impl FaultyMemDisk {
     /// Panics if the file does not exist.
     pub fn flip_bit(&self, path: &Path, at: usize, bit: u32) {
         let mut shared = lock_unpoisoned(&self.shared);
-        let Some(Node::File(number)) = shared.names.get(path) else { panic!("{} does not exist", path.display()) };
+        let Some(DirEntryTarget::File(number)) = shared.names.get(path) else {
+            panic!("{} does not exist", path.display())
+        };
         shared.files[number].flip_bit(at, bit);
     }
 }
@@ -346,15 +350,15 @@ impl Disk for FaultyMemDisk {
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
         let mut shared = lock_unpoisoned(&self.shared);
         let inode = match shared.names.get(path) {
-            Some(Node::File(inode)) => inode,
-            Some(Node::Dir(_)) => return Err(io::Error::other(format!("{} is a directory", path.display()))),
+            Some(DirEntryTarget::File(inode)) => inode,
+            Some(DirEntryTarget::Dir(_)) => return Err(io::Error::other(format!("{} is a directory", path.display()))),
             None if matches!(mode, OpenMode::Read | OpenMode::Existing) => return Err(not_found_error(path)),
             None => {
                 shared.names.check_parent_exists(path)?;
                 shared.count_operation()?;
                 let inode = shared.files.len();
                 shared.files.push(File::default());
-                shared.names.put(path, Node::File(inode))?;
+                shared.names.put(path, DirEntryTarget::File(inode))?;
                 inode
             }
         };
@@ -372,9 +376,9 @@ impl Disk for FaultyMemDisk {
 
     fn list_entries(&self, path: &Path) -> io::Result<Vec<DirEntry>> {
         let shared = lock_unpoisoned(&self.shared);
-        let entry = |(name, node): (&String, &Node)| match node {
-            Node::Dir(_) => DirEntry { name: name.clone(), is_dir: true, len: 0 },
-            Node::File(number) => {
+        let entry = |(name, node): (&String, &DirEntryTarget)| match node {
+            DirEntryTarget::Dir(_) => DirEntry { name: name.clone(), is_dir: true, len: 0 },
+            DirEntryTarget::File(number) => {
                 DirEntry { name: name.clone(), is_dir: false, len: shared.files[*number].cached.len() as u64 }
             }
         };
@@ -384,8 +388,8 @@ impl Disk for FaultyMemDisk {
     fn modified_time(&self, path: &Path) -> io::Result<Timestamp> {
         let shared = lock_unpoisoned(&self.shared);
         match shared.names.get(path) {
-            Some(Node::File(number)) => Ok(shared.files[number].modified),
-            Some(Node::Dir(_)) => Err(io::Error::other(format!("{} is a directory", path.display()))),
+            Some(DirEntryTarget::File(number)) => Ok(shared.files[number].modified),
+            Some(DirEntryTarget::Dir(_)) => Err(io::Error::other(format!("{} is a directory", path.display()))),
             None => Err(not_found_error(path)),
         }
     }
@@ -420,9 +424,9 @@ impl Disk for FaultyMemDisk {
         let fails = shared.take_triggered_fault(&[DiskFault::Sync]).is_some();
         let DiskState { files, rng, names, .. } = &mut *shared;
         if fails {
-            // Lose unsynced data only in files under this directory. A real kernel would report a lost write in another
-            // directory to that file's next sync, but this disk reports each error only once, so the loss would go
-            // unnoticed.
+            // Discard unsynced data only in the files under `path`. For a file in another directory, a real kernel
+            // would report the lost write on that file's next sync. This simulated disk reports each error only once,
+            // so such a loss would go unnoticed.
             names.files_below(path)?.into_iter().for_each(|number| files[number].fail_sync(rng));
             return Err(io_error("syncfs"));
         }
@@ -431,7 +435,7 @@ impl Disk for FaultyMemDisk {
         Ok(())
     }
 
-    fn space(&self, _path: &Path) -> io::Result<DiskSpace> {
+    fn disk_space(&self, _path: &Path) -> io::Result<DiskSpace> {
         Ok(DiskSpace { total_bytes: DEFAULT_FREE_BYTES * 2, usable_bytes: lock_unpoisoned(&self.shared).free_bytes })
     }
 

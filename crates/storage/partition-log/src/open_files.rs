@@ -30,7 +30,7 @@ impl ClockEvictionRing {
     /// Returns whether the file that the CLOCK algorithm is currently examining is already closed or has not been used
     /// recently. Clears the file's "accessed" flag.
     fn is_evictable(&self) -> bool {
-        self.files[self.clock_hand].upgrade().is_none_or(|file| file.is_closed() || !file.take_accessed())
+        self.files[self.clock_hand].upgrade().is_none_or(|file| file.is_closed() || !file.take_accessed_flag())
     }
 }
 
@@ -75,7 +75,7 @@ impl FileLimitedDisk {
 }
 
 impl DiskWrapper for FileLimitedDisk {
-    fn target(&self) -> &dyn Disk {
+    fn inner_disk(&self) -> &dyn Disk {
         self.disk.as_ref()
     }
     fn open_segment(&self, path: &Path, mode: OpenMode) -> io::Result<SegmentReader> {

@@ -21,8 +21,8 @@ pub struct WriteAheadKey {
 /// A byte range of a segment that is written but not yet durable.
 #[derive(Clone, Debug)]
 pub struct UnsyncedWrite {
-    /// The segment's `.log` file. It may be closed before the commit runs, and is then reopened. If the pending sync
-    /// has no write-ahead `key`, the file is kept open instead.
+    /// The segment's `.log` file. If it is closed before the commit runs, the commit reopens it. If
+    /// [`PendingLogSync::key`] is `None`, the file is kept open instead.
     pub file: Arc<OpenFile>,
     /// The segment's base offset.
     pub base: Offset,
@@ -67,7 +67,7 @@ pub struct PendingLogSync {
     pub truncation_count: u64,
     /// The total number of truncations of all logs in the log directory when this pending sync was created. If the
     /// count has changed since, the data is not written to the write-ahead file, because it may have been truncated.
-    pub dir_truncation_count: u64,
+    pub log_dir_truncation_count: u64,
     /// The key under which the data may go into the write-ahead file. `None` for a log whose segments are always synced
     /// directly.
     pub key: Option<WriteAheadKey>,

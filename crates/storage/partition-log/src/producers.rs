@@ -10,7 +10,7 @@ mod transactions;
 
 use record::BatchHeader;
 use std::collections::{BTreeMap, VecDeque};
-use types::{ApiError, ErrorCode, Monotonic, Offset, ProducerEpoch, ProducerId, Timestamp};
+use types::{ApiError, ErrorCode, MonotonicTime, Offset, ProducerEpoch, ProducerId, Timestamp};
 
 pub(crate) use snapshot::SUFFIX as SNAPSHOT;
 pub use transactions::TxnVerificationGuard;
@@ -60,10 +60,10 @@ pub struct ProducerEntry {
     pub coordinator_epoch: i32,
     /// First offset of the producer's open transaction.
     pub txn_first_offset: Option<Offset>,
-    last_marker: transactions::LastMarker,
+    last_marker_offset: transactions::LastTxnMarkerOffset,
     /// Start of the idle period: the time of the first expiration check after the producer's last activity. `None`
     /// until that check.
-    idle_since: Option<Monotonic>,
+    idle_since: Option<MonotonicTime>,
     /// Whether `batches` may be missing some of the producer's last five batches. This happens when the entry was
     /// loaded from a snapshot, which stores only the last batch; the others can be read from the log.
     pub(crate) has_partial_dedup_window: bool,
@@ -78,7 +78,7 @@ impl ProducerEntry {
             last_active: Timestamp::NONE,
             coordinator_epoch: -1,
             txn_first_offset: None,
-            last_marker: transactions::LastMarker::default(),
+            last_marker_offset: transactions::LastTxnMarkerOffset::default(),
             idle_since: None,
             has_partial_dedup_window: false,
         }
@@ -240,7 +240,7 @@ impl ProducerStates {
         entry.idle_since = None;
         if let Some((coordinator_epoch, _)) = marker {
             entry.coordinator_epoch = coordinator_epoch;
-            entry.last_marker = transactions::LastMarker(Some(header.base_offset));
+            entry.last_marker_offset = transactions::LastTxnMarkerOffset(Some(header.base_offset));
             let first = entry.txn_first_offset.take()?;
             self.open.remove(&first);
             self.unreplicated_txns.insert(first, header.last_offset());
@@ -297,7 +297,7 @@ impl ProducerStates {
     ///
     /// A producer loaded at startup counts as active at startup. Its real last activity is unknown, because the
     /// snapshot may have been written by Kafka.
-    pub fn expire_idle_producers(&mut self, now: Monotonic, expiration_ms: i64) {
+    pub fn expire_idle_producers(&mut self, now: MonotonicTime, expiration_ms: i64) {
         let is_live = |entry: &mut ProducerEntry| {
             let idle_since = *entry.idle_since.get_or_insert(now);
             entry.txn_first_offset.is_some() || now < idle_since.plus_millis(expiration_ms)

@@ -5,7 +5,7 @@
 
 use crate::disk::{Disk, DiskFile, OpenFile, OpenMode, SegmentReader};
 use crate::error::{DiskError, ReadError};
-use crate::index::{Index, OffsetEntry, TimeEntry};
+use crate::index::{OffsetEntry, SparseIndex, TimeEntry};
 use crate::partition_dir::PartitionDirPath;
 use crate::pending_sync::UnsyncedWrite;
 use record::{BATCH_OVERHEAD, BatchError, BatchHeader};
@@ -14,8 +14,8 @@ use types::{Offset, Timestamp};
 
 /// Read size in bytes when scanning for a batch.
 const SCAN_BUFFER_BYTES: usize = 4 * 1024;
-/// If two adjacent offset index entries are at least this many bytes apart, lookups assume that the segment holds large
-/// batches with one index entry each. The assumption does not hold if `index.interval.bytes` is larger than this.
+/// If two adjacent offset index entries are at least this many bytes apart, lookups assume that the batches are so
+/// large that each has its own index entry. That assumption is wrong if `index.interval.bytes` exceeds this value.
 const LARGE_BATCH_BYTES: u64 = 4 * SCAN_BUFFER_BYTES as u64;
 
 /// Number of bytes at the end of the log that are assumed to be in the page cache.
@@ -39,7 +39,7 @@ pub(crate) enum WriteMode {
     Buffered,
     /// The caller writes the batch later with [`Segment::write_deferred`], or abandons it with
     /// [`Segment::mark_write_failed`]. One of the two must be called before any other use of the file.
-    Deferred,
+    DeferredToCaller,
 }
 
 /// A batch header and its position in a segment.
@@ -64,8 +64,8 @@ pub(crate) struct Segment {
     pub(crate) size: u64,
     /// Buffered batches, written before any other use of the file. Boxed because few segments have any.
     buffered: Option<Box<BufferedBatches>>,
-    pub(crate) offsets: Index<OffsetEntry>,
-    pub(crate) time_index: Index<TimeEntry>,
+    pub(crate) offsets: SparseIndex<OffsetEntry>,
+    pub(crate) time_index: SparseIndex<TimeEntry>,
     bytes_since_index_entry: u64,
     /// The largest timestamp and the last offset of its batch. `None` until computed, for a segment loaded from a
     /// directory listing.
@@ -86,7 +86,7 @@ pub(crate) struct Segment {
     pub(crate) has_aborted: bool,
 }
 
-/// Returns [`Segment::can_hold_offset`] for a segment with base offset `base`.
+/// Returns whether `offset` can be stored as a 32-bit offset relative to the segment base offset `base`.
 pub(crate) fn fits_relative_offset(base: Offset, offset: Offset) -> bool {
     offset.0.checked_sub(base.0).is_some_and(|relative| (0..=i64::from(i32::MAX)).contains(&relative))
 }
@@ -113,8 +113,8 @@ impl Segment {
             base,
             size,
             buffered: None,
-            offsets: Index::empty(),
-            time_index: Index::empty(),
+            offsets: SparseIndex::empty(),
+            time_index: SparseIndex::empty(),
             bytes_since_index_entry: 0,
             max_timestamp: None,
             first_timestamp: None,
@@ -129,7 +129,11 @@ impl Segment {
 
     /// Returns the segment's file. The caller must finish using it before the next operation on the log; use `reader`
     /// for longer access.
-    pub(crate) fn file(&mut self, disk: &dyn Disk, dir: &PartitionDirPath) -> Result<Arc<dyn DiskFile>, DiskError> {
+    pub(crate) fn write_buffered_and_get_file(
+        &mut self,
+        disk: &dyn Disk,
+        dir: &PartitionDirPath,
+    ) -> Result<Arc<dyn DiskFile>, DiskError> {
         self.write_buffered(disk, dir)?;
         self.get_or_open_file(disk, dir)
     }
@@ -144,7 +148,7 @@ impl Segment {
         let file = self.get_or_open_file(disk, dir)?;
         let bytes = self.buffered_bytes();
         let written = file.write_all_at(&[bytes], self.size - bytes.len() as u64);
-        let written = written.map_err(DiskError::with_context("append to", || dir.segment_file_path(self.base, "log")));
+        let written = written.map_err(DiskError::lazy_context("append to", || dir.segment_file_path(self.base, "log")));
         match &written {
             Ok(()) => self.buffered = None,
             Err(error) => self.mark_write_failed(error.clone()),
@@ -165,7 +169,7 @@ impl Segment {
     fn get_or_open_file(&mut self, disk: &dyn Disk, dir: &PartitionDirPath) -> Result<Arc<dyn DiskFile>, DiskError> {
         match self.file.as_ref().and_then(|file| file.file_if_open()) {
             Some(file) => Ok(file),
-            None => Ok(self.open(disk, dir)?.file_if_open().expect("a newly opened file should still be open")),
+            None => Ok(self.open_reader(disk, dir)?.file_if_open().expect("a newly opened file should still be open")),
         }
     }
 
@@ -174,11 +178,11 @@ impl Segment {
         self.write_buffered(disk, dir)?;
         match self.file.as_ref().and_then(OpenFile::new_reader) {
             Some(reader) => Ok(reader),
-            None => self.open(disk, dir),
+            None => self.open_reader(disk, dir),
         }
     }
 
-    fn open(&mut self, disk: &dyn Disk, dir: &PartitionDirPath) -> Result<SegmentReader, DiskError> {
+    fn open_reader(&mut self, disk: &dyn Disk, dir: &PartitionDirPath) -> Result<SegmentReader, DiskError> {
         let log = dir.segment_file_path(self.base, "log");
         // Never create the file here: if the topic was recreated, this directory now belongs to another log.
         let reader = disk.open_segment(&log, OpenMode::Existing).map_err(DiskError::context("open", &log))?;
@@ -218,7 +222,7 @@ impl Segment {
         let Some(start) = self.first_dirty_position.take().filter(|start| *start < self.size) else { return Ok(None) };
         let file = match &self.file {
             Some(open) if !keep_open => Arc::clone(open),
-            _ => OpenFile::new(self.file(disk, dir)?),
+            _ => OpenFile::new(self.write_buffered_and_get_file(disk, dir)?),
         };
         Ok(Some(UnsyncedWrite { file, base: self.base, start, end: self.size }))
     }
@@ -234,8 +238,9 @@ impl Segment {
         index_interval: u64,
     ) -> Result<(), DiskError> {
         self.load_max_timestamp(disk, dir)?;
-        // Do not buffer the first batch after a commit. It is often the only batch before the next commit, and
-        // buffering it would leave the committer thread to do the writes of all partitions one after another.
+        // Write the first batch after a commit immediately. It is often the only batch before the next commit, so
+        // buffering it would only move the write to the committer thread, which would then have to write all partitions
+        // one after another.
         let may_wait = write == WriteMode::Buffered && self.first_dirty_position.is_some();
         let ends_buffer = write == WriteMode::Immediate && !self.buffered_bytes().is_empty();
         let is_buffered = (may_wait || ends_buffer) && header.size <= MAX_BUFFERED_BATCH_BYTES;
@@ -252,16 +257,16 @@ impl Segment {
                 unwritten.bytes.reserve(INITIAL_BUFFER_BATCHES * header.size);
             }
             bytes.iter().for_each(|chunk| unwritten.bytes.extend_from_slice(chunk));
-        } else if write != WriteMode::Deferred {
+        } else if write != WriteMode::DeferredToCaller {
             let written = self.get_or_open_file(disk, dir)?.write_all_at(bytes, self.size);
-            written.map_err(DiskError::with_context("append to", || dir.segment_file_path(self.base, "log")))?;
+            written.map_err(DiskError::lazy_context("append to", || dir.segment_file_path(self.base, "log")))?;
         }
         self.update_indexes(disk, dir, header, self.size, index_interval)?;
         self.size += header.size as u64;
         if ends_buffer { self.write_buffered(disk, dir) } else { Ok(()) }
     }
 
-    /// Writes the batches appended with [`WriteMode::Deferred`]. `bytes` must contain all of them.
+    /// Writes the batches appended with [`WriteMode::DeferredToCaller`]. `bytes` must contain all of them.
     pub(crate) fn write_deferred(
         &mut self,
         disk: &dyn Disk,
@@ -269,7 +274,7 @@ impl Segment {
         bytes: &[u8],
     ) -> Result<(), DiskError> {
         let written = self.get_or_open_file(disk, dir)?.write_all_at(&[bytes], self.size - bytes.len() as u64);
-        written.map_err(DiskError::with_context("append to", || dir.segment_file_path(self.base, "log")))
+        written.map_err(DiskError::lazy_context("append to", || dir.segment_file_path(self.base, "log")))
     }
 
     /// Returns the time of this process's first append to the segment, recording `now` if there was none.
@@ -282,7 +287,7 @@ impl Segment {
 
     /// Returns the position from which data is recent enough to be in the page cache. This covers at most the last few
     /// MiB of the active segment.
-    pub(crate) fn cached_from_position(&self, is_active: bool) -> u64 {
+    pub(crate) fn page_cache_start_position(&self, is_active: bool) -> u64 {
         let appended = if is_active { self.first_append_position } else { u64::MAX };
         appended.max(self.size.saturating_sub(CACHED_TAIL_BYTES))
     }
@@ -364,10 +369,10 @@ impl Segment {
             return Ok(None);
         }
         let mut raw = [0_u8; BATCH_OVERHEAD];
-        let file = self.file(disk, dir)?;
+        let file = self.write_buffered_and_get_file(disk, dir)?;
         let read = file
             .read_at(&mut raw, position)
-            .map_err(DiskError::with_context("read", || dir.segment_file_path(self.base, "log")))?;
+            .map_err(DiskError::lazy_context("read", || dir.segment_file_path(self.base, "log")))?;
         Ok(Some(self.check_batch_bounds(position, BatchHeader::parse(&raw[..read])?)?))
     }
 
@@ -410,9 +415,9 @@ impl Segment {
             let inside = usize::try_from(position - start).unwrap_or(usize::MAX);
             if inside.saturating_add(BATCH_OVERHEAD) > len {
                 let read_len = usize::try_from(self.size - position).unwrap_or(usize::MAX).min(window.len());
-                let file = self.file(disk, dir)?;
+                let file = self.write_buffered_and_get_file(disk, dir)?;
                 let read = file.read_at(&mut window[..read_len], position);
-                len = read.map_err(DiskError::with_context("read", || dir.segment_file_path(self.base, "log")))?;
+                len = read.map_err(DiskError::lazy_context("read", || dir.segment_file_path(self.base, "log")))?;
                 start = position;
             }
             let inside = usize::try_from(position - start).unwrap_or(usize::MAX);
@@ -422,7 +427,10 @@ impl Segment {
             // notice.
             let offsets = header.last_offset().0 - header.base_offset.0 + 1;
             if offsets < i64::from(header.record_count) {
-                return Err(ReadError::Corrupt(BatchError::Record { index: 0, reason: "more records than offsets" }));
+                return Err(ReadError::Corrupt(BatchError::Record {
+                    index: 0,
+                    reason: "the batch contains more records than its offset range allows",
+                }));
             }
             if predicate(&header) {
                 return Ok(Some(LocatedBatch { position, header }));
@@ -541,7 +549,7 @@ impl Segment {
         match self.max_timestamp(disk, dir) {
             Ok(_) => Ok(()),
             Err(ReadError::Disk(error)) => Err(error),
-            Err(other) => Err(DiskError::with_context("read", || dir.segment_file_path(self.base, "log"))(
+            Err(other) => Err(DiskError::lazy_context("read", || dir.segment_file_path(self.base, "log"))(
                 std::io::Error::other(other.to_string()),
             )),
         }
@@ -640,7 +648,7 @@ impl Segment {
     /// Truncates the segment to `size` bytes, which must be a batch boundary, and removes the later index entries.
     pub(crate) fn truncate(&mut self, disk: &dyn Disk, dir: &PartitionDirPath, size: u64) -> Result<(), DiskError> {
         let log = dir.segment_file_path(self.base, "log");
-        let file = self.file(disk, dir)?;
+        let file = self.write_buffered_and_get_file(disk, dir)?;
         file.set_len(size).map_err(DiskError::context("cut", &log))?;
         self.first_dirty_position = self.first_dirty_position.filter(|from| *from < size);
         self.is_unflushed = true;

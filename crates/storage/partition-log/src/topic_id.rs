@@ -15,7 +15,7 @@ const MAX_CORRUPT_BYTES: usize = 2;
 
 /// The topic that owns a partition directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Owner {
+pub enum PartitionDirOwner {
     /// The expected topic.
     Expected,
     /// No topic yet: the file or the directory is missing.
@@ -50,19 +50,19 @@ pub fn topic_id(disk: &dyn Disk, dir: &Path) -> Result<Option<Uuid>, LogError> {
 /// # Errors
 ///
 /// Fails on a disk error or if the file is corrupt, in which case the message states the expected contents.
-pub fn read_dir_owner(disk: &dyn Disk, dir: &Path, id: Uuid) -> Result<Owner, LogError> {
+pub fn read_dir_owner(disk: &dyn Disk, dir: &Path, id: Uuid) -> Result<PartitionDirOwner, LogError> {
     let file = dir.join(PARTITION_METADATA_FILE);
     let Some(bytes) = disk.read(&file).map_err(DiskError::context("read", &file))? else {
-        return Ok(Owner::Unassigned);
+        return Ok(PartitionDirOwner::Unassigned);
     };
     let found = parse_topic_id(&String::from_utf8_lossy(&bytes));
     if found == Some(id) {
-        return Ok(Owner::Expected);
+        return Ok(PartitionDirOwner::Expected);
     }
     let reason = match found {
-        Some(found) if !is_corrupt(&bytes, id) => return Ok(Owner::OtherTopic(found)),
+        Some(found) if !is_corrupt(&bytes, id) => return Ok(PartitionDirOwner::OtherTopic(found)),
         Some(found) => format!(
-            "it contains topic id {found}, which is {id} with a flipped bit (random ids are never this similar)"
+            "it contains topic id {found}, which appears to be a corrupted copy of {id} (two random ids are never this similar)"
         ),
         None => "topic_id is missing".to_owned(),
     };
@@ -82,11 +82,19 @@ pub(crate) fn is_corrupt(bytes: &[u8], id: Uuid) -> bool {
 
 /// Works like [`read_dir_owner`], but treats a slightly corrupt `partition.metadata` as belonging to topic `id`. Use this if the
 /// directory is known to have belonged to that topic.
-pub(crate) fn read_owner_allowing_corruption(disk: &dyn Disk, dir: &Path, id: Uuid) -> Result<Owner, LogError> {
+pub(crate) fn read_owner_allowing_corruption(
+    disk: &dyn Disk,
+    dir: &Path,
+    id: Uuid,
+) -> Result<PartitionDirOwner, LogError> {
     match read_dir_owner(disk, dir, id) {
         Err(LogError::Malformed { path, reason }) => {
             let bytes = disk.read(&path).map_err(DiskError::context("read", &path))?.unwrap_or_default();
-            if is_corrupt(&bytes, id) { Ok(Owner::Expected) } else { Err(LogError::Malformed { path, reason }) }
+            if is_corrupt(&bytes, id) {
+                Ok(PartitionDirOwner::Expected)
+            } else {
+                Err(LogError::Malformed { path, reason })
+            }
         }
         known => known,
     }
@@ -94,12 +102,12 @@ pub(crate) fn read_owner_allowing_corruption(disk: &dyn Disk, dir: &Path, id: Uu
 
 #[cfg(test)]
 mod tests {
-    use super::{Owner, partition_metadata_text, read_dir_owner};
+    use super::{PartitionDirOwner, partition_metadata_text, read_dir_owner};
     use crate::{Disk, FaultyMemDisk, LogError, OpenMode};
     use std::path::Path;
     use types::{SeededRng, Uuid};
 
-    fn owner_from_file_contents(bytes: &[u8], id: Uuid) -> Result<Owner, LogError> {
+    fn owner_from_file_contents(bytes: &[u8], id: Uuid) -> Result<PartitionDirOwner, LogError> {
         let disk = FaultyMemDisk::new(1);
         let dir = Path::new("/d/t-0");
         disk.create_dir(dir).unwrap();
@@ -111,14 +119,14 @@ mod tests {
     fn bit_flip_is_not_mistaken_for_another_topic() {
         let id = Uuid(0x1f0e_2d3c_4b5a_6978_8796_a5b4_c3d2_e1f0);
         let intact = partition_metadata_text(id).into_bytes();
-        assert_eq!(owner_from_file_contents(&intact, id).unwrap(), Owner::Expected);
+        assert_eq!(owner_from_file_contents(&intact, id).unwrap(), PartitionDirOwner::Expected);
         for at in 0..intact.len() {
             for bit in 0..8 {
                 let mut turned = intact.clone();
                 turned[at] ^= 1 << bit;
                 match owner_from_file_contents(&turned, id) {
                     // The flip is in an ignored part of the file, or in the unused bits of the last digit.
-                    Ok(Owner::Expected) => {}
+                    Ok(PartitionDirOwner::Expected) => {}
                     Err(LogError::Malformed { reason, .. }) => {
                         assert!(reason.contains(&format!("`topic_id: {id}`")), "{reason}")
                     }
@@ -133,8 +141,11 @@ mod tests {
         let (id, other) = (Uuid::random(&mut SeededRng::new(1)), Uuid::random(&mut SeededRng::new(2)));
         assert_eq!(
             owner_from_file_contents(partition_metadata_text(other).as_bytes(), id).unwrap(),
-            Owner::OtherTopic(other)
+            PartitionDirOwner::OtherTopic(other)
         );
-        assert_eq!(read_dir_owner(&FaultyMemDisk::new(1), Path::new("/d/t-0"), id).unwrap(), Owner::Unassigned);
+        assert_eq!(
+            read_dir_owner(&FaultyMemDisk::new(1), Path::new("/d/t-0"), id).unwrap(),
+            PartitionDirOwner::Unassigned
+        );
     }
 }

@@ -6,9 +6,9 @@
 //!
 //! ```text
 //! control   the first generation with live blocks; duplicated in two 4 KiB slots, written one after the other
-//! area 0    the blocks of one generation, one per round, each aligned to 4 KiB
-//! area 1    same layout; rounds are written to one area while the other area's segments are synced
-//! block     magic, generation, block number in the area, length, CRC-32C of the whole block; then records
+//! region 0  the blocks of one generation, one per round, each aligned to 4 KiB
+//! region 1  same layout; rounds are written to one region while the other region's segments are synced
+//! block     magic, generation, block number in the region, length, CRC-32C of the whole block; then records
 //! record    kind, topic ID, directory name, segment base offset, position, length, bytes
 //! ```
 //!
@@ -19,7 +19,7 @@
 //!
 //! - Every durable byte of a log is either synced in its segment or in a block of a generation that the control record
 //!   marks as live.
-//! - A block is written only after all earlier blocks are durable, so only the last block of an area can be torn.
+//! - A block is written only after all earlier blocks are durable, so only the last block of a region can be torn.
 //! - A sector that holds durable data is not rewritten until its generation is retired.
 //!
 //! This module also records the log directory's first sync failure, for all threads that sync in it. A later sync can
@@ -42,7 +42,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
-use types::{Monotonic, Offset, SeededRng};
+use types::{MonotonicTime, Offset, SeededRng};
 
 pub use replay::{STALE_WAL_FILE, WalReplayStats, replay};
 
@@ -50,31 +50,31 @@ pub use replay::{STALE_WAL_FILE, WalReplayStats, replay};
 /// files.
 pub const WRITE_AHEAD_FILE: &str = "thalweg.wal";
 
-/// Size in bytes of each of the write-ahead file's two areas, which are written alternately. After a crash, at most
-/// both areas must be replayed.
-pub const AREA_BYTES: u64 = 64 << 20;
+/// Size in bytes of each of the write-ahead file's two regions, which are written alternately. After a crash, at most
+/// both regions must be replayed.
+pub const WAL_REGION_BYTES: u64 = 64 << 20;
 /// Alignment of blocks and control slots, so that no page with durable data is rewritten.
 const ALIGNMENT_BYTES: u64 = 4_096;
-/// Position of the first area.
-const FIRST_AREA_POSITION: u64 = 2 * ALIGNMENT_BYTES;
+/// Position of the first region.
+const FIRST_WAL_REGION_POSITION: u64 = 2 * ALIGNMENT_BYTES;
 /// The file is extended with zeros in steps of this many bytes, ahead of the blocks being written. Most writes then
 /// leave the file length unchanged, so syncing them needs no file system journal commit.
-const GROW_BYTES: u64 = 1 << 20;
+const PREALLOCATION_STEP_BYTES: u64 = 1 << 20;
 /// Zeros used to pad writes. Keeping them in a static means that a commit's buffer does not have to include the
 /// padding.
 static ZEROS: [u8; 32 << 10] = [0; 32 << 10];
-/// Bytes of each area reserved for truncation records.
+/// Bytes of each region reserved for truncation records.
 const TRUNCATION_RESERVE_BYTES: u64 = 16 * ALIGNMENT_BYTES;
 /// The buffer used for a commit round is kept for the next round only if its capacity is at most this many bytes.
 const MAX_REUSED_BUFFER_BYTES: usize = 4 << 20;
-/// Maximum number of segments that are synced individually.
+/// Maximum number of segments that are synced one by one. If there are more, the whole file system is synced instead.
 const FILES_MAX: usize = 8;
-/// Number of consecutive rounds, each starting within [`MAX_BUSY_ROUND_INTERVAL`] of the previous one, after which a log directory
+/// Number of consecutive rounds, each starting within [`MAX_BUSY_COMMIT_INTERVAL`] of the previous one, after which a log directory
 /// counts as busy.
-const BUSY_THRESHOLD_ROUNDS: u32 = 16;
+const BUSY_THRESHOLD_COMMITS: u32 = 16;
 /// Maximum time between commit rounds for a log directory to count as busy. It is shorter than the interval at which
 /// `acks=1` records are committed, so such traffic alone does not make a directory busy.
-const MAX_BUSY_ROUND_INTERVAL: Duration = Duration::from_millis(8);
+const MAX_BUSY_COMMIT_INTERVAL: Duration = Duration::from_millis(8);
 
 /// The write-ahead file of a log directory. The committer appends one block per commit round. Space can be reclaimed
 /// ("retired") concurrently by syncing the segments.
@@ -82,10 +82,11 @@ const MAX_BUSY_ROUND_INTERVAL: Duration = Duration::from_millis(8);
 pub struct WriteAheadLog {
     disk: Arc<dyn Disk>,
     root: PathBuf,
-    area_bytes: u64,
+    region_bytes: u64,
     inner: Mutex<WalState>,
-    /// Held while the segments of an area are synced to free that area, so that only one thread frees space at a time.
-    retire_lock: Mutex<()>,
+    /// Held while the segments of a region are synced to free that region, so that only one thread frees space at a
+    /// time.
+    region_retirement_lock: Mutex<()>,
     /// Held by a commit round from the start of its syncs until any resulting error has been recorded.
     commit_lock: Mutex<()>,
     /// Number of truncations of any log in this directory. Changes only while `inner` is locked.
@@ -98,46 +99,46 @@ struct WalState {
     /// Position up to which the file has been written, including padding.
     allocated_bytes: u64,
     control: WalControlRecord,
-    active: WalArea,
-    /// The area whose segments are being synced.
-    retiring_area: Option<WalArea>,
+    active: WalFileRegion,
+    /// The region whose segments are being synced.
+    retiring_region: Option<WalFileRegion>,
     buffer: Vec<u8>,
     /// Start time of the last round, and the number of consecutive closely spaced rounds.
-    commit_streak: (Monotonic, u32),
+    last_commit_time_and_streak: (MonotonicTime, u32),
     /// The first error, after which nothing is appended or synced.
     failed: Option<DiskError>,
 }
 
-/// State of one of the file's two areas.
+/// State of one region of the write-ahead file. Blocks are written to one region while the other is being freed.
 #[derive(Debug)]
-struct WalArea {
+struct WalFileRegion {
     index: u64,
     generation: u64,
-    /// Number of blocks that were written to the other area before writing switched to this one.
-    prev_block_count: u64,
+    /// Number of blocks that were written to the other region before writing switched to this one.
+    prev_region_block_count: u64,
     /// Number of blocks written so far.
     block_count: u64,
-    /// Position of the next block, relative to the start of the area.
+    /// Position of the next block, relative to the start of the region.
     end: u64,
-    /// Segments that have data in this area and may not be synced yet.
+    /// Segments that have data in this region and may not be synced yet.
     segments: BTreeSet<(Arc<str>, Offset)>,
 }
 
-impl WalArea {
+impl WalFileRegion {
     fn new(index: u64, generation: u64) -> Self {
-        Self { index, generation, prev_block_count: 0, block_count: 0, end: 0, segments: BTreeSet::new() }
+        Self { index, generation, prev_region_block_count: 0, block_count: 0, end: 0, segments: BTreeSet::new() }
     }
 
-    /// Returns the initial state of the other area, which holds the next generation of blocks.
+    /// Returns the initial state of the other region, which holds the next generation of blocks.
     fn next(&self) -> Self {
-        Self { prev_block_count: self.block_count, ..Self::new(1 - self.index, self.generation + 1) }
+        Self { prev_region_block_count: self.block_count, ..Self::new(1 - self.index, self.generation + 1) }
     }
 
     /// Starts an empty block, reusing `buffer`.
     fn start_block(&self, buffer: Vec<u8>) -> Vec<u8> {
         let mut buffer = block::start_block(buffer);
-        if self.block_count == 0 && self.prev_block_count > 0 {
-            put_prev_block_count(&mut buffer, self.prev_block_count);
+        if self.block_count == 0 && self.prev_region_block_count > 0 {
+            put_prev_block_count(&mut buffer, self.prev_region_block_count);
         }
         buffer
     }
@@ -152,29 +153,29 @@ impl WriteAheadLog {
     /// The first generation number is drawn from `rng`, so that producers cannot craft bytes that look like a block.
     #[must_use]
     pub fn new(disk: Arc<dyn Disk>, root: &Path, rng: &mut SeededRng) -> Self {
-        Self::with_area_bytes(disk, root, rng, AREA_BYTES)
+        Self::with_region_bytes(disk, root, rng, WAL_REGION_BYTES)
     }
 
-    /// Works like [`WriteAheadLog::new`], with a custom area size.
+    /// Works like [`WriteAheadLog::new`], with a custom region size.
     #[must_use]
-    pub fn with_area_bytes(disk: Arc<dyn Disk>, root: &Path, rng: &mut SeededRng, area_bytes: u64) -> Self {
+    pub fn with_region_bytes(disk: Arc<dyn Disk>, root: &Path, rng: &mut SeededRng, region_bytes: u64) -> Self {
         let first_live_generation = rng.next_u64() >> 1;
         let inner = WalState {
             file: None,
             allocated_bytes: 0,
-            control: WalControlRecord { sequence: 0, first_live_generation, area_bytes },
-            active: WalArea::new(0, first_live_generation),
-            retiring_area: None,
+            control: WalControlRecord { sequence: 0, first_live_generation, wal_region_bytes: region_bytes },
+            active: WalFileRegion::new(0, first_live_generation),
+            retiring_region: None,
             buffer: Vec::new(),
-            commit_streak: (Monotonic::default(), 0),
+            last_commit_time_and_streak: (MonotonicTime::default(), 0),
             failed: None,
         };
         Self {
             disk,
             root: root.to_owned(),
-            area_bytes,
+            region_bytes,
             inner: Mutex::new(inner),
-            retire_lock: Mutex::new(()),
+            region_retirement_lock: Mutex::new(()),
             commit_lock: Mutex::new(()),
             truncation_count: AtomicU64::new(0),
         }
@@ -228,7 +229,7 @@ impl WriteAheadLog {
     /// # Errors
     ///
     /// Fails in the same cases as [`WriteAheadLog::check_not_failed`].
-    pub fn wait_for_commit_and_check(&self) -> Result<(), DiskError> {
+    pub fn await_commit_and_check_failure(&self) -> Result<(), DiskError> {
         drop(self.commit_lock.lock().unwrap_or_else(PoisonError::into_inner));
         self.check_not_failed()
     }
@@ -251,23 +252,25 @@ impl WriteAheadLog {
     }
 
     /// Records the start of a round in the log directory, whether or not it uses this file.
-    pub fn on_commit_start(&self, now: Monotonic) {
+    pub fn on_commit_start(&self, now: MonotonicTime) {
         let mut inner = self.lock();
-        let (last, in_a_row) = inner.commit_streak;
-        inner.commit_streak =
-            (now, if now.since(last) <= MAX_BUSY_ROUND_INTERVAL { in_a_row.saturating_add(1) } else { 1 });
+        let (last, in_a_row) = inner.last_commit_time_and_streak;
+        inner.last_commit_time_and_streak =
+            (now, if now.since(last) <= MAX_BUSY_COMMIT_INTERVAL { in_a_row.saturating_add(1) } else { 1 });
     }
 
-    /// Returns whether commit rounds are following each other closely. If they are not, small commits bypass the
-    /// write-ahead file: it would save little, and the segments then hold all durable data on their own.
+    /// Returns whether commit rounds are starting in quick succession. When they are not, small commits sync their
+    /// segments directly. Using the write-ahead file would save little in that case, and bypassing it keeps all durable
+    /// data in the segments.
     pub(crate) fn is_busy(&self) -> bool {
-        self.lock().commit_streak.1 >= BUSY_THRESHOLD_ROUNDS
+        self.lock().last_commit_time_and_streak.1 >= BUSY_THRESHOLD_COMMITS
     }
 
-    /// Returns the maximum round size in bytes, which is guaranteed to fit in an empty area.
+    /// Returns the maximum size in bytes of a commit round that may use the write-ahead file. A round of this size
+    /// always fits in an empty region of the file.
     #[must_use]
     pub fn max_commit_bytes(&self) -> u64 {
-        self.area_bytes / 4
+        self.region_bytes / 4
     }
 
     /// Writes the data of `tickets` to the write-ahead file and makes it durable with one sync. Tickets without a
@@ -286,13 +289,16 @@ impl WriteAheadLog {
     fn append_locked(&self, inner: &mut WalState, tickets: &[PendingLogSync]) -> Result<bool, DiskError> {
         // Refuse pending syncs that were created before a truncation. They may cover bytes that have since been removed
         // or overwritten, and crash recovery must not restore those bytes.
-        if tickets.iter().any(|ticket| ticket.key.is_some() && ticket.dir_truncation_count != self.truncation_count()) {
+        if tickets
+            .iter()
+            .any(|ticket| ticket.key.is_some() && ticket.log_dir_truncation_count != self.truncation_count())
+        {
             return Ok(false);
         }
         let mut buffer = inner.active.start_block(std::mem::take(&mut inner.buffer));
         let writes = tickets.iter().filter(|ticket| ticket.key.is_some()).flat_map(|ticket| &ticket.writes);
         let size: u64 = writes.map(|write| write.end - write.start).sum();
-        if inner.active.end + size + TRUNCATION_RESERVE_BYTES > self.area_bytes {
+        if inner.active.end + size + TRUNCATION_RESERVE_BYTES > self.region_bytes {
             inner.buffer = buffer;
             return Ok(false);
         }
@@ -305,7 +311,7 @@ impl WriteAheadLog {
                 }
             }
         }
-        if self.block_bytes(buffer.len()) + inner.active.end + TRUNCATION_RESERVE_BYTES > self.area_bytes {
+        if self.block_bytes(buffer.len()) + inner.active.end + TRUNCATION_RESERVE_BYTES > self.region_bytes {
             inner.buffer = buffer;
             return Ok(false);
         }
@@ -330,11 +336,11 @@ impl WriteAheadLog {
         let file = self.get_or_open_file(inner)?;
         seal_block(buffer, inner.active.generation, inner.active.block_count);
         let len = self.block_bytes(buffer.len());
-        let position = FIRST_AREA_POSITION + inner.active.index * self.area_bytes + inner.active.end;
-        let area_end = FIRST_AREA_POSITION + (inner.active.index + 1) * self.area_bytes;
+        let position = FIRST_WAL_REGION_POSITION + inner.active.index * self.region_bytes + inner.active.end;
+        let area_end = FIRST_WAL_REGION_POSITION + (inner.active.index + 1) * self.region_bytes;
         let mut padded = len;
         if position + len > inner.allocated_bytes {
-            padded = (position + len).next_multiple_of(GROW_BYTES).min(area_end) - position;
+            padded = (position + len).next_multiple_of(PREALLOCATION_STEP_BYTES).min(area_end) - position;
             inner.allocated_bytes = position + padded;
         }
         let zeros = usize::try_from(padded).unwrap_or(0).saturating_sub(buffer.len());
@@ -344,8 +350,8 @@ impl WriteAheadLog {
             let padding = (0..zeros).step_by(ZEROS.len()).map(|done| &ZEROS[..ZEROS.len().min(zeros - done)]);
             file.write_all_at(&std::iter::once(&*buffer).chain(padding).collect::<Vec<_>>(), position)
         };
-        written.map_err(DiskError::with_context("write", || self.path()))?;
-        file.sync_data().map_err(DiskError::with_context("sync", || self.path()))?;
+        written.map_err(DiskError::lazy_context("write", || self.path()))?;
+        file.sync_data().map_err(DiskError::lazy_context("sync", || self.path()))?;
         inner.active.end += len;
         inner.active.block_count += 1;
         Ok(())
@@ -357,7 +363,7 @@ impl WriteAheadLog {
         }
         let path = self.path();
         let file = self.disk.open(&path, OpenMode::Truncate).map_err(DiskError::context("create", &path))?;
-        // Write the control record before the first block, because recovery needs the area size from it to find the
+        // Write the control record before the first block, because recovery needs the region size from it to find the
         // blocks.
         inner.control.sequence += 1;
         let slot = inner.control.encode();
@@ -392,33 +398,33 @@ impl WriteAheadLog {
     ) -> Result<(), DiskError> {
         self.truncation_count.fetch_add(1, Ordering::AcqRel);
         let is_known = inner.active.has_data_for(&key.dir_name)
-            || inner.retiring_area.as_ref().is_some_and(|a| a.has_data_for(&key.dir_name));
+            || inner.retiring_region.as_ref().is_some_and(|a| a.has_data_for(&key.dir_name));
         if !is_known {
             return Ok(());
         }
         let mut buffer = inner.active.start_block(Vec::new());
         put_truncation(&mut buffer, key, base, position);
-        if inner.active.end + self.block_bytes(buffer.len()) > self.area_bytes {
+        if inner.active.end + self.block_bytes(buffer.len()) > self.region_bytes {
             // A burst of truncations has used up the space reserved for truncation records. Sync all segments and free
-            // both areas instead, so that nothing is left to replay.
-            return self.retire_all(inner);
+            // both regions instead, so that nothing is left to replay.
+            return self.sync_and_retire_all_regions(inner);
         }
         self.write_block(inner, &mut buffer)
     }
 
-    /// See [`PendingLogSync::dir_truncation_count`].
+    /// See [`PendingLogSync::log_dir_truncation_count`].
     pub(crate) fn truncation_count(&self) -> u64 {
         self.truncation_count.load(Ordering::Acquire)
     }
 
-    /// Returns whether the active area is full enough that its segments should be synced to free it. Starting early
-    /// ensures that commit rounds do not run out of space.
+    /// Returns whether the active region of the write-ahead file is full enough to be
+    /// freed by syncing its segments. It is freed early so that commit rounds do not run out of space.
     #[must_use]
-    pub fn should_retire(&self) -> bool {
-        self.lock().active.end >= self.area_bytes / 2
+    pub fn should_retire_active_region(&self) -> bool {
+        self.lock().active.end >= self.region_bytes / 2
     }
 
-    /// Treats the area's segments as synced without syncing them. Used only by tests, to prove that they detect the
+    /// Treats the region's segments as synced without syncing them. Used only by tests, to prove that they detect the
     /// resulting data loss.
     #[cfg(test)]
     fn assume_segments_synced(&self) {
@@ -430,17 +436,17 @@ impl WriteAheadLog {
     #[must_use]
     pub fn is_empty(&self) -> bool {
         let inner = self.lock();
-        inner.active.block_count == 0 && inner.retiring_area.is_none()
+        inner.active.block_count == 0 && inner.retiring_region.is_none()
     }
 
-    /// Syncs the segments that have data in the active area and frees that area. Rounds continue in the other area
-    /// meanwhile. Returns false if there was nothing to retire.
+    /// Syncs the segments that have data in the active region and frees that region. Rounds continue in the other
+    /// region meanwhile. Returns false if there was nothing to retire.
     ///
     /// # Errors
     ///
     /// Fails on a disk error, which must not be retried.
-    pub fn retire_area(&self) -> Result<bool, DiskError> {
-        let _one_at_a_time = self.retire_lock.lock().unwrap_or_else(PoisonError::into_inner);
+    pub fn sync_and_retire_region(&self) -> Result<bool, DiskError> {
+        let _one_at_a_time = self.region_retirement_lock.lock().unwrap_or_else(PoisonError::into_inner);
         let started = self.run_unless_failed(|_, inner| {
             if inner.active.block_count == 0 {
                 return Ok(None);
@@ -449,29 +455,29 @@ impl WriteAheadLog {
             let next = inner.active.next();
             let full = std::mem::replace(&mut inner.active, next);
             let found = (full.generation, full.segments.clone());
-            inner.retiring_area = Some(full);
+            inner.retiring_region = Some(full);
             Ok(Some(found))
         })?;
         let Some((generation, segments)) = started else { return Ok(false) };
-        let synced = self.sync_segments(&segments).and_then(|()| self.wait_for_commit_and_check());
+        let synced = self.sync_segments(&segments).and_then(|()| self.await_commit_and_check_failure());
         self.run_unless_failed(|this, inner| {
             synced?;
-            // Check that the area is still being retired, because a truncation may have freed both areas while the
+            // Check that the region is still being retired, because a truncation may have freed both regions while the
             // segments were being synced.
-            if inner.retiring_area.as_ref().is_some_and(|area| area.generation == generation) {
+            if inner.retiring_region.as_ref().is_some_and(|area| area.generation == generation) {
                 this.write_control(inner, generation + 1)?;
-                inner.retiring_area = None;
+                inner.retiring_region = None;
             }
             Ok(true)
         })
     }
 
-    fn retire_all(&self, inner: &mut WalState) -> Result<(), DiskError> {
+    fn sync_and_retire_all_regions(&self, inner: &mut WalState) -> Result<(), DiskError> {
         self.disk.sync_filesystem(&self.root).map_err(DiskError::context("sync the file system of", &self.root))?;
         let generation = inner.active.generation + 1;
         self.write_control(inner, generation)?;
         inner.active = inner.active.next();
-        inner.retiring_area = None;
+        inner.retiring_region = None;
         Ok(())
     }
 
@@ -498,7 +504,7 @@ impl WriteAheadLog {
     /// are not blocked behind one large write.
     fn sync_segment(&self, file: &dyn DiskFile) -> std::io::Result<()> {
         let len = file.len()?;
-        write_back(file, len.saturating_sub(self.area_bytes), len)?;
+        write_back(file, len.saturating_sub(self.region_bytes), len)?;
         file.sync_data()
     }
 
@@ -528,9 +534,10 @@ impl WriteAheadLog {
             remove_wal_file(this.disk.as_ref(), &this.root)?;
             let first_live_generation = inner.active.generation + 1;
             inner.allocated_bytes = 0;
-            inner.control = WalControlRecord { sequence: 0, first_live_generation, area_bytes: this.area_bytes };
-            inner.active = WalArea::new(0, first_live_generation);
-            inner.retiring_area = None;
+            inner.control =
+                WalControlRecord { sequence: 0, first_live_generation, wal_region_bytes: this.region_bytes };
+            inner.active = WalFileRegion::new(0, first_live_generation);
+            inner.retiring_region = None;
             Ok(())
         })
     }
@@ -552,19 +559,19 @@ pub(crate) fn remove_wal_file(disk: &dyn Disk, root: &Path) -> Result<bool, Disk
 /// Writes a range back to the device one slice at a time, so that other syncs wait for at most one slice.
 pub(crate) fn write_back(file: &dyn DiskFile, mut from: u64, end: u64) -> std::io::Result<()> {
     while from < end {
-        let to = end_of_slice(from, end);
+        let to = write_back_chunk_end(from, end);
         file.write_back(from, to - from)?;
         from = to;
     }
     Ok(())
 }
 
-pub(crate) fn end_of_slice(from: u64, end: u64) -> u64 {
-    (from + 1).next_multiple_of(WRITE_BACK_BYTES).min(end)
+pub(crate) fn write_back_chunk_end(from: u64, end: u64) -> u64 {
+    (from + 1).next_multiple_of(WRITE_BACK_CHUNK_BYTES).min(end)
 }
 
 /// Slice size for writing back data that no request waits for. Smaller slices leave the device idle.
-pub(crate) const WRITE_BACK_BYTES: u64 = 256 << 10;
+pub(crate) const WRITE_BACK_CHUNK_BYTES: u64 = 256 << 10;
 
 #[cfg(test)]
 mod tests;

@@ -9,9 +9,9 @@ use std::sync::Arc;
 use thalweg_partition_log::{
     CompactionRun, CompactionThrottle, Disk, FaultyMemDisk, KeyMapConfig, Log, LogConfig, LogOptions, OpenMode,
 };
-use types::{LeaderEpoch, Monotonic, Offset, ProducerEpoch, ProducerId, SeededRng, Timestamp};
+use types::{LeaderEpoch, MonotonicTime, Offset, ProducerEpoch, ProducerId, SeededRng, Timestamp};
 
-const GOLDEN: &str = include_str!("golden/cleaned-by-kafka.txt");
+const KAFKA_CLEANER_OUTPUT: &str = include_str!("golden/cleaned-by-kafka.txt");
 const PARTITION_DIR: &str = "/d/t-0";
 /// Start time of the recording's clock. Each record advances it by one millisecond.
 const START_TIME_MS: i64 = 1_767_225_600_000;
@@ -23,24 +23,24 @@ struct Case {
     name: &'static str,
     config: &'static str,
     steps: &'static str,
-    stages: Vec<Files>,
+    files_per_stage: Vec<Files>,
 }
 
 fn parse_golden_cases() -> Vec<Case> {
     let mut cases: Vec<Case> = Vec::new();
-    for line in GOLDEN.lines() {
+    for line in KAFKA_CLEANER_OUTPUT.lines() {
         if let Some(head) = line.strip_prefix("# ") {
             let fields: Vec<&str> = head.split(" | ").collect();
             let [name, config, steps] = fields[..] else { panic!("{line}") };
-            cases.push(Case { name, config, steps, stages: Vec::new() });
+            cases.push(Case { name, config, steps, files_per_stage: Vec::new() });
             continue;
         }
         let case = cases.last_mut().expect("a case line should come first");
         match line.strip_prefix("== ") {
-            Some(_) => case.stages.push(Files::new()),
+            Some(_) => case.files_per_stage.push(Files::new()),
             None => {
                 let (name, hex) = line.split_once(' ').expect("the line should have a name and hex bytes");
-                case.stages
+                case.files_per_stage
                     .last_mut()
                     .expect("a stage line should come first")
                     .insert(name.to_owned(), decode_hex(hex));
@@ -134,8 +134,8 @@ fn format_file(name: &str, bytes: &[u8]) -> Vec<String> {
     batches.collect()
 }
 
-/// Appends the records that Kafka wrote between two compactions, taken from `cleaned`. They were all in Kafka's active
-/// segment, so the second compaction left them unchanged.
+/// Appends the records that Kafka wrote between two compactions. They are copied from `cleaned`, the files after the
+/// second compaction. That compaction did not change these records, because they were all in the active segment.
 fn append_new(log: &mut Log, cleaned: &Files) {
     log.roll().expect("the in-memory disk should not fail");
     let end = log.log_end();
@@ -196,14 +196,14 @@ fn compaction_output_matches_kafka() {
             if !step.starts_with("clean ") {
                 continue;
             }
-            let (before, after) = (&case.stages[stage], &case.stages[stage + 1]);
+            let (before, after) = (&case.files_per_stage[stage], &case.files_per_stage[stage + 1]);
             let config = config(&case);
             let (disk, mut log) = open(before, &config);
             let uncleanable = Offset(parse_step_param(step, "uncleanable"));
             let has_new_records = stage > 0 && !step.ends_with("nothing");
             stage += 1;
-            // Skip this step if Kafka's compaction covered records appended since the previous one. The recording lacks
-            // the records that it removed, so the input cannot be rebuilt.
+            // Skip this step if Kafka compacted records that were appended after the previous compaction. The golden
+            // file does not contain the records that Kafka removed, so the input of this step cannot be rebuilt.
             if has_new_records && log.log_end() != uncleanable {
                 continue;
             }
@@ -214,7 +214,7 @@ fn compaction_output_matches_kafka() {
             // The log with the offset gap has only three records.
             let records = if case.name == "offset-gap" { 3 } else { log.log_end().0 };
             if waited >= DAY_MS {
-                [0, DAY_MS + 1].iter().for_each(|ms| log.expire_producers(Monotonic(0).plus_millis(*ms)));
+                [0, DAY_MS + 1].iter().for_each(|ms| log.expire_producers(MonotonicTime(0).plus_millis(*ms)));
             }
             let now = Timestamp(START_TIME_MS + waited + records);
             let context = format!("{}, cleaning {stage}", case.name);

@@ -226,7 +226,7 @@ fn kafka_log_dir_is_loaded() {
 }
 
 #[test]
-fn clean_start_of_kafka_log_dir_returns_same_data_without_recovery_scan() {
+fn cleanly_closed_kafka_log_dir_is_read_without_recovery() {
     let known = expected_partitions();
     let (disk, state) = load_golden_log_dir();
     for topic in TOPICS {

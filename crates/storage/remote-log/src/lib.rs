@@ -22,7 +22,9 @@ mod topic_definition;
 pub use epochs::LeaderEpochHistory;
 pub use orphans::OrphanDetector;
 pub use plan::{LocalLog, LocalSegment, TieringPlan, TieringPolicy, plan_tiering};
-pub use records::{DeletionState, Event, RemoteMetadataError, TopicIdPartition, decode, encode, metadata_partition};
+pub use records::{
+    DeletionState, RemoteLogMetadataEvent, RemoteMetadataError, TopicIdPartition, decode, encode, metadata_partition,
+};
 pub use remote_log::RemoteLog;
 pub use segment::{RemoteSegment, SegmentState};
 pub use topic_definition::TopicDefinition;

@@ -7,7 +7,7 @@
 //!
 //! An object that the metadata never mentioned is not an orphan. It may belong to another cluster and is left alone.
 
-use crate::{Event, SegmentState, TopicIdPartition};
+use crate::{RemoteLogMetadataEvent, SegmentState, TopicIdPartition};
 use std::collections::BTreeSet;
 use types::Uuid;
 
@@ -21,16 +21,16 @@ pub struct OrphanDetector {
 
 impl OrphanDetector {
     /// Applies a metadata event.
-    pub fn apply(&mut self, tp: &TopicIdPartition, event: &Event) {
+    pub fn apply(&mut self, tp: &TopicIdPartition, event: &RemoteLogMetadataEvent) {
         let key = |id| (id, tp.topic_id, tp.partition);
         match event {
-            Event::SegmentAdded(segment) => drop(self.live_segments.insert(key(segment.id))),
-            Event::SegmentUpdated { id, state: SegmentState::DeleteFinished, .. }
+            RemoteLogMetadataEvent::SegmentAdded(segment) => drop(self.live_segments.insert(key(segment.id))),
+            RemoteLogMetadataEvent::SegmentUpdated { id, state: SegmentState::DeleteFinished, .. }
                 if self.live_segments.remove(&key(*id)) =>
             {
                 self.deleted_segments.insert(*id);
             }
-            Event::SegmentUpdated { .. } | Event::Deleted { .. } => {}
+            RemoteLogMetadataEvent::SegmentUpdated { .. } | RemoteLogMetadataEvent::Deleted { .. } => {}
         }
     }
 
@@ -56,7 +56,7 @@ mod tests {
     use super::OrphanDetector;
     use crate::layout::object_key;
     use crate::remote_log::tests::{segment, state_change_event};
-    use crate::{Event, SegmentState, TopicIdPartition};
+    use crate::{RemoteLogMetadataEvent, SegmentState, TopicIdPartition};
     use types::Uuid;
 
     #[test]
@@ -65,7 +65,7 @@ mod tests {
         let object = |id| object_key("tiers/", &tp(1), &segment(id, (0, 9), &[(0, 0)]), "log");
         let mut detector = OrphanDetector::default();
         for id in 1..4 {
-            detector.apply(&tp(1), &Event::SegmentAdded(segment(id, (0, 9), &[(0, 0)])));
+            detector.apply(&tp(1), &RemoteLogMetadataEvent::SegmentAdded(segment(id, (0, 9), &[(0, 0)])));
         }
         detector.apply(&tp(1), &state_change_event(2, SegmentState::DeleteStarted));
         assert!(!detector.is_orphan(&object(2)), "a segment that is still being deleted is not an orphan");
@@ -74,7 +74,7 @@ mod tests {
         assert!(!detector.is_orphan(&object(9)), "another cluster's object is not an orphan");
         assert!(!detector.is_orphan("tiers/notes.txt") && !detector.is_orphan(""));
         // The segment now belongs to a restored topic.
-        detector.apply(&tp(5), &Event::SegmentAdded(segment(3, (0, 9), &[(0, 0)])));
+        detector.apply(&tp(5), &RemoteLogMetadataEvent::SegmentAdded(segment(3, (0, 9), &[(0, 0)])));
         detector.apply(&tp(1), &state_change_event(3, SegmentState::DeleteFinished));
         assert!(!detector.is_orphan(&object(3)));
         detector.apply(&tp(5), &state_change_event(3, SegmentState::DeleteFinished));

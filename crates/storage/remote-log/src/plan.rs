@@ -149,7 +149,8 @@ fn next_upload(
     remote: &RemoteLog,
     log_start: Offset,
 ) -> Option<LocalSegment> {
-    let covered_to = remote.contiguous_end(local.local_start.max(local.log_start), &local.epoch_history).max(log_start);
+    let covered_to =
+        remote.contiguous_end_offset(local.local_start.max(local.log_start), &local.epoch_history).max(log_start);
     let at = local.segments.iter().position(|segment| segment.last_offset >= covered_to)?;
     let segment = local.segments[at];
     let newer: u64 = local.bytes.saturating_sub(local.segments[..=at].iter().map(|one| one.bytes).sum());

@@ -30,7 +30,7 @@ pub struct TopicIdPartition {
 
 /// A remote log metadata event.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Event {
+pub enum RemoteLogMetadataEvent {
     /// A segment upload has started, in state `CopyStarted`.
     SegmentAdded(RemoteSegment),
     /// A remote segment has changed state.
@@ -111,14 +111,14 @@ pub fn metadata_partition(topic_id: Uuid, partition: i32, partitions: i32) -> i3
 /// Panics if the custom metadata or the topic name is longer than Kafka's format allows. Both are validated when they
 /// are accepted.
 #[must_use]
-pub fn encode(tp: &TopicIdPartition, event: &Event) -> Vec<u8> {
+pub fn encode(tp: &TopicIdPartition, event: &RemoteLogMetadataEvent) -> Vec<u8> {
     let mut writer = Writer::default();
     let written = match event {
-        Event::SegmentAdded(segment) => {
+        RemoteLogMetadataEvent::SegmentAdded(segment) => {
             writer.buf.extend_from_slice(&[FRAME_VERSION as u8, SEGMENT_RECORD_API_KEY as u8, 0]);
             segment_record(tp, segment).encode(&mut writer, 0)
         }
-        Event::SegmentUpdated { id, broker, event_time, custom_metadata, state } => {
+        RemoteLogMetadataEvent::SegmentUpdated { id, broker, event_time, custom_metadata, state } => {
             writer.buf.extend_from_slice(&[FRAME_VERSION as u8, SEGMENT_UPDATE_API_KEY as u8, 0]);
             let entry = update::TopicIdPartitionEntry {
                 name: Cow::Borrowed(&tp.topic),
@@ -140,7 +140,7 @@ pub fn encode(tp: &TopicIdPartition, event: &Event) -> Vec<u8> {
             };
             record.encode(&mut writer, 0)
         }
-        Event::Deleted { broker, event_time, state } => {
+        RemoteLogMetadataEvent::Deleted { broker, event_time, state } => {
             writer.buf.extend_from_slice(&[FRAME_VERSION as u8, PARTITION_DELETION as u8, 0]);
             let topic_id_partition = deletion::TopicIdPartitionEntry {
                 name: Cow::Borrowed(&tp.topic),
@@ -202,7 +202,7 @@ fn segment_record<'a>(
 /// # Errors
 ///
 /// See [`RemoteMetadataError`].
-pub fn decode(value: &[u8]) -> Result<(TopicIdPartition, Event), RemoteMetadataError> {
+pub fn decode(value: &[u8]) -> Result<(TopicIdPartition, RemoteLogMetadataEvent), RemoteMetadataError> {
     let mut reader = Reader::new(value);
     let (frame, kind, version) = (reader.uvarint()?, reader.uvarint()?, reader.uvarint()?);
     match (frame, kind, version) {
@@ -210,13 +210,13 @@ pub fn decode(value: &[u8]) -> Result<(TopicIdPartition, Event), RemoteMetadataE
             let record = metadata::RemoteLogSegmentMetadataRecord::decode(&mut reader, 0)?;
             let entry = &record.remote_log_segment_id.topic_id_partition;
             let tp = TopicIdPartition { topic: entry.name.to_string(), topic_id: entry.id, partition: entry.partition };
-            Ok((tp, Event::SegmentAdded(segment_from_record(&record)?)))
+            Ok((tp, RemoteLogMetadataEvent::SegmentAdded(segment_from_record(&record)?)))
         }
         (FRAME_VERSION, SEGMENT_UPDATE_API_KEY, 0) => {
             let record = update::RemoteLogSegmentMetadataUpdateRecord::decode(&mut reader, 0)?;
             let entry = &record.remote_log_segment_id.topic_id_partition;
             let tp = TopicIdPartition { topic: entry.name.to_string(), topic_id: entry.id, partition: entry.partition };
-            let changed = Event::SegmentUpdated {
+            let changed = RemoteLogMetadataEvent::SegmentUpdated {
                 id: record.remote_log_segment_id.id,
                 broker: NodeId(record.broker_id),
                 event_time: Timestamp(record.event_timestamp_ms),
@@ -234,7 +234,7 @@ pub fn decode(value: &[u8]) -> Result<(TopicIdPartition, Event), RemoteMetadataE
             let state =
                 states.into_iter().find(|state| *state as i8 == code).ok_or(RemoteMetadataError::State(code))?;
             let (broker, event_time) = (NodeId(record.broker_id), Timestamp(record.event_timestamp_ms));
-            Ok((tp, Event::Deleted { broker, event_time, state }))
+            Ok((tp, RemoteLogMetadataEvent::Deleted { broker, event_time, state }))
         }
         _ => Err(RemoteMetadataError::Unknown { frame, kind, version }),
     }

@@ -1,6 +1,6 @@
 //! The remote segments of one partition, built by replaying its metadata records.
 
-use crate::{DeletionState, Event, LeaderEpochHistory, RemoteSegment, SegmentState};
+use crate::{DeletionState, LeaderEpochHistory, RemoteLogMetadataEvent, RemoteSegment, SegmentState};
 use std::collections::BTreeMap;
 use types::{Offset, Timestamp, Uuid};
 
@@ -16,9 +16,9 @@ pub struct RemoteLog {
 impl RemoteLog {
     /// Applies an event. Invalid transitions are ignored, because a slow node may report on a segment that others have
     /// already deleted.
-    pub fn apply(&mut self, event: Event) {
+    pub fn apply(&mut self, event: RemoteLogMetadataEvent) {
         match event {
-            Event::SegmentAdded(segment) => {
+            RemoteLogMetadataEvent::SegmentAdded(segment) => {
                 if segment.first_offset.0 < 0
                     || segment.last_offset < segment.first_offset
                     || self.first_offsets.contains_key(&segment.id)
@@ -28,7 +28,7 @@ impl RemoteLog {
                 self.first_offsets.insert(segment.id, segment.first_offset);
                 self.by_first_offset.insert((segment.first_offset, segment.id), segment);
             }
-            Event::SegmentUpdated { id, broker, event_time, custom_metadata, state } => {
+            RemoteLogMetadataEvent::SegmentUpdated { id, broker, event_time, custom_metadata, state } => {
                 let Some(first) = self.first_offsets.get(&id).copied() else { return };
                 let uploaded =
                     self.by_first_offset.get(&(first, id)).filter(|one| one.state == SegmentState::CopyFinished);
@@ -46,11 +46,11 @@ impl RemoteLog {
                 }
             }
             // Keep the time of the first `Marked` event, because a new leader may report the same deletion again.
-            Event::Deleted { event_time, state: DeletionState::Marked, .. } => {
+            RemoteLogMetadataEvent::Deleted { event_time, state: DeletionState::Marked, .. } => {
                 self.deleted = self.deleted.or(Some(event_time))
             }
-            Event::Deleted { state: DeletionState::Started, .. } => {}
-            Event::Deleted { state: DeletionState::Finished, .. } => self.deleted = None,
+            RemoteLogMetadataEvent::Deleted { state: DeletionState::Started, .. } => {}
+            RemoteLogMetadataEvent::Deleted { state: DeletionState::Finished, .. } => self.deleted = None,
         }
     }
 
@@ -97,8 +97,8 @@ impl RemoteLog {
             .filter(|segment| segment.state == SegmentState::CopyFinished && epoch_history.matches_segment(segment))
     }
 
-    /// Returns the fully uploaded segment with the highest last offset in the latest leader epoch. If the local log has
-    /// been lost, it must have reached at least the end of this segment.
+    /// Returns the newest fully uploaded segment, comparing by leader epoch and then by last offset. If the local log
+    /// is lost, this segment shows how far the log had grown at least.
     #[must_use]
     pub fn latest_segment(&self) -> Option<&RemoteSegment> {
         let finished = self.segments().filter(|segment| segment.state == SegmentState::CopyFinished);
@@ -156,17 +156,17 @@ impl RemoteLog {
 
     /// Returns the first offset at or after `from` that remote storage does not hold.
     #[must_use]
-    pub fn contiguous_end(&self, from: Offset, epoch_history: &LeaderEpochHistory) -> Offset {
+    pub fn contiguous_end_offset(&self, from: Offset, epoch_history: &LeaderEpochHistory) -> Offset {
         self.covering_segments(from, epoch_history).last().map_or(from, |last| last.end_offset())
     }
 
     /// Returns the start of the gap-free range of offsets in remote storage that ends just before `to`. The result is
     /// never below `from`. Returns `to` if remote storage does not hold the record at `to - 1`.
     #[must_use]
-    pub fn contiguous_start(&self, from: Offset, to: Offset, epoch_history: &LeaderEpochHistory) -> Offset {
+    pub fn contiguous_start_offset(&self, from: Offset, to: Offset, epoch_history: &LeaderEpochHistory) -> Offset {
         let mut start = from;
         while start < to {
-            let end = self.contiguous_end(start, epoch_history);
+            let end = self.contiguous_end_offset(start, epoch_history);
             if end >= to {
                 return start;
             }

@@ -10,7 +10,7 @@ use remote_log::{RemoteSegment, SegmentState, TopicIdPartition};
 use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
-use thalweg_remote_storage::{Store, StoreSettings, UploadSource};
+use thalweg_remote_storage::{RemoteSegmentStore, StoreSettings, UploadSource};
 use types::{LeaderEpoch, NodeId, Offset, Timestamp};
 
 struct File(Vec<u8>);
@@ -69,7 +69,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     let mut set = pairs(&configs.join("\n"));
     set.insert("storage.backend.class".to_owned(), "FileSystemStorage".to_owned());
     set.insert("storage.root".to_owned(), out.clone());
-    let store = Store::open(StoreSettings::from_config(&|name| set.get(name).cloned())?)?;
+    let store = RemoteSegmentStore::open(StoreSettings::from_config(&|name| set.get(name).cloned())?)?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(store.upload_segment((&tp, &segment), &File(log), &indexes, u64::MAX))?;
     Ok(())

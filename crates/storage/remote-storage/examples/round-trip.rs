@@ -11,7 +11,7 @@ use remote_log::{RemoteSegment, SegmentState, TopicIdPartition};
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
-use thalweg_remote_storage::{Reader, RemoteSegmentRef, Store, StoreSettings, UploadSource};
+use thalweg_remote_storage::{RemoteSegmentReader, RemoteSegmentRef, RemoteSegmentStore, StoreSettings, UploadSource};
 use types::{LeaderEpoch, NodeId, Offset, Timestamp, Uuid};
 
 /// Number of batches in the test segment, chosen so that the segment needs a multipart upload.
@@ -29,7 +29,7 @@ impl UploadSource for File {
     }
 }
 
-fn segment() -> (RemoteSegmentRef, File) {
+fn build_sample_segment() -> (RemoteSegmentRef, File) {
     let mut file = Vec::new();
     for offset in 0..BATCH_COUNT {
         let base_offset = Offset(offset);
@@ -61,13 +61,16 @@ async fn main() -> Result<(), String> {
         .skip(1)
         .filter_map(|config| config.split_once('=').map(|(name, value)| (name.to_owned(), value.to_owned())))
         .collect();
-    let store = Arc::new(Store::open(StoreSettings::from_config(&|name| configs.get(name).cloned())?)?);
-    let (copied, file) = segment();
+    let store = Arc::new(RemoteSegmentStore::open(StoreSettings::from_config(&|name| configs.get(name).cloned())?)?);
+    let (copied, file) = build_sample_segment();
     let segment_ref = (&*copied.topic_partition, &*copied.segment);
     let indexes = Indexes { offsets: vec![0; 8], timestamp_index: vec![0; 12], ..Indexes::default() };
     let failed = |error: thalweg_remote_storage::RemoteStorageError| error.to_string();
     store.upload_segment(segment_ref, &file, &indexes, u64::MAX).await.map_err(failed)?;
-    let records = Reader::new(Arc::clone(&store)).read(&copied, Offset(0), file.0.len(), true).await.map_err(failed)?;
+    let records = RemoteSegmentReader::new(Arc::clone(&store))
+        .read(&copied, Offset(0), file.0.len(), true)
+        .await
+        .map_err(failed)?;
     let mut read = vec![0; records.len()];
     let len = records.read_at(0, &mut read);
     if read != file.0 {

@@ -1,7 +1,7 @@
 //! Opens the storage backends: a local directory, S3, Azure Blob Storage, Google Cloud Storage, and compatible
 //! services.
 
-use crate::http::Connector;
+use crate::http::HttpClientConnector;
 use crate::settings::{Backend, GoogleCredentials};
 use object_store::aws::{AmazonS3Builder, Checksum};
 use object_store::azure::{AzureConfigKey, MicrosoftAzureBuilder};
@@ -40,7 +40,7 @@ fn open_local_dir(path: &Path) -> Result<Arc<dyn ObjectStore>, ConfigError> {
 
 fn open_s3(backend: &Backend, retry: RetryConfig) -> Result<Arc<dyn ObjectStore>, ConfigError> {
     let Backend::S3 { bucket, region, endpoint, path_style, key, token } = backend else {
-        unreachable!("called only for the S3 backend");
+        unreachable!("open_s3 was called with a backend other than S3");
     };
     // Without an explicit key, credentials come from environment variables, a web identity token file, or the container
     // or instance metadata service.
@@ -48,7 +48,7 @@ fn open_s3(backend: &Backend, retry: RetryConfig) -> Result<Arc<dyn ObjectStore>
         .with_bucket_name(bucket)
         .with_virtual_hosted_style_request(!path_style)
         .with_checksum_algorithm(Checksum::CRC64NVME)
-        .with_http_connector(Connector::new(endpoint.as_deref())?)
+        .with_http_connector(HttpClientConnector::new(endpoint.as_deref())?)
         .with_retry(retry);
     if let Some(region) = region {
         builder = builder.with_region(region);
@@ -73,11 +73,11 @@ fn open_s3(backend: &Backend, retry: RetryConfig) -> Result<Arc<dyn ObjectStore>
 
 fn open_azure(backend: &Backend, retry: RetryConfig) -> Result<Arc<dyn ObjectStore>, ConfigError> {
     let Backend::Azure { container, account, key, sas_token, endpoint } = backend else {
-        unreachable!("called only for the Azure backend");
+        unreachable!("open_azure was called with a backend other than Azure");
     };
     let mut builder = MicrosoftAzureBuilder::from_env()
         .with_container_name(container)
-        .with_http_connector(Connector::new(endpoint.as_deref())?)
+        .with_http_connector(HttpClientConnector::new(endpoint.as_deref())?)
         .with_retry(retry);
     if let Some(account) = account {
         builder = builder.with_account(account);
@@ -108,8 +108,10 @@ fn open_gcs(backend: &Backend, retry: RetryConfig) -> Result<Arc<dyn ObjectStore
             gcs_builder_from_json(&text)?
         }
     };
-    builder =
-        builder.with_bucket_name(bucket).with_http_connector(Connector::new(endpoint.as_deref())?).with_retry(retry);
+    builder = builder
+        .with_bucket_name(bucket)
+        .with_http_connector(HttpClientConnector::new(endpoint.as_deref())?)
+        .with_retry(retry);
     if let Some(endpoint) = endpoint {
         builder = builder.with_base_url(endpoint);
     }

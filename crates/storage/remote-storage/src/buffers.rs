@@ -36,7 +36,7 @@ impl BufferPool {
 
     /// Converts a filled buffer to `Bytes`. If the buffer is large, it returns to the pool when the last reference to
     /// the `Bytes` is dropped.
-    pub(crate) fn freeze_buffer(self: &Arc<Self>, bytes: Vec<u8>) -> Bytes {
+    pub(crate) fn to_pooled_bytes(self: &Arc<Self>, bytes: Vec<u8>) -> Bytes {
         if bytes.len() < MIN_POOLED_BYTES {
             return Bytes::from(bytes);
         }
@@ -69,15 +69,15 @@ mod tests {
     #[test]
     fn buffer_is_reused_after_last_slice_is_dropped() {
         let buffers = Arc::new(BufferPool::default());
-        let part = buffers.freeze_buffer(vec![7; MIN_POOLED_BYTES]).slice(5..10);
+        let part = buffers.to_pooled_bytes(vec![7; MIN_POOLED_BYTES]).slice(5..10);
         assert_eq!(buffers.take(MIN_POOLED_BYTES)[0], 0, "a buffer that is still in use should not be reused");
         drop(part);
         assert_eq!(buffers.take(100)[0], 0, "a small read should not take a large buffer");
         assert_eq!(buffers.take(MIN_POOLED_BYTES), vec![7; MIN_POOLED_BYTES]);
-        drop(buffers.freeze_buffer(vec![7; 4 * MIN_POOLED_BYTES]));
-        drop(buffers.freeze_buffer(buffers.take(MIN_POOLED_BYTES)));
+        drop(buffers.to_pooled_bytes(vec![7; 4 * MIN_POOLED_BYTES]));
+        drop(buffers.to_pooled_bytes(buffers.take(MIN_POOLED_BYTES)));
         assert_eq!(buffers.take(4 * MIN_POOLED_BYTES)[0], 7, "the buffer should be reused after serving a short chunk");
-        (0..5).for_each(|_| drop(buffers.freeze_buffer(vec![7; MIN_POOLED_BYTES])));
+        (0..5).for_each(|_| drop(buffers.to_pooled_bytes(vec![7; MIN_POOLED_BYTES])));
         assert_eq!(buffers.0.lock().len(), MAX_SPARE_BUFFERS);
     }
 }

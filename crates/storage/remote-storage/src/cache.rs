@@ -11,8 +11,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::sync::OnceCell;
 
-/// A cached value counts as abandoned if this many cache lookups have happened since it was last used. For scale, one
-/// fetch does about four lookups per partition.
+/// A cached value is considered stale, and is evicted first, once this many cache lookups have happened without it
+/// being used. For comparison, one fetch makes about four lookups per partition.
 const STALE_AFTER_LOOKUPS: u64 = 512;
 
 /// A cache of recently used values.
@@ -58,8 +58,8 @@ impl<K: Ord + Clone, V> Cache<K, V> {
     /// Returns the cell that holds the value for `key`. The cell is empty if the value still has to be loaded. `bytes`
     /// is the value's size.
     ///
-    /// To make room, evicts abandoned values first and then values in order of `EvictionPriority`. A value larger than
-    /// the whole cache is still kept until the next value is requested.
+    /// To make room, evicts stale values first (see `STALE_AFTER_LOOKUPS`) and then values in order of
+    /// `EvictionPriority`. A value larger than the whole cache is still kept until the next value is requested.
     pub(crate) fn get_or_insert(&self, key: &K, bytes: usize) -> Arc<OnceCell<V>> {
         let mut state = self.state.lock();
         state.lookup_count += 1;
@@ -96,8 +96,8 @@ impl<K: Ord + Clone, V> Cache<K, V> {
         }
     }
 
-    /// Evicts values that their readers have finished with, until the cache size plus `bytes` is at most one third of
-    /// the capacity. Below that level, such values are kept in case other readers need them.
+    /// Makes room for `bytes` more bytes by evicting values that their readers have finished with. Eviction stops when
+    /// the cache would be at most one third full, because other readers may still need those values.
     fn evict_consumed(&self, state: &mut State<K, V>, bytes: usize) {
         state.evict((self.bytes_max / 3).saturating_sub(bytes), |slot| slot.priority == EvictionPriority::Consumed);
     }
@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn interleaved_readers_load_each_chunk_about_once_within_cache_limit() {
+    fn interleaved_readers_rarely_load_a_chunk_twice() {
         assert_eq!(simulate_readers(1), (1.0, 40));
         assert_eq!(simulate_readers(4), (1.0, 120));
         let (loads, bytes) = simulate_readers(10);

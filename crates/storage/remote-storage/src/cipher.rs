@@ -17,7 +17,7 @@ use std::sync::Arc;
 use types::ConfigError;
 
 /// Encryption overhead in bytes per chunk and index: a leading nonce and a trailing tag.
-pub(crate) const OVERHEAD_BYTES: u64 = (NONCE_LEN + 16) as u64;
+pub(crate) const ENCRYPTION_OVERHEAD_BYTES: u64 = (NONCE_LEN + 16) as u64;
 /// Size in bytes of a segment's additional authenticated data.
 const AAD_BYTES: usize = 32;
 /// Maximum number of cached data keys. Decrypting one takes about a millisecond.
@@ -137,7 +137,7 @@ impl Cipher {
         }
         let mut nonce = [0; NONCE_LEN];
         self.random.fill(&mut nonce).map_err(|_| "the system random number generator failed".to_owned())?;
-        let mut sealed = Vec::with_capacity(plain.len() + OVERHEAD_BYTES as usize);
+        let mut sealed = Vec::with_capacity(plain.len() + ENCRYPTION_OVERHEAD_BYTES as usize);
         sealed.extend_from_slice(&nonce);
         sealed.extend_from_slice(plain);
         let tag = self.key.seal_in_place_separate_tag(

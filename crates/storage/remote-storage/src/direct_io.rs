@@ -33,7 +33,7 @@ pub(crate) fn read(file: &File, position: u64, len: usize, buffers: &Arc<BufferP
     }
     let mut buffer = buffers.take(len);
     file.read_exact_at(&mut buffer, position)?;
-    Ok(buffers.freeze_buffer(buffer))
+    Ok(buffers.to_pooled_bytes(buffer))
 }
 
 /// Reads the whole blocks that contain the requested range, and returns that range.
@@ -53,7 +53,7 @@ fn read_blocks(file: &File, position: u64, len: usize, buffers: &Arc<BufferPool>
             Err(error) => return Err(error),
         }
     }
-    Ok(buffers.freeze_buffer(buffer).slice(start + before..start + before + len))
+    Ok(buffers.to_pooled_bytes(buffer).slice(start + before..start + before + len))
 }
 
 #[cfg(test)]

@@ -13,35 +13,37 @@ use std::sync::Arc;
 use std::time::Duration;
 use types::ConfigError;
 
-/// How long the response headers may take. This includes sending one part of an upload.
+/// Timeout for receiving the response headers. It includes the time to send the request, which may be one part of a
+/// multipart upload.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Creates HTTP clients for `object_store`.
 #[derive(Clone, Debug)]
-pub(crate) struct Connector(Option<Arc<TlsClient>>);
+pub(crate) struct HttpClientConnector(Option<Arc<TlsClient>>);
 
-impl Connector {
-    /// Creates a connector that trusts the system's certificates. An `http://` endpoint needs none.
-    pub(crate) fn new(endpoint: Option<&str>) -> Result<Connector, ConfigError> {
+impl HttpClientConnector {
+    /// Creates a connector that trusts the system's CA certificates. For an `http://` endpoint, no certificates are
+    /// loaded.
+    pub(crate) fn new(endpoint: Option<&str>) -> Result<HttpClientConnector, ConfigError> {
         if endpoint.is_some_and(|endpoint| endpoint.starts_with("http://")) {
-            return Ok(Connector(None));
+            return Ok(HttpClientConnector(None));
         }
-        let settings = TlsSettings::read(&|_| None)?;
-        Ok(Connector(Some(Arc::new(TlsClient::new(settings)?))))
+        let settings = TlsSettings::from_configs(&|_| None)?;
+        Ok(HttpClientConnector(Some(Arc::new(TlsClient::new(settings)?))))
     }
 }
 
-impl HttpConnector for Connector {
+impl HttpConnector for HttpClientConnector {
     fn connect(&self, _: &ClientOptions) -> object_store::Result<HttpClient> {
-        Ok(HttpClient::new(Service(network::HttpClient::new(self.0.clone()))))
+        Ok(HttpClient::new(HttpClientService(network::HttpClient::new(self.0.clone()))))
     }
 }
 
 #[derive(Debug)]
-struct Service(network::HttpClient<HttpRequestBody>);
+struct HttpClientService(network::HttpClient<HttpRequestBody>);
 
 #[async_trait]
-impl HttpService for Service {
+impl HttpService for HttpClientService {
     async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
         let response = tokio::time::timeout(RESPONSE_TIMEOUT, self.0.send(request)).await;
         let response = response.map_err(|elapsed| HttpError::new(HttpErrorKind::Timeout, elapsed))?;

@@ -9,14 +9,14 @@ mod buffers;
 mod cache;
 mod cipher;
 mod direct_io;
-mod faulty;
+mod faulty_store;
 mod http;
 mod reader;
 mod settings;
 mod store;
 
-pub use faulty::{FaultyMemStore, StoreFaults};
+pub use faulty_store::{FaultyMemStore, StoreFaults};
 pub use object_store::ObjectStore;
-pub use reader::{Reader, RemoteRecords, RemoteSegmentRef, TimestampLookupResult};
+pub use reader::{RemoteRecords, RemoteSegmentReader, RemoteSegmentRef, TimestampLookupResult};
 pub use settings::{Backend, EncryptionSettings, GoogleCredentials, KeyFiles, Secret, StoreSettings};
-pub use store::{RemoteStorageError, Store, UploadSource};
+pub use store::{RemoteSegmentStore, RemoteStorageError, UploadSource};

@@ -4,10 +4,10 @@
 //! continues even if the fetch that started it has ended, so the client's next fetch finds the data cached.
 
 use crate::cache::{Cache, EvictionPriority};
-use crate::store::{RemoteStorageError, Store};
+use crate::store::{RemoteSegmentStore, RemoteStorageError};
 use bytes::Bytes;
 use partition_log::TxnEntry;
-use record::{BATCH_OVERHEAD, BatchHeader, BatchView, Scratch, TimestampType};
+use record::{BATCH_OVERHEAD, BatchHeader, BatchView, CompressionScratch, TimestampType};
 use remote_log::layout::{self, IndexKind, Manifest, ObjectDecodeError};
 use remote_log::{RemoteSegment, TopicIdPartition};
 use std::ops::{ControlFlow, Range};
@@ -103,18 +103,18 @@ enum SegmentPart {
 
 /// A caching reader of remote segments.
 #[derive(Debug)]
-pub struct Reader {
-    store: Arc<Store>,
+pub struct RemoteSegmentReader {
+    store: Arc<RemoteSegmentStore>,
     manifests: Cache<Uuid, Arc<Manifest>>,
     part_cache: Cache<(Uuid, SegmentPart), Bytes>,
 }
 
-impl Reader {
+impl RemoteSegmentReader {
     /// Creates a reader for `store`, with the cache size from its settings.
     #[must_use]
-    pub fn new(store: Arc<Store>) -> Arc<Reader> {
+    pub fn new(store: Arc<RemoteSegmentStore>) -> Arc<RemoteSegmentReader> {
         let part_cache = Cache::new(store.settings().cache_bytes);
-        Arc::new(Reader { store, manifests: Cache::new(MAX_CACHED_MANIFESTS), part_cache })
+        Arc::new(RemoteSegmentReader { store, manifests: Cache::new(MAX_CACHED_MANIFESTS), part_cache })
     }
 
     /// Returns the size of the cache in bytes.
@@ -180,25 +180,26 @@ impl Reader {
     /// Prefetches the chunks after `last`, up to the configured size and as far as the cache has room.
     fn read_ahead(self: &Arc<Self>, copied: &RemoteSegmentRef, manifest: &Arc<Manifest>, last: u64) {
         let prefetch_count = self.store.settings().read_ahead_bytes.div_ceil(manifest.chunks.chunk_bytes);
-        for at in (last + 1..manifest.chunks.count()).take(usize::try_from(prefetch_count).unwrap_or(0)) {
+        for at in (last + 1..manifest.chunks.chunk_count()).take(usize::try_from(prefetch_count).unwrap_or(0)) {
             let key = (copied.segment.id, SegmentPart::Chunk(at));
             let Some(cell) = self.part_cache.reserve_for_prefetch(&key, chunk_len(manifest, at)) else { continue };
             let (reader, copied, manifest) = (Arc::clone(self), copied.clone(), Arc::clone(manifest));
             tokio::spawn(async move {
                 if let Err(error) = cell.get_or_try_init(|| reader.load_chunk(&copied, &manifest, at)).await {
-                    tracing::debug!(%error, "failed to prefetch a chunk; its reader will retry");
+                    tracing::debug!(%error, "failed to prefetch a chunk; it will be fetched again when it is needed");
                 }
             });
         }
     }
 
-    /// Marks the chunks before the range `read` as consumed, so that the cache evicts them first. The chunks of `read`
-    /// itself are kept unless the segment ends there, because the last batch may be cut off and the next fetch will
-    /// read it again.
+    /// Marks the chunks before the byte range `read` as consumed, so that the cache evicts them first.
+    ///
+    /// The chunks within `read` are marked only if the range reaches the end of the segment. Otherwise the last batch
+    /// in the range may be cut off, and the next fetch will read it again.
     fn mark_consumed(&self, copied: &RemoteSegmentRef, manifest: &Manifest, read: Range<u64>) {
         let chunks = &manifest.chunks;
         let first = chunks.chunk_at(read.start.saturating_sub(read.end - read.start)).saturating_sub(1);
-        let end = if read.end == chunks.file_bytes { chunks.count() } else { chunks.chunk_at(read.start) };
+        let end = if read.end == chunks.file_bytes { chunks.chunk_count() } else { chunks.chunk_at(read.start) };
         (first..end).for_each(|at| {
             self.part_cache.lower_priority(&(copied.segment.id, SegmentPart::Chunk(at)), EvictionPriority::Consumed)
         });
@@ -216,8 +217,8 @@ impl Reader {
         self.read_bytes_into(copied, manifest, position, len, &mut records).await.map(|()| records)
     }
 
-    /// Reads the same bytes as [`Reader::bytes`] and appends them to `records`. If a chunk cannot be read, `records`
-    /// still holds the bytes before that chunk.
+    /// Like [`Reader::read_bytes`], but appends the bytes to the given `RemoteRecords`. If a chunk cannot be read, the
+    /// bytes before that chunk have still been appended.
     async fn read_bytes_into(
         &self,
         copied: &RemoteSegmentRef,
@@ -234,8 +235,8 @@ impl Reader {
             let chunk = self.read_chunk(copied, manifest, at).await?;
             let to = end.min(part.end);
             let range = (from - part.start) as usize..(to - part.start) as usize;
-            // Copy a range that covers at most half of the chunk instead of referencing it. A reference would keep the
-            // whole chunk in memory until the client has read the response.
+            // If the range covers at most half of the chunk, copy it instead of referencing the chunk. A reference
+            // would keep the whole chunk in memory until the client has read the response.
             let is_large = range.len() * 2 > chunk.len();
             parts.push(if is_large { chunk.slice(range) } else { Bytes::copy_from_slice(&chunk[range]) });
             if to == part.end {
@@ -313,7 +314,9 @@ impl Reader {
         let mut records = RemoteRecords::default();
         match self.read_bytes_into(copied, &manifest, position, len, &mut records).await {
             Err(error) if records.len() < first.size => return Err(error),
-            Err(error) => tracing::debug!(%error, "remote read ended early; the next read retries the chunk"),
+            Err(error) => {
+                tracing::debug!(%error, "failed to read a chunk of a remote segment; returning the data before it, and retrying on the next read")
+            }
             Ok(()) => {}
         }
         let last = (position + records.len() as u64).saturating_sub(1);
@@ -404,7 +407,7 @@ fn find_record_by_timestamp(
         return Ok(Some(TimestampLookupResult { timestamp: header.max_timestamp, offset: header.base_offset, epoch }));
     }
     let mut found = None;
-    view.for_each_timestamp(&mut Scratch::default(), record_bytes_max, |timestamp, offset| {
+    view.for_each_timestamp(&mut CompressionScratch::default(), record_bytes_max, |timestamp, offset| {
         if timestamp >= time && offset >= from {
             found = Some(TimestampLookupResult { timestamp, offset, epoch });
             return ControlFlow::Break(());

@@ -11,8 +11,8 @@ const CACHE_BYTES: usize = 48 << 20;
 /// Default `fetch.chunk.cache.prefetch.max.size`.
 const DEFAULT_READ_AHEAD_BYTES: u64 = 8 << 20;
 /// Default part size of a multipart upload. S3 enforces a minimum size for every part except the last.
-const DEFAULT_PART_BYTES: u64 = 8 << 20;
-const MIN_PART_BYTES: u64 = 5 << 20;
+const DEFAULT_UPLOAD_PART_BYTES: u64 = 8 << 20;
+const MIN_UPLOAD_PART_BYTES: u64 = 5 << 20;
 
 /// The type and location of an object store.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -114,7 +114,7 @@ pub struct StoreSettings {
     /// `compression.heuristic.enabled`: skips compression if the producer has already compressed the records.
     pub skip_if_compressed: bool,
     /// `storage.s3.multipart.upload.part.size`, or the equivalent config of another backend.
-    pub part_bytes: u64,
+    pub upload_part_bytes: u64,
     /// `encryption.enabled` and the key pairs.
     pub encryption: Option<EncryptionSettings>,
     /// `fetch.chunk.cache.size`.
@@ -133,7 +133,7 @@ impl StoreSettings {
             chunk_bytes: CHUNK_BYTES,
             compression_enabled: false,
             skip_if_compressed: false,
-            part_bytes: DEFAULT_PART_BYTES,
+            upload_part_bytes: DEFAULT_UPLOAD_PART_BYTES,
             encryption: None,
             cache_bytes: CACHE_BYTES,
             read_ahead_bytes: DEFAULT_READ_AHEAD_BYTES,
@@ -149,7 +149,7 @@ impl StoreSettings {
     pub fn from_config(value: &dyn Fn(&str) -> Option<String>) -> Result<StoreSettings, ConfigError> {
         let value = |name: &str| value(name).map(|text| text.trim().to_owned()).filter(|text| !text.is_empty());
         if value("structure.provider.class").is_some() {
-            return Err("structure.provider.class is not supported: this version has no Iceberg mode".into());
+            return Err("structure.provider.class is not supported: this version cannot store remote segments as Iceberg tables".into());
         }
         let backend = parse_backend(&value)?;
         let part_config = match &backend {
@@ -178,7 +178,7 @@ impl StoreSettings {
             chunk_bytes: number("chunk.size", CHUNK_BYTES, 1)?,
             compression_enabled: parse_bool(&value, "compression.enabled")?,
             skip_if_compressed: parse_bool(&value, "compression.heuristic.enabled")?,
-            part_bytes: number(part_config, DEFAULT_PART_BYTES, MIN_PART_BYTES)?,
+            upload_part_bytes: number(part_config, DEFAULT_UPLOAD_PART_BYTES, MIN_UPLOAD_PART_BYTES)?,
             encryption: parse_encryption(&value)?,
             cache_bytes,
             read_ahead_bytes: number("fetch.chunk.cache.prefetch.max.size", DEFAULT_READ_AHEAD_BYTES, 0)?,

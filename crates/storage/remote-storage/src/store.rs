@@ -1,7 +1,7 @@
 //! Uploads, reads and deletes the objects of remote segments in one object store.
 
 use crate::buffers::BufferPool;
-use crate::cipher::{Cipher, KeyRing, OVERHEAD_BYTES};
+use crate::cipher::{Cipher, ENCRYPTION_OVERHEAD_BYTES, KeyRing};
 use crate::settings::{Backend, StoreSettings};
 use crate::{backends, direct_io};
 use bytes::Bytes;
@@ -63,22 +63,22 @@ pub trait UploadSource: Send + Sync {
 
 /// An object store that holds remote segments.
 #[derive(Debug)]
-pub struct Store {
+pub struct RemoteSegmentStore {
     objects: Arc<dyn ObjectStore>,
     keys: Option<KeyRing>,
     buffers: Arc<BufferPool>,
     settings: StoreSettings,
 }
 
-impl Store {
+impl RemoteSegmentStore {
     /// Opens an object store without sending any request.
     ///
     /// # Errors
     ///
     /// Fails if the directory cannot be created, the settings are inconsistent, or a key cannot be read.
-    pub fn open(settings: StoreSettings) -> Result<Store, ConfigError> {
+    pub fn open(settings: StoreSettings) -> Result<RemoteSegmentStore, ConfigError> {
         let objects = backends::open(&settings.backend, READ_TIMEOUT)?;
-        Store::with_object_store(objects, settings)
+        RemoteSegmentStore::with_object_store(objects, settings)
     }
 
     /// Wraps an existing object store instead of opening the backend in `settings`.
@@ -86,9 +86,12 @@ impl Store {
     /// # Errors
     ///
     /// Fails if a key cannot be read.
-    pub fn with_object_store(objects: Arc<dyn ObjectStore>, settings: StoreSettings) -> Result<Store, ConfigError> {
+    pub fn with_object_store(
+        objects: Arc<dyn ObjectStore>,
+        settings: StoreSettings,
+    ) -> Result<RemoteSegmentStore, ConfigError> {
         let keys = settings.encryption.as_ref().map(KeyRing::load).transpose()?;
-        Ok(Store { objects, keys, buffers: Arc::default(), settings })
+        Ok(RemoteSegmentStore { objects, keys, buffers: Arc::default(), settings })
     }
 
     /// Returns the store's settings.
@@ -117,8 +120,8 @@ impl Store {
         let log = (key(layout::LOG_SUFFIX), u64::from(segment.bytes));
         let chunk_index = self.put_file(&log.0, log.1, file, cipher.as_ref(), bytes_per_second).await?;
         let (object, ranges) = match &cipher {
-            None => indexes.join(),
-            Some(cipher) => indexes.map(|file| cipher.encrypt(file)).map_err(RemoteStorageError::Disk)?.join(),
+            None => indexes.concatenate(),
+            Some(cipher) => indexes.map(|file| cipher.encrypt(file)).map_err(RemoteStorageError::Disk)?.concatenate(),
         };
         self.put_object(&key(layout::INDEXES_SUFFIX), object.into()).await?;
         let manifest = Manifest { encryption, ..Manifest::new(tp, segment, chunk_index, ranges) };
@@ -158,7 +161,7 @@ impl Store {
             }
             sizes.push(u32::try_from(chunk.len()).unwrap_or(u32::MAX));
             part.extend(chunk);
-            if part.len() as u64 >= self.settings.part_bytes && position < len {
+            if part.len() as u64 >= self.settings.upload_part_bytes && position < len {
                 if upload.is_none() {
                     upload = Some(self.objects.put_multipart(&path).await?);
                 }
@@ -188,12 +191,14 @@ impl Store {
         throttle(sent, bytes_per_second).await;
         Ok(match compresses {
             true => ChunkIndex::variable_size(chunk_bytes, len, &sizes),
-            false => ChunkIndex::fixed_size(chunk_bytes, len, if cipher.is_some() { OVERHEAD_BYTES } else { 0 }),
+            false => {
+                ChunkIndex::fixed_size(chunk_bytes, len, if cipher.is_some() { ENCRYPTION_OVERHEAD_BYTES } else { 0 })
+            }
         })
     }
 
-    /// Returns `err` after logging a warning if the multipart upload could not be aborted. The warning matters because
-    /// the provider bills for the uploaded parts until they are removed.
+    /// Logs a warning if a multipart upload could not be aborted, and returns `err` unchanged. The operator needs to
+    /// know, because the storage provider bills for the uploaded parts until they are removed.
     fn warn_if_abort_failed(&self, aborted: object_store::Result<()>, err: RemoteStorageError) -> RemoteStorageError {
         if let Err(error) = aborted {
             tracing::warn!(%error, "failed to abort an upload; its parts remain in the store (a bucket lifecycle rule can remove them)");
@@ -364,7 +369,7 @@ async fn read_body(buffers: Arc<BufferPool>, found: GetResult) -> Result<Bytes, 
             if filled < buffer.len() {
                 return Err(failed(&format!("received only {filled} of {} bytes", buffer.len())));
             }
-            Ok(buffers.freeze_buffer(buffer))
+            Ok(buffers.to_pooled_bytes(buffer))
         }
     }
 }

@@ -15,7 +15,7 @@ macro_rules! codec {
                 $crate::transcode::<protocol::messages::$module::$name $(<$life>)?>(bytes, from, to)
             },
             describe: |bytes, version| {
-                $crate::describe::<protocol::messages::$module::$name $(<$life>)?>(bytes, version)
+                $crate::decode_to_debug_string::<protocol::messages::$module::$name $(<$life>)?>(bytes, version)
             },
         }
     };
@@ -90,7 +90,10 @@ pub fn transcode<'a, T: Decode<'a> + Encode>(
 /// # Errors
 ///
 /// Fails if the bytes are not a valid message of this type or have trailing data.
-pub fn describe<'a, T: Decode<'a> + std::fmt::Debug>(bytes: &'a [u8], version: i16) -> Result<String, DecodeError> {
+pub fn decode_to_debug_string<'a, T: Decode<'a> + std::fmt::Debug>(
+    bytes: &'a [u8],
+    version: i16,
+) -> Result<String, DecodeError> {
     let mut reader = Reader::new(bytes);
     let message = T::decode(&mut reader, version)?;
     match reader.remaining() {

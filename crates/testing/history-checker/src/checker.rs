@@ -18,7 +18,7 @@ mod topics;
 pub(crate) mod transactions;
 mod uniqueness;
 
-use crate::events::{Acks, Event, ProduceOutcome, Span, Tick};
+use crate::events::{Acks, Event, OperationInterval, ProduceOutcome, Tick};
 use std::fmt;
 
 /// The kinds of anomalies.
@@ -50,9 +50,9 @@ pub enum AnomalyKind {
     /// A log end offset decreased, or is below an acknowledged offset.
     EndOffsetRegressed,
     /// A group's committed offset decreased, or an acknowledged commit was lost.
-    CommitRegressed,
+    CommittedOffsetRegressed,
     /// A group's committed offset is one that no client committed.
-    UnexpectedCommit,
+    UnexpectedCommittedOffset,
     /// A created topic is missing.
     TopicLost,
     /// A topic exists although it was deleted or never created.
@@ -93,12 +93,12 @@ pub struct CheckReport {
     /// Number of records acknowledged with `acks=1`.
     pub acks_leader_records: u64,
     /// Number of acknowledged records that were lost in violation of their durability guarantee. Excludes
-    /// `allowed_losses`.
+    /// `lost_acks_one_records`.
     pub lost_records: u64,
     /// Number of duplicated records.
     pub duplicated_records: u64,
     /// Number of `acks=1` records lost in a power loss, which is allowed.
-    pub allowed_losses: u64,
+    pub lost_acks_one_records: u64,
     /// Number of acknowledged offset commits.
     pub acked_commits: u64,
 }
@@ -151,19 +151,20 @@ fn check_history(history: &[Event], is_cluster: bool) -> CheckReport {
     report
 }
 
-/// Returns the history without the responses received during a simulated power loss, which no real client would have
-/// seen.
+/// Returns the history without the responses that were received while a power loss was being simulated. After a real
+/// power loss, no client would have received them.
 ///
-/// Such responses are unreliable: the system call that cuts the power takes a moment, and an `fdatasync` in progress
-/// may return 0 even though its blocks are then lost.
+/// Such responses are unreliable. The system call that simulates the power loss takes a moment, and during that time an
+/// `fdatasync` may report success even though its blocks are then lost.
 fn drop_power_loss_responses(history: &[Event]) -> Vec<Event> {
-    let power_losses: Vec<Span> = history
+    let power_losses: Vec<OperationInterval> = history
         .iter()
         .filter_map(|event| if let Event::PowerLoss(span) = event { Some(*span) } else { None })
         .collect();
-    let in_power_loss =
-        |span: &Span| power_losses.iter().any(|loss| loss.invoked < span.completed && span.completed < loss.completed);
-    let never = |span: &mut Span| span.completed = Tick::MAX;
+    let in_power_loss = |span: &OperationInterval| {
+        power_losses.iter().any(|loss| loss.invoked_at < span.completed_at && span.completed_at < loss.completed_at)
+    };
+    let never = |span: &mut OperationInterval| span.completed_at = Tick::MAX;
     let mut retained = Vec::with_capacity(history.len());
     for event in history {
         let mut event = event.clone();

@@ -9,13 +9,14 @@ pub struct RecordValueId {
     /// The index of the producer in the test harness. Not Kafka's producer ID.
     pub producer: u32,
     /// The zero-based position among the values that this producer sent to this partition.
-    pub counter: u64,
+    pub send_index: u64,
 }
 
 /// The producer index for values that no test producer wrote.
 pub const UNKNOWN_PRODUCER: u32 = u32::MAX;
 
-/// Consecutive records of one producer with consecutive counters.
+/// A run of records at consecutive offsets that come from one producer and have consecutive [`RecordValueId::counter`]
+/// values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RecordRun {
     /// The offset of the first record.
@@ -31,11 +32,11 @@ pub type Tick = u64;
 
 /// The interval in which an operation may have taken effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Span {
+pub struct OperationInterval {
     /// The tick just before the request was sent.
-    pub invoked: Tick,
+    pub invoked_at: Tick,
     /// The tick just after the response was received, or `Tick::MAX` if there was no response.
-    pub completed: Tick,
+    pub completed_at: Tick,
 }
 
 /// The acknowledgement that a producer waits for.
@@ -68,7 +69,7 @@ pub enum Event {
     /// once it is acknowledged.
     Produced {
         /// The interval from the first send attempt to the response.
-        span: Span,
+        span: OperationInterval,
         /// The destination partition.
         partition: i32,
         /// The first value in the batch.
@@ -83,7 +84,7 @@ pub enum Event {
     /// A consumer's fetch.
     Read {
         /// The interval of the request.
-        span: Span,
+        span: OperationInterval,
         /// The fetched partition.
         partition: i32,
         /// The high watermark in the Fetch response.
@@ -94,7 +95,7 @@ pub enum Event {
     /// The complete log of a partition, read while no producer was writing.
     Log {
         /// The interval of the read.
-        span: Span,
+        span: OperationInterval,
         /// The partition that was read.
         partition: i32,
         /// The log start offset.
@@ -107,7 +108,7 @@ pub enum Event {
     /// A ListOffsets request for the latest offset.
     LatestOffset {
         /// The interval of the request.
-        span: Span,
+        span: OperationInterval,
         /// The queried partition.
         partition: i32,
         /// The returned offset.
@@ -116,7 +117,7 @@ pub enum Event {
     /// An offset commit. Each group has one committer, whose offsets increase.
     Commit {
         /// The interval of the request.
-        span: Span,
+        span: OperationInterval,
         /// The index of the group.
         group: u32,
         /// The partition whose offset was committed.
@@ -129,7 +130,7 @@ pub enum Event {
     /// A fetch of a group's committed offset.
     Committed {
         /// The interval of the request.
-        span: Span,
+        span: OperationInterval,
         /// The index of the group.
         group: u32,
         /// The queried partition.
@@ -140,7 +141,7 @@ pub enum Event {
     /// A topic creation or deletion. Within a run, each topic name is created at most once and deleted at most once.
     Topic {
         /// The interval of the request.
-        span: Span,
+        span: OperationInterval,
         /// The topic name.
         name: String,
         /// `true` for a deletion, `false` for a creation.
@@ -151,14 +152,14 @@ pub enum Event {
     /// A listing of all topics on the node.
     Topics {
         /// The interval of the request.
-        span: Span,
+        span: OperationInterval,
         /// The topic names.
         names: Vec<String>,
     },
     /// An error code that a correct node never returns to a well-behaved client.
     Rejected {
         /// The interval of the request.
-        span: Span,
+        span: OperationInterval,
         /// The affected partition.
         partition: i32,
         /// The request type and the Kafka error code.
@@ -168,5 +169,5 @@ pub enum Event {
     /// interval is lost.
     /// Responses received during the interval do not count as acknowledgements: the node kept running after losing its
     /// disk, which cannot happen in a real power loss.
-    PowerLoss(Span),
+    PowerLoss(OperationInterval),
 }

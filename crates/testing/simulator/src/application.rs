@@ -6,7 +6,7 @@
 mod verifier;
 
 use crate::machine::CLIENT_PORT;
-use crate::machine::peers::{ProcessTransport, SimNetwork};
+use crate::machine::peers::{ProcessScopedTransport, SimNetwork};
 use crate::model::EventCounts;
 use crate::negative_controls::InjectedBug;
 use crate::options::{Options, RngSubsystem, subsystem_rng};
@@ -31,7 +31,7 @@ const APPLICATION_NAME: &str = "counter";
 const INSTANCE_COUNT: usize = 2;
 /// The simulated machine number of the first application instance. It is higher than the machine number of any cluster
 /// node. The verifier runs on machine `FIRST_MACHINE - 1`.
-const FIRST_MACHINE: usize = 20;
+const FIRST_APP_MACHINE_INDEX: usize = 20;
 /// The backoff between attempts to reach the cluster.
 const RETRY_BACKOFF: Duration = Duration::from_millis(200);
 
@@ -45,7 +45,7 @@ fn count_words(builder: &StreamsBuilder) {
 }
 
 /// A simulated process and its result. Dropping it kills the process.
-struct Process<T> {
+struct SimProcess<T> {
     tasks: LocalSet,
     result: Rc<RefCell<Option<T>>>,
     /// Requests a graceful shutdown.
@@ -54,17 +54,19 @@ struct Process<T> {
     _liveness_guard: Arc<()>,
 }
 
-impl<T: 'static> Process<T> {
+impl<T: 'static> SimProcess<T> {
     /// Connects to the cluster, retrying until it responds, and then runs `main_fn`.
     fn start<F: Future<Output = T> + 'static>(
         between: &SimNetwork,
         machine: usize,
         main_fn: impl FnOnce(Client, watch::Receiver<bool>) -> F + 'static,
-    ) -> Process<T> {
+    ) -> SimProcess<T> {
         let (tasks, result, alive) = (LocalSet::new(), Rc::new(RefCell::new(None)), Arc::new(()));
         let mut options = ClientOptions::default();
-        options.channel.peer_transport =
-            Some(Arc::new(ProcessTransport { inner: between.app_transport(machine), process: Arc::downgrade(&alive) }));
+        options.channel.peer_transport = Some(Arc::new(ProcessScopedTransport {
+            inner: between.app_transport(machine),
+            process: Arc::downgrade(&alive),
+        }));
         let ((stop_signal, stops), ended) = (watch::channel(false), Rc::clone(&result));
         tasks.spawn_local(async move {
             let client = loop {
@@ -75,7 +77,7 @@ impl<T: 'static> Process<T> {
             };
             ended.replace(Some(main_fn(client, stops).await));
         });
-        Process { tasks, result, stop_signal, _liveness_guard: alive }
+        SimProcess { tasks, result, stop_signal, _liveness_guard: alive }
     }
 
     /// Polls the process's tasks. Returns its result once, after it has finished.
@@ -86,12 +88,12 @@ impl<T: 'static> Process<T> {
 }
 
 /// A machine that the application runs on.
-struct Instance {
-    process: Option<Process<Result<(), streams::Error>>>,
+struct StreamsInstance {
+    process: Option<SimProcess<Result<(), streams::Error>>>,
     state_dir: PathBuf,
 }
 
-impl Drop for Instance {
+impl Drop for StreamsInstance {
     fn drop(&mut self) {
         self.process = None;
         // Ignore a failure to remove the state directory, because later runs remove any leftover directory before they
@@ -100,10 +102,10 @@ impl Drop for Instance {
     }
 }
 
-impl Instance {
+impl StreamsInstance {
     /// Creates an application instance on a machine with an empty disk. Writes a process ID derived from the run's
     /// seed, because the streams library would otherwise generate a random one and make the run nondeterministic.
-    fn new(rng: &mut SeededRng) -> Instance {
+    fn new(rng: &mut SeededRng) -> StreamsInstance {
         static NEXT_DIR_ID: AtomicU64 = AtomicU64::new(0);
         let name = format!("thalweg-sim-{}-{}", std::process::id(), NEXT_DIR_ID.fetch_add(1, Ordering::Relaxed));
         let state_dir = std::env::temp_dir().join(name);
@@ -112,24 +114,24 @@ impl Instance {
         let written = std::fs::create_dir_all(&instance_dir)
             .and_then(|()| std::fs::write(instance_dir.join("process"), Uuid::random(rng).to_string()));
         written.expect("the temporary directory should be writable");
-        Instance { process: None, state_dir }
+        StreamsInstance { process: None, state_dir }
     }
 }
 
 /// The application instances and the verifier that checks their results.
-pub(crate) struct Application {
+pub(crate) struct SimStreamsApplication {
     rng: SeededRng,
     options: streams::StreamsOptions,
-    instances: Vec<Instance>,
+    instances: Vec<StreamsInstance>,
     /// The handle of the instance that was started last.
     handle: Rc<RefCell<Option<Handle>>>,
-    verifier: Process<Result<u64, String>>,
+    verifier: SimProcess<Result<u64, String>>,
     has_topics: watch::Receiver<bool>,
     is_verified: bool,
 }
 
-impl Application {
-    pub(crate) fn new(run: &Options, between: &SimNetwork) -> Application {
+impl SimStreamsApplication {
+    pub(crate) fn new(run: &Options, between: &SimNetwork) -> SimStreamsApplication {
         let mut rng = subsystem_rng(run.seed, RngSubsystem::Application);
         let mut options = streams::StreamsOptions {
             commit_interval: Duration::from_millis(rng.below(300)),
@@ -151,11 +153,11 @@ impl Application {
             rng: SeededRng::new(rng.next_u64()),
             handle: Rc::clone(&handle),
             has_topics: topics_created,
-            expects_every_count: options.cache_entries_max == 0,
+            expects_intermediate_counts: options.cache_entries_max == 0,
         };
-        Application {
-            instances: (0..INSTANCE_COUNT).map(|_| Instance::new(&mut rng)).collect(),
-            verifier: Process::start(between, FIRST_MACHINE - 1, |client, stop| witness.run(client, stop)),
+        SimStreamsApplication {
+            instances: (0..INSTANCE_COUNT).map(|_| StreamsInstance::new(&mut rng)).collect(),
+            verifier: SimProcess::start(between, FIRST_APP_MACHINE_INDEX - 1, |client, stop| witness.run(client, stop)),
             rng,
             options,
             handle,
@@ -175,7 +177,7 @@ impl Application {
             self.is_verified = true;
         }
         for at in 0..INSTANCE_COUNT {
-            match self.instances[at].process.as_mut().map(Process::poll) {
+            match self.instances[at].process.as_mut().map(SimProcess::poll) {
                 None if *self.has_topics.borrow() && self.rng.below(50) == 0 => self.start_instance(at, between),
                 None | Some(None) => {}
                 Some(Some(Err(error))) if !is_cluster_unreachable(&error) => {
@@ -197,13 +199,13 @@ impl Application {
         let main_fn = async |client, mut stop: watch::Receiver<bool>| {
             app.run_on_current_thread(client, async { drop(stop.wait_for(|stop| *stop).await) }).await
         };
-        self.instances[at].process = Some(Process::start(between, FIRST_MACHINE + at, main_fn));
+        self.instances[at].process = Some(SimProcess::start(between, FIRST_APP_MACHINE_INDEX + at, main_fn));
     }
 
     /// Kills an instance. Requests that it has already sent may still arrive.
     fn kill_instance(&mut self, at: usize, between: &mut SimNetwork) {
         self.instances[at].process = None;
-        between.on_process_exit(FIRST_MACHINE + at, false);
+        between.on_process_exit(FIRST_APP_MACHINE_INDEX + at, false);
     }
 
     /// Picks a random instance and stops it gracefully, kills it, or replaces it with one on a new machine.
@@ -215,7 +217,7 @@ impl Application {
             _ => self.kill_instance(at, between),
         }
         if stop_mode == 1 {
-            self.instances[at] = Instance::new(&mut self.rng);
+            self.instances[at] = StreamsInstance::new(&mut self.rng);
         }
     }
 

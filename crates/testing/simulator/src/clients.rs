@@ -19,18 +19,18 @@ pub(crate) use replica_mover::SimReplicaMover;
 pub(crate) use share_consumer::{SHARE_GROUP, SimShareConsumer};
 pub(crate) use txn_producer::SimTxnProducer;
 
-use crate::model::Model;
+use crate::model::ExpectedStateModel;
 use crate::negative_controls::InjectedBug;
 use protocol::frame;
 use protocol::wire::{Decode, Encode, Reader, Request};
 use std::collections::VecDeque;
-use types::{ErrorCode, Monotonic, SeededRng, Timestamp};
+use types::{ErrorCode, MonotonicTime, SeededRng, Timestamp};
 
 /// Topics that exist for the whole run, for use with APIs that identify topics by name.
 pub(crate) const STATIC_TOPICS: [&str; 2] = ["alpha", "beta"];
 
-/// The indexes of the clients that use the `ledger` topic, which transactional producers write to.
-pub(crate) const LEDGER_CLIENT_INDEXES: [usize; 3] = [9, 10, 11];
+/// The indexes of the clients that use the transaction topic, which transactional producers write to.
+pub(crate) const TXN_TOPIC_CLIENT_INDEXES: [usize; 3] = [9, 10, 11];
 
 /// The index of the admin client.
 pub(crate) const ADMIN_CLIENT_INDEX: usize = 0;
@@ -39,31 +39,31 @@ const REQUEST_TIMEOUT_MS: i64 = 60_000;
 
 /// The parts of the simulation that a client may use while it acts.
 pub(crate) struct SimClientContext<'a> {
-    pub(crate) now: Monotonic,
+    pub(crate) now: MonotonicTime,
     pub(crate) wall_time: Timestamp,
     pub(crate) step: u64,
-    pub(crate) model: &'a mut Model,
+    pub(crate) model: &'a mut ExpectedStateModel,
     /// Frames to send, each with whether it expects a response.
     pub(crate) outbox: &'a mut Vec<(Vec<u8>, bool)>,
     /// Set by the client to close its connection.
     pub(crate) should_disconnect: bool,
     /// Whether the run is ending, so that clients start no new operations.
-    pub(crate) is_ending: bool,
+    pub(crate) is_run_ending: bool,
     /// Whether a disk fault has occurred in this run, which may delay responses.
     pub(crate) had_disk_fault: bool,
     /// Whether there are several nodes. Leaders and coordinators can then move, and a node's metadata may be stale.
     pub(crate) is_cluster: bool,
     /// Whether topics use tiered storage.
     pub(crate) is_tiered: bool,
-    /// The run's negative control, if any: a safety measure that is disabled on purpose to prove that the simulator
-    /// notices. Some controls make a client request a weaker guarantee than the model checks for.
+    /// The bug that is deliberately injected in this run, if any, to check that the simulator detects it. Some of these
+    /// bugs are in the client: it requests a weaker guarantee than the one that the model checks.
     pub(crate) control: Option<InjectedBug>,
 }
 
 /// A simulated client.
 pub(crate) trait Client {
     /// Gives the client a chance to send requests.
-    fn act(&mut self, cx: &mut SimClientContext<'_>);
+    fn maybe_send_requests(&mut self, cx: &mut SimClientContext<'_>);
     /// Handles the next response. `frame` excludes the size prefix.
     fn on_response(&mut self, cx: &mut SimClientContext<'_>, frame: &[u8]);
     /// Handles a closed connection. All pending responses are lost.
@@ -80,7 +80,7 @@ pub(crate) trait Client {
 struct InFlightRequests<T> {
     name: String,
     correlation: i32,
-    requests: VecDeque<(i32, i16, Monotonic, T)>,
+    requests: VecDeque<(i32, i16, MonotonicTime, T)>,
 }
 
 impl<T> InFlightRequests<T> {
@@ -140,11 +140,12 @@ impl<T> InFlightRequests<T> {
 
 /// Returns whether an error only means that another node leads the partition, or that this node's metadata is stale.
 fn is_stale_metadata_error(cx: &SimClientContext<'_>, code: Option<ErrorCode>) -> bool {
-    // If a replica was moving to a log directory that then failed, its partition has no leader until the metadata shows
-    // that the replica stays in its original directory.
-    // The disk fault counter is only updated when a machine stops, so an offline partition also counts as evidence of a
-    // disk fault.
-    let seen = &cx.model.counts;
+    // If a log directory fails while a replica is being moved to it, the partition has no leader until the metadata
+    // shows the replica back in its original directory.
+    //
+    // To tell whether a disk has failed, check for offline partitions as well as `disk_faults`, because that counter is
+    // updated only when a machine stops.
+    let seen = &cx.model.event_counts;
     let was_moving = seen.dir_moves > 0 && (seen.disk_faults > 0 || seen.offline > 0);
     if was_moving && code == Some(ErrorCode::NotLeaderOrFollower) {
         return true;

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
-use types::{Clock, Monotonic, Timestamp};
+use types::{Clock, MonotonicTime, Timestamp};
 
 /// 2026-01-01T00:00:00Z.
 const START_TIME_MS: i64 = 1_767_225_600_000;
@@ -19,7 +19,7 @@ pub(crate) struct SimClock {
 
 impl SimClock {
     /// Returns a clock that shares this clock's true time but has its own skew.
-    pub(crate) fn with_own_skew(&self) -> SimClock {
+    pub(crate) fn clone_with_independent_skew(&self) -> SimClock {
         SimClock { nanos: Arc::clone(&self.nanos), skew_ms: AtomicI64::new(0) }
     }
 
@@ -39,12 +39,12 @@ impl SimClock {
 }
 
 impl Clock for SimClock {
-    fn wall(&self) -> Timestamp {
+    fn wall_time(&self) -> Timestamp {
         let since = i64::try_from(self.nanos.load(Ordering::Relaxed) / 1_000_000).unwrap_or(i64::MAX);
         Timestamp(START_TIME_MS + since + self.skew_ms())
     }
 
-    fn monotonic(&self) -> Monotonic {
-        Monotonic(self.nanos.load(Ordering::Relaxed))
+    fn monotonic(&self) -> MonotonicTime {
+        MonotonicTime(self.nanos.load(Ordering::Relaxed))
     }
 }

@@ -1,9 +1,9 @@
 //! A simulated connection between a client and a node. Frames stay in order in both directions, and the scheduler
 //! decides when each is delivered.
 //!
-//! The node's side mirrors how `net` handles a socket. Each request is dispatched without waiting for earlier
-//! responses. A deferred response is polled immediately, and again when it has been woken and is first in the queue.
-//! Files are read as they are sent.
+//! The node's end of the connection behaves like a real socket in the `network` crate. Each request is dispatched
+//! without waiting for earlier responses. A response future is polled once immediately. It is polled again only after
+//! it has been woken and has reached the head of the response queue. File ranges are read only when they are sent.
 
 use crate::trace::Trace;
 use network::{BlockingReply, FileSplice, OutgoingResponse, PrefetchFuture, Reply};
@@ -41,7 +41,7 @@ struct SendingResponse {
     /// The number of bytes of `bytes` already copied to `out`.
     copied_bytes: usize,
     files: VecDeque<FileSplice>,
-    out: Vec<u8>,
+    output_buffer: Vec<u8>,
     prefetch: Option<PrefetchFuture>,
 }
 
@@ -51,7 +51,7 @@ impl SendingResponse {
             bytes: outgoing.bytes,
             copied_bytes: 0,
             files: outgoing.files.into(),
-            out: Vec::new(),
+            output_buffer: Vec::new(),
             prefetch: None,
         }
     }
@@ -66,7 +66,7 @@ pub(crate) struct SimConnection {
     inbound_requests: VecDeque<Vec<u8>>,
     response_queue: VecDeque<ResponseSlot>,
     /// The pending reply to a request that must complete before the node processes later requests on this connection.
-    blocking_request: Option<BlockingReply>,
+    blocking_reply: Option<BlockingReply>,
     /// Responses in flight to the client.
     outbound_responses: VecDeque<Vec<u8>>,
     /// Whether the node has closed the connection.
@@ -92,7 +92,7 @@ impl SimConnection {
             woken,
             inbound_requests: VecDeque::new(),
             response_queue: VecDeque::new(),
-            blocking_request: None,
+            blocking_reply: None,
             outbound_responses: VecDeque::new(),
             closed: false,
         }
@@ -109,12 +109,12 @@ impl SimConnection {
     }
 
     pub(crate) fn has_frame(&self) -> bool {
-        !self.inbound_requests.is_empty() && !self.closed && self.blocking_request.is_none()
+        !self.inbound_requests.is_empty() && !self.closed && self.blocking_reply.is_none()
     }
 
     /// Returns whether a response may be able to make progress.
     pub(crate) fn can_advance(&self) -> bool {
-        if self.blocking_request.is_some() && self.woken.0.load(Ordering::Relaxed) {
+        if self.blocking_reply.is_some() && self.woken.0.load(Ordering::Relaxed) {
             return true;
         }
         match self.response_queue.front() {
@@ -132,7 +132,7 @@ impl SimConnection {
     /// Returns whether nothing is in flight or pending in either direction.
     pub(crate) fn is_idle(&self) -> bool {
         self.inbound_requests.is_empty()
-            && self.blocking_request.is_none()
+            && self.blocking_reply.is_none()
             && self.response_queue.is_empty()
             && self.outbound_responses.is_empty()
     }
@@ -163,15 +163,15 @@ impl SimConnection {
         let mut cx = Context::from_waker(&waker);
         let slot = match reply {
             Reply::Ready(outgoing) => ResponseSlot::Sending(SendingResponse::new(outgoing)),
-            Reply::Deferred(mut pending) => match self.connection.poll(pending.as_mut(), &mut cx) {
+            Reply::Deferred(mut pending) => match self.connection.poll_response(pending.as_mut(), &mut cx) {
                 Poll::Ready(Some(outgoing)) => ResponseSlot::Sending(SendingResponse::new(outgoing)),
                 Poll::Ready(None) => ResponseSlot::Close,
                 Poll::Pending => ResponseSlot::Waiting(pending),
             },
             Reply::Blocking(mut undecided) => {
-                return match self.connection.poll(undecided.as_mut(), &mut cx) {
+                return match self.connection.poll_response(undecided.as_mut(), &mut cx) {
                     Poll::Ready(reply) => self.enqueue_reply(reply),
-                    Poll::Pending => self.blocking_request = Some(undecided),
+                    Poll::Pending => self.blocking_reply = Some(undecided),
                 };
             }
             Reply::NoResponse => return,
@@ -190,22 +190,22 @@ impl SimConnection {
     /// Advances the first response in the queue. Reads one file range per call, so that other events can interleave.
     pub(crate) fn advance_response(&mut self, trace: &mut Trace) {
         self.woken.0.store(false, Ordering::Relaxed);
-        if let Some(undecided) = self.blocking_request.take() {
+        if let Some(undecided) = self.blocking_reply.take() {
             self.enqueue_reply(Reply::Blocking(undecided));
         }
         let mut cx = Context::from_waker(&self.waker);
         let Some(slot) = self.response_queue.front_mut() else { return };
         match slot {
-            ResponseSlot::Waiting(pending) => match self.connection.poll(pending.as_mut(), &mut cx) {
+            ResponseSlot::Waiting(pending) => match self.connection.poll_response(pending.as_mut(), &mut cx) {
                 Poll::Pending => {}
                 Poll::Ready(Some(outgoing)) => *slot = ResponseSlot::Sending(SendingResponse::new(outgoing)),
                 Poll::Ready(None) => *slot = ResponseSlot::Close,
             },
             ResponseSlot::Sending(sending) => match poll_send(&self.connection, sending, &mut cx) {
-                SendProgress::More => {}
+                SendProgress::Incomplete => {}
                 SendProgress::Failed => *slot = ResponseSlot::Close,
                 SendProgress::Done => {
-                    let frame = std::mem::take(&mut sending.out);
+                    let frame = std::mem::take(&mut sending.output_buffer);
                     trace.hash_bytes(&frame);
                     self.outbound_responses.push_back(frame);
                     self.response_queue.pop_front();
@@ -228,7 +228,7 @@ fn localhost_address(first: u16, number: usize) -> SocketAddr {
 }
 
 enum SendProgress {
-    More,
+    Incomplete,
     Done,
     Failed,
 }
@@ -236,7 +236,7 @@ enum SendProgress {
 fn poll_send(connection: &SteppedConnection, sending: &mut SendingResponse, cx: &mut Context<'_>) -> SendProgress {
     if let Some(warming) = &mut sending.prefetch {
         if warming.as_mut().poll(cx).is_pending() {
-            return SendProgress::More;
+            return SendProgress::Incomplete;
         }
         sending.prefetch = None;
     } else if let Some(file_range) = sending.files.front() {
@@ -244,15 +244,15 @@ fn poll_send(connection: &SteppedConnection, sending: &mut SendingResponse, cx: 
         if let Some(warming) = &mut sending.prefetch
             && warming.as_mut().poll(cx).is_pending()
         {
-            return SendProgress::More;
+            return SendProgress::Incomplete;
         }
         sending.prefetch = None;
     }
     let Some(file_range) = sending.files.pop_front() else {
-        sending.out.extend_from_slice(&sending.bytes[sending.copied_bytes..]);
+        sending.output_buffer.extend_from_slice(&sending.bytes[sending.copied_bytes..]);
         return SendProgress::Done;
     };
-    sending.out.extend_from_slice(&sending.bytes[sending.copied_bytes..file_range.insert_at]);
+    sending.output_buffer.extend_from_slice(&sending.bytes[sending.copied_bytes..file_range.insert_at]);
     sending.copied_bytes = file_range.insert_at;
     let mut bytes = vec![0; file_range.len];
     let mut read = 0;
@@ -263,6 +263,6 @@ fn poll_send(connection: &SteppedConnection, sending: &mut SendingResponse, cx: 
             Ok(more) => read += more,
         }
     }
-    sending.out.extend_from_slice(&bytes);
-    SendProgress::More
+    sending.output_buffer.extend_from_slice(&bytes);
+    SendProgress::Incomplete
 }

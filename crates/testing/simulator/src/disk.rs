@@ -13,7 +13,7 @@ pub(crate) enum FakeSyncMode {
     Sync,
     /// Directories are not synced.
     SyncDir,
-    /// A failed file sync is retried.
+    /// A failed file sync is retried, so it appears to succeed although data was lost.
     Retry,
 }
 
@@ -28,7 +28,7 @@ pub(crate) struct FakeSyncDisk {
 struct FakeSyncFile(Arc<dyn DiskFile>, FakeSyncMode);
 
 impl DiskFileWrapper for FakeSyncFile {
-    fn target(&self) -> &dyn DiskFile {
+    fn inner_file(&self) -> &dyn DiskFile {
         self.0.as_ref()
     }
     fn sync_data(&self) -> io::Result<()> {
@@ -41,7 +41,7 @@ impl DiskFileWrapper for FakeSyncFile {
 }
 
 impl DiskWrapper for FakeSyncDisk {
-    fn target(&self) -> &dyn Disk {
+    fn inner_disk(&self) -> &dyn Disk {
         self.disk.as_ref()
     }
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {

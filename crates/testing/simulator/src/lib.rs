@@ -6,11 +6,11 @@
 //! seed gives the same trace.
 
 mod application;
+mod bug_detection;
 mod client_connections;
 mod clients;
 mod clock;
 mod connection;
-mod detection;
 mod disk;
 mod machine;
 mod model;
@@ -21,10 +21,10 @@ mod topics;
 mod trace;
 mod world;
 
-pub use detection::find_detecting_seed;
+pub use bug_detection::find_detecting_seed;
 pub use model::{ALL_SCENARIOS, EventCounts, RiskyScenario, ScenarioCounts};
 pub use negative_controls::{
-    CLUSTER_CONTROLS, InjectedBug, SINGLE_NODE_CONTROLS, STREAMS_CONTROLS, TIERED_STORAGE_CONTROLS,
+    CLUSTER_INJECTED_BUGS, InjectedBug, SINGLE_NODE_INJECTED_BUGS, STREAMS_INJECTED_BUGS, TIERED_STORAGE_INJECTED_BUGS,
 };
 pub use options::{EnabledFaults, Options};
 pub use shrink::shrink;

@@ -4,7 +4,7 @@ pub(crate) mod peers;
 
 use crate::clock::SimClock;
 use crate::disk::FakeSyncDisk;
-use crate::machine::peers::ProcessTransport;
+use crate::machine::peers::ProcessScopedTransport;
 use crate::model::LOCK_MS;
 use crate::negative_controls::InjectedBug;
 use crate::options::{Options, RngSubsystem, instance_rng};
@@ -12,19 +12,19 @@ use config::{NodeConfig, Properties};
 use metadata::MetadataVersion;
 use partition_log::{Disk, FaultyMemDisk, MetaProperties};
 use record::control::{Voter, VoterEndpoint, Voters};
-use server::{Environment, Network, PeerConnections, SequentialExecutor, SteppedNode, TieredStorageDeps};
+use server::{NetworkMode, NodeEnvironment, PeerConnections, SequentialExecutor, SteppedNode, TieredStorageDeps};
 use std::path::Path;
 use std::sync::Arc;
-use types::{Clock, Monotonic, NodeId, Offset, SeededRng, Timestamp, Uuid};
+use types::{Clock, MonotonicTime, NodeId, Offset, SeededRng, Timestamp, Uuid};
 
 const CLUSTER_ID: &str = "4L6g3nShT-eMCtK--X86sw";
-/// The size in bytes of each of the two halves of the write-ahead log file, in cluster runs. The size is small so that
-/// a half occasionally fills up.
-const WAL_HALF_BYTES: u64 = 1 << 20;
-/// The ports of the first machine. Each further machine's ports are [`PORT_STRIDE`] higher.
+/// The size in bytes of each of the two regions of the write-ahead log file, in cluster runs. The size is small so that
+/// a region occasionally fills up.
+const WAL_REGION_BYTES: u64 = 1 << 20;
+/// The ports of the first machine. Each further machine's ports are [`PORTS_PER_MACHINE`] higher.
 pub(crate) const CLIENT_PORT: u16 = 9092;
 const CONTROLLER_PORT: u16 = 9093;
-const PORT_STRIDE: u16 = 10;
+const PORTS_PER_MACHINE: u16 = 10;
 
 /// How far a log directory has progressed in its current group commit (one disk sync shared by many writes).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,7 +48,7 @@ pub(crate) struct Machine {
     /// Whether the machine is powered off. It then sends nothing, not even a connection refusal.
     pub(crate) is_powered_off: bool,
     /// The deadline for waiting on other nodes, if a controlled shutdown is in progress.
-    pub(crate) shutdown_deadline: Option<Monotonic>,
+    pub(crate) shutdown_deadline: Option<MonotonicTime>,
     pub(crate) clock: Arc<SimClock>,
     is_standalone: bool,
     properties: Properties,
@@ -80,7 +80,7 @@ impl Machine {
         let dirs: &[&str] = if rng.below(3) == 0 { &["/d1", "/d2"] } else { &["/d1"] };
         let is_founder =
             options.nodes == 1 || (options.has_dynamic_quorum() && at == options.controller_indexes().start);
-        let directory = format_storage(&disk, dirs, clock.wall(), at, is_founder, &mut rng)?;
+        let directory = format_storage(&disk, dirs, clock.wall_time(), at, is_founder, &mut rng)?;
         let mut properties = node_properties(dirs, options, &mut rng);
         set_roles_and_listeners(&mut properties, at, options);
         Ok(Machine {
@@ -107,15 +107,15 @@ impl Machine {
 
     /// Returns the controller listener port of a machine.
     pub(crate) fn controller_port(at: usize) -> u16 {
-        CONTROLLER_PORT + PORT_STRIDE * u16::try_from(at).unwrap_or(0)
+        CONTROLLER_PORT + PORTS_PER_MACHINE * u16::try_from(at).unwrap_or(0)
     }
 
     /// Returns the index of the machine that listens on `port`.
     pub(crate) fn index_for_port(port: u16) -> usize {
-        usize::from((port - CLIENT_PORT) / PORT_STRIDE)
+        usize::from((port - CLIENT_PORT) / PORTS_PER_MACHINE)
     }
 
-    /// Starts the node. If `may_leave_out` is set, occasionally omits its last log directory.
+    /// Starts the node. If `may_leave_out` is true, the last log directory is occasionally omitted from `log.dirs`.
     pub(crate) fn start(&mut self, may_leave_out: bool) -> Result<(), String> {
         let mut properties = self.properties.clone();
         let dirs = properties.get("log.dirs").unwrap_or_default().to_owned();
@@ -138,18 +138,18 @@ impl Machine {
         self.process = Arc::default();
         let tiered_storage =
             self.tiered_storage_deps.clone().map(|TieredStorageDeps { object_store, transport: inner }| {
-                let transport = Arc::new(ProcessTransport { inner, process: Arc::downgrade(&self.process) });
+                let transport = Arc::new(ProcessScopedTransport { inner, process: Arc::downgrade(&self.process) });
                 TieredStorageDeps { object_store, transport }
             });
-        let environment = Environment {
+        let environment = NodeEnvironment {
             clock: Arc::clone(&self.clock) as Arc<dyn Clock>,
             disk,
-            network: Network::Frames,
+            network: NetworkMode::Frames,
             startup_runner: Arc::new(SequentialExecutor),
             peer_connections: Some(self.peer_connections.clone()),
             tiered_storage,
             seed: self.seed_rng.next_u64(),
-            wal_area_bytes: if self.is_standalone { partition_log::AREA_BYTES } else { WAL_HALF_BYTES },
+            wal_half_bytes: if self.is_standalone { partition_log::WAL_REGION_BYTES } else { WAL_REGION_BYTES },
             disabled_checks: self.control.map(InjectedBug::disabled_checks).unwrap_or_default(),
             release_memory: |_| {},
         };
@@ -215,7 +215,7 @@ impl Machine {
         self.kill();
         self.disk = FaultyMemDisk::new(self.seed_rng.next_u64());
         let dirs: Vec<&str> = self.properties.get("log.dirs").unwrap_or_default().split(',').collect();
-        self.directory = format_storage(&self.disk, &dirs, self.clock.wall(), at, false, &mut self.seed_rng)?;
+        self.directory = format_storage(&self.disk, &dirs, self.clock.wall_time(), at, false, &mut self.seed_rng)?;
         self.was_wiped = true;
         Ok(())
     }
@@ -281,7 +281,7 @@ fn node_properties(dirs: &[&str], options: &Options, rng: &mut SeededRng) -> Pro
     if options.tiered_storage {
         for (name, value) in [
             ("remote.log.storage.system.enable", "true".to_owned()),
-            // Placeholders: the object store itself is injected.
+            // These two values are never used to connect, because the simulator supplies its own object store.
             ("rsm.config.storage.backend.class", "S3Storage".to_owned()),
             ("rsm.config.storage.s3.bucket.name", "simulated".to_owned()),
             ("rsm.config.chunk.size", between(100, 2_000)),
@@ -296,8 +296,8 @@ fn node_properties(dirs: &[&str], options: &Options, rng: &mut SeededRng) -> Pro
     if options.streams {
         set_streams_properties(&mut properties, between);
     }
-    // Enable trimming of the metadata log only for even seeds. With odd seeds the log keeps growing, so a crash has
-    // more data to damage.
+    // Enable metadata log retention only for even seeds. With odd seeds the log keeps growing, which gives a crash more
+    // data to damage.
     if options.seed.is_multiple_of(2) {
         properties.set("metadata.log.segment.ms", "2000");
         properties.set("metadata.max.retention.ms", "5000");

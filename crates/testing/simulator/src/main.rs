@@ -4,8 +4,8 @@
 use std::process::ExitCode;
 use std::time::Instant;
 use thalweg_simulator::{
-    CLUSTER_CONTROLS, InjectedBug, Options, SINGLE_NODE_CONTROLS, STREAMS_CONTROLS, TIERED_STORAGE_CONTROLS,
-    find_detecting_seed, run, shrink,
+    CLUSTER_INJECTED_BUGS, InjectedBug, Options, SINGLE_NODE_INJECTED_BUGS, STREAMS_INJECTED_BUGS,
+    TIERED_STORAGE_INJECTED_BUGS, find_detecting_seed, run, shrink,
 };
 
 #[global_allocator]
@@ -27,7 +27,7 @@ struct Args {
     tiered_storage: bool,
     /// Run a streams application instead of the simulated clients.
     streams: bool,
-    /// The only negative control to run.
+    /// If set, the name of the only injected bug (negative control) to run.
     control: Option<String>,
     /// The partition whose logs are printed when a run fails.
     logs: Option<String>,
@@ -159,17 +159,17 @@ fn run_seeds(args: &Args) -> Result<(), String> {
     if args.is_cluster() {
         thalweg_simulator::ALL_SCENARIOS
             .iter()
-            .for_each(|branch| println!("{:>9} times {branch:?}", seen.scenarios.count(*branch)));
+            .for_each(|branch| println!("{:>9} times {branch:?}", seen.scenario_counts.count(*branch)));
     }
     if breaches == 0 { Ok(()) } else { Err(format!("{breaches} of {} seeds failed", args.seed_count)) }
 }
 
 fn run_negative_controls(args: &Args) -> Result<(), String> {
     let controls: &[InjectedBug] = match args.nodes {
-        _ if args.tiered_storage => &TIERED_STORAGE_CONTROLS,
-        _ if args.streams => &STREAMS_CONTROLS,
-        1 => &SINGLE_NODE_CONTROLS,
-        _ => &CLUSTER_CONTROLS,
+        _ if args.tiered_storage => &TIERED_STORAGE_INJECTED_BUGS,
+        _ if args.streams => &STREAMS_INJECTED_BUGS,
+        1 => &SINGLE_NODE_INJECTED_BUGS,
+        _ => &CLUSTER_INJECTED_BUGS,
     };
     let mut missed = Vec::new();
     for control in controls

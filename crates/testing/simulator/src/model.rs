@@ -25,9 +25,9 @@ pub(crate) use replicas::ObservedLeaders;
 pub(crate) use scenarios::ScenarioDetector;
 pub(crate) use share_group::{LOCK_MS, ShareFetchContext, ShareGroupModel};
 pub(crate) use topics::{Topic, TopicChange, TopicsModel};
-pub(crate) use transactions::{LedgerRecord, TransactionModel};
+pub(crate) use transactions::{ConsumedTxnRecord, TransactionModel};
 
-use crate::topics::LEDGER_TOPIC;
+use crate::topics::TXN_OUTPUT_TOPIC;
 use server::{PartitionView, SteppedNode};
 use std::collections::BTreeMap;
 use types::{NodeId, Offset, Uuid};
@@ -37,7 +37,7 @@ pub(crate) type PartitionKey = (Uuid, i32);
 
 /// The expected state of the system, derived from all observations so far.
 #[derive(Debug, Default)]
-pub(crate) struct Model {
+pub(crate) struct ExpectedStateModel {
     /// The first violation.
     violation: Option<String>,
     pub(crate) logs: BTreeMap<PartitionKey, LogModel>,
@@ -49,7 +49,7 @@ pub(crate) struct Model {
     pub(crate) committed: CommittedRecords,
     candidates: ReplicationInvariants,
     /// Detects which risky scenarios the run has covered. Only used in a cluster.
-    pub(crate) scenarios: ScenarioDetector,
+    pub(crate) scenario_detector: ScenarioDetector,
     next_value: u64,
     /// Whether there is corruption that a single replica cannot repair. Requests may then fail, but responses must
     /// never contain wrong data.
@@ -60,8 +60,8 @@ pub(crate) struct Model {
     /// accept the producer's later batches.
     pub(crate) low_disk_periods: LowDiskPeriods,
     pub(crate) clock_jumps: ClockJumps,
-    /// Event counts, used to notice if the simulator stops exercising something.
-    pub(crate) counts: EventCounts,
+    /// Counts of the events in the run, used to detect when the simulator no longer exercises a feature or fault.
+    pub(crate) event_counts: EventCounts,
 }
 
 /// Tracks periods of low disk space.
@@ -72,12 +72,12 @@ pub(crate) struct LowDiskPeriods {
 }
 
 impl LowDiskPeriods {
-    /// Records the start of a shortage.
+    /// Records the start of a period of low disk space.
     pub(crate) fn start(&mut self) {
         self.started_count += 1;
     }
 
-    /// Records the end of all shortages: a node that starts from now on has enough disk space.
+    /// Records that all periods of low disk space have ended. A node that starts from now on has enough disk space.
     pub(crate) fn end(&mut self) {
         self.ended_count = self.started_count;
     }
@@ -87,7 +87,8 @@ impl LowDiskPeriods {
         self.ended_count
     }
 
-    /// Returns whether there was a shortage at or after `mark`.
+    /// Returns whether disk space was low at any time since `mark` was obtained from
+    /// [`LowDiskPeriods::current_marker`].
     pub(crate) fn occurred_since(&self, mark: u64) -> bool {
         self.started_count > mark
     }
@@ -146,15 +147,15 @@ pub struct EventCounts {
     pub disk_wipes: u64,
     /// Runs that ended with a leaderless partition, because the only replica eligible to lead it had lost its disk.
     pub leaderless_runs: u64,
-    /// Partitions in which a producer retried a record that had already been deleted, and a replica that never had the
-    /// record appended it as new.
-    pub partitions_with_reappends: u64,
+    /// Partitions in which a record was appended twice: it was deleted, its producer retried it, and a replica that had
+    /// never stored it accepted the retry as a new record.
+    pub reappended_record_partitions: u64,
     /// Wall clock jumps.
     pub clock_jumps: u64,
     /// Wall clock jumps that left the nodes' clocks out of sync.
     pub clock_skews: u64,
     /// False notifications that a running node had exited.
-    pub false_exit_reports: u64,
+    pub false_exit_notifications: u64,
     /// Times that a leader's Fetch responses were delayed until after it lost leadership.
     pub late_responses: u64,
     /// Partition leader elections.
@@ -170,9 +171,9 @@ pub struct EventCounts {
     /// Records that a streams application has counted.
     pub counted: u64,
     /// Kills and stops of streams application instances.
-    pub instance_exits: u64,
+    pub streams_instance_exits: u64,
     /// Coverage of scenarios that have caused data loss in other systems. Only counted in a cluster.
-    pub scenarios: ScenarioCounts,
+    pub scenario_counts: ScenarioCounts,
 }
 
 impl EventCounts {
@@ -181,7 +182,7 @@ impl EventCounts {
         for (sum, more) in self.counters_mut().into_iter().zip((*other).clone().counters_mut()) {
             *sum += *more;
         }
-        self.scenarios.add(&other.scenarios);
+        self.scenario_counts.add(&other.scenario_counts);
     }
 
     /// Returns the total number of process exits.
@@ -194,7 +195,7 @@ impl EventCounts {
         /// left out.
         macro_rules! all {
             ($($field:ident)+) => {{
-                let EventCounts { $($field,)+ scenarios: _ } = self;
+                let EventCounts { $($field,)+ scenario_counts: _ } = self;
                 [$($field),+]
             }};
         }
@@ -202,15 +203,15 @@ impl EventCounts {
             acked_batches retried_batches deduplicated_batches read offset_commits assignments metadata_changes deletions power_losses
             recovery_power_losses kills clean_stops disk_faults offline transactions read_committed share_acquired accepted
             compactions network_partitions controllers voters_removed disk_wipes leaderless_runs clock_jumps leaders reassignments dir_moves remote_segments
-            store_faults counted instance_exits checked_records clock_skews false_exit_reports partitions_with_reappends late_responses
+            store_faults counted streams_instance_exits checked_records clock_skews false_exit_notifications reappended_record_partitions late_responses
         }
     }
 }
 
-impl Model {
+impl ExpectedStateModel {
     /// Creates the model for a run with `nodes` nodes.
-    pub(crate) fn new(nodes: usize) -> Model {
-        Model { is_replicated: nodes > 1, ..Model::default() }
+    pub(crate) fn new(nodes: usize) -> ExpectedStateModel {
+        ExpectedStateModel { is_replicated: nodes > 1, ..ExpectedStateModel::default() }
     }
 
     /// Records an invariant violation, unless one has already been recorded. Does nothing after disk corruption,
@@ -222,7 +223,7 @@ impl Model {
     }
 
     /// Records a violation, even after disk corruption.
-    pub(crate) fn force_violation(&mut self, reason: String) {
+    pub(crate) fn force_record_violation(&mut self, reason: String) {
         self.violation.get_or_insert(reason);
     }
 
@@ -234,11 +235,11 @@ impl Model {
         self.logs.values_mut().for_each(|log| log.is_corrupt = true);
     }
 
-    /// Records a violation if the log check result `found` is an error. Unlike [`Model::record_if_violation`], this also applies
+    /// Records a violation if the log check result `found` is an error. Unlike [`ExpectedStateModel::record_if_violation`], this also applies
     /// after disk corruption.
     pub(crate) fn check_log(&mut self, found: Result<(), String>) {
         if let Err(reason) = found {
-            self.force_violation(reason);
+            self.force_record_violation(reason);
         }
     }
 
@@ -246,7 +247,7 @@ impl Model {
         self.violation.as_deref()
     }
 
-    /// Passes the error in `found`, if any, to [`Model::record_violation`].
+    /// Passes the error in `found`, if any, to [`ExpectedStateModel::record_violation`].
     pub(crate) fn record_if_violation(&mut self, found: Result<(), String>) {
         if let Err(reason) = found {
             self.record_violation(reason);
@@ -303,17 +304,19 @@ impl Model {
     }
 
     /// Checks one cluster node's view of its replicas and of the quorum after a step.
-    pub(crate) fn check_replicas(&mut self, at: usize, views: &[PartitionView], quorum: &raft_runtime::Status) {
-        self.scenarios.observe_quorum(at, quorum);
+    pub(crate) fn check_replicas(&mut self, at: usize, views: &[PartitionView], quorum: &raft_runtime::QuorumStatus) {
+        self.scenario_detector.observe_quorum(at, quorum);
         let found = self.replicas.check_quorum(at, quorum);
         self.record_if_violation(found);
         for view in views.iter().filter(|view| !view.is_offline) {
             self.check_offset_order(view);
             let key = (view.topic_id, view.partition.partition.0);
-            if let Some(log) = self.logs.get_mut(&key).filter(|_| self.scenarios.was_fully_truncated(at, key, view)) {
+            if let Some(log) =
+                self.logs.get_mut(&key).filter(|_| self.scenario_detector.was_fully_truncated(at, key, view))
+            {
                 log.full_truncation_offset = log.full_truncation_offset.max(view.log_start.0);
             }
-            self.scenarios.observe_replica(at, key, view);
+            self.scenario_detector.observe_replica(at, key, view);
             let confirmed = self.logs.get(&key).map_or(0, LogModel::acked_end_offset);
             let found = self.replicas.check_partition(at, key, view, confirmed);
             self.record_if_violation(found.map_err(|reason| format!("{}: {reason}", view.partition)));
@@ -325,8 +328,8 @@ impl Model {
                 ));
             }
         }
-        (self.counts.controllers, self.counts.leaders) = self.replicas.election_counts();
-        self.counts.scenarios = self.scenarios.counts;
+        (self.event_counts.controllers, self.event_counts.leaders) = self.replicas.election_counts();
+        self.event_counts.scenario_counts = self.scenario_detector.counts;
     }
 
     /// Checks the records that a node considers committed against all other nodes after a step.
@@ -334,16 +337,16 @@ impl Model {
         &mut self,
         node: NodeId,
         views: &[PartitionView],
-        quorum: raft_runtime::Status,
+        quorum: raft_runtime::QuorumStatus,
         snapshot_end: Offset,
     ) {
         let has_truncated = self.committed.check_quorum(node, quorum, snapshot_end);
-        self.scenarios.counts.record_if(has_truncated == Ok(true), RiskyScenario::MetadataLogTruncated);
+        self.scenario_detector.counts.record_if(has_truncated == Ok(true), RiskyScenario::MetadataLogTruncated);
         self.record_if_violation(has_truncated.map(drop));
         for view in views.iter().filter(|view| !view.is_offline) {
             // A replica that copied an already compacted log does not know the leader epochs of the offsets that
             // compaction removed.
-            let is_compacted = view.partition.topic.starts_with("__") || *view.partition.topic == *LEDGER_TOPIC;
+            let is_compacted = view.partition.topic.starts_with("__") || *view.partition.topic == *TXN_OUTPUT_TOPIC;
             let Some(epoch) = view.committed_epoch.filter(|_| !is_compacted) else { continue };
             let key = (view.topic_id, view.partition.partition.0);
             let found = self.committed.check_replica(key, view.high_watermark, epoch);
@@ -378,8 +381,8 @@ impl Model {
     /// Checks that the share group has not skipped any record of a partition before `end`.
     pub(crate) fn check_share_progress(&mut self, key: PartitionKey, end: i64) -> Result<(), String> {
         let log = self.log_model_mut(key);
-        // If the topic has retention, check no offsets. Its log start offset is unreliable, because segments deleted by
-        // retention may reappear after a crash.
+        // Skip the check if the topic has a retention limit. Its log start offset is then unreliable, because segments
+        // deleted by retention may reappear after a crash.
         let start = if log.has_retention { end } else { log.log_start().max(log.delete_records_offset) };
         self.share_group.check_completed(key, start..end).map_err(|reason| format!("{key:?}: {reason}"))
     }

@@ -33,12 +33,12 @@ pub enum InjectedBug {
     /// After a crash, producer state comes from the last snapshot only, without replaying the log.
     ProducerStateNotRebuilt,
     /// A failed fsync is retried and the second result is trusted.
-    SyncRetried,
+    FailedFsyncRetried,
     /// Batches from idempotent producers carry no producer ID, so retries cannot be deduplicated.
     NotDeduplicated,
-    /// A retried batch is sent with the contents of the producer's newest batch instead of its own, as if a buffer had
-    /// been reused.
-    BufferReused,
+    /// When a producer retries a batch, it sends the contents of its newest batch instead, as if it had reused a
+    /// buffer.
+    RetrySendsWrongBatch,
     /// A delayed EndTxn request from an earlier producer epoch is applied to the producer's current epoch.
     EndTxnEpochIgnored,
     /// `read_committed` consumers fetch with `read_uncommitted`.
@@ -46,13 +46,13 @@ pub enum InjectedBug {
     /// Compaction treats aborted records as committed.
     AbortedCompactedAsCommitted,
     /// A share group redelivers records that were accepted or rejected.
-    AcceptedRedelivered,
+    AcceptedRecordsRedelivered,
     /// A leader advances the high watermark without waiting for replicas that a pending AlterPartition adds to the ISR.
     PendingIsrIgnored,
     /// A follower joins the ISR before it has all committed records.
     IsrJoinedTooEarly,
     /// Records that are only in a follower's page cache count as replicated.
-    FollowerUnsynced,
+    FollowerAcksBeforeSync,
     /// A follower omits its last fetched epoch, so log divergence goes undetected.
     EpochNotCompared,
     /// A node forgets its Raft vote in a crash.
@@ -69,7 +69,7 @@ pub enum InjectedBug {
 }
 
 /// The negative controls (injected bugs) that a single-node run can detect.
-pub const SINGLE_NODE_CONTROLS: [InjectedBug; 14] = [
+pub const SINGLE_NODE_INJECTED_BUGS: [InjectedBug; 14] = [
     InjectedBug::FileSyncSkipped,
     InjectedBug::DirectorySyncSkipped,
     InjectedBug::HighWatermarkFromPageCache,
@@ -77,20 +77,20 @@ pub const SINGLE_NODE_CONTROLS: [InjectedBug; 14] = [
     InjectedBug::IndexNotRebuilt,
     InjectedBug::TornTailAccepted,
     InjectedBug::ProducerStateNotRebuilt,
-    InjectedBug::SyncRetried,
+    InjectedBug::FailedFsyncRetried,
     InjectedBug::NotDeduplicated,
-    InjectedBug::BufferReused,
+    InjectedBug::RetrySendsWrongBatch,
     InjectedBug::EndTxnEpochIgnored,
     InjectedBug::UncommittedRead,
     InjectedBug::AbortedCompactedAsCommitted,
-    InjectedBug::AcceptedRedelivered,
+    InjectedBug::AcceptedRecordsRedelivered,
 ];
 
 /// The negative controls (injected bugs) that only a multi-node run can detect.
-pub const CLUSTER_CONTROLS: [InjectedBug; 7] = [
+pub const CLUSTER_INJECTED_BUGS: [InjectedBug; 7] = [
     InjectedBug::PendingIsrIgnored,
     InjectedBug::IsrJoinedTooEarly,
-    InjectedBug::FollowerUnsynced,
+    InjectedBug::FollowerAcksBeforeSync,
     InjectedBug::EpochNotCompared,
     InjectedBug::VoteNotPersisted,
     InjectedBug::ElrIgnored,
@@ -98,15 +98,15 @@ pub const CLUSTER_CONTROLS: [InjectedBug; 7] = [
 ];
 
 /// The negative controls (injected bugs) that only a run with tiered storage can detect.
-pub const TIERED_STORAGE_CONTROLS: [InjectedBug; 1] = [InjectedBug::UploadsNotPersisted];
+pub const TIERED_STORAGE_INJECTED_BUGS: [InjectedBug; 1] = [InjectedBug::UploadsNotPersisted];
 
 /// The negative controls (injected bugs) that only a run with a streams application can detect.
-pub const STREAMS_CONTROLS: [InjectedBug; 1] = [InjectedBug::OffsetsCommittedSeparately];
+pub const STREAMS_INJECTED_BUGS: [InjectedBug; 1] = [InjectedBug::OffsetsCommittedSeparately];
 
 impl InjectedBug {
-    /// Returns the number of nodes needed to detect this control.
+    /// Returns the number of nodes needed to detect this injected bug.
     pub(crate) fn required_node_count(self) -> usize {
-        if CLUSTER_CONTROLS.contains(&self) { 3 } else { 1 }
+        if CLUSTER_INJECTED_BUGS.contains(&self) { 3 } else { 1 }
     }
 
     /// Returns the faults to inject into the object store until the run's final phase.
@@ -123,7 +123,8 @@ impl InjectedBug {
         }
     }
 
-    /// Returns the replica Fetch request to send in place of `request` under this control.
+    /// Returns the replica Fetch request with this injected bug applied. `EpochNotCompared` clears the last fetched
+    /// epoch; other bugs leave the request unchanged.
     pub(crate) fn tamper_with_fetch(self, request: PeerRequest) -> PeerRequest {
         if (self, request.key) != (InjectedBug::EpochNotCompared, ApiKey::Fetch) {
             return request;
@@ -136,17 +137,17 @@ impl InjectedBug {
         PeerRequest::new(&fetch, request.version, request.timeout).expect("the modified Fetch request should encode")
     }
 
-    /// Returns how the disk fakes syncs under this control.
+    /// Returns how this injected bug makes the disk fake syncs, if at all.
     pub(crate) fn fake_sync_mode(self) -> Option<FakeSyncMode> {
         match self {
             InjectedBug::FileSyncSkipped => Some(FakeSyncMode::Sync),
             InjectedBug::DirectorySyncSkipped => Some(FakeSyncMode::SyncDir),
-            InjectedBug::SyncRetried => Some(FakeSyncMode::Retry),
+            InjectedBug::FailedFsyncRetried => Some(FakeSyncMode::Retry),
             _ => None,
         }
     }
 
-    /// Returns the safety checks that the node disables under this control.
+    /// Returns the node's safety checks that this injected bug disables.
     pub(crate) fn disabled_checks(self) -> DisabledSafetyChecks {
         DisabledSafetyChecks {
             logs: partition_log::DisabledSafetyChecks {
@@ -160,9 +161,9 @@ impl InjectedBug {
             replicas: replication::DisabledSafetyChecks {
                 skip_pending_isr_members: types::NegativeControl::new(self == InjectedBug::PendingIsrIgnored),
                 skip_catch_up_before_join: types::NegativeControl::new(self == InjectedBug::IsrJoinedTooEarly),
-                skip_durable_high_watermark: types::NegativeControl::new(self == InjectedBug::FollowerUnsynced),
+                skip_durable_high_watermark: types::NegativeControl::new(self == InjectedBug::FollowerAcksBeforeSync),
             },
-            skip_lost_replica_wait: types::NegativeControl::new(self == InjectedBug::WipedReplicaLeads),
+            allow_unsafe_replica_recreate: types::NegativeControl::new(self == InjectedBug::WipedReplicaLeads),
         }
     }
 }

@@ -6,9 +6,10 @@ use crate::negative_controls::InjectedBug;
 use std::ops::Range;
 use types::SeededRng;
 
-/// The cluster layouts, as the numbers of (broker-only, combined, controller-only) nodes. The seed selects the layout.
-/// Other options depend on the seed modulo 2, 3, 4 or 8, so having five layouts ensures that each layout occurs with
-/// each of those options.
+/// The cluster layouts, each given as the number of broker-only, combined and controller-only nodes.
+///
+/// The seed selects the layout. Other options depend on the seed modulo 2, 3, 4 or 8. Five shares no factor with those
+/// numbers, so each layout occurs with each of those options.
 const CLUSTER_LAYOUTS: [(usize, usize, usize); 5] = [(3, 0, 3), (3, 0, 1), (2, 1, 0), (2, 1, 2), (1, 2, 1)];
 
 /// The faults that may be injected in a run.
@@ -86,7 +87,7 @@ impl Options {
     #[must_use]
     pub fn new(seed: u64, step_count: u64) -> Options {
         let faults = EnabledFaults::random(&mut subsystem_rng(seed, RngSubsystem::Faults));
-        let clients = client_mask(seed);
+        let clients = enabled_clients_mask(seed);
         Options {
             seed,
             step_count,
@@ -102,11 +103,11 @@ impl Options {
         }
     }
 
-    /// Returns the options for a cluster run. Disables the faults that permanently damage a disk, which only
-    /// single-node runs test.
+    /// Returns the options for a cluster run. Faults that permanently damage a disk are disabled; they are only tested
+    /// in single-node runs.
     #[must_use]
     pub fn for_cluster(seed: u64, steps: u64, nodes: usize) -> Options {
-        let clients = if seed % 8 == 3 { u32::MAX } else { client_mask(0) };
+        let clients = if seed % 8 == 3 { u32::MAX } else { enabled_clients_mask(0) };
         let mut options = Options { nodes, clients, ..Options::new(seed, steps) };
         (options.faults.bit_flips, options.faults.missing_log_dirs) = (false, false);
         options
@@ -122,15 +123,15 @@ impl Options {
         Options { broker_only_nodes, controller_only_nodes, ..Options::for_cluster(seed, steps, nodes) }
     }
 
-    /// Returns the options for a run with tiered storage. Disables the faults that permanently damage a disk, which
-    /// only runs without tiered storage test.
+    /// Returns the options for a run with tiered storage. Faults that permanently damage a disk are disabled; they are
+    /// only tested without tiered storage.
     #[must_use]
     pub fn for_tiered_storage(seed: u64, steps: u64, nodes: usize) -> Options {
         let options = if nodes == 1 { Options::new(seed, steps) } else { Options::for_cluster(seed, steps, nodes) };
         let mut options = Options { tiered_storage: true, ..options };
         (options.faults.bit_flips, options.faults.missing_log_dirs) = (false, false);
         // Replicas of tiered topics cannot be moved between log dirs.
-        options.clients &= !(1 << REPLICA_MOVER_CLIENT);
+        options.clients &= !(1 << REPLICA_MOVER_CLIENT_INDEX);
         options
     }
 
@@ -156,15 +157,16 @@ impl Options {
         self.nodes > 1 && self.seed % 3 == 2
     }
 
-    /// Returns whether producers may use a Produce version with topic names. True for single-node runs and a quarter of
-    /// the clusters.
+    /// Returns whether producers may use older Produce versions, which identify topics by name. True for all
+    /// single-node runs and a quarter of the cluster runs.
     pub(crate) fn allows_old_produce_versions(&self) -> bool {
         self.nodes == 1 || self.seed.is_multiple_of(4)
     }
 
-    /// Returns whether the run replaces disks with empty ones. Half of the runs with a dynamic quorum do; in the other
-    /// half, a simulated operator removes voters instead. No run does both, because the quorum could then permanently
-    /// lose its majority.
+    /// Returns whether the run replaces disks with empty ones.
+    ///
+    /// Half of the runs with a dynamic quorum replace disks. In the other half, a simulated operator removes voters.
+    /// The two are never combined, because the quorum could permanently lose its majority.
     pub(crate) fn has_disk_wipes(&self) -> bool {
         self.has_dynamic_quorum() && self.seed % 2 == 1
     }
@@ -172,7 +174,7 @@ impl Options {
 
 /// Returns the bitmask of enabled clients. The share group is slow to consume all its records, so it only takes part in
 /// every fourth single-node run and every eighth cluster run.
-fn client_mask(seed: u64) -> u32 {
+fn enabled_clients_mask(seed: u64) -> u32 {
     let sharers = SHARE_CLIENTS.into_iter().fold(0, |mask, client| mask | 1 << client);
     if seed % 4 == 3 { u32::MAX } else { !sharers }
 }
@@ -187,7 +189,7 @@ pub(crate) enum RngSubsystem {
     Scheduler,
     Clock,
     Network,
-    /// The clients, each with a numbered generator.
+    /// The clients. Each has its own generator, selected by the client's number.
     Client,
     /// Restarts without one of the log directories.
     MissingLogDirs = 100,
@@ -208,7 +210,7 @@ pub(crate) fn instance_rng(seed: u64, subject: RngSubsystem, number: u64) -> See
 }
 
 /// The index of the client that moves replicas.
-pub(crate) const REPLICA_MOVER_CLIENT: usize = 12;
+pub(crate) const REPLICA_MOVER_CLIENT_INDEX: usize = 12;
 
 /// The client indexes of the share group members.
 pub(crate) const SHARE_CLIENTS: [usize; 2] = [13, 14];

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 /// The name of the compacted topic that transactional producers write to.
-pub(crate) const LEDGER_TOPIC: &str = "ledger";
+pub(crate) const TXN_OUTPUT_TOPIC: &str = "ledger";
 
 /// Returns the configs of a tiered topic that deletes local segments once they are uploaded.
 pub(crate) fn tiered_configs() -> BTreeMap<String, String> {

@@ -4,26 +4,26 @@ mod actions;
 mod cluster;
 mod faults;
 mod late_requests;
-mod ledger;
 mod logs;
 mod observations;
 mod phases;
 mod share_group;
 mod tiered_storage;
+mod txn_topic;
 
-use crate::application::Application;
+use crate::application::SimStreamsApplication;
 use crate::client_connections::ClientConnections;
 use crate::clients::{
-    Admin, Client, Consumer, LEDGER_CLIENT_INDEXES, Member, Producer, ReadCommittedConsumer, SimOffsetCommitter,
-    SimReplicaMover, SimShareConsumer, SimTxnProducer,
+    Admin, Client, Consumer, Member, Producer, ReadCommittedConsumer, SimOffsetCommitter, SimReplicaMover,
+    SimShareConsumer, SimTxnProducer, TXN_TOPIC_CLIENT_INDEXES,
 };
 use crate::clock::SimClock;
 use crate::connection::SimConnection;
 use crate::machine::Machine;
 use crate::machine::peers::{SimNetwork, StandaloneNetwork};
-use crate::model::{EventCounts, Model, PartitionKey};
+use crate::model::{EventCounts, ExpectedStateModel, PartitionKey};
 use crate::negative_controls::InjectedBug;
-use crate::options::{Options, REPLICA_MOVER_CLIENT, RngSubsystem, SHARE_CLIENTS, instance_rng, subsystem_rng};
+use crate::options::{Options, REPLICA_MOVER_CLIENT_INDEX, RngSubsystem, SHARE_CLIENTS, instance_rng, subsystem_rng};
 use crate::trace::Trace;
 use observations::{NodeObservation, NodeObservations};
 use remote_storage::FaultyMemStore;
@@ -34,7 +34,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use types::{LeaderEpoch, NodeId, SeededRng};
 
-/// The maximum number of closed connections whose frames can still arrive. More would only slow the run down.
+/// The maximum number of closed connections whose pending frames are still delivered. A higher limit would only slow
+/// the run down.
 const MAX_ABANDONED_CONNECTIONS: usize = 8;
 
 /// The average number of steps between faults on a single node.
@@ -63,7 +64,7 @@ pub struct RunOutcome {
     pub counts: EventCounts,
 }
 
-struct World {
+struct Simulation {
     options: Options,
     /// The clock that holds the simulation's true time. Clients read their wall clock time from this clock.
     clock: SimClock,
@@ -72,8 +73,8 @@ struct World {
     peer_network: SimNetwork,
     /// The object store for tiered storage.
     store: Option<FaultyMemStore>,
-    application: Option<Application>,
-    model: Model,
+    application: Option<SimStreamsApplication>,
+    model: ExpectedStateModel,
     observations: NodeObservations,
     trace: Trace,
     replica_changes: logs::ReplicaChangeLog,
@@ -83,9 +84,9 @@ struct World {
     clients: Vec<Box<dyn Client>>,
     /// The connections of each client.
     connections: Vec<ClientConnections>,
-    /// The latest leader epoch and leader of each partition that each client has seen.
+    /// For each client and partition, the latest leader epoch and leader that the client has seen.
     known_leaders: BTreeMap<(usize, PartitionKey), (LeaderEpoch, NodeId)>,
-    /// The machine that each metadata-changing client contacted last.
+    /// For each client that changes cluster metadata, the machine that it contacted last.
     last_contacted_machines: BTreeMap<usize, usize>,
     /// Connections that a client has closed but whose requests may still arrive, each with the index of its destination
     /// node.
@@ -107,7 +108,7 @@ struct World {
 pub fn run(options: &Options) -> RunOutcome {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
     let runtime = runtime.expect("the runtime should build");
-    let mut world = match World::new(options) {
+    let mut world = match Simulation::new(options) {
         Ok(world) => world,
         Err(reason) => {
             let violation = Some(format!("failed to create the simulated world: {reason}"));
@@ -129,10 +130,10 @@ pub fn run(options: &Options) -> RunOutcome {
         let message = panic.downcast_ref::<String>().cloned();
         let message =
             message.or_else(|| panic.downcast_ref::<&str>().map(|message| (*message).to_owned())).unwrap_or_default();
-        world.model.force_violation(format!("the node violated an internal invariant: {message}"));
+        world.model.force_record_violation(format!("the node violated an internal invariant: {message}"));
     }
-    world.model.counts.partitions_with_reappends =
-        world.model.logs.values().filter(|log| log.has_reappended).count() as u64;
+    world.model.event_counts.reappended_record_partitions =
+        world.model.logs.values().filter(|log| log.has_reappended_deleted_record).count() as u64;
     let outcome = RunOutcome {
         seed: options.seed,
         executed_steps: world.trace.step_count(),
@@ -140,9 +141,11 @@ pub fn run(options: &Options) -> RunOutcome {
         violation: world.model.first_violation().map(str::to_owned),
         trace: world.trace.format_recent(),
         logs: options.logs.as_deref().map_or_else(String::new, |partition| {
-            world.model.scenarios.format_quorum_log() + &world.replica_changes.text + &world.format_logs(partition)
+            world.model.scenario_detector.format_quorum_log()
+                + &world.replica_changes.text
+                + &world.format_logs(partition)
         }),
-        counts: world.model.counts,
+        counts: world.model.event_counts,
     };
     // Futures hold timers, which must be dropped inside the runtime.
     let _within = runtime.enter();
@@ -163,20 +166,20 @@ fn create_clients(options: &Options) -> Vec<Box<dyn Client>> {
         all.push(Box::new(Member::new(number, rng(number))));
     }
     all.push(Box::new(SimOffsetCommitter::new(8, rng(8))));
-    let [first, second, reader] = LEDGER_CLIENT_INDEXES;
+    let [first, second, reader] = TXN_TOPIC_CLIENT_INDEXES;
     for number in [first, second] {
         all.push(Box::new(SimTxnProducer::new(number, rng(number))));
     }
     all.push(Box::new(ReadCommittedConsumer::new(reader, rng(reader))));
-    all.push(Box::new(SimReplicaMover::new(options.broker_indexes().len(), rng(REPLICA_MOVER_CLIENT))));
+    all.push(Box::new(SimReplicaMover::new(options.broker_indexes().len(), rng(REPLICA_MOVER_CLIENT_INDEX))));
     for number in SHARE_CLIENTS {
         all.push(Box::new(SimShareConsumer::new(number, rng(number))));
     }
     all
 }
 
-impl World {
-    fn new(options: &Options) -> Result<World, String> {
+impl Simulation {
+    fn new(options: &Options) -> Result<Simulation, String> {
         let clock = SimClock::default();
         let peer_network = SimNetwork::new(options.control);
         let store = options.tiered_storage.then(|| {
@@ -194,19 +197,25 @@ impl World {
                 object_store: Arc::new(store),
                 transport: peer_network.remote_metadata_transport(at),
             };
-            Machine::new(options, at, Arc::new(clock.with_own_skew()), connections, store.clone().map(outside))
+            Machine::new(
+                options,
+                at,
+                Arc::new(clock.clone_with_independent_skew()),
+                connections,
+                store.clone().map(outside),
+            )
         });
         let machines = machines.collect::<Result<Vec<_>, String>>()?;
         let clients = create_clients(options);
-        Ok(World {
+        Ok(Simulation {
             connections: clients.iter().map(|_| ClientConnections::default()).collect(),
             clients,
-            application: options.streams.then(|| Application::new(options, &peer_network)),
+            application: options.streams.then(|| SimStreamsApplication::new(options, &peer_network)),
             machines,
             peer_network,
             store,
             clock,
-            model: Model::new(options.nodes),
+            model: ExpectedStateModel::new(options.nodes),
             observations: NodeObservations::new(options.nodes),
             trace: Trace::new(),
             replica_changes: logs::ReplicaChangeLog::default(),
@@ -334,15 +343,15 @@ impl World {
                     partition_views,
                     machine.was_wiped.then_some(machine.directory),
                 );
-                self.model.scenarios.observe_metadata(at, node.metadata());
+                self.model.scenario_detector.observe_metadata(at, node.metadata());
             }
         }
         let is_offline = partition_views.iter().any(|view| view.is_offline);
         if is_offline {
-            self.model.counts.offline = 1;
+            self.model.event_counts.offline = 1;
         }
         if let Some(reason) = node.halt_reason() {
-            self.model.force_violation(format!("node {} halted: {reason}", at + 1));
+            self.model.force_record_violation(format!("node {} halted: {reason}", at + 1));
         }
         let failed = node.failure_reason();
         if (is_offline || failed.is_some()) && machine.disk.faults_triggered() == 0 && !self.model.is_corrupt {

@@ -18,7 +18,7 @@ use committed::CommittedRecords;
 use groups::ConsumerGroupsModel;
 use history::{HistoryRecorder, RecordSource};
 use log::LogModel;
-use raft_runtime::{ReplicaStatus, Status};
+use raft_runtime::{QuorumStatus, ReplicaStatus};
 use types::{LeaderEpoch, NodeId, Offset, Timestamp, Uuid};
 
 /// A topic ID and partition index, as in the model.
@@ -27,7 +27,7 @@ type PartitionKey = (Uuid, i32);
 const SNAPSHOT_END: Offset = Offset(20);
 
 #[test]
-fn max_forward_jump_counts_forward_clock_jump_even_after_clock_is_set_back() {
+fn max_forward_jump_is_remembered_after_clock_is_set_back() {
     let mut jumps = ClockJumps::default();
     [-20, 30, 0, -40].into_iter().for_each(|skew| jumps.record(skew..=skew));
     let gained: Vec<i64> = (0..=jumps.count()).map(|count| jumps.max_forward_jump_ms(count)).collect();
@@ -66,7 +66,7 @@ fn duplicate_record_is_allowed_only_after_replica_discards_its_whole_log() {
         log.on_record_sent(7, (1, 0), 0, true);
         assert_eq!(log.on_acked_all(23, &[7]), Ok(()));
         log.full_truncation_offset = full_truncation_offset;
-        assert_eq!((log.on_acked_all(71, &[7]).is_ok(), log.has_reappended), (is_excused, is_excused));
+        assert_eq!((log.on_acked_all(71, &[7]).is_ok(), log.has_reappended_deleted_record), (is_excused, is_excused));
     }
 }
 
@@ -78,8 +78,8 @@ fn committed_records_with_conflicting_leader_epochs_are_detected() {
     assert_eq!(found.map(|found| found.is_ok()), [true, true, false, false, false, true]);
 }
 
-/// Returns the status of a three-voter quorum whose leader's ID equals the epoch.
-fn quorum_status(epoch: i32, high_watermark: i64, log_end: i64) -> Status {
+/// Returns the status of a three-voter quorum. `epoch` is also used as the leader's node ID.
+fn quorum_status(epoch: i32, high_watermark: i64, log_end: i64) -> QuorumStatus {
     let voter = |node| ReplicaStatus {
         node: NodeId(node),
         directory_id: Uuid::ZERO,
@@ -88,7 +88,7 @@ fn quorum_status(epoch: i32, high_watermark: i64, log_end: i64) -> Status {
         last_caught_up_at: Timestamp::NONE,
         address: None,
     };
-    Status {
+    QuorumStatus {
         leader: NodeId(epoch),
         leader_address: None,
         epoch: LeaderEpoch(epoch),
@@ -108,8 +108,8 @@ fn quorum_check_detects_each_kind_of_safety_violation() {
         (1, quorum_status(1, 4, 9), "regressed"),
         (1, quorum_status(1, 6, 9), "committed 6"),
         (3, quorum_status(3, 0, 4), "ends at 4"),
-        (2, Status { log_start: Offset(21), ..quorum_status(1, 21, 21) }, "snapshots end at 20"),
-        (1, Status { log_start: Offset(20), ..quorum_status(1, 20, 20) }, "has loaded a snapshot"),
+        (2, QuorumStatus { log_start: Offset(21), ..quorum_status(1, 21, 21) }, "snapshots end at 20"),
+        (1, QuorumStatus { log_start: Offset(20), ..quorum_status(1, 20, 20) }, "has loaded a snapshot"),
     ] {
         let mut committed = CommittedRecords::default();
         assert_eq!(committed.check_quorum(NodeId(2), quorum_status(1, 0, 5), SNAPSHOT_END), Ok(false));

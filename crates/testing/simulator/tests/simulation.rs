@@ -2,25 +2,25 @@
 //! measure.
 
 use thalweg_simulator::{
-    ALL_SCENARIOS, CLUSTER_CONTROLS, EventCounts, InjectedBug, Options, RiskyScenario, SINGLE_NODE_CONTROLS,
-    STREAMS_CONTROLS, TIERED_STORAGE_CONTROLS, find_detecting_seed, run,
+    ALL_SCENARIOS, CLUSTER_INJECTED_BUGS, EventCounts, InjectedBug, Options, RiskyScenario, SINGLE_NODE_INJECTED_BUGS,
+    STREAMS_INJECTED_BUGS, TIERED_STORAGE_INJECTED_BUGS, find_detecting_seed, run,
 };
 
 const STEPS: u64 = Options::DEFAULT_STEPS;
 /// Scenarios that occur only once in tens of cluster runs, so the coverage check does not require them.
 const RARE_SCENARIOS: [RiskyScenario; 2] =
     [RiskyScenario::FollowerFullyTruncated, RiskyScenario::ActiveControllerRemoved];
-/// The number of cluster runs, which need more steps each.
-const CLUSTER_SEEDS: u64 = 24;
+/// The number of cluster runs. Each takes more steps than a single-node run.
+const CLUSTER_SEED_COUNT: u64 = 24;
 const CLUSTER_STEPS: u64 = Options::DEFAULT_CLUSTER_STEPS;
 /// The number of seeds within which each negative control (injected bug) must be detected. Most controls are detected
 /// with the first seed; the hardest needs ten seeds.
-const CONTROL_SEEDS: u64 = 60;
+const MAX_SEEDS_TO_DETECT_BUG: u64 = 60;
 
 /// The number of runs with tiered storage. Each is followed by a simulated day.
-const TIERED_SEEDS: u64 = 6;
+const TIERED_STORAGE_SEED_COUNT: u64 = 6;
 /// The number of runs with a streams application.
-const STREAMS_SEEDS: u64 = 8;
+const STREAMS_SEED_COUNT: u64 = 8;
 const STREAMS_STEPS: u64 = 20_000;
 
 fn assert_seeds_pass(seeds: std::ops::Range<u64>) -> EventCounts {
@@ -71,7 +71,7 @@ fn invariants_hold_for_second_hundred_seeds() {
 #[test]
 fn invariants_hold_with_three_nodes() {
     let mut seen = EventCounts::default();
-    for seed in 0..CLUSTER_SEEDS {
+    for seed in 0..CLUSTER_SEED_COUNT {
         let outcome = run(&Options::for_cluster(seed, CLUSTER_STEPS, 3));
         if let Some(violation) = outcome.violation {
             panic!("{}\nseed {seed}: {violation}\nreplay: cargo xtask sim --nodes 3 --seed {seed}", outcome.trace);
@@ -83,11 +83,11 @@ fn invariants_hold_with_three_nodes() {
     assert!(seen.power_losses > 150 && seen.kills > 30 && seen.clean_stops > 20, "{seen:?}");
     assert!(seen.transactions > 5 && seen.offset_commits > 60 && seen.compactions > 15, "{seen:?}");
     assert!(seen.read_committed > 0 && seen.checked_records > 1_000, "{seen:?}");
-    assert!(seen.false_exit_reports > 5 && seen.clock_skews > 0, "{seen:?}");
+    assert!(seen.false_exit_notifications > 5 && seen.clock_skews > 0, "{seen:?}");
     assert!(seen.reassignments > 20 && seen.metadata_changes > 25 && seen.deletions > 5, "{seen:?}");
     let never = ALL_SCENARIOS
         .into_iter()
-        .filter(|branch| !RARE_SCENARIOS.contains(branch) && seen.scenarios.count(*branch) == 0);
+        .filter(|branch| !RARE_SCENARIOS.contains(branch) && seen.scenario_counts.count(*branch) == 0);
     assert_eq!(
         never.collect::<Vec<_>>(),
         [],
@@ -140,10 +140,14 @@ fn three_node_regression_seeds_pass() {
 const REGRESSION_STEPS: u64 = 2_000;
 /// The bitmask of clients enabled for the regression seeds. These seeds were found before the transactional clients
 /// existed, so those clients are left out.
-const REGRESSION_CLIENTS: u32 = 0x1ff;
-/// Seeds that once exposed a bug in the broker or the model, each with whether disk errors must be forced on. The bugs
-/// involved log directories that failed during partition creation, clean shutdown or startup, and a retry of a batch
-/// that retention had deleted. None of these runs started a node with a log directory missing.
+const REGRESSION_CLIENT_MASK: u32 = 0x1ff;
+/// Seeds that once exposed a bug in the broker or the model. The flag says whether disk errors must be forced on.
+///
+/// The bugs involved:
+/// - A log directory that failed during partition creation, clean shutdown or startup.
+/// - A retry of a batch that retention had deleted.
+///
+/// In the original runs, no node was started with a missing log directory.
 const REGRESSION_SEEDS: [(u64, bool); 5] =
     [(61_103, false), (61_402, false), (70_029, false), (2_554, true), (110_618, false)];
 
@@ -153,7 +157,7 @@ fn single_node_regression_seeds_pass() {
         let mut options = Options::new(seed, REGRESSION_STEPS);
         options.faults.disk_errors |= fails;
         options.faults.missing_log_dirs = false;
-        options.clients = REGRESSION_CLIENTS;
+        options.clients = REGRESSION_CLIENT_MASK;
         let outcome = run(&options);
         assert_eq!(outcome.violation, None, "{}\n{options:?}", outcome.trace);
     }
@@ -161,23 +165,23 @@ fn single_node_regression_seeds_pass() {
 
 #[test]
 fn simulator_detects_each_injected_single_node_bug() {
-    for control in SINGLE_NODE_CONTROLS {
-        let caught = find_detecting_seed(control, 0..CONTROL_SEEDS, STEPS);
-        assert!(caught.is_some(), "{control:?} was not caught within {CONTROL_SEEDS} seeds");
+    for control in SINGLE_NODE_INJECTED_BUGS {
+        let caught = find_detecting_seed(control, 0..MAX_SEEDS_TO_DETECT_BUG, STEPS);
+        assert!(caught.is_some(), "{control:?} was not caught within {MAX_SEEDS_TO_DETECT_BUG} seeds");
     }
 }
 
 /// Negative controls that are left out of the cluster test because detecting them takes tens or hundreds of seeds, and
 /// the exact number shifts with any broker change. To run them, use
 /// `cargo xtask sim --nodes 3 --controls --seeds 3000`.
-const SLOW_CONTROLS: [InjectedBug; 3] =
+const SLOW_TO_DETECT_BUGS: [InjectedBug; 3] =
     [InjectedBug::IsrJoinedTooEarly, InjectedBug::VoteNotPersisted, InjectedBug::WipedReplicaLeads];
 
 #[test]
 fn simulator_detects_each_injected_cluster_bug() {
-    for control in CLUSTER_CONTROLS.into_iter().filter(|control| !SLOW_CONTROLS.contains(control)) {
-        let caught = find_detecting_seed(control, 0..CONTROL_SEEDS, CLUSTER_STEPS);
-        assert!(caught.is_some(), "{control:?} was not caught within {CONTROL_SEEDS} seeds");
+    for control in CLUSTER_INJECTED_BUGS.into_iter().filter(|control| !SLOW_TO_DETECT_BUGS.contains(control)) {
+        let caught = find_detecting_seed(control, 0..MAX_SEEDS_TO_DETECT_BUG, CLUSTER_STEPS);
+        assert!(caught.is_some(), "{control:?} was not caught within {MAX_SEEDS_TO_DETECT_BUG} seeds");
     }
 }
 
@@ -186,7 +190,7 @@ fn simulator_detects_each_injected_cluster_bug() {
 #[test]
 fn invariants_hold_with_tiered_storage() {
     let mut seen = EventCounts::default();
-    for seed in 0..TIERED_SEEDS {
+    for seed in 0..TIERED_STORAGE_SEED_COUNT {
         let outcome = run(&Options::for_tiered_storage(seed, STEPS, 1));
         if let Some(violation) = outcome.violation {
             panic!(
@@ -201,21 +205,21 @@ fn invariants_hold_with_tiered_storage() {
 
 #[test]
 fn object_store_that_loses_acknowledged_objects_is_detected() {
-    for control in TIERED_STORAGE_CONTROLS {
-        let caught = find_detecting_seed(control, 0..CONTROL_SEEDS, STEPS);
-        assert!(caught.is_some(), "{control:?} was not caught within {CONTROL_SEEDS} seeds");
+    for control in TIERED_STORAGE_INJECTED_BUGS {
+        let caught = find_detecting_seed(control, 0..MAX_SEEDS_TO_DETECT_BUG, STEPS);
+        assert!(caught.is_some(), "{control:?} was not caught within {MAX_SEEDS_TO_DETECT_BUG} seeds");
     }
 }
 
 #[test]
 fn streams_word_count_stays_exactly_once_when_instances_are_killed() {
     let mut seen = EventCounts::default();
-    for seed in 0..STREAMS_SEEDS {
+    for seed in 0..STREAMS_SEED_COUNT {
         let outcome = run(&Options::for_streams_app(seed, STREAMS_STEPS, if seed % 4 == 3 { 3 } else { 1 }));
         assert_eq!(outcome.violation, None, "seed {seed}\n{}", outcome.trace);
         seen.add(&outcome.counts);
     }
-    assert!(seen.counted > 200 && seen.instance_exits > 50 && seen.power_losses > 5, "{seen:?}");
+    assert!(seen.counted > 200 && seen.streams_instance_exits > 50 && seen.power_losses > 5, "{seen:?}");
 }
 
 /// Regression test for a consumer that accepted Fetch responses from both the old and the new leader, and so counted
@@ -239,10 +243,10 @@ fn streams_application_run_is_deterministic() {
 }
 
 #[test]
-fn simulator_detects_wrong_counts_when_streams_app_commits_without_transactions() {
-    for control in STREAMS_CONTROLS {
-        let (seed, outcome) =
-            find_detecting_seed(control, 0..CONTROL_SEEDS, STREAMS_STEPS).expect("the control should be detected");
+fn simulator_detects_wrong_counts_from_non_transactional_streams_app() {
+    for control in STREAMS_INJECTED_BUGS {
+        let (seed, outcome) = find_detecting_seed(control, 0..MAX_SEEDS_TO_DETECT_BUG, STREAMS_STEPS)
+            .expect("the control should be detected");
         assert!(
             outcome.violation.as_ref().is_some_and(|reason| reason.contains("counts")),
             "{seed}: {:?}",

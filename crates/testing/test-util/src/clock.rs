@@ -6,7 +6,7 @@ use std::sync::mpsc::{SyncSender, sync_channel};
 #[derive(Debug)]
 pub struct PausedClockGuard {
     /// The blocking task runs until this sender is dropped.
-    _running: SyncSender<()>,
+    _keep_paused_sender: SyncSender<()>,
 }
 
 /// Pauses tokio's clock, so that only [`tokio::time::advance`] moves it.
@@ -29,7 +29,7 @@ pub fn pause_clock() -> PausedClockGuard {
     let (running, ended) = sync_channel::<()>(0);
     // Nothing is ever sent: the task exits when the sender is dropped.
     drop(tokio::task::spawn_blocking(move || ended.recv()));
-    PausedClockGuard { _running: running }
+    PausedClockGuard { _keep_paused_sender: running }
 }
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! A clock that tests advance manually.
 
 use std::sync::atomic::{AtomicU64, Ordering};
-use types::{Clock, Monotonic, Timestamp};
+use types::{Clock, MonotonicTime, Timestamp};
 
 /// The initial wall-clock time, in September 2026.
 const START_TIME_MS: i64 = 1_790_000_000_000;
@@ -18,11 +18,11 @@ impl ManualClock {
 }
 
 impl Clock for ManualClock {
-    fn wall(&self) -> Timestamp {
+    fn wall_time(&self) -> Timestamp {
         Timestamp(START_TIME_MS.saturating_add_unsigned(self.0.load(Ordering::Relaxed)))
     }
 
-    fn monotonic(&self) -> Monotonic {
-        Monotonic(self.0.load(Ordering::Relaxed) * 1_000_000)
+    fn monotonic(&self) -> MonotonicTime {
+        MonotonicTime(self.0.load(Ordering::Relaxed) * 1_000_000)
     }
 }

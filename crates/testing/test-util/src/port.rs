@@ -3,7 +3,7 @@
 use socket2::{Domain, Socket, Type};
 use std::net::{Ipv4Addr, SocketAddr};
 
-/// A port that the OS does not assign to anyone else until this is dropped.
+/// A reserved port. The OS does not assign it to anyone else until this value is dropped.
 ///
 /// The port is bound but not listening, so connections are refused until the test starts a listener on it. The usual
 /// approach of binding a port, releasing it and passing it to a server occasionally loses the port to another process.

@@ -2,7 +2,7 @@
 
 use conformance::error::{ErrorContext, TestError, ensure};
 use conformance::harness::ScenarioContext;
-use conformance::java::Java;
+use conformance::java::JvmProcess;
 use conformance::process::CLIENT_DEADLINE;
 
 /// The main class of `kafka-consumer-groups.sh`.
@@ -16,13 +16,18 @@ pub(super) fn ensure_contains(text: &str, parts: &[&str]) -> Result<(), TestErro
 }
 
 /// Runs a tool with `--bootstrap-server` and returns its stdout.
-pub(super) fn run_admin_tool(java: &mut Java, address: &str, class: &str, args: &[&str]) -> Result<String, TestError> {
+pub(super) fn run_admin_tool(
+    java: &mut JvmProcess,
+    address: &str,
+    class: &str,
+    args: &[&str],
+) -> Result<String, TestError> {
     java.run_tool(class, &[&["--bootstrap-server", address], args].concat())
 }
 
 /// Runs a tool that must fail and print all of `words`.
 pub(super) fn expect_tool_failure(
-    java: &mut Java,
+    java: &mut JvmProcess,
     address: &str,
     class: &str,
     args: &[&str],
@@ -106,7 +111,7 @@ pub(super) fn configs_tool(context: &ScenarioContext<'_>) -> Result<(), TestErro
     let at = node.address.clone();
     let tool = "ConfigCommand";
     let topic = ["--entity-type", "topics", "--entity-name", "rides"];
-    let alter = |java: &mut Java, at: &str, args: &[&str]| {
+    let alter = |java: &mut JvmProcess, at: &str, args: &[&str]| {
         run_admin_tool(java, at, tool, &[&topic[..], &["--alter"], args].concat())
     };
     context.with_shared_jvm(|java| {
@@ -172,8 +177,8 @@ pub(super) fn offset_tools(context: &ScenarioContext<'_>) -> Result<(), TestErro
     std::fs::write(&offsets_file, json).context(offsets_file.display())?;
     context.with_shared_jvm(|java| {
         run_admin_tool(java, &at, "TopicCommand", &["--create", "--topic", "t", "--partitions", "2"])?;
-        java.run_peer_command(&["produce-rich", &at, "t", "2", "1000", "gzip"])?;
-        let shell = |java: &mut Java, time: &str| {
+        java.run_java_client_command(&["produce-rich", &at, "t", "2", "1000", "gzip"])?;
+        let shell = |java: &mut JvmProcess, time: &str| {
             run_admin_tool(java, &at, "GetOffsetShell", &["--topic", "t", "--time", time])
         };
         ensure_contains(&shell(java, "latest")?, &["t:0:500", "t:1:500"])?;
@@ -205,7 +210,7 @@ pub(super) fn cluster_tools(context: &ScenarioContext<'_>) -> Result<(), TestErr
     let at = node.address.as_str();
     context.with_shared_jvm(|java| {
         run_admin_tool(java, at, "TopicCommand", &["--create", "--topic", "t", "--partitions", "2"])?;
-        java.run_peer_command(&["produce-rich", at, "t", "2", "1000", "none"])?;
+        java.run_java_client_command(&["produce-rich", at, "t", "2", "1000", "none"])?;
         ensure_contains(
             &run_admin_tool(java, at, "LogDirsCommand", &["--describe"])?,
             &["\"logDirs\"", "\"t-1\"", "\"error\":null", "\"offsetLag\":0"],

@@ -2,8 +2,8 @@
 //! Each attack runs against its own node. [`monitor::NodeUnderAttack`] checks that the node stays alive, keeps its
 //! memory within a stated bound, keeps serving a well-behaved client, and writes few log lines.
 
-pub(super) mod bombs;
 pub(super) mod connections;
+pub(super) mod decompression_bombs;
 pub(super) mod fake_clients;
 pub(super) mod floods;
 pub(super) mod frames;

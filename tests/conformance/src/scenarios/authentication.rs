@@ -23,7 +23,7 @@ const AUTH_METHODS: [&str; 6] = ["tls", "mtls", "PLAIN", "SCRAM-SHA-256", "SCRAM
 pub(super) const OAUTH_VALIDATOR_CLASS: &str =
     "org.apache.kafka.common.security.oauthbearer.OAuthBearerValidatorCallbackHandler";
 
-/// A client program whose last arguments are METHOD ADDRESS TOPIC FOLDER SECRET.
+/// A test client program. It is run with `leading_args`, followed by `METHOD ADDRESS TOPIC FOLDER SECRET`.
 struct Client {
     name: &'static str,
     binary: PathBuf,
@@ -68,7 +68,7 @@ pub(super) fn clients_authenticate(context: &ScenarioContext<'_>) -> Result<(), 
     let reauth_ms = if plan.kind == BrokerKind::Thalweg { "9000" } else { "0" };
     let plan = plan.with_config("listener.name.passwords.connections.max.reauth.ms", reauth_ms);
     let credential = |hash: &str| format!("SCRAM-SHA-{hash}=[name=alice,password={PASSWORD}]");
-    plan.format(context, &["--add-scram", &credential("256"), "--add-scram", &credential("512")])?;
+    plan.format_storage(context, &["--add-scram", &credential("256"), "--add-scram", &credential("512")])?;
     let node = plan.start(context)?;
     if node.kind == BrokerKind::Thalweg {
         let mut command = Command::new(external_tools::thalweg_binary()?);
@@ -155,14 +155,14 @@ fn available_clients(context: &ScenarioContext<'_>) -> Result<Vec<Client>, TestE
     }
     let found = context.tool_or_skip("franz-go", external_tools::go_binary("login"))?;
     clients.extend(found.map(|binary| Client { name: "franz-go", binary, leading_args: Vec::new() }));
-    let found = context.tool_or_skip("kafkajs", external_tools::node_script("login.mjs"))?;
+    let found = context.tool_or_skip("kafkajs", external_tools::nodejs_client_script("login.mjs"))?;
     let node = |script: PathBuf| (PathBuf::from("node"), vec![script.display().to_string()]);
     clients.extend(found.map(node).map(|(binary, leading_args)| Client { name: "kafkajs", binary, leading_args }));
     Ok(clients)
 }
 
 impl Client {
-    fn command(&self, setup: &SecureNodeSetup, dir: &Path, method: &str, secret: &str) -> Command {
+    fn build_command(&self, setup: &SecureNodeSetup, dir: &Path, method: &str, secret: &str) -> Command {
         let mut command = Command::new(&self.binary);
         let address = match method {
             "tls" => &setup.tls_address,
@@ -175,12 +175,14 @@ impl Client {
 
     fn authenticate(&self, setup: &SecureNodeSetup, method: &str) -> Result<(), TestError> {
         let secret = if method == "OAUTHBEARER" { &setup.token } else { PASSWORD };
-        run(&mut self.command(setup, &setup.dir, method, secret), CLIENT_DEADLINE).map(drop)
+        run(&mut self.build_command(setup, &setup.dir, method, secret), CLIENT_DEADLINE).map(drop)
     }
 
-    /// Checks that wrong credentials are rejected. For a wrong password, every client reports Kafka's error message,
-    /// except kafka-python, which retries until it times out. All attempts run concurrently because of that wait. For a
-    /// bad certificate or token, each client must print the same client-specific message as it does with Kafka.
+    /// Checks that wrong credentials are rejected with the expected error message:
+    /// - For a wrong password, the client reports Kafka's error message.
+    /// - For a bad certificate or token, the client prints the same message as it does against Kafka.
+    ///
+    /// kafka-python instead retries until it times out, so all attempts run concurrently to save time.
     fn check_bad_credentials(&self, setup: &SecureNodeSetup) -> Result<(), TestError> {
         let (known, forged) = (&setup.dir, &setup.forged_cert_dir);
         let bad_credentials = [
@@ -190,7 +192,7 @@ impl Client {
             ("mtls", forged, "", "refused"),
         ];
         let check_rejected = |(method, dir, secret, words): (&str, &PathBuf, &str, &str)| {
-            let output = run_unchecked(&mut self.command(setup, dir, method, secret), CLIENT_DEADLINE)?;
+            let output = run_unchecked(&mut self.build_command(setup, dir, method, secret), CLIENT_DEADLINE)?;
             let words = if self.name == "kafka-python" { "Unable to bootstrap" } else { words };
             let is_reported = !output.status.success() && output.stderr.contains(words);
             ensure(is_reported, || {

@@ -1,6 +1,6 @@
 //! Scenarios with a three-node cluster and unmodified clients.
 
-use super::commands::{Cli, thalweg_binary};
+use super::cli_commands::{Cli, thalweg_binary};
 use super::metrics::{http_get, sum_samples};
 use conformance::error::{ErrorContext, TestError, ensure};
 use conformance::external_tools;
@@ -57,7 +57,7 @@ pub(super) fn fetches_from_same_rack_replica(context: &ScenarioContext<'_>) -> R
     running.into_iter().try_for_each(ChildProcess::kill)
 }
 
-/// Checks that the metrics of all nodes together report a group's lag exactly once, including for partitions whose
+/// Checks that each partition's lag appears exactly once across the metrics of all nodes, even if the partition's
 /// leader is not the group's coordinator. Transaction markers must not count toward the lag.
 fn check_lag_reported_once(cli: &Cli, lines: &Path, watched: &[String]) -> Result<(), TestError> {
     cli.run_for_stdout(&["topic", "create", "spread", "--partitions", "6", "--replication-factor", "3"])?;

@@ -1,6 +1,6 @@
 //! Tests `thalweg cluster` on three nodes with data: replica moves, a stopped node, and how the commands report them.
 
-use super::commands::{Cli, ensure_contains, thalweg_binary};
+use super::cli_commands::{Cli, ensure_contains, thalweg_binary};
 use conformance::error::{ErrorContext, TestError, ensure};
 use conformance::harness::ScenarioContext;
 use conformance::node::{BrokerKind, LaunchConfig};
@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use std::cell::RefCell;
 
 const RECORD_COUNT: usize = 600;
-const SETTINGS: [(&str, &str); 2] = [
+const NODE_CONFIGS: [(&str, &str); 2] = [
     // Disable lag history. Its topic would have a replica on every node, which would make it impossible to drain any
     // node.
     ("thalweg.group.lag.history", "false"),
@@ -52,9 +52,9 @@ fn format_nodes(context: &ScenarioContext<'_>) -> Result<Vec<LaunchConfig>, Test
     let plan =
         |id: i32| Ok(context.launch_config_for(BrokerKind::Thalweg)?.with_config("broker.rack", &format!("rack{id}")));
     let plans = LaunchConfig::static_cluster((1..=3).map(plan).collect::<Result<_, TestError>>()?);
-    let set = |plan: LaunchConfig| SETTINGS.iter().fold(plan, |plan, (key, value)| plan.with_config(key, value));
+    let set = |plan: LaunchConfig| NODE_CONFIGS.iter().fold(plan, |plan, (key, value)| plan.with_config(key, value));
     let plans: Vec<LaunchConfig> = plans.into_iter().map(set).collect();
-    plans.iter().try_for_each(|plan| plan.format(context, &[]))?;
+    plans.iter().try_for_each(|plan| plan.format_storage(context, &[]))?;
     Ok(plans)
 }
 
@@ -136,7 +136,7 @@ fn check_offline_node_reported(cli: &Cli) -> Result<(), TestError> {
     })?;
     let text = cli.run_for_stdout(&["cluster", "describe"])?;
     ensure_contains(&text, &["broker,controller", "rack3", "METADATA LAG", "active controller", "fenced", "pair-0"])?;
-    let health = run_unchecked(&mut cli.command(&["cluster", "health"]), CLIENT_DEADLINE)?;
+    let health = run_unchecked(&mut cli.build_command(&["cluster", "health"]), CLIENT_DEADLINE)?;
     ensure(health.status.code() == Some(1), || format!("`cluster health` exited with {}", health.status))?;
     ensure_contains(&health.stdout_text(), &["broker 3", "pair-0"])
 }
@@ -154,8 +154,8 @@ fn check_cancel_reassignment(running: &[Cli]) -> Result<(), TestError> {
     ensure_contains(&cli.run_for_stdout(&["cluster", "moves"])?, &["no reassignments in progress"])
 }
 
-/// Checks that node 3, which is out of sync, only becomes leader through an explicit unclean election. Expects that
-/// node 2 was the last ISR member and that node 3 has just restarted.
+/// Checks that node 3, which is out of sync, only becomes leader through an explicit unclean election. When this is
+/// called, node 2 must have been the last ISR member, and node 3 must have just restarted.
 fn check_unclean_election(cli: &Cli, lines: &[String]) -> Result<(), TestError> {
     let has_reason = |report: &Value, start: &str| {
         under_replicated_reason(report, "pair-0").is_some_and(|reason| reason.starts_with(start))
@@ -192,7 +192,7 @@ fn await_replicas(nodes: &[Cli], topic: &str, predicate: impl Fn(&[Vec<i64>]) ->
 fn await_json(cli: &Cli, words: &[&str], predicate: impl Fn(&Value) -> bool) -> Result<Value, TestError> {
     let last = RefCell::new(String::new());
     let poll = || {
-        let output = run_unchecked(cli.command(words).args(["--output", "json"]), CLIENT_DEADLINE)?;
+        let output = run_unchecked(cli.build_command(words).args(["--output", "json"]), CLIENT_DEADLINE)?;
         last.replace(output.stdout_text() + &output.stderr);
         Ok(serde_json::from_slice(&output.stdout).ok().filter(|report| output.status.success() && predicate(report)))
     };

@@ -3,7 +3,7 @@
 use super::admin::{ensure_contains, run_admin_tool};
 use conformance::error::{ErrorContext, TestError, ensure, fail};
 use conformance::harness::ScenarioContext;
-use conformance::java::Java;
+use conformance::java::JvmProcess;
 use conformance::node::{BrokerKind, LaunchConfig};
 use conformance::process::{CLIENT_DEADLINE, ChildProcess, poll_until};
 
@@ -28,7 +28,7 @@ pub(super) fn kafka_tools_manage_cluster(context: &ScenarioContext<'_>) -> Resul
         .collect();
     let plans = LaunchConfig::dynamic_cluster(plans?);
     for (at, plan) in plans.iter().enumerate() {
-        plan.format(context, &[if at == 0 { "--standalone" } else { "--no-initial-controllers" }])?;
+        plan.format_storage(context, &[if at == 0 { "--standalone" } else { "--no-initial-controllers" }])?;
     }
     let running: Result<Vec<ChildProcess>, TestError> = plans.iter().map(|plan| plan.launch(context)).collect();
     let mut running = running?;
@@ -52,9 +52,9 @@ pub(super) fn kafka_tools_manage_cluster(context: &ScenarioContext<'_>) -> Resul
     running.into_iter().try_for_each(ChildProcess::kill)
 }
 
-/// Adds controllers with `kafka-metadata-quorum add-controller`, which reads each controller's identity from its own
-/// files.
-fn controllers_join(java: &mut Java, at: &str, joining: &[LaunchConfig]) -> Result<(), TestError> {
+/// Adds controllers to the quorum with `kafka-metadata-quorum add-controller`. The tool reads each new controller's
+/// identity from that controller's files.
+fn controllers_join(java: &mut JvmProcess, at: &str, joining: &[LaunchConfig]) -> Result<(), TestError> {
     for plan in joining {
         let config = plan.config.display().to_string();
         let added = run_admin_tool(java, at, QUORUM_TOOL, &["--command-config", &config, "add-controller"])?;
@@ -71,7 +71,7 @@ fn controllers_join(java: &mut Java, at: &str, joining: &[LaunchConfig]) -> Resu
 }
 
 /// Checks that the tools can bootstrap from any controller, whether or not it is the active one (KIP-919).
-fn check_bootstrap_controller(java: &mut Java, plans: &[LaunchConfig]) -> Result<(), TestError> {
+fn check_bootstrap_controller(java: &mut JvmProcess, plans: &[LaunchConfig]) -> Result<(), TestError> {
     for plan in plans {
         let at = format!("127.0.0.1:{}", plan.controller_port);
         let at = ["--bootstrap-controller", &at];
@@ -89,7 +89,7 @@ fn check_bootstrap_controller(java: &mut Java, plans: &[LaunchConfig]) -> Result
 }
 
 /// Downgrades and upgrades a feature with `kafka-features`.
-fn check_feature_downgrade_upgrade(java: &mut Java, all: &str) -> Result<(), TestError> {
+fn check_feature_downgrade_upgrade(java: &mut JvmProcess, all: &str) -> Result<(), TestError> {
     for (verb, level) in [("downgrade", 0), ("upgrade", 1)] {
         let changed =
             run_admin_tool(java, all, "FeatureCommand", &[verb, "--feature", &format!("streams.version={level}")])?;
@@ -104,9 +104,9 @@ fn check_feature_downgrade_upgrade(java: &mut Java, all: &str) -> Result<(), Tes
 }
 
 /// Tests `kafka-reassign-partitions`, `kafka-leader-election` and `kafka-log-dirs`.
-fn check_reassignment(context: &ScenarioContext<'_>, java: &mut Java, at: &str) -> Result<(), TestError> {
+fn check_reassignment(context: &ScenarioContext<'_>, java: &mut JvmProcess, at: &str) -> Result<(), TestError> {
     run_admin_tool(java, at, "TopicCommand", &["--create", "--topic", "rides", "--replica-assignment", "1:2,2:1"])?;
-    java.run_peer_command(&["produce-rich", at, "rides", "2", "200", "none"])?;
+    java.run_java_client_command(&["produce-rich", at, "rides", "2", "200", "none"])?;
     let moves = context.path("moves.json");
     let text = r#"{"version":1,"partitions":[{"topic":"rides","partition":0,"replicas":[3,2]},{"topic":"rides","partition":1,"replicas":[3,2]}]}"#;
     std::fs::write(&moves, text).context(moves.display())?;
@@ -137,7 +137,11 @@ fn check_reassignment(context: &ScenarioContext<'_>, java: &mut Java, at: &str) 
 
 /// Uses `kafka-reassign-partitions` to generate a reassignment, start it with a throttle too low to finish, and cancel
 /// it.
-fn check_cancel_throttled_move(context: &ScenarioContext<'_>, java: &mut Java, at: &str) -> Result<(), TestError> {
+fn check_cancel_throttled_move(
+    context: &ScenarioContext<'_>,
+    java: &mut JvmProcess,
+    at: &str,
+) -> Result<(), TestError> {
     let create = ["--create", "--topic", "slow", "--replica-assignment", "1"];
     run_admin_tool(java, at, "TopicCommand", &create)?;
     let load = ["--topic", "slow", "--num-records", "40", "--record-size", "100000", "--throughput", "-1"];
@@ -159,8 +163,8 @@ fn check_cancel_throttled_move(context: &ScenarioContext<'_>, java: &mut Java, a
     ensure_contains(&run_admin_tool(java, at, REASSIGN_TOOL, &["--list"])?, &["No partition reassignments found."])
 }
 
-/// Removes controller 1 with `kafka-metadata-quorum remove-controller`, sent to the other nodes.
-fn check_remove_controller(java: &mut Java, at: &str) -> Result<(), TestError> {
+/// Removes controller 1 from the quorum by running `kafka-metadata-quorum remove-controller` against the other nodes.
+fn check_remove_controller(java: &mut JvmProcess, at: &str) -> Result<(), TestError> {
     let described = run_admin_tool(java, at, QUORUM_TOOL, &["describe", "--replication"])?;
     let line = described.lines().find(|line| line.starts_with("1\t") || line.starts_with("1 "));
     let Some(directory) = line.and_then(|line| line.split_whitespace().nth(1)) else { return fail(described) };

@@ -4,7 +4,7 @@ use crate::clients::{self, CODECS};
 use crate::sample_text;
 use conformance::error::{ErrorContext, TestError, ensure};
 use conformance::harness::ScenarioContext;
-use conformance::process::tail;
+use conformance::process::last_lines;
 
 /// The number of lines, enough for a few batches.
 const LINE_COUNT: usize = 1_500;
@@ -69,7 +69,7 @@ fn check_all_client_pairs(context: &ScenarioContext<'_>, codec: &str) -> Result<
         // compression saves nothing.
         let preserved = batches.iter().any(|batch| batch.contains(&stored))
             && batches.iter().all(|batch| batch.contains(&stored) || batch.contains("compresscodec: none"));
-        ensure(preserved, || format!("{topic} is not stored as {codec}: {}", tail(&dumped)))?;
+        ensure(preserved, || format!("{topic} is not stored as {codec}: {}", last_lines(&dumped)))?;
     }
     node.stop()
 }
@@ -97,8 +97,8 @@ pub(super) fn keys_headers_and_timestamps(context: &ScenarioContext<'_>) -> Resu
         let create = ["--bootstrap-server", &node.address, "--create", "--topic", &topic, "--partitions", "3"];
         context.with_shared_jvm(|java| {
             java.run_tool("TopicCommand", &create)?;
-            java.run_peer_command(&["produce-rich", &node.address, &topic, "3", "3000", codec])?;
-            java.run_peer_command(&["check-rich", &node.address, &topic, "3", "3000"])
+            java.run_java_client_command(&["produce-rich", &node.address, &topic, "3", "3000", codec])?;
+            java.run_java_client_command(&["check-rich", &node.address, &topic, "3", "3000"])
         })?;
     }
     node.stop()

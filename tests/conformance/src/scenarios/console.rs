@@ -1,7 +1,7 @@
 //! Tests the console's pages in Chromium against a real node. `THALWEG_CONSOLE_SCREENSHOTS` sets a directory for the
 //! guide's screenshots.
 
-use super::commands::thalweg_binary;
+use super::cli_commands::thalweg_binary;
 use conformance::error::{ErrorContext, TestError, ensure, fail};
 use conformance::external_tools;
 use conformance::harness::ScenarioContext;
@@ -13,8 +13,8 @@ use std::process::Command;
 use std::time::Duration;
 
 /// The timeout for all pages together.
-const PAGES_DEADLINE: Duration = Duration::from_secs(300);
-const RIDE_RECORDS: usize = 400;
+const BROWSER_TEST_TIMEOUT: Duration = Duration::from_secs(300);
+const SAMPLE_RECORD_COUNT: usize = 400;
 
 /// Exercises every page as a user would, and checks that it is accessible to screen readers and reports an unreachable
 /// cluster.
@@ -50,7 +50,7 @@ pub(super) fn pages_work_in_browser(context: &ScenarioContext<'_>) -> Result<(),
     let browser = ChildProcess::start(&mut command, &context.path("browser.log"))?;
     let reached = |expected: &str| {
         let line = |line: &str| (line == expected || line == "failed").then(|| line == expected);
-        browser.await_line(PAGES_DEADLINE, line)
+        browser.await_line(BROWSER_TEST_TIMEOUT, line)
     };
     if reached("sees three nodes")? {
         nodes.pop().map_or(Ok(()), ChildProcess::kill)?;
@@ -59,7 +59,7 @@ pub(super) fn pages_work_in_browser(context: &ScenarioContext<'_>) -> Result<(),
         node.kill()?;
     }
     let end = |line: &str| matches!(line, "done" | "failed").then(|| line == "done");
-    let is_done = browser.await_line(PAGES_DEADLINE, end)?;
+    let is_done = browser.await_line(BROWSER_TEST_TIMEOUT, end)?;
     ensure(is_done, || {
         browser.output_text().lines().filter(|line| !line.starts_with("looked")).collect::<Vec<_>>().join("\n")
     })?;
@@ -77,7 +77,7 @@ fn start_cluster(context: &ScenarioContext<'_>, binary: &Path, console: &str) ->
     let mut plans = LaunchConfig::static_cluster(plans?);
     let first = plans.remove(0).with_args(&["--console", console]);
     plans.insert(0, first);
-    plans.iter().try_for_each(|plan| plan.format(context, &[]))?;
+    plans.iter().try_for_each(|plan| plan.format_storage(context, &[]))?;
     let nodes: Result<Vec<ChildProcess>, TestError> = plans.iter().map(|plan| plan.launch(context)).collect();
     let nodes = nodes?;
     let addresses: Result<Vec<String>, TestError> =
@@ -153,7 +153,7 @@ fn create_test_data(context: &ScenarioContext<'_>, binary: &Path, address: &str)
     thalweg(&["topic", "create", "orders-dlt", "--partitions", "1"])?;
     let cities = ["lagos", "nairobi", "accra", "kigali"];
     let mut lines = String::new();
-    for ride in 0..RIDE_RECORDS {
+    for ride in 0..SAMPLE_RECORD_COUNT {
         let (city, id) = (cities[ride % cities.len()], 9_007_199_254_740_993 + ride);
         let (km, driver) = (ride % 23, ["Ada", "Kofi", "Zo\u{eb}"][ride % 3]);
         // Writing to a string cannot fail.

@@ -1,7 +1,7 @@
 //! Cases in which most monitoring tools report the wrong consumer lag. The CLI, the metrics and the console must all
 //! report the number of records that the group can actually read.
 
-use super::commands::thalweg_binary;
+use super::cli_commands::thalweg_binary;
 use conformance::error::{ErrorContext, TestError, ensure};
 use conformance::external_tools;
 use conformance::harness::ScenarioContext;
@@ -13,8 +13,10 @@ use serde_json::Value;
 use std::io::Write;
 use std::process::Command;
 
-/// The test cases. Each has a name that is used for both the group and its topic, the client commands that set them up,
-/// and the expected lag. In a command, `30*WORD` stands for the word repeated thirty times.
+/// The test cases. Each consists of:
+/// - A name, used for both the group and its topic.
+/// - The client commands that set up the group and topic. `30*WORD` stands for `WORD` repeated thirty times.
+/// - The expected lag.
 const LAG_CASES: &[(&str, &[&str], u64)] = &[
     ("behind", &["create behind 1", "fill behind 100 10", "reset behind behind 0 40"], 60),
     ("cut", &["create cut 1", "fill cut 100 10", "reset cut cut 0 50", "cut cut 0 80"], 20),

@@ -28,12 +28,14 @@ pub(super) fn kill_9_under_load(context: &ScenarioContext<'_>) -> Result<(), Tes
     let plan = context.launch_config()?.with_config("log.segment.bytes", "1048576");
     let mut node = plan.start(context)?;
     create_topic(context, &node.address, "load")?;
-    context.with_shared_jvm(|java| java.run_peer_command(&["load-start", &node.address, "load", PARTITION_COUNT]))?;
+    context.with_shared_jvm(|java| {
+        java.run_java_client_command(&["load-start", &node.address, "load", PARTITION_COUNT])
+    })?;
     let mut back = Vec::new();
     for round in 0..kill_count() {
         // Vary the number of acknowledgements, so that the kills occur at different points.
         let more = (200 + 373 * (round % 7)).to_string();
-        context.with_shared_jvm(|java| java.run_peer_command(&["load-await", &more, "240"]))?;
+        context.with_shared_jvm(|java| java.run_java_client_command(&["load-await", &more, "240"]))?;
         node.kill()?;
         let killed = now();
         node = plan.start(context)?;
@@ -50,16 +52,15 @@ pub(super) fn kill_9_under_load(context: &ScenarioContext<'_>) -> Result<(), Tes
     node.stop()
 }
 
-/// Waits for some more acknowledgements and stops the producer. Then checks that no send failed and that the log
-/// contains every record. Also runs a negative control, which confirms that the check fails when it is given wrong
-/// record numbers.
+/// Waits for more acknowledgements, stops the producer, and checks that no send failed and that the log contains every
+/// record. To test the check itself, also confirms that it fails when given wrong record numbers.
 pub(super) fn end_load(context: &ScenarioContext<'_>, node: &Node) -> Result<String, TestError> {
     context.with_shared_jvm(|java| {
-        java.run_peer_command(&["load-await", "500", "240"])?;
-        let stopped = java.run_peer_command(&["load-stop"])?;
+        java.run_java_client_command(&["load-await", "500", "240"])?;
+        let stopped = java.run_java_client_command(&["load-stop"])?;
         ensure(stopped.trim_end().ends_with("failed 0"), || format!("sends failed: {stopped}"))?;
-        java.run_peer_command(&["load-control", &node.address])?;
-        java.run_peer_command(&["load-check", &node.address])
+        java.run_java_client_command(&["load-control", &node.address])?;
+        java.run_java_client_command(&["load-check", &node.address])
     })
 }
 
@@ -69,8 +70,8 @@ pub(super) fn sigterm_under_load(context: &ScenarioContext<'_>) -> Result<(), Te
     let node = plan.start(context)?;
     create_topic(context, &node.address, "load")?;
     context.with_shared_jvm(|java| {
-        java.run_peer_command(&["load-start", &node.address, "load", PARTITION_COUNT])?;
-        java.run_peer_command(&["load-await", "2000", "240"])
+        java.run_java_client_command(&["load-start", &node.address, "load", PARTITION_COUNT])?;
+        java.run_java_client_command(&["load-await", "2000", "240"])
     })?;
     let signaled_at = now();
     node.stop()?;
@@ -80,10 +81,10 @@ pub(super) fn sigterm_under_load(context: &ScenarioContext<'_>) -> Result<(), Te
     let node = plan.start(context)?;
     ensure(!marker.exists(), || "the clean shutdown marker still exists while the node is running (R20)".to_owned())?;
     context.with_shared_jvm(|java| {
-        java.run_peer_command(&["load-await", "200", "240"])?;
-        let stopped = java.run_peer_command(&["load-stop"])?;
+        java.run_java_client_command(&["load-await", "200", "240"])?;
+        let stopped = java.run_java_client_command(&["load-stop"])?;
         ensure(stopped.trim_end().ends_with("failed 0"), || format!("sends failed: {stopped}"))?;
-        java.run_peer_command(&["load-check", &node.address])
+        java.run_java_client_command(&["load-check", &node.address])
     })?;
     node.stop()
 }

@@ -1,5 +1,6 @@
-//! Tests that Thalweg and Kafka can each take over the other's two log directories after a crash. The running broker is
+//! Tests migration between Thalweg and Kafka after a crash, on a broker with two log directories. The running broker is
 //! killed under load, and the other implementation starts from its files.
+//!
 //! With either broker, acknowledged records are at least in the page cache, so they survive the kill. The test verifies
 //! all records acknowledged to a producer, a compacted topic (with offset gaps left by Kafka), configs, committed
 //! offsets, and each partition's log directory (KIP-858).
@@ -13,7 +14,7 @@ use conformance::table_peer::TablePeer;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-/// The number of times that one broker implementation takes over from the other: two round trips.
+/// The number of migrations between the two broker implementations. Four migrations make two round trips.
 const MIGRATION_COUNT: u32 = 4;
 /// The load in records per second. All records are read back at the end.
 const RECORDS_PER_SECOND: &str = "3000";
@@ -26,9 +27,8 @@ const FAST_COMPACTION_CONFIGS: [(&str, &str); 4] = [
     ("log.segment.bytes", "1048576"),
     ("num.partitions", "1"),
 ];
-/// Commands that create the test data before the first broker takeover. The group that they create has committed
-/// offsets but no members. The records have timestamps that are years old, so retention is set long enough to keep
-/// them.
+/// Commands that create the test data before the first migration, including a group with committed offsets but no
+/// members. The records' timestamps are years old, so retention is set long enough to keep them.
 const SETUP_COMMANDS: &[&str] = &[
     "create load 6 retention.ms=-1",
     "create configured 3 retention.ms=999999999999 max.message.bytes=7654321",
@@ -48,13 +48,13 @@ const STATE_QUERIES: &[&str] = &[
     "list made-",
 ];
 
-/// Repeatedly kills the broker under load and restarts its data with the other implementation, alternating between the
-/// broker under test and Kafka. If Kafka is itself under test, it takes over its own data.
-pub(super) fn killed_under_load(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+/// Repeatedly kills the broker under load and starts the other implementation on the same data, alternating between the
+/// broker under test and Kafka. If the broker under test is Kafka, every restart uses Kafka.
+pub(super) fn migrates_after_kill_under_load(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     let plan = FAST_COMPACTION_CONFIGS
         .iter()
         .fold(context.launch_config()?.with_two_log_dirs(), |plan, (key, value)| plan.with_config(key, value));
-    plan.format(context, &[])?;
+    plan.format_storage(context, &[])?;
     let mut node = plan.start(context)?;
     let mut java = start_java_client(context, &node)?;
     run_commands(&mut java, SETUP_COMMANDS)?;
@@ -62,17 +62,18 @@ pub(super) fn killed_under_load(context: &ScenarioContext<'_>) -> Result<(), Tes
     // producer's last batch. It rejects a retry of an earlier batch as out of order, and the Java producer then resends
     // that batch under a new epoch.
     context.with_shared_jvm(|java| {
-        java.run_peer_command(&["load-start", &node.address, "load", LOAD_PARTITIONS, RECORDS_PER_SECOND, "1"])
+        java.run_java_client_command(&["load-start", &node.address, "load", LOAD_PARTITIONS, RECORDS_PER_SECOND, "1"])
     })?;
     let mut seen = PreMigrationState { query_results: query_state(&mut java)?, log_dirs: BTreeMap::new() };
     for round in 0..MIGRATION_COUNT {
         // Vary the number of acknowledgements, so that the kills occur at different points.
-        context
-            .with_shared_jvm(|java| java.run_peer_command(&["load-await", &(300 + 373 * round).to_string(), "240"]))?;
+        context.with_shared_jvm(|java| {
+            java.run_java_client_command(&["load-await", &(300 + 373 * round).to_string(), "240"])
+        })?;
         node.kill()?;
         seen.check_log_dirs(&plan)?;
         let kind = if round % 2 == 0 { BrokerKind::Kafka } else { context.harness.target };
-        let migrated = plan.migrated_to(kind);
+        let migrated = plan.for_broker_kind(kind);
         node = migrated.start(context).context(format!("{kind:?} takes over, round {round}"))?;
         java = start_java_client(context, &node)?;
         seen.check_query_results(&mut java, &format!("round {round}, {kind:?}"))?;
@@ -89,7 +90,7 @@ pub(super) fn killed_under_load(context: &ScenarioContext<'_>) -> Result<(), Tes
     ensure(dirs.len() == 2, || format!("expected both log dirs to be used: {:?}", seen.log_dirs))
 }
 
-/// The query results and partition locations before the last takeover.
+/// The query results and each partition's log directory, as recorded before the most recent migration.
 struct PreMigrationState {
     query_results: Vec<String>,
     /// The log dir of each partition.
@@ -175,7 +176,8 @@ fn query_state(java: &mut TablePeer) -> Result<Vec<String>, TestError> {
     Ok(results)
 }
 
-/// Applies this round's changes: a topic, a config, an offset, and new values for existing keys.
+/// Makes the changes for one round: creates a topic, alters a config, resets a group offset, and writes new values for
+/// existing keys.
 fn apply_changes(java: &mut TablePeer, round: u32) -> Result<(), TestError> {
     let commands = [
         format!("create made-{round} 2 retention.ms={}", 999_999_999_990_u64 + u64::from(round)),

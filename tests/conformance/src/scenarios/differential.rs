@@ -67,6 +67,6 @@ fn start_fresh_broker(context: &ScenarioContext<'_>, kind: BrokerKind) -> Result
         .with_default_retention()
         .with_config("group.initial.rebalance.delay.ms", "0");
     // The checked-in Kafka responses came from a cluster without ELR.
-    plan.format(context, &["--feature", "eligible.leader.replicas.version=0"])?;
+    plan.format_storage(context, &["--feature", "eligible.leader.replicas.version=0"])?;
     plan.start(context)
 }

@@ -5,7 +5,7 @@ use conformance::error::{ErrorContext, TestError, ensure, fail};
 use conformance::external_tools;
 use conformance::harness::ScenarioContext;
 use conformance::node::{BrokerKind, LaunchConfig};
-use conformance::process::{CLIENT_DEADLINE, run, tail};
+use conformance::process::{CLIENT_DEADLINE, last_lines, run};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -25,8 +25,8 @@ const DUMP_ERROR_PHRASES: &[&str] = &[
 const SEGMENT_BYTES: &str = "segment.bytes=1048576";
 const INDEX_INTERVAL_BYTES: &str = "index.interval.bytes=1024";
 
-/// Fills a node's log directory with topics for every codec, deleted records, an expanded topic and groups, then stops
-/// the node.
+/// Populates a node's log directory, then stops the node. The data includes a topic for each codec, a topic with
+/// deleted records, a topic with added partitions, and consumer groups.
 pub(super) fn populate_log_dir(context: &ScenarioContext<'_>, plan: LaunchConfig) -> Result<LaunchConfig, TestError> {
     // Members of the consumer protocol learn of rebalances through heartbeats, so keep those frequent.
     let plan = plan
@@ -53,7 +53,7 @@ pub(super) fn populate_log_dir(context: &ScenarioContext<'_>, plan: LaunchConfig
                 INDEX_INTERVAL_BYTES,
             ];
             java.run_tool("TopicCommand", &[&server[..], &create].concat())?;
-            java.run_peer_command(&["produce-rich", &node.address, &topic, "2", "20000", codec])?;
+            java.run_java_client_command(&["produce-rich", &node.address, &topic, "2", "20000", codec])?;
         }
         java.run_tool(
             "TopicCommand",
@@ -63,7 +63,7 @@ pub(super) fn populate_log_dir(context: &ScenarioContext<'_>, plan: LaunchConfig
             "DeleteRecordsCommand",
             &[&server[..], &["--offset-json-file", &offsets_file.display().to_string()]].concat(),
         )?;
-        java.run_peer_command(&["group-script", &node.address])
+        java.run_java_client_command(&["group-script", &node.address])
     })?;
     node.stop()?;
     Ok(plan)
@@ -100,12 +100,12 @@ pub(super) fn ensure_no_dump_errors(description: &str, dumped: &str) -> Result<(
     match complaint {
         None => Ok(()),
         Some(line) => {
-            fail(format!("{description}: DumpLogSegments reports: {line}\n    end of output: {}", tail(dumped)))
+            fail(format!("{description}: DumpLogSegments reports: {line}\n    end of output: {}", last_lines(dumped)))
         }
     }
 }
 
-pub(super) fn dump_log_segments(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+pub(super) fn kafka_dump_tool_reads_logs(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     let plan = populate_log_dir(context, context.launch_config()?)?;
     dump_topic_files(context, &plan.data)?;
     check_bit_flip_detected(context, &plan.data.join("rich-none-1/00000000000000000000.log"))
@@ -150,7 +150,7 @@ pub(super) fn dump_topic_files(context: &ScenarioContext<'_>, data: &Path) -> Re
     let dumped =
         context.with_shared_jvm(|java| java.run_tool("DumpLogSegments", &["--files", &join_paths(&snapshots)]))?;
     ensure_no_dump_errors("producer snapshots", &dumped)?;
-    ensure(dumped.contains("producerId: "), || format!("no producer in the snapshots: {}", tail(&dumped)))
+    ensure(dumped.contains("producerId: "), || format!("no producer in the snapshots: {}", last_lines(&dumped)))
 }
 
 pub(super) fn dump_metadata_log(context: &ScenarioContext<'_>) -> Result<(), TestError> {
@@ -164,7 +164,7 @@ pub(super) fn dump_metadata_log(context: &ScenarioContext<'_>) -> Result<(), Tes
         "CONFIG_RECORD",
         "LeaderChange",
     ] {
-        ensure(dumped.contains(word), || format!("no {word} in the metadata log: {}", tail(&dumped)))?;
+        ensure(dumped.contains(word), || format!("no {word} in the metadata log: {}", last_lines(&dumped)))?;
     }
     Ok(())
 }
@@ -183,7 +183,7 @@ pub(super) fn dump_metadata_files(context: &ScenarioContext<'_>, data: &Path) ->
 
 /// Checks that `thalweg storage dump` reports the same batches and index entries as Kafka's tool. This tests the CLI,
 /// so it runs regardless of the broker under test.
-pub(super) fn storage_dump_reads_kafka(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+pub(super) fn storage_dump_matches_kafka(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     let binary = match external_tools::thalweg_binary() {
         Err(_) if context.harness.target == BrokerKind::Kafka => {
             return Err(TestError::Skipped("`thalweg` is not built".to_owned()));
@@ -218,13 +218,13 @@ pub(super) fn storage_dump_reads_kafka(context: &ScenarioContext<'_>) -> Result<
     }
     let first = dump(&plan.data.join("rich-zstd-1/00000000000000000000.log"))?;
     ensure(first.contains("value 1 ") && first.contains("header "), || {
-        format!("no record 1 in the dump: {}", tail(&first))
+        format!("no record 1 in the dump: {}", last_lines(&first))
     })?;
     let metadata = find_partition_files(&plan.data, "__cluster_metadata-0", ".log")?
         .first()
         .map_or_else(|| fail("no metadata log"), |path| dump(path))?;
     ensure(metadata.contains("rich-zstd"), || {
-        format!("no topic in the dump of the metadata log: {}", tail(&metadata))
+        format!("no topic in the dump of the metadata log: {}", last_lines(&metadata))
     })?;
     check_verify_detects_corruption(&binary, &plan.data)
 }
@@ -287,7 +287,7 @@ mod tests {
     use super::{parse_kafka_dump, parse_thalweg_dump};
 
     #[test]
-    fn thalweg_and_kafka_dump_output_parse_to_same_offsets_and_positions() {
+    fn thalweg_and_kafka_dumps_report_same_offsets_and_positions() {
         let ours = "batch at 174: offsets 3..11, 9 records, 330 bytes, epoch 1, none\n  3 2026: key \"offset 1\"\n";
         let theirs = "Dumping x\nbaseOffset: 3 lastOffset: 11 count: 9 isControl: false position: 174 CreateTime: 1\n";
         assert_eq!(parse_thalweg_dump(ours, ".log"), [[174, 3, 11]]);

@@ -1,6 +1,6 @@
 //! Tests the machine-readable output of `thalweg storage dump --output json` on segments written by a node.
 
-use super::commands::Cli;
+use super::cli_commands::Cli;
 use conformance::error::{ErrorContext, TestError, ensure};
 use conformance::harness::ScenarioContext;
 use serde_json::{Value, json};
@@ -8,7 +8,7 @@ use std::path::Path;
 
 pub(super) fn dump_outputs_json(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     let plan = context.launch_config()?.with_config_file();
-    plan.format(context, &[])?;
+    plan.format_storage(context, &[])?;
     let node = plan.start(context)?;
     let cli = Cli::for_node(context, &node)?;
     let lines = context.path("lines.txt");

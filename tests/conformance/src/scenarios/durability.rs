@@ -7,7 +7,7 @@ use super::metrics::{http_get, reserve_address, sum_samples};
 use conformance::batch_builder::{HandcraftedBatch, encode_record};
 use conformance::error::{ErrorContext, TestError, ensure};
 use conformance::harness::ScenarioContext;
-use conformance::java::Java;
+use conformance::java::JvmProcess;
 use conformance::node::BrokerKind;
 use conformance::wire::connect;
 
@@ -21,7 +21,7 @@ fn count_group_commits(address: &str, metrics: &str, topic: &str) -> Result<f64,
     let before = so_far()?;
     let mut stream = connect(address)?;
     for _ in 0..REQUEST_COUNT {
-        let batch = HandcraftedBatch::new(now_ms(), &[encode_record(0, None, Some(b"v"))]).bytes();
+        let batch = HandcraftedBatch::new(now_ms(), &[encode_record(0, None, Some(b"v"))]).encode();
         let (code, _) = produce(&mut stream, topic, -1, &batch)?;
         ensure(code == 0, || format!("a record for {topic} was rejected with error {code}"))?;
     }
@@ -44,7 +44,7 @@ fn check_fsync_behavior(address: &str, metrics: &str, topics: &[(&str, bool)]) -
 }
 
 /// Returns all configs of a topic as printed by `kafka-configs`.
-fn describe_topic_configs(java: &mut Java, at: &str, topic: &str) -> Result<String, TestError> {
+fn describe_topic_configs(java: &mut JvmProcess, at: &str, topic: &str) -> Result<String, TestError> {
     run_admin_tool(
         java,
         at,
@@ -53,12 +53,12 @@ fn describe_topic_configs(java: &mut Java, at: &str, topic: &str) -> Result<Stri
     )
 }
 
-fn alter_topic_configs(java: &mut Java, at: &str, topic: &str, words: &[&str]) -> Result<(), TestError> {
+fn alter_topic_configs(java: &mut JvmProcess, at: &str, topic: &str, words: &[&str]) -> Result<(), TestError> {
     let entity = ["--entity-type", "topics", "--entity-name", topic, "--alter"];
     run_admin_tool(java, at, "ConfigCommand", &[&entity[..], words].concat()).map(drop)
 }
 
-pub(super) fn config_is_enforced(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+pub(super) fn durability_config_is_enforced(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     if context.harness.target == BrokerKind::Kafka {
         return Err(TestError::Skipped("Kafka has no `durability` config".to_owned()));
     }
@@ -68,9 +68,9 @@ pub(super) fn config_is_enforced(context: &ScenarioContext<'_>) -> Result<(), Te
     let node = plan.start(context)?;
     let at = node.address.clone();
     context.with_shared_jvm(|java| {
-        java.run_peer_command(&["create", &at, "plain", "1", "1"])?;
-        java.run_peer_command(&["create", &at, "kept", "1", "1", "durability=fsync"])?;
-        java.run_peer_command(&["create", &at, "cached", "1", "1", "durability=pagecache"])?;
+        java.run_java_client_command(&["create", &at, "plain", "1", "1"])?;
+        java.run_java_client_command(&["create", &at, "kept", "1", "1", "durability=fsync"])?;
+        java.run_java_client_command(&["create", &at, "cached", "1", "1", "durability=pagecache"])?;
         ensure_contains(
             &describe_topic_configs(java, &at, "plain")?,
             &["durability=fsync", "DEFAULT_CONFIG:log.durability=fsync"],

@@ -15,7 +15,7 @@ use std::ops::RangeInclusive;
 use std::path::Path;
 
 /// The decoded lines of each file.
-type Files = BTreeMap<String, Vec<String>>;
+type DecodedLinesByFile = BTreeMap<String, Vec<String>>;
 
 const SELF_REGISTRATION_REASON: &str =
     "a registration lists the node's supported features, which are fewer in Thalweg, and its own host and ports";
@@ -25,7 +25,7 @@ const STREAMS_LEVEL: &str =
     "payload: {\"type\":\"FEATURE_LEVEL_RECORD\",\"version\":0,\"data\":{\"name\":\"streams.version\"";
 const PENDING_GROUPS_REASON: &str =
     "share groups and streams groups are not supported yet, so a new cluster does not enable them";
-const EPOCH_AT_FIRST_BATCH_REASON: &str =
+const EPOCH_FILE_DIFFERENCE_REASON: &str =
     "Kafka records an epoch when it becomes leader; Thalweg records it with the epoch's first batch";
 
 /// Intentional differences: a file name suffix, a line prefix (empty for the whole file), and the reason. Matching
@@ -41,8 +41,8 @@ const KNOWN_DIFFERENCES: &[(&str, &str, &str)] = &[
     ("the metadata's snapshot", "payload: {\"type\":\"REGISTER_CONTROLLER_RECORD\"", SELF_REGISTRATION_REASON),
     ("the metadata's snapshot", SHARE_LEVEL, PENDING_GROUPS_REASON),
     ("the metadata's snapshot", STREAMS_LEVEL, PENDING_GROUPS_REASON),
-    ("cut-1/leader-epoch-checkpoint", "", EPOCH_AT_FIRST_BATCH_REASON),
-    ("cut-2/leader-epoch-checkpoint", "", EPOCH_AT_FIRST_BATCH_REASON),
+    ("cut-1/leader-epoch-checkpoint", "", EPOCH_FILE_DIFFERENCE_REASON),
+    ("cut-2/leader-epoch-checkpoint", "", EPOCH_FILE_DIFFERENCE_REASON),
 ];
 
 /// The commands to run against each broker. The topics use small segments and a short index interval, so that there are
@@ -78,8 +78,9 @@ const TOPIC_DIR_PREFIXES: [&str; 4] = ["plain-", "codecs-", "idempotent-", "cut-
 pub(super) fn same_workload_writes_same_files(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     let (kafkas, ours) = (run_workload(context, BrokerKind::Kafka)?, run_workload(context, context.harness.target)?);
     let seen = |(file, part, _): &&(&str, &str, &str)| {
-        let occurs =
-            |files: &Files| files.iter().any(|(name, lines)| matches_known_difference(name, lines, file, part));
+        let occurs = |files: &DecodedLinesByFile| {
+            files.iter().any(|(name, lines)| matches_known_difference(name, lines, file, part))
+        };
         occurs(&kafkas) || occurs(&ours)
     };
     let stale: Vec<_> =
@@ -102,7 +103,7 @@ fn matches_known_difference(name: &str, lines: &[String], file: &str, part: &str
     name.ends_with(file) && (part.is_empty() || lines.iter().any(|line| line.starts_with(part)))
 }
 
-fn without_known_differences(files: &Files) -> Files {
+fn without_known_differences(files: &DecodedLinesByFile) -> DecodedLinesByFile {
     let mut filtered = files.clone();
     for (file, part, _) in KNOWN_DIFFERENCES {
         filtered.retain(|name, _| !(part.is_empty() && name.ends_with(file)));
@@ -114,7 +115,7 @@ fn without_known_differences(files: &Files) -> Files {
 }
 
 /// Describes every file that differs, with its first differing line.
-fn describe_differences(kafkas: &Files, ours: &Files) -> Vec<String> {
+fn describe_differences(kafkas: &DecodedLinesByFile, ours: &DecodedLinesByFile) -> Vec<String> {
     let mut differ = Vec::new();
     for name in kafkas.keys().chain(ours.keys()).collect::<BTreeSet<_>>() {
         match (kafkas.get(name), ours.get(name)) {
@@ -136,9 +137,9 @@ fn describe_differences(kafkas: &Files, ours: &Files) -> Vec<String> {
 }
 
 /// Runs the workload on a fresh broker and returns its decoded files.
-fn run_workload(context: &ScenarioContext<'_>, kind: BrokerKind) -> Result<Files, TestError> {
+fn run_workload(context: &ScenarioContext<'_>, kind: BrokerKind) -> Result<DecodedLinesByFile, TestError> {
     let plan = context.launch_config_for(kind)?.with_config_file();
-    plan.format(context, &[])?;
+    plan.format_storage(context, &[])?;
     // Take a metadata snapshot after every change.
     let plan = plan.with_config("metadata.log.max.record.bytes.between.snapshots", "1");
     let started = unix_ms()?;
@@ -176,9 +177,10 @@ fn unix_ms() -> Result<u64, TestError> {
     Ok(u64::try_from(now.as_millis()).unwrap_or(u64::MAX))
 }
 
-/// Checks that each timestamp in one line of a producer snapshot dump is within `time_range`, and then masks it. The
-/// values differ by design: Kafka stores the timestamp of the producer's last record, while Thalweg stores the time at
-/// which it received that record, so that a producer does not expire merely because its records have old timestamps.
+/// Checks that each timestamp in a line of a producer snapshot dump is within `time_range`, then masks it.
+///
+/// The two brokers store different values by design. Kafka stores the timestamp of the producer's last record. Thalweg
+/// stores the time at which it received that record, so that old record timestamps do not make a producer expire.
 fn mask_timestamps(line: &mut String, time_range: &RangeInclusive<u64>) -> Result<(), TestError> {
     for name in TIMESTAMP_LABELS {
         let Some(at) = line.find(name).map(|at| at + name.len()) else { continue };
@@ -216,8 +218,8 @@ fn newest_snapshot_records(context: &ScenarioContext<'_>, plan: &LaunchConfig) -
     Ok(records)
 }
 
-fn read_decoded_files(context: &ScenarioContext<'_>, plan: &LaunchConfig) -> Result<Files, TestError> {
-    let mut files = Files::new();
+fn read_decoded_files(context: &ScenarioContext<'_>, plan: &LaunchConfig) -> Result<DecodedLinesByFile, TestError> {
+    let mut files = DecodedLinesByFile::new();
     for dir in std::fs::read_dir(&plan.data).context(plan.data.display())? {
         let dir = dir.context(plan.data.display())?.path();
         let name = dir.file_name().unwrap_or_default().to_string_lossy().into_owned();
@@ -281,7 +283,7 @@ fn dump_masked(context: &ScenarioContext<'_>, path: &Path, options: &[&str]) -> 
 }
 
 /// The labels of values that vary between runs.
-const VARYING_LABELS: &[&str] = &[
+const NONDETERMINISTIC_FIELD_LABELS: &[&str] = &[
     "topic_id: ",
     "\"topicId\":\"",
     "directory.id=",
@@ -296,7 +298,7 @@ const VARYING_LABELS: &[&str] = &[
 fn mask_ids(line: &str) -> String {
     // Drop the offset and append time before a metadata record, which vary between runs.
     let mut out = line.find(" payload: ").map_or(line, |at| &line[at + 1..]).to_owned();
-    for name in VARYING_LABELS {
+    for name in NONDETERMINISTIC_FIELD_LABELS {
         if let Some(at) = out.find(name).map(|at| at + name.len()) {
             let len = out[at..].find(['"', ',', '}', ' ']).unwrap_or(out.len() - at);
             out.replace_range(at..at + len, "<id>");
@@ -307,7 +309,7 @@ fn mask_ids(line: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::{Files, RECORD_TIMESTAMP_RANGE, describe_differences, mask_ids, mask_timestamps};
+    use super::{DecodedLinesByFile, RECORD_TIMESTAMP_RANGE, describe_differences, mask_ids, mask_timestamps};
 
     #[test]
     fn producer_timestamps_are_validated_before_masking() {
@@ -320,8 +322,8 @@ mod tests {
     }
 
     #[test]
-    fn changed_line_and_missing_file_are_detected() {
-        let files = |last: &str| -> Files {
+    fn file_comparison_detects_changed_line_and_missing_file() {
+        let files = |last: &str| -> DecodedLinesByFile {
             [("a", vec!["1", "2"]), (last, vec!["3"])]
                 .into_iter()
                 .map(|(name, lines)| (name.to_owned(), lines.into_iter().map(str::to_owned).collect()))

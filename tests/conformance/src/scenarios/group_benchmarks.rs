@@ -4,8 +4,8 @@
 mod consumer_protocol;
 mod many_groups;
 
-pub(super) use consumer_protocol::many_kip848_members;
-pub(super) use many_groups::many_groups;
+pub(super) use consumer_protocol::benchmark_large_kip848_group;
+pub(super) use many_groups::benchmark_many_groups;
 
 use conformance::error::{ErrorContext, TestError, ensure, fail};
 use conformance::harness::ScenarioContext;
@@ -28,7 +28,7 @@ const API_VERSIONS: i16 = 18;
 const COORDINATOR_NOT_READY_CODES: [i16; 2] = [15, 14];
 
 /// The length of one [`cpu_ticks`] tick, in microseconds.
-const TICK_US: f64 = 10_000.0;
+const CPU_TICK_MICROS: f64 = 10_000.0;
 
 struct Member {
     stream: TcpStream,
@@ -178,7 +178,7 @@ fn await_coordinator(node: &Node) -> Result<(), TestError> {
 
 /// Measures a group with many members. A rebalance must take only two requests per member, and a member must wait only
 /// for the other members. A heartbeat must cost about as much CPU time as ApiVersions, the cheapest request.
-pub(super) fn many_members(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+pub(super) fn benchmark_large_group(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     // Raise the listen backlog. With Kafka's default of 50, some SYN packets are dropped, and the affected members
     // connect a second late.
     let plan = super::groups::fast_rebalance_config(context)?.with_config("socket.listen.backlog.size", "1024");
@@ -206,7 +206,7 @@ pub(super) fn many_members(context: &ScenarioContext<'_>) -> Result<(), TestErro
         },
     ];
     let (heartbeats, smallest) = (ticks[1] - ticks[0], ticks[2] - ticks[1]);
-    let each = |ticks: u64| ticks as f64 * TICK_US / (HEARTBEAT_ROUNDS * MEMBER_COUNT) as f64;
+    let each = |ticks: u64| ticks as f64 * CPU_TICK_MICROS / (HEARTBEAT_ROUNDS * MEMBER_COUNT) as f64;
     context.report_measurement(&format!(
         "CPU: {:.1} us per heartbeat, {:.1} us per ApiVersions request",
         each(heartbeats),

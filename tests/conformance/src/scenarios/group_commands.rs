@@ -1,13 +1,13 @@
 //! Tests `thalweg group` against Kafka and Thalweg.
 
-use super::commands::{Cli, ensure_contains};
+use super::cli_commands::{Cli, ensure_contains};
 use crate::members::{Member, PartitionEndOffsets, has_committed_to_end, java_variant};
 use conformance::error::{ErrorContext, TestError, ensure};
 use conformance::harness::ScenarioContext;
 use conformance::node::BrokerKind;
 use conformance::wire;
 
-/// The number of records in each group's topic, which has the group's name. Record `i` has timestamp
+/// The number of records in each group's topic. The topic has the same name as the group. Record `i` has timestamp
 /// `1700000000000 + 10 * i` and is at offset `i / 2` of partition `i % 2`.
 const RECORD_COUNT: &str = "1000";
 
@@ -24,8 +24,8 @@ pub(super) fn check_group_commands(
     flavours.extend(versions.iter().any(|row| row.0 == 68).then_some(("java-consumer", "consumer")));
     for (name, group_type) in flavours {
         context.with_shared_jvm(|java| {
-            java.run_peer_command(&["create", at, name, "2", "1"])?;
-            java.run_peer_command(&["produce-rich", at, name, "2", RECORD_COUNT, "gzip"])
+            java.run_java_client_command(&["create", at, name, "2", "1"])?;
+            java.run_java_client_command(&["produce-rich", at, name, "2", RECORD_COUNT, "gzip"])
         })?;
         check_active_group(context, cli, name, group_type).context(name)?;
         let reason = cli.run_for_stdout(&["group", "describe", name, "--why"])?;
@@ -77,7 +77,8 @@ fn check_active_group(
     member.leave(context)
 }
 
-/// Returns the group type as spelled in `listed`. Kafka capitalizes it (`Classic`), and Thalweg may too.
+/// Returns `group_type` with the capitalization that the command output `listed` uses. Kafka capitalizes the type
+/// (`Classic`); either form is accepted from Thalweg.
 fn listed_type(listed: &str, group_type: &str) -> String {
     let capital = group_type[..1].to_uppercase() + &group_type[1..];
     if listed.contains(&format!("\"{capital}\"")) { capital } else { group_type.to_owned() }

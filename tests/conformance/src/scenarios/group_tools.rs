@@ -5,7 +5,7 @@ use super::{disk, groups};
 use crate::members::{Member, java_variant};
 use conformance::error::{ErrorContext, TestError, ensure};
 use conformance::harness::ScenarioContext;
-use conformance::java::Java;
+use conformance::java::JvmProcess;
 use conformance::node::{BrokerKind, LaunchConfig};
 
 pub(super) fn ensure_contains(text: &str, parts: &[&str]) -> Result<(), TestError> {
@@ -26,7 +26,7 @@ pub(super) fn offsets_records_match_kafka(context: &ScenarioContext<'_>) -> Resu
             // Compute each target assignment immediately, so that the records written do not depend on timing.
             .with_config("group.consumer.assignment.interval.ms", "0");
         let node = plan.start(context)?;
-        context.with_shared_jvm(|java| java.run_peer_command(&["group-script", &node.address]))?;
+        context.with_shared_jvm(|java| java.run_java_client_command(&["group-script", &node.address]))?;
         node.stop()?;
         output.push(decode_offsets_topic(context, &plan)?);
     }
@@ -63,17 +63,18 @@ fn decode_offsets_topic(context: &ScenarioContext<'_>, plan: &LaunchConfig) -> R
         let lines = dumped.lines().filter_map(|line| line.strip_prefix("| offset: ")?.split_once(" headerKeys: "));
         records.extend(lines.map(|(head, record)| {
             let head = head.split_once(' ').map_or("", |(_offset, head)| head);
-            normalize(&format!("{} {record}", head.split(" sequence: ").next().unwrap_or_default()))
+            normalize_dumped_record(&format!("{} {record}", head.split(" sequence: ").next().unwrap_or_default()))
         }));
     }
     records.retain(|line| !is_repeated_waiting_heartbeat(line));
-    // For the group that migrates between protocols, the order of heartbeats depends on timing, so only compare the
-    // order of its records within each record type. Also drop the records of members that are waiting for another
-    // member to release partitions, because these records are only written if the member happens to heartbeat while it
-    // waits.
+    // Remove two timing-dependent effects from the comparison:
+    // - In the group that migrates between protocols, heartbeats can arrive in any order, so only compare the order of
+    //   records within each record type.
+    // - A member that is waiting for another member to release partitions only causes a record if it happens to
+    //   heartbeat during the wait, so drop those records.
     let (mut migration, mut records): (Vec<String>, Vec<String>) =
         records.into_iter().partition(|line| line.contains(MIGRATING_GROUP_KEY_PATTERN));
-    migration.retain(|line| !line.contains(UNRELEASED_STATE));
+    migration.retain(|line| !line.contains(UNRELEASED_PARTITIONS_JSON));
     migration.sort_by(|a, b| record_type(a).cmp(&record_type(b)));
     records.append(&mut migration);
     // Target assignments and member removals are written per member, in hash map order.
@@ -89,16 +90,17 @@ fn decode_offsets_topic(context: &ScenarioContext<'_>, plan: &LaunchConfig) -> R
 const MIGRATING_GROUP_KEY_PATTERN: &str = ":\"migrating\"";
 
 /// `UNRELEASED_PARTITIONS` in a member's current assignment.
-const UNRELEASED_STATE: &str = "\"state\":2";
+const UNRELEASED_PARTITIONS_JSON: &str = "\"state\":2";
 
 /// Returns whether a record was written for a repeated heartbeat of a member that is waiting for another member to
 /// release partitions. The first such heartbeat always writes a record, but the number of repeats depends on timing.
 fn is_repeated_waiting_heartbeat(line: &str) -> bool {
     let epoch = line.split_once("\"memberEpoch\":").and_then(|(_, rest)| rest.split(',').next());
-    epoch.is_some_and(|epoch| line.contains(&format!("\"previousMemberEpoch\":{epoch},{UNRELEASED_STATE}")))
+    epoch.is_some_and(|epoch| line.contains(&format!("\"previousMemberEpoch\":{epoch},{UNRELEASED_PARTITIONS_JSON}")))
 }
 
-/// The record types written consecutively for several members: subscription, target assignment and current assignment.
+/// The record types that are written as a run of one record per member: subscription, target assignment and current
+/// assignment.
 const MEMBER_RECORD_TYPES: [&str; 3] = ["5", "7", "8"];
 
 /// Returns the record type from a decoded key.
@@ -107,7 +109,7 @@ fn record_type(line: &str) -> Option<&str> {
 }
 
 /// Replaces timestamps with T and IDs with I, and sorts a group's members, which Kafka writes in hash map order.
-fn normalize(line: &str) -> String {
+fn normalize_dumped_record(line: &str) -> String {
     let mut out = String::new();
     let mut rest = line;
     while let Some(at) = find_timestamp_or_id(rest) {
@@ -123,8 +125,8 @@ fn normalize(line: &str) -> String {
     format!("{head}\"members\":[{}{tail}", members.join(","))
 }
 
-/// Splits a JSON array, starting after its opening bracket, into its elements and the text from its closing bracket on.
-/// These records contain no strings with brackets.
+/// Splits a JSON array into its elements. `text` must start just after the opening bracket. Also returns the rest of
+/// `text`, starting at the closing bracket. Assumes that no string contains a bracket, which is true of these records.
 fn split_json_array(text: &str) -> (Vec<&str>, &str) {
     let (mut elements, mut from, mut depth) = (Vec::new(), 0, 0);
     for (at, byte) in text.bytes().enumerate() {
@@ -178,7 +180,7 @@ fn is_uuid(bytes: &[u8]) -> bool {
     })
 }
 
-fn run_groups_tool(java: &mut Java, address: &str, args: &[&str]) -> Result<String, TestError> {
+fn run_groups_tool(java: &mut JvmProcess, address: &str, args: &[&str]) -> Result<String, TestError> {
     java.run_tool(GROUPS_TOOL, &[&["--bootstrap-server", address], args].concat())
 }
 
@@ -186,8 +188,8 @@ fn run_groups_tool(java: &mut Java, address: &str, args: &[&str]) -> Result<Stri
 pub(super) fn consumer_groups_tool(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     let node = groups::fast_rebalance_config(context)?.start(context)?;
     context.with_shared_jvm(|java| {
-        java.run_peer_command(&["create", &node.address, "t", "2", "1"])?;
-        java.run_peer_command(&["produce-rich", &node.address, "t", "2", "1000", "none"])
+        java.run_java_client_command(&["create", &node.address, "t", "2", "1"])?;
+        java.run_java_client_command(&["produce-rich", &node.address, "t", "2", "1000", "none"])
     })?;
     for (flavour, group_type, assignor) in
         [("java-range", "Classic", "range"), ("java-consumer", "Consumer", "uniform")]
@@ -239,14 +241,14 @@ pub(super) fn split_words(line: &str) -> Vec<&str> {
     line.split_whitespace().collect()
 }
 
-fn expect_tool_failure(java: &mut Java, address: &str, args: &[&str], reason: &str) -> Result<(), TestError> {
+fn expect_tool_failure(java: &mut JvmProcess, address: &str, args: &[&str], reason: &str) -> Result<(), TestError> {
     let output = java.run_tool_unchecked(GROUPS_TOOL, None, &[&["--bootstrap-server", address], args].concat())?;
     ensure_contains(&format!("{}{}", output.stdout, output.stderr), &[reason]).context(args.join(" "))
 }
 
 /// Resets an empty group's offsets with each strategy, deletes them, and then deletes the group.
-fn check_offset_resets(java: &mut Java, at: &str) -> Result<(), TestError> {
-    let reset = |java: &mut Java, strategy: &[&str], expected: &str| {
+fn check_offset_resets(java: &mut JvmProcess, at: &str) -> Result<(), TestError> {
+    let reset = |java: &mut JvmProcess, strategy: &[&str], expected: &str| {
         let args = [&["--reset-offsets", "--group", "readers", "--topic", "t:0", "--execute"], strategy].concat();
         let output = run_groups_tool(java, at, &args)?;
         let moved = output.lines().any(|line| split_words(line) == ["readers", "t", "0", expected]);
@@ -276,29 +278,32 @@ fn check_offset_resets(java: &mut Java, at: &str) -> Result<(), TestError> {
 
 #[cfg(test)]
 mod tests {
-    use super::{is_repeated_waiting_heartbeat, normalize};
+    use super::{is_repeated_waiting_heartbeat, normalize_dumped_record};
 
     #[test]
     fn normalize_masks_timestamps_and_ids_in_decoded_records() {
         let line = r#"0 CreateTime: 1790 key: {"group":"g"} payload: {"commitTimestamp":1790,"expireTimestamp":-1,"topicId":"abc_-1"}"#;
         let expected =
             r#"0 CreateTime: T key: {"group":"g"} payload: {"commitTimestamp":T,"expireTimestamp":-1,"topicId":"I"}"#;
-        assert_eq!(normalize(line), expected);
+        assert_eq!(normalize_dumped_record(line), expected);
         // An ID may itself start with the placeholder letter.
-        assert_eq!(normalize(r#"{"topicId":"I042W2uEToKgiPnbgu9xAA"}"#), r#"{"topicId":"I"}"#);
+        assert_eq!(normalize_dumped_record(r#"{"topicId":"I042W2uEToKgiPnbgu9xAA"}"#), r#"{"topicId":"I"}"#);
         let ids = "one-0b1f7f2e-1111-2222-3333-444455556666 two-0b1f7f2e-1111-2222-3333-444455556666";
-        assert_eq!(normalize(ids), "one-I two-I");
+        assert_eq!(normalize_dumped_record(ids), "one-I two-I");
         let modern =
             r#"{"memberId":"abcdefghijklmnopqrstuv","metadataHash":-12345,"version":"0","data":{"version":7}}"#;
-        assert_eq!(normalize(modern), r#"{"memberId":"I","metadataHash":T,"version":"0","data":{"version":T}}"#);
+        assert_eq!(
+            normalize_dumped_record(modern),
+            r#"{"memberId":"I","metadataHash":T,"version":"0","data":{"version":T}}"#
+        );
         assert_eq!(super::record_type(r#"x key: {"type":"16","data":{}}"#), Some("16"));
-        let members = |order: &str| normalize(&format!(r#"{{"members":[{order}],"x":1}}"#));
+        let members = |order: &str| normalize_dumped_record(&format!(r#"{{"members":[{order}],"x":1}}"#));
         assert_eq!(members(r#"{"b":[1,[2]]},{"a":{"c":[]}}"#), r#"{"members":[{"a":{"c":[]}},{"b":[1,[2]]}],"x":1}"#);
         assert_eq!(members(""), r#"{"members":[],"x":1}"#);
     }
 
     #[test]
-    fn only_repeated_waiting_heartbeats_are_filtered() {
+    fn only_repeated_heartbeats_of_waiting_member_are_ignored() {
         let line = |previous: i32, state: i32| {
             format!(
                 r#"payload: {{"memberEpoch":3,"previousMemberEpoch":{previous},"state":{state},"assignedPartitions":[]}}"#

@@ -44,16 +44,22 @@ pub(super) fn supports_consumer_protocol(node: &Node) -> Result<bool, TestError>
 
 fn start_load(context: &ScenarioContext<'_>, node: &Node) -> Result<(), TestError> {
     context.with_shared_jvm(|java| {
-        java.run_peer_command(&["create", &node.address, TOPIC, &PARTITION_COUNT.to_string(), "1"])?;
-        java.run_peer_command(&["load-start", &node.address, TOPIC, &PARTITION_COUNT.to_string(), RECORDS_PER_SECOND])
-            .map(|_| ())
+        java.run_java_client_command(&["create", &node.address, TOPIC, &PARTITION_COUNT.to_string(), "1"])?;
+        java.run_java_client_command(&[
+            "load-start",
+            &node.address,
+            TOPIC,
+            &PARTITION_COUNT.to_string(),
+            RECORDS_PER_SECOND,
+        ])
+        .map(|_| ())
     })
 }
 
 /// Stops the load and returns each partition's end offset.
 fn end_load(context: &ScenarioContext<'_>, node: &Node) -> Result<PartitionEndOffsets, TestError> {
     let output = context.with_shared_jvm(|java| {
-        let stopped = java.run_peer_command(&["load-stop"])?;
+        let stopped = java.run_java_client_command(&["load-stop"])?;
         ensure(stopped.trim_end().ends_with("failed 0"), || format!("sends failed: {stopped}"))?;
         java.run_tool("GetOffsetShell", &["--bootstrap-server", &node.address, "--topic", TOPIC, "--time", "latest"])
     })?;
@@ -86,7 +92,8 @@ impl Group {
         Ok(())
     }
 
-    /// Waits until member `index` has read from `partitions` partitions since `mark`.
+    /// Waits until member `index` has read from at least `partitions` partitions, counting only its output from line
+    /// `mark` on.
     fn await_reads(
         &self,
         context: &ScenarioContext<'_>,
@@ -104,14 +111,14 @@ impl Group {
             .zip(&self.members)
             .map(|(number, member)| (format!("{}-{number}", self.variant.name), member.lines()))
             .collect();
-        let result = check_group(self.variant.name, &lines, ends, self.variant.commits_only_owned)?;
+        let result = check_group(self.variant.name, &lines, ends, self.variant.commits_only_owned_partitions)?;
         Ok((result.reread_count, result.committed))
     }
 }
 
 /// For each client library, three members join a group one after another; then one member leaves and another crashes.
 /// Each group must still read all records.
-pub(super) fn join_and_leave(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+pub(super) fn members_join_and_leave(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     let node = fast_rebalance_config(context)?.start(context)?;
     let flavours = client_variants(context, supports_consumer_protocol(&node)?)?;
     let mut groups: Vec<Group> = flavours.into_iter().map(Group::new).collect();
@@ -163,7 +170,7 @@ pub(super) fn groups_survive_broker_crash(context: &ScenarioContext<'_>) -> Resu
         // Vary the number of acknowledgements to wait for, so that the kill occurs before, during or after the
         // rebalance that the new member triggered.
         context.with_shared_jvm(|java| {
-            java.run_peer_command(&["load-await", &(40 + 130 * (round % 3)).to_string(), "240"])
+            java.run_java_client_command(&["load-await", &(40 + 130 * (round % 3)).to_string(), "240"])
         })?;
         node.kill()?;
         node = plan.start(context)?;
@@ -254,7 +261,7 @@ pub(super) fn brokers_change(context: &ScenarioContext<'_>) -> Result<(), TestEr
     for kind in [other, first.kind] {
         let marks = [group.members[0].line_count(context)?, group.members[1].line_count(context)?];
         node.stop()?;
-        node = first.migrated_to(kind).start(context).context(format!("{kind:?} takes over"))?;
+        node = first.for_broker_kind(kind).start(context).context(format!("{kind:?} takes over"))?;
         for (index, mark) in marks.into_iter().enumerate() {
             group.await_reads(context, index, mark, PARTITION_COUNT / 2)?;
             let since = group.members[index].lines().split_off(mark);
@@ -288,8 +295,15 @@ pub(super) fn brokers_change(context: &ScenarioContext<'_>) -> Result<(), TestEr
 pub(super) fn members_rejoin(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     let node = fast_rebalance_config(context)?.start(context)?;
     context.with_shared_jvm(|java| {
-        java.run_peer_command(&["create", &node.address, TOPIC, &PARTITION_COUNT.to_string(), "1"])?;
-        java.run_peer_command(&["produce-rich", &node.address, TOPIC, &PARTITION_COUNT.to_string(), "1200", "none"])
+        java.run_java_client_command(&["create", &node.address, TOPIC, &PARTITION_COUNT.to_string(), "1"])?;
+        java.run_java_client_command(&[
+            "produce-rich",
+            &node.address,
+            TOPIC,
+            &PARTITION_COUNT.to_string(),
+            "1200",
+            "none",
+        ])
     })?;
     check_static_member(context, &node)?;
     check_cooperative_member(context, &node)?;

@@ -4,10 +4,10 @@
 mod cluster;
 mod queries;
 
-use super::commands::thalweg_binary;
+use super::cli_commands::thalweg_binary;
 use conformance::error::{ErrorContext, TestError, ensure, fail};
 use conformance::external_tools;
-use conformance::guide::{CodeBlock, NumberMatching, check_output, code_blocks};
+use conformance::guide_code_blocks::{CodeBlock, NumberMatching, check_output, code_blocks};
 use conformance::harness::{ScenarioContext, workspace_root};
 use conformance::java::{FAST_STARTUP_FLAGS, java_command};
 use conformance::node::BrokerKind;
@@ -18,7 +18,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// The guide's pages in reading order. Each page relies on the cluster state that the earlier pages created.
-const PAGES: [&str; 17] = [
+const GUIDE_PAGES: [&str; 17] = [
     "start.md",
     "quickstart.md",
     "sql.md",
@@ -41,15 +41,15 @@ const PAGES: [&str; 17] = [
 /// pages work.
 pub(super) const AUTHORIZER_CONFIGS: [&str; 2] =
     ["authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer", "super.users=User:ANONYMOUS"];
-/// A page that runs its own node, starting at its `sh node` block.
+/// The guide's security page. Its commands run against a separate node, which the page's `sh node` block starts.
 const SECURITY_PAGE: &str = "security.md";
-/// A page whose commands are for three machines.
+/// The guide's cluster page, whose commands are written for three machines.
 const CLUSTER_PAGE: &str = "cluster.md";
 /// The code block types in the guide whose commands need a machine of their own. `cargo xtask package --try` runs these
 /// blocks on a fresh Debian system.
-const DEDICATED_HOST_BLOCKS: [&str; 3] = ["sh debian", "sh upgrade", "sh source"];
-/// Kinds of blocks that are shown and not run.
-const DISPLAY_ONLY_BLOCKS: [&str; 3] = ["text", "properties", "csharp"];
+const DEDICATED_HOST_BLOCK_TYPES: [&str; 3] = ["sh debian", "sh upgrade", "sh source"];
+/// The code block types in the guide that are only displayed and never run.
+const DISPLAY_ONLY_BLOCK_TYPES: [&str; 3] = ["text", "properties", "csharp"];
 
 /// Runs the guide's commands as a reader would, replacing the addresses in the pages with those of the test node.
 struct GuideRunner<'s> {
@@ -95,7 +95,7 @@ pub(super) fn examples_run_verbatim(ctx: &ScenarioContext<'_>) -> Result<(), Tes
     let address = node.await_line(CLIENT_DEADLINE, |line| line.strip_prefix("ready ").map(str::to_owned))?;
     let path = format!("{}:{}", bin.display(), std::env::var("PATH").unwrap_or_default());
     let reader = GuideRunner { ctx, path, address, metrics, registry, proxy, sql, last_output: RefCell::default() };
-    for page in PAGES {
+    for page in GUIDE_PAGES {
         for block in code_blocks(page)? {
             reader.run_block(&block).map_err(|error| error.context(&block.location))?;
         }
@@ -157,7 +157,7 @@ fn check_all_pages_covered() -> Result<(), TestError> {
         if !name.ends_with(".md") {
             continue;
         }
-        if !PAGES.contains(&&*name)
+        if !GUIDE_PAGES.contains(&&*name)
             && name != SECURITY_PAGE
             && name != CLUSTER_PAGE
             && code_blocks(&name)?.iter().any(|block| block.info_string.starts_with("sh"))
@@ -201,7 +201,7 @@ impl GuideRunner<'_> {
                 command.args(["run", "-mod=mod"]).args(external_tools::GO_FLAGS).arg(file);
                 Ok(command)
             }),
-            "js" => self.run_sample_program(kind, external_tools::node_script("zstd.mjs"), |zstd| {
+            "js" => self.run_sample_program(kind, external_tools::nodejs_client_script("zstd.mjs"), |zstd| {
                 // Write the script next to the packages, where Node looks for them.
                 let file = zstd.with_file_name(format!("guide-{}.mjs", std::process::id()));
                 std::fs::write(&file, &text).context(file.display())?;
@@ -209,7 +209,7 @@ impl GuideRunner<'_> {
                 command.arg("--import").arg(zstd).arg(file);
                 Ok(command)
             }),
-            kind if DEDICATED_HOST_BLOCKS.contains(&kind) || DISPLAY_ONLY_BLOCKS.contains(&kind) => Ok(()),
+            kind if DEDICATED_HOST_BLOCK_TYPES.contains(&kind) || DISPLAY_ONLY_BLOCK_TYPES.contains(&kind) => Ok(()),
             other => fail(format!("no test handles blocks of kind `{other}`")),
         }
     }
@@ -226,7 +226,7 @@ impl GuideRunner<'_> {
     }
 
     fn run_shell(&self, text: &str) -> Result<String, TestError> {
-        let output = run(&mut self.with_dir_and_env(strict_shell(text)), CLIENT_DEADLINE)?;
+        let output = run(&mut self.with_dir_and_env(fail_fast_shell_command(text)), CLIENT_DEADLINE)?;
         self.last_output.replace(format!("{}\n{}", output.stdout_text(), output.stderr));
         Ok(output.stdout_text())
     }
@@ -239,7 +239,7 @@ impl GuideRunner<'_> {
         Ok(node)
     }
 
-    /// Starts and stops the reader's own node, on a free port.
+    /// Runs the guide's command that starts a node, using a free port, and then stops the node.
     fn start_and_stop_node(&self, text: &str) -> Result<(), TestError> {
         let text = text.trim().trim_start_matches("./");
         let node = self.spawn_shell(&format!("{text} --listen 127.0.0.1:0"))?;
@@ -247,7 +247,8 @@ impl GuideRunner<'_> {
         ensure(status.success(), || format!("the node exited with {status}"))
     }
 
-    /// Runs a sample program that produces a ride from Lagos and prints what it consumes.
+    /// Runs one of the guide's sample programs. The program produces a record for a ride in Lagos and prints the
+    /// records that it consumes.
     fn run_sample_program(
         &self,
         language: &str,
@@ -263,7 +264,7 @@ impl GuideRunner<'_> {
 }
 
 /// Builds a shell command that exits at the first failure.
-fn strict_shell(text: &str) -> Command {
+fn fail_fast_shell_command(text: &str) -> Command {
     let mut shell = Command::new("bash");
     shell.args(["-euo", "pipefail", "-c", text]);
     shell

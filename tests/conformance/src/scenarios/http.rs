@@ -1,7 +1,7 @@
 //! Scenarios for the HTTP services, including operations that outlive the request that started them.
 
 use super::authentication::{OAUTH_VALIDATOR_CLASS, create_key_and_token};
-use super::commands::thalweg_binary;
+use super::cli_commands::thalweg_binary;
 use conformance::error::{ErrorContext, TestError, ensure, fail};
 use conformance::external_tools;
 use conformance::harness::ScenarioContext;
@@ -16,7 +16,7 @@ const MAX_POLLS: usize = 100;
 
 /// Checks two cases of state that outlives an HTTP request. A REST consumer must join its group even though each of its
 /// requests times out before the join completes. Producing must still work after the topic was deleted and re-created.
-pub(super) fn operations_outlive_requests(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+pub(super) fn rest_state_outlives_requests(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     if context.harness.target == BrokerKind::Kafka {
         return Err(TestError::Skipped("Apache Kafka has no REST proxy".to_owned()));
     }
@@ -119,7 +119,7 @@ fn pem_store_configs(store: &str, file: &Path) -> String {
     format!("ssl.{store}.type=PEM\nssl.{store}.location={}\n", file.display())
 }
 
-/// Connects to the Postgres port over TLS as a user who has no password there, and expects authentication to fail.
+/// Connects to the Postgres port over TLS as a user who has no Postgres password, and expects authentication to fail.
 fn check_postgres_auth_fails(context: &ScenarioContext<'_>, port: u16, ca: &Path) -> Result<(), TestError> {
     let Some(psql) = context.tool_or_skip("psql", external_tools::psql_binary())? else { return Ok(()) };
     let mut psql = Command::new(psql);

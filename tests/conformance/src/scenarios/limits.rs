@@ -19,7 +19,7 @@ fn kcat_command(kcat: &Path, address: &str, topic: &str, further: &[&str]) -> Co
 
 fn text_file(context: &ScenarioContext<'_>, name: &str, bytes: u64) -> Result<PathBuf, TestError> {
     let path = context.path(name);
-    sample_text::write(&path, bytes).map(|_| path)
+    sample_text::write_sample_file(&path, bytes).map(|_| path)
 }
 
 /// A batch larger than the fetch size limit is still returned. Otherwise a consumer would be stuck forever.
@@ -92,8 +92,8 @@ pub(super) fn oversized_batch(context: &ScenarioContext<'_>) -> Result<(), TestE
     let large = context.path("large.txt");
     std::fs::write(&large, "x".repeat(2_000_000)).context(large.display())?;
     context.with_shared_jvm(|java| {
-        java.run_peer_command(&["create", &node.address, "small", "1", "1"])?;
-        java.run_peer_command(&["create", &node.address, "large", "1", "1", "max.message.bytes=4194304"])
+        java.run_java_client_command(&["create", &node.address, "small", "1", "1"])?;
+        java.run_java_client_command(&["create", &node.address, "large", "1", "1", "max.message.bytes=4194304"])
     })?;
     let produce = ["-P", "-z", "none", "-X", "message.max.bytes=4000000", &large.display().to_string()];
     let output = run_unchecked(&mut kcat_command(&binary, &node.address, "small", &produce), CLIENT_DEADLINE)?;

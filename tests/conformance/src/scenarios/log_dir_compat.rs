@@ -7,7 +7,7 @@ use crate::clients::CODECS;
 use conformance::error::{TestError, ensure};
 use conformance::external_tools;
 use conformance::harness::ScenarioContext;
-use conformance::java::Java;
+use conformance::java::JvmProcess;
 use conformance::node::{BrokerKind, LaunchConfig};
 use conformance::process::{CLIENT_DEADLINE, now};
 use conformance::wire;
@@ -17,7 +17,7 @@ use conformance::wire;
 fn verify_and_capture_state(context: &ScenarioContext<'_>, address: &str) -> Result<(String, String), TestError> {
     context.with_shared_jvm(|java| {
         for codec in CODECS.iter().filter(|codec| **codec != "none") {
-            java.run_peer_command(&["check-rich", address, &format!("rich-{codec}"), "2", "20000"])?;
+            java.run_java_client_command(&["check-rich", address, &format!("rich-{codec}"), "2", "20000"])?;
         }
         let server = ["--bootstrap-server", address];
         let mut topics: Vec<String> = java
@@ -52,7 +52,7 @@ fn sort_configs(line: &str) -> String {
 }
 
 /// Returns all groups with their states and committed offsets.
-fn describe_groups(java: &mut Java, address: &str) -> Result<String, TestError> {
+fn describe_groups(java: &mut JvmProcess, address: &str) -> Result<String, TestError> {
     let server = ["--bootstrap-server", address];
     let listed = java.run_tool(GROUPS_TOOL, &[&server[..], &["--list", "--state", "--type"]].concat())?;
     let offsets = java.run_tool(GROUPS_TOOL, &[&server[..], &["--describe", "--all-groups", "--offsets"]].concat())?;
@@ -68,14 +68,15 @@ fn ensure_same_state(description: &str, before: &(String, String), after: &(Stri
     ensure(before.1 == after.1, || format!("{description}: offsets were\n{}\nand are\n{}", before.1, after.1))
 }
 
-/// Runs the first broker, then the other implementation, which also writes, and then the first broker again.
+/// Starts `first`, migrates its data to the other broker implementation, writes more data there, and then migrates
+/// back.
 fn migrate_and_roll_back(context: &ScenarioContext<'_>, first: LaunchConfig) -> Result<(), TestError> {
     let other = if first.kind == BrokerKind::Thalweg { BrokerKind::Kafka } else { context.harness.target };
     let node = first.start(context)?;
     let before = verify_and_capture_state(context, &node.address)?;
     node.stop()?;
 
-    let second = first.migrated_to(other);
+    let second = first.for_broker_kind(other);
     let node = second.start(context).map_err(|error| error.context(format!("{other:?} takes over")))?;
     ensure_same_state("after the takeover", &before, &verify_and_capture_state(context, &node.address)?)?;
     context.with_shared_jvm(|java| {
@@ -91,7 +92,7 @@ fn migrate_and_roll_back(context: &ScenarioContext<'_>, first: LaunchConfig) -> 
             "segment.ms=777777777",
         ];
         java.run_tool("TopicCommand", &create)?;
-        java.run_peer_command(&["produce-rich", &node.address, "second", "2", "2000", "lz4"])?;
+        java.run_java_client_command(&["produce-rich", &node.address, "second", "2", "2000", "lz4"])?;
         let alter = [
             "--bootstrap-server",
             &node.address,
@@ -120,7 +121,8 @@ fn migrate_and_roll_back(context: &ScenarioContext<'_>, first: LaunchConfig) -> 
     ensure(after.0.contains("segment.ms=777777777") && after.0.contains("max.message.bytes=654321"), || {
         after.0.clone()
     })?;
-    context.with_shared_jvm(|java| java.run_peer_command(&["check-rich", &node.address, "second", "2", "2000"]))?;
+    context
+        .with_shared_jvm(|java| java.run_java_client_command(&["check-rich", &node.address, "second", "2", "2000"]))?;
     node.stop()
 }
 
@@ -150,7 +152,7 @@ fn await_metadata_segment_deleted(context: &ScenarioContext<'_>, plan: &LaunchCo
 pub(super) fn kafka_starts_on_auto_formatted_dir(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     let plan = context.launch_config()?;
     if plan.kind == BrokerKind::Kafka {
-        plan.format(context, &[])?;
+        plan.format_storage(context, &[])?;
     }
     let plan = FAST_SNAPSHOT_CONFIGS.iter().fold(plan, |plan, (key, value)| plan.with_config(key, value));
     let plan = disk::populate_log_dir(context, plan)?.with_config_file();
@@ -171,12 +173,12 @@ pub(super) fn kafka_starts_on_thalweg_formatted_dir(context: &ScenarioContext<'_
     }
     for (further, expected) in [(&[][..], "4.4"), (&["--release-version", "4.0"], "4.0")] {
         let ours = context.launch_config_for(BrokerKind::Thalweg)?.with_config_file();
-        ours.format(context, further)?;
-        let node = ours.migrated_to(BrokerKind::Kafka).start(context)?;
+        ours.format_storage(context, further)?;
+        let node = ours.for_broker_kind(BrokerKind::Kafka).start(context)?;
         let address = node.address.as_str();
         let features = context.with_shared_jvm(|java| {
-            java.run_peer_command(&["create", address, "t", "1", "1"])?;
-            java.run_peer_command(&["produce-rich", address, "t", "1", "100", "zstd"])?;
+            java.run_java_client_command(&["create", address, "t", "1", "1"])?;
+            java.run_java_client_command(&["produce-rich", address, "t", "1", "100", "zstd"])?;
             java.run_tool("FeatureCommand", &["--bootstrap-server", address, "describe"])
         })?;
         let line = features.lines().find(|line| line.contains("metadata.version")).unwrap_or_default().to_owned();
@@ -192,10 +194,12 @@ pub(super) fn kafka_starts_on_thalweg_formatted_dir(context: &ScenarioContext<'_
 /// that both brokers can use the directory.
 pub(super) fn storage_format(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     let plan = context.launch_config()?.with_config_file();
-    plan.format(context, &[])?;
+    plan.format_storage(context, &[])?;
     // Formatting again must fail, and with `--ignore-formatted` must succeed without changes.
-    ensure(plan.format(context, &[]).is_err(), || "formatting an already formatted directory succeeded".to_owned())?;
-    plan.format(context, &["--ignore-formatted"])?;
+    ensure(plan.format_storage(context, &[]).is_err(), || {
+        "formatting an already formatted directory succeeded".to_owned()
+    })?;
+    plan.format_storage(context, &["--ignore-formatted"])?;
     let plan = disk::populate_log_dir(context, plan)?;
     migrate_and_roll_back(context, plan)
 }
@@ -203,7 +207,7 @@ pub(super) fn storage_format(context: &ScenarioContext<'_>) -> Result<(), TestEr
 /// Takes over a directory created by `kafka-storage format --standalone` and filled by Kafka.
 pub(super) fn starts_on_kafka_formatted_dir(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     let plan = context.launch_config_for(BrokerKind::Kafka)?;
-    plan.format(context, &[])?;
+    plan.format_storage(context, &[])?;
     let plan = disk::populate_log_dir(context, plan)?;
     migrate_and_roll_back(context, plan)
 }

@@ -61,8 +61,8 @@ pub(super) fn group_metrics(context: &ScenarioContext<'_>) -> Result<(), TestErr
     let node =
         super::groups::fast_rebalance_config(context)?.with_config("thalweg.metrics.listen", &free).start(context)?;
     context.with_shared_jvm(|java| {
-        java.run_peer_command(&["create", &node.address, "t", "2", "1"])?;
-        java.run_peer_command(&["produce-rich", &node.address, "t", "2", "100", "none"])
+        java.run_java_client_command(&["create", &node.address, "t", "2", "1"])?;
+        java.run_java_client_command(&["produce-rich", &node.address, "t", "2", "100", "none"])
     })?;
     let groups = |text: &str, kind: &str, state: &str| {
         sum_samples(text, &[&format!("thalweg_{kind}_groups{{state=\"{state}\"}}")])
@@ -113,8 +113,8 @@ pub(super) fn client_pushed_metrics(context: &ScenarioContext<'_>) -> Result<(),
         ["--bootstrap-server", &node.address, "--alter", "--name", "all", "--metrics", "*", "--interval", "100"];
     context.with_shared_jvm(|java| {
         java.run_tool("ClientMetricsCommand", &subscribe)?;
-        java.run_peer_command(&["create", &node.address, "t", "1", "1"])?;
-        java.run_peer_command(&["produce-rich", &node.address, "t", "1", "10", "none"])
+        java.run_java_client_command(&["create", &node.address, "t", "1", "1"])?;
+        java.run_java_client_command(&["produce-rich", &node.address, "t", "1", "10", "none"])
     })?;
     let member = Member::start(context, &java_variant("java-consumer"), (&node.address, "g", "t"), 1, &[])?;
     await_metrics(&free, "metrics of a consumer", |text| {
@@ -172,7 +172,8 @@ pub(super) fn hostile_scrapers(context: &ScenarioContext<'_>) -> Result<(), Test
     node.stop()
 }
 
-/// Checks that a response counts as an error if it contains an error code at any level, and not otherwise.
+/// Checks that the request error metric counts a response if and only if it contains an error code, whether top-level
+/// or nested.
 fn check_error_counts(free: &str, stream: &mut TcpStream) -> Result<(), TestError> {
     let errors = || {
         Ok::<f64, TestError>(sum_samples(&http_get(free, "/metrics")?.1, &["request_errors", "ListOffsets", "total"]))

@@ -1,7 +1,7 @@
 //! Operator mistakes during cluster setup. Each must produce a message that names the cause, and none may appear to
 //! succeed.
 
-use super::commands::{Cli, ensure_contains, thalweg_binary};
+use super::cli_commands::{Cli, ensure_contains, thalweg_binary};
 use conformance::error::{ErrorContext, TestError, ensure};
 use conformance::harness::ScenarioContext;
 use conformance::node::{BrokerKind, LaunchConfig};
@@ -23,7 +23,7 @@ impl ControllerAndBroker {
         let plan = as_controller(context.launch_config_for(BrokerKind::Thalweg)?.with_config_file());
         // The broker's session must not expire on a busy machine.
         let plan = plan.with_config("broker.session.timeout.ms", "3600000");
-        plan.format(context, &[])?;
+        plan.format_storage(context, &[])?;
         let controller = launch_and_await_ready(context, &plan)?;
         let second = broker_plan(context, &plan, "2")?;
         let cli = Cli { binary: thalweg_binary(context)?, address: second.address() };
@@ -42,7 +42,7 @@ pub(super) fn duplicate_controller_id(context: &ScenarioContext<'_>) -> Result<(
     let pair = ControllerAndBroker::start(context)?;
     let start = || {
         let plan = as_controller(joining_controller_config(context, &pair.plan, "3")?);
-        plan.format(context, &["--no-initial-controllers"])?;
+        plan.format_storage(context, &["--no-initial-controllers"])?;
         Ok::<_, TestError>((launch_and_await_ready(context, &plan)?, controller_address(&plan)))
     };
     let ((first, _), (_second, address)) = (start()?, start()?);
@@ -52,7 +52,7 @@ pub(super) fn duplicate_controller_id(context: &ScenarioContext<'_>) -> Result<(
 
 pub(super) fn voter_without_controller_role(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     let plan = context.launch_config_for(BrokerKind::Thalweg)?.with_config_file();
-    plan.format(context, &[])?;
+    plan.format_storage(context, &[])?;
     launch_and_await_ready(context, &plan)?.kill()?;
     let plan = as_broker(plan);
     plan.write_config()?;
@@ -82,7 +82,7 @@ pub(super) fn controller_reformatted(context: &ScenarioContext<'_>) -> Result<()
     pair.cli.run_for_stdout(&["topic", "create", "t", "--partitions", "200"])?;
     pair.controller.kill()?;
     std::fs::remove_dir_all(&pair.plan.data).context("removing the controller's data")?;
-    pair.plan.format(context, &[])?;
+    pair.plan.format_storage(context, &[])?;
     let _controller = launch_and_await_ready(context, &pair.plan)?;
     expect_exit_with(pair.broker, "The controllers have lost metadata")
 }
@@ -91,7 +91,7 @@ pub(super) fn three_voters_added_concurrently(context: &ScenarioContext<'_>) -> 
     let dynamic = context.launch_config_for(BrokerKind::Thalweg)?.with_config_file();
     let fixed = LaunchConfig::static_cluster(vec![context.launch_config_for(BrokerKind::Thalweg)?]).remove(0);
     for plan in [dynamic, fixed] {
-        plan.format(context, &[])?;
+        plan.format_storage(context, &[])?;
         launch_and_await_ready(context, &plan)?.kill()?;
         let voters = format!(
             "1@{},2@127.0.0.1:{},3@127.0.0.1:{}",
@@ -145,7 +145,7 @@ pub(super) fn commands_report_offline_nodes(context: &ScenarioContext<'_>) -> Re
 /// Returns a formatted broker that bootstraps its quorum from `controller`.
 fn broker_plan(context: &ScenarioContext<'_>, controller: &LaunchConfig, id: &str) -> Result<LaunchConfig, TestError> {
     let plan = as_broker(joining_controller_config(context, controller, id)?);
-    plan.format(context, &["--no-initial-controllers"])?;
+    plan.format_storage(context, &["--no-initial-controllers"])?;
     Ok(plan)
 }
 
@@ -191,7 +191,7 @@ fn expect_exit_with(node: ChildProcess, reason: &str) -> Result<(), TestError> {
 }
 
 fn expect_cli_failure(cli: &Cli, line: &str, reason: &str) -> Result<(), TestError> {
-    let output = run_unchecked(&mut cli.command(&line.split(' ').collect::<Vec<_>>()), CLIENT_DEADLINE)?;
+    let output = run_unchecked(&mut cli.build_command(&line.split(' ').collect::<Vec<_>>()), CLIENT_DEADLINE)?;
     ensure(!output.status.success(), || format!("`{line}` should have failed: {}", output.stdout_text()))?;
     ensure_contains(&(output.stdout_text() + &output.stderr), &[reason])
 }

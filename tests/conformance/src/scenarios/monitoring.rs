@@ -1,6 +1,6 @@
 //! Tests the shipped dashboard and alerts with a real Prometheus that scrapes a node. Every query must return data.
 
-use super::commands::{Cli, thalweg_binary};
+use super::cli_commands::{Cli, thalweg_binary};
 use super::metrics::{http_get, reserve_address};
 use conformance::error::{ErrorContext, TestError, ensure};
 use conformance::external_tools;

@@ -1,6 +1,6 @@
 //! Tests that a node's built-in services authorize each request with the user and host of the original client.
 
-use super::commands::thalweg_binary;
+use super::cli_commands::thalweg_binary;
 use conformance::error::{ErrorContext, TestError, ensure};
 use conformance::harness::ScenarioContext;
 use conformance::node::BrokerKind;

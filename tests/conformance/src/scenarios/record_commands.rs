@@ -1,6 +1,6 @@
 //! Tests `thalweg produce`, `consume`, `topic offsets`, `trim` and `bench` against Kafka and Thalweg.
 
-use super::commands::{Cli, ensure_contains};
+use super::cli_commands::{Cli, ensure_contains};
 use conformance::error::{ErrorContext, TestError, ensure};
 use conformance::harness::ScenarioContext;
 use conformance::process::{CLIENT_DEADLINE, ChildProcess, Signal, run, run_unchecked};
@@ -14,7 +14,7 @@ const EDGE_CASE_RECORDS_JSON: &str = r#"{"topic":"one","partition":0,"offset":0,
 "#;
 
 pub(super) fn check_record_commands(context: &ScenarioContext<'_>, cli: &Cli) -> Result<(), TestError> {
-    round_trip(context, cli).context("records as JSON")?;
+    check_consume_produce_copy(context, cli).context("records as JSON")?;
     check_start_positions(context, cli).context("start positions")?;
     check_group_resumes(context, cli).context("consuming as a group")?;
     check_bench(cli).context("bench")
@@ -33,7 +33,7 @@ fn sorted_lines(text: &str) -> Vec<String> {
 }
 
 /// Feeds the output of `consume` into `produce`, and checks that the copy is identical.
-fn round_trip(context: &ScenarioContext<'_>, cli: &Cli) -> Result<(), TestError> {
+fn check_consume_produce_copy(context: &ScenarioContext<'_>, cli: &Cli) -> Result<(), TestError> {
     cli.run_for_stdout(&["topic", "create", "one", "two", "-p", "2"])?;
     let back = |topic: &str| cli.run_for_stdout(&["consume", topic, "-o", "json"]);
     let copy = |topic: &str, from: &PathBuf| cli.run_with_stdin(&["produce", topic, "-i", "json", "-p", "same"], from);
@@ -48,7 +48,7 @@ fn round_trip(context: &ScenarioContext<'_>, cli: &Cli) -> Result<(), TestError>
         format!("the copy differs: {second}")
     })?;
     let slip = write_file(context, "slip.json", "{\"value\":\"a\"}\n{\"valeu\":\"a\"}\n")?;
-    let rejected = run_unchecked(cli.command(&["produce", "two", "-i", "json"]).arg(&slip), CLIENT_DEADLINE)?;
+    let rejected = run_unchecked(cli.build_command(&["produce", "two", "-i", "json"]).arg(&slip), CLIENT_DEADLINE)?;
     ensure(!rejected.status.success(), || "producing malformed input succeeded".to_owned())?;
     ensure_contains(&rejected.stderr, &["line 2", "`value`"])
 }
@@ -85,7 +85,8 @@ fn check_start_positions(context: &ScenarioContext<'_>, cli: &Cli) -> Result<(),
     cli.expect_failure(&["topic", "describe", "days"])
 }
 
-/// A group resumes after the last printed record, both with one member and with two.
+/// Checks that a consumer group resumes after the last record that `consume` printed, both with one member and with
+/// two.
 fn check_group_resumes(context: &ScenarioContext<'_>, cli: &Cli) -> Result<(), TestError> {
     cli.run_for_stdout(&["topic", "create", "turns", "-p", "2"])?;
     let records = |from: u32| {
@@ -105,7 +106,7 @@ fn check_group_resumes(context: &ScenarioContext<'_>, cli: &Cli) -> Result<(), T
     ensure(sorted_lines(&read) == ["0", "1", "2", "3"], || format!("successive group members read {read:?}"))?;
     ensure(consume_in_group(&[])?.is_empty(), || "the group reread records".to_owned())?;
     let follow = |name: &str| {
-        let mut command = cli.command(&["consume", "turns", "-g", "turns", "-F", "--format", "%p %s\\n", "-v"]);
+        let mut command = cli.build_command(&["consume", "turns", "-g", "turns", "-F", "--format", "%p %s\\n", "-v"]);
         ChildProcess::start(&mut command, &context.path(name))
     };
     let first = follow("first.log")?;
@@ -151,7 +152,7 @@ fn check_bench(cli: &Cli) -> Result<(), TestError> {
 
 /// Tests read-only commands and the hints for common usage mistakes.
 pub(super) fn check_read_only_commands(cli: &Cli) -> Result<(), TestError> {
-    let nothing = run(&mut cli.command(&["topic", "list"]), CLIENT_DEADLINE)?;
+    let nothing = run(&mut cli.build_command(&["topic", "list"]), CLIENT_DEADLINE)?;
     ensure(nothing.stdout.is_empty(), || format!("an empty list prints {}", nothing.stdout_text()))?;
     ensure_contains(&nothing.stderr, &["thalweg topic create NAME"])?;
     for (words, parts) in [
@@ -170,7 +171,7 @@ pub(super) fn check_read_only_commands(cli: &Cli) -> Result<(), TestError> {
         (&["topic", "list", "-X", "prod"], "prod=HOST:PORT"),
     ] {
         cli.expect_failure(words)?;
-        ensure_contains(&run_unchecked(&mut cli.command(words), CLIENT_DEADLINE)?.stderr, &[right])?;
+        ensure_contains(&run_unchecked(&mut cli.build_command(words), CLIENT_DEADLINE)?.stderr, &[right])?;
     }
     ensure_contains(&cli.run_for_stdout(&["doctor"])?, &[]).context("doctor")
 }

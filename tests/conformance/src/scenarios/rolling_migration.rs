@@ -1,13 +1,16 @@
 //! Rolling migration in a mixed cluster: Apache Kafka nodes are replaced by Thalweg and back, one at a time, while
 //! clients of every kind keep running (`java/Bystanders.java`).
+//!
 //! Each node keeps its ID, ports and log directory, and all nodes are also controllers. `thalweg migrate` tells the
 //! test which node to switch next. A Kafka broker takes ten CPU seconds to start, so by default only one of the three
 //! nodes is switched to Kafka and back.
-//! With `THALWEG_MIGRATION_KILLS=N`, all nodes start as Kafka. They are first restarted once, to measure the client
-//! pauses of an ordinary rolling restart, and then migrated and rolled back. Finally, N times, a node is killed and
-//! restarted as the other implementation.
+//!
+//! With `THALWEG_MIGRATION_KILLS=N`, all nodes start as Kafka, and the test:
+//! 1. Restarts each node once, to measure how long an ordinary rolling restart pauses the clients.
+//! 2. Migrates the cluster and rolls it back.
+//! 3. Kills a node and restarts it as the other implementation, N times.
 
-use super::commands::{Cli, thalweg_binary};
+use super::cli_commands::{Cli, thalweg_binary};
 use conformance::error::{TestError, ensure};
 use conformance::harness::ScenarioContext;
 use conformance::node::{BrokerKind, LaunchConfig, Node};
@@ -29,7 +32,7 @@ struct Cluster<'s, 'r> {
 }
 
 impl<'s, 'r> Cluster<'s, 'r> {
-    /// Starts all nodes concurrently, because electing a controller needs two.
+    /// Starts all nodes concurrently, because a controller can only be elected once two nodes are running.
     fn start(ctx: &'s ScenarioContext<'r>, kinds: &[BrokerKind]) -> Result<Self, TestError> {
         let configs = [
             ("offsets.topic.replication.factor", "3"),
@@ -48,7 +51,7 @@ impl<'s, 'r> Cluster<'s, 'r> {
         for plan in &launch_configs {
             // Format with Thalweg's tool even for a Kafka node: both implementations accept the result, and the tool
             // needs no JVM.
-            plan.migrated_to(BrokerKind::Thalweg).format(ctx, &[])?;
+            plan.for_broker_kind(BrokerKind::Thalweg).format_storage(ctx, &[])?;
         }
         let child: Result<Vec<ChildProcess>, TestError> = launch_configs.iter().map(|plan| plan.launch(ctx)).collect();
         let serving = child?.into_iter().zip(&launch_configs).map(|(child, plan)| {
@@ -65,7 +68,7 @@ impl<'s, 'r> Cluster<'s, 'r> {
 
     /// Restarts a stopped node as the given implementation.
     fn restart_as(&mut self, id: usize, kind: BrokerKind) -> Result<(), TestError> {
-        let plan = self.launch_configs[id - 1].migrated_to(kind);
+        let plan = self.launch_configs[id - 1].for_broker_kind(kind);
         self.nodes[id - 1] = Some(plan.start(self.ctx)?);
         self.launch_configs[id - 1] = plan;
         Ok(())
@@ -75,7 +78,8 @@ impl<'s, 'r> Cluster<'s, 'r> {
         self.nodes[id - 1].take().ok_or_else(|| TestError::Failed(format!("node {id} is not running")))
     }
 
-    /// Follows the instructions of `thalweg migrate` for `count` nodes.
+    /// Runs `thalweg migrate` and switches each node that it names to the `kind` implementation, until `count` nodes
+    /// are done.
     fn follow_migration_steps(
         &mut self,
         cli: &Cli,
@@ -84,7 +88,7 @@ impl<'s, 'r> Cluster<'s, 'r> {
         count: usize,
     ) -> Result<(), TestError> {
         let log = self.ctx.path("migrate.log");
-        let leading = ChildProcess::start(&mut cli.command(&[&["migrate"], words].concat()), &log)?;
+        let leading = ChildProcess::start(&mut cli.build_command(&[&["migrate"], words].concat()), &log)?;
         let mut done = BTreeSet::new();
         for _ in 0..count {
             let next = |line: &str| {
@@ -97,7 +101,7 @@ impl<'s, 'r> Cluster<'s, 'r> {
             let back = format!("node {id} runs ");
             leading.await_line(CLIENT_DEADLINE, |line| line.starts_with(&back).then_some(()))?;
             done.insert(id);
-            self.report_pauses(&format!("node {id} restarted as {kind:?}"))?;
+            self.report_longest_client_stalls(&format!("node {id} restarted as {kind:?}"))?;
         }
         if self.launch_configs.iter().all(|plan| plan.kind == kind) {
             leading.await_exit(CLIENT_DEADLINE)?;
@@ -116,15 +120,15 @@ impl<'s, 'r> Cluster<'s, 'r> {
             self.restart_as(id, kind)?;
             let is_healthy = || Ok(cli.run_for_stdout(&["cluster", "health"]).ok());
             poll_until(CLIENT_DEADLINE, || format!("node {id} did not catch up"), is_healthy)?;
-            self.report_pauses(&format!("node {id} restarted as {kind:?}"))?;
+            self.report_longest_client_stalls(&format!("node {id} restarted as {kind:?}"))?;
         }
         Ok(())
     }
 
     /// Prints, for each client, the longest time that it made no progress since the previous call.
-    fn report_pauses(&self, event: &str) -> Result<(), TestError> {
+    fn report_longest_client_stalls(&self, event: &str) -> Result<(), TestError> {
         self.await_client_progress("20")?;
-        let pauses = self.ctx.with_shared_jvm(|java| java.run_peer_command(&["bystanders-pauses"]))?;
+        let pauses = self.ctx.with_shared_jvm(|java| java.run_java_client_command(&["bystanders-pauses"]))?;
         self.ctx.report_measurement(&format!("{event}; longest pauses in ms: {}", pauses.trim()));
         Ok(())
     }
@@ -132,7 +136,7 @@ impl<'s, 'r> Cluster<'s, 'r> {
     /// Waits until `records` more records are written and every group has read them.
     fn await_client_progress(&self, records: &str) -> Result<(), TestError> {
         self.ctx
-            .with_shared_jvm(|java| java.run_peer_command(&["bystanders-await", records, TIMEOUT_SECONDS]))
+            .with_shared_jvm(|java| java.run_java_client_command(&["bystanders-await", records, TIMEOUT_SECONDS]))
             .map(drop)
     }
 }
@@ -147,13 +151,13 @@ pub(super) fn migrate_and_roll_back_under_load(context: &ScenarioContext<'_>) ->
     let cli = Cli { binary: exe, address: cluster.address() };
     for topic in ["rides", "copies", "streamed"] {
         let words = ["create", &cli.address, topic, PARTITION_COUNT, "3", "min.insync.replicas=2"];
-        context.with_shared_jvm(|java| java.run_peer_command(&words))?;
+        context.with_shared_jvm(|java| java.run_java_client_command(&words))?;
     }
     let state = context.path("streams-state").display().to_string();
     context.with_shared_jvm(|java| {
-        java.run_peer_command(&["bystanders-start", &cli.address, PARTITION_COUNT, RECORDS_PER_SECOND, &state])
+        java.run_java_client_command(&["bystanders-start", &cli.address, PARTITION_COUNT, RECORDS_PER_SECOND, &state])
     })?;
-    cluster.report_pauses("the clients have started")?;
+    cluster.report_longest_client_stalls("the clients have started")?;
     if kills.is_some() {
         cluster.restart_all(&cli)?;
         cluster.follow_migration_steps(&cli, &[], BrokerKind::Thalweg, first.len())?;
@@ -175,7 +179,8 @@ pub(super) fn migrate_and_roll_back_under_load(context: &ScenarioContext<'_>) ->
         cli.run_for_stdout(&["topic", "list"])?;
         println!("kill {kill}: node {id} restarted as {kind:?}");
     }
-    let output = context.with_shared_jvm(|java| java.run_peer_command(&["bystanders-finish", TIMEOUT_SECONDS]))?;
+    let output =
+        context.with_shared_jvm(|java| java.run_java_client_command(&["bystanders-finish", TIMEOUT_SECONDS]))?;
     context.report_measurement(output.trim());
     (1..=first.len()).try_for_each(|id| cluster.take_node(id)?.stop())
 }

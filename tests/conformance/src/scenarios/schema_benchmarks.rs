@@ -1,6 +1,6 @@
 //! Measures the cost of schemas and HTTP. The results are printed, not asserted.
 
-use super::commands::thalweg_binary;
+use super::cli_commands::thalweg_binary;
 use conformance::error::{ErrorContext, TestError, ensure};
 use conformance::harness::ScenarioContext;
 use conformance::node::BrokerKind;

@@ -11,7 +11,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::{SyncSender, sync_channel};
 
 const NODE_COUNT: usize = 3;
-/// The number of schemas, unless [`SCHEMA_COUNT_ENV`] overrides it. A thousand take a minute.
+/// The number of schemas to register, unless [`SCHEMA_COUNT_ENV`] overrides it. Registering 1,000 schemas takes about a
+/// minute.
 const DEFAULT_SCHEMA_COUNT: usize = 100;
 const SCHEMA_COUNT_ENV: &str = "THALWEG_REGISTRATIONS";
 /// The number of concurrent clients, spread over the nodes.
@@ -25,15 +26,15 @@ pub(super) fn concurrent_registrations(context: &ScenarioContext<'_>) -> Result<
     let count =
         std::env::var(SCHEMA_COUNT_ENV).ok().and_then(|count| count.parse().ok()).unwrap_or(DEFAULT_SCHEMA_COUNT);
     let registries: Vec<String> = (0..NODE_COUNT).map(|_| format!("127.0.0.1:{}", context.reserve_port())).collect();
-    // A registry's right to write schemas is held in transaction state, so replicate that state to all three nodes to
-    // make it survive the kill.
+    // Transaction state determines which registry may write schemas. Replicate it to all three nodes so that it
+    // survives the kill.
     let plan = |registry: &String| {
         let plan = context.launch_config_for(BrokerKind::Thalweg)?.with_args(&["--schema-registry", registry]);
         Ok(plan.with_config("transaction.state.log.replication.factor", "3"))
     };
     let plans =
         LaunchConfig::static_cluster(registries.iter().map(plan).collect::<Result<Vec<LaunchConfig>, TestError>>()?);
-    plans.iter().try_for_each(|plan| plan.format(context, &[]))?;
+    plans.iter().try_for_each(|plan| plan.format_storage(context, &[]))?;
     let running = plans.iter().map(|plan| plan.launch(context)).collect::<Result<Vec<ChildProcess>, TestError>>()?;
     plans.iter().zip(&running).try_for_each(|(plan, running)| plan.await_ready(running).map(drop))?;
 
@@ -41,7 +42,7 @@ pub(super) fn concurrent_registrations(context: &ScenarioContext<'_>) -> Result<
     let assigned_ids = std::thread::scope(|scope| {
         for client in 0..CLIENT_COUNT {
             let (next, confirmed, registries) = (&next, confirmed.clone(), &registries);
-            scope.spawn(move || register((next, count), registries, client, &confirmed));
+            scope.spawn(move || register_schemas_with_retry((next, count), registries, client, &confirmed));
         }
         drop(confirmed);
         let mut assigned_ids = BTreeMap::new();
@@ -61,7 +62,7 @@ pub(super) fn concurrent_registrations(context: &ScenarioContext<'_>) -> Result<
         let mut client = Client::new(registry)?;
         for (id, number) in &by_id {
             let response = client.request(&format!("GET /schemas/ids/{id}/schema HTTP/1.1"), "", "")?;
-            ensure(response == schema(*number), || {
+            ensure(response == numbered_avro_schema(*number), || {
                 format!("ID {id} belongs to schema {number}, but {registry} returned {response}")
             })?;
         }
@@ -69,12 +70,12 @@ pub(super) fn concurrent_registrations(context: &ScenarioContext<'_>) -> Result<
     running.into_iter().try_for_each(ChildProcess::kill)
 }
 
-fn schema(number: usize) -> String {
+fn numbered_avro_schema(number: usize) -> String {
     format!(r#"{{"type":"record","name":"R{number}","fields":[]}}"#)
 }
 
 /// Registers schemas until none are left, retrying each until a registry acknowledges it.
-fn register(
+fn register_schemas_with_retry(
     (next, count): (&AtomicUsize, usize),
     registries: &[String],
     first: usize,
@@ -111,7 +112,8 @@ fn register_schema(client: &mut Option<Client>, registry: &str, number: usize) -
         None => client.insert(Client::new(registry)?),
     };
     let line = format!("POST /subjects/s{number}-value/versions HTTP/1.1");
-    let body = client.request(&line, "application/json", &json!({"schema": schema(number)}).to_string())?;
+    let body =
+        client.request(&line, "application/json", &json!({"schema": numbered_avro_schema(number)}).to_string())?;
     let response: Option<Value> = serde_json::from_str(&body).ok();
     response.and_then(|response| response["id"].as_i64()).ok_or_else(|| TestError::Failed(format!("{line}: {body}")))
 }

@@ -1,6 +1,6 @@
 //! Exchanges schema-encoded records between third-party clients and the `thalweg` CLI, using a node's Schema Registry.
 
-use super::commands::thalweg_binary;
+use super::cli_commands::thalweg_binary;
 use conformance::error::{ErrorContext, TestError, ensure};
 use conformance::external_tools;
 use conformance::harness::ScenarioContext;
@@ -39,7 +39,7 @@ fn available_clients(context: &ScenarioContext<'_>) -> Result<Vec<Client>, TestE
         ("java", &["avro"], external_tools::java_schemas()),
     ];
     if std::env::var_os(RUST_CLIENT_ENV).is_some() {
-        found.push(("rust", &["avro"], external_tools::rust_schema_client().map(|command| vec![command])));
+        found.push(("rust", &["avro"], external_tools::rust_schema_client_binary().map(|command| vec![command])));
     }
     let mut clients = Vec::new();
     for (name, formats, command) in found {
@@ -53,7 +53,7 @@ impl Client {
         self.formats.iter().map(|format| format!("rides-{format}")).collect()
     }
 
-    fn command(&self, registry: &str) -> Command {
+    fn build_client_command(&self, registry: &str) -> Command {
         let mut command = Command::new(&self.command[0]);
         command.args(&self.command[1..]).arg(registry);
         command
@@ -79,7 +79,7 @@ pub(super) fn all_clients_interoperate(context: &ScenarioContext<'_>) -> Result<
     };
     let mut records: BTreeMap<String, String> = BTreeMap::new();
     for client in &clients {
-        let mut command = client.command(&registry);
+        let mut command = client.build_client_command(&registry);
         let output = run(command.args(["encode", client.name]).args(client.topics()), CLIENT_DEADLINE);
         for line in output.context(format!("{} writes", client.name))?.stdout_text().lines() {
             let (topic, hex) =
@@ -107,7 +107,7 @@ pub(super) fn all_clients_interoperate(context: &ScenarioContext<'_>) -> Result<
         let all: String = topics.iter().map(|topic| lines[topic].as_str()).collect();
         std::fs::write(&input, all).context("writing the consumed records")?;
         let input = File::open(&input).context("opening the consumed records")?;
-        let output = run(client.command(&registry).arg("decode").stdin(input), CLIENT_DEADLINE);
+        let output = run(client.build_client_command(&registry).arg("decode").stdin(input), CLIENT_DEADLINE);
         let output = output.context(format!("{} reads", client.name))?.stdout_text();
         let expected: Vec<String> = topics.iter().flat_map(|topic| expected_records(&clients, topic)).collect();
         ensure(output.lines().eq(expected.iter()), || format!("{} reads {output}", client.name))?;

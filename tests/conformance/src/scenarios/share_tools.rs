@@ -5,7 +5,7 @@ use super::group_tools::{ensure_contains, split_words};
 use super::table;
 use conformance::error::{TestError, ensure};
 use conformance::harness::ScenarioContext;
-use conformance::java::Java;
+use conformance::java::JvmProcess;
 use conformance::process::poll_until;
 use conformance::table_peer::TablePeer;
 use std::time::Duration;
@@ -28,23 +28,26 @@ pub(super) fn share_group_tools_work(context: &ScenarioContext<'_>) -> Result<()
     context.with_shared_jvm(|java| {
         let mut tools = ShareGroupTools { java, address: &node.address };
         tools.consume(&["--release"], "Offset:0 Delivery:1 job Offset:1 Delivery:1 job Offset:2 Delivery:1 job")?;
-        tools.await_row(&["--describe", "--group", "workers", "--state"], &["Empty", "0"])?;
+        tools.await_output_row(&["--describe", "--group", "workers", "--state"], &["Empty", "0"])?;
         tools.reset_offsets(&["--to-earliest"], "0")?;
-        tools.await_row(&["--describe", "--group", "workers"], &["workers", "jobs", "0", "0", "3"])?;
+        tools.await_output_row(&["--describe", "--group", "workers"], &["workers", "jobs", "0", "0", "3"])?;
         // A reset clears the delivery counts.
         tools.consume(&[], "Offset:0 Delivery:1 job Offset:1 Delivery:1 job Offset:2 Delivery:1 job")?;
-        // The start offset shown is still 0, because the persisted value is one write behind. The lag is already up to
-        // date.
-        tools.await_row(&["--describe", "--group", "workers"], &["workers", "jobs", "0", "0", "0"])?;
+        // The tool still shows start offset 0, because the persisted start offset lags by one write. The consumer lag
+        // that it shows is already up to date.
+        tools.await_output_row(&["--describe", "--group", "workers"], &["workers", "jobs", "0", "0", "0"])?;
         order("share one workers jobs", "joined")?;
-        tools.await_row(&["--list", "--state"], &["workers", "Stable"])?;
-        tools.await_row(&["--describe", "--group", "workers", "--members"], &["rdkafka", "1", "jobs:0"])?;
+        tools.await_output_row(&["--list", "--state"], &["workers", "Stable"])?;
+        tools.await_output_row(&["--describe", "--group", "workers", "--members"], &["rdkafka", "1", "jobs:0"])?;
         ensure_contains(&tools.run_tool(&["--delete", "--group", "workers"])?, &["not EMPTY"])?;
         order("part one", "left")?;
-        tools.await_row(&["--list", "--state"], &["workers", "Empty"])?;
+        tools.await_output_row(&["--list", "--state"], &["workers", "Empty"])?;
         tools.reset_offsets(&["--to-latest"], "3")?;
         tools.reset_offsets(&["--to-datetime", "2023-11-14T22:13:22.000+00:00"], "0")?;
-        tools.await_row(&["--delete-offsets", "--group", "workers", "--topic", "jobs"], &["jobs", "Successful"])?;
+        tools.await_output_row(
+            &["--delete-offsets", "--group", "workers", "--topic", "jobs"],
+            &["jobs", "Successful"],
+        )?;
         ensure_contains(&tools.run_tool(&["--describe", "--group", "workers"])?, &["has no offset information"])?;
         ensure_contains(&tools.run_tool(&["--delete", "--group", "workers"])?, &["was successful"])?;
         let left = tools.run_tool(&["--list"])?;
@@ -54,7 +57,7 @@ pub(super) fn share_group_tools_work(context: &ScenarioContext<'_>) -> Result<()
 }
 
 struct ShareGroupTools<'a> {
-    java: &'a mut Java,
+    java: &'a mut JvmProcess,
     address: &'a str,
 }
 
@@ -70,7 +73,7 @@ impl ShareGroupTools<'_> {
     }
 
     /// Repeats the tool until an output line ends with the words in `row`.
-    fn await_row(&mut self, args: &[&str], row: &[&str]) -> Result<(), TestError> {
+    fn await_output_row(&mut self, args: &[&str], row: &[&str]) -> Result<(), TestError> {
         let last = std::cell::RefCell::new(String::new());
         let missing = || format!("{args:?} did not print {row:?}:\n{}", last.borrow());
         poll_until(DEADLINE, missing, || {
@@ -81,7 +84,7 @@ impl ShareGroupTools<'_> {
 
     fn reset_offsets(&mut self, options: &[&str], offset: &str) -> Result<(), TestError> {
         let args = [&["--reset-offsets", "--group", "workers", "--topic", "jobs", "--execute"], options].concat();
-        self.await_row(&args, &["workers", "jobs", "0", offset])
+        self.await_output_row(&args, &["workers", "jobs", "0", offset])
     }
 
     /// Reads three records with the console consumer.

@@ -1,20 +1,20 @@
-//! Runs the scenario table with every client family, concurrently on one node. Each client uses its own topics and
-//! groups for each row.
+//! Runs the scenario table with every client library, concurrently on one node. Each client uses its own topics and
+//! groups for each row (test case).
 //!
-//! If the target is Kafka and `THALWEG_CONFORMANCE_RECORD` is set, Kafka's responses to its Java client are recorded as
-//! the expectations.
+//! If the broker under test is Kafka and `THALWEG_CONFORMANCE_RECORD` is set, Kafka's responses to its Java client are
+//! recorded as the expected output.
 
-use crate::table::{Row, TABLE_FILES, TargetNodes, parse, serialize_rows};
+use crate::table::{ScenarioRow, TABLE_FILES, TargetNodes, parse, serialize_rows};
 use conformance::error::{ErrorContext, TestError, ensure, fail};
 use conformance::harness::{ScenarioContext, workspace_root};
 use conformance::node::{BrokerKind, LaunchConfig, Node};
 use conformance::process::{ChildProcess, now};
-use conformance::table_peer::{CLIENT_FAMILIES, EXTRA_FAMILIES, TablePeer};
+use conformance::table_peer::{CLIENT_LIBRARIES, EXTRA_CLIENT_LIBRARIES, TablePeer};
 use conformance::wire;
 use std::path::PathBuf;
 
 /// The result of a row for one client.
-pub(crate) enum RowOutcome {
+pub(crate) enum ScenarioRowOutcome {
     /// The output matched the expectation.
     Matched,
     /// The client does not support the row, for the given reason.
@@ -26,9 +26,9 @@ pub(crate) enum RowOutcome {
 }
 
 /// The outcome for each row and client.
-pub(crate) type Outcomes = Vec<(String, &'static str, RowOutcome)>;
+pub(crate) type ScenarioRowOutcomes = Vec<(String, &'static str, ScenarioRowOutcome)>;
 
-pub(super) fn run_all_rows(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+pub(super) fn run_scenario_table(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     if let Ok(nodes) = std::env::var("THALWEG_CONFORMANCE_NODES") {
         return run_on_cluster(
             context,
@@ -42,9 +42,9 @@ pub(super) fn run_all_rows(context: &ScenarioContext<'_>) -> Result<(), TestErro
     }
     let outcomes = collect_outcomes(context, plan.kind, &node.address, &TargetNodes::single_node(&plan.data))?;
     check_outcomes(context, &outcomes)?;
-    let everyone = CLIENT_FAMILIES
+    let everyone = CLIENT_LIBRARIES
         .iter()
-        .chain(EXTRA_FAMILIES)
+        .chain(EXTRA_CLIENT_LIBRARIES)
         .all(|family| outcomes.iter().any(|(_, client, _)| client == family));
     if everyone && plan.kind == BrokerKind::Thalweg {
         crate::diff::check_page(&load_rows()?, &outcomes)?;
@@ -72,19 +72,20 @@ fn run_on_cluster(context: &ScenarioContext<'_>, nodes: usize) -> Result<(), Tes
     running.into_iter().try_for_each(ChildProcess::kill)
 }
 
-fn check_outcomes(context: &ScenarioContext<'_>, outcomes: &Outcomes) -> Result<(), TestError> {
-    let count =
-        |predicate: fn(&RowOutcome) -> bool| outcomes.iter().filter(|(_, _, outcome)| predicate(outcome)).count();
+fn check_outcomes(context: &ScenarioContext<'_>, outcomes: &ScenarioRowOutcomes) -> Result<(), TestError> {
+    let count = |predicate: fn(&ScenarioRowOutcome) -> bool| {
+        outcomes.iter().filter(|(_, _, outcome)| predicate(outcome)).count()
+    };
     context.report_measurement(&format!(
         "{} client rows matched, {} unsupported by the client, {} need an unsupported API",
-        count(|outcome| matches!(outcome, RowOutcome::Matched)),
-        count(|outcome| matches!(outcome, RowOutcome::UnsupportedByClient(_))),
-        count(|outcome| matches!(outcome, RowOutcome::UnsupportedByBroker)),
+        count(|outcome| matches!(outcome, ScenarioRowOutcome::Matched)),
+        count(|outcome| matches!(outcome, ScenarioRowOutcome::UnsupportedByClient(_))),
+        count(|outcome| matches!(outcome, ScenarioRowOutcome::UnsupportedByBroker)),
     ));
     let failed: Vec<String> = outcomes
         .iter()
         .filter_map(|(row, family, outcome)| match outcome {
-            RowOutcome::Mismatched(reason) => Some(format!("{row} by {family}: {reason}")),
+            ScenarioRowOutcome::Mismatched(reason) => Some(format!("{row} by {family}: {reason}")),
             _ => None,
         })
         .collect();
@@ -114,33 +115,33 @@ pub(crate) fn collect_outcomes(
     kind: BrokerKind,
     address: &str,
     site: &TargetNodes,
-) -> Result<Outcomes, TestError> {
+) -> Result<ScenarioRowOutcomes, TestError> {
     let rows = load_rows()?;
     let served: Vec<i16> = wire::api_versions(&mut wire::connect(address)?)?.iter().map(|(key, _, _)| *key).collect();
     let dir = context.path(&format!("{kind:?}"));
     std::fs::create_dir_all(&dir).context(dir.display())?;
     let mut peers = Vec::new();
-    for family in CLIENT_FAMILIES.iter().chain(EXTRA_FAMILIES) {
+    for family in CLIENT_LIBRARIES.iter().chain(EXTRA_CLIENT_LIBRARIES) {
         peers.extend(context.tool_or_skip(family, TablePeer::start(family, address, &[], &dir))?);
     }
     ensure(!peers.is_empty(), || "no client is available".to_owned())?;
-    let writers: Vec<&'static str> = peers.iter().map(|peer| peer.family).collect();
+    let writers: Vec<&'static str> = peers.iter().map(|peer| peer.client_library).collect();
     let mut outcomes = run_concurrently(&mut peers, |peer| {
-        let mine = rows.iter().filter(|row| row.applies_to(peer.family));
-        mine.map(|row| (row.name.clone(), peer.family, run_row(row, peer, &served, site))).collect()
+        let mine = rows.iter().filter(|row| row.applies_to(peer.client_library));
+        mine.map(|row| (row.name.clone(), peer.client_library, run_scenario_row(row, peer, &served, site))).collect()
     })?;
     outcomes.extend(run_concurrently(&mut peers, |peer| {
-        let shared = rows.iter().filter(|row| row.is_cross_client && row.applies_to(peer.family));
+        let shared = rows.iter().filter(|row| row.is_cross_client && row.applies_to(peer.client_library));
         shared.flat_map(|row| read_other_clients_topics(row, peer, &writers, site)).collect()
     })?);
     Ok(outcomes)
 }
 
-/// Runs `work` for each peer on its own thread.
+/// Runs `work` for each test client on its own thread.
 fn run_concurrently(
     peers: &mut [TablePeer],
-    work: impl Fn(&mut TablePeer) -> Outcomes + Sync,
-) -> Result<Outcomes, TestError> {
+    work: impl Fn(&mut TablePeer) -> ScenarioRowOutcomes + Sync,
+) -> Result<ScenarioRowOutcomes, TestError> {
     let work = &work;
     let done = std::thread::scope(|scope| {
         let threads: Vec<_> = peers.iter_mut().map(|peer| scope.spawn(move || work(peer))).collect();
@@ -153,46 +154,46 @@ fn run_concurrently(
     Ok(all)
 }
 
-fn run_row(row: &Row, peer: &mut TablePeer, served: &[i16], site: &TargetNodes) -> RowOutcome {
+fn run_scenario_row(row: &ScenarioRow, peer: &mut TablePeer, served: &[i16], site: &TargetNodes) -> ScenarioRowOutcome {
     if row.required_api_key.is_some_and(|key| !served.contains(&key)) {
-        return RowOutcome::UnsupportedByBroker;
+        return ScenarioRowOutcome::UnsupportedByBroker;
     }
     let started = now();
-    let outcome = match row.skip_reason(peer.family) {
-        Some(reason) => RowOutcome::UnsupportedByClient(reason.to_owned()),
+    let outcome = match row.skip_reason(peer.client_library) {
+        Some(reason) => ScenarioRowOutcome::UnsupportedByClient(reason.to_owned()),
         None => to_outcome(row.run(peer, site)),
     };
     if std::env::var_os("THALWEG_CONFORMANCE_VERBOSE").is_some() {
         let elapsed_ms = (now() - started).as_millis();
         let summary = match &outcome {
-            RowOutcome::Mismatched(reason) | RowOutcome::UnsupportedByClient(reason) => reason.as_str(),
-            RowOutcome::Matched | RowOutcome::UnsupportedByBroker => "ok",
+            ScenarioRowOutcome::Mismatched(reason) | ScenarioRowOutcome::UnsupportedByClient(reason) => reason.as_str(),
+            ScenarioRowOutcome::Matched | ScenarioRowOutcome::UnsupportedByBroker => "ok",
         };
-        println!("row {} by {} in {elapsed_ms} ms: {summary}", row.name, peer.family);
+        println!("row {} by {} in {elapsed_ms} ms: {summary}", row.name, peer.client_library);
     }
     outcome
 }
 
-fn to_outcome(ran: Result<(), TestError>) -> RowOutcome {
+fn to_outcome(ran: Result<(), TestError>) -> ScenarioRowOutcome {
     match ran {
-        Ok(()) => RowOutcome::Matched,
-        Err(TestError::Failed(reason) | TestError::Skipped(reason)) => RowOutcome::Mismatched(reason),
+        Ok(()) => ScenarioRowOutcome::Matched,
+        Err(TestError::Failed(reason) | TestError::Skipped(reason)) => ScenarioRowOutcome::Mismatched(reason),
     }
 }
 
 fn read_other_clients_topics(
-    row: &Row,
+    row: &ScenarioRow,
     reader: &mut TablePeer,
     writers: &[&'static str],
     site: &TargetNodes,
-) -> Outcomes {
-    let mut outcomes = Outcomes::new();
-    let family = reader.family;
+) -> ScenarioRowOutcomes {
+    let mut outcomes = ScenarioRowOutcomes::new();
+    let family = reader.client_library;
     let wrote = |writer: &&&str| **writer != family && row.applies_to(writer) && row.skip_reason(writer).is_none();
     for writer in writers.iter().filter(wrote) {
         let outcome = match row.skip_reason(&format!("{family}<{writer}")) {
-            Some(reason) => RowOutcome::UnsupportedByClient(reason.to_owned()),
-            None => to_outcome(row.check_read_by(reader, writer, site)),
+            Some(reason) => ScenarioRowOutcome::UnsupportedByClient(reason.to_owned()),
+            None => to_outcome(row.check_readable_by_other_client(reader, writer, site)),
         };
         outcomes.push((format!("{} written by {writer}", row.name), family, outcome));
     }
@@ -204,7 +205,7 @@ fn table_dir() -> PathBuf {
 }
 
 /// Parses the rows of all table files.
-pub(crate) fn load_rows() -> Result<Vec<Row>, TestError> {
+pub(crate) fn load_rows() -> Result<Vec<ScenarioRow>, TestError> {
     let mut rows = Vec::new();
     for file in TABLE_FILES {
         let path = table_dir().join(file);

@@ -1,7 +1,7 @@
 //! Tiered storage against third-party emulators of S3 and Azure. A proxy in front of S3 rejects requests and aborts
 //! uploads midway.
 
-use super::commands::{Cli, thalweg_binary};
+use super::cli_commands::{Cli, thalweg_binary};
 use crate::clients::consume_with_java_console;
 use conformance::error::{ErrorContext, TestError, ensure};
 use conformance::external_tools;
@@ -16,10 +16,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 /// The number of 1 KB records: four segments, each uploaded in two parts.
-const RECORDS: usize = 24_000;
+const RECORD_COUNT: usize = 24_000;
 const SEGMENT_BYTES: u64 = 6_000_000;
-/// A topic name so long that Apache Kafka would upload none of the topic's segments with a plugin that records object
-/// locations. Thalweg must upload them regardless.
+/// A very long topic name. With a plugin that records object locations, Apache Kafka fails to upload the segments of a
+/// topic with such a long name. Thalweg must upload them.
 const TOPIC: &str = "rides-of-all-cities-and-of-all-the-companies-that-we-have-bought-since-2019";
 const BUCKET_NAME: &str = "thalweg-tiers";
 /// The number of bytes that the proxy forwards at a time when it fragments requests.
@@ -140,7 +140,7 @@ fn check_tiered_topic(
     cli.run_for_stdout(&[&["topic", "create", TOPIC, "-p", "1"][..], &tiered].concat())?;
     let lines = |range: std::ops::Range<usize>| range.map(|number| format!("{number:0>1000}\n")).collect::<String>();
     let file = context.path("records.txt");
-    std::fs::write(&file, lines(0..RECORDS)).context(file.display())?;
+    std::fs::write(&file, lines(0..RECORD_COUNT)).context(file.display())?;
     cli.run_with_stdin(&["produce", TOPIC], &file)?;
     await_local_segments_deleted(&context.dir.join("data").join(format!("{TOPIC}-0")))?;
     let read = |count: usize| {
@@ -151,12 +151,15 @@ fn check_tiered_topic(
             format!("wrote {count} records, but read {} bytes that do not match", text.len())
         })
     };
-    same(&read(RECORDS)?, RECORDS)?;
-    same(&String::from_utf8_lossy(&consume_with_java_console(context, &cli.address, TOPIC, RECORDS)?), RECORDS)
-        .context("Java")?;
+    same(&read(RECORD_COUNT)?, RECORD_COUNT)?;
+    same(
+        &String::from_utf8_lossy(&consume_with_java_console(context, &cli.address, TOPIC, RECORD_COUNT)?),
+        RECORD_COUNT,
+    )
+    .context("Java")?;
     let mut kcat = Command::new(external_tools::kcat_binary()?);
     kcat.args(["-b", &cli.address, "-t", TOPIC, "-C", "-e", "-q", "-o", "beginning"]);
-    same(&run(&mut kcat, CLIENT_DEADLINE)?.stdout_text(), RECORDS).context("librdkafka")?;
+    same(&run(&mut kcat, CLIENT_DEADLINE)?.stdout_text(), RECORD_COUNT).context("librdkafka")?;
     cli.run_for_stdout(&["topic", "delete", TOPIC])?;
     let deleted = cli.run_for_stdout(&["topic", "list", "--deleted"])?;
     ensure(deleted.contains(TOPIC), || format!("unexpected list of deleted topics: {deleted}"))?;
@@ -206,7 +209,7 @@ impl FaultyProxy {
                 let fault = [
                     ConnectionFault::Respond503,
                     ConnectionFault::CloseAfter(200_000),
-                    ConnectionFault::Fragment,
+                    ConnectionFault::ForwardInFragments,
                     ConnectionFault::CloseAfter(6_000_000),
                 ][number % 4];
                 // If the connection cannot be forwarded, it closes, which is fine.
@@ -236,7 +239,7 @@ enum ConnectionFault {
     /// Close the connection after this many request bytes.
     CloseAfter(usize),
     /// Forward requests in many small fragments.
-    Fragment,
+    ForwardInFragments,
 }
 
 fn forward(mut client: TcpStream, port: u16, fault: ConnectionFault) -> std::io::Result<()> {
@@ -259,7 +262,7 @@ fn forward(mut client: TcpStream, port: u16, fault: ConnectionFault) -> std::io:
         if read == 0 || matches!(fault, ConnectionFault::CloseAfter(bytes) if passed > bytes) {
             break;
         }
-        let chunk = if matches!(fault, ConnectionFault::Fragment) { FRAGMENT_BYTES } else { read };
+        let chunk = if matches!(fault, ConnectionFault::ForwardInFragments) { FRAGMENT_BYTES } else { read };
         if buffer[..read].chunks(chunk).any(|chunk| server.write_all(chunk).is_err()) {
             break;
         }

@@ -1,6 +1,6 @@
 //! Tests `thalweg transaction` and `thalweg produce --transaction` against Kafka and Thalweg.
 
-use super::commands::{Cli, ensure_contains};
+use super::cli_commands::{Cli, ensure_contains};
 use conformance::error::{ErrorContext, TestError, ensure};
 use conformance::harness::ScenarioContext;
 use conformance::process::{CLIENT_DEADLINE, Signal, poll_until, reap, send_signal};
@@ -36,7 +36,7 @@ pub(super) fn check_transaction_commands(context: &ScenarioContext<'_>, cli: &Cl
 
 /// Ctrl-C during a transaction aborts it immediately, instead of waiting for its timeout.
 fn check_ctrl_c_aborts(cli: &Cli) -> Result<(), TestError> {
-    let mut command = cli.command(&["produce", "moved", "--transaction"]);
+    let mut command = cli.build_command(&["produce", "moved", "--transaction"]);
     let mut producer = command.stdin(Stdio::piped()).stderr(Stdio::null()).spawn().context("starting a producer")?;
     let mut lines = producer.stdin.take();
     lines.iter_mut().try_for_each(|lines| lines.write_all(b"three\n")).context("writing a line")?;

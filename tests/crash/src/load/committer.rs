@@ -1,10 +1,11 @@
-//! A standalone offset committer. Its offsets only increase, and it fetches them after every commit.
+//! A client that commits offsets without joining a group. It commits increasing offsets, and fetches them back after
+//! every commit.
 
 use super::{Client, LoadProfile, SharedState, TOPIC};
 use crate::wire::connection::Connection;
 use crate::wire::messages;
 use conformance::error::TestError;
-use history_checker::{Event, Span, Tick};
+use history_checker::{Event, OperationInterval, Tick};
 
 /// The maximum number of partitions that a group commits.
 const PARTITIONS_MAX: i32 = 16;
@@ -29,11 +30,11 @@ impl OffsetCommitClient {
         let (group, offset) = (self.group, self.next);
         self.next += 1;
         let offsets: Vec<(i32, i64)> = self.partitions.iter().map(|partition| (*partition, offset)).collect();
-        let invoked = world.tick();
+        let invoked_at = world.next_logical_time();
         let response = connection
             .send(&messages::offset_commit(&group_name(group), TOPIC, &offsets))
             .and_then(|()| world.receive_response(connection));
-        let completed = world.tick();
+        let completed = world.next_logical_time();
         let codes = response
             .as_deref()
             .ok()
@@ -41,7 +42,7 @@ impl OffsetCommitClient {
             .unwrap_or_default();
         for partition in &self.partitions {
             let acked = codes.iter().any(|(index, code)| index == partition && *code == 0);
-            let span = Span { invoked, completed: if acked { completed } else { Tick::MAX } };
+            let span = OperationInterval { invoked_at, completed_at: if acked { completed } else { Tick::MAX } };
             events.push(Event::Commit { span, group, partition: *partition, offset, acked });
         }
         response.map(|_| ())

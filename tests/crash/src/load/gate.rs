@@ -22,21 +22,21 @@ struct State {
     /// Idle clients that have no unacknowledged requests.
     idle_clients: BTreeSet<usize>,
     acked_records: u64,
-    /// Per-client statistics for the report printed when the load stalls: how many times the client has passed the gate
-    /// and, if it is not currently working, why it last stopped.
-    entry_stats: BTreeMap<usize, (u64, Option<String>)>,
+    /// Per-client statistics for the report that is printed when the load stalls: how many times the client has started
+    /// working, and why it stopped if it is currently idle.
+    activity_by_client: BTreeMap<usize, (u64, Option<String>)>,
 }
 
 /// Synchronizes the clients with the harness.
-pub(super) struct ClientGate {
+pub(super) struct ClientPauseGate {
     state: Mutex<State>,
     changed: Condvar,
     clients: usize,
 }
 
-impl ClientGate {
-    pub(super) fn new(clients: usize) -> ClientGate {
-        ClientGate { state: Mutex::default(), changed: Condvar::new(), clients }
+impl ClientPauseGate {
+    pub(super) fn new(clients: usize) -> ClientPauseGate {
+        ClientPauseGate { state: Mutex::default(), changed: Condvar::new(), clients }
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
@@ -59,7 +59,7 @@ impl ClientGate {
 
     /// Waits until the gate is open and has been reopened since generation `last`. Returns the new generation and the
     /// node's address, or `None` when the load is shut down.
-    pub(super) fn enter(&self, client: usize, last: u64) -> Option<(u64, String)> {
+    pub(super) fn wait_until_reopened(&self, client: usize, last: u64) -> Option<(u64, String)> {
         let mut state = self.lock();
         loop {
             if state.is_shut_down {
@@ -71,7 +71,7 @@ impl ClientGate {
             {
                 state.active_clients += 1;
                 state.idle_clients.remove(&client);
-                let visits = state.entry_stats.entry(client).or_default();
+                let visits = state.activity_by_client.entry(client).or_default();
                 *visits = (visits.0 + 1, None);
                 return Some((state.generation, address));
             }
@@ -79,16 +79,16 @@ impl ClientGate {
         }
     }
 
-    /// Prevents or allows clients passing the gate. Clients that have already passed it keep working.
+    /// Blocks or unblocks clients that are waiting to start work. Clients that are already working are not affected.
     pub(super) fn set_blocked(&self, barred: bool) {
         self.lock().is_blocked = barred;
         self.changed.notify_all();
     }
 
     /// Marks a client as idle and records the reason.
-    pub(super) fn leave(&self, client: usize, done: bool, reason: String) {
+    pub(super) fn mark_client_idle(&self, client: usize, done: bool, reason: String) {
         let mut state = self.lock();
-        state.entry_stats.entry(client).or_default().1 = Some(reason);
+        state.activity_by_client.entry(client).or_default().1 = Some(reason);
         state.active_clients -= 1;
         if done {
             state.idle_clients.insert(client);
@@ -97,12 +97,12 @@ impl ClientGate {
     }
 
     /// Returns one line per client that says whether it is working, or why it is idle.
-    pub(super) fn report(&self) -> Vec<String> {
+    pub(super) fn describe_clients(&self) -> Vec<String> {
         let line = |(client, (visits, reason)): (&usize, &(u64, Option<String>))| match reason {
             Some(reason) => format!("client {client} is idle after connection {visits}: {reason}"),
             None => format!("client {client} is active on connection {visits}"),
         };
-        self.lock().entry_stats.iter().map(line).collect()
+        self.lock().activity_by_client.iter().map(line).collect()
     }
 
     /// Returns the number of records acknowledged so far.

@@ -3,11 +3,11 @@
 
 use super::{Client, LoadProfile, RETRIABLE_ERRORS, STORAGE_ERROR, SharedState, TOPIC};
 use crate::rng::Rng;
-use crate::wire::batch::{ProducerFields, build};
+use crate::wire::batch::{ProducerFields, build_record_batch};
 use crate::wire::connection::{Connection, Request};
 use crate::wire::messages;
 use conformance::error::{TestError, ensure, fail};
-use history_checker::{Acks, Event, ProduceOutcome, RecordValueId, Span, Tick};
+use history_checker::{Acks, Event, OperationInterval, ProduceOutcome, RecordValueId, Tick};
 use std::collections::VecDeque;
 
 /// The maximum number of in-flight batches per partition: Kafka's limit, and the number that the broker remembers per
@@ -20,7 +20,7 @@ const SEQUENCE_MAX: u64 = 1 << 31;
 
 /// An unacknowledged batch.
 struct PendingBatch {
-    first_counter: u64,
+    first_send_index: u64,
     count: u64,
     bytes: Vec<u8>,
     sent_at: Tick,
@@ -99,14 +99,14 @@ impl IdempotentProducer {
             }
             let unsent = unsent.unwrap_or_else(|| {
                 let count = 1 + self.rng.below(self.batch_records_max);
-                let first = RecordValueId { producer: self.producer_index, counter: queue.next };
+                let first = RecordValueId { producer: self.producer_index, send_index: queue.next };
                 let producer = ProducerFields { id, epoch, sequence: i32::try_from(queue.next).unwrap_or(i32::MAX) };
-                let bytes = build(first, count, queue.partition, self.max_padding_bytes, producer);
+                let bytes = build_record_batch(first, count, queue.partition, self.max_padding_bytes, producer);
                 queue.pending.push_back(PendingBatch {
-                    first_counter: queue.next,
+                    first_send_index: queue.next,
                     count,
                     bytes,
-                    sent_at: world.tick(),
+                    sent_at: world.next_logical_time(),
                     is_in_flight: false,
                 });
                 queue.next += count;
@@ -122,12 +122,12 @@ impl IdempotentProducer {
             return None;
         }
         self.in_flight.push_back(flight);
-        Some(messages::produce(TOPIC, -1, &batches))
+        Some(messages::produce_request(TOPIC, -1, &batches))
     }
 
     fn handle_response(&mut self, body: &[u8], world: &SharedState, events: &mut Vec<Event>) -> Result<(), TestError> {
         let flight = self.in_flight.pop_front().unwrap_or_default();
-        let completed = world.tick();
+        let completed_at = world.next_logical_time();
         let responses = messages::parse_produce_response(body)?;
         ensure(responses.len() == flight.len(), || {
             format!("{} partition responses for {} batches", responses.len(), flight.len())
@@ -139,8 +139,8 @@ impl IdempotentProducer {
             let queue = &mut self.queues[at];
             if error == 0 && !queue.is_suspended {
                 let Some(done) = queue.pending.pop_front() else { return fail("a response has no pending batch") };
-                let span = Span { invoked: done.sent_at, completed };
-                let first_value = RecordValueId { producer: self.producer_index, counter: done.first_counter };
+                let span = OperationInterval { invoked_at: done.sent_at, completed_at };
+                let first_value = RecordValueId { producer: self.producer_index, send_index: done.first_send_index };
                 let outcome = ProduceOutcome::Acked { base };
                 events.push(Event::Produced {
                     span,
@@ -161,8 +161,8 @@ impl IdempotentProducer {
                 failed = Some(error);
                 queue.is_suspended = true;
             } else {
-                let span = Span { invoked: completed, completed };
-                let first_value = queue.pending.front().map_or(0, |pending| pending.first_counter);
+                let span = OperationInterval { invoked_at: completed_at, completed_at };
+                let first_value = queue.pending.front().map_or(0, |pending| pending.first_send_index);
                 let description = format!("Produce of {}#{first_value}: error {error}", self.producer_index);
                 events.push(Event::Rejected { span, partition, description });
                 queue.is_suspended = true;
@@ -201,9 +201,9 @@ impl Client for IdempotentProducer {
             for pending in &mut queue.pending {
                 pending.is_in_flight = false;
                 events.push(Event::Produced {
-                    span: Span { invoked: pending.sent_at, completed: Tick::MAX },
+                    span: OperationInterval { invoked_at: pending.sent_at, completed_at: Tick::MAX },
                     partition: queue.partition,
-                    first_value: RecordValueId { producer: self.producer_index, counter: pending.first_counter },
+                    first_value: RecordValueId { producer: self.producer_index, send_index: pending.first_send_index },
                     count: pending.count,
                     acks: Acks::All,
                     outcome: ProduceOutcome::Unknown,

@@ -16,7 +16,9 @@ pub(super) fn connect_to_leader(world: &SharedState, addresses: &str) -> Result<
     while world.gate.is_open() {
         // Ignore failures: this node may be down, or may name a leader that is down. If that persists, the harness
         // notices because no records are acknowledged.
-        if let Ok(connection) = connect_to_reported_leader(&nodes, nodes[world.tick() as usize % nodes.len()]) {
+        if let Ok(connection) =
+            connect_to_reported_leader(&nodes, nodes[world.next_logical_time() as usize % nodes.len()])
+        {
             return Ok(connection);
         }
         world.gate.throttle(1);
@@ -26,7 +28,7 @@ pub(super) fn connect_to_leader(world: &SharedState, addresses: &str) -> Result<
 
 fn connect_to_reported_leader(nodes: &[&str], bootstrap: &str) -> Result<Connection, TestError> {
     let topics = messages::parse_metadata_response(
-        &Connection::open_with_timeout(bootstrap, NODE_TIMEOUT)?.call(&messages::metadata())?,
+        &Connection::open_with_timeout(bootstrap, NODE_TIMEOUT)?.call(&messages::metadata_request())?,
     )?;
     let metadata = topics.iter().find(|(name, _)| name == TOPIC).and_then(|(_, metadata)| metadata.first());
     match metadata.and_then(|metadata| nodes.get(usize::try_from(metadata.leader - 1).ok()?)) {

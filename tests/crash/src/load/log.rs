@@ -1,12 +1,12 @@
 //! Reads the full state of an idle node: every log from start to end, and the topic list.
 
-use super::{Load, RETRIABLE_ERRORS, STORAGE_ERROR, SharedState, TOPIC, topics};
+use super::{LoadGenerator, RETRIABLE_ERRORS, STORAGE_ERROR, SharedState, TOPIC, topics};
 use crate::wire::batch;
 use crate::wire::connection::Connection;
 use crate::wire::messages;
 use conformance::error::{ErrorContext, TestError, ensure, fail};
 use conformance::process::now;
-use history_checker::{Event, ProduceOutcome, RecordRun, Span};
+use history_checker::{Event, OperationInterval, ProduceOutcome, RecordRun};
 use std::time::Duration;
 
 const PARTITION_BYTES_MAX: i32 = 4 << 20;
@@ -26,7 +26,7 @@ pub enum NodeState {
 }
 
 /// Reads every log and adds it to `load`'s history.
-pub fn read_log(load: &mut Load, address: &str, at: NodeState) -> Result<(), TestError> {
+pub fn read_log(load: &mut LoadGenerator, address: &str, at: NodeState) -> Result<(), TestError> {
     let world = std::sync::Arc::clone(&load.shared);
     let mut connection = Connection::open(address)?;
     for partition in 0..world.cast.partitions {
@@ -41,15 +41,15 @@ pub fn read_log(load: &mut Load, address: &str, at: NodeState) -> Result<(), Tes
     Ok(())
 }
 
-/// Returns the end offset of a partition's records acknowledged since the last power loss.
+/// Returns the offset after the last record that was acknowledged for `partition` since the last power loss.
 fn acked_end_offset(history: &[Event], partition: i32) -> i64 {
     let last_power_loss = history
         .iter()
-        .filter_map(|event| if let Event::PowerLoss(span) = event { Some(span.completed) } else { None })
+        .filter_map(|event| if let Event::PowerLoss(span) = event { Some(span.completed_at) } else { None })
         .max();
     let end = |event: &Event| match event {
         Event::Produced { span, partition: sent_partition, count, outcome: ProduceOutcome::Acked { base }, .. }
-            if *sent_partition == partition && Some(span.completed) > last_power_loss =>
+            if *sent_partition == partition && Some(span.completed_at) > last_power_loss =>
         {
             Some(base + i64::try_from(*count).unwrap_or(0))
         }
@@ -64,16 +64,16 @@ fn read_partition(
     partition: i32,
     due: i64,
 ) -> Result<Option<Event>, TestError> {
-    let invoked = world.tick();
+    let invoked_at = world.next_logical_time();
     let Some(latest) = latest_offset(connection, partition, due)? else { return Ok(None) };
     let start = messages::parse_list_offsets_response(
-        &connection.call(&messages::list_earliest_offsets(TOPIC, &[partition]))?,
+        &connection.call(&messages::earliest_offsets_request(TOPIC, &[partition]))?,
     )?;
     let Some((_, (0, start))) = start.first().copied() else { return fail(format!("ListOffsets: {start:?}")) };
     let mut at = start;
     let mut runs: Vec<RecordRun> = Vec::new();
     loop {
-        let request = messages::fetch(TOPIC, &[(partition, at)], 0, PARTITION_BYTES_MAX);
+        let request = messages::fetch_request(TOPIC, &[(partition, at)], 0, PARTITION_BYTES_MAX);
         let mut fetched = messages::parse_fetch_response(&connection.call(&request)?)?;
         ensure(fetched.len() == 1, || format!("a fetch of one partition returned {} partitions", fetched.len()))?;
         let (_, fetched) = fetched.remove(0);
@@ -86,7 +86,7 @@ fn read_partition(
         runs.extend(read);
         if at >= fetched.high_watermark || end == at {
             let end = fetched.high_watermark.max(latest);
-            let span = Span { invoked, completed: world.tick() };
+            let span = OperationInterval { invoked_at, completed_at: world.next_logical_time() };
             return Ok(Some(Event::Log { span, partition, start, end, runs }));
         }
         at = end;
@@ -99,7 +99,7 @@ fn latest_offset(connection: &mut Connection, partition: i32, due: i64) -> Resul
     let until = now() + END_DEADLINE;
     loop {
         let listed = messages::parse_list_offsets_response(
-            &connection.call(&messages::list_latest_offsets(TOPIC, &[partition]))?,
+            &connection.call(&messages::latest_offsets_request(TOPIC, &[partition]))?,
         )?;
         match listed.first() {
             Some((_, (0, offset))) if *offset < due && now() < until => std::thread::yield_now(),

@@ -2,24 +2,24 @@
 
 use super::{Client, LoadProfile, RETRIABLE_ERRORS, SharedState, TOPIC};
 use crate::rng::Rng;
-use crate::wire::batch::{NON_IDEMPOTENT, build};
+use crate::wire::batch::{NON_IDEMPOTENT, build_record_batch};
 use crate::wire::connection::Connection;
 use crate::wire::messages;
 use conformance::error::TestError;
-use history_checker::{Acks, Event, ProduceOutcome, RecordValueId, Span, Tick};
+use history_checker::{Acks, Event, OperationInterval, ProduceOutcome, RecordValueId, Tick};
 use std::collections::VecDeque;
 
 /// The maximum number of in-flight requests. With acks=0, Produce gets no response, so the producer waits for a
 /// ListOffsets response after this many requests instead.
 const MAX_IN_FLIGHT: usize = 16;
 
-/// The most by which the number of records that this producer has sent may exceed the total number of records
-/// acknowledged with acks=all.
-const MAX_RECORDS_AHEAD: u64 = 1_000;
+/// How many records this producer may be ahead of the acks=all producers. It is throttled when its sent count exceeds
+/// their total acknowledged count by more than this.
+const MAX_RECORDS_AHEAD_OF_ACKS: u64 = 1_000;
 
 struct InFlightProduce {
     partition: i32,
-    first_counter: u64,
+    first_send_index: u64,
     count: u64,
     sent_at: Tick,
 }
@@ -56,30 +56,35 @@ impl NonIdempotentProducer {
         let at = self.next_partition % self.next.len();
         self.next_partition += 1;
         let (partition, count) = (i32::try_from(at).unwrap_or(0), 1 + self.rng.below(self.batch_records_max));
-        let first_counter = self.next[at];
+        let first_send_index = self.next[at];
         self.next[at] += count;
         self.records_sent += count;
-        self.in_flight.push_back(InFlightProduce { partition, first_counter, count, sent_at: world.tick() });
-        let value = RecordValueId { producer: self.producer_index, counter: first_counter };
-        let batch = build(value, count, partition, self.max_padding_bytes, NON_IDEMPOTENT);
+        self.in_flight.push_back(InFlightProduce {
+            partition,
+            first_send_index,
+            count,
+            sent_at: world.next_logical_time(),
+        });
+        let value = RecordValueId { producer: self.producer_index, send_index: first_send_index };
+        let batch = build_record_batch(value, count, partition, self.max_padding_bytes, NON_IDEMPOTENT);
         if self.acks == Acks::None {
-            connection.send_one_way(&messages::produce(TOPIC, 0, &[(partition, batch)]))
+            connection.send_one_way(&messages::produce_request(TOPIC, 0, &[(partition, batch)]))
         } else {
-            connection.send(&messages::produce(TOPIC, 1, &[(partition, batch)]))
+            connection.send(&messages::produce_request(TOPIC, 1, &[(partition, batch)]))
         }
     }
 
     fn record_outcome(
         &self,
         flight: InFlightProduce,
-        completed: Tick,
+        completed_at: Tick,
         outcome: ProduceOutcome,
         events: &mut Vec<Event>,
     ) {
         events.push(Event::Produced {
-            span: Span { invoked: flight.sent_at, completed },
+            span: OperationInterval { invoked_at: flight.sent_at, completed_at },
             partition: flight.partition,
-            first_value: RecordValueId { producer: self.producer_index, counter: flight.first_counter },
+            first_value: RecordValueId { producer: self.producer_index, send_index: flight.first_send_index },
             count: flight.count,
             acks: self.acks,
             outcome,
@@ -87,15 +92,15 @@ impl NonIdempotentProducer {
     }
 
     fn handle_response(&mut self, body: &[u8], world: &SharedState, events: &mut Vec<Event>) -> Result<(), TestError> {
-        let completed = world.tick();
+        let completed_at = world.next_logical_time();
         for (partition, (error, base)) in messages::parse_produce_response(body)? {
             let Some(flight) = self.in_flight.pop_front() else { break };
             if error == 0 {
-                self.record_outcome(flight, completed, ProduceOutcome::Acked { base }, events);
+                self.record_outcome(flight, completed_at, ProduceOutcome::Acked { base }, events);
             } else {
                 self.record_outcome(flight, Tick::MAX, ProduceOutcome::Unknown, events);
                 if error != super::STORAGE_ERROR && !RETRIABLE_ERRORS.contains(&error) {
-                    let span = Span { invoked: completed, completed };
+                    let span = OperationInterval { invoked_at: completed_at, completed_at };
                     let description = format!("Produce with acks=1: error {error}");
                     events.push(Event::Rejected { span, partition, description });
                 }
@@ -113,7 +118,7 @@ impl NonIdempotentProducer {
         events: &mut Vec<Event>,
     ) -> Result<(), TestError> {
         let all: Vec<i32> = (0..i32::try_from(self.next.len()).unwrap_or(0)).collect();
-        let (span, body) = world.send_timed(connection, &messages::list_latest_offsets(TOPIC, &all))?;
+        let (span, body) = world.send_timed(connection, &messages::latest_offsets_request(TOPIC, &all))?;
         for (partition, (error, offset)) in messages::parse_list_offsets_response(&body)? {
             if error == 0 {
                 events.push(Event::LatestOffset { span, partition, offset });
@@ -135,9 +140,9 @@ impl Client for NonIdempotentProducer {
     ) -> Result<(), TestError> {
         loop {
             let keep_sending = world.gate.is_open() && !world.is_draining();
-            if keep_sending && self.records_sent > world.gate.acked_count() + MAX_RECORDS_AHEAD {
+            if keep_sending && self.records_sent > world.gate.acked_count() + MAX_RECORDS_AHEAD_OF_ACKS {
                 // This client does not wait for the disk, so without throttling it would dominate the load.
-                world.gate.throttle(MAX_RECORDS_AHEAD / 8);
+                world.gate.throttle(MAX_RECORDS_AHEAD_OF_ACKS / 8);
             }
             if keep_sending && self.in_flight.len() < MAX_IN_FLIGHT {
                 self.send(connection, world)?;

@@ -5,9 +5,10 @@ use crate::wire::batch;
 use crate::wire::connection::Connection;
 use crate::wire::messages;
 use conformance::error::{TestError, ensure};
-use history_checker::{Event, Span};
+use history_checker::{Event, OperationInterval};
 
-/// The fetch wait time in milliseconds. The gate is checked between fetches.
+/// The maximum wait time of a Fetch request, in milliseconds. The consumer only notices a request to pause between
+/// fetches.
 const WAIT_MS: i32 = 100;
 const PARTITION_BYTES_MAX: i32 = 1 << 18;
 /// OFFSET_OUT_OF_RANGE.
@@ -40,7 +41,7 @@ impl TailingConsumer {
             .collect();
         self.next_partition = (self.next_partition + requested.len()) % self.positions.len();
         let (span, body) =
-            world.send_timed(connection, &messages::fetch(TOPIC, &requested, WAIT_MS, PARTITION_BYTES_MAX))?;
+            world.send_timed(connection, &messages::fetch_request(TOPIC, &requested, WAIT_MS, PARTITION_BYTES_MAX))?;
         for (partition, fetched) in messages::parse_fetch_response(&body)? {
             // In a cluster, `OFFSET_OUT_OF_RANGE` can also mean that this node is a former leader that does not know it
             // was replaced. It may lack records that were already read from the new leader.
@@ -53,7 +54,7 @@ impl TailingConsumer {
 
     fn handle_fetched(
         &mut self,
-        span: Span,
+        span: OperationInterval,
         partition: i32,
         fetched: &messages::FetchedPartition,
         events: &mut Vec<Event>,

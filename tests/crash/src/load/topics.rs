@@ -5,7 +5,7 @@ use super::{CHURN_TOPIC_PREFIX, Client, SharedState};
 use crate::wire::connection::{Connection, Request};
 use crate::wire::messages;
 use conformance::error::TestError;
-use history_checker::{Event, Span, Tick};
+use history_checker::{Event, OperationInterval, Tick};
 
 /// The number of topics that exist at a time.
 const LIVE_TOPIC_COUNT: u64 = 6;
@@ -28,12 +28,12 @@ impl TopicChurnClient {
         world: &SharedState,
         events: &mut Vec<Event>,
     ) -> Result<(), TestError> {
-        let invoked = world.tick();
+        let invoked_at = world.next_logical_time();
         let response = connection.send(request).and_then(|()| world.receive_response(connection));
-        let completed = world.tick();
+        let completed = world.next_logical_time();
         let done = response.as_deref().ok().and_then(|body| messages::parse_topic_results(body, !deleted).ok());
         let acked = done.is_some_and(|done| done.iter().all(|(_, error)| *error == 0));
-        let span = Span { invoked, completed: if acked { completed } else { Tick::MAX } };
+        let span = OperationInterval { invoked_at, completed_at: if acked { completed } else { Tick::MAX } };
         events.push(Event::Topic { span, name, deleted, acked });
         response.map(|_| ())
     }
@@ -41,7 +41,7 @@ impl TopicChurnClient {
 
 /// Lists the node's topics that this client created.
 pub(super) fn list_churn_topics(connection: &mut Connection, world: &SharedState) -> Result<Event, TestError> {
-    let (span, body) = world.send_timed(connection, &messages::metadata())?;
+    let (span, body) = world.send_timed(connection, &messages::metadata_request())?;
     let names = messages::parse_metadata_response(&body)?
         .into_iter()
         .map(|(name, _)| name)

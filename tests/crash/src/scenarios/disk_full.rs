@@ -2,10 +2,10 @@
 //! disk becomes completely full. No acknowledged record is lost.
 
 use crate::Options;
-use crate::load::{Load, LoadProfile, NodeState, STORAGE_ERROR, TOPIC, read_log};
+use crate::load::{LoadGenerator, LoadProfile, NodeState, STORAGE_ERROR, TOPIC, read_log};
 use crate::node::{LaunchConfig, Node};
 use crate::volume::Volume;
-use crate::wire::batch::{NON_IDEMPOTENT, build};
+use crate::wire::batch::{NON_IDEMPOTENT, build_record_batch};
 use crate::wire::connection::Connection;
 use crate::wire::messages;
 use conformance::error::{ErrorContext, TestError, ensure};
@@ -16,10 +16,10 @@ use std::path::PathBuf;
 use std::process::Command;
 
 const MIB: u64 = 1 << 20;
-/// The volume size in MiB. [`RESERVE_MIB`] of it is reserved and unavailable to producers, which is more than the
-/// write-ahead file can still grow.
+/// The volume size in MiB. Producers cannot use the last [`RESERVED_DISK_SPACE_MIB`] of it. That reserve is large
+/// enough for any further growth of the write-ahead file.
 const VOLUME_MIB: u64 = 512;
-const RESERVE_MIB: u64 = 160;
+const RESERVED_DISK_SPACE_MIB: u64 = 160;
 /// The space that producers can use before they are rejected.
 const WRITABLE_MIB: u64 = 8;
 /// The number of records to acknowledge while the disk has space.
@@ -27,7 +27,7 @@ const RECORDS_PER_PHASE: u64 = 1_000;
 
 /// A node on a volume of its own, under load.
 struct DiskFullFixture {
-    load: Load,
+    load: LoadGenerator,
     node: Node,
     plan: LaunchConfig,
     volume: Volume,
@@ -42,9 +42,9 @@ impl DiskFullFixture {
         // Leave out the non-idempotent producers. They drop a rejected batch and send the next one, so they would send
         // rejected batches endlessly.
         let cast = LoadProfile { non_idempotent_producers: 0, max_padding_bytes: 4_000, ..LoadProfile::default() };
-        let load = Load::start(cast, 1)?;
+        let load = LoadGenerator::start(cast, 1)?;
         load.create_topic(&node.address, &[("retention.ms", "-1")])?;
-        load.open_gate(&node.address);
+        load.resume_clients(&node.address);
         load.await_acks(RECORDS_PER_PHASE, CLIENT_DEADLINE)?;
         Ok(DiskFullFixture { load, node, plan, volume })
     }
@@ -65,19 +65,20 @@ impl DiskFullFixture {
 
 /// When the disk is nearly full, Produce requests must be rejected while reads, deletions and offset commits keep
 /// working. Once space is freed, Produce requests must succeed again without a restart.
-pub(super) fn nearly_full(context: &ScenarioContext<'_>, _options: &Options) -> Result<(), TestError> {
-    let mut filling = DiskFullFixture::start(context, RESERVE_MIB)?;
-    let ballast = filling.fill_disk(RESERVE_MIB + WRITABLE_MIB)?;
+pub(super) fn survives_nearly_full_disk(context: &ScenarioContext<'_>, _options: &Options) -> Result<(), TestError> {
+    let mut filling = DiskFullFixture::start(context, RESERVED_DISK_SPACE_MIB)?;
+    let ballast = filling.fill_disk(RESERVED_DISK_SPACE_MIB + WRITABLE_MIB)?;
     filling
         .node
         .process
         .await_line(CLIENT_DEADLINE, |line| line.contains("rejecting produce requests").then_some(()))?;
     let mut connection = Connection::open(&filling.node.address)?;
-    // No load client writes this value, so the checker would find it if it were accepted.
-    let batch = build(RecordValueId { producer: 1_000, counter: 0 }, 1, 0, 0, NON_IDEMPOTENT);
-    let produced = messages::parse_produce_response(&connection.call(&messages::produce(TOPIC, -1, &[(0, batch)]))?)?;
+    // No load client writes this value, so the history checker would notice the record if the node accepted it.
+    let batch = build_record_batch(RecordValueId { producer: 1_000, send_index: 0 }, 1, 0, 0, NON_IDEMPOTENT);
+    let produced =
+        messages::parse_produce_response(&connection.call(&messages::produce_request(TOPIC, -1, &[(0, batch)]))?)?;
     ensure(produced.iter().all(|(_, (error, _))| *error == STORAGE_ERROR), || format!("Produce: {produced:?}"))?;
-    filling.load.close_gate()?;
+    filling.load.pause_clients()?;
     read_log(&mut filling.load, &filling.node.address, NodeState::AfterWrites).context("reading from a full disk")?;
     check_other_apis_work(&mut connection)?;
     filling.check_history("while the disk is full")?;
@@ -86,7 +87,7 @@ pub(super) fn nearly_full(context: &ScenarioContext<'_>, _options: &Options) -> 
         .node
         .process
         .await_line(CLIENT_DEADLINE, |line| line.contains("disk space available again").then_some(()))?;
-    filling.load.open_gate(&filling.node.address);
+    filling.load.resume_clients(&filling.node.address);
     filling.load.await_acks(RECORDS_PER_PHASE, CLIENT_DEADLINE).context("producing after space was freed")?;
     filling.load.drain()?;
     read_log(&mut filling.load, &filling.node.address, NodeState::AfterWrites)?;
@@ -115,18 +116,21 @@ fn check_other_apis_work(connection: &mut Connection) -> Result<(), TestError> {
 
 /// With no disk space reserved, a write fails because the disk is full. That takes the only log directory offline, so
 /// the node must exit. It must start again once space is freed.
-pub(super) fn completely_full(context: &ScenarioContext<'_>, _options: &Options) -> Result<(), TestError> {
+pub(super) fn survives_completely_full_disk(
+    context: &ScenarioContext<'_>,
+    _options: &Options,
+) -> Result<(), TestError> {
     let mut filling = DiskFullFixture::start(context, 0)?;
     let ballast = filling.fill_disk(WRITABLE_MIB)?;
     filling.node.process.await_exit(CLIENT_DEADLINE).context("waiting for the node to exit on a full disk")?;
     let output = filling.node.process.output_text();
     ensure(output.contains("No space left on device"), || format!("the node did not log why it exited: {output}"))?;
-    filling.load.close_gate()?;
+    filling.load.pause_clients()?;
     std::fs::remove_file(&ballast).context(ballast.display())?;
     let node = filling.plan.start()?;
     read_log(&mut filling.load, &node.address, NodeState::Start)?;
     filling.check_history("after the restart")?;
-    filling.load.open_gate(&node.address);
+    filling.load.resume_clients(&node.address);
     filling.load.drain()?;
     read_log(&mut filling.load, &node.address, NodeState::AfterWrites)?;
     filling.check_history("after the pending batches were acked")?;

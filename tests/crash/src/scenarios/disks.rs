@@ -3,17 +3,17 @@
 //! next startup must recover the failed directory. As in Kafka, the node exits if its metadata directory fails.
 
 use crate::Options;
-use crate::load::{Load, LoadProfile, NodeState, STORAGE_ERROR, TOPIC, read_log};
+use crate::load::{LoadGenerator, LoadProfile, NodeState, STORAGE_ERROR, TOPIC, read_log};
 use crate::node::{LaunchConfig, Node};
 use crate::strace;
 use crate::volume::{PowerLossMode, Tmpfs, Volume};
-use crate::wire::batch::{NON_IDEMPOTENT, build};
+use crate::wire::batch::{NON_IDEMPOTENT, build_record_batch};
 use crate::wire::connection::Connection;
 use crate::wire::messages;
 use conformance::error::{ErrorContext, TestError, ensure, fail};
 use conformance::harness::ScenarioContext;
 use conformance::process::{CLIENT_DEADLINE, ChildProcess, now};
-use history_checker::{Event, ProduceOutcome, RecordValueId, Span, check_single_node_history};
+use history_checker::{Event, OperationInterval, ProduceOutcome, RecordValueId, check_single_node_history};
 use std::path::{Path, PathBuf};
 
 /// The number of records acknowledged before and after the fault.
@@ -29,7 +29,7 @@ const FAILING_DIR_SYNC_THREAD: &str = "committer-1";
 /// A node with two log dirs, of which one will fail.
 struct TwoLogDirNode {
     node: Option<Node>,
-    load: Load,
+    load: LoadGenerator,
     plan: LaunchConfig,
     failing_dir: PathBuf,
 }
@@ -53,7 +53,7 @@ impl TwoLogDirNode {
             // The volumes are smaller than the default reserve.
             .with_config("thalweg.disk.reserve.bytes", 0);
         let node = plan.start()?;
-        let load = Load::start(cast, 1)?;
+        let load = LoadGenerator::start(cast, 1)?;
         load.create_topic(&node.address, &[("retention.ms", "-1")])?;
         Ok(TwoLogDirNode { node: Some(node), load, plan, failing_dir: failing.to_owned() })
     }
@@ -85,7 +85,7 @@ impl TwoLogDirNode {
         let mut connection = Connection::open(&node.address)?;
         for partition in 0..self.load.profile().partitions {
             let is_failed = failed.contains(&partition);
-            let fetched = messages::parse_fetch_response(&connection.call(&messages::fetch(
+            let fetched = messages::parse_fetch_response(&connection.call(&messages::fetch_request(
                 TOPIC,
                 &[(partition, 0)],
                 0,
@@ -97,9 +97,16 @@ impl TwoLogDirNode {
                 format!("a fetch of partition {partition} returned error {error}, expected {due}")
             })?;
             if is_failed {
-                // No load client writes this value, so the checker would find it if it were accepted.
-                let batch = build(RecordValueId { producer: 1_000, counter: 0 }, 1, partition, 0, NON_IDEMPOTENT);
-                let body = connection.call(&messages::produce(TOPIC, -1, &[(partition, batch)]))?;
+                // No load client writes this value, so the history checker would notice the record if the node accepted
+                // it.
+                let batch = build_record_batch(
+                    RecordValueId { producer: 1_000, send_index: 0 },
+                    1,
+                    partition,
+                    0,
+                    NON_IDEMPOTENT,
+                );
+                let body = connection.call(&messages::produce_request(TOPIC, -1, &[(partition, batch)]))?;
                 let produced = messages::parse_produce_response(&body)?;
                 let error = produced.first().map_or(-1, |(_, (error, _))| *error);
                 ensure(error == STORAGE_ERROR, || {
@@ -111,14 +118,14 @@ impl TwoLogDirNode {
     }
 
     /// Starts the load and makes one of a thread's next system calls fail. Returns the tracer, which writes to `trace`.
-    fn inject_under_load(
+    fn fail_syscall_under_load(
         &self,
         thread: &str,
         call: &str,
         error: &str,
         trace: &Path,
     ) -> Result<ChildProcess, TestError> {
-        self.load.open_gate(&self.node()?.address);
+        self.load.resume_clients(&self.node()?.address);
         self.load.await_acks(RECORDS_PER_PHASE, CLIENT_DEADLINE)?;
         let threads = strace::find_thread_ids(self.node()?.process.pid(), thread)?;
         let Some(victim) = threads.last() else { return fail(format!("no thread is named {thread}")) };
@@ -131,7 +138,7 @@ impl TwoLogDirNode {
         let mut connection = Connection::open(&self.node()?.address)?;
         for partition in failed {
             loop {
-                let request = messages::fetch(TOPIC, &[(*partition, 0)], 0, 4096);
+                let request = messages::fetch_request(TOPIC, &[(*partition, 0)], 0, 4096);
                 let fetched = messages::parse_fetch_response(&connection.call(&request)?)?;
                 if fetched.first().is_some_and(|(_, fetched)| fetched.error == STORAGE_ERROR) {
                     break;
@@ -146,7 +153,7 @@ impl TwoLogDirNode {
 
     fn kill(&mut self) -> Result<(), TestError> {
         self.node.take().map_or(Ok(()), Node::kill)?;
-        self.load.close_gate()
+        self.load.pause_clients()
     }
 
     /// Restarts the node and checks that no records were lost, both right away and after the pending batches have been
@@ -155,7 +162,7 @@ impl TwoLogDirNode {
         let node = self.plan.start()?;
         read_log(&mut self.load, &node.address, NodeState::Start)?;
         self.check_history(failed, "after the restart")?;
-        self.load.open_gate(&node.address);
+        self.load.resume_clients(&node.address);
         self.load.drain()?;
         read_log(&mut self.load, &node.address, NodeState::AfterWrites)?;
         self.check_history(failed, "after the pending batches were acked")?;
@@ -196,30 +203,31 @@ pub(super) fn disk_loses_power(context: &ScenarioContext<'_>, _options: &Options
     let volume = Volume::ext4(&context.dir, "volume", 256, "")?;
     let mut pair =
         TwoLogDirNode::start(context, &volume.mount_point.join("data"), &context.path(HEALTHY_DIR), load_profile())?;
-    pair.load.open_gate(&pair.node()?.address);
+    pair.load.resume_clients(&pair.node()?.address);
     pair.load.await_acks(RECORDS_PER_PHASE, CLIENT_DEADLINE)?;
     let failed = TwoLogDirNode::partitions_in(&pair.failing_dir)?;
     ensure(failed.len() == 2, || format!("expected two partitions in the failing log dir, got {failed:?}"))?;
-    let invoked = pair.load.shared.tick();
+    let invoked_at = pair.load.shared.next_logical_time();
     pair.load.discard_responses();
     volume.cut_power(PowerLossMode::JournalLost, &[])?;
     pair.await_failure(&failed)?;
     pair.load.accept_responses();
     pair.check_only_one_dir_failed(&failed)?;
     pair.kill()?;
-    // The recorded power loss lasts until now, because until the node was killed, a client could still read a response
-    // that the node had sent before it noticed the failure.
-    let span = Span { invoked, completed: pair.load.shared.tick() };
+    // Record the power loss as lasting until now. Until the node was killed, clients could still receive responses that
+    // it had sent before noticing the failure.
+    let span = OperationInterval { invoked_at, completed_at: pair.load.shared.next_logical_time() };
     pair.load.record_event(Event::PowerLoss(span));
     volume.remount()?;
     pair.check_recovery(&failed)
 }
 
-/// Makes fsync really fail, by using a disk image that is larger than the memory that backs it. The test then frees
-/// space before any further sync. If the node retried the fsync, the retry would succeed although the data is lost.
-/// The failed directory's content is not checked after the restart. On such a device, ext4 was observed to lose blocks
-/// for which fdatasync had returned 0, without any error on that file. Tracing showed that the extents of synced blocks
-/// were unwritten again after the next mount.
+/// Causes a real fsync failure by using a disk image that is larger than the memory behind it. The test then frees
+/// space before the next sync, so a retried fsync would succeed even though the data is lost.
+///
+/// The failed directory's content is not checked after the restart, because ext4 is unreliable on such a device. It was
+/// seen to lose blocks for which fdatasync had returned 0, without reporting any error for that file. Tracing showed
+/// that their extents were marked as unwritten again after the next mount.
 pub(super) fn fsync_fails_on_overcommitted_disk(
     context: &ScenarioContext<'_>,
     _options: &Options,
@@ -229,17 +237,17 @@ pub(super) fn fsync_fails_on_overcommitted_disk(
     let volume = Volume::from_image(image, &context.dir, "volume", TMPFS_AND_IMAGE_MIB.1, "")?;
     let large = LoadProfile { max_padding_bytes: 16_000, ..load_profile() };
     let mut pair = TwoLogDirNode::start(context, &volume.mount_point.join("data"), &context.path(HEALTHY_DIR), large)?;
-    pair.load.open_gate(&pair.node()?.address);
+    pair.load.resume_clients(&pair.node()?.address);
     pair.load.await_acks(100, CLIENT_DEADLINE)?;
     let failed = TwoLogDirNode::partitions_in(&pair.failing_dir)?;
     pair.await_failure(&failed)?;
     memory.resize(TMPFS_AND_IMAGE_MIB.1 * 2)?;
-    let failed_at = pair.load.shared.tick();
+    let failed_at = pair.load.shared.next_logical_time();
     pair.check_only_one_dir_failed(&failed)?;
     pair.kill()?;
     let confirmed = pair.load.history().iter().find(|event| match event {
         Event::Produced { span, partition, outcome: ProduceOutcome::Acked { .. }, .. } => {
-            failed.contains(partition) && span.invoked > failed_at
+            failed.contains(partition) && span.invoked_at > failed_at
         }
         _ => false,
     });
@@ -298,7 +306,7 @@ fn check_injected_failure(
     let metadata = context.path("metadata");
     let mut pair = TwoLogDirNode::start(context, &failing, &metadata, LoadProfile { partitions, ..load_profile() })?;
     let trace = context.path(&format!("{thread}-{call}-{error}.strace"));
-    let tracer = pair.inject_under_load(thread, call, error, &trace)?;
+    let tracer = pair.fail_syscall_under_load(thread, call, error, &trace)?;
     let at = strace::await_injected(&trace, CLIENT_DEADLINE)?;
     let dirs: Vec<PathBuf> = pair.plan.dirs.clone();
     let hit = dirs.iter().find(|dir| at.contains(&dir.display().to_string()));
@@ -327,7 +335,8 @@ fn check_injected_failure(
 pub(super) fn metadata_dir_failure_exits(context: &ScenarioContext<'_>, _options: &Options) -> Result<(), TestError> {
     let failing = context.path("failing");
     let mut pair = TwoLogDirNode::start(context, &failing, &failing, load_profile())?;
-    let tracer = pair.inject_under_load(FAILING_DIR_SYNC_THREAD, "fdatasync", "EIO", &context.path("sync.strace"))?;
+    let tracer =
+        pair.fail_syscall_under_load(FAILING_DIR_SYNC_THREAD, "fdatasync", "EIO", &context.path("sync.strace"))?;
     let running = &pair.node()?.process;
     running.await_line(CLIENT_DEADLINE, |line| line.starts_with("thalweg: the metadata log failed").then_some(()))?;
     running.await_exit(CLIENT_DEADLINE)?;

@@ -14,7 +14,7 @@ use crate::wire::messages;
 use conformance::error::{ErrorContext, TestError, ensure};
 use conformance::external_tools;
 use conformance::harness::ScenarioContext;
-use conformance::network::PartitionDirection;
+use conformance::network::NetworkPartitionDirection;
 use conformance::process::{CLIENT_DEADLINE, ChildProcess, now, poll_until, run};
 use history_checker::{
     AnomalyKind, ObservedTxnOutcome, Transaction, TransactionHistory, VisibleRecord, check_transactions,
@@ -35,29 +35,30 @@ const APPLICATION_ID: &str = "mover";
 /// reports a possibly fatal error, and is restarted like a service.
 const MAX_EXITS_WITHOUT_PROGRESS: u32 = 10;
 
-/// The processes that are killed in turn.
+/// The process that a fault targets. A run cycles through these.
 #[derive(Clone, Copy, Debug)]
-enum Victim {
+enum FaultTarget {
     TransactionCoordinator,
     Application,
     Leader,
     GroupCoordinator,
 }
 
-const VICTIMS: [Victim; 4] =
-    [Victim::TransactionCoordinator, Victim::Application, Victim::Leader, Victim::GroupCoordinator];
+const KILL_TARGETS: [FaultTarget; 4] =
+    [FaultTarget::TransactionCoordinator, FaultTarget::Application, FaultTarget::Leader, FaultTarget::GroupCoordinator];
 
 /// The faults that are injected in turn when each node has its own network namespace. In a long enough run, each kind
-/// of fault hits each of [`NETWORK_FAULT_VICTIMS`].
+/// of fault hits each of [`NETWORK_FAULT_TARGETS`].
 const NETWORK_FAULTS: [NodeFault; 5] = [
-    NodeFault::Isolate(PartitionDirection::Both),
-    NodeFault::Isolate(PartitionDirection::Inbound),
+    NodeFault::Isolate(NetworkPartitionDirection::Both),
+    NodeFault::Isolate(NetworkPartitionDirection::Inbound),
     NodeFault::Pause,
-    NodeFault::Isolate(PartitionDirection::Outbound),
+    NodeFault::Isolate(NetworkPartitionDirection::Outbound),
     NodeFault::Kill,
 ];
 /// The nodes that [`NETWORK_FAULTS`] are injected into, in turn.
-const NETWORK_FAULT_VICTIMS: [Victim; 3] = [Victim::Leader, Victim::TransactionCoordinator, Victim::GroupCoordinator];
+const NETWORK_FAULT_TARGETS: [FaultTarget; 3] =
+    [FaultTarget::Leader, FaultTarget::TransactionCoordinator, FaultTarget::GroupCoordinator];
 /// The default number of network partitions and pauses per run. It is low because a client may take a minute to time
 /// out on an unresponsive node.
 const DEFAULT_NETWORK_FAULT_COUNT: u32 = 1;
@@ -65,15 +66,15 @@ const DEFAULT_NETWORK_FAULT_COUNT: u32 = 1;
 /// Checks exactly-once processing (I13) while processes are killed.
 pub(super) fn survives_kills(context: &ScenarioContext<'_>, options: &Options) -> Result<(), TestError> {
     let kills = options.kill_count.unwrap_or(DEFAULT_KILL_COUNT);
-    let faults: Vec<(Victim, NodeFault)> =
-        VICTIMS.into_iter().cycle().take(kills as usize).map(|victim| (victim, NodeFault::Kill)).collect();
+    let faults: Vec<(FaultTarget, NodeFault)> =
+        KILL_TARGETS.into_iter().cycle().take(kills as usize).map(|victim| (victim, NodeFault::Kill)).collect();
     run_and_check(context, &faults, NodeIsolation::Process, options.seed)
 }
 
 /// Checks exactly-once processing (I13) under network partitions and pauses.
 pub(super) fn survives_network_partitions(context: &ScenarioContext<'_>, options: &Options) -> Result<(), TestError> {
     let count = options.kill_count.unwrap_or(DEFAULT_NETWORK_FAULT_COUNT);
-    let faults: Vec<(Victim, NodeFault)> = NETWORK_FAULT_VICTIMS
+    let faults: Vec<(FaultTarget, NodeFault)> = NETWORK_FAULT_TARGETS
         .into_iter()
         .cycle()
         .zip(NETWORK_FAULTS.into_iter().cycle())
@@ -84,7 +85,7 @@ pub(super) fn survives_network_partitions(context: &ScenarioContext<'_>, options
 
 /// Checks that committed records are durable on enough replicas to survive power losses (I2).
 pub(super) fn survives_power_losses(context: &ScenarioContext<'_>, options: &Options) -> Result<(), TestError> {
-    let faults: Vec<(Victim, NodeFault)> = NETWORK_FAULT_VICTIMS
+    let faults: Vec<(FaultTarget, NodeFault)> = NETWORK_FAULT_TARGETS
         .into_iter()
         .cycle()
         .zip(POWER_LOSSES.into_iter().cycle())
@@ -95,7 +96,7 @@ pub(super) fn survives_power_losses(context: &ScenarioContext<'_>, options: &Opt
 
 fn run_and_check(
     context: &ScenarioContext<'_>,
-    faults: &[(Victim, NodeFault)],
+    faults: &[(FaultTarget, NodeFault)],
     isolation: NodeIsolation,
     seed: u64,
 ) -> Result<(), TestError> {
@@ -121,13 +122,13 @@ pub(super) fn detects_non_transactional_commits(
     let (_, mut history) = run_with_faults(
         context,
         "apart",
-        &[(Victim::Application, NodeFault::Kill)],
+        &[(FaultTarget::Application, NodeFault::Kill)],
         NodeIsolation::Process,
         options.seed,
         false,
     )?;
     expect_anomaly(&history, AnomalyKind::Duplicate)?;
-    history.outputs.get_mut("accounts-0").and_then(Vec::pop);
+    history.output_records.get_mut("accounts-0").and_then(Vec::pop);
     expect_anomaly(&history, AnomalyKind::PartialTransaction)
 }
 
@@ -136,7 +137,7 @@ pub(super) fn detects_aborted_reads(context: &ScenarioContext<'_>, options: &Opt
     let (_, history) = run_with_faults(
         context,
         "once",
-        &[(Victim::Application, NodeFault::Kill)],
+        &[(FaultTarget::Application, NodeFault::Kill)],
         NodeIsolation::Process,
         options.seed,
         true,
@@ -148,7 +149,7 @@ pub(super) fn detects_aborted_reads(context: &ScenarioContext<'_>, options: &Opt
 fn run_with_faults(
     context: &ScenarioContext<'_>,
     offsets: &str,
-    faults: &[(Victim, NodeFault)],
+    faults: &[(FaultTarget, NodeFault)],
     isolation: NodeIsolation,
     seed: u64,
     ignores_aborts: bool,
@@ -157,7 +158,7 @@ fn run_with_faults(
     let mut play = ExactlyOnceRun::start(context, offsets, isolation)?;
     let (mut rng, mut sent, mut longest) = (Rng::new(seed), 0, (Duration::ZERO, String::new()));
     for (victim, fault) in faults {
-        let node = play.find_victim_node(*victim).context(format!("{victim:?}"))?;
+        let node = play.find_target_node(*victim).context(format!("{victim:?}"))?;
         play.run_subcommand(&["fill", &sent.to_string(), &(sent + RECORDS_PER_KILL).to_string()])?;
         play.await_written(sent + 1 + rng.below(RECORDS_PER_KILL - 1))?;
         let injected_at = now();
@@ -205,8 +206,8 @@ struct ExactlyOnceRun<'a> {
     accounts_reader: ReadCommittedConsumer,
     /// The amount that has been debited from one account but not yet credited to another, in the account changes read
     /// so far.
-    missing_amount: i64,
-    /// The number of account changes included in `missing_amount`.
+    uncredited_amount: i64,
+    /// The number of account changes included in `uncredited_amount`.
     counted: usize,
     balance_checks: u64,
 }
@@ -228,7 +229,7 @@ impl<'a> ExactlyOnceRun<'a> {
             exits_since_last_write: 0,
             output_readers: partition_readers("out"),
             accounts_reader: ReadCommittedConsumer::new("accounts", 0),
-            missing_amount: 0,
+            uncredited_amount: 0,
             counted: 0,
             balance_checks: 0,
         };
@@ -236,7 +237,7 @@ impl<'a> ExactlyOnceRun<'a> {
         Ok(play)
     }
 
-    fn command(&self, words: &[&str]) -> Command {
+    fn build_command(&self, words: &[&str]) -> Command {
         let mut command = Command::new(&self.binary);
         command.arg(self.cluster.bootstrap_servers()).args(words);
         command
@@ -244,7 +245,7 @@ impl<'a> ExactlyOnceRun<'a> {
 
     /// Runs another subcommand of the application's program to completion.
     fn run_subcommand(&self, words: &[&str]) -> Result<(), TestError> {
-        run(&mut self.command(words), CLIENT_DEADLINE).map(drop)
+        run(&mut self.build_command(words), CLIENT_DEADLINE).map(drop)
     }
 
     /// Polls until `count` records have been written.
@@ -272,7 +273,7 @@ impl<'a> ExactlyOnceRun<'a> {
         }
         if self.application.is_none() {
             let log = self.ctx.path("application.log");
-            let mut command = self.command(&["move", self.offsets]);
+            let mut command = self.build_command(&["move", self.offsets]);
             self.application = Some(ChildProcess::start(command.arg(self.ctx.path("transactions")), &log)?);
         }
         let written = self.output_count();
@@ -284,24 +285,25 @@ impl<'a> ExactlyOnceRun<'a> {
         }
         if self.accounts_reader.read(&self.cluster)? {
             self.balance_checks += 1;
-            self.missing_amount += missing_amount(
+            self.uncredited_amount += uncredited_amount(
                 &self.accounts_reader.values[std::mem::replace(&mut self.counted, self.accounts_reader.values.len())..],
             )?;
-            ensure(self.missing_amount == 0, || {
-                format!("an amount of {} is missing from the accounts", self.missing_amount)
+            ensure(self.uncredited_amount == 0, || {
+                format!("an amount of {} is missing from the accounts", self.uncredited_amount)
             })?;
         }
         Ok(())
     }
 
-    /// Returns the ID of the node to inject the next fault into, or `None` if the victim is the application. A failed
-    /// node stays down until another node is targeted, so that the application is also killed while a node is down.
-    fn find_victim_node(&mut self, victim: Victim) -> Result<Option<i32>, TestError> {
+    /// Returns the ID of the node to inject the next fault into, or `None` if the victim is the application. Failed
+    /// nodes are only recovered when the next victim is a node, so the application is sometimes killed while a node is
+    /// down.
+    fn find_target_node(&mut self, victim: FaultTarget) -> Result<Option<i32>, TestError> {
         let coordinator = match victim {
-            Victim::Application => return Ok(None),
-            Victim::Leader => None,
-            Victim::TransactionCoordinator => Some(messages::find_transaction_coordinator(APPLICATION_ID)),
-            Victim::GroupCoordinator => Some(messages::find_coordinator(APPLICATION_ID)),
+            FaultTarget::Application => return Ok(None),
+            FaultTarget::Leader => None,
+            FaultTarget::TransactionCoordinator => Some(messages::find_transaction_coordinator(APPLICATION_ID)),
+            FaultTarget::GroupCoordinator => Some(messages::find_coordinator(APPLICATION_ID)),
         };
         self.cluster.recover_all()?;
         match coordinator {
@@ -329,9 +331,9 @@ impl<'a> ExactlyOnceRun<'a> {
             TransactionHistory { transactions: parse_transaction_log(&log), ..TransactionHistory::default() };
         for (partition, mut input) in partition_readers("in").into_iter().enumerate() {
             input.read_all(&self.cluster, 0)?;
-            history.inputs.insert(format!("out-{partition}"), input.values);
+            history.expected_input_values.insert(format!("out-{partition}"), input.values);
         }
-        let count: usize = history.inputs.values().map(Vec::len).sum();
+        let count: usize = history.expected_input_values.values().map(Vec::len).sum();
         ensure(count as u64 == sent, || format!("the input has {count} records, but {sent} were sent"))?;
         let outputs = (0..).zip(&self.output_readers).map(|(partition, seen)| ("out", partition, seen));
         for (topic, partition, seen) in outputs.chain([("accounts", 0, &self.accounts_reader)]) {
@@ -344,7 +346,7 @@ impl<'a> ExactlyOnceRun<'a> {
             ensure(is_stable, || format!("records of {topic}-{partition} changed after they were read as committed"))?;
             let visible = reader.keys.into_iter().zip(reader.values);
             let visible = visible.map(|(transaction, value)| VisibleRecord { transaction, value });
-            history.outputs.insert(format!("{topic}-{partition}"), visible.collect());
+            history.output_records.insert(format!("{topic}-{partition}"), visible.collect());
         }
         Ok(history)
     }
@@ -369,7 +371,7 @@ fn partition_readers(topic: &'static str) -> Vec<ReadCommittedConsumer> {
 }
 
 /// Returns the amount of money missing after these changes, each of the form `ACCOUNT AMOUNT`.
-fn missing_amount(changes: &[String]) -> Result<i64, TestError> {
+fn uncredited_amount(changes: &[String]) -> Result<i64, TestError> {
     let amount = |change: &String| change.split_once(' ').and_then(|(_, amount)| amount.parse::<i64>().ok());
     let amounts: Option<Vec<i64>> = changes.iter().map(amount).collect();
     let amounts = amounts
@@ -379,7 +381,7 @@ fn missing_amount(changes: &[String]) -> Result<i64, TestError> {
 
 #[cfg(test)]
 mod tests {
-    use super::missing_amount;
+    use super::uncredited_amount;
 
     fn to_strings(texts: &[&str]) -> Vec<String> {
         texts.iter().map(|text| (*text).to_owned()).collect()
@@ -387,8 +389,8 @@ mod tests {
 
     #[test]
     fn missing_amount_is_nonzero_when_transfer_is_only_half_visible() {
-        assert_eq!(missing_amount(&to_strings(&["1 -20", "2 20", "3 -5"])).expect("changes"), 5);
-        assert_eq!(missing_amount(&to_strings(&["1 -20", "2 20"])).expect("changes"), 0);
-        assert!(missing_amount(&to_strings(&["twenty"])).is_err());
+        assert_eq!(uncredited_amount(&to_strings(&["1 -20", "2 20", "3 -5"])).expect("changes"), 5);
+        assert_eq!(uncredited_amount(&to_strings(&["1 -20", "2 20"])).expect("changes"), 0);
+        assert!(uncredited_amount(&to_strings(&["twenty"])).is_err());
     }
 }

@@ -65,9 +65,9 @@ pub(super) fn queries_resume_after_kill(context: &ScenarioContext<'_>, options: 
     node.stop()
 }
 
-/// Runs one exactly-once `GROUP BY` query on three nodes while the leader of its input partition is alternately stopped
-/// and killed. The counts must also become complete while the first stopped node is still down, which only works if
-/// every internal topic is replicated.
+/// Runs an exactly-once `GROUP BY` query on three nodes while the leader of its input partition is alternately stopped
+/// and killed. The query must also finish counting while the first stopped node is still down, which requires every
+/// internal topic to be replicated.
 pub(super) fn query_survives_leader_changes(context: &ScenarioContext<'_>, options: &Options) -> Result<(), TestError> {
     let (mut rng, ports) = (Rng::new(options.seed), RefCell::new(Vec::new()));
     let mut cluster = Cluster::start_with(context, NodeIsolation::Process, None, |plan| {

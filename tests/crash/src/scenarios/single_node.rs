@@ -3,17 +3,17 @@
 use crate::Options;
 use crate::fault_series::{FaultKind, FaultSeries, FaultStats};
 use crate::load::LoadProfile;
-use crate::native;
+use crate::native_helpers;
 use conformance::error::{TestError, ensure, fail};
 use conformance::harness::ScenarioContext;
 
 /// The default number of kills.
 const DEFAULT_KILL_COUNT: u32 = 12;
 /// The number of power losses within which a node with no-op syncs must lose data. One is usually enough.
-const NO_SYNC_POWER_LOSSES: u32 = 6;
+const POWER_LOSSES_WITHOUT_FSYNC: u32 = 6;
 /// The number of attempts for the negative control with no-op syncs. An attempt can fail early, because lost metadata
 /// may prevent the node from starting.
-const NO_SYNC_ATTEMPTS: u64 = 5;
+const MAX_ATTEMPTS_WITHOUT_FSYNC: u64 = 5;
 
 fn run_fault_series(
     context: &ScenarioContext<'_>,
@@ -40,7 +40,7 @@ fn ensure_no_anomalies(stats: &FaultStats) -> Result<(), TestError> {
 /// Power losses on ext4 (`EXT4_IOC_SHUTDOWN`), with the node running or suspended, the journal kept or lost, and with
 /// or without partial write-back.
 pub(super) fn survives_power_losses(context: &ScenarioContext<'_>, options: &Options) -> Result<(), TestError> {
-    native::power_loss_binary()?;
+    native_helpers::power_loss_binary()?;
     ensure_no_anomalies(&run_fault_series(context, options, FaultKind::PowerLosses, options.power_loss_count)?)
 }
 
@@ -57,16 +57,16 @@ pub(super) fn survives_kills(context: &ScenarioContext<'_>, options: &Options) -
 /// Negative control: the same power losses with no-op syncs. The checker must find lost records, or else the simulated
 /// power losses have no effect.
 pub(super) fn detects_missing_syncs(context: &ScenarioContext<'_>, options: &Options) -> Result<(), TestError> {
-    native::power_loss_binary()?;
-    let wrapper_command = vec![native::no_sync_wrapper()?];
+    native_helpers::power_loss_binary()?;
+    let wrapper_command = vec![native_helpers::no_sync_wrapper()?];
     let cast = LoadProfile { topics: false, groups: 0, ..LoadProfile::default() };
     let mut summaries = Vec::new();
-    for seed in (0..NO_SYNC_ATTEMPTS).map(|n| options.seed + n) {
+    for seed in (0..MAX_ATTEMPTS_WITHOUT_FSYNC).map(|n| options.seed + n) {
         let wrapper_command = wrapper_command.clone();
         let storm = FaultSeries {
             dir: &context.dir,
             kind: FaultKind::PowerLosses,
-            fault_count: NO_SYNC_POWER_LOSSES,
+            fault_count: POWER_LOSSES_WITHOUT_FSYNC,
             seed,
             cast,
             wrapper_command,

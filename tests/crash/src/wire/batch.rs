@@ -1,8 +1,9 @@
-//! Uncompressed v2 record batches whose values are unique and verifiable byte by byte.
+//! Builds and parses uncompressed v2 record batches in which every record value is unique and can be verified byte by
+//! byte.
 //!
-//! A value consists of its producer's index, its partition and its position among that producer's values for the
-//! partition, followed by bytes derived from these. A value therefore identifies its producer and shows whether it was
-//! corrupted.
+//! A value contains the producer's index, the partition, and a counter of that producer's records in the partition. The
+//! remaining bytes are derived from these three numbers. A value therefore identifies its producer and shows whether it
+//! was corrupted.
 
 use conformance::error::{TestError, ensure, fail};
 use history_checker::{RecordRun, RecordValueId, UNKNOWN_PRODUCER};
@@ -35,9 +36,9 @@ pub fn value_bytes(value: RecordValueId, partition: i32, extra_max: u64) -> Vec<
     let mut bytes = Vec::with_capacity(VALUE_ID_BYTES + 8);
     bytes.extend_from_slice(&value.producer.to_be_bytes());
     bytes.extend_from_slice(&partition.to_be_bytes());
-    bytes.extend_from_slice(&value.counter.to_be_bytes());
+    bytes.extend_from_slice(&value.send_index.to_be_bytes());
     let mut state =
-        splitmix64(u64::from(value.producer) << 32 ^ u64::from(partition.unsigned_abs()) ^ value.counter << 8);
+        splitmix64(u64::from(value.producer) << 32 ^ u64::from(partition.unsigned_abs()) ^ value.send_index << 8);
     let extra = if extra_max == 0 { 0 } else { state % (extra_max + 1) };
     for _ in 0..extra {
         state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
@@ -54,18 +55,24 @@ fn splitmix64(mut x: u64) -> u64 {
 
 /// Decodes a value. The producer is `UNKNOWN_PRODUCER` if the bytes are corrupt or not from this harness.
 fn decode_value(bytes: &[u8], partition: i32, extra_max: u64) -> RecordValueId {
-    let foreign = RecordValueId { producer: UNKNOWN_PRODUCER, counter: 0 };
+    let foreign = RecordValueId { producer: UNKNOWN_PRODUCER, send_index: 0 };
     let Some(head) = bytes.get(..VALUE_ID_BYTES) else { return foreign };
     let word = |at: usize| u32::from_be_bytes([head[at], head[at + 1], head[at + 2], head[at + 3]]);
-    let value = RecordValueId { producer: word(0), counter: u64::from(word(8)) << 32 | u64::from(word(12)) };
+    let value = RecordValueId { producer: word(0), send_index: u64::from(word(8)) << 32 | u64::from(word(12)) };
     if value_bytes(value, partition, extra_max) == bytes { value } else { foreign }
 }
 
 /// Builds a batch of `count` records, starting with the value `first`.
-pub fn build(first: RecordValueId, count: u64, partition: i32, extra_max: u64, producer: ProducerFields) -> Vec<u8> {
+pub fn build_record_batch(
+    first: RecordValueId,
+    count: u64,
+    partition: i32,
+    extra_max: u64,
+    producer: ProducerFields,
+) -> Vec<u8> {
     let mut records = Vec::new();
     for n in 0..count {
-        let value = RecordValueId { counter: first.counter + n, ..first };
+        let value = RecordValueId { send_index: first.send_index + n, ..first };
         let value = value_bytes(value, partition, extra_max);
         let mut body = vec![0];
         put_varint(&mut body, 0);
@@ -164,7 +171,7 @@ pub fn parse_records(batch: &[u8]) -> Result<Vec<Record<'_>>, TestError> {
 pub fn append_to_runs(runs: &mut Vec<RecordRun>, offset: i64, value: RecordValueId) {
     if let Some(last) = runs.last_mut()
         && last.first_value.producer == value.producer
-        && last.first_value.counter + last.count == value.counter
+        && last.first_value.send_index + last.count == value.send_index
         && last.offset + i64::try_from(last.count).unwrap_or(0) == offset
     {
         last.count += 1;
@@ -222,15 +229,16 @@ fn put_varint(bytes: &mut Vec<u8>, value: i64) {
 #[cfg(test)]
 mod tests {
     use super::{
-        NON_IDEMPOTENT, RecordRun, RecordValueId, UNKNOWN_PRODUCER, build, read_record_runs, split_batches, write_crc,
+        NON_IDEMPOTENT, RecordRun, RecordValueId, UNKNOWN_PRODUCER, build_record_batch, read_record_runs,
+        split_batches, write_crc,
     };
 
-    const FIRST_VALUE: RecordValueId = RecordValueId { producer: 3, counter: 250 };
+    const FIRST_VALUE: RecordValueId = RecordValueId { producer: 3, send_index: 250 };
 
     #[test]
     fn consecutive_batches_are_read_back_as_one_record_run() {
-        let mut bytes = build(FIRST_VALUE, 4, 7, 100, NON_IDEMPOTENT);
-        let mut next = build(RecordValueId { counter: 254, ..FIRST_VALUE }, 2, 7, 100, NON_IDEMPOTENT);
+        let mut bytes = build_record_batch(FIRST_VALUE, 4, 7, 100, NON_IDEMPOTENT);
+        let mut next = build_record_batch(RecordValueId { send_index: 254, ..FIRST_VALUE }, 2, 7, 100, NON_IDEMPOTENT);
         next[7] = 4;
         bytes.extend(next);
         assert_eq!(split_batches(&bytes).len(), 2);
@@ -241,19 +249,19 @@ mod tests {
         let part = read_record_runs(&bytes[..bytes.len() - 1], 2, 7, 100).expect("sound");
         assert_eq!(
             part,
-            [RecordRun { offset: 2, first_value: RecordValueId { counter: 252, ..FIRST_VALUE }, count: 2 }]
+            [RecordRun { offset: 2, first_value: RecordValueId { send_index: 252, ..FIRST_VALUE }, count: 2 }]
         );
     }
 
     #[test]
-    fn corrupt_value_fails_crc_check_or_is_read_as_unknown_producer() {
-        let mut bytes = build(FIRST_VALUE, 1, 7, 100, NON_IDEMPOTENT);
+    fn corrupt_record_value_is_detected_even_with_valid_crc() {
+        let mut bytes = build_record_batch(FIRST_VALUE, 1, 7, 100, NON_IDEMPOTENT);
         let last = bytes.len() - 3;
         bytes[last] ^= 1;
         assert!(read_record_runs(&bytes, 0, 7, 100).is_err());
         write_crc(&mut bytes);
         assert_eq!(read_record_runs(&bytes, 0, 7, 100).expect("sealed")[0].first_value.producer, UNKNOWN_PRODUCER);
-        let elsewhere = build(FIRST_VALUE, 1, 7, 100, NON_IDEMPOTENT);
+        let elsewhere = build_record_batch(FIRST_VALUE, 1, 7, 100, NON_IDEMPOTENT);
         assert_eq!(read_record_runs(&elsewhere, 0, 8, 100).expect("sound")[0].first_value.producer, UNKNOWN_PRODUCER);
     }
 }

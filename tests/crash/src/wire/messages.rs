@@ -8,14 +8,16 @@ use conformance::error::TestError;
 /// The request timeout in milliseconds. No request here is expected to reach it.
 const TIMEOUT_MS: i32 = 60_000;
 
-/// A partition index of the request's only topic, with a value for that partition.
+/// A partition index paired with a value for that partition. No topic is needed, because each request covers a single
+/// topic.
 type PerPartition<T> = (i32, T);
 
-fn request(key: i16, version: i16, body: Encoder) -> Request {
+fn build_request(key: i16, version: i16, body: Encoder) -> Request {
     Request { key, version, body: body.bytes }
 }
 
-/// Parses the partitions of all topics in a response, as pairs of the index and the result of `read`.
+/// Parses the partitions of all topics in a response. Returns each partition's index, paired with the value that `read`
+/// parses for it.
 fn parse_partitions<T>(
     from: &mut Decoder<'_>,
     mut read: impl FnMut(&mut Decoder<'_>) -> Result<T, TestError>,
@@ -28,13 +30,13 @@ fn parse_partitions<T>(
 }
 
 /// Builds a Produce v8 with one batch for each given partition of `topic`.
-pub fn produce(topic: &str, acks: i16, batches: &[PerPartition<Vec<u8>>]) -> Request {
+pub fn produce_request(topic: &str, acks: i16, batches: &[PerPartition<Vec<u8>>]) -> Request {
     let mut to = Encoder::default();
     to.null_string().i16(acks).i32(TIMEOUT_MS).length_prefix(1).string(topic).length_prefix(batches.len());
     for (partition, batch) in batches {
         to.i32(*partition).length_prefix(batch.len()).raw_bytes(batch);
     }
-    request(0, 8, to)
+    build_request(0, 8, to)
 }
 
 /// Parses a Produce response into each partition's error code and base offset.
@@ -53,17 +55,17 @@ pub fn parse_produce_response(body: &[u8]) -> Result<Vec<PerPartition<(i16, i64)
 }
 
 /// Builds a sessionless Fetch v11 for the given partitions and offsets.
-pub fn fetch(topic: &str, from: &[PerPartition<i64>], wait_ms: i32, partition_bytes_max: i32) -> Request {
-    fetch_with_isolation(0, topic, from, wait_ms, partition_bytes_max)
+pub fn fetch_request(topic: &str, from: &[PerPartition<i64>], wait_ms: i32, partition_bytes_max: i32) -> Request {
+    fetch_request_with_isolation(0, topic, from, wait_ms, partition_bytes_max)
 }
 
-/// Like [`fetch`], with `read_committed` isolation: it reads up to the last stable offset and lists aborted
+/// Like [`fetch_request`], with `read_committed` isolation: it reads up to the last stable offset and lists aborted
 /// transactions.
 pub fn fetch_committed(topic: &str, from: &[PerPartition<i64>], wait_ms: i32, partition_bytes_max: i32) -> Request {
-    fetch_with_isolation(1, topic, from, wait_ms, partition_bytes_max)
+    fetch_request_with_isolation(1, topic, from, wait_ms, partition_bytes_max)
 }
 
-fn fetch_with_isolation(
+fn fetch_request_with_isolation(
     isolation: i8,
     topic: &str,
     from: &[PerPartition<i64>],
@@ -85,7 +87,7 @@ fn fetch_with_isolation(
         to.i32(*partition).i32(-1).i64(*offset).i64(-1).i32(partition_bytes_max);
     }
     to.length_prefix(0).string("");
-    request(1, 11, to)
+    build_request(1, 11, to)
 }
 
 /// The Fetch response for one partition.
@@ -118,12 +120,12 @@ pub fn parse_fetch_response(body: &[u8]) -> Result<Vec<PerPartition<FetchedParti
 }
 
 /// Builds a ListOffsets v2 for the latest offset of the given partitions.
-pub fn list_latest_offsets(topic: &str, indexes: &[i32]) -> Request {
+pub fn latest_offsets_request(topic: &str, indexes: &[i32]) -> Request {
     list_offsets(topic, indexes, -1)
 }
 
 /// Builds a ListOffsets v2 for the earliest offset of the given partitions.
-pub fn list_earliest_offsets(topic: &str, indexes: &[i32]) -> Request {
+pub fn earliest_offsets_request(topic: &str, indexes: &[i32]) -> Request {
     list_offsets(topic, indexes, -2)
 }
 
@@ -133,7 +135,7 @@ fn list_offsets(topic: &str, indexes: &[i32], time: i64) -> Request {
     for partition in indexes {
         to.i32(*partition).i64(time);
     }
-    request(2, 2, to)
+    build_request(2, 2, to)
 }
 
 /// Parses a ListOffsets response into each partition's error code and offset.
@@ -154,7 +156,7 @@ pub fn offset_commit(group: &str, topic: &str, offsets: &[PerPartition<i64>]) ->
     for (partition, offset) in offsets {
         to.i32(*partition).i64(*offset).string("");
     }
-    request(8, 5, to)
+    build_request(8, 5, to)
 }
 
 /// Parses an OffsetCommit response into each partition's error code.
@@ -171,7 +173,7 @@ pub fn offset_fetch(group: &str, topic: &str, indexes: &[i32]) -> Request {
     for partition in indexes {
         to.i32(*partition);
     }
-    request(9, 3, to)
+    build_request(9, 3, to)
 }
 
 /// Parses an OffsetFetch response into each partition's error code and committed offset, which is -1 if there is none.
@@ -204,7 +206,7 @@ pub fn find_transaction_coordinator(id: &str) -> Request {
 fn find_coordinator_by_type(kind: i8, key: &str) -> Request {
     let mut to = Encoder::default();
     to.string(key).i8(kind);
-    request(10, 1, to)
+    build_request(10, 1, to)
 }
 
 /// Parses a FindCoordinator response into its error code and node ID.
@@ -220,7 +222,7 @@ pub fn parse_find_coordinator(body: &[u8]) -> Result<(i16, i32), TestError> {
 pub fn init_producer_id() -> Request {
     let mut to = Encoder::default();
     to.null_string().i32(TIMEOUT_MS);
-    request(22, 1, to)
+    build_request(22, 1, to)
 }
 
 /// Parses an InitProducerId response into its error code, producer ID and epoch.
@@ -238,7 +240,7 @@ pub fn create_topic(topic: &str, partitions: i32, replicas: i16, configs: &[(&st
         to.string(key).string(value);
     }
     to.i32(TIMEOUT_MS).i8(0);
-    request(19, 4, to)
+    build_request(19, 4, to)
 }
 
 /// Parses the error codes of a CreateTopics v4 or DeleteTopics v3 response.
@@ -258,7 +260,7 @@ pub fn parse_topic_results(body: &[u8], with_message: bool) -> Result<Vec<(Strin
 pub fn delete_topic(topic: &str) -> Request {
     let mut to = Encoder::default();
     to.length_prefix(1).string(topic).i32(TIMEOUT_MS);
-    request(20, 3, to)
+    build_request(20, 3, to)
 }
 
 /// Builds a DeleteRecords v1 that deletes everything below the given offset of each partition.
@@ -269,7 +271,7 @@ pub fn delete_records(topic: &str, below: &[PerPartition<i64>]) -> Request {
         to.i32(*partition).i64(*offset);
     }
     to.i32(TIMEOUT_MS);
-    request(21, 1, to)
+    build_request(21, 1, to)
 }
 
 /// Parses a DeleteRecords response into each partition's error code and low watermark.
@@ -283,10 +285,10 @@ pub fn records_deleted(body: &[u8]) -> Result<Vec<PerPartition<(i16, i64)>>, Tes
 }
 
 /// Builds a Metadata v4 for all topics.
-pub fn metadata() -> Request {
+pub fn metadata_request() -> Request {
     let mut to = Encoder::default();
     to.i32(-1).i8(0);
-    request(3, 4, to)
+    build_request(3, 4, to)
 }
 
 /// A partition in a Metadata response.

@@ -10,7 +10,7 @@ use crate::request::reply_to::ReplyTo;
 use crate::request::session::Session;
 use crate::{Broker, api};
 use authorizer::{Operation, Resource};
-use network::{ConnContext, Reply};
+use network::{ConnectionContext, Reply};
 use protocol::ApiKey;
 use protocol::frame::{self, HeaderError};
 use protocol::messages::allocate_producer_ids_request::AllocateProducerIdsRequest;
@@ -21,13 +21,13 @@ use protocol::messages::controller_registration_request::ControllerRegistrationR
 use protocol::wire::{Decode, Reader, Request, Response};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
-use types::{ApiError, Monotonic};
+use types::{ApiError, MonotonicTime};
 
 /// A function that decodes and handles the request body for one API.
 /// The connection argument is absent if another broker forwarded the request. If the request is rejected before it is
 /// handled, the function returns the error reply in `Err`.
 type Handler = fn(&Arc<Broker>, &Caller, OptionalConnection<'_>, &mut Reader<'_>) -> Result<Reply, Reply>;
-type OptionalConnection<'a> = Option<&'a mut ConnContext<Session>>;
+type OptionalConnection<'a> = Option<&'a mut ConnectionContext<Session>>;
 
 /// Returns the APIs served on client listeners, with their versions, ordered by key.
 #[must_use]
@@ -50,9 +50,9 @@ pub(crate) fn supported_versions(key: ApiKey) -> Option<RangeInclusive<i16>> {
 /// Handles one request frame, without its length prefix, that arrived at `now`.
 pub(crate) fn handle_request(
     broker: &Arc<Broker>,
-    cx: &mut ConnContext<Session>,
+    cx: &mut ConnectionContext<Session>,
     bytes: &[u8],
-    now: Monotonic,
+    now: MonotonicTime,
 ) -> Reply {
     if cx.session.sasl().is_some_and(|login| login.expects_raw_token()) {
         return sasl::handle_raw_token(broker, cx, bytes);
@@ -88,11 +88,11 @@ pub(crate) fn handle_request(
         );
     }
     let caller =
-        cx.session.caller_for_request(header.client_id.as_deref(), to).with_has_next_request(cx.has_next_frame);
+        cx.session.caller_for_request(header.client_id.as_deref(), to).with_next_request_pending(cx.has_next_frame);
     handler(broker, &caller, Some(cx), &mut reader).unwrap_or_else(|reply| reply)
 }
 
-/// Handles a request from another broker's envelope. `body` starts after the request header.
+/// Handles a request that another broker forwarded in an Envelope. `body` starts after the request header.
 pub(crate) fn handle_forwarded(broker: &Arc<Broker>, caller: &Caller, body: &mut Reader<'_>) -> Reply {
     match handler_for(caller.api_key()).filter(|_| is_enabled_on_listener(caller.api_key(), true)) {
         Some(handler) => handler(broker, caller, None, body).unwrap_or_else(|reply| reply),
@@ -130,8 +130,8 @@ where
     }
 }
 
-/// Returns the cluster operation that an API as a whole requires. ACLs on topics, groups and other resources are
-/// checked by the handlers.
+/// Returns the operation on the cluster resource that a caller must be authorized for to use this API, if any. ACLs on
+/// topics, groups and other resources are checked by the handlers.
 fn required_cluster_operation(key: ApiKey) -> Option<Operation> {
     use ApiKey as Key;
     let operation = match key {
@@ -175,7 +175,7 @@ fn required_cluster_operation(key: ApiKey) -> Option<Operation> {
 }
 
 /// Returns the request's connection. Fails for a forwarded request, which has none.
-fn require_connection<'a>(cx: OptionalConnection<'a>) -> Result<&'a mut ConnContext<Session>, Reply> {
+fn require_connection<'a>(cx: OptionalConnection<'a>) -> Result<&'a mut ConnectionContext<Session>, Reply> {
     cx.ok_or_else(|| Reply::Close("a connection-specific request cannot be forwarded by another broker".to_owned()))
 }
 
@@ -240,14 +240,14 @@ fn handler_for(key: ApiKey) -> Option<Handler> {
         ApiKey::ListPartitionReassignments => |broker, caller, _, body| Ok(api::topics::reassignments::list(&broker.context, caller, decode(caller, body)?)),
         ApiKey::UnregisterBroker => |broker, caller, _, body| Ok(api::cluster::unregister::handle_unregister_broker(&broker.context, caller, decode(caller, body)?)),
         ApiKey::UnregisterController => |broker, caller, _, body| Ok(api::cluster::unregister::handle_unregister_controller(&broker.context, caller, decode(caller, body)?)),
-        _ => return node_handler(key).or_else(|| group_handler(key)),
+        _ => return inter_node_api_handler(key).or_else(|| group_api_handler(key)),
     };
     Some(handler)
 }
 
 /// Returns the handler for an inter-node or quorum membership API.
 #[rustfmt::skip] // the table is easier to read with one line per API
-fn node_handler(key: ApiKey) -> Option<Handler> {
+fn inter_node_api_handler(key: ApiKey) -> Option<Handler> {
     let handler: Handler = match key {
         ApiKey::Envelope => |broker, caller, _, body| Ok(api::envelope::handle(broker, caller, &decode(caller, body)?)),
         ApiKey::Vote => |broker, caller, _, body| Ok(api::nodes::handle_vote(&broker.context, caller, &decode(caller, body)?)),
@@ -270,7 +270,7 @@ fn node_handler(key: ApiKey) -> Option<Handler> {
 
 /// Returns the handler for a group API.
 #[rustfmt::skip]
-fn group_handler(key: ApiKey) -> Option<Handler> {
+fn group_api_handler(key: ApiKey) -> Option<Handler> {
     let handler: Handler = match key {
         ApiKey::FindCoordinator => |broker, caller, _, body| Ok(api::groups::find_coordinator::handle(broker, caller, decode(caller, body)?)),
         ApiKey::OffsetCommit => |broker, caller, _, body| Ok(api::groups::offset_commit::handle(&broker.coordinators, caller, decode(caller, body)?)),

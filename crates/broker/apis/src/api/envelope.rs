@@ -97,15 +97,19 @@ fn execute_enclosed_request(
         return Err(ApiError::new(ErrorCode::NotController, "this node is not the active controller"));
     }
     let invalid = |reason: &'static str| ApiError::new(ErrorCode::InvalidRequest, reason);
-    let unreadable =
-        |_| ApiError::new(ErrorCode::PrincipalDeserializationFailure, "the envelope has no valid principal");
+    let unreadable = |_| {
+        ApiError::new(
+            ErrorCode::PrincipalDeserializationFailure,
+            "the principal in the Envelope request is missing or invalid",
+        )
+    };
     let (principal, auth_method) =
         decode_principal(request.request_principal.as_deref().unwrap_or_default()).map_err(unreadable)?;
     let address = decode_ip_address(&request.client_host_address)
-        .ok_or_else(|| invalid("the envelope has no valid client address"))?;
+        .ok_or_else(|| invalid("the client address in the Envelope request is missing or invalid"))?;
     let mut reader = Reader::new(&request.request_data);
-    let header =
-        frame::decode_request_header(&mut reader).map_err(|_| invalid("the envelope has no valid request header"))?;
+    let header = frame::decode_request_header(&mut reader)
+        .map_err(|_| invalid("the request header inside the Envelope request is missing or invalid"))?;
     let key = ApiKey::from_code(header.key).filter(|key| key.forwardable());
     let key = key.ok_or_else(|| invalid("requests of this type cannot be forwarded"))?;
     let identity = Identity {

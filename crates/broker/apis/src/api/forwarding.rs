@@ -16,7 +16,7 @@ use types::{ApiError, ErrorCode};
 const ELECTION_BACKOFF: Duration = Duration::from_millis(20);
 /// The number of records at which a metadata change counts as large. A large change uses a lot of temporary memory,
 /// which is released once the change is complete.
-const LARGE_CHANGE_RECORDS: usize = 256;
+const LARGE_CHANGE_MIN_RECORDS: usize = 256;
 
 /// Sends a caller's request to the controller and waits until the result is committed and published. Each change is
 /// logged.
@@ -43,7 +43,7 @@ where
     }
     let now = context.clock.monotonic();
     let principal = caller.principal().to_string();
-    let spend = |partitions| caller.throttle().charge_mutations(caller, now, partitions);
+    let spend = |partitions| caller.quota_manager().charge_mutations(caller, now, partitions);
     let by = RequestCaller { principal: &principal, host: Some(caller.address()), charge_quota: &spend };
     let mut changed = Vec::new();
     let see = |before: &MetadataImage, records: &[_]| changed = change_logging::describe_changes(before, records);
@@ -59,7 +59,7 @@ where
     let (reply, decided) = decided.map_err(busy)??;
     change_logging::log_changes(caller, &changed);
     let committed = tokio::time::timeout_at(deadline, context.controller.wait_for_commit(decided)).await;
-    if decided.records >= LARGE_CHANGE_RECORDS {
+    if decided.records >= LARGE_CHANGE_MIN_RECORDS {
         (context.release_memory)(true);
     }
     match committed {
@@ -104,7 +104,8 @@ where
     }
 }
 
-/// Forwards a client's request in an envelope with the client's identity, and the node's own requests directly.
+/// Forwards a request to the active controller. A client's request is wrapped in an Envelope that carries the client's
+/// identity. The node's own requests are sent directly.
 async fn forward<R>(
     context: &NodeContext,
     caller: &Caller,

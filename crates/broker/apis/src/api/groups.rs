@@ -1,5 +1,5 @@
-//! The group coordinator APIs. Each turns a request into an operation on its group's shard, and the result into a
-//! response.
+//! The group coordinator APIs. Each handler runs its request on the coordinator shard that owns the group, and converts
+//! the result into a response.
 
 pub(crate) mod consumer_group_describe;
 pub(crate) mod consumer_group_heartbeat;
@@ -25,7 +25,7 @@ use authorizer::{Operation, Resource};
 use coordinator_core::Effects;
 use coordinator_runtime::Coordinators;
 use coordinator_runtime::coordinators::{GroupCoordinator, ReplyReceiver};
-use group_coordinator::{Groups, RequestContext};
+use group_coordinator::{GroupShardState, RequestContext};
 use network::Reply;
 use partition::partition::Partition;
 use protocol::ApiKey;
@@ -109,7 +109,7 @@ pub(super) fn run_on_group<R: Response>(
     coordinators: &Coordinators,
     caller: &Caller,
     group: &str,
-    decide: impl FnOnce(&mut Groups, RequestContext<'_>, &mut Effects<Groups>),
+    decide: impl FnOnce(&mut GroupShardState, RequestContext<'_>, &mut Effects<GroupShardState>),
     respond: impl FnOnce(ShardResult) -> R + 'static,
 ) -> Reply {
     match run_or_defer(coordinators, caller, group, decide) {
@@ -127,7 +127,7 @@ pub(super) fn run_on_group_detached<R: Response + 'static>(
     coordinators: &Coordinators,
     caller: &Caller,
     group: &str,
-    decide: impl FnOnce(&mut Groups, RequestContext<'_>, &mut Effects<Groups>),
+    decide: impl FnOnce(&mut GroupShardState, RequestContext<'_>, &mut Effects<GroupShardState>),
     respond: impl FnOnce(ShardResult) -> R + 'static,
 ) -> Reply {
     match run_or_defer(coordinators, caller, group, decide) {
@@ -140,20 +140,20 @@ pub(super) fn run_on_group_detached<R: Response + 'static>(
     }
 }
 
-/// Submits an operation to the shard that owns `group`. Returns `Ok` with the result if it is available immediately.
-/// Otherwise returns `Err` with a receiver, which gets the reply once the operation is committed.
+/// Submits an operation to the shard that owns `group`. Returns `Ok` if the result is available immediately. Otherwise
+/// returns `Err` with a receiver that yields the result once the operation is committed.
 fn run_or_defer(
     coordinators: &Coordinators,
     caller: &Caller,
     group: &str,
-    decide: impl FnOnce(&mut Groups, RequestContext<'_>, &mut Effects<Groups>),
-) -> Result<ShardResult, ReplyReceiver<Groups>> {
+    decide: impl FnOnce(&mut GroupShardState, RequestContext<'_>, &mut Effects<GroupShardState>),
+) -> Result<ShardResult, ReplyReceiver<GroupShardState>> {
     let submitted = GroupCoordinator::partition_for(&coordinators.context.image(), group).and_then(|index| {
         let check = |partition: &Partition| check_writable(caller, partition);
-        let decide = |groups: &mut Groups, now, ticket, effects: &mut Effects<Groups>, ()| {
+        let decide = |groups: &mut GroupShardState, now, ticket, effects: &mut Effects<GroupShardState>, ()| {
             decide(groups, caller.group_request_context(now, ticket), effects);
         };
-        coordinators.groups.submit_if(index, check, decide, None)
+        coordinators.groups.check_and_submit(index, check, decide, None)
     });
     match submitted {
         Ok(mut pending) => match pending.try_recv() {
@@ -175,12 +175,12 @@ fn check_writable(caller: &Caller, partition: &Partition) -> Result<(), ApiError
     partition.check_min_isr().map_err(|error| ApiError::new(ErrorCode::CoordinatorNotAvailable, error.message))
 }
 
-async fn await_reply(pending: ReplyReceiver<Groups>) -> ShardResult {
+async fn await_reply(pending: ReplyReceiver<GroupShardState>) -> ShardResult {
     pending.await.unwrap_or_else(|_| Err(not_coordinator_error()))
 }
 
 /// Waits for a shard's reply, or returns the error from submitting the request.
-pub(super) async fn await_submitted(submitted: Result<ReplyReceiver<Groups>, ApiError>) -> ShardResult {
+pub(super) async fn await_submitted_reply(submitted: Result<ReplyReceiver<GroupShardState>, ApiError>) -> ShardResult {
     await_reply(submitted?).await
 }
 
@@ -191,7 +191,7 @@ pub(super) fn run_on_shards<'a, T: 'static>(
     coordinators: &Coordinators,
     caller: &Caller,
     ids: impl Iterator<Item = &'a str>,
-    decide: impl Fn(&mut Groups, RequestContext<'_>, &[&str], &mut Effects<Groups>),
+    decide: impl Fn(&mut GroupShardState, RequestContext<'_>, &[&str], &mut Effects<GroupShardState>),
     parts: fn(group_coordinator::Reply) -> Option<Vec<T>>,
     failed: fn(&str, ErrorCode) -> T,
 ) -> Pin<Box<dyn Future<Output = Vec<T>>>> {
@@ -212,7 +212,7 @@ pub(super) fn run_on_shards<'a, T: 'static>(
     let submitted: Vec<_> = shards.into_iter().map(submit).collect();
     Box::pin(async move {
         for (ids, pending) in submitted {
-            let code = match await_submitted(pending).await.map(parts) {
+            let code = match await_submitted_reply(pending).await.map(parts) {
                 Ok(Some(parts)) => {
                     results.extend(parts);
                     continue;

@@ -40,7 +40,7 @@ where
         let decided = context.controller.submit_local(caller.version(), &request).await;
         reply_when_committed(context, caller, request, decided)
     });
-    // While the controller is busy, later requests on the connection wait, so that all are processed in order.
+    // If the controller is busy, block later requests on this connection so that requests are processed in order.
     match deciding.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
         Poll::Ready(reply) => reply,
         Poll::Pending => Reply::Blocking(deciding),
@@ -183,7 +183,8 @@ pub(crate) fn fetch_snapshot(context: &Arc<NodeContext>, caller: &Caller, reques
     }))
 }
 
-/// Returns the quorum leader's endpoint, if known, as the message type that `build` builds.
+/// Returns a list that contains the quorum leader's endpoint, or an empty list if the endpoint is unknown. `build`
+/// converts the endpoint to the response's message type.
 fn quorum_leader_endpoints<T>(
     context: &NodeContext,
     build: impl FnOnce(i32, std::borrow::Cow<'static, str>, u16) -> T,

@@ -5,13 +5,13 @@ use crate::api::dispatch;
 use crate::request::caller::{AuthenticationMethod, Principal};
 use crate::request::session::{EventLoopState, Session};
 use crate::request::throttle::QuotaUsage;
-use network::{ConnContext, ConnectionObserver, Peer, PrefetchFuture, Reply, SendFile, Service};
+use network::{ConnectionContext, ConnectionInfo, ConnectionObserver, PrefetchFuture, Reply, SendFile, Service};
 use protocol::ApiKey;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 use telemetry::Metrics;
-use types::Monotonic;
+use types::MonotonicTime;
 
 /// The request service. There is one per event loop.
 pub struct NodeService {
@@ -35,7 +35,7 @@ impl NodeService {
 impl Service for NodeService {
     type Session = Session;
 
-    fn create_session(&self, peer: &Peer) -> Session {
+    fn create_session(&self, peer: &ConnectionInfo) -> Session {
         let is_controller =
             self.broker.context.config.listener(&peer.listener).is_some_and(|listener| listener.is_controller);
         let mut session = Session::new(
@@ -53,7 +53,7 @@ impl Service for NodeService {
             session.require_authentication();
             return session;
         }
-        match authentication.certificate_user(peer) {
+        match authentication.user_from_certificate(peer) {
             Ok(Some(user)) => session.set_principal(Principal::user(user), AuthenticationMethod::UserCredentials),
             Ok(None) => {}
             Err(reason) => session.reject_all(reason.into()),
@@ -65,7 +65,7 @@ impl Service for NodeService {
         session.needs_authentication().then_some(self.broker.authentication.max_unauthenticated_bytes)
     }
 
-    fn call(&self, cx: &mut ConnContext<Session>, frame: &[u8]) -> Reply {
+    fn call(&self, cx: &mut ConnectionContext<Session>, frame: &[u8]) -> Reply {
         let started = self.broker.context.clock.monotonic();
         let key = frame.first_chunk::<2>().and_then(|key| ApiKey::from_code(i16::from_be_bytes(*key)));
         let mut reply = dispatch::handle_request(&self.broker, cx, frame, started);
@@ -84,24 +84,24 @@ impl Service for NodeService {
             }
             reply = charge.apply_to(reply);
         }
-        with_metrics(&self.broker, key.map(ApiKey::code), started, reply)
+        with_request_metrics(&self.broker, key.map(ApiKey::code), started, reply)
     }
 
     fn prefetch(&self, file: &Arc<dyn SendFile>, position: u64, len: usize) -> Option<PrefetchFuture> {
         if file.is_in_memory(position, len) {
             None
         } else {
-            self.broker.replica_manager.cold_reads.prefetch(file, position, len)
+            self.broker.replica_manager.uncached_segment_reader.prefetch(file, position, len)
         }
     }
 
     fn offload_send(&self, send: network::OffloadedSend) -> Option<tokio::task::JoinHandle<usize>> {
-        self.broker.remote_log_manager.as_ref()?.offload_send(send)
+        self.broker.remote_log_manager.as_ref()?.send_on_read_thread(send)
     }
 }
 
 /// Records the request's API and latency in the metrics once its response is ready.
-fn with_metrics(broker: &Arc<Broker>, key: Option<i16>, started: Monotonic, reply: Reply) -> Reply {
+fn with_request_metrics(broker: &Arc<Broker>, key: Option<i16>, started: MonotonicTime, reply: Reply) -> Reply {
     let count = move |broker: &Broker, failed: bool| {
         broker.context.metrics.record_request(key, broker.context.clock.monotonic().since(started), failed);
     };
@@ -119,7 +119,9 @@ fn with_metrics(broker: &Arc<Broker>, key: Option<i16>, started: Monotonic, repl
         }
         Reply::Blocking(undecided) => {
             let broker = Arc::clone(broker);
-            return Reply::Blocking(Box::pin(async move { with_metrics(&broker, key, started, undecided.await) }));
+            return Reply::Blocking(Box::pin(
+                async move { with_request_metrics(&broker, key, started, undecided.await) },
+            ));
         }
     }
     reply
@@ -143,7 +145,7 @@ impl ConnectionObserver for ConnectionMetrics {
         self.0.request_memory_waits.add(1);
     }
     fn slow_request_closed(&self) {
-        self.0.slow_requests_closed.add(1);
+        self.0.slow_connections_closed.add(1);
     }
     fn bytes_received(&self, bytes: usize) {
         self.0.received_bytes.add(bytes as u64);

@@ -7,10 +7,10 @@ pub(crate) mod end_txn;
 pub(crate) mod init_producer_id;
 pub(crate) mod write_markers;
 
-use coordinator_core::{Effects, Now, PendingRequestId};
+use coordinator_core::{CurrentTime, Effects, PendingRequestId};
 use coordinator_runtime::Coordinators;
 use coordinator_runtime::coordinators::TransactionCoordinator;
-use txn_coordinator::Transactions;
+use txn_coordinator::TransactionShardState;
 use types::{ApiError, ErrorCode, ProducerId};
 
 /// The first version of the transaction APIs in which clients understand PRODUCER_FENCED. Clients that use an older
@@ -32,7 +32,7 @@ fn error_for_version(code: ErrorCode, version: i16, fenced_since: i16) -> ErrorC
 async fn run_on_shard(
     coordinators: &Coordinators,
     id: &str,
-    decide: impl FnOnce(&mut Transactions, Now, PendingRequestId, &mut Effects<Transactions>),
+    decide: impl FnOnce(&mut TransactionShardState, CurrentTime, PendingRequestId, &mut Effects<TransactionShardState>),
 ) -> Result<txn_coordinator::TxnReply, ApiError> {
     let index = TransactionCoordinator::partition_for(&coordinators.context.image(), id)?;
     let not_coordinator =
@@ -44,7 +44,13 @@ async fn run_on_shard(
 async fn run_with_producer_id(
     coordinators: &Coordinators,
     id: &str,
-    decide: impl Fn(&mut Transactions, Option<ProducerId>, Now, PendingRequestId, &mut Effects<Transactions>),
+    decide: impl Fn(
+        &mut TransactionShardState,
+        Option<ProducerId>,
+        CurrentTime,
+        PendingRequestId,
+        &mut Effects<TransactionShardState>,
+    ),
 ) -> Result<txn_coordinator::TxnReply, ApiError> {
     let reply =
         run_on_shard(coordinators, id, |all, now, ticket, effects| decide(all, None, now, ticket, effects)).await?;

@@ -7,8 +7,8 @@ use crate::Broker;
 use crate::request::caller::{AuthenticationMethod, Caller, Principal};
 use crate::request::reply_to::ReplyTo;
 use crate::request::session::Session;
-use auth::{AuthenticatedClient, AuthenticationFailure, Mechanism, SaslServer, SaslStep};
-use network::{ConnContext, OutgoingResponse, Reply};
+use auth::{AuthenticatedClient, AuthenticationFailure, Mechanism, SaslServer, SaslStepResult};
+use network::{ConnectionContext, OutgoingResponse, Reply};
 use protocol::ApiKey;
 use protocol::messages::sasl_authenticate_request::SaslAuthenticateRequest;
 use protocol::messages::sasl_authenticate_response::SaslAuthenticateResponse;
@@ -22,7 +22,7 @@ use types::ErrorCode;
 pub(crate) fn handle_handshake(
     broker: &Broker,
     caller: &Caller,
-    cx: &mut ConnContext<Session>,
+    cx: &mut ConnectionContext<Session>,
     request: &SaslHandshakeRequest<'_>,
 ) -> Reply {
     let mechanisms: Vec<Mechanism> = broker.authentication.mechanisms(&cx.peer.listener);
@@ -48,7 +48,7 @@ pub(crate) fn handle_handshake(
 pub(crate) fn handle_authenticate(
     broker: &Arc<Broker>,
     caller: &Caller,
-    cx: &mut ConnContext<Session>,
+    cx: &mut ConnectionContext<Session>,
     request: &SaslAuthenticateRequest<'_>,
 ) -> Reply {
     if cx.session.sasl().is_none_or(|login| login.exchange.is_none()) {
@@ -78,7 +78,7 @@ pub(crate) fn handle_authenticate(
 }
 
 /// Handles a raw SASL token without Kafka request framing. The response is raw too.
-pub(crate) fn handle_raw_token(broker: &Arc<Broker>, cx: &mut ConnContext<Session>, message: &[u8]) -> Reply {
+pub(crate) fn handle_raw_token(broker: &Arc<Broker>, cx: &mut ConnectionContext<Session>, message: &[u8]) -> Reply {
     match process_token(broker, cx, message) {
         Ok((challenge, _)) => {
             // The conversion cannot fail, because a SASL challenge is no longer than one or two hashes.
@@ -96,7 +96,7 @@ pub(crate) fn handle_raw_token(broker: &Arc<Broker>, cx: &mut ConnContext<Sessio
 /// Processes one SASL token. Returns the response and the session lifetime in ms, which is 0 if unlimited.
 fn process_token(
     broker: &Broker,
-    cx: &mut ConnContext<Session>,
+    cx: &mut ConnectionContext<Session>,
     message: &[u8],
 ) -> Result<(Vec<u8>, i64), AuthenticationFailure> {
     let listener = Arc::clone(&cx.peer.listener);
@@ -107,13 +107,13 @@ fn process_token(
     let accounts = broker.authentication.known_users(&broker.context, &listener, mechanism);
     let accounts = accounts.ok_or_else(|| failed("the SASL mechanism is not enabled on this listener"))?;
     let authenticated = match exchange.step(message, &accounts)? {
-        SaslStep::Continue(challenge) => {
+        SaslStepResult::Continue(challenge) => {
             if let Some(login) = cx.session.sasl() {
                 login.exchange = Some(exchange);
             }
             return Ok((challenge, 0));
         }
-        SaslStep::Done(challenge, authenticated) => (challenge, authenticated),
+        SaslStepResult::Done(challenge, authenticated) => (challenge, authenticated),
     };
     let (challenge, AuthenticatedClient { user, credential_expiry_ms, via_delegation_token }) = authenticated;
     let of_token =
@@ -127,7 +127,7 @@ fn process_token(
 
 fn complete_authentication(
     broker: &Broker,
-    cx: &mut ConnContext<Session>,
+    cx: &mut ConnectionContext<Session>,
     user: String,
     auth_method: AuthenticationMethod,
     lifetime_ms: Option<i64>,

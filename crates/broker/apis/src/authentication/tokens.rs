@@ -3,7 +3,7 @@
 
 use auth::{BearerToken, BearerValidator, KeySet, Mechanism, parse_login_module};
 use config::NodeConfig;
-use network::{TlsClient, TlsSettings, fetch_from_provider};
+use network::{TlsClient, TlsSettings, fetch_from_identity_provider};
 use parking_lot::Mutex;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -57,7 +57,7 @@ impl OauthTokenValidator {
         Ok(provider)
     }
 
-    /// Takes over the keys that `previous` has fetched, if it has the same URL.
+    /// Reuses the signing keys that `previous` has fetched, if both validators have the same provider URL.
     pub(super) fn inherit_keys(&self, previous: &OauthTokenValidator) {
         if let (SigningKeySource::Https { url, .. }, SigningKeySource::Https { url: before, .. }) =
             (&self.source, &previous.source)
@@ -101,7 +101,7 @@ impl OauthTokenValidator {
                 tls.reload_if_changed();
                 let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
                 let runtime = runtime.map_err(|error| config_error(error.to_string()))?;
-                let keys = runtime.block_on(fetch_from_provider(tls, url, None));
+                let keys = runtime.block_on(fetch_from_identity_provider(tls, url, None));
                 keys.map_err(|error| config_error(error.to_string()))?.to_vec()
             }
         };
@@ -152,7 +152,7 @@ fn key_source_from_config<'c>(value: &dyn Fn(&str) -> Option<&'c str>) -> Result
     // As in Kafka, the JAAS options configure the trust store. Without any, the default trusted roots are used.
     let module = value("sasl.jaas.config").map(parse_login_module).transpose();
     let module = module.map_err(|reason| format!("sasl.jaas.config: {reason}"))?;
-    let settings = TlsSettings::read(&|name| Some(module.as_ref()?.option(name)?.to_owned()))?;
+    let settings = TlsSettings::from_configs(&|name| Some(module.as_ref()?.option(name)?.to_owned()))?;
     let every = value("sasl.oauthbearer.jwks.endpoint.refresh.ms").and_then(|millis| millis.parse().ok());
     Ok(SigningKeySource::Https {
         url: url.to_owned(),

@@ -104,7 +104,7 @@ impl AuditLog {
     }
 
     /// Records a decision made outside of a Kafka request, such as by another service in this process.
-    pub fn record_external(&self, decision: &AuditEvent<'_>) {
+    pub fn record_non_kafka_decision(&self, decision: &AuditEvent<'_>) {
         if let Some(on) = self.0.as_ref().filter(|on| on.should_log(decision.operation, decision.is_allowed)) {
             on.record(decision);
         }
@@ -164,7 +164,7 @@ impl EnabledAuditLog {
             known.repeat_count += 1;
             return;
         }
-        let written_at = self.clock.wall();
+        let written_at = self.clock.wall_time();
         let line = json!({
             "timestamp": written_at.0,
             "principal": principal.to_string(),
@@ -184,7 +184,7 @@ impl EnabledAuditLog {
     }
 
     fn flush(&self, stops: bool) {
-        let now = self.clock.wall();
+        let now = self.clock.wall_time();
         let waiting = {
             let mut state = self.state.lock();
             let is_over = |known: &RecentAuditLine| stops || now.millis_since(known.written_at) >= DEDUP_WINDOW_MS;

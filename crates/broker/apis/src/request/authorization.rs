@@ -65,14 +65,15 @@ impl Authorization {
         self.authorizer.as_ref().is_none_or(|state| authorize_action(&state.current.load(), action).is_allowed)
     }
 
-    /// Authorizes work that the broker does for a user outside of a request, and records it in the audit log as `api`.
-    pub fn authorize_deferred(&self, api: &str, action: &Action<'_>) -> bool {
+    /// Authorizes work that the broker does for a user outside of a request, and records the decision in the audit log.
+    /// `api` is the API name shown in the log entry.
+    pub fn authorize_background_action(&self, api: &str, action: &Action<'_>) -> bool {
         let Some(state) = &self.authorizer else { return true };
         let current = state.current.load();
         let AuthorizationResult { is_allowed, reason: decision_reason } = authorize_action(&current, action);
         let Action { principal, host, operation, resource } = *action;
         let (client_id, listener, decision_reason) = ("", "", &decision_reason);
-        self.audit.record_external(&AuditEvent {
+        self.audit.record_non_kafka_decision(&AuditEvent {
             principal,
             host,
             client_id,
@@ -134,11 +135,11 @@ impl Caller {
     /// Returns whether the caller may perform `operation` on at least one resource of a type (KIP-679).
     pub(crate) fn is_authorized_for_any(&self, operation: Operation, kind: ResourceType) -> bool {
         let Some(state) = &self.authorization().authorizer else { return true };
-        state.current.load().allows_any(self.principal(), self.address(), operation, kind)
+        state.current.load().allows_any_resource(self.principal(), self.address(), operation, kind)
     }
 
-    /// Returns a filter for the topics that the caller may describe, for use after the request. `None` means all
-    /// topics.
+    /// Returns a filter that accepts the topics that the caller may describe. The filter can outlive the request.
+    /// Returns `None` if no authorizer is configured, in which case all topics are allowed.
     pub(crate) fn topic_filter(&self) -> Option<TopicAuthorizer> {
         self.has_authorizer().then(|| {
             let (authorization, identity) = (Arc::clone(self.authorization()), Arc::clone(self.identity()));
@@ -156,8 +157,8 @@ impl Caller {
         }
     }
 
-    /// Returns the caller's authorized operations on the cluster. As in Kafka, there are none if it may not describe
-    /// the cluster.
+    /// Returns the caller's authorized operations on the cluster. As in Kafka, the result is empty if the caller may
+    /// not describe the cluster.
     pub(crate) fn cluster_operations(&self) -> i32 {
         if self.is_authorized(Operation::Describe, Resource::CLUSTER) {
             self.authorized_operations(Resource::CLUSTER)
@@ -191,7 +192,7 @@ fn authorize_action<'a>(authorizer: &'a Authorizer, action: &Action<'a>) -> Auth
 }
 
 fn authorization_error(caller: &Caller, operation: Operation, resource: Resource<'_>) -> ApiError {
-    let name = telemetry::sanitize(resource.name);
+    let name = telemetry::truncate_and_escape(resource.name);
     let reason = format!("{} is not authorized to {operation} {}:{name}", caller.principal(), resource.resource_type);
     ApiError::new(resource.resource_type.denied_error_code(), reason)
 }

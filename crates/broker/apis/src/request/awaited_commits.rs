@@ -8,7 +8,7 @@
 
 use network::TimerPool;
 use partition::ReplicaManager;
-use partition::partition::{CommitGroup, Partition, Signal};
+use partition::partition::{CommitGroup, Partition, WakeupSignal};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use types::{ApiError, AwaitedOffset, ErrorCode, TopicPartition};
@@ -17,14 +17,15 @@ use types::{ApiError, AwaitedOffset, ErrorCode, TopicPartition};
 /// timeouts, which are at least 10 seconds.
 pub(crate) const COMMIT_WAIT_MS_MAX: i64 = 5_000;
 
-/// The commits that a request waits for: each partition with its log end offset when the request arrived.
+/// The uncommitted records that a request waits for. Holds each partition together with the log end offset that it had
+/// when the request arrived.
 #[derive(Default)]
 pub(crate) struct AwaitedCommits {
     open: BTreeMap<TopicPartition, (Arc<Partition>, AwaitedOffset)>,
 }
 
 impl AwaitedCommits {
-    /// Adds everything written to `partition` so far to the commits to wait for.
+    /// Makes the request also wait until all records written to `partition` so far are committed.
     pub fn add(&mut self, partition: Arc<Partition>) {
         if let Some(end) = partition.unsynced_end_offset() {
             self.open.insert(partition.tp.clone(), (partition, end));
@@ -40,7 +41,7 @@ impl AwaitedCommits {
     /// impossible, or until the timeout expires.
     pub(crate) async fn wait(&mut self, manager: &ReplicaManager, timers: &TimerPool) {
         let deadline = manager.context.clock.monotonic().plus_millis(COMMIT_WAIT_MS_MAX);
-        let signal = Arc::new(Signal::default());
+        let signal = Arc::new(WakeupSignal::default());
         loop {
             signal.wake_after_notifications(self.open.len());
             let mut group = CommitGroup::default();

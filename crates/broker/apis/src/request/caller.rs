@@ -6,13 +6,13 @@
 use crate::request::authorization::Authorization;
 use crate::request::reply_to::ReplyTo;
 use crate::request::session::EventLoopState;
-use coordinator_core::{Now, PendingRequestId};
+use coordinator_core::{CurrentTime, PendingRequestId};
 use group_coordinator::RequestContext;
 use network::{FileRange, OutgoingResponse, ProtocolError, Reply, TimerPool};
 use partition::partition::Partition;
 use protocol::ApiKey;
 use protocol::wire::{Request, Response};
-use record::Scratch;
+use record::CompressionScratch;
 use std::borrow::Cow;
 use std::cell::RefMut;
 use std::fmt;
@@ -101,25 +101,25 @@ impl Caller {
     }
 
     /// Records whether the connection's next request has started to arrive.
-    pub(crate) fn with_has_next_request(self, has_next_request: bool) -> Caller {
+    pub(crate) fn with_next_request_pending(self, has_next_request: bool) -> Caller {
         Caller { has_next_request, ..self }
     }
 
-    /// See [`network::ConnContext::has_next_request`].
+    /// See [`network::ConnectionContext::has_next_request`].
     pub fn has_next_request(&self) -> bool {
         self.has_next_request
     }
 
-    /// Records that this request produces to `partition`, and returns whether the next request is likely to do the
-    /// same. That is the case if the event loop's previous produce went to `partition` and another request is already
-    /// arriving.
-    pub(crate) fn predicts_repeat_produce(&self, partition: &Arc<Partition>) -> bool {
-        self.event_loop_state.track_repeat_produce(partition) && self.has_next_request
+    /// Records that this request produces to `partition`, and predicts whether the next request will too. Returns true
+    /// if the event loop's previous Produce request also went to `partition` and the next request has started to
+    /// arrive.
+    pub(crate) fn expects_same_partition_next(&self, partition: &Arc<Partition>) -> bool {
+        self.event_loop_state.record_produce_target(partition) && self.has_next_request
     }
 
     /// Returns a caller that represents the node itself. Use it for work that this request triggers but that must run
     /// with the node's permissions instead of the client's.
-    pub(crate) fn as_internal(&self) -> Caller {
+    pub(crate) fn with_node_privileges(&self) -> Caller {
         Caller { is_node: true, ..self.clone() }
     }
 
@@ -171,7 +171,7 @@ impl Caller {
     }
 
     /// Returns the request context for a group coordinator shard.
-    pub(crate) fn group_request_context(&self, now: Now, request_id: PendingRequestId) -> RequestContext<'_> {
+    pub(crate) fn group_request_context(&self, now: CurrentTime, request_id: PendingRequestId) -> RequestContext<'_> {
         let Identity { client_id, host, .. } = &*self.identity;
         RequestContext { now, request_id, version: self.version(), client_id, client_host: host }
     }
@@ -206,8 +206,8 @@ impl Caller {
     }
 
     /// Returns the event loop's scratch buffers for record validation.
-    pub(crate) fn scratch(&self) -> RefMut<'_, Scratch> {
-        self.event_loop_state.scratch()
+    pub(crate) fn validation_buffers(&self) -> RefMut<'_, CompressionScratch> {
+        self.event_loop_state.validation_buffers()
     }
 
     /// Returns the authorizer used by [`Caller::check`] and related methods.
@@ -228,7 +228,7 @@ impl Caller {
 
 impl Caller {
     /// Returns the node's client quotas.
-    pub(crate) fn throttle(&self) -> &crate::request::throttle::Throttle {
+    pub(crate) fn quota_manager(&self) -> &crate::request::throttle::ClientQuotaManager {
         &self.event_loop_state.throttle
     }
 }
@@ -238,6 +238,6 @@ impl fmt::Display for Caller {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Identity { principal, client_id, host, .. } = &*self.identity;
         let client = if client_id.is_empty() { "a client" } else { client_id };
-        write!(f, "{principal} ({} at {})", telemetry::sanitize(client), host.trim_start_matches('/'))
+        write!(f, "{principal} ({} at {})", telemetry::truncate_and_escape(client), host.trim_start_matches('/'))
     }
 }

@@ -6,7 +6,7 @@ use metadata::MetadataImage;
 use protocol::messages::config_record::ConfigRecord;
 use protocol::metadata_record::MetadataRecord;
 use std::collections::BTreeMap;
-use telemetry::sanitize;
+use telemetry::truncate_and_escape;
 use types::Uuid;
 
 /// The maximum number of changes logged per request. Further changes are only counted, so one request cannot flood the
@@ -61,21 +61,21 @@ fn describe_change(
         }
         MetadataRecord::Config(config) => Some(describe_config_change(config)),
         MetadataRecord::UserScramCredential(credential) => {
-            Some(format!("set a SCRAM credential for user {}", sanitize(&credential.name)))
+            Some(format!("set a SCRAM credential for user {}", truncate_and_escape(&credential.name)))
         }
         MetadataRecord::RemoveUserScramCredential(removed) => {
-            Some(format!("deleted a SCRAM credential of user {}", sanitize(&removed.name)))
+            Some(format!("deleted a SCRAM credential of user {}", truncate_and_escape(&removed.name)))
         }
         // The token ID is not secret; the HMAC derived from it is.
         MetadataRecord::DelegationToken(token) => {
-            let (owner, id) = (sanitize(&token.owner), sanitize(&token.token_id));
+            let (owner, id) = (truncate_and_escape(&token.owner), truncate_and_escape(&token.token_id));
             Some(match before.delegation_token(&token.token_id) {
                 None => format!("created delegation token {id} for {owner}"),
                 Some(_) => format!("changed the expiry time of delegation token {id} of {owner}"),
             })
         }
         MetadataRecord::RemoveDelegationToken(removed) => {
-            Some(format!("removed delegation token {}", sanitize(&removed.token_id)))
+            Some(format!("removed delegation token {}", truncate_and_escape(&removed.token_id)))
         }
         MetadataRecord::FeatureLevel(feature) => {
             Some(format!("set feature {} to level {}", feature.name, feature.feature_level))
@@ -85,7 +85,7 @@ fn describe_change(
 }
 
 fn describe_config_change(config: &ConfigRecord<'_>) -> String {
-    let resource = sanitize(&config.resource_name);
+    let resource = truncate_and_escape(&config.resource_name);
     let resource_label = match config.resource_type {
         2 => format!("topic {resource}"),
         4 if resource.is_empty() => "all brokers".to_owned(),
@@ -93,12 +93,12 @@ fn describe_config_change(config: &ConfigRecord<'_>) -> String {
         32 => format!("group {resource}"),
         kind => format!("resource {resource} of type {kind}"),
     };
-    let name = sanitize(&config.name);
+    let name = truncate_and_escape(&config.name);
     let is_secret = config.resource_type == 4 && config::is_sensitive(&config.name);
     match &config.value {
         None => format!("reset {name} of {resource_label} to its default"),
         Some(_) if is_secret => format!("set {name} of {resource_label}"),
-        Some(value) => format!("set {name} of {resource_label} to {}", sanitize(value)),
+        Some(value) => format!("set {name} of {resource_label} to {}", truncate_and_escape(value)),
     }
 }
 

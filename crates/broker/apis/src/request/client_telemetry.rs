@@ -5,7 +5,7 @@
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use telemetry::{ClientMetricLabels, ClientMetricName, read_points};
-use types::{Monotonic, Uuid};
+use types::{MonotonicTime, Uuid};
 
 /// The maximum number of tracked clients. A new client evicts the least recently seen one.
 const CLIENTS_MAX: usize = 10_000;
@@ -45,8 +45,8 @@ type SeriesKey = (String, Vec<(String, String)>);
 struct ClientTelemetry {
     name: String,
     interval_ms: i32,
-    last_seen: Monotonic,
-    last_push: Option<Monotonic>,
+    last_seen: MonotonicTime,
+    last_push: Option<MonotonicTime>,
     series: BTreeMap<SeriesKey, f64>,
 }
 
@@ -63,7 +63,7 @@ impl ClientTelemetryStore {
     }
 
     /// Records that a client requested its subscription.
-    pub(crate) fn record_subscription(&self, id: Uuid, name: &str, subscription: Subscription, now: Monotonic) {
+    pub(crate) fn record_subscription(&self, id: Uuid, name: &str, subscription: Subscription, now: MonotonicTime) {
         let mut clients = self.clients.lock();
         let client = get_or_insert_client(&mut clients, id, name, now);
         client.interval_ms = subscription.interval_ms;
@@ -81,7 +81,7 @@ impl ClientTelemetryStore {
         name: &str,
         subscription: Subscription,
         is_last: bool,
-        now: Monotonic,
+        now: MonotonicTime,
         metrics: &[u8],
     ) -> Result<(), PushTelemetryError> {
         let mut clients = self.clients.lock();
@@ -116,7 +116,7 @@ impl ClientTelemetryStore {
 
     /// Evicts inactive clients and returns every series, grouped by metric and labeled with its client ID and instance
     /// ID.
-    pub fn collect_series(&self, now: Monotonic) -> BTreeMap<ClientMetricName, BTreeMap<ClientMetricLabels, f64>> {
+    pub fn collect_series(&self, now: MonotonicTime) -> BTreeMap<ClientMetricName, BTreeMap<ClientMetricLabels, f64>> {
         let mut clients = self.clients.lock();
         clients.retain(|_, client| now < client.last_seen.plus_millis(3 * i64::from(client.interval_ms)));
         let mut all: BTreeMap<ClientMetricName, BTreeMap<ClientMetricLabels, f64>> = BTreeMap::new();
@@ -136,7 +136,7 @@ fn get_or_insert_client<'c>(
     clients: &'c mut BTreeMap<Uuid, ClientTelemetry>,
     id: Uuid,
     name: &str,
-    now: Monotonic,
+    now: MonotonicTime,
 ) -> &'c mut ClientTelemetry {
     if clients.len() >= CLIENTS_MAX && !clients.contains_key(&id) {
         let oldest = clients.iter().min_by_key(|(_, client)| client.last_seen).map(|(id, _)| *id);
@@ -174,11 +174,11 @@ mod tests {
         let pushed = ClientTelemetryStore::new(3);
         let subscription = Subscription { metrics: vec!["*".to_owned()], interval_ms: 1_000 };
         let push = |id: u8, at_ms: i64, metrics: &[u8]| {
-            let now = Monotonic(0).plus_millis(at_ms);
+            let now = MonotonicTime(0).plus_millis(at_ms);
             pushed.store_pushed_metrics(Uuid::from_bytes([id; 16]), "c", subscription.clone(), false, now, metrics)
         };
         let count = |at_ms: i64| {
-            pushed.collect_series(Monotonic(0).plus_millis(at_ms)).values().map(BTreeMap::len).sum::<usize>()
+            pushed.collect_series(MonotonicTime(0).plus_millis(at_ms)).values().map(BTreeMap::len).sum::<usize>()
         };
         assert_eq!(push(1, 0, &otlp_gauge(2)), Ok(()));
         assert_eq!(push(2, 0, &otlp_gauge(2)), Ok(()));

@@ -1,14 +1,16 @@
 //! Confirms that this node still leads a partition, for reads that must not be stale.
+//!
 //! A leader that cannot reach the controller does not learn that a new leader has been elected. The old leader cannot
 //! commit anything, but it could serve stale reads:
 //! 1. Node 3 coordinates a group whose committed offset is 5, and is cut off from the cluster.
 //! 2. Node 1 is elected and commits offset 9.
 //! 3. A consumer fetches its offset from node 3, and processes records 5 to 8 a second time.
 //!
-//! Except in an unclean election, the new leader is one of the replicas in the old leader's view of the ISR or ELR. The
-//! leader therefore asks each of these replicas whether it knows a newer epoch, as in Raft's ReadIndex. It asks with
-//! OffsetForLeaderEpoch, which even a follower can answer usefully, because a broker compares the epoch before it
-//! checks whether it is the leader (KIP-320).
+//! Except in an unclean election, the new leader is a replica that the old leader knows as a member of the ISR or ELR.
+//! The leader therefore asks each of these replicas whether it knows a newer epoch, as in Raft's ReadIndex.
+//!
+//! The query is an OffsetForLeaderEpoch request. It works on followers too, because a broker validates the request's
+//! epoch before it checks that it is the leader (KIP-320).
 
 use metadata::MetadataImage;
 use network::TimerPool;
@@ -29,8 +31,9 @@ const REPLICA_REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 /// The backoff before querying unconfirmed replicas again.
 const RETRY_BACKOFF: Duration = Duration::from_millis(20);
 
-/// Checks that this node is still the leader for each partition and epoch in `claimed`. Returns the entries for which
-/// it confirmed, within [`CONFIRM_TIMEOUT`], that no newer leader had been elected before this call.
+/// Checks that this node is still the leader for each partition and epoch in `claimed`, and returns the confirmed
+/// entries. An entry is confirmed if no newer leader was elected before this call. Entries that cannot be confirmed
+/// within [`CONFIRM_TIMEOUT`] are omitted.
 pub(crate) async fn confirm_leadership(
     manager: &ReplicaManager,
     timers: &TimerPool,

@@ -9,7 +9,7 @@
 use crate::Broker;
 use crate::request::caller::Caller;
 use crate::request::reply_to::await_response;
-use network::{Address, PeerError, PeerRequest, Reply};
+use network::{PeerAddress, PeerError, PeerRequest, Reply};
 use parking_lot::Mutex;
 use protocol::messages::api_versions_request::ApiVersionsRequest;
 use std::sync::Arc;
@@ -100,7 +100,7 @@ async fn all_brokers_alive(broker: &Broker) -> bool {
             let (host, port) = other.endpoint(&broker.context.inter_broker_listener)?;
             let request = PeerRequest::new(&ApiVersionsRequest::default(), 0, PROBE_TIMEOUT).ok()?;
             let (tx, rx) = oneshot::channel();
-            let address = Address { host: host.to_owned(), port };
+            let address = PeerAddress { host: host.to_owned(), port };
             broker.context.peers.liveness_probes.send(
                 &address,
                 request,

@@ -10,14 +10,14 @@ use network::ClientSoftware;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use types::{Clock, Monotonic, NodeId};
+use types::{Clock, MonotonicTime, NodeId};
 
-/// The active brokers, and those that were fenced without a controlled shutdown.
+/// Tracks the active brokers, and the brokers that were recently fenced without a controlled shutdown.
 pub struct RecentlyFencedBrokers {
     clock: Arc<dyn Clock>,
     retention_ms: i64,
     /// The time until which each broker stays listed; `None` while it is active.
-    brokers: Mutex<BTreeMap<NodeId, Option<Monotonic>>>,
+    brokers: Mutex<BTreeMap<NodeId, Option<MonotonicTime>>>,
 }
 
 impl RecentlyFencedBrokers {

@@ -33,9 +33,16 @@ impl ReplyTo {
         let mut writer = Writer::default();
         frame::encode_response(self.correlation_id, self.key, self.version, response, &mut writer)
             .map_err(|error| format!("failed to encode the {} v{} response: {error}", self.key.name(), self.version))?;
-        assert_eq!(writer.splices.len(), files.len(), "every spliced record set should have a file range");
+        assert_eq!(
+            writer.splices.len(),
+            files.len(),
+            "each record set that is sent from a file should have a file range"
+        );
         let files = writer.splices.iter().zip(files).map(|(splice, range)| {
-            assert_eq!(splice.len, range.len, "each file range should have the same length as its splice");
+            assert_eq!(
+                splice.len, range.len,
+                "each file range should have the same length as the record set that it provides"
+            );
             FileSplice { insert_at: splice.offset, file: range.file, position: range.position, len: range.len }
         });
         Ok(OutgoingResponse {
@@ -55,7 +62,7 @@ pub(crate) async fn await_response(caller: &Caller, mut reply: Reply) -> Option<
         reply = undecided.await;
     }
     match reply {
-        Reply::Blocking(_) => unreachable!("the blocking reply was awaited above"),
+        Reply::Blocking(_) => unreachable!("a blocking reply should already have been resolved"),
         Reply::RespondAndClose(..) => {
             unreachable!("only a failed authentication closes the connection after its response")
         }

@@ -3,7 +3,7 @@
 use auth::SaslServer;
 use network::ProtocolError;
 use protocol::ApiKey;
-use types::Monotonic;
+use types::MonotonicTime;
 
 /// The SASL authentication state of a connection whose listener requires it.
 #[derive(Debug, Default)]
@@ -15,7 +15,7 @@ pub(crate) struct SaslSessionState {
     /// The authenticated user.
     pub(crate) user: Option<String>,
     /// The re-authentication deadline.
-    pub(crate) reauth_deadline: Option<Monotonic>,
+    pub(crate) reauth_deadline: Option<MonotonicTime>,
 }
 
 impl SaslSessionState {
@@ -27,7 +27,7 @@ impl SaslSessionState {
     ///
     /// # Errors
     /// Returns the reason to close the connection if the client has not authenticated or its session has expired.
-    pub(crate) fn check_request_allowed(&self, key: ApiKey, now: Monotonic) -> Result<(), ProtocolError> {
+    pub(crate) fn check_request_allowed(&self, key: ApiKey, now: MonotonicTime) -> Result<(), ProtocolError> {
         if matches!(key, ApiKey::SaslHandshake | ApiKey::SaslAuthenticate) {
             return Ok(());
         }

@@ -5,7 +5,8 @@ use record::RecordView;
 use std::fmt::Debug;
 use std::pin::Pin;
 
-/// A record validator. Returns the reason to reject a record, or `None` if it references a schema of its topic.
+/// A function that validates one record. Returns `None` if the record references a schema registered for its topic, or
+/// else the reason to reject the record.
 pub type RecordValidator = Box<dyn FnMut(&RecordView<'_>) -> Option<String>>;
 
 /// This node's view of the schemas in the cluster's schema registry.

@@ -4,28 +4,28 @@ use crate::request::authorization::Authorization;
 use crate::request::caller::{AuthenticationMethod, Caller, Identity, Principal};
 use crate::request::reply_to::ReplyTo;
 use crate::request::sasl_state::SaslSessionState;
-use crate::request::throttle::Throttle;
+use crate::request::throttle::ClientQuotaManager;
 use coordinator_runtime::Coordinators;
 use network::{ProtocolError, TimerPool};
 use partition::partition::Partition;
 use protocol::ApiKey;
-use record::Scratch;
+use record::CompressionScratch;
 use std::cell::{Cell, RefCell, RefMut};
 use std::fmt;
 use std::net::IpAddr;
 use std::rc::Rc;
 use std::sync::Arc;
-use types::Monotonic;
+use types::MonotonicTime;
 
 /// State shared by the connections of one event loop.
 pub struct EventLoopState {
-    scratch: RefCell<Scratch>,
+    validation_buffers: RefCell<CompressionScratch>,
     timers: TimerPool,
     authorization: Arc<Authorization>,
-    pub(super) throttle: Arc<Throttle>,
+    pub(super) throttle: Arc<ClientQuotaManager>,
     /// The memory address of the partition that this event loop last produced to. It is only compared with other
     /// addresses and is never dereferenced.
-    last_produced_partition: Cell<usize>,
+    last_produced_partition_ptr: Cell<usize>,
 }
 
 impl fmt::Debug for EventLoopState {
@@ -35,13 +35,13 @@ impl fmt::Debug for EventLoopState {
 }
 
 impl EventLoopState {
-    pub(crate) fn new(authorization: Arc<Authorization>, throttle: Arc<Throttle>) -> Self {
+    pub(crate) fn new(authorization: Arc<Authorization>, throttle: Arc<ClientQuotaManager>) -> Self {
         Self {
-            scratch: RefCell::default(),
+            validation_buffers: RefCell::default(),
             timers: TimerPool::default(),
             authorization,
             throttle,
-            last_produced_partition: Cell::new(0),
+            last_produced_partition_ptr: Cell::new(0),
         }
     }
 
@@ -51,14 +51,14 @@ impl EventLoopState {
     }
 
     /// Returns the event loop's scratch buffers for record validation.
-    pub(crate) fn scratch(&self) -> RefMut<'_, Scratch> {
-        self.scratch.borrow_mut()
+    pub(crate) fn validation_buffers(&self) -> RefMut<'_, CompressionScratch> {
+        self.validation_buffers.borrow_mut()
     }
 
     /// Records a produce to `partition` and returns whether the event loop's previous produce went to it too.
-    pub(crate) fn track_repeat_produce(&self, partition: &Arc<Partition>) -> bool {
+    pub(crate) fn record_produce_target(&self, partition: &Arc<Partition>) -> bool {
         let address = Arc::as_ptr(partition).addr();
-        self.last_produced_partition.replace(address) == address
+        self.last_produced_partition_ptr.replace(address) == address
     }
 
     /// Returns the event loop's timers for delayed requests.
@@ -137,7 +137,7 @@ impl Session {
     ///
     /// # Errors
     /// Returns the reason to close the connection instead.
-    pub(crate) fn check_request_allowed(&self, key: ApiKey, now: Monotonic) -> Result<(), ProtocolError> {
+    pub(crate) fn check_request_allowed(&self, key: ApiKey, now: MonotonicTime) -> Result<(), ProtocolError> {
         match (&self.rejection_reason, &self.sasl) {
             (Some(reason), _) => Err(reason.to_string().into()),
             (None, Some(login)) => login.check_request_allowed(key, now),
@@ -181,17 +181,17 @@ mod tests {
     use super::ApiKey;
     use super::Session;
     use crate::Arc;
-    use crate::Throttle;
+    use crate::ClientQuotaManager;
     use crate::request::reply_to::ReplyTo;
     use crate::request::session::EventLoopState;
     use std::rc::Rc;
 
     #[test]
-    fn caller_client_id_is_not_changed_by_later_request_on_same_connection() {
+    fn each_request_keeps_its_own_client_id_on_a_shared_connection() {
         let to = ReplyTo { key: ApiKey::Fetch, version: 11, correlation_id: 7 };
         let file = "process.roles=broker,controller\nnode.id=1\nlisteners=PLAINTEXT://127.0.0.1:9092\nlog.dirs=/d\n";
         let config = config::NodeConfig::from_properties(&config::Properties::parse(file)).expect("valid").config;
-        let shared = EventLoopState::new(Arc::default(), Arc::new(Throttle::new(&config)));
+        let shared = EventLoopState::new(Arc::default(), Arc::new(ClientQuotaManager::new(&config)));
         let mut session = Session::new("PLAINTEXT".into(), false, [127, 0, 0, 1].into(), Rc::new(shared));
         let (first, second) = (session.caller_for_request(Some("one"), to), session.caller_for_request(None, to));
         assert_eq!(first.to_string(), "User:ANONYMOUS (one at 127.0.0.1)");

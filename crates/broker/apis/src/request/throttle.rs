@@ -12,28 +12,28 @@ use network::{ConnectionThrottle, OutgoingResponse, Reply};
 use node_context::quota_window;
 use parking_lot::Mutex;
 use protocol::ApiKey;
-use quota::{Entity, EntityKind, Quota, QuotaMeters, Table};
+use quota::{Entity, EntityKind, QuotaMeters, QuotaTable, QuotaType};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
-use types::{ApiError, ErrorCode, Monotonic};
+use types::{ApiError, ErrorCode, MonotonicTime};
 
-/// The APIs that are charged against `controller_mutation_rate`, each with the first version in which clients handle
-/// THROTTLING_QUOTA_EXCEEDED (KIP-599). A request of an older version is always executed, and its client is throttled
-/// afterward.
+/// The APIs that count against the `controller_mutation_rate` quota. Each is paired with the first version in which
+/// clients handle THROTTLING_QUOTA_EXCEEDED (KIP-599). Requests with an older version are always executed, and the
+/// client is throttled afterward.
 const CONTROLLER_MUTATION_APIS: [(ApiKey, i16); 3] =
     [(ApiKey::CreateTopics, 6), (ApiKey::DeleteTopics, 5), (ApiKey::CreatePartitions, 3)];
 
 /// Client quotas and their usage on this node.
-pub struct Throttle {
+pub struct ClientQuotaManager {
     is_enabled: AtomicBool,
     meters: Mutex<QuotaMeters>,
 }
 
 /// Builds the quota table from the cluster metadata.
-pub fn build_quota_table(image: &MetadataImage) -> Table {
-    let mut table = Table::default();
+pub fn build_quota_table(image: &MetadataImage) -> QuotaTable {
+    let mut table = QuotaTable::default();
     for entity in image.quota_entities() {
         let parts = entity.iter().map(|(kind, name)| Some((EntityKind::from_name(kind)?, name.clone())));
         // Skip quotas with an unknown entity type, which another software version may have written. They cannot match
@@ -44,7 +44,7 @@ pub fn build_quota_table(image: &MetadataImage) -> Table {
     table
 }
 
-impl Throttle {
+impl ClientQuotaManager {
     /// Creates a throttle with no quotas.
     pub fn new(config: &NodeConfig) -> Self {
         let meters = QuotaMeters::new(quota_window(config, ""), quota_window(config, "controller."));
@@ -69,16 +69,21 @@ impl Throttle {
             return usize::MAX;
         }
         let (user, client_id) = (caller.principal().name, caller.client_id());
-        let each_second = self.meters.lock().quota_per_second(Quota::ConsumerByteRate, user, client_id);
+        let each_second = self.meters.lock().quota_per_second(QuotaType::ConsumerByteRate, user, client_id);
         each_second.map_or(usize::MAX, |bytes| bytes as usize)
     }
 
-    /// Charges the partitions that the caller creates or deletes for one topic of its request. Called on the active
+    /// Charges the caller's quota for the partitions that it creates or deletes in one topic. Called on the active
     /// controller, because the quota is cluster-wide.
     ///
     /// # Errors
     /// Returns THROTTLING_QUOTA_EXCEEDED, and charges nothing, if earlier mutations have exhausted the quota.
-    pub(crate) fn charge_mutations(&self, caller: &Caller, now: Monotonic, partitions: usize) -> Result<(), ApiError> {
+    pub(crate) fn charge_mutations(
+        &self,
+        caller: &Caller,
+        now: MonotonicTime,
+        partitions: usize,
+    ) -> Result<(), ApiError> {
         if !self.is_enabled() || caller.is_node() {
             return Ok(());
         }
@@ -101,7 +106,7 @@ pub(crate) struct QuotaUsage {
     pub(crate) identity: Arc<Identity>,
     pub connection_throttle: ConnectionThrottle,
     pub key: ApiKey,
-    /// The throttle time for the bytes of a Produce request, measured from their arrival.
+    /// The throttle time incurred by the size of a Produce request, counted from when the request arrived.
     pub(crate) produce_throttle_time: Duration,
     /// The time the request has occupied its event loop.
     pub busy_time: Duration,
@@ -110,10 +115,11 @@ pub(crate) struct QuotaUsage {
 impl QuotaUsage {
     /// Charges the bytes of a Produce request as soon as it arrives. The response has to wait for the disk, so charging
     /// at response time would let further requests on the connection exceed the quota in the meantime.
-    pub(crate) fn charge_produced_bytes(&mut self, now: Monotonic, bytes: usize) {
+    pub(crate) fn charge_produced_bytes(&mut self, now: MonotonicTime, bytes: usize) {
         let (user, client_id) = (self.identity.principal.as_borrowed().name, self.identity.client_id.as_str());
         let meters = &self.broker.throttle.meters;
-        self.produce_throttle_time = meters.lock().record(now, Quota::ProducerByteRate, user, client_id, bytes as f64);
+        self.produce_throttle_time =
+            meters.lock().record(now, QuotaType::ProducerByteRate, user, client_id, bytes as f64);
         if !self.produce_throttle_time.is_zero() {
             self.connection_throttle.extend(self.produce_throttle_time);
         }
@@ -165,10 +171,10 @@ impl QuotaUsage {
         let (user, client_id) = (self.identity.principal.as_borrowed().name, self.identity.client_id.as_str());
         let mut meters = self.broker.throttle.meters.lock();
         let mut count = |quota, amount| meters.record(now, quota, user, client_id, amount);
-        let for_time = count(Quota::RequestPercentage, self.busy_time.as_secs_f64() * 100.0);
+        let for_time = count(QuotaType::RequestPercentage, self.busy_time.as_secs_f64() * 100.0);
         let for_rest = match self.key {
             ApiKey::Fetch | ApiKey::ShareFetch => {
-                count(Quota::ConsumerByteRate, response.as_ref().map_or(0, |response| response.wire_len()) as f64)
+                count(QuotaType::ConsumerByteRate, response.as_ref().map_or(0, |response| response.wire_len()) as f64)
             }
             key if CONTROLLER_MUTATION_APIS.iter().any(|(mutation, _)| *mutation == key) => {
                 meters.mutation_throttle_time(now, user, client_id)

@@ -1,12 +1,12 @@
 //! Queue of post-commit actions from shards, which the coordinator thread executes.
 
-use super::{CoordinatorWaker, HostedStateMachine};
+use super::{CoordinatorStateMachine, CoordinatorWaker};
 use parking_lot::Mutex;
 use std::sync::Arc;
 use types::LeaderEpoch;
 
 /// A post-commit action and the shard that it came from.
-pub struct QueuedAction<M: HostedStateMachine> {
+pub struct QueuedAction<M: CoordinatorStateMachine> {
     /// The shard's partition.
     pub index: i32,
     /// The coordinator epoch in which the action was created.
@@ -14,14 +14,14 @@ pub struct QueuedAction<M: HostedStateMachine> {
     pub(crate) action: M::PostCommitAction,
 }
 
-/// The queued post-commit actions of all shards of one coordinator type. The queue stays short, because a shard has
-/// only one action for each transaction that is ending.
-pub struct PostCommitQueue<M: HostedStateMachine> {
+/// The queued post-commit actions of all shards of one coordinator type. The queue stays short, because there is only
+/// one action per transaction that is being committed or aborted.
+pub struct PostCommitQueue<M: CoordinatorStateMachine> {
     waker: Arc<CoordinatorWaker>,
     actions: Mutex<Vec<QueuedAction<M>>>,
 }
 
-impl<M: HostedStateMachine> PostCommitQueue<M> {
+impl<M: CoordinatorStateMachine> PostCommitQueue<M> {
     pub(crate) fn new(waker: Arc<CoordinatorWaker>) -> Self {
         Self { waker, actions: Mutex::default() }
     }

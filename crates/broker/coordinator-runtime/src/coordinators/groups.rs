@@ -1,20 +1,20 @@
-//! The group coordinator: [`group_coordinator::Groups`] on `__consumer_offsets`.
+//! The group coordinator: [`group_coordinator::GroupShardState`] on `__consumer_offsets`.
 
-use super::{Coordinator, CoordinatorWaker, HostedStateMachine};
+use super::{Coordinator, CoordinatorStateMachine, CoordinatorWaker};
 use crate::error::InternalTopicError;
 use config::NodeConfig;
-use coordinator_core::{Effects, Now};
+use coordinator_core::{CurrentTime, Effects};
 use group_coordinator::settings::{BoundedConfig, ConsumerSettings, MigrationPolicy, ShareSettings, StreamsSettings};
-use group_coordinator::{GroupCounts, Groups, Record, Settings};
+use group_coordinator::{GroupCounts, GroupShardState, Record, Settings};
 use metadata::MetadataImage;
 use parking_lot::Mutex;
 use std::sync::Arc;
 use telemetry::{CoordinatorMetrics, Metrics};
 use types::{Clock, SeededRng, Uuid};
 
-use partition::Partitions;
+use partition::PartitionRegistry;
 
-impl HostedStateMachine for Groups {
+impl CoordinatorStateMachine for GroupShardState {
     const TOPIC: &'static str = "__consumer_offsets";
 
     fn encode(record: &Record) -> (Vec<u8>, Option<Vec<u8>>) {
@@ -30,8 +30,14 @@ impl HostedStateMachine for Groups {
         }
     }
 
-    fn on_metadata(&mut self, now: Now, image: &MetadataImage, topics: &[Uuid], effects: &mut Effects<Self>) {
-        Groups::on_metadata(self, now, image.clone(), topics, effects);
+    fn on_metadata_update(
+        &mut self,
+        now: CurrentTime,
+        image: &MetadataImage,
+        topics: &[Uuid],
+        effects: &mut Effects<Self>,
+    ) {
+        GroupShardState::on_metadata(self, now, image.clone(), topics, effects);
     }
 
     fn coordinator_metrics(metrics: &Metrics) -> &CoordinatorMetrics {
@@ -51,13 +57,13 @@ impl HostedStateMachine for Groups {
 }
 
 /// The group coordinator of this node.
-pub type GroupCoordinator = Coordinator<Groups>;
+pub type GroupCoordinator = Coordinator<GroupShardState>;
 
 impl GroupCoordinator {
     /// Creates the group coordinator with the given settings.
     pub fn new_group_coordinator(
         clock: Arc<dyn Clock>,
-        partitions: Arc<Partitions>,
+        partitions: Arc<PartitionRegistry>,
         metrics: Arc<Metrics>,
         settings: Settings,
         rng: SeededRng,
@@ -66,7 +72,7 @@ impl GroupCoordinator {
         let (settings, rng) = (Arc::new(settings), Mutex::new(rng));
         let factory = move |image: &MetadataImage| {
             let seed = rng.lock().next_u64();
-            Groups::new(Arc::clone(&settings), image.clone(), SeededRng::new(seed))
+            GroupShardState::new(Arc::clone(&settings), image.clone(), SeededRng::new(seed))
         };
         Coordinator::new(clock, partitions, metrics, Box::new(factory), driver)
     }

@@ -1,54 +1,54 @@
 //! Hosts one shard on its partition: the lock, the pending requests, and appending batches to the log.
 
-use super::{HostedStateMachine, PostCommitQueue, ReplyReceiver, load};
-use coordinator_core::{BatchKind, Effects, Now, PendingRequestId, Shard, StagedBatch, StateMachine};
+use super::{CoordinatorStateMachine, PostCommitQueue, ReplyReceiver, load};
+use coordinator_core::{BatchKind, CurrentTime, Effects, PendingRequestId, Shard, StagedBatch, StateMachine};
 use metadata::MetadataImage;
 use parking_lot::Mutex;
-use partition::partition::{HighWatermarkListener, Partition, Signal, end_batch};
+use partition::partition::{HighWatermarkListener, Partition, WakeupSignal, end_batch};
 use record::{BatchBuilder, BatchOptions, NewRecord};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use telemetry::Metrics;
 use tokio::sync::oneshot;
-use types::{ApiError, Clock, ErrorCode, LeaderEpoch, Monotonic, Offset, Uuid};
+use types::{ApiError, Clock, ErrorCode, LeaderEpoch, MonotonicTime, Offset, Uuid};
 
 /// A request that waits for its reply.
 struct ReplyWaiter<M: StateMachine> {
     sender: oneshot::Sender<Result<M::Reply, ApiError>>,
-    signal: Option<Arc<Signal>>,
+    signal: Option<Arc<WakeupSignal>>,
 }
 
 type ReadyReplies<M> = Vec<(ReplyWaiter<M>, Result<<M as StateMachine>::Reply, ApiError>)>;
 
 /// The maximum number of batches whose commit latency is measured concurrently. Further batches are not measured.
-const MAX_TIMED_BATCHES: usize = 64;
+const MAX_LATENCY_TRACKED_BATCHES: usize = 64;
 
 /// The initial backoff (ms) before reloading a shard whose appends keep failing. The first reload is immediate. The
 /// second waits this long, and each further one waits twice as long, up to `MAX_RELOAD_BACKOFF_MS`.
 const RELOAD_BACKOFF_MS: i64 = 100;
 const MAX_RELOAD_BACKOFF_MS: i64 = 2_000;
-/// How often (ms) a shard checks whether its partition has enough in-sync replicas again, while it is deferring expired
-/// timers for that reason.
+/// How often (ms) a shard rechecks the ISR size while its expired timers are deferred because the partition is under
+/// min ISR.
 const MIN_ISR_CHECK_MS: i64 = 250;
 
 /// The shard states reported in metrics.
 pub(super) const SHARD_STATE_NAMES: [&str; 3] = ["loading", "active", "closed"];
 
-enum ShardState<M: HostedStateMachine> {
+enum ShardState<M: CoordinatorStateMachine> {
     /// The shard is waiting for the coordinator thread to load it. Loading starts no earlier than the given time.
-    Loading(Monotonic),
+    Loading(MonotonicTime),
     Open(Box<Shard<M>>),
     /// Leadership was lost or the log directory failed. This state is final.
     Closed,
 }
 
-struct ShardRuntimeInner<M: HostedStateMachine> {
+struct ShardRuntimeInner<M: CoordinatorStateMachine> {
     state: ShardState<M>,
     pending_requests: BTreeMap<PendingRequestId, ReplyWaiter<M>>,
     next_request_id: u64,
     /// The end offset and append time of each uncommitted batch.
-    uncommitted_batches: VecDeque<(Offset, Monotonic)>,
+    uncommitted_batches: VecDeque<(Offset, MonotonicTime)>,
     /// The delay before the next reload, ms. It is 0 unless the last append failed.
     reload_backoff_ms: i64,
 }
@@ -69,7 +69,7 @@ impl PendingMetadataUpdate {
 }
 
 /// Runs one coordinator shard and stores its records in the shard's partition of the internal topic.
-pub(super) struct ShardRuntime<M: HostedStateMachine> {
+pub(super) struct ShardRuntime<M: CoordinatorStateMachine> {
     partition: Arc<Partition>,
     epoch: LeaderEpoch,
     clock: Arc<dyn Clock>,
@@ -83,7 +83,7 @@ pub(super) struct ShardRuntime<M: HostedStateMachine> {
     deadline: AtomicU64,
 }
 
-fn send_replies<M: HostedStateMachine>(released: ReadyReplies<M>) {
+fn send_replies<M: CoordinatorStateMachine>(released: ReadyReplies<M>) {
     for (waiter, reply) in released {
         // A client that has disconnected needs no reply.
         drop(waiter.sender.send(reply));
@@ -91,7 +91,7 @@ fn send_replies<M: HostedStateMachine>(released: ReadyReplies<M>) {
     }
 }
 
-impl<M: HostedStateMachine> ShardRuntimeInner<M> {
+impl<M: CoordinatorStateMachine> ShardRuntimeInner<M> {
     /// Fails all pending requests with the same error.
     fn fail_pending(&mut self, error: &ApiError) -> ReadyReplies<M> {
         std::mem::take(&mut self.pending_requests).into_values().map(|waiter| (waiter, Err(error.clone()))).collect()
@@ -108,7 +108,7 @@ impl<M: HostedStateMachine> ShardRuntimeInner<M> {
     }
 }
 
-impl<M: HostedStateMachine> ShardRuntime<M> {
+impl<M: CoordinatorStateMachine> ShardRuntime<M> {
     pub(super) fn new(
         partition: Arc<Partition>,
         epoch: LeaderEpoch,
@@ -119,7 +119,7 @@ impl<M: HostedStateMachine> ShardRuntime<M> {
     ) -> Arc<Self> {
         let (pending_requests, uncommitted_batches) = Default::default();
         let inner = ShardRuntimeInner {
-            state: ShardState::Loading(Monotonic(0)),
+            state: ShardState::Loading(MonotonicTime(0)),
             pending_requests,
             next_request_id: 0,
             uncommitted_batches,
@@ -143,8 +143,8 @@ impl<M: HostedStateMachine> ShardRuntime<M> {
         Arc::ptr_eq(&self.partition, partition) && self.epoch == epoch
     }
 
-    pub(super) fn next_deadline(&self) -> Option<Monotonic> {
-        Some(Monotonic(self.deadline.load(Ordering::Acquire))).filter(|at| at.0 != u64::MAX)
+    pub(super) fn next_deadline(&self) -> Option<MonotonicTime> {
+        Some(MonotonicTime(self.deadline.load(Ordering::Acquire))).filter(|at| at.0 != u64::MAX)
     }
 
     pub(super) fn is_load_due(&self) -> bool {
@@ -161,21 +161,21 @@ impl<M: HostedStateMachine> ShardRuntime<M> {
     /// Applies the queued metadata changes to the state machine.
     /// The coordinator thread normally calls this, but a request that arrives earlier calls it too. That request's
     /// client may already have seen the change acknowledged, so it must not be served from older metadata.
-    pub(super) fn apply_metadata(&self, now: Now) {
+    pub(super) fn apply_metadata(&self, now: CurrentTime) {
         if !self.pending_metadata.lock().is_new {
             return;
         }
         self.run_operation(now, |machine, now, effects| {
-            // Take the changes while holding the shard's lock. A concurrent request that finds no pending changes then
-            // cannot run until these changes have been applied.
+            // Take the changes while holding the shard's lock. Otherwise a concurrent request could find no pending
+            // changes and run before these have been applied.
             let (image, topics) = self.pending_metadata.lock().take();
-            machine.on_metadata(now, &image, &topics, effects);
+            machine.on_metadata_update(now, &image, &topics, effects);
         });
     }
 
     /// Creates a state machine from the latest metadata, replays the log into it and opens the shard. The lock is not
     /// held during replay.
-    pub(super) fn load(&self, factory: impl FnOnce(&MetadataImage) -> M, now: Now) {
+    pub(super) fn load(&self, factory: impl FnOnce(&MetadataImage) -> M, now: CurrentTime) {
         let (image, _) = self.pending_metadata.lock().take();
         let mut shard = Box::new(Shard::new(factory(&image)));
         match load::replay(&self.partition, &mut shard) {
@@ -189,7 +189,7 @@ impl<M: HostedStateMachine> ShardRuntime<M> {
                     shard.on_high_watermark(self.committed_offset());
                     inner.state = ShardState::Open(shard);
                 }
-                let released = self.append_and_collect(&mut inner, now);
+                let released = self.append_and_collect_replies(&mut inner, now);
                 drop(inner);
                 send_replies::<M>(released);
             }
@@ -203,10 +203,10 @@ impl<M: HostedStateMachine> ShardRuntime<M> {
     /// Runs a request on the state machine, provided that `check` passes on the partition.
     pub(super) fn submit<T>(
         &self,
-        now: Now,
+        now: CurrentTime,
         check: impl FnOnce(&Partition) -> Result<T, ApiError>,
-        decide: impl FnOnce(&mut M, Now, PendingRequestId, &mut Effects<M>, T),
-        signal: Option<Arc<Signal>>,
+        decide: impl FnOnce(&mut M, CurrentTime, PendingRequestId, &mut Effects<M>, T),
+        signal: Option<Arc<WakeupSignal>>,
     ) -> Result<ReplyReceiver<M>, ApiError> {
         self.apply_metadata(now);
         let (sender, receiver) = oneshot::channel();
@@ -227,18 +227,18 @@ impl<M: HostedStateMachine> ShardRuntime<M> {
         }
         inner.next_request_id += 1;
         inner.pending_requests.insert(ticket, ReplyWaiter { sender, signal });
-        let released = self.append_and_collect(&mut inner, now);
+        let released = self.append_and_collect_replies(&mut inner, now);
         drop(inner);
         send_replies::<M>(released);
         Ok(receiver)
     }
 
     /// Runs an operation that has no reply on the state machine.
-    pub(super) fn run_operation(&self, now: Now, decide: impl FnOnce(&mut M, Now, &mut Effects<M>)) {
+    pub(super) fn run_operation(&self, now: CurrentTime, decide: impl FnOnce(&mut M, CurrentTime, &mut Effects<M>)) {
         let mut inner = self.inner.lock();
         if let ShardState::Open(shard) = &mut inner.state {
             shard.run_operation(|machine, effects| decide(machine, now, effects));
-            let released = self.append_and_collect(&mut inner, now);
+            let released = self.append_and_collect_replies(&mut inner, now);
             drop(inner);
             send_replies::<M>(released);
         }
@@ -246,7 +246,7 @@ impl<M: HostedStateMachine> ShardRuntime<M> {
 
     /// Fires expired timers. Timers are deferred while the partition has too few in-sync replicas, because most timers
     /// write a record and each failed write forces the shard to reload.
-    pub(super) fn tick(&self, now: Now) {
+    pub(super) fn tick(&self, now: CurrentTime) {
         if self.next_deadline().is_none_or(|at| at > now.monotonic) {
             return;
         }
@@ -256,14 +256,14 @@ impl<M: HostedStateMachine> ShardRuntime<M> {
                 return self.deadline.store(now.monotonic.plus_millis(MIN_ISR_CHECK_MS).0, Ordering::Release);
             }
             shard.tick(now);
-            let released = self.append_and_collect(&mut inner, now);
+            let released = self.append_and_collect_replies(&mut inner, now);
             drop(inner);
             send_replies::<M>(released);
         }
     }
 
     /// Appends the staged batches and collects the replies that can be sent.
-    fn append_and_collect(&self, inner: &mut ShardRuntimeInner<M>, now: Now) -> ReadyReplies<M> {
+    fn append_and_collect_replies(&self, inner: &mut ShardRuntimeInner<M>, now: CurrentTime) -> ReadyReplies<M> {
         let ShardState::Open(shard) = &mut inner.state else { return Vec::new() };
         while let Some(batch) = shard.take_batch() {
             let started = self.clock.monotonic();
@@ -274,7 +274,7 @@ impl<M: HostedStateMachine> ShardRuntime<M> {
                 Ok(log_end) => {
                     shard.on_appended(log_end);
                     inner.reload_backoff_ms = 0;
-                    if inner.uncommitted_batches.len() < MAX_TIMED_BATCHES {
+                    if inner.uncommitted_batches.len() < MAX_LATENCY_TRACKED_BATCHES {
                         inner.uncommitted_batches.push_back((log_end, ended));
                     }
                 }
@@ -295,13 +295,14 @@ impl<M: HostedStateMachine> ShardRuntime<M> {
     }
 
     /// Returns the offset up to which this shard's records are known to be committed.
-    /// The partition learns of a leader change before the shard does. From then on this function returns zero, so no
-    /// further request is acknowledged. The pending requests fail when the shard is closed.
+    ///
+    /// The partition learns of a leader change before the shard does. After such a change, this function returns zero
+    /// so that no further request is acknowledged. The pending requests fail when the shard is closed.
     fn committed_offset(&self) -> Offset {
         self.partition.high_watermark_in_epoch(self.epoch).unwrap_or(Offset::ZERO)
     }
 
-    fn record_commit_latency(&self, uncommitted: &mut VecDeque<(Offset, Monotonic)>, high_watermark: Offset) {
+    fn record_commit_latency(&self, uncommitted: &mut VecDeque<(Offset, MonotonicTime)>, high_watermark: Offset) {
         while let Some((_, since)) = uncommitted.pop_front_if(|(end, _)| *end <= high_watermark) {
             M::coordinator_metrics(&self.metrics).commit_seconds.observe(self.clock.monotonic().since(since));
         }
@@ -309,7 +310,12 @@ impl<M: HostedStateMachine> ShardRuntime<M> {
 
     /// Handles a failed append. The state machine now contains changes that are not in the log, so it is discarded and
     /// reloaded from the log. Reloads back off while appends keep failing. Waiting requests get a retriable error.
-    fn on_append_failure(&self, inner: &mut ShardRuntimeInner<M>, now: Now, error: &ApiError) -> ReadyReplies<M> {
+    fn on_append_failure(
+        &self,
+        inner: &mut ShardRuntimeInner<M>,
+        now: CurrentTime,
+        error: &ApiError,
+    ) -> ReadyReplies<M> {
         // NOT_LEADER_OR_FOLLOWER is expected, because the partition learns of a leader change before the coordinator
         // does. Log it, and repeated failures, only at debug level.
         if error.code == ErrorCode::NotLeaderOrFollower || inner.reload_backoff_ms > 0 {
@@ -335,7 +341,7 @@ impl<M: HostedStateMachine> ShardRuntime<M> {
     /// Calls `see` with the state machine, if it is loaded.
     pub(super) fn with_state_machine(&self, see: impl FnOnce(&M)) {
         if let ShardState::Open(shard) = &self.inner.lock().state {
-            see(shard.machine());
+            see(shard.state_machine());
         }
     }
 
@@ -347,7 +353,7 @@ impl<M: HostedStateMachine> ShardRuntime<M> {
             ShardState::Loading(_) => SHARD_STATE_NAMES[0],
             ShardState::Open(shard) => {
                 shard.run_operation(|machine, _| machine.flush_metrics(&self.metrics));
-                see(shard.machine());
+                see(shard.state_machine());
                 SHARD_STATE_NAMES[1]
             }
             ShardState::Closed => SHARD_STATE_NAMES[2],
@@ -366,14 +372,14 @@ impl<M: HostedStateMachine> ShardRuntime<M> {
     }
 }
 
-impl<M: HostedStateMachine> HighWatermarkListener for ShardRuntime<M> {
+impl<M: CoordinatorStateMachine> HighWatermarkListener for ShardRuntime<M> {
     fn high_watermark(&self, offset: Offset) {
-        let now = Now { monotonic: self.clock.monotonic(), wall: self.clock.wall() };
+        let now = CurrentTime { monotonic: self.clock.monotonic(), wall: self.clock.wall_time() };
         let mut inner = self.inner.lock();
         if let ShardState::Open(shard) = &mut inner.state {
             shard.on_high_watermark(offset);
             self.record_commit_latency(&mut inner.uncommitted_batches, offset);
-            let released = self.append_and_collect(&mut inner, now);
+            let released = self.append_and_collect_replies(&mut inner, now);
             drop(inner);
             send_replies::<M>(released);
         }
@@ -384,9 +390,9 @@ impl<M: HostedStateMachine> HighWatermarkListener for ShardRuntime<M> {
     }
 }
 
-fn encode_batch<M: HostedStateMachine>(batch: &StagedBatch<M::Record>, now: Now) -> Vec<u8> {
+fn encode_batch<M: CoordinatorStateMachine>(batch: &StagedBatch<M::Record>, now: CurrentTime) -> Vec<u8> {
     let options = match batch.kind {
-        BatchKind::Plain => BatchOptions::default(),
+        BatchKind::NonTransactional => BatchOptions::default(),
         BatchKind::InTransaction((producer_id, producer_epoch)) => {
             BatchOptions { producer_id, producer_epoch, transactional: true, ..BatchOptions::default() }
         }

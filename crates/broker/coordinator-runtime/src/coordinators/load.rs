@@ -1,11 +1,11 @@
 //! Replays a partition's log into a shard.
 
-use super::HostedStateMachine;
+use super::CoordinatorStateMachine;
 use crate::error::InternalTopicError;
 use coordinator_core::{RecordOrigin, Shard, TransactionOutcome};
 use partition::partition::Partition;
 use record::control::{ControlType, EndTxnMarker};
-use record::{BatchView, Batches, Scratch};
+use record::{BatchView, Batches, CompressionScratch};
 use std::ops::ControlFlow;
 use types::Offset;
 
@@ -15,16 +15,16 @@ const READ_BYTES: usize = 1 << 20;
 const RECORD_BYTES_MAX: usize = 64 << 20;
 
 /// Replays the entire log and returns the log end offset.
-pub(super) fn replay<M: HostedStateMachine>(
+pub(super) fn replay<M: CoordinatorStateMachine>(
     partition: &Partition,
     shard: &mut Shard<M>,
 ) -> Result<Offset, InternalTopicError> {
     let end = partition.log_end();
     let mut at = partition.log_start_offset();
-    let mut scratch = Scratch::default();
+    let mut scratch = CompressionScratch::default();
     while at < end {
         let bytes = partition.read_internal(at, READ_BYTES).map_err(|api_error| api_error.to_string())?;
-        // Compaction may have removed all records at the last offsets.
+        // The read can be empty before the log end offset if compaction has removed the last records.
         if bytes.is_empty() {
             break;
         }
@@ -44,9 +44,9 @@ pub(super) fn replay<M: HostedStateMachine>(
     Ok(end)
 }
 
-fn replay_batch<M: HostedStateMachine>(
+fn replay_batch<M: CoordinatorStateMachine>(
     batch: &BatchView<'_>,
-    scratch: &mut Scratch,
+    scratch: &mut CompressionScratch,
     shard: &mut Shard<M>,
 ) -> Result<(), InternalTopicError> {
     let header = &batch.header;
@@ -69,7 +69,7 @@ fn replay_batch<M: HostedStateMachine>(
             }
             match M::decode(key, record.value) {
                 Ok(Some(decoded)) => {
-                    shard.replay_record(&decoded, RecordOrigin::Loaded { offset: record.offset, transaction })
+                    shard.replay_record(&decoded, RecordOrigin::Replayed { offset: record.offset, transaction })
                 }
                 Ok(None) => {}
                 Err(reason) => {

@@ -7,10 +7,10 @@
 use super::QueuedAction;
 use crate::Coordinators;
 use coordinator_core::{ProducerIdAndEpoch, TransactionEnd, TransactionOutcome};
-use group_coordinator::Groups;
-use network::{Address, PeerRequest};
+use group_coordinator::GroupShardState;
+use network::{PeerAddress, PeerRequest};
 use parking_lot::Mutex;
-use partition::partition::{CommitGroup, Partition, Signal};
+use partition::partition::{CommitGroup, Partition, WakeupSignal};
 use protocol::messages::write_txn_markers_request::{
     WritableTxnMarker, WritableTxnMarkerTopic, WriteTxnMarkersRequest,
 };
@@ -22,7 +22,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::sync::oneshot::error::TryRecvError;
-use txn_coordinator::{Partitions, TransactionalId, Transactions};
+use txn_coordinator::{Partitions, TransactionShardState, TransactionalId};
 use types::{ApiError, AwaitedOffset, ErrorCode, NodeId};
 
 /// The WriteTxnMarkers version sent to other nodes: the first that carries a marker's `transaction.version` (KIP-1228).
@@ -31,7 +31,7 @@ const WRITE_MARKERS_VERSION: i16 = 2;
 const WRITE_MARKERS_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A transaction marker for one partition.
-pub struct Marker {
+pub struct TxnMarker {
     /// The transaction and its outcome.
     pub end: TransactionEnd,
     /// Whether the marker's producer epoch is higher than the transaction's (KIP-890).
@@ -46,7 +46,7 @@ pub struct Marker {
 enum UncommittedMarker {
     Partition(Arc<Partition>, AwaitedOffset),
     /// A marker for `__consumer_offsets`, which is written through the group coordinator.
-    Groups(super::ReplyReceiver<Groups>),
+    Groups(super::ReplyReceiver<GroupShardState>),
 }
 
 /// Markers being written to this node's partitions.
@@ -58,7 +58,7 @@ pub struct LocalMarkerWrites {
 
 impl LocalMarkerWrites {
     /// Writes `markers`. Use [`LocalMarkerWrites::poll_complete`] to wait for them to be committed.
-    pub fn start(coordinators: &Coordinators, markers: &[Marker], signal: &Arc<Signal>) -> LocalMarkerWrites {
+    pub fn start(coordinators: &Coordinators, markers: &[TxnMarker], signal: &Arc<WakeupSignal>) -> LocalMarkerWrites {
         let mut writing = LocalMarkerWrites { open: Vec::new(), codes: vec![ErrorCode::None; markers.len()] };
         for (at, marker) in markers.iter().enumerate() {
             match write_marker(coordinators, marker, signal) {
@@ -72,7 +72,7 @@ impl LocalMarkerWrites {
 
     /// Returns whether every marker has been committed or has failed. If some are still pending, `signal` is notified
     /// when their state may have changed.
-    pub fn poll_complete(&mut self, signal: &Arc<Signal>, group: &mut CommitGroup) -> bool {
+    pub fn poll_complete(&mut self, signal: &Arc<WakeupSignal>, group: &mut CommitGroup) -> bool {
         signal.wake_after_notifications(self.open.len());
         let codes = &mut self.codes;
         self.open.retain_mut(|(at, waits)| {
@@ -106,18 +106,18 @@ impl LocalMarkerWrites {
 
 fn write_marker(
     coordinators: &Coordinators,
-    marker: &Marker,
-    signal: &Arc<Signal>,
+    marker: &TxnMarker,
+    signal: &Arc<WakeupSignal>,
 ) -> Result<Option<UncommittedMarker>, ApiError> {
-    let Marker { end, is_epoch_bumped, topic, partition } = marker;
-    if **topic != *<Groups as super::HostedStateMachine>::TOPIC {
+    let TxnMarker { end, is_epoch_bumped, topic, partition } = marker;
+    if **topic != *<GroupShardState as super::CoordinatorStateMachine>::TOPIC {
         let partition = coordinators.replica_manager.partition_by_name(topic, *partition)?;
-        let awaited = partition.append_marker(*end, *is_epoch_bumped, coordinators.context.clock.wall())?;
+        let awaited = partition.append_marker(*end, *is_epoch_bumped, coordinators.context.clock.wall_time())?;
         return Ok(awaited.map(|awaited| UncommittedMarker::Partition(partition, awaited)));
     }
-    let reply = coordinators.groups.submit_if(
+    let reply = coordinators.groups.check_and_submit(
         *partition,
-        |partition| partition.needs_marker(*end, *is_epoch_bumped),
+        |partition| partition.needs_txn_marker(*end, *is_epoch_bumped),
         |groups, _, ticket, effects, is_needed| match is_needed {
             true => groups.write_marker(ticket, *end, effects),
             false => effects.reply(ticket, Ok(group_coordinator::Reply::Done)),
@@ -137,16 +137,20 @@ struct MarkerTransaction {
 
 impl MarkerTransaction {
     /// Reports to the shard which partitions' markers were written and which failed.
-    fn report(&self, coordinators: &Coordinators, outcome: impl Iterator<Item = (Box<str>, i32, ErrorCode)>) {
+    fn report_marker_results(
+        &self,
+        coordinators: &Coordinators,
+        outcome: impl Iterator<Item = (Box<str>, i32, ErrorCode)>,
+    ) {
         let (mut written, mut failed) = (Partitions::new(), Partitions::new());
         for (topic, partition, code) in outcome {
-            tracing::debug!(id = %telemetry::sanitize(&self.id), %topic, partition, ?code, "transaction marker write finished");
+            tracing::debug!(id = %telemetry::truncate_and_escape(&self.id), %topic, partition, ?code, "transaction marker write finished");
             let list = match code {
                 ErrorCode::None => &mut written,
                 // The partition has already seen a newer epoch of this producer, so the transaction is no longer open
                 // there.
                 ErrorCode::InvalidProducerEpoch => {
-                    tracing::warn!(id = %telemetry::sanitize(&self.id), %topic, partition, "transaction ended before its marker arrived");
+                    tracing::warn!(id = %telemetry::truncate_and_escape(&self.id), %topic, partition, "the transaction had already ended in this partition before its marker arrived");
                     &mut written
                 }
                 _ => &mut failed,
@@ -164,7 +168,7 @@ struct InFlightTxnMarkers {
     transaction: MarkerTransaction,
     partitions: Vec<(Box<str>, i32)>,
     writes: LocalMarkerWrites,
-    signal: Arc<Signal>,
+    signal: Arc<WakeupSignal>,
     /// Set when the markers should be checked again.
     needs_poll: Arc<AtomicBool>,
 }
@@ -193,8 +197,10 @@ pub fn run_once(coordinators: &Arc<Coordinators>) {
     drop((open, group));
     for InFlightTxnMarkers { transaction, partitions, writes, .. } in done {
         let codes = writes.into_error_codes().into_iter();
-        transaction
-            .report(coordinators, partitions.into_iter().zip(codes).map(|((topic, index), code)| (topic, index, code)));
+        transaction.report_marker_results(
+            coordinators,
+            partitions.into_iter().zip(codes).map(|((topic, index), code)| (topic, index, code)),
+        );
     }
     elsewhere.into_iter().for_each(|(node, markers)| send_markers(coordinators, node, markers));
 }
@@ -203,7 +209,7 @@ pub fn run_once(coordinators: &Arc<Coordinators>) {
 /// are added to `elsewhere`.
 fn dispatch_markers(
     coordinators: &Arc<Coordinators>,
-    action: QueuedAction<Transactions>,
+    action: QueuedAction<TransactionShardState>,
     elsewhere: &mut RemoteMarkersByLeader,
 ) -> Option<InFlightTxnMarkers> {
     let QueuedAction { index, epoch, action: markers } = action;
@@ -232,14 +238,16 @@ fn dispatch_markers(
         elsewhere.entry(node).or_default().push((txn.clone(), build_writable_marker(end, markers.version, topics)));
     }
     if !settled.is_empty() {
-        txn.report(coordinators, settled.into_iter());
+        txn.report_marker_results(coordinators, settled.into_iter());
     }
     (!local.is_empty()).then(|| write_local(coordinators, txn, end, markers.version >= 2, local))
 }
 
 /// Returns whether a partition that is missing from the published metadata has been deleted.
-/// Checks the latest committed metadata, because the partition may instead be new: the metadata change that moved the
-/// shard to this node may also have created the partition.
+///
+/// Such a partition may instead be so new that it has not been published yet, so this function checks the latest
+/// committed metadata. A single metadata change can both create the partition and move the coordinator shard to this
+/// node.
 fn is_deleted(coordinators: &Coordinators, topic: &str, partition: i32) -> bool {
     coordinators
         .context
@@ -259,11 +267,11 @@ fn write_local(
 ) -> InFlightTxnMarkers {
     let needs_poll = Arc::new(AtomicBool::new(true));
     let (due, driver) = (Arc::clone(&needs_poll), Arc::clone(&coordinators.waker));
-    let signal = Arc::new(Signal::with_callback(move || {
+    let signal = Arc::new(WakeupSignal::with_callback(move || {
         due.store(true, Ordering::Release);
         driver.wake_now();
     }));
-    let markers = partitions.iter().map(|(topic, partition)| Marker {
+    let markers = partitions.iter().map(|(topic, partition)| TxnMarker {
         end,
         is_epoch_bumped,
         topic: topic.clone(),
@@ -313,7 +321,7 @@ fn send_markers(
     let request = WriteTxnMarkersRequest { markers, ..WriteTxnMarkersRequest::default() };
     let outbound = PeerRequest::new(&request, WRITE_MARKERS_VERSION, WRITE_MARKERS_TIMEOUT).ok();
     let (Some((host, port)), Some(outbound)) = (address, outbound) else { return result(None) };
-    let address = Address { host: host.to_owned(), port };
+    let address = PeerAddress { host: host.to_owned(), port };
     coordinators.context.peers.markers.send(
         &address,
         outbound,
@@ -351,6 +359,6 @@ fn report_results(
             let code = codes.get(&(&*topic, index)).and_then(|code| ErrorCode::from_code(*code));
             (topic, index, code.unwrap_or(ErrorCode::NetworkException))
         });
-        transactions.report(&coordinators, outcome);
+        transactions.report_marker_results(&coordinators, outcome);
     }
 }

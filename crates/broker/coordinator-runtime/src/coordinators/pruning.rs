@@ -1,20 +1,20 @@
 //! Prunes the share coordinator's logs, which are not compacted. A shard periodically rewrites its entire state, and
 //! once that is committed, the earlier records are deleted.
 
-use super::{HostedStateMachine, ReplyReceiver};
+use super::{CoordinatorStateMachine, ReplyReceiver};
 use crate::Coordinators;
 use parking_lot::Mutex;
 use share_coordinator::ShareStates;
 use share_coordinator::coordinator::Reply;
 use tokio::sync::oneshot::error::TryRecvError;
-use types::{Monotonic, Offset};
+use types::{MonotonicTime, Offset};
 
 /// The interval between checks of the log length (`share.coordinator.state.topic.prune.interval.ms` in Kafka).
 const PRUNE_INTERVAL_MS: i64 = 5 * 60 * 1000;
-/// The interval between checks of whether a shard's records are committed.
+/// The interval between checks of whether a shard's rewritten state has been committed.
 const COMMIT_POLL_INTERVAL_MS: i64 = 1000;
 
-/// A pending prune of a shard that has rewritten its state.
+/// A shard that has rewritten its state and whose older records have not been deleted yet.
 struct PendingPrune {
     index: i32,
     /// The offset at which the rewrite started.
@@ -24,17 +24,17 @@ struct PendingPrune {
 
 #[derive(Default)]
 struct PruneSchedule {
-    next_check: Option<Monotonic>,
+    next_check: Option<MonotonicTime>,
     pending: Vec<PendingPrune>,
 }
 
 /// The pruning state of all shards on this node.
 #[derive(Default)]
-pub struct StatePruning(Mutex<PruneSchedule>);
+pub struct ShareStatePruner(Mutex<PruneSchedule>);
 
-impl StatePruning {
+impl ShareStatePruner {
     /// Prunes the logs that are ready. Returns when the coordinator thread should call this again.
-    pub fn run_once(&self, coordinators: &Coordinators) -> Option<Monotonic> {
+    pub fn run_once(&self, coordinators: &Coordinators) -> Option<MonotonicTime> {
         let indexes = coordinators.share_states.shard_indexes();
         if indexes.is_empty() {
             return None;
@@ -66,7 +66,7 @@ impl StatePruning {
 /// Makes a shard rewrite its state, if its log is long enough.
 fn start_prune(coordinators: &Coordinators, index: i32) -> Option<PendingPrune> {
     let mut prune_offset = None;
-    let submitted = coordinators.share_states.submit_if(
+    let submitted = coordinators.share_states.check_and_submit(
         index,
         |partition| Ok(partition.log_end()),
         |states, now, ticket, effects, end| {

@@ -1,18 +1,18 @@
 //! The share coordinator: [`share_coordinator::ShareStates`] on `__share_group_state`.
 
-use super::{Coordinator, CoordinatorWaker, HostedStateMachine};
+use super::{Coordinator, CoordinatorStateMachine, CoordinatorWaker};
 use crate::error::InternalTopicError;
 use config::NodeConfig;
-use coordinator_core::{Effects, Now};
+use coordinator_core::{CurrentTime, Effects};
 use metadata::MetadataImage;
-use partition::Partitions;
+use partition::PartitionRegistry;
 use share_coordinator::coordinator::Settings;
 use share_coordinator::{Record, ShareStates};
 use std::sync::Arc;
 use telemetry::{CoordinatorMetrics, Metrics};
 use types::{Clock, Uuid};
 
-impl HostedStateMachine for ShareStates {
+impl CoordinatorStateMachine for ShareStates {
     const TOPIC: &'static str = "__share_group_state";
 
     fn encode(record: &Record) -> (Vec<u8>, Option<Vec<u8>>) {
@@ -23,7 +23,13 @@ impl HostedStateMachine for ShareStates {
         Record::decode(key, value).map_err(|error| format!("failed to decode the record: {error}").into())
     }
 
-    fn on_metadata(&mut self, _: Now, image: &MetadataImage, topics: &[Uuid], effects: &mut Effects<Self>) {
+    fn on_metadata_update(
+        &mut self,
+        _: CurrentTime,
+        image: &MetadataImage,
+        topics: &[Uuid],
+        effects: &mut Effects<Self>,
+    ) {
         ShareStates::on_metadata(self, image.clone(), topics, effects);
     }
 
@@ -42,7 +48,7 @@ impl ShareCoordinator {
     /// Creates the share coordinator with the given settings.
     pub fn new_share_coordinator(
         clock: Arc<dyn Clock>,
-        partitions: Arc<Partitions>,
+        partitions: Arc<PartitionRegistry>,
         metrics: Arc<Metrics>,
         settings: Settings,
         driver: &Arc<CoordinatorWaker>,

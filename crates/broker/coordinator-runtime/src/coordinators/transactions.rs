@@ -1,18 +1,18 @@
-//! The transaction coordinator: [`txn_coordinator::Transactions`] on `__transaction_state`.
+//! The transaction coordinator: [`txn_coordinator::TransactionShardState`] on `__transaction_state`.
 
-use super::{Coordinator, CoordinatorWaker, HostedStateMachine};
+use super::{Coordinator, CoordinatorStateMachine, CoordinatorWaker};
 use crate::error::InternalTopicError;
 use config::NodeConfig;
-use coordinator_core::{Effects, Now};
+use coordinator_core::{CurrentTime, Effects};
 use metadata::{MetadataImage, TRANSACTION_VERSION};
-use partition::Partitions;
+use partition::PartitionRegistry;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use telemetry::{CoordinatorMetrics, Metrics};
-use txn_coordinator::{Record, Settings, State, Transactions};
+use txn_coordinator::{Record, Settings, State, TransactionShardState};
 use types::{Clock, Uuid};
 
-impl HostedStateMachine for Transactions {
+impl CoordinatorStateMachine for TransactionShardState {
     const TOPIC: &'static str = "__transaction_state";
 
     fn encode(record: &Record) -> (Vec<u8>, Option<Vec<u8>>) {
@@ -23,7 +23,7 @@ impl HostedStateMachine for Transactions {
         Record::decode(key, value).map_err(|error| format!("failed to decode the record: {error}").into())
     }
 
-    fn on_metadata(&mut self, _: Now, image: &MetadataImage, _: &[Uuid], _: &mut Effects<Self>) {
+    fn on_metadata_update(&mut self, _: CurrentTime, image: &MetadataImage, _: &[Uuid], _: &mut Effects<Self>) {
         self.set_version(image.feature_level(TRANSACTION_VERSION));
     }
 
@@ -40,19 +40,19 @@ impl HostedStateMachine for Transactions {
 }
 
 /// The transaction coordinator of this node.
-pub type TransactionCoordinator = Coordinator<Transactions>;
+pub type TransactionCoordinator = Coordinator<TransactionShardState>;
 
 impl TransactionCoordinator {
     /// Creates the transaction coordinator with the given settings.
     pub fn new_txn_coordinator(
         clock: Arc<dyn Clock>,
-        partitions: Arc<Partitions>,
+        partitions: Arc<PartitionRegistry>,
         metrics: Arc<Metrics>,
         settings: Settings,
         driver: &Arc<CoordinatorWaker>,
     ) -> Arc<Self> {
         let factory =
-            move |image: &MetadataImage| Transactions::new(settings, image.feature_level(TRANSACTION_VERSION));
+            move |image: &MetadataImage| TransactionShardState::new(settings, image.feature_level(TRANSACTION_VERSION));
         Coordinator::new(clock, partitions, metrics, Box::new(factory), driver)
     }
 

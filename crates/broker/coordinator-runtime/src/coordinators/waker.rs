@@ -3,7 +3,7 @@
 use parking_lot::{Condvar, Mutex};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
-use types::{Clock, Monotonic};
+use types::{Clock, MonotonicTime};
 
 /// The maximum time that the coordinator thread sleeps between iterations. It limits how long a clock jump can delay a
 /// timer.
@@ -33,7 +33,7 @@ impl CoordinatorWaker {
     }
 
     /// Ensures that the thread wakes no later than `deadline`.
-    pub(crate) fn wake_by(&self, deadline: Option<Monotonic>) {
+    pub(crate) fn wake_no_later_than(&self, deadline: Option<MonotonicTime>) {
         if deadline.is_some_and(|deadline| deadline.0 < self.next_wakeup.load(Ordering::Acquire)) {
             self.wake_now();
         }
@@ -46,7 +46,7 @@ impl CoordinatorWaker {
     }
 
     /// Calls `round` repeatedly until closed. `round` returns when it is next due.
-    pub fn run(&self, clock: &dyn Clock, mut round: impl FnMut() -> Option<Monotonic>) {
+    pub fn run(&self, clock: &dyn Clock, mut round: impl FnMut() -> Option<MonotonicTime>) {
         loop {
             // From here to the end of the iteration, every new deadline triggers another iteration.
             self.next_wakeup.store(u64::MAX, Ordering::Release);

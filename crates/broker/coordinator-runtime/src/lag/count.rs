@@ -10,7 +10,7 @@ use group_coordinator::GroupLagView;
 use group_coordinator::rebalance_history::PartitionOwners;
 use network::{PeerRequest, ResponseBody};
 use node_context::YieldBudget;
-use protocol::extension::GROUP_LAG;
+use protocol::custom_tagged_fields::GROUP_LAG;
 use protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
 use protocol::messages::list_offsets_response::ListOffsetsResponse;
 use protocol::wire::{Decode, Reader, UnknownTags};
@@ -59,7 +59,7 @@ pub struct GroupPartitionLag {
 pub fn matching_groups(coordinators: &Coordinators, filter: impl Fn(&str) -> bool) -> Vec<(Arc<str>, GroupLagView)> {
     let mut found = Vec::new();
     coordinators.groups.for_each_shard(|_, groups| {
-        let filter = groups.ids().filter(|id| filter(id));
+        let filter = groups.group_ids().filter(|id| filter(id));
         found.extend(filter.filter_map(|id| Some((Arc::clone(id), groups.lag_view(id)?))));
     });
     found.sort_by(|(one, _), (other, _)| one.cmp(other));
@@ -67,12 +67,15 @@ pub fn matching_groups(coordinators: &Coordinators, filter: impl Fn(&str) -> boo
 }
 
 /// Returns a group that this node coordinates, and the member assigned to each partition.
-pub(super) fn group_with_owners(coordinators: &Coordinators, id: &str) -> Option<(GroupLagView, PartitionOwners)> {
+pub(super) fn group_and_partition_owners(
+    coordinators: &Coordinators,
+    id: &str,
+) -> Option<(GroupLagView, PartitionOwners)> {
     let index = GroupCoordinator::partition_for(&coordinators.context.quorum.borrow_image(), id).ok()?;
     let mut found = None;
     coordinators
         .groups
-        .with_shard(index, |groups| found = groups.lag_view(id).map(|reading| (reading, groups.owners(id))));
+        .with_shard(index, |groups| found = groups.lag_view(id).map(|reading| (reading, groups.partition_owners(id))));
     found
 }
 
@@ -157,7 +160,7 @@ async fn fetch_share_position(coordinators: &Arc<Coordinators>, entry: &mut Grou
     }
 }
 
-/// The entries to query, by partition and then by offset.
+/// The lag entries to query a leader for, grouped by partition and then by committed offset.
 type LagQueriesByPartition<'p> = BTreeMap<(Arc<str>, i32), BTreeMap<i64, Vec<&'p mut GroupPartitionLag>>>;
 
 /// Queries all remote leaders concurrently, with one request per leader for all of its partitions. Sends further
@@ -239,8 +242,8 @@ fn send_list_offsets(
     Some(rx)
 }
 
-/// Applies a leader's response. An Apache Kafka leader reports only its end offset, which gives an upper bound on the
-/// lag.
+/// Updates the lag entries from a partition leader's response. An Apache Kafka leader reports only its end offset,
+/// which gives an upper bound on the lag.
 fn apply_response(body: &[u8], mut queries: LagQueriesByPartition<'_>) {
     let Ok(response) = ListOffsetsResponse::decode(&mut Reader::new(body), LIST_OFFSETS_VERSION) else { return };
     for topic in response.topics {

@@ -4,8 +4,8 @@ use super::{count, log};
 use crate::Coordinators;
 use crate::coordinators::GroupCoordinator;
 use consumer_lag::report::{self, PartitionLagEntry};
-use consumer_lag::{Chunk, Trend};
-use protocol::extension::GROUP_LAG;
+use consumer_lag::{LagHistoryChunk, LagTrend};
+use protocol::custom_tagged_fields::GROUP_LAG;
 use protocol::wire::UnknownTags;
 use serde_json::{Value, json};
 use std::sync::Arc;
@@ -15,7 +15,7 @@ pub fn is_requested(tags: &UnknownTags) -> bool {
     tags.get(GROUP_LAG).is_some()
 }
 
-/// Returns whether the caller may describe a topic.
+/// A predicate that returns whether the caller may describe a topic.
 pub type DescribeFilter<'a> = &'a dyn Fn(&str) -> bool;
 
 /// The options of a lag report request.
@@ -77,7 +77,7 @@ async fn build_lag_report(
     group: &str,
     options: &LagReportOptions,
 ) -> Option<Value> {
-    let (mut reading, owners) = count::group_with_owners(coordinators, group)?;
+    let (mut reading, owners) = count::group_and_partition_owners(coordinators, group)?;
     let all = reading.topics.len();
     reading.topics.retain(|topic| may_know(&topic.name));
     let hidden = all - reading.topics.len();
@@ -95,17 +95,17 @@ async fn build_lag_report(
             member: owners.get(&(Arc::clone(&lag.topic), lag.partition)).map(|member| &**member),
         })
         .collect();
-    let now = coordinators.context.clock.wall();
+    let now = coordinators.context.clock.wall_time();
     let cached =
         coordinators.lag_histories.with_history(group, |history| (history.trend(), history.open_chunks().to_vec()));
-    let (trend, mut chunks) = cached.unwrap_or_else(|| (Trend::from_samples(std::iter::empty()), Vec::new()));
+    let (trend, mut chunks) = cached.unwrap_or_else(|| (LagTrend::from_samples(std::iter::empty()), Vec::new()));
     let mut history = Vec::new();
     if options.history_ms > 0 {
         chunks.extend(read_stored_chunks(coordinators, group).await);
         history = consumer_lag::history::build_series(&chunks, now.0, options.history_ms, options.topic.as_deref());
         history.retain(|series| may_know(&series.topic));
     }
-    let trend = if hidden == 0 { trend } else { Trend::from_samples(std::iter::empty()) };
+    let trend = if hidden == 0 { trend } else { LagTrend::from_samples(std::iter::empty()) };
     let mut report = report::detailed_report(now, &partitions, &trend, &history);
     if hidden > 0 {
         // Report how many topics were hidden because the caller may not describe them. Kafka omits such topics
@@ -116,7 +116,7 @@ async fn build_lag_report(
 }
 
 /// Reads a group's chunks from the history topic.
-async fn read_stored_chunks(coordinators: &Coordinators, group: &str) -> Vec<Chunk> {
+async fn read_stored_chunks(coordinators: &Coordinators, group: &str) -> Vec<LagHistoryChunk> {
     let image = coordinators.context.image();
     let Ok(shard) = GroupCoordinator::partition_for(&image, group) else { return Vec::new() };
     if !log::topic_exists(&image) {
@@ -126,13 +126,14 @@ async fn read_stored_chunks(coordinators: &Coordinators, group: &str) -> Vec<Chu
     let mut see = |key: &[u8], value: Option<&[u8]>| {
         // Check the end of the key before decoding the record, because most records belong to other groups.
         if key.ends_with(group.as_bytes())
-            && let Some((_, chunk)) = Chunk::decode_record(key, value).filter(|(chunk_group, _)| *chunk_group == group)
+            && let Some((_, chunk)) =
+                LagHistoryChunk::decode_record(key, value).filter(|(chunk_group, _)| *chunk_group == group)
         {
             found.insert(key.to_vec(), chunk);
         }
     };
     if let Err(reason) = log::read(coordinators, shard, &mut see).await {
-        tracing::warn!(group = %telemetry::sanitize(group), %reason, "failed to read part of a group's lag history");
+        tracing::warn!(group = %telemetry::truncate_and_escape(group), %reason, "failed to read part of a group's lag history");
     }
     found.into_values().flatten().collect()
 }
@@ -142,7 +143,7 @@ mod tests {
     use super::LagReportOptions;
 
     #[test]
-    fn invalid_options_are_rejected_with_a_message() {
+    fn invalid_lag_report_options_are_rejected_with_the_reason() {
         let parsed = |text: &str| LagReportOptions::parse(text.as_bytes());
         assert_eq!(parsed(""), Ok(LagReportOptions::default()));
         let topic = Some("rides".to_owned());

@@ -1,6 +1,6 @@
 //! Counts the unconsumed records of groups in a partition that this node leads.
 
-use consumer_lag::{BatchScan, LagRequest, LagResponse, ReadableRecords};
+use consumer_lag::{LagRequest, LagResponse, ReadableRecordScanner, ReadableRecords};
 use partition::partition::{Isolation, Partition, ReadRequest};
 use std::sync::Arc;
 use types::{ApiError, LeaderEpoch, Offset};
@@ -18,17 +18,20 @@ struct LagScanBudget {
 
 /// The log scan budget for per-minute lag samples and metrics scrapes. These need only batch headers, so the reads are
 /// small.
-const QUICK_BUDGET: LagScanBudget = LagScanBudget { max_reads: 16, bytes: 8 << 10, bytes_after_large_batch: 1 << 10 };
+const SAMPLING_SCAN_BUDGET: LagScanBudget =
+    LagScanBudget { max_reads: 16, bytes: 8 << 10, bytes_after_large_batch: 1 << 10 };
 /// The log scan budget for describing a single group. The reads are large enough to cover complete batches, which gives
 /// exact record timestamps.
-const EXACT_BUDGET: LagScanBudget = LagScanBudget { max_reads: 64, bytes: 64 << 10, bytes_after_large_batch: 64 << 10 };
+const DESCRIBE_SCAN_BUDGET: LagScanBudget =
+    LagScanBudget { max_reads: 64, bytes: 64 << 10, bytes_after_large_batch: 64 << 10 };
 /// Offset ranges up to this size are always scanned, even if the log appears to have no gaps. The log may still contain
 /// transaction markers from producers whose state has expired.
-const ALWAYS_SCAN_OFFSETS: i64 = 10_000;
-/// The maximum bytes that one log read covers, including batches skipped by their headers.
+const ALWAYS_SCAN_MAX_RANGE: i64 = 10_000;
+/// The maximum length in bytes of the log range that one read scans. Batches of which only the header is read count in
+/// full.
 const MAX_SCANNED_BYTES: usize = 64 << 20;
 /// The maximum offset range for which aborted transactions are looked up. The lookup time grows with the range.
-const MAX_ABORTED_LOOKUP_OFFSETS: i64 = 100_000;
+const MAX_ABORTED_TXN_LOOKUP_RANGE: i64 = 100_000;
 
 /// Serves a lag query from the coordinator of groups that consume this partition.
 ///
@@ -36,7 +39,7 @@ const MAX_ABORTED_LOOKUP_OFFSETS: i64 = 100_000;
 /// Fails if another node is the leader.
 pub fn handle_lag_query(partition: &Arc<Partition>, question: &LagRequest) -> Result<LagResponse, ApiError> {
     let log = partition.readable_range()?;
-    let budget = if question.needs_exact_timestamp { EXACT_BUDGET } else { QUICK_BUDGET };
+    let budget = if question.needs_exact_timestamp { DESCRIBE_SCAN_BUDGET } else { SAMPLING_SCAN_BUDGET };
     let readable = question.offsets.iter().map(|offset| {
         let from = consumer_lag::count::next_read_offset(Some(*offset), &log);
         if from >= log.stable_end {
@@ -51,12 +54,12 @@ pub fn handle_lag_query(partition: &Arc<Partition>, question: &LagRequest) -> Re
 /// Scans the batches from offset `from` to `end`, within `budget`, and counts their records. For any part of the range
 /// that cannot be read, each offset is counted as one record.
 fn scan_records(partition: &Arc<Partition>, from: i64, end: i64, budget: LagScanBudget) -> ReadableRecords {
-    let mut walk = BatchScan::new(from, end);
+    let mut walk = ReadableRecordScanner::new(from, end);
     // If the log has no gaps, the record count follows from the offsets. A single read is then enough, to get the first
     // record's timestamp.
-    let is_plain = end - from > ALWAYS_SCAN_OFFSETS && !partition.may_have_gaps();
+    let is_plain = end - from > ALWAYS_SCAN_MAX_RANGE && !partition.may_have_offset_gaps();
     let (mut reads, mut bytes) = (if is_plain { 1 } else { budget.max_reads }, vec![0; budget.bytes]);
-    let with_aborted = end - from <= MAX_ABORTED_LOOKUP_OFFSETS;
+    let with_aborted = end - from <= MAX_ABORTED_TXN_LOOKUP_RANGE;
     while reads > 0 && !walk.is_done() {
         let request = ReadRequest {
             offset: Offset(walk.next_offset()),
@@ -93,7 +96,7 @@ fn scan_records(partition: &Arc<Partition>, from: i64, end: i64, budget: LagScan
     finish_scan(partition, walk)
 }
 
-fn finish_scan(partition: &Partition, walk: BatchScan) -> ReadableRecords {
-    let may_have_gaps = !walk.is_done() && partition.may_have_gaps();
+fn finish_scan(partition: &Partition, walk: ReadableRecordScanner) -> ReadableRecords {
+    let may_have_gaps = !walk.is_done() && partition.may_have_offset_gaps();
     walk.finish(may_have_gaps)
 }

@@ -3,10 +3,10 @@
 //! is stored in the partition that has the same number as the group's `__consumer_offsets` partition.
 
 use crate::Coordinators;
-use crate::coordinators::HostedStateMachine;
+use crate::coordinators::CoordinatorStateMachine;
 use crate::error::InternalTopicError;
 use consumer_lag::LagHistoryRecord;
-use group_coordinator::Groups;
+use group_coordinator::GroupShardState;
 use metadata::MetadataImage;
 use node_context::YieldBudget;
 use node_context::{CREATE_TOPICS_VERSION, GROUP_LAG_TOPIC as TOPIC};
@@ -16,14 +16,14 @@ use protocol::messages::create_topics_request::{
 use protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
 use protocol::messages::produce_request::{PartitionProduceData, ProduceRequest, TopicProduceData};
 use protocol::wire::Records;
-use record::{BatchBuilder, BatchOptions, Batches, Codec, Compression, NewRecord, Scratch};
+use record::{BatchBuilder, BatchOptions, Batches, Codec, Compression, CompressionScratch, NewRecord};
 use std::borrow::Cow;
 use std::ops::ControlFlow;
 use std::time::Duration;
 use types::{ErrorCode, NodeId, Offset};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
-/// API versions that identify topics by name.
+/// The Produce and Fetch versions to use. Both identify topics by name.
 const PRODUCE_VERSION: i16 = 11;
 const FETCH_VERSION: i16 = 12;
 /// The number of bytes per log read.
@@ -35,7 +35,7 @@ const RECORD_BYTES_MAX: usize = 16 << 20;
 
 /// The topic configs. Segments are small because the active segment is not compacted, and compaction starts at a dirty
 /// ratio of 20%.
-const CONFIGS: [(&str, &str); 4] = [
+const HISTORY_TOPIC_CONFIGS: [(&str, &str); 4] = [
     ("cleanup.policy", "compact"),
     ("segment.bytes", "1048576"),
     ("min.cleanable.dirty.ratio", "0.2"),
@@ -51,7 +51,7 @@ pub(super) fn topic_exists(image: &MetadataImage) -> bool {
 /// coordinator usually leads both partitions.
 pub(super) async fn create_history_topic(coordinators: &Coordinators) -> Result<(), InternalTopicError> {
     let image = coordinators.context.image();
-    let Some(offsets) = image.topics().by_name(Groups::TOPIC) else { return Ok(()) };
+    let Some(offsets) = image.topics().by_name(GroupShardState::TOPIC) else { return Ok(()) };
     let assignment =
         |(partition_index, partition): (i32, &metadata::PartitionRegistration)| CreatableReplicaAssignment {
             partition_index,
@@ -68,7 +68,7 @@ pub(super) async fn create_history_topic(coordinators: &Coordinators) -> Result<
         num_partitions: -1,
         replication_factor: -1,
         assignments: offsets.partitions_from(0).map(assignment).collect(),
-        configs: CONFIGS.into_iter().map(config).collect(),
+        configs: HISTORY_TOPIC_CONFIGS.into_iter().map(config).collect(),
         ..CreatableTopic::default()
     };
     let request = CreateTopicsRequest { topics: vec![topic], ..CreateTopicsRequest::default() };
@@ -83,7 +83,7 @@ pub(super) async fn create_history_topic(coordinators: &Coordinators) -> Result<
 }
 
 /// Returns the leader of a partition, or `None` if the partition does not exist.
-fn leader(coordinators: &Coordinators, index: i32) -> Option<NodeId> {
+fn history_partition_leader(coordinators: &Coordinators, index: i32) -> Option<NodeId> {
     coordinators.context.partition_leader(types::Uuid::ZERO, TOPIC, index).map(|(leader, _)| leader)
 }
 
@@ -111,7 +111,7 @@ pub(super) async fn write(
 fn encode_batch(coordinators: &Coordinators, records: &[LagHistoryRecord]) -> Vec<u8> {
     let compression = Compression { codec: Codec::Zstd, level: None };
     let mut batch = BatchBuilder::new(BatchOptions { compression, ..BatchOptions::default() });
-    let timestamp = coordinators.context.clock.wall();
+    let timestamp = coordinators.context.clock.wall_time();
     for LagHistoryRecord { key, value } in records {
         batch.append(&NewRecord { timestamp, key: Some(key), value: value.as_deref(), ..NewRecord::default() });
     }
@@ -119,11 +119,11 @@ fn encode_batch(coordinators: &Coordinators, records: &[LagHistoryRecord]) -> Ve
 }
 
 async fn append(coordinators: &Coordinators, index: i32, batch: Vec<u8>) -> Result<(), InternalTopicError> {
-    let leader = leader(coordinators, index).ok_or("the partition does not exist")?;
+    let leader = history_partition_leader(coordinators, index).ok_or("the partition does not exist")?;
     if leader == coordinators.context.node_id {
         let partition =
             coordinators.replica_manager.partition_by_name(TOPIC, index).map_err(|api_error| api_error.to_string())?;
-        let appended = partition.append_internal(&batch, coordinators.context.clock.wall());
+        let appended = partition.append_internal(&batch, coordinators.context.clock.wall_time());
         return Ok(appended.map(drop).map_err(|api_error| api_error.to_string())?);
     }
     let address = coordinators.context.broker_address(leader).ok_or("the partition leader is unreachable")?;
@@ -157,7 +157,7 @@ pub(super) async fn read(
     see: &mut KeyValueVisitor<'_>,
 ) -> Result<(), InternalTopicError> {
     let (mut at, mut scratch, mut budget) =
-        (Offset(0), Scratch::default(), YieldBudget::new(&coordinators.context.clock));
+        (Offset(0), CompressionScratch::default(), YieldBudget::new(&coordinators.context.clock));
     loop {
         let bytes = read_next(coordinators, index, &mut at).await?;
         let before = at;
@@ -179,7 +179,7 @@ pub(super) async fn read(
 /// Reads the next chunk of partition `index`, starting at offset `at`. Returns no bytes at the end of the log. If `at`
 /// is below the log start offset, reads from the log start offset.
 async fn read_next(coordinators: &Coordinators, index: i32, at: &mut Offset) -> Result<Vec<u8>, InternalTopicError> {
-    let leader = leader(coordinators, index).ok_or("the partition does not exist")?;
+    let leader = history_partition_leader(coordinators, index).ok_or("the partition does not exist")?;
     if leader == coordinators.context.node_id {
         let partition =
             coordinators.replica_manager.partition_by_name(TOPIC, index).map_err(|api_error| api_error.to_string())?;

@@ -7,8 +7,8 @@
 use super::count::GroupPartitionLag;
 use super::{count, log};
 use crate::Coordinators;
-use consumer_lag::history::{MINUTE_MS, tombstones};
-use consumer_lag::{Chunk, GroupHistory, LagHistoryRecord, PartitionLag};
+use consumer_lag::history::{MINUTE_MS, history_tombstones};
+use consumer_lag::{GroupLagHistory, LagHistoryChunk, LagHistoryRecord, PartitionLag};
 use group_coordinator::GroupLagView;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -29,8 +29,8 @@ const MAX_READ_ATTEMPTS: u32 = 60;
 const MAX_BUFFERED_RECORDS: usize = 10_000;
 /// The time allowed for flushing buffered records on shutdown.
 const FLUSH_MAX: Duration = Duration::from_secs(2);
-/// The first part of each minute, over which the groups' sample times are spread. The remaining 10 seconds are a
-/// margin, so that a delayed sample still falls within the same minute.
+/// The window at the start of each minute over which the groups' sample times are spread. The remaining 10 seconds are
+/// a margin, so that a delayed sample still falls within the same minute.
 const STAGGER_WINDOW_MS: i64 = 50_000;
 
 /// The histories of the groups that this node coordinates.
@@ -47,7 +47,7 @@ struct SamplerState {
 
 #[derive(Default)]
 struct ShardLagHistories {
-    groups: BTreeMap<Arc<str>, GroupHistory>,
+    groups: BTreeMap<Arc<str>, GroupLagHistory>,
     /// Whether the shard's stored lag history has been loaded. Its groups are not sampled until then.
     is_read: bool,
     /// The number of failed attempts to read the log.
@@ -63,7 +63,7 @@ struct GroupToSample {
 
 impl GroupLagHistories {
     /// Calls `see` with a group's history, if this node has one.
-    pub(super) fn with_history<T>(&self, group: &str, see: impl FnOnce(&GroupHistory) -> T) -> Option<T> {
+    pub(super) fn with_history<T>(&self, group: &str, see: impl FnOnce(&GroupLagHistory) -> T) -> Option<T> {
         let state = self.0.lock();
         state.shards.values().find_map(|shard| shard.groups.get(group)).map(see)
     }
@@ -91,9 +91,9 @@ pub async fn run(coordinators: Arc<Coordinators>, ended: oneshot::Receiver<()>) 
     }
 }
 
-/// Samples the groups that are due and writes the chunks that are full.
+/// Samples the lag of the groups that are due, and writes any history chunks that are full to the history topic.
 async fn sample_due_groups(coordinators: &Arc<Coordinators>) {
-    let now = coordinators.context.clock.wall();
+    let now = coordinators.context.clock.wall_time();
     let (due, unread) = coordinators.lag_histories.0.lock().find_due(coordinators, now);
     for shard in unread {
         load_history(coordinators, shard, now).await;
@@ -130,9 +130,9 @@ impl SamplerState {
             local_groups.insert(index);
             let shard = self.shards.entry(index).or_default();
             for (id, _) in shard.groups.extract_if(.., |id, _| groups.group(id).is_none()) {
-                self.buffered_records.extend(tombstones(&id).map(|record| (index, record)));
+                self.buffered_records.extend(history_tombstones(&id).map(|record| (index, record)));
             }
-            for id in groups.ids() {
+            for id in groups.group_ids() {
                 let last = shard.groups.get(id).map(|history| history.last_sample().sampled_at);
                 if due.len() < MAX_GROUPS_PER_ITERATION
                     && last.is_none_or(|last| last.0 < last_sample_time(id, now) || last > now)
@@ -169,7 +169,7 @@ impl SamplerState {
     }
 }
 
-/// Loads the stored chunks of a shard's groups so that their history continues.
+/// Loads the stored lag history of a shard's groups, so that new samples extend it.
 async fn load_history(coordinators: &Coordinators, index: i32, now: Timestamp) {
     let mut records: BTreeMap<Vec<u8>, Option<Vec<u8>>> = BTreeMap::new();
     if log::topic_exists(&coordinators.context.quorum.committed_image()) {
@@ -186,14 +186,14 @@ async fn load_history(coordinators: &Coordinators, index: i32, now: Timestamp) {
             return;
         }
     }
-    let mut chunks: BTreeMap<&str, Vec<Chunk>> = BTreeMap::new();
+    let mut chunks: BTreeMap<&str, Vec<LagHistoryChunk>> = BTreeMap::new();
     for (key, value) in records.iter().filter(|(_, value)| value.is_some()) {
-        if let Some((group, chunk)) = Chunk::decode_record(key, value.as_deref()) {
-            chunks.entry(group).or_default().extend(chunk.filter(|chunk| chunk.is_recent(now)));
+        if let Some((group, chunk)) = LagHistoryChunk::decode_record(key, value.as_deref()) {
+            chunks.entry(group).or_default().extend(chunk.filter(|chunk| chunk.is_current_or_previous(now)));
         }
     }
     let mut known: Option<BTreeSet<Arc<str>>> = None;
-    coordinators.groups.with_shard(index, |groups| known = Some(groups.ids().cloned().collect()));
+    coordinators.groups.with_shard(index, |groups| known = Some(groups.group_ids().cloned().collect()));
     let mut state = coordinators.lag_histories.0.lock();
     let SamplerState { shards, buffered_records } = &mut *state;
     // If the shard moved to another node while its history was being read, its list of groups is unavailable. Return
@@ -204,7 +204,7 @@ async fn load_history(coordinators: &Coordinators, index: i32, now: Timestamp) {
         match known.get(id) {
             Some(id) => shard.groups.entry(Arc::clone(id)).or_default().restore_from_chunks(&chunks, now),
             // The group was deleted while no node was sampling it.
-            None => buffered_records.extend(tombstones(id).map(|record| (index, record))),
+            None => buffered_records.extend(history_tombstones(id).map(|record| (index, record))),
         }
     }
 }

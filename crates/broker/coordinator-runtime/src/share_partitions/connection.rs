@@ -39,7 +39,7 @@ impl Drop for ConnectionShareSessions {
     fn drop(&mut self) {
         let Some(coordinators) = self.coordinators.upgrade() else { return };
         for (group, member) in &self.members {
-            coordinators.share_partitions.leave(&coordinators, group, member, Some(self.connection_id));
+            coordinators.share_partitions.end_member_session(&coordinators, group, member, Some(self.connection_id));
         }
     }
 }

@@ -18,12 +18,12 @@ use partition::partition::{Isolation, Partition, ReadRequest};
 use protocol::messages::produce_request::{PartitionProduceData, ProduceRequest, TopicProduceData};
 use protocol::messages::produce_response::ProduceResponse;
 use protocol::wire::{Decode, Reader, Records};
-use record::{BatchBuilder, BatchOptions, BatchView, Header, NewRecord, Scratch};
+use record::{BatchBuilder, BatchOptions, BatchView, CompressionScratch, Header, NewRecord};
 use share_coordinator::DeadLetterRange;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
-use types::{ApiError, AwaitedOffset, ErrorCode, LeaderEpoch, Monotonic, NodeId, Offset, Timestamp};
+use types::{ApiError, AwaitedOffset, ErrorCode, LeaderEpoch, MonotonicTime, NodeId, Offset, Timestamp};
 
 /// The Produce version used for dead-letter writes. It identifies topics by name and does not implicitly add partitions
 /// to a transaction.
@@ -36,8 +36,8 @@ const RETRY_BACKOFF_MS: i64 = 1000;
 const COMMIT_CHECK_MS: i64 = 10;
 /// The maximum number of dead-letter records per request.
 const MAX_RECORDS_PER_REQUEST: i64 = 500;
-/// The maximum size of a copied record and of its batch.
-const MAX_COPY_BYTES: usize = 64 << 20;
+/// The maximum size of a source record, or of its batch, that can be copied to the dead-letter topic.
+const MAX_DEAD_LETTER_BYTES: usize = 64 << 20;
 /// The bytes reserved for a record's headers in addition to its key and value.
 const HEADER_BYTES: usize = 1024;
 
@@ -53,7 +53,7 @@ struct PendingDeadLetter {
     share_partition: Arc<HostedSharePartition>,
     range: DeadLetterRange,
     attempts: u32,
-    next_attempt: Monotonic,
+    next_attempt: MonotonicTime,
     /// The local append that is not committed yet.
     pending_append: Option<(Arc<Partition>, AwaitedOffset)>,
 }
@@ -89,7 +89,7 @@ impl DeadLetterWriteQueue {
     }
 
     /// Writes the queued dead-letter records that are due. Returns the time at which the next queued write is due.
-    pub(super) fn write_due(&self, coordinators: &Arc<Coordinators>) -> Option<Monotonic> {
+    pub(super) fn write_due(&self, coordinators: &Arc<Coordinators>) -> Option<MonotonicTime> {
         let now = coordinators.context.clock.monotonic();
         let due: Vec<PendingDeadLetter> =
             self.0.lock().extract_if(.., |dead_letter| dead_letter.next_attempt <= now).collect();
@@ -100,9 +100,14 @@ impl DeadLetterWriteQueue {
 
 /// Splits a range into parts that each fit in one request.
 fn split_range(dead: DeadLetterRange) -> impl Iterator<Item = DeadLetterRange> {
-    let firsts = std::iter::successors(Some(dead.first), |first| Some(first + MAX_RECORDS_PER_REQUEST));
-    let firsts = firsts.take_while(move |first| *first <= dead.last);
-    firsts.map(move |first| DeadLetterRange { first, last: dead.last.min(first + MAX_RECORDS_PER_REQUEST - 1), ..dead })
+    let firsts =
+        std::iter::successors(Some(dead.first_offset), |first_offset| Some(first_offset + MAX_RECORDS_PER_REQUEST));
+    let firsts = firsts.take_while(move |first_offset| *first_offset <= dead.last_offset);
+    firsts.map(move |first_offset| DeadLetterRange {
+        first_offset,
+        last_offset: dead.last_offset.min(first_offset + MAX_RECORDS_PER_REQUEST - 1),
+        ..dead
+    })
 }
 
 /// Returns the reason that `topic` cannot be used as a dead-letter topic, if any.
@@ -110,13 +115,15 @@ pub(super) fn topic_rejection_reason(config: &NodeConfig, image: &MetadataImage,
     let prefix = "errors.deadletterqueue.topic.name.prefix";
     let starts_with = broker_config(config, image, prefix).unwrap_or_default();
     if !topic.starts_with(&*starts_with) || topic.starts_with("__") {
-        return Some(format!("the topic name does not start with `{starts_with}` ({prefix})"));
+        return Some(format!(
+            "the topic name must start with `{starts_with}` (set by {prefix}) and must not start with `__`"
+        ));
     }
     if image.topics().by_name(topic).is_none() {
         return Some("the topic does not exist".to_owned());
     }
     if image.configs(2, topic).any(|(name, value)| name.ends_with(".schema.validation") && value.trim() == "true") {
-        return Some("the topic has schema validation enabled, which dead-letter records may fail".to_owned());
+        return Some("the topic has schema validation enabled, which could reject dead-letter records".to_owned());
     }
     let allows = "errors.deadletterqueue.group.enable";
     let is_allowed = image.configs(2, topic).any(|(name, value)| name == allows && value.trim() == "true");
@@ -163,11 +170,11 @@ impl PendingDeadLetter {
     ) -> Result<(), String> {
         let Some(author) = DeadLetterAuthor::for_group(image, &self.share_partition.key.group) else { return Ok(()) };
         let principal = Principal::parse(&author.principal)
-            .ok_or("the user who configured the group's dead-letter topic is not a valid principal")?;
+            .ok_or("the principal recorded for the user who configured the group's dead-letter topic is invalid")?;
         let copied = target.copies_payload.then_some((Operation::Read, &*self.share_partition.partition.tp.topic));
         for (operation, topic) in [(Operation::Write, &*target.topic)].into_iter().chain(copied) {
             let action = Action { principal, host: author.host, operation, resource: Resource::topic(topic) };
-            if !(coordinators.authorize_dead_letters)(&action) {
+            if !(coordinators.dead_letter_authorizer)(&action) {
                 return Err(format!(
                     "{principal}, who configured the dead-letter topic, is not authorized to {operation} topic {topic}"
                 ));
@@ -212,7 +219,7 @@ impl PendingDeadLetter {
     }
 
     fn on_outcome(self, coordinators: &Arc<Coordinators>, code: ErrorCode) {
-        let DeadLetterRange { first, last, .. } = self.range;
+        let DeadLetterRange { first_offset, last_offset, .. } = self.range;
         match code {
             ErrorCode::None => self.complete(coordinators, true),
             ErrorCode::NotLeaderOrFollower
@@ -221,13 +228,13 @@ impl PendingDeadLetter {
             | ErrorCode::NotEnoughReplicasAfterAppend
             | ErrorCode::KafkaStorageError
             | ErrorCode::RequestTimedOut => self.retry(coordinators),
-            ErrorCode::MessageTooLarge | ErrorCode::RecordListTooLarge if first < last => {
-                let middle = first + (last - first) / 2;
+            ErrorCode::MessageTooLarge | ErrorCode::RecordListTooLarge if first_offset < last_offset => {
+                let middle = first_offset + (last_offset - first_offset) / 2;
                 let halves = [
-                    DeadLetterRange { last: middle, ..self.range },
-                    DeadLetterRange { first: middle + 1, ..self.range },
+                    DeadLetterRange { last_offset: middle, ..self.range },
+                    DeadLetterRange { first_offset: middle + 1, ..self.range },
                 ];
-                coordinators.share_partitions.dead_letters.add(coordinators, &self.share_partition, halves);
+                coordinators.share_partitions.dead_letter_queue.add(coordinators, &self.share_partition, halves);
             }
             code => {
                 self.abandon(coordinators, &format!("the dead-letter topic rejected the records with {}", code.name()))
@@ -248,7 +255,7 @@ impl PendingDeadLetter {
         };
         let (partition, count) = (key.partition.to_string(), dead.count.to_string());
         let mut batch = BatchBuilder::new(BatchOptions::default());
-        for offset in dead.first..=dead.last {
+        for offset in dead.first_offset..=dead.last_offset {
             let at = offset.to_string();
             let headers = [
                 ("__dlq.errors.topic", source.as_str()),
@@ -260,7 +267,7 @@ impl PendingDeadLetter {
             ];
             let headers = headers.map(|(key, value)| Header { key, value: Some(value.as_bytes()) });
             let (key, value) = copied.remove(&offset).unwrap_or_default();
-            let timestamp = Timestamp(coordinators.context.clock.wall().0);
+            let timestamp = Timestamp(coordinators.context.clock.wall_time().0);
             batch.append(&NewRecord { timestamp, key: key.as_deref(), value: value.as_deref(), headers: &headers });
         }
         batch.build()
@@ -268,25 +275,25 @@ impl PendingDeadLetter {
 
     /// Reads the keys and values of the original records that are still in the log.
     fn read_payloads(&self, coordinators: &Coordinators) -> BTreeMap<i64, DeadLetterPayload> {
-        let (mut copied, mut at, mut scratch) = (BTreeMap::new(), self.range.first, Vec::new());
+        let (mut copied, mut at, mut scratch) = (BTreeMap::new(), self.range.first_offset, Vec::new());
         let mut left = coordinators.context.config.request_bytes_max / 2;
-        while at <= self.range.last {
+        while at <= self.range.last_offset {
             let Some(bytes) = self.read_source_batches(at) else { break };
             let mut rest = &*bytes;
             let before = at;
             while let Ok((batch, after)) = BatchView::parse(rest) {
                 rest = after;
                 at = batch.header.next_offset().0;
-                let Ok(records) = batch.records(&mut scratch, MAX_COPY_BYTES) else { continue };
+                let Ok(records) = batch.records(&mut scratch, MAX_DEAD_LETTER_BYTES) else { continue };
                 for record in records.filter_map(Result::ok).filter(|_| !batch.header.is_control()) {
                     let size = record.key.map_or(0, <[u8]>::len) + record.value.map_or(0, <[u8]>::len) + HEADER_BYTES;
-                    if (self.range.first..=self.range.last).contains(&record.offset.0) && size <= left {
+                    if (self.range.first_offset..=self.range.last_offset).contains(&record.offset.0) && size <= left {
                         left -= size;
                         let to_vec = |bytes: Option<&[u8]>| bytes.map(<[u8]>::to_vec);
                         copied.insert(record.offset.0, (to_vec(record.key), to_vec(record.value)));
                     }
                 }
-                if at > self.range.last {
+                if at > self.range.last_offset {
                     break;
                 }
             }
@@ -326,13 +333,13 @@ impl PendingDeadLetter {
     fn schedule(mut self, coordinators: &Coordinators, delay_ms: i64) {
         self.next_attempt = coordinators.context.clock.monotonic().plus_millis(delay_ms);
         let due = self.next_attempt;
-        coordinators.share_partitions.dead_letters.0.lock().push(self);
-        coordinators.waker.wake_by(Some(due));
+        coordinators.share_partitions.dead_letter_queue.0.lock().push(self);
+        coordinators.waker.wake_no_later_than(Some(due));
     }
 
     fn abandon(self, coordinators: &Arc<Coordinators>, reason: &str) {
-        let DeadLetterRange { first, last, .. } = self.range;
-        tracing::error!(share = %self.share_partition.key, first, last, "dropped dead-letter records: {reason}");
+        let DeadLetterRange { first_offset, last_offset, .. } = self.range;
+        tracing::error!(share = %self.share_partition.key, first_offset, last_offset, "dropped dead-letter records: {reason}");
         self.complete(coordinators, false);
     }
 
@@ -340,7 +347,7 @@ impl PendingDeadLetter {
     fn complete(self, coordinators: &Arc<Coordinators>, is_written: bool) {
         let metrics = &coordinators.context.metrics.share_groups;
         let count = if is_written { &metrics.dead_letters_written } else { &metrics.dead_letters_lost };
-        count.add(self.range.last.abs_diff(self.range.first) + 1);
+        count.add(self.range.last_offset.abs_diff(self.range.first_offset) + 1);
         // Ignore the error if this node no longer leads the partition. The new leader writes the dead-letter records
         // again.
         let buried =
@@ -349,7 +356,7 @@ impl PendingDeadLetter {
             persister::send_update_detached(
                 coordinators,
                 &self.share_partition.key,
-                self.share_partition.to_state_write(&write),
+                self.share_partition.build_state_update(&write),
             );
         }
         coordinators.share_partitions.evict_if_unused(coordinators, &self.share_partition);
@@ -365,12 +372,12 @@ fn append(
     batch: &[u8],
 ) -> Result<(Arc<Partition>, Option<AwaitedOffset>), ApiError> {
     let partition = coordinators.replica_manager.partition_by_name(topic, index)?;
-    let policy = partition.produce_policy(coordinators.context.clock.wall());
-    let mut scratch = Scratch::default();
+    let policy = partition.produce_policy(coordinators.context.clock.wall_time());
+    let mut scratch = CompressionScratch::default();
     let batch = record::validate(batch, &policy, &mut scratch);
     let batch = batch.map_err(|rejection| ApiError::new(rejection.code, rejection.message))?;
     let written = partition.append_and_commit(&batch, policy.now)?;
-    Ok((partition, written.awaited_records))
+    Ok((partition, written.required_offset))
 }
 
 fn parse_error_code(body: &[u8]) -> ErrorCode {

@@ -5,12 +5,12 @@ use super::persister::ShareStateRequest;
 use super::settings::ShareAutoOffsetReset;
 use crate::Coordinators;
 use parking_lot::Mutex;
-use partition::partition::{Partition, Signal};
+use partition::partition::{Partition, WakeupSignal};
 use share_coordinator::coordinator::{Reply, UNINITIALIZED_START_OFFSET};
 use share_coordinator::{SharePartition, SharePartitionKey, StateUpdate, StateWrite};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use types::{ApiError, ErrorCode, LeaderEpoch, Monotonic, Timestamp};
+use types::{ApiError, ErrorCode, LeaderEpoch, MonotonicTime, Timestamp};
 
 enum LoadState {
     /// The state is being read from the share coordinator.
@@ -20,14 +20,14 @@ enum LoadState {
     Closed(ApiError),
 }
 
-struct HostedState {
+struct LockedSharePartitionState {
     state: LoadState,
     state_epoch: i32,
     /// The requests waiting for records to be released.
-    waiters: Vec<Arc<Signal>>,
+    waiters: Vec<Arc<WakeupSignal>>,
 }
 
-impl HostedState {
+impl LockedSharePartitionState {
     fn wake_waiters(&mut self) {
         self.waiters.drain(..).for_each(|signal| signal.notify_one());
     }
@@ -41,14 +41,14 @@ pub struct HostedSharePartition {
     pub partition: Arc<Partition>,
     /// The leader epoch in which this node leads the partition.
     pub epoch: LeaderEpoch,
-    state: Mutex<HostedState>,
+    state: Mutex<LockedSharePartitionState>,
     /// The earliest time a lock may expire; `u64::MAX` if there is none.
     deadline: AtomicU64,
 }
 
 impl HostedSharePartition {
     pub(super) fn new(key: SharePartitionKey, partition: Arc<Partition>, epoch: LeaderEpoch) -> Self {
-        let state = HostedState { state: LoadState::Loading, state_epoch: 0, waiters: Vec::new() };
+        let state = LockedSharePartitionState { state: LoadState::Loading, state_epoch: 0, waiters: Vec::new() };
         Self { key, partition, epoch, state: Mutex::new(state), deadline: AtomicU64::new(u64::MAX) }
     }
 
@@ -62,12 +62,12 @@ impl HostedSharePartition {
     }
 
     /// Returns the earliest time a lock may expire.
-    pub(super) fn next_lock_expiry(&self) -> Option<Monotonic> {
-        Some(Monotonic(self.deadline.load(Ordering::Acquire))).filter(|at| at.0 != u64::MAX)
+    pub(super) fn next_lock_expiry(&self) -> Option<MonotonicTime> {
+        Some(MonotonicTime(self.deadline.load(Ordering::Acquire))).filter(|at| at.0 != u64::MAX)
     }
 
     /// Notifies `signal` once, when records are next released.
-    pub fn watch(&self, signal: &Arc<Signal>) {
+    pub fn watch(&self, signal: &Arc<WakeupSignal>) {
         let mut state = self.state.lock();
         if !state.waiters.iter().any(|known| Arc::ptr_eq(known, signal)) {
             state.waiters.push(Arc::clone(signal));
@@ -75,7 +75,7 @@ impl HostedSharePartition {
     }
 
     /// Stops waking `signal`.
-    pub fn unwatch(&self, signal: &Arc<Signal>) {
+    pub fn unwatch(&self, signal: &Arc<WakeupSignal>) {
         self.state.lock().waiters.retain(|known| !Arc::ptr_eq(known, signal));
     }
 
@@ -102,7 +102,7 @@ impl HostedSharePartition {
             state.wake_waiters();
         }
         drop(state);
-        coordinators.waker.wake_by(deadline);
+        coordinators.waker.wake_no_later_than(deadline);
         Ok(Some(result))
     }
 
@@ -121,7 +121,7 @@ impl HostedSharePartition {
         state.wake_waiters();
     }
 
-    pub(super) fn to_state_write(&self, write: &StateWrite) -> StateUpdate {
+    pub(super) fn build_state_update(&self, write: &StateWrite) -> StateUpdate {
         StateUpdate {
             state_epoch: self.state.lock().state_epoch,
             leader_epoch: self.epoch.0,
@@ -134,11 +134,11 @@ impl HostedSharePartition {
     /// Releases the records acquired by a member that has left.
     pub(super) fn release_member(self: &Arc<Self>, coordinators: &Arc<Coordinators>, member: &str) {
         let limits = coordinators.share_partitions.settings(&coordinators.context.image(), &self.key.group).limits;
-        self.release_records(coordinators, |share| share.release_member(&limits, member));
+        self.release_records(coordinators, |share| share.release_member_records(&limits, member));
     }
 
     /// Releases the records whose acquisition locks have expired.
-    pub(super) fn release_expired_locks(self: &Arc<Self>, coordinators: &Arc<Coordinators>, now: Monotonic) {
+    pub(super) fn release_expired_locks(self: &Arc<Self>, coordinators: &Arc<Coordinators>, now: MonotonicTime) {
         let limits = coordinators.share_partitions.settings(&coordinators.context.image(), &self.key.group).limits;
         if let Some(write) = self.release_records(coordinators, |share| share.release_expired_locks(now, &limits)) {
             let records = write.batches.iter().map(|batch| batch.last_offset.abs_diff(batch.first_offset) + 1);
@@ -159,8 +159,8 @@ impl HostedSharePartition {
             (write, is_free)
         });
         let write = released.ok().flatten().flatten()?;
-        persister::send_update_detached(coordinators, &self.key, self.to_state_write(&write));
-        coordinators.share_partitions.dead_letters.add(coordinators, self, write.dead_letters.iter().copied());
+        persister::send_update_detached(coordinators, &self.key, self.build_state_update(&write));
+        coordinators.share_partitions.dead_letter_queue.add(coordinators, self, write.dead_letters.iter().copied());
         Some(write)
     }
 }
@@ -173,10 +173,10 @@ pub(super) async fn load_share_partition(coordinators: Arc<Coordinators>, share_
                 .share_partitions
                 .settings(&coordinators.context.image(), &share_partition.key.group)
                 .limits;
-            // The previous leader may not have written these dead-letter records.
+            // Write the pending dead-letter records again, because the previous leader may not have written them.
             let dying = share.pending_dead_letters(&limits);
             share_partition.open(state_epoch, share);
-            coordinators.share_partitions.dead_letters.add(&coordinators, &share_partition, dying);
+            coordinators.share_partitions.dead_letter_queue.add(&coordinators, &share_partition, dying);
         }
         Err(error) => {
             tracing::warn!(share = %share_partition.key, %error, "failed to load share partition state");
@@ -196,9 +196,9 @@ async fn read_persisted_state(
         return Err(persister::unexpected_reply_error());
     };
     let start = if start == UNINITIALIZED_START_OFFSET {
-        // Persist the initial start offset immediately, whereas Kafka persists it with the first acknowledgement. If it
-        // were not persisted, members that reconnect later or fetch from a new leader would start at the new log end
-        // and skip the records in between.
+        // Persist the initial start offset immediately. Otherwise members that reconnect later or fetch from a new
+        // leader would start at the new log end and skip the records in between. Kafka persists it only with the first
+        // acknowledgement.
         let start = initial_start_offset(coordinators, share_partition)?;
         let written = StateUpdate {
             state_epoch,
@@ -230,7 +230,7 @@ fn initial_start_offset(coordinators: &Coordinators, share_partition: &HostedSha
             share_partition.partition.earliest_offset(share_partition.epoch).map(|found| found.offset)
         }
         ShareAutoOffsetReset::ByDuration(ms) => {
-            let since = Timestamp(coordinators.context.clock.wall().0.saturating_sub(ms).max(0));
+            let since = Timestamp(coordinators.context.clock.wall_time().0.saturating_sub(ms).max(0));
             let found =
                 share_partition.partition.offset_for_timestamp(since, share_partition.epoch, settings.isolation)?;
             found.map_or_else(latest, |found| Ok(found.offset))
@@ -250,20 +250,21 @@ pub async fn persist(
     let written = persister::send_with_retry(
         coordinators,
         &share_partition.key,
-        &ShareStateRequest::Write(share_partition.to_state_write(&write)),
+        &ShareStateRequest::Write(share_partition.build_state_update(&write)),
     )
     .await;
     let settings = coordinators.share_partitions.settings(&coordinators.context.image(), &share_partition.key.group);
     let now = coordinators.context.clock.monotonic();
     // Ignore the error if the share partition was closed during the write, because there is then nothing to update.
-    // With key ordering, always wake waiting fetches, because finishing a record unblocks the next record with the same
-    // key.
+    //
+    // If records are delivered in key order, always wake the waiting fetches: finishing a record unblocks the next
+    // record with the same key.
     let _closed = share_partition.with_state(coordinators, |share| {
         let is_free = share.complete_write(now, &settings.limits, &write, written.is_ok());
         ((), is_free || settings.preserves_key_order)
     });
     if written.is_ok() {
-        coordinators.share_partitions.dead_letters.add(
+        coordinators.share_partitions.dead_letter_queue.add(
             coordinators,
             share_partition,
             write.dead_letters.iter().copied(),

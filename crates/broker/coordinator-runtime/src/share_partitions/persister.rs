@@ -1,12 +1,12 @@
 //! Client for the share coordinator, on this node or another. Used by group coordinators and partition leaders.
 
 use crate::Coordinators;
-use crate::coordinators::{HostedStateMachine, ReplyReceiver, ShareCoordinator};
-use network::{Address, PeerError, PeerRequest};
+use crate::coordinators::{CoordinatorStateMachine, ReplyReceiver, ShareCoordinator};
+use network::{PeerAddress, PeerError, PeerRequest};
 use protocol::messages as m;
 use protocol::messages::write_share_group_state_request::WriteShareGroupStateRequest;
 use share_coordinator::coordinator::{InitialState, Reply};
-use share_coordinator::{SharePartitionKey, ShareStates, StateBatch, StateUpdate, Summary};
+use share_coordinator::{SharePartitionKey, ShareStateSummary, ShareStates, StateBatch, StateUpdate};
 use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::Duration;
@@ -98,7 +98,7 @@ pub fn unexpected_reply_error() -> ApiError {
 fn remote_coordinator_address(
     coordinators: &Coordinators,
     key: &SharePartitionKey,
-) -> Result<Option<Address>, ApiError> {
+) -> Result<Option<PeerAddress>, ApiError> {
     let image = coordinators.context.image();
     let index = ShareCoordinator::partition_for(&image, &key.to_string())?;
     let partition = image.topics().by_name(ShareStates::TOPIC).and_then(|topic| topic.partition(index));
@@ -126,15 +126,15 @@ pub fn submit_local(
         ShareStateRequest::Initialize(initial) => states.initialize(now, ticket, key, *initial, effects),
         ShareStateRequest::Read { leader_epoch } => states.read(now, ticket, key, *leader_epoch, effects),
         ShareStateRequest::Write(written) => states.write(now, ticket, key, written, effects),
-        ShareStateRequest::Summary => states.summary(ticket, key, effects),
+        ShareStateRequest::Summary => states.read_summary(ticket, key, effects),
         ShareStateRequest::Delete => states.delete(ticket, key, effects),
     })
 }
 
-/// Sends a state update to the share coordinator without waiting for the result. If the update is lost, a record's
-/// delivery count ends up one lower than its actual number of deliveries.
+/// Sends a state update to the share coordinator without waiting for the result. If the update is lost, one delivery
+/// attempt is missing from the record's delivery count.
 pub fn send_update_detached(coordinators: &Arc<Coordinators>, key: &SharePartitionKey, written: StateUpdate) {
-    let lost = |reason: &dyn std::fmt::Display| tracing::debug!(share = %key, %reason, "failed to persist a change of acquisition locks");
+    let lost = |reason: &dyn std::fmt::Display| tracing::debug!(share = %key, %reason, "failed to persist a share partition state update in the share coordinator");
     match remote_coordinator_address(coordinators, key) {
         Ok(None) => match submit_local(coordinators, key, &ShareStateRequest::Write(written)) {
             Ok(reply) => drop(reply),
@@ -182,7 +182,7 @@ fn write_request<'a>(key: &'a SharePartitionKey, written: &StateUpdate) -> Write
 
 async fn send_remote(
     coordinators: &Coordinators,
-    to: &Address,
+    to: &PeerAddress,
     key: &SharePartitionKey,
     op: &ShareStateRequest,
 ) -> Result<Reply, ApiError> {
@@ -264,7 +264,7 @@ fn to_state_reply(one: &m::read_share_group_state_response::PartitionResult<'_>)
 }
 
 fn to_summary_reply(one: &m::read_share_group_state_summary_response::PartitionResult<'_>) -> Reply {
-    Reply::Summary(Summary {
+    Reply::Summary(ShareStateSummary {
         state_epoch: one.state_epoch,
         leader_epoch: one.leader_epoch,
         start: one.start_offset,

@@ -5,7 +5,7 @@ use super::dead_letters::DeadLetterTarget;
 use config::NodeConfig;
 use metadata::MetadataImage;
 use partition::partition::Isolation;
-use share_coordinator::Limits;
+use share_coordinator::SharePartitionConfig;
 
 /// The config resource type for groups.
 pub(super) const GROUP_CONFIGS: i8 = 32;
@@ -47,7 +47,7 @@ pub(crate) enum ShareAutoOffsetReset {
 #[derive(Clone, Debug)]
 pub struct ShareGroupSettings {
     /// The limits on locks, deliveries and in-flight records.
-    pub limits: Limits,
+    pub limits: SharePartitionConfig,
     /// `share.isolation.level`.
     pub isolation: Isolation,
     pub(crate) reset: ShareAutoOffsetReset,
@@ -76,7 +76,7 @@ impl ShareGroupDefaults {
 
     pub(super) fn for_group(&self, image: &MetadataImage, group: &str) -> ShareGroupSettings {
         let mut settings = ShareGroupSettings {
-            limits: Limits {
+            limits: SharePartitionConfig {
                 lock_ms: self.lock_ms.default,
                 max_record_locks: i64::from(self.max_record_locks.default),
                 max_deliveries: i16::try_from(self.delivery_count_limit.default).unwrap_or(i16::MAX),

@@ -10,11 +10,11 @@ use crate::ReplicaManager;
 use partition_log::CompactionThrottle;
 use std::cell::Cell;
 use std::time::Duration;
-use types::{Clock, Monotonic};
+use types::{Clock, MonotonicTime};
 
-/// The maximum time that the cleaner sleeps to limit its CPU usage. A work phase that took longer than this was mostly
-/// waiting for the disk and so used little CPU.
-const MAX_CPU_SLEEP: Duration = Duration::from_millis(20);
+/// The maximum time that the cleaner sleeps to limit its CPU usage. Longer sleeps are unnecessary, because a work phase
+/// that exceeds this duration has mostly been waiting for the disk.
+const MAX_CPU_THROTTLE_SLEEP: Duration = Duration::from_millis(20);
 /// The maximum single sleep of a rate-limited cleaner.
 const MAX_THROTTLE_SLEEP: Duration = Duration::from_secs(1);
 /// A compute phase that takes longer than this is assumed to have been starved of CPU.
@@ -28,14 +28,14 @@ pub(super) struct CleanerThrottle<'a> {
     clock: &'a dyn Clock,
     thread: CleanerThreadControl<'a>,
     bytes_per_second: f64,
-    started_at: Monotonic,
+    started_at: MonotonicTime,
     bytes: Cell<u64>,
     /// When the last sleep ended.
-    last_sleep_end: Cell<Monotonic>,
+    last_sleep_end: Cell<MonotonicTime>,
     /// When the thread last switched to idle priority; `None` at normal priority.
-    idle_priority_since: Cell<Option<Monotonic>>,
+    idle_priority_since: Cell<Option<MonotonicTime>>,
     /// The number of compute phases left before returning to idle priority.
-    normal_phases_left: Cell<u32>,
+    normal_priority_phases_left: Cell<u32>,
 }
 
 impl<'a> CleanerThrottle<'a> {
@@ -59,7 +59,7 @@ impl<'a> CleanerThrottle<'a> {
             bytes: Cell::new(0),
             last_sleep_end: Cell::new(now),
             idle_priority_since: Cell::new(None),
-            normal_phases_left: Cell::new(0),
+            normal_priority_phases_left: Cell::new(0),
         }
     }
 
@@ -69,7 +69,7 @@ impl<'a> CleanerThrottle<'a> {
         let worked = self.clock.monotonic().since(self.last_sleep_end.get());
         let seconds = self.bytes.get() as f64 / self.bytes_per_second;
         let min_elapsed = Duration::try_from_secs_f64(seconds).unwrap_or(Duration::MAX);
-        let mut should_continue = (self.thread.sleep)(worked.min(MAX_CPU_SLEEP));
+        let mut should_continue = (self.thread.sleep)(worked.min(MAX_CPU_THROTTLE_SLEEP));
         while should_continue {
             let left = min_elapsed.saturating_sub(self.clock.monotonic().since(self.started_at));
             should_continue = (self.thread.sleep)(left.min(MAX_THROTTLE_SLEEP)) && left > MAX_THROTTLE_SLEEP;
@@ -83,18 +83,18 @@ impl CompactionThrottle for CleanerThrottle<'_> {
         let Some(since) = self.idle_priority_since.take() else { return };
         (self.thread.set_idle_priority)(false);
         if self.clock.monotonic().since(since) > STARVATION_THRESHOLD {
-            self.normal_phases_left.set(NORMAL_PRIORITY_PHASES);
+            self.normal_priority_phases_left.set(NORMAL_PRIORITY_PHASES);
         }
     }
 
     fn maybe_throttle(&self, bytes: u64) {
         self.throttle_io(bytes);
-        match self.normal_phases_left.get() {
+        match self.normal_priority_phases_left.get() {
             0 => {
                 self.idle_priority_since.set(Some(self.last_sleep_end.get()));
                 (self.thread.set_idle_priority)(true);
             }
-            left => self.normal_phases_left.set(left - 1),
+            left => self.normal_priority_phases_left.set(left - 1),
         }
     }
 }
@@ -109,7 +109,7 @@ impl Drop for CleanerThrottle<'_> {
 mod tests {
     use super::CleanerThreadControl;
     use super::CleanerThrottle;
-    use super::MAX_CPU_SLEEP;
+    use super::MAX_CPU_THROTTLE_SLEEP;
     use super::NORMAL_PRIORITY_PHASES;
     use super::STARVATION_THRESHOLD;
     use partition_log::CompactionThrottle;
@@ -143,7 +143,7 @@ mod tests {
         assert_eq!(total_pause_ms(f64::MAX, &[3, 7, 0]), 10);
         assert_eq!(
             total_pause_ms(f64::MAX, &[500]),
-            MAX_CPU_SLEEP.as_millis(),
+            MAX_CPU_THROTTLE_SLEEP.as_millis(),
             "a long disk wait should not lengthen the sleep"
         );
     }

@@ -5,7 +5,7 @@ use config::CompressionType;
 use coordinator_core::{ProducerIdAndEpoch, TransactionEnd, TransactionOutcome};
 use partition_log::{AppendError, AppendInfo, Log, ProducerStateError, TxnVerificationGuard};
 use record::control::{ControlRecord, EndTxnMarker, end_txn_batch};
-use record::{Codec, Compression, MAX_DECOMPRESSED_BATCH_BYTES, ProducePolicy, TimestampType, ValidBatch};
+use record::{BatchValidationConfig, Codec, Compression, MAX_DECOMPRESSED_BATCH_BYTES, TimestampType, ValidBatch};
 use std::sync::Arc;
 use types::{ApiError, AwaitedOffset, ErrorCode, LeaderEpoch, Offset, Timestamp};
 
@@ -18,16 +18,17 @@ pub(super) enum CommitRequester {
     Caller,
     /// Like [`CommitRequester::Caller`], but records with acks=1 may also stay buffered until the caller calls
     /// [`Partition::write_buffered`].
-    CallerWithWrite,
+    CallerWithBuffering,
 }
 
 /// A batch that was appended.
 #[derive(Clone, Copy, Debug)]
 pub struct AppendOutcome {
     /// The batch's position in the log.
-    pub appended: AppendInfo,
-    /// The records that must be committed to acknowledge the batch with acks=all; `None` if they already are.
-    pub awaited_records: Option<AwaitedOffset>,
+    pub append_info: AppendInfo,
+    /// The records that must be committed before the batch can be acknowledged with acks=all. `None` if they are
+    /// already committed.
+    pub required_offset: Option<AwaitedOffset>,
     /// Whether earlier records are still uncommitted.
     pub has_earlier_uncommitted: bool,
     /// Whether the log's last batches are still buffered and not yet in its file.
@@ -35,13 +36,13 @@ pub struct AppendOutcome {
 }
 
 impl AppendOutcome {
-    fn new(appended: AppendInfo, epoch: LeaderEpoch, state: &LockedPartitionState) -> AppendOutcome {
+    fn new(append_info: AppendInfo, epoch: LeaderEpoch, state: &LockedPartitionState) -> AppendOutcome {
         let (high_watermark, is_buffered) = (state.replica.high_watermark(), state.log.has_buffered_batches());
-        let awaited = AwaitedOffset { end: appended.last_offset.plus(1), epoch };
-        let has_earlier_uncommitted = appended.first_offset > high_watermark;
+        let awaited = AwaitedOffset { end: append_info.last_offset.plus(1), epoch };
+        let has_earlier_uncommitted = append_info.first_offset > high_watermark;
         AppendOutcome {
-            appended,
-            awaited_records: (awaited.end > high_watermark).then_some(awaited),
+            append_info,
+            required_offset: (awaited.end > high_watermark).then_some(awaited),
             has_earlier_uncommitted,
             is_buffered,
         }
@@ -50,9 +51,9 @@ impl AppendOutcome {
 
 impl Partition {
     /// Returns the rules that a produced batch is validated against.
-    pub fn produce_policy(&self, now: Timestamp) -> ProducePolicy {
+    pub fn produce_policy(&self, now: Timestamp) -> BatchValidationConfig {
         let config = self.config.load();
-        ProducePolicy {
+        BatchValidationConfig {
             batch_bytes_max: config.message_bytes_max,
             max_decompressed_record_bytes: config.max_decompressed_bytes,
             max_decompressed_batch_bytes: MAX_DECOMPRESSED_BATCH_BYTES,
@@ -63,7 +64,7 @@ impl Partition {
             },
             timestamp_before_max_ms: config.timestamp_before_max_ms,
             timestamp_after_max_ms: config.timestamp_after_max_ms,
-            compacted: config.is_compacted,
+            is_compacted_topic: config.is_compacted,
             compression: to_record_compression(&config.compression),
             now,
         }
@@ -116,7 +117,7 @@ impl Partition {
     ///
     /// # Errors
     /// Fails if the marker has a stale producer or coordinator epoch.
-    pub fn needs_marker(&self, end: TransactionEnd, raised: bool) -> Result<bool, ApiError> {
+    pub fn needs_txn_marker(&self, end: TransactionEnd, raised: bool) -> Result<bool, ApiError> {
         let (id, epoch) = end.transaction;
         let state = self.lock();
         Ok(state.log.producers().check_marker(id, epoch, end.coordinator_epoch, raised)?)
@@ -153,7 +154,7 @@ impl Partition {
         new: Option<TxnVerificationGuard>,
         now: Timestamp,
     ) -> Result<AppendOutcome, ApiError> {
-        self.append_for_producer(batch, 1, CommitRequester::CallerWithWrite, new, now)
+        self.append_for_producer(batch, 1, CommitRequester::CallerWithBuffering, new, now)
     }
 
     /// Writes the buffered batches to the log's file.
@@ -210,7 +211,7 @@ impl Partition {
             if is_repeated { Err(ProducerStateError::NoTransaction { id }) } else { Ok(()) }
         };
         match self.append(&validate_internal_batch(&bytes)?, -1, CommitRequester::Caller, check, now) {
-            Ok(written) => Ok(written.awaited_records),
+            Ok(written) => Ok(written.required_offset),
             Err(_) if is_repeated => Ok(self.uncommitted_end_offset()),
             Err(error) => Err(error),
         }
@@ -220,7 +221,7 @@ impl Partition {
     /// are committed.
     fn uncommitted_end_offset(&self) -> Option<AwaitedOffset> {
         let state = self.lock();
-        let awaited = AwaitedOffset { end: state.log.log_end(), epoch: state.replica.leader().1 };
+        let awaited = AwaitedOffset { end: state.log.log_end(), epoch: state.replica.leader_and_epoch().1 };
         (awaited.end > state.replica.high_watermark()).then_some(awaited)
     }
 
@@ -245,11 +246,11 @@ impl Partition {
                 format!("batch size of {} bytes exceeds segment.bytes ({})", batch.size(), config.segment_bytes);
             return Err(ApiError::new(ErrorCode::RecordListTooLarge, reason));
         }
-        let (_, epoch) = state.replica.leader();
+        let (_, epoch) = state.replica.leader_and_epoch();
         // Buffer the batch only with `fsync` durability. With `pagecache` durability, a record counts toward the high
         // watermark as soon as it is appended, so it must be written to the file immediately.
         let appended =
-            match (acks == -1 || requester == CommitRequester::CallerWithWrite) && state.replica.requires_fsync() {
+            match (acks == -1 || requester == CommitRequester::CallerWithBuffering) && state.replica.requires_fsync() {
                 true => state.log.append_buffered(now, batch, epoch),
                 false => state.log.append(now, batch, epoch),
             };
@@ -278,7 +279,7 @@ impl Partition {
         let is_waited_for = acks == -1 || !state.commit_waiters.is_empty() || has_reader;
         let enqueue = match requester {
             CommitRequester::Caller if acks == -1 => CommitQueueStatus::NotQueued,
-            _ => state.raise_commit_status(if is_waited_for {
+            _ => state.raise_commit_urgency(if is_waited_for {
                 CommitQueueStatus::Immediate
             } else {
                 CommitQueueStatus::Deferred
@@ -294,7 +295,7 @@ impl Partition {
     /// acks=all.
     pub fn append_internal(self: &Arc<Self>, bytes: &[u8], now: Timestamp) -> Result<Offset, ApiError> {
         let written = self.append(&validate_internal_batch(bytes)?, -1, CommitRequester::Append, |_| Ok(()), now)?;
-        Ok(written.appended.last_offset.plus(1))
+        Ok(written.append_info.last_offset.plus(1))
     }
 }
 

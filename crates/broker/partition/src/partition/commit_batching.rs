@@ -3,14 +3,14 @@
 //! watermark. The committer's timer normally ends the delay. If the committer is busy with a slow sync, the next
 //! follower fetch ends it instead.
 
-use super::{CommitQueueStatus, LockedPartitionState, Partition, Signal, wake_all};
+use super::{CommitQueueStatus, LockedPartitionState, Partition, WakeupSignal, wake_all};
 use log_dirs::GroupCommitMember;
 use replication::CommitBatchingPolicy;
 use std::sync::Arc;
-use types::Monotonic;
+use types::MonotonicTime;
 
 impl LockedPartitionState {
-    /// Returns whether new records are being held back.
+    /// Returns whether the commit of new records is currently being delayed for batching.
     pub(super) fn is_delaying_commit(&self) -> bool {
         self.commit_batching.as_ref().is_some_and(|batching| batching.is_delaying())
     }
@@ -19,7 +19,7 @@ impl LockedPartitionState {
 impl Partition {
     /// Records that a request has started waiting for a commit. Returns the followers to wake if this ends a batching
     /// delay.
-    pub(super) fn on_commit_waiter_added(&self, state: &mut LockedPartitionState) -> Vec<Arc<Signal>> {
+    pub(super) fn on_commit_waiter_added(&self, state: &mut LockedPartitionState) -> Vec<Arc<WakeupSignal>> {
         let waiting = state.commit_waiters.len();
         let Some(batching) = &mut state.commit_batching else { return Vec::new() };
         if batching.is_delaying() && batching.try_end_delay(self.now(), waiting) {
@@ -31,8 +31,9 @@ impl Partition {
         Vec::new()
     }
 
-    /// May start a delay before the next commit, so that more requests can join it. `waited` is the number of requests
-    /// that were waiting before the commit that just finished. Does nothing if that commit completed none of them.
+    /// Delays the next commit if the batching policy calls for it, so that the commit covers more requests. `waited` is
+    /// the number of requests that were waiting before the previous commit. Does nothing if the previous commit
+    /// completed none of those requests.
     pub(super) fn start_commit_delay(self: &Arc<Self>, state: &mut LockedPartitionState, waited: usize) {
         let any_completed = state.commit_waiters.len() < waited;
         if !any_completed || (state.commit_batching.is_none() && waited < 2) {
@@ -50,20 +51,20 @@ impl Partition {
     }
 
     /// Ends a batching delay that has expired by `at`.
-    pub(super) fn expire_commit_delay(self: &Arc<Self>, at: Monotonic) {
+    pub(super) fn expire_commit_delay(self: &Arc<Self>, at: MonotonicTime) {
         let mut state = self.lock();
         let waiting = state.commit_waiters.len();
         if !state.commit_batching.as_mut().is_some_and(|batching| batching.try_end_delay(at, waiting)) {
             return;
         }
         let (followers, enqueue) =
-            (state.take_follower_waiters(), state.raise_commit_status(CommitQueueStatus::Immediate));
+            (state.take_follower_waiters(), state.raise_commit_urgency(CommitQueueStatus::Immediate));
         drop(state);
         self.enqueue_commit(enqueue);
         wake_all(followers);
     }
 
-    pub(super) fn now(&self) -> Monotonic {
+    pub(super) fn now(&self) -> MonotonicTime {
         self.dir_context.load().committer.now()
     }
 }

@@ -1,14 +1,14 @@
 //! Compaction of a partition's log: which segments may be cleaned, and when the new segments take effect.
 
 use super::{LockedPartitionState, Partition};
-use partition_log::{CleanableStats, CleanedSegment, CleaningPlan, Deletion, DiskError, ReadError};
+use partition_log::{CleanableStats, CleanedSegment, CleaningPlan, DelayedDeletion, DiskError, ReadError};
 use std::sync::atomic::Ordering;
 use types::{Offset, Timestamp};
 
 impl LockedPartitionState {
     /// Returns the offset below which the log is on disk. With `durability=pagecache` only flushes advance it.
     fn synced_end_offset(&self) -> Offset {
-        self.replica.durable_end().max(self.log.recovery_point())
+        self.replica.durable_end_offset().max(self.log.recovery_point())
     }
 
     fn has_unsynced_closed_segment(&self) -> bool {
@@ -28,12 +28,12 @@ impl Partition {
     }
 
     /// Returns whether compaction or tiered storage is waiting for a flush of this log.
-    pub(crate) fn awaits_flush(&self) -> bool {
+    pub(crate) fn has_segment_awaiting_flush(&self) -> bool {
         (self.config.load().is_compacted || self.is_tiered()) && self.lock().has_unsynced_closed_segment()
     }
 
     /// Returns statistics on the uncompacted part of the log, or `None` if the log is not worth compacting yet.
-    pub(crate) fn dirty_stats(&self, now: Timestamp) -> Option<CleanableStats> {
+    pub(crate) fn cleanable_stats(&self, now: Timestamp) -> Option<CleanableStats> {
         if !self.config.load().is_compacted || self.is_uncleanable() {
             return None;
         }
@@ -60,13 +60,13 @@ impl Partition {
         &self,
         plan: &CleaningPlan,
         segment: CleanedSegment,
-    ) -> Result<Option<Deletion>, DiskError> {
+    ) -> Result<Option<DelayedDeletion>, DiskError> {
         let mut state = self.lock();
         if state.deleted { Ok(None) } else { state.log.swap_in_cleaned(plan, segment) }
     }
 
     /// Records that the log is compacted below `offset`.
-    pub(crate) fn set_compacted_to(&self, offset: Offset) {
+    pub(crate) fn set_cleaner_offset(&self, offset: Offset) {
         self.lock().log.set_cleaner_offset(offset);
     }
 

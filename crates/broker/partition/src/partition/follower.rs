@@ -11,8 +11,8 @@ use types::{ApiError, ErrorCode, LeaderEpoch, Offset, Timestamp};
 /// A follower's fetch position.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FetchPosition {
-    /// The next offset to fetch. With fsync durability this is the first offset not on disk, unless the follower is
-    /// catching up.
+    /// The next offset to fetch. With `fsync` durability, this is normally the first offset that is not on disk yet. A
+    /// follower that is catching up fetches from its log end offset instead.
     pub next: Offset,
     /// The log end offset.
     pub log_end: Offset,
@@ -38,12 +38,12 @@ impl Partition {
             next: state.replica.fetch_offset(),
             log_end,
             last_epoch: last.unwrap_or(LeaderEpoch::NONE),
-            leader_epoch: state.replica.leader().1,
+            leader_epoch: state.replica.leader_and_epoch().1,
             log_start: state.log.log_start(),
         })
     }
 
-    /// Returns whether the log has records that a commit has yet to make durable.
+    /// Returns whether the log has records that have not been synced to disk yet.
     pub fn has_unsynced_records(&self) -> bool {
         self.lock().replica.has_unsynced_records()
     }
@@ -82,7 +82,7 @@ impl Partition {
         // Normally the replica fetcher requests the commit. While the follower is catching up, request it here after
         // every append instead, because small, frequent commits keep the disk available to other partitions.
         let enqueues = state.replica.fetch_offset() == end
-            && state.raise_commit_status(CommitQueueStatus::Immediate) == CommitQueueStatus::Immediate;
+            && state.raise_commit_urgency(CommitQueueStatus::Immediate) == CommitQueueStatus::Immediate;
         drop(state);
         if enqueues {
             self.dir_context.load().committer.enqueue_background(Arc::clone(self) as Arc<dyn GroupCommitMember>);
@@ -197,10 +197,10 @@ impl super::LockedPartitionState {
         if let Some(error) = self.log.offline_error() {
             return Err(offline_error(error));
         }
-        if self.replica.is_leader() || self.replica.leader().1 != epoch {
+        if self.replica.is_leader() || self.replica.leader_and_epoch().1 != epoch {
             let reason = format!(
                 "the response is for leader epoch {epoch}, but the current epoch is {}",
-                self.replica.leader().1
+                self.replica.leader_and_epoch().1
             );
             return Err(ApiError::new(ErrorCode::NotLeaderOrFollower, reason));
         }

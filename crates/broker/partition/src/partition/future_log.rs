@@ -12,7 +12,7 @@ use types::{ApiError, ErrorCode, Offset, Timestamp, Uuid};
 
 /// The maximum number of bytes copied to a future log while the partition is locked. The move copies without the lock
 /// until less than this remains.
-pub const MAX_LOCKED_COPY_BYTES: usize = 256 << 10;
+pub const MAX_BYTES_COPIED_UNDER_LOCK: usize = 256 << 10;
 
 /// Zero or more complete batches for a future log.
 pub struct BatchChunk {
@@ -32,7 +32,7 @@ pub enum LogDirMoveError {
     NotCaughtUp,
     /// The future log contains records that are no longer in the partition's current log, or the partition no longer
     /// exists.
-    Obsolete,
+    StaleFutureLog,
     /// The destination log directory failed.
     Failed(DiskError),
 }
@@ -100,13 +100,13 @@ impl Partition {
             || state.log.offline_error().is_some()
             || state.future_log_end.as_deref() != Some(&copy.log_end())
         {
-            return Err((LogDirMoveError::Obsolete, Box::new(copy)));
+            return Err((LogDirMoveError::StaleFutureLog, Box::new(copy)));
         }
         if state.log.log_start() != log_start {
             return Err((LogDirMoveError::NotCaughtUp, Box::new(copy)));
         }
         let (end, log_end) = (copy.log_end(), state.log.log_end());
-        let rest = state.log.read(end, log_end, MAX_LOCKED_COPY_BYTES, false);
+        let rest = state.log.read(end, log_end, MAX_BYTES_COPIED_UNDER_LOCK, false);
         let rest = rest.ok().and_then(|slice| state.log.read_slice(&slice).ok()).unwrap_or_default();
         if let Err(AppendError::Offline(error)) = append_batches(&mut copy, now, &rest) {
             return Err((LogDirMoveError::Failed(error), Box::new(copy)));
@@ -117,7 +117,7 @@ impl Partition {
         }
         let synced = copy.prepare_sync().and_then(|ticket| {
             partition_log::commit_pending_syncs(to.dir.disk().as_ref(), to.dir.path(), None, ticket.as_slice())?;
-            to.wal.wait_for_commit_and_check()?;
+            to.wal.await_commit_and_check_failure()?;
             exchange(&copy)
         });
         let dir = match synced {
@@ -132,7 +132,7 @@ impl Partition {
         let before = state.replica.high_watermark();
         state.replica.on_durable(log_end);
         let mut moved = state.high_watermark_wakeups(before);
-        moved.waiters.extend(state.take_waiters(super::PartitionEvent::Durable));
+        moved.waiters.extend(state.take_waiters(super::PartitionEvent::DurableOffsetAdvanced));
         let retired = (old.release_for_deletion(), old.config().file_delete_delay_ms);
         drop(state);
         moved.notify();

@@ -3,10 +3,10 @@
 use super::{HighWatermarkWakeups, Isolation, LockedPartitionState, Partition, PartitionEvent, offline_error};
 use partition_log::{ReadError, SegmentSlice, TxnEntry};
 use remote_storage::RemoteRecords;
-use replication::Follower;
+use replication::FollowerIdentity;
 use std::sync::Arc;
 use types::{
-    ApiError, AwaitedOffset, ErrorCode, LeaderEpoch, Monotonic, NodeId, Offset, Timestamp, TopicPartition, Uuid,
+    ApiError, AwaitedOffset, ErrorCode, LeaderEpoch, MonotonicTime, NodeId, Offset, Timestamp, TopicPartition, Uuid,
 };
 
 /// The fetch parameters for one partition.
@@ -25,7 +25,7 @@ pub struct ReadRequest {
     /// The epoch of the reader's last batch, to detect divergence (KIP-595).
     pub last_fetched_epoch: LeaderEpoch,
     /// The fetching follower, the fetch time and the follower's log start offset; `None` for a consumer.
-    pub follower: Option<(Follower, Monotonic, Offset)>,
+    pub follower: Option<(FollowerIdentity, MonotonicTime, Offset)>,
     /// Whether only the leader may serve the read. Consumers that support KIP-392 can read from any replica.
     pub leader_only: bool,
 }
@@ -103,10 +103,10 @@ impl LockedPartitionState {
         Ok(())
     }
 
-    /// Like [`LockedPartitionState::check`], but also succeeds on a follower. Fails if the partition has no leader, because this
-    /// replica's records may not be in the next leader's log.
+    /// Like [`LockedPartitionState::check_can_serve`], but also succeeds on a follower. Fails if the partition has no
+    /// leader, because this replica's records may not be in the next leader's log.
     fn check_replica(&self, epoch: LeaderEpoch) -> Result<(), ApiError> {
-        if self.replica.leader().0 == NodeId::NONE {
+        if self.replica.leader_and_epoch().0 == NodeId::NONE {
             return self.check_can_serve(epoch);
         }
         self.check_exists()?;
@@ -119,7 +119,7 @@ impl LockedPartitionState {
     /// Records that a follower fetched from `offset` and therefore has all earlier records.
     fn record_follower_fetch(
         &mut self,
-        (follower, now, start): (Follower, Monotonic, Offset),
+        (follower, now, start): (FollowerIdentity, MonotonicTime, Offset),
         offset: Offset,
     ) -> HighWatermarkWakeups {
         let before = self.replica.high_watermark();
@@ -212,7 +212,7 @@ pub struct PartitionView {
     pub leader_epoch: LeaderEpoch,
     /// The latest partition epoch that this node knows. It increases with every leader or ISR change.
     pub partition_epoch: i32,
-    /// The end of the records that a commit has made durable.
+    /// The offset up to which group commits have synced the log to disk.
     pub durable_end_offset: Offset,
     /// See [`replication::Replica::maximal_isr`].
     pub maximal_isr: Vec<NodeId>,
@@ -235,9 +235,9 @@ impl Partition {
             recovery_point: state.log.recovery_point(),
             is_offline: state.log.offline_error().is_some(),
             is_local_leader: state.replica.is_leader(),
-            leader_epoch: state.replica.leader().1,
+            leader_epoch: state.replica.leader_and_epoch().1,
             partition_epoch: state.replica.partition_epoch(),
-            durable_end_offset: state.replica.durable_end(),
+            durable_end_offset: state.replica.durable_end_offset(),
             maximal_isr: state.replica.maximal_isr(),
         }
     }
@@ -246,7 +246,7 @@ impl Partition {
     /// the offsets that the caller wrote to may hold different records.
     pub fn high_watermark_in_epoch(&self, epoch: LeaderEpoch) -> Option<Offset> {
         let state = self.lock();
-        (state.replica.leader().1 == epoch).then(|| state.replica.high_watermark())
+        (state.replica.leader_and_epoch().1 == epoch).then(|| state.replica.high_watermark())
     }
 
     /// Returns the offset range that consumer groups can read.
@@ -262,7 +262,7 @@ impl Partition {
 
     /// Returns whether some offsets may have no consumable record, because of transaction markers, aborted records or
     /// compaction.
-    pub fn may_have_gaps(&self) -> bool {
+    pub fn may_have_offset_gaps(&self) -> bool {
         self.config.load().is_compacted || self.lock().log.producers().has_transactions()
     }
 
@@ -273,7 +273,7 @@ impl Partition {
             true => state.check_can_serve(request.current_leader_epoch)?,
             false => state.check_replica(request.current_leader_epoch)?,
         }
-        if let Some((Follower { node, .. }, ..)) = request.follower
+        if let Some((FollowerIdentity { node, .. }, ..)) = request.follower
             && !state.replica.has_follower(node)
         {
             let reason = format!("replica {node} is not assigned to this partition");
@@ -321,7 +321,7 @@ impl Partition {
     /// durable as the topic's durability setting requires.
     pub fn unsynced_end_offset(&self) -> Option<AwaitedOffset> {
         let state = self.lock();
-        let (_, epoch) = state.replica.leader();
+        let (_, epoch) = state.replica.leader_and_epoch();
         state.replica.has_unsynced_records().then(|| AwaitedOffset { end: state.log.log_end(), epoch })
     }
 
@@ -352,7 +352,7 @@ impl Partition {
         let state = self.lock();
         state.check_can_serve(epoch)?;
         state.check_offset_available(isolation)?;
-        let (_, leader_epoch) = state.replica.leader();
+        let (_, leader_epoch) = state.replica.leader_and_epoch();
         Ok(FoundOffset {
             timestamp: Timestamp::NONE,
             offset: state.visible_end_offset(isolation).0,
@@ -417,7 +417,9 @@ fn find_diverging_epoch(
         Some((epoch, end)) if epoch < requested_epoch || end < request.offset => Ok(Some((epoch, end))),
         Some(_) => Ok(None),
         None => {
-            let reason = format!("the last fetched epoch {requested_epoch} is unknown to this log");
+            let reason = format!(
+                "the request's last fetched epoch {requested_epoch} is not in this partition's leader epoch history"
+            );
             Err(ApiError::new(ErrorCode::OffsetOutOfRange, reason))
         }
     }
@@ -426,7 +428,7 @@ fn find_diverging_epoch(
 fn filter_visible(
     state: &LockedPartitionState,
     isolation: Isolation,
-    found: Option<partition_log::FoundTimestamp>,
+    found: Option<partition_log::TimestampLookupResult>,
 ) -> Result<Option<FoundOffset>, ApiError> {
     match found.filter(|found| found.offset < state.visible_end_offset(isolation)) {
         Some(found) => Ok(Some(FoundOffset {

@@ -1,9 +1,9 @@
 //! Deleting a partition's records, by DeleteRecords and by retention.
 
-use super::{Partition, PartitionEvent, Signal, wake_all};
-use partition_log::{Deletion, OffsetCheckpoint, ReadError};
+use super::{Partition, PartitionEvent, WakeupSignal, wake_all};
+use partition_log::{DelayedDeletion, OffsetCheckpoint, ReadError};
 use std::sync::Arc;
-use types::{ApiError, ErrorCode, LeaderEpoch, Monotonic, Offset, Timestamp};
+use types::{ApiError, ErrorCode, LeaderEpoch, MonotonicTime, Offset, Timestamp};
 
 impl Partition {
     /// Requests that the log start offset advance to `before`, or to the high watermark if `before` is `None`. Returns
@@ -15,7 +15,7 @@ impl Partition {
         if !config.delete && config.is_compacted {
             return Err(ApiError::new(
                 ErrorCode::PolicyViolation,
-                "cannot delete records from a topic whose cleanup.policy is only compact",
+                "cannot delete records from a compacted topic unless its cleanup.policy also includes delete",
             ));
         }
         let high_watermark = state.replica.high_watermark();
@@ -30,7 +30,7 @@ impl Partition {
     ///
     /// # Errors
     /// Fails if this node is no longer the leader or the topic is deleted.
-    pub fn wait_deleted(&self, start: Offset, signal: &Arc<Signal>) -> Result<Option<Offset>, ApiError> {
+    pub fn wait_deleted(&self, start: Offset, signal: &Arc<WakeupSignal>) -> Result<Option<Offset>, ApiError> {
         let mut state = self.lock();
         state.check_can_serve(LeaderEpoch::NONE)?;
         let reached = state.replica.low_watermark(state.log.log_start()).filter(|lowest| *lowest >= start);
@@ -47,7 +47,11 @@ impl Partition {
     }
 
     /// Applies the log start offset in `checkpoint`, which is now on disk, and drops the segments below it.
-    pub(crate) fn on_log_start_checkpointed(&self, dir: usize, checkpoint: &OffsetCheckpoint) -> Option<Deletion> {
+    pub(crate) fn on_log_start_checkpointed(
+        &self,
+        dir: usize,
+        checkpoint: &OffsetCheckpoint,
+    ) -> Option<DelayedDeletion> {
         let start = checkpoint.0.get(&self.tp).copied()?;
         let mut state = self.lock();
         // If the partition has moved to another log directory, that directory's checkpoint applies.
@@ -70,7 +74,7 @@ impl Partition {
     }
 
     /// Applies retention and expires idle producers.
-    pub fn run_maintenance(&self, now: Monotonic, wall: Timestamp) -> Option<Deletion> {
+    pub fn run_maintenance(&self, now: MonotonicTime, wall: Timestamp) -> Option<DelayedDeletion> {
         let mut state = self.lock();
         if state.log.offline_error().is_some() || state.deleted {
             return None;
@@ -80,7 +84,7 @@ impl Partition {
         let deletion = match state.log.apply_retention(wall, high_watermark) {
             Ok(deletion) => deletion?,
             Err(error) => {
-                tracing::error!(partition = %self.tp, %error, "retention failed");
+                tracing::error!(partition = %self.tp, %error, "failed to apply the retention policy to the log");
                 if let ReadError::Disk(error) = &error {
                     self.dir_context.load().committer.report_failure(error);
                 }

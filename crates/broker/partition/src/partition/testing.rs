@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 use telemetry::ReplicaMetrics;
-use types::{LeaderEpoch, Monotonic, NodeId, Offset, Timestamp, TopicPartition};
+use types::{LeaderEpoch, MonotonicTime, NodeId, Offset, Timestamp, TopicPartition};
 
 /// Creates a partition of topic `t` that this node leads, on an in-memory disk.
 pub fn new_leader_partition(disk: &FaultyMemDisk, committer: &Arc<Committer>, index: i32) -> Arc<Partition> {
@@ -46,7 +46,7 @@ pub(crate) fn elect_leader(partition: &Arc<Partition>, leader: i32, epoch: i32, 
         replicas: (1..=replicas).map(NodeId).collect(),
         isr: (1..=isr).map(NodeId).collect(),
     };
-    partition.apply_leader_and_isr(Monotonic(0), &decision, &ReplicaMetrics::default());
+    partition.apply_leader_and_isr(MonotonicTime(0), &decision, &ReplicaMetrics::default());
 }
 
 /// Simulates a leader change that replaces this log's records. Node 2 becomes leader with none of the records and

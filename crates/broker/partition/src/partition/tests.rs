@@ -1,7 +1,7 @@
 mod commit_batching;
 
 use super::append::CommitRequester;
-use super::{CommitGroup, Partition, PartitionEvent, Signal, log_config};
+use super::{CommitGroup, Partition, PartitionEvent, WakeupSignal, log_config};
 use crate::partition::testing::{drain_commits, elect_leader, new_leader_partition, replace_log, sample_batch};
 use config::TopicConfig;
 use log_dirs::{Committer, GroupCommitMember, LAG_MS_MAX};
@@ -13,7 +13,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::task::{Context, Waker};
 use test_util::ManualClock;
-use types::{AwaitedOffset, ErrorCode, LeaderEpoch, Monotonic, NodeId, Offset, Timestamp};
+use types::{AwaitedOffset, ErrorCode, LeaderEpoch, MonotonicTime, NodeId, Offset, Timestamp};
 
 fn use_page_cache(partition: &Arc<Partition>) {
     let overrides = BTreeMap::from([("durability".to_owned(), "pagecache".to_owned())]);
@@ -22,7 +22,7 @@ fn use_page_cache(partition: &Arc<Partition>) {
 }
 
 #[test]
-fn append_errors_never_reset_idempotent_producer_sequences() {
+fn append_errors_are_not_reported_as_unknown_server_error() {
     use super::append::map_append_error;
     use partition_log::{AppendError, ProducerStateError};
     let damaged = || AppendError::CorruptLog(record::BatchError::InvalidLength(-1));
@@ -83,11 +83,11 @@ fn failed_append_takes_all_partitions_in_log_dir_offline() {
     disk.create_dir(Path::new("/d")).unwrap();
     let committer = Arc::new(Committer::new(Arc::new(ManualClock::default())));
     let all = [new_leader_partition(&disk, &committer, 0), new_leader_partition(&disk, &committer, 1)];
-    disk.fail_after(Some(0));
+    disk.fail_after_operations(Some(0));
     let error = all[0].append_internal(&sample_batch(), Timestamp(0)).unwrap_err();
     assert_eq!(error.code, ErrorCode::KafkaStorageError);
     // The disk works again, but the partitions must stay offline, because it is unknown which writes the disk lost.
-    disk.fail_after(None);
+    disk.fail_after_operations(None);
     drain_commits(&disk, &committer, &all);
     for partition in &all {
         let error = partition.append_internal(&sample_batch(), Timestamp(0)).unwrap_err();
@@ -103,9 +103,9 @@ fn records_of_failed_sync_never_become_visible() {
     let committer = Arc::new(Committer::new(Arc::new(ManualClock::default())));
     let all = [new_leader_partition(&disk, &committer, 0), new_leader_partition(&disk, &committer, 1)];
     assert_eq!(all[0].append_internal(&sample_batch(), Timestamp(0)).unwrap(), Offset(1));
-    disk.fail_after(Some(0));
+    disk.fail_after_operations(Some(0));
     drain_commits(&disk, &committer, &all);
-    disk.fail_after(None);
+    disk.fail_after_operations(None);
     committer.enqueue(Arc::clone(&all[0]) as Arc<dyn GroupCommitMember>);
     drain_commits(&disk, &committer, &all);
     assert_eq!(all[0].high_watermark(), Offset::ZERO);
@@ -145,7 +145,7 @@ fn maintenance_does_not_roll_segment_for_old_timestamps() {
     all[0].reconfigure(Arc::clone(&topic), log_config(&topic, 86_400_000).into());
     all[0].append_internal(&sample_batch(), Timestamp(0)).unwrap();
     drain_commits(&disk, &committer, &all);
-    assert!(all[0].run_maintenance(Monotonic::default(), Timestamp(1 << 50)).is_none());
+    assert!(all[0].run_maintenance(MonotonicTime::default(), Timestamp(1 << 50)).is_none());
     assert_eq!(all[0].state.lock().log.segment_count(), 1);
 }
 
@@ -176,7 +176,7 @@ fn run_group_commit(disk: &FaultyMemDisk, committer: &Committer) -> bool {
 }
 
 #[test]
-fn acks_1_records_are_committed_once_a_request_waits_or_the_sync_delay_expires() {
+fn acks_1_records_are_synced_on_demand_or_after_a_delay() {
     let disk = FaultyMemDisk::new(1);
     disk.create_dir(Path::new("/d")).unwrap();
     let clock = Arc::new(ManualClock::default());
@@ -284,7 +284,7 @@ fn multi_partition_request_uses_one_commit_and_one_wakeup() {
         partition.append_produced(&batch, -1, None, Timestamp(0)).unwrap();
         assert!(!run_group_commit(&disk, &committer), "an append alone should not request a commit");
     }
-    let (signal, mut group) = (Arc::new(Signal::default()), CommitGroup::default());
+    let (signal, mut group) = (Arc::new(WakeupSignal::default()), CommitGroup::default());
     signal.wake_after_notifications(all.len());
     for partition in &all {
         assert_eq!(partition.wait_committed(awaited_offset(1), &signal, &mut group), Ok(false));
@@ -305,8 +305,8 @@ fn multi_partition_request_uses_one_commit_and_one_wakeup() {
 }
 
 #[test]
-fn signal_is_not_fulfilled_while_marked_for_recheck() {
-    let signal = Signal::default();
+fn signal_marked_for_recheck_does_not_report_its_condition_as_satisfied() {
+    let signal = WakeupSignal::default();
     signal.wake_after_notifications(2);
     signal.notify_one();
     assert!(!signal.is_fulfilled());
@@ -318,7 +318,7 @@ fn signal_is_not_fulfilled_while_marked_for_recheck() {
 
 #[test]
 fn signal_wakes_on_last_expected_notification() {
-    let (signal, mut cx) = (Signal::default(), Context::from_waker(Waker::noop()));
+    let (signal, mut cx) = (WakeupSignal::default(), Context::from_waker(Waker::noop()));
     let mut woken = || std::pin::pin!(signal.notified()).poll(&mut cx).is_ready();
     signal.notify_one();
     assert!(woken(), "one notification should wake the signal by default");
@@ -347,7 +347,7 @@ fn deleted_partition(disk: &FaultyMemDisk, committer: &Arc<Committer>) -> Arc<Pa
 }
 
 #[test]
-fn late_produce_to_deleted_topic_does_not_fail_log_dir() {
+fn produce_after_topic_deletion_does_not_take_log_dir_offline() {
     let disk = FaultyMemDisk::new(1);
     let committer = Arc::new(Committer::new(Arc::new(ManualClock::default())));
     let old = deleted_partition(&disk, &committer);
@@ -360,7 +360,7 @@ fn late_produce_to_deleted_topic_does_not_fail_log_dir() {
 }
 
 #[test]
-fn late_produce_does_not_write_to_recreated_topic() {
+fn produce_to_deleted_topic_does_not_write_to_recreated_topic() {
     let disk = FaultyMemDisk::new(1);
     let committer = Arc::new(Committer::new(Arc::new(ManualClock::default())));
     let old = deleted_partition(&disk, &committer);
@@ -382,7 +382,7 @@ fn late_produce_does_not_write_to_recreated_topic() {
 }
 
 #[test]
-fn late_read_of_deleted_topic_does_not_see_recreated_topic() {
+fn read_of_deleted_topic_does_not_return_records_of_recreated_topic() {
     let disk = FaultyMemDisk::new(1);
     let committer = Arc::new(Committer::new(Arc::new(ManualClock::default())));
     let old = deleted_partition(&disk, &committer);
@@ -432,13 +432,13 @@ fn replica_accepts_first_batch_that_begins_before_its_log_start_offset() {
     let nothing = partition.read_for_future_log(None, 1 << 20).unwrap();
     assert_eq!(partition.append_as_follower(epoch, &builder.build(), Offset(9), start, Timestamp(0)), Ok(true));
     assert_eq!((partition.log_start_offset(), partition.log_end()), (start, Offset(9)));
-    let (signal, mut group) = (Arc::new(Signal::default()), CommitGroup::default());
-    assert!(partition.wait_durable(&signal, &mut group));
+    let (signal, mut group) = (Arc::new(WakeupSignal::default()), CommitGroup::default());
+    assert!(partition.watch_for_sync(&signal, &mut group));
     drop(group);
     assert!(run_group_commit(&disk, &committer));
     assert_eq!(partition.high_watermark(), Offset(9));
-    // Regression check: a move to another log directory started while there was nothing to copy. Appending this batch
-    // to the future log used to take the destination directory offline.
+    // Regression check for a move to another log directory that starts while there is nothing to copy. Appending this
+    // batch to the future log used to take the destination directory offline.
     let other = self::new_leader_partition(&disk, &committer, 1);
     let copy = &mut other.lock().log;
     copy.truncate_fully(nothing.base_offset).unwrap();
@@ -471,7 +471,7 @@ fn elected_follower_commits_just_replicated_records() {
 /// With a single replica and `pagecache` durability, the append itself advances the high watermark. This path used to
 /// keep the state of every completed transaction until a restart.
 #[test]
-fn single_replica_with_pagecache_durability_drops_state_of_completed_transactions() {
+fn completed_transactions_are_released_on_single_replica_with_pagecache_durability() {
     let disk = FaultyMemDisk::new(1);
     disk.create_dir(Path::new("/d")).unwrap();
     let partition = new_leader_partition(&disk, &Arc::new(Committer::new(Arc::new(ManualClock::default()))), 0);

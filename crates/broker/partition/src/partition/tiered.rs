@@ -30,14 +30,14 @@ impl Partition {
         self.config.load().remote_log.is_some()
     }
 
-    /// Returns the deleted topic that this partition's topic restores, if any. The value comes from the partition's own
-    /// config, because a partition is already served before its topic appears in the published metadata.
+    /// If this topic was created to restore a deleted topic, returns the deleted topic. The value is read from the
+    /// partition's own config, because the partition is served before its topic appears in the published metadata.
     pub fn restore_source(&self) -> Option<RestoreSource> {
         self.config.load().remote_log?.restore_source
     }
 
-    /// Returns whether the topic's remote segments should be deleted, because tiering was disabled with deletion
-    /// requested.
+    /// Returns whether the topic's remote segments should be deleted. This is the case if the user disabled tiered
+    /// storage for the topic and requested their deletion.
     pub fn should_delete_remote(&self) -> bool {
         self.config.load().remote_delete_on_disable
     }
@@ -86,15 +86,15 @@ impl Partition {
         if state.deleted { Ok(None) } else { state.log.segment_files(first) }
     }
 
-    /// Tells the log which offsets are covered by remote segments. Local retention deletes only records that are
-    /// covered.
-    /// The log start offset advances past remote segments whose deletion is recorded, even if a former leader deleted
-    /// them. It does not advance past records whose remote metadata is merely missing. Reading those records fails
-    /// until the metadata is restored or the records are deleted.
+    /// Tells the log which offsets are stored in remote segments. Local retention deletes only those records.
+    ///
+    /// The log start offset advances past every remote segment that the metadata records as deleted, even if a former
+    /// leader deleted it. It does not advance past records whose remote metadata is merely missing. Reading those
+    /// records fails until the metadata is restored or the records are deleted.
     pub fn on_remote_log_update(&self, remote: &RemoteLog, deleted_end: Offset) {
         let mut state = self.lock();
         let (start, local, epochs) = (state.log.log_start(), state.log.local_start(), state.epoch_history());
-        let readable = remote.contiguous_start(start, local, &epochs);
+        let readable = remote.contiguous_start_offset(start, local, &epochs);
         let from = readable.min(deleted_end).max(start);
         // Report missing remote metadata only on the leader. On a follower, the apparent gap may just mean that it has
         // not learned the leader's log start offset yet.
@@ -107,9 +107,9 @@ impl Partition {
                 remote_log::METADATA_TOPIC
             );
         }
-        let to = remote.contiguous_end(local, &epochs);
+        let to = remote.contiguous_end_offset(local, &epochs);
         state.log.set_tiered(from, to);
-        state.is_remote_state_known = true;
+        state.are_remote_segments_known = true;
     }
 
     /// Requests that the log start offset advance to `start`, because retention of the combined local and remote log
@@ -155,7 +155,7 @@ impl Partition {
     pub fn earliest_pending_upload(&self, epoch: LeaderEpoch) -> Result<FoundOffset, ApiError> {
         let state = self.lock();
         state.check_can_serve(epoch)?;
-        if !state.is_remote_state_known || !self.is_tiered() {
+        if !state.are_remote_segments_known || !self.is_tiered() {
             return Ok(OFFSET_NOT_FOUND);
         }
         Ok(found_offset_at(&state, state.log.remote_end_offset().max(state.log.log_start())))
@@ -169,7 +169,7 @@ impl Partition {
 
     /// Deletes all local records and restarts the log at `offset`, which follows the records that are in tiered
     /// storage.
-    pub fn restart_after_remote(
+    pub fn truncate_to_remote_log_end(
         &self,
         epoch: LeaderEpoch,
         (offset, log_start): (Offset, Offset),
@@ -202,7 +202,7 @@ impl Partition {
         self.lock().awaits_remote_state = false;
     }
 
-    /// Restarts the log like [`Partition::restart_after_remote`], on a leader whose disk was replaced.
+    /// Restarts the log like [`Partition::truncate_to_remote_log_end`], on a leader whose disk was replaced.
     pub fn restore_from_remote(
         &self,
         offset: Offset,
@@ -215,7 +215,7 @@ impl Partition {
             return Ok(());
         }
         state.awaits_remote_state = false;
-        let epoch = state.replica.leader().1;
+        let epoch = state.replica.leader_and_epoch().1;
         let done = state.log.reset_from_remote(offset, log_start, epochs, producers);
         state.log.start_epoch(epoch);
         self.finish_truncation(state, done, replication::Replica::on_truncated_fully)

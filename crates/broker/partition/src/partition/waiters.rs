@@ -10,8 +10,9 @@ use types::{ApiError, AwaitedOffset, LeaderEpoch, NodeId, Offset};
 
 /// Wakes a waiting request, or the thread that handles it.
 #[derive(Default)]
-pub struct Signal {
-    /// The number of notifications still required to wake the request. At 0 or 1, the next one wakes it.
+pub struct WakeupSignal {
+    /// The number of notifications still required to wake the request. If the value is 0 or 1, the next notification
+    /// wakes the request.
     remaining_notifications: AtomicUsize,
     /// Whether a partition has sent a notification although the request's condition may not be satisfied. The request
     /// must then check the condition itself.
@@ -21,10 +22,10 @@ pub struct Signal {
     callback: Option<Box<dyn Fn() + Send + Sync>>,
 }
 
-impl Signal {
+impl WakeupSignal {
     /// Creates a signal that invokes `calls` instead of waking a request. It is invoked with no lock held.
-    pub fn with_callback(calls: impl Fn() + Send + Sync + 'static) -> Signal {
-        Signal { callback: Some(Box::new(calls)), ..Signal::default() }
+    pub fn with_callback(calls: impl Fn() + Send + Sync + 'static) -> WakeupSignal {
+        WakeupSignal { callback: Some(Box::new(calls)), ..WakeupSignal::default() }
     }
 
     /// Makes the signal wake its request only after `times` more notifications. Earlier notifications are not counted.
@@ -74,7 +75,7 @@ impl Partition {
     pub fn wait_committed(
         self: &Arc<Self>,
         awaited: AwaitedOffset,
-        signal: &Arc<Signal>,
+        signal: &Arc<WakeupSignal>,
         group: &mut CommitGroup,
     ) -> Result<bool, ApiError> {
         let mut state = self.lock();
@@ -83,7 +84,7 @@ impl Partition {
         if !committed {
             state.commit_waiters.push((awaited, Arc::clone(signal)));
             followers = self.on_commit_waiter_added(&mut state);
-            enqueue = state.raise_commit_status(CommitQueueStatus::Immediate);
+            enqueue = state.raise_commit_urgency(CommitQueueStatus::Immediate);
         }
         drop(state);
         if enqueue != CommitQueueStatus::NotQueued {
@@ -94,7 +95,7 @@ impl Partition {
     }
 
     /// Notifies `signal` once, after the next `event`.
-    pub fn watch(self: &Arc<Self>, signal: &Arc<Signal>, event: PartitionEvent) {
+    pub fn watch(self: &Arc<Self>, signal: &Arc<WakeupSignal>, event: PartitionEvent) {
         let mut state = self.lock();
         if !state.event_waiters.iter().any(|(known, watched)| Arc::ptr_eq(known, signal) && *watched == event) {
             state.event_waiters.push((Arc::clone(signal), event));
@@ -102,21 +103,21 @@ impl Partition {
         let enqueue = if event == PartitionEvent::Appended {
             CommitQueueStatus::NotQueued
         } else {
-            state.raise_commit_status(CommitQueueStatus::Immediate)
+            state.raise_commit_urgency(CommitQueueStatus::Immediate)
         };
         drop(state);
         self.enqueue_commit(enqueue);
     }
 
-    /// Requests a commit through `group` and notifies `signal` once more of the log is on disk. Returns false if all of
-    /// it already is.
-    pub fn wait_durable(self: &Arc<Self>, signal: &Arc<Signal>, group: &mut CommitGroup) -> bool {
+    /// Requests a commit through `group`, and notifies `signal` when more of the log has been synced to disk. Returns
+    /// false if the whole log is already on disk.
+    pub fn watch_for_sync(self: &Arc<Self>, signal: &Arc<WakeupSignal>, group: &mut CommitGroup) -> bool {
         let mut state = self.lock();
         if !state.replica.has_unsynced_records() || state.deleted || state.log.offline_error().is_some() {
             return false;
         }
-        state.event_waiters.push((Arc::clone(signal), PartitionEvent::Durable));
-        let enqueue = state.raise_commit_status(CommitQueueStatus::Immediate);
+        state.event_waiters.push((Arc::clone(signal), PartitionEvent::DurableOffsetAdvanced));
+        let enqueue = state.raise_commit_urgency(CommitQueueStatus::Immediate);
         drop(state);
         if enqueue != CommitQueueStatus::NotQueued {
             group.add(self);
@@ -128,7 +129,7 @@ impl Partition {
     /// something to send to the follower.
     /// `offset` is the follower's fetch offset, and `log_start` is the log start offset last sent to it. Returns false,
     /// without marking the partition, if the follower is not up to date.
-    pub fn mark_idle(&self, follower: NodeId, offset: Offset, log_start: Offset, signal: Signal) -> bool {
+    pub fn mark_idle(&self, follower: NodeId, offset: Offset, log_start: Offset, signal: WakeupSignal) -> bool {
         let mut state = self.lock();
         let is_up_to_date = (state.log.log_end(), state.log.log_start()) == (offset, log_start);
         let is_idle = is_up_to_date
@@ -142,7 +143,7 @@ impl Partition {
     }
 
     /// Removes `signal` from all waiter lists.
-    pub fn unwatch(&self, signal: &Arc<Signal>) {
+    pub fn unwatch(&self, signal: &Arc<WakeupSignal>) {
         let mut state = self.lock();
         state.event_waiters.retain(|(known, _)| !Arc::ptr_eq(known, signal));
         state.commit_waiters.retain(|(_, known)| !Arc::ptr_eq(known, signal));

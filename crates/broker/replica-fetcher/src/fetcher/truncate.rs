@@ -14,7 +14,7 @@ use protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsets
 use protocol::messages::offset_for_leader_epoch_request::{
     OffsetForLeaderEpochRequest, OffsetForLeaderPartition, OffsetForLeaderTopic,
 };
-use remote_log_runtime::DerivedLogState;
+use remote_log_runtime::RemoteLogAuxState;
 use std::borrow::Cow;
 use types::{ApiError, ErrorCode, LeaderEpoch, Offset};
 
@@ -41,13 +41,13 @@ impl Fetcher {
         let before = partition.checkpoints();
         partition.truncate_to(epoch, to)?;
         // After an unclean election, truncation can lower the log start offset, the high watermark and the cleaner
-        // offset. Rewrite the checkpoints of those that fell, so that the old values are not applied to newly appended
-        // records after a restart.
+        // offset. Checkpoint each offset that decreased, so that its old value is not applied to newly appended records
+        // after a restart.
         let now = partition.checkpoints();
         for (name, has_fallen) in [
             (LOG_START, now.log_start < before.log_start),
             (HIGH_WATERMARK, now.high_watermark < before.high_watermark),
-            (CLEANER_CHECKPOINT_FILE, now.compacted_to < before.compacted_to),
+            (CLEANER_CHECKPOINT_FILE, now.cleaner_offset < before.cleaner_offset),
         ] {
             if has_fallen {
                 self.write_checkpoint(partition, name)?;
@@ -81,7 +81,7 @@ impl Fetcher {
     /// The usual divergence check cannot detect such records, because a leader forgets the epochs of deleted segments
     /// and reports that every older epoch ended at `start`. If they were kept, they would be readable on this replica
     /// until its log start offset catches up, and their producer state and open transactions would remain.
-    pub(super) fn has_unverifiable_prefix(
+    pub(super) fn may_diverge_below_leader_start(
         &self,
         key: PartitionKey,
         partition: &Partition,
@@ -145,11 +145,11 @@ impl Fetcher {
                 continue;
             }
             let end = copied.segment.end_offset();
-            let DerivedLogState { epochs, producers } = remote_logs.fetch_state(copied).await?;
+            let RemoteLogAuxState { epochs, producers } = remote_logs.fetch_state(copied).await?;
             partition.prepare_truncation(epoch, (LeaderEpoch::NONE, Offset::ZERO))?;
             self.write_checkpoint(partition, RECOVERY_POINT_CHECKPOINT_FILE)?;
-            partition.restart_after_remote(epoch, (end, log_start), &epochs, &producers)?;
-            tracing::info!(partition = %partition.tp, %log_start, from = %end, "the replica's local log starts after the records in tiered storage");
+            partition.truncate_to_remote_log_end(epoch, (end, log_start), &epochs, &producers)?;
+            tracing::info!(partition = %partition.tp, %log_start, from = %end, "restarted the replica's local log after the records that are in tiered storage");
             return Ok(());
         }
         // This node may not have read the remote log metadata yet.

@@ -1,15 +1,15 @@
 use super::{CommitBatchingPolicy, MAX_DELAY};
 use std::time::Duration;
-use types::{Monotonic, SeededRng};
+use types::{MonotonicTime, SeededRng};
 
 const ROUND_US: u64 = 1_000;
 
-fn at_micros(micros: u64) -> Monotonic {
-    Monotonic(micros * 1_000)
+fn at_micros(micros: u64) -> MonotonicTime {
+    MonotonicTime(micros * 1_000)
 }
 
 #[test]
-fn delay_ends_when_as_many_requests_wait_as_before_commit() {
+fn batching_delay_ends_when_the_expected_number_of_requests_has_arrived() {
     let mut policy = CommitBatchingPolicy::new(at_micros(0));
     assert_eq!(policy.on_commit(at_micros(ROUND_US), 5, 0), Some(at_micros(3 * ROUND_US)));
     assert!(!policy.try_end_delay(at_micros(ROUND_US + 100), 4) && policy.is_delaying());
@@ -36,7 +36,7 @@ fn batching_delay_is_capped_and_does_not_grow_with_idle_time() {
 /// Regression test. When the delay was limited to two rounds for every producer, a producer with 64 requests in flight
 /// was never batched. Its first request had a sync of its own, and the other 63 shared the next sync.
 #[test]
-fn deep_pipeline_gets_longer_delay_unless_requests_keep_arriving() {
+fn producer_with_many_requests_in_flight_gets_a_longer_batching_delay() {
     let delay = |waited, left| CommitBatchingPolicy::new(at_micros(0)).on_commit(at_micros(100), waited, left);
     assert_eq!([delay(64, 0), delay(64, 1)], [Some(at_micros(900)); 2]);
     assert_eq!([delay(64, 8), delay(5, 0)], [Some(at_micros(300)); 2]);
@@ -67,7 +67,7 @@ fn producer_with_many_requests_in_flight_is_still_batched_after_arriving_late() 
 }
 
 #[test]
-fn batching_resumes_after_producer_reaches_previous_in_flight_count_twice() {
+fn batching_resumes_once_the_number_of_in_flight_requests_is_stable_again() {
     let mut policy = CommitBatchingPolicy::new(at_micros(0));
     let mut until = policy.on_commit(at_micros(100), 64, 0).expect("a delay should start");
     for _ in 0..2 {
@@ -93,10 +93,11 @@ fn batching_backs_off_for_bursts_of_varying_size() {
     assert!(misses > 0 && misses < rounds / 200, "{misses} misses");
 }
 
-/// After a failed delay, a slow producer's requests are committed in small groups. It then looks like a producer that
-/// does not wait for responses, so one such failure must not end its longer delay.
+/// When a batching delay expires, a slow producer's requests are committed in small groups, so it looks like a producer
+/// that does not wait for responses. A single expired delay must therefore not cost the producer its longer batching
+/// delay.
 #[test]
-fn producer_with_deep_pipeline_loses_longer_delay_after_two_expired_delays() {
+fn batching_delay_returns_to_normal_length_after_expiring_twice() {
     let mut policy = CommitBatchingPolicy::new(at_micros(0));
     let mut until = policy.on_commit(at_micros(100), 64, 0).expect("a delay should start");
     let mut delay_after_miss = || {

@@ -7,12 +7,12 @@
 
 use std::collections::BTreeSet;
 use std::time::Duration;
-use types::Monotonic;
+use types::MonotonicTime;
 
 /// The active partitions, identified by their positions in the session.
 pub(super) struct ActivePartitions {
     positions: BTreeSet<usize>,
-    /// The positions of the partitions that have been woken since a fetch last collected its partitions.
+    /// The positions of the partitions that have been woken but not yet picked up by a fetch.
     woken_positions: Vec<usize>,
     /// The number of partitions in the session.
     len: usize,
@@ -20,12 +20,12 @@ pub(super) struct ActivePartitions {
     /// as long.
     period: Duration,
     /// The sweep's next position, and when it last advanced.
-    sweep_cursor: (usize, Monotonic),
+    sweep_cursor: (usize, MonotonicTime),
 }
 
 impl ActivePartitions {
     /// Creates a set with all `len` partitions active.
-    pub(super) fn new(len: usize, now: Monotonic, period: Duration) -> Self {
+    pub(super) fn new(len: usize, now: MonotonicTime, period: Duration) -> Self {
         Self { positions: (0..len).collect(), woken_positions: Vec::new(), len, period, sweep_cursor: (0, now) }
     }
 
@@ -42,7 +42,7 @@ impl ActivePartitions {
     }
 
     /// Returns the positions for a new fetch, starting at `start` and wrapping around.
-    pub(super) fn start_fetch(&mut self, now: Monotonic, start: usize) -> impl Iterator<Item = usize> {
+    pub(super) fn start_fetch(&mut self, now: MonotonicTime, start: usize) -> impl Iterator<Item = usize> {
         let (next, moved) = self.sweep_cursor;
         let due = now.since(moved).as_nanos() * self.len as u128 / self.period.as_nanos().max(1);
         let due = usize::try_from(due).unwrap_or(usize::MAX).min(self.len);

@@ -2,7 +2,7 @@ use super::{
     FetchKind, FetchSessions, PartitionKey, PartitionRequest, PartitionResponseSummary, SessionRequest, SessionTopic,
 };
 use std::time::Duration;
-use types::{ErrorCode, Monotonic, SeededRng, Uuid};
+use types::{ErrorCode, MonotonicTime, SeededRng, Uuid};
 
 fn partition_key(partition: i32) -> PartitionKey {
     (SessionTopic::Id(Uuid(9)), partition)
@@ -30,7 +30,7 @@ fn empty_response(high_watermark: i64) -> PartitionResponseSummary {
 }
 
 fn open_session(sessions: &mut FetchSessions, partitions: &[i32]) -> i32 {
-    let (kind, _) = sessions.start_fetch(Monotonic(0), session_request(0, 0, partitions)).unwrap();
+    let (kind, _) = sessions.start_fetch(MonotonicTime(0), session_request(0, 0, partitions)).unwrap();
     let FetchKind::Full(id) = kind else { panic!("{kind:?}") };
     let responses: Vec<_> = partitions.iter().map(|p| (partition_key(*p), empty_response(0))).collect();
     assert_eq!(sessions.record_response(kind, &responses), vec![true; partitions.len()]);
@@ -41,7 +41,7 @@ fn open_session(sessions: &mut FetchSessions, partitions: &[i32]) -> i32 {
 fn incremental_response_contains_only_changed_partitions() {
     let mut sessions = FetchSessions::new(10, SeededRng::new(1));
     let id = open_session(&mut sessions, &[0, 1, 2]);
-    let (kind, all) = sessions.start_fetch(Monotonic(0), session_request(id, 1, &[])).unwrap();
+    let (kind, all) = sessions.start_fetch(MonotonicTime(0), session_request(id, 1, &[])).unwrap();
     assert_eq!((kind, all.len()), (FetchKind::Incremental(id), 3));
     let busy = PartitionResponseSummary { must_respond: true, ..empty_response(0) };
     assert_eq!(
@@ -55,12 +55,12 @@ fn incremental_response_contains_only_changed_partitions() {
 
 /// Regression test from the simulator: a follower's high watermark stayed too low until the next record arrived.
 #[test]
-fn unchanged_partition_is_included_after_leader_epoch_change() {
+fn fetch_response_resends_partition_offsets_after_leader_epoch_change() {
     let mut sessions = FetchSessions::new(10, SeededRng::new(1));
     let id = open_session(&mut sessions, &[0, 1]);
     let mut next = session_request(id, 1, &[0, 1]);
     next.partitions[1].1.current_leader_epoch = 4;
-    let (kind, _) = sessions.start_fetch(Monotonic(0), next).unwrap();
+    let (kind, _) = sessions.start_fetch(MonotonicTime(0), next).unwrap();
     assert_eq!(
         sessions.record_response(kind, &[(partition_key(0), empty_response(0)), (partition_key(1), empty_response(0))]),
         [false, true]
@@ -73,24 +73,27 @@ fn incremental_fetch_updates_the_partitions_in_its_session() {
     let id = open_session(&mut sessions, &[0, 1]);
     let mut next = session_request(id, 1, &[2]);
     next.forgotten_partitions = vec![partition_key(0)];
-    let (_, all) = sessions.start_fetch(Monotonic(0), next).unwrap();
+    let (_, all) = sessions.start_fetch(MonotonicTime(0), next).unwrap();
     assert_eq!(all.iter().map(|(k, _)| k.1).collect::<Vec<_>>(), [1, 2]);
     let mut last = session_request(id, 2, &[]);
     last.forgotten_partitions = vec![partition_key(1), partition_key(2)];
-    assert_eq!(sessions.start_fetch(Monotonic(0), last).unwrap(), (FetchKind::Sessionless, vec![]));
+    assert_eq!(sessions.start_fetch(MonotonicTime(0), last).unwrap(), (FetchKind::Sessionless, vec![]));
     assert!(sessions.is_empty());
 }
 
 #[test]
-fn fetch_with_wrong_session_id_epoch_or_topic_id_usage_is_rejected() {
+fn fetch_that_does_not_match_its_session_is_rejected() {
     let mut sessions = FetchSessions::new(10, SeededRng::new(1));
     let id = open_session(&mut sessions, &[0]);
-    let code = |sessions: &mut FetchSessions, request| sessions.start_fetch(Monotonic(0), request).unwrap_err();
+    let code = |sessions: &mut FetchSessions, request| sessions.start_fetch(MonotonicTime(0), request).unwrap_err();
     assert_eq!(code(&mut sessions, session_request(id, 7, &[])), ErrorCode::InvalidFetchSessionEpoch);
     assert_eq!(code(&mut sessions, session_request(id.wrapping_add(1), 1, &[])), ErrorCode::FetchSessionIdNotFound);
     let named = SessionRequest { uses_topic_ids: false, ..session_request(id, 1, &[]) };
     assert_eq!(code(&mut sessions, named), ErrorCode::FetchSessionTopicIdError);
-    assert_eq!(sessions.start_fetch(Monotonic(0), session_request(id, -1, &[0])).unwrap().0, FetchKind::Sessionless);
+    assert_eq!(
+        sessions.start_fetch(MonotonicTime(0), session_request(id, -1, &[0])).unwrap().0,
+        FetchKind::Sessionless
+    );
     assert!(sessions.is_empty(), "epoch -1 should close the session");
 }
 
@@ -98,7 +101,7 @@ fn fetch_with_wrong_session_id_epoch_or_topic_id_usage_is_rejected() {
 fn busy_partitions_do_not_starve_the_others() {
     let mut sessions = FetchSessions::new(10, SeededRng::new(1));
     let id = open_session(&mut sessions, &[0, 1, 2]);
-    let (kind, _) = sessions.start_fetch(Monotonic(0), session_request(id, 1, &[])).unwrap();
+    let (kind, _) = sessions.start_fetch(MonotonicTime(0), session_request(id, 1, &[])).unwrap();
     sessions.record_response(
         kind,
         &[
@@ -107,7 +110,7 @@ fn busy_partitions_do_not_starve_the_others() {
             (partition_key(2), empty_response(0)),
         ],
     );
-    let (_, all) = sessions.start_fetch(Monotonic(0), session_request(id, 2, &[])).unwrap();
+    let (_, all) = sessions.start_fetch(MonotonicTime(0), session_request(id, 2, &[])).unwrap();
     assert_eq!(all.iter().map(|(k, _)| k.1).collect::<Vec<_>>(), [1, 2, 0]);
 }
 
@@ -117,12 +120,12 @@ fn full_session_cache_evicts_only_sessions_unused_for_two_minutes() {
     let mut sessions = FetchSessions::new(2, SeededRng::new(1));
     let first = open_session(&mut sessions, &[0]);
     open_session(&mut sessions, &[0]);
-    let rejected = sessions.start_fetch(Monotonic(0).plus_millis(119_999), session_request(0, 0, &[0])).unwrap();
+    let rejected = sessions.start_fetch(MonotonicTime(0).plus_millis(119_999), session_request(0, 0, &[0])).unwrap();
     assert_eq!(rejected.0, FetchKind::Sessionless);
-    let accepted = sessions.start_fetch(Monotonic(0).plus_millis(120_000), session_request(0, 0, &[0])).unwrap();
+    let accepted = sessions.start_fetch(MonotonicTime(0).plus_millis(120_000), session_request(0, 0, &[0])).unwrap();
     assert!(matches!(accepted.0, FetchKind::Full(_)));
     assert_eq!(sessions.len(), 2);
-    assert!(sessions.start_fetch(Monotonic(0), session_request(first, 1, &[])).is_err() || sessions.len() == 2);
+    assert!(sessions.start_fetch(MonotonicTime(0), session_request(first, 1, &[])).is_err() || sessions.len() == 2);
 }
 
 /// Covers attack S48 of `docs/internals/attacks.md`.
@@ -132,13 +135,13 @@ fn total_partitions_across_fetch_sessions_are_limited() {
     let id = open_session(&mut sessions, &[0, 1, 2, 3]);
     open_session(&mut sessions, &[0, 1, 2, 3, 4]);
     // Two more partitions do not fit: the client is served without a session.
-    let started = sessions.start_fetch(Monotonic(0), session_request(0, 0, &[5, 6])).unwrap();
+    let started = sessions.start_fetch(MonotonicTime(0), session_request(0, 0, &[5, 6])).unwrap();
     assert_eq!((started.0, started.1.len()), (FetchKind::Sessionless, 2));
     // A session may grow while there is room. Beyond that, the client has to start over.
-    assert!(sessions.start_fetch(Monotonic(0), session_request(id, 1, &[7])).is_ok());
-    assert!(sessions.start_fetch(Monotonic(0), session_request(id, 2, &[0, 1, 2, 3, 7])).is_ok());
+    assert!(sessions.start_fetch(MonotonicTime(0), session_request(id, 1, &[7])).is_ok());
+    assert!(sessions.start_fetch(MonotonicTime(0), session_request(id, 2, &[0, 1, 2, 3, 7])).is_ok());
     assert_eq!(
-        sessions.start_fetch(Monotonic(0), session_request(id, 3, &[8])).unwrap_err(),
+        sessions.start_fetch(MonotonicTime(0), session_request(id, 3, &[8])).unwrap_err(),
         ErrorCode::FetchSessionIdNotFound
     );
     assert_eq!((sessions.len(), sessions.cached_partitions), (1, 5));
@@ -146,9 +149,9 @@ fn total_partitions_across_fetch_sessions_are_limited() {
     let other = open_session(&mut sessions, &[0, 1, 2, 3, 4]);
     let mut forgetful = session_request(other, 1, &[]);
     forgetful.forgotten_partitions = vec![partition_key(0), partition_key(1)];
-    sessions.start_fetch(Monotonic(0), forgetful).unwrap();
+    sessions.start_fetch(MonotonicTime(0), forgetful).unwrap();
     assert_eq!(sessions.cached_partitions, 8);
-    let later = Monotonic(0).plus_millis(super::MIN_EVICTION_AGE_MS + 1);
+    let later = MonotonicTime(0).plus_millis(super::MIN_EVICTION_AGE_MS + 1);
     assert!(matches!(
         sessions.start_fetch(later, session_request(0, 0, &[1, 2, 3, 4, 5, 6, 7, 8])),
         Ok((FetchKind::Full(_), _))
@@ -165,8 +168,8 @@ fn partition_indexes(partitions: &[(PartitionKey, PartitionRequest)]) -> Vec<i32
 fn idle_partition_is_skipped_until_woken_or_requested() {
     let mut sessions = FetchSessions::new(10, SeededRng::new(1));
     let id = open_session(&mut sessions, &[0, 1, 2, 3]);
-    sessions.mark_idle(id, [0, 1, 2].map(partition_key).iter(), Monotonic(0), Duration::from_secs(5));
-    assert_eq!(partition_indexes(&sessions.start_fetch(Monotonic(0), session_request(id, 1, &[])).unwrap().1), [3]);
+    sessions.mark_idle(id, [0, 1, 2].map(partition_key).iter(), MonotonicTime(0), Duration::from_secs(5));
+    assert_eq!(partition_indexes(&sessions.start_fetch(MonotonicTime(0), session_request(id, 1, &[])).unwrap().1), [3]);
     [1, 1, 3, 9].map(partition_key).iter().for_each(|key| sessions.wake(id, key));
     assert_eq!(
         partition_indexes(&sessions.take_woken(id)),
@@ -175,7 +178,7 @@ fn idle_partition_is_skipped_until_woken_or_requested() {
     );
     assert_eq!(partition_indexes(&sessions.take_woken(id)), []);
     assert_eq!(
-        partition_indexes(&sessions.start_fetch(Monotonic(0), session_request(id, 2, &[0, 4])).unwrap().1),
+        partition_indexes(&sessions.start_fetch(MonotonicTime(0), session_request(id, 2, &[0, 4])).unwrap().1),
         [0, 1, 3, 4]
     );
     assert_eq!(
@@ -184,7 +187,7 @@ fn idle_partition_is_skipped_until_woken_or_requested() {
         "partitions that the fetch started with should not be reported as woken"
     );
     let fewer = SessionRequest { forgotten_partitions: vec![partition_key(0)], ..session_request(id, 3, &[]) };
-    assert_eq!(partition_indexes(&sessions.start_fetch(Monotonic(0), fewer).unwrap().1), [1, 2, 3, 4]);
+    assert_eq!(partition_indexes(&sessions.start_fetch(MonotonicTime(0), fewer).unwrap().1), [1, 2, 3, 4]);
 }
 
 /// Idle partitions must still be read periodically. Otherwise the leader would remove a follower from the ISR just
@@ -198,7 +201,7 @@ fn every_idle_partition_is_swept_within_two_periods() {
         let id = open_session(&mut sessions, &all);
         let (mut seen_ms, mut active, mut reads) = (vec![0; all.len()], all, 0);
         for (epoch, now_ms) in (1..).zip((0..10 * PERIOD_MS).step_by(step_ms)) {
-            let now = Monotonic(0).plus_millis(now_ms);
+            let now = MonotonicTime(0).plus_millis(now_ms);
             let keys: Vec<PartitionKey> = active.into_iter().map(partition_key).collect();
             sessions.mark_idle(id, keys.iter(), now, Duration::from_millis(PERIOD_MS as u64));
             active = partition_indexes(&sessions.start_fetch(now, session_request(id, epoch, &[])).unwrap().1);

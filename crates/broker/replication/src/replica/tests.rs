@@ -1,7 +1,7 @@
 mod randomized;
 
-use super::{Follower, IsrProposal, LeaderAndIsr, Replica};
-use types::{BrokerEpoch, ErrorCode, LeaderEpoch, Monotonic, NodeId, Offset};
+use super::{FollowerIdentity, IsrProposal, LeaderAndIsr, Replica};
+use types::{BrokerEpoch, ErrorCode, LeaderEpoch, MonotonicTime, NodeId, Offset};
 
 const LAG_MAX_MS: i64 = 30_000;
 
@@ -22,7 +22,7 @@ fn sole_replica(fsync: bool) -> Replica {
     let only = vec![NodeId(1)];
     let (leader_epoch, partition_epoch) = (LeaderEpoch(3), 1);
     let decision = LeaderAndIsr { leader: NodeId(1), leader_epoch, partition_epoch, replicas: only.clone(), isr: only };
-    assert!(replica.apply_leader_and_isr(Monotonic(0), &decision));
+    assert!(replica.apply_leader_and_isr(MonotonicTime(0), &decision));
     assert_eq!(replica.high_watermark(), Offset(10), "everything found on disk should be committed");
     replica
 }
@@ -30,16 +30,16 @@ fn sole_replica(fsync: bool) -> Replica {
 fn leader_replica(isr: &[i32]) -> Replica {
     let mut replica = Replica::new(NodeId(1), true, Offset(10), Offset(7));
     replica.reconfigure(true, 2);
-    assert!(replica.apply_leader_and_isr(Monotonic(0), &leader_and_isr(1, isr)));
+    assert!(replica.apply_leader_and_isr(MonotonicTime(0), &leader_and_isr(1, isr)));
     replica
 }
 
-fn at_ms(ms: i64) -> Monotonic {
-    Monotonic(0).plus_millis(ms)
+fn at_ms(ms: i64) -> MonotonicTime {
+    MonotonicTime(0).plus_millis(ms)
 }
 
-fn follower(node: i32) -> Follower {
-    Follower { node: NodeId(node), broker_epoch: BrokerEpoch(50) }
+fn follower(node: i32) -> FollowerIdentity {
+    FollowerIdentity { node: NodeId(node), broker_epoch: BrokerEpoch(50) }
 }
 
 #[test]
@@ -53,7 +53,7 @@ fn only_durable_records_are_visible_with_fsync() {
 }
 
 #[test]
-fn pagecache_records_are_visible_before_sync() {
+fn records_are_visible_before_sync_with_page_cache_durability() {
     let mut replica = sole_replica(false);
     assert!(replica.on_appended(Offset(20)));
     assert_eq!(replica.high_watermark(), Offset(20));
@@ -154,9 +154,10 @@ fn leader_has_at_most_one_isr_proposal_pending() {
     assert_eq!(proposal.followers, [follower(2)]);
 }
 
-/// Records removed by DeleteRecords would reappear if a replica that still has them became the leader.
+/// Records removed by DeleteRecords would reappear if a replica that still has them became the leader. Such a follower
+/// therefore cannot join the ISR, and holds back the low watermark if it is already a member.
 #[test]
-fn follower_that_still_has_deleted_records_holds_back_low_watermark_and_cannot_join_isr() {
+fn follower_must_apply_delete_records_before_joining_isr() {
     let mut replica = leader_replica(&[1, 2]);
     for node in [2, 3] {
         replica.on_follower_fetch(at_ms(1), follower(node), Offset(20));
@@ -209,7 +210,7 @@ fn read_replica_must_be_in_sync_and_have_the_record() {
 }
 
 #[test]
-fn follower_fetches_past_durable_end_only_while_catching_up() {
+fn follower_fetches_ahead_of_its_synced_offset_only_while_catching_up() {
     let mut replica = Replica::new(NodeId(2), true, Offset(10), Offset(10));
     assert!(replica.apply_leader_and_isr(at_ms(0), &leader_and_isr(1, &[1, 3])));
     replica.on_appended(Offset(20));

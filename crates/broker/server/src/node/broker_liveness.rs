@@ -6,7 +6,7 @@
 
 use apis::Broker;
 use metadata::BrokerRegistration;
-use network::{Address, WatchGuard};
+use network::{ExitWatchGuard, PeerAddress};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -57,7 +57,7 @@ struct WatchedBroker {
     /// because a heartbeat that was in flight when the broker died may unfence the broker again.
     exit_detector: Arc<ExitDetector>,
     /// The liveness connection. Present only while the broker is unfenced.
-    watch: Option<WatchGuard>,
+    watch: Option<ExitWatchGuard>,
 }
 
 /// The watched brokers. `None` unless this node is the active controller.
@@ -77,8 +77,8 @@ impl BrokerLivenessWatches {
         all.retain(|node, watched| image.broker(*node).is_some_and(|other| other.epoch() == watched.epoch));
         for other in image.brokers().filter(|other| other.node() != broker.context.node_id) {
             let watched = all.entry(other.node()).or_insert_with(|| {
-                // A broker that was unfenced before this controller took over may have died together with the previous
-                // controller.
+                // If a broker was already unfenced when this controller took over, expect it to be listening. It may
+                // have died together with the previous controller.
                 let has_served = is_first && !other.is_fenced();
                 let listens = has_served || listens_before_unfencing(other.record.incarnation_id);
                 let detector = ExitDetector::new(listens && inter_broker_endpoint(broker, other).is_some());
@@ -104,7 +104,7 @@ fn inter_broker_endpoint<'r>(broker: &Broker, other: &'r BrokerRegistration) -> 
 /// If the broker's inter-broker listener is unknown, its first listener is watched instead. The controller may be
 /// unable to reach that listener at all, so a refused connection then counts as an exit only if an earlier connection
 /// succeeded.
-fn watch_broker(broker: &Broker, other: &BrokerRegistration, detector: Arc<ExitDetector>) -> Option<WatchGuard> {
+fn watch_broker(broker: &Broker, other: &BrokerRegistration, detector: Arc<ExitDetector>) -> Option<ExitWatchGuard> {
     let first = || other.record.end_points.first().map(|first| (&*first.host, first.port));
     let (host, port) = inter_broker_endpoint(broker, other).or_else(first)?;
     let (node, epoch, quorum) = (other.node(), other.epoch(), Arc::downgrade(&broker.context.quorum));
@@ -114,11 +114,17 @@ fn watch_broker(broker: &Broker, other: &BrokerRegistration, detector: Arc<ExitD
         }
         let Some(quorum) = quorum.upgrade() else { return };
         tracing::warn!(broker = %node, "broker is no longer listening on its address; treating it as exited");
-        if let Err(error) = quorum.fence_exited(node, epoch) {
+        if let Err(error) = quorum.fence_exited_broker(node, epoch) {
             tracing::error!(%error, "failed to fence an exited broker");
         }
     };
-    Some(broker.context.peers.liveness_probes.watch(&Address { host: host.to_owned(), port }, Box::new(on_refused)))
+    Some(
+        broker
+            .context
+            .peers
+            .liveness_probes
+            .watch_for_exit(&PeerAddress { host: host.to_owned(), port }, Box::new(on_refused)),
+    )
 }
 
 #[cfg(test)]

@@ -5,7 +5,7 @@ mod metadata_subscriber;
 use super::StartError;
 use super::dirs::LockedLogDirs;
 use crate::node::broker_liveness;
-use crate::node::environment::{Environment, Network};
+use crate::node::environment::{NetworkMode, NodeEnvironment};
 use crate::node::lifecycle::{HEARTBEAT_VERSION, REGISTRATION_VERSION, RegistrationRequests};
 use apis::Broker;
 use apis::api::DelayedFollowerFetches;
@@ -18,24 +18,24 @@ use config::{Endpoint, Listener, NodeConfig};
 use controller::{Controller, DelegationTokenConfig, Settings};
 use coordinator_runtime::coordinators::markers::PendingTxnMarkers;
 use coordinator_runtime::coordinators::{
-    CoordinatorWaker, GroupCoordinator, ProducerIds, ShareCoordinator, StatePruning, TransactionCoordinator,
+    CoordinatorWaker, GroupCoordinator, ProducerIds, ShareCoordinator, ShareStatePruner, TransactionCoordinator,
     group_settings, share_settings, transaction_settings,
 };
 use coordinator_runtime::lag::GroupLagHistories;
 use coordinator_runtime::share_partitions::SharePartitionManager;
 use coordinator_runtime::{Coordinators, GroupProtocols};
-use log_dirs::{ColdReads, LogDirHandle, RecoveryProgress};
-use metadata_subscriber::{ClientPolicies, new_subscriber};
+use log_dirs::{ColdReadPrefetcher, LogDirHandle, RecoveryProgress};
+use metadata_subscriber::{MetadataDerivedSettings, new_metadata_subscriber};
 use network::{ConnectionQuotas, ListenerOptions, RequestMemory, SocketPeerTransport};
 use node_context::{HaltReason, NodeContext, NodeEndpoint, PeerConnections, lifecycle_stage};
 use parking_lot::Mutex;
-use partition::{FoundPartitionDirs, Partitions, Preloader, ReplicaManager};
+use partition::{FoundPartitionDirs, PartitionRegistry, Preloader, ReplicaManager};
 use protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
 use protocol::messages::broker_registration_request::{self as registration, BrokerRegistrationRequest};
 use protocol::messages::controller_registration_request::{self, ControllerRegistrationRequest};
 use raft_runtime::{ControllerClient, ControllerConnections, MetadataQuorum, QuorumDependencies};
 use remote_log_runtime::RemoteLogManager;
-use replica_fetcher::ReplicationManager;
+use replica_fetcher::ReplicaFetcherManager;
 use replication::FetchSessions;
 use std::borrow::Cow;
 use std::net::{Ipv4Addr, SocketAddr, ToSocketAddrs};
@@ -63,33 +63,33 @@ pub(super) struct UnstartedNode {
 /// Assembles the node. If it is the quorum's only voter, its broker is registered and unfenced when this returns.
 pub(super) fn build_node(
     config: NodeConfig,
-    environment: &Environment,
+    environment: &NodeEnvironment,
     progress: &Arc<RecoveryProgress>,
 ) -> Result<UnstartedNode, StartError> {
     let mut rng = SeededRng::new(environment.seed);
     let dirs = LockedLogDirs::open(&config, environment, &mut rng)?;
     let handles = Arc::clone(&dirs.handles);
-    let built = assemble(&Arc::new(config), environment, progress, dirs, &mut rng);
+    let built = assemble_node(&Arc::new(config), environment, progress, dirs, &mut rng);
     // If assembly failed, abandon the log directories. Otherwise the metadata log could wait forever for a commit that
     // will never run, and keep the directories locked.
-    let built = built.inspect_err(|_| handles.iter().for_each(LogDirHandle::abandon))?;
+    let built = built.inspect_err(|_| handles.iter().for_each(LogDirHandle::release_without_flush))?;
     progress.log_summary();
     Ok(built)
 }
 
-/// Creates the partition set from the directories found at startup. Partitions go offline when their log directory
-/// does.
+/// Creates the node's partitions from the partition directories found at startup. A partition goes offline when its log
+/// directory goes offline.
 fn build_partitions(
     config: &Arc<NodeConfig>,
-    environment: &Environment,
+    environment: &NodeEnvironment,
     progress: &Arc<RecoveryProgress>,
     (handles, found): (&Arc<Vec<LogDirHandle>>, FoundPartitionDirs),
     rng: SeededRng,
-) -> Arc<Partitions> {
+) -> Arc<PartitionRegistry> {
     let preloader = Preloader::new(Arc::clone(&environment.startup_runner), Arc::clone(progress));
     let clock = Arc::clone(&environment.clock);
     let partitions =
-        Partitions::new(config, Arc::clone(handles), found, preloader, environment.disabled_checks, clock, rng);
+        PartitionRegistry::new(config, Arc::clone(handles), found, preloader, environment.disabled_checks, clock, rng);
     let partitions = Arc::new(partitions);
     for (at, handle) in handles.iter().enumerate() {
         let partitions = Arc::downgrade(&partitions);
@@ -104,15 +104,15 @@ fn build_partitions(
 /// Sets up client authentication and tiered storage.
 fn init_auth_and_tiering(
     config: &Arc<NodeConfig>,
-    environment: &Environment,
+    environment: &NodeEnvironment,
 ) -> Result<(Arc<Authentication>, Option<Arc<RemoteLogManager>>), ConfigError> {
     let objects = environment.tiered_storage.as_ref().map(|tiering| Arc::clone(&tiering.object_store));
     Ok((Authentication::new(config)?, RemoteLogManager::open(config, objects)?))
 }
 
-fn assemble(
+fn assemble_node(
     config: &Arc<NodeConfig>,
-    environment: &Environment,
+    environment: &NodeEnvironment,
     progress: &Arc<RecoveryProgress>,
     mut dirs: LockedLogDirs,
     rng: &mut SeededRng,
@@ -124,11 +124,12 @@ fn assemble(
     let (authentication, remote_log_manager) =
         init_auth_and_tiering(config, environment).map_err(|error| StartError::Configuration(error.into()))?;
     let peers = peer_connections(config, environment, &authentication);
-    let replicas = ReplicationManager::new(config, Arc::clone(&peers.replicas));
+    let replicas = ReplicaFetcherManager::new(config, Arc::clone(&peers.replicas));
     let coordinators = CoordinatorParts::new(config, clock, &partitions, &metrics, rng);
-    let policies = ClientPolicies::new(config, clock, &replicas, &authentication)
+    let policies = MetadataDerivedSettings::new(config, clock, &replicas, &authentication)
         .map_err(|error| StartError::Configuration(error.into()))?;
-    let subscriber = new_subscriber(config, environment, &partitions, &replicas, &coordinators, policies.clone());
+    let subscriber =
+        new_metadata_subscriber(config, environment, &partitions, &replicas, &coordinators, policies.clone());
     let quorum = MetadataQuorum::new(loaded, quorum_dependencies(config, &dirs.handles, clock, &peers), subscriber);
     let is_cluster = !quorum.is_sole_voter();
     let controller = build_controller_link(&quorum, clock, &partitions, &peers);
@@ -158,11 +159,12 @@ fn assemble(
         halt: HaltReason::default(),
         release_memory: environment.release_memory,
     });
-    let (log_dirs, cold_reads) = (dirs.handles, ColdReads::default());
-    let replica_manager = Arc::new(ReplicaManager { context: Arc::clone(&context), partitions, log_dirs, cold_reads });
+    let (log_dirs, uncached_segment_reader) = (dirs.handles, ColdReadPrefetcher::default());
+    let replica_manager =
+        Arc::new(ReplicaManager { context: Arc::clone(&context), partitions, log_dirs, uncached_segment_reader });
     let max_telemetry_series = usize::try_from(config.get_i64("thalweg.metrics.series.max")).unwrap_or(0);
     let broker = Arc::new(Broker {
-        coordinators: coordinators.connect(&replica_manager, Arc::clone(&policies.authorization)),
+        coordinators: coordinators.connect_subsystems(&replica_manager, Arc::clone(&policies.authorization)),
         context,
         replica_manager,
         replicas,
@@ -172,10 +174,10 @@ fn assemble(
         throttle: policies.throttle,
         request_memory: memory,
         sessions,
-        follower_fetches: DelayedFollowerFetches::default(),
+        delayed_follower_fetches: DelayedFollowerFetches::default(),
         client_telemetry: ClientTelemetryStore::new(max_telemetry_series),
         liveness_probes: LivenessProbes::default(),
-        recently_fenced: policies.recently_fenced,
+        recently_fenced_brokers: policies.recently_fenced,
         schemas: OnceLock::new(),
     });
     Ok(UnstartedNode { broker, addresses, sockets, registration, is_cluster })
@@ -184,7 +186,7 @@ fn assemble(
 /// Loads the metadata log and checks that the configuration is consistent with it.
 fn load_metadata(
     config: &Arc<NodeConfig>,
-    environment: &Environment,
+    environment: &NodeEnvironment,
     progress: &RecoveryProgress,
     dirs: &LockedLogDirs,
     rng: &mut SeededRng,
@@ -199,7 +201,7 @@ fn load_metadata(
 fn join_cluster(
     config: &NodeConfig,
     quorum: &Arc<MetadataQuorum>,
-    partitions: &Arc<Partitions>,
+    partitions: &Arc<PartitionRegistry>,
     controller: &ControllerClient,
     incarnation: Uuid,
 ) -> Result<(), StartError> {
@@ -214,7 +216,7 @@ fn join_cluster(
 fn build_controller_link(
     quorum: &Arc<MetadataQuorum>,
     clock: &Arc<dyn Clock>,
-    partitions: &Arc<Partitions>,
+    partitions: &Arc<PartitionRegistry>,
     connections: &PeerConnections,
 ) -> ControllerClient {
     let controller_connections = ControllerConnections {
@@ -235,8 +237,8 @@ struct CoordinatorParts {
 }
 
 impl CoordinatorParts {
-    /// Connects the coordinators to the subsystems that are built after them.
-    fn connect(self, manager: &Arc<ReplicaManager>, authorization: Arc<Authorization>) -> Arc<Coordinators> {
+    /// Builds the coordinators from these parts and from the subsystems that are created later in startup.
+    fn connect_subsystems(self, manager: &Arc<ReplicaManager>, authorization: Arc<Authorization>) -> Arc<Coordinators> {
         Arc::new(Coordinators {
             context: Arc::clone(&manager.context),
             replica_manager: Arc::clone(manager),
@@ -248,16 +250,18 @@ impl CoordinatorParts {
             pending_markers: PendingTxnMarkers::default(),
             producer_ids: ProducerIds::default(),
             share_states: self.share_states,
-            share_pruning: StatePruning::default(),
+            share_state_pruner: ShareStatePruner::default(),
             share_partitions: self.share_partitions,
-            authorize_dead_letters: Box::new(move |action| authorization.authorize_deferred("DeadLetterQueue", action)),
+            dead_letter_authorizer: Box::new(move |action| {
+                authorization.authorize_background_action("DeadLetterQueue", action)
+            }),
         })
     }
 
     fn new(
         config: &Arc<NodeConfig>,
         clock: &Arc<dyn Clock>,
-        partitions: &Arc<Partitions>,
+        partitions: &Arc<PartitionRegistry>,
         metrics: &Arc<Metrics>,
         rng: &mut SeededRng,
     ) -> CoordinatorParts {
@@ -300,7 +304,7 @@ fn quorum_dependencies(
 /// because handling their responses can block on a disk.
 fn peer_connections(
     config: &NodeConfig,
-    environment: &Environment,
+    environment: &NodeEnvironment,
     authentication: &Authentication,
 ) -> PeerConnections {
     if let Some(injected) = &environment.peer_connections {
@@ -354,7 +358,7 @@ fn build_controller(config: &NodeConfig, cluster_id: &str, rng: &mut SeededRng) 
 fn start_single_voter(
     config: &NodeConfig,
     quorum: &MetadataQuorum,
-    partitions: &Partitions,
+    partitions: &PartitionRegistry,
     controller: &ControllerClient,
 ) -> Result<(), StartError> {
     quorum.start_as_sole_voter()?;
@@ -368,7 +372,7 @@ fn start_single_voter(
 fn assign_directories(
     config: &NodeConfig,
     quorum: &MetadataQuorum,
-    partitions: &Partitions,
+    partitions: &PartitionRegistry,
     controller: &ControllerClient,
 ) -> Result<(), StartError> {
     // If the broker is not in the metadata, it has no epoch to send the assignments with. They stay pending and are
@@ -398,7 +402,7 @@ fn controller_endpoints(config: &NodeConfig, addresses: &BoundListeners) -> Vec<
 
 fn bind_listeners(
     config: &NodeConfig,
-    network: Network,
+    network: NetworkMode,
     authentication: &Authentication,
     metrics: &Arc<Metrics>,
     quotas: &Arc<ConnectionQuotas>,
@@ -432,15 +436,15 @@ fn bind_listeners(
 /// Opens a listener's socket, if sockets are in use, and returns its address.
 fn bind_listener_socket(
     bind: &Endpoint,
-    network: Network,
+    network: NetworkMode,
     options: ListenerOptions,
 ) -> std::io::Result<(Option<network::Listener>, SocketAddr)> {
     let all = bind.host.is_empty();
     let opened = match network {
-        Network::Frames if all => return Ok((None, (Ipv4Addr::UNSPECIFIED, bind.port).into())),
-        Network::Frames => return Ok((None, resolve_bind_address(bind)?)),
-        Network::Sockets if all => network::Listener::bind_wildcard_without_listening(bind.port, options)?,
-        Network::Sockets => network::Listener::bind_without_listening(resolve_bind_address(bind)?, options)?,
+        NetworkMode::Frames if all => return Ok((None, (Ipv4Addr::UNSPECIFIED, bind.port).into())),
+        NetworkMode::Frames => return Ok((None, resolve_bind_address(bind)?)),
+        NetworkMode::Sockets if all => network::Listener::bind_wildcard_without_listening(bind.port, options)?,
+        NetworkMode::Sockets => network::Listener::bind_without_listening(resolve_bind_address(bind)?, options)?,
     };
     let local = opened.local_addr()?;
     Ok((Some(opened), local))
@@ -452,7 +456,7 @@ fn resolve_bind_address(bind: &Endpoint) -> std::io::Result<SocketAddr> {
 }
 
 fn advertised_host(listener: &Listener, bound: SocketAddr) -> String {
-    match listener.advertised.host.as_str() {
+    match listener.advertised_endpoint.host.as_str() {
         // With no advertised host, Kafka always uses the system's hostname. Thalweg uses the hostname only for a
         // wildcard address. Otherwise it advertises the bound address, which is known to reach the node.
         "" if bound.ip().is_unspecified() => hostname(),
@@ -467,7 +471,7 @@ fn hostname() -> String {
 }
 
 fn advertised_port(listener: &Listener, bound: SocketAddr) -> u16 {
-    if listener.advertised.port == 0 { bound.port() } else { listener.advertised.port }
+    if listener.advertised_endpoint.port == 0 { bound.port() } else { listener.advertised_endpoint.port }
 }
 
 /// Builds the registration that this node sends to the controller.

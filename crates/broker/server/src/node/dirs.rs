@@ -1,7 +1,7 @@
 //! Opens the log directories at startup: locks them, checks them against each other and lists their contents.
 
 use super::{StartError, all_log_dirs_failed_error};
-use crate::node::environment::Environment;
+use crate::node::environment::NodeEnvironment;
 use config::NodeConfig;
 use log_dirs::LogDirHandle;
 use partition::{FoundPartitionDir, FoundPartitionDirs, LeftoverFutureLog};
@@ -12,8 +12,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use types::{BrokerEpoch, Offset, SeededRng, TopicPartition, Uuid};
 
-/// The maximum number of warnings logged per log directory about segments into which the write-ahead file's records
-/// could not be restored.
+/// The maximum number of errors logged per log directory for segments that could not be recovered from the write-ahead
+/// file.
 const MAX_SKIPPED_SEGMENT_WARNINGS: usize = 10;
 
 /// A node's locked log directories and their contents.
@@ -31,7 +31,7 @@ impl LockedLogDirs {
     /// the metadata log directory fails to open, or if no directory for partition logs is left.
     pub(super) fn open(
         config: &NodeConfig,
-        environment: &Environment,
+        environment: &NodeEnvironment,
         rng: &mut SeededRng,
     ) -> Result<LockedLogDirs, StartError> {
         let mut paths = config.log_dirs.clone();
@@ -62,8 +62,8 @@ impl LockedLogDirs {
         let mut handles = Vec::new();
         for (at, (path, opened)) in paths.iter().zip(opened).enumerate() {
             let handle = |dir: LogDir, rng: &mut SeededRng| {
-                let (disk, area_bytes) = (Arc::clone(dir.disk()), environment.wal_area_bytes);
-                let wal = WriteAheadLog::with_area_bytes(disk, dir.path(), rng, area_bytes);
+                let (disk, area_bytes) = (Arc::clone(dir.disk()), environment.wal_half_bytes);
+                let wal = WriteAheadLog::with_region_bytes(disk, dir.path(), rng, area_bytes);
                 LogDirHandle::new(dir, Arc::clone(&environment.clock), wal, config.disk_reserve_bytes)
             };
             handles.push(match opened {
@@ -110,7 +110,7 @@ impl LockedLogDirs {
                     tracing::warn!(name, dir = %dir.path().display(), "ignoring a directory that does not belong to a partition");
                 }
                 PartitionDir::Live(tp) => {
-                    let (log_start, compacted_to) =
+                    let (log_start, cleaner_offset) =
                         (offset_in(&state.log_start_offsets, tp), offset_in(&state.cleaner_offsets, tp));
                     let (recovery_point, high_watermark) = (point(tp), offset_in(&state.high_watermarks, tp));
                     let found = FoundPartitionDir {
@@ -118,7 +118,7 @@ impl LockedLogDirs {
                         recovery_point,
                         high_watermark,
                         log_start,
-                        compacted_to,
+                        cleaner_offset,
                         is_clean_shutdown,
                     };
                     self.partition_dirs.add(tp.clone(), found);
@@ -147,10 +147,10 @@ impl LockedLogDirs {
         // Find checkpoint entries whose partition no longer has a directory. They remain if the node crashed between a
         // topic's deletion and the next checkpoint.
         let live: BTreeSet<&TopicPartition> = live_partitions(state).collect();
-        handle.record_compacted(state.cleaner_offsets.0.keys());
+        handle.mark_partitions_compacted(state.cleaner_offsets.0.keys());
         let all = [&state.recovery_points, &state.high_watermarks, &state.log_start_offsets, &state.cleaner_offsets];
         let checkpointed = all.into_iter().flat_map(|checkpoint| checkpoint.0.keys());
-        checkpointed.filter(|tp| !live.contains(tp)).for_each(|tp| handle.record_removed(tp));
+        checkpointed.filter(|tp| !live.contains(tp)).for_each(|tp| handle.mark_partition_removed(tp));
     }
 }
 
@@ -208,9 +208,9 @@ fn check_no_duplicate_partitions<'d>(dirs: impl Iterator<Item = &'d (LogDir, Log
             let Ok(id) = partition_log::topic_id(dir.disk().as_ref(), &path) else { continue };
             if let Some(other) = seen.insert(id, path.clone()) {
                 let reason = format!(
-                    "partition {tp} has two directories, {} and {}: move the unwanted one out of its log dir and \
-                     restart. The one whose log dir failed or was temporarily removed from log.dirs is missing newer \
-                     records",
+                    "partition {tp} exists in two places, {} and {}: move the outdated copy out of its log dir and \
+                     restart. The outdated copy is the one whose log dir failed or was temporarily removed from \
+                     log.dirs",
                     other.display(),
                     path.display()
                 );
@@ -293,7 +293,7 @@ fn replay_wal(dir: &LogDir, clean: bool) -> Result<(), LogError> {
         tracing::info!(dir = %dir_path, block_count, bytes, segments, "recovered records from the write-ahead file");
     }
     for reason in skipped_segments.iter().take(MAX_SKIPPED_SEGMENT_WARNINGS) {
-        tracing::error!(dir = %dir_path, %reason, "could not recover records from the write-ahead file: another process continued the log without them");
+        tracing::error!(dir = %dir_path, %reason, "could not recover records from the write-ahead file: another process has since written to the log without recovering them");
     }
     if !skipped_segments.is_empty() {
         let file = dir.path().join(partition_log::STALE_WAL_FILE);

@@ -8,17 +8,17 @@ use remote_storage::ObjectStore;
 use std::fmt::Debug;
 use std::sync::Arc;
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
-use types::{Clock, Monotonic, Timestamp};
+use types::{Clock, MonotonicTime, Timestamp};
 
 /// The external dependencies of a node.
 #[derive(Clone, Debug)]
-pub struct Environment {
+pub struct NodeEnvironment {
     /// The source of time.
     pub clock: Arc<dyn Clock>,
     /// The file system.
     pub disk: Arc<dyn Disk>,
     /// How clients reach the node.
-    pub network: Network,
+    pub network: NetworkMode,
     /// The connections to other nodes. If `None`, the node opens its own sockets.
     pub peer_connections: Option<PeerConnections>,
     /// The tiered storage dependencies. If `None`, they come from the node's config.
@@ -27,9 +27,10 @@ pub struct Environment {
     pub startup_runner: Arc<dyn ParallelRunner>,
     /// The seed for all of the node's randomness.
     pub seed: u64,
-    /// The size in bytes of one area of a log directory's write-ahead file. Each file consists of two areas.
-    pub wal_area_bytes: u64,
-    /// The safety checks to skip. None are skipped except in negative-control tests.
+    /// The size in bytes of each region of a log directory's write-ahead file. The two regions are written
+    /// alternately.
+    pub wal_half_bytes: u64,
+    /// The safety checks to skip. Only tests disable any, to prove that they detect the resulting failures.
     pub disabled_checks: DisabledSafetyChecks,
     /// Returns the process's unused heap memory to the operating system. Called after work that temporarily uses a lot
     /// of memory.
@@ -80,30 +81,30 @@ impl ParallelRunner for ThreadPerTaskRunner {
 
 /// How clients reach a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Network {
+pub enum NetworkMode {
     /// Over operating system sockets.
     Sockets,
-    /// The node opens no sockets, and its owner passes request frames to it directly. The node's addresses are taken as
-    /// they are from its configuration.
+    /// The node opens no sockets; the caller passes request frames to it directly. The node uses its configured
+    /// addresses unchanged.
     Frames,
 }
 
-impl Environment {
+impl NodeEnvironment {
     /// Returns an environment with the real clock and disk, seeded from the current time and process ID.
     #[must_use]
     pub fn real() -> Self {
         let clock = RealClock::start();
-        let now = u64::try_from(clock.wall().0).unwrap_or(0);
+        let now = u64::try_from(clock.wall_time().0).unwrap_or(0);
         let seed = now ^ (u64::from(std::process::id()) << 32) ^ clock.start_nanos;
         Self {
             clock: Arc::new(clock),
             disk: Arc::new(FileLimitedDisk::new(Arc::new(RealDisk::new()), partition_log::segments_open_max())),
-            network: Network::Sockets,
+            network: NetworkMode::Sockets,
             peer_connections: None,
             tiered_storage: None,
             startup_runner: Arc::new(ThreadPerTaskRunner),
             seed,
-            wal_area_bytes: partition_log::AREA_BYTES,
+            wal_half_bytes: partition_log::WAL_REGION_BYTES,
             disabled_checks: DisabledSafetyChecks::default(),
             release_memory: |_| {},
         }
@@ -126,12 +127,12 @@ impl RealClock {
 
 impl Clock for RealClock {
     #[expect(clippy::disallowed_methods, reason = "this is the node's real clock implementation")]
-    fn wall(&self) -> Timestamp {
+    fn wall_time(&self) -> Timestamp {
         let since = SystemTime::now().duration_since(UNIX_EPOCH);
         Timestamp(since.map_or(0, |since| i64::try_from(since.as_millis()).unwrap_or(i64::MAX)))
     }
 
-    fn monotonic(&self) -> Monotonic {
-        Monotonic(u64::try_from(self.start.elapsed().as_nanos()).unwrap_or(u64::MAX))
+    fn monotonic(&self) -> MonotonicTime {
+        MonotonicTime(u64::try_from(self.start.elapsed().as_nanos()).unwrap_or(u64::MAX))
     }
 }

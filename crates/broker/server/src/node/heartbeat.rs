@@ -6,8 +6,8 @@
 
 use super::background_requests::BackgroundRequests;
 use super::broker_liveness::BrokerLivenessWatches;
-use super::interval::Interval;
-use super::lifecycle::{Lifecycle, RegistrationRequests};
+use super::interval::IntervalTimer;
+use super::lifecycle::{BrokerLifecycle, RegistrationRequests};
 use super::pending_listeners::PendingListeners;
 use apis::Broker;
 use controller::{Controller, VersionedRecord};
@@ -15,7 +15,7 @@ use protocol::messages::assign_replicas_to_dirs_request::AssignReplicasToDirsReq
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
-use types::{ApiError, ErrorCode, Monotonic, Timestamp};
+use types::{ApiError, ErrorCode, MonotonicTime, Timestamp};
 
 /// How often the controller checks for leaderless partitions whose topic now allows unclean elections, ms.
 const UNCLEAN_ELECTION_INTERVAL_MS: i64 = 2_000;
@@ -28,19 +28,19 @@ type ControllerTask = fn(&Controller, Timestamp) -> Vec<VersionedRecord>;
 /// The state of the heartbeat thread.
 pub(super) struct HeartbeatThreadState {
     broker: Arc<Broker>,
-    lifecycle: Lifecycle,
+    lifecycle: BrokerLifecycle,
     requests: BackgroundRequests,
     /// Tracks whether AssignReplicasToDirs requests are in flight. They hold a clone of this `Arc`, so its strong count
     /// is greater than 1 until they finish.
     dir_assignment_token: Arc<()>,
     liveness_watches: BrokerLivenessWatches,
-    controller_tasks: [(Interval, ControllerTask); 4],
+    controller_tasks: [(IntervalTimer, ControllerTask); 4],
 }
 
 impl HeartbeatThreadState {
     pub(super) fn new(broker: Arc<Broker>, registration: RegistrationRequests, listeners: PendingListeners) -> Self {
         let (now, config) = (broker.context.clock.monotonic(), &broker.context.config);
-        let every = |interval_ms| Interval::new(now, interval_ms);
+        let every = |interval_ms| IntervalTimer::new(now, interval_ms);
         let balance_ms = match config.value("auto.leader.rebalance.enable") {
             Some("true") => config.get_i64("leader.imbalance.check.interval.seconds").saturating_mul(1_000),
             _ => 0,
@@ -54,7 +54,7 @@ impl HeartbeatThreadState {
                 (every(UNCLEAN_ELECTION_INTERVAL_MS), |controller, _| controller.elect_unclean()),
                 (every(config.get_i64("delegation.token.expiry.check.interval.ms")), Controller::remove_expired_tokens),
             ],
-            lifecycle: Lifecycle::new(Arc::clone(&broker), registration, listeners),
+            lifecycle: BrokerLifecycle::new(Arc::clone(&broker), registration, listeners),
             requests: BackgroundRequests::default(),
             dir_assignment_token: Arc::default(),
             liveness_watches: BrokerLivenessWatches::default(),
@@ -63,7 +63,7 @@ impl HeartbeatThreadState {
     }
 
     /// Runs the tasks that are due.
-    pub(super) fn tick(&mut self, now: Monotonic) {
+    pub(super) fn tick(&mut self, now: MonotonicTime) {
         // Send the log directory assignments before the heartbeat. The heartbeat may report a failed log directory, and
         // the controller needs to know which new replicas are in it.
         self.assign_replicas();
@@ -75,8 +75,8 @@ impl HeartbeatThreadState {
         }
     }
 
-    fn run_controller_tasks(&mut self, now: Monotonic) -> Result<(), ApiError> {
-        let (quorum, wall) = (&self.broker.context.quorum, self.broker.context.clock.wall());
+    fn run_controller_tasks(&mut self, now: MonotonicTime) -> Result<(), ApiError> {
+        let (quorum, wall) = (&self.broker.context.quorum, self.broker.context.clock.wall_time());
         quorum.fence_brokers()?;
         for (interval, task) in &mut self.controller_tasks {
             if interval.is_due(now) && !quorum.try_append(|controller| task(controller, wall))? {
@@ -124,6 +124,6 @@ async fn send_assignments(broker: &Broker, request: &AssignReplicasToDirsRequest
         ErrorCode::None | ErrorCode::UnsupportedVersion => {
             broker.replica_manager.partitions.assignments.mark_processed(request)
         }
-        _ => tracing::error!(?code, "the controller rejected the log dir assignments of replicas"),
+        _ => tracing::error!(?code, "the controller rejected the assignment of replicas to log dirs"),
     }
 }

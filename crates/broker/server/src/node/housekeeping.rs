@@ -2,16 +2,16 @@
 //!
 //! It ticks ten times a second and may wait for disks. Work that must be on time belongs in [`super::heartbeat`].
 
-use super::interval::Interval;
+use super::interval::IntervalTimer;
 use apis::Broker;
 use log_dirs::LogDirHandle;
 use node_context::lifecycle_stage;
 use partition::flush::write_offset_checkpoint;
 use partition_log::checkpoint_name;
-use raft_runtime::SnapshotPolicy;
+use raft_runtime::SnapshotConfig;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use types::{Monotonic, Timestamp};
+use types::{MonotonicTime, Timestamp};
 
 /// The maximum time data stays in a write-ahead file, which bounds what crash recovery rereads.
 const WAL_RETIRE_INTERVAL_MS: i64 = 5_000;
@@ -20,7 +20,8 @@ const WAL_RETIRE_INTERVAL_MS: i64 = 5_000;
 /// the allocator returns memory by itself only while the process is allocating.
 const MEMORY_RELEASE_INTERVAL_MS: i64 = 2_000;
 
-/// Removes the deleted segments and topics that are due, for as long as `should_continue` returns true.
+/// Removes the files of deleted segments and topics whose deletion delay has passed. Stops early if `should_continue`
+/// returns false.
 pub(crate) fn remove_deleted_files(broker: &Broker, should_continue: &dyn Fn() -> bool) {
     for handle in broker.replica_manager.log_dirs.iter().filter(|handle| !handle.is_offline()) {
         handle.deletions.remove_due(&handle.dir, !handle.space_budget.is_full(), should_continue);
@@ -32,33 +33,33 @@ pub(crate) struct HousekeepingState {
     broker: Arc<Broker>,
     /// Whether the broker has yet to be unfenced.
     is_starting: bool,
-    retention: Interval,
-    hw_checkpoint_interval: Interval,
-    recovery_points: Interval,
-    wal_retire_interval: Interval,
-    memory_release_interval: Interval,
+    retention: IntervalTimer,
+    hw_checkpoint_interval: IntervalTimer,
+    recovery_points: IntervalTimer,
+    wal_retire_interval: IntervalTimer,
+    memory_release_interval: IntervalTimer,
     /// The interval at which a leader checks for out-of-sync followers.
-    isr_check_interval: Interval,
+    isr_check_interval: IntervalTimer,
 }
 
 impl HousekeepingState {
     pub(crate) fn new(broker: Arc<Broker>) -> Self {
         let now = broker.context.clock.monotonic();
-        let every = |name: &str| Interval::new(now, broker.context.config.get_i64(name));
+        let every = |name: &str| IntervalTimer::new(now, broker.context.config.get_i64(name));
         Self {
             is_starting: !broker.context.was_ever_unfenced(),
             retention: every("log.retention.check.interval.ms"),
             hw_checkpoint_interval: every("replica.high.watermark.checkpoint.interval.ms"),
             recovery_points: every("log.flush.offset.checkpoint.interval.ms"),
-            wal_retire_interval: Interval::new(now, WAL_RETIRE_INTERVAL_MS),
-            memory_release_interval: Interval::new(now, MEMORY_RELEASE_INTERVAL_MS),
-            isr_check_interval: Interval::new(now, broker.context.config.get_i64("replica.lag.time.max.ms") / 2),
+            wal_retire_interval: IntervalTimer::new(now, WAL_RETIRE_INTERVAL_MS),
+            memory_release_interval: IntervalTimer::new(now, MEMORY_RELEASE_INTERVAL_MS),
+            isr_check_interval: IntervalTimer::new(now, broker.context.config.get_i64("replica.lag.time.max.ms") / 2),
             broker,
         }
     }
 
     /// Runs the tasks that are due.
-    pub(crate) fn tick(&mut self, now: Monotonic, wall: Timestamp) {
+    pub(crate) fn tick(&mut self, now: MonotonicTime, wall: Timestamp) {
         if self.is_starting && self.broker.context.lifecycle_stage.load(Ordering::Acquire) == lifecycle_stage::SERVING {
             self.finish_startup();
         }
@@ -114,10 +115,10 @@ impl HousekeepingState {
     }
 
     /// Proposes removing from the ISR the followers that have lagged for too long.
-    fn maybe_shrink_isrs(&self, now: Monotonic) {
+    fn maybe_shrink_isrs(&self, now: MonotonicTime) {
         let lag_max_ms = self.broker.context.config.get_i64("replica.lag.time.max.ms");
         for (key, partition) in self.broker.replica_manager.partitions.all_with_keys() {
-            self.broker.replicas.isr_changes.maybe_propose(
+            self.broker.replicas.alter_partition_queue.maybe_propose(
                 key,
                 &partition,
                 &self.broker.context.quorum.borrow_image(),
@@ -128,19 +129,19 @@ impl HousekeepingState {
     }
 
     fn maybe_snapshot_metadata(&self, wall: Timestamp) {
-        let policy = SnapshotPolicy::from_config(&self.broker.context.config);
+        let policy = SnapshotConfig::from_config(&self.broker.context.config);
         if let Err(error) = self.broker.context.quorum.snapshot_if_due(wall, &policy) {
             tracing::error!(%error, "failed to write a metadata snapshot");
         }
     }
 
-    fn enforce_retention(&self, now: Monotonic, wall: Timestamp) {
+    fn enforce_retention(&self, now: MonotonicTime, wall: Timestamp) {
         for partition in self.broker.replica_manager.partitions.all() {
             if let Some(deletion) = partition.run_maintenance(now, wall) {
                 self.broker.replica_manager.log_dirs[partition.log_dir_index()].deletions.add(deletion);
             }
             partition.release_files();
         }
-        self.broker.replica_manager.cold_reads.evict_unused();
+        self.broker.replica_manager.uncached_segment_reader.evict_unused();
     }
 }

@@ -1,20 +1,20 @@
 //! A timer for periodic work that is driven by ticks.
 
-use types::Monotonic;
+use types::MonotonicTime;
 
 /// Work that is due once per interval. An interval of 0 or less disables it.
-pub(super) struct Interval {
+pub(super) struct IntervalTimer {
     interval_ms: i64,
-    next: Monotonic,
+    next: MonotonicTime,
 }
 
-impl Interval {
-    pub(super) fn new(now: Monotonic, interval_ms: i64) -> Self {
+impl IntervalTimer {
+    pub(super) fn new(now: MonotonicTime, interval_ms: i64) -> Self {
         Self { interval_ms, next: now.plus_millis(interval_ms) }
     }
 
     /// Returns whether the work is due, and if so starts the next interval.
-    pub(super) fn is_due(&mut self, now: Monotonic) -> bool {
+    pub(super) fn is_due(&mut self, now: MonotonicTime) -> bool {
         if self.interval_ms <= 0 || now < self.next {
             return false;
         }
@@ -23,7 +23,7 @@ impl Interval {
     }
 
     /// Makes the work due again at the next tick.
-    pub(super) fn retry_on_next_tick(&mut self, now: Monotonic) {
+    pub(super) fn retry_on_next_tick(&mut self, now: MonotonicTime) {
         self.next = now;
     }
 }

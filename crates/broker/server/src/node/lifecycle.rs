@@ -29,7 +29,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::sync::oneshot;
-use types::{ApiError, ErrorCode, Monotonic, Uuid};
+use types::{ApiError, ErrorCode, MonotonicTime, Uuid};
 
 /// The BrokerRegistration version that includes the epoch of the last clean shutdown.
 pub(super) const REGISTRATION_VERSION: i16 = 4;
@@ -49,7 +49,7 @@ pub(crate) struct RegistrationRequests {
     pub(crate) controller: Option<ControllerRegistrationRequest<'static>>,
 }
 
-enum Stage {
+enum LifecycleStage {
     /// This incarnation of the broker is not registered yet.
     New,
     Registering(oneshot::Receiver<Result<Option<BrokerRegistrationResponse>, ApiError>>),
@@ -62,11 +62,11 @@ enum Stage {
 }
 
 /// The broker lifecycle state machine.
-pub(crate) struct Lifecycle {
+pub(crate) struct BrokerLifecycle {
     broker: Arc<Broker>,
     registration: RegistrationRequests,
-    stage: Stage,
-    next: Monotonic,
+    stage: LifecycleStage,
+    next: MonotonicTime,
     interval_ms: i64,
     /// The number of offline log directories reported in the last heartbeat.
     reported_offline_dir_count: usize,
@@ -79,15 +79,15 @@ pub(crate) struct Lifecycle {
     listeners: PendingListeners,
     /// The earliest time at which the next heartbeat may be broadcast to all voters. Heartbeats are broadcast when this
     /// node may not know the active controller.
-    next_broadcast_at: Monotonic,
+    next_broadcast_at: MonotonicTime,
 }
 
-impl Lifecycle {
+impl BrokerLifecycle {
     /// Creates the lifecycle. The broker counts as already registered if its epoch is known.
     pub(super) fn new(broker: Arc<Broker>, registration: RegistrationRequests, listeners: PendingListeners) -> Self {
         let is_known = broker.context.epoch.load(Ordering::Acquire) >= 0;
         Self {
-            stage: if is_known { Stage::Registered } else { Stage::New },
+            stage: if is_known { LifecycleStage::Registered } else { LifecycleStage::New },
             next: broker.context.clock.monotonic(),
             interval_ms: broker.context.config.get_i64("broker.heartbeat.interval.ms"),
             reported_offline_dir_count: 0,
@@ -103,7 +103,7 @@ impl Lifecycle {
     }
 
     /// Handles any response that has arrived and sends the requests that are due.
-    pub(crate) fn step(&mut self, now: Monotonic, offline: &[Uuid], requests: &mut BackgroundRequests) {
+    pub(crate) fn step(&mut self, now: MonotonicTime, offline: &[Uuid], requests: &mut BackgroundRequests) {
         let reached = self.broker.context.lifecycle_stage.load(Ordering::Acquire);
         if reached == lifecycle_stage::SHUTDOWN_APPROVED {
             // The controller has fenced the broker and approved its shutdown, so stop sending heartbeats. Another
@@ -117,24 +117,24 @@ impl Lifecycle {
         let is_leaving = reached == lifecycle_stage::CONTROLLED_SHUTDOWN;
         let is_awaited = self.blocks_peer_shutdown();
         match &mut self.stage {
-            Stage::Registering(response) => match response.try_recv() {
+            LifecycleStage::Registering(response) => match response.try_recv() {
                 Ok(response) => self.on_registration_response(now, response),
                 Err(oneshot::error::TryRecvError::Empty) => {}
-                Err(oneshot::error::TryRecvError::Closed) => self.stage = Stage::New,
+                Err(oneshot::error::TryRecvError::Closed) => self.stage = LifecycleStage::New,
             },
-            Stage::AwaitingHeartbeat(response) => match response.try_recv() {
+            LifecycleStage::AwaitingHeartbeat(response) => match response.try_recv() {
                 Ok(response) => self.on_heartbeat_response(now, response),
                 Err(oneshot::error::TryRecvError::Empty) => {}
-                Err(oneshot::error::TryRecvError::Closed) => self.stage = Stage::Registered,
+                Err(oneshot::error::TryRecvError::Closed) => self.stage = LifecycleStage::Registered,
             },
-            Stage::New if now >= self.next => self.register(now, requests),
+            LifecycleStage::New if now >= self.next => self.register(now, requests),
             // Report a failed log directory immediately, as Kafka does, so that clients find another leader.
-            Stage::Registered
+            LifecycleStage::Registered
                 if now >= self.next || offline.len() != self.reported_offline_dir_count || is_leaving || is_awaited =>
             {
                 self.send_heartbeat(now, offline, is_leaving, requests);
             }
-            Stage::New | Stage::Registered | Stage::ControllerRegistered => {}
+            LifecycleStage::New | LifecycleStage::Registered | LifecycleStage::ControllerRegistered => {}
         }
         if reached == lifecycle_stage::SERVING {
             self.maybe_broadcast_heartbeat(now, offline);
@@ -144,11 +144,11 @@ impl Lifecycle {
     /// Sends a heartbeat to every voter if this node may not know which one is the active controller.
     /// A node whose metadata disk hangs does not notice a controller election. Broadcasting ensures that its heartbeats
     /// still reach the new controller, so that the broker keeps its session.
-    fn maybe_broadcast_heartbeat(&mut self, now: Monotonic, offline: &[Uuid]) {
+    fn maybe_broadcast_heartbeat(&mut self, now: MonotonicTime, offline: &[Uuid]) {
         let is_overdue = match self.stage {
-            Stage::AwaitingHeartbeat(_) => now >= self.next,
-            Stage::Registered => false,
-            Stage::New | Stage::Registering(_) | Stage::ControllerRegistered => return,
+            LifecycleStage::AwaitingHeartbeat(_) => now >= self.next,
+            LifecycleStage::Registered => false,
+            LifecycleStage::New | LifecycleStage::Registering(_) | LifecycleStage::ControllerRegistered => return,
         };
         if now >= self.next_broadcast_at
             && (is_overdue || self.last_error.is_some() || self.broker.context.quorum.is_lock_held())
@@ -164,7 +164,7 @@ impl Lifecycle {
 
     /// Reports repeated registration or heartbeat failures. Logs a warning if the node has not reached a controller for
     /// a while. During startup, halts the node if the controller keeps rejecting it with a permanent error.
-    fn report_failure(&mut self, now: Monotonic, is_starting: bool) {
+    fn report_failure(&mut self, now: MonotonicTime, is_starting: bool) {
         let Some(failure) = self.broker.context.quorum.no_leader_error().or_else(|| self.last_error.clone()) else {
             self.deadlines = RegistrationDeadlines::default();
             return;
@@ -211,7 +211,7 @@ impl Lifecycle {
         image.provenance().offset.0 > self.reported_metadata_offset && image.brokers().any(leaves)
     }
 
-    fn register(&mut self, now: Monotonic, requests: &mut BackgroundRequests) {
+    fn register(&mut self, now: MonotonicTime, requests: &mut BackgroundRequests) {
         let (sender, receiver) = oneshot::channel();
         let (broker, request) = (Arc::clone(&self.broker), self.registration.clone());
         requests.add(async move {
@@ -233,11 +233,15 @@ impl Lifecycle {
             };
             drop(sender.send(response));
         });
-        self.stage = Stage::Registering(receiver);
+        self.stage = LifecycleStage::Registering(receiver);
         self.next = now.plus_millis(RETRY_MS);
     }
 
-    fn on_registration_response(&mut self, now: Monotonic, resp: Result<Option<BrokerRegistrationResponse>, ApiError>) {
+    fn on_registration_response(
+        &mut self,
+        now: MonotonicTime,
+        resp: Result<Option<BrokerRegistrationResponse>, ApiError>,
+    ) {
         self.next = now.plus_millis(RETRY_MS);
         let code = match &resp {
             Ok(None) => ErrorCode::None,
@@ -247,30 +251,30 @@ impl Lifecycle {
         self.last_error = self.explain_error(code, resp.as_ref().err());
         match (resp, code) {
             (Ok(None), _) => {
-                self.stage = Stage::ControllerRegistered;
+                self.stage = LifecycleStage::ControllerRegistered;
                 self.start_serving();
             }
             (Ok(Some(response)), ErrorCode::None) => {
                 tracing::info!(epoch = response.broker_epoch, "broker registered with the controller");
                 self.broker.context.epoch.store(response.broker_epoch, Ordering::Release);
-                self.stage = Stage::Registered;
+                self.stage = LifecycleStage::Registered;
             }
             // There is no controller yet, or it still has a session for a previous incarnation of this broker.
             (_, ErrorCode::NotController | ErrorCode::DuplicateBrokerRegistration | ErrorCode::RequestTimedOut) => {
-                self.stage = Stage::New;
+                self.stage = LifecycleStage::New;
             }
             (resp, code) => {
                 let reason = resp.err().map(|error| error.message).unwrap_or_default();
                 tracing::error!(?code, %reason, "the controller rejected this node's registration");
                 self.next = now.plus_millis(20 * RETRY_MS);
-                self.stage = Stage::New;
+                self.stage = LifecycleStage::New;
             }
         }
     }
 
     fn send_heartbeat(
         &mut self,
-        now: Monotonic,
+        now: MonotonicTime,
         offline: &[Uuid],
         want_shut_down: bool,
         requests: &mut BackgroundRequests,
@@ -290,12 +294,12 @@ impl Lifecycle {
                 broker.context.controller.heartbeat(HEARTBEAT_VERSION, &request, CONTROLLER_REQUEST_TIMEOUT).await,
             ));
         });
-        self.stage = Stage::AwaitingHeartbeat(receiver);
+        self.stage = LifecycleStage::AwaitingHeartbeat(receiver);
         self.next = now.plus_millis(self.interval_ms);
     }
 
-    fn on_heartbeat_response(&mut self, now: Monotonic, resp: Result<BrokerHeartbeatResponse, ApiError>) {
-        self.stage = Stage::Registered;
+    fn on_heartbeat_response(&mut self, now: MonotonicTime, resp: Result<BrokerHeartbeatResponse, ApiError>) {
+        self.stage = LifecycleStage::Registered;
         let code = match &resp {
             Ok(response) => ErrorCode::from_code(response.error_code).unwrap_or(ErrorCode::UnknownServerError),
             Err(error) => error.code,
@@ -314,7 +318,7 @@ impl Lifecycle {
             // The controller has no registration for this broker, or has one for another incarnation.
             (_, ErrorCode::StaleBrokerEpoch | ErrorCode::BrokerIdNotRegistered) => {
                 tracing::warn!(?code, "the controller does not recognize this broker; registering again");
-                self.stage = Stage::New;
+                self.stage = LifecycleStage::New;
                 self.next = now;
             }
             (_, ErrorCode::NotController | ErrorCode::RequestTimedOut) => self.next = now.plus_millis(RETRY_MS),

@@ -9,10 +9,11 @@
 //!
 //! It has its own thread and starts before the broker, because crash recovery can take a long time.
 
-use super::{StartError, scrape};
+use super::{StartError, metrics_scrape};
 use apis::Broker;
 use http_server::{
-    Body, ListenError, Listener, ListenerLimits, ListenerOptions, Request, Response, ResponseWithHeaders, Service,
+    Body, ListenError, Listener, ListenerLimits, ListenerOptions, Request, Response, ResponseWithHeaders,
+    RunningService,
 };
 use log_dirs::RecoveryProgress;
 use parking_lot::Mutex;
@@ -24,18 +25,20 @@ use telemetry::ServiceStatus;
 const CONNECTIONS_MAX: usize = 64;
 const MAX_CONNECTIONS_PER_IP: usize = 16;
 
-/// The node that the listener reports on: recovery progress during startup, and the broker afterward.
+/// The node state that the metrics listener reports: the recovery progress during startup, and the running broker
+/// afterward.
 pub(crate) struct MonitoredNode {
     recovery_progress: Arc<RecoveryProgress>,
     pub(crate) broker: OnceLock<Arc<Broker>>,
     pub(crate) services: Mutex<Vec<Box<dyn Fn() -> ServiceStatus + Send + Sync>>>,
 }
 
-/// Serves `address` until the result is dropped. Does nothing if `address` is empty.
+/// Starts the metrics listener on `address`. It runs until the returned service is dropped. Does nothing if `address`
+/// is empty.
 pub(super) fn start_metrics_listener(
     address: &str,
     observed: Arc<MonitoredNode>,
-) -> Result<Option<Service>, StartError> {
+) -> Result<Option<RunningService>, StartError> {
     if address.is_empty() {
         return Ok(None);
     }
@@ -54,7 +57,7 @@ pub(super) fn start_metrics_listener(
         error => StartError::Configuration(format!("thalweg.metrics.listen: {error}")),
     })?;
     let serve = move |listener| http_server::serve(listener, move |request| Arc::clone(&observed).respond(request));
-    Service::start("observation", listener.allowing_any_host(), serve).map(Some).map_err(StartError::Threads)
+    RunningService::start("observation", listener.allowing_any_host(), serve).map(Some).map_err(StartError::Threads)
 }
 
 impl MonitoredNode {
@@ -93,8 +96,8 @@ impl MonitoredNode {
 
     async fn metrics_response(&self, services: &[ServiceStatus]) -> Response {
         let text = match self.broker.get() {
-            Some(broker) => scrape::render_all(broker, services).await,
-            None => scrape::render(self.recovery_progress.metrics()),
+            Some(broker) => metrics_scrape::render_all(broker, services).await,
+            None => metrics_scrape::render_metrics(self.recovery_progress.metrics()),
         };
         Response { status: 200, content_type: Some("text/plain; version=0.0.4".to_owned()), body: Body::from(text) }
     }
@@ -109,7 +112,7 @@ mod tests {
     /// Covers attack S49 of `docs/internals/attacks.md`.
     #[tokio::test]
     async fn idle_connections_do_not_block_health_probes() {
-        let (clock, metrics) = (crate::Environment::real().clock, Arc::default());
+        let (clock, metrics) = (crate::NodeEnvironment::real().clock, Arc::default());
         let observed = MonitoredNode::new(Arc::new(RecoveryProgress::new(clock, metrics)));
         let service = start_metrics_listener("127.0.0.1:0", Arc::new(observed))
             .expect("loopback")

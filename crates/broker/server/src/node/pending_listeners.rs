@@ -12,13 +12,13 @@ use tokio::sync::watch;
 /// The listeners that are not open yet.
 #[derive(Default)]
 pub(super) struct PendingListeners {
-    /// The name, address and opener of each reserved listener.
+    /// The listeners whose sockets are bound but not yet listening, as (name, address, socket).
     reserved_sockets: Vec<(String, String, ReservedSocket)>,
     accepting: watch::Sender<bool>,
 }
 
 impl PendingListeners {
-    /// Adds a reserved listener.
+    /// Adds a listener whose socket is bound but not yet listening.
     pub(super) fn add(&mut self, name: &str, listener: &Listener) -> Result<(), StartError> {
         let address = listener.local_addr().map_or_else(|_| String::new(), |address| address.to_string());
         let opener = listener.listen_handle().map_err(|source| bind_error(name, &address, source))?;
@@ -26,7 +26,7 @@ impl PendingListeners {
         Ok(())
     }
 
-    /// Returns a receiver that turns true when acceptors may run.
+    /// Returns a receiver whose value becomes true when the listeners may start accepting connections.
     pub(super) fn subscribe_to_accepting(&self) -> watch::Receiver<bool> {
         self.accepting.subscribe()
     }

@@ -12,7 +12,7 @@ use std::sync::atomic::Ordering;
 const PROC_TASK_DIR: &str = "/proc/self/task";
 
 impl Node {
-    /// Returns the node's current state, one subject per line. Does not block on requests or disk I/O.
+    /// Returns a summary of the node's current state as lines of text. Does not block on requests or disk I/O.
     #[must_use]
     pub fn state_summary(&self) -> Vec<String> {
         let broker = &*self.broker;

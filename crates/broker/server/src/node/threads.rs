@@ -3,15 +3,15 @@
 use super::heartbeat::HeartbeatThreadState;
 use super::housekeeping::{HousekeepingState, remove_deleted_files};
 use super::lifecycle::RegistrationRequests;
-use super::on_demand::OnDemandThread;
+use super::on_demand_threads::OnDemandThread;
 use super::pending_listeners::PendingListeners;
-use super::{Node, StartError, priority};
+use super::{Node, StartError, thread_priority};
 use apis::Broker;
 use apis::api::service::NodeService;
-use coordinator_runtime::coordinators::HostedStateMachine;
+use coordinator_runtime::coordinators::CoordinatorStateMachine;
 use coordinator_runtime::lag;
-use group_coordinator::Groups;
-use network::{ConnectionLoop, Shutdown, ShutdownTrigger};
+use group_coordinator::GroupShardState;
+use network::{ConnectionLoop, ShutdownSignal, ShutdownTrigger};
 use node_context::lifecycle_stage;
 use partition::flush::sync_group_commit;
 use partition::{cleaner, flush};
@@ -63,7 +63,7 @@ impl Node {
         name: &'static str,
         count: usize,
         sockets: Vec<(&config::Listener, network::Listener)>,
-        shutdown: &Shutdown,
+        shutdown: &ShutdownSignal,
     ) -> Result<PendingListeners, StartError> {
         let (mut pending, mut acceptors) = (PendingListeners::default(), Vec::new());
         let mut loops: Vec<Vec<ConnectionLoop>> = (0..count).map(|_| Vec::new()).collect();
@@ -81,7 +81,8 @@ impl Node {
                 }
                 run_event_loop(broker, shares, acceptors, &shutdown);
             };
-            self.event_loops.push(self.spawn_critical(format!("{name}-{at}"), body).map_err(StartError::Threads)?);
+            self.event_loops
+                .push(self.spawn_critical_thread(format!("{name}-{at}"), body).map_err(StartError::Threads)?);
         }
         Ok(pending)
     }
@@ -111,14 +112,14 @@ impl Node {
     /// Starts a committer and a flusher for each log dir.
     pub(super) fn start_committers(&mut self) -> std::io::Result<()> {
         for at in 0..self.broker.replica_manager.log_dirs.len() {
-            self.committers.push(self.spawn_critical(format!("committer-{at}"), move |broker| {
+            self.committers.push(self.spawn_critical_thread(format!("committer-{at}"), move |broker| {
                 let handle = &broker.replica_manager.log_dirs[at];
                 let sync = |tickets: &[PendingLogSync]| {
                     sync_group_commit(handle, &broker.context.metrics, broker.context.clock.as_ref(), tickets)
                 };
                 handle.committer.run(&sync, &|error| handle.set_offline(error));
             })?);
-            self.flushers.push(self.spawn_critical(format!("flusher-{at}"), move |broker| {
+            self.flushers.push(self.spawn_critical_thread(format!("flusher-{at}"), move |broker| {
                 broker.replica_manager.log_dirs[at]
                     .flusher
                     .run(|tasks| flush::run_flush(&broker.replica_manager, at, tasks));
@@ -129,7 +130,7 @@ impl Node {
 
     pub(super) fn start_publisher(&mut self) -> std::io::Result<()> {
         self.publisher_thread =
-            Some(self.spawn_critical("metadata".into(), |broker| broker.context.quorum.run_publisher())?);
+            Some(self.spawn_critical_thread("metadata".into(), |broker| broker.context.quorum.run_publisher())?);
         Ok(())
     }
 
@@ -137,7 +138,7 @@ impl Node {
         if is_cluster {
             self.broker.context.quorum.start()?;
         }
-        let thread = self.spawn_critical("quorum".into(), |broker| broker.context.quorum.run_event_loop());
+        let thread = self.spawn_critical_thread("quorum".into(), |broker| broker.context.quorum.run_event_loop());
         self.cluster.push(thread.map_err(StartError::Threads)?);
         Ok(())
     }
@@ -150,7 +151,7 @@ impl Node {
             let tasks = tokio::task::LocalSet::new();
             tasks.block_on(&runtime, async move {
                 tokio::select! {
-                    () = Arc::clone(&broker.replicas).run(Arc::clone(&broker.replica_manager), broker.remote_log_manager.clone(), FollowerSyncMode::InlineAllowed) => {}
+                    () = Arc::clone(&broker.replicas).run(Arc::clone(&broker.replica_manager), broker.remote_log_manager.clone(), FollowerSyncMode::FetcherOrCommitters) => {}
                     _ = ended => {}
                 }
             });
@@ -179,7 +180,7 @@ impl Node {
 
     /// Prepares the thread that samples consumer group lag. The thread starts once `__consumer_offsets` exists. At
     /// shutdown it is signaled and then exits on its own, because it must write the lag history first.
-    pub(super) fn prepare_lag_sampler(&mut self) {
+    pub(super) fn register_lag_sampler_thread(&mut self) {
         let config = &self.broker.context.config;
         if !config.roles.broker || config.value("thalweg.group.lag.history") != Some("true") {
             return;
@@ -187,14 +188,14 @@ impl Node {
         let (end, ended) = oneshot::channel::<()>();
         let broker = Arc::clone(&self.broker);
         let body = move || {
-            priority::lower_priority();
+            thread_priority::lower_priority();
             match tokio::runtime::Builder::new_current_thread().enable_all().build() {
                 Ok(runtime) => runtime.block_on(lag::run(Arc::clone(&broker.coordinators), ended)),
                 Err(error) => broker.context.halt.set(format!("failed to start the group lag sampler: {error}")),
             }
         };
         let has_groups =
-            |broker: &Broker| broker.context.quorum.borrow_image().topics().by_name(Groups::TOPIC).is_some();
+            |broker: &Broker| broker.context.quorum.borrow_image().topics().by_name(GroupShardState::TOPIC).is_some();
         self.lag = Some((end, Arc::new(OnDemandThread::new("lag".into(), has_groups, body))));
     }
 
@@ -207,12 +208,12 @@ impl Node {
         // File I/O runs on additional threads, which also get a lower priority.
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
-            .on_thread_start(priority::lower_priority)
+            .on_thread_start(thread_priority::lower_priority)
             .build();
         let runtime = runtime.map_err(StartError::Threads)?;
         let (end, ended) = oneshot::channel::<()>();
         let body = move || {
-            priority::lower_priority();
+            thread_priority::lower_priority();
             let tasks = tokio::task::LocalSet::new();
             tasks.block_on(&runtime, async move {
                 tokio::select! {
@@ -234,7 +235,7 @@ impl Node {
             self.on_demand_threads.iter().chain(self.lag.iter().map(|(_, lag)| lag)).cloned().collect();
         let body = self.tick_loop(move |_| {
             let _panic_guard = broker.context.halt.panic_guard("housekeeping");
-            background.tick(broker.context.clock.monotonic(), broker.context.clock.wall());
+            background.tick(broker.context.clock.monotonic(), broker.context.clock.wall_time());
             prepared.iter().for_each(|thread| thread.start_if_needed(&broker));
             if broker.context.is_ready() { TICK_INTERVAL } else { SHORT_TICK_INTERVAL }
         });
@@ -266,7 +267,7 @@ impl Node {
 
     /// Prepares on-demand threads for slow work: deleting many thousands of directories and compacting logs. This work
     /// must not delay housekeeping, which checks the ISRs.
-    pub(super) fn prepare_on_demand_threads(&mut self) {
+    pub(super) fn register_on_demand_threads(&mut self) {
         let broker = Arc::clone(&self.broker);
         let body = self.tick_loop(move |should_continue| {
             let _panic_guard = broker.context.halt.panic_guard("the file deletion thread");
@@ -276,7 +277,7 @@ impl Node {
         let has_deleted =
             |broker: &Broker| broker.replica_manager.log_dirs.iter().any(|handle| !handle.deletions.is_empty());
         self.on_demand_threads.push(Arc::new(OnDemandThread::new("deletions".into(), has_deleted, body)));
-        (0..self.broker.replica_manager.log_dirs.len()).for_each(|at| self.prepare_cleaner(at));
+        (0..self.broker.replica_manager.log_dirs.len()).for_each(|at| self.register_cleaner_thread(at));
     }
 
     /// Starts the thread that moves replicas between log directories, if there are several.
@@ -295,14 +296,14 @@ impl Node {
     }
 
     /// Prepares the log cleaner for one log directory. Each directory has its own, so that no disk waits for another.
-    fn prepare_cleaner(&mut self, at: usize) {
+    fn register_cleaner_thread(&mut self, at: usize) {
         let (broker, stop) = (Arc::clone(&self.broker), Arc::clone(&self.stop_signal));
         let backoff =
             Duration::from_millis(u64::try_from(broker.context.config.get_i64("log.cleaner.backoff.ms")).unwrap_or(0));
         let mut is_new = true;
         let body = self.tick_loop(move |_| {
             if std::mem::take(&mut is_new) {
-                priority::lower_priority();
+                thread_priority::lower_priority();
             }
             let pause = |time: Duration| {
                 let mut is_stopping = stop.0.lock();
@@ -312,11 +313,11 @@ impl Node {
                 !*is_stopping
             };
             let thread =
-                cleaner::CleanerThreadControl { sleep: &pause, set_idle_priority: &priority::set_idle_priority };
+                cleaner::CleanerThreadControl { sleep: &pause, set_idle_priority: &thread_priority::set_idle_priority };
             if cleaner::clean_dirtiest_log(&broker.replica_manager, at, thread) { Duration::ZERO } else { backoff }
         });
-        // Until the cleaner thread has started, check for compacted topics only once per backoff interval, as an idle
-        // cleaner does.
+        // Until the cleaner thread has started, check for compacted topics only once per cleaner backoff interval. A
+        // running cleaner with no work checks at the same rate.
         let mut next_check = self.broker.context.clock.monotonic();
         let has_compacted = move |broker: &Broker| {
             let now = broker.context.clock.monotonic();
@@ -351,9 +352,9 @@ impl Node {
 
     pub(super) fn start_cold_readers(&mut self) -> std::io::Result<()> {
         for at in 0..COLD_READ_THREADS {
-            self.cold_read_threads.push(
-                self.spawn_critical(format!("cold-reads-{at}"), |broker| broker.replica_manager.cold_reads.run())?,
-            );
+            self.cold_read_threads.push(self.spawn_critical_thread(format!("cold-reads-{at}"), |broker| {
+                broker.replica_manager.uncached_segment_reader.run()
+            })?);
         }
         Ok(())
     }
@@ -362,12 +363,12 @@ impl Node {
         let body = |broker: &Arc<Broker>| {
             broker.coordinators.waker.run(broker.context.clock.as_ref(), || broker.coordinators.run_once())
         };
-        self.coordinators = Some(self.spawn_critical("coordinators".into(), body)?);
+        self.coordinators = Some(self.spawn_critical_thread("coordinators".into(), body)?);
         Ok(())
     }
 
     /// Starts a thread whose panic halts the node.
-    fn spawn_critical(
+    fn spawn_critical_thread(
         &self,
         name: String,
         body: impl FnOnce(&Arc<Broker>) + Send + 'static,
@@ -386,7 +387,7 @@ fn run_event_loop(
     broker: &Arc<Broker>,
     shares: Vec<ConnectionLoop>,
     acceptors: Vec<(network::Acceptor, watch::Receiver<bool>)>,
-    shutdown: &Shutdown,
+    shutdown: &ShutdownSignal,
 ) {
     let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
         Ok(runtime) => runtime,

@@ -116,7 +116,7 @@ async fn nodes_and_clients_authenticate_over_tls() {
         })
         .await;
     }
-    // DescribeConfigs never returns the value of a sensitive config (S45).
+    // DescribeConfigs never returns the value of a sensitive config (attack S45 in `docs/internals/attacks.md`).
     let described = Admin::new(client).describe_configs(&ConfigResource::Broker(Some(2))).await;
     let described = described.expect("DescribeConfigs should succeed");
     let password = described.iter().find(|entry| entry.name == "ssl.keystore.password");
@@ -153,7 +153,7 @@ async fn send_metadata_request(channel: &Channel) -> Result<(), ChannelError> {
 
 const ALICE_PLAIN_TOKEN: &[u8] = b"\0alice\0alice-secret";
 
-/// S11, S33: a client gets no information until it has authenticated with an enabled mechanism.
+/// A client gets no information until it has authenticated with an enabled mechanism.
 /// Covers attacks S11, S33 of `docs/internals/attacks.md`.
 #[tokio::test]
 async fn unauthenticated_client_gets_no_data() {
@@ -174,13 +174,14 @@ async fn unauthenticated_client_gets_no_data() {
     let channel = connect().await;
     assert_eq!(authenticate(&channel, ALICE_PLAIN_TOKEN).await.0, ErrorCode::IllegalSaslState);
     assert!(send_metadata_request(&channel).await.is_err());
-    // S01: before authentication, frames are limited to the size that a SASL exchange needs.
+    // Before authentication, frames are limited to the size that a SASL exchange needs (attack S01 in
+    // `docs/internals/attacks.md`).
     let mut stream = TcpStream::connect(cluster.bootstrap_servers()).await.expect("the node should accept connections");
     stream.write_i32(600_000).await.expect("writes");
     assert_eq!(stream.read(&mut [0; 1]).await.unwrap_or(0), 0);
 }
 
-/// S26: a wrong password and an unknown user get the same delayed response (KIP-306).
+/// A wrong password and an unknown user get the same delayed response (KIP-306).
 /// Covers attack S26 of `docs/internals/attacks.md`.
 #[tokio::test]
 async fn wrong_password_and_unknown_user_get_the_same_delayed_error() {
@@ -202,7 +203,7 @@ async fn wrong_password_and_unknown_user_get_the_same_delayed_error() {
     }
 }
 
-/// S32: a connection may re-authenticate (KIP-368), but not as a different principal.
+/// A connection may re-authenticate (KIP-368), but not as a different principal.
 /// Covers attack S32 of `docs/internals/attacks.md`.
 #[tokio::test]
 async fn reauthentication_cannot_change_principal() {

@@ -65,8 +65,8 @@ async fn latest_per_key(client: &Client, topic: &str) -> BTreeMap<u8, u64> {
     last
 }
 
-/// Checks that compaction keeps the last committed value of each key (invariant I15) when it runs while records are
-/// being produced.
+/// Checks that compaction keeps the last committed value of each key while records are being produced (invariant I15 in
+/// `docs/internals/invariants.md`).
 #[tokio::test]
 async fn compaction_shrinks_log_while_keeping_latest_value_per_key() {
     let cluster = Cluster::start_with("compacts", 1, 1, &[("log.cleaner.backoff.ms", "20")]);
@@ -143,7 +143,7 @@ async fn deleting_topic_during_compaction_keeps_log_dir_online() {
     wait_until("the cleaner compacts the next topic", async || cluster.has_file(1, "next-0", "deleted")).await;
 }
 
-/// An unreadable log is not compacted, and describing its log directory reports that.
+/// A corrupt log is not compacted, and DescribeLogDirs reports it as uncleanable.
 #[tokio::test]
 async fn corrupt_log_is_marked_uncleanable_and_reported() {
     let cluster = Cluster::start_with("damaged", 1, 1, &[("log.cleaner.backoff.ms", "20")]);

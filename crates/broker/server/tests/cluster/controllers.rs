@@ -1,7 +1,7 @@
 //! Controllers that lag, change address or are removed, as reported by DescribeQuorum (KIP-836, KIP-853).
 
-use super::intercept::{FetchDropFilter, start_intercepted};
 use super::nodes::{Cluster, QuorumLayout, wait_until};
+use super::peer_interception::{FetchDropFilter, start_intercepted};
 use super::voters::{describe_quorum, replica_ids, wait_for_voters};
 use client::{Admin, Client, NewTopic, QuorumDescription, QuorumReplica};
 use protocol::messages::metadata_request::{MetadataRequest, MetadataRequestTopic};
@@ -221,7 +221,8 @@ async fn node_fetches_snapshot_after_metadata_log_is_trimmed() {
         ("metadata.max.retention.bytes", "1"),
         ("log.flush.offset.checkpoint.interval.ms", "100"),
     ];
-    let (mut cluster, client, producer) = crate::setup(Cluster::start_with("snapshot", 3, 1, &configs), 1).await;
+    let (mut cluster, client, producer) =
+        crate::setup_topic_and_producer(Cluster::start_with("snapshot", 3, 1, &configs), 1).await;
     crate::produce(&producer, "t", 0..3).await;
     wait_until("the controller has deleted the start of its metadata log", async || {
         !cluster.log_dir_contains_file(1, METADATA_LOG)

@@ -2,9 +2,9 @@
 
 use super::authentication::{SASL_SSL_CONFIGS, client_options, client_security};
 use super::nodes::{Cluster, QuorumLayout, SINGLE_NODE_CONFIGS, wait_until};
-use super::share_groups::{new_share_consumer, reset_to_earliest};
+use super::share_groups::{new_share_consumer, set_offset_reset_earliest};
 use crate::{WAIT_TIMEOUT, consume_values, create, produce, set_config};
-use authorizer::{Acl, Filter, Operation, Pattern, Permission, ResourceType};
+use authorizer::{Acl, AclFilter, Operation, PatternType, Permission, ResourceType};
 use client::{AcknowledgeType, Admin, Client, ConfigResource, Isolation, Producer, ProducerOptions};
 use test_util::TempDir;
 use types::ErrorCode;
@@ -31,7 +31,7 @@ async fn start_secured_node(name: &str, configs: &[(&'static str, &'static str)]
     create(&admin, "dlq.t", &[("errors.deadletterqueue.group.enable", "true")])
         .await
         .expect("the topic should be created");
-    reset_to_earliest(&admin, "workers").await;
+    set_offset_reset_earliest(&admin, "workers").await;
     (cluster, admin)
 }
 
@@ -57,7 +57,7 @@ async fn produce_and_reject(client: &Client, value: u32) {
 
 fn allow_alice_acl(operation: Operation, resource_type: ResourceType, name: &str) -> Acl {
     let (principal, host, permission) = ("User:alice".into(), "*".into(), Permission::Allow);
-    Acl { resource_type, name: name.into(), pattern: Pattern::Literal, principal, host, operation, permission }
+    Acl { resource_type, name: name.into(), pattern: PatternType::Literal, principal, host, operation, permission }
 }
 
 /// Regression test: a node with a TLS listener sent dead-letter records to itself in plaintext. The node must be able
@@ -73,7 +73,7 @@ async fn single_node_with_tls_writes_dead_letter_records() {
 }
 
 #[tokio::test]
-async fn dead_letter_writes_are_authorized_as_the_user_who_configured_them() {
+async fn dead_letter_writes_use_the_acls_of_the_user_who_set_the_dead_letter_topic() {
     let audit = TempDir::new("dlq-audit");
     let audit_log = audit.join("audit.log");
     let configs = [
@@ -106,7 +106,7 @@ async fn dead_letter_writes_are_authorized_as_the_user_who_configured_them() {
     produce_and_reject(&root, 2).await;
     assert_eq!(consume_values(&root, "dlq.t", 1).await, [2]);
 
-    admin.delete_acls(&Filter::MATCH_ALL).await.expect("the ACLs should be deleted");
+    admin.delete_acls(&AclFilter::MATCH_ALL).await.expect("the ACLs should be deleted");
     produce_and_reject(&root, 3).await;
     wait_until("the write is denied after the revocation", async || was_denied("WRITE", "TOPIC:dlq.t").await).await;
     assert_eq!(

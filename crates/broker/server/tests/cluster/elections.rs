@@ -6,7 +6,7 @@ use client::{Admin, ConfigResource, NewTopic, Producer, ProducerOptions};
 use std::collections::BTreeMap;
 
 /// Starts a cluster with node 1 as the controller. Topic `t` is on nodes 2 and 3 and has three records.
-async fn setup(name: &str, min_in_sync: &str) -> (Cluster, Admin, Producer) {
+async fn start_cluster_with_topic(name: &str, min_in_sync: &str) -> (Cluster, Admin, Producer) {
     let cluster = Cluster::start_with(name, 3, 1, &[("auto.leader.rebalance.enable", "false")]);
     cluster.wait_ready().await;
     let admin = Admin::new(crate::connect_client(&cluster).await);
@@ -29,8 +29,8 @@ async fn wait_for_leader(admin: &Admin, leader: i32) {
 /// A broker that shut down cleanly registers with its previous broker epoch, so its replica can be elected. A broker
 /// that was killed registers without one, so its replica must wait.
 #[tokio::test]
-async fn cleanly_stopped_caught_up_replica_can_be_elected() {
-    let (mut cluster, admin, _) = setup("clean-epoch", "2").await;
+async fn replica_that_shut_down_cleanly_can_be_elected_when_the_isr_is_empty() {
+    let (mut cluster, admin, _) = start_cluster_with_topic("clean-epoch", "2").await;
     cluster.stop(3).await;
     cluster.kill(2).await;
     wait_for_leader(&admin, -1).await;
@@ -42,7 +42,7 @@ async fn cleanly_stopped_caught_up_replica_can_be_elected() {
 /// rebalance, which may be disabled.
 #[tokio::test]
 async fn producer_resumes_on_offline_partition_once_unclean_election_is_enabled() {
-    let (mut cluster, admin, producer) = setup("unclean", "1").await;
+    let (mut cluster, admin, producer) = start_cluster_with_topic("unclean", "1").await;
     cluster.stop(3).await;
     produce(&producer, "t", 100..103).await;
     cluster.kill(2).await;

@@ -1,6 +1,6 @@
 //! Transactions, groups and share groups work at every feature level that a node accepts, and survive a restart.
 
-use super::nodes::{Cluster, Features, QuorumLayout, SINGLE_NODE_CONFIGS, features_at, parse_record_values};
+use super::nodes::{Cluster, FeatureLevels, QuorumLayout, SINGLE_NODE_CONFIGS, features_at, parse_record_values};
 use super::{share_groups, transactions};
 use crate::{WAIT_TIMEOUT, connect_client, create, read_partition_values};
 use client::{
@@ -11,7 +11,7 @@ use protocol::messages::consumer_group_heartbeat_request::ConsumerGroupHeartbeat
 use std::collections::BTreeMap;
 use types::ErrorCode;
 
-async fn start_with_features(features: Features) -> (Cluster, Client) {
+async fn start_with_features(features: FeatureLevels) -> (Cluster, Client) {
     let mut cluster = Cluster::format("features", 1, QuorumLayout::Static(1), &SINGLE_NODE_CONFIGS, features);
     cluster.start_node(1);
     let client = connect_client(&cluster).await;
@@ -71,7 +71,7 @@ async fn join_consumer_group(client: &Client) -> i16 {
         .error_code
 }
 
-async fn exercise_coordinators(features: Features) {
+async fn exercise_coordinators(features: FeatureLevels) {
     println!("{features:?}");
     let level = |name: &str| features.get(name).copied().unwrap_or(0);
     let (mut cluster, mut client) = start_with_features(features.clone()).await;
@@ -82,10 +82,10 @@ async fn exercise_coordinators(features: Features) {
         assert_eq!(consume_in_group(&client, 6).await, [round, round, round, round + 1, round + 1, round + 1]);
         let expected = if level(metadata::GROUP_VERSION) > 0 { ErrorCode::None } else { ErrorCode::UnsupportedVersion };
         assert_eq!(join_consumer_group(&client).await, expected.code());
-        share_groups::reset_to_earliest(&client, "workers").await;
+        share_groups::set_offset_reset_earliest(&client, "workers").await;
         let mut member = share_groups::new_share_consumer(&client, "workers");
         if level(SHARE_VERSION) > 0 {
-            let mut received = share_groups::consume_shared(&mut member, 6, false).await;
+            let mut received = share_groups::consume_and_acknowledge(&mut member, 6, false).await;
             received.sort_unstable();
             received.dedup();
             assert_eq!(received, [(round, 1), (round + 1, 1)]);
@@ -114,7 +114,7 @@ async fn coordinators_work_at_every_metadata_version() {
 }
 
 #[tokio::test]
-async fn coordinators_work_with_each_feature_set_below_its_maximum_level() {
+async fn coordinators_work_at_older_feature_levels() {
     let latest = features_at(MetadataVersion::LATEST);
     let is_optional = |name: &str| name != metadata::METADATA_VERSION && name != metadata::KRAFT_VERSION;
     for feature in SUPPORTED_FEATURES.iter().filter(|feature| is_optional(feature.name)) {
@@ -124,8 +124,8 @@ async fn coordinators_work_with_each_feature_set_below_its_maximum_level() {
     }
 }
 
-/// Also covers a new producer aborting the transaction that was left open. Regression test: the record written for that
-/// abort crashed the node at every start.
+/// The test also checks that a new producer can abort a transaction that an earlier producer left open. Regression
+/// test: the record written for such an abort crashed the node at every start.
 #[tokio::test]
 async fn transaction_version_can_change_while_a_transaction_is_open() {
     for (from, to) in [(2, 0), (2, 1), (1, 0), (0, 2)] {

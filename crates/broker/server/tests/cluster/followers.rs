@@ -54,9 +54,9 @@ async fn follower_switches_to_new_leader_during_a_long_fetch_wait() {
     assert_eq!(consume_values(&client, "moves", 6).await, (0..6).collect::<Vec<_>>());
 }
 
-/// In Apache Kafka 4.4.0, after a kill, every partition with the dead broker in its ISR stalls for 10 to 17 s, even
-/// those it did not lead, because the controller waits for its session to expire. Here the session timeout is an hour,
-/// and both kinds of partitions stay available.
+/// When a broker is killed in Apache Kafka 4.4.0, the controller waits for its session to expire. Every partition with
+/// that broker in its ISR stalls for 10 to 17 s, whether the broker was its leader or a follower. This test sets the
+/// session timeout to an hour, and checks that partitions stay available in both cases.
 #[tokio::test]
 async fn killed_broker_is_fenced_before_its_session_times_out() {
     let configs = [LONG_FETCH_WAIT[0], LONG_FETCH_WAIT[1], LONG_SESSION_TIMEOUT_CONFIG];
@@ -156,7 +156,7 @@ async fn librdkafka_sees_new_leader_while_dead_broker_is_still_listed() {
 /// Produce responses before v10 have no current leader field. Regression test: a follower closed the connection instead
 /// of responding to those versions.
 #[tokio::test]
-async fn produce_rejected_by_follower_includes_leader_hint_only_in_v10_and_later() {
+async fn follower_rejects_produce_with_a_leader_hint_only_from_v10() {
     let (_cluster, client, producer) = setup("refuses").await;
     create_topic(&client, "t", [1, 2, 3]).await;
     produce(&producer, "t", 0..1).await;

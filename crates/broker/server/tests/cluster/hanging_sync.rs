@@ -1,7 +1,7 @@
 //! Tests in which a sync of a metadata quorum file hangs. Requests that do not depend on it must still be served.
 
 use super::nodes::Cluster;
-use crate::{WAIT_TIMEOUT, create_topic, produce, setup};
+use crate::{WAIT_TIMEOUT, create_topic, produce, setup_topic_and_producer};
 use client::Admin;
 use network::{Channel, ChannelOptions};
 use parking_lot::Mutex;
@@ -16,19 +16,19 @@ use tokio::sync::oneshot;
 use types::{ErrorCode, Uuid};
 
 /// Keeps a sync blocked until this guard is dropped.
-type BlockGuard = mpsc::SyncSender<Infallible>;
+type BlockedSyncGuard = mpsc::SyncSender<Infallible>;
 
 /// A disk on which one sync of the metadata log directory hangs.
 #[derive(Debug, Default)]
 struct HangingSyncDisk {
     disk: RealDisk,
     /// The name of the thread whose next sync will hang, and the channel that notifies the test.
-    pending_hang: Mutex<Option<(&'static str, oneshot::Sender<BlockGuard>)>>,
+    pending_hang: Mutex<Option<(&'static str, oneshot::Sender<BlockedSyncGuard>)>>,
 }
 
 impl HangingSyncDisk {
     /// Makes a thread's next sync hang. The future completes once the sync is blocked.
-    fn hang_next_sync(&self, thread: &'static str) -> impl Future<Output = BlockGuard> + use<> {
+    fn hang_next_sync(&self, thread: &'static str) -> impl Future<Output = BlockedSyncGuard> + use<> {
         let (test, hangs) = oneshot::channel();
         *self.pending_hang.lock() = Some((thread, test));
         async {
@@ -41,7 +41,7 @@ impl HangingSyncDisk {
 }
 
 impl DiskWrapper for HangingSyncDisk {
-    fn target(&self) -> &dyn Disk {
+    fn inner_disk(&self) -> &dyn Disk {
         &self.disk
     }
 
@@ -66,7 +66,7 @@ async fn assert_progress_while_blocked(thread: &'static str) {
     cluster.stop(1).await;
     let disk = Arc::new(HangingSyncDisk::default());
     cluster.start_node_on_disk(1, Arc::clone(&disk) as Arc<dyn Disk>);
-    let (_cluster, client, producer) = setup(cluster, 1).await;
+    let (_cluster, client, producer) = setup_topic_and_producer(cluster, 1).await;
     let hangs = disk.hang_next_sync(thread);
     create_topic(&client, "to-be-written-down", 1).await;
     let _guard = hangs.await;

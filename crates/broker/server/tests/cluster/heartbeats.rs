@@ -1,7 +1,7 @@
 //! Heartbeats and fencing do not wait for disks or for an OAuth provider.
 
 use super::nodes::{Cluster, QuorumLayout, features_at, wait_until};
-use crate::{WAIT_TIMEOUT, connect_client, create, produce, setup};
+use crate::{WAIT_TIMEOUT, connect_client, create, produce, setup_topic_and_producer};
 use client::{Admin, Client, ProducerRecord};
 use metadata::MetadataVersion;
 use parking_lot::{Condvar, Mutex};
@@ -57,23 +57,23 @@ struct GatedDisk {
 struct GatedFile(Arc<dyn DiskFile>, Arc<Gate>);
 
 impl DiskWrapper for GatedDisk {
-    fn target(&self) -> &dyn Disk {
+    fn inner_disk(&self) -> &dyn Disk {
         self.io_gate.wait_until_open();
         &self.disk
     }
 
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
-        Ok(Arc::new(GatedFile(self.target().open(path, mode)?, Arc::clone(&self.io_gate))))
+        Ok(Arc::new(GatedFile(self.inner_disk().open(path, mode)?, Arc::clone(&self.io_gate))))
     }
 
-    fn space(&self, path: &Path) -> io::Result<DiskSpace> {
+    fn disk_space(&self, path: &Path) -> io::Result<DiskSpace> {
         self.free_space_gate.wait_until_open();
-        self.target().space(path)
+        self.inner_disk().disk_space(path)
     }
 }
 
 impl DiskFileWrapper for GatedFile {
-    fn target(&self) -> &dyn DiskFile {
+    fn inner_file(&self) -> &dyn DiskFile {
         self.1.wait_until_open();
         self.0.as_ref()
     }
@@ -95,7 +95,7 @@ async fn leader_epochs(client: &Client) -> Vec<i32> {
 /// `hangs(node_id, active_controller_id)` returns true.
 async fn assert_no_broker_fenced(mut cluster: Cluster, hangs: impl Fn(i32, i32) -> bool) {
     let disks: Vec<_> = (1..=3).map(|node| start_with_gated_disk(&mut cluster, node)).collect();
-    let (cluster, client, producer) = setup(cluster, 3).await;
+    let (cluster, client, producer) = setup_topic_and_producer(cluster, 3).await;
     produce(&producer, "t", 0..1).await;
     let before = leader_epochs(&client).await;
     let active = Admin::new(client.clone()).describe_quorum().await.expect("DescribeQuorum should succeed").leader_id;

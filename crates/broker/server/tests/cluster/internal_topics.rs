@@ -2,7 +2,7 @@
 
 use super::nodes::{Cluster, QuorumLayout, SINGLE_NODE_CONFIGS, features_at, wait_until};
 use super::transactions;
-use crate::{WAIT_TIMEOUT, connect_client, create, set_config, setup};
+use crate::{WAIT_TIMEOUT, connect_client, create, set_config, setup_topic_and_producer};
 use client::{
     Admin, CommittedOffset, ConfigResource, PartitionRecords, Producer, ProducerOptions, ProducerRecord, ReplayState,
     StateTopic, TransactionOptions,
@@ -73,9 +73,9 @@ async fn admin_changes_that_would_break_an_internal_topic_are_rejected() {
     }
 }
 
-struct NoState;
+struct NoOpReplayState;
 
-impl ReplayState for NoState {
+impl ReplayState for NoOpReplayState {
     fn reset(&self) {}
 
     fn apply(&self, _: &PartitionRecords) -> Result<BTreeSet<i64>, client::Error> {
@@ -84,7 +84,7 @@ impl ReplayState for NoState {
 }
 
 #[tokio::test]
-async fn service_topic_gets_three_replicas_if_a_broker_starts_late() {
+async fn schemas_topic_waits_for_a_third_broker_to_get_three_replicas() {
     let mut cluster = Cluster::format("late", 3, QuorumLayout::Static(3), &[], features_at(MetadataVersion::LATEST));
     (1..=2).for_each(|node| cluster.start_node(node));
     cluster.wait_ready().await;
@@ -96,7 +96,7 @@ async fn service_topic_gets_three_replicas_if_a_broker_starts_late() {
         assert!(topic.wait_until_applied(0, WAIT_TIMEOUT).await);
     };
     tokio::select! {
-        () = topic.replay_forever(&NoState) => unreachable!("replay_forever never returns"),
+        () = topic.replay_forever(&NoOpReplayState) => unreachable!("replay_forever never returns"),
         () = check => {}
     }
     let described = Admin::new(client).describe_topic("_schemas").await.expect("the topic should exist");
@@ -119,7 +119,8 @@ async fn a_coordinator_below_min_isr_waits_without_reloading_its_partition() {
         ("min.insync.replicas", "2"),
         ("thalweg.metrics.listen", "127.0.0.1:0"),
     ];
-    let (mut cluster, client, _) = setup(Cluster::start_with("below-min-isr", 3, 1, &configs), 3).await;
+    let (mut cluster, client, _) =
+        setup_topic_and_producer(Cluster::start_with("below-min-isr", 3, 1, &configs), 3).await;
     transactions::write_in_transaction(&transactions::transactional_producer(&client).await, 0, true).await;
     let timeout = Duration::from_secs(3);
     let transactional = Some(TransactionOptions { id: "abandoned".to_owned(), timeout });
@@ -142,7 +143,7 @@ async fn a_coordinator_below_min_isr_waits_without_reloading_its_partition() {
         .expect("the coordinator should still serve reads");
 
     let loads = async |cluster: &Cluster| {
-        let metrics = cluster.metrics().await;
+        let metrics = cluster.scrape_all_metrics().await;
         PARTITION_LOAD_METRICS.map(|name| sum_metric_series(&metrics, name))
     };
     let before = loads(&cluster).await;

@@ -31,21 +31,21 @@ const SINGLE_NODE_CONFIGS: [(&str, &str); 9] = [
 const RECORD_TIMESTAMP_MS: i64 = 1_790_000_000_000;
 
 /// A test cluster. Each scenario uses the same name for its topic and its group.
-struct Fixture {
+struct LagFixture {
     cluster: Cluster,
     client: Client,
     admin: Admin,
     producer: Producer,
 }
 
-impl Fixture {
-    async fn start(name: &str, nodes: i32, configs: &[(&'static str, &'static str)]) -> Fixture {
+impl LagFixture {
+    async fn start(name: &str, nodes: i32, configs: &[(&'static str, &'static str)]) -> LagFixture {
         let cluster = Cluster::start_with(name, nodes, nodes, configs);
         cluster.wait_ready().await;
         let client = connect_client(&cluster).await;
         let producer =
             Producer::new(client.clone(), ProducerOptions::default()).await.expect("the producer should be created");
-        Fixture { cluster, admin: Admin::new(client.clone()), client, producer }
+        LagFixture { cluster, admin: Admin::new(client.clone()), client, producer }
     }
 
     async fn create_topic(&self, topic: &str, partitions: i32, configs: &[(&str, &str)]) {
@@ -93,7 +93,7 @@ impl Fixture {
         serde_json::from_str(&found.lag?).ok()
     }
 
-    async fn channel(&self) -> Channel {
+    async fn connect_channel(&self) -> Channel {
         Channel::connect(&self.cluster.bootstrap_servers(), ChannelOptions::default())
             .await
             .expect("the connection should open")
@@ -119,9 +119,10 @@ fn lag_counts(report: &Value) -> [Option<u64>; 3] {
     ["records", "lost", "in_transactions"].map(|name| report[name].as_u64())
 }
 
-/// Sets up the scenarios that were used to compare eight lag monitoring tools. For each scenario, returns the group
-/// name and the expected numbers of unread records, lost records and records in open transactions.
-async fn setup_scenarios(world: &Fixture) -> Vec<(&'static str, u64, u64, u64)> {
+/// Sets up groups whose lag is easy to get wrong. The same scenarios were used to compare eight lag monitoring tools.
+/// For each scenario, returns the group name and the expected numbers of unread records, lost records and records in
+/// open transactions.
+async fn setup_lag_scenarios(world: &LagFixture) -> Vec<(&'static str, u64, u64, u64)> {
     let mut expected = Vec::new();
     let mut is = |group, left, lost, in_transactions| expected.push((group, left, lost, in_transactions));
 
@@ -182,9 +183,10 @@ async fn setup_scenarios(world: &Fixture) -> Vec<(&'static str, u64, u64, u64)> 
     expected
 }
 
-/// Sets up one group of each type that has its own protocol, including groups whose members have left.
-async fn setup_member_groups(world: &Fixture) -> Vec<(&'static str, u64, u64, u64)> {
-    let channel = world.channel().await;
+/// Sets up a consumer protocol group, two streams groups (one running and one stopped) and a share group. Returns each
+/// group's name and expected lag counts.
+async fn setup_member_groups(world: &LagFixture) -> Vec<(&'static str, u64, u64, u64)> {
+    let channel = world.connect_channel().await;
     world.create_filled_topic("live", 100).await;
     let heartbeat = ConsumerGroupHeartbeatRequest {
         group_id: "live".into(),
@@ -209,7 +211,7 @@ fn member_metadata(group: &str, generation: i32) -> GroupMetadata {
 }
 
 /// Sets up one running streams application and one that has stopped.
-async fn setup_streams_groups(world: &Fixture, channel: &Channel) {
+async fn setup_streams_groups(world: &LagFixture, channel: &Channel) {
     for (group, stays) in [("streams", true), ("streams-stopped", false)] {
         world.create_filled_topic(group, 100).await;
         let reads =
@@ -240,7 +242,7 @@ async fn setup_streams_groups(world: &Fixture, channel: &Channel) {
 }
 
 /// Sets up a share group that has accepted 40 records.
-async fn setup_share_group(world: &Fixture) {
+async fn setup_share_group(world: &LagFixture) {
     world.create_filled_topic("share", 100).await;
     let changes = BTreeMap::from([("share.auto.offset.reset".to_owned(), Some("earliest".to_owned()))]);
     let group = ConfigResource::Group("share".to_owned());
@@ -281,7 +283,7 @@ fn find_metric_value(text: &str, parts: &[&str]) -> Option<f64> {
 
 #[tokio::test]
 async fn lag_counts_only_readable_records() {
-    let world = Fixture::start("lag", 1, &SINGLE_NODE_CONFIGS).await;
+    let world = LagFixture::start("lag", 1, &SINGLE_NODE_CONFIGS).await;
     // Write records with one key, then one more in a new segment, because the active segment is never compacted.
     let compacts = [("cleanup.policy", "compact"), ("segment.ms", "1000"), ("min.cleanable.dirty.ratio", "0.01")];
     world.create_topic("compacted", 1, &compacts).await;
@@ -301,13 +303,13 @@ async fn lag_counts_only_readable_records() {
         .await
         .expect("the record should be acknowledged");
     world.commit("compacted", 0).await;
-    let mut expected = setup_scenarios(&world).await;
+    let mut expected = setup_lag_scenarios(&world).await;
     expected.extend(setup_member_groups(&world).await);
     wait_until("the log is compacted", async || lag_counts(&world.lag_report("compacted", "").await)[0] == Some(2))
         .await;
     expected.push(("compacted", 2, 0, 0));
 
-    let text = world.cluster.metrics().await;
+    let text = world.cluster.scrape_all_metrics().await;
     for (group, left, lost, in_transactions) in &expected {
         let report = world.lag_report(group, "").await;
         assert_eq!(lag_counts(&report), [Some(*left), Some(*lost), Some(*in_transactions)], "{group}: {report}");
@@ -340,7 +342,7 @@ async fn lag_counts_only_readable_records() {
 
     world.admin.delete_topic("behind").await.expect("the topic should be deleted");
     wait_until("the deleted topic's offsets are removed", async || {
-        !world.cluster.metrics().await.contains("consumergroup=\"behind\",")
+        !world.cluster.scrape_all_metrics().await.contains("consumergroup=\"behind\",")
     })
     .await;
 }
@@ -359,7 +361,7 @@ async fn lag_history_survives_coordinator_changes() {
     // Use three replicas. With only one, stopping the coordinator could also take the topic offline, so its lag could
     // not be measured and the history would have a gap.
     let configs = [("offsets.topic.num.partitions", "1"), ("default.replication.factor", "3")];
-    let mut world = Fixture::start("lag-history", 3, &configs).await;
+    let mut world = LagFixture::start("lag-history", 3, &configs).await;
     world.create_filled_topic("t", 60).await;
     world.commit("t", 10).await;
     let mut sampled = 0;
@@ -433,7 +435,7 @@ fn sampler_cpu_ms() -> f64 {
 async fn every_group_is_sampled_each_minute() {
     let count: usize = std::env::var("THALWEG_LAG_GROUPS")
         .map_or(20, |count| count.parse().expect("THALWEG_LAG_GROUPS should be a number"));
-    let world = Fixture::start("lag-many", 1, &SINGLE_NODE_CONFIGS).await;
+    let world = LagFixture::start("lag-many", 1, &SINGLE_NODE_CONFIGS).await;
     let mut offsets = BTreeMap::new();
     for topic in 0..10 {
         let topic = format!("t{topic}");

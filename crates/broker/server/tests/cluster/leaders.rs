@@ -28,7 +28,7 @@ const TWO_LISTENERS: [(&str, &str); 5] = [
 ];
 
 /// Starts three brokers, with node 1 as the only controller.
-async fn setup(name: &str, configs: &[(&'static str, &'static str)]) -> (Cluster, Admin, Producer) {
+async fn start_three_brokers(name: &str, configs: &[(&'static str, &'static str)]) -> (Cluster, Admin, Producer) {
     let cluster = Cluster::start_with(name, 3, 1, configs);
     cluster.wait_ready().await;
     let client = crate::connect_client(&cluster).await;
@@ -70,7 +70,7 @@ async fn wait_for_leader_and_isr(admin: &Admin, topic: &str, leader: i32, isr: &
 
 /// Returns the sum of `thalweg_NAME` over the running nodes.
 async fn sum_metric_across_nodes(cluster: &Cluster, name: &str) -> i64 {
-    let (text, start) = (cluster.metrics().await, format!("thalweg_{name} "));
+    let (text, start) = (cluster.scrape_all_metrics().await, format!("thalweg_{name} "));
     let values = text.lines().filter_map(|line| line.strip_prefix(&start));
     values
         .map(|value| value.parse::<i64>().expect("the metric value should be a number"))
@@ -86,9 +86,9 @@ async fn wait_for_metrics(cluster: &Cluster, expected: &[(&str, i64)]) {
 }
 
 #[tokio::test]
-async fn metrics_track_a_replica_that_stops_and_returns() {
+async fn replica_metrics_reflect_a_follower_stopping_and_restarting() {
     let configs = [("thalweg.metrics.listen", "127.0.0.1:0"), LONG_SESSION_TIMEOUT_CONFIG];
-    let (mut cluster, admin, producer) = setup("replica-metrics", &configs).await;
+    let (mut cluster, admin, producer) = start_three_brokers("replica-metrics", &configs).await;
     let (under_replicated, lag) = ("under_replicated_partitions", "replica_lag_records");
     let (shrinks, expansions) = ("isr_shrinks_total", "isr_expansions_total");
     create_topic(&admin, "t", &[2, 3], &[]).await;
@@ -113,7 +113,7 @@ async fn metrics_track_a_replica_that_stops_and_returns() {
 async fn out_of_sync_replica_leads_only_after_unclean_election() {
     let rare_checkpoints = ("replica.high.watermark.checkpoint.interval.ms", "3600000");
     let configs = [("thalweg.metrics.listen", "127.0.0.1:0"), rare_checkpoints, LONG_SESSION_TIMEOUT_CONFIG];
-    let (mut cluster, admin, producer) = setup("unclean", &configs).await;
+    let (mut cluster, admin, producer) = start_three_brokers("unclean", &configs).await;
     create_topic(&admin, "t", &[2, 3], &[]).await;
     produce(&producer, "t", 0..5).await;
     cluster.stop(3).await;
@@ -146,11 +146,11 @@ async fn out_of_sync_replica_leads_only_after_unclean_election() {
     assert_eq!(consume_values(admin.client(), "t", 8).await, [0, 1, 2, 3, 4, 10, 11, 12]);
 }
 
-/// Regression test: node 2 kept its log start offset of 8 and joined the ISR without the acknowledged records at
-/// offsets 5 to 7.
+/// Regression test: after an unclean election, node 2 had to truncate below its log start offset of 8. It kept that
+/// offset instead, and joined the ISR without the acknowledged records at offsets 5 to 7.
 #[tokio::test]
 async fn follower_truncates_below_its_log_start_offset_after_unclean_election() {
-    let (mut cluster, admin, producer) = setup("below-start", &[LONG_SESSION_TIMEOUT_CONFIG]).await;
+    let (mut cluster, admin, producer) = start_three_brokers("below-start", &[LONG_SESSION_TIMEOUT_CONFIG]).await;
     create_topic(&admin, "t", &[2, 3], &[("unclean.leader.election.enable", "true")]).await;
     produce(&producer, "t", 0..5).await;
     cluster.stop(3).await;
@@ -179,7 +179,7 @@ async fn follower_truncates_below_its_log_start_offset_after_unclean_election() 
 #[tokio::test]
 async fn auto_leader_rebalance_restores_preferred_leader() {
     let configs = [("leader.imbalance.check.interval.seconds", "1"), LONG_SESSION_TIMEOUT_CONFIG];
-    let (mut cluster, admin, producer) = setup("preferred", &configs).await;
+    let (mut cluster, admin, producer) = start_three_brokers("preferred", &configs).await;
     create_topic(&admin, "t", &[3, 1], &[]).await;
     produce(&producer, "t", 0..3).await;
     cluster.stop(3).await;
@@ -195,7 +195,7 @@ async fn auto_leader_rebalance_restores_preferred_leader() {
 #[tokio::test]
 async fn leader_throttle_delays_reassignment_until_throttle_config_is_deleted() {
     let (cluster, admin, producer) =
-        setup("throttled", &[("replica.fetch.max.bytes", "100"), LONG_SESSION_TIMEOUT_CONFIG]).await;
+        start_three_brokers("throttled", &[("replica.fetch.max.bytes", "100"), LONG_SESSION_TIMEOUT_CONFIG]).await;
     let set_rate = async |rate: Option<&str>| {
         let changes = BTreeMap::from([("leader.replication.throttled.rate".to_owned(), rate.map(str::to_owned))]);
         admin
@@ -230,7 +230,7 @@ async fn leader_throttle_delays_reassignment_until_throttle_config_is_deleted() 
 async fn follower_throttle_applies_until_config_is_deleted() {
     let configs =
         [("replica.fetch.max.bytes", "100"), ("metadata.max.idle.interval.ms", "500"), LONG_SESSION_TIMEOUT_CONFIG];
-    let (cluster, admin, producer) = setup("throttled-follower", &configs).await;
+    let (cluster, admin, producer) = start_three_brokers("throttled-follower", &configs).await;
     let set_rate = async |rate: Option<&str>| {
         let changes = BTreeMap::from([("follower.replication.throttled.rate".to_owned(), rate.map(str::to_owned))]);
         admin
@@ -344,7 +344,7 @@ async fn fetch_from_node_3(client: &Client, topic_id: Uuid, version: i16) -> Lea
 /// left to elect leaders, so those partitions would be unavailable until the node restarts.
 #[tokio::test]
 async fn sole_controller_moves_its_leaderships_before_stopping() {
-    let (mut cluster, admin, producer) = setup("only-voter-stops", &[LONG_SESSION_TIMEOUT_CONFIG]).await;
+    let (mut cluster, admin, producer) = start_three_brokers("only-voter-stops", &[LONG_SESSION_TIMEOUT_CONFIG]).await;
     create_topic(&admin, "led", &[1, 2, 3], &[]).await;
     create_topic(&admin, "followed", &[3, 1, 2], &[]).await;
     produce(&producer, "led", 0..3).await;

@@ -9,20 +9,20 @@ use protocol::messages::create_topics_request::{CreatableReplicaAssignment, Crea
 use std::convert::Infallible;
 use std::sync::{OnceLock, mpsc};
 use std::time::Duration;
-use thalweg_server::Environment;
+use thalweg_server::NodeEnvironment;
 
 const TRANSACTION_STATE_TOPIC: &str = "__transaction_state";
-/// The number of partitions that a metadata change must open for the node to call its memory release hook just before
-/// publishing that change. The test uses the hook to block publishing.
+/// A metadata change that opens this many partitions makes the node call its memory release hook just before publishing
+/// the change. The test uses that hook to block publishing.
 const MEMORY_RELEASE_MIN_PARTITIONS: i32 = 256;
 
 /// Blocks the metadata publisher until dropped.
-type BlockGuard = mpsc::SyncSender<Infallible>;
-static GUARD_SENDER: OnceLock<tokio::sync::mpsc::Sender<BlockGuard>> = OnceLock::new();
+type BlockedPublisherGuard = mpsc::SyncSender<Infallible>;
+static PUBLISHER_GUARD_SENDER: OnceLock<tokio::sync::mpsc::Sender<BlockedPublisherGuard>> = OnceLock::new();
 
 /// Replaces the memory release hook: sends the test a guard and blocks until it is dropped.
 fn block_publisher(_: bool) {
-    let Some(guard_tx) = GUARD_SENDER.get() else { return };
+    let Some(guard_tx) = PUBLISHER_GUARD_SENDER.get() else { return };
     let (guard, ended) = mpsc::sync_channel(0);
     if guard_tx.try_send(guard).is_ok() {
         let Err(mpsc::RecvError) = ended.recv();
@@ -48,17 +48,17 @@ async fn create_topic(client: &Client, name: &str, partitions: i32, replicas: &[
 /// because that change was not published yet, the coordinator treated the topic as deleted and completed the
 /// transaction without writing a marker to the topic.
 #[tokio::test]
-async fn new_coordinator_writes_markers_to_topic_missing_from_published_metadata() {
+async fn txn_markers_are_written_to_a_new_topic_before_its_metadata_is_published() {
     let mut cluster = Cluster::start_with("publishing", 3, 1, &[]);
     cluster.wait_ready().await;
     cluster.stop(2).await;
-    cluster.start_node_in_env(2, Environment { release_memory: block_publisher, ..Environment::real() });
+    cluster.start_node_in_env(2, NodeEnvironment { release_memory: block_publisher, ..NodeEnvironment::real() });
     cluster.wait_ready().await;
     let client = connect_client(&cluster).await;
     create_topic(&client, TRANSACTION_STATE_TOPIC, 1, &[3, 2]).await;
     create_topic(&client, "old", 1, &[1]).await;
     let (sender, mut guard_rx) = tokio::sync::mpsc::channel(1);
-    GUARD_SENDER.set(sender).expect("only this test should set the guard sender");
+    PUBLISHER_GUARD_SENDER.set(sender).expect("only this test should set the guard sender");
     create_topic(&client, "first-hold", MEMORY_RELEASE_MIN_PARTITIONS, &[2]).await;
     let first_guard = guard_rx.recv().await;
 

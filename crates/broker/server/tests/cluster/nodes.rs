@@ -12,9 +12,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 use test_util::{ReservedPort, TempDir};
-use thalweg_server::{Environment, Node};
+use thalweg_server::{Node, NodeEnvironment};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use types::{Clock, Monotonic, NodeId, Timestamp, Uuid};
+use types::{Clock, MonotonicTime, NodeId, Timestamp, Uuid};
 
 /// Configs that let a single node create its internal topics.
 pub(crate) const SINGLE_NODE_CONFIGS: [(&str, &str); 8] = [
@@ -38,7 +38,7 @@ struct ClusterNode {
     dir: TempDir,
     client_port: ReservedPort,
     controller_port: ReservedPort,
-    /// The port of the inter-broker listener or of the second listener, if there is one.
+    /// The port of the node's optional second listener, which some tests use as the inter-broker listener.
     inter_broker_port: ReservedPort,
     start_count: u64,
 }
@@ -61,10 +61,10 @@ pub(crate) enum QuorumLayout {
 struct AdvanceableClock(Arc<dyn Clock>, Arc<AtomicI64>);
 
 impl Clock for AdvanceableClock {
-    fn wall(&self) -> Timestamp {
-        self.0.wall().plus_millis(self.1.load(Ordering::Relaxed))
+    fn wall_time(&self) -> Timestamp {
+        self.0.wall_time().plus_millis(self.1.load(Ordering::Relaxed))
     }
-    fn monotonic(&self) -> Monotonic {
+    fn monotonic(&self) -> MonotonicTime {
         self.0.monotonic()
     }
 }
@@ -78,16 +78,16 @@ pub(crate) struct Cluster {
     /// Offset added to every node's wall clock, in milliseconds.
     clock_offset_ms: Arc<AtomicI64>,
     /// The feature levels that the nodes are formatted with.
-    features: Features,
+    features: FeatureLevels,
     /// The name of a second listener for clients, if the nodes have one.
     second_listener: Option<&'static str>,
 }
 
 /// Feature levels by name.
-pub(crate) type Features = BTreeMap<&'static str, i16>;
+pub(crate) type FeatureLevels = BTreeMap<&'static str, i16>;
 
 /// Returns the feature levels of a new cluster at `version`.
-pub(crate) fn features_at(version: MetadataVersion) -> Features {
+pub(crate) fn features_at(version: MetadataVersion) -> FeatureLevels {
     version.initial_features().chain([(metadata::METADATA_VERSION, version.level())]).collect()
 }
 
@@ -129,7 +129,7 @@ impl Cluster {
         nodes: i32,
         quorum: QuorumLayout,
         configs: &[(&'static str, &'static str)],
-        features: Features,
+        features: FeatureLevels,
     ) -> Cluster {
         let member = |id: i32| {
             let dir = TempDir::new_in(Path::new(env!("CARGO_TARGET_TMPDIR")), &format!("{name}-{id}"));
@@ -183,16 +183,16 @@ impl Cluster {
 
     /// Starts a node.
     pub(crate) fn start_node(&mut self, id: i32) {
-        self.start_node_in_env(id, Environment::real());
+        self.start_node_in_env(id, NodeEnvironment::real());
     }
 
     /// Starts a node that accesses its files through `disk`.
     pub(crate) fn start_node_on_disk(&mut self, id: i32, disk: Arc<dyn partition_log::Disk>) {
-        self.start_node_in_env(id, Environment { disk, ..Environment::real() });
+        self.start_node_in_env(id, NodeEnvironment { disk, ..NodeEnvironment::real() });
     }
 
-    /// Starts a node in the environment `real`, with the cluster's seed and clock.
-    pub(crate) fn start_node_in_env(&mut self, id: i32, real: Environment) {
+    /// Starts a node with the given environment, replacing its random seed and clock with those of the test cluster.
+    pub(crate) fn start_node_in_env(&mut self, id: i32, real: NodeEnvironment) {
         let properties = self.properties(id);
         let startup = NodeConfig::from_properties(&properties).expect("the configuration should be valid");
         let clock_offset = Arc::clone(&self.clock_offset_ms);
@@ -200,7 +200,7 @@ impl Cluster {
         member.start_count += 1;
         let seed = u64::try_from(id).expect("small") * 1_000 + member.start_count;
         let environment =
-            Environment { seed, clock: Arc::new(AdvanceableClock(Arc::clone(&real.clock), clock_offset)), ..real };
+            NodeEnvironment { seed, clock: Arc::new(AdvanceableClock(Arc::clone(&real.clock), clock_offset)), ..real };
         member.node = Some(Node::start(startup.config, environment).expect("the node should start"));
     }
 
@@ -261,7 +261,7 @@ impl Cluster {
     }
 
     /// Returns the concatenated `/metrics` output of all running nodes. Requires `thalweg.metrics.listen`.
-    pub(crate) async fn metrics(&self) -> String {
+    pub(crate) async fn scrape_all_metrics(&self) -> String {
         let nodes = self.members.iter().filter_map(|member| member.node.as_ref());
         let mut all = String::new();
         for address in nodes.map(|node| node.metrics_addr().expect("the node should have a metrics listener")) {
@@ -406,7 +406,7 @@ fn initial_directory_id(id: i32) -> Uuid {
 impl ClusterNode {
     /// Writes the same files as the `storage format` command. In a dynamic quorum, the first voter is formatted as with
     /// `--standalone`, and every other node as with `--no-initial-controllers`.
-    fn format(&self, node_id: i32, directory_id: Uuid, quorum: QuorumLayout, features: &Features) {
+    fn format(&self, node_id: i32, directory_id: Uuid, quorum: QuorumLayout, features: &FeatureLevels) {
         let address = self.controller_port.address();
         let endpoint =
             VoterEndpoint { name: "CONTROLLER".into(), host: address.ip().to_string(), port: address.port() };

@@ -15,7 +15,7 @@ async fn alter_broker_config(admin: &Admin, name: &str, value: Option<&str>) -> 
 }
 
 #[tokio::test]
-async fn new_connections_use_dynamic_security_configs() {
+async fn dynamic_security_config_changes_apply_to_new_connections() {
     let mut cluster = Cluster::start_with("settings", 1, 1, SASL_SSL_CONFIGS);
     cluster.wait_ready().await;
     let bootstrap = cluster.bootstrap_servers();

@@ -2,7 +2,7 @@
 //! redelivered.
 
 use super::nodes::Cluster;
-use crate::{WAIT_TIMEOUT, produce, setup};
+use crate::{WAIT_TIMEOUT, produce, setup_topic_and_producer};
 use client::{
     AcknowledgeType, Acks, Admin, Client, ConfigResource, Producer, ProducerOptions, ShareConsumer,
     ShareConsumerOptions,
@@ -14,7 +14,7 @@ use std::time::Duration;
 use types::{ErrorCode, Uuid};
 
 /// Configures a share group to start at the earliest offset, which is not the default.
-pub(super) async fn reset_to_earliest(client: &Client, group: &str) {
+pub(super) async fn set_offset_reset_earliest(client: &Client, group: &str) {
     let changes = BTreeMap::from([("share.auto.offset.reset".to_owned(), Some("earliest".to_owned()))]);
     let resource = ConfigResource::Group(group.to_owned());
     Admin::new(client.clone()).alter_configs(&resource, &changes).await.expect("the group config should be set");
@@ -31,7 +31,11 @@ pub(super) fn new_share_consumer(client: &Client, group: &str) -> ShareConsumer 
 
 /// Consumes at least `count` records and returns each value with its delivery count. If `releases` is true, releases
 /// every third record. Accepts every record that it does not release.
-pub(super) async fn consume_shared(member: &mut ShareConsumer, count: usize, releases: bool) -> Vec<(u32, i16)> {
+pub(super) async fn consume_and_acknowledge(
+    member: &mut ShareConsumer,
+    count: usize,
+    releases: bool,
+) -> Vec<(u32, i16)> {
     let mut received = Vec::new();
     while received.len() < count {
         let polled = tokio::time::timeout(WAIT_TIMEOUT, member.poll())
@@ -67,11 +71,12 @@ pub(super) async fn consume_shared(member: &mut ShareConsumer, count: usize, rel
 #[tokio::test]
 async fn accepted_records_are_not_redelivered_after_node_failures() {
     let configs = [("share.coordinator.state.topic.num.partitions", "3")];
-    let (mut cluster, client, producer) = setup(Cluster::start_with("shares", 3, 3, &configs), 1).await;
-    reset_to_earliest(&client, "workers").await;
+    let (mut cluster, client, producer) =
+        setup_topic_and_producer(Cluster::start_with("shares", 3, 3, &configs), 1).await;
+    set_offset_reset_earliest(&client, "workers").await;
     produce(&producer, "t", 0..30).await;
     let mut first = new_share_consumer(&client, "workers");
-    let received = consume_shared(&mut first, 30, true).await;
+    let received = consume_and_acknowledge(&mut first, 30, true).await;
     assert_eq!(received, (0..30).map(|value| (value, 1)).collect::<Vec<_>>());
     first.leave().await.expect("the member should leave the group");
     for node in 1..=3 {
@@ -81,7 +86,7 @@ async fn accepted_records_are_not_redelivered_after_node_failures() {
         produce(&producer, "t", at..at + 3).await;
         // The released records are redelivered once. After that, only new records arrive.
         let again = if node == 1 { (0..30).step_by(3).collect() } else { Vec::new() };
-        let mut received = consume_shared(&mut next, again.len() + 3, false).await;
+        let mut received = consume_and_acknowledge(&mut next, again.len() + 3, false).await;
         received.sort_unstable();
         let expected = again.into_iter().map(|value| (value, 2)).chain((at..at + 3).map(|value| (value, 1)));
         assert_eq!(received, expected.collect::<Vec<_>>(), "after node {node} went down");
@@ -94,8 +99,8 @@ async fn accepted_records_are_not_redelivered_after_node_failures() {
 
 #[tokio::test]
 async fn records_acquired_by_a_leaving_member_are_redelivered_to_another_member() {
-    let (_cluster, client, producer) = setup(Cluster::start("shares-partition", 3), 1).await;
-    reset_to_earliest(&client, "workers").await;
+    let (_cluster, client, producer) = setup_topic_and_producer(Cluster::start("shares-partition", 3), 1).await;
+    set_offset_reset_earliest(&client, "workers").await;
     produce(&producer, "t", 0..20).await;
     let (mut one, mut other) = (new_share_consumer(&client, "workers"), new_share_consumer(&client, "workers"));
     one.set_max_records(5);
@@ -109,10 +114,10 @@ async fn records_acquired_by_a_leaving_member_are_redelivered_to_another_member(
         }
     };
     assert_eq!(acquired, 1);
-    let mut received = consume_shared(&mut other, 15, false).await;
+    let mut received = consume_and_acknowledge(&mut other, 15, false).await;
     // Leave without acknowledging the five acquired records.
     one.leave().await.expect("the member should leave the group");
-    received.extend(consume_shared(&mut other, 5, false).await);
+    received.extend(consume_and_acknowledge(&mut other, 5, false).await);
     received.sort_unstable();
     assert_eq!(received, (0..20).map(|value| (value, if value < 5 { 2 } else { 1 })).collect::<Vec<_>>());
     let offsets = Admin::new(client.clone()).share_offsets("workers").await.expect("the share group should exist");
@@ -129,12 +134,12 @@ async fn setup_idle_group(name: &str) -> (Cluster, Admin, Producer) {
     let cluster = Cluster::start_with(name, 1, 1, &configs);
     cluster.wait_ready().await;
     let client = crate::connect_client(&cluster).await;
-    reset_to_earliest(&client, "workers").await;
+    set_offset_reset_earliest(&client, "workers").await;
     let options = ProducerOptions { acks: Acks::Leader, linger: Duration::ZERO, ..ProducerOptions::default() };
     let producer = Producer::new(client.clone(), options).await.expect("the producer should be created");
     produce(&producer, "t", 0..1).await;
     let mut first = new_share_consumer(&client, "workers");
-    consume_shared(&mut first, 1, false).await;
+    consume_and_acknowledge(&mut first, 1, false).await;
     first.leave().await.expect("the member should leave the group");
     (cluster, Admin::new(client), producer)
 }

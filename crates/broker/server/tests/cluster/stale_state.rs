@@ -1,7 +1,7 @@
 //! A node that serves clients but receives no updates must not present its stale state as current.
 
-use super::intercept::{FetchDropFilter, InterceptingPeers, start_intercepted};
 use super::nodes::{Cluster, wait_until};
+use super::peer_interception::{FetchDropFilter, InterceptingPeerTransport, start_intercepted};
 use crate::produce;
 use client::{
     Acks, Admin, Client, ClientOptions, CommittedOffset, NewTopic, PoolId, Producer, ProducerOptions, ProducerRecord,
@@ -20,7 +20,10 @@ use types::ErrorCode;
 const OFFSETS_TOPIC: &str = "__consumer_offsets";
 
 /// Starts three brokers, with node 1 as the only controller and node 3's connections intercepted.
-async fn setup(name: &str, configs: &[(&'static str, &'static str)]) -> (Cluster, Admin, Arc<InterceptingPeers>) {
+async fn start_intercepted_cluster(
+    name: &str,
+    configs: &[(&'static str, &'static str)],
+) -> (Cluster, Admin, Arc<InterceptingPeerTransport>) {
     let configs = [configs, &[("broker.session.timeout.ms", "3600000")]].concat();
     let mut cluster = Cluster::start_with(name, 3, 1, &configs);
     cluster.wait_ready().await;
@@ -53,20 +56,21 @@ async fn committed_offset_on(client: &Client, node: i32, require_stable: bool) -
 }
 
 #[tokio::test]
-async fn deposed_coordinator_returns_no_stable_offset() {
-    depose_node_3("deposed", &[3, 1, 2], &[1, 2]).await;
+async fn former_coordinator_does_not_serve_stale_offsets_with_require_stable() {
+    reassign_unknown_to_node_3("deposed", &[3, 1, 2], &[1, 2]).await;
 }
 
-/// After its replica is removed, node 2 responds that it is not the leader, which is also what a follower of node 3
-/// would respond. Node 3 must not take that response as confirmation that it is still the coordinator.
+/// Node 3 has been replaced as coordinator without knowing it, and node 2's replica has been removed. Node 2 therefore
+/// responds that it is not the leader, exactly as it would if it were still following node 3. Node 3 must not take that
+/// response as confirmation that it is still the coordinator.
 #[tokio::test]
-async fn response_from_removed_replica_does_not_confirm_leadership_of_deposed_coordinator() {
-    depose_node_3("moved-away", &[3, 2], &[1]).await;
+async fn former_coordinator_does_not_mistake_a_removed_replica_for_its_follower() {
+    reassign_unknown_to_node_3("moved-away", &[3, 2], &[1]).await;
 }
 
 /// Reassigns the offsets partition from replicas `before` to `after` without node 3 learning of it.
-async fn depose_node_3(name: &str, before: &[i32], after: &[i32]) {
-    let (_cluster, admin, peers) = setup(name, &[]).await;
+async fn reassign_unknown_to_node_3(name: &str, before: &[i32], after: &[i32]) {
+    let (_cluster, admin, peers) = start_intercepted_cluster(name, &[]).await;
     create_topic(&admin, "t", &[1]).await;
     create_topic(&admin, OFFSETS_TOPIC, before).await;
     commit_offset(&admin, 5).await;
@@ -84,14 +88,14 @@ async fn depose_node_3(name: &str, before: &[i32], after: &[i32]) {
     wait_until("node 1 is the coordinator", async || committed_offset_on(admin.client(), 1, true).await == Ok(5)).await;
     commit_offset(&admin, 9).await;
     assert_eq!(committed_offset_on(admin.client(), 1, true).await, Ok(9));
-    // Negative control: a read without `require_stable` is served from node 3's stale state.
+    // For comparison, a read without `require_stable` is served from node 3's stale state.
     assert_eq!(committed_offset_on(admin.client(), 3, false).await, Ok(5));
     assert_eq!(committed_offset_on(admin.client(), 3, true).await, Err(ErrorCode::NotCoordinator.code()));
 }
 
 #[tokio::test]
 async fn stable_offsets_are_returned_when_a_follower_is_dead() {
-    let (mut cluster, admin, _) = setup("stable", &[]).await;
+    let (mut cluster, admin, _) = start_intercepted_cluster("stable", &[]).await;
     create_topic(&admin, "t", &[1]).await;
     create_topic(&admin, OFFSETS_TOPIC, &[1, 2, 3]).await;
     commit_offset(&admin, 5).await;
@@ -111,12 +115,14 @@ async fn delete_records_before(client: &Client, offset: i64) -> (i16, i64) {
     (result.error_code, result.low_watermark)
 }
 
-/// Checks invariant I11. Regression test: while a follower had not yet applied a deletion, a second DeleteRecords
-/// request reported the leader's own log start offset as the low watermark. If that follower had become the leader, the
-/// deleted records would have reappeared.
+/// Checks that deleted records do not reappear after a leader change (invariant I11 in `docs/internals/invariants.md`).
+/// Regression test: while a follower had not yet applied a deletion, a second DeleteRecords request reported the
+/// leader's own log start offset as the low watermark. If that follower had become the leader, the deleted records
+/// would have reappeared.
 #[tokio::test]
 async fn low_watermark_is_the_lowest_log_start_offset_in_the_isr() {
-    let (_cluster, admin, peers) = setup("low-watermark", &[("replica.lag.time.max.ms", "3600000")]).await;
+    let (_cluster, admin, peers) =
+        start_intercepted_cluster("low-watermark", &[("replica.lag.time.max.ms", "3600000")]).await;
     create_topic(&admin, "t", &[1, 3]).await;
     let producer = Producer::new(admin.client().clone(), ProducerOptions::default())
         .await
@@ -131,12 +137,15 @@ async fn low_watermark_is_the_lowest_log_start_offset_in_the_isr() {
         .await;
 }
 
-/// Checks invariant I5. The leader forgets the leader epochs of deleted records, so it cannot detect that a follower
-/// diverged below the leader's log start offset. Regression test: the follower kept its divergent records below that
-/// offset, both when its log ended exactly there and when it was truncated to there.
+/// Checks that replicas agree on every committed offset (invariant I5 in `docs/internals/invariants.md`). The leader
+/// forgets the leader epochs of deleted records, so it cannot detect that a follower diverged below the leader's log
+/// start offset.
+/// Regression test: the follower kept those divergent records. This happened both when its log already ended at the
+/// leader's log start offset and when it was truncated to that offset.
 #[tokio::test]
 async fn follower_drops_uncommitted_records_below_leader_log_start_offset() {
-    let (mut cluster, admin, peers) = setup("diverged-below", &[("min.insync.replicas", "1")]).await;
+    let (mut cluster, admin, peers) =
+        start_intercepted_cluster("diverged-below", &[("min.insync.replicas", "1")]).await;
     let producer = Producer::new(admin.client().clone(), ProducerOptions::default())
         .await
         .expect("the producer should be created");
@@ -196,7 +205,7 @@ async fn follower_drops_uncommitted_records_below_leader_log_start_offset() {
 /// Metadata response waited one second for the controller to confirm that.
 #[tokio::test]
 async fn liveness_probes_do_not_use_controller_security_settings() {
-    let (cluster, _, peers) = setup("signs", &[]).await;
+    let (cluster, _, peers) = start_intercepted_cluster("signs", &[]).await;
     let brokers: Vec<String> = cluster.bootstrap_servers().split(',').map(str::to_owned).collect();
     let client =
         Client::connect(&brokers[2], ClientOptions::default()).await.expect("the client should connect to node 3");
@@ -269,7 +278,8 @@ async fn assign_replicas_to_dirs_is_retried_after_storage_error() {
 
 #[tokio::test]
 async fn follower_serves_nothing_beyond_its_high_watermark() {
-    let (cluster, admin, peers) = setup("follower-reads", &[("replica.lag.time.max.ms", "3600000")]).await;
+    let (cluster, admin, peers) =
+        start_intercepted_cluster("follower-reads", &[("replica.lag.time.max.ms", "3600000")]).await;
     create_topic(&admin, "t", &[1, 2, 3]).await;
     let options = ProducerOptions { acks: Acks::Leader, ..ProducerOptions::default() };
     let producer = Producer::new(admin.client().clone(), options).await.expect("the producer should be created");

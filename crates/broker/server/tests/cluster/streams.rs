@@ -57,18 +57,22 @@ fn streams_options(cluster: &Cluster, state_dir: &Path) -> StreamsOptions {
 }
 
 /// Starts a node with the topic `lines` and a results topic.
-async fn setup(name: &str, results: &str) -> (Cluster, Client) {
-    setup_with_delay(name, results, "0").await
+async fn start_node_with_topics(name: &str, results: &str) -> (Cluster, Client) {
+    start_with_rebalance_delay(name, results, "0").await
 }
 
 /// Starts a node like `setup`, with the given initial rebalance delay.
-async fn setup_with_delay(name: &str, results: &str, delay_ms: &'static str) -> (Cluster, Client) {
+async fn start_with_rebalance_delay(name: &str, results: &str, delay_ms: &'static str) -> (Cluster, Client) {
     let delays =
         [("group.initial.rebalance.delay.ms", delay_ms), ("group.streams.initial.rebalance.delay.ms", delay_ms)];
-    setup_with_configs(name, results, &delays).await
+    start_node_with_configs(name, results, &delays).await
 }
 
-async fn setup_with_configs(name: &str, results: &str, configs: &[(&'static str, &'static str)]) -> (Cluster, Client) {
+async fn start_node_with_configs(
+    name: &str,
+    results: &str,
+    configs: &[(&'static str, &'static str)],
+) -> (Cluster, Client) {
     let configs = [&SINGLE_NODE_CONFIGS[..], &FAST_HEARTBEATS, configs].concat();
     let cluster = Cluster::start_with(name, 1, 1, &configs);
     cluster.wait_ready().await;
@@ -141,7 +145,7 @@ async fn records_are_processed_exactly_once_across_crashes_and_state_loss() {
 
 async fn crash_and_lose_state(group_protocol: GroupProtocol) {
     let options = |cluster: &Cluster, dir: &Path| StreamsOptions { group_protocol, ..streams_options(cluster, dir) };
-    let (cluster, client) = setup("streams-once", "counts-of-words").await;
+    let (cluster, client) = start_node_with_topics("streams-once", "counts-of-words").await;
     let (first, second) = (TempDir::new("streams-state"), TempDir::new("streams-state"));
     produce_input_words(&client, 100).await;
     for panic_at in [170, 60] {
@@ -174,7 +178,7 @@ async fn application_processes_records_before_the_group_assigns_it_tasks() {
 
 async fn run_single_instance(group_protocol: GroupProtocol) {
     let options = |cluster: &Cluster, dir: &Path| StreamsOptions { group_protocol, ..streams_options(cluster, dir) };
-    let (cluster, client) = setup_with_delay("streams-alone", "counts-of-words", "3600000").await;
+    let (cluster, client) = start_with_rebalance_delay("streams-alone", "counts-of-words", "3600000").await;
     let dir = TempDir::new("streams-state");
     for times in [10, 20] {
         produce_input_words(&client, 10).await;
@@ -197,7 +201,7 @@ async fn records_are_processed_exactly_once_when_a_second_instance_joins() {
 
 async fn join_second_instance(group_protocol: GroupProtocol) {
     let options = |cluster: &Cluster, dir: &Path| StreamsOptions { group_protocol, ..streams_options(cluster, dir) };
-    let (cluster, client) = setup_with_delay("streams-joined", "counts-of-words", "2000").await;
+    let (cluster, client) = start_with_rebalance_delay("streams-joined", "counts-of-words", "2000").await;
     let dirs = [TempDir::new("streams-state"), TempDir::new("streams-state")];
     let start =
         |dir| App::new("words", count_words(usize::MAX), options(&cluster, dir)).expect("the topology should be valid");
@@ -227,7 +231,7 @@ async fn join_second_instance(group_protocol: GroupProtocol) {
 
 #[tokio::test]
 async fn word_count_example_from_the_guide_counts_each_word() {
-    let (cluster, client) = setup("streams-book", "words").await;
+    let (cluster, client) = start_node_with_topics("streams-book", "words").await;
     let dir = TempDir::new("streams-state");
     produce_input_words(&client, 1).await;
     let options =
@@ -248,7 +252,7 @@ fn has_counted(handle: &Handle, times: i64) -> bool {
 
 #[tokio::test]
 async fn application_supports_queries_pausing_and_skipping_bad_records() {
-    let (cluster, client) = setup("streams-asked", "words").await;
+    let (cluster, client) = start_node_with_topics("streams-asked", "words").await;
     let dir = TempDir::new("streams-state");
     let producer =
         Producer::new(client.clone(), ProducerOptions::default()).await.expect("the producer should be created");
@@ -275,7 +279,7 @@ async fn application_supports_queries_pausing_and_skipping_bad_records() {
     app.run_until(query).await.expect("the application should stop cleanly");
     let metrics = handle.metrics();
     assert_eq!((metrics.tasks, metrics.decode_errors), (0, 1));
-    // Each word is processed once as a line and again after repartitioning.
+    // Each word is processed twice: once as an input record and once after repartitioning.
     assert!(metrics.processed > 2 * 3 * WORDS.len() as u64 && metrics.commits >= 2, "{metrics:?}");
     let mut dead = Consumer::new(client, ConsumerOptions::default());
     dead.assign("word-count-dead", 0, Start::Earliest).await.expect("the dead-letter topic should exist");
@@ -300,7 +304,7 @@ async fn application_supports_queries_pausing_and_skipping_bad_records() {
 
 #[tokio::test]
 async fn standby_instance_takes_over_tasks() {
-    let (cluster, client) = setup("streams-standby", "counts-of-words").await;
+    let (cluster, client) = start_node_with_topics("streams-standby", "counts-of-words").await;
     let dirs = [TempDir::new("streams-state"), TempDir::new("streams-state")];
     let apps = dirs.each_ref().map(|dir| {
         let session_timeout = Duration::from_secs(6);
@@ -327,15 +331,15 @@ async fn standby_instance_takes_over_tasks() {
 }
 
 /// Replaces each word with its length, looked up in a global table.
-fn look_up_lengths(builder: &StreamsBuilder) {
+fn build_length_lookup_topology(builder: &StreamsBuilder) {
     let lengths = builder.materialized_global_table::<String, i64>("lengths", "rows");
     let words = builder.stream::<String, String>("lines").select_key(|_, word| Some(word.clone()));
     words.join_global_table(&lengths, |_, word| Some(word.clone()), |_, length| *length).to("words");
 }
 
 #[tokio::test]
-async fn global_table_is_restored_only_once_despite_multiple_threads_and_a_restart() {
-    let (cluster, client) = setup("streams-global", "words").await;
+async fn global_table_is_restored_only_once() {
+    let (cluster, client) = start_node_with_topics("streams-global", "words").await;
     create_topic(&client, "lengths").await;
     let producer =
         Producer::new(client.clone(), ProducerOptions::default()).await.expect("the producer should be created");
@@ -349,7 +353,7 @@ async fn global_table_is_restored_only_once_despite_multiple_threads_and_a_resta
     for (times, read) in [(1, WORDS.len() as u64), (2, 0)] {
         produce_input_words(&client, 1).await;
         let options = StreamsOptions { threads: 2, memory_bytes_max: 1024 * 1024, ..streams_options(&cluster, &dir) };
-        let app = App::new("lengths", look_up_lengths, options).expect("the topology should be valid");
+        let app = App::new("lengths", build_length_lookup_topology, options).expect("the topology should be valid");
         let handle = app.handle();
         let story = async {
             assert_eq!(wait_for_counts(&client, "words", WORDS.len() * times).await["question"], vec![8; times]);
@@ -366,7 +370,7 @@ async fn global_table_is_restored_only_once_despite_multiple_threads_and_a_resta
 /// Regression test: the other threads kept running, and the application never reported the panic.
 #[tokio::test]
 async fn panic_in_one_thread_stops_the_application() {
-    let (cluster, client) = setup("streams-panic", "counts-of-words").await;
+    let (cluster, client) = start_node_with_topics("streams-panic", "counts-of-words").await;
     let dir = TempDir::new("streams-state");
     produce_input_words(&client, 1).await;
     let app = App::new("words", count_words(0), StreamsOptions { threads: 2, ..streams_options(&cluster, &dir) });
@@ -414,7 +418,7 @@ async fn run_two_instances(cluster: &Cluster, client: &Client, first: GroupProto
 
 #[tokio::test]
 async fn group_stays_classic_until_its_classic_members_leave() {
-    let (cluster, client) = setup("streams-kinds", "counts-of-words").await;
+    let (cluster, client) = start_node_with_topics("streams-kinds", "counts-of-words").await;
     run_two_instances(&cluster, &client, GroupProtocol::Classic, "classic", 0).await;
     run_two_instances(&cluster, &client, GroupProtocol::Auto, "streams", 20).await;
 }
@@ -422,7 +426,7 @@ async fn group_stays_classic_until_its_classic_members_leave() {
 #[tokio::test]
 async fn auto_protocol_falls_back_to_classic_when_broker_disables_streams_groups() {
     let configs = [("group.initial.rebalance.delay.ms", "0"), ("group.coordinator.rebalance.protocols", "classic")];
-    let (cluster, client) = setup_with_configs("streams-none", "counts-of-words", &configs).await;
+    let (cluster, client) = start_node_with_configs("streams-none", "counts-of-words", &configs).await;
     let dir = TempDir::new("streams-state");
     let start = |group_protocol| {
         let options = StreamsOptions { group_protocol, ..streams_options(&cluster, &dir) };
@@ -439,7 +443,7 @@ async fn auto_protocol_falls_back_to_classic_when_broker_disables_streams_groups
 
 #[tokio::test]
 async fn crashed_application_restarts_with_a_different_topology() {
-    let (cluster, client) = setup("streams-changed", "words").await;
+    let (cluster, client) = start_node_with_topics("streams-changed", "words").await;
     let dir = TempDir::new("streams-state");
     let options = StreamsOptions { group_protocol: GroupProtocol::Streams, ..streams_options(&cluster, &dir) };
     produce_input_words(&client, 1).await;
@@ -455,7 +459,7 @@ async fn crashed_application_restarts_with_a_different_topology() {
 
 #[tokio::test]
 async fn pattern_subscription_follows_created_and_deleted_topics() {
-    let (cluster, client) = setup("streams-pattern", "counts-of-words").await;
+    let (cluster, client) = start_node_with_topics("streams-pattern", "counts-of-words").await;
     let dir = TempDir::new("streams-state");
     let define = |builder: &StreamsBuilder| {
         let words = builder.stream_matching::<String, String>("page-[0-9]+");
@@ -489,7 +493,7 @@ async fn pattern_subscription_follows_created_and_deleted_topics() {
 /// "question" therefore advances stream time and closes the window that holds the short words.
 #[tokio::test]
 async fn windows_use_the_timestamp_extractor() {
-    let (cluster, client) = setup("streams-extractor", "words").await;
+    let (cluster, client) = start_node_with_topics("streams-extractor", "words").await;
     let dir = TempDir::new("streams-state");
     let define = |builder: &StreamsBuilder| {
         builder.timestamp_extractor("lines", |word: &String, _| word.len() as i64);
@@ -510,7 +514,7 @@ async fn windows_use_the_timestamp_extractor() {
 /// for that letter.
 #[tokio::test]
 async fn tables_join_on_a_foreign_key() {
-    let (cluster, client) = setup("streams-foreign", "sums").await;
+    let (cluster, client) = start_node_with_topics("streams-foreign", "sums").await;
     let dir = TempDir::new("streams-state");
     let define = |builder: &StreamsBuilder| {
         let lines = builder.stream::<String, String>("lines");
@@ -528,7 +532,7 @@ async fn tables_join_on_a_foreign_key() {
 
 #[tokio::test]
 async fn store_can_be_queried_from_any_instance() {
-    let (cluster, client) = setup("streams-questions", "counts-of-words").await;
+    let (cluster, client) = start_node_with_topics("streams-questions", "counts-of-words").await;
     let dir = TempDir::new("streams-state");
     let options = StreamsOptions { serve_remote_queries: true, ..streams_options(&cluster, &dir) };
     let [first, second] = [(); 2]
@@ -564,7 +568,7 @@ async fn store_can_be_queried_from_any_instance() {
 /// the other produces an output record that is too large. Neither may affect the aggregate.
 #[tokio::test]
 async fn failed_records_are_dead_lettered_without_side_effects() {
-    let (cluster, client) = setup("streams-failed", "counts-of-words").await;
+    let (cluster, client) = start_node_with_topics("streams-failed", "counts-of-words").await;
     create_topic(&client, "copies").await;
     let define = |builder: &StreamsBuilder| {
         let lines = builder.stream::<String, String>("lines").select_key(|_, _| "all".to_owned());
@@ -620,7 +624,7 @@ async fn failed_records_are_dead_lettered_without_side_effects() {
 /// repartition topic up to that position, so its next start failed with OFFSET_OUT_OF_RANGE.
 #[tokio::test]
 async fn a_repartition_topic_is_purged_only_up_to_the_committed_offset() {
-    let (cluster, client) = setup("streams-purge", "counts-of-words").await;
+    let (cluster, client) = start_node_with_topics("streams-purge", "counts-of-words").await;
     let state = TempDir::new("streams-state");
     let options = StreamsOptions { purge_interval: Duration::ZERO, ..streams_options(&cluster, &state) };
     let app = || App::new("words", count_words(usize::MAX), options.clone()).expect("the topology should be valid");

@@ -112,8 +112,8 @@ async fn locally_deleted_records_are_read_from_tiered_storage() {
     for at in [0, 1_234, 5_999] {
         assert_eq!(offset_for_timestamp(&first, FIRST_TIMESTAMP_MS + at).await, at);
     }
-    // Delete up to the middle of a segment that exists only in tiered storage. In this situation Kafka 4.4 reports an
-    // offset that it cannot serve.
+    // Delete records up to the middle of a segment that exists only in tiered storage. After such a deletion, Kafka 4.4
+    // reports an offset that it cannot serve.
     let low_watermark = Admin::new(first.clone()).delete_records("t", 0, 1_500).await;
     assert_eq!(low_watermark.expect("the records should be deleted"), 1_500);
     // Right after a restart, the node has not loaded any remote log metadata.
@@ -168,8 +168,9 @@ async fn missing_remote_log_metadata_does_not_move_the_log_start_offset() {
     assert_eq!(offset_for_timestamp(&second, EARLIEST_TIMESTAMP).await, 0);
 }
 
-/// A partition that loses its local log continues at the offset after its last remote segment (R46). Apache Kafka 4.4
-/// deletes all remote segments instead, because their leader epochs are older than that of the new, empty log.
+/// A partition that loses its local log continues at the offset after its last remote segment (R46 in
+/// `docs/internals/invariants.md`). Apache Kafka 4.4 deletes all remote segments instead, because their leader epochs
+/// are older than that of the new, empty log.
 #[tokio::test]
 async fn partition_that_lost_its_local_log_resumes_after_its_last_remote_segment() {
     let store = TempDir::new("tiers-lost");
@@ -197,7 +198,7 @@ async fn partition_that_lost_its_local_log_resumes_after_its_last_remote_segment
 /// A new replica fetches only the records in the leader's local log. Once it becomes the leader, it serves older
 /// records from tiered storage.
 #[tokio::test]
-async fn new_replica_starts_after_the_tiered_offsets() {
+async fn new_replica_does_not_fetch_records_that_are_only_in_tiered_storage() {
     let store = TempDir::new("tiers-replica");
     let mut configs = tiered_storage_configs(&store);
     configs.retain(|(name, _)| !name.ends_with("replication.factor"));
@@ -368,17 +369,17 @@ async fn delete_and_restore_topic(nodes: i32) {
 struct BlockingMkdirDisk {
     disk: RealDisk,
     blocked_dir: &'static str,
-    release: Mutex<mpsc::Receiver<Infallible>>,
+    unblock_rx: Mutex<mpsc::Receiver<Infallible>>,
 }
 
 impl DiskWrapper for BlockingMkdirDisk {
-    fn target(&self) -> &dyn Disk {
+    fn inner_disk(&self) -> &dyn Disk {
         &self.disk
     }
 
     fn create_dir(&self, path: &Path) -> std::io::Result<()> {
         if path.ends_with(self.blocked_dir) {
-            let Err(mpsc::RecvError) = self.release.lock().recv();
+            let Err(mpsc::RecvError) = self.unblock_rx.lock().recv();
         }
         self.disk.create_dir(path)
     }
@@ -397,7 +398,7 @@ async fn partition_is_restored_while_its_topic_is_still_being_created() {
     let (guard, release) = mpsc::sync_channel(0);
     cluster.start_node_on_disk(
         1,
-        Arc::new(BlockingMkdirDisk { disk: RealDisk::new(), blocked_dir: "t-512", release: Mutex::new(release) }),
+        Arc::new(BlockingMkdirDisk { disk: RealDisk::new(), blocked_dir: "t-512", unblock_rx: Mutex::new(release) }),
     );
     cluster.wait_ready().await;
     let client = connect_client(&cluster).await;

@@ -62,7 +62,7 @@ fn token_credentials(mechanism: &str, id: &str, secret: &str) -> Arc<ClientSecur
     ClientSecurity::read(&value).expect("the security configs should be valid").expect("TLS or SASL should be enabled")
 }
 
-/// S36: a token authenticates as its owner on every node until it expires, cannot create other tokens, and is useless
+/// A token authenticates as its owner on every node until it expires. It cannot create other tokens, and is useless
 /// without its secret.
 /// Covers attack S36 of `docs/internals/attacks.md`.
 #[tokio::test]

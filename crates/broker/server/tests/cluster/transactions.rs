@@ -147,9 +147,10 @@ enum TxnOutcome {
     Crash,
 }
 
-/// I13: consume-transform-produce is exactly-once while nodes, coordinators and the client are killed.
+/// Consume-transform-produce is exactly-once while nodes, coordinators and the client are killed (invariant I13 in
+/// `docs/internals/invariants.md`).
 #[tokio::test]
-async fn consume_transform_produce_is_exactly_once_under_kills() {
+async fn consume_transform_produce_is_exactly_once_despite_crashes() {
     let mut cluster = Cluster::start("once", 3);
     cluster.wait_ready().await;
     let client = connect_client(&cluster).await;

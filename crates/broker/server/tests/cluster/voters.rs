@@ -1,7 +1,7 @@
 //! Metadata quorum voters are added and removed while records are produced (KIP-853, KIP-1186).
 
 use super::nodes::{Cluster, QuorumLayout, wait_until};
-use crate::{connect_client, consume_values, create_topic, produce, setup};
+use crate::{connect_client, consume_values, create_topic, produce, setup_topic_and_producer};
 use client::{Admin, QuorumDescription, QuorumReplica};
 use std::collections::BTreeMap;
 
@@ -31,9 +31,9 @@ async fn wait_for_committed_voters(admin: &Admin, description: &str, are_expecte
 }
 
 #[tokio::test]
-async fn quorum_grown_from_one_voter_keeps_working_after_that_voter_is_removed() {
+async fn quorum_keeps_working_after_its_original_voter_is_removed() {
     let (mut cluster, client, producer) =
-        setup(Cluster::start_with_quorum("join", 3, QuorumLayout::Dynamic, &[]), 1).await;
+        setup_topic_and_producer(Cluster::start_with_quorum("join", 3, QuorumLayout::Dynamic, &[]), 1).await;
     let admin = Admin::new(client.clone());
     produce(&producer, "t", 0..10).await;
     let before = describe_quorum(&admin).await;
@@ -95,7 +95,7 @@ async fn removed_leader_commits_its_removal_before_resigning() {
 /// details to the leader.
 #[tokio::test]
 async fn static_quorum_upgrades_to_dynamic() {
-    let (mut cluster, client, producer) = setup(Cluster::start("dynamic", 3), 1).await;
+    let (mut cluster, client, producer) = setup_topic_and_producer(Cluster::start("dynamic", 3), 1).await;
     let admin = Admin::new(client.clone());
     let level = BTreeMap::from([("kraft.version".to_owned(), 1)]);
     wait_until("all voters have reported their details", async || {
@@ -135,7 +135,7 @@ async fn static_quorum_upgrades_to_dynamic() {
 
 /// The node's `controller.quorum.voters` still lists the two removed voters, which must not be treated as new ones.
 #[tokio::test]
-async fn last_voter_of_upgraded_quorum_restarts_with_outdated_static_voters_config() {
+async fn sole_remaining_voter_restarts_despite_outdated_static_voters_config() {
     let mut cluster = Cluster::start("last-voter", 3);
     cluster.wait_ready().await;
     let admin = Admin::new(connect_client(&cluster).await);
@@ -210,7 +210,8 @@ async fn removed_controller_does_not_auto_join_again() {
 #[tokio::test]
 async fn dedicated_controller_serves_broker_only_nodes() {
     let (mut cluster, client, producer) =
-        setup(Cluster::start_with_quorum("apart", 4, QuorumLayout::DedicatedController, &[]), 1).await;
+        setup_topic_and_producer(Cluster::start_with_quorum("apart", 4, QuorumLayout::DedicatedController, &[]), 1)
+            .await;
     let admin = Admin::new(client.clone());
     produce(&producer, "t", 0..10).await;
     let seen = describe_quorum(&admin).await;

@@ -1,11 +1,11 @@
 //! DescribeAcls, CreateAcls and DeleteAcls. No authorizer is configured, so every valid request gets the same response.
 
-use crate::script::Script;
+use crate::script::RequestScript;
 use protocol::messages::create_acls_request::{AclCreation, CreateAclsRequest};
 use protocol::messages::delete_acls_request::{DeleteAclsFilter, DeleteAclsRequest};
 use protocol::messages::describe_acls_request::DescribeAclsRequest;
 
-/// ACL protocol codes: ANY for filters, and the values used in the test ACL.
+/// Wire codes for ACL fields. `FILTER_ANY` matches anything in a filter; the constants after it describe the test ACL.
 const FILTER_ANY: i8 = 1;
 const RESOURCE_TYPE_TOPIC: i8 = 2;
 const PATTERN_TYPE_LITERAL: i8 = 3;
@@ -22,7 +22,7 @@ fn describe_all_request() -> DescribeAclsRequest<'static> {
     }
 }
 
-fn creation() -> AclCreation<'static> {
+fn default_acl_creation() -> AclCreation<'static> {
     AclCreation {
         resource_type: RESOURCE_TYPE_TOPIC,
         resource_name: "t".into(),
@@ -35,7 +35,7 @@ fn creation() -> AclCreation<'static> {
     }
 }
 
-fn filter() -> DeleteAclsFilter<'static> {
+fn default_delete_filter() -> DeleteAclsFilter<'static> {
     DeleteAclsFilter {
         resource_type_filter: FILTER_ANY,
         pattern_type_filter: FILTER_ANY,
@@ -54,7 +54,7 @@ fn delete_acls_request(filters: &[DeleteAclsFilter<'static>]) -> DeleteAclsReque
 }
 
 /// Runs the ACL steps, on either a broker or a controller listener.
-pub(crate) fn acl_steps(script: &mut Script) {
+pub(crate) fn acl_steps(script: &mut RequestScript) {
     script.step_all_versions("everything", |_| describe_all_request());
     script.step_all_versions("one-topic", |_| DescribeAclsRequest {
         resource_type_filter: RESOURCE_TYPE_TOPIC,
@@ -78,48 +78,60 @@ pub(crate) fn acl_steps(script: &mut Script) {
         ..describe_all_request()
     });
 
-    script.step_all_versions("one", |_| create_acls_request(&[creation()]));
+    script.step_all_versions("one", |_| create_acls_request(&[default_acl_creation()]));
     script.step_all_versions("two", |_| {
-        create_acls_request(&[creation(), AclCreation { resource_name: "u".into(), ..creation() }])
+        create_acls_request(&[
+            default_acl_creation(),
+            AclCreation { resource_name: "u".into(), ..default_acl_creation() },
+        ])
     });
     script.step_all_versions("none", |_| create_acls_request(&[]));
     script.step_all_versions("no-principal", |_| {
-        create_acls_request(&[AclCreation { principal: "alice".into(), ..creation() }])
+        create_acls_request(&[AclCreation { principal: "alice".into(), ..default_acl_creation() }])
     });
     script.step_all_versions("any-resource", |_| {
-        create_acls_request(&[AclCreation { resource_type: FILTER_ANY, ..creation() }])
+        create_acls_request(&[AclCreation { resource_type: FILTER_ANY, ..default_acl_creation() }])
     });
     script.step_all_versions("any-pattern", |_| {
-        create_acls_request(&[AclCreation { resource_pattern_type: FILTER_ANY, ..creation() }])
+        create_acls_request(&[AclCreation { resource_pattern_type: FILTER_ANY, ..default_acl_creation() }])
     });
     script.step_all_versions("unknown-resource", |_| {
-        create_acls_request(&[AclCreation { resource_type: 0, ..creation() }])
+        create_acls_request(&[AclCreation { resource_type: 0, ..default_acl_creation() }])
     });
     script.step_all_versions("unknown-pattern", |_| {
-        create_acls_request(&[creation(), AclCreation { resource_pattern_type: 0, ..creation() }])
+        create_acls_request(&[
+            default_acl_creation(),
+            AclCreation { resource_pattern_type: 0, ..default_acl_creation() },
+        ])
     });
     script.step_all_versions("unknown-operation", |_| {
-        create_acls_request(&[AclCreation { operation: 99, ..creation() }])
+        create_acls_request(&[AclCreation { operation: 99, ..default_acl_creation() }])
     });
     script.step_all_versions("unknown-permission", |_| {
-        create_acls_request(&[AclCreation { permission_type: 0, ..creation() }])
+        create_acls_request(&[AclCreation { permission_type: 0, ..default_acl_creation() }])
     });
 
-    script.step_all_versions("one", |_| delete_acls_request(&[filter()]));
+    script.step_all_versions("one", |_| delete_acls_request(&[default_delete_filter()]));
     script.step_all_versions("two", |_| {
-        delete_acls_request(&[filter(), DeleteAclsFilter { resource_type_filter: RESOURCE_TYPE_TOPIC, ..filter() }])
+        delete_acls_request(&[
+            default_delete_filter(),
+            DeleteAclsFilter { resource_type_filter: RESOURCE_TYPE_TOPIC, ..default_delete_filter() },
+        ])
     });
     script.step_all_versions("none", |_| delete_acls_request(&[]));
     script.step_all_versions("unknown-resource", |_| {
-        delete_acls_request(&[DeleteAclsFilter { resource_type_filter: 0, ..filter() }])
+        delete_acls_request(&[DeleteAclsFilter { resource_type_filter: 0, ..default_delete_filter() }])
     });
     script.step_all_versions("unknown-pattern", |_| {
-        delete_acls_request(&[filter(), DeleteAclsFilter { pattern_type_filter: 0, ..filter() }])
+        delete_acls_request(&[
+            default_delete_filter(),
+            DeleteAclsFilter { pattern_type_filter: 0, ..default_delete_filter() },
+        ])
     });
     script.step_all_versions("unknown-operation", |_| {
-        delete_acls_request(&[DeleteAclsFilter { operation: 0, ..filter() }])
+        delete_acls_request(&[DeleteAclsFilter { operation: 0, ..default_delete_filter() }])
     });
     script.step_all_versions("unknown-permission", |_| {
-        delete_acls_request(&[DeleteAclsFilter { permission_type: 0, ..filter() }])
+        delete_acls_request(&[DeleteAclsFilter { permission_type: 0, ..default_delete_filter() }])
     });
 }

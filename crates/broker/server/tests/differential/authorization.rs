@@ -11,14 +11,14 @@
 //! `other.missing` (not authorized). The client and the admin are both anonymous; their ACLs distinguish them by source
 //! address.
 
-mod notation;
 mod requests;
+mod response_notation;
 mod share_groups;
 pub(crate) mod streams;
 
 use crate::connection::ReconnectingConnection;
 use crate::node::ThalwegTestNode;
-use crate::script::Script;
+use crate::script::RequestScript;
 use authorizer::{Operation, ResourceType};
 use protocol::messages::access_control_entry_record::AccessControlEntryRecord;
 use protocol::messages::create_acls_request::{AclCreation, CreateAclsRequest};
@@ -36,8 +36,8 @@ pub(crate) const STANDARD_AUTHORIZER: &str = "org.apache.kafka.metadata.authoriz
 /// A line of the recorded authorization table.
 #[derive(Clone)]
 struct TableRow {
-    /// Identifies the request to build: the API, a version and the request name. For a few APIs, the request that is
-    /// built depends on this version.
+    /// Identifies the request to build, as (API, version, request name). The version matters because a few APIs need a
+    /// different request for some versions.
     request_key: (String, i16, String),
     /// The version to send.
     version: i16,
@@ -65,9 +65,8 @@ fn parse_table(table: &str) -> Vec<TableRow> {
     table.lines().skip(1).flat_map(of_line).collect()
 }
 
-/// Merges `kafka-4.4.0.tsv` and `every-version.tsv`, skipping rows of the latter whose request and version the former
-/// already covers. Each remaining row of `every-version.tsv` builds its request like the `kafka-4.4.0.tsv` row with the
-/// nearest version.
+/// Loads the rows of `kafka-4.4.0.tsv`, plus the rows of `every-version.tsv` for requests and versions that the first
+/// file does not cover. Each added row reuses the request of the closest version in `kafka-4.4.0.tsv`.
 fn load_recorded_table() -> Vec<TableRow> {
     let first = parse_table(include_str!("authorization/kafka-4.4.0.tsv"));
     let mut tested: BTreeMap<(&str, &str), BTreeSet<i16>> = BTreeMap::new();
@@ -114,15 +113,15 @@ fn expand_acl_sets(acls: &str) -> Vec<Option<BTreeSet<AclSpec>>> {
                     };
                     sets = sets.iter().flat_map(with).collect();
                 }
-                sets.into_iter().map(|set| Some(propagate_any(set))).collect()
+                sets.into_iter().map(|set| Some(propagate_any_suffix(set))).collect()
             }
         }
     };
     acls.split("; ").flat_map(one).collect()
 }
 
-/// If one of the allow ACLs in `set` has the suffix `any`, adds that suffix to every allow ACL in `set`.
-fn propagate_any(set: BTreeSet<AclSpec>) -> BTreeSet<AclSpec> {
+/// If any allow ACL in `set` is a wildcard ACL (suffix `any`), turns all allow ACLs in `set` into wildcard ACLs.
+fn propagate_any_suffix(set: BTreeSet<AclSpec>) -> BTreeSet<AclSpec> {
     let is_any = |right: &AclSpec| right.ends_with(" any");
     if !set.iter().any(|right| !right.starts_with("deny ") && is_any(right)) {
         return set;
@@ -184,19 +183,21 @@ fn acl_creations(right: &str) -> Vec<AclCreation<'static>> {
 }
 
 /// Replaces the client's ACLs with exactly these. They are in effect when this returns.
-pub(crate) fn replace_acls(admin: &mut Script, acls: &BTreeSet<AclSpec>) {
+pub(crate) fn replace_acls(admin: &mut RequestScript, acls: &BTreeSet<AclSpec>) {
     delete_acls(admin, None);
     let creations: Vec<_> = acls.iter().flat_map(|right| acl_creations(right)).collect();
     let request = CreateAclsRequest { creations, ..CreateAclsRequest::default() };
-    assert!(admin.query(3, &request, |response| response.results.iter().all(|result| result.error_code == 0)));
+    assert!(
+        admin.send_unrecorded(3, &request, |response| response.results.iter().all(|result| result.error_code == 0))
+    );
 }
 
 /// Deletes the client's ACLs on resources with this name.
-pub(crate) fn delete_acls_by_name(admin: &mut Script, name: &str) {
+pub(crate) fn delete_acls_by_name(admin: &mut RequestScript, name: &str) {
     delete_acls(admin, Some(name));
 }
 
-fn delete_acls(admin: &mut Script, name: Option<&str>) {
+fn delete_acls(admin: &mut RequestScript, name: Option<&str>) {
     let filter = DeleteAclsFilter {
         resource_type_filter: 1,
         resource_name_filter: name.map(Into::into),
@@ -208,7 +209,7 @@ fn delete_acls(admin: &mut Script, name: Option<&str>) {
         ..DeleteAclsFilter::default()
     };
     let request = DeleteAclsRequest { filters: vec![filter], ..DeleteAclsRequest::default() };
-    assert_eq!(admin.query(3, &request, |response| response.filter_results[0].error_code), 0);
+    assert_eq!(admin.send_unrecorded(3, &request, |response| response.filter_results[0].error_code), 0);
 }
 
 /// Returns the admin's ACLs as bootstrap metadata records.
@@ -233,7 +234,7 @@ fn every_api_matches_kafka_under_every_acl() {
     let node =
         ThalwegTestNode::start_with("rights", &[("authorizer.class.name", STANDARD_AUTHORIZER)], &bootstrap_acls());
     let (mut admin, mut client) =
-        (Script::new(&node.address()), ReconnectingConnection::from_host(&node.address(), CLIENT_HOST));
+        (RequestScript::new(&node.address()), ReconnectingConnection::with_source_host(&node.address(), CLIENT_HOST));
     let mut world = TestResources::create(&mut admin);
     // Apply each ACL set once, and send all relevant requests under it.
     let table = load_recorded_table();
@@ -246,16 +247,19 @@ fn every_api_matches_kafka_under_every_acl() {
     for (acls, lines) in by_acls {
         replace_acls(&mut admin, acls.as_ref().unwrap_or(&BTreeSet::new()));
         for (line, question) in lines {
-            world.prepare(&mut admin, &line.request_key);
+            world.create_resources_to_delete(&mut admin, &line.request_key);
             world.version = Some(line.version);
             let actual = match &acls {
                 Some(_) => question(&mut client, &world),
                 None => question(&mut admin.connection, &world),
             };
             world.version = None;
-            world.clean_up(&mut admin, &line.request_key);
+            world.delete_created_resources(&mut admin, &line.request_key);
             tested.insert((line.request_key.0.as_str(), line.version));
-            let (actual, kafka) = (notation::normalize(&actual), notation::normalize(&line.kafka_response));
+            let (actual, kafka) = (
+                response_notation::strip_successes_and_empties(&actual),
+                response_notation::strip_successes_and_empties(&line.kafka_response),
+            );
             if actual != kafka {
                 let (api, _, request) = &line.request_key;
                 let acls = acls.as_ref().map_or("super user".to_owned(), |acls| format!("{acls:?}"));

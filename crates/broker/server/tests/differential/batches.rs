@@ -8,7 +8,7 @@ use types::{Offset, ProducerEpoch, ProducerId, Timestamp};
 pub(crate) const FIRST_TIMESTAMP_MS: i64 = 1_750_000_000_000;
 
 /// Builds a producer batch of `count` records.
-pub(crate) fn batch(options: BatchOptions, count: usize) -> Vec<u8> {
+pub(crate) fn build_batch(options: BatchOptions, count: usize) -> Vec<u8> {
     batch_with_timestamp(options, count, FIRST_TIMESTAMP_MS)
 }
 
@@ -29,7 +29,7 @@ pub(crate) fn batch_with_timestamp(options: BatchOptions, count: usize, first: i
 
 /// Builds a batch with default options.
 pub(crate) fn plain_batch(count: usize) -> Vec<u8> {
-    batch(BatchOptions::default(), count)
+    build_batch(BatchOptions::default(), count)
 }
 
 /// Builds a batch in which only the first record has a key, for tests of compacted topics.
@@ -43,7 +43,7 @@ pub(crate) fn batch_with_null_keys() -> Vec<u8> {
 
 /// Builds a compressed batch.
 pub(crate) fn compressed_batch(codec: Codec) -> Vec<u8> {
-    batch(BatchOptions { compression: Compression::new(codec), ..BatchOptions::default() }, 3)
+    build_batch(BatchOptions { compression: Compression::new(codec), ..BatchOptions::default() }, 3)
 }
 
 /// Builds a batch from an idempotent producer.
@@ -54,11 +54,11 @@ pub(crate) fn idempotent_batch(producer: i64, epoch: i16, sequence: i32, count: 
         base_sequence: sequence,
         ..BatchOptions::default()
     };
-    batch(options, count)
+    build_batch(options, count)
 }
 
 /// Modifies a batch's header and recomputes its CRC.
-pub(crate) fn with_header(bytes: Vec<u8>, change: impl FnOnce(&mut BatchHeader)) -> Vec<u8> {
+pub(crate) fn with_modified_header(bytes: Vec<u8>, change: impl FnOnce(&mut BatchHeader)) -> Vec<u8> {
     let mut header = BatchHeader::parse(&bytes).expect("the batch header should parse");
     change(&mut header);
     let mut out = header.to_bytes().to_vec();
@@ -70,7 +70,7 @@ pub(crate) fn with_header(bytes: Vec<u8>, change: impl FnOnce(&mut BatchHeader))
 
 /// Builds a batch with the given base offset.
 pub(crate) fn batch_with_base_offset(offset: i64) -> Vec<u8> {
-    batch(BatchOptions { base_offset: Offset(offset), ..BatchOptions::default() }, 2)
+    build_batch(BatchOptions { base_offset: Offset(offset), ..BatchOptions::default() }, 2)
 }
 
 /// Builds one message in format 1, as producers before Kafka 0.11 sent.

@@ -7,16 +7,16 @@ use types::ErrorCode;
 
 /// A value parsed from `Debug` output.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Value {
-    Struct(Vec<(String, Value)>),
-    Tuple(String, Vec<Value>),
-    List(Vec<Value>),
+pub(crate) enum DebugValue {
+    Struct(Vec<(String, DebugValue)>),
+    Tuple(String, Vec<DebugValue>),
+    List(Vec<DebugValue>),
     Text(String),
     Atom(String),
 }
 
 /// Parses `Debug` output into a value.
-pub(crate) fn parse_debug(debug: &str) -> Value {
+pub(crate) fn parse_debug(debug: &str) -> DebugValue {
     let mut parser = Parser { rest: debug };
     let value = parser.parse_value();
     assert!(parser.rest.trim().is_empty(), "unparsed input: {}", parser.rest);
@@ -31,7 +31,7 @@ pub(crate) fn canonical_line(debug: &str, version: i16) -> String {
     }
     let mut out = String::new();
     render(&value, &mut out);
-    without_version(&OMITTED_DEFAULTS.iter().fold(out, |out, field| out.replace(field, "")), version)
+    mask_version_suffix(&OMITTED_DEFAULTS.iter().fold(out, |out, field| out.replace(field, "")), version)
 }
 
 /// Fields that are omitted when they have these default values.
@@ -45,8 +45,9 @@ const OMITTED_DEFAULTS: &[&str] = &[
     " preferred_read_replica=-1",
 ];
 
-/// Makes version-specific names comparable across versions: `-v3` becomes `-vN`.
-pub(crate) fn without_version(text: &str, version: i16) -> String {
+/// Replaces the version suffix in names such as `topic-v3` with `-vN`, so that responses can be compared across
+/// versions.
+pub(crate) fn mask_version_suffix(text: &str, version: i16) -> String {
     let tag = format!("-v{version}");
     let mut out = String::with_capacity(text.len());
     let mut rest = text;
@@ -79,19 +80,19 @@ impl Parser<'_> {
         word.to_owned()
     }
 
-    fn parse_value(&mut self) -> Value {
+    fn parse_value(&mut self) -> DebugValue {
         if self.eat('[') {
-            return Value::List(self.parse_values_until(']'));
+            return DebugValue::List(self.parse_values_until(']'));
         }
         if self.eat('"') {
-            return Value::Text(self.parse_string());
+            return DebugValue::Text(self.parse_string());
         }
         let name = self.parse_word();
         if self.eat('(') {
-            return Value::Tuple(name, self.parse_values_until(')'));
+            return DebugValue::Tuple(name, self.parse_values_until(')'));
         }
         if !self.eat('{') {
-            return Value::Atom(name);
+            return DebugValue::Atom(name);
         }
         let mut fields = Vec::new();
         while !self.eat('}') {
@@ -100,10 +101,10 @@ impl Parser<'_> {
             fields.push((field, self.parse_value()));
             self.eat(',');
         }
-        Value::Struct(fields)
+        DebugValue::Struct(fields)
     }
 
-    fn parse_values_until(&mut self, end: char) -> Vec<Value> {
+    fn parse_values_until(&mut self, end: char) -> Vec<DebugValue> {
         let mut values = Vec::new();
         while !self.eat(end) {
             values.push(self.parse_value());
@@ -130,46 +131,46 @@ impl Parser<'_> {
     }
 }
 
-fn render(value: &Value, out: &mut String) {
+fn render(value: &DebugValue, out: &mut String) {
     match value {
-        Value::Struct(fields) => {
+        DebugValue::Struct(fields) => {
             out.push('{');
             let mut first = true;
-            for (name, value) in fields.iter().filter(|field| !has_no_tags(field)) {
+            for (name, value) in fields.iter().filter(|field| !is_empty_unknown_tags(field)) {
                 out.push_str(if first { "" } else { " " });
                 first = false;
                 out.push_str(&render_special_field(name, value).unwrap_or_else(|| render_field(name, value)));
             }
             out.push('}');
         }
-        Value::List(values) => render_list(values, out),
-        Value::Tuple(name, values) if name == "Some" && values.len() == 1 => render(&values[0], out),
-        Value::Tuple(name, values) if name == "Uuid" => {
-            let zero = values == &[Value::Atom("AAAAAAAAAAAAAAAAAAAAAA".into())];
+        DebugValue::List(values) => render_list(values, out),
+        DebugValue::Tuple(name, values) if name == "Some" && values.len() == 1 => render(&values[0], out),
+        DebugValue::Tuple(name, values) if name == "Uuid" => {
+            let zero = values == &[DebugValue::Atom("AAAAAAAAAAAAAAAAAAAAAA".into())];
             out.push_str(if zero { "0" } else { "<id>" });
         }
-        Value::Tuple(name, values) => {
+        DebugValue::Tuple(name, values) => {
             out.push_str(name);
             render_list(values, out);
         }
-        Value::Text(text) => {
+        DebugValue::Text(text) => {
             out.push('"');
             out.push_str(text);
             out.push('"');
         }
-        Value::Atom(atom) => out.push_str(if atom == "None" { "null" } else { atom }),
+        DebugValue::Atom(atom) => out.push_str(if atom == "None" { "null" } else { atom }),
     }
 }
 
 /// Returns whether this is an empty `unknown_tags` field.
-fn has_no_tags((name, value): &(String, Value)) -> bool {
-    name == "unknown_tags" && matches!(value, Value::Tuple(_, tags) if tags == &[Value::Atom("None".into())])
+fn is_empty_unknown_tags((name, value): &(String, DebugValue)) -> bool {
+    name == "unknown_tags" && matches!(value, DebugValue::Tuple(_, tags) if tags == &[DebugValue::Atom("None".into())])
 }
 
-fn render_field(name: &str, value: &Value) -> String {
+fn render_field(name: &str, value: &DebugValue) -> String {
     let mut out = format!("{name}=");
     match value {
-        Value::List(values) => render_list(values, &mut out),
+        DebugValue::List(values) => render_list(values, &mut out),
         value => render(value, &mut out),
     }
     out
@@ -195,27 +196,27 @@ const UNORDERED_LISTS: &[(&str, &[&str])] = &[
 ];
 
 /// Sorts the fields named in `lists`. `name` is the name of the field that holds `value`.
-fn sort_unordered(name: &str, value: &mut Value, lists: &[&str]) {
+fn sort_unordered(name: &str, value: &mut DebugValue, lists: &[&str]) {
     match value {
-        Value::Struct(fields) => fields.iter_mut().for_each(|(name, value)| sort_unordered(name, value, lists)),
-        Value::Tuple(_, values) => values.iter_mut().for_each(|value| sort_unordered("", value, lists)),
-        Value::List(values) => {
+        DebugValue::Struct(fields) => fields.iter_mut().for_each(|(name, value)| sort_unordered(name, value, lists)),
+        DebugValue::Tuple(_, values) => values.iter_mut().for_each(|value| sort_unordered("", value, lists)),
+        DebugValue::List(values) => {
             values.iter_mut().for_each(|value| sort_unordered("", value, lists));
             if lists.contains(&name) {
                 values.sort_by_cached_key(render_to_string);
             }
         }
-        Value::Text(_) | Value::Atom(_) => {}
+        DebugValue::Text(_) | DebugValue::Atom(_) => {}
     }
 }
 
-fn render_to_string(value: &Value) -> String {
+fn render_to_string(value: &DebugValue) -> String {
     let mut out = String::new();
     render(value, &mut out);
     out
 }
 
-fn render_list(values: &[Value], out: &mut String) {
+fn render_list(values: &[DebugValue], out: &mut String) {
     let mut rendered: Vec<String> = values.iter().map(render_to_string).collect();
     // Ignore Thalweg's extra topic and group configs. Steps that check individual broker configs name them explicitly.
     let ours = [
@@ -232,9 +233,9 @@ fn render_list(values: &[Value], out: &mut String) {
 }
 
 /// Formats fields that need special treatment. Returns `None` for all others.
-fn render_special_field(name: &str, value: &Value) -> Option<String> {
+fn render_special_field(name: &str, value: &DebugValue) -> Option<String> {
     let number = match value {
-        Value::Atom(atom) => atom.parse::<i64>().ok(),
+        DebugValue::Atom(atom) => atom.parse::<i64>().ok(),
         _ => None,
     };
     let hidden = |word: &str| Some(format!("{name}=<{word}>"));
@@ -251,38 +252,38 @@ fn render_special_field(name: &str, value: &Value) -> Option<String> {
         // Mask the subscription ID, because Kafka derives it from the client's random ID.
         ("subscription_id", Some(_)) => hidden("id"),
         ("total_bytes" | "usable_bytes" | "finalized_features_epoch", Some(n)) if n > 0 => hidden("number"),
-        // Values that depend on the broker's address or paths.
-        ("value", _) if matches!(value, Value::Tuple(_, inside) if matches!(&inside[..], [Value::Text(text)] if text.contains("127.0.0.1:") || text.starts_with('/'))) => {
+        // Mask values that depend on the broker's address or file paths.
+        ("value", _) if matches!(value, DebugValue::Tuple(_, inside) if matches!(&inside[..], [DebugValue::Text(text)] if text.contains("127.0.0.1:") || text.starts_with('/'))) => {
             hidden("place")
         }
-        ("host" | "cluster_id" | "log_dir", _) if matches!(value, Value::Text(text) if !text.is_empty()) => {
+        ("host" | "cluster_id" | "log_dir", _) if matches!(value, DebugValue::Text(text) if !text.is_empty()) => {
             hidden(name)
         }
-        // Generated by the broker.
+        // Mask member IDs, because the broker generates them.
         ("member_id" | "leader", _) => match value {
             // Mask generated member IDs, which are either a Base64 UUID or the client ID followed by a hexadecimal
             // UUID.
-            Value::Text(text) if text.len() == 22 || text.len() > 36 => hidden("member"),
+            DebugValue::Text(text) if text.len() == 22 || text.len() > 36 => hidden("member"),
             _ => None,
         },
         // Message wording may differ from Kafka's; only its presence is compared.
         ("error_message" | "batch_index_error_message" | "documentation", _) => match value {
-            Value::Tuple(_, inside) if matches!(&inside[..], [Value::Text(text)] if text.is_empty()) => None,
-            Value::Tuple(..) => Some(format!("{name}=<text>")),
+            DebugValue::Tuple(_, inside) if matches!(&inside[..], [DebugValue::Text(text)] if text.is_empty()) => None,
+            DebugValue::Tuple(..) => Some(format!("{name}=<text>")),
             _ => Some(format!("{name}=null")),
         },
         ("records", _) => match value {
-            Value::Tuple(..) => hidden("bytes"),
+            DebugValue::Tuple(..) => hidden("bytes"),
             _ => Some("records=null".to_owned()),
         },
         _ => None,
     }
 }
 
-/// Negative control: checks that canonicalization does not hide a difference in the order of a list that Kafka returns
-/// in a defined order.
+/// Checks the comparison itself: if Kafka returns a list in a defined order, canonicalization must not hide a
+/// difference in that order.
 #[test]
-fn list_order_matters_unless_kafka_leaves_it_unspecified() {
+fn list_order_is_compared_only_where_kafka_defines_it() {
     let is_same = |api: &str| {
         let line = |topics: &str| canonical_line(&format!("{api}Response {{ topics: [{topics}] }}"), 0);
         line("1, 2") == line("2, 1")

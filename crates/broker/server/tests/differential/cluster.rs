@@ -3,8 +3,8 @@
 use crate::batches::plain_batch;
 use crate::canonicalize::canonical_line;
 use crate::connection::{RequestOutcome, decode_response_body};
-use crate::read::{INFINITE_RETENTION, append};
-use crate::script::Script;
+use crate::read::{INFINITE_RETENTION, append_unrecorded};
+use crate::script::RequestScript;
 use protocol::messages::api_versions_request::ApiVersionsRequest;
 use protocol::messages::describe_cluster_request::DescribeClusterRequest;
 use protocol::messages::describe_log_dirs_request::{DescribableLogDirTopic, DescribeLogDirsRequest};
@@ -17,7 +17,8 @@ use types::Uuid;
 
 const CLUSTER_ID: &str = "4L6g3nShT-eMCtK--X86sw";
 
-/// The APIs whose ApiVersions entries were recorded. An API implemented later is added with the next recording.
+/// The APIs that are compared in the recorded ApiVersions response. Add a newly implemented API here the next time
+/// Kafka's responses are recorded.
 const RECORDED_APIS: &[i16] = &[
     0, 1, 2, 3, 8, 9, 10, 11, 12, 13, 14, 15, 16, 18, 19, 20, 21, 22, 23, 29, 30, 31, 32, 33, 35, 37, 42, 43, 44, 45,
     46, 47, 55, 57, 60, 61, 64, 68, 69, 74, 75,
@@ -35,7 +36,7 @@ fn versions_line(version: i16, frame: &[u8]) -> String {
 }
 
 /// Runs steps against a cluster that has no topics yet.
-pub(crate) fn empty_cluster(script: &mut Script) {
+pub(crate) fn empty_cluster(script: &mut RequestScript) {
     script.step_all_versions("no-topics-yet", |v| MetadataRequest {
         topics: if v == 0 { Some(vec![]) } else { None },
         ..MetadataRequest::default()
@@ -53,7 +54,7 @@ pub(crate) fn empty_cluster(script: &mut Script) {
 
 /// As in Apache Kafka 4.4.0 (`kafka-4.4.0.txt`): in version 5, a wrong cluster or node ID returns REBOOTSTRAP_REQUIRED,
 /// and setting only one of the two returns INVALID_REQUEST.
-pub(crate) fn api_versions(script: &mut Script) {
+pub(crate) fn api_versions(script: &mut RequestScript) {
     let software = |name: &str, version: &str| ApiVersionsRequest {
         client_software_name: name.to_owned().into(),
         client_software_version: version.to_owned().into(),
@@ -80,7 +81,7 @@ pub(crate) fn api_versions(script: &mut Script) {
                 RequestOutcome::TimedOut => "silent".into(),
                 RequestOutcome::Unencodable => continue,
             };
-            script.record::<ApiVersionsRequest<'_>>(label, v, line);
+            script.record_response_line::<ApiVersionsRequest<'_>>(label, v, line);
         }
     }
     // KIP-511: an unknown future version gets a version 0 response.
@@ -88,7 +89,7 @@ pub(crate) fn api_versions(script: &mut Script) {
     let RequestOutcome::Frame(frame) = script.connection.receive() else {
         panic!("an unknown ApiVersions version should get a response")
     };
-    script.record::<ApiVersionsRequest<'_>>("future", 99, versions_line(0, &frame));
+    script.record_response_line::<ApiVersionsRequest<'_>>("future", 99, versions_line(0, &frame));
 }
 
 fn topic_by_name(name: impl Into<String>) -> MetadataRequestTopic<'static> {
@@ -103,7 +104,7 @@ fn metadata_request(topics: Vec<MetadataRequestTopic<'static>>) -> MetadataReque
     MetadataRequest { topics: Some(topics), allow_auto_topic_creation: false, ..MetadataRequest::default() }
 }
 
-pub(crate) fn metadata_steps(script: &mut Script) {
+pub(crate) fn metadata_steps(script: &mut RequestScript) {
     let id = script.create_topic("m", 2, &[]);
     script.step_all_versions("one", |_| metadata_request(vec![topic_by_name("m")]));
     // In version 0, an empty topic list means all topics, and auto-creation cannot be disabled.
@@ -152,7 +153,7 @@ pub(crate) fn metadata_steps(script: &mut Script) {
     script.step_versions("ids-and-names", 12..=13, |_| metadata_request(vec![topic_by_id(id), topic_by_name("m")]));
 }
 
-pub(crate) fn describe_topic_partitions(script: &mut Script) {
+pub(crate) fn describe_topic_partitions(script: &mut RequestScript) {
     for name in ["dtp-a", "dtp-b", "dtp-c"] {
         script.create_topic(name, 3, &[]);
     }
@@ -195,7 +196,7 @@ pub(crate) fn describe_topic_partitions(script: &mut Script) {
     }
 }
 
-pub(crate) fn describe_cluster(script: &mut Script) {
+pub(crate) fn describe_cluster(script: &mut RequestScript) {
     script.step_all_versions("plain", |_| DescribeClusterRequest::default());
     script.step_all_versions("operations", |_| DescribeClusterRequest {
         include_cluster_authorized_operations: true,
@@ -213,7 +214,7 @@ pub(crate) fn describe_cluster(script: &mut Script) {
     });
 }
 
-pub(crate) fn describe_quorum(script: &mut Script) {
+pub(crate) fn describe_quorum(script: &mut RequestScript) {
     let build_request = |name: &str, indexes: &[i32]| {
         let partitions =
             indexes.iter().map(|index| PartitionData { partition_index: *index, ..PartitionData::default() });
@@ -228,7 +229,7 @@ pub(crate) fn describe_quorum(script: &mut Script) {
     };
     for v in 0..=2 {
         let request = build_request("__cluster_metadata", &[0]);
-        let line = script.query(v, &request, |response| {
+        let line = script.send_unrecorded(v, &request, |response| {
             let mut response = response.clone();
             for partition in response.topics.iter_mut().flat_map(|topic| &mut topic.partitions) {
                 assert!(partition.high_watermark > 0 && partition.leader_epoch > 0, "{partition:?}");
@@ -240,7 +241,7 @@ pub(crate) fn describe_quorum(script: &mut Script) {
             }
             canonical_line(&format!("{response:?}"), v)
         });
-        script.record::<DescribeQuorumRequest<'_>>("plain", v, line);
+        script.record_response_line::<DescribeQuorumRequest<'_>>("plain", v, line);
     }
     script.step_all_versions("unknown-topic", |_| build_request("absent", &[0]));
     script.step_all_versions("unknown-partition", |_| build_request("__cluster_metadata", &[1]));
@@ -252,9 +253,9 @@ pub(crate) fn describe_quorum(script: &mut Script) {
     script.step_all_versions("none", |_| DescribeQuorumRequest::default());
 }
 
-pub(crate) fn describe_log_dirs(script: &mut Script) {
+pub(crate) fn describe_log_dirs(script: &mut RequestScript) {
     script.create_topic("held", 2, INFINITE_RETENTION);
-    append(script, "held", 0, plain_batch(3));
+    append_unrecorded(script, "held", 0, plain_batch(3));
     let request = |topics: &[(&str, &[i32])]| {
         let topics = topics.iter().map(|(name, partitions)| DescribableLogDirTopic {
             topic: (*name).to_owned().into(),
@@ -276,7 +277,7 @@ pub(crate) fn describe_log_dirs(script: &mut Script) {
     script.step_all_versions("no-topics", |_| request(&[]));
 }
 
-pub(crate) fn update_features(script: &mut Script) {
+pub(crate) fn update_features(script: &mut RequestScript) {
     let request = |v: i16, updates: &[(&str, i16, i8)]| {
         let updates = updates.iter().map(|(feature, level, kind)| FeatureUpdateKey {
             feature: (*feature).to_owned().into(),

@@ -1,6 +1,6 @@
 //! DescribeConfigs, AlterConfigs, IncrementalAlterConfigs, ListConfigResources.
 
-use crate::script::Script;
+use crate::script::RequestScript;
 use protocol::messages::alter_configs_request::{self, AlterConfigsRequest};
 use protocol::messages::describe_configs_request::{DescribeConfigsRequest, DescribeConfigsResource};
 use protocol::messages::incremental_alter_configs_request::{self, IncrementalAlterConfigsRequest};
@@ -23,7 +23,7 @@ pub(crate) fn describe_configs_request(kind: i8, name: &str, keys: Option<&[&str
     DescribeConfigsRequest { resources: vec![resource], ..DescribeConfigsRequest::default() }
 }
 
-pub(crate) fn describe_configs(script: &mut Script) {
+pub(crate) fn describe_configs(script: &mut RequestScript) {
     script.create_topic("described", 1, &[("retention.ms", "1234"), ("compression.type", "lz4")]);
     let keys: &[&str] = &["retention.ms", "compression.type", "segment.bytes", "no.such.config"];
     script.step_all_versions("topic-keys", |_| describe_configs_request(TOPIC_RESOURCE, "described", Some(keys)));
@@ -80,19 +80,19 @@ pub(crate) fn describe_configs(script: &mut Script) {
 }
 
 /// Records every config of a resource, one line each.
-fn record_all_configs(script: &mut Script, label: &str, kind: i8, name: &str) {
+fn record_all_configs(script: &mut RequestScript, label: &str, kind: i8, name: &str) {
     let request = DescribeConfigsRequest {
         include_synonyms: true,
         include_documentation: true,
         ..describe_configs_request(kind, name, None)
     };
-    let configs = script.query(4, &request, |response| {
+    let configs = script.send_unrecorded(4, &request, |response| {
         let configs = response.results[0].configs.iter().map(|config| (config.name.to_string(), format!("{config:?}")));
         configs.collect::<Vec<_>>()
     });
     for (name, debug) in configs {
         let line = crate::canonicalize::canonical_line(&debug, 4);
-        script.record::<DescribeConfigsRequest<'_>>(&format!("{label}.{name}"), 4, line);
+        script.record_response_line::<DescribeConfigsRequest<'_>>(&format!("{label}.{name}"), 4, line);
     }
 }
 
@@ -115,9 +115,9 @@ fn alter_configs_request(
     AlterConfigsRequest { resources: vec![resource], ..AlterConfigsRequest::default() }
 }
 
-pub(crate) fn alter_configs(script: &mut Script) {
+pub(crate) fn alter_configs(script: &mut RequestScript) {
     script.create_topic("altered", 1, &[("retention.ms", "1234")]);
-    let describe_step = |script: &mut Script, label: &str| {
+    let describe_step = |script: &mut RequestScript, label: &str| {
         let keys: &[&str] = &["retention.ms", "cleanup.policy", "segment.bytes"];
         wait_for_config_changes(script, "altered");
         script.step_versions(&format!("after-{label}"), 4..=4, |_| {
@@ -146,7 +146,7 @@ pub(crate) fn alter_configs(script: &mut Script) {
     for (label, configs) in cases {
         script.step_all_versions(label, |_| alter_configs_request(TOPIC_RESOURCE, "altered", configs));
     }
-    resource_steps(script);
+    config_resource_steps(script);
     let one: &[(&str, Option<&str>)] = &[("log.cleaner.backoff.ms", Some("15007"))];
     script.step_all_versions("broker-set", |_| alter_configs_request(BROKER_RESOURCE, "1", one));
     wait_for_config_changes(script, "altered");
@@ -169,7 +169,7 @@ pub(crate) fn alter_configs(script: &mut Script) {
     script.step_all_versions("none", |_| AlterConfigsRequest::default());
 }
 
-fn resource_steps(script: &mut Script) {
+fn config_resource_steps(script: &mut RequestScript) {
     let one: &[(&str, Option<&str>)] = &[("retention.ms", Some("1"))];
     script.step_all_versions("unknown-topic", |_| alter_configs_request(TOPIC_RESOURCE, "absent", one));
     script.step_all_versions("invalid-topic", |_| alter_configs_request(TOPIC_RESOURCE, "a b", one));
@@ -224,20 +224,21 @@ pub(crate) fn incremental_alter_request(
 
 /// Waits until all earlier config changes are visible. A change may be acknowledged before the queried broker shows it,
 /// but changes become visible in order.
-pub(crate) fn wait_for_config_changes(script: &mut Script, topic: &str) {
+pub(crate) fn wait_for_config_changes(script: &mut RequestScript, topic: &str) {
     const MARKER_CONFIG: &str = "file.delete.delay.ms";
     let mark = (60_001 + script.lines.len()).to_string();
-    let error = script.query(
+    let error = script.send_unrecorded(
         1,
         &incremental_alter_request(TOPIC_RESOURCE, topic, &[(MARKER_CONFIG, OP_SET, Some(&mark))]),
         |response| response.responses[0].error_code,
     );
     assert_eq!(error, 0, "failed to set the marker config on {topic}");
     for _ in 0..1_000_000 {
-        let is_visible =
-            script.query(4, &describe_configs_request(TOPIC_RESOURCE, topic, Some(&[MARKER_CONFIG])), |response| {
-                response.results[0].configs.iter().any(|config| config.value.as_deref() == Some(&*mark))
-            });
+        let is_visible = script.send_unrecorded(
+            4,
+            &describe_configs_request(TOPIC_RESOURCE, topic, Some(&[MARKER_CONFIG])),
+            |response| response.results[0].configs.iter().any(|config| config.value.as_deref() == Some(&*mark)),
+        );
         if is_visible {
             return;
         }
@@ -245,48 +246,56 @@ pub(crate) fn wait_for_config_changes(script: &mut Script, topic: &str) {
     panic!("the config change on {topic} never became visible");
 }
 
-fn topic_step(script: &mut Script, label: &str, changes: &[ConfigChange<'_>]) {
+fn alter_topic_config_step(script: &mut RequestScript, label: &str, changes: &[ConfigChange<'_>]) {
     script.step_all_versions(label, |_| incremental_alter_request(TOPIC_RESOURCE, "stepped", changes));
     wait_for_config_changes(script, "stepped");
     let request = describe_configs_request(TOPIC_RESOURCE, "stepped", Some(&["cleanup.policy", "retention.ms"]));
-    let values = script.query(4, &request, |response| {
+    let values = script.send_unrecorded(4, &request, |response| {
         let configs = response.results[0].configs.iter();
         configs.map(|config| format!("{}={:?}", config.name, config.value)).collect::<Vec<_>>().join(" ")
     });
-    script.record::<IncrementalAlterConfigsRequest<'_>>(&format!("{label}-leaves"), 1, values);
+    script.record_response_line::<IncrementalAlterConfigsRequest<'_>>(&format!("{label}-leaves"), 1, values);
 }
 
-pub(crate) fn incremental_alter_configs(script: &mut Script) {
+pub(crate) fn incremental_alter_configs(script: &mut RequestScript) {
     script.create_topic("stepped", 1, &[]);
-    topic_step(script, "set", &[("retention.ms", OP_SET, Some("5000"))]);
-    topic_step(script, "set-same", &[("retention.ms", OP_SET, Some("5000"))]);
-    topic_step(script, "delete", &[("retention.ms", OP_DELETE, None)]);
-    topic_step(script, "delete-with-value", &[("retention.ms", OP_DELETE, Some("7"))]);
-    topic_step(script, "append", &[("cleanup.policy", OP_APPEND, Some("compact"))]);
-    topic_step(script, "append-again", &[("cleanup.policy", OP_APPEND, Some("compact"))]);
-    topic_step(script, "subtract", &[("cleanup.policy", OP_SUBTRACT, Some("compact"))]);
-    topic_step(script, "subtract-absent", &[("cleanup.policy", OP_SUBTRACT, Some("compact"))]);
-    topic_step(script, "subtract-all", &[("cleanup.policy", OP_SUBTRACT, Some("delete"))]);
-    topic_step(script, "append-two", &[("cleanup.policy", OP_APPEND, Some("compact,delete"))]);
-    topic_step(script, "append-bad", &[("cleanup.policy", OP_APPEND, Some("shred"))]);
-    topic_step(script, "append-to-number", &[("retention.ms", OP_APPEND, Some("1"))]);
-    topic_step(script, "subtract-from-number", &[("retention.ms", OP_SUBTRACT, Some("1"))]);
-    topic_step(script, "operation-9", &[("retention.ms", 9, Some("1"))]);
-    topic_step(script, "operation-negative", &[("retention.ms", -1, Some("1"))]);
-    topic_step(script, "set-null", &[("retention.ms", OP_SET, None)]);
-    topic_step(script, "append-null", &[("cleanup.policy", OP_APPEND, None)]);
-    topic_step(script, "key-twice", &[("retention.ms", OP_SET, Some("1")), ("retention.ms", OP_SET, Some("2"))]);
-    topic_step(
+    alter_topic_config_step(script, "set", &[("retention.ms", OP_SET, Some("5000"))]);
+    alter_topic_config_step(script, "set-same", &[("retention.ms", OP_SET, Some("5000"))]);
+    alter_topic_config_step(script, "delete", &[("retention.ms", OP_DELETE, None)]);
+    alter_topic_config_step(script, "delete-with-value", &[("retention.ms", OP_DELETE, Some("7"))]);
+    alter_topic_config_step(script, "append", &[("cleanup.policy", OP_APPEND, Some("compact"))]);
+    alter_topic_config_step(script, "append-again", &[("cleanup.policy", OP_APPEND, Some("compact"))]);
+    alter_topic_config_step(script, "subtract", &[("cleanup.policy", OP_SUBTRACT, Some("compact"))]);
+    alter_topic_config_step(script, "subtract-absent", &[("cleanup.policy", OP_SUBTRACT, Some("compact"))]);
+    alter_topic_config_step(script, "subtract-all", &[("cleanup.policy", OP_SUBTRACT, Some("delete"))]);
+    alter_topic_config_step(script, "append-two", &[("cleanup.policy", OP_APPEND, Some("compact,delete"))]);
+    alter_topic_config_step(script, "append-bad", &[("cleanup.policy", OP_APPEND, Some("shred"))]);
+    alter_topic_config_step(script, "append-to-number", &[("retention.ms", OP_APPEND, Some("1"))]);
+    alter_topic_config_step(script, "subtract-from-number", &[("retention.ms", OP_SUBTRACT, Some("1"))]);
+    alter_topic_config_step(script, "operation-9", &[("retention.ms", 9, Some("1"))]);
+    alter_topic_config_step(script, "operation-negative", &[("retention.ms", -1, Some("1"))]);
+    alter_topic_config_step(script, "set-null", &[("retention.ms", OP_SET, None)]);
+    alter_topic_config_step(script, "append-null", &[("cleanup.policy", OP_APPEND, None)]);
+    alter_topic_config_step(
+        script,
+        "key-twice",
+        &[("retention.ms", OP_SET, Some("1")), ("retention.ms", OP_SET, Some("2"))],
+    );
+    alter_topic_config_step(
         script,
         "key-set-and-deleted",
         &[("retention.ms", OP_SET, Some("1")), ("retention.ms", OP_DELETE, None)],
     );
-    topic_step(script, "one-of-two-bad", &[("retention.ms", OP_SET, Some("9")), ("segment.bytes", OP_SET, Some("-1"))]);
-    topic_step(script, "unknown", &[("no.such.config", OP_SET, Some("1"))]);
-    topic_step(script, "unknown-deleted", &[("no.such.config", OP_DELETE, None)]);
-    topic_step(script, "unknown-appended", &[("no.such.config", OP_APPEND, Some("1"))]);
-    topic_step(script, "empty-name", &[("", OP_SET, Some("1"))]);
-    topic_step(script, "none", &[]);
+    alter_topic_config_step(
+        script,
+        "one-of-two-bad",
+        &[("retention.ms", OP_SET, Some("9")), ("segment.bytes", OP_SET, Some("-1"))],
+    );
+    alter_topic_config_step(script, "unknown", &[("no.such.config", OP_SET, Some("1"))]);
+    alter_topic_config_step(script, "unknown-deleted", &[("no.such.config", OP_DELETE, None)]);
+    alter_topic_config_step(script, "unknown-appended", &[("no.such.config", OP_APPEND, Some("1"))]);
+    alter_topic_config_step(script, "empty-name", &[("", OP_SET, Some("1"))]);
+    alter_topic_config_step(script, "none", &[]);
     script.step_all_versions("validate-only", |_| IncrementalAlterConfigsRequest {
         validate_only: true,
         ..incremental_alter_request(TOPIC_RESOURCE, "stepped", &[("retention.ms", OP_SET, Some("6"))])
@@ -295,7 +304,7 @@ pub(crate) fn incremental_alter_configs(script: &mut Script) {
     broker_configs(script);
 }
 
-fn incremental_resources(script: &mut Script) {
+fn incremental_resources(script: &mut RequestScript) {
     let one: &[ConfigChange<'_>] = &[("retention.ms", OP_SET, Some("1"))];
     script.step_all_versions("unknown-topic", |_| incremental_alter_request(TOPIC_RESOURCE, "absent", one));
     script.step_all_versions("invalid-topic", |_| incremental_alter_request(TOPIC_RESOURCE, "a b", one));
@@ -360,7 +369,7 @@ fn incremental_resources(script: &mut Script) {
 }
 
 /// Tests logger levels (KIP-412). `root` is the only logger that both implementations have.
-fn logger_steps(script: &mut Script) {
+fn logger_steps(script: &mut RequestScript) {
     let cases: [(&str, &[ConfigChange<'_>]); 12] = [
         ("logger", &[("root", OP_SET, Some("INFO"))]),
         ("logger-lower-case", &[("root", OP_SET, Some("warn"))]),
@@ -397,7 +406,7 @@ fn logger_steps(script: &mut Script) {
     });
 }
 
-fn list_config_resources(script: &mut Script) {
+fn list_config_resources(script: &mut RequestScript) {
     for (label, kinds) in [
         ("brokers", vec![BROKER_RESOURCE]),
         ("client-metrics", vec![CLIENT_METRICS]),
@@ -415,7 +424,7 @@ fn list_config_resources(script: &mut Script) {
     script.step_versions("default", 0..=0, |_| ListConfigResourcesRequest::default());
 }
 
-fn broker_configs(script: &mut Script) {
+fn broker_configs(script: &mut RequestScript) {
     let cases: [(&str, &str, &[ConfigChange<'_>]); 17] = [
         ("broker-set", "1", &[("log.retention.ms", OP_SET, Some("7000"))]),
         ("broker-delete", "1", &[("log.retention.ms", OP_DELETE, None)]),

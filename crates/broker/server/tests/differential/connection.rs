@@ -40,7 +40,7 @@ impl ReconnectingConnection {
     }
 
     /// Connects from a different local address, to appear as another client.
-    pub(crate) fn from_host(address: &str, host: &str) -> Self {
+    pub(crate) fn with_source_host(address: &str, host: &str) -> Self {
         Self { host: Some(host.parse().expect("the host should be an IP address")), ..Self::new(address) }
     }
 

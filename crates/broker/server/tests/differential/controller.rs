@@ -4,7 +4,7 @@ use crate::configs::{
     BROKER_RESOURCE, GROUP_RESOURCE, OP_SET, TOPIC_RESOURCE, describe_configs_request, incremental_alter_request,
     wait_for_config_changes,
 };
-use crate::script::Script;
+use crate::script::RequestScript;
 use protocol::messages::create_partitions_request::{CreatePartitionsRequest, CreatePartitionsTopic};
 use protocol::messages::create_topics_request::{CreatableTopic, CreateTopicsRequest};
 use protocol::messages::delete_topics_request::{DeleteTopicState, DeleteTopicsRequest};
@@ -23,13 +23,14 @@ fn describe_quorum_request() -> DescribeQuorumRequest<'static> {
     DescribeQuorumRequest { topics: vec![topic], ..DescribeQuorumRequest::default() }
 }
 
-/// Finds the controller through the broker of `script`, and adds the controller steps to `script`.
-pub(crate) fn controller_steps(script: &mut Script) {
-    let address = script.query(2, &describe_quorum_request(), |response| {
+/// Runs the steps against the controller listener and records them in `script`. The controller's address is looked up
+/// through the broker that `script` is connected to.
+pub(crate) fn controller_steps(script: &mut RequestScript) {
+    let address = script.send_unrecorded(2, &describe_quorum_request(), |response| {
         let listener = &response.nodes[0].listeners[0];
         format!("{}:{}", listener.host, listener.port)
     });
-    let mut controller = Script::new(&address);
+    let mut controller = RequestScript::new(&address);
     topic_steps(&mut controller);
     config_steps(&mut controller);
     crate::acls::acl_steps(&mut controller);
@@ -41,8 +42,8 @@ pub(crate) fn controller_steps(script: &mut Script) {
         });
     }
     controller.step_versions("endpoint-1", 0..=0, |_| DescribeClusterRequest::default());
-    let partition =
-        controller.query(2, &describe_quorum_request(), |response| response.topics[0].partitions[0].leader_id);
+    let partition = controller
+        .send_unrecorded(2, &describe_quorum_request(), |response| response.topics[0].partitions[0].leader_id);
     assert_eq!(partition, 1);
     controller.step_all_versions("same", |_| UpdateFeaturesRequest {
         feature_updates: vec![FeatureUpdateKey {
@@ -59,7 +60,7 @@ pub(crate) fn controller_steps(script: &mut Script) {
     script.lines.extend(lines.map(|(label, version, line)| (format!("Controller.{label}"), version, line)));
 }
 
-fn topic_steps(controller: &mut Script) {
+fn topic_steps(controller: &mut RequestScript) {
     controller.step_all_versions("plain", |v| {
         let topic = CreatableTopic {
             name: format!("from-controller-v{v}").into(),
@@ -85,7 +86,7 @@ fn topic_steps(controller: &mut Script) {
     });
 }
 
-fn config_steps(controller: &mut Script) {
+fn config_steps(controller: &mut RequestScript) {
     controller.step_all_versions("topic", |_| {
         incremental_alter_request(TOPIC_RESOURCE, "from-controller-v7", &[("retention.ms", OP_SET, Some("5000"))])
     });

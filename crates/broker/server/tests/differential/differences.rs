@@ -21,9 +21,10 @@ const THALWEG_ONLY_CONFIG: &str = "a Thalweg-only config";
 const HIDDEN_AUTHORIZER_CONFIG: &str = "in Kafka, this config is private to the authorizer and is never shown";
 const DIFFERENT_LOG_LEVEL: &str = "the two brokers were started with different log levels";
 const FASTER_FAILURE_DETECTION: &str = "an unresponsive host is detected within 3 s; Kafka takes 9 s";
-const DUPLICATES_PROCESSED: &str =
+const DUPLICATES_PROCESSED_REASON: &str =
     "Kafka silently drops one of the duplicates; Thalweg appends or reads both, in order";
-const KAFKA_RETRIES_FIRST: &str = "Kafka returns the same response, but only after exhausting its internal retries";
+const KAFKA_RETRIES_FIRST_REASON: &str =
+    "Kafka returns the same response, but only after exhausting its internal retries";
 
 /// Expected differences: a step label, or a prefix ending in `*`, and the reason.
 pub(crate) const EXPECTED_DIFFERENCES: &[(&str, &str)] = &[
@@ -53,7 +54,7 @@ pub(crate) const EXPECTED_DIFFERENCES: &[(&str, &str)] = &[
     ("Fetch.isolation-2", KAFKA_UNCAUGHT_EXCEPTION),
     ("Fetch.max-bytes-negative", KAFKA_UNCAUGHT_EXCEPTION),
     ("Fetch.partition-max-bytes-negative", KAFKA_UNCAUGHT_EXCEPTION),
-    ("Fetch.same-partition-twice", DUPLICATES_PROCESSED),
+    ("Fetch.same-partition-twice", DUPLICATES_PROCESSED_REASON),
     (
         "GetTelemetrySubscriptions.*",
         "clients are asked for cumulative values, as Prometheus expects, instead of deltas",
@@ -82,7 +83,7 @@ pub(crate) const EXPECTED_DIFFERENCES: &[(&str, &str)] = &[
     ("Produce.garbled-*", KAFKA_UNCAUGHT_EXCEPTION),
     ("Produce.log-append-time", STRICTER_VALIDATION),
     ("Produce.null", KAFKA_UNCAUGHT_EXCEPTION),
-    ("Produce.same-partition-twice", DUPLICATES_PROCESSED),
+    ("Produce.same-partition-twice", DUPLICATES_PROCESSED_REASON),
     ("Produce.sequence-repeated*", "a duplicate batch has no log append time in a CreateTime topic"),
     ("Produce.trailing-byte", STRICTER_VALIDATION),
     ("Produce.zeroes", "the batch format is checked before the length, and all zeros is not format 2"),
@@ -108,9 +109,9 @@ pub(crate) fn find_expected_difference(label: &str) -> Option<(usize, &'static s
 
 /// Steps for which Kafka delays its response and this node does not, with the reason.
 pub(crate) const FASTER_THAN_KAFKA: &[(&str, &str)] = &[
-    ("DescribeShareGroupOffsets.named", KAFKA_RETRIES_FIRST),
-    ("DescribeShareGroupOffsets.reads-v1", KAFKA_RETRIES_FIRST),
-    ("DescribeShareGroupOffsets.reads-v2", KAFKA_RETRIES_FIRST),
+    ("DescribeShareGroupOffsets.named", KAFKA_RETRIES_FIRST_REASON),
+    ("DescribeShareGroupOffsets.reads-v1", KAFKA_RETRIES_FIRST_REASON),
+    ("DescribeShareGroupOffsets.reads-v2", KAFKA_RETRIES_FIRST_REASON),
     ("IncrementalAlterConfigs.operation-9", KAFKA_UNCAUGHT_EXCEPTION),
     ("IncrementalAlterConfigs.operation-negative", KAFKA_UNCAUGHT_EXCEPTION),
 ];

@@ -15,18 +15,18 @@ const SECTION_HEADING: &str = "## Requests\n";
 const REGENERATE_INSTRUCTIONS: &str = "regenerate it with `cargo xtask diff`, or if Kafka is not available, with \
     `THALWEG_DIFFERENTIAL_UPDATE=1 cargo test -p thalweg-server --test differential`, then review the changes";
 
-fn path() -> PathBuf {
+fn differences_page_path() -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../../docs/book/differences.md")
 }
 
 /// Checks the committed page, or rewrites it if `THALWEG_DIFFERENTIAL_UPDATE` is set.
-pub(crate) fn check(kafka: &BrokerResponses, ours: &BrokerResponses, we_serve: &AdvertisedApis) {
-    let current = std::fs::read_to_string(path()).expect("the page should exist");
+pub(crate) fn check_or_update_page(kafka: &BrokerResponses, ours: &BrokerResponses, we_serve: &AdvertisedApis) {
+    let current = std::fs::read_to_string(differences_page_path()).expect("the page should exist");
     let expected =
         regenerate(&current, &kafka.lines, &ours.lines, we_serve).expect("the page should have a Requests section");
     let expected = expected + &response_details::render_detail_sections(&kafka.details, &ours.details);
     if std::env::var_os("THALWEG_DIFFERENTIAL_UPDATE").is_some() {
-        std::fs::write(path(), expected).expect("the page should be writable");
+        std::fs::write(differences_page_path(), expected).expect("the page should be writable");
         return;
     }
     if let Some(stale) = first_difference(&current, &expected) {
@@ -74,7 +74,7 @@ fn first_difference(current: &str, expected: &str) -> Option<String> {
     None
 }
 
-/// Negative control: checks that each kind of change is detected as making the differences page stale.
+/// Checks the staleness check itself: it must detect every kind of change to the differences page.
 #[test]
 fn stale_differences_page_is_detected() {
     let lines = |lines: &[(&str, i16, &str)]| -> ResponseLines {

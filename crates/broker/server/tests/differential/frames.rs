@@ -5,7 +5,7 @@
 
 use crate::canonicalize::canonical_line;
 use crate::connection::{RequestOutcome, build_request_frame};
-use crate::script::Script;
+use crate::script::RequestScript;
 use codec_table::{CODECS, Codec};
 use protocol::ApiKey;
 use protocol::frame::decode_response_header;
@@ -16,7 +16,7 @@ use protocol::wire::Reader;
 const BODY_BYTES: usize = 61;
 
 /// Sends bodies that a broker cannot decode, or that decode to a request it must reject.
-pub(crate) fn malformed_frame_steps(script: &mut Script) {
+pub(crate) fn malformed_frame_steps(script: &mut RequestScript) {
     for (key, versions) in
         thalweg_server::supported_apis().into_iter().filter(|(key, _)| !crate::UNRECORDED_APIS.contains(key))
     {
@@ -103,7 +103,7 @@ fn find_codec(key: ApiKey, end: &str) -> &'static Codec {
     codec.expect("every API should have a request and a response codec")
 }
 
-fn raw_frame_step(script: &mut Script, key: ApiKey, version: i16, label: &str, body: &[u8]) {
+fn raw_frame_step(script: &mut RequestScript, key: ApiKey, version: i16, label: &str, body: &[u8]) {
     script.connection.send_frame(&build_request_frame(key, version, body));
     let line = match script.connection.receive() {
         RequestOutcome::Frame(frame) => {

@@ -4,7 +4,7 @@
 //! Groups whose responses are recorded have a single member, so that no response depends on another client's timing.
 
 use crate::read::INFINITE_RETENTION;
-use crate::script::Script;
+use crate::script::RequestScript;
 use protocol::messages::consumer_group_describe_request::ConsumerGroupDescribeRequest;
 use protocol::messages::consumer_group_heartbeat_request::{ConsumerGroupHeartbeatRequest, TopicPartitions};
 use protocol::messages::delete_groups_request::DeleteGroupsRequest;
@@ -31,7 +31,7 @@ const TOPIC: &str = "of-groups";
 /// First JoinGroup version in which a member must request its member ID first (KIP-394).
 const MEMBER_ID_REQUIRED_VERSION: i16 = 4;
 
-pub(crate) fn group_steps(script: &mut Script) {
+pub(crate) fn group_steps(script: &mut RequestScript) {
     wait_for_coordinator(script);
     script.create_topic(TOPIC, 2, INFINITE_RETENTION);
     find_coordinator(script);
@@ -46,11 +46,11 @@ pub(crate) fn group_steps(script: &mut Script) {
     consumer_groups(script);
 }
 
-fn wait_for_coordinator(script: &mut Script) {
+fn wait_for_coordinator(script: &mut RequestScript) {
     let request = FindCoordinatorRequest { key: "any".into(), ..FindCoordinatorRequest::default() };
-    while script.query(3, &request, |response| response.error_code) != 0 {}
+    while script.send_unrecorded(3, &request, |response| response.error_code) != 0 {}
     let fetch = offset_fetch_request("any", None);
-    while script.query(7, &fetch, |response| response.error_code) != 0 {}
+    while script.send_unrecorded(7, &fetch, |response| response.error_code) != 0 {}
 }
 
 fn find_coordinator_request(v: i16, keys: &[&str], key_type: i8) -> FindCoordinatorRequest<'static> {
@@ -67,14 +67,16 @@ fn find_coordinator_request(v: i16, keys: &[&str], key_type: i8) -> FindCoordina
 }
 
 /// Looks up transaction and share coordinators. These steps run late because Kafka creates a topic on the first lookup.
-pub(crate) fn txn_and_share_coordinator_steps(script: &mut Script) {
+pub(crate) fn txn_and_share_coordinator_steps(script: &mut RequestScript) {
     let not_yet = types::ErrorCode::CoordinatorNotAvailable.code();
-    while script.query(3, &find_coordinator_request(3, &["some"], 1), |response| response.error_code) == not_yet {}
+    while script.send_unrecorded(3, &find_coordinator_request(3, &["some"], 1), |response| response.error_code)
+        == not_yet
+    {}
     script.step_versions("transaction", 1..=6, |v| find_coordinator_request(v, &["some"], 1));
     script.step_versions("share", 1..=6, |v| find_coordinator_request(v, &["some"], 2));
 }
 
-fn find_coordinator(script: &mut Script) {
+fn find_coordinator(script: &mut RequestScript) {
     script.step_all_versions("group", |v| find_coordinator_request(v, &["some"], 0));
     script.step_all_versions("empty-key", |v| find_coordinator_request(v, &[""], 0));
     script.step_versions("key-type-7", 1..=6, |v| find_coordinator_request(v, &["some"], 7));
@@ -101,7 +103,7 @@ pub(crate) fn join_group_request(group: &str, member: &str) -> JoinGroupRequest<
     }
 }
 
-fn rejected_join_steps(script: &mut Script) {
+fn rejected_join_steps(script: &mut RequestScript) {
     script.step_all_versions("empty-group", |_| join_group_request("", ""));
     script.step_all_versions("session-too-short", |_| JoinGroupRequest {
         session_timeout_ms: 1,
@@ -136,7 +138,7 @@ fn rejected_join_steps(script: &mut Script) {
 
 /// Runs a group member's lifecycle: join, sync, commit, invalid requests, and leave. JoinGroup uses version `v`. Every
 /// other API uses `v` or its own highest version, whichever is lower.
-fn member_lifecycle_steps(script: &mut Script, v: i16) {
+fn member_lifecycle_steps(script: &mut RequestScript, v: i16) {
     let group = format!("life-v{v}");
     let mut member = String::new();
     let first = join_group_request(&group, "");
@@ -177,7 +179,7 @@ fn member_lifecycle_steps(script: &mut Script, v: i16) {
     script.step(&format!("left.{group}"), v.min(6), &describe_groups_request(&[&group]));
 }
 
-fn sync_group_steps(script: &mut Script, v: i16, group: &str, member: &str) {
+fn sync_group_steps(script: &mut RequestScript, v: i16, group: &str, member: &str) {
     let sync = |generation: i32, member: &str| SyncGroupRequest {
         group_id: group.to_owned().into(),
         generation_id: generation,
@@ -209,7 +211,7 @@ fn sync_group_steps(script: &mut Script, v: i16, group: &str, member: &str) {
     script.step(&label("again"), v, &SyncGroupRequest { assignments: vec![], ..sync(1, member) });
 }
 
-fn heartbeat_steps(script: &mut Script, v: i16, group: &str, member: &str) {
+fn heartbeat_steps(script: &mut RequestScript, v: i16, group: &str, member: &str) {
     let heartbeat = |group: &str, generation_id: i32, member: &str| HeartbeatRequest {
         group_id: group.to_owned().into(),
         generation_id,
@@ -231,7 +233,7 @@ fn heartbeat_steps(script: &mut Script, v: i16, group: &str, member: &str) {
 }
 
 pub(crate) fn offset_commit_request(
-    script: &Script,
+    script: &RequestScript,
     v: i16,
     group: &str,
     offsets: &[(i32, i64)],
@@ -257,8 +259,8 @@ pub(crate) fn offset_commit_request(
     }
 }
 
-fn offset_commit_steps(script: &mut Script, v: i16, group: &str, member: &str) {
-    let by = |script: &Script, generation: i32, member: &str| OffsetCommitRequest {
+fn offset_commit_steps(script: &mut RequestScript, v: i16, group: &str, member: &str) {
+    let by = |script: &RequestScript, generation: i32, member: &str| OffsetCommitRequest {
         generation_id_or_member_epoch: generation,
         member_id: member.to_owned().into(),
         ..offset_commit_request(script, v, group, &[(0, 11)])
@@ -281,8 +283,8 @@ fn offset_commit_steps(script: &mut Script, v: i16, group: &str, member: &str) {
     }
 }
 
-/// Commits offsets without a member. The first commit creates the group.
-fn simple_commit_steps(script: &mut Script) {
+/// Commits offsets from a client that is not a group member. The first commit creates the group.
+fn simple_commit_steps(script: &mut RequestScript) {
     for v in 2..=10 {
         let group = format!("simple-v{v}");
         let request = offset_commit_request(script, v, &group, &[(0, 5), (1, 0)]);
@@ -330,7 +332,7 @@ fn offset_fetch_request(group: &str, topics: Option<&[(&str, &[i32])]>) -> Offse
     }
 }
 
-fn offset_fetch_steps(script: &mut Script) {
+fn offset_fetch_steps(script: &mut RequestScript) {
     let id = script.topic_id(TOPIC);
     let request = |v: i16, groups: &[&str], topics: Option<&[(&str, &[i32])]>| {
         if v < 8 {
@@ -380,7 +382,7 @@ pub(crate) fn describe_groups_request(groups: &[&str]) -> DescribeGroupsRequest<
     DescribeGroupsRequest { groups, ..DescribeGroupsRequest::default() }
 }
 
-fn describe_and_list_steps(script: &mut Script) {
+fn describe_and_list_steps(script: &mut RequestScript) {
     script.step_all_versions("simple", |_| describe_groups_request(&["simple-v7"]));
     script.step_all_versions("unknown", |_| describe_groups_request(&["absent"]));
     script.step_all_versions("empty-name", |_| describe_groups_request(&[""]));
@@ -413,7 +415,7 @@ fn deleted_offsets(group: &str, topic: &str, partitions: &[i32]) -> OffsetDelete
     OffsetDeleteRequest { group_id: group.to_owned().into(), topics: vec![topic] }
 }
 
-fn leave_group_steps(script: &mut Script, v: i16, group: &str, member: &str) {
+fn leave_group_steps(script: &mut RequestScript, v: i16, group: &str, member: &str) {
     let leave = |group: &str, members: &[(&str, Option<&str>)]| {
         if v < 3 {
             return LeaveGroupRequest {
@@ -447,7 +449,7 @@ fn leave_group_steps(script: &mut Script, v: i16, group: &str, member: &str) {
     script.step(&label("again"), v, &leave(group, &[(member, None)]));
 }
 
-fn deletion_steps(script: &mut Script) {
+fn deletion_steps(script: &mut RequestScript) {
     script.step("plain", 0, &deleted_offsets("simple-v7", TOPIC, &[0]));
     script.step("again", 0, &deleted_offsets("simple-v7", TOPIC, &[0, 9]));
     script.step("same-partition-twice", 0, &deleted_offsets("simple-v7", TOPIC, &[1, 1]));
@@ -495,7 +497,7 @@ fn first_heartbeat_request(group: &str, member: &str) -> ConsumerGroupHeartbeatR
     }
 }
 
-fn consumer_groups(script: &mut Script) {
+fn consumer_groups(script: &mut RequestScript) {
     rejected_consumer_join_steps(script);
     let id = script.topic_id(TOPIC);
     let owned = |partitions: &[i32]| {
@@ -540,7 +542,7 @@ fn consumer_groups(script: &mut Script) {
     script.step_all_versions("same-twice", |_| describe_consumer(&["absent", "absent"]));
 }
 
-fn rejected_consumer_join_steps(script: &mut Script) {
+fn rejected_consumer_join_steps(script: &mut RequestScript) {
     type HeartbeatMutation = fn(&mut ConsumerGroupHeartbeatRequest<'static>);
     let changes: [(&str, HeartbeatMutation); 12] = [
         ("empty-group", |request| request.group_id = "".into()),
@@ -577,7 +579,7 @@ fn rejected_consumer_join_steps(script: &mut Script) {
 
 /// From OffsetCommit and OffsetFetch version 9, requests from a consumer protocol member are validated against its
 /// epoch.
-fn commit_by_epoch_steps(script: &mut Script, group: &str, member: &str) {
+fn commit_by_epoch_steps(script: &mut RequestScript, group: &str, member: &str) {
     for v in 8..=10 {
         for epoch in [1, 0, 5] {
             let request = OffsetCommitRequest {

@@ -2,12 +2,12 @@
 
 use crate::authorization::streams::join_request;
 use crate::authorization::{CLIENT_HOST, STANDARD_AUTHORIZER, bootstrap_acls, init_producer, replace_acls};
-use crate::batches::batch;
+use crate::batches::build_batch;
 use crate::connection::ReconnectingConnection;
 use crate::limits::send_and_map;
 use crate::node::ThalwegTestNode;
-use crate::script::Script;
-use protocol::extension::GROUP_LAG;
+use crate::script::RequestScript;
+use protocol::custom_tagged_fields::GROUP_LAG;
 use protocol::messages::describe_groups_request::DescribeGroupsRequest;
 use protocol::messages::end_txn_request::EndTxnRequest;
 use protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
@@ -30,14 +30,14 @@ fn acl_set(entries: &[&str]) -> BTreeSet<String> {
     entries.iter().map(ToString::to_string).collect()
 }
 
-fn start_secured_node(name: &str) -> (ThalwegTestNode, Script, ReconnectingConnection) {
+fn start_secured_node(name: &str) -> (ThalwegTestNode, RequestScript, ReconnectingConnection) {
     let node = ThalwegTestNode::start_with(name, &[("authorizer.class.name", STANDARD_AUTHORIZER)], &bootstrap_acls());
     let (admin, client) =
-        (Script::new(&node.address()), ReconnectingConnection::from_host(&node.address(), CLIENT_HOST));
+        (RequestScript::new(&node.address()), ReconnectingConnection::with_source_host(&node.address(), CLIENT_HOST));
     (node, admin, client)
 }
 
-/// S24: a client that may read a topic but claims to be a replica gets no data. Only brokers may fetch as replicas.
+/// A client that may read a topic but claims to be a replica gets no data. Only brokers may fetch as replicas.
 /// Covers attack S24 of `docs/internals/attacks.md`.
 #[test]
 fn non_broker_cannot_fetch_as_replica() {
@@ -88,7 +88,7 @@ fn guessed_producer_id_cannot_be_used_without_access_to_its_transactional_id() {
             transactional: true,
             ..BatchOptions::default()
         };
-        let records = Records::Bytes(batch(options, 1).into());
+        let records = Records::Bytes(build_batch(options, 1).into());
         let data = PartitionProduceData { records, ..PartitionProduceData::default() };
         let topic = TopicProduceData { name: "own".into(), partition_data: vec![data], ..TopicProduceData::default() };
         let request = ProduceRequest {
@@ -107,7 +107,7 @@ fn guessed_producer_id_cannot_be_used_without_access_to_its_transactional_id() {
 /// If a user may describe only some of a group's topics, Kafka 4.4.0 returns those topics and gives no sign that more
 /// exist. Thalweg's response also reports how many topics are hidden.
 #[test]
-fn group_report_counts_topics_hidden_from_unauthorized_user() {
+fn group_description_reports_how_many_topics_are_hidden_by_acls() {
     let (_node, mut admin, mut client) = start_secured_node("half-a-group");
     let topics = ["own", "other", "third"].map(|name| {
         admin.create_topic(name, 1, &[]);
@@ -117,11 +117,11 @@ fn group_report_counts_topics_hidden_from_unauthorized_user() {
     });
     let request =
         OffsetCommitRequest { group_id: "own".into(), topics: topics.to_vec(), ..OffsetCommitRequest::default() };
-    while admin.query(9, &request, |response| response.topics[0].partitions[0].error_code) != 0 {
+    while admin.send_unrecorded(9, &request, |response| response.topics[0].partitions[0].error_code) != 0 {
         // The first FindCoordinator creates the offsets topic.
         let request =
             FindCoordinatorRequest { coordinator_keys: vec!["own".into()], ..FindCoordinatorRequest::default() };
-        admin.query(6, &request, |_| ());
+        admin.send_unrecorded(6, &request, |_| ());
     }
     replace_acls(&mut admin, &acl_set(&["GROUP:DESCRIBE", "TOPIC:DESCRIBE"]));
     let describe = DescribeGroupsRequest {
@@ -154,7 +154,7 @@ fn missing_create_acl_is_reported_in_streams_heartbeat_status() {
             coordinator_keys: vec!["own.streams2".into()],
             ..FindCoordinatorRequest::default()
         };
-        admin.query(6, &request, |_| ());
+        admin.send_unrecorded(6, &request, |_| ());
         last_status = send_and_map(&mut client, 1, &joins, |response| {
             let statuses = response.status.iter().flatten().map(|status| status.status_detail.to_string());
             (response.error_code, statuses.collect::<Vec<_>>().join("; "))

@@ -1,10 +1,10 @@
 //! ACLs and quotas on a single node: behavior observed in Apache Kafka 4.4.0 that goes beyond individual responses.
 
 use crate::authorization::{ANONYMOUS, CLIENT_HOST, STANDARD_AUTHORIZER, bootstrap_acls, replace_acls};
-use crate::batches::batch;
+use crate::batches::build_batch;
 use crate::connection::{ReconnectingConnection, RequestOutcome, decode_response_body};
 use crate::node::ThalwegTestNode;
-use crate::script::Script;
+use crate::script::RequestScript;
 use protocol::messages::alter_client_quotas_request as quota;
 use protocol::messages::api_versions_request::ApiVersionsRequest;
 use protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
@@ -57,7 +57,7 @@ fn deleting_one_acl_leaves_other_acls_intact() {
     let mut node =
         ThalwegTestNode::start_with("s41", &[("authorizer.class.name", STANDARD_AUTHORIZER)], &bootstrap_acls());
     let (mut admin, mut client) =
-        (Script::new(&node.address()), ReconnectingConnection::from_host(&node.address(), CLIENT_HOST));
+        (RequestScript::new(&node.address()), ReconnectingConnection::with_source_host(&node.address(), CLIENT_HOST));
     admin.create_topic("own", 1, &[]);
     admin.create_topic("other", 1, &[]);
     assert_eq!(topic_error_code(&mut client, "own"), TOPIC_AUTHORIZATION_FAILED);
@@ -70,8 +70,8 @@ fn deleting_one_acl_leaves_other_acls_intact() {
             (0, TOPIC_AUTHORIZATION_FAILED)
         );
         node.kill_and_restart();
-        admin = Script::new(&node.address());
-        client = ReconnectingConnection::from_host(&node.address(), CLIENT_HOST);
+        admin = RequestScript::new(&node.address());
+        client = ReconnectingConnection::with_source_host(&node.address(), CLIENT_HOST);
     }
     let everything = DescribeAclsRequest {
         resource_type_filter: 1,
@@ -84,10 +84,10 @@ fn deleting_one_acl_leaves_other_acls_intact() {
         ..DescribeAclsRequest::default()
     };
     // The remaining ACLs are the five that allow READ on the client's own topics.
-    assert_eq!(admin.query(3, &everything, |response| response.resources.len()), 5);
+    assert_eq!(admin.send_unrecorded(3, &everything, |response| response.resources.len()), 5);
 }
 
-fn envelope(principal: &str) -> EnvelopeRequest<'static> {
+fn envelope_request(principal: &str) -> EnvelopeRequest<'static> {
     let topic = CreatableTopic {
         name: "in-an-envelope".into(),
         num_partitions: 1,
@@ -111,7 +111,7 @@ fn envelope(principal: &str) -> EnvelopeRequest<'static> {
 /// Sends a CreateTopics request inside an Envelope request. Returns `Ok` with the CreateTopics error code, or `Err`
 /// with the error code of the Envelope if the Envelope was rejected.
 fn envelope_error_code(wire: &mut ReconnectingConnection, principal: &str) -> Result<i16, i16> {
-    send_and_map(wire, 0, &envelope(principal), |response| {
+    send_and_map(wire, 0, &envelope_request(principal), |response| {
         let inner = response.response_data.ok_or(response.error_code)?;
         let mut reader = Reader::new(&inner);
         frame::decode_response_header(&mut reader, ApiKey::CreateTopics, 7).expect("the response header should decode");
@@ -126,11 +126,11 @@ fn envelope_error_code(wire: &mut ReconnectingConnection, principal: &str) -> Re
 
 /// Covers attack S43 of `docs/internals/attacks.md`.
 #[test]
-fn envelope_needs_cluster_action_and_is_authorized_as_the_original_client() {
+fn forwarded_request_requires_both_broker_and_client_to_be_authorized() {
     let node = ThalwegTestNode::start_with("s43", &[("authorizer.class.name", STANDARD_AUTHORIZER)], &bootstrap_acls());
-    let mut admin = Script::new(&node.address());
+    let mut admin = RequestScript::new(&node.address());
     let controller = controller_address(&mut admin);
-    let mut client = ReconnectingConnection::from_host(&controller, CLIENT_HOST);
+    let mut client = ReconnectingConnection::with_source_host(&controller, CLIENT_HOST);
     assert_eq!(
         envelope_error_code(&mut client, ANONYMOUS),
         Err(CLUSTER_AUTHORIZATION_FAILED),
@@ -146,28 +146,28 @@ fn envelope_needs_cluster_action_and_is_authorized_as_the_original_client() {
 }
 
 /// Returns the address of the controller listener.
-fn controller_address(admin: &mut Script) -> String {
+fn controller_address(admin: &mut RequestScript) -> String {
     let topic = TopicData {
         topic_name: "__cluster_metadata".into(),
         partitions: vec![PartitionData::default()],
         ..TopicData::default()
     };
     let quorum = DescribeQuorumRequest { topics: vec![topic], ..DescribeQuorumRequest::default() };
-    admin.query(2, &quorum, |response| {
+    admin.send_unrecorded(2, &quorum, |response| {
         let listener = &response.nodes[0].listeners[0];
         format!("{}:{}", listener.host, listener.port)
     })
 }
 
-/// S44: inter-node requests are accepted only from nodes, and only on their own listener.
+/// Inter-node requests are accepted only from nodes, and only on the listener meant for them.
 /// Covers attack S44 of `docs/internals/attacks.md`.
 #[test]
 fn clients_cannot_send_inter_node_requests() {
     let node = ThalwegTestNode::start_with("s44", &[("authorizer.class.name", STANDARD_AUTHORIZER)], &bootstrap_acls());
-    let mut admin = Script::new(&node.address());
+    let mut admin = RequestScript::new(&node.address());
     replace_acls(&mut admin, &acl_set(&["CLUSTER:ALTER", "CLUSTER:DESCRIBE", "TOPIC:ALL any"]));
     let address = controller_address(&mut admin);
-    let mut caller = ReconnectingConnection::from_host(&address, CLIENT_HOST);
+    let mut caller = ReconnectingConnection::with_source_host(&address, CLIENT_HOST);
     assert_eq!(
         send_and_map(&mut caller, 1, &BrokerHeartbeatRequest::default(), |response| response.error_code),
         CLUSTER_AUTHORIZATION_FAILED
@@ -197,7 +197,7 @@ fn clients_cannot_send_inter_node_requests() {
 fn unauthorized_topic_looks_like_a_missing_topic() {
     let node = ThalwegTestNode::start_with("s39", &[("authorizer.class.name", STANDARD_AUTHORIZER)], &bootstrap_acls());
     let (mut admin, mut client) =
-        (Script::new(&node.address()), ReconnectingConnection::from_host(&node.address(), CLIENT_HOST));
+        (RequestScript::new(&node.address()), ReconnectingConnection::with_source_host(&node.address(), CLIENT_HOST));
     let existing = admin.create_topic("there", 1, &[]);
     assert_eq!((topic_error_code(&mut client, "there"), topic_error_code(&mut client, "missing")), {
         (TOPIC_AUTHORIZATION_FAILED, TOPIC_AUTHORIZATION_FAILED)
@@ -222,7 +222,7 @@ fn denying_describe_hides_a_topic_even_if_write_is_allowed() {
         &bootstrap_acls(),
     );
     let (mut admin, mut client) =
-        (Script::new(&node.address()), ReconnectingConnection::from_host(&node.address(), CLIENT_HOST));
+        (RequestScript::new(&node.address()), ReconnectingConnection::with_source_host(&node.address(), CLIENT_HOST));
     admin.create_topic("own", 1, &[]);
     let listed = |client: &mut ReconnectingConnection| {
         let request = MetadataRequest { topics: None, ..MetadataRequest::default() };
@@ -235,14 +235,14 @@ fn denying_describe_hides_a_topic_even_if_write_is_allowed() {
 }
 
 /// Sets a default quota for all client IDs.
-fn set_default_client_quota(admin: &mut Script, name: &'static str, value: f64) {
+fn set_default_client_quota(admin: &mut RequestScript, name: &'static str, value: f64) {
     let ops = vec![quota::OpData { key: name.into(), value, ..quota::OpData::default() }];
     let entity =
         quota::EntityData { entity_type: "client-id".into(), entity_name: None, ..quota::EntityData::default() };
     let entry = quota::EntryData { entity: vec![entity], ops, ..quota::EntryData::default() };
     let request =
         quota::AlterClientQuotasRequest { entries: vec![entry], ..quota::AlterClientQuotasRequest::default() };
-    assert_eq!(admin.query(1, &request, |response| response.entries[0].error_code), 0);
+    assert_eq!(admin.send_unrecorded(1, &request, |response| response.entries[0].error_code), 0);
 }
 
 /// As in Kafka 4.4.0, with `producer_byte_rate=1000`, a 100,000-byte request gets an immediate response with a throttle
@@ -251,11 +251,11 @@ fn set_default_client_quota(admin: &mut Script, name: &'static str, value: f64) 
 #[test]
 fn request_over_byte_rate_quota_is_served_with_a_throttle_time() {
     let node = ThalwegTestNode::start("throttled");
-    let mut admin = Script::new(&node.address());
+    let mut admin = RequestScript::new(&node.address());
     admin.create_topic("t", 1, &[]);
     set_default_client_quota(&mut admin, "producer_byte_rate", 1_000.0);
     set_default_client_quota(&mut admin, "consumer_byte_rate", 1_000.0);
-    let records = batch(BatchOptions::default(), 2_000);
+    let records = build_batch(BatchOptions::default(), 2_000);
     assert!(records.len() > 50_000, "{}", records.len());
     let data =
         PartitionProduceData { records: Records::Bytes(records.clone().into()), ..PartitionProduceData::default() };
@@ -295,7 +295,7 @@ fn request_over_byte_rate_quota_is_served_with_a_throttle_time() {
 #[test]
 fn controller_mutation_of_any_size_is_allowed_while_quota_remains() {
     let node = ThalwegTestNode::start("mutations");
-    let mut admin = Script::new(&node.address());
+    let mut admin = RequestScript::new(&node.address());
     set_default_client_quota(&mut admin, "controller_mutation_rate", 1.0);
     let create = |name: &'static str, num_partitions: i32| {
         let topic =
@@ -318,7 +318,7 @@ fn controller_mutation_of_any_size_is_allowed_while_quota_remains() {
 #[test]
 fn controller_mutation_quota_is_charged_per_topic() {
     let node = ThalwegTestNode::start("prices");
-    let mut admin = Script::new(&node.address());
+    let mut admin = RequestScript::new(&node.address());
     set_default_client_quota(&mut admin, "controller_mutation_rate", 1.0);
     let topic = |(name, num_partitions): (&'static str, i32)| CreatableTopic {
         name: name.into(),

@@ -1,7 +1,7 @@
 //! ElectLeaders, AlterPartitionReassignments, ListPartitionReassignments and UnregisterBroker, to the extent that a
 //! single node can exercise them.
 
-use crate::script::Script;
+use crate::script::RequestScript;
 use protocol::messages::add_raft_voter_request::AddRaftVoterRequest;
 use protocol::messages::alter_partition_reassignments_request::{
     AlterPartitionReassignmentsRequest, ReassignablePartition, ReassignableTopic,
@@ -39,7 +39,7 @@ fn reassign_request(topic: &str, replicas: Option<Vec<i32>>) -> AlterPartitionRe
     }
 }
 
-pub(crate) fn reassignment_steps(script: &mut Script) {
+pub(crate) fn reassignment_steps(script: &mut RequestScript) {
     script.create_topic("moves", 2, &[]);
     script.step_all_versions("preferred", |_| elect_leaders_request(0, "moves", &[0, 1]));
     script.step_all_versions("unknown-partition", |_| elect_leaders_request(0, "moves", &[7]));

@@ -31,7 +31,7 @@ mod impersonation;
 mod limits;
 mod log_dir_moves;
 mod node;
-mod pinned;
+mod pinned_responses;
 mod produce;
 mod quotas;
 mod read;
@@ -48,13 +48,13 @@ mod transactions;
 mod users;
 mod values;
 
-use script::{Script, format_transcript, parse_transcript};
+use script::{RequestScript, format_transcript, parse_transcript};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 const TRANSCRIPT_FILE: &str = "kafka-4.4.0.txt";
 const DETAILS_FILE: &str = "kafka-4.4.0-heard.txt";
-const HEADER: &str =
+const TRANSCRIPT_HEADER: &str =
     "# Apache Kafka 4.4.0's responses to the steps in this directory. Do not edit; see main.rs to record them.\n";
 
 /// All responses from one broker.
@@ -85,12 +85,13 @@ fn record_kafka_transcript(kafka: &str) {
         (TRANSCRIPT_FILE, format_transcript(&script.lines)),
         (DETAILS_FILE, response_details::format_recording(&script.details)),
     ] {
-        std::fs::write(golden_path(name), HEADER.to_owned() + &text).expect("Kafka's responses should be written");
+        std::fs::write(golden_path(name), TRANSCRIPT_HEADER.to_owned() + &text)
+            .expect("Kafka's responses should be written");
     }
 }
 
-fn run_script(address: &str) -> Script {
-    let mut script = Script::new(address);
+fn run_script(address: &str) -> RequestScript {
+    let mut script = RequestScript::new(address);
     cluster::empty_cluster(&mut script);
     cluster::api_versions(&mut script);
     topics::create_topics(&mut script);
@@ -157,10 +158,10 @@ fn every_api_and_version_responds_as_kafka_does() {
         Err(_) => query_broker(&node::ThalwegTestNode::start("differential").address()),
     };
     if std::env::var_os("THALWEG_DIFFERENTIAL_UPDATE").is_some() {
-        pinned::rewrite_pinned_responses(&compare(&kafka.lines, &ours.lines).expected);
+        pinned_responses::rewrite_pinned_responses(&compare_responses(&kafka.lines, &ours.lines).expected);
     }
     assert_compatible(&kafka, &ours);
-    differences_page::check(&kafka, &ours, &we_serve);
+    differences_page::check_or_update_page(&kafka, &ours, &we_serve);
 }
 
 /// Compares a running Thalweg node with a running Kafka broker and writes the differences page. Run it on an idle
@@ -184,13 +185,14 @@ fn compare_live_brokers(page: &str) {
 /// Asserts that there are no unexpected differences, and that every expected difference occurs and matches its pinned
 /// response.
 fn assert_compatible(kafka: &BrokerResponses, ours: &BrokerResponses) {
-    let ResponseComparison { unexpected, matched_difference_indexes, expected } = compare(&kafka.lines, &ours.lines);
+    let ResponseComparison { unexpected, matched_difference_indexes, expected } =
+        compare_responses(&kafka.lines, &ours.lines);
     let stale: Vec<_> =
         (0..differences::EXPECTED_DIFFERENCES.len()).filter(|at| !matched_difference_indexes.contains(at)).collect();
     let stale: Vec<_> = stale.iter().map(|at| differences::EXPECTED_DIFFERENCES[*at].0).collect();
     assert!(unexpected.is_empty(), "{} steps differ:\n{}", unexpected.len(), unexpected.join("\n"));
     assert!(stale.is_empty(), "these differences no longer occur; remove them from the list: {stale:?}");
-    pinned::check(&expected);
+    pinned_responses::check_pinned_responses(&expected);
     let too_soon = response_details::unexpectedly_fast_steps(&kafka.details, &ours.details);
     assert!(too_soon.is_empty(), "these responses are immediate, but Kafka delays them: {too_soon:?}");
 }
@@ -211,7 +213,7 @@ fn only_adds_error_message(theirs: &str, ours: &str) -> bool {
 const UNRECORDED_APIS: [protocol::ApiKey; 1] = [protocol::ApiKey::AlterReplicaLogDirs];
 
 #[test]
-fn every_version_of_every_api_has_steps() {
+fn differential_tests_cover_every_version_of_every_api() {
     let kafka = BrokerResponses::load_recorded().lines;
     for (key, versions) in
         thalweg_server::supported_apis().into_iter().filter(|(key, _)| !UNRECORDED_APIS.contains(key))
@@ -235,7 +237,10 @@ struct ResponseComparison {
     expected: BTreeMap<(String, i16), String>,
 }
 
-fn compare(kafka: &BTreeMap<(String, i16), String>, ours: &BTreeMap<(String, i16), String>) -> ResponseComparison {
+fn compare_responses(
+    kafka: &BTreeMap<(String, i16), String>,
+    ours: &BTreeMap<(String, i16), String>,
+) -> ResponseComparison {
     let mut compared = ResponseComparison {
         unexpected: Vec::new(),
         matched_difference_indexes: BTreeSet::new(),

@@ -7,8 +7,8 @@ use record::control::{Voter, VoterEndpoint, Voters};
 use std::path::Path;
 use std::sync::Arc;
 use test_util::TempDir;
-use thalweg_server::{Environment, Node};
-use types::{Clock, Monotonic, Timestamp, Uuid};
+use thalweg_server::{Node, NodeEnvironment};
+use types::{Clock, MonotonicTime, Timestamp, Uuid};
 
 const CLUSTER_ID: &str = "4L6g3nShT-eMCtK--X86sw";
 
@@ -20,11 +20,11 @@ pub(crate) const START_TIME: Timestamp = Timestamp(1_790_000_000_000);
 struct FixedDateClock(Arc<dyn Clock>);
 
 impl Clock for FixedDateClock {
-    fn wall(&self) -> Timestamp {
-        let since = self.monotonic().since(Monotonic(0)).as_millis();
+    fn wall_time(&self) -> Timestamp {
+        let since = self.monotonic().since(MonotonicTime(0)).as_millis();
         START_TIME.plus_millis(i64::try_from(since).unwrap_or(i64::MAX))
     }
-    fn monotonic(&self) -> Monotonic {
+    fn monotonic(&self) -> MonotonicTime {
         self.0.monotonic()
     }
 }
@@ -51,23 +51,24 @@ impl ThalwegTestNode {
         settings: &'static [(&'static str, &'static str)],
         records: &[VersionedRecord],
     ) -> ThalwegTestNode {
-        let clock = Arc::new(FixedDateClock(Environment::real().clock));
+        let clock = Arc::new(FixedDateClock(NodeEnvironment::real().clock));
         let dir = TempDir::new_in(Path::new(env!("CARGO_TARGET_TMPDIR")), name);
-        format(&dir, records);
+        format_storage(&dir, records);
         let mut test_node = ThalwegTestNode { node: None, dir, clock, start_count: 0, settings };
         test_node.start_node();
         test_node
     }
 
     fn start_node(&mut self) {
-        let mut properties = properties(&self.dir);
+        let mut properties = node_properties(&self.dir);
         // Disable lag history. If it were enabled, whether its topic exists (and appears in responses) would depend on
         // the time of day.
         properties.set("thalweg.group.lag.history", "false");
         self.settings.iter().for_each(|(name, value)| properties.set(*name, *value));
         let startup = NodeConfig::from_properties(&properties).expect("the configuration should be valid");
         self.start_count += 1;
-        let environment = Environment { clock: Arc::clone(&self.clock), seed: self.start_count, ..Environment::real() };
+        let environment =
+            NodeEnvironment { clock: Arc::clone(&self.clock), seed: self.start_count, ..NodeEnvironment::real() };
         self.node = Some(Node::start(startup.config, environment).expect("the node should start"));
     }
 
@@ -89,7 +90,7 @@ impl ThalwegTestNode {
 }
 
 /// Returns the configuration that `tests/conformance/src/node.rs` uses for both implementations.
-pub(crate) fn properties(dir: &Path) -> Properties {
+pub(crate) fn node_properties(dir: &Path) -> Properties {
     let mut properties = Properties::default();
     for (name, value) in [
         ("process.roles", "broker,controller"),
@@ -114,7 +115,7 @@ pub(crate) fn properties(dir: &Path) -> Properties {
 }
 
 /// Writes the files that `storage format --standalone` writes.
-pub(crate) fn format(dir: &Path, further: &[VersionedRecord]) {
+pub(crate) fn format_storage(dir: &Path, further: &[VersionedRecord]) {
     let directory_id = Uuid(0x1234_5678_9abc_def0_1234_5678_9abc_def0);
     let endpoint = VoterEndpoint { name: "CONTROLLER".into(), host: "127.0.0.1".into(), port: 9093 };
     let voter = Voter {

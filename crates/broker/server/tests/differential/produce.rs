@@ -2,11 +2,11 @@
 
 use crate::batches::{
     FIRST_TIMESTAMP_MS, batch_with_base_offset, batch_with_null_keys, batch_with_timestamp, compressed_batch,
-    idempotent_batch, legacy_v1_message, plain_batch, with_header,
+    idempotent_batch, legacy_v1_message, plain_batch, with_modified_header,
 };
 use crate::connection::RequestOutcome;
 use crate::read::INFINITE_RETENTION;
-use crate::script::Script;
+use crate::script::RequestScript;
 use protocol::messages::api_versions_request::ApiVersionsRequest;
 use protocol::messages::describe_producers_request::{DescribeProducersRequest, TopicRequest};
 use protocol::messages::init_producer_id_request::InitProducerIdRequest;
@@ -15,10 +15,10 @@ use protocol::wire::{Records, Request};
 use record::Codec;
 use types::{ProducerEpoch, ProducerId};
 
-const VERSIONS: std::ops::RangeInclusive<i16> = 3..=13;
+const PRODUCE_VERSIONS: std::ops::RangeInclusive<i16> = 3..=13;
 
 pub(crate) fn produce_request(
-    script: &Script,
+    script: &RequestScript,
     v: i16,
     topic: &str,
     partitions: Vec<(i32, Option<Vec<u8>>)>,
@@ -37,9 +37,9 @@ pub(crate) fn produce_request(
     ProduceRequest { acks: -1, timeout_ms: 30_000, topic_data: vec![data], ..ProduceRequest::default() }
 }
 
-/// Runs a step that sends `bytes` to partition 0 of each version's topic.
-fn produce_step(script: &mut Script, label: &str, bytes: &dyn Fn() -> Vec<u8>) {
-    for v in VERSIONS {
+/// Produces `bytes` to partition 0 once in each Produce version, using a separate topic for each version.
+fn produce_step(script: &mut RequestScript, label: &str, bytes: &dyn Fn() -> Vec<u8>) {
+    for v in PRODUCE_VERSIONS {
         let request = produce_request(script, v, &format!("p-v{v}"), vec![(0, Some(bytes()))]);
         script.step(label, v, &request);
     }
@@ -47,15 +47,15 @@ fn produce_step(script: &mut Script, label: &str, bytes: &dyn Fn() -> Vec<u8>) {
 
 /// Sends records that Kafka accepts but Thalweg rejects. They go to a separate topic, so that the two brokers keep
 /// identical offsets in the topics that other steps use.
-fn stricter_than_kafka_step(script: &mut Script, label: &str, bytes: &dyn Fn() -> Vec<u8>) {
-    for v in VERSIONS {
+fn stricter_than_kafka_step(script: &mut RequestScript, label: &str, bytes: &dyn Fn() -> Vec<u8>) {
+    for v in PRODUCE_VERSIONS {
         let request = produce_request(script, v, &format!("odd-v{v}"), vec![(0, Some(bytes()))]);
         script.step(label, v, &request);
     }
 }
 
-pub(crate) fn produce_steps(script: &mut Script) {
-    for v in VERSIONS {
+pub(crate) fn produce_steps(script: &mut RequestScript) {
+    for v in PRODUCE_VERSIONS {
         script.create_topic(&format!("p-v{v}"), 2, INFINITE_RETENTION);
         for (name, config) in [
             ("compacted", ("cleanup.policy", "compact")),
@@ -80,13 +80,13 @@ pub(crate) fn produce_steps(script: &mut Script) {
     describe_producers(script);
 }
 
-fn accepted_batches(script: &mut Script) {
+fn accepted_batches(script: &mut RequestScript) {
     produce_step(script, "three-records", &|| plain_batch(3));
     produce_step(script, "two-more", &|| plain_batch(2));
     for codec in [Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd] {
         produce_step(script, &format!("{codec:?}").to_lowercase(), &|| compressed_batch(codec));
     }
-    for v in VERSIONS {
+    for v in PRODUCE_VERSIONS {
         let topic = format!("p-v{v}");
         let both = produce_request(script, v, &topic, vec![(1, Some(plain_batch(1))), (0, Some(plain_batch(1)))]);
         script.step("two-partitions", v, &both);
@@ -100,8 +100,8 @@ fn accepted_batches(script: &mut Script) {
     }
 }
 
-fn acks_steps(script: &mut Script) {
-    for v in VERSIONS {
+fn acks_steps(script: &mut RequestScript) {
+    for v in PRODUCE_VERSIONS {
         let topic = format!("p-v{v}");
         for acks in [1, 2, -2, i16::MAX] {
             let req = ProduceRequest { acks, ..produce_request(script, v, &topic, vec![(0, Some(plain_batch(1)))]) };
@@ -133,7 +133,7 @@ fn acks_steps(script: &mut Script) {
 }
 
 /// Sends a request that gets no response, then sends another to see whether the connection is still open.
-fn send_without_response(script: &mut Script, label: &str, v: i16, request: &ProduceRequest<'_>) {
+fn send_without_response(script: &mut RequestScript, label: &str, v: i16, request: &ProduceRequest<'_>) {
     let line = if script.connection.send(v, request) {
         script.connection.send(0, &ApiVersionsRequest::default());
         match script.connection.receive() {
@@ -143,11 +143,11 @@ fn send_without_response(script: &mut Script, label: &str, v: i16, request: &Pro
     } else {
         return;
     };
-    script.record::<ProduceRequest<'_>>(label, v, line.to_owned());
+    script.record_response_line::<ProduceRequest<'_>>(label, v, line.to_owned());
 }
 
-fn topic_partition_steps(script: &mut Script) {
-    for v in VERSIONS {
+fn topic_partition_steps(script: &mut RequestScript) {
+    for v in PRODUCE_VERSIONS {
         let topic = format!("p-v{v}");
         for (label, index) in [("unknown-partition", 9), ("negative-partition", -1)] {
             let req = produce_request(script, v, &topic, vec![(index, Some(plain_batch(1)))]);
@@ -168,7 +168,7 @@ fn topic_partition_steps(script: &mut Script) {
     }
 }
 
-fn malformed_batch_steps(script: &mut Script) {
+fn malformed_batch_steps(script: &mut RequestScript) {
     // Test null records in only one version, because Kafka 4.4.0 fails on them and stops serving the connection.
     let req = produce_request(script, 9, "p-v9", vec![(0, None)]);
     script.step("null", 9, &req);
@@ -203,39 +203,43 @@ fn malformed_batch_steps(script: &mut Script) {
         bytes[8..12].copy_from_slice(&(-1_i32).to_be_bytes());
         bytes
     });
-    produce_step(script, "garbled-gzip", &|| with_header(plain_batch(3), |header| header.attributes = 1));
-    produce_step(script, "garbled-zstd", &|| with_header(plain_batch(3), |header| header.attributes = 4));
-    produce_step(script, "codec-7", &|| with_header(plain_batch(3), |header| header.attributes = 7));
+    produce_step(script, "garbled-gzip", &|| with_modified_header(plain_batch(3), |header| header.attributes = 1));
+    produce_step(script, "garbled-zstd", &|| with_modified_header(plain_batch(3), |header| header.attributes = 4));
+    produce_step(script, "codec-7", &|| with_modified_header(plain_batch(3), |header| header.attributes = 7));
 }
 
-fn batch_header_steps(script: &mut Script) {
+fn batch_header_steps(script: &mut RequestScript) {
     produce_step(script, "base-offset-5", &|| batch_with_base_offset(5));
     produce_step(script, "leader-epoch-9", &|| {
-        with_header(plain_batch(1), |header| header.leader_epoch = types::LeaderEpoch(9))
+        with_modified_header(plain_batch(1), |header| header.leader_epoch = types::LeaderEpoch(9))
     });
-    produce_step(script, "count-too-large", &|| with_header(plain_batch(3), |header| header.record_count = 4));
-    produce_step(script, "count-too-small", &|| with_header(plain_batch(3), |header| header.record_count = 2));
-    produce_step(script, "count-zero", &|| with_header(plain_batch(3), |header| header.record_count = 0));
-    produce_step(script, "count-negative", &|| with_header(plain_batch(3), |header| header.record_count = -1));
+    produce_step(script, "count-too-large", &|| with_modified_header(plain_batch(3), |header| header.record_count = 4));
+    produce_step(script, "count-too-small", &|| with_modified_header(plain_batch(3), |header| header.record_count = 2));
+    produce_step(script, "count-zero", &|| with_modified_header(plain_batch(3), |header| header.record_count = 0));
+    produce_step(script, "count-negative", &|| with_modified_header(plain_batch(3), |header| header.record_count = -1));
     produce_step(script, "last-offset-delta-too-large", &|| {
-        with_header(plain_batch(3), |header| header.last_offset_delta = 7)
+        with_modified_header(plain_batch(3), |header| header.last_offset_delta = 7)
     });
     produce_step(script, "last-offset-delta-negative", &|| {
-        with_header(plain_batch(3), |header| header.last_offset_delta = -1)
+        with_modified_header(plain_batch(3), |header| header.last_offset_delta = -1)
     });
-    produce_step(script, "control", &|| with_header(plain_batch(1), |header| header.attributes = 0x20));
+    produce_step(script, "control", &|| with_modified_header(plain_batch(1), |header| header.attributes = 0x20));
     produce_step(script, "transactional-without-producer", &|| {
-        with_header(plain_batch(1), |header| header.attributes = 0x10)
+        with_modified_header(plain_batch(1), |header| header.attributes = 0x10)
     });
     stricter_than_kafka_step(script, "delete-horizon", &|| {
-        with_header(plain_batch(1), |header| header.attributes = 0x40)
+        with_modified_header(plain_batch(1), |header| header.attributes = 0x40)
     });
     stricter_than_kafka_step(script, "log-append-time", &|| {
-        with_header(plain_batch(1), |header| header.attributes = 0x08)
+        with_modified_header(plain_batch(1), |header| header.attributes = 0x08)
     });
-    produce_step(script, "unused-attributes", &|| with_header(plain_batch(1), |header| header.attributes = 0x100));
+    produce_step(script, "unused-attributes", &|| {
+        with_modified_header(plain_batch(1), |header| header.attributes = 0x100)
+    });
     produce_step(script, "max-timestamp-wrong", &|| {
-        with_header(plain_batch(2), |header| header.max_timestamp = types::Timestamp(FIRST_TIMESTAMP_MS + 1_000_000))
+        with_modified_header(plain_batch(2), |header| {
+            header.max_timestamp = types::Timestamp(FIRST_TIMESTAMP_MS + 1_000_000)
+        })
     });
     produce_step(script, "timestamp-negative", &|| batch_with_timestamp(record::BatchOptions::default(), 1, -1));
     produce_step(script, "timestamp-very-negative", &|| batch_with_timestamp(record::BatchOptions::default(), 1, -5));
@@ -243,17 +247,17 @@ fn batch_header_steps(script: &mut Script) {
         batch_with_timestamp(record::BatchOptions::default(), 2, 4_000_000_000_000)
     });
     produce_step(script, "producer-without-sequence", &|| {
-        with_header(plain_batch(1), |header| header.producer_id = ProducerId(5))
+        with_modified_header(plain_batch(1), |header| header.producer_id = ProducerId(5))
     });
     produce_step(script, "sequence-without-producer", &|| {
-        with_header(plain_batch(1), |header| header.base_sequence = 5)
+        with_modified_header(plain_batch(1), |header| header.base_sequence = 5)
     });
     produce_step(script, "epoch-without-producer", &|| {
-        with_header(plain_batch(1), |header| header.producer_epoch = ProducerEpoch(5))
+        with_modified_header(plain_batch(1), |header| header.producer_epoch = ProducerEpoch(5))
     });
 }
 
-fn topic_config_steps(script: &mut Script) {
+fn topic_config_steps(script: &mut RequestScript) {
     let cases: [(&str, &str, fn() -> Vec<u8>); 10] = [
         ("compacted-keyless", "compacted", batch_with_null_keys),
         ("compacted-keyed", "compacted", || plain_batch(2)),
@@ -267,14 +271,14 @@ fn topic_config_steps(script: &mut Script) {
         ("more-in-sync-than-replicas", "insync", || plain_batch(2)),
     ];
     for (label, topic, bytes) in cases {
-        for v in VERSIONS {
+        for v in PRODUCE_VERSIONS {
             let req = produce_request(script, v, &format!("{topic}-v{v}"), vec![(0, Some(bytes()))]);
             script.step(label, v, &req);
         }
     }
 }
 
-fn sequence_number_steps(script: &mut Script) {
+fn sequence_number_steps(script: &mut RequestScript) {
     // Brokers do not check that a producer ID was ever allocated, so the first batch with this made-up ID is accepted.
     produce_step(script, "sequence-first", &|| idempotent_batch(7_000, 0, 0, 2));
     produce_step(script, "sequence-next", &|| idempotent_batch(7_000, 0, 2, 3));
@@ -293,11 +297,11 @@ fn sequence_number_steps(script: &mut Script) {
     produce_step(script, "sequence-wraps", &|| idempotent_batch(7_003, 0, i32::MAX, 1));
     produce_step(script, "sequence-wrapped", &|| idempotent_batch(7_003, 0, 0, 1));
     produce_step(script, "transactional-not-in-transaction", &|| {
-        with_header(idempotent_batch(7_004, 0, 0, 1), |header| header.attributes = 0x10)
+        with_modified_header(idempotent_batch(7_004, 0, 0, 1), |header| header.attributes = 0x10)
     });
 }
 
-fn describe_producers(script: &mut Script) {
+fn describe_producers(script: &mut RequestScript) {
     let req = |name: &str, partition_indexes: Vec<i32>| DescribeProducersRequest {
         topics: vec![TopicRequest { name: name.to_owned().into(), partition_indexes, ..TopicRequest::default() }],
         ..DescribeProducersRequest::default()
@@ -306,7 +310,8 @@ fn describe_producers(script: &mut Script) {
     script.step_all_versions("one-producer", |_| req("one-producer", vec![0]));
     script.create_topic("one-producer", 1, INFINITE_RETENTION);
     let first = produce_request(script, 9, "one-producer", vec![(0, Some(idempotent_batch(7_100, 3, 0, 4)))]);
-    script.query(9, &first, |response| assert_eq!(response.responses[0].partition_responses[0].error_code, 0));
+    script
+        .send_unrecorded(9, &first, |response| assert_eq!(response.responses[0].partition_responses[0].error_code, 0));
     script.step_all_versions("after-a-batch", |_| req("one-producer", vec![0]));
     script.step_all_versions("unknown-partition", |_| req("one-producer", vec![5, -1]));
     script.step_all_versions("unknown-topic", |_| req("absent", vec![0]));
@@ -318,7 +323,7 @@ fn describe_producers(script: &mut Script) {
     assert_eq!(DescribeProducersRequest::KEY.code(), 61);
 }
 
-pub(crate) fn init_producer_id(script: &mut Script) {
+pub(crate) fn init_producer_id(script: &mut RequestScript) {
     let req = |transactional_id: Option<&str>, producer_id, producer_epoch| InitProducerIdRequest {
         transactional_id: transactional_id.map(|id| id.to_owned().into()),
         transaction_timeout_ms: 60_000,
@@ -328,7 +333,7 @@ pub(crate) fn init_producer_id(script: &mut Script) {
     };
     // A broker obtains producer IDs in blocks, and InitProducerId fails until the first block has arrived. Retry until
     // it succeeds.
-    while script.query(4, &req(None, -1, -1), |response| response.error_code) != 0 {}
+    while script.send_unrecorded(4, &req(None, -1, -1), |response| response.error_code) != 0 {}
     script.step_all_versions("idempotent", |_| req(None, -1, -1));
     script.step_all_versions("empty-transactional-id", |_| req(Some(""), -1, -1));
     for (label, id, epoch) in [

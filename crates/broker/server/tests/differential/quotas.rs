@@ -1,13 +1,17 @@
-//! AlterClientQuotas and DescribeClientQuotas, using clients that the other steps do not use.
+//! AlterClientQuotas and DescribeClientQuotas. The quotas are set on clients that no other step uses.
 
-use crate::script::Script;
+use crate::script::RequestScript;
 use protocol::messages::alter_client_quotas_request::{AlterClientQuotasRequest, EntityData, EntryData, OpData};
 use protocol::messages::describe_client_quotas_request::{ComponentData, DescribeClientQuotasRequest};
 
 /// The types and names that make up a quota entity.
-type Entity = &'static [(&'static str, Option<&'static str>)];
+type QuotaEntitySpec = &'static [(&'static str, Option<&'static str>)];
 
-fn alter_quotas_request(entity: Entity, key: &'static str, value: Option<f64>) -> AlterClientQuotasRequest<'static> {
+fn alter_quotas_request(
+    entity: QuotaEntitySpec,
+    key: &'static str,
+    value: Option<f64>,
+) -> AlterClientQuotasRequest<'static> {
     let part = |(kind, name): &(&'static str, Option<&'static str>)| EntityData {
         entity_type: (*kind).into(),
         entity_name: name.map(Into::into),
@@ -33,11 +37,11 @@ fn describe_quotas_request(
     DescribeClientQuotasRequest { components, strict, ..DescribeClientQuotasRequest::default() }
 }
 
-pub(crate) fn quota_steps(script: &mut Script) {
-    const CAROL: Entity = &[("user", Some("carol"))];
-    const USER_AND_CLIENT_ID: Entity = &[("user", Some("carol")), ("client-id", None)];
-    const IP: Entity = &[("ip", Some("10.0.0.1"))];
-    let alters: [(&str, Entity, &'static str, Option<f64>); 20] = [
+pub(crate) fn quota_steps(script: &mut RequestScript) {
+    const CAROL: QuotaEntitySpec = &[("user", Some("carol"))];
+    const USER_AND_CLIENT_ID: QuotaEntitySpec = &[("user", Some("carol")), ("client-id", None)];
+    const IP: QuotaEntitySpec = &[("ip", Some("10.0.0.1"))];
+    let alters: [(&str, QuotaEntitySpec, &'static str, Option<f64>); 20] = [
         ("user", CAROL, "producer_byte_rate", Some(1_000.0)),
         ("user-again", CAROL, "producer_byte_rate", Some(1_000.0)),
         ("user-time", CAROL, "request_percentage", Some(0.5)),

@@ -1,7 +1,7 @@
 //! Fetch, ListOffsets, OffsetForLeaderEpoch and DeleteRecords on a log with known offsets.
 
 use crate::batches::{FIRST_TIMESTAMP_MS, batch_with_timestamp, compressed_batch, idempotent_batch, plain_batch};
-use crate::script::Script;
+use crate::script::RequestScript;
 use protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic};
 use protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic, ForgottenTopic, ReplicaState};
 use protocol::messages::fetch_response::FetchResponse;
@@ -18,7 +18,7 @@ use types::Uuid;
 pub(crate) const INFINITE_RETENTION: &[(&str, &str)] = &[("retention.ms", "-1")];
 
 /// Appends a batch without recording a step.
-pub(crate) fn append(script: &mut Script, topic: &str, index: i32, bytes: Vec<u8>) {
+pub(crate) fn append_unrecorded(script: &mut RequestScript, topic: &str, index: i32, bytes: Vec<u8>) {
     let partition =
         PartitionProduceData { index, records: Records::Bytes(bytes.into()), ..PartitionProduceData::default() };
     let topic = TopicProduceData {
@@ -27,7 +27,7 @@ pub(crate) fn append(script: &mut Script, topic: &str, index: i32, bytes: Vec<u8
         ..TopicProduceData::default()
     };
     let request = ProduceRequest { acks: -1, timeout_ms: 30_000, topic_data: vec![topic], ..ProduceRequest::default() };
-    script.query(9, &request, |response| {
+    script.send_unrecorded(9, &request, |response| {
         let partition_response = &response.responses[0].partition_responses[0];
         assert_eq!(partition_response.error_code, 0, "{partition_response:?}");
     });
@@ -35,11 +35,11 @@ pub(crate) fn append(script: &mut Script, topic: &str, index: i32, bytes: Vec<u8
 
 /// Fills partition 0 with offsets 0-2 uncompressed, 3-5 gzip, and 6-10 from an idempotent producer. Partition 1 stays
 /// empty.
-fn fill_topic(script: &mut Script, topic: &str) {
+fn fill_topic(script: &mut RequestScript, topic: &str) {
     script.create_topic(topic, 2, INFINITE_RETENTION);
-    append(script, topic, 0, plain_batch(3));
-    append(script, topic, 0, compressed_batch(Codec::Gzip));
-    append(script, topic, 0, idempotent_batch(7_200, 0, 0, 5));
+    append_unrecorded(script, topic, 0, plain_batch(3));
+    append_unrecorded(script, topic, 0, compressed_batch(Codec::Gzip));
+    append_unrecorded(script, topic, 0, idempotent_batch(7_200, 0, 0, 5));
 }
 
 fn format_fetched_records(response: &FetchResponse<'_>) -> String {
@@ -68,12 +68,17 @@ fn format_fetched_records(response: &FetchResponse<'_>) -> String {
     out
 }
 
-/// Builds a full, non-waiting fetch of one partition.
-fn single_partition_fetch(script: &Script, v: i16, topic: &str, partition: FetchPartition) -> FetchRequest<'static> {
+/// Builds a full Fetch request for one partition that does not wait for new records.
+fn single_partition_fetch(
+    script: &RequestScript,
+    v: i16,
+    topic: &str,
+    partition: FetchPartition,
+) -> FetchRequest<'static> {
     fetch_request(script, v, &[(topic, vec![partition])])
 }
 
-fn fetch_request(script: &Script, v: i16, topics: &[(&str, Vec<FetchPartition>)]) -> FetchRequest<'static> {
+fn fetch_request(script: &RequestScript, v: i16, topics: &[(&str, Vec<FetchPartition>)]) -> FetchRequest<'static> {
     let topics = topics.iter().map(|(name, partitions)| {
         let topic = FetchTopic { partitions: partitions.clone(), ..FetchTopic::default() };
         if v >= 13 {
@@ -91,13 +96,13 @@ fn fetch_request(script: &Script, v: i16, topics: &[(&str, Vec<FetchPartition>)]
     }
 }
 
-fn partition_from_offset(fetch_offset: i64) -> FetchPartition {
+fn fetch_partition_at(fetch_offset: i64) -> FetchPartition {
     FetchPartition { fetch_offset, partition_max_bytes: 1 << 20, ..FetchPartition::default() }
 }
 
 const FETCH_VERSIONS: std::ops::RangeInclusive<i16> = 4..=18;
 
-pub(crate) fn fetch_steps(script: &mut Script) {
+pub(crate) fn fetch_steps(script: &mut RequestScript) {
     fill_topic(script, "f");
     for v in FETCH_VERSIONS {
         fetch_offset_steps(script, v);
@@ -105,14 +110,14 @@ pub(crate) fn fetch_steps(script: &mut Script) {
         fetch_epoch_steps(script, v);
         for isolation_level in [1, 2, -1] {
             let request =
-                FetchRequest { isolation_level, ..single_partition_fetch(script, v, "f", partition_from_offset(6)) };
+                FetchRequest { isolation_level, ..single_partition_fetch(script, v, "f", fetch_partition_at(6)) };
             script.step_with(&format!("isolation-{isolation_level}"), v, &request, format_fetched_records);
         }
         let request =
-            FetchRequest { rack_id: "r1".into(), ..single_partition_fetch(script, v, "f", partition_from_offset(11)) };
+            FetchRequest { rack_id: "r1".into(), ..single_partition_fetch(script, v, "f", fetch_partition_at(11)) };
         script.step("rack", v, &request);
         for replica_id in [1, 7, -2] {
-            let mut request = single_partition_fetch(script, v, "f", partition_from_offset(11));
+            let mut request = single_partition_fetch(script, v, "f", fetch_partition_at(11));
             if v >= 15 {
                 request.replica_state = ReplicaState { replica_id, ..ReplicaState::default() };
             } else {
@@ -132,7 +137,7 @@ pub(crate) fn fetch_steps(script: &mut Script) {
     }
 }
 
-fn fetch_offset_steps(script: &mut Script, v: i16) {
+fn fetch_offset_steps(script: &mut RequestScript, v: i16) {
     for (label, offset) in [
         ("from-0", 0),
         ("from-4", 4),
@@ -142,16 +147,16 @@ fn fetch_offset_steps(script: &mut Script, v: i16) {
         ("very-negative", i64::MIN),
         ("very-far", i64::MAX),
     ] {
-        let request = single_partition_fetch(script, v, "f", partition_from_offset(offset));
+        let request = single_partition_fetch(script, v, "f", fetch_partition_at(offset));
         script.step_with(label, v, &request, format_fetched_records);
     }
     for (label, partition) in [("empty-partition", 1), ("unknown-partition", 9), ("negative-partition", -1)] {
-        let request = single_partition_fetch(script, v, "f", FetchPartition { partition, ..partition_from_offset(0) });
+        let request = single_partition_fetch(script, v, "f", FetchPartition { partition, ..fetch_partition_at(0) });
         script.step_with(label, v, &request, format_fetched_records);
     }
-    let request = single_partition_fetch(script, v, "absent", partition_from_offset(0));
+    let request = single_partition_fetch(script, v, "absent", fetch_partition_at(0));
     script.step("unknown-topic", v, &request);
-    let mut request = single_partition_fetch(script, v, "f", partition_from_offset(0));
+    let mut request = single_partition_fetch(script, v, "f", fetch_partition_at(0));
     if v >= 13 {
         request.topics[0].topic_id = Uuid(99);
     } else {
@@ -159,9 +164,9 @@ fn fetch_offset_steps(script: &mut Script, v: i16) {
     }
     script.step("odd-topic", v, &request);
     let request =
-        fetch_request(script, v, &[("f", vec![partition_from_offset(6)]), ("absent", vec![partition_from_offset(0)])]);
+        fetch_request(script, v, &[("f", vec![fetch_partition_at(6)]), ("absent", vec![fetch_partition_at(0)])]);
     script.step_with("one-of-two-unknown", v, &request, format_fetched_records);
-    let request = fetch_request(script, v, &[("f", vec![partition_from_offset(6), partition_from_offset(6)])]);
+    let request = fetch_request(script, v, &[("f", vec![fetch_partition_at(6), fetch_partition_at(6)])]);
     script.step_with("same-partition-twice", v, &request, format_fetched_records);
     let request = fetch_request(script, v, &[]);
     script.step("no-topics", v, &request);
@@ -169,56 +174,56 @@ fn fetch_offset_steps(script: &mut Script, v: i16) {
     script.step("no-partitions", v, &request);
 }
 
-fn fetch_limit_steps(script: &mut Script, v: i16) {
+fn fetch_limit_steps(script: &mut RequestScript, v: i16) {
     for (label, max_bytes) in
         [("max-bytes-1", 1), ("max-bytes-0", 0), ("max-bytes-negative", -1), ("max-bytes-200", 200)]
     {
-        let request = FetchRequest { max_bytes, ..single_partition_fetch(script, v, "f", partition_from_offset(0)) };
+        let request = FetchRequest { max_bytes, ..single_partition_fetch(script, v, "f", fetch_partition_at(0)) };
         script.step_with(label, v, &request, format_fetched_records);
     }
     for (label, partition_max_bytes) in
         [("partition-max-bytes-1", 1), ("partition-max-bytes-0", 0), ("partition-max-bytes-negative", -1)]
     {
         let request =
-            single_partition_fetch(script, v, "f", FetchPartition { partition_max_bytes, ..partition_from_offset(0) });
+            single_partition_fetch(script, v, "f", FetchPartition { partition_max_bytes, ..fetch_partition_at(0) });
         script.step_with(label, v, &request, format_fetched_records);
     }
     let request = FetchRequest {
         min_bytes: 1_000_000,
         max_wait_ms: 5,
-        ..single_partition_fetch(script, v, "f", partition_from_offset(6))
+        ..single_partition_fetch(script, v, "f", fetch_partition_at(6))
     };
     script.step_with("min-bytes-not-reached", v, &request, format_fetched_records);
     let request = FetchRequest {
         min_bytes: -1,
         max_wait_ms: 5,
-        ..single_partition_fetch(script, v, "f", partition_from_offset(11))
+        ..single_partition_fetch(script, v, "f", fetch_partition_at(11))
     };
     script.step_with("min-bytes-negative", v, &request, format_fetched_records);
-    let request = FetchRequest { max_wait_ms: -1, ..single_partition_fetch(script, v, "f", partition_from_offset(11)) };
+    let request = FetchRequest { max_wait_ms: -1, ..single_partition_fetch(script, v, "f", fetch_partition_at(11)) };
     script.step_with("max-wait-negative", v, &request, format_fetched_records);
 }
 
 /// Tests when Fetch responses are sent. Fetches that must return immediately use a maximum wait longer than the
 /// script's timeout, so the step fails if the broker waits.
-fn fetch_wait_steps(script: &mut Script, v: i16) {
+fn fetch_wait_steps(script: &mut RequestScript, v: i16) {
     const SHORT_WAIT_MS: i32 = 400;
     const INFINITE_WAIT_MS: i32 = i32::MAX;
-    let unknown = FetchPartition { partition: 9, ..partition_from_offset(0) };
-    let newer = FetchPartition { partition: 1, current_leader_epoch: 5, ..partition_from_offset(0) };
+    let unknown = FetchPartition { partition: 9, ..fetch_partition_at(0) };
+    let newer = FetchPartition { partition: 1, current_leader_epoch: 5, ..fetch_partition_at(0) };
     let cases: [(&str, i32, &[(&str, Vec<FetchPartition>)]); 8] = [
-        ("at-end", SHORT_WAIT_MS, &[("f", vec![partition_from_offset(11)])]),
+        ("at-end", SHORT_WAIT_MS, &[("f", vec![fetch_partition_at(11)])]),
         (
             "beside-unknown-topic",
             SHORT_WAIT_MS,
-            &[("f", vec![partition_from_offset(11)]), ("absent", vec![partition_from_offset(0)])],
+            &[("f", vec![fetch_partition_at(11)]), ("absent", vec![fetch_partition_at(0)])],
         ),
-        ("beside-unknown-partition", SHORT_WAIT_MS, &[("f", vec![partition_from_offset(11), unknown.clone()])]),
-        ("with-records", INFINITE_WAIT_MS, &[("f", vec![partition_from_offset(6)])]),
-        ("only-unknown-topic", INFINITE_WAIT_MS, &[("absent", vec![partition_from_offset(0)])]),
+        ("beside-unknown-partition", SHORT_WAIT_MS, &[("f", vec![fetch_partition_at(11), unknown.clone()])]),
+        ("with-records", INFINITE_WAIT_MS, &[("f", vec![fetch_partition_at(6)])]),
+        ("only-unknown-topic", INFINITE_WAIT_MS, &[("absent", vec![fetch_partition_at(0)])]),
         ("only-unknown-partition", INFINITE_WAIT_MS, &[("f", vec![unknown])]),
-        ("after-end", INFINITE_WAIT_MS, &[("f", vec![partition_from_offset(12)])]),
-        ("beside-newer-epoch", INFINITE_WAIT_MS, &[("f", vec![partition_from_offset(11), newer])]),
+        ("after-end", INFINITE_WAIT_MS, &[("f", vec![fetch_partition_at(12)])]),
+        ("beside-newer-epoch", INFINITE_WAIT_MS, &[("f", vec![fetch_partition_at(11), newer])]),
     ];
     for (label, max_wait_ms, topics) in cases {
         let request = FetchRequest { max_wait_ms, ..fetch_request(script, v, topics) };
@@ -227,15 +232,15 @@ fn fetch_wait_steps(script: &mut Script, v: i16) {
     let request = FetchRequest {
         min_bytes: 1_000_000,
         max_wait_ms: SHORT_WAIT_MS,
-        ..single_partition_fetch(script, v, "f", partition_from_offset(6))
+        ..single_partition_fetch(script, v, "f", fetch_partition_at(6))
     };
     script.step_with("wait-for-min-bytes", v, &request, format_fetched_records);
 }
 
-fn fetch_epoch_steps(script: &mut Script, v: i16) {
+fn fetch_epoch_steps(script: &mut RequestScript, v: i16) {
     for current_leader_epoch in [0, 5, -2] {
         let request =
-            single_partition_fetch(script, v, "f", FetchPartition { current_leader_epoch, ..partition_from_offset(6) });
+            single_partition_fetch(script, v, "f", FetchPartition { current_leader_epoch, ..fetch_partition_at(6) });
         script.step_with(&format!("leader-epoch-{current_leader_epoch}"), v, &request, format_fetched_records);
     }
     for (label, last_fetched_epoch, offset) in [
@@ -244,46 +249,42 @@ fn fetch_epoch_steps(script: &mut Script, v: i16) {
         ("fetched-epoch-4", 4, 6),
         ("fetched-epoch-4-at-end", 4, 11),
     ] {
-        let request = single_partition_fetch(
-            script,
-            v,
-            "f",
-            FetchPartition { last_fetched_epoch, ..partition_from_offset(offset) },
-        );
+        let request =
+            single_partition_fetch(script, v, "f", FetchPartition { last_fetched_epoch, ..fetch_partition_at(offset) });
         script.step_with(label, v, &request, format_fetched_records);
     }
 }
 
 /// Opens a fetch session with both partitions of `s` and returns its ID.
-fn open_session(script: &mut Script, v: i16) -> i32 {
-    let second = FetchPartition { partition: 1, ..partition_from_offset(0) };
+fn open_session(script: &mut RequestScript, v: i16) -> i32 {
+    let second = FetchPartition { partition: 1, ..fetch_partition_at(0) };
     let request =
-        FetchRequest { session_epoch: 0, ..fetch_request(script, v, &[("s", vec![partition_from_offset(0), second])]) };
-    script.query(v, &request, |response| response.session_id)
+        FetchRequest { session_epoch: 0, ..fetch_request(script, v, &[("s", vec![fetch_partition_at(0), second])]) };
+    script.send_unrecorded(v, &request, |response| response.session_id)
 }
 
-fn fetch_session_steps(script: &mut Script, v: i16) {
-    let second = FetchPartition { partition: 1, ..partition_from_offset(0) };
+fn fetch_session_steps(script: &mut RequestScript, v: i16) {
+    let second = FetchPartition { partition: 1, ..fetch_partition_at(0) };
     let request =
-        FetchRequest { session_epoch: 0, ..fetch_request(script, v, &[("s", vec![partition_from_offset(6), second])]) };
+        FetchRequest { session_epoch: 0, ..fetch_request(script, v, &[("s", vec![fetch_partition_at(6), second])]) };
     script.step_with("session-open", v, &request, format_fetched_records);
     let request = FetchRequest { session_epoch: 0, ..fetch_request(script, v, &[]) };
     script.step("session-open-empty", v, &request);
     let id = open_session(script, v);
-    let next = |script: &Script, epoch, topics: &[(&str, Vec<FetchPartition>)]| FetchRequest {
+    let next = |script: &RequestScript, epoch, topics: &[(&str, Vec<FetchPartition>)]| FetchRequest {
         session_id: id,
         session_epoch: epoch,
         ..fetch_request(script, v, topics)
     };
     let request = next(script, 1, &[]);
     script.step_with("session-next", v, &request, format_fetched_records);
-    let request = next(script, 2, &[("s", vec![partition_from_offset(11)])]);
+    let request = next(script, 2, &[("s", vec![fetch_partition_at(11)])]);
     script.step_with("session-moved-to-end", v, &request, format_fetched_records);
-    let request = next(script, 3, &[("s", vec![FetchPartition { partition: 7, ..partition_from_offset(0) }])]);
+    let request = next(script, 3, &[("s", vec![FetchPartition { partition: 7, ..fetch_partition_at(0) }])]);
     script.step_with("session-unknown-partition", v, &request, format_fetched_records);
     let request = next(script, 4, &[]);
     script.step_with("session-unknown-partition-again", v, &request, format_fetched_records);
-    let forgotten = |script: &Script, partitions: Vec<i32>| {
+    let forgotten = |script: &RequestScript, partitions: Vec<i32>| {
         let topic = ForgottenTopic { partitions, ..ForgottenTopic::default() };
         if v >= 13 {
             vec![ForgottenTopic { topic_id: script.topic_id("s"), ..topic }]
@@ -295,11 +296,11 @@ fn fetch_session_steps(script: &mut Script, v: i16) {
     script.step_with("session-forget", v, &request, format_fetched_records);
     let request = FetchRequest { forgotten_topics_data: forgotten(script, vec![0, 1]), ..next(script, 6, &[]) };
     script.step_with("session-forget-all", v, &request, format_fetched_records);
-    let request = next(script, 7, &[("s", vec![partition_from_offset(0)])]);
+    let request = next(script, 7, &[("s", vec![fetch_partition_at(0)])]);
     script.step_with("session-after-all-forgotten", v, &request, format_fetched_records);
 }
 
-fn invalid_session_steps(script: &mut Script, v: i16) {
+fn invalid_session_steps(script: &mut RequestScript, v: i16) {
     let id = open_session(script, v);
     let cases = [
         ("session-epoch-skipped", id, 5),
@@ -315,7 +316,7 @@ fn invalid_session_steps(script: &mut Script, v: i16) {
     let request = FetchRequest {
         session_id: id,
         session_epoch: -1,
-        ..fetch_request(script, v, &[("s", vec![partition_from_offset(11)])])
+        ..fetch_request(script, v, &[("s", vec![fetch_partition_at(11)])])
     };
     script.step_with("session-close", v, &request, format_fetched_records);
     let request = FetchRequest { session_id: id, session_epoch: 1, ..fetch_request(script, v, &[]) };
@@ -324,7 +325,7 @@ fn invalid_session_steps(script: &mut Script, v: i16) {
     let request = FetchRequest {
         session_id: id,
         session_epoch: 0,
-        ..fetch_request(script, v, &[("s", vec![partition_from_offset(11)])])
+        ..fetch_request(script, v, &[("s", vec![fetch_partition_at(11)])])
     };
     script.step("session-replaced", v, &request);
     let request = FetchRequest { session_id: id, session_epoch: 1, ..fetch_request(script, v, &[]) };
@@ -333,7 +334,7 @@ fn invalid_session_steps(script: &mut Script, v: i16) {
     let mut request = FetchRequest {
         session_id: id,
         session_epoch: 1,
-        ..fetch_request(script, v, &[("s", vec![partition_from_offset(11)])])
+        ..fetch_request(script, v, &[("s", vec![fetch_partition_at(11)])])
     };
     if v >= 13 {
         request.topics[0].topic_id = Uuid(98);
@@ -349,71 +350,81 @@ fn list_offsets_request(topic: &str, partition: ListOffsetsPartition) -> ListOff
     ListOffsetsRequest { replica_id: -1, topics: vec![topic], timeout_ms: 10_000, ..ListOffsetsRequest::default() }
 }
 
-fn partition_at_timestamp(timestamp: i64) -> ListOffsetsPartition {
+fn list_offsets_partition(timestamp: i64) -> ListOffsetsPartition {
     ListOffsetsPartition { timestamp, ..ListOffsetsPartition::default() }
 }
 
-pub(crate) fn list_offsets(script: &mut Script) {
+pub(crate) fn list_offsets(script: &mut RequestScript) {
     script.create_topic("l", 2, INFINITE_RETENTION);
-    append(script, "l", 0, plain_batch(3));
-    append(script, "l", 0, batch_with_timestamp(record::BatchOptions::default(), 2, FIRST_TIMESTAMP_MS + 1_000));
-    append(script, "l", 0, batch_with_timestamp(record::BatchOptions::default(), 2, FIRST_TIMESTAMP_MS + 500));
+    append_unrecorded(script, "l", 0, plain_batch(3));
+    append_unrecorded(
+        script,
+        "l",
+        0,
+        batch_with_timestamp(record::BatchOptions::default(), 2, FIRST_TIMESTAMP_MS + 1_000),
+    );
+    append_unrecorded(
+        script,
+        "l",
+        0,
+        batch_with_timestamp(record::BatchOptions::default(), 2, FIRST_TIMESTAMP_MS + 500),
+    );
     list_offsets_by_timestamp(script);
     for current_leader_epoch in [0, 5, -2] {
         script.step_all_versions(&format!("leader-epoch-{current_leader_epoch}"), |_| {
-            list_offsets_request("l", ListOffsetsPartition { current_leader_epoch, ..partition_at_timestamp(-1) })
+            list_offsets_request("l", ListOffsetsPartition { current_leader_epoch, ..list_offsets_partition(-1) })
         });
     }
     for isolation_level in [1, 2] {
         script.step_all_versions(&format!("isolation-{isolation_level}"), |_| ListOffsetsRequest {
             isolation_level,
-            ..list_offsets_request("l", partition_at_timestamp(-1))
+            ..list_offsets_request("l", list_offsets_partition(-1))
         });
     }
     for replica_id in [1, -2, 9] {
         script.step_all_versions(&format!("replica-{replica_id}"), |_| ListOffsetsRequest {
             replica_id,
-            ..list_offsets_request("l", partition_at_timestamp(-1))
+            ..list_offsets_request("l", list_offsets_partition(-1))
         });
     }
-    script.step_all_versions("unknown-topic", |_| list_offsets_request("absent", partition_at_timestamp(-1)));
-    script.step_all_versions("invalid-name", |_| list_offsets_request("a b", partition_at_timestamp(-1)));
-    script.step_all_versions("empty-name", |_| list_offsets_request("", partition_at_timestamp(-1)));
+    script.step_all_versions("unknown-topic", |_| list_offsets_request("absent", list_offsets_partition(-1)));
+    script.step_all_versions("invalid-name", |_| list_offsets_request("a b", list_offsets_partition(-1)));
+    script.step_all_versions("empty-name", |_| list_offsets_request("", list_offsets_partition(-1)));
     script.step_all_versions("same-topic-twice", |_| {
-        let one = list_offsets_request("l", partition_at_timestamp(-1)).topics;
+        let one = list_offsets_request("l", list_offsets_partition(-1)).topics;
         ListOffsetsRequest {
             topics: [one.clone(), one].concat(),
-            ..list_offsets_request("l", partition_at_timestamp(-1))
+            ..list_offsets_request("l", list_offsets_partition(-1))
         }
     });
     script.step_all_versions("no-partitions", |_| {
-        let mut request = list_offsets_request("l", partition_at_timestamp(-1));
+        let mut request = list_offsets_request("l", list_offsets_partition(-1));
         request.topics[0].partitions.clear();
         request
     });
     script.step_all_versions("unknown-partition", |_| {
-        list_offsets_request("l", ListOffsetsPartition { partition_index: 9, ..partition_at_timestamp(-1) })
+        list_offsets_request("l", ListOffsetsPartition { partition_index: 9, ..list_offsets_partition(-1) })
     });
     script.step_all_versions("negative-partition", |_| {
-        list_offsets_request("l", ListOffsetsPartition { partition_index: -1, ..partition_at_timestamp(-1) })
+        list_offsets_request("l", ListOffsetsPartition { partition_index: -1, ..list_offsets_partition(-1) })
     });
     script.step_all_versions("twice", |_| {
-        let mut request = list_offsets_request("l", partition_at_timestamp(-1));
-        request.topics[0].partitions.push(partition_at_timestamp(-2));
+        let mut request = list_offsets_request("l", list_offsets_partition(-1));
+        request.topics[0].partitions.push(list_offsets_partition(-2));
         request
     });
     script.step_all_versions("none", |_| ListOffsetsRequest {
         topics: vec![],
-        ..list_offsets_request("l", partition_at_timestamp(-1))
+        ..list_offsets_request("l", list_offsets_partition(-1))
     });
     script.step_all_versions("timeout-0", |_| ListOffsetsRequest {
         timeout_ms: 0,
-        ..list_offsets_request("l", partition_at_timestamp(-1))
+        ..list_offsets_request("l", list_offsets_partition(-1))
     });
 }
 
 /// Adds ListOffsets steps for special and ordinary timestamps, on a partition with records and on an empty one.
-fn list_offsets_by_timestamp(script: &mut Script) {
+fn list_offsets_by_timestamp(script: &mut RequestScript) {
     for timestamp in [
         -1,
         -2,
@@ -438,15 +449,15 @@ fn list_offsets_by_timestamp(script: &mut Script) {
             timestamp.to_string()
         };
         script.step_all_versions(&format!("time-{formatted}"), |_| {
-            list_offsets_request("l", partition_at_timestamp(timestamp))
+            list_offsets_request("l", list_offsets_partition(timestamp))
         });
         script.step_all_versions(&format!("empty-partition-time-{formatted}"), |_| {
-            list_offsets_request("l", ListOffsetsPartition { partition_index: 1, ..partition_at_timestamp(timestamp) })
+            list_offsets_request("l", ListOffsetsPartition { partition_index: 1, ..list_offsets_partition(timestamp) })
         });
     }
 }
 
-pub(crate) fn leader_epochs(script: &mut Script) {
+pub(crate) fn leader_epochs(script: &mut RequestScript) {
     fill_topic(script, "e");
     let req = |topic: &str, partition, current_leader_epoch, leader_epoch| {
         let partition = OffsetForLeaderPartition {
@@ -492,7 +503,7 @@ pub(crate) fn leader_epochs(script: &mut Script) {
     script.step_all_versions("none", |_| OffsetForLeaderEpochRequest { topics: vec![], ..req("e", 0, -1, 0) });
 }
 
-pub(crate) fn delete_records(script: &mut Script) {
+pub(crate) fn delete_records(script: &mut RequestScript) {
     for v in 0..=2 {
         fill_topic(script, &format!("d-v{v}"));
     }
@@ -534,10 +545,10 @@ pub(crate) fn delete_records(script: &mut Script) {
     for v in 4..=4 {
         let (name, id) = ("d-v2", script.topic_id("d-v2"));
         assert_ne!(id, Uuid::ZERO);
-        let below_log_start = single_partition_fetch(script, v, name, partition_from_offset(3));
+        let below_log_start = single_partition_fetch(script, v, name, fetch_partition_at(3));
         script.step("below-log-start", v, &below_log_start);
     }
     script.step_versions("max-timestamp-of-deleted-records", 7..=11, |_| {
-        list_offsets_request("d-v2", partition_at_timestamp(-3))
+        list_offsets_request("d-v2", list_offsets_partition(-3))
     });
 }

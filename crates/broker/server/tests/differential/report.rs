@@ -2,7 +2,7 @@
 //! API-by-version table, and the differences with their reasons.
 
 use crate::connection::{ReconnectingConnection, RequestOutcome, decode_response_body};
-use crate::{compare, differences};
+use crate::{compare_responses, differences};
 use protocol::ApiKey;
 use protocol::messages::api_versions_request::ApiVersionsRequest;
 use std::collections::{BTreeMap, BTreeSet};
@@ -67,7 +67,7 @@ fn responses_match(kafka: &ResponseLines, ours: &ResponseLines, key: &(String, i
     let one = |lines: &ResponseLines| {
         lines.get(key).map(|line| (key.clone(), line.clone())).into_iter().collect::<ResponseLines>()
     };
-    let compared = compare(&one(kafka), &one(ours));
+    let compared = compare_responses(&one(kafka), &one(ours));
     compared.unexpected.is_empty() && compared.expected.is_empty()
 }
 

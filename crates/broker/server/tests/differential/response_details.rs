@@ -5,7 +5,7 @@
 //! later. Error messages that differ from Kafka's are listed on the differences page, so changing a message makes that
 //! page stale.
 
-use crate::canonicalize::{Value, parse_debug, without_version};
+use crate::canonicalize::{DebugValue, mask_version_suffix, parse_debug};
 use crate::differences::FASTER_THAN_KAFKA;
 use crate::script::{format_transcript, parse_transcript};
 use std::collections::{BTreeMap, BTreeSet};
@@ -28,21 +28,24 @@ impl ResponseDetails {
     pub(crate) fn new(debug: &str, version: i16, latency: Duration) -> ResponseDetails {
         let mut texts = Vec::new();
         collect_error_messages(&parse_debug(debug), &mut texts);
-        ResponseDetails { latency, error_messages: texts.iter().map(|text| without_version(text, version)).collect() }
+        ResponseDetails {
+            latency,
+            error_messages: texts.iter().map(|text| mask_version_suffix(text, version)).collect(),
+        }
     }
 }
 
 /// Response details by step label and version.
 pub(crate) type DetailsByStep = BTreeMap<(String, i16), ResponseDetails>;
 
-fn collect_error_messages(value: &Value, found: &mut Vec<String>) {
+fn collect_error_messages(value: &DebugValue, found: &mut Vec<String>) {
     match value {
-        Value::Struct(fields) => {
+        DebugValue::Struct(fields) => {
             for (name, value) in fields {
                 match value {
-                    Value::Tuple(some, text) if name == "error_message" && some == "Some" => {
+                    DebugValue::Tuple(some, text) if name == "error_message" && some == "Some" => {
                         found.extend(text.iter().filter_map(|text| match text {
-                            Value::Text(text) => Some(text.clone()),
+                            DebugValue::Text(text) => Some(text.clone()),
                             _ => None,
                         }));
                     }
@@ -50,10 +53,10 @@ fn collect_error_messages(value: &Value, found: &mut Vec<String>) {
                 }
             }
         }
-        Value::Tuple(_, values) | Value::List(values) => {
+        DebugValue::Tuple(_, values) | DebugValue::List(values) => {
             values.iter().for_each(|value| collect_error_messages(value, found))
         }
-        Value::Text(_) | Value::Atom(_) => {}
+        DebugValue::Text(_) | DebugValue::Atom(_) => {}
     }
 }
 
@@ -86,7 +89,8 @@ pub(crate) fn steps_delayed_only_by<'a>(slow: &'a DetailsByStep, quick: &Details
     steps.map(|((label, _), _)| label.as_str()).collect()
 }
 
-/// Returns the steps that Kafka delays and this node responds to immediately, without a listed reason.
+/// Returns the steps for which Kafka delays its response but Thalweg responds immediately, except those listed in
+/// `FASTER_THAN_KAFKA`.
 pub(crate) fn unexpectedly_fast_steps<'a>(kafka: &'a DetailsByStep, ours: &DetailsByStep) -> Vec<&'a str> {
     let has_reason = |label: &&str| FASTER_THAN_KAFKA.iter().any(|(step, _)| step == label);
     steps_delayed_only_by(kafka, ours).into_iter().filter(|label| !has_reason(label)).collect()
@@ -113,8 +117,7 @@ pub(crate) fn render_detail_sections(kafka: &DetailsByStep, ours: &DetailsByStep
     out
 }
 
-/// Negative control: checks that the comparison detects both a response that arrives too early and a changed error
-/// message.
+/// Checks the comparison itself: it must detect both a response that arrives too early and a changed error message.
 #[test]
 fn early_response_or_changed_error_message_is_detected() {
     let details = |text: &str, millis: u64| {

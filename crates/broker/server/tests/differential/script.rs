@@ -13,14 +13,14 @@ use std::time::Instant;
 use types::Uuid;
 
 /// The steps run so far, with the response line for each `(API.step, version)`.
-pub(crate) struct Script {
+pub(crate) struct RequestScript {
     pub(crate) connection: ReconnectingConnection,
     pub(crate) lines: Vec<(String, i16, String)>,
     pub(crate) details: response_details::DetailsByStep,
     ids: BTreeMap<String, Uuid>,
 }
 
-impl Script {
+impl RequestScript {
     pub(crate) fn new(address: &str) -> Self {
         Self {
             connection: ReconnectingConnection::new(address),
@@ -95,11 +95,11 @@ impl Script {
                 canonical_line(&debug, version) + &also(&response)
             }
         };
-        self.record::<R>(label, version, line);
+        self.record_response_line::<R>(label, version, line);
     }
 
     /// Records a line.
-    pub(crate) fn record<R: Request>(&mut self, label: &str, version: i16, line: String) {
+    pub(crate) fn record_response_line<R: Request>(&mut self, label: &str, version: i16, line: String) {
         let name = R::KEY.name();
         self.lines.push((format!("{name}.{label}"), version, line));
     }
@@ -119,7 +119,7 @@ impl Script {
             ..CreatableTopic::default()
         };
         let request = CreateTopicsRequest { topics: vec![topic], ..CreateTopicsRequest::default() };
-        let id = self.query(7, &request, |response| {
+        let id = self.send_unrecorded(7, &request, |response| {
             assert_eq!(response.topics[0].error_code, 0, "{:?}", response.topics[0]);
             response.topics[0].topic_id
         });
@@ -134,7 +134,7 @@ impl Script {
     }
 
     /// Sends a request without recording a step, and extracts a value from the response.
-    pub(crate) fn query<R, T>(
+    pub(crate) fn send_unrecorded<R, T>(
         &mut self,
         version: i16,
         request: &R,
@@ -157,7 +157,7 @@ impl Script {
         let topic = ListOffsetsTopic { name: name.into(), partitions: vec![partition], ..ListOffsetsTopic::default() };
         let request = ListOffsetsRequest { topics: vec![topic], ..ListOffsetsRequest::default() };
         for _ in 0..1_000_000 {
-            if self.query(7, &request, |response| response.topics[0].partitions[0].error_code) == 0 {
+            if self.send_unrecorded(7, &request, |response| response.topics[0].partitions[0].error_code) == 0 {
                 return;
             }
         }

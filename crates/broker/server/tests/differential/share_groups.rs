@@ -6,8 +6,8 @@
 
 use crate::batches::plain_batch;
 use crate::groups::{describe_groups_request, join_group_request};
-use crate::read::{INFINITE_RETENTION, append};
-use crate::script::Script;
+use crate::read::{INFINITE_RETENTION, append_unrecorded};
+use crate::script::RequestScript;
 use protocol::messages as m;
 use protocol::messages::alter_share_group_offsets_request::{
     AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsRequestPartition, AlterShareGroupOffsetsRequestTopic,
@@ -39,10 +39,10 @@ const MEMBER: &str = "a-member-of-its-own";
 /// The config resource type for groups.
 const GROUP_RESOURCE: i8 = 32;
 
-pub(crate) fn share_group_steps(script: &mut Script) {
+pub(crate) fn share_group_steps(script: &mut RequestScript) {
     script.create_topic(TOPIC, 1, INFINITE_RETENTION);
     // Offsets 0-11, three per batch.
-    (0..4).for_each(|_| append(script, TOPIC, 0, plain_batch(3)));
+    (0..4).for_each(|_| append_unrecorded(script, TOPIC, 0, plain_batch(3)));
     // Set the group configs well before the groups are used, because the coordinator sees config changes only after a
     // short delay.
     (1..=2).for_each(|v| set_offset_reset(script, &format!("shares-v{v}"), Some("earliest")));
@@ -58,7 +58,7 @@ pub(crate) fn share_group_steps(script: &mut Script) {
 }
 
 /// Sets or deletes a group's `share.auto.offset.reset`.
-fn set_offset_reset(script: &mut Script, name: &str, reset: Option<&'static str>) {
+fn set_offset_reset(script: &mut RequestScript, name: &str, reset: Option<&'static str>) {
     let config = AlterableConfig {
         name: "share.auto.offset.reset".into(),
         config_operation: i8::from(reset.is_none()),
@@ -73,7 +73,7 @@ fn set_offset_reset(script: &mut Script, name: &str, reset: Option<&'static str>
     };
     let request =
         IncrementalAlterConfigsRequest { resources: vec![resource], ..IncrementalAlterConfigsRequest::default() };
-    script.query(1, &request, |response| assert_eq!(response.responses[0].error_code, 0, "{response:?}"));
+    script.send_unrecorded(1, &request, |response| assert_eq!(response.responses[0].error_code, 0, "{response:?}"));
 }
 
 fn heartbeat_request(group: &str, member: &str, member_epoch: i32) -> ShareGroupHeartbeatRequest<'static> {
@@ -92,7 +92,7 @@ fn first_heartbeat_request(group: &str) -> ShareGroupHeartbeatRequest<'static> {
     }
 }
 
-fn rejected_join_steps(script: &mut Script) {
+fn rejected_join_steps(script: &mut RequestScript) {
     type HeartbeatMutation = fn(&mut ShareGroupHeartbeatRequest<'static>);
     let changes: [(&str, HeartbeatMutation); 10] = [
         ("empty-group", |request| request.group_id = "".into()),
@@ -116,13 +116,13 @@ fn rejected_join_steps(script: &mut Script) {
 }
 
 /// Joins and waits until the topic is assigned. Returns the member epoch.
-fn join_group(script: &mut Script, group: &str) -> i32 {
+fn join_group(script: &mut RequestScript, group: &str) -> i32 {
     let (mut epoch, mut has_all) = (0, false);
     // Kafka's coordinator may be temporarily unavailable after rejecting a request.
     let is_moving = |code: i16| [14, 15, 16].contains(&code);
     while !has_all {
         let request = if epoch == 0 { first_heartbeat_request(group) } else { heartbeat_request(group, MEMBER, epoch) };
-        (epoch, has_all) = script.query(1, &request, |response| {
+        (epoch, has_all) = script.send_unrecorded(1, &request, |response| {
             assert!(response.error_code == 0 || is_moving(response.error_code), "{response:?}");
             let assignment = response.assignment.as_ref();
             let has_all = assignment.is_some_and(|assignment| !assignment.topic_partitions.is_empty());
@@ -133,7 +133,7 @@ fn join_group(script: &mut Script, group: &str) -> i32 {
 }
 
 /// Builds a non-waiting fetch.
-fn share_fetch_request(script: &Script, group: &str, share_session_epoch: i32) -> ShareFetchRequest<'static> {
+fn share_fetch_request(script: &RequestScript, group: &str, share_session_epoch: i32) -> ShareFetchRequest<'static> {
     let partition = FetchPartition::default();
     let topic = FetchTopic { topic_id: script.topic_id(TOPIC), partitions: vec![partition], ..FetchTopic::default() };
     ShareFetchRequest {
@@ -191,7 +191,7 @@ fn share_acknowledge_request(
     }
 }
 
-fn member_lifecycle_steps(script: &mut Script, v: i16) {
+fn member_lifecycle_steps(script: &mut RequestScript, v: i16) {
     let group = format!("shares-v{v}");
     let epoch = join_group(script, &group);
     if v == 1 {
@@ -258,13 +258,13 @@ fn member_lifecycle_steps(script: &mut Script, v: i16) {
     leave_group_steps(script, v, &group);
 }
 
-fn piggybacked_ack_steps(script: &mut Script, v: i16, group: &str, epoch: &mut i32) {
+fn piggybacked_ack_steps(script: &mut RequestScript, v: i16, group: &str, epoch: &mut i32) {
     let id = script.topic_id(TOPIC);
     let mut next = || {
         *epoch += 1;
         *epoch
     };
-    let with_words = |script: &Script, epoch, batches: Vec<AcknowledgementBatch>| {
+    let with_words = |script: &RequestScript, epoch, batches: Vec<AcknowledgementBatch>| {
         let batches = batches.into_iter().map(|batch| share_fetch_request::AcknowledgementBatch {
             first_offset: batch.first_offset,
             last_offset: batch.last_offset,
@@ -293,10 +293,12 @@ fn piggybacked_ack_steps(script: &mut Script, v: i16, group: &str, epoch: &mut i
     script.step_with("forgets", v, &forgets, format_acquired_records);
 }
 
-fn leave_group_steps(script: &mut Script, v: i16, group: &str) {
+fn leave_group_steps(script: &mut RequestScript, v: i16, group: &str) {
     let id = script.topic_id(TOPIC);
     script.step(&format!("reads-v{v}"), 1, &describe_offsets_request(group, Some(&[(TOPIC, &[0, 5])])));
-    script.query(v, &share_acknowledge_request(id, group, -1, vec![]), |response| assert_eq!(response.error_code, 0));
+    script.send_unrecorded(v, &share_acknowledge_request(id, group, -1, vec![]), |response| {
+        assert_eq!(response.error_code, 0)
+    });
     script.step("ended", v, &share_acknowledge_request(id, group, -1, vec![]));
     let deletes =
         || DeleteGroupsRequest { groups_names: vec![group.to_owned().into()], ..DeleteGroupsRequest::default() };
@@ -311,7 +313,7 @@ fn leave_group_steps(script: &mut Script, v: i16, group: &str) {
     }
 }
 
-fn rejected_fetch_steps(script: &mut Script, v: i16, group: &str) {
+fn rejected_fetch_steps(script: &mut RequestScript, v: i16, group: &str) {
     type HeartbeatMutation = fn(&mut ShareFetchRequest<'static>);
     let changes: [(&str, HeartbeatMutation); 9] = [
         ("no-group", |request| request.group_id = None),
@@ -401,7 +403,7 @@ fn delete_offsets_request(group: &str, topic: &str) -> DeleteShareGroupOffsetsRe
 }
 
 /// Tests the share group offset APIs. By now `shares-v1` is empty and idle.
-fn share_offset_steps(script: &mut Script) {
+fn share_offset_steps(script: &mut RequestScript) {
     let group = "shares-v1";
     script.step_all_versions("all", |_| describe_offsets_request(group, None));
     script.step_all_versions("named", |_| {
@@ -462,11 +464,11 @@ fn write_share_state_request(
 
 /// Tests the requests that brokers send to the share coordinator, using this run's topic ID and a group with no
 /// members.
-fn share_state_steps(script: &mut Script) {
+fn share_state_steps(script: &mut RequestScript) {
     let id = script.topic_id(TOPIC);
     let key = format!("by-hand:{id}:0");
     let found = FindCoordinatorRequest { key_type: 2, coordinator_keys: vec![key.into()], ..Default::default() };
-    while script.query(6, &found, |response| response.coordinators[0].error_code) != 0 {}
+    while script.send_unrecorded(6, &found, |response| response.coordinators[0].error_code) != 0 {}
     let summary = |topic_id, partition| {
         use m::read_share_group_state_summary_request as r;
         let partition = r::PartitionData { partition, ..r::PartitionData::default() };

@@ -3,7 +3,7 @@
 //! Each group has one member and no initial rebalance delay, so that no response depends on timing.
 
 use crate::groups::{describe_groups_request, join_group_request, offset_commit_request};
-use crate::script::Script;
+use crate::script::RequestScript;
 use protocol::messages::delete_groups_request::DeleteGroupsRequest;
 use protocol::messages::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
@@ -21,7 +21,7 @@ const MEMBER: &str = "a-member-of-its-own";
 /// The config resource type for groups.
 const GROUP_RESOURCE: i8 = 32;
 
-pub(crate) fn streams_groups(script: &mut Script) {
+pub(crate) fn streams_groups(script: &mut RequestScript) {
     // Set the group configs well before the groups are used, because the coordinator sees config changes only after a
     // short delay.
     for v in 0..=1 {
@@ -42,7 +42,7 @@ pub(crate) fn streams_groups(script: &mut Script) {
 }
 
 /// Disables the group's initial rebalance delay, so that its first member gets tasks immediately.
-fn disable_rebalance_delay(script: &mut Script, name: &str) {
+fn disable_rebalance_delay(script: &mut RequestScript, name: &str) {
     let config = AlterableConfig {
         name: "streams.initial.rebalance.delay.ms".into(),
         value: Some("0".into()),
@@ -56,7 +56,7 @@ fn disable_rebalance_delay(script: &mut Script, name: &str) {
     };
     let request =
         IncrementalAlterConfigsRequest { resources: vec![resource], ..IncrementalAlterConfigsRequest::default() };
-    script.query(1, &request, |response| assert_eq!(response.responses[0].error_code, 0, "{response:?}"));
+    script.send_unrecorded(1, &request, |response| assert_eq!(response.responses[0].error_code, 0, "{response:?}"));
 }
 
 fn heartbeat_request(group: &str, member: &str, member_epoch: i32) -> StreamsGroupHeartbeatRequest<'static> {
@@ -90,7 +90,7 @@ fn first_heartbeat_request(
     }
 }
 
-fn member_lifecycle_steps(script: &mut Script, v: i16) {
+fn member_lifecycle_steps(script: &mut RequestScript, v: i16) {
     let group = format!("streams-v{v}");
     let enters = || first_heartbeat_request(&group, vec![subtopology_reading(TOPIC)]);
     let owns = |subtopology: &'static str, partitions: &[i32], epoch: i32| {
@@ -156,7 +156,7 @@ fn member_lifecycle_steps(script: &mut Script, v: i16) {
 
 /// Joins with topologies whose source topics or internal topics are missing. The heartbeat status must report why the
 /// application cannot run. The broker creates missing internal topics only after it has responded.
-fn missing_topic_steps(script: &mut Script, v: i16) {
+fn missing_topic_steps(script: &mut RequestScript, v: i16) {
     let group = format!("streams-lacks-v{v}");
     script.step("source-missing", v, &first_heartbeat_request(&group, vec![subtopology_reading("no-such-topic")]));
     script.step("source-missing-described", v, &streams_group_describe_request(&[&group]));
@@ -171,10 +171,10 @@ fn missing_topic_steps(script: &mut Script, v: i16) {
     };
     let makes = format!("streams-makes-v{v}");
     script.step("internal-missing", v, &first_heartbeat_request(&makes, vec![writes, counts]));
-    script.query(v, &heartbeat_request(&makes, MEMBER, -1), |_| ());
+    script.send_unrecorded(v, &heartbeat_request(&makes, MEMBER, -1), |_| ());
 }
 
-fn rejected_join_steps(script: &mut Script) {
+fn rejected_join_steps(script: &mut RequestScript) {
     type HeartbeatMutation = fn(&mut StreamsGroupHeartbeatRequest<'static>);
     let changes: [(&str, HeartbeatMutation); 12] = [
         ("empty-group", |request| request.group_id = "".into()),

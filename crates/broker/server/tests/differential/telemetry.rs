@@ -1,14 +1,14 @@
 //! GetTelemetrySubscriptions and PushTelemetry (KIP-714). Kafka responds to them even without a metrics plugin,
 //! although it then does not advertise them.
 
-use crate::script::Script;
+use crate::script::RequestScript;
 use protocol::messages::get_telemetry_subscriptions_request::GetTelemetrySubscriptionsRequest;
 use protocol::messages::push_telemetry_request::PushTelemetryRequest;
 use types::Uuid;
 
 const CLIENT_INSTANCE_ID: Uuid = Uuid::from_bytes([7; 16]);
 
-pub(crate) fn telemetry_steps(script: &mut Script) {
+pub(crate) fn telemetry_steps(script: &mut RequestScript) {
     script.step_all_versions("new-client", |_| GetTelemetrySubscriptionsRequest::default());
     script.step_all_versions("known-client", |_| GetTelemetrySubscriptionsRequest {
         client_instance_id: CLIENT_INSTANCE_ID,

@@ -1,13 +1,13 @@
 //! Delegation tokens on a listener without authentication. Anonymous clients cannot use them.
 
-use crate::script::Script;
+use crate::script::RequestScript;
 use protocol::messages::create_delegation_token_request::CreateDelegationTokenRequest;
 use protocol::messages::describe_delegation_token_request::DescribeDelegationTokenRequest;
 use protocol::messages::expire_delegation_token_request::ExpireDelegationTokenRequest;
 use protocol::messages::renew_delegation_token_request::RenewDelegationTokenRequest;
 
 /// Runs the delegation token steps.
-pub(crate) fn delegation_token_steps(script: &mut Script) {
+pub(crate) fn delegation_token_steps(script: &mut RequestScript) {
     let hmac = || b"secret"[..].into();
     script.step_all_versions("anonymous", |_| CreateDelegationTokenRequest::default());
     script.step_versions("for-alice", 3..=3, |_| CreateDelegationTokenRequest {

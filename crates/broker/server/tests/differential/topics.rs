@@ -1,6 +1,6 @@
 //! CreateTopics, DeleteTopics and CreatePartitions: accepted and rejected requests.
 
-use crate::script::Script;
+use crate::script::RequestScript;
 use protocol::messages::create_partitions_request::{
     CreatePartitionsAssignment, CreatePartitionsRequest, CreatePartitionsTopic,
 };
@@ -10,7 +10,7 @@ use protocol::messages::create_topics_request::{
 use protocol::messages::delete_topics_request::{DeleteTopicState, DeleteTopicsRequest};
 use types::Uuid;
 
-fn topic(name: impl Into<String>, num_partitions: i32, replication_factor: i16) -> CreatableTopic<'static> {
+fn creatable_topic(name: impl Into<String>, num_partitions: i32, replication_factor: i16) -> CreatableTopic<'static> {
     CreatableTopic { name: name.into().into(), num_partitions, replication_factor, ..CreatableTopic::default() }
 }
 
@@ -24,7 +24,7 @@ fn topic_with_assignments(name: impl Into<String>, replicas: &[(i32, &[i32])]) -
         broker_ids: broker_ids.to_vec(),
         ..CreatableReplicaAssignment::default()
     });
-    CreatableTopic { assignments: assignments.collect(), ..topic(name, -1, -1) }
+    CreatableTopic { assignments: assignments.collect(), ..creatable_topic(name, -1, -1) }
 }
 
 fn topic_with_configs(name: impl Into<String>, configs: &[(&str, Option<&str>)]) -> CreatableTopic<'static> {
@@ -33,23 +33,28 @@ fn topic_with_configs(name: impl Into<String>, configs: &[(&str, Option<&str>)])
         value: value.map(|value| value.to_owned().into()),
         ..CreatableTopicConfig::default()
     });
-    CreatableTopic { configs: configs.collect(), ..topic(name, 1, 1) }
+    CreatableTopic { configs: configs.collect(), ..creatable_topic(name, 1, 1) }
 }
 
-pub(crate) fn create_topics(script: &mut Script) {
-    script.step_all_versions("plain", |v| create_topics_request(vec![topic(format!("plain-v{v}"), 2, 1)]));
-    script.step_all_versions("again", |v| create_topics_request(vec![topic(format!("plain-v{v}"), 2, 1)]));
+pub(crate) fn create_topics(script: &mut RequestScript) {
+    script.step_all_versions("plain", |v| create_topics_request(vec![creatable_topic(format!("plain-v{v}"), 2, 1)]));
+    script.step_all_versions("again", |v| create_topics_request(vec![creatable_topic(format!("plain-v{v}"), 2, 1)]));
     script.step_all_versions("validate-only", |v| CreateTopicsRequest {
         validate_only: true,
-        ..create_topics_request(vec![topic(format!("never-v{v}"), 3, 1), topic(format!("plain-v{v}"), 2, 1)])
+        ..create_topics_request(vec![
+            creatable_topic(format!("never-v{v}"), 3, 1),
+            creatable_topic(format!("plain-v{v}"), 2, 1),
+        ])
     });
-    script.step_all_versions("defaults", |v| create_topics_request(vec![topic(format!("defaults-v{v}"), -1, -1)]));
+    script.step_all_versions("defaults", |v| {
+        create_topics_request(vec![creatable_topic(format!("defaults-v{v}"), -1, -1)])
+    });
     script.step_all_versions("none", |_| create_topics_request(vec![]));
     script.step_all_versions("twice-in-one-request", |v| {
         create_topics_request(vec![
-            topic(format!("twice-v{v}"), 1, 1),
-            topic(format!("once-v{v}"), 1, 1),
-            topic(format!("twice-v{v}"), 2, 1),
+            creatable_topic(format!("twice-v{v}"), 1, 1),
+            creatable_topic(format!("once-v{v}"), 1, 1),
+            creatable_topic(format!("twice-v{v}"), 2, 1),
         ])
     });
     for (label, partitions, factor) in [
@@ -63,7 +68,7 @@ pub(crate) fn create_topics(script: &mut Script) {
         ("factor-default", 1, -1),
     ] {
         script.step_all_versions(label, |v| {
-            create_topics_request(vec![topic(format!("{label}-v{v}"), partitions, factor)])
+            create_topics_request(vec![creatable_topic(format!("{label}-v{v}"), partitions, factor)])
         });
     }
     for (label, name) in [
@@ -80,26 +85,29 @@ pub(crate) fn create_topics(script: &mut Script) {
     ] {
         script.step_all_versions(label, |_| CreateTopicsRequest {
             validate_only: true,
-            ..create_topics_request(vec![topic(name.clone(), 1, 1)])
+            ..create_topics_request(vec![creatable_topic(name.clone(), 1, 1)])
         });
     }
     script.create_topic("col.lide", 1, &[]);
-    script.step_all_versions("name-collides", |_| create_topics_request(vec![topic("col_lide", 1, 1)]));
+    script.step_all_versions("name-collides", |_| create_topics_request(vec![creatable_topic("col_lide", 1, 1)]));
     script.step_all_versions("names-collide-in-request", |v| {
-        create_topics_request(vec![topic(format!("a.b-v{v}"), 1, 1), topic(format!("a_b-v{v}"), 1, 1)])
+        create_topics_request(vec![
+            creatable_topic(format!("a.b-v{v}"), 1, 1),
+            creatable_topic(format!("a_b-v{v}"), 1, 1),
+        ])
     });
     for timeout_ms in [0, -1] {
         script.step_versions(&format!("timeout-{timeout_ms}"), 7..=7, |v| CreateTopicsRequest {
             timeout_ms,
             validate_only: true,
-            ..create_topics_request(vec![topic(format!("late-v{v}"), 1, 1)])
+            ..create_topics_request(vec![creatable_topic(format!("late-v{v}"), 1, 1)])
         });
     }
     assignment_steps(script);
     create_configs(script);
 }
 
-fn assignment_steps(script: &mut Script) {
+fn assignment_steps(script: &mut RequestScript) {
     script.step_all_versions("assigned", |v| {
         create_topics_request(vec![topic_with_assignments(format!("assigned-v{v}"), &[(0, &[1]), (1, &[1])])])
     });
@@ -132,7 +140,7 @@ fn assignment_steps(script: &mut Script) {
     });
 }
 
-fn create_configs(script: &mut Script) {
+fn create_configs(script: &mut RequestScript) {
     script.step_all_versions("configs", |v| {
         create_topics_request(vec![topic_with_configs(
             format!("configs-v{v}"),
@@ -178,7 +186,7 @@ fn delete_states(states: Vec<(Option<String>, Uuid)>) -> DeleteTopicsRequest<'st
     DeleteTopicsRequest { topics: topics.collect(), timeout_ms: 30_000, ..DeleteTopicsRequest::default() }
 }
 
-pub(crate) fn delete_topics(script: &mut Script) {
+pub(crate) fn delete_topics(script: &mut RequestScript) {
     // Starting with version 6, DeleteTopics carries topic names in a different field, which older versions cannot
     // encode.
     let by_name = |v: i16, names: Vec<String>| {
@@ -236,7 +244,7 @@ fn create_partitions_request(topics: Vec<CreatePartitionsTopic<'static>>) -> Cre
     CreatePartitionsRequest { topics, timeout_ms: 30_000, ..CreatePartitionsRequest::default() }
 }
 
-pub(crate) fn create_partitions(script: &mut Script) {
+pub(crate) fn create_partitions(script: &mut RequestScript) {
     for v in 0..=3 {
         script.create_topic(&format!("grow-v{v}"), 2, &[]);
     }

@@ -1,8 +1,8 @@
 //! Transactions. Each uses its own transactional ID, because a broker that is still writing one transaction's markers
 //! temporarily rejects the next.
 
-use crate::batches::batch;
-use crate::script::Script;
+use crate::batches::build_batch;
+use crate::script::RequestScript;
 use protocol::messages::add_offsets_to_txn_request::AddOffsetsToTxnRequest;
 use protocol::messages::add_partitions_to_txn_request::{
     AddPartitionsToTxnRequest, AddPartitionsToTxnTopic, AddPartitionsToTxnTransaction,
@@ -27,7 +27,7 @@ const TOPIC: &str = "transactions";
 /// A producer ID and epoch.
 type ProducerIdAndEpoch = (i64, i16);
 
-pub(crate) fn transaction_steps(script: &mut Script) {
+pub(crate) fn transaction_steps(script: &mut RequestScript) {
     script.create_topic(TOPIC, 2, &[]);
     init_producer_id_steps(script);
     add_partitions(script);
@@ -53,9 +53,9 @@ fn init_producer_request(
 }
 
 /// Initializes a producer for a transactional ID, retrying until its coordinator is available.
-fn init_producer(script: &mut Script, id: &str) -> ProducerIdAndEpoch {
+fn init_producer(script: &mut RequestScript, id: &str) -> ProducerIdAndEpoch {
     loop {
-        let (code, producer) = script.query(4, &init_producer_request(id, 60_000, (-1, -1)), |response| {
+        let (code, producer) = script.send_unrecorded(4, &init_producer_request(id, 60_000, (-1, -1)), |response| {
             (response.error_code, (response.producer_id, response.producer_epoch))
         });
         if code == 0 {
@@ -64,7 +64,7 @@ fn init_producer(script: &mut Script, id: &str) -> ProducerIdAndEpoch {
     }
 }
 
-fn init_producer_id_steps(script: &mut Script) {
+fn init_producer_id_steps(script: &mut RequestScript) {
     init_producer(script, "first");
     script.step_all_versions("transactional", |v| init_producer_request(&format!("init-v{v}"), 60_000, (-1, -1)));
     script.step_all_versions("transactional-again", |v| init_producer_request(&format!("init-v{v}"), 60_000, (-1, -1)));
@@ -122,7 +122,7 @@ fn add_partitions_request(
     AddPartitionsToTxnRequest { transactions: vec![transaction], ..AddPartitionsToTxnRequest::default() }
 }
 
-fn add_partitions(script: &mut Script) {
+fn add_partitions(script: &mut RequestScript) {
     for version in 0..=5 {
         let id = format!("add-v{version}");
         let (producer, epoch) = init_producer(script, &id);
@@ -152,7 +152,12 @@ fn add_partitions(script: &mut Script) {
     }
 }
 
-fn produce_request(script: &Script, id: &str, producer: ProducerIdAndEpoch, sequence: i32) -> ProduceRequest<'static> {
+fn produce_request(
+    script: &RequestScript,
+    id: &str,
+    producer: ProducerIdAndEpoch,
+    sequence: i32,
+) -> ProduceRequest<'static> {
     let options = BatchOptions {
         producer_id: ProducerId(producer.0),
         producer_epoch: ProducerEpoch(producer.1),
@@ -162,7 +167,7 @@ fn produce_request(script: &Script, id: &str, producer: ProducerIdAndEpoch, sequ
     };
     let data = PartitionProduceData {
         index: 1,
-        records: Records::Bytes(batch(options, 1).into()),
+        records: Records::Bytes(build_batch(options, 1).into()),
         ..PartitionProduceData::default()
     };
     let topic = TopicProduceData {
@@ -180,7 +185,7 @@ fn produce_request(script: &Script, id: &str, producer: ProducerIdAndEpoch, sequ
     }
 }
 
-fn txn_produce_steps(script: &mut Script) {
+fn txn_produce_steps(script: &mut RequestScript) {
     for version in 3..=13 {
         let id = format!("produce-v{version}");
         let producer = init_producer(script, &id);
@@ -188,7 +193,8 @@ fn txn_produce_steps(script: &mut Script) {
             script.step("transaction-not-begun", version, &produce_request(script, &id, producer, 0));
             let add = add_partitions_request(0, &id, producer, TOPIC, &[1], false);
             assert_eq!(
-                script.query(0, &add, |response| response.results_by_topic_v3_and_below[0].results_by_partition[0]
+                script.send_unrecorded(0, &add, |response| response.results_by_topic_v3_and_below[0]
+                    .results_by_partition[0]
                     .partition_error_code),
                 0
             );
@@ -217,23 +223,23 @@ fn end_txn_request(
 }
 
 /// Waits until all partitions have the transaction's marker.
-fn wait_for_markers(script: &mut Script, id: &str) {
+fn wait_for_markers(script: &mut RequestScript, id: &str) {
     let request = DescribeTransactionsRequest {
         transactional_ids: vec![id.to_owned().into()],
         ..DescribeTransactionsRequest::default()
     };
-    while !script
-        .query(0, &request, |response| response.transaction_states[0].transaction_state.starts_with("Complete"))
-    {}
+    while !script.send_unrecorded(0, &request, |response| {
+        response.transaction_states[0].transaction_state.starts_with("Complete")
+    }) {}
 }
 
 /// Aborts the transaction, so that later steps read a log with no open transaction.
-fn abort_txn(script: &mut Script, id: &str, producer: ProducerIdAndEpoch) {
-    assert_eq!(script.query(5, &end_txn_request(id, producer, false), |response| response.error_code), 0);
+fn abort_txn(script: &mut RequestScript, id: &str, producer: ProducerIdAndEpoch) {
+    assert_eq!(script.send_unrecorded(5, &end_txn_request(id, producer, false), |response| response.error_code), 0);
     wait_for_markers(script, id);
 }
 
-fn txn_offset_steps(script: &mut Script) {
+fn txn_offset_steps(script: &mut RequestScript) {
     for version in 0..=4 {
         let id = format!("add-offsets-v{version}");
         let (producer_id, producer_epoch) = init_producer(script, &id);
@@ -255,7 +261,7 @@ fn txn_offset_steps(script: &mut Script) {
     }
 }
 
-fn commit_offsets(script: &mut Script, version: i16) {
+fn commit_offsets(script: &mut RequestScript, version: i16) {
     let id = format!("offsets-v{version}");
     let producer = init_producer(script, &id);
     let topic_id = script.topic_id(TOPIC);
@@ -286,7 +292,7 @@ fn commit_offsets(script: &mut Script, version: i16) {
             group_id: "of-transactions".into(),
             ..AddOffsetsToTxnRequest::default()
         };
-        assert_eq!(script.query(0, &add, |response| response.error_code), 0);
+        assert_eq!(script.send_unrecorded(0, &add, |response| response.error_code), 0);
     }
     script.step("committed", version, &request(TOPIC, 0, producer, -1));
     script.step("no-such-partition", version, &request(TOPIC, 99, producer, -1));
@@ -300,15 +306,16 @@ fn commit_offsets(script: &mut Script, version: i16) {
     script.step("over", version, &request(TOPIC, 0, producer, -1));
 }
 
-fn end_txn_steps(script: &mut Script) {
+fn end_txn_steps(script: &mut RequestScript) {
     for version in 0..=5 {
         let id = format!("end-v{version}");
         let producer = init_producer(script, &id);
         script.step("commit-of-nothing", version, &end_txn_request(&id, producer, true));
         let add = add_partitions_request(0, &id, producer, TOPIC, &[0], false);
         assert_eq!(
-            script.query(0, &add, |response| response.results_by_topic_v3_and_below[0].results_by_partition[0]
-                .partition_error_code),
+            script
+                .send_unrecorded(0, &add, |response| response.results_by_topic_v3_and_below[0].results_by_partition[0]
+                    .partition_error_code),
             0
         );
         script.step("other-epoch", version, &end_txn_request(&id, (producer.0, producer.1 + 1), true));
@@ -325,7 +332,7 @@ fn end_txn_steps(script: &mut Script) {
     }
 }
 
-fn txn_marker_steps(script: &mut Script) {
+fn txn_marker_steps(script: &mut RequestScript) {
     let marker = |topic: &str, transaction_result, coordinator_epoch| WritableTxnMarker {
         producer_id: 4_000_000,
         topics: vec![WritableTxnMarkerTopic {
@@ -344,10 +351,10 @@ fn txn_marker_steps(script: &mut Script) {
     script.step_all_versions("none", |_| request(Vec::new()));
 }
 
-fn describe_txn_steps(script: &mut Script) {
+fn describe_txn_steps(script: &mut RequestScript) {
     let producer = init_producer(script, "described");
     let add = add_partitions_request(0, "described", producer, TOPIC, &[0], false);
-    assert_eq!(script.query(0, &add, |response| response.results_by_topic_v3_and_below.len()), 1);
+    assert_eq!(script.send_unrecorded(0, &add, |response| response.results_by_topic_v3_and_below.len()), 1);
     let request = |ids: &[&str]| DescribeTransactionsRequest {
         transactional_ids: ids.iter().map(|id| (*id).to_owned().into()).collect(),
         ..DescribeTransactionsRequest::default()

@@ -1,6 +1,6 @@
 //! SaslHandshake and SaslAuthenticate on a listener without authentication, and SCRAM credential management.
 
-use crate::script::Script;
+use crate::script::RequestScript;
 use protocol::messages::alter_user_scram_credentials_request::{
     AlterUserScramCredentialsRequest, ScramCredentialDeletion, ScramCredentialUpsertion,
 };
@@ -48,7 +48,7 @@ fn describe_credentials_request(users: &[&'static str]) -> DescribeUserScramCred
 }
 
 /// Runs the SASL and SCRAM steps.
-pub(crate) fn sasl_and_scram_steps(script: &mut Script) {
+pub(crate) fn sasl_and_scram_steps(script: &mut RequestScript) {
     let handshake = |mechanism: &'static str| SaslHandshakeRequest { mechanism: mechanism.into() };
     script.step_all_versions("plain", |_| handshake("PLAIN"));
     script.step_all_versions("unknown", |_| handshake("NONE"));

@@ -3,7 +3,7 @@
 //! All requests are validate-only, so they do not affect later steps.
 
 use crate::configs::{BROKER_RESOURCE, GROUP_RESOURCE, OP_SET, TOPIC_RESOURCE, incremental_alter_request};
-use crate::script::Script;
+use crate::script::RequestScript;
 use config::{ConfigDef, ConfigSupport, ConfigType, DynamicUpdateMode, group_rows, node_rows, topic_rows};
 use protocol::messages::incremental_alter_configs_request::IncrementalAlterConfigsRequest;
 use types::ErrorCode;
@@ -72,27 +72,27 @@ const STRING_VALUES: &[&str] = &[
     "0:x",
 ];
 
-pub(crate) fn config_value_steps(script: &mut Script) {
+pub(crate) fn config_value_steps(script: &mut RequestScript) {
     script.create_topic("valued", 1, &[]);
     // Skip configs with the `thalweg.` prefix, because Kafka does not have them.
     let is_kafkas = |row: &&ConfigDef| !row.name.starts_with("thalweg.");
     for row in topic_rows().iter().filter(is_kafkas) {
-        try_values(script, "topic", TOPIC_RESOURCE, "valued", row);
+        try_config_values(script, "topic", TOPIC_RESOURCE, "valued", row);
     }
     // Skip `share.key.order.enable`, because Kafka does not have that config.
     for row in group_rows().iter().filter(|row| row.name != "share.key.order.enable") {
-        try_values(script, "group", GROUP_RESOURCE, "valued", row);
+        try_config_values(script, "group", GROUP_RESOURCE, "valued", row);
     }
     // Skip the unsupported security-related configs, because Thalweg rejects them whatever their value. All other
     // dynamic configs are validated as in Kafka.
     let dynamic =
         |row: &&ConfigDef| row.update == DynamicUpdateMode::ClusterWide && row.support != ConfigSupport::UnsafeToIgnore;
     for row in node_rows().iter().filter(dynamic).filter(is_kafkas) {
-        try_values(script, "broker", BROKER_RESOURCE, "", row);
+        try_config_values(script, "broker", BROKER_RESOURCE, "", row);
     }
 }
 
-fn try_values(script: &mut Script, label: &str, kind: i8, name: &str, row: &ConfigDef) {
+fn try_config_values(script: &mut RequestScript, label: &str, kind: i8, name: &str, row: &ConfigDef) {
     let values = match row.config_type {
         ConfigType::Int | ConfigType::Short | ConfigType::Long => INTEGER_VALUES,
         ConfigType::Double => FLOAT_VALUES,
@@ -106,13 +106,13 @@ fn try_values(script: &mut Script, label: &str, kind: i8, name: &str, row: &Conf
             validate_only: true,
             ..incremental_alter_request(kind, name, &[(row.name, OP_SET, Some(value))])
         };
-        let code = script.query(1, &request, |response| response.responses[0].error_code);
+        let code = script.send_unrecorded(1, &request, |response| response.responses[0].error_code);
         if code != 0 {
             let code = ErrorCode::from_code(code).map_or(format!("{code}"), |code| format!("{code:?}"));
             rejected.push(format!("{value:?}={code}"));
         }
     }
-    script.record::<IncrementalAlterConfigsRequest<'_>>(
+    script.record_response_line::<IncrementalAlterConfigsRequest<'_>>(
         &format!("values.{label}.{}", row.name),
         1,
         format!("refuses {}", rejected.join(" ")),

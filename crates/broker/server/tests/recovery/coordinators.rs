@@ -1,6 +1,6 @@
 //! Requests that reach a coordinator before its thread has applied a metadata change.
 
-use super::{SteppedNodeFixture, format};
+use super::{SteppedNodeFixture, format_storage};
 use partition_log::FaultyMemDisk;
 use protocol::messages::offset_commit_request::{
     OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
@@ -26,9 +26,9 @@ impl SteppedNodeFixture {
 }
 
 #[tokio::test]
-async fn coordinator_request_sees_earlier_acknowledged_topic_changes() {
+async fn offset_fetch_reflects_a_topic_deletion_as_soon_as_it_is_acknowledged() {
     let disk = FaultyMemDisk::new(1);
-    format(&disk, &["/d1"]);
+    format_storage(&disk, &["/d1"]);
     let mut fixture = SteppedNodeFixture::start(Arc::new(disk), &["/d1"]);
     fixture.create_topic("t", 1);
     fixture.create_topic("__consumer_offsets", 1);

@@ -1,7 +1,7 @@
 //! Tests of requests that the broker delays: requests that need records which were acknowledged with `acks=1` but are
 //! not synced yet, and fetches that wait for new data.
 
-use super::{SteppedNodeFixture, format};
+use super::{SteppedNodeFixture, format_storage};
 use network::Reply;
 use partition_log::FaultyMemDisk;
 use protocol::frame::encode_request;
@@ -25,7 +25,7 @@ const MAX_TIMESTAMP: i64 = -3;
 /// Starts a node with topic `t`, whose only partition has one record produced with `acks=1`.
 fn start_with_acked_record() -> SteppedNodeFixture {
     let disk = FaultyMemDisk::new(1);
-    format(&disk, &["/d1"]);
+    format_storage(&disk, &["/d1"]);
     let mut fixture = SteppedNodeFixture::start(Arc::new(disk), &["/d1"]);
     fixture.create_topic("t", 1);
     assert_eq!(fixture.produce("t", 1, 1), [0]);
@@ -159,7 +159,7 @@ async fn records_count_against_quota_while_awaiting_sync() {
 /// coordinator that receives such a code never resends the marker, so the transaction never ends. This was observed
 /// when nodes were killed during a migration.
 #[tokio::test]
-async fn marker_for_unloaded_offsets_partition_gets_retriable_error() {
+async fn txn_marker_for_offsets_partition_that_is_not_loaded_gets_retriable_error() {
     let (name, partition_indexes) = ("__consumer_offsets".into(), vec![0]);
     let topics = vec![WritableTxnMarkerTopic { name, partition_indexes, ..WritableTxnMarkerTopic::default() }];
     let markers = vec![WritableTxnMarker { topics, ..WritableTxnMarker::default() }];

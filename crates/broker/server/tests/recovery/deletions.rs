@@ -21,7 +21,7 @@ struct FileTrackingDisk {
 }
 
 impl DiskWrapper for FileTrackingDisk {
-    fn target(&self) -> &dyn Disk {
+    fn inner_disk(&self) -> &dyn Disk {
         &self.inner
     }
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
@@ -29,8 +29,8 @@ impl DiskWrapper for FileTrackingDisk {
         self.open_files.lock().expect("the lock should not be poisoned").push((path.to_owned(), Arc::downgrade(&file)));
         Ok(file)
     }
-    fn space(&self, path: &Path) -> io::Result<DiskSpace> {
-        let space = self.inner.space(path)?;
+    fn disk_space(&self, path: &Path) -> io::Result<DiskSpace> {
+        let space = self.inner.disk_space(path)?;
         Ok(if self.is_full.load(Ordering::Relaxed) { DiskSpace { usable_bytes: 1, ..space } } else { space })
     }
 }
@@ -38,7 +38,7 @@ impl DiskWrapper for FileTrackingDisk {
 impl FileTrackingDisk {
     fn new() -> Arc<FileTrackingDisk> {
         let inner = FaultyMemDisk::new(1);
-        format(&inner, &["/d1"]);
+        format_storage(&inner, &["/d1"]);
         Arc::new(FileTrackingDisk { inner, open_files: Mutex::default(), is_full: AtomicBool::new(false) })
     }
 
@@ -57,7 +57,8 @@ impl FileTrackingDisk {
     }
 }
 
-/// Starts a node that bounds its open segments as in production, with a topic that has four segments in partition 0.
+/// Starts a node that limits its number of open segment files, as in production. Creates a topic with four segments in
+/// partition 0.
 fn start_with_segments(disk: &Arc<FileTrackingDisk>) -> SteppedNodeFixture {
     let bounded = FileLimitedDisk::new(Arc::clone(disk) as Arc<dyn Disk>, 1_000);
     let mut fixture = SteppedNodeFixture::start(Arc::new(bounded), &["/d1"]);
@@ -175,7 +176,7 @@ async fn deleted_files_without_readers_are_removed_immediately_when_disk_is_full
 /// A retried batch must be deduplicated even if its timestamps are old. Kafka expires producer state based on record
 /// timestamps, so after its next cleanup it would append the retry a second time.
 #[tokio::test]
-async fn retry_with_old_timestamps_is_deduplicated_after_housekeeping() {
+async fn retried_batch_with_old_timestamps_is_still_deduplicated() {
     let disk = FileTrackingDisk::new();
     let mut fixture = start_with_segments(&disk);
     let day = 86_400_000;

@@ -13,7 +13,7 @@ const LEADER_NOT_AVAILABLE: i16 = 5;
 /// Starts a node with two log directories and one record in each partition of `t`. Also returns which partitions are in
 /// the second directory.
 fn start_with_two_dirs(disk: &FaultyMemDisk) -> (SteppedNodeFixture, Vec<bool>) {
-    format(disk, &DIRS);
+    format_storage(disk, &DIRS);
     let mut fixture = SteppedNodeFixture::start(Arc::new(disk.clone()), &DIRS);
     fixture.create_topic("t", PARTITIONS);
     assert_eq!(fixture.produce("t", PARTITIONS, -1), [0; PARTITIONS as usize]);
@@ -27,7 +27,7 @@ fn has_partition_dir(disk: &dyn Disk, dir: &str, topic: &str, index: i32) -> boo
     disk.list_entries(&Path::new(dir).join(format!("{topic}-{index}"))).is_ok()
 }
 
-pub(super) fn stop(fixture: SteppedNodeFixture) {
+pub(super) fn stop_cleanly(fixture: SteppedNodeFixture) {
     let SteppedNodeFixture { node, connection, .. } = fixture;
     drop(connection);
     node.stop().expect("the node should stop cleanly");
@@ -132,7 +132,7 @@ async fn log_dir_that_fails_at_startup_goes_offline_without_affecting_other_log_
         let disk = FaultyMemDisk::new(1);
         let (fixture, on_second) = start_with_two_dirs(&disk);
         let disk = if clean {
-            stop(fixture);
+            stop_cleanly(fixture);
             disk
         } else {
             drop(fixture);
@@ -159,7 +159,7 @@ async fn log_dir_that_fails_at_startup_goes_offline_without_affecting_other_log_
         assert_eq!(fixture.produce("new", PARTITIONS, -1), [0; PARTITIONS as usize], "{damage:?}");
         assert!((0..PARTITIONS).all(|index| has_partition_dir(&disk, "/d1", "new", index)), "{damage:?}");
         fixture.advance_millis(2_000);
-        stop(fixture);
+        stop_cleanly(fixture);
         repair();
         let mut fixture = SteppedNodeFixture::start(Arc::new(disk), &DIRS);
         let expected: Vec<_> = on_second.iter().map(|was_lost| (0, if *was_lost { 1 } else { 2 })).collect();
@@ -181,7 +181,7 @@ async fn log_dir_that_fails_at_startup_goes_offline_without_affecting_other_log_
 #[tokio::test]
 async fn partitions_of_failed_log_dir_have_no_leader_until_it_returns() {
     let disk = FaultyMemDisk::new(1);
-    format(&disk, &DIRS);
+    format_storage(&disk, &DIRS);
     let breakable = breakable_disk(&disk, "");
     breakable.fail_writes.store(true, Ordering::Relaxed);
     let mut fixture = SteppedNodeFixture::start(Arc::clone(&breakable) as Arc<dyn Disk>, &DIRS);
@@ -199,7 +199,7 @@ async fn partitions_of_failed_log_dir_have_no_leader_until_it_returns() {
         expected,
         "leaderless partitions should still report the storage error"
     );
-    stop(fixture);
+    stop_cleanly(fixture);
     let mut fixture = SteppedNodeFixture::start(Arc::new(disk.crash()), &DIRS);
     assert_eq!(
         partition_metadata(&mut fixture, "t"),
@@ -209,8 +209,8 @@ async fn partitions_of_failed_log_dir_have_no_leader_until_it_returns() {
     assert_eq!(fixture.produce("t", PARTITIONS, -1), [0; PARTITIONS as usize]);
 }
 
-fn start(disk: Arc<dyn Disk>, dirs: &[&str]) -> Result<SteppedNode, StartError> {
-    SteppedNode::start(config(dirs, &[]), &environment(disk, &Arc::default()))
+fn try_start_node(disk: Arc<dyn Disk>, dirs: &[&str]) -> Result<SteppedNode, StartError> {
+    SteppedNode::start(node_config(dirs, &[]), &test_environment(disk, &Arc::default()))
 }
 
 #[tokio::test]
@@ -220,23 +220,23 @@ async fn node_does_not_start_without_its_metadata_dir() {
         drop(start_with_two_dirs(&disk));
         let disk = disk.crash();
         let (breakable, repair) = damage.inject(&disk, "/d1");
-        let started = start(breakable, &DIRS);
+        let started = try_start_node(breakable, &DIRS);
         assert!(matches!(started, Err(StartError::Log(_))), "{damage:?}: {:?}", started.err());
         repair();
-        assert!(start(Arc::new(disk), &DIRS).is_ok(), "{damage:?}");
+        assert!(try_start_node(Arc::new(disk), &DIRS).is_ok(), "{damage:?}");
     }
 }
 
 #[test]
 fn startup_fails_if_a_log_dir_is_unformatted_locked_or_belongs_to_another_node() {
     let disk = FaultyMemDisk::new(1);
-    format(&disk, &DIRS);
+    format_storage(&disk, &DIRS);
     let store = |cluster_id: &str, node_id: i32| {
         let meta = MetaProperties { cluster_id: cluster_id.into(), node_id, directory_id: Some(Uuid(9)) };
         meta.store(&disk, Path::new("/d2")).expect("meta.properties");
     };
     let reason = |disk: &FaultyMemDisk| {
-        start(Arc::new(disk.clone()), &DIRS).err().expect("the node should fail to start").to_string()
+        try_start_node(Arc::new(disk.clone()), &DIRS).err().expect("the node should fail to start").to_string()
     };
     store(CLUSTER_ID, 2);
     assert_eq!(reason(&disk), "/d2 belongs to node 2, but this is node 1");
@@ -256,10 +256,10 @@ fn startup_fails_if_a_log_dir_is_unformatted_locked_or_belongs_to_another_node()
 #[test]
 fn healthz_and_metrics_report_log_dir_that_failed_at_startup() {
     let disk = FaultyMemDisk::new(1);
-    format(&disk, &DIRS);
+    format_storage(&disk, &DIRS);
     let (breakable, _) = LogDirFault::MetaPropertiesUnreadable.inject(&disk, "/d2");
-    let config = config(&DIRS, &[("thalweg.metrics.listen", "127.0.0.1:0")]);
-    let environment = Environment { disk: breakable, network: Network::Sockets, ..Environment::real() };
+    let config = node_config(&DIRS, &[("thalweg.metrics.listen", "127.0.0.1:0")]);
+    let environment = NodeEnvironment { disk: breakable, network: NetworkMode::Sockets, ..NodeEnvironment::real() };
     let node = Node::start(config, environment).expect("the node should start");
     let metrics = node.metrics_addr().expect("the node should have a metrics listener");
     assert_eq!(

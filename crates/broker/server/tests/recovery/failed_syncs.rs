@@ -2,7 +2,7 @@
 //! This applies whether the later sync uses another file descriptor, another kind of sync or another thread. The test
 //! disk behaves like Linux: it reports an error once and then treats the affected pages as written.
 
-use super::{EVENT_TIMEOUT, ManualClock, SteppedNodeFixture, config, environment, format};
+use super::{EVENT_TIMEOUT, ManualClock, SteppedNodeFixture, format_storage, node_config, test_environment};
 use network::Reply;
 use partition_log::{Disk, DiskFault, DiskWrapper, FaultyMemDisk};
 use protocol::frame::{decode_response_header, encode_request};
@@ -16,13 +16,13 @@ use std::path::Path;
 use std::sync::{Arc, Condvar, Mutex};
 use std::task::{Context, Waker};
 use std::time::Duration;
-use thalweg_server::{Environment, Network, Node, SteppedNode};
+use thalweg_server::{NetworkMode, Node, NodeEnvironment, SteppedNode};
 use tokio::time::Instant;
 
 fn start_fixture(disk: &FaultyMemDisk, more: &[(&str, &str)]) -> SteppedNodeFixture {
     let clock = Arc::new(ManualClock::default());
-    let environment = environment(Arc::new(disk.clone()), &clock);
-    let mut node = SteppedNode::start(config(&["/d1"], more), &environment).expect("the node should start");
+    let environment = test_environment(Arc::new(disk.clone()), &clock);
+    let mut node = SteppedNode::start(node_config(&["/d1"], more), &environment).expect("the node should start");
     let connection = node.connect("127.0.0.1:1".parse().expect("the address should parse"));
     SteppedNodeFixture { node, connection, clock }
 }
@@ -33,13 +33,13 @@ fn log_end_after_power_loss(disk: &FaultyMemDisk) -> Option<i64> {
 }
 
 #[tokio::test]
-async fn records_only_in_write_ahead_log_survive_a_failed_commit_during_a_flush() {
+async fn acknowledged_records_survive_a_failed_sync_during_a_flush() {
     // Run with a long and a short flush interval, to test both with and without a flush before space in the write-ahead
     // log is reclaimed.
     for flush_interval in ["60000000", "5000"] {
         for seed in 0..20 {
             let disk = FaultyMemDisk::new(seed);
-            format(&disk, &["/d1"]);
+            format_storage(&disk, &["/d1"]);
             let mut fixture = start_fixture(&disk, &[("log.flush.offset.checkpoint.interval.ms", flush_interval)]);
             fixture.create_topic("t", 5);
             assert_eq!(
@@ -50,7 +50,7 @@ async fn records_only_in_write_ahead_log_survive_a_failed_commit_during_a_flush(
             assert_eq!(fixture.produce_to("t", 0..1, 1), [0]);
             fixture.clock.advance(5_000);
             assert!(fixture.node.begin_commit(0));
-            disk.inject(DiskFault::Sync, 0);
+            disk.inject_fault(DiskFault::Sync, 0);
             fixture.node.sync_commit(0);
             // The flusher runs before the committer has reported the failure.
             fixture.node.run_housekeeping();
@@ -65,17 +65,17 @@ async fn records_only_in_write_ahead_log_survive_a_failed_commit_during_a_flush(
 }
 
 #[tokio::test]
-async fn commit_in_progress_during_failed_flush_acknowledges_nothing() {
+async fn failed_flush_prevents_a_concurrent_commit_from_acknowledging_records() {
     let mut visible = 0;
     for seed in 0..40 {
         let disk = FaultyMemDisk::new(seed);
-        format(&disk, &["/d1"]);
+        format_storage(&disk, &["/d1"]);
         let mut fixture = start_fixture(&disk, &[]);
         fixture.create_topic("t", 1);
         assert_eq!(fixture.produce("t", 1, 1), [0]);
         fixture.clock.advance(1_000);
         assert!(fixture.node.begin_commit(0));
-        disk.inject(DiskFault::Sync, seed % 6);
+        disk.inject_fault(DiskFault::Sync, seed % 6);
         fixture.node.run_housekeeping();
         fixture.node.sync_commit(0);
         fixture.node.finish_commit(0);
@@ -92,10 +92,10 @@ async fn commit_in_progress_during_failed_flush_acknowledges_nothing() {
 }
 
 #[tokio::test]
-async fn metadata_log_opens_after_flush_during_a_failed_commit() {
+async fn node_restarts_after_a_failed_metadata_log_sync() {
     for seed in 0..40 {
         let disk = FaultyMemDisk::new(seed);
-        format(&disk, &["/d1"]);
+        format_storage(&disk, &["/d1"]);
         let mut fixture = start_fixture(&disk, &[]);
         fixture.create_topic("t", 1);
         fixture.advance_millis(1_000);
@@ -110,7 +110,7 @@ async fn metadata_log_opens_after_flush_during_a_failed_commit() {
         assert!(pending.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending());
         fixture.clock.advance(1_000);
         assert!(fixture.node.begin_commit(0));
-        disk.inject(DiskFault::Sync, 0);
+        disk.inject_fault(DiskFault::Sync, 0);
         fixture.node.sync_commit(0);
         fixture.node.run_housekeeping();
         fixture.node.finish_commit(0);
@@ -133,7 +133,7 @@ struct SlowFlushDisk {
 enum FlushState {
     Idle,
     /// The next sync will block.
-    Armed,
+    BlockNextSync,
     Blocked,
     /// The blocked sync resumes and fails.
     Failing,
@@ -156,15 +156,15 @@ impl SlowFlushDisk {
 }
 
 impl DiskWrapper for SlowFlushDisk {
-    fn target(&self) -> &dyn Disk {
+    fn inner_disk(&self) -> &dyn Disk {
         &self.inner
     }
     fn sync_filesystem(&self, path: &Path) -> io::Result<()> {
         let is_flush = std::thread::current().name() == Some("flusher-0");
-        if is_flush && *self.state.lock().expect("the lock should not be poisoned") == FlushState::Armed {
+        if is_flush && *self.state.lock().expect("the lock should not be poisoned") == FlushState::BlockNextSync {
             self.set_state(FlushState::Blocked);
             self.wait_for(FlushState::Failing);
-            self.inner.inject(DiskFault::Sync, 0);
+            self.inner.inject_fault(DiskFault::Sync, 0);
         }
         self.inner.sync_filesystem(path)
     }
@@ -206,17 +206,17 @@ fn is_thread_alive_after(name: &str, deadline: Duration) -> bool {
 }
 
 #[test]
-fn failed_flush_during_shutdown_leaves_no_clean_shutdown_marker() {
+fn shutdown_is_not_marked_clean_if_a_flush_fails() {
     let disk = FaultyMemDisk::new(3);
-    format(&disk, &["/d1"]);
+    format_storage(&disk, &["/d1"]);
     let slow_disk = Arc::new(SlowFlushDisk {
         inner: disk.clone(),
         state: Mutex::new(FlushState::Idle),
         state_changed: Condvar::new(),
     });
     let shared = Arc::clone(&slow_disk) as Arc<dyn Disk>;
-    let environment = Environment { disk: shared, network: Network::Sockets, ..Environment::real() };
-    let node = Node::start(config(&["/d1"], &[]), environment).expect("the node should start");
+    let environment = NodeEnvironment { disk: shared, network: NetworkMode::Sockets, ..NodeEnvironment::real() };
+    let node = Node::start(node_config(&["/d1"], &[]), environment).expect("the node should start");
     let mut stream = TcpStream::connect(node.bound_addr()).expect("connects");
     let topic =
         CreatableTopic { name: "t".into(), num_partitions: 5, replication_factor: 1, ..CreatableTopic::default() };
@@ -229,7 +229,7 @@ fn failed_flush_during_shutdown_leaves_no_clean_shutdown_marker() {
         (0..5).map(|index| PartitionProduceData { index, records: records.clone(), ..Default::default() }).collect();
     let data = TopicProduceData { name: "t".into(), partition_data, ..TopicProduceData::default() };
     let request = ProduceRequest { acks: -1, timeout_ms: 30_000, topic_data: vec![data], ..ProduceRequest::default() };
-    slow_disk.set_state(FlushState::Armed);
+    slow_disk.set_state(FlushState::BlockNextSync);
     let has_failed = send(&mut stream, 11, &request, |response| {
         response.responses[0].partition_responses.iter().any(|partition| partition.error_code != 0)
     });

@@ -1,7 +1,7 @@
 //! Replica moves between a node's log directories, with crashes at every point.
 
 use super::deletions::produce_record;
-use super::{SteppedNodeFixture, config, directory_id, format};
+use super::{SteppedNodeFixture, directory_id, format_storage, node_config};
 use partition_log::{Disk, DiskFault, FaultyMemDisk};
 use protocol::messages::alter_replica_log_dirs_request::{
     AlterReplicaLogDir, AlterReplicaLogDirTopic, AlterReplicaLogDirsRequest,
@@ -16,7 +16,7 @@ use types::{NodeId, Uuid};
 
 const DIRS: [&str; 2] = ["/d1", "/d2"];
 
-fn start(disk: &FaultyMemDisk) -> SteppedNodeFixture {
+fn start_node(disk: &FaultyMemDisk) -> SteppedNodeFixture {
     SteppedNodeFixture::start(Arc::new(disk.clone()), &DIRS)
 }
 
@@ -42,8 +42,8 @@ fn partition_dirs(disk: &FaultyMemDisk) -> Vec<String> {
 
 /// Creates a topic with some deleted records and requests a move of its partition to the other log directory.
 fn start_move(disk: &FaultyMemDisk) -> (SteppedNodeFixture, &'static str) {
-    format(disk, &DIRS);
-    let mut fixture = start(disk);
+    format_storage(disk, &DIRS);
+    let mut fixture = start_node(disk);
     fixture.create_topic("t", 1);
     (0..5).for_each(|_| assert_eq!(fixture.produce("t", 1, -1), [0]));
     if fixture.delete_records("t", 2).is_pending() {
@@ -90,7 +90,7 @@ async fn replica_moves_between_log_dirs_during_writes() {
     assert_eq!(request_move(&mut fixture, to), 0);
     drop(fixture);
     let disk = disk.crash();
-    let mut fixture = start(&disk);
+    let mut fixture = start_node(&disk);
     assert_eq!((fixture.produce("t", 1, -1), fixture.offset_ranges("t")), (vec![0], vec![(2, written + 2)]));
     let topic = |path: &'static str| AlterReplicaLogDir {
         path: path.into(),
@@ -105,7 +105,7 @@ async fn replica_moves_between_log_dirs_during_writes() {
 }
 
 /// Cuts the power before disk operation number `at` of the move. Returns false if the move finished first.
-fn lose_power_at(at: u64) -> bool {
+fn lose_power_at_operation(at: u64) -> bool {
     let disk = FaultyMemDisk::new(at);
     let (mut fixture, to) = start_move(&disk);
     disk.schedule_power_loss(at);
@@ -159,17 +159,20 @@ fn lose_power_at(at: u64) -> bool {
 #[tokio::test]
 async fn power_loss_at_any_point_of_a_move_loses_nothing() {
     // Disable tokio's cooperative budget, which would stall responses during this one long poll.
-    let crash_points = tokio::task::unconstrained(async { (0..).take_while(|at| lose_power_at(*at)).count() }).await;
+    let crash_points =
+        tokio::task::unconstrained(async { (0..).take_while(|at| lose_power_at_operation(*at)).count() }).await;
     assert!(crash_points > 50, "a move should take more than {crash_points} disk operations");
 }
 
-/// Checks invariant I12. Regression test: if all records of a producer had been deleted, the future replica copied no
-/// batch from that producer, so its producer snapshots omitted the producer.
+/// Checks that a retried batch is appended only once, even after a crash (invariant I12 in
+/// `docs/internals/invariants.md`).
+/// Regression test: if all records of a producer had been deleted, the future replica copied no batch from that
+/// producer, so its producer snapshots omitted the producer.
 #[tokio::test]
-async fn state_of_producers_whose_records_were_deleted_survives_crash_after_replica_move() {
+async fn replica_move_keeps_state_of_producers_whose_records_were_deleted() {
     let disk = FaultyMemDisk::new(1);
-    format(&disk, &DIRS);
-    let mut fixture = start(&disk);
+    format_storage(&disk, &DIRS);
+    let mut fixture = start_node(&disk);
     fixture.create_topic("t", 1);
     assert_eq!([7, 8].map(|producer| produce_record(&mut fixture, producer, 0, 1_000)), [(0, 0), (0, 1)]);
     if fixture.delete_records("t", 1).is_pending() {
@@ -181,16 +184,16 @@ async fn state_of_producers_whose_records_were_deleted_survives_crash_after_repl
     assert!(partition_dirs(&disk).contains(&format!("{to}/t-0")), "{:?}", partition_dirs(&disk));
     let left = disk.crash();
     drop(fixture);
-    let mut fixture = start(&left);
+    let mut fixture = start_node(&left);
     assert_eq!([7, 8].map(|producer| produce_record(&mut fixture, producer, 0, 1_000)), [(0, 0), (0, 1)]);
     assert_eq!(fixture.offset_ranges("t"), [(1, 2)]);
 }
 
 /// Creates a partition in `/d2` with many small segments. The metadata log is in `/d1`.
 fn start_with_many_segments(disk: &FaultyMemDisk) -> SteppedNodeFixture {
-    format(disk, &DIRS);
+    format_storage(disk, &DIRS);
     let small = [("log.index.interval.bytes", "50"), ("log.index.size.max.bytes", "32")];
-    let mut fixture = SteppedNodeFixture::start_with(Arc::new(disk.clone()), config(&DIRS, &small), 5);
+    let mut fixture = SteppedNodeFixture::start_with(Arc::new(disk.clone()), node_config(&DIRS, &small), 5);
     fixture.create_topic("t", 1);
     assert_eq!(request_move(&mut fixture, "/d2"), 0);
     (0..20).for_each(|_| step_move(&mut fixture));
@@ -214,7 +217,7 @@ fn assigned_dir_id(fixture: &SteppedNodeFixture) -> Uuid {
 /// Once the metadata assigns the replica to the new log directory, the controller ignores a failure of the old one. The
 /// assignment must therefore change only after the copy is complete, and must be reverted if the move then fails.
 #[tokio::test]
-async fn log_dir_assignment_points_to_move_target_only_while_the_copy_is_complete() {
+async fn replica_is_assigned_to_new_log_dir_only_after_it_is_fully_copied() {
     let disk = FaultyMemDisk::new(1);
     let mut fixture = start_with_many_segments(&disk);
     assert_eq!(request_move(&mut fixture, "/d1"), 0);
@@ -223,7 +226,7 @@ async fn log_dir_assignment_points_to_move_target_only_while_the_copy_is_complet
         assigned_dir_id(&fixture) == directory_id(1)
     });
     assert!((5..100).contains(&steps.count()), "each step should copy one segment");
-    disk.inject(DiskFault::Write, 0);
+    disk.inject_fault(DiskFault::Write, 0);
     assert_ne!(fixture.produce("t", 1, -1), [0]);
     disk.clear_faults();
     (0..10).for_each(|_| step_move(&mut fixture));

@@ -1,7 +1,8 @@
 //! Log directories that are added and removed, and same-named partition directories in several of them.
 
 use super::{
-    CLUSTER_ID, ManualClock, STORAGE_ERROR, SteppedNodeFixture, config, directory_id, environment, format, format_with,
+    CLUSTER_ID, ManualClock, STORAGE_ERROR, SteppedNodeFixture, directory_id, format_storage, format_storage_with,
+    node_config, test_environment,
 };
 use partition_log::{Disk, DiskWrapper, FaultyMemDisk, MetaProperties, OpenMode};
 use protocol::messages::metadata_request::{MetadataRequest, MetadataRequestTopic};
@@ -12,21 +13,21 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use thalweg_server::{Environment, SteppedNode};
+use thalweg_server::{NodeEnvironment, SteppedNode};
 use types::Uuid;
 
-/// Pins the metadata log directory, whatever the order of `log.dirs`.
+/// Sets the metadata log directory explicitly, so that it does not depend on the order of `log.dirs`.
 const METADATA_DIR: (&str, &str) = ("metadata.log.dir", "/d1");
 
-fn start(disk: &FaultyMemDisk, dirs: &[&str]) -> SteppedNodeFixture {
+fn start_node(disk: &FaultyMemDisk, dirs: &[&str]) -> SteppedNodeFixture {
     start_seeded(disk, dirs, 5)
 }
 
 /// Starts a node with the given seed. A new seed yields topic IDs that no earlier start used.
 fn start_seeded(disk: &FaultyMemDisk, dirs: &[&str], seed: u64) -> SteppedNodeFixture {
     let clock = Arc::new(ManualClock::default());
-    let environment = Environment { seed, ..environment(Arc::new(disk.clone()), &clock) };
-    let mut node = SteppedNode::start(config(dirs, &[METADATA_DIR]), &environment).expect("the node should start");
+    let environment = NodeEnvironment { seed, ..test_environment(Arc::new(disk.clone()), &clock) };
+    let mut node = SteppedNode::start(node_config(dirs, &[METADATA_DIR]), &environment).expect("the node should start");
     let connection = node.connect("127.0.0.1:1".parse().expect("the address should parse"));
     SteppedNodeFixture { node, connection, clock }
 }
@@ -73,8 +74,8 @@ fn copy_dir_to_disk(disk: &FaultyMemDisk, from: &str, other: &FaultyMemDisk, to:
 /// Creates a topic with four partitions across two log directories, each with five acknowledged records. Also returns
 /// which partitions are in the second directory.
 fn start_with_four_partitions(disk: &FaultyMemDisk) -> (SteppedNodeFixture, Vec<bool>) {
-    format(disk, &["/d1", "/d2"]);
-    let mut fixture = start(disk, &["/d1", "/d2"]);
+    format_storage(disk, &["/d1", "/d2"]);
+    let mut fixture = start_node(disk, &["/d1", "/d2"]);
     fixture.create_topic("t", 4);
     (0..5).for_each(|_| assert_eq!(fixture.produce("t", 4, -1), [0; 4]));
     let in_second = partitions_in_dir(disk, "/d2", 4);
@@ -87,10 +88,10 @@ fn start_with_four_partitions(disk: &FaultyMemDisk) -> (SteppedNodeFixture, Vec<
 #[tokio::test]
 async fn stopped_node_releases_log_dirs_while_still_referenced() {
     let disk = FaultyMemDisk::new(1);
-    format(&disk, &["/d1"]);
-    let SteppedNodeFixture { node, connection: still_held, .. } = start(&disk, &["/d1"]);
+    format_storage(&disk, &["/d1"]);
+    let SteppedNodeFixture { node, connection: still_held, .. } = start_node(&disk, &["/d1"]);
     drop(node);
-    let mut next = start(&disk, &["/d1"]);
+    let mut next = start_node(&disk, &["/d1"]);
     next.create_topic("t", 1);
     drop(still_held);
     assert!(dir_exists(&disk, "/d1/t-0"));
@@ -130,7 +131,7 @@ async fn partitions_of_omitted_log_dir_are_offline_until_it_returns() {
         }
         for order in [["/d1", "/d2"], ["/d2", "/d1"]] {
             let disk = disk.crash();
-            let mut fixture = start(&disk, &order);
+            let mut fixture = start_node(&disk, &order);
             let ends: Vec<(i64, i64)> = in_second.iter().map(|second| (0, if *second { 5 } else { 7 })).collect();
             assert_eq!(fixture.offset_ranges("t"), ends, "{order:?}");
             assert_eq!(fixture.produce("t", 4, -1), [0; 4]);
@@ -153,7 +154,7 @@ async fn topic_in_omitted_log_dir_can_be_deleted_and_recreated() {
     drop(fixture);
     for order in [["/d1", "/d2"], ["/d2", "/d1"]] {
         let disk = disk.crash();
-        let fixture = start(&disk, &order);
+        let fixture = start_node(&disk, &order);
         assert_eq!(fixture.offset_ranges("t"), [(0, 1); 4], "{order:?}");
         let strays = disk
             .list_names(Path::new("/d2"))
@@ -173,7 +174,7 @@ struct FailingRenameDisk {
 }
 
 impl DiskWrapper for FailingRenameDisk {
-    fn target(&self) -> &dyn Disk {
+    fn inner_disk(&self) -> &dyn Disk {
         &self.inner
     }
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
@@ -185,9 +186,9 @@ impl DiskWrapper for FailingRenameDisk {
 }
 
 #[tokio::test]
-async fn same_named_partition_directories_in_two_log_dirs_are_resolved_by_topic_id() {
+async fn topic_id_decides_between_partition_directories_with_the_same_name() {
     let disk = FaultyMemDisk::new(1);
-    format(&disk, &["/d1", "/d2"]);
+    format_storage(&disk, &["/d1", "/d2"]);
     let failing_disk = Arc::new(FailingRenameDisk { inner: disk.clone(), fail_renames: AtomicBool::new(true) });
     let mut fixture = SteppedNodeFixture::start(Arc::clone(&failing_disk) as Arc<dyn Disk>, &["/d1", "/d2"]);
     fixture.create_topic("x", 1);
@@ -205,7 +206,7 @@ async fn same_named_partition_directories_in_two_log_dirs_are_resolved_by_topic_
     drop(fixture);
     for order in [["/d1", "/d2"], ["/d2", "/d1"]] {
         let disk = disk.crash();
-        let fixture = start(&disk, &order);
+        let fixture = start_node(&disk, &order);
         assert_eq!(fixture.offset_ranges("t"), [(0, 3)], "{order:?}");
         assert!(dir_exists(&disk, "/d1/t-0") && !dir_exists(&disk, "/d2/t-0"));
     }
@@ -221,13 +222,14 @@ async fn duplicate_partition_directories_fail_startup_without_changes() {
     let index = in_second.iter().position(|second| !second).expect("a partition should be in the first log dir");
     copy_dir(&disk, &format!("/d1/t-{index}"), &format!("/d2/t-{index}"));
     let clock = Arc::new(ManualClock::default());
-    let result = SteppedNode::start(config(&["/d1", "/d2"], &[]), &environment(Arc::new(disk.clone()), &clock));
+    let result =
+        SteppedNode::start(node_config(&["/d1", "/d2"], &[]), &test_environment(Arc::new(disk.clone()), &clock));
     let reason = result.err().expect("refused").to_string();
     assert!(reason.contains(&format!("/d1/t-{index} and /d2/t-{index}")), "{reason}");
     let marker = |dir: &str| disk.read(&Path::new(dir).join(".kafka_cleanshutdown")).expect("the read should succeed");
     assert!(marker("/d1").is_some() && marker("/d2").is_some(), "the next start should not need recovery");
     disk.remove_dir_all(Path::new(&format!("/d2/t-{index}"))).expect("the duplicate directory should be removed");
-    assert_eq!(start(&disk, &["/d1", "/d2"]).offset_ranges("t"), [(0, 5); 4]);
+    assert_eq!(start_node(&disk, &["/d1", "/d2"]).offset_ranges("t"), [(0, 5); 4]);
 }
 
 #[tokio::test]
@@ -242,9 +244,9 @@ async fn metadata_is_updated_when_a_partition_is_moved_manually_to_another_log_d
         disk.remove_dir_all(Path::new(&format!("/d2/t-{index}"))).expect("the directory should be removed");
     }
     disk.sync_filesystem(Path::new("/")).expect("the sync should succeed");
-    drop(start(&disk, &["/d1", "/d2"]));
+    drop(start_node(&disk, &["/d1", "/d2"]));
     let disk = disk.crash();
-    let mut fixture = start(&disk, &["/d1"]);
+    let mut fixture = start_node(&disk, &["/d1"]);
     assert_eq!(fixture.offset_ranges("t"), [(0, 5); 4]);
     assert_eq!(offline_replicas(&mut fixture), [0; 4]);
 }
@@ -260,7 +262,7 @@ async fn partitions_of_a_reformatted_log_dir_stay_offline_instead_of_being_recre
     disk.create_dir(Path::new("/d2")).expect("the directory should be created");
     let meta = MetaProperties { cluster_id: CLUSTER_ID.into(), node_id: 1, directory_id: Some(Uuid(1 << 100)) };
     meta.store(&disk, Path::new("/d2")).expect("meta.properties");
-    let mut fixture = start(&disk, &["/d1", "/d2"]);
+    let mut fixture = start_node(&disk, &["/d1", "/d2"]);
     let expected: Vec<i16> = in_second.iter().map(|second| if *second { STORAGE_ERROR } else { 0 }).collect();
     assert_eq!(fixture.produce("t", 4, -1), expected);
 }
@@ -268,7 +270,7 @@ async fn partitions_of_a_reformatted_log_dir_stay_offline_instead_of_being_recre
 #[tokio::test]
 async fn failed_rename_of_deleted_partition_takes_log_dir_offline() {
     let disk = FaultyMemDisk::new(1);
-    format(&disk, &["/d1", "/d2"]);
+    format_storage(&disk, &["/d1", "/d2"]);
     let failing_disk = Arc::new(FailingRenameDisk { inner: disk.clone(), fail_renames: AtomicBool::new(true) });
     let mut fixture = SteppedNodeFixture::start(Arc::clone(&failing_disk) as Arc<dyn Disk>, &["/d1", "/d2"]);
     ["x", "t", "y", "z"].iter().for_each(|topic| fixture.create_topic(topic, 1));
@@ -283,10 +285,10 @@ async fn failed_rename_of_deleted_partition_takes_log_dir_offline() {
 }
 
 #[tokio::test]
-async fn directory_blocking_a_new_partition_is_marked_stray() {
+async fn existing_directory_with_the_name_of_a_new_partition_is_marked_stray() {
     let disk = FaultyMemDisk::new(1);
-    format(&disk, &["/d1"]);
-    let mut fixture = start(&disk, &["/d1"]);
+    format_storage(&disk, &["/d1"]);
+    let mut fixture = start_node(&disk, &["/d1"]);
     fixture.create_topic("x", 1);
     (0..3).for_each(|_| assert_eq!(fixture.produce("x", 1, -1), [0]));
     copy_dir(&disk, "/d1/x-0", "/d1/t-0");
@@ -307,7 +309,7 @@ async fn directory_blocking_a_new_partition_is_marked_stray() {
 struct FailingMkdirDisk(FaultyMemDisk);
 
 impl DiskWrapper for FailingMkdirDisk {
-    fn target(&self) -> &dyn Disk {
+    fn inner_disk(&self) -> &dyn Disk {
         &self.0
     }
     fn create_dir(&self, path: &Path) -> io::Result<()> {
@@ -319,7 +321,7 @@ impl DiskWrapper for FailingMkdirDisk {
 #[tokio::test]
 async fn failed_partition_creation_takes_log_dir_offline() {
     let disk = FaultyMemDisk::new(1);
-    format(&disk, &["/d1", "/d2"]);
+    format_storage(&disk, &["/d1", "/d2"]);
     let mut fixture = SteppedNodeFixture::start(Arc::new(FailingMkdirDisk(disk.clone())), &["/d1", "/d2"]);
     ["x", "t"].iter().for_each(|topic| fixture.create_topic(topic, 1));
     fixture.run_group_commits();
@@ -335,7 +337,7 @@ async fn failed_partition_creation_takes_log_dir_offline() {
 #[tokio::test]
 async fn partition_whose_creation_failed_is_created_when_its_log_dir_returns() {
     let disk = FaultyMemDisk::new(1);
-    format(&disk, &["/d1", "/d2"]);
+    format_storage(&disk, &["/d1", "/d2"]);
     let mut fixture = SteppedNodeFixture::start(Arc::new(FailingMkdirDisk(disk.clone())), &["/d1", "/d2"]);
     ["x", "t"].iter().for_each(|topic| fixture.create_topic(topic, 1));
     assert!(dir_exists(&disk, "/d1/x-0") && !dir_exists(&disk, "/d2/t-0"));
@@ -353,7 +355,7 @@ async fn partition_whose_creation_failed_is_created_when_its_log_dir_returns() {
     }
     for order in [["/d1", "/d2"], ["/d2", "/d1"]] {
         let disk = disk.crash();
-        let mut fixture = start(&disk, &order);
+        let mut fixture = start_node(&disk, &order);
         assert_eq!(fixture.produce("t", 1, -1), [0], "{order:?}");
         assert_eq!(offline_replicas(&mut fixture), [0]);
         assert!(dir_exists(&disk, "/d2/t-0"));
@@ -365,10 +367,10 @@ async fn partition_whose_creation_failed_is_created_when_its_log_dir_returns() {
 #[tokio::test]
 async fn partition_without_a_directory_is_not_marked_lost_after_a_leader_epoch_bump() {
     let disk = FaultyMemDisk::new(1);
-    format(&disk, &["/d1", "/d2"]);
-    let mut fixture = start(&disk, &["/d1", "/d2"]);
+    format_storage(&disk, &["/d1", "/d2"]);
+    let mut fixture = start_node(&disk, &["/d1", "/d2"]);
     fixture.create_topic("t", 2);
-    super::failed_dirs::stop(fixture);
+    super::failed_dirs::stop_cleanly(fixture);
     // Simulate a topic that was committed during shutdown, too late to create its directories.
     let in_second = partitions_in_dir(&disk, "/d2", 2);
     for (index, is_second) in in_second.iter().enumerate() {
@@ -388,7 +390,7 @@ async fn partition_without_a_directory_is_not_marked_lost_after_a_leader_epoch_b
 #[tokio::test]
 async fn partition_created_while_all_log_dirs_are_offline_works_once_they_return() {
     let disk = FaultyMemDisk::new(1);
-    format(&disk, &["/d1", "/d2"]);
+    format_storage(&disk, &["/d1", "/d2"]);
     let mut fixture = SteppedNodeFixture::start(Arc::new(FailingMkdirDisk(disk.clone())), &["/d1", "/d2"]);
     fixture.create_topic("t", 2);
     assert_eq!(fixture.produce("t", 2, -1), [STORAGE_ERROR; 2]);
@@ -404,8 +406,8 @@ async fn partition_created_while_all_log_dirs_are_offline_works_once_they_return
 #[tokio::test]
 async fn concurrently_created_partitions_are_spread_over_log_dirs() {
     let disk = FaultyMemDisk::new(1);
-    format(&disk, &["/d1", "/d2"]);
-    let mut fixture = start(&disk, &["/d1", "/d2"]);
+    format_storage(&disk, &["/d1", "/d2"]);
+    let mut fixture = start_node(&disk, &["/d1", "/d2"]);
     let pending: Vec<_> = ["t", "x"].iter().map(|topic| fixture.start_create_topic(topic, 1)).collect();
     fixture.run_group_commits();
     let in_first = ["/d1/t-0", "/d1/x-0"].map(|dir| dir_exists(&disk, dir));
@@ -414,8 +416,8 @@ async fn concurrently_created_partitions_are_spread_over_log_dirs() {
     drop(pending);
 }
 
-/// Returns a disk with two log directories and a two-partition topic whose directories are unassigned, as a controller
-/// leaves them until the broker reports its placement (KIP-858).
+/// Returns a disk with two log directories and a topic whose two partitions are not yet assigned to a log directory.
+/// The controller leaves partitions unassigned until the broker reports where it has placed them (KIP-858).
 fn disk_with_unassigned_partitions() -> FaultyMemDisk {
     let disk = FaultyMemDisk::new(1);
     let topic_id = Uuid(1 << 100);
@@ -431,7 +433,7 @@ fn disk_with_unassigned_partitions() -> FaultyMemDisk {
     let log_dirs = vec![directory_id(0), directory_id(1)];
     let broker = RegisterBrokerRecord { broker_id: 1, log_dirs, ..RegisterBrokerRecord::default() };
     let topic = TopicRecord { name: "t".into(), topic_id, ..TopicRecord::default() };
-    format_with(
+    format_storage_with(
         &disk,
         &["/d1", "/d2"],
         &[(broker.into(), 3), (topic.into(), 0), (partition(0).into(), 1), (partition(1).into(), 1)],
@@ -440,9 +442,9 @@ fn disk_with_unassigned_partitions() -> FaultyMemDisk {
 }
 
 #[tokio::test]
-async fn unassigned_partition_is_not_created_while_a_log_dir_is_missing() {
+async fn partition_with_unknown_log_dir_is_not_created_while_a_log_dir_is_missing() {
     let disk = disk_with_unassigned_partitions();
-    let mut fixture = start(&disk, &["/d1", "/d2"]);
+    let mut fixture = start_node(&disk, &["/d1", "/d2"]);
     assert_eq!(
         fixture.produce("t", 2, -1),
         [0; 2],
@@ -459,7 +461,7 @@ async fn unassigned_partition_is_not_created_while_a_log_dir_is_missing() {
             copy_dir_to_disk(&filled, &dir, &disk, &dir);
         }
         for _ in 0..2 {
-            let mut fixture = start(&disk, &["/d1"]);
+            let mut fixture = start_node(&disk, &["/d1"]);
             assert_eq!(
                 fixture.produce("t", 2, -1),
                 [STORAGE_ERROR; 2],
@@ -468,7 +470,7 @@ async fn unassigned_partition_is_not_created_while_a_log_dir_is_missing() {
             drop(fixture);
             disk = disk.crash();
         }
-        let mut fixture = start(&disk, &["/d1", "/d2"]);
+        let mut fixture = start_node(&disk, &["/d1", "/d2"]);
         let is_found = |at| has_dir && at == second;
         let expected: Vec<i16> = (0..2).map(|at| if is_found(at) { 0 } else { STORAGE_ERROR }).collect();
         assert_eq!(
@@ -483,8 +485,8 @@ async fn unassigned_partition_is_not_created_while_a_log_dir_is_missing() {
 #[tokio::test]
 async fn metadata_only_log_dir_gets_no_partitions() {
     let disk = FaultyMemDisk::new(1);
-    format(&disk, &["/d1", "/d2"]);
-    let mut fixture = start(&disk, &["/d2"]);
+    format_storage(&disk, &["/d1", "/d2"]);
+    let mut fixture = start_node(&disk, &["/d2"]);
     fixture.create_topic("t", 4);
     assert_eq!(fixture.produce("t", 4, -1), [0; 4]);
     assert_eq!(

@@ -1,13 +1,13 @@
 //! Retention of the metadata log and its snapshots.
 
-use super::{ManualClock, SteppedNodeFixture, config, environment, format};
+use super::{ManualClock, SteppedNodeFixture, format_storage, node_config, test_environment};
 use partition_log::{Disk, FaultyMemDisk, parse_file_name};
 use protocol::metadata_record::MetadataRecord;
 use raft::SnapshotId;
 use record::Batches;
 use std::path::Path;
 use std::sync::Arc;
-use thalweg_server::{Environment, SteppedNode};
+use thalweg_server::{NodeEnvironment, SteppedNode};
 
 const METADATA_LOG_DIR: &str = "/d1/__cluster_metadata-0";
 /// Number of topics to create, a few seconds apart.
@@ -17,11 +17,11 @@ const CREATE_INTERVAL_MS: u64 = 3_000;
 const FREQUENT_SNAPSHOTS: [(&str, &str); 2] =
     [("metadata.log.max.record.bytes.between.snapshots", "1500"), ("metadata.log.segment.ms", "5000")];
 
-fn start(disk: &FaultyMemDisk, retention: &[(&str, &str)]) -> Result<SteppedNodeFixture, String> {
+fn try_start_node(disk: &FaultyMemDisk, retention: &[(&str, &str)]) -> Result<SteppedNodeFixture, String> {
     let clock = Arc::new(ManualClock::default());
     let more = [&FREQUENT_SNAPSHOTS[..], retention].concat();
-    let environment = environment(Arc::new(disk.clone()), &clock);
-    let mut node = SteppedNode::start(config(&["/d1"], &more), &environment).map_err(|error| error.to_string())?;
+    let environment = test_environment(Arc::new(disk.clone()), &clock);
+    let mut node = SteppedNode::start(node_config(&["/d1"], &more), &environment).map_err(|error| error.to_string())?;
     let connection = node.connect("127.0.0.1:1".parse().expect("the address should parse"));
     Ok(SteppedNodeFixture { node, connection, clock })
 }
@@ -29,8 +29,8 @@ fn start(disk: &FaultyMemDisk, retention: &[(&str, &str)]) -> Result<SteppedNode
 /// Returns a disk on which a node created all topics in sequence and then lost power.
 fn disk_with_all_topics(retention: &[(&str, &str)]) -> FaultyMemDisk {
     let disk = FaultyMemDisk::new(1);
-    format(&disk, &["/d1"]);
-    let mut fixture = start(&disk, retention).expect("the node should start");
+    format_storage(&disk, &["/d1"]);
+    let mut fixture = try_start_node(&disk, retention).expect("the node should start");
     for topic in 0..TOPIC_COUNT {
         fixture.create_topic(&format!("t{topic}"), 1);
         fixture.advance_millis(CREATE_INTERVAL_MS);
@@ -40,7 +40,7 @@ fn disk_with_all_topics(retention: &[(&str, &str)]) -> FaultyMemDisk {
 }
 
 /// Returns the segment base offsets, the snapshot end offsets, and their total size in bytes.
-fn retained_files(disk: &FaultyMemDisk) -> (Vec<i64>, Vec<i64>, u64) {
+fn retained_offsets_and_size(disk: &FaultyMemDisk) -> (Vec<i64>, Vec<i64>, u64) {
     let (mut segments, mut snapshots, mut bytes) = (Vec::new(), Vec::new(), 0);
     for (name, _) in disk.list_names(Path::new(METADATA_LOG_DIR)).expect("the directory should be listed") {
         let snapshot = SnapshotId::parse(&name).filter(|id| *id != SnapshotId::BOOTSTRAP);
@@ -58,8 +58,8 @@ fn retained_files(disk: &FaultyMemDisk) -> (Vec<i64>, Vec<i64>, u64) {
     (segments, snapshots, bytes)
 }
 
-fn assert_all_topics(disk: &FaultyMemDisk, retention: &[(&str, &str)]) {
-    let fixture = start(disk, retention).expect("the node should start");
+fn assert_all_topics_recovered(disk: &FaultyMemDisk, retention: &[(&str, &str)]) {
+    let fixture = try_start_node(disk, retention).expect("the node should start");
     (0..TOPIC_COUNT).for_each(|topic| assert_eq!(fixture.offset_ranges(&format!("t{topic}")), [(0, 0)], "t{topic}"));
 }
 
@@ -67,32 +67,32 @@ fn assert_all_topics(disk: &FaultyMemDisk, retention: &[(&str, &str)]) {
 async fn unlimited_retention_keeps_the_whole_metadata_log() {
     let unlimited = [("metadata.max.retention.ms", "-1"), ("metadata.max.retention.bytes", "-1")];
     let disk = disk_with_all_topics(&unlimited);
-    let (segments, snapshots, _) = retained_files(&disk);
+    let (segments, snapshots, _) = retained_offsets_and_size(&disk);
     assert!(segments.len() > 10 && segments[0] == 0, "{segments:?}");
     assert!(snapshots.len() > 5, "{snapshots:?}");
-    assert_all_topics(&disk, &unlimited);
+    assert_all_topics_recovered(&disk, &unlimited);
 }
 
 #[tokio::test]
 async fn time_retention_deletes_data_covered_by_newer_snapshots() {
     let ten_seconds = [("metadata.max.retention.ms", "10000"), ("metadata.max.retention.bytes", "-1")];
     let disk = disk_with_all_topics(&ten_seconds);
-    let (segments, snapshots, _) = retained_files(&disk);
+    let (segments, snapshots, _) = retained_offsets_and_size(&disk);
     assert!(segments[0] > 0 && segments.len() < 10, "{segments:?}");
     assert!(snapshots.len() < 8 && segments[0] <= snapshots[0], "{snapshots:?} of {segments:?}");
-    assert_all_topics(&disk, &ten_seconds);
+    assert_all_topics_recovered(&disk, &ten_seconds);
 }
 
 #[tokio::test]
 async fn size_retention_deletes_data_covered_by_newer_snapshots() {
     let few_bytes = [("metadata.max.retention.ms", "-1"), ("metadata.max.retention.bytes", "20000")];
     let disk = disk_with_all_topics(&few_bytes);
-    let (segments, snapshots, bytes) = retained_files(&disk);
+    let (segments, snapshots, bytes) = retained_offsets_and_size(&disk);
     assert!(segments[0] > 0 && segments[0] <= snapshots[0], "{snapshots:?} of {segments:?}");
     // Allow more than the 20,000-byte limit, because size retention does not count records written after the last
     // snapshot until the next snapshot is taken.
     assert!(bytes < 25_000, "{bytes} bytes: {segments:?} and {snapshots:?}");
-    assert_all_topics(&disk, &few_bytes);
+    assert_all_topics_recovered(&disk, &few_bytes);
 }
 
 #[tokio::test]
@@ -104,7 +104,8 @@ async fn missing_snapshot_for_trimmed_log_prevents_startup() {
             disk.remove_file(&Path::new(METADATA_LOG_DIR).join(name)).expect("the file should be removed");
         }
     }
-    let reason = start(&disk, &ten_seconds).err().expect("the node should refuse to start without the snapshots");
+    let reason =
+        try_start_node(&disk, &ten_seconds).err().expect("the node should refuse to start without the snapshots");
     assert!(
         reason.contains("earlier records are missing") && reason.contains("restore the .checkpoint files"),
         "{reason}"
@@ -115,12 +116,12 @@ async fn missing_snapshot_for_trimmed_log_prevents_startup() {
 #[tokio::test]
 async fn each_start_registers_the_controller() {
     let disk = FaultyMemDisk::new(1);
-    format(&disk, &["/d1"]);
+    format_storage(&disk, &["/d1"]);
     let mut incarnations = Vec::new();
     for start_count in 1..=2 {
         let environment =
-            Environment { seed: start_count as u64, ..environment(Arc::new(disk.clone()), &Arc::default()) };
-        drop(SteppedNode::start(config(&["/d1"], &[]), &environment).expect("the node should start"));
+            NodeEnvironment { seed: start_count as u64, ..test_environment(Arc::new(disk.clone()), &Arc::default()) };
+        drop(SteppedNode::start(node_config(&["/d1"], &[]), &environment).expect("the node should start"));
         let log = disk
             .read(&Path::new(METADATA_LOG_DIR).join("00000000000000000000.log"))
             .expect("the read should succeed")

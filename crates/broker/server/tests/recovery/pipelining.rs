@@ -1,6 +1,6 @@
 //! Pipelined `acks=1` batches share one write. None of them is acknowledged before that write succeeds.
 
-use super::{STORAGE_ERROR, SteppedNodeFixture, format};
+use super::{STORAGE_ERROR, SteppedNodeFixture, format_storage};
 use network::Reply;
 use partition_log::{Disk, DiskFault, FaultyMemDisk};
 use protocol::frame::{decode_response_header, encode_request};
@@ -15,8 +15,8 @@ use std::task::{Context, Poll, Waker};
 const PRODUCE_VERSION: i16 = 11;
 
 /// Starts a node with one written but uncommitted batch in `t-0`.
-fn setup(disk: &FaultyMemDisk) -> SteppedNodeFixture {
-    format(disk, &["/d1"]);
+fn start_with_uncommitted_batch(disk: &FaultyMemDisk) -> SteppedNodeFixture {
+    format_storage(disk, &["/d1"]);
     let mut fixture = SteppedNodeFixture::start(Arc::new(disk.clone()), &["/d1"]);
     fixture.create_topic("t", 1);
     assert_eq!(fixture.produce("t", 1, 1), [0]);
@@ -27,7 +27,8 @@ fn segment_bytes(disk: &FaultyMemDisk) -> u64 {
     disk.file_len(Path::new("/d1/t-0/00000000000000000000.log")).expect("the segment should exist")
 }
 
-/// Sends a batch like the first one, and polls its response once as a connection would.
+/// Sends a one-record batch with `acks=1`, and polls its response once, as a connection would. `is_followed` simulates
+/// a client whose next request has already started to arrive.
 fn send_batch(fixture: &mut SteppedNodeFixture, is_followed: bool) -> Reply {
     let mut builder = BatchBuilder::new(BatchOptions::default());
     builder.append(&NewRecord { value: Some(&[7; 100]), ..NewRecord::default() });
@@ -63,9 +64,9 @@ fn poll_response(reply: Reply) -> (i16, i64) {
 }
 
 #[tokio::test]
-async fn buffered_batch_is_written_before_ack_even_if_the_next_request_never_arrives() {
+async fn buffered_batch_is_written_before_it_is_acknowledged() {
     let disk = FaultyMemDisk::new(1);
-    let mut fixture = setup(&disk);
+    let mut fixture = start_with_uncommitted_batch(&disk);
     let batch_bytes = segment_bytes(&disk);
     let [first, second] = [(); 2].map(|()| send_batch(&mut fixture, true));
     assert_eq!(segment_bytes(&disk), batch_bytes, "both batches should still be buffered");
@@ -81,8 +82,8 @@ async fn failed_shared_write_acknowledges_none_of_its_batches() {
         // by polling the first response. Test both cases.
         for is_last_followed in [false, true] {
             let disk = FaultyMemDisk::new(1);
-            let mut fixture = setup(&disk);
-            disk.inject(fault, 0);
+            let mut fixture = start_with_uncommitted_batch(&disk);
+            disk.inject_fault(fault, 0);
             let replies = [true, true, is_last_followed].map(|is_followed| send_batch(&mut fixture, is_followed));
             assert_eq!(replies.map(poll_response), [(STORAGE_ERROR, -1); 3], "{fault:?}, {is_last_followed}");
             fixture.advance_millis(1);

@@ -1,8 +1,8 @@
 //! A voter that follows a scripted metadata quorum leader, and crashes.
 
-use super::{CLUSTER_ID, ManualClock, directory_id, environment};
+use super::{CLUSTER_ID, ManualClock, directory_id, test_environment};
 use config::{NodeConfig, Properties};
-use network::{Address, PeerError, PeerExitCallback, PeerRequest, PeerTransport, ResponseCallback, WatchGuard};
+use network::{ExitWatchGuard, PeerAddress, PeerError, PeerExitCallback, PeerRequest, PeerTransport, ResponseCallback};
 use partition_log::{Disk, FaultyMemDisk, MetaProperties};
 use protocol::ApiKey;
 use protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
@@ -20,7 +20,7 @@ use record::{BatchBuilder, BatchOptions, Batches, NewRecord};
 use std::path::Path;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, Mutex};
-use thalweg_server::{Environment, PeerConnections, SteppedNode};
+use thalweg_server::{NodeEnvironment, PeerConnections, SteppedNode};
 use types::{LeaderEpoch, Offset, Timestamp};
 
 const LEADER_ID: i32 = 2;
@@ -36,7 +36,7 @@ struct ScriptedLeader {
     heartbeat_shutdown_flags: Mutex<Vec<bool>>,
 }
 
-fn batch(epoch: i32, from: i64, to: i64) -> Vec<u8> {
+fn build_batch(epoch: i32, from: i64, to: i64) -> Vec<u8> {
     let (base_offset, leader_epoch) = (Offset(from), LeaderEpoch(epoch));
     let mut batch = BatchBuilder::new(BatchOptions { base_offset, leader_epoch, ..BatchOptions::default() });
     let value = MetadataRecord::from(NoOpRecord::default()).encode_frame(0).expect("the record should encode");
@@ -50,7 +50,7 @@ impl ScriptedLeader {
     /// Replaces the log with batches given as (epoch, start offset, end offset).
     fn replace_log(&self, batches: &[(i32, i64, i64)], high_watermark: i64) {
         *self.log.lock().expect("the lock should not be poisoned") =
-            batches.iter().flat_map(|(epoch, from, to)| batch(*epoch, *from, *to)).collect();
+            batches.iter().flat_map(|(epoch, from, to)| build_batch(*epoch, *from, *to)).collect();
         self.high_watermark.store(high_watermark, Ordering::Relaxed);
     }
 
@@ -94,7 +94,7 @@ impl ScriptedLeader {
 }
 
 impl PeerTransport for ScriptedLeader {
-    fn send(&self, _: &Address, request: PeerRequest, on_response: ResponseCallback) {
+    fn send(&self, _: &PeerAddress, request: PeerRequest, on_response: ResponseCallback) {
         let (mut reader, mut writer) = (Reader::new(&request.body), Writer::default());
         match request.key {
             ApiKey::Fetch => {
@@ -131,7 +131,7 @@ impl PeerTransport for ScriptedLeader {
         on_response(Ok(writer.buf.into()));
     }
 
-    fn watch(&self, _: &Address, _: PeerExitCallback) -> WatchGuard {
+    fn watch_for_exit(&self, _: &PeerAddress, _: PeerExitCallback) -> ExitWatchGuard {
         Box::new(())
     }
 }
@@ -141,7 +141,7 @@ impl PeerTransport for ScriptedLeader {
 struct AlwaysGrantingVoters;
 
 impl PeerTransport for AlwaysGrantingVoters {
-    fn send(&self, _: &Address, request: PeerRequest, on_response: ResponseCallback) {
+    fn send(&self, _: &PeerAddress, request: PeerRequest, on_response: ResponseCallback) {
         if request.key != ApiKey::Vote {
             return on_response(Err(PeerError::TimedOut));
         }
@@ -156,12 +156,16 @@ impl PeerTransport for AlwaysGrantingVoters {
         on_response(Ok(writer.buf.into()));
     }
 
-    fn watch(&self, _: &Address, _: PeerExitCallback) -> WatchGuard {
+    fn watch_for_exit(&self, _: &PeerAddress, _: PeerExitCallback) -> ExitWatchGuard {
         Box::new(())
     }
 }
 
-fn start(disk: &FaultyMemDisk, leader: &Arc<impl PeerTransport + 'static>, clock: &Arc<ManualClock>) -> SteppedNode {
+fn start_follower(
+    disk: &FaultyMemDisk,
+    leader: &Arc<impl PeerTransport + 'static>,
+    clock: &Arc<ManualClock>,
+) -> SteppedNode {
     let mut properties = Properties::default();
     for (name, value) in [
         ("process.roles", "broker,controller"),
@@ -175,7 +179,8 @@ fn start(disk: &FaultyMemDisk, leader: &Arc<impl PeerTransport + 'static>, clock
         properties.set(name, value);
     }
     let connections = PeerConnections::from_single_transport(&(Arc::clone(leader) as Arc<dyn PeerTransport>));
-    let environment = Environment { peer_connections: Some(connections), ..environment(Arc::new(disk.clone()), clock) };
+    let environment =
+        NodeEnvironment { peer_connections: Some(connections), ..test_environment(Arc::new(disk.clone()), clock) };
     let config = NodeConfig::from_properties(&properties).expect("the configuration should be valid").config;
     SteppedNode::start(config, &environment).expect("the node should start")
 }
@@ -219,7 +224,7 @@ async fn broker_stops_heartbeating_once_allowed_to_shut_down() {
     let (disk, leader, clock) =
         (formatted_disk(), Arc::new(ScriptedLeader::default()), Arc::new(ManualClock::default()));
     leader.replace_log(&[(1, 0, 9)], 9);
-    let mut node = start(&disk, &leader, &clock);
+    let mut node = start_follower(&disk, &leader, &clock);
     run_until_fetch_at(&mut node, &leader, &clock, 9);
     let live = |node: &mut SteppedNode, is_over: &dyn Fn(&SteppedNode) -> bool| {
         let steps = (0..500).take_while(|_| {
@@ -247,7 +252,7 @@ async fn voter_remembers_leader_epochs_of_records_fetched_after_truncation() {
     let disk = formatted_disk();
     let (leader, clock) = (Arc::new(ScriptedLeader::default()), Arc::new(ManualClock::default()));
     leader.replace_log(&[(1, 0, 4), (1, 4, 9)], 4);
-    let mut node = start(&disk, &leader, &clock);
+    let mut node = start_follower(&disk, &leader, &clock);
     assert_eq!(run_until_fetch_at(&mut node, &leader, &clock, 9), 1);
     // The checkpoint now marks the whole log as flushed.
     clock.advance(5_000);
@@ -257,16 +262,16 @@ async fn voter_remembers_leader_epochs_of_records_fetched_after_truncation() {
     drop(node);
     let disk = disk.crash();
     leader.fetches.lock().expect("the lock should not be poisoned").clear();
-    let mut node = start(&disk, &leader, &clock);
+    let mut node = start_follower(&disk, &leader, &clock);
     assert_eq!(run_until_fetch_at(&mut node, &leader, &clock, 12), 3, "the last record should have epoch 3");
 }
 
-/// A leader must write its deferred records before it resigns. If it wrote them afterward, it would treat them as
-/// records fetched from another leader and apply them twice.
+/// A leader must write its pending metadata records to the log before it resigns. If it wrote them afterward, it would
+/// treat them as records fetched from another leader and apply them twice.
 #[tokio::test]
-async fn leader_writes_deferred_records_before_resigning() {
+async fn quorum_leader_writes_pending_records_before_resigning() {
     let clock = Arc::new(ManualClock::default());
-    let mut node = start(&formatted_disk(), &Arc::new(AlwaysGrantingVoters), &clock);
+    let mut node = start_follower(&formatted_disk(), &Arc::new(AlwaysGrantingVoters), &clock);
     let is_elected = (0..2_000).any(|_| {
         clock.advance(10);
         node.step_quorum();

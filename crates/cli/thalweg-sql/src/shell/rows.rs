@@ -1,7 +1,7 @@
 //! Prints query results as a streaming table or as one JSON object per line.
 
-use cli_common::options::Format;
-use cli_common::output::{Failure, sanitize};
+use cli_common::options::OutputFormat;
+use cli_common::output::{Failure, sanitize_for_terminal};
 use sql_planner::{Type, Value};
 use sql_server::{Error, RowSink};
 use std::io::{self, Write};
@@ -11,7 +11,7 @@ const WIDTH_SAMPLE_ROWS: usize = 1000;
 
 pub(super) struct RowPrinter<'a> {
     columns: &'a [(String, Type)],
-    format: Format,
+    format: OutputFormat,
     /// Rows buffered until the column widths are known.
     buffered_rows: Vec<Vec<String>>,
     widths: Option<Vec<usize>>,
@@ -20,7 +20,7 @@ pub(super) struct RowPrinter<'a> {
 }
 
 impl<'a> RowPrinter<'a> {
-    pub(super) fn new(columns: &'a [(String, Type)], format: Format) -> RowPrinter<'a> {
+    pub(super) fn new(columns: &'a [(String, Type)], format: OutputFormat) -> RowPrinter<'a> {
         RowPrinter { columns, format, buffered_rows: Vec::new(), widths: None, out: String::new(), count: 0 }
     }
 
@@ -63,7 +63,7 @@ impl RowSink for RowPrinter<'_> {
     fn push(&mut self, row: &[Value]) -> Result<(), Error> {
         self.count += 1;
         let cells = self.columns.iter().zip(row);
-        if self.format == Format::Json {
+        if self.format == OutputFormat::Json {
             let fields: Vec<String> = cells
                 .map(|((name, data_type), value)| {
                     format!("{}:{}", serde_json::Value::from(name.as_str()), sql_planner::to_json(value, data_type))
@@ -72,7 +72,9 @@ impl RowSink for RowPrinter<'_> {
             self.out.push_str(&format!("{{{}}}\n", fields.join(",")));
         } else {
             let cells: Vec<String> = cells
-                .map(|((_, data_type), value)| sanitize(&sql_planner::to_text(value, data_type)).into_owned())
+                .map(|((_, data_type), value)| {
+                    sanitize_for_terminal(&sql_planner::to_text(value, data_type)).into_owned()
+                })
                 .collect();
             match self.widths {
                 Some(_) => self.push_line(&cells),

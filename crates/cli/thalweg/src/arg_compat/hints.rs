@@ -80,7 +80,11 @@ pub(super) const ARGUMENT_HINTS: &[(&str, &str, &str)] = &[
     ("topic", "--unavailable-partitions", HEALTH_HINT),
     ("topic", "--under-min-isr-partitions", HEALTH_HINT),
     ("topic", "--at-min-isr-partitions", HEALTH_HINT),
-    ("topic", "--offset-json-file", "`thalweg topic trim TOPIC --partition N --before OFFSET` needs no file"),
+    (
+        "topic",
+        "--offset-json-file",
+        "no JSON file is needed; use `thalweg topic trim TOPIC --partition N --before OFFSET`",
+    ),
     (
         "consume",
         "--output end",
@@ -104,7 +108,7 @@ pub(super) const ARGUMENT_HINTS: &[(&str, &str, &str)] = &[
         "--formatter",
         "`thalweg consume TOPIC --format '%t %k %s\\n'`; `thalweg storage dump` decodes Kafka's own records",
     ),
-    ("consume", "--timeout-ms", "`thalweg consume TOPIC --timeout 5` takes seconds"),
+    ("consume", "--timeout-ms", "give the timeout in seconds: `thalweg consume TOPIC --timeout 5`"),
     ("consume", "--consumer-property", COMMAND_CONFIG_HINT),
     ("consume", "--command-property", COMMAND_CONFIG_HINT),
     ("produce", "-K", KEY_SEPARATOR_HINT),

@@ -159,7 +159,7 @@ fn every_command_on_the_kafka_tools_guide_page_parses() {
     }
 }
 
-/// Users coming from Kafka's tools never have to type more than before.
+/// Checks that no `thalweg` command line is longer than the equivalent command line for Kafka's tools.
 #[test]
 fn no_command_is_longer_than_its_kafka_equivalent() {
     for line in read_kafka_tools_page().lines().filter(|line| line.starts_with("| `kafka-")) {

@@ -1,12 +1,12 @@
 //! `thalweg acl`.
 
+mod explain;
 mod roles;
-mod why;
 
-use authorizer::{Acl, Filter, Operation, Pattern, PatternFilter, Permission, ResourceType};
+use authorizer::{Acl, AclFilter, Operation, PatternFilter, PatternType, Permission, ResourceType};
 use clap::{Args, Subcommand};
 use cli_common::examples;
-use cli_common::options::{ConnectionArgs, Format};
+use cli_common::options::{ConnectionArgs, OutputFormat};
 use cli_common::output::{self, Failure};
 use client::Admin;
 use roles::PermissionArg;
@@ -37,7 +37,7 @@ pub(crate) enum AclCommand {
         "thalweg acl allow '*' describe --topic '*' --host 10.0.0.0/8",
     ))]
     Allow(AclChangeArgs),
-    /// Deny operations to a user, overriding any allow
+    /// Deny operations to a user; a deny ACL overrides any allow ACL
     #[command(after_help = examples!("thalweg acl deny alice write --topic orders"))]
     Deny(AclChangeArgs),
     /// Remove allow or deny ACLs
@@ -48,7 +48,7 @@ pub(crate) enum AclCommand {
     Remove {
         /// The user, or `*` for ACLs that apply to all users
         user: String,
-        /// Operations, or a role [default: all]
+        /// Operations or a role whose ACLs to remove [default: all]
         #[arg(value_delimiter = ',')]
         operations: Vec<PermissionArg>,
         #[command(flatten)]
@@ -88,7 +88,7 @@ pub(crate) struct AclChangeArgs {
     operations: Vec<PermissionArg>,
     #[command(flatten)]
     resources: ResourceArgs,
-    /// Only from this address or CIDR range
+    /// Apply only to clients that connect from this address or CIDR range
     #[arg(long, value_name = "ADDRESS[/BITS]", default_value = "*")]
     host: String,
     #[command(flatten)]
@@ -113,18 +113,18 @@ pub(crate) struct ResourceArgs {
 }
 
 /// An ACL resource pattern: resource type, name and pattern type.
-type AclResourcePattern = (ResourceType, Box<str>, Pattern);
+type AclResourcePattern = (ResourceType, Box<str>, PatternType);
 
 impl ResourceArgs {
     fn resources(&self) -> Vec<AclResourcePattern> {
         let named = |kind: ResourceType, name: &String| match name.strip_suffix('*') {
-            Some(prefix) if !prefix.is_empty() => (kind, Box::from(prefix), Pattern::Prefixed),
-            _ => (kind, Box::from(name.as_str()), Pattern::Literal),
+            Some(prefix) if !prefix.is_empty() => (kind, Box::from(prefix), PatternType::Prefixed),
+            _ => (kind, Box::from(name.as_str()), PatternType::Literal),
         };
         let topics = self.topic.iter().map(|name| named(ResourceType::Topic, name));
         let groups = self.group.iter().map(|name| named(ResourceType::Group, name));
         let ids = self.transactional_id.iter().map(|name| named(ResourceType::TransactionalId, name));
-        let cluster = (ResourceType::Cluster, Box::from("kafka-cluster"), Pattern::Literal);
+        let cluster = (ResourceType::Cluster, Box::from("kafka-cluster"), PatternType::Literal);
         topics.chain(groups).chain(ids).chain(self.whole_cluster.then_some(cluster)).collect()
     }
 }
@@ -150,7 +150,7 @@ pub(crate) async fn run(command: AclCommand) -> Result<(), Failure> {
     let admin = Admin::new(command.connection().connect().await?);
     match command {
         AclCommand::List { user, resources, .. } => {
-            let acls = admin.acls(&Filter::MATCH_ALL).await?;
+            let acls = admin.acls(&AclFilter::MATCH_ALL).await?;
             print_acls(acls, user.as_deref().map(to_principal).as_deref(), &resources.resources(), format)
         }
         AclCommand::Allow(change) => add_acls(&admin, change, Permission::Allow).await,
@@ -159,7 +159,7 @@ pub(crate) async fn run(command: AclCommand) -> Result<(), Failure> {
             remove_acls(&admin, &to_principal(&user), &permission_args, &resources.resources(), format).await
         }
         AclCommand::Why { user, operation: permission_args, resources, host, .. } => {
-            why::explain_authorization(
+            explain::explain_authorization(
                 &admin,
                 &to_principal(&user),
                 permission_args,
@@ -200,8 +200,8 @@ async fn add_acls(admin: &Admin, change: AclChangeArgs, permission: Permission) 
         );
     }
     match connection.output {
-        Format::Json => output::print_json_line(&json!({ "added": acls.len() })),
-        Format::Text => acls.iter().try_for_each(output::print_line),
+        OutputFormat::Json => output::print_json_line(&json!({ "added": acls.len() })),
+        OutputFormat::Text => acls.iter().try_for_each(output::print_line),
     }
 }
 
@@ -217,11 +217,11 @@ async fn remove_acls(
     principal: &str,
     permission_args: &[PermissionArg],
     resources: &[AclResourcePattern],
-    format: Format,
+    format: OutputFormat,
 ) -> Result<(), Failure> {
-    let of_user = Filter { principal: Some(principal.into()), ..Filter::MATCH_ALL };
+    let of_user = AclFilter { principal: Some(principal.into()), ..AclFilter::MATCH_ALL };
     let mut filters = Vec::new();
-    let on = |(kind, name, pattern): &AclResourcePattern| Filter {
+    let on = |(kind, name, pattern): &AclResourcePattern| AclFilter {
         resource_type: Some(*kind),
         name: Some(name.clone()),
         pattern: PatternFilter::Exact(*pattern),
@@ -231,12 +231,13 @@ async fn remove_acls(
         ([], []) => filters.push(of_user.clone()),
         (resources, []) => filters.extend(resources.iter().map(on)),
         (resources, permission_args) => {
-            let all = ResourceType::ALL.iter().map(|kind| Filter { resource_type: Some(*kind), ..of_user.clone() });
-            let on: Vec<Filter> = if resources.is_empty() { all.collect() } else { resources.iter().map(on).collect() };
+            let all = ResourceType::ALL.iter().map(|kind| AclFilter { resource_type: Some(*kind), ..of_user.clone() });
+            let on: Vec<AclFilter> =
+                if resources.is_empty() { all.collect() } else { resources.iter().map(on).collect() };
             for filter in on {
                 let kind = filter.resource_type.expect("every filter should have a resource type");
                 let operations = permission_args.iter().flat_map(|permission_arg| permission_arg.operations_for(kind));
-                filters.extend(operations.map(|operation| Filter { operation: Some(operation), ..filter.clone() }));
+                filters.extend(operations.map(|operation| AclFilter { operation: Some(operation), ..filter.clone() }));
             }
         }
     }
@@ -245,12 +246,12 @@ async fn remove_acls(
         removed.extend(admin.delete_acls(&filter).await?);
     }
     match format {
-        Format::Json => output::print_json_line(&json!({ "removed": removed.len() })),
-        Format::Text if removed.is_empty() => {
+        OutputFormat::Json => output::print_json_line(&json!({ "removed": removed.len() })),
+        OutputFormat::Text if removed.is_empty() => {
             output::print_empty_notice(format, "no matching ACL found; run `thalweg acl list` to see existing ACLs");
             Ok(())
         }
-        Format::Text => removed.iter().try_for_each(|acl| output::print_line(format_args!("removed: {acl}"))),
+        OutputFormat::Text => removed.iter().try_for_each(|acl| output::print_line(format_args!("removed: {acl}"))),
     }
 }
 
@@ -259,19 +260,20 @@ fn print_acls(
     acls: Vec<Acl>,
     user: Option<&str>,
     resources: &[AclResourcePattern],
-    format: Format,
+    format: OutputFormat,
 ) -> Result<(), Failure> {
     let matches_filter = |acl: &Acl| {
         user.is_none_or(|user| *acl.principal == *user)
             && (resources.is_empty()
                 || resources.iter().any(|(resource_type, name, pattern)| {
                     // Include every ACL that applies to this name, including matching prefix and wildcard patterns.
-                    let pattern = if *pattern == Pattern::Literal { PatternFilter::Match } else { PatternFilter::Any };
-                    Filter {
+                    let pattern =
+                        if *pattern == PatternType::Literal { PatternFilter::Match } else { PatternFilter::Any };
+                    AclFilter {
                         resource_type: Some(*resource_type),
                         name: Some(name.clone()),
                         pattern,
-                        ..Filter::MATCH_ALL
+                        ..AclFilter::MATCH_ALL
                     }
                     .matches(acl)
                 }))
@@ -287,7 +289,7 @@ fn print_acls(
     }
     let formatted =
         rows.into_iter().map(|((principal, resource_type, name, pattern, permission, host), operations)| {
-            let name = if pattern == Pattern::Prefixed { format!("{name}*") } else { name.into_string() };
+            let name = if pattern == PatternType::Prefixed { format!("{name}*") } else { name.into_string() };
             (
                 principal,
                 permission,
@@ -296,7 +298,7 @@ fn print_acls(
                 host,
             )
         });
-    if format == Format::Json {
+    if format == OutputFormat::Json {
         return formatted.into_iter().try_for_each(|(principal, permission, ops, resource, host)| {
             output::print_json_line(&json!({
                 "principal": principal, "permission": permission.name(), "operations": ops, "resource": resource,

@@ -72,11 +72,11 @@ pub(crate) enum Command {
     #[command(subcommand, visible_alias = "schemas")]
     Schema(crate::cmd::schema::SchemaCommand),
     /// Run a schema registry with Confluent's REST API, for any Kafka cluster
-    SchemaRegistry(crate::cmd::services::SchemaRegistry),
+    SchemaRegistry(crate::cmd::http_services::SchemaRegistry),
     /// Run a REST proxy with Confluent's API, for any Kafka cluster
-    RestProxy(crate::cmd::services::RestProxyArgs),
+    RestProxy(crate::cmd::http_services::RestProxyArgs),
     /// Run the web console for any Kafka cluster
-    Console(crate::cmd::services::ConsoleArgs),
+    Console(crate::cmd::http_services::ConsoleArgs),
     SqlServer(cli_common::sql::ServerArgs),
     /// Run the schema registry, REST proxy and console as a child process of a node
     #[command(hide = true)]
@@ -90,7 +90,7 @@ pub(crate) enum Command {
     #[command(after_help = examples!("thalweg demo --once --records 10000"))]
     Demo(crate::cmd::demo::DemoArgs),
     /// Print a shell completion script
-    Completion(crate::cmd::shell::CompletionArgs),
+    Completion(crate::cmd::completion_and_man::CompletionArgs),
     /// Print or write man pages
-    Man(crate::cmd::shell::ManArgs),
+    Man(crate::cmd::completion_and_man::ManArgs),
 }

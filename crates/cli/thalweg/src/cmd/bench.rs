@@ -11,7 +11,7 @@ mod round_trip;
 use crate::cmd::produce::ProducerArgs;
 use clap::Subcommand;
 use cli_common::examples;
-use cli_common::options::{ConnectionArgs, Format};
+use cli_common::options::{ConnectionArgs, OutputFormat};
 use cli_common::output::{self, Failure, format_bytes, format_thousands};
 use latencies::LatencyHistogram;
 use serde_json::json;
@@ -106,14 +106,14 @@ pub(crate) async fn run(command: BenchCommand) -> Result<(), Failure> {
     print_result(&result, format)
 }
 
-fn print_result(result: &BenchResult, format: Format) -> Result<(), Failure> {
+fn print_result(result: &BenchResult, format: OutputFormat) -> Result<(), Failure> {
     let BenchResult { records, bytes, elapsed, latencies, latency_label } = result;
     let seconds = elapsed.as_secs_f64().max(1e-9);
     let (records_per_second, bytes_per_second) = (*records as f64 / seconds, *bytes as f64 / seconds);
     let quantiles = [("50%", 0.5), ("95%", 0.95), ("99%", 0.99), ("99.9%", 0.999)];
     let millis = |quantile| latencies.quantile_us(quantile) as f64 / 1_000.0;
     let (mean, longest) = (latencies.mean_us() / 1_000.0, latencies.max_us() as f64 / 1_000.0);
-    if format == Format::Json {
+    if format == OutputFormat::Json {
         let shares: serde_json::Map<_, _> =
             quantiles.iter().map(|(name, quantile)| ((*name).to_owned(), json!(millis(*quantile)))).collect();
         return output::print_json_line(&json!({

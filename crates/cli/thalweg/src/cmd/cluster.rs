@@ -8,7 +8,7 @@ mod reassignment;
 
 use clap::Subcommand;
 use cli_common::examples;
-use cli_common::options::{ConnectionArgs, Format, parse_feature_level};
+use cli_common::options::{ConnectionArgs, OutputFormat, parse_feature_level};
 use cli_common::output::{self, Failure};
 use client::{Admin, FeatureLevel};
 use metadata::MetadataVersion;
@@ -123,7 +123,7 @@ pub(crate) enum ClusterCommand {
         /// Set the level of a feature; may be repeated
         #[arg(long, alias = "feature", value_name = "NAME=LEVEL", value_parser = parse_feature_level)]
         set: Vec<(String, i16)>,
-        /// Downgrade to lower levels
+        /// Allow feature levels to be lowered
         #[arg(long)]
         downgrade: bool,
         /// Validate the change without applying it
@@ -240,14 +240,14 @@ pub(crate) async fn run(command: ClusterCommand) -> Result<(), Failure> {
     }
 }
 
-async fn unregister_broker(admin: &Admin, broker: i32, format: Format) -> Result<(), Failure> {
+async fn unregister_broker(admin: &Admin, broker: i32, format: OutputFormat) -> Result<(), Failure> {
     if admin.describe_cluster().await?.brokers.iter().any(|(node, is_fenced)| node.id == broker && !is_fenced) {
         return Err(Failure::msg(format!("broker {broker} is still active: drain and stop it first")));
     }
     admin.unregister_broker(broker).await?;
     match format {
-        Format::Json => output::print_json_line(&json!({"broker": broker, "unregistered": true})),
-        Format::Text => output::print_line(format_args!("unregistered broker {broker}")),
+        OutputFormat::Json => output::print_json_line(&json!({"broker": broker, "unregistered": true})),
+        OutputFormat::Text => output::print_line(format_args!("unregistered broker {broker}")),
     }
 }
 

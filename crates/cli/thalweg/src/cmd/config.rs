@@ -3,7 +3,7 @@
 use crate::cmd::unimplemented_configs;
 use clap::{Args, Subcommand};
 use cli_common::examples;
-use cli_common::options::{ConnectionArgs, Format, parse_name_value};
+use cli_common::options::{ConnectionArgs, OutputFormat, parse_name_value};
 use cli_common::output::{self, Failure};
 use client::{Admin, ConfigResource};
 use serde_json::json;
@@ -126,10 +126,10 @@ pub(crate) async fn run(command: ConfigCommand) -> Result<(), Failure> {
             }
             alter_configs(&admin, &resource, &changes).await?;
             match format {
-                Format::Json => {
+                OutputFormat::Json => {
                     output::print_json_line(&json!({"resource": resource.to_string(), "changed": changes.len()}))
                 }
-                Format::Text => output::print_line(format_args!(
+                OutputFormat::Text => output::print_line(format_args!(
                     "changed {} of {resource}",
                     output::format_count(changes.len(), "config")
                 )),
@@ -154,7 +154,7 @@ async fn print_configs(
     resource: &ConfigResource,
     names: &[String],
     all: bool,
-    format: Format,
+    format: OutputFormat,
 ) -> Result<(), Failure> {
     let entries = admin.describe_configs(resource).await?;
     if let Some(unknown) = names.iter().find(|name| !entries.iter().any(|entry| entry.name == **name)) {
@@ -165,7 +165,7 @@ async fn print_configs(
         false => names.contains(&entry.name),
     };
     let entries: Vec<_> = entries.iter().filter(is_selected).collect();
-    if format == Format::Json {
+    if format == OutputFormat::Json {
         for entry in entries {
             output::print_json_line(&json!({
                 "name": entry.name, "value": entry.value, "source": entry.source.name(),

@@ -6,14 +6,14 @@ mod share_group;
 
 use crate::cmd::produce::unescape;
 use crate::cmd::schema::records::DecodeArgs;
-use crate::position::{Position, parse_position};
+use crate::position::{OffsetPosition, parse_position};
 use clap::{Args, ValueEnum};
 use cli_common::examples;
-use cli_common::options::{ConnectionArgs, Format};
+use cli_common::options::{ConnectionArgs, OutputFormat};
 use cli_common::output::Failure;
 use client::Isolation;
 use consume_loop::ConsumeLoop;
-use print::{LineOptions, Printer};
+use print::{LinePrefixOptions, RecordPrinter};
 
 /// Number of output bytes buffered before writing.
 const OUTPUT_BUFFER_BYTES: usize = 256 * 1024;
@@ -38,9 +38,9 @@ pub(crate) struct ConsumeArgs {
     /// Where to start: earliest, latest, an offset, -N for the last N of each partition, a duration ago such as 1h, or
     /// a time such as 2026-11-24T10:00Z or @1795514400000
     #[arg(long, short, alias = "offset", default_value = "earliest", value_parser = parse_position, allow_hyphen_values = true)]
-    from: Position,
-    /// Consume as a member of this group: resume from its committed offsets and commit what is printed. --from applies
-    /// where there is no committed offset
+    from: OffsetPosition,
+    /// Consume as a member of this group: resume from its committed offsets, and commit the offsets of printed records.
+    /// --from applies only to partitions with no committed offset
     #[arg(long, short, conflicts_with = "partition")]
     group: Option<String>,
     /// Consume as a member of this share group: each record goes to one member and is acknowledged once printed. A new
@@ -50,8 +50,8 @@ pub(crate) struct ConsumeArgs {
     /// Stop after this many records
     #[arg(long, short = 'n', aliases = ["num", "max-messages"])]
     count: Option<u64>,
-    /// Keep waiting for new records; with --timeout, until none arrive for that long [default: stop at the current end
-    /// offsets]
+    /// Keep waiting for new records; with --timeout, stop when none arrive within the timeout [default: stop at the
+    /// current end offsets]
     #[arg(long, short = 'F')]
     follow: bool,
     /// Output format: %t topic, %p partition, %o offset, %k key, %s value, %T timestamp, %h headers, %% and \n \t
@@ -94,11 +94,11 @@ impl ConsumeArgs {
         }
     }
 
-    fn printer(&self) -> Result<Printer, Failure> {
+    fn printer(&self) -> Result<RecordPrinter, Failure> {
         match (self.connection.output, &self.format) {
-            (Format::Json, _) => Ok(Printer::json()),
-            (Format::Text, Some(format)) => Printer::from_format(format).map_err(Failure::msg),
-            (Format::Text, None) => Ok(Printer::for_lines(&LineOptions {
+            (OutputFormat::Json, _) => Ok(RecordPrinter::json()),
+            (OutputFormat::Text, Some(format)) => RecordPrinter::from_format(format).map_err(Failure::msg),
+            (OutputFormat::Text, None) => Ok(RecordPrinter::for_lines(&LinePrefixOptions {
                 show_headers: self.print_headers,
                 key: self.print_key,
                 separator: &unescape(&self.key_separator),

@@ -62,10 +62,11 @@ pub(crate) struct DemoArgs {
     /// Exit after verification instead of staying up
     #[arg(long)]
     once: bool,
-    /// Listen address of a single node; port 0 picks a free one [default: 127.0.0.1:9092, or a free port with --once]
+    /// Run a single node that listens on this address; port 0 picks a free port [default: 127.0.0.1:9092, or a free
+    /// port with --once]
     #[arg(long, short, value_name = "HOST:PORT")]
     listen: Option<String>,
-    /// Set a config of a single node; may be repeated
+    /// Set a config of the node started with --listen; may be repeated
     #[arg(long, value_name = "NAME=VALUE", value_parser = parse_name_value, requires = "listen")]
     set: Vec<(String, String)>,
     /// Data directory [default: a temporary directory, deleted on exit]
@@ -189,7 +190,7 @@ fn run_multi_node(command: &DemoArgs, count: i32, data: &Path) -> Result<(), Fai
     let log_status = || tracing::info!("the demo nodes are running, each in its own process");
     let job = async {
         let (rides, killed) = nodes.run_with_node_kill(&plan).await?;
-        let played = run_on_thread("demo", move || run_remaining_scenarios(&plan, rides))?
+        let played = run_on_thread("demo", move || run_scenarios_after_rides(&plan, rides))?
             .await
             .map_err(nodes::internal_error)??;
         Ok::<_, Failure>((played, killed))
@@ -216,10 +217,10 @@ struct DemoResults {
 }
 
 fn run_scenarios(plan: &DemoPlan) -> Result<DemoResults, Failure> {
-    run_remaining_scenarios(plan, rides::run(plan)?)
+    run_scenarios_after_rides(plan, rides::run(plan)?)
 }
 
-fn run_remaining_scenarios(plan: &DemoPlan, rides_report: RidesReport) -> Result<DemoResults, Failure> {
+fn run_scenarios_after_rides(plan: &DemoPlan, rides_report: RidesReport) -> Result<DemoResults, Failure> {
     plan.progress.set_message("rebalancing a group");
     let group = group::run(plan)?;
     plan.progress.set_message("running transactions");
@@ -254,7 +255,7 @@ fn start_node_with(command: &DemoArgs, data: &Path, set: impl FnOnce(&mut Proper
     command.set.iter().for_each(|(name, value)| properties.set(name.as_str(), value.as_str()));
     let config = super::storage::check_config(&properties, "the demo", |warning| tracing::warn!("{warning}"))?;
     super::storage::format_empty(&config)?;
-    super::server::start(config)
+    super::server::start_node(config)
 }
 
 /// The data directory. A temporary one is deleted on drop.
@@ -356,7 +357,11 @@ fn print_results(
     print_row("read", if killed.is_some() { read + ", none lost" } else { read })?;
     print_row(
         "lag",
-        format!("group {} has read half of them: {} remaining", group.name, format_thousands(group.lag.unsigned_abs())),
+        format!(
+            "group {} has read half of the records: {} remaining",
+            group.name,
+            format_thousands(group.lag.unsigned_abs())
+        ),
     )?;
     print_row(
         "rebalance",

@@ -6,7 +6,7 @@ mod reachability;
 
 use clap::Args;
 use cli_common::examples;
-use cli_common::options::{ConnectionArgs, Format};
+use cli_common::options::{ConnectionArgs, OutputFormat};
 use cli_common::output::{self, Failure, format_bytes};
 use cli_common::time::now_ms;
 use client::{Admin, Client};
@@ -58,11 +58,11 @@ impl Finding {
 /// Runs all checks. Fails if any finds an error; warnings alone do not fail the command.
 pub(crate) async fn run(command: DoctorArgs) -> Result<(), Failure> {
     let mut findings = machine::check_machine(command.config.as_deref())?;
-    let bootstrap = command.connection.bootstrap()?;
+    let bootstrap = command.connection.bootstrap_servers()?;
     findings.extend(
         reachability::check_bootstrap_addresses(
             &bootstrap,
-            &command.connection.security()?,
+            &command.connection.client_security()?,
             command.connection.timeout(),
         )
         .await,
@@ -157,28 +157,28 @@ fn nearly_full_disk_finding(subject: String, free: u64, total: u64) -> Finding {
     Finding::warning(subject, cause, fix)
 }
 
-fn print_findings(findings: &[Finding], format: Format) -> Result<(), Failure> {
+fn print_findings(findings: &[Finding], format: OutputFormat) -> Result<(), Failure> {
     let errors = findings.iter().filter(|finding| finding.severity == FindingSeverity::Error).count();
     for Finding { severity, subject, cause, fix } in findings {
         let severity = if *severity == FindingSeverity::Error { "error" } else { "warning" };
         match format {
-            Format::Json => {
+            OutputFormat::Json => {
                 output::print_json_line(
                     &json!({"severity": severity, "subject": subject, "cause": cause, "fix": fix}),
                 )?;
             }
-            Format::Text => {
+            OutputFormat::Text => {
                 output::print_line(format_args!(
                     "{severity}: {}: {}",
-                    output::sanitize(subject),
-                    output::sanitize(cause)
+                    output::sanitize_for_terminal(subject),
+                    output::sanitize_for_terminal(cause)
                 ))?;
-                output::print_line(format_args!("  {}", output::sanitize(fix)))?;
+                output::print_line(format_args!("  {}", output::sanitize_for_terminal(fix)))?;
             }
         }
     }
     match (errors, findings.len()) {
-        (0, 0) if format == Format::Text => output::print_line(
+        (0, 0) if format == OutputFormat::Text => output::print_line(
             "no problems found: checked addresses, brokers, partitions, clocks, disks, limits and configs",
         ),
         (0, _) => Ok(()),
@@ -191,7 +191,7 @@ mod tests {
     use super::{clock_skew_ms, nearly_full_disk_finding};
 
     #[test]
-    fn remote_time_between_request_and_response_counts_as_zero_clock_skew() {
+    fn request_latency_is_not_reported_as_clock_skew() {
         assert_eq!(
             (clock_skew_ms(100, 140, 100), clock_skew_ms(100, 140, 120), clock_skew_ms(100, 140, 140)),
             (0, 0, 0)

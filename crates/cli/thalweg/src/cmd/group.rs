@@ -7,7 +7,7 @@ mod reset;
 
 use clap::Subcommand;
 use cli_common::examples;
-use cli_common::options::{ConnectionArgs, Format};
+use cli_common::options::{ConnectionArgs, OutputFormat};
 use cli_common::output::{self, Failure};
 use client::Admin;
 use serde_json::json;
@@ -37,8 +37,8 @@ pub(crate) enum GroupCommand {
     Describe {
         /// Group names [default: all]
         group: Vec<String>,
-        /// Also show recent rebalances, newest first: who joined, left or was fenced, why, the duration and the moved
-        /// partitions
+        /// Also show recent rebalances, newest first: which members joined, left or were fenced and why, how long each
+        /// rebalance took, and which partitions moved
         #[arg(long)]
         why: bool,
         #[command(flatten)]
@@ -85,9 +85,9 @@ pub(crate) enum GroupCommand {
 
 /// Group states across all group types and Kafka versions. Validated here because a broker returns an empty list for an
 /// unknown state, which would hide a typo.
-const STATES: [&str; 8] =
+const GROUP_STATES: [&str; 8] =
     ["Empty", "PreparingRebalance", "CompletingRebalance", "Stable", "Assigning", "Reconciling", "NotReady", "Dead"];
-const TYPES: [&str; 4] = ["classic", "consumer", "share", "streams"];
+const GROUP_TYPES: [&str; 4] = ["classic", "consumer", "share", "streams"];
 
 /// Returns the name in `known` that matches `text`, ignoring case.
 pub(crate) fn parse_one_of(known: &[&str], text: &str) -> Result<String, String> {
@@ -96,11 +96,11 @@ pub(crate) fn parse_one_of(known: &[&str], text: &str) -> Result<String, String>
 }
 
 fn parse_group_state(text: &str) -> Result<String, String> {
-    parse_one_of(&STATES, text)
+    parse_one_of(&GROUP_STATES, text)
 }
 
 fn group_type(text: &str) -> Result<String, String> {
-    parse_one_of(&TYPES, text)
+    parse_one_of(&GROUP_TYPES, text)
 }
 
 impl GroupCommand {
@@ -129,9 +129,9 @@ pub(crate) async fn run(command: GroupCommand) -> Result<(), Failure> {
     }
 }
 
-async fn list_groups(admin: &Admin, states: &[String], types: &[String], format: Format) -> Result<(), Failure> {
+async fn list_groups(admin: &Admin, states: &[String], types: &[String], format: OutputFormat) -> Result<(), Failure> {
     let groups = admin.list_groups(states, types).await?;
-    if format == Format::Json {
+    if format == OutputFormat::Json {
         return groups.iter().try_for_each(|group| {
             output::print_json_line(&json!({
                 "group": group.id, "type": group.group_type, "protocol": group.protocol_type, "state": group.state,
@@ -155,7 +155,7 @@ async fn delete_offsets(
     admin: &Admin,
     group: &str,
     topics: &[reset::TopicSelection],
-    format: Format,
+    format: OutputFormat,
 ) -> Result<(), Failure> {
     if reset::is_share(admin, group).await? {
         return delete_share_offsets(admin, group, topics, format).await;
@@ -168,8 +168,8 @@ async fn delete_offsets(
         _ => explain_group_error(group, error),
     })?;
     match format {
-        Format::Json => output::print_json_line(&json!({"group": group, "deleted_offsets": partitions.len()})),
-        Format::Text => output::print_line(format_args!(
+        OutputFormat::Json => output::print_json_line(&json!({"group": group, "deleted_offsets": partitions.len()})),
+        OutputFormat::Text => output::print_line(format_args!(
             "deleted the offsets of {}",
             output::format_count(partitions.len(), "partition")
         )),
@@ -181,7 +181,7 @@ async fn delete_share_offsets(
     admin: &Admin,
     group: &str,
     topics: &[reset::TopicSelection],
-    format: Format,
+    format: OutputFormat,
 ) -> Result<(), Failure> {
     let Some(names) = topics
         .iter()
@@ -194,14 +194,14 @@ async fn delete_share_offsets(
     };
     admin.delete_share_offsets(group, &names).await.map_err(|error| explain_group_error(group, error))?;
     match format {
-        Format::Json => output::print_json_line(&json!({"group": group, "deleted_topics": names.len()})),
-        Format::Text => {
+        OutputFormat::Json => output::print_json_line(&json!({"group": group, "deleted_topics": names.len()})),
+        OutputFormat::Text => {
             output::print_line(format_args!("deleted the offsets of {}", output::format_count(names.len(), "topic")))
         }
     }
 }
 
-async fn delete_groups(admin: &Admin, groups: &[String], lenient: bool, format: Format) -> Result<(), Failure> {
+async fn delete_groups(admin: &Admin, groups: &[String], lenient: bool, format: OutputFormat) -> Result<(), Failure> {
     for group in groups {
         let deleted = match admin.delete_group(group).await {
             Ok(()) => true,
@@ -209,9 +209,9 @@ async fn delete_groups(admin: &Admin, groups: &[String], lenient: bool, format: 
             Err(error) => return Err(explain_group_error(group, error)),
         };
         match (format, deleted) {
-            (Format::Json, _) => output::print_json_line(&json!({"group": group, "deleted": deleted}))?,
-            (Format::Text, true) => output::print_line(format_args!("deleted group {group}"))?,
-            (Format::Text, false) => output::print_line(format_args!("group {group} does not exist"))?,
+            (OutputFormat::Json, _) => output::print_json_line(&json!({"group": group, "deleted": deleted}))?,
+            (OutputFormat::Text, true) => output::print_line(format_args!("deleted group {group}"))?,
+            (OutputFormat::Text, false) => output::print_line(format_args!("group {group} does not exist"))?,
         }
     }
     Ok(())

@@ -10,7 +10,7 @@ mod preflight;
 
 use clap::Args;
 use cli_common::examples;
-use cli_common::options::{ConnectionArgs, Format};
+use cli_common::options::{ConnectionArgs, OutputFormat};
 use cli_common::output::{self, Failure};
 use client::Admin;
 use inventory::{ClusterInventory, NodeImplementation, NodeInfo};
@@ -30,7 +30,8 @@ pub(crate) struct MigrationArgs {
     /// Migrate back to Apache Kafka
     #[arg(long)]
     rollback: bool,
-    /// Proceed even if topics with too few replicas, or the controllers, will be unavailable while a node is replaced
+    /// Proceed even if replacing a node will temporarily make the controllers, or topics with too few replicas,
+    /// unavailable
     #[arg(long)]
     allow_downtime: bool,
     #[command(flatten)]
@@ -45,7 +46,7 @@ pub(crate) async fn run(command: MigrationArgs) -> Result<(), Failure> {
     let admin = Admin::new(command.connection.connect().await?);
     let mut inventory = ClusterInventory::collect(&admin).await?;
     let Some(mut next) = inventory.next_node_to_migrate(target).cloned() else {
-        return print_completed(&inventory, target, format);
+        return print_migration_complete(&inventory, target, format);
     };
     let failures = preflight::run_checks(&inventory, target, command.allow_downtime);
     if !failures.is_empty() {
@@ -53,8 +54,8 @@ pub(crate) async fn run(command: MigrationArgs) -> Result<(), Failure> {
     }
     if command.check {
         return match format {
-            Format::Json => output::print_json_line(&json!({"failed_checks": []})),
-            Format::Text => output::print_line(format_args!(
+            OutputFormat::Json => output::print_json_line(&json!({"failed_checks": []})),
+            OutputFormat::Text => output::print_line(format_args!(
                 "all preflight checks passed; run `thalweg migrate` to start the migration"
             )),
         };
@@ -63,42 +64,50 @@ pub(crate) async fn run(command: MigrationArgs) -> Result<(), Failure> {
         print_instructions(&next, target, format)?;
         inventory = wait_until_replaced(&admin, next.id, target).await;
         match format {
-            Format::Json => output::print_json_line(&json!({"replaced": next.id}))?,
-            Format::Text => {
+            OutputFormat::Json => output::print_json_line(&json!({"replaced": next.id}))?,
+            OutputFormat::Text => {
                 output::print_line(format_args!("node {} runs {target}, and every replica is in sync\n", next.id))?;
             }
         }
         match inventory.next_node_to_migrate(target) {
             Some(following) => next = following.clone(),
-            None => return print_completed(&inventory, target, format),
+            None => return print_migration_complete(&inventory, target, format),
         }
     }
 }
 
-fn print_completed(inventory: &ClusterInventory, target: NodeImplementation, format: Format) -> Result<(), Failure> {
+fn print_migration_complete(
+    inventory: &ClusterInventory,
+    target: NodeImplementation,
+    format: OutputFormat,
+) -> Result<(), Failure> {
     match format {
-        Format::Json => output::print_json_line(&json!({"done": true, "nodes": inventory.members.len()})),
-        Format::Text => output::print_line(format_args!("all {} nodes run {target}", inventory.members.len())),
+        OutputFormat::Json => output::print_json_line(&json!({"done": true, "nodes": inventory.members.len()})),
+        OutputFormat::Text => output::print_line(format_args!("all {} nodes run {target}", inventory.members.len())),
     }
 }
 
 /// Prints all failed preflight checks with their fixes.
-fn report_preflight_failures(failures: &[PreflightFailure], format: Format) -> Result<Failure, Failure> {
+fn report_preflight_failures(failures: &[PreflightFailure], format: OutputFormat) -> Result<Failure, Failure> {
     for PreflightFailure { subject, reason, fix } in failures {
         match format {
-            Format::Json => output::print_json_line(&json!({"subject": subject, "reason": reason, "fix": fix}))?,
-            Format::Text => {
-                output::print_line(format_args!("{}: {}", output::sanitize(subject), output::sanitize(reason)))?;
-                output::print_line(format_args!("  {}", output::sanitize(fix)))?;
+            OutputFormat::Json => output::print_json_line(&json!({"subject": subject, "reason": reason, "fix": fix}))?,
+            OutputFormat::Text => {
+                output::print_line(format_args!(
+                    "{}: {}",
+                    output::sanitize_for_terminal(subject),
+                    output::sanitize_for_terminal(reason)
+                ))?;
+                output::print_line(format_args!("  {}", output::sanitize_for_terminal(fix)))?;
             }
         }
     }
     Ok(Failure::msg(format!("{} preflight checks failed; nothing was changed", failures.len())))
 }
 
-fn print_instructions(next: &NodeInfo, target: NodeImplementation, format: Format) -> Result<(), Failure> {
+fn print_instructions(next: &NodeInfo, target: NodeImplementation, format: OutputFormat) -> Result<(), Failure> {
     let (id, address, now) = (next.id, &next.address, target.other());
-    if format == Format::Json {
+    if format == OutputFormat::Json {
         return output::print_json_line(&json!({"next": id, "address": address, "program": target.to_string()}));
     }
     output::print_line(format_args!("node {id} at {address} is next. On its machine:"))?;

@@ -6,11 +6,11 @@
 mod json;
 mod producer_options;
 
-use crate::cmd::schema::records::{EncodeArgs, Encoder};
+use crate::cmd::schema::records::{EncodeArgs, RecordEncoder};
 use clap::{Args, ValueEnum};
 use cli_common::examples;
-use cli_common::options::{ConnectionArgs, Format, parse_name_value};
-use cli_common::output::{self, Failure, Progress};
+use cli_common::options::{ConnectionArgs, OutputFormat, parse_name_value};
+use cli_common::output::{self, Failure, ProgressReporter};
 use cli_common::signals::ShutdownSignals;
 use cli_common::time::now_ms;
 use client::{Producer, ProducerOptions, ProducerRecord, TransactionOptions};
@@ -28,7 +28,7 @@ const BATCH_BYTES: usize = 128 * 1024;
 /// Number of bytes per read of the input.
 const BLOCK_BYTES: usize = 256 * 1024;
 /// Maximum number of blocks queued for the sender.
-const MAX_QUEUED_BLOCKS: usize = 16;
+const MAX_QUEUED_LINE_BLOCKS: usize = 16;
 /// The longest transaction timeout that brokers allow by default (`transaction.max.timeout.ms`).
 const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(900);
 /// Maximum line length. No broker would accept a larger record.
@@ -121,7 +121,7 @@ pub(crate) async fn run(command: ProduceArgs) -> Result<(), Failure> {
     let encoder = command.encoding.build_encoder(&client, &command.topic).await?;
     let producer = Producer::new(client, options).await?;
     let interactive = command.file.as_os_str() == "-" && io::stdin().is_terminal();
-    let mut progress = Progress::new("sent", !interactive);
+    let mut progress = ProgressReporter::new("sent", !interactive);
     let headers = command.header.iter().map(|(key, value)| Header { key, value: Some(value.as_bytes()) }).collect();
     let separator = separator.as_deref().map(str::as_bytes);
     let mut lines = LineSender { command: &command, encoder, separator, headers, line_number: 0 };
@@ -132,7 +132,7 @@ pub(crate) async fn run(command: ProduceArgs) -> Result<(), Failure> {
         sending.await?;
     }
     progress.finish();
-    if command.connection.output == Format::Json {
+    if command.connection.output == OutputFormat::Json {
         output::print_json_line(
             &json!({"topic": command.topic, "records": progress.records, "bytes": progress.bytes}),
         )?;
@@ -177,7 +177,7 @@ fn unique_transaction_options() -> TransactionOptions {
 
 struct LineSender<'a> {
     command: &'a ProduceArgs,
-    encoder: Encoder,
+    encoder: RecordEncoder,
     separator: Option<&'a [u8]>,
     /// Headers added to every record.
     headers: Vec<Header<'a>>,
@@ -187,7 +187,7 @@ struct LineSender<'a> {
 
 impl LineSender<'_> {
     /// Sends all input lines and waits until they are appended.
-    async fn send_all(&mut self, producer: &Producer, progress: &mut Progress) -> Result<(), Failure> {
+    async fn send_all(&mut self, producer: &Producer, progress: &mut ProgressReporter) -> Result<(), Failure> {
         let file = &self.command.file;
         let mut blocks = spawn_reader(file)?;
         while let Some(block) = blocks.recv().await {
@@ -298,16 +298,16 @@ fn spawn_reader(file: &PathBuf) -> Result<mpsc::Receiver<LineBlockResult>, Failu
     } else {
         Box::new(File::open(file).map_err(|error| Failure::msg(format!("cannot open {}: {error}", file.display())))?)
     };
-    let (sender, receiver) = mpsc::channel(MAX_QUEUED_BLOCKS);
+    let (sender, receiver) = mpsc::channel(MAX_QUEUED_LINE_BLOCKS);
     std::thread::Builder::new()
         .name("input".to_owned())
-        .spawn(move || read_blocks(input, |block| sender.blocking_send(block).is_ok()))
+        .spawn(move || read_line_blocks(input, |block| sender.blocking_send(block).is_ok()))
         .map_err(|error| Failure::msg(format!("cannot start a thread: {error}")))?;
     Ok(receiver)
 }
 
 /// Splits the input into blocks at line ends. The last block may lack a trailing newline.
-fn read_blocks(mut input: impl Read, mut send: impl FnMut(LineBlockResult) -> bool) {
+fn read_line_blocks(mut input: impl Read, mut send: impl FnMut(LineBlockResult) -> bool) {
     let mut buffer: Vec<u8> = Vec::with_capacity(BLOCK_BYTES);
     let mut chunk = vec![0; BLOCK_BYTES];
     loop {
@@ -361,7 +361,7 @@ mod tests {
         let text = b"one\n\ntwo and more\nlast without an end";
         for chunk_size in 1..=text.len() {
             let mut blocks = Vec::new();
-            read_blocks(ChunkedReader(text, chunk_size), |block| {
+            read_line_blocks(ChunkedReader(text, chunk_size), |block| {
                 blocks.push(block.expect("reads"));
                 true
             });

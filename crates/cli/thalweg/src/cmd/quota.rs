@@ -2,7 +2,7 @@
 
 use clap::{Args, Subcommand};
 use cli_common::examples;
-use cli_common::options::{ConnectionArgs, Format, parse_name_value};
+use cli_common::options::{ConnectionArgs, OutputFormat, parse_name_value};
 use cli_common::output::{self, Failure};
 use client::{Admin, QuotaEntity};
 use serde_json::{Map, Value, json};
@@ -94,8 +94,8 @@ pub(crate) async fn run(command: QuotaCommand) -> Result<(), Failure> {
             let entity = entity_spec.entity();
             admin.alter_quotas(&entity, &changes).await?;
             match format {
-                Format::Json => output::print_json_line(&json!({ "changed": changes.len() })),
-                Format::Text => {
+                OutputFormat::Json => output::print_json_line(&json!({ "changed": changes.len() })),
+                OutputFormat::Text => {
                     output::print_line(format_args!("changed {} quotas for {}", changes.len(), format_entity(&entity)))
                 }
             }
@@ -109,9 +109,9 @@ fn format_entity(entity: &QuotaEntity) -> String {
     entity.iter().map(part).collect::<Vec<_>>().join(", ")
 }
 
-async fn list_quotas(admin: &Admin, format: Format) -> Result<(), Failure> {
+async fn list_quotas(admin: &Admin, format: OutputFormat) -> Result<(), Failure> {
     let quotas = admin.quotas().await?;
-    if format == Format::Json {
+    if format == OutputFormat::Json {
         return quotas.iter().try_for_each(|(entity, values)| {
             let entity_json: Map<String, Value> =
                 entity.iter().map(|(kind, name)| (kind.clone(), json!(name))).collect();

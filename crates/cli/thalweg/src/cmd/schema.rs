@@ -9,11 +9,11 @@ pub(crate) mod records;
 
 use clap::Subcommand;
 use cli_common::examples;
-use cli_common::options::{ConnectionArgs, Format};
+use cli_common::options::{ConnectionArgs, OutputFormat};
 use cli_common::output::{self, Failure, print_line};
 use client::Client;
 use files::SchemaFileArgs;
-use schema_formats::registry::{Change, ListFilter, RegistryError, State, VersionSelector};
+use schema_formats::registry::{ListFilter, RegistryChange, RegistryError, RegistryState, VersionSelector};
 use schema_registry::SchemaStore;
 use serde_json::{Value, json};
 use std::path::PathBuf;
@@ -90,7 +90,8 @@ pub(crate) enum SchemaCommand {
         #[command(flatten)]
         connection: ConnectionArgs,
     },
-    /// Delete a subject or one version; data with its ID stays readable until it is permanently deleted
+    /// Delete a subject or one of its versions; records written with a deleted schema stay readable until the schema is
+    /// permanently deleted
     #[command(alias = "rm", after_help = examples!("thalweg schema delete rides-value latest", "thalweg schema delete rides-value"))]
     Delete {
         /// The subject
@@ -112,7 +113,7 @@ pub(crate) enum SchemaCommand {
         #[command(flatten)]
         connection: ConnectionArgs,
     },
-    /// Register the output of `export` in empty subjects, keeping IDs and versions
+    /// Import the output of `thalweg schema export` into empty subjects, keeping schema IDs and versions
     #[command(after_help = examples!("thalweg schema export copies | thalweg schema import"))]
     Import {
         /// Input file; `-` for standard input
@@ -154,26 +155,30 @@ pub(crate) async fn run(command: SchemaCommand) -> Result<(), Failure> {
             let state = schema_registry::load_schemas(&client).await?;
             let found = match (id, subject) {
                 (Some(id), _) => state.schema_by_id(id, None),
-                (None, subject) => state.version(subject.as_deref().unwrap_or_default(), which, false),
+                (None, subject) => state.find_version(subject.as_deref().unwrap_or_default(), which, false),
             };
             let found = found.map_err(to_failure)?;
             match format {
-                Format::Text => print_line(files::pretty_print(found)),
-                Format::Json => output::print_json_line(
-                    &state.version_json(found, schema_formats::registry::Format::Stored).map_err(to_failure)?,
+                OutputFormat::Text => print_line(files::pretty_print(found)),
+                OutputFormat::Json => output::print_json_line(
+                    &state
+                        .version_json(found, schema_formats::registry::SchemaTextFormat::Stored)
+                        .map_err(to_failure)?,
                 ),
             }
         }
         SchemaCommand::Register { source, .. } => {
             let (subject, schema) = (source.subject.clone(), source.read()?);
-            let reply =
-                write_registry_change(&client, Change::Register { subject, schema, normalize: source.normalize })
-                    .await?;
+            let reply = write_registry_change(
+                &client,
+                RegistryChange::Register { subject, schema, normalize: source.normalize },
+            )
+            .await?;
             match format {
-                Format::Text => {
+                OutputFormat::Text => {
                     print_line(format_args!("{} version {} has id {}", source.subject, reply["version"], reply["id"]))
                 }
-                Format::Json => output::print_json_line(&reply),
+                OutputFormat::Json => output::print_json_line(&reply),
             }
         }
         SchemaCommand::Check { source, .. } => {
@@ -185,8 +190,8 @@ pub(crate) async fn run(command: SchemaCommand) -> Result<(), Failure> {
         SchemaCommand::Compatibility { subject, level, .. } => get_or_set_compatibility(&client, subject, level).await,
         SchemaCommand::Delete { subject, which, permanent, .. } => {
             let change_to = match which {
-                Some(version) => Change::DeleteVersion { subject: subject.clone(), version, permanent },
-                None => Change::DeleteSubject { subject: subject.clone(), permanent },
+                Some(version) => RegistryChange::DeleteVersion { subject: subject.clone(), version, permanent },
+                None => RegistryChange::DeleteSubject { subject: subject.clone(), permanent },
             };
             let reply = write_registry_change(&client, change_to).await?;
             print_line(format_args!("{subject}: deleted {reply}"))
@@ -194,7 +199,7 @@ pub(crate) async fn run(command: SchemaCommand) -> Result<(), Failure> {
         SchemaCommand::Export { prefix, .. } => files::export(&schema_registry::load_schemas(&client).await?, prefix),
         SchemaCommand::Import { file, .. } => {
             let changes = files::read_exported_schemas(&file)?;
-            let count = changes.iter().filter(|change| matches!(change, Change::Register { .. })).count();
+            let count = changes.iter().filter(|change| matches!(change, RegistryChange::Register { .. })).count();
             let replies =
                 LocalSet::new().run_until(async { SchemaStore::open(client).apply_changes(changes).await }).await;
             replies.into_iter().collect::<Result<Vec<_>, _>>().map_err(to_failure)?;
@@ -204,7 +209,7 @@ pub(crate) async fn run(command: SchemaCommand) -> Result<(), Failure> {
 }
 
 /// Writes a change to the `_schemas` topic in the same way that a schema registry would.
-pub(crate) async fn write_registry_change(client: &Client, change: Change) -> Result<Value, Failure> {
+pub(crate) async fn write_registry_change(client: &Client, change: RegistryChange) -> Result<Value, Failure> {
     let client = client.clone();
     LocalSet::new().run_until(async { SchemaStore::open(client).apply_change(change).await }).await.map_err(to_failure)
 }
@@ -213,7 +218,12 @@ fn to_failure(error: RegistryError) -> Failure {
     Failure::msg(error.message)
 }
 
-fn list_subjects(state: &State, prefix: Option<String>, deleted: bool, format: Format) -> Result<(), Failure> {
+fn list_subjects(
+    state: &RegistryState,
+    prefix: Option<String>,
+    deleted: bool,
+    format: OutputFormat,
+) -> Result<(), Failure> {
     let subjects = state.subjects_json(&ListFilter { prefix, deleted, ..ListFilter::default() });
     let subjects: Vec<&str> = subjects.as_array().into_iter().flatten().filter_map(Value::as_str).collect();
     if subjects.is_empty() {
@@ -225,11 +235,11 @@ fn list_subjects(state: &State, prefix: Option<String>, deleted: bool, format: F
         let numbers: Vec<i32> = versions.iter().map(|version| version.version).collect();
         let (kind, level) = (last.kind.name(), state.compatibility_level(Some(subject)).name());
         match format {
-            Format::Text => {
+            OutputFormat::Text => {
                 let numbers: Vec<String> = numbers.iter().map(i32::to_string).collect();
                 print_line(format_args!("{subject}  {kind}  versions {}  id {}  {level}", numbers.join(","), last.id))?;
             }
-            Format::Json => output::print_json_line(
+            OutputFormat::Json => output::print_json_line(
                 &json!({"subject": subject, "type": kind, "versions": numbers, "id": last.id, "compatibility": level}),
             )?,
         }
@@ -237,7 +247,7 @@ fn list_subjects(state: &State, prefix: Option<String>, deleted: bool, format: F
     Ok(())
 }
 
-fn check_compatibility(state: &State, source: &SchemaFileArgs) -> Result<(), Failure> {
+fn check_compatibility(state: &RegistryState, source: &SchemaFileArgs) -> Result<(), Failure> {
     let conflict =
         state.test_compatibility(&source.subject, None, &source.read()?, source.normalize).map_err(to_failure)?;
     let level = state.compatibility_level(Some(&source.subject)).name();
@@ -262,14 +272,14 @@ async fn get_or_set_compatibility(
 ) -> Result<(), Failure> {
     // If the only argument is a compatibility level, treat it as the level for all subjects instead of as a subject
     // name.
-    let is_level = |word: &String| schema_formats::registry::Level::parse(word).is_some();
+    let is_level = |word: &String| schema_formats::registry::CompatibilityLevel::parse(word).is_some();
     let (subject, level) = match (subject, level) {
         (Some(word), None) if is_level(&word) => (None, Some(word)),
         other => other,
     };
     if let Some(level) = level {
         let config = serde_json::Map::from_iter([("compatibility".to_owned(), json!(level))]);
-        write_registry_change(client, Change::SetConfig { subject: subject.clone(), config }).await?;
+        write_registry_change(client, RegistryChange::SetConfig { subject: subject.clone(), config }).await?;
     }
     print_line(schema_registry::load_schemas(client).await?.compatibility_level(subject.as_deref()).name())
 }

@@ -1,9 +1,9 @@
 //! `thalweg security`: creates a private CA and certificates for a cluster's nodes and users.
 
-mod authority;
+mod certificate_authority;
 mod files;
 
-use authority::CertificateAuthority;
+use certificate_authority::CertificateAuthority;
 use clap::{Args, Subcommand};
 use cli_common::examples;
 use cli_common::output::{Failure, print_line};
@@ -63,15 +63,15 @@ pub(crate) fn run(command: &SecurityCommand) -> Result<(), Failure> {
 fn run_init(init: &InitArgs) -> Result<(), Failure> {
     std::fs::create_dir_all(&init.dir).map_err(|error| Failure::msg(format!("{}: {error}", init.dir.display())))?;
     let dir = absolute_path(&init.dir)?;
-    if dir.join(authority::CA_KEY_FILE).exists() {
+    if dir.join(certificate_authority::CA_KEY_FILE).exists() {
         let name = dir.display();
         return Err(Failure::msg(format!(
             "{name} already contains a certificate authority: specify another directory with --dir"
         )));
     }
     let authority = CertificateAuthority::new()?;
-    write_world_readable(&dir.join(authority::CA_CERT_FILE), &authority.certificate())?;
-    write_secret(&dir.join(authority::CA_KEY_FILE), &authority.private_key_pem())?;
+    write_world_readable(&dir.join(certificate_authority::CA_CERT_FILE), &authority.certificate_pem())?;
+    write_secret(&dir.join(certificate_authority::CA_KEY_FILE), &authority.private_key_pem())?;
     for (at, host) in init.host.iter().enumerate() {
         let id = at + 1;
         write_secret(&dir.join(format!("node-{id}.pem")), &authority.issue(&format!("node-{id}"), Some(host))?)?;
@@ -84,7 +84,7 @@ fn run_init(init: &InitArgs) -> Result<(), Failure> {
     create_user(&dir, &authority, &init.admin, &bootstrap)?;
     print_line(format_args!(
         "do not store {} on the nodes: this key signs user certificates",
-        dir.join(authority::CA_KEY_FILE).display()
+        dir.join(certificate_authority::CA_KEY_FILE).display()
     ))
 }
 
@@ -104,7 +104,8 @@ fn absolute_path(dir: &Path) -> Result<PathBuf, Failure> {
 /// Validates that a name can be used unescaped in a certificate, a file name and an ACL.
 fn user_name(text: &str) -> Result<String, String> {
     let fits = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '_' | '@');
-    // Reserved: `node-1` names a node and `ca` the certificate authority.
+    // Reject names that are already used for other certificates: `node-N` for the nodes and `ca` for the certificate
+    // authority.
     let is_reserved = text.starts_with("node-") || text.starts_with("ca") && matches!(&text[2..], "" | "-key");
     match text.starts_with(|c: char| c.is_ascii_alphanumeric()) && text.chars().all(fits) && !is_reserved {
         true if text != "ANONYMOUS" => Ok(text.to_owned()),

@@ -3,7 +3,7 @@
 pub(super) mod child_processes;
 mod record_schemas;
 
-use crate::cmd::services::ConsoleOptions;
+use crate::cmd::http_services::ConsoleOptions;
 use crate::cmd::storage::{check_config, format_empty};
 use clap::Args;
 use cli_common::examples;
@@ -15,12 +15,12 @@ use cli_common::signals::ShutdownSignals;
 use cli_common::systemd::{READY, STOPPING, notify};
 use config::{NodeConfig, Properties};
 use record_schemas::RegisteredSchemas;
-use schema_registry::Cluster;
-use server::{Environment, Node};
+use schema_registry::ClusterConnectionConfig;
+use server::{Node, NodeEnvironment};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use telemetry::{LogLevels, STATE_DUMP_TARGET};
+use telemetry::{LogLevels, STATE_DUMP_LOG_TARGET};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::Duration;
 
@@ -50,21 +50,22 @@ pub(crate) struct ServerArgs {
     /// Set a config; may be repeated
     #[arg(long, value_name = "NAME=VALUE", value_parser = parse_name_value)]
     set: Vec<(String, String)>,
-    /// Also run a schema registry, such as at 127.0.0.1:8081: `thalweg.schema.registry.listen`
+    /// Also run a schema registry at this address, such as 127.0.0.1:8081 (sets `thalweg.schema.registry.listen`)
     #[arg(long, value_name = "HOST:PORT")]
     schema_registry: Option<String>,
-    /// Also run a REST proxy, such as at 127.0.0.1:8082: `thalweg.rest.proxy.listen`
+    /// Also run a REST proxy at this address, such as 127.0.0.1:8082 (sets `thalweg.rest.proxy.listen`)
     #[arg(long, value_name = "HOST:PORT")]
     rest_proxy: Option<String>,
-    /// Also run the web console, such as at 127.0.0.1:8080: `thalweg.console.listen`
+    /// Also run the web console at this address, such as 127.0.0.1:8080 (sets `thalweg.console.listen`)
     #[arg(long, value_name = "HOST:PORT")]
     console: Option<String>,
     #[command(flatten)]
     console_options: ConsoleOptions,
-    /// Also run the SQL server with ksqlDB's REST API, such as at 127.0.0.1:8088: `thalweg.sql.listen`
+    /// Also run the SQL server with ksqlDB's REST API at this address, such as 127.0.0.1:8088 (sets
+    /// `thalweg.sql.listen`)
     #[arg(long, value_name = "HOST:PORT")]
     sql: Option<String>,
-    /// Also serve SQL to PostgreSQL clients, such as psql: `thalweg.sql.postgres.listen`
+    /// Also serve SQL to PostgreSQL clients, such as psql, at this address (sets `thalweg.sql.postgres.listen`)
     #[arg(long, value_name = "HOST:PORT")]
     postgres: Option<String>,
     #[command(flatten)]
@@ -103,8 +104,8 @@ pub(crate) fn run(command: &ServerArgs) -> Result<(), Failure> {
     if command.config.is_none() && format_empty(&config)? {
         tracing::info!(dir = %config.metadata_log_dir.display(), "formatted an empty data directory as a new cluster");
     }
-    let node = start(config)?;
-    let children = child_processes::start(&node, &command.log)?;
+    let node = start_node(config)?;
+    let children = child_processes::start_service_processes(&node, &command.log)?;
     serve(node, || drop(children))
 }
 
@@ -175,15 +176,16 @@ pub(crate) fn set_data(properties: &mut Properties, data: &Path) {
     properties.set("metadata.log.dir", "");
 }
 
-pub(crate) fn start(config: NodeConfig) -> Result<Node, Failure> {
+pub(crate) fn start_node(config: NodeConfig) -> Result<Node, Failure> {
     ignore_sigquit()?;
-    let environment = Environment { release_memory: cli_common::allocator::release_memory, ..Environment::real() };
+    let environment =
+        NodeEnvironment { release_memory: cli_common::allocator::release_memory, ..NodeEnvironment::real() };
     let node = Node::start(config, environment);
     let node = node.map_err(|error| Failure::msg(format!("the node failed to start: {error}")))?;
     // Enable schema validation only if the node can authenticate to itself. A node that cannot do so has no schema
     // registry to validate against.
     if let Ok((bootstrap, security)) = node.internal_client_config() {
-        node.set_schema_source(Arc::new(RegisteredSchemas::new(Cluster { bootstrap, security })));
+        node.set_schema_source(Arc::new(RegisteredSchemas::new(ClusterConnectionConfig { bootstrap, security })));
     }
     Ok(node)
 }
@@ -249,7 +251,7 @@ fn wait_for_shutdown(node: &Node, ready: impl FnOnce() -> Result<(), Failure>) -
 
 /// Logs the node's current state.
 pub(crate) fn log_state(node: &Node) {
-    node.state_summary().iter().for_each(|line| tracing::info!(target: STATE_DUMP_TARGET, "{line}"));
+    node.state_summary().iter().for_each(|line| tracing::info!(target: STATE_DUMP_LOG_TARGET, "{line}"));
 }
 
 /// Runs `job` and returns its result, or `None` if a shutdown signal arrives first. SIGQUIT calls `on_sigquit` to log the
@@ -310,7 +312,7 @@ mod tests {
                 let listener = config.listener("PLAINTEXT").expect("the listener should exist");
                 assert_eq!((&*listener.bind_endpoint.host, listener.bind_endpoint.port), (bind, 7000));
                 // An empty host means the machine's host name.
-                assert_eq!((&*listener.advertised.host, listener.advertised.port), ("", 7000));
+                assert_eq!((&*listener.advertised_endpoint.host, listener.advertised_endpoint.port), ("", 7000));
             }
         }
     }

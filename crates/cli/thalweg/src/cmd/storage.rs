@@ -1,16 +1,16 @@
 //! `thalweg storage`: offline tools for log directories on this machine.
 
+mod batch_scan;
 mod dump;
 mod files;
 mod format;
 mod info;
-mod scan;
 mod schema;
 mod verify;
 
 use clap::Subcommand;
 use cli_common::examples;
-use cli_common::options::Format;
+use cli_common::options::OutputFormat;
 use cli_common::output::Failure;
 use cli_common::properties::{load_properties, resolve_placeholders};
 use config::{NodeConfig, Properties};
@@ -34,8 +34,8 @@ pub(crate) enum StorageCommand {
         #[arg(conflicts_with = "config")]
         dir: Option<PathBuf>,
         /// Output format
-        #[arg(long, short, value_enum, default_value_t = Format::Text)]
-        output: Format,
+        #[arg(long, short, value_enum, default_value_t = OutputFormat::Text)]
+        output: OutputFormat,
     },
     /// Print a segment, index, snapshot, checkpoint or metadata log as readable lines
     #[command(alias = "dump-log", after_help = examples!(
@@ -51,10 +51,10 @@ pub(crate) enum StorageCommand {
         records: bool,
         /// Decode records as this type [default: inferred from the file's directory]
         #[arg(long, value_enum, value_name = "CONTENT")]
-        decode_as: Option<files::RecordContent>,
+        decode_as: Option<files::RecordKind>,
         /// Output format
-        #[arg(long, short, value_enum, default_value_t = Format::Text)]
-        output: Format,
+        #[arg(long, short, value_enum, default_value_t = OutputFormat::Text)]
+        output: OutputFormat,
     },
     /// Verify every byte of a log directory, partition or segment
     #[command(after_help = examples!("thalweg storage verify thalweg-data"))]
@@ -62,10 +62,10 @@ pub(crate) enum StorageCommand {
         /// A log directory, partition directory or segment
         path: PathBuf,
         /// Output format
-        #[arg(long, short, value_enum, default_value_t = Format::Text)]
-        output: Format,
+        #[arg(long, short, value_enum, default_value_t = OutputFormat::Text)]
+        output: OutputFormat,
     },
-    /// Print a new random ID, such as for --cluster-id
+    /// Print a new random UUID, for example to use as --cluster-id
     #[command(after_help = examples!("thalweg storage random-uuid"))]
     RandomUuid,
 }

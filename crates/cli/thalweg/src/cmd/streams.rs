@@ -2,7 +2,7 @@
 
 use clap::Subcommand;
 use cli_common::examples;
-use cli_common::options::{ConnectionArgs, Format};
+use cli_common::options::{ConnectionArgs, OutputFormat};
 use cli_common::output::{self, Failure};
 use client::Admin;
 use serde_json::json;
@@ -39,7 +39,7 @@ pub(crate) async fn run(command: StreamsCommand) -> Result<(), Failure> {
     if execute {
         admin.reset_streams_application(&application).await?;
     }
-    if connection.output == Format::Json {
+    if connection.output == OutputFormat::Json {
         return output::print_json_line(&json!({ "application": application, "topics": topics, "executed": execute }));
     }
     let status = if execute { "deleted" } else { "would be deleted (run with --execute to delete them)" };

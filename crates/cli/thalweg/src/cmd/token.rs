@@ -5,7 +5,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use clap::Subcommand;
 use cli_common::examples;
-use cli_common::options::{ConnectionArgs, Format};
+use cli_common::options::{ConnectionArgs, OutputFormat};
 use cli_common::output::{self, Failure};
 use cli_common::time::{format_millis, parse_duration_millis};
 use client::{Admin, DelegationToken};
@@ -31,7 +31,7 @@ pub(crate) enum TokenCommand {
         #[command(flatten)]
         connection: ConnectionArgs,
     },
-    /// List tokens that you own, created, may renew or may describe
+    /// List the tokens that you own, that you created, or that you are authorized to renew or describe
     #[command(aliases = ["ls", "describe"], after_help = examples!("thalweg token list", "thalweg token list --owner alice"))]
     List {
         /// Only tokens owned by this user; may be repeated
@@ -88,25 +88,25 @@ pub(crate) async fn run(command: TokenCommand) -> Result<(), Failure> {
         TokenCommand::Renew { id, period, .. } => {
             let until = format_millis(admin.renew_token(&find_token(&admin, &id).await?.hmac, period).await?);
             match format {
-                Format::Json => output::print_json_line(&json!({ "id": id, "expires": until })),
-                Format::Text => output::print_line(format_args!("token {id} is valid until {until}")),
+                OutputFormat::Json => output::print_json_line(&json!({ "id": id, "expires": until })),
+                OutputFormat::Text => output::print_line(format_args!("token {id} is valid until {until}")),
             }
         }
         TokenCommand::Expire { id, .. } => {
             admin.end_token(&find_token(&admin, &id).await?.hmac).await?;
             match format {
-                Format::Json => output::print_json_line(&json!({ "ended": id })),
-                Format::Text => output::print_line(format_args!("token {id} is now expired")),
+                OutputFormat::Json => output::print_json_line(&json!({ "ended": id })),
+                OutputFormat::Text => output::print_line(format_args!("token {id} is now expired")),
             }
         }
     }
 }
 
 /// Prints a new token as properties that can be appended to a client config.
-fn print_created_token(token: &DelegationToken, format: Format) -> Result<(), Failure> {
+fn print_created_token(token: &DelegationToken, format: OutputFormat) -> Result<(), Failure> {
     let DelegationToken { id, owner, expiry_timestamp_ms, max_timestamp_ms, .. } = token;
     let secret = STANDARD.encode(&token.hmac);
-    if format == Format::Json {
+    if format == OutputFormat::Json {
         let mut json = token_to_json(token);
         json["hmac"] = Value::String(secret);
         return output::print_json_line(&json);
@@ -131,9 +131,9 @@ fn token_to_json(token: &DelegationToken) -> Value {
     })
 }
 
-async fn list_tokens(admin: &Admin, owners: &[String], format: Format) -> Result<(), Failure> {
+async fn list_tokens(admin: &Admin, owners: &[String], format: OutputFormat) -> Result<(), Failure> {
     let tokens = admin.tokens(Some(owners).filter(|owners| !owners.is_empty())).await?;
-    if format == Format::Json {
+    if format == OutputFormat::Json {
         return tokens.iter().try_for_each(|token| output::print_json_line(&token_to_json(token)));
     }
     if tokens.is_empty() {

@@ -9,10 +9,10 @@ mod verify;
 
 use crate::cmd::unimplemented_configs;
 use crate::names;
-use crate::position::{Position, parse_position};
+use crate::position::{OffsetPosition, parse_position};
 use clap::Subcommand;
 use cli_common::examples;
-use cli_common::options::{ConnectionArgs, Format, parse_name_value};
+use cli_common::options::{ConnectionArgs, OutputFormat, parse_name_value};
 use cli_common::output::{self, Failure};
 use client::{Admin, ConfigResource, NewTopic};
 use serde_json::{Value, json};
@@ -41,7 +41,7 @@ pub(crate) enum TopicCommand {
         replication_factor: Option<i16>,
         /// Brokers for each partition, preferred leader first; replaces --partitions and --replication-factor
         #[arg(long, value_name = "BROKER:BROKER,..", value_parser = parse_assignment, conflicts_with_all = ["partitions", "replication_factor"])]
-        replica_assignment: Option<Assignment>,
+        replica_assignment: Option<ReplicaAssignmentArg>,
         /// Set a topic config; may be repeated
         #[arg(long, short, alias = "topic-config", value_name = "NAME=VALUE", value_parser = parse_name_value)]
         config: Vec<(String, String)>,
@@ -141,10 +141,10 @@ pub(crate) enum TopicCommand {
         /// Only this partition; may be repeated
         #[arg(long, short, alias = "partitions", value_delimiter = ',')]
         partition: Vec<i32>,
-        /// The first record to keep: an offset, -N for the last N of each partition, a duration ago such as 7d, a time
-        /// such as 2026-11-24T10:00Z, or latest to keep none
+        /// The first record to keep. Accepts an offset, -N (keep the last N records of each partition), an age such as
+        /// 7d, a time such as 2026-11-24T10:00Z, or `latest` (keep nothing)
         #[arg(long, alias = "offset", value_name = "WHERE", value_parser = parse_position, allow_hyphen_values = true)]
-        before: Position,
+        before: OffsetPosition,
         #[command(flatten)]
         connection: ConnectionArgs,
     },
@@ -186,13 +186,13 @@ pub(crate) enum TopicCommand {
 
 /// The replica assignment: broker IDs by partition.
 #[derive(Clone)]
-pub(crate) struct Assignment(BTreeMap<i32, Vec<i32>>);
+pub(crate) struct ReplicaAssignmentArg(BTreeMap<i32, Vec<i32>>);
 
-fn parse_assignment(text: &str) -> Result<Assignment, String> {
+fn parse_assignment(text: &str) -> Result<ReplicaAssignmentArg, String> {
     let brokers = |partition: &str| partition.split(':').map(|id| id.trim().parse().ok()).collect::<Option<Vec<i32>>>();
     let partitions: Option<Vec<_>> = text.split(',').map(brokers).collect();
     let partitions = partitions.ok_or_else(|| "expected broker IDs such as 1:2,2:3".to_owned())?;
-    Ok(Assignment((0..).zip(partitions).collect()))
+    Ok(ReplicaAssignmentArg((0..).zip(partitions).collect()))
 }
 
 impl TopicCommand {
@@ -285,7 +285,7 @@ async fn create_topic(
     new: &NewTopic,
     lenient: bool,
     validate_only: bool,
-    format: Format,
+    format: OutputFormat,
 ) -> Result<(), Failure> {
     let created = match admin.create_topic(new, validate_only).await {
         Ok(created) => created,
@@ -323,14 +323,14 @@ async fn create_topic(
     print_result(format, value, &format!("{verb} topic {}{shape}", new.name))
 }
 
-fn print_result(format: Format, value: Value, sentence: &str) -> Result<(), Failure> {
+fn print_result(format: OutputFormat, value: Value, sentence: &str) -> Result<(), Failure> {
     match format {
-        Format::Json => output::print_json_line(&value),
-        Format::Text => output::print_line(sentence),
+        OutputFormat::Json => output::print_json_line(&value),
+        OutputFormat::Text => output::print_line(sentence),
     }
 }
 
-async fn list_topics(admin: &Admin, names: &[String], internal: bool, format: Format) -> Result<(), Failure> {
+async fn list_topics(admin: &Admin, names: &[String], internal: bool, format: OutputFormat) -> Result<(), Failure> {
     let topics = match internal && names.is_empty() {
         true => admin.list_topics().await?,
         false => resolve_topics(admin, names).await?,
@@ -340,8 +340,8 @@ async fn list_topics(admin: &Admin, names: &[String], internal: bool, format: Fo
     }
     for topic in topics {
         match format {
-            Format::Text => output::print_line(&topic.name)?,
-            Format::Json => output::print_json_line(&json!({
+            OutputFormat::Text => output::print_line(&topic.name)?,
+            OutputFormat::Json => output::print_json_line(&json!({
                 "topic": topic.name, "id": topic.id.to_string(), "internal": topic.internal, "partitions": topic.partitions.len(),
             }))?,
         }
@@ -354,7 +354,7 @@ async fn alter_topic(
     topic: &str,
     partitions: Option<i32>,
     changes: &BTreeMap<String, Option<String>>,
-    format: Format,
+    format: OutputFormat,
 ) -> Result<(), Failure> {
     if partitions.is_none() && changes.is_empty() {
         return Err(Failure::msg("nothing to change: specify --partitions, --config or --unset"));
@@ -368,7 +368,7 @@ async fn alter_topic(
     print_result(format, json!({"topic": topic, "altered": true}), &format!("altered topic {topic}"))
 }
 
-async fn delete_topics(admin: &Admin, topics: &[String], lenient: bool, format: Format) -> Result<(), Failure> {
+async fn delete_topics(admin: &Admin, topics: &[String], lenient: bool, format: OutputFormat) -> Result<(), Failure> {
     for topic in &names::topics_to_delete(admin, topics, lenient).await? {
         match admin.delete_topic(topic).await {
             Ok(()) => {

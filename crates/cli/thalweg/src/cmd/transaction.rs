@@ -3,7 +3,7 @@
 use crate::cmd::group::parse_one_of;
 use clap::Subcommand;
 use cli_common::examples;
-use cli_common::options::{ConnectionArgs, Format};
+use cli_common::options::{ConnectionArgs, OutputFormat};
 use cli_common::output::{self, Failure};
 use cli_common::time::{format_millis, now_ms, parse_duration_millis};
 use client::{
@@ -14,8 +14,8 @@ use serde_json::{Value, json};
 use tokio::time::Duration;
 use types::ErrorCode;
 
-/// The transaction timeout of the producer that `terminate` creates to fence the old producer. That producer never
-/// opens a transaction, so any value works.
+/// The transaction timeout for the temporary producer that `terminate` creates to fence the existing one. Any value
+/// works, because the temporary producer never opens a transaction.
 const FENCING_PRODUCER_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Subcommand)]
@@ -78,7 +78,7 @@ pub(crate) enum TransactionCommand {
 
 /// The states of a transactional ID. Validated here because a broker returns an empty list for an unknown state, which
 /// would hide a typo.
-const STATES: [&str; 8] = [
+const TRANSACTION_STATES: [&str; 8] = [
     "Empty",
     "Ongoing",
     "PrepareCommit",
@@ -90,7 +90,7 @@ const STATES: [&str; 8] = [
 ];
 
 fn parse_transaction_state(text: &str) -> Result<String, String> {
-    parse_one_of(&STATES, text)
+    parse_one_of(&TRANSACTION_STATES, text)
 }
 
 fn parse_duration_arg(text: &str) -> Result<i64, String> {
@@ -115,19 +115,19 @@ pub(crate) async fn run(command: TransactionCommand) -> Result<(), Failure> {
     match command {
         TransactionCommand::List { state, .. } => list_transactions(&admin, &state, format).await,
         TransactionCommand::Describe { id, .. } => print_transaction(&admin, &id, format).await,
-        TransactionCommand::Terminate { id, .. } => terminate(&admin, &id, format).await,
+        TransactionCommand::Terminate { id, .. } => force_terminate_transaction(&admin, &id, format).await,
         TransactionCommand::Producers { topic, partition, .. } => {
             print_producers(&admin, &topic, partition, format).await
         }
         TransactionCommand::Hanging { topic, older_than, abort, .. } => {
-            find_hanging(&admin, topic.as_deref(), older_than, abort, format).await
+            find_hanging_transactions(&admin, topic.as_deref(), older_than, abort, format).await
         }
     }
 }
 
-async fn list_transactions(admin: &Admin, states: &[String], format: Format) -> Result<(), Failure> {
+async fn list_transactions(admin: &Admin, states: &[String], format: OutputFormat) -> Result<(), Failure> {
     let listed = admin.list_transactions(states).await?;
-    if format == Format::Json {
+    if format == OutputFormat::Json {
         return listed.iter().try_for_each(|one| {
             output::print_json_line(&json!({
                 "transactional_id": one.id, "state": one.state, "producer_id": one.producer_id,
@@ -157,10 +157,10 @@ async fn describe_transaction(admin: &Admin, id: &str) -> Result<TransactionDesc
     }
 }
 
-async fn print_transaction(admin: &Admin, id: &str, format: Format) -> Result<(), Failure> {
+async fn print_transaction(admin: &Admin, id: &str, format: OutputFormat) -> Result<(), Failure> {
     let known = describe_transaction(admin, id).await?;
     let started_ms = (known.started_ms >= 0).then_some(known.started_ms);
-    if format == Format::Json {
+    if format == OutputFormat::Json {
         let partition = |(topic, partition): &(String, i32)| json!({"topic": topic, "partition": partition});
         return output::print_json_line(&json!({
             "transactional_id": id, "state": known.state, "producer_id": known.producer_id,
@@ -168,7 +168,7 @@ async fn print_transaction(admin: &Admin, id: &str, format: Format) -> Result<()
             "started_ms": started_ms, "partitions": known.partitions.iter().map(partition).collect::<Vec<Value>>(),
         }));
     }
-    output::print_line(format_args!("transactional id  {}", output::sanitize(id)))?;
+    output::print_line(format_args!("transactional id  {}", output::sanitize_for_terminal(id)))?;
     output::print_line(format_args!("state             {}", known.state))?;
     output::print_line(format_args!("producer          {} with epoch {}", known.producer_id, known.producer_epoch))?;
     output::print_line(format_args!("coordinator       node {}", known.coordinator))?;
@@ -181,7 +181,7 @@ async fn print_transaction(admin: &Admin, id: &str, format: Format) -> Result<()
 }
 
 /// Initializes a new producer with the transactional ID, which aborts the open transaction and fences the old producer.
-async fn terminate(admin: &Admin, id: &str, format: Format) -> Result<(), Failure> {
+async fn force_terminate_transaction(admin: &Admin, id: &str, format: OutputFormat) -> Result<(), Failure> {
     // Check that the transactional ID exists first, because initializing a producer with an unknown ID would create
     // that ID.
     describe_transaction(admin, id).await?;
@@ -189,17 +189,17 @@ async fn terminate(admin: &Admin, id: &str, format: Format) -> Result<(), Failur
     let options = ProducerOptions { transactional: Some(transactional), ..ProducerOptions::default() };
     Producer::new(admin.client().clone(), options).await?;
     match format {
-        Format::Json => output::print_json_line(&json!({"transactional_id": id, "terminated": true})),
-        Format::Text => output::print_line(format_args!(
+        OutputFormat::Json => output::print_json_line(&json!({"transactional_id": id, "terminated": true})),
+        OutputFormat::Text => output::print_line(format_args!(
             "transactional id {} has no open transaction, and its producer is fenced",
-            output::sanitize(id)
+            output::sanitize_for_terminal(id)
         )),
     }
 }
 
-async fn print_producers(admin: &Admin, topic: &str, partition: i32, format: Format) -> Result<(), Failure> {
+async fn print_producers(admin: &Admin, topic: &str, partition: i32, format: OutputFormat) -> Result<(), Failure> {
     let producers = admin.describe_producers(topic, partition).await?;
-    if format == Format::Json {
+    if format == OutputFormat::Json {
         return producers.iter().try_for_each(|one| {
             output::print_json_line(&json!({
                 "producer_id": one.producer_id, "producer_epoch": one.producer_epoch, "last_sequence": one.last_sequence,
@@ -226,12 +226,12 @@ async fn print_producers(admin: &Admin, topic: &str, partition: i32, format: For
     output::print_table(&headings, &producers.iter().map(row).collect::<Vec<_>>())
 }
 
-async fn find_hanging(
+async fn find_hanging_transactions(
     admin: &Admin,
     topic: Option<&str>,
     older_ms: i64,
     abort: bool,
-    format: Format,
+    format: OutputFormat,
 ) -> Result<(), Failure> {
     let metadata = admin.client().refresh_all().await?;
     if let Some(topic) = topic.filter(|topic| !metadata.topics.contains_key(*topic)) {
@@ -246,7 +246,7 @@ async fn find_hanging(
     for one in found.iter().filter(|_| abort) {
         admin.abort_in_partition(one).await?;
     }
-    if format == Format::Json {
+    if format == OutputFormat::Json {
         return found.iter().try_for_each(|one| output::print_json_line(&hanging_to_json(one, abort)));
     }
     if found.is_empty() {

@@ -2,7 +2,7 @@
 
 use super::{Admin, ConfigResource};
 use crate::error::Error;
-use authorizer::{Acl, Authorizer, Filter, Operation, SuperUsers};
+use authorizer::{Acl, AclFilter, Authorizer, Operation, SuperUsers};
 use protocol::messages::alter_client_quotas_request::{self as quota, AlterClientQuotasRequest};
 use protocol::messages::create_acls_request::{AclCreation, CreateAclsRequest};
 use protocol::messages::delete_acls_request::{DeleteAclsFilter, DeleteAclsRequest};
@@ -116,7 +116,7 @@ impl Admin {
     ///
     /// # Errors
     /// Fails if the broker rejects the request or has no authorizer.
-    pub async fn acls(&self, filter: &Filter) -> Result<Vec<Acl>, Error> {
+    pub async fn acls(&self, filter: &AclFilter) -> Result<Vec<Acl>, Error> {
         let deletion_filter = to_delete_acls_filter(filter);
         let request = DescribeAclsRequest {
             resource_type_filter: deletion_filter.resource_type_filter,
@@ -150,7 +150,7 @@ impl Admin {
     /// # Errors
     /// Fails if the broker rejects the request or has no authorizer.
     pub async fn build_authorizer(&self) -> Result<(Authorizer, bool), Error> {
-        let acls: Vec<Arc<Acl>> = self.acls(&Filter::MATCH_ALL).await?.into_iter().map(Arc::new).collect();
+        let acls: Vec<Arc<Acl>> = self.acls(&AclFilter::MATCH_ALL).await?.into_iter().map(Arc::new).collect();
         let node = self.client.metadata().brokers.keys().next().copied();
         let configs = self.describe_configs(&ConfigResource::Broker(node)).await?;
         let value =
@@ -195,7 +195,7 @@ impl Admin {
     ///
     /// # Errors
     /// Fails if the broker rejects the request.
-    pub async fn delete_acls(&self, filter: &Filter) -> Result<Vec<Acl>, Error> {
+    pub async fn delete_acls(&self, filter: &AclFilter) -> Result<Vec<Acl>, Error> {
         let request =
             DeleteAclsRequest { filters: vec![to_delete_acls_filter(filter)], ..DeleteAclsRequest::default() };
         let context = "cannot delete ACLs";
@@ -277,7 +277,7 @@ impl Admin {
 }
 
 /// Converts an ACL filter to the filter type used in a DeleteAcls request.
-fn to_delete_acls_filter(filter: &Filter) -> DeleteAclsFilter<'_> {
+fn to_delete_acls_filter(filter: &AclFilter) -> DeleteAclsFilter<'_> {
     const MATCH_ANY: i8 = 1;
     DeleteAclsFilter {
         resource_type_filter: filter.resource_type.map_or(MATCH_ANY, authorizer::ResourceType::code),

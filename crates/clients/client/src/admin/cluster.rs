@@ -6,7 +6,7 @@ use crate::error::Error;
 use crate::metadata::{BrokerNode, TopicMetadata};
 use network::Channel;
 use protocol::ApiKey;
-use protocol::extension::UNCLEANABLE_TAG;
+use protocol::custom_tagged_fields::UNCLEANABLE_PARTITION_TAG;
 use protocol::messages::add_raft_voter_request::{self, AddRaftVoterRequest};
 use protocol::messages::api_versions_request::ApiVersionsRequest;
 use protocol::messages::describe_cluster_request::DescribeClusterRequest;
@@ -68,8 +68,7 @@ pub struct LogDirReplica {
     pub size_bytes: i64,
     /// The replica's lag in offsets.
     pub offset_lag: i64,
-    /// Whether this is a future replica: a copy that is being built in this log directory while the partition moves
-    /// from another log directory.
+    /// Whether this is a future replica, meaning a copy that is being moved into this log directory from another one.
     pub is_future: bool,
     /// Whether compaction has stopped because the log is corrupt. Only Thalweg brokers report this.
     pub is_uncleanable: bool,
@@ -266,10 +265,7 @@ impl Admin {
         self.client.with_retries(context, attempt).await
     }
 
-    /// Unregisters a permanently removed broker.
-    ///
-    /// # Errors
-    /// Fails if the controller rejects the request.
+    /// Unregisters a broker that has been permanently removed from the cluster.
     pub async fn unregister_broker(&self, broker_id: i32) -> Result<(), Error> {
         let context = format!("cannot unregister broker {broker_id}");
         let request = UnregisterBrokerRequest { broker_id, ..UnregisterBrokerRequest::default() };
@@ -282,10 +278,10 @@ impl Admin {
         self.client.with_retries(&context, attempt).await
     }
 
-    /// Promotes an observer controller to a voter of the metadata quorum (KIP-853).
+    /// Promotes a controller from observer to voter in the metadata quorum (KIP-853).
     ///
     /// # Errors
-    /// Fails if the other controllers cannot reach it, or if the quorum rejects the request.
+    /// Fails if the other controllers cannot reach the new voter, or if the quorum rejects the request.
     pub async fn add_controller(
         &self,
         controller: &QuorumReplica,
@@ -474,7 +470,7 @@ fn log_dir(dir: protocol::messages::describe_log_dirs_response::DescribeLogDirsR
             size_bytes: partition.partition_size,
             offset_lag: partition.offset_lag,
             is_future: partition.is_future_key,
-            is_uncleanable: partition.unknown_tags.get(UNCLEANABLE_TAG).is_some(),
+            is_uncleanable: partition.unknown_tags.get(UNCLEANABLE_PARTITION_TAG).is_some(),
         }));
     }
     LogDirDescription {

@@ -95,8 +95,8 @@ impl ConfigSource {
     }
 }
 
-/// One of the values that a config can take from different sources. The value applies unless a source with higher
-/// precedence also sets the config.
+/// A config's value at one source, such as the topic, the broker or the built-in default. The synonym with the highest
+/// precedence determines the effective value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConfigSynonym {
     /// The name under which the value is set.
@@ -197,7 +197,7 @@ impl Admin {
                 _ => self.client.controller_channel().await?,
             };
             if channel.broker_versions(ApiKey::IncrementalAlterConfigs).is_some() {
-                self.alter_incrementally(&channel, resource, changes, &context).await
+                self.incremental_alter_configs(&channel, resource, changes, &context).await
             } else {
                 self.legacy_alter_configs(&channel, resource, changes, &context).await
             }
@@ -206,7 +206,7 @@ impl Admin {
         self.client.with_retries_unless(&context, attempt, unknown).await
     }
 
-    async fn alter_incrementally(
+    async fn incremental_alter_configs(
         &self,
         channel: &Channel,
         resource: &ConfigResource,
@@ -248,8 +248,8 @@ impl Admin {
             if entry.source.is_set_on(resource) {
                 if entry.sensitive && !changes.contains_key(&entry.name) {
                     let secret = format!(
-                        "{context}: this broker only supports replacing all configs and does not return the \
-                             sensitive value {}",
+                        "{context}: this broker can only replace all configs at once, which would lose the sensitive \
+                         config {} because its value cannot be read",
                         entry.name
                     );
                     return Err(Error::Invalid(secret));

@@ -17,7 +17,7 @@ use crate::fetch_types::Isolation;
 pub use describe::{DescribeGroupOptions, GroupDescription, GroupMember};
 pub use lag::{GroupLag, NextRecord};
 use network::Channel;
-use protocol::extension::GROUP_LAG;
+use protocol::custom_tagged_fields::GROUP_LAG;
 use protocol::messages::delete_groups_request::DeleteGroupsRequest;
 use protocol::messages::list_groups_request::ListGroupsRequest;
 use protocol::messages::offset_commit_request::{
@@ -34,7 +34,8 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use types::ErrorCode;
 
-/// First ListGroups versions that can filter by state (KIP-518) and by type (KIP-848).
+/// First ListGroups version that can filter by state (KIP-518). The next constant is the equivalent for filtering by
+/// type (KIP-848).
 const STATE_FILTER_MIN_VERSION: i16 = 4;
 const TYPE_FILTER_MIN_VERSION: i16 = 5;
 /// First ListGroups version with tagged fields.
@@ -57,7 +58,7 @@ pub struct ListedGroup {
     pub protocol_type: String,
     /// The group state, such as `Stable`. Empty if the broker is too old to report it.
     pub state: String,
-    /// The group's lag as JSON, taken from the coordinator's most recent once-a-minute sample. `None` if lag was not
+    /// The group's lag as JSON, from the coordinator's latest measurement (taken once a minute). `None` if lag was not
     /// requested or the coordinator has not measured it.
     pub lag: Option<String>,
 }
@@ -147,7 +148,7 @@ impl Admin {
     }
 
     /// Returns a connection to a group's coordinator, and the coordinator's node ID.
-    async fn coordinator(&self, group: &str) -> Result<(Channel, i32), Error> {
+    async fn connect_to_coordinator(&self, group: &str) -> Result<(Channel, i32), Error> {
         let node = self.client.find_coordinator(CoordinatorKind::Group, group).await?;
         Ok((self.client.channel(PoolId::SHARED, node).await?, node))
     }
@@ -166,7 +167,7 @@ impl Admin {
     ) -> Result<BTreeMap<TopicPartition, CommittedOffset>, Error> {
         let context = format!("cannot fetch the offsets of group {group}");
         let attempt = async || {
-            let (channel, _) = self.coordinator(group).await?;
+            let (channel, _) = self.connect_to_coordinator(group).await?;
             let version = channel.negotiate_version::<OffsetFetchRequest<'_>>(2..=TOPIC_NAMES_MAX_VERSION)?;
             // Versions before 7 do not support `require_stable`.
             let require_stable = isolation == Isolation::ReadCommitted && version >= REQUIRE_STABLE_MIN_VERSION;
@@ -187,7 +188,7 @@ impl Admin {
     /// Commits offsets for a group that has no members, creating the group if it does not exist.
     ///
     /// # Errors
-    /// Fails if the coordinator rejects an offset, with UNKNOWN_MEMBER_ID if the group has members.
+    /// Fails if the coordinator rejects an offset. The error is UNKNOWN_MEMBER_ID if the group has members.
     pub async fn commit_group_offsets(
         &self,
         group: &str,
@@ -228,7 +229,7 @@ impl Admin {
             ..OffsetCommitRequest::default()
         };
         let attempt = async || {
-            let (channel, _) = self.coordinator(group).await?;
+            let (channel, _) = self.connect_to_coordinator(group).await?;
             let version = channel.negotiate_version::<OffsetCommitRequest<'_>>(2..=TOPIC_NAMES_MAX_VERSION)?;
             let frame = channel.send(&request, version).await?;
             let response = frame.decode()?;
@@ -258,7 +259,7 @@ impl Admin {
         let request =
             OffsetDeleteRequest { group_id: Cow::Borrowed(group), topics: topics.into_iter().map(topic).collect() };
         let attempt = async || {
-            let (channel, _) = self.coordinator(group).await?;
+            let (channel, _) = self.connect_to_coordinator(group).await?;
             let frame = self.client.send(&channel, &request).await?;
             let response = frame.decode()?;
             Error::check_error_code(&*context, response.error_code, None)?;
@@ -282,7 +283,7 @@ impl Admin {
         let request =
             DeleteGroupsRequest { groups_names: vec![Cow::Borrowed(group)], ..DeleteGroupsRequest::default() };
         let attempt = async || {
-            let (channel, _) = self.coordinator(group).await?;
+            let (channel, _) = self.connect_to_coordinator(group).await?;
             let frame = self.client.send(&channel, &request).await?;
             let response = frame.decode()?;
             let result =

@@ -6,8 +6,8 @@ use crate::metadata::PartitionMetadata;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// The timeout for DescribeQuorum. A broker does not respond to that request while there is no active controller, so
-/// the timeout is longer than a controller election takes.
+/// The timeout for DescribeQuorum. It is longer than a controller election takes, because a broker does not answer the
+/// request until there is an active controller.
 const QUORUM_WAIT: Duration = Duration::from_secs(5);
 /// A controller is reported as lagging if it has not been caught up for this many milliseconds. A healthy controller
 /// fetches twice a second.
@@ -25,7 +25,8 @@ pub struct HealthProblem {
 }
 
 impl HealthProblem {
-    /// Returns the problem reported when there is no active controller, so metadata cannot change.
+    /// Returns the problem to report when there is no active controller. In that state, the cluster metadata cannot
+    /// change.
     #[must_use]
     pub fn no_active_controller() -> HealthProblem {
         HealthProblem {
@@ -49,7 +50,7 @@ pub struct ClusterHealth {
     pub topics: usize,
     /// Total number of partitions.
     pub partitions: usize,
-    /// The metadata quorum; `None` without an active controller, and before Kafka 3.3.
+    /// The metadata quorum. `None` if there is no active controller or the cluster is older than Kafka 3.3.
     pub quorum: Option<QuorumDescription>,
 }
 
@@ -99,7 +100,9 @@ impl Admin {
 
 fn lagging_voter_problems(quorum: &QuorumDescription) -> Vec<HealthProblem> {
     let problem = |subject: String, reason: String| {
-        let fix = "check the controllers' logs and the network between them: `thalweg cluster quorum`".to_owned();
+        let fix =
+            "run `thalweg cluster quorum` for details, and check the controllers' logs and the network between them"
+                .to_owned();
         HealthProblem { subject, reason, fix }
     };
     if quorum.leader_id < 0 {

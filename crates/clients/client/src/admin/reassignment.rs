@@ -46,7 +46,7 @@ fn group_by_topic<T>(all: impl IntoIterator<Item = (String, T)>) -> BTreeMap<Str
 impl Admin {
     /// Elects the preferred leader of each of `partitions`, or of all partitions if `None`. If `unclean` is true,
     /// elects an out-of-sync replica for partitions that have no available in-sync replica, which may lose records.
-    /// Returns the partitions that needed an election but for which it failed.
+    /// Returns the partitions whose election failed, not counting those that needed no election.
     ///
     /// # Errors
     /// Fails if the controller rejects the whole request.

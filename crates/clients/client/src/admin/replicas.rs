@@ -10,7 +10,8 @@ use record::BatchView;
 use std::borrow::Cow;
 use types::{ErrorCode, Uuid};
 
-/// First Fetch version in which followers serve consumers (KIP-392), and last version with topic names.
+/// First Fetch version that lets consumers fetch from followers (KIP-392). The next constant is the last version that
+/// identifies topics by name.
 const FOLLOWER_FETCH_MIN_VERSION: i16 = 11;
 const TOPIC_NAMES_MAX_VERSION: i16 = 12;
 /// The maximum wait of a fetch, in milliseconds. The fetch has to wait because a follower exposes new records only

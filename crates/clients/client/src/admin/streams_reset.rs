@@ -39,8 +39,8 @@ impl Admin {
         Ok(topics.filter(is_internal).collect())
     }
 
-    /// Deletes the committed offsets and the internal topics of a streams application. At its next start it reads its
-    /// input from the beginning and discards its local state.
+    /// Deletes the committed offsets and the internal topics of a streams application. The next time the application
+    /// starts, it discards its local state and reads its input from the beginning.
     ///
     /// # Errors
     /// Returns NON_EMPTY_GROUP, and deletes nothing, while an instance is running.

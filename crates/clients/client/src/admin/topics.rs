@@ -142,7 +142,7 @@ impl Admin {
             validate_only,
             ..CreatePartitionsRequest::default()
         };
-        let context = format!("cannot increase topic {name} to {count} partitions");
+        let context = format!("cannot increase the partition count of topic {name} to {count}");
         let attempt = async || {
             let channel = self.client.controller_channel().await?;
             let frame = self.client.send(&channel, &request).await?;

@@ -168,7 +168,8 @@ impl Admin {
         Ok(hanging)
     }
 
-    /// Returns whether `found` is part of the open transaction of this transactional ID.
+    /// Returns whether the suspected hanging transaction `found` matches the transaction that the coordinator has open
+    /// for transactional ID `id`.
     async fn is_in_open_transaction(&self, id: &str, found: &HangingTransaction) -> Result<bool, Error> {
         match self.describe_transaction(id).await {
             Ok(known) => {
@@ -183,8 +184,8 @@ impl Admin {
     /// Aborts a transaction in one partition by writing the marker directly, bypassing the coordinator.
     ///
     /// # Errors
-    /// Fails if the leader rejects the marker, with INVALID_PRODUCER_EPOCH if the producer has written with a newer
-    /// epoch.
+    /// Fails if the leader rejects the marker. The error is INVALID_PRODUCER_EPOCH if the producer has written with a
+    /// newer epoch.
     pub async fn abort_in_partition(&self, hanging: &HangingTransaction) -> Result<(), Error> {
         let HangingTransaction { topic, partition, producer } = hanging;
         let context =

@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use tokio::sync::Notify;
 use tokio::time::{Duration, Instant};
 
-/// The target minimum time between any two heartbeats of a client, averaged over all of its group members.
+/// The desired average time between heartbeats, counting those of all group members that share the client.
 const MIN_HEARTBEAT_SPACING: Duration = Duration::from_millis(150);
 /// When a client has many group members, their heartbeats are sent in batches. This is the approximate number of
 /// batches per heartbeat interval.
@@ -31,7 +31,7 @@ pub(crate) struct HeartbeatScheduler {
 }
 
 impl HeartbeatScheduler {
-    /// Returns a member's heartbeat interval: between a 15th and a third of its session timeout.
+    /// Returns a member's heartbeat interval, which is between 1/15 and 1/3 of its session timeout.
     fn heartbeat_interval(&self, session: Duration) -> Duration {
         let count = u32::try_from(self.count.load(Ordering::Relaxed)).unwrap_or(u32::MAX);
         min_heartbeat_interval(session).max(MIN_HEARTBEAT_SPACING.saturating_mul(count)).min(session / 3)
@@ -54,8 +54,8 @@ impl HeartbeatScheduler {
         MIN_METADATA_AGE.max((MIN_HEARTBEAT_SPACING * 2).saturating_mul(count)).min(MAX_METADATA_AGE)
     }
 
-    /// Notifies all members on this client that one member's group is rebalancing. If the cause is a process that
-    /// joined or left, the other members' groups may be rebalancing too.
+    /// Tells all group members on this client that one of them has seen a rebalance. Their groups may be rebalancing
+    /// too, for example because a process with members in several groups has started or stopped.
     pub(crate) fn notify_rebalance(&self) {
         *self.rebalanced_at.lock() = Some(Instant::now());
         self.rebalance_notify.notify_waiters();
@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn batching_heartbeats_never_sends_one_later_than_its_interval() {
+    fn heartbeat_batching_never_delays_a_heartbeat() {
         let (members, started) = (HeartbeatScheduler::default(), Instant::now());
         let lasts = || (0..1_000).map(|member| started + Duration::from_millis(15) * member);
         assert!(
@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn rebalance_moves_next_heartbeat_earlier_but_respects_minimum_interval() {
+    async fn rebalance_triggers_early_heartbeat() {
         let (members, last) = (HeartbeatScheduler::default(), Instant::now());
         let planned = last + Duration::from_secs(15);
         assert_eq!(members.heartbeat_due_at(planned, last, SESSION_TIMEOUT), planned);

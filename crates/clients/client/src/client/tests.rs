@@ -8,7 +8,7 @@ use tokio::time::Instant;
 /// Regression test: when a broker advertised an unreachable address, the client retried silently for half a minute.
 #[tokio::test(start_paused = true)]
 async fn unreachable_advertised_address_fails_immediately() {
-    // Bound but not listening: no other process can take the port, and connections are refused.
+    // Bind the socket without listening on it, so that connections are refused and no other process can take the port.
     let nowhere = TcpSocket::new_v4().expect("the socket should be created");
     nowhere.bind("127.0.0.1:0".parse().expect("the address should parse")).expect("the socket should bind");
     let address = nowhere.local_addr().expect("bound");

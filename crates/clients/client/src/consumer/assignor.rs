@@ -37,8 +37,8 @@ pub trait Assignor: Send {
     ) -> BTreeMap<String, Assignment>;
 }
 
-/// Java's `RangeAssignor`, which every client supports. Assigns contiguous ranges per topic, with the larger ranges
-/// first.
+/// The equivalent of Java's `RangeAssignor`, which every client supports. Splits each topic's partitions into
+/// contiguous ranges, one per member. If they do not divide evenly, the first members get one extra partition.
 pub(crate) struct RangeAssignor;
 
 impl Assignor for RangeAssignor {

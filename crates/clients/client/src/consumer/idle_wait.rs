@@ -2,7 +2,7 @@
 //! client share.
 
 use crate::client::Client;
-use crate::client::idle_waits::{IdleWaitStage, IdleWaiter, SharedFetchKey};
+use crate::client::shared_long_polls::{LongPollStage, LongPollWaiter, SharedFetchKey};
 use crate::consumer::{ConsumerOptions, fetch_request, fetch_topics, send_fetch};
 use crate::error::Error;
 use crate::fetch_types::{Isolation, TopicPartitionKey};
@@ -20,7 +20,7 @@ pub(crate) struct IdleWaitRegistration {
     pub(crate) client: Client,
     pub(crate) group: SharedFetchKey,
     pub(crate) id: u64,
-    pub(crate) stage: watch::Receiver<IdleWaitStage>,
+    pub(crate) stage: watch::Receiver<LongPollStage>,
 }
 
 impl IdleWaitRegistration {
@@ -29,13 +29,13 @@ impl IdleWaitRegistration {
         group: SharedFetchKey,
         positions: BTreeMap<TopicPartitionKey, i64>,
     ) -> IdleWaitRegistration {
-        let (stage, stages) = watch::channel(IdleWaitStage::New);
-        let mut groups = client.idle_waits().0.lock();
+        let (stage, stages) = watch::channel(LongPollStage::New);
+        let mut groups = client.shared_long_polls().0.lock();
         let is_first = !groups.contains_key(&group);
         let waiters = groups.entry(group).or_default();
         let id = waiters.next_id;
         waiters.next_id += 1;
-        waiters.by_id.insert(id, IdleWaiter { positions, stage });
+        waiters.by_id.insert(id, LongPollWaiter { positions, stage });
         if is_first {
             tokio::spawn(run_shared_fetch(client.clone(), group));
         }
@@ -46,7 +46,7 @@ impl IdleWaitRegistration {
     /// Returns whether the shared fetch that is in flight includes this consumer's partitions. If so, the consumer does
     /// not need to send its own fetch.
     pub(crate) fn is_in_flight(&self) -> bool {
-        *self.stage.borrow() != IdleWaitStage::New
+        *self.stage.borrow() != LongPollStage::New
     }
 
     /// Returns a future that completes when the broker may have new records for this consumer.
@@ -55,14 +55,14 @@ impl IdleWaitRegistration {
         async move {
             // Ignore the error, which only means that the shared wait has ended. The consumer should fetch again in
             // that case too.
-            let _ = stage.wait_for(|stage| *stage == IdleWaitStage::DataAvailable).await;
+            let _ = stage.wait_for(|stage| *stage == LongPollStage::DataAvailable).await;
         }
     }
 }
 
 impl Drop for IdleWaitRegistration {
     fn drop(&mut self) {
-        if let Some(waiters) = self.client.idle_waits().0.lock().get_mut(&self.group) {
+        if let Some(waiters) = self.client.shared_long_polls().0.lock().get_mut(&self.group) {
             waiters.by_id.remove(&self.id);
         }
     }
@@ -72,17 +72,17 @@ impl Drop for IdleWaitRegistration {
 pub(crate) async fn run_shared_fetch(client: Client, group: SharedFetchKey) {
     let (node, isolation) = group;
     let pool = client.new_pool();
-    while let Some(positions) = client.idle_waits().next_fetch_positions(group) {
+    while let Some(positions) = client.shared_long_polls().next_fetch_positions(group) {
         let pause = FETCH_DELAY_PER_PARTITION * u32::try_from(positions.len()).unwrap_or(u32::MAX);
         let (topics, ids) = fetch_topics(&client, &positions, 1);
         let options = ConsumerOptions { isolation, max_bytes: 1, ..ConsumerOptions::default() };
         let request = fetch_request(&options, topics, MAX_FETCH_WAIT);
         let response = send_fetch(&client, *pool, node, request, MAX_FETCH_WAIT).await;
         match response.and_then(|frame| parse_end_offsets(&frame, &ids, isolation)) {
-            Ok(ends) => client.idle_waits().notify_new_data(group, &ends),
+            Ok(ends) => client.shared_long_polls().notify_new_data(group, &ends),
             Err(error) => {
                 tracing::debug!(%error, "shared fetch from node {node} failed; consumers will fetch individually");
-                client.idle_waits().notify_all(group);
+                client.shared_long_polls().notify_all(group);
             }
         }
         tokio::time::sleep(pause).await;

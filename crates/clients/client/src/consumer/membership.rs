@@ -77,13 +77,12 @@ pub struct Membership {
     /// Whether a JoinGroup was sent, so the coordinator may know this member.
     has_sent_join: bool,
     generation: i32,
-    /// `next_heartbeat_at` is when the next heartbeat is scheduled, and `last_heartbeat_at` is when the previous one was
-    /// sent.
+    /// When the next heartbeat is due.
     next_heartbeat_at: Instant,
     last_heartbeat_at: Instant,
     _counted: MemberCountGuard,
     /// Set on the group leader: the partition count of each subscribed topic, and when the counts were last refreshed.
-    leader_partition_counts: Option<(BTreeMap<String, i32>, Instant)>,
+    subscribed_partition_counts: Option<(BTreeMap<String, i32>, Instant)>,
 }
 
 impl Membership {
@@ -103,7 +102,7 @@ impl Membership {
             generation: -1,
             next_heartbeat_at: now,
             last_heartbeat_at: now,
-            leader_partition_counts: None,
+            subscribed_partition_counts: None,
         }
     }
 
@@ -331,7 +330,7 @@ impl Membership {
         let assignments = match response.leader == self.member {
             true => self.perform_assignment(&response).await?,
             false => {
-                self.leader_partition_counts = None;
+                self.subscribed_partition_counts = None;
                 Vec::new()
             }
         };
@@ -387,7 +386,7 @@ impl Membership {
             true => BTreeMap::new(),
             false => self.assignor.assign(&members, &counts),
         };
-        self.leader_partition_counts = Some((counts, Instant::now()));
+        self.subscribed_partition_counts = Some((counts, Instant::now()));
         shares.into_iter().map(encode_member_assignment).collect()
     }
 
@@ -438,13 +437,13 @@ impl Membership {
 
     /// Returns whether a topic's partition count has changed since the assignment. Only the group leader checks.
     async fn has_partition_count_changed(&mut self) -> Result<bool, Error> {
-        let Some((counts, at)) = &self.leader_partition_counts else { return Ok(false) };
+        let Some((counts, at)) = &self.subscribed_partition_counts else { return Ok(false) };
         if at.elapsed() < self.client.heartbeat_scheduler().metadata_refresh_interval() {
             return Ok(false);
         }
         let found = self.count_partitions(counts.keys().cloned()).await?;
         let has_grown = found != *counts;
-        self.leader_partition_counts = Some((found, Instant::now()));
+        self.subscribed_partition_counts = Some((found, Instant::now()));
         Ok(has_grown)
     }
 }

@@ -96,8 +96,8 @@ impl PartitionRecords {
         &self.frame.body()[self.range.clone()]
     }
 
-    /// Calls `visit` for each record from the fetch position on, until it breaks. Skips control records and, under
-    /// `read_committed`, records of aborted transactions.
+    /// Calls `visit` for each record at or after the fetch position, stopping early if `visit` returns
+    /// `ControlFlow::Break`. Skips control records and, under `read_committed`, records of aborted transactions.
     ///
     /// # Errors
     ///

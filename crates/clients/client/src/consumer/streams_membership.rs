@@ -19,7 +19,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use tokio::time::{Duration, Instant};
 use types::ErrorCode;
 
-/// The member epochs that signal a join and a leave.
+/// The special member epochs that a heartbeat carries to join or leave the group.
 const JOIN_GROUP_MEMBER_EPOCH: i32 = 0;
 const LEAVE_GROUP_MEMBER_EPOCH: i32 = -1;
 /// Status codes in a StreamsGroupHeartbeat response. Codes 0 to 3 are reasons why the topology cannot run.
@@ -69,8 +69,8 @@ pub struct StreamsMembership {
     /// Whether a heartbeat was sent, so the coordinator may know this member.
     has_sent_heartbeat: bool,
     epoch: i32,
-    /// `assigned` is the latest assignment from the coordinator, and `owned` holds the tasks that the caller currently
-    /// owns.
+    /// The latest assignment from the coordinator. It may differ from `owned`, the tasks that the caller currently
+    /// runs.
     assigned: StreamsAssignment,
     owned: StreamsAssignment,
     /// Whether a heartbeat response was lost. The lost response may have carried an assignment, and the coordinator
@@ -127,9 +127,9 @@ impl StreamsMembership {
         self.is_assignment_delayed
     }
 
-    /// Joins the group or acknowledges a new assignment, and returns the member's tasks, which may still be empty. The
-    /// caller must have no task open. `stored` gives the progress of each task's local state as the sum of its
-    /// changelog offsets.
+    /// Joins the group or acknowledges a new assignment, and returns the member's tasks. The result is empty if none
+    /// are assigned yet. The caller must close all of its tasks first. `stored` maps each task that has local state to
+    /// the sum of its changelog offsets.
     ///
     /// # Errors
     ///
@@ -153,8 +153,8 @@ impl StreamsMembership {
         Ok(self.assigned.clone())
     }
 
-    /// Sends a heartbeat. Returns `false` if the caller must close its tasks and rejoin. It can still commit before it
-    /// does, unless the coordinator has removed the member.
+    /// Sends a heartbeat. Returns `false` if the caller must close its tasks and rejoin. The caller can still commit
+    /// offsets before rejoining, unless the coordinator has removed the member.
     ///
     /// # Errors
     ///

@@ -1,5 +1,5 @@
 use super::*;
-use crate::testing::{MockBroker, MockBrokerState, Partition, TOPIC, with_broker};
+use crate::testing::{MockBroker, MockBrokerState, MockPartition, TOPIC, with_broker};
 use protocol::messages::fetch_response::AbortedTransaction;
 use record::control::{ControlType, EndTxnMarker};
 use record::{BatchBuilder, BatchOptions, Codec, Compression, NewRecord};
@@ -43,7 +43,7 @@ fn fill_partitions(state: &mut MockBrokerState) {
 }
 
 #[tokio::test]
-async fn batches_of_every_codec_are_read_in_order_despite_small_fetches_and_disconnects() {
+async fn records_arrive_in_order_across_disconnects_with_every_codec() {
     let prepare = |state: &mut MockBrokerState| {
         fill_partitions(state);
         state.fetches_to_drop = 2;
@@ -242,7 +242,7 @@ async fn stale_metadata_does_not_send_the_consumer_back_to_a_former_leader() {
         consumer.assign(TOPIC, 0, Start::Offset(0)).await.expect("the partition should be assigned");
         start_pending_fetch(&mut consumer, &broker).await;
         assert_eq!(drain_in_flight_fetches(&mut consumer).await.len(), 2);
-        broker.state.borrow_mut().partitions[0] = Partition::default();
+        broker.state.borrow_mut().partitions[0] = MockPartition::default();
         client.refresh_all().await.expect("metadata");
         consumer.start_fetches().await.expect("the metadata should name a leader");
         assert_eq!(drain_in_flight_fetches(&mut consumer).await, []);
@@ -304,7 +304,7 @@ async fn idle_consumers_share_one_fetch() {
 }
 
 #[test]
-fn fetch_rotation_eventually_puts_each_partition_first_in_the_request() {
+fn fetch_rotation_gives_each_partition_a_turn_at_the_front() {
     let topic = |(name, count): (&'static str, i32)| FetchTopic {
         topic: name.into(),
         partitions: (0..count).map(|partition| FetchPartition { partition, ..FetchPartition::default() }).collect(),

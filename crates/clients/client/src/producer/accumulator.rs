@@ -86,13 +86,13 @@ pub(super) struct PartitionQueue {
     open: Option<ProducerBatch>,
     ready: VecDeque<ProducerBatch>,
     next_sequence: i32,
-    /// A producer epoch that applies only to this partition. `None` until [`Accumulator::bump_epoch_and_resequence`]
-    /// raises the epoch for the partition.
+    /// Overrides the producer epoch for this partition. `None` until [`RecordAccumulator::bump_epoch_and_resequence`]
+    /// sets it.
     epoch: Option<ProducerEpoch>,
     pub(super) in_flight_batches: usize,
     /// Set when one of the partition's batches must be retried. No further batch of the partition is sent until all of
     /// its in-flight batches have completed.
-    pub(super) is_recovering: bool,
+    pub(super) is_draining_for_retry: bool,
     pub(super) retry_at: Option<Instant>,
 }
 
@@ -119,7 +119,7 @@ pub(super) enum RecordAppendResult {
 }
 
 /// The pending batches of all partitions, and the producer's identity and error state.
-pub(super) struct Accumulator {
+pub(super) struct RecordAccumulator {
     options: ProducerOptions,
     producer_id: ProducerId,
     producer_epoch: ProducerEpoch,
@@ -136,7 +136,7 @@ pub(super) struct Accumulator {
     fatal_error: Option<Error>,
 }
 
-impl Accumulator {
+impl RecordAccumulator {
     pub(super) fn new(options: ProducerOptions, producer_id: ProducerId, producer_epoch: ProducerEpoch) -> Self {
         Self {
             options,
@@ -190,13 +190,13 @@ impl Accumulator {
         let count = known.partitions.len();
         let queue = &mut known.partitions[index];
         let mut should_wake_sender = false;
-        if queue.open.as_ref().is_some_and(|batch| batch.builder.size_with(record) > self.options.batch_bytes) {
+        if queue.open.as_ref().is_some_and(|batch| batch.builder.size_after_append(record) > self.options.batch_bytes) {
             queue.ready.extend(queue.open.take());
             should_wake_sender = true;
         }
         let needed = match &queue.open {
-            Some(batch) => batch.builder.size_with(record) - batch.builder.uncompressed_size(),
-            None => BatchBuilder::new(BatchOptions::default()).size_with(record),
+            Some(batch) => batch.builder.size_after_append(record) - batch.builder.uncompressed_size(),
+            None => BatchBuilder::new(BatchOptions::default()).size_after_append(record),
         };
         if needed > self.options.request_bytes_max {
             let limit = self.options.request_bytes_max;
@@ -231,8 +231,8 @@ impl Accumulator {
         Ok(RecordAppendResult::Appended { delivery, should_wake_sender })
     }
 
-    /// Starts a flush: until no batch is outstanding, every open or new batch is ready to send without waiting for
-    /// `linger.ms`.
+    /// Starts a flush. Batches ignore `linger.ms` and are ready to send immediately until all outstanding batches have
+    /// completed.
     pub(super) fn begin_flush(&mut self) {
         self.is_flushing = self.outstanding_batches > 0;
     }
@@ -269,7 +269,7 @@ impl Accumulator {
         for (name, topic) in &mut self.topics {
             for (index, queue) in topic.partitions.iter_mut().enumerate() {
                 let blocked = queue.in_flight_batches >= per_partition_max
-                    || (queue.is_recovering && queue.in_flight_batches > 0);
+                    || (queue.is_draining_for_retry && queue.in_flight_batches > 0);
                 let due = queue.open.as_ref().map(|batch| batch.opened_at + self.options.linger);
                 if urgent || due.is_some_and(|due| due <= now) {
                     queue.ready.extend(queue.open.take());
@@ -307,7 +307,7 @@ impl Accumulator {
     pub(super) fn requeue(&mut self, topic: &str, partition: i32, batch: ProducerBatch, retry_at: Instant) {
         let Some(queue) = self.partition_queue_mut(topic, partition) else { return };
         queue.in_flight_batches -= 1;
-        queue.is_recovering = true;
+        queue.is_draining_for_retry = true;
         queue.retry_at = Some(retry_at);
         let at = queue.ready.iter().position(|other| other.is_after(&batch)).unwrap_or(queue.ready.len());
         queue.ready.insert(at, batch);
@@ -317,7 +317,7 @@ impl Accumulator {
     pub(super) fn complete_batch(&mut self, topic: &str, partition: i32, batch: &ProducerBatch, base_offset: i64) {
         if let Some(queue) = self.partition_queue_mut(topic, partition) {
             queue.in_flight_batches -= 1;
-            queue.is_recovering &= queue.in_flight_batches > 0;
+            queue.is_draining_for_retry &= queue.in_flight_batches > 0;
         }
         self.acknowledged_count += u64::from(batch.record_count().unsigned_abs());
         self.finish_batch(batch, Ok(base_offset));
@@ -347,9 +347,8 @@ impl Accumulator {
         waiting.iter().for_each(|batch| self.finish_batch(batch, Err(error.clone())));
     }
 
-    /// Returns whether the in-flight `batch` may have reached the leader ahead of an earlier batch of the same
-    /// partition. That can happen if the earlier batch is waiting for a retry or is still in flight to the previous
-    /// leader. It cannot happen if `batch` is the oldest batch and the only one in flight.
+    /// Returns whether the in-flight `batch` may have overtaken an earlier batch of the same partition. This is
+    /// possible while an earlier batch is waiting for a retry or is still in flight to the previous leader.
     pub(super) fn may_be_out_of_order(&mut self, topic: &str, partition: i32, batch: &ProducerBatch) -> bool {
         let waits = |queue: &PartitionQueue| queue.ready.front().is_some_and(|first| batch.is_after(first));
         self.partition_queue_mut(topic, partition).is_some_and(|queue| queue.in_flight_batches > 1 || waits(queue))
@@ -374,8 +373,8 @@ impl Accumulator {
         let missing = increment_sequence(first.sequence, -increment_sequence(known.last_sequence, 1));
         let is_missing_records = match known.producer_epoch.cmp(&epoch.into()) {
             Ordering::Less => true,
-            // Sequence numbers wrap around, so a leader that is ahead of `first` appears to be missing almost 2^31
-            // records. Count only a gap in the lower half of the range as missing records.
+            // Sequence numbers wrap around, so if the leader is actually ahead of `first`, `missing` is close to 2^31.
+            // Treat only values below 2^30 as lost records.
             Ordering::Equal => (1..i32::MAX / 2).contains(&missing),
             Ordering::Greater => false,
         };

@@ -3,11 +3,11 @@
 
 use super::accumulator::ProducerBatch;
 use super::transaction::TransactionManager;
-use super::{ProducerOptions, ProducerShared};
+use super::{ProducerOptions, SharedProducerState};
 use crate::admin::{Admin, ProducerDescription};
 use crate::client::{Client, INITIAL_BACKOFF, OwnedConnectionPool, PoolId};
 use crate::error::Error;
-use network::{Channel, InFlight, ResponseFrame};
+use network::{Channel, InFlightRequest, ResponseFrame};
 use protocol::messages::produce_request::{PartitionProduceData, ProduceRequest, TopicProduceData};
 use protocol::messages::produce_response::{PartitionProduceResponse, ProduceResponse, TopicProduceResponse};
 use protocol::wire::Records;
@@ -51,7 +51,7 @@ struct BrokerQueue {
 pub(super) struct Sender {
     client: Client,
     pool: OwnedConnectionPool,
-    shared: Arc<ProducerShared>,
+    shared: Arc<SharedProducerState>,
     options: ProducerOptions,
     nodes: BTreeMap<i32, BrokerQueue>,
     completion_rx: CompletionReceiver,
@@ -67,7 +67,7 @@ type CompletionReceiver = mpsc::Receiver<Box<ProduceCompletion>>;
 type CompletionSender = mpsc::Sender<Box<ProduceCompletion>>;
 
 impl Sender {
-    pub(super) fn new(client: Client, shared: Arc<ProducerShared>, options: ProducerOptions) -> Sender {
+    pub(super) fn new(client: Client, shared: Arc<SharedProducerState>, options: ProducerOptions) -> Sender {
         let pool = client.new_pool();
         let (completion_tx, completion_rx) = mpsc::channel(64);
         Sender {
@@ -91,7 +91,7 @@ impl Sender {
             let wake = next.unwrap_or_else(|| Instant::now() + Duration::from_secs(60));
             tokio::select! {
                 biased;
-                () = self.shared.wake_sender.notified() => {}
+                () = self.shared.sender_wakeup.notified() => {}
                 () = tokio::time::sleep_until(wake) => {}
                 completion = self.completion_rx.recv() => {
                     if let Some(completion) = completion {
@@ -104,7 +104,7 @@ impl Sender {
             }
             while let Some((sent, rejection)) = self.out_of_order_batches.pop() {
                 self.recover_from_data_loss(sent, &rejection).await;
-                self.shared.wake_callers.notify_waiters();
+                self.shared.caller_wakeup.notify_waiters();
             }
         }
     }
@@ -127,7 +127,7 @@ impl Sender {
                 is_renumbered
             }
             Ok(Err(error)) => {
-                tracing::warn!(%error, "failed to determine why a batch is out of order");
+                tracing::warn!(%error, "batch was rejected as out of order, and the leader's producer state could not be fetched to find out why");
                 error.is_retriable()
             }
             Err(_elapsed) => true,
@@ -192,7 +192,7 @@ impl Sender {
             }
         }
         drop(accumulator);
-        self.shared.wake_callers.notify_waiters();
+        self.shared.caller_wakeup.notify_waiters();
     }
 
     async fn send_to_node(&mut self, node: i32, partitions: &[(Arc<str>, i32)]) -> bool {
@@ -253,7 +253,7 @@ impl Sender {
             },
             Err(error) => self.retry_or_fail(completion.batches, &error),
         }
-        self.shared.wake_callers.notify_waiters();
+        self.shared.caller_wakeup.notify_waiters();
     }
 
     fn handle_partition_response(&mut self, sent: PartitionBatch, result: Option<&PartitionProduceResponse<'_>>) {
@@ -366,7 +366,7 @@ impl BrokerSender {
     async fn start_produce_request(
         &self,
         batches: &mut [PartitionBatch],
-    ) -> Result<Option<InFlight<ProduceRequest<'static>>>, Error> {
+    ) -> Result<Option<InFlightRequest<ProduceRequest<'static>>>, Error> {
         let channel = self.client.channel(self.pool, self.node).await?;
         let version = self.select_produce_version(&channel, batches)?;
         if let Some(transactions) = &self.transactions {

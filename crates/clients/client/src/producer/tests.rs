@@ -56,12 +56,12 @@ async fn records_are_appended_once_and_in_order_despite_faults() {
     .await;
 }
 
-/// After a leader change, two batches of a partition can be in flight to different brokers, and the newer batch may
-/// complete first. An out-of-order error for the newer batch is then not fatal. A batch that was the only one pending
-/// cannot have overtaken another batch.
+/// After a leader change, two batches of a partition can be in flight to different brokers, so the newer one may arrive
+/// first. An out-of-order error is expected in that case and must not be fatal. If no earlier batch is pending,
+/// reordering cannot explain the error.
 #[tokio::test]
-async fn batch_is_considered_out_of_order_only_while_an_earlier_batch_may_be_pending() {
-    let mut accumulator = Accumulator::new(one_record_per_batch_options(), ProducerId(77), ProducerEpoch(0));
+async fn batch_can_overtake_only_a_pending_earlier_batch() {
+    let mut accumulator = RecordAccumulator::new(one_record_per_batch_options(), ProducerId(77), ProducerEpoch(0));
     accumulator.set_partitions(TOPIC, 1).expect("the partition count should be accepted");
     for value in [b"a", b"b"] {
         let record = ProducerRecord { partition: Some(0), value: Some(value), ..ProducerRecord::default() };
@@ -69,8 +69,9 @@ async fn batch_is_considered_out_of_order_only_while_an_earlier_batch_may_be_pen
     }
     accumulator.begin_flush();
     accumulator.ready_partitions(tokio::time::Instant::now());
-    let take =
-        |accumulator: &mut Accumulator| accumulator.take_batch(TOPIC, 0, usize::MAX).expect("a batch should be ready");
+    let take = |accumulator: &mut RecordAccumulator| {
+        accumulator.take_batch(TOPIC, 0, usize::MAX).expect("a batch should be ready")
+    };
     let (first, second) = (take(&mut accumulator), take(&mut accumulator));
     assert!(accumulator.may_be_out_of_order(TOPIC, 0, &second), "the first batch is still in flight");
     accumulator.requeue(TOPIC, 0, first, tokio::time::Instant::now());
@@ -231,7 +232,7 @@ async fn key_partitioning_matches_java_producer() {
                 result.expect_err("the partition should not exist").to_string(),
                 "topic t has 5 partitions; partition 5 does not exist"
             );
-            broker.state.borrow_mut().partitions.push(crate::testing::Partition::default());
+            broker.state.borrow_mut().partitions.push(crate::testing::MockPartition::default());
             producer
                 .send(TOPIC, &ProducerRecord { partition: Some(5), ..ProducerRecord::default() })
                 .await
@@ -277,8 +278,8 @@ async fn flush_with_acks_0_waits_until_records_are_sent() {
     .await;
 }
 
-/// Regression test: the producer retried a batch forever after OUT_OF_ORDER_SEQUENCE_NUMBER, because it mistook that
-/// batch for an earlier one that was still waiting for a retry.
+/// Regression test: after OUT_OF_ORDER_SEQUENCE_NUMBER, the producer retried the rejected batch forever. When it looked
+/// for an earlier pending batch, it wrongly counted the rejected batch itself.
 #[tokio::test(start_paused = true)]
 async fn persistent_out_of_order_sequence_is_fatal() {
     let out_of_order = ProduceFault::Code(ErrorCode::OutOfOrderSequenceNumber);
@@ -308,8 +309,8 @@ async fn producer_continues_after_unclean_election_loses_records() {
         };
         send(0, 3).await;
         let behind = broker.state.borrow().partitions[0].clone();
-        // Each iteration simulates an unclean election by restoring an old copy of the partition. The second one also
-        // loses every record of the producer epoch that started after the first election.
+        // Each iteration simulates an unclean election by restoring an old copy of the partition. The second election
+        // also loses all records written with the producer epoch that was bumped after the first.
         for lost in [100, 200] {
             send(lost, lost + 4).await;
             broker.state.borrow_mut().partitions[0] = behind.clone();
@@ -320,8 +321,8 @@ async fn producer_continues_after_unclean_election_loses_records() {
     .await;
 }
 
-/// Kafka's producer snapshots keep only a producer's last batch, so a restarted broker rejects the retry of an earlier
-/// one.
+/// Kafka's producer snapshots keep only a producer's last batch. After a restart, the broker therefore does not
+/// recognize the retry of an earlier batch as a duplicate, and rejects it as out of order.
 #[tokio::test]
 async fn retried_batch_rejected_as_out_of_order_is_not_appended_twice() {
     let prepare = |state: &mut crate::testing::MockBrokerState| {

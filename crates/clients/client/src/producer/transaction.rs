@@ -29,7 +29,7 @@ use types::{ProducerEpoch, ProducerId};
 /// The name of the cluster feature whose finalized level selects the transaction protocol.
 const TRANSACTION_VERSION_FEATURE: &str = "transaction.version";
 const TRANSACTION_V2_LEVEL: i16 = 2;
-/// The highest API versions that the transaction protocol before KIP-890 (transaction version 1) may use.
+/// The highest API versions that may be used with transaction version 1, the protocol before KIP-890.
 const TV1_MAX_PRODUCE_VERSION: i16 = 11;
 const TV1_MAX_ADD_PARTITIONS_VERSION: i16 = 3;
 const TV1_MAX_END_TXN_VERSION: i16 = 4;
@@ -37,7 +37,7 @@ const TV1_MAX_OFFSET_COMMIT_VERSION: i16 = 4;
 /// The last TxnOffsetCommit version that identifies topics by name.
 const TOPIC_NAMES_MAX_VERSION: i16 = 5;
 /// First InitProducerId version that carries the current producer ID and epoch (KIP-360).
-const EPOCH_BUMP_MIN_VERSION: i16 = 3;
+const INIT_PID_BUMP_MIN_VERSION: i16 = 3;
 
 /// Transaction settings of a producer.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -138,8 +138,8 @@ impl TransactionManager {
             let request = |version: i16| InitProducerIdRequest {
                 transactional_id: Some(Cow::Borrowed(&*self.options.id)),
                 transaction_timeout_ms: i32::try_from(self.options.timeout.as_millis()).unwrap_or(i32::MAX),
-                producer_id: if version >= EPOCH_BUMP_MIN_VERSION { id.0 } else { ProducerId::NONE.0 },
-                producer_epoch: if version >= EPOCH_BUMP_MIN_VERSION { epoch.0 } else { ProducerEpoch::NONE.0 },
+                producer_id: if version >= INIT_PID_BUMP_MIN_VERSION { id.0 } else { ProducerId::NONE.0 },
+                producer_epoch: if version >= INIT_PID_BUMP_MIN_VERSION { epoch.0 } else { ProducerEpoch::NONE.0 },
                 ..InitProducerIdRequest::default()
             };
             let frame = self.send_to_coordinator(i16::MAX, request).await?;
@@ -316,7 +316,8 @@ impl TransactionManager {
         Ok(frame)
     }
 
-    /// Calls [`Error::check`], and clears the cached coordinator on an error because it may have moved.
+    /// Converts an error code like [`Error::check_error_code`]. On an error, also clears the cached coordinator,
+    /// because it may have moved.
     fn check_coordinator_error(&self, context: &str, code: i16) -> Result<(), Error> {
         if code != 0 {
             self.state.lock().coordinator = None;

@@ -67,7 +67,7 @@ impl ShareRecords {
         self.acquired.iter().map(|range| (range.last_offset - range.first_offset + 1).unsigned_abs()).sum()
     }
 
-    /// Calls `visit` with each record and its delivery count, until it breaks.
+    /// Calls `visit` with each record and its delivery count, stopping early if `visit` returns `ControlFlow::Break`.
     ///
     /// # Errors
     ///

@@ -24,7 +24,7 @@ use protocol::messages::txn_offset_commit_response::{
 use protocol::wire::{Decode, Reader};
 
 /// First EndTxn version that bumps the producer epoch.
-const EPOCH_BUMP_MIN_VERSION: i16 = 5;
+const END_TXN_EPOCH_BUMP_MIN_VERSION: i16 = 5;
 
 impl MockBroker {
     /// Handles a coordinator request. Returns `None` for other requests.
@@ -69,7 +69,7 @@ impl MockBroker {
             ApiKey::EndTxn => {
                 let request = EndTxnRequest::decode(reader, version).expect("the request should decode");
                 let outcome = if request.committed { "commit" } else { "abort" };
-                let (producer_id, producer_epoch) = if version >= EPOCH_BUMP_MIN_VERSION {
+                let (producer_id, producer_epoch) = if version >= END_TXN_EPOCH_BUMP_MIN_VERSION {
                     (request.producer_id, self.next_epoch(outcome))
                 } else {
                     self.record_request(outcome.to_owned());

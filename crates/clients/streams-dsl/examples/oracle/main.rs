@@ -4,8 +4,8 @@
 //! The same input can be fed to the Kafka Streams test driver. `testdata/cases.jsonl` has sample cases, and
 //! `testdata/answers.jsonl` has the results from Kafka Streams. `case.rs` describes the format.
 
-mod case;
-mod functions;
+mod json_test_case;
+mod named_functions;
 
 use std::io::{BufRead, Write};
 
@@ -15,7 +15,7 @@ fn main() -> std::io::Result<()> {
         let line = line?;
         if !line.trim().is_empty() {
             let case = serde_json::from_str(&line).map_err(std::io::Error::from)?;
-            writeln!(out, "{}", case::run_case(&case, case::InjectedFault::None))?;
+            writeln!(out, "{}", json_test_case::run_case(&case, json_test_case::InjectedFault::None))?;
         }
     }
     out.flush()

@@ -4,7 +4,7 @@ use crate::datum::{Datum, Value, default_key_codec};
 use crate::operators::kstream::KStream;
 use crate::operators::ktable::{GlobalKTable, KTable};
 use crate::operators::table_source::{SourceTable, SourceTableStore};
-use crate::runtime::graph::{Graph, OperatorProperties, ROOT_OPERATOR_INDEX};
+use crate::runtime::graph::{OperatorGraph, OperatorProperties, ROOT_OPERATOR_INDEX};
 use crate::runtime::source::TypedSource;
 use crate::runtime::state::{GlobalState, KeyValueState, VersionedState};
 use crate::window::to_clamped_millis;
@@ -40,7 +40,7 @@ use types::Timestamp;
 /// # Ok::<(), thalweg_streams_dsl::Invalid>(())
 /// ```
 pub struct StreamsBuilder {
-    pub(crate) graph: Rc<RefCell<Graph>>,
+    pub(crate) graph: Rc<RefCell<OperatorGraph>>,
 }
 
 /// The store name of an aggregation or table, which also determines its changelog's name.
@@ -60,22 +60,22 @@ impl Materialized {
         Materialized::default()
     }
 
-    /// Uses a generated store name, as Kafka Streams does when it is passed a `Materialized` without a name. In that
-    /// case a `count` operator consumes two numbers from the name counter instead of one, which affects the names of
-    /// later operators.
+    /// Uses a generated store name, as Kafka Streams does when it is passed a `Materialized` without a name. Generated
+    /// names are numbered sequentially. Unlike with [`Materialized::unnamed`], a `count` operator then uses up two
+    /// numbers instead of one, which changes the names of later operators.
     #[must_use]
     pub fn with_serdes() -> Materialized {
         Materialized { name: None, count_skips_name_index: true }
     }
 
     /// Returns the explicit store name, or generates one from `prefix`.
-    pub(crate) fn name_or_generate(&self, graph: &mut Graph, prefix: &str) -> String {
+    pub(crate) fn name_or_generate(&self, graph: &mut OperatorGraph, prefix: &str) -> String {
         self.name.clone().unwrap_or_else(|| graph.generate_name(&format!("{prefix}STATE-STORE-")))
     }
 
-    /// Returns the store name for a `count` operator. To match the names in Kafka Streams, this may skip one number in
-    /// the counter for generated names.
-    pub(crate) fn count_store_name(&self, graph: &mut Graph, prefix: &str) -> String {
+    /// Returns the store name for a `count` operator. May skip a number in the sequence of generated names, as Kafka
+    /// Streams does.
+    pub(crate) fn count_store_name(&self, graph: &mut OperatorGraph, prefix: &str) -> String {
         if self.count_skips_name_index {
             graph.generate_name(prefix);
         }
@@ -101,7 +101,7 @@ impl From<String> for Materialized {
 
 impl StreamsBuilder {
     pub(crate) fn new() -> StreamsBuilder {
-        StreamsBuilder { graph: Rc::new(RefCell::new(Graph::new())) }
+        StreamsBuilder { graph: Rc::new(RefCell::new(OperatorGraph::new())) }
     }
 
     /// Reads a topic as a stream of events. Use `Option<V>` as the value type to accept null values; otherwise they are
@@ -129,7 +129,7 @@ impl StreamsBuilder {
         let (name, mut graph) = (pattern_topic_name(pattern), self.graph.borrow_mut());
         let topic_index = graph.register_topic(&name, false);
         match Regex::new(pattern).and_then(|_| Regex::new(&format!("^(?:{pattern})$"))) {
-            Ok(regex) => drop(graph.patterns.insert(topic_index, regex)),
+            Ok(regex) => drop(graph.source_patterns.insert(topic_index, regex)),
             Err(error) => graph.set_invalid(format!("the topic pattern is not a valid regular expression: {error}")),
         }
         drop(graph);

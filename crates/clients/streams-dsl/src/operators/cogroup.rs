@@ -7,8 +7,8 @@ use crate::operators::ktable::KTable;
 use crate::operators::windowed::session::session_merger;
 use crate::operators::windowed::{WindowDefinition, WindowTable, Windows};
 use crate::record::Change;
-use crate::runtime::context::{AnyOperator, ChangeForwarder, Context, ProcessResult, change_operator};
-use crate::runtime::graph::{Graph, OperatorProperties};
+use crate::runtime::context::{ChangeForwarder, ProcessResult, TaskContext, TypeErasedOperator, change_operator};
+use crate::runtime::graph::{OperatorGraph, OperatorProperties};
 use crate::runtime::state::KeyValueState;
 use crate::window::{EmitStrategy, SessionWindows, Windowed};
 use std::cell::RefCell;
@@ -18,9 +18,9 @@ use std::sync::Arc;
 
 /// Several grouped streams that update one shared aggregate per key. Each stream has its own aggregator function.
 pub struct CogroupedKStream<K, A> {
-    graph: Rc<RefCell<Graph>>,
+    graph: Rc<RefCell<OperatorGraph>>,
     keys: SharedKeyCodec<K>,
-    groups: Vec<Box<dyn AnyCogroupInput<K, A>>>,
+    groups: Vec<Box<dyn TypeErasedCogroupInput<K, A>>>,
 }
 
 /// Cogrouped streams that are aggregated by key and window.
@@ -44,15 +44,15 @@ enum CogroupStore<'a, K, A> {
 }
 
 /// A grouped stream with its value type erased.
-trait AnyCogroupInput<K, A> {
+trait TypeErasedCogroupInput<K, A> {
     /// Repartitions the stream if its key was changed. Returns the operator that the aggregation should read from, and
     /// the names of that operator's source nodes.
-    fn repartition_if_needed(&self, graph: &mut Graph, store: &str) -> (usize, BTreeSet<String>);
+    fn repartition_if_needed(&self, graph: &mut OperatorGraph, store: &str) -> (usize, BTreeSet<String>);
 
-    /// Adds the operator that aggregates this stream, as a child of the operator `above`.
+    /// Adds the operator that aggregates this stream. `above` is the index of its parent operator.
     fn add_aggregation(
         &self,
-        graph: &mut Graph,
+        graph: &mut OperatorGraph,
         above: usize,
         start: &Initializer<A>,
         cogroup_store: &CogroupStore<'_, K, A>,
@@ -68,7 +68,7 @@ struct CogroupInput<K, V, A> {
 
 const AGGREGATE_NAME_PREFIX: &str = "COGROUPKSTREAM-AGGREGATE-";
 
-const EXPECT_INITIALIZED: &str = "an aggregation starts from its initial value";
+const INITIALIZED_EXPECT_MESSAGE: &str = "the aggregate should have been initialized";
 
 impl<K: Key, V: Value> KGroupedStream<K, V> {
     /// Starts a cogroup. `add` is the aggregator for this stream's values.
@@ -91,7 +91,7 @@ impl<K: Key, A: Datum> CogroupedKStream<K, A> {
         add: impl Fn(&K, &V, A) -> R + Send + Sync + 'static,
     ) -> CogroupedKStream<K, A> {
         let add = move |key: &K, value: &V, so_far: Option<A>| {
-            add(key, value, so_far.expect(EXPECT_INITIALIZED)).into_non_null()
+            add(key, value, so_far.expect(INITIALIZED_EXPECT_MESSAGE)).into_non_null()
         };
         self.groups.push(Box::new(CogroupInput { stream: group.clone(), add: Arc::new(add) }));
         self
@@ -145,7 +145,7 @@ impl<K: Key, A: Datum> CogroupedKStream<K, A> {
     /// them. Returns the merge operator's index and name. `R` is the key type of the result rows.
     fn merge_aggregations<R: 'static>(
         &self,
-        graph: &mut Graph,
+        graph: &mut OperatorGraph,
         store: &str,
         start: &Initializer<A>,
         cogroup_store: &CogroupStore<'_, K, A>,
@@ -160,9 +160,9 @@ impl<K: Key, A: Datum> CogroupedKStream<K, A> {
         let operator = graph.add_operator(&added, &name, traits, {
             let name = name.clone();
             move |writer| {
-                writer.add_processor(&name, &writer.parents(), &[], |next| {
+                writer.add_processor(&name, &writer.parent_names(), &[], |next| {
                     let next = ChangeForwarder::<R, A>::new(next);
-                    change_operator(move |context: &mut Context<'_>, change: Change<'_, R, A>| -> ProcessResult {
+                    change_operator(move |context: &mut TaskContext<'_>, change: Change<'_, R, A>| -> ProcessResult {
                         next.forward(context, change)
                     })
                 });
@@ -201,14 +201,14 @@ impl<K: Key, A: Datum> SessionWindowedCogroupedKStream<K, A> {
     }
 }
 
-impl<K: Key, V: Value, A: Datum> AnyCogroupInput<K, A> for CogroupInput<K, V, A> {
-    fn repartition_if_needed(&self, graph: &mut Graph, store: &str) -> (usize, BTreeSet<String>) {
+impl<K: Key, V: Value, A: Datum> TypeErasedCogroupInput<K, A> for CogroupInput<K, V, A> {
+    fn repartition_if_needed(&self, graph: &mut OperatorGraph, store: &str) -> (usize, BTreeSet<String>) {
         self.stream.repartition_if_needed(graph, store)
     }
 
     fn add_aggregation(
         &self,
-        graph: &mut Graph,
+        graph: &mut OperatorGraph,
         above: usize,
         start: &Initializer<A>,
         cogroup_store: &CogroupStore<'_, K, A>,
@@ -222,9 +222,14 @@ impl<K: Key, V: Value, A: Datum> AnyCogroupInput<K, A> for CogroupInput<K, V, A>
         let traits = OperatorProperties { is_versioned: Some(false), ..OperatorProperties::default() };
         graph.add_operator(&[above], &name.clone(), traits, move |writer| {
             let sends_old_values = table.sends_old_values.get();
-            writer.add_processor(&name, &writer.parents(), &[rows.store], move |next| {
+            writer.add_processor(&name, &writer.parent_names(), &[rows.store], move |next| {
                 let (rows, functions, next) = (rows.clone(), functions.clone(), Arc::new(ChangeForwarder::new(next)));
-                AnyOperator::from_record_operator::<K, V>(StreamAggregate { rows, functions, sends_old_values, next })
+                TypeErasedOperator::from_record_operator::<K, V>(StreamAggregate {
+                    rows,
+                    functions,
+                    sends_old_values,
+                    next,
+                })
             });
         })
     }

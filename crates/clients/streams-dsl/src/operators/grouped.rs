@@ -8,10 +8,10 @@ use crate::operators::ktable::{KTable, UpstreamTable};
 use crate::output::RecordEnvelope;
 use crate::record::{Change, Record};
 use crate::runtime::context::{
-    AnyOperator, ChangeForwarder, ChangeOperator, Context, ProcessResult, RecordOperator, change_operator,
+    ChangeForwarder, ChangeOperator, ProcessResult, RecordOperator, TaskContext, TypeErasedOperator, change_operator,
 };
-use crate::runtime::graph::{Graph, NodeWriter, OperatorProperties};
-use crate::runtime::source::{InputRecord, Source};
+use crate::runtime::graph::{NodeWriter, OperatorGraph, OperatorProperties};
+use crate::runtime::source::{InputRecord, SourceOperator};
 use crate::runtime::state::{KeyValueState, TableView};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
@@ -92,7 +92,7 @@ impl<K: Key, V: Value> KGroupedStream<K, V> {
         KGroupedStream { stream, topic, repartition_node: Rc::default(), explicit_name: None }
     }
 
-    /// Returns this grouped stream with a name for its next operator.
+    /// Sets the name of the next operator added to this grouped stream.
     #[must_use]
     pub fn named(&self, name: &str) -> KGroupedStream<K, V> {
         KGroupedStream { explicit_name: Some(name.to_owned()), ..self.clone() }
@@ -145,10 +145,15 @@ impl<K: Key, V: Value> KGroupedStream<K, V> {
             let (name, table) = (name.clone(), table.clone());
             move |writer| {
                 let sends_old_values = table.sends_old_values.get();
-                writer.add_processor(&name, &writer.parents(), &[rows.store], move |next| {
+                writer.add_processor(&name, &writer.parent_names(), &[rows.store], move |next| {
                     let (rows, functions, next) =
                         (rows.clone(), functions.clone(), Arc::new(ChangeForwarder::new(next)));
-                    AnyOperator::from_record_operator(StreamAggregate { rows, functions, sends_old_values, next })
+                    TypeErasedOperator::from_record_operator(StreamAggregate {
+                        rows,
+                        functions,
+                        sends_old_values,
+                        next,
+                    })
                 });
             }
         });
@@ -157,7 +162,7 @@ impl<K: Key, V: Value> KGroupedStream<K, V> {
 
     /// Repartitions the stream if its key was changed. Returns the operator that an aggregation should read from, and
     /// the names of that operator's source nodes.
-    pub(crate) fn repartition_if_needed(&self, graph: &mut Graph, store: &str) -> (usize, BTreeSet<String>) {
+    pub(crate) fn repartition_if_needed(&self, graph: &mut OperatorGraph, store: &str) -> (usize, BTreeSet<String>) {
         let stream = &self.stream;
         if !stream.repartition_required {
             return (stream.operator_index, stream.source_node_names.clone());
@@ -216,7 +221,7 @@ pub(crate) struct StreamAggregate<K, V, A> {
 }
 
 impl<K: Key, V: Value, A: Datum> RecordOperator<K, V> for StreamAggregate<K, V, A> {
-    fn process(&mut self, context: &mut Context<'_>, record: Record<'_, K, V>) -> ProcessResult {
+    fn process(&mut self, context: &mut TaskContext<'_>, record: Record<'_, K, V>) -> ProcessResult {
         let Record { value, timestamp, headers, .. } = record;
         let (Some(key), Some(_)) = (record.key, value.as_non_null()) else {
             context.drop_record();
@@ -224,13 +229,13 @@ impl<K: Key, V: Value, A: Datum> RecordOperator<K, V> for StreamAggregate<K, V, 
         };
         let row = self.rows.encode_key(key);
         let (was, at) = self.rows.read_row(context, &row)?.unzip();
-        // The result has the maximum timestamp of its inputs, not that of the last one to arrive.
+        // The aggregate's timestamp is the highest timestamp of its input records, regardless of their arrival order.
         let timestamp = at.map_or(timestamp, |at| at.max(timestamp));
         // If the key has no aggregate yet, report the initializer's value as the old value, as Kafka Streams does.
         let was = was.or_else(|| (self.functions.start)());
         let old = if self.sends_old_values { was.clone() } else { None };
         let new = (self.functions.add)(key, value, was);
-        self.rows.set(context, &row, new.as_ref(), timestamp);
+        self.rows.put_cached(context, &row, new.as_ref(), timestamp);
         let change = Change { key, new: new.as_ref(), old: old.as_ref(), is_latest: true, timestamp, headers };
         self.next.emit(context, self.rows.store, || row, timestamp, change)
     }
@@ -238,7 +243,7 @@ impl<K: Key, V: Value, A: Datum> RecordOperator<K, V> for StreamAggregate<K, V, 
 
 /// A table regrouped by a new key, ready to be aggregated.
 pub struct KGroupedTable<K, V> {
-    graph: Rc<RefCell<Graph>>,
+    graph: Rc<RefCell<OperatorGraph>>,
     operator_index: usize,
     topic: Option<String>,
     explicit_name: Option<String>,
@@ -256,7 +261,7 @@ impl<K: Datum, V: Datum> KGroupedTable<K, V> {
         let name = graph.name_or_generate(table.explicit_name.as_deref(), "KTABLE-SELECT-");
         let operator_index =
             graph.add_operator(&[table.operator_index], &name.clone(), OperatorProperties::default(), move |writer| {
-                let parents = writer.parents();
+                let parents = writer.parent_names();
                 let only_latest = writer.is_versioned(&parents[0]);
                 writer.add_processor(&name, &parents, &[], move |next| {
                     let (select, next) = (select.clone(), ChangeForwarder::<K, V>::new(next));
@@ -279,7 +284,7 @@ impl<K: Datum, V: Datum> KGroupedTable<K, V> {
         }
     }
 
-    /// Returns this grouped table with a name for its next operator.
+    /// Sets the name of the next operator added to this grouped table.
     #[must_use]
     pub fn named(&self, name: &str) -> KGroupedTable<K, V> {
         let (graph, topic, repartition_node) = (self.graph.clone(), self.topic.clone(), self.repartition_node.clone());
@@ -364,10 +369,10 @@ impl<K: Datum, V: Datum> KGroupedTable<K, V> {
             let (name, table) = (name.clone(), table.clone());
             move |writer| {
                 let send_old_values = table.sends_old_values.get();
-                writer.add_processor(&name, &writer.parents(), &[rows.store], move |next| {
+                writer.add_processor(&name, &writer.parent_names(), &[rows.store], move |next| {
                     let (rows, add, remove, next) =
                         (rows.clone(), add.clone(), remove.clone(), Arc::new(ChangeForwarder::new(next)));
-                    AnyOperator::from_change_operator(TableAggregate {
+                    TypeErasedOperator::from_change_operator(TableAggregate {
                         rows,
                         add,
                         remove,
@@ -385,7 +390,7 @@ impl<K: Datum, V: Datum> KGroupedTable<K, V> {
 /// Regroups the changes of a table by a new key. If a row's grouping key is unchanged, forwards a single change.
 /// Otherwise forwards a removal for the old grouping key, followed by an addition for the new one.
 fn forward_regrouped_change<K0: 'static, V0, K: Datum, V: Datum, R: Value<NonNull = K>>(
-    context: &mut Context<'_>,
+    context: &mut TaskContext<'_>,
     change: Change<'_, K0, V0>,
     select: &dyn Fn(&K0, &V0) -> (R, V),
     next: &ChangeForwarder<K, V>,
@@ -419,15 +424,15 @@ fn encode_datum(datum: &impl Datum) -> Vec<u8> {
 
 /// Adds the repartition topic for the new keys.
 fn add_repartition_topic<K: Datum, V: Datum>(
-    graph: &mut Graph,
+    graph: &mut OperatorGraph,
     above: usize,
     topic: usize,
     sink: String,
     source: String,
 ) -> usize {
     graph.add_operator(&[above], &source.clone(), OperatorProperties::default(), move |writer: &mut NodeWriter<'_>| {
-        writer.add_sink(&sink, &writer.parents(), topic, move |_| {
-            change_operator(move |context: &mut Context<'_>, change: Change<'_, K, V>| -> ProcessResult {
+        writer.add_sink(&sink, &writer.parent_names(), topic, move |_| {
+            change_operator(move |context: &mut TaskContext<'_>, change: Change<'_, K, V>| -> ProcessResult {
                 let Change { key, new, old, timestamp, headers, .. } = change;
                 let envelope = RecordEnvelope { topic, partition: None, timestamp, headers };
                 let key = |bytes: &mut Vec<u8>| key.encode(bytes);
@@ -472,7 +477,10 @@ fn encode_change<V: Datum>(new: Option<&V>, old: Option<&V>, bytes: &mut Vec<u8>
 
 fn decode_change<V: Datum>(bytes: &[u8]) -> Result<(Option<V>, Option<V>), DeserializationError> {
     let unknown = || {
-        DeserializationError("invalid regrouped row: expected a final byte of 0, 1 or 2 and a valid length".to_owned())
+        DeserializationError(
+            "corrupt table change in a repartition topic: expected a valid length and a final byte of 0, 1 or 2"
+                .to_owned(),
+        )
     };
     let (kind, rows) = bytes.split_last().ok_or_else(unknown)?;
     match kind {
@@ -491,11 +499,14 @@ fn decode_change<V: Datum>(bytes: &[u8]) -> Result<(Option<V>, Option<V>), Deser
 
 struct ChangeSource<K, V>(ChangeForwarder<K, V>);
 
-impl<K: Datum, V: Datum> Source for ChangeSource<K, V> {
-    fn process(&mut self, context: &mut Context<'_>, incoming: InputRecord<'_>) -> ProcessResult {
+impl<K: Datum, V: Datum> SourceOperator for ChangeSource<K, V> {
+    fn process(&mut self, context: &mut TaskContext<'_>, incoming: InputRecord<'_>) -> ProcessResult {
         let InputRecord { timestamp, headers, .. } = incoming;
-        let missing =
-            || TaskError::Record(DeserializationError("invalid regrouped row: the key or value is null".to_owned()));
+        let missing = || {
+            TaskError::Record(DeserializationError(
+                "corrupt table change in a repartition topic: the key or value is null".to_owned(),
+            ))
+        };
         let key = K::decode(incoming.key.ok_or_else(missing)?).map_err(TaskError::Record)?;
         let (new, old) = decode_change::<V>(incoming.value.ok_or_else(missing)?).map_err(TaskError::Record)?;
         let change = Change { key: &key, new: new.as_ref(), old: old.as_ref(), is_latest: true, timestamp, headers };
@@ -512,7 +523,7 @@ struct TableAggregate<K, V, A> {
 }
 
 impl<K: Datum, V: Datum, A: Datum> ChangeOperator<K, V> for TableAggregate<K, V, A> {
-    fn process(&mut self, context: &mut Context<'_>, change: Change<'_, K, V>) -> ProcessResult {
+    fn process(&mut self, context: &mut TaskContext<'_>, change: Change<'_, K, V>) -> ProcessResult {
         let Change { key, .. } = change;
         let row = self.rows.encode_key(key);
         let (was, at) = self.rows.read_row(context, &row)?.unzip();
@@ -525,7 +536,7 @@ impl<K: Datum, V: Datum, A: Datum> ChangeOperator<K, V> for TableAggregate<K, V,
             new = (self.add)(key, come, new);
         }
         let timestamp = at.map_or(change.timestamp, |at| at.max(change.timestamp));
-        self.rows.set(context, &row, new.as_ref(), timestamp);
+        self.rows.put_cached(context, &row, new.as_ref(), timestamp);
         let change = change.with_values(new.as_ref(), old.as_ref()).with_timestamp(timestamp);
         self.next.emit(context, self.rows.store, || row, timestamp, change)
     }

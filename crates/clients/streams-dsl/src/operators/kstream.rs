@@ -7,8 +7,8 @@ use crate::operators::ktable::KTable;
 use crate::operators::table_source::{SourceTable, SourceTableStore};
 use crate::output::RecordEnvelope;
 use crate::record::Record;
-use crate::runtime::context::{Context, ProcessResult, RecordForwarder, record_operator};
-use crate::runtime::graph::{Graph, NodeWriter, OperatorProperties};
+use crate::runtime::context::{ProcessResult, RecordForwarder, TaskContext, record_operator};
+use crate::runtime::graph::{NodeWriter, OperatorGraph, OperatorProperties};
 use crate::runtime::source::TypedSource;
 use crate::runtime::state::KeyValueState;
 use std::cell::{Cell, RefCell};
@@ -37,7 +37,7 @@ use std::sync::Arc;
 /// # Ok::<(), thalweg_streams_dsl::Invalid>(())
 /// ```
 pub struct KStream<K, V> {
-    pub(crate) graph: Rc<RefCell<Graph>>,
+    pub(crate) graph: Rc<RefCell<OperatorGraph>>,
     pub(crate) operator_index: usize,
     pub(crate) name: String,
     /// The upstream source nodes, whose topics must be co-partitioned for a join.
@@ -71,7 +71,7 @@ impl<K, V> Clone for KStream<K, V> {
 
 impl<K: 'static, V: Send + Sync + 'static> KStream<K, V> {
     pub(crate) fn new(
-        graph: &Rc<RefCell<Graph>>,
+        graph: &Rc<RefCell<OperatorGraph>>,
         operator_index: usize,
         name: String,
         source_node_names: BTreeSet<String>,
@@ -92,8 +92,8 @@ impl<K: 'static, V: Send + Sync + 'static> KStream<K, V> {
         }
     }
 
-    /// Returns this stream with a name for its next operator. The name also prefixes that operator's internal topics
-    /// and nodes.
+    /// Sets the name of the next operator added to this stream. The name is also used as the prefix of that operator's
+    /// internal topics and nodes.
     #[must_use]
     pub fn named(&self, name: &str) -> KStream<K, V> {
         KStream { explicit_name: Some(name.to_owned()), ..self.clone() }
@@ -105,13 +105,13 @@ impl<K: 'static, V: Send + Sync + 'static> KStream<K, V> {
         prefix: &str,
         keys: SharedKeyCodec<K2>,
         is_rekeyed: bool,
-        factory: impl Fn(&[usize]) -> crate::runtime::context::AnyOperator + Send + Sync + 'static,
+        factory: impl Fn(&[usize]) -> crate::runtime::context::TypeErasedOperator + Send + Sync + 'static,
     ) -> KStream<K2, V2> {
         let mut graph = self.graph.borrow_mut();
         let name = graph.name_or_generate(self.explicit_name.as_deref(), prefix);
         let operator = graph.add_operator(&[self.operator_index], &name, OperatorProperties::default(), {
             let name = name.clone();
-            move |writer| writer.add_processor(&name, &writer.parents(), &[], factory)
+            move |writer| writer.add_processor(&name, &writer.parent_names(), &[], factory)
         });
         KStream::new(&self.graph, operator, name, self.source_node_names.clone(), keys, is_rekeyed)
     }
@@ -249,7 +249,7 @@ impl<K: 'static, V: Send + Sync + 'static> KStream<K, V> {
         let operator =
             graph.add_operator(&[self.operator_index, other.operator_index], &name, OperatorProperties::default(), {
                 let name = name.clone();
-                move |writer| writer.add_processor(&name, &writer.parents(), &[], pass_through_operator::<K, V>)
+                move |writer| writer.add_processor(&name, &writer.parent_names(), &[], pass_through_operator::<K, V>)
             });
         let sources = &self.source_node_names | &other.source_node_names;
         KStream::new(
@@ -272,7 +272,7 @@ impl<K: 'static, V: Send + Sync + 'static> KStream<K, V> {
             let (name, tests) = (name.clone(), tests.clone());
             move |writer| {
                 let tests: BranchPredicates<K, V> = tests.take().into();
-                writer.add_processor(&name, &writer.parents(), &[], move |next| {
+                writer.add_processor(&name, &writer.parent_names(), &[], move |next| {
                     let (tests, next) = (tests.clone(), RecordForwarder::<K, V>::new(next));
                     record_operator(move |context, record: Record<'_, K, V>| {
                         match tests.iter().position(|test| test(record.key, record.value)) {
@@ -289,7 +289,7 @@ impl<K: 'static, V: Send + Sync + 'static> KStream<K, V> {
 }
 
 /// Creates an operator that forwards records unchanged.
-fn pass_through_operator<K: 'static, V: 'static>(next: &[usize]) -> crate::runtime::context::AnyOperator {
+fn pass_through_operator<K: 'static, V: 'static>(next: &[usize]) -> crate::runtime::context::TypeErasedOperator {
     let next = RecordForwarder::<K, V>::new(next);
     record_operator(move |context, record: Record<'_, K, V>| next.forward(context, record))
 }
@@ -327,7 +327,7 @@ impl<K: 'static, V: Send + Sync + 'static> BranchedKStream<K, V> {
         graph.generate_name("");
         let operator = graph.add_operator(&[self.split_operator_index], &name, OperatorProperties::default(), {
             let name = name.clone();
-            move |writer| writer.add_processor(&name, &writer.parents(), &[], pass_through_operator::<K, V>)
+            move |writer| writer.add_processor(&name, &writer.parent_names(), &[], pass_through_operator::<K, V>)
         });
         let above = &self.upstream;
         KStream::new(
@@ -351,7 +351,7 @@ impl<K: Key, V: Value> KStream<K, V> {
         );
         let keys = self.keys.clone();
         graph.add_operator(&[self.operator_index], &name.clone(), OperatorProperties::default(), move |writer| {
-            writer.add_sink(&name, &writer.parents(), topic, move |_| sink_operator::<K, V>(topic, keys.clone()));
+            writer.add_sink(&name, &writer.parent_names(), topic, move |_| sink_operator::<K, V>(topic, keys.clone()));
         });
     }
 
@@ -367,7 +367,7 @@ impl<K: Key, V: Value> KStream<K, V> {
         KStream::new(&self.graph, operator, source.clone(), BTreeSet::from([source]), self.keys.clone(), false)
     }
 
-    /// Returns this stream ready for a join, repartitioned if its key was changed.
+    /// Prepares this stream for a join by repartitioning it if its key was changed.
     pub(crate) fn repartitioned_if_needed(&self, topic: Option<&str>) -> KStream<K, V> {
         if !self.repartition_required {
             return self.clone();
@@ -408,7 +408,7 @@ impl<K: Key, V: Value> KStream<K, V> {
         let traits = OperatorProperties { is_versioned: Some(false), ..OperatorProperties::default() };
         let operator = graph.add_operator(&[above], &name, traits, {
             let (name, table) = (name.clone(), table.clone());
-            move |writer| table.write_node::<V>(writer, &name, &writer.parents())
+            move |writer| table.write_node::<V>(writer, &name, &writer.parent_names())
         });
         KTable::new(&self.graph, operator, name, sources, self.keys.clone(), table)
     }
@@ -433,8 +433,8 @@ impl<K: Key, V: Value> KStream<K, V> {
 pub(crate) fn sink_operator<K: 'static, V: Value>(
     topic: usize,
     keys: SharedKeyCodec<K>,
-) -> crate::runtime::context::AnyOperator {
-    record_operator(move |context: &mut Context<'_>, record: Record<'_, K, V>| -> ProcessResult {
+) -> crate::runtime::context::TypeErasedOperator {
+    record_operator(move |context: &mut TaskContext<'_>, record: Record<'_, K, V>| -> ProcessResult {
         let Record { timestamp, headers, .. } = record;
         let key = record.key.map(|key| |bytes: &mut Vec<u8>| keys.encode(key, bytes));
         let value = record.value.as_non_null().map(|value| |bytes: &mut Vec<u8>| value.encode(bytes));
@@ -452,7 +452,7 @@ pub(crate) struct RepartitionNodes {
 }
 
 impl RepartitionNodes {
-    pub(crate) fn with_generated_names(graph: &mut Graph, prefix: &str) -> RepartitionNodes {
+    pub(crate) fn with_generated_names(graph: &mut OperatorGraph, prefix: &str) -> RepartitionNodes {
         let topic = if prefix.ends_with("-repartition") { prefix.to_owned() } else { format!("{prefix}-repartition") };
         let numbered =
             ["KSTREAM-SINK-", "KSTREAM-FILTER-", "KSTREAM-SOURCE-"].map(|prefix| graph.generate_name(prefix));
@@ -466,7 +466,7 @@ impl RepartitionNodes {
     /// Adds the operator that writes records to the repartition topic and reads them back.
     pub(crate) fn add_to_graph<K: 'static, V: Value>(
         self,
-        graph: &mut Graph,
+        graph: &mut OperatorGraph,
         above: usize,
         keys: &SharedKeyCodec<K>,
     ) -> usize {
@@ -477,7 +477,7 @@ impl RepartitionNodes {
             OperatorProperties::default(),
             move |writer: &mut NodeWriter<'_>| {
                 let keeps_null_keys = writer.keeps_null_keys();
-                writer.add_processor(&filter, &writer.parents(), &[], move |next| {
+                writer.add_processor(&filter, &writer.parent_names(), &[], move |next| {
                     let next = RecordForwarder::<K, V>::new(next);
                     record_operator(move |context, record: Record<'_, K, V>| {
                         match keeps_null_keys || record.key.is_some() {
@@ -497,7 +497,7 @@ impl RepartitionNodes {
 
 /// Adds a repartition topic. Returns the operator that reads it and the name of its source node.
 pub(crate) fn add_repartition_topic<K: 'static, V: Value>(
-    graph: &mut Graph,
+    graph: &mut OperatorGraph,
     above: usize,
     prefix: &str,
     keys: &SharedKeyCodec<K>,

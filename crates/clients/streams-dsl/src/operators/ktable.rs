@@ -5,8 +5,10 @@ use crate::error::TaskError;
 use crate::operators::grouped::KGroupedTable;
 use crate::operators::kstream::KStream;
 use crate::record::{Change, Record};
-use crate::runtime::context::{AnyOperator, ChangeForwarder, Context, ProcessResult, RecordForwarder, change_operator};
-use crate::runtime::graph::{Graph, OperatorProperties};
+use crate::runtime::context::{
+    ChangeForwarder, ProcessResult, RecordForwarder, TaskContext, TypeErasedOperator, change_operator,
+};
+use crate::runtime::graph::{OperatorGraph, OperatorProperties};
 use crate::runtime::state::{KeyValueState, TableView};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
@@ -27,7 +29,7 @@ pub(crate) trait UpstreamTable<K, V> {
     fn store_indexes(&self) -> Vec<usize>;
 
     /// Materializes the table in a store with this name. Returns `false` if this kind of table does not support that.
-    fn materialize_as(&self, _graph: &mut Graph, _name: &str, _keys: &SharedKeyCodec<K>) -> bool {
+    fn materialize_as(&self, _graph: &mut OperatorGraph, _name: &str, _keys: &SharedKeyCodec<K>) -> bool {
         false
     }
 }
@@ -57,7 +59,7 @@ pub(crate) trait UpstreamTable<K, V> {
 /// # Ok::<(), thalweg_streams_dsl::Invalid>(())
 /// ```
 pub struct KTable<K, V> {
-    pub(crate) graph: Rc<RefCell<Graph>>,
+    pub(crate) graph: Rc<RefCell<OperatorGraph>>,
     pub(crate) operator_index: usize,
     pub(crate) name: String,
     /// The upstream source nodes, whose topics must be co-partitioned for a join.
@@ -95,7 +97,7 @@ impl<K, V> Clone for GlobalKTable<K, V> {
 
 impl<K: Key, V: Datum> KTable<K, V> {
     pub(crate) fn new(
-        graph: &Rc<RefCell<Graph>>,
+        graph: &Rc<RefCell<OperatorGraph>>,
         operator_index: usize,
         name: String,
         source_node_names: BTreeSet<String>,
@@ -105,8 +107,8 @@ impl<K: Key, V: Datum> KTable<K, V> {
         KTable { graph: graph.clone(), operator_index, name, source_node_names, keys, table, explicit_name: None }
     }
 
-    /// Returns this table with a name for its next operator. The name also prefixes that operator's internal topics and
-    /// nodes.
+    /// Sets the name of the next operator added to this table. The name is also used as the prefix of that operator's
+    /// internal topics and nodes.
     #[must_use]
     pub fn named(&self, name: &str) -> KTable<K, V> {
         KTable { explicit_name: Some(name.to_owned()), ..self.clone() }
@@ -188,14 +190,17 @@ impl<K: Key, V: Datum> KTable<K, V> {
         &self,
         prefix: &str,
         derived: DerivedTable<K, V, R>,
-        factory: impl Fn(OptionalTableStore<K, R>, Arc<ChangeForwarder<K, R>>, bool) -> AnyOperator + Send + Sync + 'static,
+        factory: impl Fn(OptionalTableStore<K, R>, Arc<ChangeForwarder<K, R>>, bool) -> TypeErasedOperator
+        + Send
+        + Sync
+        + 'static,
     ) -> KTable<K, R> {
         let mut graph = self.graph.borrow_mut();
         let (name, derived) = (graph.name_or_generate(self.explicit_name.as_deref(), prefix), Rc::new(derived));
         let operator = graph.add_operator(&[self.operator_index], &name, OperatorProperties::default(), {
             let (name, derived) = (name.clone(), derived.clone());
             move |writer| {
-                let parents = writer.parents();
+                let parents = writer.parent_names();
                 let is_versioned = writer.is_versioned(&parents[0]);
                 let keeper =
                     OptionalTableStore { rows: derived.rows.take(), sends_old_values: derived.sends_old_values.get() };
@@ -215,7 +220,7 @@ impl<K: Key, V: Datum> KTable<K, V> {
         let name = graph.name_or_generate(self.explicit_name.as_deref(), "KTABLE-TOSTREAM-");
         let operator = graph.add_operator(&[self.operator_index], &name, OperatorProperties::default(), {
             let name = name.clone();
-            move |writer| writer.add_processor(&name, &writer.parents(), &[], to_stream_operator::<K, V>)
+            move |writer| writer.add_processor(&name, &writer.parent_names(), &[], to_stream_operator::<K, V>)
         });
         KStream::new(&self.graph, operator, name, self.source_node_names.clone(), self.keys.clone(), false)
     }
@@ -230,20 +235,20 @@ impl<K: Key, V: Datum> KTable<K, V> {
     }
 }
 
-fn to_stream_operator<K: 'static, V: Datum>(next: &[usize]) -> AnyOperator {
+fn to_stream_operator<K: 'static, V: Datum>(next: &[usize]) -> TypeErasedOperator {
     let next = RecordForwarder::<K, Option<V>>::new(next);
-    change_operator(move |context: &mut Context<'_>, change: Change<'_, K, V>| -> ProcessResult {
+    change_operator(move |context: &mut TaskContext<'_>, change: Change<'_, K, V>| -> ProcessResult {
         let Change { key, timestamp, headers, .. } = change;
         next.forward(context, Record { key: Some(key), value: &change.new.cloned(), timestamp, headers })
     })
 }
 
-/// Splits a function into two handles: one for the operator, and one for the view that joins read.
-trait IntoPair: Sized {
+/// Duplicates a shared function, so that both a table's operator and its [`TableView`] can call it.
+trait IntoSharedPair: Sized {
     fn into_pair(self) -> (Self, Self);
 }
 
-impl<T: ?Sized> IntoPair for Arc<T> {
+impl<T: ?Sized> IntoSharedPair for Arc<T> {
     fn into_pair(self) -> (Self, Self) {
         (self.clone(), self)
     }
@@ -292,7 +297,7 @@ impl<K: Send + Sync + 'static, V: Datum, R: Datum> UpstreamTable<K, R> for Deriv
         self.store.get().map_or_else(|| self.upstream.store_indexes(), |store| vec![store])
     }
 
-    fn materialize_as(&self, graph: &mut Graph, name: &str, keys: &SharedKeyCodec<K>) -> bool {
+    fn materialize_as(&self, graph: &mut OperatorGraph, name: &str, keys: &SharedKeyCodec<K>) -> bool {
         let rows = KeyValueState::new(graph, name, keys.clone());
         self.store.set(Some(rows.store));
         self.rows.replace(Some(rows));
@@ -306,12 +311,17 @@ struct DerivedView<K, V, R> {
 }
 
 impl<K: Send + Sync, V, R> TableView<K, R> for DerivedView<K, V, R> {
-    fn get(&self, context: &Context<'_>, key: &K) -> Result<Option<(R, Timestamp)>, TaskError> {
+    fn get(&self, context: &TaskContext<'_>, key: &K) -> Result<Option<(R, Timestamp)>, TaskError> {
         let row = self.upstream.get(context, key)?;
         Ok(row.and_then(|(value, at)| Some(((self.map)(key, value)?, at))))
     }
 
-    fn get_as_of(&self, context: &Context<'_>, key: &K, at: Timestamp) -> Result<Option<(R, Timestamp)>, TaskError> {
+    fn get_as_of(
+        &self,
+        context: &TaskContext<'_>,
+        key: &K,
+        at: Timestamp,
+    ) -> Result<Option<(R, Timestamp)>, TaskError> {
         let row = self.upstream.get_as_of(context, key, at)?;
         Ok(row.and_then(|(value, at)| Some(((self.map)(key, value)?, at))))
     }
@@ -331,7 +341,7 @@ impl<K, V> Clone for OptionalTableStore<K, V> {
 
 impl<K: Key, V: Datum> OptionalTableStore<K, V> {
     /// Returns the stored row, or `None` if there is no store or old values are not needed.
-    fn old_value(&self, context: &Context<'_>, key: &K) -> Result<Option<Option<V>>, TaskError> {
+    fn old_value(&self, context: &TaskContext<'_>, key: &K) -> Result<Option<Option<V>>, TaskError> {
         let Some(rows) = self.rows.as_ref().filter(|_| self.sends_old_values) else { return Ok(None) };
         Ok(Some(rows.get(context, key)?.map(|(value, _)| value)))
     }
@@ -339,13 +349,13 @@ impl<K: Key, V: Datum> OptionalTableStore<K, V> {
     /// Stores a change, if there is a store, and forwards it.
     pub(crate) fn store_and_forward(
         &self,
-        context: &mut Context<'_>,
+        context: &mut TaskContext<'_>,
         change: Change<'_, K, V>,
         next: &Arc<ChangeForwarder<K, V>>,
     ) -> ProcessResult {
         let Some(rows) = &self.rows else { return next.forward(context, change) };
         let row = rows.encode_key(change.key);
-        rows.set(context, &row, change.new, change.timestamp);
+        rows.put_cached(context, &row, change.new, change.timestamp);
         next.emit(context, rows.store, || row, change.timestamp, change)
     }
 }

@@ -5,7 +5,7 @@ use crate::error::TaskError;
 use crate::operators::kstream::KStream;
 use crate::record::{Headers, Record};
 use crate::runtime::context::{
-    AnyOperator, Context, ProcessResult, Punctuation, RecordForwarder, RecordOperator, STREAM_TIME, Schedule,
+    ProcessResult, Punctuation, RecordForwarder, RecordOperator, STREAM_TIME, Schedule, TaskContext, TypeErasedOperator,
 };
 use crate::runtime::graph::OperatorProperties;
 use crate::runtime::state::{KeyValueState, decode_error, decode_timestamped};
@@ -60,7 +60,7 @@ impl<K, V> Clone for KeyValueStore<K, V> {
 
 /// Gives a processor access to its stores and to downstream operators.
 pub struct ProcessorContext<'c, 't, K: Value, V> {
-    context: &'c mut Context<'t>,
+    context: &'c mut TaskContext<'t>,
     next: &'c RecordForwarder<K::NonNull, V>,
     now: Timestamp,
     headers: &'c Headers,
@@ -139,7 +139,7 @@ impl<K: Value, V: 'static> ProcessorContext<'_, '_, K, V> {
     ///
     /// Panics if the store was not listed when the processor was added.
     pub fn all<SK, SV: Datum>(&self, store: &KeyValueStore<SK, SV>) -> Result<Vec<(SK, SV)>, TaskError> {
-        let rows = self.context.rows(store.0.store).scan(Bound::Unbounded);
+        let rows = self.context.store_at(store.0.store).scan(Bound::Unbounded);
         rows.map(|(key, row)| Ok((store.0.keys.decode(&key).map_err(decode_error)?, decode_timestamped(&row)?.0)))
             .collect()
     }
@@ -153,7 +153,7 @@ impl<K: Value, V: 'static> ProcessorContext<'_, '_, K, V> {
     /// Returns the stream time: the highest timestamp that the task has seen.
     #[must_use]
     pub fn stream_time(&self) -> Timestamp {
-        Timestamp(self.context.clocks[STREAM_TIME])
+        Timestamp(self.context.operator_clocks[STREAM_TIME])
     }
 
     /// Returns the wall-clock time that the application passed to the task for the current record or punctuation.
@@ -187,8 +187,8 @@ impl<K: 'static, V: Send + Sync + 'static> KStream<K, V> {
         let operator = graph.add_operator(&[self.operator_index], &name, OperatorProperties::default(), {
             let name = name.clone();
             move |writer| {
-                writer.add_processor(&name, &writer.parents(), &ids, move |next| {
-                    AnyOperator::from_record_operator::<K, V>(ProcessorAdapter {
+                writer.add_processor(&name, &writer.parent_names(), &ids, move |next| {
+                    TypeErasedOperator::from_record_operator::<K, V>(ProcessorAdapter {
                         processor: supplier(),
                         next: RecordForwarder::new(next),
                     })
@@ -214,12 +214,12 @@ struct ProcessorAdapter<K: Value, V, P> {
 }
 
 impl<K: 'static, V: 'static, P: Processor<K, V>> RecordOperator<K, V> for ProcessorAdapter<P::Key, P::Value, P> {
-    fn process(&mut self, context: &mut Context<'_>, record: Record<'_, K, V>) -> ProcessResult {
+    fn process(&mut self, context: &mut TaskContext<'_>, record: Record<'_, K, V>) -> ProcessResult {
         let (now, headers) = (record.timestamp, record.headers);
         self.processor.process(&mut ProcessorContext { context, next: &self.next, now, headers }, record)
     }
 
-    fn punctuate(&mut self, context: &mut Context<'_>, punctuation: Punctuation) -> ProcessResult {
+    fn punctuate(&mut self, context: &mut TaskContext<'_>, punctuation: Punctuation) -> ProcessResult {
         let (now, headers) = (punctuation.time, Headers::NONE);
         self.processor.punctuate(&mut ProcessorContext { context, next: &self.next, now, headers }, punctuation)
     }

@@ -7,8 +7,10 @@ use crate::datum::{Datum, Key, SharedKeyCodec, Value};
 use crate::operators::kstream::KStream;
 use crate::record::{Headers, Record};
 use crate::runtime::changelog_format::{ChangelogFormat, WindowChangelogFormat};
-use crate::runtime::context::{AnyOperator, Context, ProcessResult, RecordForwarder, RecordOperator, record_operator};
-use crate::runtime::graph::{Graph, OperatorProperties, StoreKind};
+use crate::runtime::context::{
+    ProcessResult, RecordForwarder, RecordOperator, TaskContext, TypeErasedOperator, record_operator,
+};
+use crate::runtime::graph::{OperatorGraph, OperatorProperties, StoreKind};
 use crate::runtime::state::{SegmentedStore, decode_error, split_row_key};
 use crate::window::JoinWindows;
 use std::marker::PhantomData;
@@ -18,8 +20,8 @@ use types::Timestamp;
 
 type Joiner<A, B, R> = Arc<dyn Fn(Option<&A>, Option<&B>) -> R + Send + Sync>;
 
-const EXPECT_BOTH_VALUES: &str = "an inner join has both values";
-const EXPECT_LEFT_VALUE: &str = "a left join has the left value";
+const BOTH_VALUES_EXPECT_MESSAGE: &str = "both values should be present in an inner join";
+const LEFT_VALUE_EXPECT_MESSAGE: &str = "the left value should be present in a left join";
 
 #[derive(Clone, Copy)]
 struct JoinKind {
@@ -40,7 +42,7 @@ impl<K: Key, A: Value> KStream<K, A> {
         windows: JoinWindows,
     ) -> KStream<K, R> {
         let join = move |a: Option<&A::NonNull>, b: Option<&B::NonNull>| {
-            join(a.expect(EXPECT_BOTH_VALUES), b.expect(EXPECT_BOTH_VALUES))
+            join(a.expect(BOTH_VALUES_EXPECT_MESSAGE), b.expect(BOTH_VALUES_EXPECT_MESSAGE))
         };
         self.join_streams(
             other,
@@ -59,7 +61,7 @@ impl<K: Key, A: Value> KStream<K, A> {
         join: impl Fn(&A::NonNull, Option<&B::NonNull>) -> R + Send + Sync + 'static,
         windows: JoinWindows,
     ) -> KStream<K, R> {
-        let join = move |a: Option<&A::NonNull>, b: Option<&B::NonNull>| join(a.expect(EXPECT_LEFT_VALUE), b);
+        let join = move |a: Option<&A::NonNull>, b: Option<&B::NonNull>| join(a.expect(LEFT_VALUE_EXPECT_MESSAGE), b);
         self.join_streams(
             other,
             JoinKind { emits_unmatched_left: true, emits_unmatched_right: false },
@@ -104,7 +106,7 @@ impl<K: Key, A: Value> KStream<K, A> {
             left: names.add_window_store(&mut graph, 0, windows),
             right: names.add_window_store(&mut graph, 1, windows),
             unmatched_store: (kind.emits_unmatched_left && !windows.emit_unmatched_eagerly)
-                .then(|| OuterJoinStore::new(&mut graph, &names.generated_names[0])),
+                .then(|| OuterJoinStore::new(&mut graph, &names.generated_join_node_names[0])),
             stream_time_clock: graph.allocate_clock(),
         };
         let keys = self.keys.clone();
@@ -157,34 +159,34 @@ struct StreamJoinNames {
     windowed_nodes: [String; 2],
     /// The auto-generated names of the two join nodes. The join's store names are derived from them, even if the user
     /// named the join explicitly.
-    generated_names: [String; 2],
+    generated_join_node_names: [String; 2],
     join_nodes: [String; 2],
     merge_node: String,
 }
 
 impl StreamJoinNames {
-    fn new(graph: &mut Graph, explicit_name: Option<&str>, kind: JoinKind) -> StreamJoinNames {
+    fn new(graph: &mut OperatorGraph, explicit_name: Option<&str>, kind: JoinKind) -> StreamJoinNames {
         let windowed_nodes = ["-this-windowed", "-other-windowed"]
             .map(|suffix| graph.name_with_suffix(explicit_name, suffix, "KSTREAM-WINDOWED-"));
         let this =
             if kind.emits_unmatched_right { ("OUTERTHIS", "-outer-this-join") } else { ("JOINTHIS", "-this-join") };
         let other =
             if kind.emits_unmatched_left { ("OUTEROTHER", "-outer-other-join") } else { ("JOINOTHER", "-other-join") };
-        let generated_names = [this, other].map(|(name, _)| graph.generate_name(&format!("KSTREAM-{name}-")));
+        let generated_join_node_names = [this, other].map(|(name, _)| graph.generate_name(&format!("KSTREAM-{name}-")));
         let named = |at: usize, suffix| {
-            explicit_name.map_or_else(|| generated_names[at].clone(), |name| format!("{name}{suffix}"))
+            explicit_name.map_or_else(|| generated_join_node_names[at].clone(), |name| format!("{name}{suffix}"))
         };
         let join_nodes = [named(0, this.1), named(1, other.1)];
         StreamJoinNames {
             windowed_nodes,
             merge_node: graph.name_with_suffix(explicit_name, "-merge", "KSTREAM-MERGE-"),
-            generated_names,
+            generated_join_node_names,
             join_nodes,
         }
     }
 
-    fn add_window_store(&self, graph: &mut Graph, side: usize, windows: JoinWindows) -> JoinWindowStore {
-        let name = format!("{}-store", self.generated_names[side]);
+    fn add_window_store(&self, graph: &mut OperatorGraph, side: usize, windows: JoinWindows) -> JoinWindowStore {
+        let name = format!("{}-store", self.generated_join_node_names[side]);
         let sequence_counter = graph.allocate_clock();
         JoinWindowStore {
             rows: SegmentedStore::new(
@@ -203,7 +205,7 @@ struct JoinStores {
     left: JoinWindowStore,
     right: JoinWindowStore,
     unmatched_store: Option<OuterJoinStore>,
-    /// Index of the entry in `Context::clocks` that holds the highest timestamp seen on either stream.
+    /// Index of the entry in `TaskContext::operator_clocks` that holds the highest timestamp seen on either stream.
     stream_time_clock: usize,
 }
 
@@ -226,7 +228,7 @@ impl std::ops::Deref for JoinWindowStore {
 /// Adds the node that stores the events of one side of a join. The node forwards each event before storing it, so that
 /// in a self-join the forwarded event does not find itself in the store.
 fn add_window_store_node<K: Key, V: Value>(
-    graph: &mut Graph,
+    graph: &mut OperatorGraph,
     above: usize,
     name: &str,
     store: JoinWindowStore,
@@ -234,9 +236,9 @@ fn add_window_store_node<K: Key, V: Value>(
 ) {
     let name = name.to_owned();
     graph.add_operator(&[above], &name.clone(), OperatorProperties::default(), move |writer| {
-        writer.add_processor(&name, &writer.parents(), &[store.store], move |next| {
+        writer.add_processor(&name, &writer.parent_names(), &[store.store], move |next| {
             let (keys, next) = (keys.clone(), RecordForwarder::<K, V>::new(next));
-            record_operator(move |context: &mut Context<'_>, record: Record<'_, K, V>| -> ProcessResult {
+            record_operator(move |context: &mut TaskContext<'_>, record: Record<'_, K, V>| -> ProcessResult {
                 next.forward(context, record)?;
                 let Some(key) = record.key else { return Ok(()) };
                 let (mut row, mut bytes) = (Vec::new(), Vec::new());
@@ -247,8 +249,8 @@ fn add_window_store_node<K: Key, V: Value>(
                 });
                 // Match the sequence numbers of Kafka Streams: they start at 1, and an event with a null value uses up
                 // a number even though it is not stored.
-                let number = (context.clocks[store.sequence_counter].max(0) + 1) & i64::from(i32::MAX);
-                context.clocks[store.sequence_counter] = number;
+                let number = (context.operator_clocks[store.sequence_counter].max(0) + 1) & i64::from(i32::MAX);
+                context.operator_clocks[store.sequence_counter] = number;
                 let number = (number as u32).to_be_bytes();
                 let at = (record.timestamp, record.headers);
                 store.put(context, (&row, record.timestamp.0, &number), value, at);
@@ -259,17 +261,18 @@ fn add_window_store_node<K: Key, V: Value>(
     });
 }
 
-/// Stores the events of a left or outer join that have no match yet. The row key is the timestamp, the join side and
-/// the record key. The row value lists all such events, in the Kafka Streams list format.
+/// Holds the events of a left or outer join that have no match yet. Each store key consists of a timestamp, a join side
+/// (left or right) and a record key. Its value lists the unmatched events with that combination, in the Kafka Streams
+/// list format.
 #[derive(Clone, Copy)]
 struct OuterJoinStore {
     store: usize,
     changelog: usize,
-    /// Index of the entry in `Context::clocks` that holds the timestamp of an unmatched event. The store is not scanned
-    /// for expired events until that event has expired. The entry is [`UNKNOWN_TIMESTAMP`] if the store is empty, and after a
-    /// restart.
+    /// Index into `TaskContext::operator_clocks` of the timestamp that determines when to scan the store for expired
+    /// events. No scan happens until an event with that timestamp would have expired. The value is
+    /// [`UNKNOWN_TIMESTAMP`] after a restart or if the store is empty.
     ///
-    /// As in Kafka Streams, a scan sets the entry to the timestamp of the last event scanned, so other events may be
+    /// As in Kafka Streams, each scan records the timestamp of the last event it examined, so other events may be
     /// emitted later than necessary.
     oldest_timestamp_clock_index: usize,
 }
@@ -277,7 +280,7 @@ struct OuterJoinStore {
 const UNKNOWN_TIMESTAMP: i64 = -1;
 
 impl OuterJoinStore {
-    fn new(graph: &mut Graph, join: &str) -> OuterJoinStore {
+    fn new(graph: &mut OperatorGraph, join: &str) -> OuterJoinStore {
         let number = join.rsplit_once('-').map_or("", |(_, number)| number);
         let store = graph.register_store(&format!("KSTREAM-OUTERSHARED-{number}-store"), StoreKind::KeyValue);
         graph.stores[store].changelog_format = ChangelogFormat::Plain;
@@ -292,10 +295,17 @@ impl OuterJoinStore {
         [&at.to_be_bytes()[..], &[u8::from(is_left)], key].concat()
     }
 
-    fn add_unmatched(self, context: &mut Context<'_>, row: &[u8], is_left: bool, value: &impl Datum, at: Timestamp) {
+    fn add_unmatched(
+        self,
+        context: &mut TaskContext<'_>,
+        row: &[u8],
+        is_left: bool,
+        value: &impl Datum,
+        at: Timestamp,
+    ) {
         const EMPTY_SERIALIZED_LIST: [u8; 5] = [1, 0, 0, 0, 0];
         let mut list =
-            context.rows(self.store).get(row).map_or(EMPTY_SERIALIZED_LIST.to_vec(), |list| list.into_owned());
+            context.store_at(self.store).get(row).map_or(EMPTY_SERIALIZED_LIST.to_vec(), |list| list.into_owned());
         let count: &mut [u8; 4] = (&mut list[1..5]).try_into().expect("a list should start with its length");
         *count = (u32::from_be_bytes(*count) + 1).to_be_bytes();
         let start = list.len();
@@ -304,18 +314,18 @@ impl OuterJoinStore {
         let length = u32::try_from(list.len() - start - 4).expect("a value should be smaller than 4 GiB");
         list[start..start + 4].copy_from_slice(&length.to_be_bytes());
         self.put(context, row, Some(&list), at);
-        let oldest = &mut context.clocks[self.oldest_timestamp_clock_index];
+        let oldest = &mut context.operator_clocks[self.oldest_timestamp_clock_index];
         *oldest = if *oldest == UNKNOWN_TIMESTAMP { at.0 } else { at.0.min(*oldest) };
     }
 
-    fn put(self, context: &mut Context<'_>, row: &[u8], list: Option<&[u8]>, at: Timestamp) {
+    fn put(self, context: &mut TaskContext<'_>, row: &[u8], list: Option<&[u8]>, at: Timestamp) {
         context.write_changelog(self.changelog, row, list, at, Headers::NONE);
-        context.rows_mut(self.store).put(row, list.map(|list| [list]).as_ref().map(|parts| &parts[..]));
+        context.store_at_mut(self.store).put(row, list.map(|list| [list]).as_ref().map(|parts| &parts[..]));
     }
 
     /// Removes an event that has found a match.
-    fn remove(self, context: &mut Context<'_>, row: &[u8], at: Timestamp) {
-        if context.rows(self.store).get(row).is_some() {
+    fn remove(self, context: &mut TaskContext<'_>, row: &[u8], at: Timestamp) {
+        if context.store_at(self.store).get(row).is_some() {
             self.put(context, row, None, at);
         }
     }
@@ -341,7 +351,8 @@ struct JoinSide<K, M: Value, O: Value, R> {
     stream_time_clock: usize,
     is_left: bool,
     emits_unmatched: bool,
-    /// How many milliseconds before and after an event's timestamp a matching event of the other stream may be.
+    /// The join window as `(before, after)` in milliseconds: how much earlier or later a matching event of the other
+    /// stream may be.
     span: (i64, i64),
     windows: JoinWindows,
     keys: SharedKeyCodec<K>,
@@ -379,7 +390,7 @@ impl<K: Key, M: Value, O: Value, R: Send + Sync + 'static> JoinSide<K, M, O, R> 
         }
     }
 
-    fn into_factory(self) -> impl Fn(&[usize]) -> AnyOperator + Send + Sync + 'static {
+    fn into_factory(self) -> impl Fn(&[usize]) -> TypeErasedOperator + Send + Sync + 'static {
         move |next| {
             let JoinSide {
                 other_store,
@@ -393,7 +404,7 @@ impl<K: Key, M: Value, O: Value, R: Send + Sync + 'static> JoinSide<K, M, O, R> 
                 ..
             } = self;
             let (keys, join, next) = (self.keys.clone(), self.join.clone(), RecordForwarder::new(next));
-            AnyOperator::from_record_operator(JoinSide {
+            TypeErasedOperator::from_record_operator(JoinSide {
                 other_store,
                 outer_join_store,
                 stream_time_clock,
@@ -410,20 +421,26 @@ impl<K: Key, M: Value, O: Value, R: Send + Sync + 'static> JoinSide<K, M, O, R> 
     }
 
     /// Emits the unmatched events whose join window has closed.
-    fn emit_expired_unmatched(&self, context: &mut Context<'_>, unmatched: OuterJoinStore, now: i64) -> ProcessResult {
+    fn emit_expired_unmatched(
+        &self,
+        context: &mut TaskContext<'_>,
+        unmatched: OuterJoinStore,
+        now: i64,
+    ) -> ProcessResult {
         let grace_ms = self.windows.grace_ms;
-        let oldest = context.clocks[unmatched.oldest_timestamp_clock_index];
+        let oldest = context.operator_clocks[unmatched.oldest_timestamp_clock_index];
         if oldest != UNKNOWN_TIMESTAMP && oldest + self.span.1 + grace_ms >= now {
             return Ok(());
         }
-        context.clocks[unmatched.oldest_timestamp_clock_index] = UNKNOWN_TIMESTAMP;
+        context.operator_clocks[unmatched.oldest_timestamp_clock_index] = UNKNOWN_TIMESTAMP;
         let mut from = Bound::Unbounded;
         let mut is_open = [false; 2];
-        while let Some((row, list)) = context.rows(unmatched.store).first_from(from.as_ref().map(Vec::as_slice)) {
+        while let Some((row, list)) = context.store_at(unmatched.store).first_row_from(from.as_ref().map(Vec::as_slice))
+        {
             let (at, rest) = row.split_first_chunk().expect("a buffered event's key starts with its timestamp");
             let at = i64::from_be_bytes(*at);
             let is_left = rest[0] == 1;
-            context.clocks[unmatched.oldest_timestamp_clock_index] = at;
+            context.operator_clocks[unmatched.oldest_timestamp_clock_index] = at;
             if is_open == [true; 2] {
                 break;
             }
@@ -431,8 +448,9 @@ impl<K: Key, M: Value, O: Value, R: Send + Sync + 'static> JoinSide<K, M, O, R> 
             if at + wait_ms + grace_ms >= now {
                 is_open[usize::from(is_left)] = true;
                 if is_open == [true; 2] && unmatched_values(&list).nth(1).is_some() {
-                    // Both sides have now reached an open window. Kafka Streams checks for that before each value
-                    // rather than before each row, so it would stop at this row's second value. Stop here to match it.
+                    // The scan has now found a still-open window for both streams, so it is done. Kafka Streams checks
+                    // this condition before each value, not each row, and would therefore stop at this row's second
+                    // value. Stop on this row too, so that the results match.
                     break;
                 }
             } else {
@@ -450,7 +468,7 @@ impl<K: Key, M: Value, O: Value, R: Send + Sync + 'static> JoinSide<K, M, O, R> 
     /// Emits an unmatched event. The result does not inherit the headers of the event that closed the window.
     fn emit_unmatched(
         &self,
-        context: &mut Context<'_>,
+        context: &mut TaskContext<'_>,
         key: &K,
         is_left: bool,
         value: &[u8],
@@ -465,7 +483,7 @@ impl<K: Key, M: Value, O: Value, R: Send + Sync + 'static> JoinSide<K, M, O, R> 
 }
 
 impl<K: Key, M: Value, O: Value, R: Send + Sync + 'static> RecordOperator<K, M> for JoinSide<K, M, O, R> {
-    fn process(&mut self, context: &mut Context<'_>, record: Record<'_, K, M>) -> ProcessResult {
+    fn process(&mut self, context: &mut TaskContext<'_>, record: Record<'_, K, M>) -> ProcessResult {
         let at = record.timestamp;
         let now = context.advance_clock(self.stream_time_clock, at);
         let (key, value) = match (record.key, record.value.as_non_null()) {

@@ -1,12 +1,14 @@
 //! Stream-table joins: each event is joined with a row of a table or global table.
 
-use crate::buffered::BufferedChange;
+use crate::buffered_change::BufferedChange;
 use crate::datum::{Datum, Key, SharedKeyCodec, Value};
 use crate::operators::kstream::KStream;
 use crate::operators::ktable::{GlobalKTable, KTable};
 use crate::record::{Headers, Record};
 use crate::runtime::changelog_format::ChangelogFormat;
-use crate::runtime::context::{AnyOperator, Context, ProcessResult, RecordForwarder, RecordOperator, record_operator};
+use crate::runtime::context::{
+    ProcessResult, RecordForwarder, RecordOperator, TaskContext, TypeErasedOperator, record_operator,
+};
 use crate::runtime::graph::{OperatorProperties, StoreKind};
 use crate::runtime::state::{TableView, decode_error};
 use crate::window::to_clamped_millis;
@@ -128,10 +130,10 @@ impl<K: Key, A: Value> KStream<K, A> {
         let operator = graph.add_operator(&[stream.operator_index], &name, traits, {
             let name = name.clone();
             move |writer| {
-                writer.add_processor(&name, &writer.parents(), &stores, move |next| {
+                writer.add_processor(&name, &writer.parent_names(), &stores, move |next| {
                     let (keys, view, join, next) =
                         (keys.clone(), view.clone(), join.clone(), RecordForwarder::new(next));
-                    AnyOperator::from_record_operator::<K, A>(StreamTableJoin {
+                    TypeErasedOperator::from_record_operator::<K, A>(StreamTableJoin {
                         keys,
                         view,
                         join,
@@ -162,10 +164,10 @@ impl<K: Key, A: Value> KStream<K, A> {
         let operator = graph.add_operator(&[self.operator_index], &name, traits, {
             let name = name.clone();
             move |writer| {
-                writer.add_processor(&name, &writer.parents(), &[], move |next| {
+                writer.add_processor(&name, &writer.parent_names(), &[], move |next| {
                     let (select, view, join) = (select.clone(), view.clone(), join.clone());
                     let next = RecordForwarder::<K, R>::new(next);
-                    record_operator(move |context: &mut Context<'_>, record: Record<'_, K, A>| -> ProcessResult {
+                    record_operator(move |context: &mut TaskContext<'_>, record: Record<'_, K, A>| -> ProcessResult {
                         let Some(value) = record.value.as_non_null() else {
                             context.drop_record();
                             return Ok(());
@@ -217,7 +219,7 @@ struct GraceBuffer {
 }
 
 impl<K: Key, A: Value, B: Datum, R: Send + Sync + 'static> RecordOperator<K, A> for StreamTableJoin<K, A, B, R> {
-    fn process(&mut self, context: &mut Context<'_>, record: Record<'_, K, A>) -> ProcessResult {
+    fn process(&mut self, context: &mut TaskContext<'_>, record: Record<'_, K, A>) -> ProcessResult {
         let value = record.value.as_non_null().filter(|_| record.key.is_some() || self.is_left_join);
         let Some(value) = value else {
             context.drop_record();
@@ -226,7 +228,7 @@ impl<K: Key, A: Value, B: Datum, R: Send + Sync + 'static> RecordOperator<K, A> 
         let record = record.with_value(value);
         match (self.grace_buffer, record.key) {
             (Some(waiting), Some(key))
-                if record.timestamp.0 >= context.clocks[waiting.stream_time_clock] - waiting.grace_ms =>
+                if record.timestamp.0 >= context.operator_clocks[waiting.stream_time_clock] - waiting.grace_ms =>
             {
                 self.buffer_event(context, waiting, key, record);
                 self.join_expired(context, waiting)
@@ -237,7 +239,7 @@ impl<K: Key, A: Value, B: Datum, R: Send + Sync + 'static> RecordOperator<K, A> 
 }
 
 impl<K: Key, A: Value, B: Datum, R: Send + Sync + 'static> StreamTableJoin<K, A, B, R> {
-    fn join(&self, context: &mut Context<'_>, record: Record<'_, K, A::NonNull>) -> ProcessResult {
+    fn join(&self, context: &mut TaskContext<'_>, record: Record<'_, K, A::NonNull>) -> ProcessResult {
         let row = record.key.map(|key| self.view.get_as_of(context, key, record.timestamp)).transpose()?.flatten();
         match (self.join)(record.value, row.as_ref().map(|(row, _)| row)) {
             Some(joined) => self.next.forward(context, record.with_value(&joined)),
@@ -247,14 +249,14 @@ impl<K: Key, A: Value, B: Datum, R: Send + Sync + 'static> StreamTableJoin<K, A,
 
     fn buffer_event(
         &self,
-        context: &mut Context<'_>,
+        context: &mut TaskContext<'_>,
         waiting: GraceBuffer,
         key: &K,
         record: Record<'_, K, A::NonNull>,
     ) {
         context.advance_clock(waiting.stream_time_clock, record.timestamp);
-        let number = (context.clocks[waiting.sequence_counter].max(0) + 1) & i64::from(i32::MAX);
-        context.clocks[waiting.sequence_counter] = number;
+        let number = (context.operator_clocks[waiting.sequence_counter].max(0) + 1) & i64::from(i32::MAX);
+        context.operator_clocks[waiting.sequence_counter] = number;
         let mut row = [&[0][..], &record.timestamp.0.to_be_bytes()].concat();
         self.keys.encode(key, &mut row);
         row.extend_from_slice(&(number as u32).to_be_bytes());
@@ -262,17 +264,24 @@ impl<K: Key, A: Value, B: Datum, R: Send + Sync + 'static> StreamTableJoin<K, A,
         record.value.encode(&mut new);
         let (timestamp, headers) = (record.timestamp, record.headers.clone());
         let (topic, offset) = (context.topic().to_owned(), context.origin.offset);
-        let buffered =
-            BufferedChange { timestamp, topic, offset, headers, prior_value: None, old_value: None, new: Some(new) };
+        let buffered = BufferedChange {
+            timestamp,
+            topic,
+            offset,
+            headers,
+            last_emitted_value: None,
+            old_value: None,
+            new: Some(new),
+        };
         let buffered = buffered.encode(context.partition, Timestamp(0));
         context.write_changelog(waiting.changelog, &row, Some(&buffered), Timestamp::NONE, Headers::NONE);
-        context.rows_mut(waiting.store).put(&row, Some(&[&buffered]));
+        context.store_at_mut(waiting.store).put(&row, Some(&[&buffered]));
     }
 
     /// Joins the events whose grace period has elapsed, in timestamp order.
-    fn join_expired(&self, context: &mut Context<'_>, waiting: GraceBuffer) -> ProcessResult {
-        let until = context.clocks[waiting.stream_time_clock] - waiting.grace_ms;
-        while let Some((row, value)) = context.rows(waiting.store).first_from(Bound::Unbounded) {
+    fn join_expired(&self, context: &mut TaskContext<'_>, waiting: GraceBuffer) -> ProcessResult {
+        let until = context.operator_clocks[waiting.stream_time_clock] - waiting.grace_ms;
+        while let Some((row, value)) = context.store_at(waiting.store).first_row_from(Bound::Unbounded) {
             let buffered = BufferedChange::decode(&value).map_err(decode_error)?;
             if buffered.timestamp.0 > until {
                 break;
@@ -283,7 +292,7 @@ impl<K: Key, A: Value, B: Datum, R: Send + Sync + 'static> StreamTableJoin<K, A,
             let record = Record { key: Some(&key), value: &value, timestamp, headers };
             context.with_origin(&buffered, |context| self.join(context, record))?;
             context.write_changelog(waiting.changelog, &row, None, Timestamp::NONE, Headers::NONE);
-            context.rows_mut(waiting.store).put(&row, None);
+            context.store_at_mut(waiting.store).put(&row, None);
         }
         Ok(())
     }

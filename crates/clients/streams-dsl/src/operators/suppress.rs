@@ -1,22 +1,24 @@
-//! Suppression: buffers a table's changes so that downstream operators receive fewer.
+//! Suppression: buffers a table's changes so that downstream operators receive fewer updates.
 //!
-//! | row | value |
+//! The buffer's store has three kinds of rows, distinguished by the first byte of the key:
+//!
+//! | store key | store value |
 //! |---|---|
-//! | 0, key | the timestamp by which the change is ordered |
-//! | 1, time, key | the change, in changelog format |
+//! | 0, record key | the timestamp by which the change is ordered |
+//! | 1, time, record key | the change, in changelog format |
 //! | 2 | the number of buffered changes and bytes |
 //!
-//! The changelog is written when the task commits, so a change that was buffered and emitted between two commits never
-//! appears in it.
+//! The changelog is written only when the task commits. A change that is buffered and emitted between two commits is
+//! therefore never written to it.
 
-use crate::buffered::BufferedChange;
+use crate::buffered_change::BufferedChange;
 use crate::datum::{Datum, DeserializationError, Key, SharedKeyCodec};
 use crate::error::TaskError;
 use crate::operators::ktable::{KTable, UpstreamTable};
 use crate::output::{Output, RecordEnvelope};
 use crate::record::{Change, Headers};
 use crate::runtime::changelog_format::ChangelogFormat;
-use crate::runtime::context::{AnyOperator, ChangeForwarder, ChangeOperator, Context, ProcessResult};
+use crate::runtime::context::{ChangeForwarder, ChangeOperator, ProcessResult, TaskContext, TypeErasedOperator};
 use crate::runtime::graph::{OperatorProperties, StoreKind, StoreSpec};
 use crate::runtime::state::{TableView, decode_error};
 use crate::store::TransactionalStore;
@@ -56,8 +58,8 @@ impl Suppressed {
     }
 }
 
-/// A function that derives from a key the time by which its buffered changes are ordered. That time is used instead of
-/// the changes' own timestamps.
+/// Extracts from a key the timestamp by which its changes are ordered in the buffer. It is used instead of the record
+/// timestamp.
 type BufferTimeFn<K> = fn(&K) -> Timestamp;
 
 impl<K: Key, V: Datum> KTable<K, V> {
@@ -82,13 +84,13 @@ impl<K: Key, V: Datum> KTable<K, V> {
         let operator = graph.add_operator(&[self.operator_index], &name, traits, {
             let (name, keys) = (name.clone(), self.keys.clone());
             move |writer| {
-                let parents = writer.parents();
+                let parents = writer.parent_names();
                 if writer.is_versioned(&parents[0]) {
                     writer.set_invalid(format!("{name}: updates of a versioned table cannot be suppressed"));
                 }
                 writer.add_processor(&name, &parents, &[store], move |next| {
                     let (keys, next) = (keys.clone(), ChangeForwarder::<K, V>::new(next));
-                    AnyOperator::from_change_operator(Suppressor { buffer, limits, buffer_time, keys, next })
+                    TypeErasedOperator::from_change_operator(Suppressor { buffer, limits, buffer_time, keys, next })
                 });
             }
         });
@@ -108,7 +110,7 @@ impl<K: Key, V: Datum> KTable<Windowed<K>, V> {
         let grace_ms = graph.grace_ms(self.operator_index);
         if grace_ms.is_none() {
             graph.set_invalid(format!(
-                "{}: cannot suppress until the window closes: there is no upstream window",
+                "{}: suppress_until_window_closes requires an upstream windowed aggregation",
                 self.name
             ));
         }
@@ -121,7 +123,7 @@ impl<K: Key, V: Datum> KTable<Windowed<K>, V> {
 #[derive(Clone, Copy)]
 struct SuppressionBuffer {
     store: usize,
-    /// Index of the entry in `Context::clocks` that holds the highest timestamp of any change received.
+    /// Index of the entry in `TaskContext::clocks` that holds the highest timestamp of any change received.
     stream_time_clock: usize,
 }
 
@@ -134,16 +136,16 @@ fn time_index_key(time: &[u8], key: &[u8]) -> Vec<u8> {
 }
 
 impl SuppressionBuffer {
-    fn get(self, context: &Context<'_>, key: &[u8]) -> Result<Option<(Vec<u8>, BufferedChange)>, TaskError> {
-        let rows = context.rows(self.store);
+    fn get(self, context: &TaskContext<'_>, key: &[u8]) -> Result<Option<(Vec<u8>, BufferedChange)>, TaskError> {
+        let rows = context.store_at(self.store);
         let Some(time) = rows.get(&key_index_key(key)) else { return Ok(None) };
         let buffered = rows.get(&time_index_key(&time, key)).expect("every indexed change exists");
         Ok(Some((time.to_vec(), BufferedChange::decode(&buffered).map_err(decode_error)?)))
     }
 
-    fn put(self, context: &mut Context<'_>, key: &[u8], order: Timestamp, buffered: &BufferedChange) {
+    fn put(self, context: &mut TaskContext<'_>, key: &[u8], order: Timestamp, buffered: &BufferedChange) {
         let row = buffered.encode(context.partition, order);
-        put_buffered_change(context.rows_mut(self.store), key, &row);
+        put_buffered_change(context.store_at_mut(self.store), key, &row);
     }
 }
 
@@ -153,11 +155,11 @@ fn put_buffered_change(rows: &mut TransactionalStore, key: &[u8], change: &[u8])
     rows.put(&time_index_key(order, key), Some(&[change]));
 }
 
-const COUNTS_KEY: &[u8] = &[2];
+const BUFFER_COUNTS_KEY: &[u8] = &[2];
 
 /// Returns the number of buffered changes and bytes.
 fn count_and_bytes(rows: &TransactionalStore) -> (i64, i64) {
-    let counts = rows.get(COUNTS_KEY).map(|counts| {
+    let counts = rows.get(BUFFER_COUNTS_KEY).map(|counts| {
         u128::from_be_bytes(counts[..].try_into().expect("the counts row should hold two 8-byte numbers"))
     });
     counts.map_or((0, 0), |counts| ((counts >> 64) as i64, counts as i64))
@@ -165,7 +167,7 @@ fn count_and_bytes(rows: &TransactionalStore) -> (i64, i64) {
 
 fn adjust_buffer_counts(rows: &mut TransactionalStore, changes: i64, bytes: i64) {
     let (old_changes, old_bytes) = count_and_bytes(rows);
-    rows.put(COUNTS_KEY, Some(&[&(old_changes + changes).to_be_bytes(), &(old_bytes + bytes).to_be_bytes()]));
+    rows.put(BUFFER_COUNTS_KEY, Some(&[&(old_changes + changes).to_be_bytes(), &(old_bytes + bytes).to_be_bytes()]));
 }
 
 /// Restores a change from the changelog.
@@ -197,7 +199,7 @@ struct Suppressor<K, V> {
 }
 
 impl<K: 'static, V: Datum> ChangeOperator<K, V> for Suppressor<K, V> {
-    fn process(&mut self, context: &mut Context<'_>, change: Change<'_, K, V>) -> ProcessResult {
+    fn process(&mut self, context: &mut TaskContext<'_>, change: Change<'_, K, V>) -> ProcessResult {
         let now = context.advance_clock(self.buffer.stream_time_clock, change.timestamp);
         let mut key = Vec::new();
         self.keys.encode(change.key, &mut key);
@@ -211,17 +213,17 @@ impl<K: 'static, V: Datum> ChangeOperator<K, V> for Suppressor<K, V> {
         let (new, old_value) = (encoded(change.new), encoded(change.old));
         // A newer change replaces the buffered one without extending its deadline.
         let waiting = self.buffer.get(context, &key)?;
-        let (order, prior_value) = match &waiting {
-            Some((time, buffered)) => (i64::decode(time).map_err(decode_error)?, buffered.prior_value.clone()),
+        let (order, last_emitted_value) = match &waiting {
+            Some((time, buffered)) => (i64::decode(time).map_err(decode_error)?, buffered.last_emitted_value.clone()),
             None => (self.buffer_time.map_or(change.timestamp, |order| order(change.key)).0, old_value.clone()),
         };
         let (timestamp, headers) = (change.timestamp, change.headers.clone());
         let (topic, offset) = (context.topic().to_owned(), context.origin.offset);
-        let buffered = BufferedChange { timestamp, topic, offset, headers, prior_value, old_value, new };
+        let buffered = BufferedChange { timestamp, topic, offset, headers, last_emitted_value, old_value, new };
         let before = waiting.map_or(0, |(_, buffered)| buffered_change_bytes(&key, &buffered));
         let is_new = i64::from(before == 0);
         adjust_buffer_counts(
-            context.rows_mut(self.buffer.store),
+            context.store_at_mut(self.buffer.store),
             is_new,
             buffered_change_bytes(&key, &buffered) - before,
         );
@@ -234,29 +236,34 @@ impl<K: 'static, V: Datum> ChangeOperator<K, V> for Suppressor<K, V> {
 fn buffered_change_bytes(key: &[u8], buffered: &BufferedChange) -> i64 {
     let length = |value: &Option<Vec<u8>>| value.as_ref().map_or(0, Vec::len);
     let headers: usize = buffered.headers.0.iter().map(|(name, value)| name.len() + length(value)).sum();
-    let old = if buffered.old_value == buffered.prior_value { 0 } else { length(&buffered.old_value) };
-    let all =
-        28 + key.len() + length(&buffered.prior_value) + old + length(&buffered.new) + buffered.topic.len() + headers;
+    let old = if buffered.old_value == buffered.last_emitted_value { 0 } else { length(&buffered.old_value) };
+    let all = 28
+        + key.len()
+        + length(&buffered.last_emitted_value)
+        + old
+        + length(&buffered.new)
+        + buffered.topic.len()
+        + headers;
     i64::try_from(all).unwrap_or(i64::MAX)
 }
 
 impl<K: 'static, V: Datum> Suppressor<K, V> {
     /// Emits the buffered changes that are due by `until`. Then keeps emitting the oldest changes until the buffer is
     /// within its size limits.
-    fn emit_due(&self, context: &mut Context<'_>, until: i64) -> ProcessResult {
+    fn emit_due(&self, context: &mut TaskContext<'_>, until: i64) -> ProcessResult {
         let store = self.buffer.store;
         while let Some((row, value)) =
-            context.rows(store).first_from(Bound::Included(&[1])).filter(|(row, _)| row[0] == 1)
+            context.store_at(store).first_row_from(Bound::Included(&[1])).filter(|(row, _)| row[0] == 1)
         {
             let (time, key) = row[1..].split_first_chunk().expect("a row's timestamp precedes its key");
-            let (changes, bytes) = count_and_bytes(context.rows(store));
+            let (changes, bytes) = count_and_bytes(context.store_at(store));
             let is_over = changes > self.limits.records_max || bytes > self.limits.bytes_max;
             if i64::from_be_bytes(*time) > until && !is_over {
                 break;
             }
             let buffered = BufferedChange::decode(&value).map_err(decode_error)?;
             self.forward(context, key, &buffered)?;
-            let rows = context.rows_mut(store);
+            let rows = context.store_at_mut(store);
             adjust_buffer_counts(rows, -1, -buffered_change_bytes(key, &buffered));
             rows.put(&row, None);
             rows.put(&key_index_key(key), None);
@@ -264,7 +271,7 @@ impl<K: 'static, V: Datum> Suppressor<K, V> {
         Ok(())
     }
 
-    fn forward(&self, context: &mut Context<'_>, key: &[u8], buffered: &BufferedChange) -> ProcessResult {
+    fn forward(&self, context: &mut TaskContext<'_>, key: &[u8], buffered: &BufferedChange) -> ProcessResult {
         // Do not emit a tombstone for a window that was deleted before it closed, because downstream operators never
         // saw that window.
         if buffered.new.is_none() && self.buffer_time.is_some() {
@@ -330,12 +337,12 @@ impl<K: 'static, V: Datum> UpstreamTable<K, V> for SuppressedTable<K, V> {
 }
 
 impl<K, V: Datum> TableView<K, V> for SuppressedView<K, V> {
-    fn get(&self, context: &Context<'_>, key: &K) -> Result<Option<(V, Timestamp)>, TaskError> {
+    fn get(&self, context: &TaskContext<'_>, key: &K) -> Result<Option<(V, Timestamp)>, TaskError> {
         let mut bytes = Vec::new();
         self.keys.encode(key, &mut bytes);
         match self.buffer.get(context, &bytes)? {
             Some((_, buffered)) => {
-                let prior = buffered.prior_value.as_deref().map(V::decode).transpose().map_err(decode_error)?;
+                let prior = buffered.last_emitted_value.as_deref().map(V::decode).transpose().map_err(decode_error)?;
                 Ok(prior.map(|prior| (prior, Timestamp::NONE)))
             }
             None => self.upstream.get(context, key),

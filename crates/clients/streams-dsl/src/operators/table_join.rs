@@ -4,8 +4,10 @@ use crate::datum::{Datum, Key, SharedKeyCodec, Value};
 use crate::error::TaskError;
 use crate::operators::ktable::{KTable, OptionalTableStore, UpstreamTable};
 use crate::record::Change;
-use crate::runtime::context::{AnyOperator, ChangeForwarder, ChangeOperator, Context, ProcessResult, change_operator};
-use crate::runtime::graph::{Graph, OperatorProperties};
+use crate::runtime::context::{
+    ChangeForwarder, ChangeOperator, ProcessResult, TaskContext, TypeErasedOperator, change_operator,
+};
+use crate::runtime::graph::{OperatorGraph, OperatorProperties};
 use crate::runtime::state::{KeyValueState, TableView};
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -21,8 +23,8 @@ enum JoinKind {
 
 type Joiner<A, B, R> = Arc<dyn Fn(Option<&A>, Option<&B>) -> Option<R> + Send + Sync>;
 
-const EXPECT_BOTH_ROWS: &str = "an inner join has both rows";
-const EXPECT_LEFT_ROW: &str = "a left join has the left row";
+const BOTH_ROWS_EXPECT_MESSAGE: &str = "both rows should be present in an inner join";
+const LEFT_ROW_EXPECT_MESSAGE: &str = "the left row should be present in a left join";
 
 impl<K: Key, A: Datum> KTable<K, A> {
     /// Joins the rows whose keys are in both tables.
@@ -33,7 +35,7 @@ impl<K: Key, A: Datum> KTable<K, A> {
         join: impl Fn(&A, &B) -> R + Send + Sync + 'static,
     ) -> KTable<K, R::NonNull> {
         let join = move |a: Option<&A>, b: Option<&B>| {
-            join(a.expect(EXPECT_BOTH_ROWS), b.expect(EXPECT_BOTH_ROWS)).into_non_null()
+            join(a.expect(BOTH_ROWS_EXPECT_MESSAGE), b.expect(BOTH_ROWS_EXPECT_MESSAGE)).into_non_null()
         };
         self.join_by_key(other, JoinKind::Inner, Arc::new(join))
     }
@@ -45,7 +47,7 @@ impl<K: Key, A: Datum> KTable<K, A> {
         other: &KTable<K, B>,
         join: impl Fn(&A, Option<&B>) -> R + Send + Sync + 'static,
     ) -> KTable<K, R::NonNull> {
-        let join = move |a: Option<&A>, b: Option<&B>| join(a.expect(EXPECT_LEFT_ROW), b).into_non_null();
+        let join = move |a: Option<&A>, b: Option<&B>| join(a.expect(LEFT_ROW_EXPECT_MESSAGE), b).into_non_null();
         self.join_by_key(other, JoinKind::Left, Arc::new(join))
     }
 
@@ -122,7 +124,7 @@ impl<K: Key, A: Datum, B: Datum, R: Datum> JoinedTable<K, A, B, R> {
         let [left, right] = parents;
         let join = join_rows.clone();
         writer.add_processor(this, &[left], &self.right.store_indexes(), move |next| {
-            AnyOperator::from_change_operator(JoinSide {
+            TypeErasedOperator::from_change_operator(JoinSide {
                 other_table_view: right_view.clone(),
                 join: join.clone(),
                 requires_other_row: kind == JoinKind::Inner,
@@ -134,7 +136,7 @@ impl<K: Key, A: Datum, B: Datum, R: Datum> JoinedTable<K, A, B, R> {
         });
         let join: Joiner<B, A, R> = Arc::new(move |b, a| join_rows(a, b));
         writer.add_processor(other, &[right], &self.left.store_indexes(), move |next| {
-            AnyOperator::from_change_operator(JoinSide {
+            TypeErasedOperator::from_change_operator(JoinSide {
                 other_table_view: left_view.clone(),
                 join: join.clone(),
                 requires_other_row: kind != JoinKind::Outer,
@@ -175,13 +177,13 @@ impl<K: Key, A: Datum, B: Datum, R: Datum> UpstreamTable<K, R> for JoinedTable<K
         }
     }
 
-    fn materialize_as(&self, graph: &mut Graph, name: &str, keys: &SharedKeyCodec<K>) -> bool {
+    fn materialize_as(&self, graph: &mut OperatorGraph, name: &str, keys: &SharedKeyCodec<K>) -> bool {
         self.rows.replace(Some(KeyValueState::new(graph, name, keys.clone())));
         true
     }
 }
 
-/// One side of the join, which processes the changes of one table.
+/// Processes the changes of one of the two joined tables.
 struct JoinSide<K, M, O, R> {
     other_table_view: Arc<dyn TableView<K, O>>,
     join: Joiner<M, O, R>,
@@ -196,15 +198,16 @@ struct JoinSide<K, M, O, R> {
 }
 
 impl<K: 'static, M, O, R: 'static> ChangeOperator<K, M> for JoinSide<K, M, O, R> {
-    fn process(&mut self, context: &mut Context<'_>, change: Change<'_, K, M>) -> ProcessResult {
+    fn process(&mut self, context: &mut TaskContext<'_>, change: Change<'_, K, M>) -> ProcessResult {
         if self.skip_out_of_order && !change.is_latest {
             context.drop_record();
             return Ok(());
         }
         let row = self.other_table_view.get(context, change.key)?;
         let other = row.as_ref().map(|(value, _)| value);
-        // Skip the change only if it cannot involve a join result. As in Kafka Streams, deleting a result that was
-        // already deleted still emits another tombstone.
+        // The other table has no matching row. Skip the change if the join requires one, or if the change has neither
+        // an old nor a new value. Any other change is forwarded, even if it only repeats a tombstone, as in Kafka
+        // Streams.
         if other.is_none() && (self.requires_other_row || change.new.is_none() && change.old.is_none()) {
             return Ok(());
         }
@@ -232,7 +235,7 @@ impl<K, A, B, R> Clone for JoinedView<K, A, B, R> {
 }
 
 impl<K, A, B, R> TableView<K, R> for JoinedView<K, A, B, R> {
-    fn get(&self, context: &Context<'_>, key: &K) -> Result<Option<(R, Timestamp)>, TaskError> {
+    fn get(&self, context: &TaskContext<'_>, key: &K) -> Result<Option<(R, Timestamp)>, TaskError> {
         let (left, right) = (self.left.get(context, key)?, self.right.get(context, key)?);
         let has_result = match self.kind {
             JoinKind::Inner => left.is_some() && right.is_some(),

@@ -3,7 +3,7 @@
 use crate::datum::{Datum, Key, Value};
 use crate::operators::ktable::UpstreamTable;
 use crate::record::{Change, Record};
-use crate::runtime::context::{AnyOperator, ChangeForwarder, Context, ProcessResult, RecordOperator};
+use crate::runtime::context::{ChangeForwarder, ProcessResult, RecordOperator, TaskContext, TypeErasedOperator};
 use crate::runtime::graph::NodeWriter;
 use crate::runtime::state::{KeyValueState, TableView, VersionedState};
 use std::cell::Cell;
@@ -24,7 +24,8 @@ impl<K, V> Clone for SourceTableStore<K, V> {
     }
 }
 
-/// A source table at build time. It is materialized only if a downstream operator reads it.
+/// A table read from a topic or stream, as represented while the topology is being built. It is materialized only if a
+/// downstream operator looks up its rows.
 pub(crate) struct SourceTable<K, V> {
     table_store: SourceTableStore<K, V>,
     is_stored: Cell<bool>,
@@ -47,7 +48,7 @@ impl<K: Key, V: Datum> SourceTable<K, V> {
         }
     }
 
-    /// Adds to the topology the node that turns events with value type `E` into table rows.
+    /// Adds the processor node that converts incoming events into table rows. `E` is the events' value type.
     pub(crate) fn write_node<E: Value<NonNull = V>>(
         &self,
         writer: &mut NodeWriter<'_>,
@@ -58,7 +59,7 @@ impl<K: Key, V: Datum> SourceTable<K, V> {
             (self.is_stored.get().then(|| self.table_store.clone()), self.sends_old_values.get());
         let stores: Vec<usize> = self.is_stored.get().then(|| self.store_index()).into_iter().collect();
         writer.add_processor(name, parents, &stores, move |next| {
-            AnyOperator::from_record_operator::<K, E>(TableSourceOperator {
+            TypeErasedOperator::from_record_operator::<K, E>(TableSourceOperator {
                 table_store: table_store.clone(),
                 sends_old_values,
                 next: Arc::new(ChangeForwarder::new(next)),
@@ -97,7 +98,7 @@ struct TableSourceOperator<K, V> {
 }
 
 impl<K: Key, V: Datum, E: Value<NonNull = V>> RecordOperator<K, E> for TableSourceOperator<K, V> {
-    fn process(&mut self, context: &mut Context<'_>, record: Record<'_, K, E>) -> ProcessResult {
+    fn process(&mut self, context: &mut TaskContext<'_>, record: Record<'_, K, E>) -> ProcessResult {
         let Record { value, timestamp, headers, .. } = record;
         let (Some(key), new) = (record.key, value.as_non_null()) else {
             context.drop_record();
@@ -110,7 +111,7 @@ impl<K: Key, V: Datum, E: Value<NonNull = V>> RecordOperator<K, E> for TableSour
                 let old = if self.sends_old_values { rows.read_row(context, &row)? } else { None };
                 // This store is not versioned, so an out-of-order update overwrites a row that has a newer timestamp,
                 // as in Kafka Streams.
-                rows.set(context, &row, new, timestamp);
+                rows.put_cached(context, &row, new, timestamp);
                 let old = old.as_ref().map(|(old, _)| old);
                 let change = Change { key, new, old, is_latest: true, timestamp, headers };
                 return self.next.emit(context, rows.store, || row, timestamp, change);

@@ -14,8 +14,8 @@ use crate::operators::windowed::sliding::SlidingWindowAggregate;
 use crate::operators::windowed::time_window::TimeWindowAggregate;
 use crate::record::{Change, Headers, Record};
 use crate::runtime::changelog_format::WindowChangelogFormat;
-use crate::runtime::context::{AnyOperator, ChangeForwarder, Context, ProcessResult};
-use crate::runtime::graph::{Graph, OperatorProperties};
+use crate::runtime::context::{ChangeForwarder, ProcessResult, TaskContext, TypeErasedOperator};
+use crate::runtime::graph::{OperatorGraph, OperatorProperties};
 use crate::runtime::state::{SegmentedStore, TableView, decode_timestamped, split_row_key};
 use crate::window::{
     EmitStrategy, SessionWindows, SlidingWindows, TimeWindows, Windowed, session_keys, time_window_keys,
@@ -234,7 +234,7 @@ impl<K, A> Clone for WindowDefinition<K, A> {
 /// A table of aggregates by key and window, fed by one or more streams.
 pub(crate) struct WindowTable<K, A> {
     windowing: WindowDefinition<K, A>,
-    emit: EmitStrategy,
+    emit_strategy: EmitStrategy,
     grace_ms: i64,
     keys: SharedKeyCodec<K>,
     rows: SegmentedStore,
@@ -243,10 +243,10 @@ pub(crate) struct WindowTable<K, A> {
 
 impl<K: Key, A: Datum> WindowTable<K, A> {
     pub(crate) fn new(
-        graph: &mut Graph,
+        graph: &mut OperatorGraph,
         store: &str,
         keys: SharedKeyCodec<K>,
-        (windowing, emit): (WindowDefinition<K, A>, EmitStrategy),
+        (windowing, emit_strategy): (WindowDefinition<K, A>, EmitStrategy),
     ) -> WindowTable<K, A> {
         let (retention_ms, grace_ms) = match windowing {
             WindowDefinition::Fixed(Windows::Time(TimeWindows { size_ms, grace_ms, .. })) => {
@@ -266,13 +266,13 @@ impl<K: Key, A: Datum> WindowTable<K, A> {
         let rows = SegmentedStore::new(graph, store, retention_ms, form);
         let view = Arc::new(WindowView { rows, keys: keys.clone(), has_sessions, values: PhantomData });
         let table = Rc::new(AggregatedTable::new(view, rows.store));
-        WindowTable { windowing, emit, grace_ms, keys, rows, table }
+        WindowTable { windowing, emit_strategy, grace_ms, keys, rows, table }
     }
 
     /// Adds an operator that aggregates the events of the parent operator `above` into their windows.
     pub(crate) fn add_aggregation<V: Value>(
         &self,
-        graph: &mut Graph,
+        graph: &mut OperatorGraph,
         above: usize,
         name: &str,
         functions: AggregateFunctions<K, V, A>,
@@ -283,31 +283,37 @@ impl<K: Key, A: Datum> WindowTable<K, A> {
             ..OperatorProperties::default()
         };
         let (stream_time_clock, emitted_until_clock_index) = (graph.allocate_clock(), graph.allocate_clock());
-        let WindowTable { windowing, emit, keys, rows, table, .. } = self;
-        let (windowing, emit, keys, rows, table) = (windowing.clone(), *emit, keys.clone(), *rows, table.clone());
+        let WindowTable { windowing, emit_strategy, keys, rows, table, .. } = self;
+        let (windowing, emit_strategy, keys, rows, table) =
+            (windowing.clone(), *emit_strategy, keys.clone(), *rows, table.clone());
         let node = name.to_owned();
         graph.add_operator(&[above], name, traits, move |writer| {
             let sends_old_values = table.sends_old_values.get();
-            let parts = WindowAggregateParts {
+            let parts = WindowAggregateCommon {
                 rows,
                 keys,
                 functions,
-                emit,
+                emit: emit_strategy,
                 stream_time_clock,
                 emitted_until_clock_index,
                 sends_old_values,
             };
-            writer.add_processor(&node, &writer.parents(), &[rows.store], move |next| {
+            writer.add_processor(&node, &writer.parent_names(), &[rows.store], move |next| {
                 let (parts, next) = (parts.clone(), Arc::new(ChangeForwarder::new(next)));
                 match windowing.clone() {
                     WindowDefinition::Fixed(Windows::Time(windows)) => {
-                        AnyOperator::from_record_operator(TimeWindowAggregate { windows, parts, next })
+                        TypeErasedOperator::from_record_operator(TimeWindowAggregate { windows, parts, next })
                     }
                     WindowDefinition::Fixed(Windows::Sliding(windows)) => {
-                        AnyOperator::from_record_operator(SlidingWindowAggregate { windows, parts, next })
+                        TypeErasedOperator::from_record_operator(SlidingWindowAggregate { windows, parts, next })
                     }
                     WindowDefinition::Sessions(windows, merger) => {
-                        AnyOperator::from_record_operator(SessionWindowAggregate { windows, merger, parts, next })
+                        TypeErasedOperator::from_record_operator(SessionWindowAggregate {
+                            windows,
+                            merger,
+                            parts,
+                            next,
+                        })
                     }
                 }
             });
@@ -317,7 +323,7 @@ impl<K: Key, A: Datum> WindowTable<K, A> {
     /// Returns the table that downstream operators see.
     pub(crate) fn downstream_table(
         &self,
-        graph: &Rc<RefCell<Graph>>,
+        graph: &Rc<RefCell<OperatorGraph>>,
         operator: usize,
         name: String,
         sources: BTreeSet<String>,
@@ -333,24 +339,25 @@ impl<K: Key, A: Datum> WindowTable<K, A> {
 }
 
 /// The parts of an aggregation that all kinds of windows have in common.
-pub(crate) struct WindowAggregateParts<K, V, A> {
+pub(crate) struct WindowAggregateCommon<K, V, A> {
     pub(crate) rows: SegmentedStore,
     pub(crate) keys: SharedKeyCodec<K>,
     pub(crate) functions: AggregateFunctions<K, V, A>,
     pub(crate) emit: EmitStrategy,
-    /// Index of the entry in `Context::clocks` that holds the highest event timestamp seen.
+    /// Index of the entry in `TaskContext::clocks` that holds the highest event timestamp seen.
     pub(crate) stream_time_clock: usize,
-    /// Index of the entry in `Context::clocks` that holds the time up to which closed windows have been emitted. Used
-    /// only if results are emitted when a window closes.
+    /// Index into `TaskContext::clocks` of the time up to which closed windows have been emitted. Used only with
+    /// `EmitStrategy::OnWindowClose`.
     pub(crate) emitted_until_clock_index: usize,
     pub(crate) sends_old_values: bool,
 }
 
-impl<K, V, A> Clone for WindowAggregateParts<K, V, A> {
+impl<K, V, A> Clone for WindowAggregateCommon<K, V, A> {
     fn clone(&self) -> Self {
-        let WindowAggregateParts { rows, emit, stream_time_clock, emitted_until_clock_index, sends_old_values, .. } =
-            *self;
-        WindowAggregateParts {
+        let WindowAggregateCommon {
+            rows, emit, stream_time_clock, emitted_until_clock_index, sends_old_values, ..
+        } = *self;
+        WindowAggregateCommon {
             rows,
             keys: self.keys.clone(),
             functions: self.functions.clone(),
@@ -362,9 +369,9 @@ impl<K, V, A> Clone for WindowAggregateParts<K, V, A> {
     }
 }
 
-/// The sequence number that follows the window start in Kafka Streams' key format. It is 0 in stores without
-/// duplicates.
-pub(crate) const ZERO_SEQUENCE: &[u8] = &[0; 4];
+/// The encoded sequence number 0. In Kafka Streams' key format, a sequence number follows the window start, and it is
+/// always 0 in stores that do not retain duplicates.
+pub(crate) const ZERO_SEQUENCE_SUFFIX: &[u8] = &[0; 4];
 
 /// A window being updated.
 pub(crate) struct WindowUpdate<A> {
@@ -374,7 +381,7 @@ pub(crate) struct WindowUpdate<A> {
     pub(crate) previous: Option<(A, Timestamp)>,
 }
 
-impl<K: Key, V: Value, A: Datum> WindowAggregateParts<K, V, A> {
+impl<K: Key, V: Value, A: Datum> WindowAggregateCommon<K, V, A> {
     pub(crate) fn encode_key(&self, key: &K) -> Vec<u8> {
         let mut bytes = Vec::new();
         self.keys.encode(key, &mut bytes);
@@ -385,7 +392,7 @@ impl<K: Key, V: Value, A: Datum> WindowAggregateParts<K, V, A> {
     /// `OnWindowClose`.
     pub(crate) fn update_window(
         &self,
-        context: &mut Context<'_>,
+        context: &mut TaskContext<'_>,
         record: Record<'_, K, V>,
         key: &K,
         row: &[u8],
@@ -402,28 +409,28 @@ impl<K: Key, V: Value, A: Datum> WindowAggregateParts<K, V, A> {
         let key = Windowed { key: key.clone(), start: Timestamp(start), end: Timestamp(end) };
         let (new, old, headers) = (new.as_ref(), old.as_ref(), record.headers);
         let change = Change { key: &key, new, old, is_latest: true, timestamp: at, headers };
-        self.emit_update(context, next, (row, start, ZERO_SEQUENCE), at, change)
+        self.emit_update(context, next, (row, start, ZERO_SEQUENCE_SUFFIX), at, change)
     }
 
-    pub(crate) fn put(&self, context: &mut Context<'_>, key: &[u8], start: i64, new: Option<&A>, at: Timestamp) {
+    pub(crate) fn put(&self, context: &mut TaskContext<'_>, key: &[u8], start: i64, new: Option<&A>, at: Timestamp) {
         let (time, mut bytes) = (at.0.to_be_bytes(), Vec::new());
         let value = new.map(|new| {
             new.encode(&mut bytes);
             (&time[..], &bytes[..])
         });
-        self.set(context, (key, start, ZERO_SEQUENCE), value, at);
+        self.put_cached(context, (key, start, ZERO_SEQUENCE_SUFFIX), value, at);
     }
 
     /// Sets or deletes a row. `at` is the timestamp of the changelog record.
-    pub(crate) fn set(
+    pub(crate) fn put_cached(
         &self,
-        context: &mut Context<'_>,
+        context: &mut TaskContext<'_>,
         row: (&[u8], i64, &[u8]),
         value: Option<(&[u8], &[u8])>,
         at: Timestamp,
     ) {
         match self.emit {
-            EmitStrategy::OnWindowUpdate => self.rows.set(context, row, value, at),
+            EmitStrategy::OnWindowUpdate => self.rows.put_cached(context, row, value, at),
             EmitStrategy::OnWindowClose => self.rows.put(context, row, value, (at, Headers::NONE)),
         }
     }
@@ -431,7 +438,7 @@ impl<K: Key, V: Value, A: Datum> WindowAggregateParts<K, V, A> {
     /// Emits a change to a window's aggregate. Emits nothing if the emit strategy is `OnWindowClose`.
     pub(crate) fn emit_update(
         &self,
-        context: &mut Context<'_>,
+        context: &mut TaskContext<'_>,
         next: &Arc<ChangeForwarder<Windowed<K>, A>>,
         (key, time, rest): (&[u8], i64, &[u8]),
         logged_at: Timestamp,
@@ -449,7 +456,7 @@ impl<K: Key, V: Value, A: Datum> WindowAggregateParts<K, V, A> {
     /// to close.
     pub(crate) fn emit_closed_windows(
         &self,
-        context: &mut Context<'_>,
+        context: &mut TaskContext<'_>,
         next: &Arc<ChangeForwarder<Windowed<K>, A>>,
         first: i64,
         last: i64,
@@ -478,13 +485,13 @@ struct WindowView<K, A> {
 }
 
 impl<K, A: Datum> TableView<Windowed<K>, A> for WindowView<K, A> {
-    fn get(&self, context: &Context<'_>, windowed: &Windowed<K>) -> Result<Option<(A, Timestamp)>, TaskError> {
+    fn get(&self, context: &TaskContext<'_>, windowed: &Windowed<K>) -> Result<Option<(A, Timestamp)>, TaskError> {
         let mut key = Vec::new();
         self.keys.encode(&windowed.key, &mut key);
         if !self.has_sessions {
             return self
                 .rows
-                .get(context, &key, windowed.start.0, ZERO_SEQUENCE)
+                .get(context, &key, windowed.start.0, ZERO_SEQUENCE_SUFFIX)
                 .map(|row| decode_timestamped(&row))
                 .transpose();
         }

@@ -6,7 +6,7 @@ use crate::datum::{Datum, Key};
 use crate::record::{Change, Headers};
 use crate::row_map::RowMap;
 use crate::runtime::changelog_format::to_changelog_record;
-use crate::runtime::context::{ChangeForwarder, Context, ProcessResult, RecordOrigin};
+use crate::runtime::context::{ChangeForwarder, ProcessResult, RecordOrigin, TaskContext};
 use std::any::Any;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -40,12 +40,12 @@ struct PendingChange {
     existed_before: bool,
     sequence: u64,
     /// The type-erased [`CachedChange`] for this row. It is `None` until the operator emits the change.
-    change: Option<Box<dyn AnyCachedChange>>,
+    change: Option<Box<dyn TypeErasedCachedChange>>,
 }
 
 /// A type-erased cached change.
-trait AnyCachedChange: Any + Send {
-    fn emit(&self, context: &mut Context<'_>) -> ProcessResult;
+trait TypeErasedCachedChange: Any + Send {
+    fn emit(&self, context: &mut TaskContext<'_>) -> ProcessResult;
     fn is_deletion(&self) -> bool;
     /// Returns the timestamp of the changelog record.
     fn changelog_timestamp(&self) -> Timestamp;
@@ -63,8 +63,8 @@ struct CachedChange<K, V> {
     next: Arc<ChangeForwarder<K, V>>,
 }
 
-impl<K: Key, V: Datum> AnyCachedChange for CachedChange<K, V> {
-    fn emit(&self, context: &mut Context<'_>) -> ProcessResult {
+impl<K: Key, V: Datum> TypeErasedCachedChange for CachedChange<K, V> {
+    fn emit(&self, context: &mut TaskContext<'_>) -> ProcessResult {
         let CachedChange { key, timestamp, headers, .. } = self;
         let (new, old, timestamp) = (self.new.as_ref(), self.old.as_ref(), *timestamp);
         context.origin = self.origin;
@@ -89,8 +89,8 @@ impl RecordCache {
         self.stores.clear();
     }
 
-    /// Notes in the cache that a row is about to change. `exists` reports whether the row is currently in the store,
-    /// and is called only on the row's first cached change.
+    /// Registers a row in the cache before it is changed. On the row's first change since the last flush, calls
+    /// `exists` to learn whether the row is already in the store.
     pub(crate) fn track_row(&mut self, store: usize, row: &[u8], exists: impl FnOnce() -> bool) {
         let StoreCache { indexes, pending } = self.stores.entry(store).or_default();
         if indexes.get(row).is_none() {
@@ -102,14 +102,14 @@ impl RecordCache {
 
 /// Flushes all cached changes, including further changes that the flush causes downstream. Stores are flushed one at a
 /// time, each in the order in which its changes arrived.
-pub(crate) fn flush_cached_changes(context: &mut Context<'_>) -> ProcessResult {
+pub(crate) fn flush_cached_changes(context: &mut TaskContext<'_>) -> ProcessResult {
     while let Some((store, of_store)) = context.cache.as_mut().and_then(|cache| cache.stores.pop_first()) {
         let mut changes: Vec<_> = of_store.indexes.iter().map(|(row, _)| row).zip(of_store.pending).collect();
         changes.sort_by_key(|(_, waiting)| waiting.sequence);
         for (row, PendingChange { existed_before, change, .. }) in changes {
             // Skip a row that was created and deleted again, since nothing downstream has seen it.
             let Some(change) = change.filter(|change| existed_before || !change.is_deletion()) else { continue };
-            let stored = context.rows(store).get(row).map(std::borrow::Cow::into_owned);
+            let stored = context.store_at(store).get(row).map(std::borrow::Cow::into_owned);
             let spec = &context.store_specs[store];
             let (key, value) = to_changelog_record(spec, row, stored.as_deref());
             context.write_changelog(spec.changelog, &key, value, change.changelog_timestamp(), Headers::NONE);
@@ -120,11 +120,11 @@ pub(crate) fn flush_cached_changes(context: &mut Context<'_>) -> ProcessResult {
 }
 
 impl<K: Key, V: Datum> ChangeForwarder<K, V> {
-    /// Emits a change of a stored row immediately, or at commit if the task has a cache. `changelog_timestamp` is the timestamp
-    /// of the changelog record.
+    /// Emits a change to a stored row. If the task has a record cache, the change is held back until the next commit.
+    /// `changelog_timestamp` is the timestamp for the row's changelog record.
     pub(crate) fn emit(
         self: &Arc<Self>,
-        context: &mut Context<'_>,
+        context: &mut TaskContext<'_>,
         store: usize,
         row: impl FnOnce() -> Vec<u8>,
         changelog_timestamp: Timestamp,

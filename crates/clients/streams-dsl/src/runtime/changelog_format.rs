@@ -12,7 +12,7 @@ pub(crate) enum ChangelogFormat {
     Plain,
     /// Each changelog record is stored as one version of its key, valid from the record's timestamp.
     Versions {
-        observed_time_clock: usize,
+        observed_time_clock_index: usize,
     },
     Segments(SegmentedStore, WindowChangelogFormat),
     /// The rows are a suppression buffer.
@@ -28,7 +28,7 @@ pub(crate) enum WindowChangelogFormat {
     /// The changelog key ends with the session's end time followed by its start time.
     Sessions,
     /// The changelog key ends with the event's timestamp and a sequence number. `sequence_clock` is the index of the
-    /// entry in `Context::clocks` that holds the last sequence number used.
+    /// entry in `TaskContext::clocks` that holds the last sequence number used.
     Events { sequence_clock: usize },
 }
 

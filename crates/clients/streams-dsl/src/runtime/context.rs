@@ -1,9 +1,9 @@
-//! Processing context: the task state that operators access, and record forwarding.
+//! Processing context: gives operators access to the task's state and forwards their records.
 //!
-//! An operator is taken out of its slot while it runs, so it can forward records downstream while mutating itself. A
-//! topology has no cycles, so no operator is reentered.
+//! While an operator runs, it is moved out of the task's operator list. This lets it borrow itself mutably and still
+//! call downstream operators. It cannot be called again in the meantime, because a topology has no cycles.
 
-use crate::buffered::BufferedChange;
+use crate::buffered_change::BufferedChange;
 use crate::error::TaskError;
 use crate::output::{Output, RecordEnvelope};
 use crate::record::{Change, Headers, Record};
@@ -20,15 +20,15 @@ use types::{Offset, PartitionId, Timestamp};
 pub(crate) type ProcessResult = Result<(), TaskError>;
 
 /// A task's state, borrowed while it processes a record.
-pub(crate) struct Context<'t> {
-    pub(crate) operator_slots: &'t mut [Option<AnyOperator>],
+pub(crate) struct TaskContext<'t> {
+    pub(crate) operator_slots: &'t mut [Option<TypeErasedOperator>],
     /// Stores by index. Only those of this subtopology are present.
     pub(crate) stores: &'t mut [Option<TransactionalStore>],
     /// The stores of global tables, which all tasks share.
     pub(crate) global_stores: &'t [Option<TransactionalStore>],
     /// Timestamps that operators track. They are kept here rather than in the operators so that an abort can roll them
     /// back.
-    pub(crate) clocks: &'t mut [i64],
+    pub(crate) operator_clocks: &'t mut [i64],
     pub(crate) output: &'t mut Output,
     /// The record cache, if enabled.
     pub(crate) cache: Option<&'t mut RecordCache>,
@@ -49,12 +49,12 @@ pub(crate) struct RecordOrigin {
     pub(crate) offset: Offset,
 }
 
-impl Context<'_> {
-    pub(crate) fn rows(&self, store: usize) -> &TransactionalStore {
+impl TaskContext<'_> {
+    pub(crate) fn store_at(&self, store: usize) -> &TransactionalStore {
         self.stores[store].as_ref().expect("a task has the stores that its operators are connected to")
     }
 
-    pub(crate) fn rows_mut(&mut self, store: usize) -> &mut TransactionalStore {
+    pub(crate) fn store_at_mut(&mut self, store: usize) -> &mut TransactionalStore {
         self.stores[store].as_mut().expect("a task has the stores that its operators are connected to")
     }
 
@@ -88,8 +88,8 @@ impl Context<'_> {
 
     /// Raises the tracked timestamp at index `clock` to `to`, unless it is already higher. Returns the resulting value.
     pub(crate) fn advance_clock(&mut self, clock: usize, to: Timestamp) -> i64 {
-        self.clocks[clock] = self.clocks[clock].max(to.0);
-        self.clocks[clock]
+        self.operator_clocks[clock] = self.operator_clocks[clock].max(to.0);
+        self.operator_clocks[clock]
     }
 
     /// Counts a record that was dropped because it was late or lacked a required key.
@@ -125,62 +125,63 @@ impl Context<'_> {
 
 /// An operator that processes events.
 pub(crate) trait RecordOperator<K, V>: Send {
-    fn process(&mut self, context: &mut Context<'_>, record: Record<'_, K, V>) -> ProcessResult;
+    fn process(&mut self, context: &mut TaskContext<'_>, record: Record<'_, K, V>) -> ProcessResult;
 
     /// Called when a scheduled punctuation is due.
-    fn punctuate(&mut self, _context: &mut Context<'_>, _punctuation: Punctuation) -> ProcessResult {
+    fn punctuate(&mut self, _context: &mut TaskContext<'_>, _punctuation: Punctuation) -> ProcessResult {
         Ok(())
     }
 }
 
 /// An operator that processes table changes.
 pub(crate) trait ChangeOperator<K, V>: Send {
-    fn process(&mut self, context: &mut Context<'_>, change: Change<'_, K, V>) -> ProcessResult;
+    fn process(&mut self, context: &mut TaskContext<'_>, change: Change<'_, K, V>) -> ProcessResult;
 }
 
 /// A type-erased operator.
-pub(crate) struct AnyOperator {
+pub(crate) struct TypeErasedOperator {
     operator: Box<dyn Any + Send>,
-    punctuate: fn(&mut dyn Any, &mut Context<'_>, Punctuation) -> ProcessResult,
+    punctuate: fn(&mut dyn Any, &mut TaskContext<'_>, Punctuation) -> ProcessResult,
 }
 
 type BoxedRecordOperator<K, V> = Box<dyn RecordOperator<K, V>>;
 type BoxedChangeOperator<K, V> = Box<dyn ChangeOperator<K, V>>;
 
-const EXPECT_MATCHING_TYPES: &str = "the DSL ensures that an operator's output type matches its children's input type";
-const EXPECT_ACYCLIC: &str = "a topology has no cycles";
+const MATCHING_TYPES_EXPECT_MESSAGE: &str =
+    "the DSL ensures that an operator's output type matches its children's input type";
+const ACYCLIC_EXPECT_MESSAGE: &str = "operator should not be reentered, because a topology has no cycles";
 
-impl AnyOperator {
+impl TypeErasedOperator {
     pub(crate) fn from_record_operator<K: 'static, V: 'static>(
         operator: impl RecordOperator<K, V> + 'static,
-    ) -> AnyOperator {
+    ) -> TypeErasedOperator {
         let typed: BoxedRecordOperator<K, V> = Box::new(operator);
-        let punctuate = |operator: &mut dyn Any, context: &mut Context<'_>, punctuation| {
+        let punctuate = |operator: &mut dyn Any, context: &mut TaskContext<'_>, punctuation| {
             operator
                 .downcast_mut::<BoxedRecordOperator<K, V>>()
-                .expect(EXPECT_MATCHING_TYPES)
+                .expect(MATCHING_TYPES_EXPECT_MESSAGE)
                 .punctuate(context, punctuation)
         };
-        AnyOperator { operator: Box::new(typed), punctuate }
+        TypeErasedOperator { operator: Box::new(typed), punctuate }
     }
 
     pub(crate) fn from_change_operator<K: 'static, V: 'static>(
         operator: impl ChangeOperator<K, V> + 'static,
-    ) -> AnyOperator {
+    ) -> TypeErasedOperator {
         let typed: BoxedChangeOperator<K, V> = Box::new(operator);
-        AnyOperator { operator: Box::new(typed), punctuate: |_, _, _| Ok(()) }
+        TypeErasedOperator { operator: Box::new(typed), punctuate: |_, _, _| Ok(()) }
     }
 }
 
-impl Context<'_> {
-    /// Calls `work` on an operator, which is temporarily moved out of the task's operator list so that both can be
-    /// borrowed mutably.
+impl TaskContext<'_> {
+    /// Calls `work` with the operator at index `slot` and this context. The operator is moved out of the context during
+    /// the call, so that both can be borrowed mutably.
     fn with_operator(
         &mut self,
         slot: usize,
-        work: impl FnOnce(&mut AnyOperator, &mut Self) -> ProcessResult,
+        work: impl FnOnce(&mut TypeErasedOperator, &mut Self) -> ProcessResult,
     ) -> ProcessResult {
-        let mut op = self.operator_slots[slot].take().expect(EXPECT_ACYCLIC);
+        let mut op = self.operator_slots[slot].take().expect(ACYCLIC_EXPECT_MESSAGE);
         let outcome = work(&mut op, self);
         self.operator_slots[slot] = Some(op);
         outcome
@@ -202,7 +203,7 @@ impl<K: 'static, V: 'static> RecordForwarder<K, V> {
         RecordForwarder { child_slots: slots.into(), types: PhantomData }
     }
 
-    pub(crate) fn forward(&self, context: &mut Context<'_>, record: Record<'_, K, V>) -> ProcessResult {
+    pub(crate) fn forward(&self, context: &mut TaskContext<'_>, record: Record<'_, K, V>) -> ProcessResult {
         (0..self.child_slots.len()).try_for_each(|child| self.forward_to_child(child, context, record))
     }
 
@@ -210,13 +211,13 @@ impl<K: 'static, V: 'static> RecordForwarder<K, V> {
     pub(crate) fn forward_to_child(
         &self,
         child: usize,
-        context: &mut Context<'_>,
+        context: &mut TaskContext<'_>,
         record: Record<'_, K, V>,
     ) -> ProcessResult {
         context.with_operator(self.child_slots[child], |slot, context| {
             slot.operator
                 .downcast_mut::<BoxedRecordOperator<K, V>>()
-                .expect(EXPECT_MATCHING_TYPES)
+                .expect(MATCHING_TYPES_EXPECT_MESSAGE)
                 .process(context, record)
         })
     }
@@ -233,12 +234,12 @@ impl<K: 'static, V: 'static> ChangeForwarder<K, V> {
         ChangeForwarder { child_slots: slots.into(), types: PhantomData }
     }
 
-    pub(crate) fn forward(&self, context: &mut Context<'_>, change: Change<'_, K, V>) -> ProcessResult {
+    pub(crate) fn forward(&self, context: &mut TaskContext<'_>, change: Change<'_, K, V>) -> ProcessResult {
         self.child_slots.iter().try_for_each(|&slot| {
             context.with_operator(slot, |slot, context| {
                 slot.operator
                     .downcast_mut::<BoxedChangeOperator<K, V>>()
-                    .expect(EXPECT_MATCHING_TYPES)
+                    .expect(MATCHING_TYPES_EXPECT_MESSAGE)
                     .process(context, change)
             })
         })
@@ -247,37 +248,37 @@ impl<K: 'static, V: 'static> ChangeForwarder<K, V> {
 
 struct ClosureOperator<F>(F);
 
-impl<K, V, F: FnMut(&mut Context<'_>, Record<'_, K, V>) -> ProcessResult + Send> RecordOperator<K, V>
+impl<K, V, F: FnMut(&mut TaskContext<'_>, Record<'_, K, V>) -> ProcessResult + Send> RecordOperator<K, V>
     for ClosureOperator<F>
 {
-    fn process(&mut self, context: &mut Context<'_>, record: Record<'_, K, V>) -> ProcessResult {
+    fn process(&mut self, context: &mut TaskContext<'_>, record: Record<'_, K, V>) -> ProcessResult {
         (self.0)(context, record)
     }
 }
 
-impl<K, V, F: FnMut(&mut Context<'_>, Change<'_, K, V>) -> ProcessResult + Send> ChangeOperator<K, V>
+impl<K, V, F: FnMut(&mut TaskContext<'_>, Change<'_, K, V>) -> ProcessResult + Send> ChangeOperator<K, V>
     for ClosureOperator<F>
 {
-    fn process(&mut self, context: &mut Context<'_>, change: Change<'_, K, V>) -> ProcessResult {
+    fn process(&mut self, context: &mut TaskContext<'_>, change: Change<'_, K, V>) -> ProcessResult {
         (self.0)(context, change)
     }
 }
 
 /// Creates an operator that calls `take` for each event.
 pub(crate) fn record_operator<K: 'static, V: 'static>(
-    take: impl FnMut(&mut Context<'_>, Record<'_, K, V>) -> ProcessResult + Send + 'static,
-) -> AnyOperator {
-    AnyOperator::from_record_operator(ClosureOperator(take))
+    take: impl FnMut(&mut TaskContext<'_>, Record<'_, K, V>) -> ProcessResult + Send + 'static,
+) -> TypeErasedOperator {
+    TypeErasedOperator::from_record_operator(ClosureOperator(take))
 }
 
 /// Creates an operator that calls `take` for each change.
 pub(crate) fn change_operator<K: 'static, V: 'static>(
-    take: impl FnMut(&mut Context<'_>, Change<'_, K, V>) -> ProcessResult + Send + 'static,
-) -> AnyOperator {
-    AnyOperator::from_change_operator(ClosureOperator(take))
+    take: impl FnMut(&mut TaskContext<'_>, Change<'_, K, V>) -> ProcessResult + Send + 'static,
+) -> TypeErasedOperator {
+    TypeErasedOperator::from_change_operator(ClosureOperator(take))
 }
 
-/// Index of the entry in `Context::clocks` that holds the stream time, which is the highest timestamp that the task has
+/// Index of the entry in `TaskContext::operator_clocks` that holds the stream time, which is the highest timestamp that the task has
 /// processed.
 pub(crate) const STREAM_TIME: usize = 0;
 

@@ -1,14 +1,14 @@
 //! The operator graph of a topology that is being built. Operator names and creation order match Kafka Streams.
 //!
 //! As in Kafka Streams, building takes two passes. The first pass consists of the user's DSL calls, which add operators
-//! and generate their numbered names. The second pass, [`Graph::write`], creates the nodes. It runs after all DSL
+//! and generate their numbered names. The second pass, [`OperatorGraph::write`], creates the nodes. It runs after all DSL
 //! calls, because only then is it known which tables need a store and which must emit old values. The order in which
 //! nodes are created determines the order in which an operator's children receive a record, and how subtopologies are
 //! numbered.
 
 use crate::runtime::changelog_format::ChangelogFormat;
-use crate::runtime::context::{AnyOperator, Schedule};
-use crate::runtime::source::{Source, TimestampExtractor};
+use crate::runtime::context::{Schedule, TypeErasedOperator};
+use crate::runtime::source::{SourceOperator, TimestampExtractor};
 use regex::Regex;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
@@ -18,7 +18,7 @@ use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 #[error("{0}")]
 pub struct Invalid(pub String);
 
-/// A logical operator created by a DSL call. It becomes one or more [`Node`]s.
+/// A logical operator created by a DSL call. It becomes one or more [`ProcessorNode`]s.
 pub(crate) struct Operator {
     pub(crate) name: String,
     parents: Vec<usize>,
@@ -48,7 +48,7 @@ pub(crate) struct OperatorProperties {
 pub(crate) struct StoreSpec {
     pub(crate) name: String,
     pub(crate) kind: StoreKind,
-    /// The changelog topic's index, from [`Graph::topic`].
+    /// The changelog topic's index, from [`OperatorGraph::topic`].
     pub(crate) changelog: usize,
     pub(crate) changelog_format: ChangelogFormat,
 }
@@ -58,14 +58,15 @@ pub(crate) struct StoreSpec {
 pub enum StoreKind {
     /// Rows by key: `cleanup.policy=compact`.
     KeyValue,
-    /// Rows by key with their past versions: compacted, except for the most recent `history_ms`.
+    /// A key-value store that keeps past versions. Its changelog is compacted, except for the most recent `history_ms`.
     Versioned {
-        /// `min.compaction.lag.ms`.
+        /// How long past versions are kept, in milliseconds. Determines the changelog's `min.compaction.lag.ms`.
         history_ms: i64,
     },
     /// Windows or sessions: `cleanup.policy=compact,delete`.
     Windowed {
-        /// `retention.ms`, excluding the extra day that Kafka Streams adds.
+        /// How long windows are kept, in milliseconds. The changelog's `retention.ms` is one day longer, as in Kafka
+        /// Streams.
         retention_ms: i64,
     },
     /// A suppression buffer, whose changelog is written when the task commits.
@@ -74,24 +75,25 @@ pub enum StoreKind {
 
 /// A topic that a topology reads or writes.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Topic {
+pub(crate) struct TopologyTopic {
     pub(crate) name: String,
     /// Whether this is an internal topic, whose name is prefixed with the application ID.
     pub(crate) internal: bool,
 }
 
-pub(crate) struct Graph {
+pub(crate) struct OperatorGraph {
     next_name_index: usize,
     next_build_priority: usize,
     pub(crate) operators: Vec<Operator>,
     pub(crate) stores: Vec<StoreSpec>,
-    pub(crate) topics: Vec<Topic>,
+    pub(crate) topics: Vec<TopologyTopic>,
     /// The regular expressions of pattern subscriptions. Each is keyed by the index of its placeholder entry in
     /// `topics`, which represents all matching topics.
-    pub(crate) patterns: BTreeMap<usize, Regex>,
+    pub(crate) source_patterns: BTreeMap<usize, Regex>,
     /// Timestamp extractors by topic name or pattern, as the user gave it.
     pub(crate) timestamp_extractors: BTreeMap<String, TimestampExtractor>,
-    /// The number of clocks: per-task values, mostly timestamps, that operators track outside their stores.
+    /// The length of `Context::clocks`, which holds the timestamps and counters that a task's operators keep outside
+    /// their stores.
     pub(crate) clock_count: usize,
     /// Sets of source nodes whose topics must be co-partitioned.
     pub(crate) copartition_groups: Vec<BTreeSet<String>>,
@@ -103,8 +105,8 @@ pub(crate) struct Graph {
 /// The root operator, which is the parent of all sources.
 pub(crate) const ROOT_OPERATOR_INDEX: usize = 0;
 
-impl Graph {
-    pub(crate) fn new() -> Graph {
+impl OperatorGraph {
+    pub(crate) fn new() -> OperatorGraph {
         let root = Operator {
             name: "root".to_owned(),
             parents: Vec::new(),
@@ -113,13 +115,13 @@ impl Graph {
             properties: OperatorProperties::default(),
             write: None,
         };
-        Graph {
+        OperatorGraph {
             next_name_index: 0,
             next_build_priority: 0,
             operators: vec![root],
             stores: Vec::new(),
             topics: Vec::new(),
-            patterns: BTreeMap::new(),
+            source_patterns: BTreeMap::new(),
             timestamp_extractors: BTreeMap::new(),
             clock_count: crate::runtime::context::STREAM_TIME + 1,
             copartition_groups: Vec::new(),
@@ -151,7 +153,7 @@ impl Graph {
     }
 
     pub(crate) fn register_topic(&mut self, name: &str, internal: bool) -> usize {
-        let topic = Topic { name: name.to_owned(), internal };
+        let topic = TopologyTopic { name: name.to_owned(), internal };
         self.topics.iter().position(|known| *known == topic).unwrap_or_else(|| {
             self.topics.push(topic);
             self.topics.len() - 1
@@ -212,8 +214,7 @@ impl Graph {
         }
     }
 
-    /// Merges source operators that read the same topic. The first such source becomes the parent of the children of
-    /// all duplicates.
+    /// Merges source operators that read the same topic. The first one is kept and adopts the children of the others.
     fn merge_sources(&mut self) {
         let mut first = BTreeMap::new();
         for source in self.operators[ROOT_OPERATOR_INDEX].children.clone() {
@@ -267,7 +268,7 @@ impl Graph {
 
     /// Converts the logical operators into runtime nodes, which is the second pass of building a topology. Operators
     /// are converted in the order of the DSL calls, except that each comes after all its parents.
-    pub(crate) fn write_nodes(&mut self) -> Result<(Vec<Node>, Vec<ScheduledNode>), Invalid> {
+    pub(crate) fn write_nodes(&mut self) -> Result<(Vec<ProcessorNode>, Vec<PunctuatedNode>), Invalid> {
         self.merge_sources();
         let mut writes: Vec<Option<WriteNodesFn>> =
             self.operators.iter_mut().map(|operator| operator.write.take()).collect();
@@ -303,8 +304,8 @@ impl Graph {
     }
 }
 
-/// A processor of the running topology.
-pub(crate) struct Node {
+/// A node of the runtime topology: a source, processor or sink.
+pub(crate) struct ProcessorNode {
     pub(crate) name: String,
     pub(crate) role: NodeRole,
     pub(crate) parents: Vec<usize>,
@@ -331,24 +332,24 @@ pub(crate) enum NodeRole {
 }
 
 /// A node with a punctuation schedule.
-pub(crate) struct ScheduledNode {
+pub(crate) struct PunctuatedNode {
     pub(crate) node: usize,
     pub(crate) schedule: Schedule,
-    /// Index of the entry in `Context::clocks` that holds the time of the next punctuation.
+    /// Index of the entry in `TaskContext::clocks` that holds the time of the next punctuation.
     pub(crate) next: usize,
 }
 
 /// Creates a source for a task, given the indexes of its children.
-pub(crate) type SourceFactory = Box<dyn Fn(&[usize]) -> Box<dyn Source> + Send + Sync>;
+pub(crate) type SourceFactory = Box<dyn Fn(&[usize]) -> Box<dyn SourceOperator> + Send + Sync>;
 
 /// Creates a processor for a task, given the indexes of its children.
-pub(crate) type ProcessorFactory = Box<dyn Fn(&[usize]) -> AnyOperator + Send + Sync>;
+pub(crate) type ProcessorFactory = Box<dyn Fn(&[usize]) -> TypeErasedOperator + Send + Sync>;
 
 /// Collects the runtime nodes that the logical operators create while the topology is built, in creation order.
 pub(crate) struct NodeWriter<'g> {
-    graph: &'g Graph,
-    nodes: Vec<Node>,
-    schedules: Vec<ScheduledNode>,
+    graph: &'g OperatorGraph,
+    nodes: Vec<ProcessorNode>,
+    schedules: Vec<PunctuatedNode>,
     /// The index of the operator whose nodes are currently being created.
     current_operator_index: usize,
     invalid: Option<Invalid>,
@@ -356,7 +357,7 @@ pub(crate) struct NodeWriter<'g> {
 
 impl NodeWriter<'_> {
     /// Returns the names of this operator's parent nodes.
-    pub(crate) fn parents(&self) -> Vec<String> {
+    pub(crate) fn parent_names(&self) -> Vec<String> {
         let operators = &self.graph.operators;
         operators[self.current_operator_index].parents.iter().map(|&parent| operators[parent].name.clone()).collect()
     }
@@ -386,7 +387,7 @@ impl NodeWriter<'_> {
     }
 
     fn check_source(&mut self, topic: usize) {
-        let is_duplicate = |node: &Node| match &node.role {
+        let is_duplicate = |node: &ProcessorNode| match &node.role {
             NodeRole::Source { topic: other, .. } | NodeRole::GlobalSource { topic: other } => *other == topic,
             NodeRole::Processor(_) | NodeRole::GlobalTable | NodeRole::Sink { .. } => false,
         };
@@ -403,15 +404,15 @@ impl NodeWriter<'_> {
         name: &str,
         parents: &[String],
         stores: &[usize],
-        factory: impl Fn(&[usize]) -> AnyOperator + Send + Sync + 'static,
+        factory: impl Fn(&[usize]) -> TypeErasedOperator + Send + Sync + 'static,
     ) {
         self.add_node(name, parents, stores, NodeRole::Processor(Box::new(factory)));
     }
 
-    /// Schedules punctuation for the most recently added node. `next` is the index of the `Context::clocks` entry
+    /// Schedules punctuation for the most recently added node. `next` is the index of the `TaskContext::clocks` entry
     /// reserved for this schedule's next punctuation time.
     pub(crate) fn schedule_punctuation(&mut self, schedule: Schedule, next: usize) {
-        self.schedules.push(ScheduledNode { node: self.nodes.len() - 1, schedule, next });
+        self.schedules.push(PunctuatedNode { node: self.nodes.len() - 1, schedule, next });
     }
 
     pub(crate) fn add_sink(
@@ -419,7 +420,7 @@ impl NodeWriter<'_> {
         name: &str,
         parents: &[String],
         topic: usize,
-        factory: impl Fn(&[usize]) -> AnyOperator + Send + Sync + 'static,
+        factory: impl Fn(&[usize]) -> TypeErasedOperator + Send + Sync + 'static,
     ) {
         self.add_node(name, parents, &[], NodeRole::Sink { topic, factory: Box::new(factory) });
     }
@@ -438,7 +439,7 @@ impl NodeWriter<'_> {
             self.nodes[parent].children.push(id);
         }
         let stores = stores.iter().copied().collect();
-        self.nodes.push(Node { name: name.to_owned(), role, parents, children: Vec::new(), stores });
+        self.nodes.push(ProcessorNode { name: name.to_owned(), role, parents, children: Vec::new(), stores });
     }
 
     pub(crate) fn set_invalid(&mut self, reason: String) {

@@ -3,7 +3,7 @@
 use crate::datum::{Datum, DeserializationError, SharedKeyCodec, Value};
 use crate::error::TaskError;
 use crate::record::{Headers, Record};
-use crate::runtime::context::{Context, ProcessResult, RecordForwarder};
+use crate::runtime::context::{ProcessResult, RecordForwarder, TaskContext};
 use std::marker::PhantomData;
 use std::sync::Arc;
 use types::{Offset, Timestamp};
@@ -28,8 +28,8 @@ pub(crate) type TimestampExtractor =
     Arc<dyn Fn(&[u8], Timestamp) -> Result<Timestamp, DeserializationError> + Send + Sync>;
 
 /// The operator that reads a topic.
-pub(crate) trait Source: Send {
-    fn process(&mut self, context: &mut Context<'_>, incoming: InputRecord<'_>) -> ProcessResult;
+pub(crate) trait SourceOperator: Send {
+    fn process(&mut self, context: &mut TaskContext<'_>, incoming: InputRecord<'_>) -> ProcessResult;
 }
 
 /// A source that decodes keys and values into a stream's types.
@@ -45,8 +45,8 @@ impl<K: 'static, V: Value> TypedSource<K, V> {
     }
 }
 
-impl<K: 'static, V: Value> Source for TypedSource<K, V> {
-    fn process(&mut self, context: &mut Context<'_>, incoming: InputRecord<'_>) -> ProcessResult {
+impl<K: 'static, V: Value> SourceOperator for TypedSource<K, V> {
+    fn process(&mut self, context: &mut TaskContext<'_>, incoming: InputRecord<'_>) -> ProcessResult {
         let InputRecord { timestamp, headers, .. } = incoming;
         let unreadable = |DeserializationError(reason)| TaskError::Record(DeserializationError(reason));
         let key = incoming.key.map(|key| self.keys.decode(key)).transpose().map_err(unreadable)?;

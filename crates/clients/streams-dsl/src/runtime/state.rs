@@ -1,21 +1,21 @@
 //! Typed state for operators on top of byte stores. Every change is also written to the changelog in the Kafka Streams
 //! format.
 //!
-//! | state | row | changelog |
+//! | store type | layout in the store | layout in the changelog |
 //! |---|---|---|
-//! | key-value | key -> time, value | key -> value, with the row's timestamp |
-//! | windows | segment, key, start, number -> value | key, start, number -> value |
-//! | sessions | segment, key, end, start -> value | key, end, start -> value |
+//! | key-value | key -> timestamp, value | key -> value, with the row's timestamp |
+//! | window | segment, key, start, sequence number -> value | key, start, sequence number -> value |
+//! | session | segment, key, end, start -> value | key, end, start -> value |
 //!
-//! Windows are grouped into time segments, so expired ones can be deleted as a range while the windows of one key stay
-//! adjacent.
+//! Windows are grouped into segments by time. This allows expired windows to be deleted as one key range, while a key's
+//! windows stay adjacent within each segment.
 
 use crate::datum::{Datum, DeserializationError, SharedKeyCodec};
 use crate::error::TaskError;
 use crate::record::Headers;
 use crate::runtime::changelog_format::{ChangelogFormat, WindowChangelogFormat};
-use crate::runtime::context::Context;
-use crate::runtime::graph::{Graph, StoreKind};
+use crate::runtime::context::TaskContext;
+use crate::runtime::graph::{OperatorGraph, StoreKind};
 use crate::store::Row;
 use std::marker::PhantomData;
 use types::Timestamp;
@@ -23,10 +23,15 @@ use types::Timestamp;
 /// Read access to a table's rows.
 pub(crate) trait TableView<K, V>: Send + Sync {
     /// Returns the current row and its timestamp.
-    fn get(&self, context: &Context<'_>, key: &K) -> Result<Option<(V, Timestamp)>, TaskError>;
+    fn get(&self, context: &TaskContext<'_>, key: &K) -> Result<Option<(V, Timestamp)>, TaskError>;
 
     /// Returns the row as of the given timestamp, or the current row if the store is not versioned.
-    fn get_as_of(&self, context: &Context<'_>, key: &K, _at: Timestamp) -> Result<Option<(V, Timestamp)>, TaskError> {
+    fn get_as_of(
+        &self,
+        context: &TaskContext<'_>,
+        key: &K,
+        _at: Timestamp,
+    ) -> Result<Option<(V, Timestamp)>, TaskError> {
         self.get(context, key)
     }
 }
@@ -51,7 +56,7 @@ impl<K, V> Clone for KeyValueState<K, V> {
 }
 
 impl<K, V: Datum> KeyValueState<K, V> {
-    pub(crate) fn new(graph: &mut Graph, name: &str, keys: SharedKeyCodec<K>) -> KeyValueState<K, V> {
+    pub(crate) fn new(graph: &mut OperatorGraph, name: &str, keys: SharedKeyCodec<K>) -> KeyValueState<K, V> {
         let store = graph.register_store(name, StoreKind::KeyValue);
         KeyValueState { store, changelog: graph.stores[store].changelog, keys, values: PhantomData }
     }
@@ -62,14 +67,14 @@ impl<K, V: Datum> KeyValueState<K, V> {
         bytes
     }
 
-    pub(crate) fn read_row(&self, context: &Context<'_>, key: &[u8]) -> Result<Option<(V, Timestamp)>, TaskError> {
-        context.rows(self.store).get(key).map(|row| decode_timestamped(&row)).transpose()
+    pub(crate) fn read_row(&self, context: &TaskContext<'_>, key: &[u8]) -> Result<Option<(V, Timestamp)>, TaskError> {
+        context.store_at(self.store).get(key).map(|row| decode_timestamped(&row)).transpose()
     }
 
     /// Sets or deletes a row. The caller must then emit the change with
     /// [`crate::runtime::context::ChangeForwarder::emit`]. If the record cache is enabled, the changelog write is
     /// deferred until the cache is flushed.
-    pub(crate) fn set(&self, context: &mut Context<'_>, key: &[u8], value: Option<&V>, at: Timestamp) {
+    pub(crate) fn put_cached(&self, context: &mut TaskContext<'_>, key: &[u8], value: Option<&V>, at: Timestamp) {
         if context.cache.is_none() {
             return self.put(context, key, value, at);
         }
@@ -84,14 +89,14 @@ impl<K, V: Datum> KeyValueState<K, V> {
     }
 
     /// Sets or deletes a row and writes the change to the changelog.
-    pub(crate) fn put(&self, context: &mut Context<'_>, key: &[u8], value: Option<&V>, at: Timestamp) {
+    pub(crate) fn put(&self, context: &mut TaskContext<'_>, key: &[u8], value: Option<&V>, at: Timestamp) {
         self.put_with_headers(context, key, value, at, Headers::NONE);
     }
 
     /// Sets or deletes a row and writes the change to the changelog with the given headers.
     pub(crate) fn put_with_headers(
         &self,
-        context: &mut Context<'_>,
+        context: &mut TaskContext<'_>,
         key: &[u8],
         value: Option<&V>,
         at: Timestamp,
@@ -115,7 +120,7 @@ pub(crate) fn decode_timestamped<V: Datum>(row: &[u8]) -> Result<(V, Timestamp),
 }
 
 impl<K, V: Datum> TableView<K, V> for KeyValueState<K, V> {
-    fn get(&self, context: &Context<'_>, key: &K) -> Result<Option<(V, Timestamp)>, TaskError> {
+    fn get(&self, context: &TaskContext<'_>, key: &K) -> Result<Option<(V, Timestamp)>, TaskError> {
         self.read_row(context, &self.encode_key(key))
     }
 }
@@ -124,7 +129,7 @@ impl<K, V: Datum> TableView<K, V> for KeyValueState<K, V> {
 pub(crate) struct GlobalState<K, V>(pub(crate) KeyValueState<K, V>);
 
 impl<K, V: Datum> TableView<K, V> for GlobalState<K, V> {
-    fn get(&self, context: &Context<'_>, key: &K) -> Result<Option<(V, Timestamp)>, TaskError> {
+    fn get(&self, context: &TaskContext<'_>, key: &K) -> Result<Option<(V, Timestamp)>, TaskError> {
         let rows = context.global_stores[self.0.store].as_ref().expect("a global table's store exists");
         rows.get(&self.0.encode_key(key)).map(|row| decode_timestamped(&row)).transpose()
     }
@@ -135,9 +140,10 @@ impl<K, V: Datum> TableView<K, V> for GlobalState<K, V> {
 pub(crate) struct SegmentedStore {
     pub(crate) store: usize,
     changelog: usize,
-    /// Index of the entry in `Context::clocks` that holds the highest timestamp of any row in this store.
+    /// Index of the entry in `TaskContext::operator_clocks` that holds the highest timestamp of any row in this store.
     max_timestamp_clock: usize,
-    /// How far behind the highest timestamp a row may be and still be readable, in milliseconds.
+    /// The retention period in milliseconds. Rows that are older than the store's highest timestamp by more than this
+    /// can no longer be read.
     retention_ms: i64,
     interval_ms: i64,
 }
@@ -148,7 +154,7 @@ const ROW_KEY_PREFIX_BYTES: usize = 12;
 impl SegmentedStore {
     /// Creates a store with this name. `windows` selects its changelog format.
     pub(crate) fn new(
-        graph: &mut Graph,
+        graph: &mut OperatorGraph,
         name: &str,
         retention_ms: i64,
         windows: WindowChangelogFormat,
@@ -168,13 +174,14 @@ impl SegmentedStore {
         segments
     }
 
-    /// Raises the store's highest seen timestamp to `time`, to account for a row that is already in the store.
+    /// Records that the store contains a row with timestamp `time`, advancing the store's highest timestamp if
+    /// necessary.
     pub(crate) fn observe_timestamp(self, clocks: &mut [i64], time: i64) {
         clocks[self.max_timestamp_clock] = clocks[self.max_timestamp_clock].max(time);
     }
 
-    /// Builds the key under which a row is stored. `time` is the timestamp that follows the record key in the changelog
-    /// key, and `rest` is the remainder of the changelog key.
+    /// Builds the store key for a row from the three parts of its changelog key: the record key `key`, the timestamp
+    /// `time`, and the remaining bytes `rest`.
     pub(crate) fn row_key(self, key: &[u8], time: i64, rest: &[u8]) -> Vec<u8> {
         let mut row = Vec::with_capacity(ROW_KEY_PREFIX_BYTES + key.len() + 8 + rest.len());
         row.extend_from_slice(&self.segment_prefix(time));
@@ -190,21 +197,21 @@ impl SegmentedStore {
     }
 
     /// Returns the earliest timestamp within the retention period.
-    fn min_retained_time(self, context: &Context<'_>) -> i64 {
-        (context.clocks[self.max_timestamp_clock] - self.retention_ms + 1).max(0)
+    fn min_retained_time(self, context: &TaskContext<'_>) -> i64 {
+        (context.operator_clocks[self.max_timestamp_clock] - self.retention_ms + 1).max(0)
     }
 
-    pub(crate) fn get(self, context: &Context<'_>, key: &[u8], time: i64, rest: &[u8]) -> Option<Vec<u8>> {
+    pub(crate) fn get(self, context: &TaskContext<'_>, key: &[u8], time: i64, rest: &[u8]) -> Option<Vec<u8>> {
         let row = self.row_key(key, time, rest);
         let is_retained = time >= self.min_retained_time(context);
-        is_retained.then(|| context.rows(self.store).get(&row).map(std::borrow::Cow::into_owned)).flatten()
+        is_retained.then(|| context.store_at(self.store).get(&row).map(std::borrow::Cow::into_owned)).flatten()
     }
 
     /// Sets or deletes a row and writes a changelog record with timestamp `at`. `value` is a pair of a prefix and a
     /// payload. Both are stored in the row, but only the payload is written to the changelog.
     pub(crate) fn put(
         self,
-        context: &mut Context<'_>,
+        context: &mut TaskContext<'_>,
         (key, time, rest): (&[u8], i64, &[u8]),
         value: Option<(&[u8], &[u8])>,
         (at, headers): (Timestamp, &Headers),
@@ -216,17 +223,17 @@ impl SegmentedStore {
             context.advance_clock(self.max_timestamp_clock, Timestamp(time));
         }
         match value {
-            Some((before, value)) => context.rows_mut(self.store).put(&row, Some(&[before, value])),
-            None => context.rows_mut(self.store).put(&row, None),
+            Some((before, value)) => context.store_at_mut(self.store).put(&row, Some(&[before, value])),
+            None => context.store_at_mut(self.store).put(&row, None),
         }
     }
 
     /// Sets or deletes a row. The caller must then emit the change with
     /// [`crate::runtime::context::ChangeForwarder::emit`]. If the record cache is enabled, the changelog write is
     /// deferred until the cache is flushed.
-    pub(crate) fn set(
+    pub(crate) fn put_cached(
         self,
-        context: &mut Context<'_>,
+        context: &mut TaskContext<'_>,
         (key, time, rest): (&[u8], i64, &[u8]),
         value: Option<(&[u8], &[u8])>,
         at: Timestamp,
@@ -245,14 +252,14 @@ impl SegmentedStore {
     }
 
     /// Returns a key's rows with timestamps from `from` to `to` inclusive, in time order.
-    pub(crate) fn fetch(self, context: &Context<'_>, key: &[u8], from: i64, to: i64) -> Vec<Row> {
-        let to = to.min(context.clocks[self.max_timestamp_clock]);
+    pub(crate) fn fetch(self, context: &TaskContext<'_>, key: &[u8], from: i64, to: i64) -> Vec<Row> {
+        let to = to.min(context.operator_clocks[self.max_timestamp_clock]);
         let mut found = Vec::new();
         let mut start = from.max(self.min_retained_time(context));
         while start <= to {
             let next_segment = (start / self.interval_ms).saturating_add(1).saturating_mul(self.interval_ms);
             let (low, high) = (self.row_key(key, start, &[]), self.row_key(key, to.min(next_segment - 1), &[0xff; 8]));
-            found.extend(context.rows(self.store).range(&low, &high));
+            found.extend(context.store_at(self.store).range(&low, &high));
             start = next_segment;
         }
         found
@@ -260,13 +267,13 @@ impl SegmentedStore {
 
     /// Returns all rows with timestamps from `from` to `to` inclusive, even those past retention, ordered by time and
     /// key.
-    pub(crate) fn fetch_all(self, context: &Context<'_>, from: i64, to: i64) -> Vec<Row> {
+    pub(crate) fn fetch_all(self, context: &TaskContext<'_>, from: i64, to: i64) -> Vec<Row> {
         if from > to {
             return Vec::new();
         }
         let (low, mut high) = (self.segment_prefix(from), self.segment_prefix(to).to_vec());
         high.extend_from_slice(&[0xff; 4]);
-        let mut rows = context.rows(self.store).range(&low, &high);
+        let mut rows = context.store_at(self.store).range(&low, &high);
         rows.retain(|(row, _)| (from..=to).contains(&split_row_key(row).1));
         rows.sort_by(|(a, _), (b, _)| {
             let ((key_a, time_a, rest_a), (key_b, time_b, rest_b)) = (split_row_key(a), split_row_key(b));
@@ -277,9 +284,9 @@ impl SegmentedStore {
 
     /// Deletes the segments that are past retention, except those that may hold rows with timestamps at or after
     /// `needed`.
-    pub(crate) fn drop_expired_segments(self, context: &mut Context<'_>, needed: i64) {
+    pub(crate) fn drop_expired_segments(self, context: &mut TaskContext<'_>, needed: i64) {
         let floor = self.segment_prefix(self.min_retained_time(context).min(needed));
-        context.rows_mut(self.store).delete_below(&floor);
+        context.store_at_mut(self.store).delete_below(&floor);
     }
 }
 
@@ -291,7 +298,7 @@ pub(crate) fn split_row_key(row: &[u8]) -> (&[u8], i64, &[u8]) {
     (key, i64::from_be_bytes(*time), rest)
 }
 
-/// Builds the row key of a version.
+/// Builds the store key for the version of `key` with timestamp `at` in a versioned store.
 pub(crate) fn version_row_key(key: &[u8], at: Timestamp) -> Vec<u8> {
     let length = u32::try_from(key.len()).expect("a key is smaller than 4 GiB").to_be_bytes();
     [&length[..], key, &at.0.to_be_bytes()].concat()
@@ -305,7 +312,7 @@ pub(crate) fn encode_version(value: Option<&[u8]>) -> Vec<u8> {
 /// A versioned key-value store, which retains past versions for a limited time.
 pub(crate) struct VersionedState<K, V> {
     rows: KeyValueState<K, V>,
-    /// Index of the entry in `Context::clocks` that holds the highest timestamp of any version in this store.
+    /// Index of the entry in `TaskContext::operator_clocks` that holds the highest timestamp of any version in this store.
     max_timestamp_clock: usize,
     history_ms: i64,
 }
@@ -321,12 +328,17 @@ impl<K, V> Clone for VersionedState<K, V> {
 }
 
 impl<K, V: Datum> VersionedState<K, V> {
-    pub(crate) fn new(graph: &mut Graph, name: &str, keys: SharedKeyCodec<K>, history_ms: i64) -> VersionedState<K, V> {
+    pub(crate) fn new(
+        graph: &mut OperatorGraph,
+        name: &str,
+        keys: SharedKeyCodec<K>,
+        history_ms: i64,
+    ) -> VersionedState<K, V> {
         let rows = KeyValueState::new(graph, name, keys);
         let max_timestamp_clock = graph.allocate_clock();
         graph.stores[rows.store].kind = StoreKind::Versioned { history_ms };
         graph.stores[rows.store].changelog_format =
-            ChangelogFormat::Versions { observed_time_clock: max_timestamp_clock };
+            ChangelogFormat::Versions { observed_time_clock_index: max_timestamp_clock };
         VersionedState { rows, max_timestamp_clock, history_ms }
     }
 
@@ -342,12 +354,12 @@ impl<K, V: Datum> VersionedState<K, V> {
     /// Returns the latest version at or before `at`, or `None` if there is none or it is a tombstone.
     fn latest_version(
         &self,
-        context: &Context<'_>,
+        context: &TaskContext<'_>,
         key: &K,
         at: Timestamp,
     ) -> Result<Option<(V, Timestamp)>, TaskError> {
         let versions = context
-            .rows(self.rows.store)
+            .store_at(self.rows.store)
             .range(&self.version_row_key(key, Timestamp(0)), &self.version_row_key(key, at));
         let Some((row, version)) = versions.last() else { return Ok(None) };
         let time = row.last_chunk().expect("a version ends with its timestamp");
@@ -356,7 +368,7 @@ impl<K, V: Datum> VersionedState<K, V> {
     }
 
     /// Adds a version and returns whether it is the latest. Returns `None` if it is older than the history retention.
-    pub(crate) fn put(&self, context: &mut Context<'_>, key: &K, value: Option<&V>, at: Timestamp) -> Option<bool> {
+    pub(crate) fn put(&self, context: &mut TaskContext<'_>, key: &K, value: Option<&V>, at: Timestamp) -> Option<bool> {
         let horizon = context.advance_clock(self.max_timestamp_clock, at) - self.history_ms;
         let logged = value.map(|value| {
             let mut bytes = Vec::new();
@@ -370,11 +382,11 @@ impl<K, V: Datum> VersionedState<K, V> {
         let version = encode_version(logged.as_deref());
         let (first, last) = (self.version_row_key(key, Timestamp(0)), self.version_row_key(key, Timestamp(i64::MAX)));
         let row = self.version_row_key(key, at);
-        let rows = context.rows_mut(self.rows.store);
+        let rows = context.store_at_mut(self.rows.store);
         rows.put(&row, Some(&[&version]));
         let versions = rows.range(&first, &last);
-        // Of the versions older than the history retention, keep only the newest, because it was still valid when the
-        // retained period began.
+        // Delete the versions that are older than the history retention, except the newest of them. That one was still
+        // the current version when the retention period began.
         let is_old = |(row, _): &&Row| row.last_chunk().is_some_and(|time| i64::from_be_bytes(*time) <= horizon);
         let old = versions.iter().take_while(is_old).count();
         versions.iter().take(old.saturating_sub(1)).for_each(|(row, _)| rows.put(row, None));
@@ -383,12 +395,17 @@ impl<K, V: Datum> VersionedState<K, V> {
 }
 
 impl<K, V: Datum> TableView<K, V> for VersionedState<K, V> {
-    fn get(&self, context: &Context<'_>, key: &K) -> Result<Option<(V, Timestamp)>, TaskError> {
+    fn get(&self, context: &TaskContext<'_>, key: &K) -> Result<Option<(V, Timestamp)>, TaskError> {
         self.latest_version(context, key, Timestamp(i64::MAX))
     }
 
-    fn get_as_of(&self, context: &Context<'_>, key: &K, at: Timestamp) -> Result<Option<(V, Timestamp)>, TaskError> {
-        if at.0 >= context.clocks[self.max_timestamp_clock] - self.history_ms {
+    fn get_as_of(
+        &self,
+        context: &TaskContext<'_>,
+        key: &K,
+        at: Timestamp,
+    ) -> Result<Option<(V, Timestamp)>, TaskError> {
+        if at.0 >= context.operator_clocks[self.max_timestamp_clock] - self.history_ms {
             return self.latest_version(context, key, at);
         }
         // `at` is older than the history retention, so past versions cannot be queried. Return the latest row if it was

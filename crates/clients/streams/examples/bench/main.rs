@@ -18,12 +18,12 @@ use thalweg_streams::{App, Error, ProcessingGuarantee, StreamsOptions};
 
 /// The input topic, the table topic for joins, and the output topic.
 const TOPICS: [&str; 3] = ["bench-in", "bench-table", "bench-out"];
-/// If the name of the benchmark operation starts with this prefix, the operation counts the records per key in the
-/// topic of the same name.
-const RESTART_OPERATION_PREFIX: &str = "bench-rows-";
+/// The prefix of the topic names used by the restart benchmark. When such a name is passed as the operation, the
+/// application counts that topic's records by key.
+const RESTART_BENCH_NAME_PREFIX: &str = "bench-rows-";
 
 fn build_topology(operation: &str, builder: &StreamsBuilder) {
-    let is_restart = operation.starts_with(RESTART_OPERATION_PREFIX);
+    let is_restart = operation.starts_with(RESTART_BENCH_NAME_PREFIX);
     let records = builder.stream::<String, String>(if is_restart { operation } else { TOPICS[0] });
     match if is_restart { "count" } else { operation } {
         "map" => records.map_values(|_, value| value.to_uppercase()).to(TOPICS[2]),

@@ -71,11 +71,12 @@ pub(crate) async fn fill_topic(client: &Client, topic: &str, records: u64, keys:
 pub(crate) async fn produce_records(client: &Client, topic: &str, numbers: Range<u64>, keys: u64) -> Result<(), Error> {
     let producer = Producer::new(client.clone(), ProducerOptions::default()).await?;
     for number in numbers {
-        // A step that is coprime to the key count visits every key.
+        // Multiplying by a number that is coprime to the key count produces every key, in a scrambled order.
         let key = format!("key-{:06}", number * 7_919 % keys);
         let value = format!("{number:090}");
         let (key, value) = (Some(key.as_bytes()), Some(value.as_bytes()));
-        // A table row is slightly older than the first record with its key, so every record finds a match in a join.
+        // Give table rows slightly earlier timestamps than the stream records, so that every record finds its row in a
+        // join.
         let age_ms = i64::from(topic == TOPICS[1]);
         let timestamp_ms = 1_790_000_000_000 + i64::try_from(number / 100).unwrap_or(0) - age_ms;
         producer.send(topic, &ProducerRecord { key, value, timestamp_ms, ..ProducerRecord::default() }).await?;

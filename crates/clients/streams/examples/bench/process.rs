@@ -15,7 +15,7 @@ pub(crate) struct MeasuredProcess {
     group: String,
 }
 
-/// Returns an application ID that no earlier run has used.
+/// Returns a new, unique application ID for a benchmark run.
 pub(crate) fn new_group(operation: &str) -> String {
     let now = std::time::SystemTime::UNIX_EPOCH.elapsed().map_or(0, |since| since.as_millis());
     format!("bench-{operation}-{now}")

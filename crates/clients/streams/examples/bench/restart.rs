@@ -3,14 +3,14 @@
 
 use crate::measure::{ResultConsumer, fill_topic, produce_records};
 use crate::process::{MeasuredProcess, new_group};
-use crate::{RESTART_OPERATION_PREFIX, TOPICS};
+use crate::{RESTART_BENCH_NAME_PREFIX, TOPICS};
 use client::{Admin, Client, ClientOptions, Isolation};
 use thalweg_streams::Error;
 use tokio::time::Instant;
 
 pub(crate) async fn run(bootstrap: &str, rows: u64, command: &[&str]) -> Result<(), Error> {
     let client = Client::connect(bootstrap, ClientOptions::default()).await?;
-    let (topic, group) = (format!("{RESTART_OPERATION_PREFIX}{rows}"), new_group("restart"));
+    let (topic, group) = (format!("{RESTART_BENCH_NAME_PREFIX}{rows}"), new_group("restart"));
     fill_topic(&client, &topic, rows, rows).await?;
     fill_topic(&client, TOPICS[2], 0, 1).await?;
     let mut process = MeasuredProcess::start(command, bootstrap, &topic, &group)?;

@@ -55,8 +55,8 @@ fn joined_topics_must_be_copartitioned() {
     assert!(topics.iter().all(|(_, partitions, _)| *partitions == 3), "{topics:?}");
 }
 
-/// Regression test: the subscription and response topics of a foreign-key join are each upstream of the other.
-/// Resolving either topic's partition count waited for the other's, so the application never started.
+/// Regression test: an application with a foreign-key join never started, because the partition counts of the join's
+/// subscription topic and response topic depended on each other.
 #[test]
 fn foreign_key_join_topics_take_partition_counts_from_tables() {
     let topics = resolve_internal_topics(&[("orders", 2), ("customers", 3)], |builder| {

@@ -3,18 +3,18 @@
 //! A bounded number of changed rows is buffered in memory, which saves writes because most rows change again before
 //! they are flushed. If the process is killed, the buffered changes are lost and are replayed from the changelog.
 
-mod budget;
+mod memory_budget;
 mod store;
 
 use super::DiskErrorSlot;
-use super::shared::{SharedStore, WeakSharedStore};
+use super::shared_store::{SharedStore, WeakSharedStore};
 use crate::assignor::TaskOffsetSums;
 use crate::error::Error;
 use crate::memory::MemoryBudget;
 use crate::task_id::TaskId;
-use budget::StoreMemoryBudget;
 use fjall::config::PartitioningPolicy;
 use fjall::{Database, Keyspace, KeyspaceCreateOptions};
+use memory_budget::StoreMemoryBudget;
 use parking_lot::Mutex;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -61,7 +61,7 @@ impl StateDatabase {
             _ => ChangelogProgress { topic, offsets: Vec::new() },
         };
         if progress.offsets.is_empty() && !rows.is_empty()? {
-            tracing::info!("state store {name} belongs to a different changelog; restoring it");
+            tracing::info!("state store {name} does not match its changelog; rebuilding it from the changelog");
             self.database.delete_keyspace(rows)?;
             rows = self.database.keyspace(name, keyspace_options)?;
         }
@@ -123,8 +123,8 @@ impl DiskStores {
     }
 }
 
-/// A handle to an open store that tracks the offset of one source partition. A task's store is filled from a single
-/// partition. A global table's store is filled from all partitions of its topic, with one handle each.
+/// A handle to an open store, which tracks the read offset in one partition of the store's topic. A task's store is
+/// restored from a single partition, so it has one handle. A global table's store has one handle per partition.
 pub(super) struct OpenStore {
     store: SharedStore<DiskStore>,
     partition: usize,
@@ -153,7 +153,7 @@ impl StateStore for OpenStore {
     }
 
     fn changelog(&self) -> Offset {
-        self.store.read().offset(self.partition)
+        self.store.read().changelog_offset(self.partition)
     }
 }
 
@@ -164,8 +164,8 @@ impl Drop for OpenStore {
     }
 }
 
-/// Returns keyspace options with partitioned filters and indexes. A large file's whole filter would not stay in the
-/// block cache and would be reread for every key.
+/// Returns the options for a store's keyspace. Filters and indexes are split into partitions, because an unpartitioned
+/// filter of a large file would be evicted from the block cache and reread on every lookup.
 fn keyspace_options() -> KeyspaceCreateOptions {
     KeyspaceCreateOptions::default()
         .filter_block_partitioning_policy(PartitioningPolicy::all(true))

@@ -1,6 +1,6 @@
-//! Tests on-disk and in-memory stores against a reference map.
+//! Tests on-disk and in-memory stores by comparing their behavior with that of a plain map.
 
-use super::{Stores, TaskId};
+use super::{StoreManager, TaskId};
 use crate::memory::MemoryBudget;
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -16,7 +16,7 @@ fn scan_rows(store: &dyn StateStore, from: Bound<&[u8]>) -> Vec<(Vec<u8>, Vec<u8
 }
 
 /// Applies random changes to a store and a map, and checks that they agree.
-fn assert_matches_reference(stores: &Stores) {
+fn assert_matches_reference(stores: &StoreManager) {
     let mut store = stores.open(TASK, "rows", Uuid::ONE, CHANGELOG_END_OFFSET).expect("the store should open");
     let (mut map, mut seed) = (BTreeMap::<Vec<u8>, Vec<u8>>::new(), 1_u32);
     let mut next = move || {
@@ -54,20 +54,20 @@ fn commit_row(store: &mut dyn StateStore, key: &[u8], changelog: i64) {
 }
 
 #[test]
-fn stores_match_reference_map() {
+fn stores_behave_like_a_map() {
     let scratch = TempDir::new("stores-are-maps");
     assert_matches_reference(
-        &Stores::on_disk(&scratch, MemoryBudget::default()).expect("the state directory should open"),
+        &StoreManager::on_disk(&scratch, MemoryBudget::default()).expect("the state directory should open"),
     );
-    assert_matches_reference(&Stores::in_memory());
+    assert_matches_reference(&StoreManager::in_memory());
 }
 
 /// The memory limit is so small that changes are flushed every few commits.
 #[test]
-fn frequently_flushed_store_matches_reference_map() {
+fn frequently_flushed_store_behaves_like_a_map() {
     let scratch = TempDir::new("written-out-often");
     assert_matches_reference(
-        &Stores::on_disk(&scratch, MemoryBudget { bytes_max: 4 * 1024, threads: 1 })
+        &StoreManager::on_disk(&scratch, MemoryBudget { bytes_max: 4 * 1024, threads: 1 })
             .expect("the state directory should open"),
     );
 }
@@ -75,14 +75,14 @@ fn frequently_flushed_store_matches_reference_map() {
 #[test]
 fn disk_store_survives_reopen() {
     let scratch = TempDir::new("store-again");
-    let stores = Stores::on_disk(&scratch, MemoryBudget::default()).expect("the state directory should open");
+    let stores = StoreManager::on_disk(&scratch, MemoryBudget::default()).expect("the state directory should open");
     commit_row(
         &mut *stores.open(TASK, "rows", Uuid::ONE, CHANGELOG_END_OFFSET).expect("the store should open"),
         b"a",
         7,
     );
     drop(stores);
-    let stores = Stores::on_disk(&scratch, MemoryBudget::default()).expect("the state directory should reopen");
+    let stores = StoreManager::on_disk(&scratch, MemoryBudget::default()).expect("the state directory should reopen");
     assert_eq!(stores.task_offset_sums().expect("the stored offsets should be readable"), [(TASK, 7)].into());
     let store = stores.open(TASK, "rows", Uuid::ONE, CHANGELOG_END_OFFSET).expect("the store should open");
     assert_eq!((store.get(b"a").as_deref(), store.changelog()), (Some(&b"value"[..]), Offset(7)));
@@ -92,8 +92,8 @@ fn disk_store_survives_reopen() {
 fn store_is_wiped_if_changelog_was_recreated_or_truncated() {
     let scratch = TempDir::new("store-of-another");
     for stores in [
-        Stores::on_disk(&scratch, MemoryBudget::default()).expect("the state directory should open"),
-        Stores::in_memory(),
+        StoreManager::on_disk(&scratch, MemoryBudget::default()).expect("the state directory should open"),
+        StoreManager::in_memory(),
     ] {
         commit_row(
             &mut *stores.open(TASK, "rows", Uuid::ONE, CHANGELOG_END_OFFSET).expect("the store should open"),
@@ -119,7 +119,7 @@ fn store_is_wiped_if_changelog_was_recreated_or_truncated() {
 fn latest_value_in_disk_store_survives_repeated_restarts() {
     let scratch = TempDir::new("many-starts");
     for start in 1..=6_u8 {
-        let stores = Stores::on_disk(&scratch, MemoryBudget::default()).expect("the state directory should open");
+        let stores = StoreManager::on_disk(&scratch, MemoryBudget::default()).expect("the state directory should open");
         let mut store = stores.open(TASK, "rows", Uuid::ONE, CHANGELOG_END_OFFSET).expect("the store should open");
         let before = (start > 1).then_some([start - 1]);
         assert_eq!(store.get(b"a").as_deref(), before.as_ref().map(|value| &value[..]));
@@ -133,7 +133,7 @@ fn latest_value_in_disk_store_survives_repeated_restarts() {
 #[test]
 fn disk_store_accepts_empty_key_but_not_oversized_key() {
     let scratch = TempDir::new("odd-keys");
-    let stores = Stores::on_disk(&scratch, MemoryBudget::default()).expect("the state directory should open");
+    let stores = StoreManager::on_disk(&scratch, MemoryBudget::default()).expect("the state directory should open");
     commit_row(
         &mut *stores.open(TASK, "rows", Uuid::ONE, CHANGELOG_END_OFFSET).expect("the store should open"),
         b"",
@@ -148,11 +148,11 @@ fn disk_store_accepts_empty_key_but_not_oversized_key() {
     assert!(error.contains("a key has 70000 bytes"), "{error}");
 }
 
-/// `Stores::task_offset_sums` reads offsets only from disk, so it shows what a restart after a kill would find.
+/// `StoreManager::task_offset_sums` reads offsets only from disk, so it shows what a restart after a kill would find.
 #[test]
 fn flush_writes_buffered_changes_to_disk() {
     let scratch = TempDir::new("write-out");
-    let stores = Stores::on_disk(&scratch, MemoryBudget::default()).expect("the state directory should open");
+    let stores = StoreManager::on_disk(&scratch, MemoryBudget::default()).expect("the state directory should open");
     let mut store = stores.open(TASK, "rows", Uuid::ONE, CHANGELOG_END_OFFSET).expect("the store should open");
     commit_row(&mut *store, b"a", 7);
     assert_eq!(stores.task_offset_sums().expect("the stored offsets should be readable"), [].into());
@@ -163,17 +163,17 @@ fn flush_writes_buffered_changes_to_disk() {
 #[test]
 fn global_store_tracks_offset_per_partition() {
     let scratch = TempDir::new("global-store");
-    let stores = Stores::on_disk(&scratch, MemoryBudget::default()).expect("the state directory should open");
+    let stores = StoreManager::on_disk(&scratch, MemoryBudget::default()).expect("the state directory should open");
     let table = stores.open_global("rows", Uuid::ONE, &[CHANGELOG_END_OFFSET; 2]).expect("the store should open");
     commit_row(&mut *table.for_partition(0), b"a", 7);
     commit_row(&mut *table.for_partition(1), b"b", 3);
     drop(table);
     // The topic has gained a partition.
     let table = stores.open_global("rows", Uuid::ONE, &[CHANGELOG_END_OFFSET; 3]).expect("the store should open");
-    assert_eq!([0, 1, 2].map(|partition| table.offset(partition).0), [7, 3, 0]);
+    assert_eq!([0, 1, 2].map(|partition| table.resume_offset(partition).0), [7, 3, 0]);
     assert_eq!(scan_rows(&*table.for_partition(2), Bound::Unbounded).len(), 2);
     drop(table);
     let table =
         stores.open_global("rows", Uuid::ONE, &[CHANGELOG_END_OFFSET, Offset(2)]).expect("the store should open");
-    assert_eq!((table.offset(0), table.read(b"a")), (Offset(0), None));
+    assert_eq!((table.resume_offset(0), table.read(b"a")), (Offset(0), None));
 }

@@ -3,7 +3,7 @@
 //! Changes are written to the local stores only after the commit has succeeded on the cluster. A store therefore never
 //! contains uncommitted data, and a store that falls behind catches up by replaying its changelog.
 
-use super::{AppShared, Worker};
+use super::{SharedAppState, Worker};
 use crate::dead_letters::{DeadLetter, ErrorPolicy};
 use crate::error::Error;
 use crate::options::ProcessingGuarantee;
@@ -20,7 +20,7 @@ use tokio::time::{Duration, Instant};
 /// never restarts, this bounds how long other clients are blocked by that transaction.
 const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(10);
 
-impl AppShared {
+impl SharedAppState {
     /// Creates a producer with this transactional ID, fencing the previous one.
     pub(super) async fn new_producer(&self, client: &Client, id: String) -> Result<Producer, Error> {
         let transactional = match self.options.guarantee {
@@ -40,7 +40,7 @@ impl Worker {
         if task.task.output().records().len() == 0 && task.dead_letters.is_empty() {
             return Ok(());
         }
-        // Nothing computed from a failed read may be published.
+        // Check for disk errors before sending, because the output may have been computed from a failed store read.
         self.shared.stores.check_disk_error()?;
         self.begin_txn_if_needed()?;
         self.send_dead_letters(id).await?;
@@ -71,8 +71,9 @@ impl Worker {
     pub(super) async fn flush_task(&mut self, id: TaskId) -> Result<(), Error> {
         let Some(task) = self.tasks.get_mut(&id) else { return Ok(()) };
         let dropped = task.task.dropped_records();
-        self.failure_tracker
-            .catch_panic(id, || task.task.flush(&self.globals, time::now()).map_err(|error| task.task_error(error)))?;
+        self.failure_tracker.catch_panic(id, || {
+            task.task.flush(&self.global_stores, time::now()).map_err(|error| task.task_error(error))
+        })?;
         self.shared.counters.dropped.add(task.task.dropped_records() - dropped);
         self.send_task_output(id).await
     }
@@ -91,7 +92,7 @@ impl Worker {
         let Some(task) = self.tasks.get_mut(&id) else { return Ok(()) };
         for dead_letter in std::mem::take(&mut task.dead_letters) {
             let DeadLetter { topic, partition, offset, reason: message, .. } = &dead_letter;
-            let AppShared { options, counters, .. } = &*self.shared;
+            let SharedAppState { options, counters, .. } = &*self.shared;
             let (policy, counter) = match dead_letter.is_decode_error {
                 true => (&options.on_decode_error, &counters.decode_errors),
                 false => (&options.failed, &counters.failed),
@@ -129,7 +130,7 @@ impl Worker {
         let interval = self.shared.options.commit_interval;
         let bytes: usize = self.tasks.values().map(|task| task.task.uncommitted_bytes()).sum();
         let is_full = bytes > self.shared.options.memory_budget().max_uncommitted_bytes()
-            || self.failure_tracker.remaining_before_commit() == 0;
+            || self.failure_tracker.records_left_before_commit() == 0;
         (is_full || self.last_committed_at.is_none_or(|at| at.elapsed() >= interval))
             && self.tasks.values().any(|task| task.is_dirty)
     }

@@ -4,8 +4,8 @@
 use crate::active_task::copy_headers;
 use crate::error::Error;
 use crate::resolved_topology::ResolvedTopology;
-use crate::stores::{GlobalStore, Stores};
-use crate::worker::AppShared;
+use crate::stores::{GlobalStore, StoreManager};
+use crate::worker::SharedAppState;
 use client::{Client, Consumer, ConsumerOptions, Isolation, OffsetResetPolicy, PartitionRecords, Start};
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -38,7 +38,7 @@ impl GlobalTables {
         client: &Client,
         topology: &Topology,
         layout: &ResolvedTopology,
-        stores: &Stores,
+        stores: &StoreManager,
         isolation: Isolation,
     ) -> Result<GlobalTables, Error> {
         let mut tables = BTreeMap::new();
@@ -72,20 +72,21 @@ impl GlobalTables {
         Some(self.tables.get(store)?.store.read(key))
     }
 
-    /// Returns the stores for writing records from this partition number.
+    /// Returns the global stores, set up to apply records from the given partition of their topics.
     fn stores_for_partition(&self, topology: &Topology, partition: usize) -> GlobalStores {
         GlobalStores::new(topology, |name| self.tables[name].store.for_partition(partition))
     }
 }
 
 /// Keeps the global tables up to date, forever.
-pub(crate) async fn update_forever(shared: &AppShared, client: Client) -> Result<Infallible, Error> {
+pub(crate) async fn update_global_tables(shared: &SharedAppState, client: Client) -> Result<Infallible, Error> {
     let options = ConsumerOptions { offset_reset: OffsetResetPolicy::Earliest, ..shared.consumer_options() };
     let mut consumer = Consumer::new(client, options);
     let mut behind = Vec::new();
-    for GlobalTable { topic, store, startup_end_offsets } in shared.globals.tables.values() {
+    for GlobalTable { topic, store, startup_end_offsets } in shared.global_tables.tables.values() {
         for ((at, end), partition) in startup_end_offsets.iter().enumerate().zip(0..) {
-            let start = Some(store.offset(at).0).filter(|offset| *offset > 0).map_or(Start::Earliest, Start::Offset);
+            let start =
+                Some(store.resume_offset(at).0).filter(|offset| *offset > 0).map_or(Start::Earliest, Start::Offset);
             consumer.assign(topic, partition, start).await?;
             behind.push((topic, partition, end.0));
         }
@@ -94,11 +95,12 @@ pub(crate) async fn update_forever(shared: &AppShared, client: Client) -> Result
     loop {
         behind.retain(|(topic, partition, end)| consumer.position(topic, *partition).is_some_and(|at| at < *end));
         if behind.is_empty() {
-            shared.globals.is_read.send_replace(true);
+            shared.global_tables.is_read.send_replace(true);
         }
         for records in poll_with_retries(&mut consumer).await? {
-            let open =
-                || shared.globals.stores_for_partition(&shared.topology, records.partition.unsigned_abs() as usize);
+            let open = || {
+                shared.global_tables.stores_for_partition(&shared.topology, records.partition.unsigned_abs() as usize)
+            };
             apply_records(shared, writers.entry(records.partition).or_insert_with(open), &records)?;
         }
     }
@@ -117,7 +119,7 @@ async fn poll_with_retries(consumer: &mut Consumer) -> Result<Vec<PartitionRecor
     }
 }
 
-fn apply_records(shared: &AppShared, stores: &mut GlobalStores, records: &PartitionRecords) -> Result<(), Error> {
+fn apply_records(shared: &SharedAppState, stores: &mut GlobalStores, records: &PartitionRecords) -> Result<(), Error> {
     let (topic, mut count) = (shared.resolved_topology.topic_indexes[&records.topic], 0);
     records.for_each(&mut |record| {
         let (offset, timestamp, key, value) = (record.offset, record.timestamp, record.key, record.value);

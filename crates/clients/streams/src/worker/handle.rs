@@ -1,9 +1,9 @@
 //! Queries and controls a running application from anywhere in its process.
 
 use crate::error::Error;
-use crate::metrics::{Counters, Metrics};
+use crate::metrics::{MetricCounters, Metrics};
 use crate::task_id::TaskId;
-use crate::worker::AppShared;
+use crate::worker::SharedAppState;
 use client::partition_for_key;
 use parking_lot::Mutex;
 use std::sync::{Arc, Weak};
@@ -50,8 +50,8 @@ const QUERY_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 pub struct Handle {
     /// The running application's state. The reference is weak so that a handle does not keep the stores open after the
     /// application stops.
-    running_app: Arc<Mutex<Weak<AppShared>>>,
-    pub(crate) counters: Arc<Counters>,
+    running_app: Arc<Mutex<Weak<SharedAppState>>>,
+    pub(crate) counters: Arc<MetricCounters>,
     paused_tx: watch::Sender<bool>,
     started_tx: watch::Sender<bool>,
 }
@@ -66,12 +66,12 @@ impl Handle {
         }
     }
 
-    pub(crate) fn mark_started(&self, shared: &Arc<AppShared>) {
+    pub(crate) fn mark_started(&self, shared: &Arc<SharedAppState>) {
         *self.running_app.lock() = Arc::downgrade(shared);
         self.started_tx.send_replace(true);
     }
 
-    pub(crate) fn subscribe_paused(&self) -> watch::Receiver<bool> {
+    pub(crate) fn subscribe_to_pause_state(&self) -> watch::Receiver<bool> {
         self.paused_tx.subscribe()
     }
 
@@ -104,7 +104,7 @@ impl Handle {
         self.counters.snapshot(self.try_running_app().map_or(0, |shared| shared.running_tasks.lock().len()))
     }
 
-    fn try_running_app(&self) -> Option<Arc<AppShared>> {
+    fn try_running_app(&self) -> Option<Arc<SharedAppState>> {
         self.running_app.lock().upgrade()
     }
 
@@ -117,7 +117,7 @@ impl Handle {
     pub fn get<K: Datum, V: Datum>(&self, store: &str, key: &K) -> Result<Option<V>, Error> {
         let shared = self.running_app()?;
         let bytes = encode_key(key);
-        let row = match shared.globals.read_committed_row(store, &bytes) {
+        let row = match shared.global_tables.read_committed_row(store, &bytes) {
             Some(row) => shared.stores.check_disk_error().map(|()| row)?,
             None => read_committed_row(&shared, store, &bytes)?,
         };
@@ -154,7 +154,7 @@ impl Handle {
         }
     }
 
-    fn running_app(&self) -> Result<Arc<AppShared>, Error> {
+    fn running_app(&self) -> Result<Arc<SharedAppState>, Error> {
         self.try_running_app().ok_or_else(|| Error::State("the application is not running".to_owned()))
     }
 }
@@ -172,7 +172,7 @@ fn decode_row<V: Datum>(store: &str, row: Option<Vec<u8>>) -> Result<Option<V>, 
 }
 
 /// Returns a committed row from the task that owns `key`.
-pub(crate) fn read_committed_row(shared: &AppShared, store: &str, key: &[u8]) -> Result<Option<Vec<u8>>, Error> {
+pub(crate) fn read_committed_row(shared: &SharedAppState, store: &str, key: &[u8]) -> Result<Option<Vec<u8>>, Error> {
     let (subtopology, partitions) = shared
         .resolved_topology
         .find_store(store)

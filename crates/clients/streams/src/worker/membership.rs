@@ -21,7 +21,9 @@
 //! In a streams group, the coordinator responds immediately but assigns no tasks yet. The thread then processes all
 //! tasks until its member epoch changes.
 
-use super::{AppShared, PROTOCOL_SWITCH_BACKOFF, PROTOCOL_SWITCH_TIMEOUT, REBALANCE_TIMEOUT, Worker, wait_for_stop};
+use super::{
+    PROTOCOL_SWITCH_BACKOFF, PROTOCOL_SWITCH_TIMEOUT, REBALANCE_TIMEOUT, SharedAppState, Worker, wait_for_stop,
+};
 use crate::error::Error;
 use crate::options::{GroupProtocol, ProcessingGuarantee};
 use crate::task_id::TaskId;
@@ -38,7 +40,7 @@ use types::ErrorCode;
 
 /// How many times the thread checks whether the coordinator has received its JoinGroup request. It waits
 /// `JOIN_CHECK_INTERVAL` between checks.
-const MAX_JOIN_CHECKS: usize = 50;
+const MAX_JOIN_RECEIVED_CHECKS: usize = 50;
 const JOIN_CHECK_INTERVAL: Duration = Duration::from_millis(10);
 /// The delay used when no timer is due. It is long enough to act as "never".
 const FAR_FUTURE_DELAY: Duration = Duration::from_secs(24 * 60 * 60);
@@ -58,18 +60,18 @@ pub(super) struct ThreadMembership {
     /// The membership in a streams group, if the thread is in one. `membership` and `background_join` are then unused.
     pub(super) streams: Option<Box<StreamsMembership>>,
     membership: Membership,
-    /// The pending JoinGroup, set while the thread processes all tasks as the only member without waiting for its first
-    /// assignment.
+    /// The JoinGroup request in flight. It is set only while the thread, as the group's only member, is already
+    /// processing all tasks ahead of its first assignment.
     background_join: Option<BackgroundJoin>,
     /// Whether the thread has not yet checked for other members.
     pub(super) is_new: bool,
     /// Whether the thread is the only member of a streams group and uses the producer with the shared transactional ID.
     pub(super) is_sole_streams_member: bool,
-    /// Whether the thread has settled on the classic protocol.
+    /// Whether the thread has chosen the classic protocol rather than a streams group.
     is_classic: bool,
 }
 
-impl AppShared {
+impl SharedAppState {
     /// Returns the transactional ID that a thread uses while it processes all tasks as the group's only member. All
     /// threads of the application use the same ID for this, so each one fences the previous one.
     fn sole_member_txn_id(&self) -> String {
@@ -95,7 +97,7 @@ impl AppShared {
     /// Returns a producer with the shared transactional ID if this thread is the group's only member.
     pub(super) async fn sole_member_producer(&self, client: &Client, number: usize) -> Option<Producer> {
         self.try_sole_member_producer(client, number).await.unwrap_or_else(|error| {
-            tracing::debug!(%error, "thread {number} is waiting for its group");
+            tracing::debug!(%error, "thread {number} could not determine whether it is the group's only member; waiting for its assignment");
             None
         })
     }
@@ -103,7 +105,7 @@ impl AppShared {
     async fn try_sole_member_producer(&self, client: &Client, number: usize) -> Result<Option<Producer>, Error> {
         let producer = self.new_producer(client, self.sole_member_txn_id()).await?;
         let (admin, thread_id) = (Admin::new(client.clone()), self.thread_id(number));
-        for _ in 0..MAX_JOIN_CHECKS {
+        for _ in 0..MAX_JOIN_RECEIVED_CHECKS {
             match admin.describe_group(&self.application, false).await {
                 Ok(group) if !group.members.is_empty() => {
                     let is_own = |member: &GroupMember| *member.instance_id.as_ref().unwrap_or(&member.id) == thread_id;
@@ -118,9 +120,10 @@ impl AppShared {
 }
 
 impl ThreadMembership {
-    pub(super) fn new(shared: &AppShared, client: &Client, number: usize) -> Result<ThreadMembership, Error> {
-        // Process tasks before the first assignment only with exactly-once and a single thread. The threads of a
-        // process share its stores, so one of several threads must not take all tasks.
+    pub(super) fn new(shared: &SharedAppState, client: &Client, number: usize) -> Result<ThreadMembership, Error> {
+        // Allow processing all tasks ahead of the first assignment only if exactly-once is enabled and the process has
+        // a single thread. With several threads, one of them must not take all tasks, because the threads share the
+        // same stores.
         let is_new = shared.options.guarantee == ProcessingGuarantee::ExactlyOnce && shared.options.threads <= 1;
         Ok(ThreadMembership {
             streams: None,
@@ -133,7 +136,7 @@ impl ThreadMembership {
     }
 
     /// Returns the identity to use in this member's offset commits.
-    pub(super) fn metadata(&self, shared: &AppShared) -> GroupMetadata {
+    pub(super) fn metadata(&self, shared: &SharedAppState) -> GroupMetadata {
         if let Some(streams) = &self.streams {
             return streams.metadata();
         }
@@ -183,9 +186,9 @@ impl ThreadMembership {
         }
     }
 
-    /// Recovers from FENCED_INSTANCE_ID by rejoining as a new member. The error occurs when a JoinGroup request that
-    /// this process sent before it was killed and restarted reaches the coordinator late. Rejoining is safe because no
-    /// other live process can have the same instance ID.
+    /// Recovers from FENCED_INSTANCE_ID by rejoining as a new member. This error occurs if the process was killed and
+    /// restarted, and a JoinGroup request from before the restart reaches the coordinator late. Rejoining is safe
+    /// because no other live process can have the same instance ID.
     pub(super) fn recover_if_fenced(&mut self, error: &Error) {
         if matches!(error, Error::Client(error) if error.code() == Some(ErrorCode::FencedInstanceId)) {
             self.membership.reset_member_id();
@@ -274,9 +277,8 @@ impl Worker {
         }
     }
 
-    /// Joins the classic group. If other instances have converted it to a streams group in the meantime, joins that
-    /// instead. A stopped Kafka Streams application does not leave its group, so joining may have to wait until that
-    /// application's sessions expire.
+    /// Joins the classic group, or the streams group if other instances have converted the group in the meantime. Kafka
+    /// Streams instances do not leave the group when they stop, so this may have to wait for their sessions to expire.
     async fn join_group(&mut self) -> Result<ThreadAssignment, Error> {
         let started = Instant::now();
         loop {
@@ -361,8 +363,8 @@ impl BackgroundJoin {
 
     async fn leave(mut self) {
         self.cancel.notify_one();
-        // When canceled, the join task leaves the group itself. If its JoinGroup response arrived first, it returns the
-        // membership instead, so leave the group here.
+        // Normally the canceled join task leaves the group itself. But if the join completed before the cancellation,
+        // the task returns the membership, and we must leave the group here.
         if let Ok(Some((membership, _))) = (&mut self.join_task).await
             && let Err(error) = membership.leave().await
         {

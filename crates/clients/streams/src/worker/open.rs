@@ -1,4 +1,4 @@
-//! Opens a thread's assigned tasks: their stores, clocks and starting offsets.
+//! Opens a thread's assigned tasks, loading their stores, operator timestamps and starting offsets.
 
 use super::Worker;
 use super::membership::ThreadAssignment;

@@ -1,12 +1,13 @@
-//! Remote store queries. Queries and responses go through a topic that all instances read, so an instance opens no
-//! port, and the cluster's authentication and ACLs control access.
+//! Store queries between application instances. Queries and responses go through a topic that all instances read.
+//! Instances therefore need no open port, and the cluster's authentication and ACLs control access.
 //!
-//! A query is a record without a value. The instance that runs the key's task responds with the row under the same
-//! record key. No instance responds while a task is being reassigned, and [`crate::Handle::query`] retries the query.
+//! A query is a record without a value. The instance whose task owns the queried key responds by producing a record
+//! with the same record key and the row as its value. While a task is being reassigned, no instance responds, so
+//! [`crate::Handle::query`] retries.
 
 use crate::error::Error;
 use crate::topics;
-use crate::worker::AppShared;
+use crate::worker::SharedAppState;
 use crate::worker::handle::{RawQueryResult, RemoteQuery, read_committed_row};
 use client::{Client, Consumer, ConsumerOptions, OffsetResetPolicy, Producer, ProducerOptions, ProducerRecord, Start};
 use std::collections::BTreeMap;
@@ -25,11 +26,11 @@ const TOPIC_CONFIGS: [(&str, &str); 3] =
 const MAX_PENDING_QUERIES: usize = 1_024;
 /// Backoff after an error on the query topic.
 const RETRY_BACKOFF: Duration = Duration::from_secs(1);
-/// Length of a record key's prefix: the querying process's ID, the offset at which it started reading, and a sequence
-/// number.
+/// The length of the query ID at the start of each record key. The ID consists of the querying process's ID, the offset
+/// at which that process started reading the query topic, and a sequence number.
 const ID_BYTES: usize = 16 + 8 + 8;
 
-/// The channel that carries queries from the application's threads to [`serve`].
+/// The channel that carries queries from the application's threads to [`serve_remote_queries`].
 pub(crate) struct RemoteQueryChannel {
     pub(crate) sender: mpsc::Sender<RemoteQuery>,
     receiver: Mutex<mpsc::Receiver<RemoteQuery>>,
@@ -48,7 +49,11 @@ pub(crate) fn query_topic_name(application: &str) -> String {
 }
 
 /// Sends this process's queries and responds to those of other instances. Errors do not stop the application.
-pub(crate) async fn serve(shared: &AppShared, channel: &RemoteQueryChannel, client: Client) -> Infallible {
+pub(crate) async fn serve_remote_queries(
+    shared: &SharedAppState,
+    channel: &RemoteQueryChannel,
+    client: Client,
+) -> Infallible {
     let mut unsent = channel.receiver.lock().await;
     loop {
         let Err(error) = serve_until_error(shared, &mut unsent, &client).await;
@@ -58,7 +63,7 @@ pub(crate) async fn serve(shared: &AppShared, channel: &RemoteQueryChannel, clie
 }
 
 async fn serve_until_error(
-    shared: &AppShared,
+    shared: &SharedAppState,
     unsent: &mut mpsc::Receiver<RemoteQuery>,
     client: &Client,
 ) -> Result<Infallible, Error> {
@@ -91,8 +96,8 @@ async fn serve_until_error(
                     match (record.key, record.value) {
                         (Some(id), None) => to_send.extend(respond_to_query(shared, id).map(|row| (id.to_vec(), Some(row)))),
                         (Some(id), Some(row)) => {
-                            // An empty value means that the key was not found. A failure to deliver the row is ignored,
-                            // because the caller may have timed out.
+                            // An empty value means that the key was not found. Ignore send errors, because the caller
+                            // may have timed out and stopped waiting.
                             let row = Some(row.to_vec()).filter(|row| !row.is_empty());
                             drop(waiting.remove(id).map(|response_tx| response_tx.send(row)));
                         }
@@ -117,7 +122,7 @@ async fn serve_until_error(
 }
 
 /// Returns the queried row, which is empty if the key is absent. Returns `None` if another instance must respond.
-fn respond_to_query(shared: &AppShared, id: &[u8]) -> Option<Vec<u8>> {
+fn respond_to_query(shared: &SharedAppState, id: &[u8]) -> Option<Vec<u8>> {
     let named = id.get(ID_BYTES..)?;
     let (store, key) = named.split_at(named.iter().position(|byte| *byte == 0)?);
     read_committed_row(shared, str::from_utf8(store).ok()?, &key[1..]).ok().map(Option::unwrap_or_default)

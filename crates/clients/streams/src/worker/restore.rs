@@ -1,7 +1,7 @@
 //! State restoration: each store replays its changelog from its current offset to the end offset at the time the task
 //! was opened.
 
-use super::{ActiveTasks, AppShared, Worker, wait_for_stop};
+use super::{ActiveTasks, SharedAppState, Worker, wait_for_stop};
 use crate::active_task::copy_headers;
 use crate::error::Error;
 use crate::task_id::TaskId;
@@ -79,7 +79,7 @@ impl Worker {
 
 /// Applies changelog records to their tasks' stores and returns the number of records.
 pub(super) fn apply_changelog_records(
-    shared: &AppShared,
+    shared: &SharedAppState,
     tasks: &mut ActiveTasks,
     polled: Vec<PartitionRecords>,
 ) -> Result<u64, Error> {

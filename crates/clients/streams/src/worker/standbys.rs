@@ -2,7 +2,7 @@
 //! such a task immediately.
 
 use super::restore::apply_changelog_records;
-use super::{ActiveTasks, AppShared};
+use super::{ActiveTasks, SharedAppState};
 use crate::active_task::ActiveTask;
 use crate::error::Error;
 use client::{Client, Consumer, ConsumerOptions, OffsetResetPolicy, PartitionRecords, Start};
@@ -13,13 +13,13 @@ pub(super) struct StandbyTasks {
 }
 
 impl StandbyTasks {
-    pub(super) fn new(client: &Client, shared: &AppShared) -> StandbyTasks {
+    pub(super) fn new(client: &Client, shared: &SharedAppState) -> StandbyTasks {
         let options = ConsumerOptions { offset_reset: OffsetResetPolicy::Earliest, ..shared.consumer_options() };
         StandbyTasks { tasks: ActiveTasks::new(), consumer: Consumer::new(client.clone(), options) }
     }
 
     /// Starts following a task's changelogs.
-    pub(super) async fn add(&mut self, shared: &AppShared, task: ActiveTask) -> Result<(), Error> {
+    pub(super) async fn add(&mut self, shared: &SharedAppState, task: ActiveTask) -> Result<(), Error> {
         for (&changelog, from) in &task.changelog_end_offsets {
             let name = &shared.topology.topics()[changelog];
             self.consumer.assign(name, task.id.partition, Start::Offset(from.0)).await?;
@@ -43,7 +43,7 @@ impl StandbyTasks {
     }
 
     /// Applies the changelog records that have already arrived, without waiting.
-    pub(super) async fn apply_fetched(&mut self, shared: &AppShared) -> Result<(), Error> {
+    pub(super) async fn apply_fetched(&mut self, shared: &SharedAppState) -> Result<(), Error> {
         tokio::select! {
             biased;
             polled = self.poll(), if !self.is_idle() => self.apply_records(shared, polled?),
@@ -51,7 +51,11 @@ impl StandbyTasks {
         }
     }
 
-    pub(super) fn apply_records(&mut self, shared: &AppShared, polled: Vec<PartitionRecords>) -> Result<(), Error> {
+    pub(super) fn apply_records(
+        &mut self,
+        shared: &SharedAppState,
+        polled: Vec<PartitionRecords>,
+    ) -> Result<(), Error> {
         apply_changelog_records(shared, &mut self.tasks, polled).map(drop)
     }
 }

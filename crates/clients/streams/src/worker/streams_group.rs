@@ -4,7 +4,7 @@
 //! gets its tasks back immediately.
 
 use super::membership::ThreadAssignment;
-use super::{AppShared, REBALANCE_TIMEOUT, Worker};
+use super::{REBALANCE_TIMEOUT, SharedAppState, Worker};
 use crate::error::Error;
 use crate::options::{GroupProtocol, StreamsOptions};
 use crate::resolved_topology::ResolvedTopology;
@@ -82,7 +82,7 @@ impl Worker {
             let unknown = || {
                 let group = &self.shared.application;
                 Error::Invalid(format!(
-                    "group {group} has sub-topology {name}, which this topology lacks: reset the group"
+                    "group {group} assigned a task of subtopology {name}, which does not exist in this application's topology; reset the group"
                 ))
             };
             Ok(TaskId { subtopology: subtopology.ok_or_else(unknown)?, partition: *partition })
@@ -99,7 +99,7 @@ fn is_streams_group_rejected(error: &client::Error) -> bool {
         || matches!(error.code(), Some(UnsupportedVersion | GroupIdNotFound | InvalidRequest | StreamsInvalidTopology))
 }
 
-impl AppShared {
+impl SharedAppState {
     fn membership_options(&self, number: usize) -> StreamsMembershipOptions {
         StreamsMembershipOptions {
             group: self.application.clone(),
@@ -110,7 +110,7 @@ impl AppShared {
                 resolved_topology: &self.resolved_topology,
                 options: &self.options,
             }
-            .topology(),
+            .describe_topology(),
             rebalance_timeout: REBALANCE_TIMEOUT,
         }
     }
@@ -125,13 +125,13 @@ struct TopologyDescriber<'a> {
 }
 
 impl TopologyDescriber<'_> {
-    fn topology(&self) -> wire::Topology<'static> {
+    fn describe_topology(&self) -> wire::Topology<'static> {
         let with_tasks = self.resolved_topology.subtopologies.iter().enumerate().filter(|(_, part)| !part.is_global);
-        let subtopologies = with_tasks.map(|(id, part)| self.subtopology(id, part)).collect();
+        let subtopologies = with_tasks.map(|(id, part)| self.describe_subtopology(id, part)).collect();
         wire::Topology { epoch: 0, subtopologies, ..wire::Topology::default() }
     }
 
-    fn subtopology(&self, id: usize, part: &Subtopology) -> wire::Subtopology<'static> {
+    fn describe_subtopology(&self, id: usize, part: &Subtopology) -> wire::Subtopology<'static> {
         let (ours, external): (Vec<usize>, Vec<usize>) =
             self.sorted_by_name(part.sources.iter().copied()).partition(|&topic| self.topology.is_internal(topic));
         let sinks = self.sorted_by_name(part.sinks.iter().copied()).filter(|&topic| self.topology.is_internal(topic));
@@ -193,7 +193,7 @@ mod tests {
     use super::{ResolvedTopology, StreamsOptions, Topology, TopologyDescriber};
 
     #[test]
-    fn topology_description_of_rekeyed_join_lists_topics_and_copartition_groups() {
+    fn join_topology_is_described_to_coordinator_with_internal_topics() {
         let topology = Topology::build("app", |builder| {
             let rows = builder.materialized_table::<String, String>("rows", "kept");
             let events = builder.stream::<String, String>("events").select_key(|_, value| value.clone());
@@ -203,7 +203,7 @@ mod tests {
         let layout = ResolvedTopology::new(&topology, |_| Some(2)).expect("the topology should resolve");
         let described =
             TopologyDescriber { topology: &topology, resolved_topology: &layout, options: &StreamsOptions::default() }
-                .topology();
+                .describe_topology();
         let [join, select] = &described.subtopologies[..] else { panic!("{described:?}") };
         assert_eq!((&*join.source_topics[0], &*select.source_topics[0]), ("rows", "events"));
         assert_eq!(select.repartition_sink_topics, [join.repartition_source_topics[0].name.clone()]);

@@ -1,6 +1,6 @@
 //! Tests that a client that exceeds a limit gets an error response while other clients are still served.
 
-use crate::connections::{FIRST_REQUEST_TIMEOUT, IDLE_TIMEOUT, SPARE_CONNECTIONS, WRITE_TIMEOUT};
+use crate::connections::{FIRST_REQUEST_TIMEOUT, IDLE_TIMEOUT, OVER_LIMIT_CONNECTION_SLACK, WRITE_TIMEOUT};
 use crate::request::{BODY_TIMEOUT, REQUEST_BYTES};
 use crate::{Body, Listener, ListenerLimits, ListenerOptions, MemoryBudget, Request, Response, serve};
 use std::net::SocketAddr;
@@ -40,17 +40,17 @@ async fn handle_test_request(mut request: Request) -> Response {
     }
 }
 
-struct Server {
+struct TestServer {
     address: SocketAddr,
     memory: Arc<MemoryBudget>,
 }
 
-async fn with_server(test: impl AsyncFnOnce(Server)) {
+async fn with_server(test: impl AsyncFnOnce(TestServer)) {
     let memory = MemoryBudget::new(4 * MEMORY_BYTES_PER_CLIENT);
     let limits =
         ListenerLimits { connections: 6, max_connections_per_address: CONNECTIONS_PER_ADDRESS, memory: memory.clone() };
     let listener = Listener::open("127.0.0.1:0", &ListenerOptions { limits, ..ListenerOptions::default() }).unwrap();
-    let server = Server { address: listener.address(), memory };
+    let server = TestServer { address: listener.address(), memory };
     let run = async {
         spawn_local(serve(listener, handle_test_request));
         test(server).await;
@@ -58,7 +58,7 @@ async fn with_server(test: impl AsyncFnOnce(Server)) {
     LocalSet::new().run_until(run).await;
 }
 
-impl Server {
+impl TestServer {
     /// Connects from 127.0.0.`host`.
     async fn connect(&self, host: u8) -> TcpStream {
         let socket = TcpSocket::new_v4().unwrap();
@@ -66,7 +66,7 @@ impl Server {
         socket.connect(self.address).await.unwrap()
     }
 
-    /// Sends a request that announces `length` bytes and carries `body`.
+    /// Sends a POST request with `body` and a `Content-Length` of `length`.
     async fn send(&self, host: u8, target: &str, length: usize, body: &[u8]) -> TcpStream {
         let mut stream = self.connect(host).await;
         let head = format!("POST {target} HTTP/1.1\r\nContent-Length: {length}\r\nConnection: close\r\n\r\n");
@@ -98,7 +98,7 @@ async fn is_closed(stream: &mut TcpStream) -> bool {
     matches!(stream.read(&mut [0]).await, Ok(0) | Err(_))
 }
 
-/// Moves the clock past `timeout` and the next check of deadlines.
+/// Advances the clock far enough for `timeout` to expire and for the listener's next deadline check to run.
 async fn advance_past(timeout: Duration) {
     tokio::time::pause();
     for _ in 0..timeout.as_secs() + 3 {
@@ -120,7 +120,7 @@ async fn body_size_is_limited_before_authentication() {
 }
 
 #[tokio::test]
-async fn request_body_is_rejected_if_its_parsed_json_would_exceed_memory_budget() {
+async fn json_body_too_large_to_parse_in_memory_is_rejected() {
     with_server(async |server| assert_eq!(server.request_status(1, "/?alice", &[b','; 64 << 10]).await, 413)).await;
 }
 
@@ -144,7 +144,7 @@ async fn idle_connections_do_not_block_new_connections() {
     with_server(async |server| {
         let mut other = server.connect(2).await;
         let mut idle = Vec::new();
-        for index in 0..3 * SPARE_CONNECTIONS {
+        for index in 0..3 * OVER_LIMIT_CONNECTION_SLACK {
             // Clients that have not logged in count as idle while the server waits for their body.
             idle.push(if index % 2 == 0 { server.connect(1).await } else { server.send(1, "/", 100, b"x").await });
         }
@@ -194,7 +194,7 @@ async fn slow_requests_time_out() {
 }
 
 #[tokio::test]
-async fn unread_response_counts_against_memory_budget_until_write_timeout() {
+async fn unread_response_holds_memory_until_write_timeout() {
     with_server(async |server| {
         let mut unread = server.send(1, "/large?alice", 0, b"").await;
         assert_eq!(read_status_code(&mut unread).await, 200);
@@ -237,7 +237,7 @@ async fn requests_still_running_after_disconnect_count_against_memory_budget() {
 }
 
 #[tokio::test]
-async fn unread_streamed_response_counts_against_its_users_memory_budget() {
+async fn unread_stream_counts_against_user_memory_limit() {
     with_server(async |server| {
         let _unread = server.send(1, "/stream?alice", 0, b"").await;
         server.wait_for_memory(|used| used > MEMORY_BYTES_PER_CLIENT / 2).await;

@@ -6,8 +6,8 @@
 //! Buffer capacity beyond [`BUFFER_BYTES`] counts against the node's request memory, through the connection's
 //! [`RequestReservation`].
 
+use crate::buffer_pool::{BUFFER_BYTES, ReadBufferSource};
 use crate::error::ProtocolError;
-use crate::pool::{BUFFER_BYTES, Pool};
 use crate::request_memory::{RequestReservation, ReserveOutcome};
 use crate::transport::Transport;
 use crate::transport::tls::{KernelTls, ReadAheadSocket};
@@ -38,7 +38,7 @@ const MIN_CONTENDED_BYTES_PER_SECOND: u64 = 256 * 1024;
 /// while its connection holds memory that other connections are waiting for.
 pub(crate) const CONTENDED_GRACE_PERIOD: Duration = Duration::from_secs(5);
 /// A buffer with more than this capacity is replaced by a smaller one when only a few unhandled bytes remain in it.
-const SPARSE_BUFFER_BYTES: usize = 1024 * 1024;
+const SHRINK_THRESHOLD_BYTES: usize = 1024 * 1024;
 /// A response's declared size is trusted, and allocated in advance, up to this many bytes.
 const MAX_PREALLOCATED_BYTES: usize = 2 * 1024 * 1024;
 
@@ -61,20 +61,21 @@ pub(crate) struct ReceiveBuffer<P> {
     buffer: Vec<u8>,
     start: usize,
     frame_bytes_max: usize,
-    /// Size of the last frame, including its prefix. The next is likely as long, so one read can fetch all of it.
+    /// Size of the last frame, including its prefix. The next frame is likely to be the same size, so a read of this
+    /// size can usually fetch all of it.
     last_frame_bytes: usize,
     /// Minimum size of the next read. It grows when recent reads filled the available space.
     read_bytes: usize,
     /// When the first frame in the buffer started to arrive, if it is incomplete.
     partial_frame_started_at: Option<Instant>,
     share: RequestReservation,
-    hold_progress: MemoryHoldProgress,
+    receive_progress: ReceiveProgress,
 }
 
 /// A connection's receive progress while it holds request memory.
 #[derive(Clone, Copy, Debug)]
-struct MemoryHoldProgress {
-    since: Instant,
+struct ReceiveProgress {
+    memory_held_since: Instant,
     received_bytes: u64,
     last_received_at: Instant,
     /// The time at which the connection started waiting for more memory. Time spent waiting is excluded when checking
@@ -82,13 +83,13 @@ struct MemoryHoldProgress {
     memory_wait_since: Option<Instant>,
 }
 
-impl MemoryHoldProgress {
-    fn starting_at(now: Instant) -> MemoryHoldProgress {
-        MemoryHoldProgress { since: now, received_bytes: 0, last_received_at: now, memory_wait_since: None }
+impl ReceiveProgress {
+    fn starting_at(now: Instant) -> ReceiveProgress {
+        ReceiveProgress { memory_held_since: now, received_bytes: 0, last_received_at: now, memory_wait_since: None }
     }
 }
 
-impl<P: Pool> ReceiveBuffer<P> {
+impl<P: ReadBufferSource> ReceiveBuffer<P> {
     pub(crate) fn new(pool: P, share: RequestReservation, frame_bytes_max: usize) -> Self {
         Self {
             pool,
@@ -99,7 +100,7 @@ impl<P: Pool> ReceiveBuffer<P> {
             read_bytes: BUFFER_BYTES,
             partial_frame_started_at: None,
             share,
-            hold_progress: MemoryHoldProgress::starting_at(Instant::now()),
+            receive_progress: ReceiveProgress::starting_at(Instant::now()),
         }
     }
 
@@ -157,7 +158,7 @@ impl<P: Pool> ReceiveBuffer<P> {
             self.buffer.clear();
             self.start = 0;
         }
-        let sparse = self.buffer.capacity() > SPARSE_BUFFER_BYTES && left > 0;
+        let sparse = self.buffer.capacity() > SHRINK_THRESHOLD_BYTES && left > 0;
         if left <= BUFFER_BYTES && (sparse || (self.share.bytes() > 0 && self.share.has_waiters())) {
             let mut small = Vec::with_capacity(if left > 0 { BUFFER_BYTES } else { 0 });
             small.extend_from_slice(&self.buffer[self.start..]);
@@ -174,14 +175,17 @@ impl<P: Pool> ReceiveBuffer<P> {
             .map(|since| since + idle_max + Duration::from_secs(received / MIN_BYTES_PER_SECOND))
     }
 
-    /// Returns the time at which this connection becomes too slow to keep its request memory while other connections
-    /// wait for it. Returns `None` if the connection holds no request memory or is itself waiting for more.
+    /// Returns the deadline by which the peer must send more data if other connections are waiting for request memory.
+    /// Returns `None` if this connection holds no request memory or is itself waiting for more.
     pub(crate) fn slow_peer_deadline(&self) -> Option<Instant> {
         if self.share.bytes() == 0 || self.share.is_waiting() {
             return None;
         }
-        let earned = Duration::from_secs(self.hold_progress.received_bytes / MIN_CONTENDED_BYTES_PER_SECOND);
-        Some((self.hold_progress.since + earned).min(self.hold_progress.last_received_at) + CONTENDED_GRACE_PERIOD)
+        let earned = Duration::from_secs(self.receive_progress.received_bytes / MIN_CONTENDED_BYTES_PER_SECOND);
+        Some(
+            (self.receive_progress.memory_held_since + earned).min(self.receive_progress.last_received_at)
+                + CONTENDED_GRACE_PERIOD,
+        )
     }
 
     /// Returns whether other connections are waiting for memory.
@@ -211,12 +215,12 @@ impl<P: Pool> ReceiveBuffer<P> {
         }
         let Some(space) = self.reserve_for_read(cx)? else { return Ok(ReceiveOutcome::WaitingForMemory) };
         let mut limited = (&mut self.buffer).limit(space);
-        // Avoid `try_read_buf`: only with `read_buf` does the runtime treat a short read as draining the socket, which
+        // Use `read_buf` rather than `try_read_buf`. After a short read, `read_buf` treats the socket as drained, which
         // saves a system call that would return no data.
         let read = match transport {
             Transport::Plain(stream) => pin!(stream.read_buf(&mut limited)).poll(cx),
             Transport::Tls(stream) => read_records(stream, &mut limited, cx),
-            Transport::Kernel(tls) => read_ktls(&tls.socket, &mut limited, cx),
+            Transport::KernelTls(tls) => read_ktls(&tls.socket, &mut limited, cx),
         };
         match read {
             Poll::Ready(Ok(0)) => Ok(ReceiveOutcome::End),
@@ -224,8 +228,8 @@ impl<P: Pool> ReceiveBuffer<P> {
                 self.adapt_read_size(bytes, space);
                 self.partial_frame_started_at.get_or_insert_with(Instant::now);
                 if self.share.bytes() > 0 {
-                    self.hold_progress.received_bytes += bytes as u64;
-                    self.hold_progress.last_received_at = Instant::now();
+                    self.receive_progress.received_bytes += bytes as u64;
+                    self.receive_progress.last_received_at = Instant::now();
                 }
                 Ok(ReceiveOutcome::Bytes(bytes))
             }
@@ -240,7 +244,8 @@ impl<P: Pool> ReceiveBuffer<P> {
         }
     }
 
-    /// Grows the next read if this one filled its space, and shrinks it if this one was small.
+    /// Increases the read size if the last read filled the available space, and decreases it if the last read was
+    /// small.
     fn adapt_read_size(&mut self, bytes: usize, space: usize) {
         if bytes == space && bytes >= self.read_bytes {
             self.read_bytes = (2 * bytes).min(READ_BYTES_MAX);
@@ -257,11 +262,11 @@ impl<P: Pool> ReceiveBuffer<P> {
         }
     }
 
-    /// Reserves space for the next read and returns how much to read, or `None` if no memory is available. The buffer
-    /// stays within twice the bytes received (or [`BUFFER_BYTES`]), whatever size the frame claims (S01, S03).
-    /// Responses get up to [`MAX_PREALLOCATED_BYTES`] in advance.
+    /// Reserves space for the next read and returns how much to read, or `None` if no memory is available. Regardless
+    /// of the frame's declared size, the buffer stays within twice the bytes received, or [`BUFFER_BYTES`] (attacks S01
+    /// and S03 in docs/internals/attacks.md). For responses, up to [`MAX_PREALLOCATED_BYTES`] are allocated in advance.
     fn reserve_for_read(&mut self, cx: &Context<'_>) -> io::Result<Option<usize>> {
-        if P::HANDS_OFF_BUFFERS {
+        if P::RETURNS_BUFFER_AS_FRAME {
             return self.reserve_for_one_frame().map(Some);
         }
         let buffered = self.buffer.len() - self.start;
@@ -344,17 +349,18 @@ impl<P: Pool> ReceiveBuffer<P> {
         match grant {
             ReserveOutcome::Granted => {
                 // Extend the deadlines, since the connection could not receive while it waited.
-                let starved = self.hold_progress.memory_wait_since.take().map_or(Duration::ZERO, |since| now - since);
+                let starved =
+                    self.receive_progress.memory_wait_since.take().map_or(Duration::ZERO, |since| now - since);
                 self.partial_frame_started_at = self.partial_frame_started_at.map(|partial| partial + starved);
                 if had_reservation {
-                    self.hold_progress.since += starved;
-                    self.hold_progress.last_received_at += starved;
+                    self.receive_progress.memory_held_since += starved;
+                    self.receive_progress.last_received_at += starved;
                 } else {
-                    self.hold_progress = MemoryHoldProgress::starting_at(now);
+                    self.receive_progress = ReceiveProgress::starting_at(now);
                 }
             }
             ReserveOutcome::Unavailable if self.share.is_waiting() => {
-                self.hold_progress.memory_wait_since.get_or_insert(now);
+                self.receive_progress.memory_wait_since.get_or_insert(now);
             }
             ReserveOutcome::Unavailable => {}
         }
@@ -387,7 +393,7 @@ fn read_ktls(socket: &TcpStream, space: &mut Limit<&mut Vec<u8>>, cx: &mut Conte
         ready!(socket.poll_read_ready(cx))?;
         match socket.try_read_buf(space) {
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
-            Err(error) if KernelTls::is_closing_record(&error) => return Poll::Ready(Ok(0)),
+            Err(error) if KernelTls::is_control_record_error(&error) => return Poll::Ready(Ok(0)),
             read => return Poll::Ready(read),
         }
     }

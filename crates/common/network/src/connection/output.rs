@@ -28,7 +28,7 @@ const MAX_MEMORY_BYTES_BEFORE_YIELD: usize = 32 * 1024;
 /// The minimum number of in-memory bytes that must remain to be sent for the send to be offloaded to another thread.
 /// Smaller sends are not worth the cost of waking that thread.
 const MIN_OFFLOAD_BYTES: usize = 128 * 1024;
-/// Size of one copy, for files that do not support sendfile.
+/// Size of the buffer used to copy data from files that do not support sendfile.
 const COPY_BUFFER_BYTES: usize = 64 * 1024;
 /// The maximum number of file bytes passed to TLS at a time while the socket accepts the encrypted records immediately.
 /// Chunks of 256 KiB use a third less CPU than chunks of 64 KiB. Under backpressure, chunks are limited to
@@ -37,7 +37,7 @@ const MAX_TLS_CHUNK_BYTES: usize = 256 * 1024;
 /// An offset that makes the plaintext buffer passed to TLS start in the middle of a memory page. This works around
 /// glibc bug 30994. The plaintext is copied into a TLS record whose payload starts at the fifth byte of a page. If the
 /// source started at the first byte of a page, that copy would take fifteen times as long on AMD processors.
-const HALF_PAGE_OFFSET: usize = 2048;
+const TLS_BUFFER_PAGE_OFFSET: usize = 2048;
 /// Replies with at most this many file bytes are copied into one send.
 const MAX_INLINE_FILE_BYTES: usize = 8 * 1024;
 
@@ -142,15 +142,15 @@ impl SendQueue {
                 break;
             }
             let sent = match transport {
-                Transport::Plain(_) | Transport::Kernel(_) => {
+                Transport::Plain(_) | Transport::KernelTls(_) => {
                     let stream = transport.socket();
                     let Poll::Ready(ready) = stream.poll_write_ready(cx) else { return Ok(SendOutcome::NoProgress) };
                     ready.map_err(|_| None)?;
-                    // The socket may stay full for a long time, during which the file data to be sent next may be
-                    // evicted from memory. An earlier check that the data is in memory therefore does not stay valid.
+                    // After each send, forget which file data was known to be in memory. The socket may stay full for a
+                    // long time, and the data may be evicted in the meantime.
                     let sent = if in_file { self.send_file(stream) } else { self.send_bytes(stream) };
                     if let Ok(bytes) = sent {
-                        self.reset_residency();
+                        self.reset_resident_file_bytes();
                         count_tls_key_usage(transport, bytes)?;
                         if in_file && bytes == MAX_MEMORY_BYTES_BEFORE_YIELD {
                             self.offloaded_send = self.offload_send(transport.socket(), service);
@@ -160,7 +160,7 @@ impl SendQueue {
                 }
                 Transport::Tls(_) => match self.send_tls(transport, in_file, cx) {
                     Poll::Pending => {
-                        self.reset_residency();
+                        self.reset_resident_file_bytes();
                         return Ok(SendOutcome::NoProgress);
                     }
                     Poll::Ready(sent) => sent,
@@ -243,7 +243,7 @@ impl SendQueue {
 
     /// Clears the cached count of file bytes known to be in memory, so that the file is checked again before the next
     /// send.
-    fn reset_residency(&mut self) {
+    fn reset_resident_file_bytes(&mut self) {
         (self.resident_file_bytes, self.completed_prefetch) = (0, None);
     }
 
@@ -270,8 +270,8 @@ impl SendQueue {
         let left = range.len - self.range_bytes_sent;
         let chunk_len = left.min(COPY_BUFFER_BYTES + self.extra_tls_bytes);
         let sent = ready!(FILE_BYTES.with_borrow_mut(|buffer| {
-            buffer.resize(HALF_PAGE_OFFSET + MAX_TLS_CHUNK_BYTES, 0);
-            let buffer = &mut buffer[HALF_PAGE_OFFSET..][..chunk_len];
+            buffer.resize(TLS_BUFFER_PAGE_OFFSET + MAX_TLS_CHUNK_BYTES, 0);
+            let buffer = &mut buffer[TLS_BUFFER_PAGE_OFFSET..][..chunk_len];
             match range.file.read_at(position, buffer) {
                 Ok(0) => Poll::Ready(Err(unexpected_eof_error(position, left))),
                 Ok(read) => {
@@ -414,11 +414,11 @@ enum SendError {
 /// With kernel TLS, adds `bytes` to the amount of data encrypted with the current key, which must stay below the key's
 /// usage limit.
 fn count_tls_key_usage(transport: &mut Transport, bytes: usize) -> Result<(), String> {
-    if let Transport::Kernel(tls) = transport { tls.record_sent_bytes(bytes) } else { Ok(()) }
+    if let Transport::KernelTls(tls) = transport { tls.record_sent_bytes(bytes) } else { Ok(()) }
 }
 
 fn unexpected_eof_error(position: u64, left: usize) -> SendError {
-    SendError::File(format!("a file ended at position {position}, {left} bytes short of what the response needs"))
+    SendError::File(format!("unexpected end of file at position {position}: the response needs {left} more bytes"))
 }
 
 fn file_read_error(position: u64, error: &io::Error) -> SendError {
@@ -473,8 +473,8 @@ fn are_files_resident(outgoing: &OutgoingResponse, service: &impl Service) -> bo
     outgoing.files.iter().all(|range| service.prefetch(&range.file, range.position, range.len).is_none())
 }
 
-/// Returns the response as one buffer with its file ranges copied in. Returns `None` if a file cannot be read, and
-/// leaves it to the later attempt to send that range to report the error.
+/// Returns the response as one buffer with its file ranges copied in. Returns `None` if a file cannot be read; the
+/// error is reported later, when that range is sent.
 fn inline_file_ranges(outgoing: &OutgoingResponse) -> Option<Vec<u8>> {
     let mut bytes = Vec::with_capacity(outgoing.wire_len());
     let mut done = 0;

@@ -1,10 +1,11 @@
-//! Tests with real loopback sockets and a small service that is scripted by each frame.
+//! Listener tests with real loopback sockets and a small test service. The first byte of each frame selects the
+//! service's behavior.
 
 use super::*;
 use crate::quotas::{ConnectionQuotas, QuotaLimits};
 use crate::request_memory::RequestMemory;
 use crate::service::{
-    ConnContext, ConnectionObserver, FileSplice, OffloadedSend, OutgoingResponse, PrefetchFuture, Reply, SendFile,
+    ConnectionContext, ConnectionObserver, FileSplice, OffloadedSend, OutgoingResponse, PrefetchFuture, Reply, SendFile,
 };
 use crate::shutdown::ShutdownTrigger;
 use std::cell::{Cell, RefCell};
@@ -34,7 +35,7 @@ type PositionedFileRange = (usize, Arc<dyn SendFile>, u64, usize);
 #[derive(Default)]
 struct ScriptedService {
     call_count: Cell<usize>,
-    /// Number of calls for which a later frame was already buffered.
+    /// The number of frames that were handled while a later frame was already buffered.
     pipelined_calls: Cell<usize>,
     gate: Rc<Gate>,
     /// The file ranges of the response to an `f` frame. `header` holds the bytes between and around them.
@@ -42,8 +43,8 @@ struct ScriptedService {
     header: RefCell<Vec<u8>>,
     prefetch_count: Cell<usize>,
     prefetch_gate: Option<Rc<Gate>>,
-    /// The number of sends offloaded so far. Each one waits for `offload_gate` to open, except that every third one is
-    /// canceled.
+    /// The number of sends offloaded so far. Every third send is canceled, and the others wait for `offload_gate` to
+    /// open.
     offload_count: Cell<usize>,
     offload_gate: Rc<Gate>,
     /// The certificate subject of each connection.
@@ -81,12 +82,12 @@ impl Gate {
 impl Service for ScriptedService {
     type Session = ();
 
-    fn create_session(&self, peer: &Peer) {
-        let subject = peer.certificate.as_ref().and_then(|certificate| auth::subject(certificate));
+    fn create_session(&self, peer: &ConnectionInfo) {
+        let subject = peer.certificate.as_ref().and_then(|certificate| auth::certificate_subject(certificate));
         self.cert_subjects.borrow_mut().push(subject);
     }
 
-    fn call(&self, cx: &mut ConnContext<()>, frame: &[u8]) -> Reply {
+    fn call(&self, cx: &mut ConnectionContext<()>, frame: &[u8]) -> Reply {
         self.call_count.set(self.call_count.get() + 1);
         self.pipelined_calls.set(self.pipelined_calls.get() + usize::from(cx.has_next_frame));
         let echo = OutgoingResponse::from_bytes(with_size_prefix(frame));
@@ -106,7 +107,7 @@ impl Service for ScriptedService {
             }
             b'n' => Reply::NoResponse,
             b'f' => Reply::Ready(OutgoingResponse {
-                files: self.files.borrow().iter().map(file_splice).collect(),
+                files: self.files.borrow().iter().map(to_file_splice).collect(),
                 ..OutgoingResponse::from_bytes(self.header.borrow().clone())
             }),
             _ => Reply::Close("scripted close".to_owned()),
@@ -141,7 +142,7 @@ fn burn_cpu() {
     assert_ne!(steps, 0);
 }
 
-fn file_splice((at, file, position, len): &PositionedFileRange) -> FileSplice {
+fn to_file_splice((at, file, position, len): &PositionedFileRange) -> FileSplice {
     FileSplice { insert_at: *at, file: Arc::clone(file), position: *position, len: *len }
 }
 
@@ -170,7 +171,7 @@ fn test_listener_options() -> ListenerOptions {
     ListenerOptions::new("TEST", ConnectionQuotas::new(QuotaLimits::default()))
 }
 
-/// A listener with two loops on this thread.
+/// A running listener with two connection loops, both on the test's thread.
 struct RunningListener {
     address: SocketAddr,
     shutdown_trigger: ShutdownTrigger,
@@ -215,11 +216,11 @@ fn tcp_pacing_is_disabled_only_for_local_connections() {
     let name = |socket: &socket2::Socket| socket.tcp_congestion().expect("the congestion control should be readable");
     // A system without BBR does not pace, so its algorithm is left unchanged.
     let (plain, paced) = (socket(), socket());
-    plain.set_tcp_congestion(UNPACED_ALGORITHM).expect("every kernel should support this algorithm");
+    plain.set_tcp_congestion(UNPACED_CONGESTION_CONTROL).expect("every kernel should support this algorithm");
     assert_eq!(disable_pacing(&plain), None);
-    if paced.set_tcp_congestion(PACED_ALGORITHM_PREFIX).is_ok() {
-        assert_eq!(disable_pacing(&paced).as_deref(), Some(PACED_ALGORITHM_PREFIX));
-        assert!(name(&paced).starts_with(UNPACED_ALGORITHM));
+    if paced.set_tcp_congestion(BBR_CONGESTION_CONTROL_PREFIX).is_ok() {
+        assert_eq!(disable_pacing(&paced).as_deref(), Some(BBR_CONGESTION_CONTROL_PREFIX));
+        assert!(name(&paced).starts_with(UNPACED_CONGESTION_CONTROL));
     }
     let local = "10.0.0.1:9092".parse().expect("the address should parse");
     for (remote, expected) in [

@@ -5,15 +5,15 @@
 //! does not interpret request bodies and never retries a request.
 
 mod impersonation;
-mod relay;
+mod peer_transport_relay;
 mod task;
 mod versions;
 
 use crate::outbound::channel::task::{CompletionSender, ConnectionState, ConnectionTask, SendCommand};
 use crate::outbound::client_security::ClientSecurity;
-use crate::outbound::peers::{Address, PeerTransport};
+use crate::outbound::peers::{PeerAddress, PeerTransport};
 use crate::transport::Transport;
-pub use impersonation::OnBehalfOf;
+pub use impersonation::ImpersonatedUser;
 use protocol::wire::{DecodeError, Encode, EncodeError, Reader, Request, Sink};
 use protocol::{ApiKey, frame};
 use std::fmt;
@@ -51,13 +51,14 @@ pub struct ChannelOptions {
     pub max_in_flight: usize,
     /// Maximum response size in bytes. A larger response closes the channel.
     pub response_bytes_max: usize,
-    /// `connections.max.idle.ms`: the idle time after which the channel closes. `None` leaves that to the broker.
+    /// `connections.max.idle.ms`: the idle time after which the channel closes. If `None`, only the broker closes idle
+    /// connections.
     pub idle_max: Option<Duration>,
     /// TLS and SASL settings, or `None` for a PLAINTEXT listener.
     pub security: Option<Arc<ClientSecurity>>,
     /// If set, the broker authorizes requests as this user instead of as the principal that authenticates with
     /// `security`.
-    pub on_behalf_of: Option<Arc<OnBehalfOf>>,
+    pub on_behalf_of: Option<Arc<ImpersonatedUser>>,
     /// In-memory transport used by the simulator instead of a socket.
     pub peer_transport: Option<Arc<dyn PeerTransport>>,
 }
@@ -194,8 +195,8 @@ impl Channel {
             is_connection_refused: false,
         };
         if let Some(peers) = options.peer_transport.clone() {
-            let channel =
-                Channel::from_peer_transport(peers, address, options).ok_or_else(|| failed("no address".to_owned()))?;
+            let channel = Channel::from_peer_transport(peers, address, options)
+                .ok_or_else(|| failed("expected an IP address and port".to_owned()))?;
             return channel.fetch_api_versions().await;
         }
         let stream = tokio::time::timeout(options.connect_timeout, TcpStream::connect(address))
@@ -246,10 +247,16 @@ impl Channel {
     /// Creates a channel that sends through `peers` instead of a socket.
     fn from_peer_transport(peers: Arc<dyn PeerTransport>, address: &str, options: ChannelOptions) -> Option<Channel> {
         let socket_address: SocketAddr = address.parse().ok()?;
-        let to = Address { host: socket_address.ip().to_string(), port: socket_address.port() };
+        let to = PeerAddress { host: socket_address.ip().to_string(), port: socket_address.port() };
         let (commands, receiver) = mpsc::channel(COMMAND_QUEUE_CAPACITY);
         let state = Arc::new(ConnectionState::default());
-        tokio::spawn(relay::relay_requests(receiver, peers, to, Arc::clone(&state), options.request_timeout));
+        tokio::spawn(peer_transport_relay::relay_requests(
+            receiver,
+            peers,
+            to,
+            Arc::clone(&state),
+            options.request_timeout,
+        ));
         Some(Channel::new(socket_address, options, commands, state))
     }
 
@@ -366,7 +373,7 @@ impl Channel {
         Ok(ResponseFrame { body, version, request: PhantomData })
     }
 
-    fn send_frame(&self, frame: Frame, timeout: Duration) -> ChannelFuture<'_, ResponseBody> {
+    fn send_frame(&self, frame: RequestFrame, timeout: Duration) -> ChannelFuture<'_, ResponseBody> {
         Box::pin(async move { self.start_frame(frame, timeout).await?.response().await })
     }
 
@@ -381,14 +388,14 @@ impl Channel {
         request: &R,
         version: i16,
         timeout: Duration,
-    ) -> Result<InFlight<R>, ChannelError> {
-        Ok(InFlight {
+    ) -> Result<InFlightRequest<R>, ChannelError> {
+        Ok(InFlightRequest {
             raw: self.start_frame(self.encode_frame(R::KEY, request, version)?, timeout).await?,
             request: PhantomData,
         })
     }
 
-    /// Enqueues a request like [`Channel::start`], with a body that is already encoded.
+    /// Enqueues a request like [`Channel::start_request`], with a body that is already encoded.
     ///
     /// # Errors
     ///
@@ -399,16 +406,16 @@ impl Channel {
         version: i16,
         body: &[u8],
         timeout: Duration,
-    ) -> Result<RawInFlight, ChannelError> {
+    ) -> Result<RawInFlightRequest, ChannelError> {
         self.start_frame(self.encode_frame(key, &EncodedBody(body), version)?, timeout).await
     }
 
-    async fn start_frame(&self, frame: Frame, timeout: Duration) -> Result<RawInFlight, ChannelError> {
+    async fn start_frame(&self, frame: RequestFrame, timeout: Duration) -> Result<RawInFlightRequest, ChannelError> {
         let (reply, response) = oneshot::channel();
         let (key, version, correlation_id) = (frame.key, frame.version, frame.correlation_id);
         self.enqueue(frame, CompletionSender::OnResponse(reply)).await?;
         let deadline = tokio::time::Instant::now() + timeout;
-        Ok(RawInFlight { channel: self.clone(), response, key, version, correlation_id, deadline, timeout })
+        Ok(RawInFlightRequest { channel: self.clone(), response, key, version, correlation_id, deadline, timeout })
     }
 
     /// Sends a request that has no response (Produce with `acks=0`). Returns once the kernel has accepted its last
@@ -423,15 +430,15 @@ impl Channel {
         is_written.await.map_err(|_| self.closed_error())
     }
 
-    fn encode_frame(&self, key: ApiKey, body: &impl Encode, version: i16) -> Result<Frame, ChannelError> {
+    fn encode_frame(&self, key: ApiKey, body: &impl Encode, version: i16) -> Result<RequestFrame, ChannelError> {
         let correlation_id = self.shared.correlation.fetch_add(1, Ordering::Relaxed) & i32::MAX;
         let client_id = Some(self.shared.options.client_id.as_str());
         let bytes = frame::encode_request(key, version, correlation_id, client_id, body)
             .map_err(|error| ChannelError::Encode { api: key.name(), error })?;
-        Ok(Frame { key, version, correlation_id, bytes })
+        Ok(RequestFrame { key, version, correlation_id, bytes })
     }
 
-    async fn enqueue(&self, frame: Frame, completion: CompletionSender) -> Result<(), ChannelError> {
+    async fn enqueue(&self, frame: RequestFrame, completion: CompletionSender) -> Result<(), ChannelError> {
         let command = SendCommand { frame: frame.bytes, correlation_id: frame.correlation_id, completion };
         self.shared.commands.send(command).await.map_err(|_| self.closed_error())
     }
@@ -449,7 +456,7 @@ impl Channel {
 }
 
 /// An encoded request frame.
-struct Frame {
+struct RequestFrame {
     key: ApiKey,
     version: i16,
     correlation_id: i32,
@@ -467,7 +474,7 @@ impl Encode for EncodedBody<'_> {
 }
 
 /// An in-flight request of any type.
-pub struct RawInFlight {
+pub struct RawInFlightRequest {
     channel: Channel,
     response: oneshot::Receiver<Vec<u8>>,
     key: ApiKey,
@@ -477,7 +484,7 @@ pub struct RawInFlight {
     timeout: Duration,
 }
 
-impl RawInFlight {
+impl RawInFlightRequest {
     /// Waits for the response.
     ///
     /// # Errors
@@ -528,24 +535,24 @@ impl Deref for ResponseBody {
 }
 
 /// An in-flight request of type `R`.
-pub struct InFlight<R> {
-    raw: RawInFlight,
+pub struct InFlightRequest<R> {
+    raw: RawInFlightRequest,
     request: PhantomData<fn() -> R>,
 }
 
-impl<R> InFlight<R> {
+impl<R> InFlightRequest<R> {
     /// Converts to the same request type with a different lifetime. The response borrows nothing from the request.
     #[must_use]
-    pub fn rebind_lifetime<S: Request>(self) -> InFlight<S>
+    pub fn rebind_lifetime<S: Request>(self) -> InFlightRequest<S>
     where
         R: Request,
     {
         assert!(R::KEY == S::KEY, "cannot convert a {} request to {}", S::NAME, R::NAME);
-        InFlight { raw: self.raw, request: PhantomData }
+        InFlightRequest { raw: self.raw, request: PhantomData }
     }
 }
 
-impl<R: Request> InFlight<R> {
+impl<R: Request> InFlightRequest<R> {
     /// Waits for the response.
     ///
     /// # Errors

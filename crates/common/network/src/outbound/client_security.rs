@@ -1,6 +1,6 @@
 //! Client-side encryption and authentication: Kafka's `security.protocol`, `ssl.*` and `sasl.*` configs.
 
-use crate::http_client::{Form, fetch_from_provider};
+use crate::http_client::{PostForm, fetch_from_identity_provider};
 use crate::outbound::channel::{Channel, ChannelError};
 use crate::transport::Transport;
 use crate::transport::tls::{TlsClient, TlsSettings};
@@ -70,15 +70,15 @@ impl TokenEndpoint {
     async fn token(&self) -> Result<Secret, String> {
         let last =
             self.cached_token.lock().clone().filter(|(_, expires)| Instant::now() + TOKEN_REFRESH_TIMEOUT < *expires);
-        let Some((last, _)) = last else { return self.fetch().await };
-        let fetched = tokio::time::timeout(TOKEN_REFRESH_TIMEOUT, self.fetch()).await;
+        let Some((last, _)) = last else { return self.fetch_token().await };
+        let fetched = tokio::time::timeout(TOKEN_REFRESH_TIMEOUT, self.fetch_token()).await;
         Ok(fetched.ok().and_then(Result::ok).unwrap_or(last))
     }
 
-    async fn fetch(&self) -> Result<Secret, String> {
+    async fn fetch_token(&self) -> Result<Secret, String> {
         let (form, requested) =
-            (Form { authorization: self.authorization.expose_secret(), body: &self.body }, Instant::now());
-        let response = fetch_from_provider(&self.tls, &self.url, Some(form)).await;
+            (PostForm { authorization: self.authorization.expose_secret(), body: &self.body }, Instant::now());
+        let response = fetch_from_identity_provider(&self.tls, &self.url, Some(form)).await;
         let response = response.map_err(|error| format!("failed to get a token from {}: {error}", self.url))?;
         let response: serde_json::Value = serde_json::from_slice(&response).unwrap_or_default();
         let token = response["access_token"]
@@ -98,7 +98,7 @@ impl ClientSecurity {
     ///
     /// Fails if a config is invalid or missing. The message names it and the accepted values.
     pub fn read(get_config: &dyn Fn(&str) -> Option<String>) -> Result<Option<Arc<ClientSecurity>>, ConfigError> {
-        ClientSecurity::from_properties_with_sasl(get_config, &|| SaslLogin::read(get_config))
+        ClientSecurity::from_properties_with_sasl(get_config, &|| SaslLogin::from_configs(get_config))
     }
 
     fn from_properties_with_sasl(
@@ -120,7 +120,7 @@ impl ClientSecurity {
         };
         let tls = match has_tls {
             true => {
-                let settings = TlsSettings::read(get_config)?;
+                let settings = TlsSettings::from_configs(get_config)?;
                 // In Kafka, an empty value disables hostname verification.
                 let any_host = get_config("ssl.endpoint.identification.algorithm")
                     .is_some_and(|algorithm| algorithm.trim().is_empty());
@@ -196,7 +196,7 @@ impl UserLoginConfig {
 }
 
 impl SaslLogin {
-    fn read(get_config: &dyn Fn(&str) -> Option<String>) -> Result<SaslLogin, ConfigError> {
+    fn from_configs(get_config: &dyn Fn(&str) -> Option<String>) -> Result<SaslLogin, ConfigError> {
         let mechanism = get_config("sasl.mechanism").unwrap_or_else(|| "GSSAPI".to_owned());
         let mechanism = Mechanism::parse(mechanism.trim()).map_err(|reason| format!("sasl.mechanism: {reason}"))?;
         let jaas = get_config("sasl.jaas.config").filter(|text| !text.trim().is_empty());
@@ -240,7 +240,7 @@ impl SaslLogin {
         };
         let mut login =
             SaslClient::new(self.mechanism, credentials, &random_hex()).map_err(|error| auth_failed(error.into()))?;
-        self.choose_mechanism(channel).await?;
+        self.send_sasl_handshake(channel).await?;
         let version = channel.negotiate_version::<SaslAuthenticateRequest<'_>>(0..=i16::MAX)?;
         let mut message = login.first_message();
         loop {
@@ -262,7 +262,7 @@ impl SaslLogin {
         }
     }
 
-    async fn choose_mechanism(&self, channel: &Channel) -> Result<(), ChannelError> {
+    async fn send_sasl_handshake(&self, channel: &Channel) -> Result<(), ChannelError> {
         // Require SaslHandshake version 1 or later, because after version 0 the SASL messages are not wrapped in Kafka
         // requests. Every broker since Kafka 1.0 supports version 1.
         let version = channel.negotiate_version::<SaslHandshakeRequest<'_>>(1..=i16::MAX)?;
@@ -309,10 +309,10 @@ fn token_source(
     let id = either("sasl.oauthbearer.client.credentials.client.id", "clientId");
     let secret = either("sasl.oauthbearer.client.credentials.client.secret", "clientSecret");
     let (Some(id), Some(secret)) = (id, secret) else {
-        return Err("sasl.oauthbearer.client.credentials.client.id and .client.secret are missing".into());
+        return Err("set both sasl.oauthbearer.client.credentials.client.id and sasl.oauthbearer.client.credentials.client.secret".into());
     };
     let scope = either("sasl.oauthbearer.scope", "scope").map(|scope| ("scope", scope));
-    let tls = Arc::new(TlsClient::new(TlsSettings::read(&option)?)?);
+    let tls = Arc::new(TlsClient::new(TlsSettings::from_configs(&option)?)?);
     let authorization = Secret::new(format!("Basic {}", STANDARD.encode(format!("{id}:{secret}"))));
     let mut form = form_urlencoded::Serializer::new(String::new());
     let body = form.append_pair("grant_type", "client_credentials").extend_pairs(scope).finish();

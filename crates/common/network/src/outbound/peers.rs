@@ -26,21 +26,21 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// The minimum interval between log messages reporting that another node rejected this node's connection.
 const REJECTION_LOG_INTERVAL: Duration = Duration::from_secs(30);
 /// The backoff after a failed connection attempt to a node that is being monitored for process exit.
-const WATCH_BACKOFF: Duration = Duration::from_millis(200);
+const EXIT_WATCH_BACKOFF: Duration = Duration::from_millis(200);
 /// The maximum number of connection attempts per backoff period when monitoring a node for process exit. The limit
 /// prevents a busy loop when a proxy in front of a dead node accepts each connection and closes it immediately.
-const MAX_WATCH_ATTEMPTS: u32 = 8;
+const MAX_EXIT_WATCH_ATTEMPTS: u32 = 8;
 
 /// The address at which a node listens for other nodes.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Address {
+pub struct PeerAddress {
     /// Host name or address.
     pub host: String,
     /// Port.
     pub port: u16,
 }
 
-impl fmt::Display for Address {
+impl fmt::Display for PeerAddress {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.host.contains(':') {
             write!(f, "[{}]:{}", self.host, self.port)
@@ -80,7 +80,7 @@ impl PeerRequest {
     /// # Errors
     ///
     /// Fails if it exceeds the maximum frame size.
-    pub fn frame(&self, correlation_id: i32, client_id: &str) -> Result<Vec<u8>, EncodeError> {
+    pub fn encode_frame(&self, correlation_id: i32, client_id: &str) -> Result<Vec<u8>, EncodeError> {
         frame::encode_request(self.key, self.version, correlation_id, Some(client_id), &EncodedBody(&self.body))
     }
 }
@@ -102,21 +102,21 @@ pub enum PeerError {
 /// Callback for a request's result. It is called once and must not block.
 pub type ResponseCallback = Box<dyn FnOnce(Result<ResponseBody, PeerError>) + Send>;
 
-/// A callback that is invoked repeatedly while connections to a monitored address are refused. Its argument is true if
-/// a process has listened at that address at any time since monitoring started.
+/// A callback that is invoked repeatedly while connections to a monitored address are refused. The argument is `true`
+/// if the address has accepted a connection at least once since monitoring started.
 pub type PeerExitCallback = Box<dyn Fn(bool) + Send + Sync>;
 
 /// A guard that stops watching a node when dropped.
-pub type WatchGuard = Box<dyn Send + Sync>;
+pub type ExitWatchGuard = Box<dyn Send + Sync>;
 
 /// The transport to the other nodes.
 pub trait PeerTransport: fmt::Debug + Send + Sync {
     /// Sends a request. Requests to one address are sent in the order of these calls.
-    fn send(&self, to: &Address, request: PeerRequest, on_response: ResponseCallback);
+    fn send(&self, to: &PeerAddress, request: PeerRequest, on_response: ResponseCallback);
 
     /// Monitors `address` until the returned guard is dropped, and calls `on_exit` whenever no process is listening
     /// there.
-    fn watch(&self, address: &Address, on_exit: PeerExitCallback) -> WatchGuard;
+    fn watch_for_exit(&self, address: &PeerAddress, on_exit: PeerExitCallback) -> ExitWatchGuard;
 
     /// Runs the connections on the caller's event loop, which saves two thread switches per request. Has no effect
     /// after the first request, or if the transport has no sockets.
@@ -124,14 +124,14 @@ pub trait PeerTransport: fmt::Debug + Send + Sync {
 }
 
 impl dyn PeerTransport {
-    /// Sends a request and passes the decoded response to `see`.
+    /// Sends a request, passes the decoded response to the `see` callback, and returns the callback's result.
     ///
     /// # Errors
     ///
     /// See [`PeerError`].
     pub async fn send_request<R: Request + Encode, T>(
         &self,
-        to: &Address,
+        to: &PeerAddress,
         request: &R,
         version: i16,
         timeout: Duration,
@@ -148,12 +148,12 @@ impl dyn PeerTransport {
     /// Fails if the request cannot be encoded in this version.
     pub fn start_request<R: Request + Encode>(
         &self,
-        to: &Address,
+        to: &PeerAddress,
         request: &R,
         version: i16,
         timeout: Duration,
     ) -> Result<PendingResponse<R>, PeerError> {
-        let outbound = PeerRequest::new(request, version, timeout).map_err(disconnected)?;
+        let outbound = PeerRequest::new(request, version, timeout).map_err(disconnected_error)?;
         let (on_response, receiver) = oneshot::channel();
         self.send(to, outbound, Box::new(|outcome| drop(on_response.send(outcome))));
         Ok(PendingResponse { receiver, version, request: PhantomData })
@@ -169,18 +169,18 @@ pub struct PendingResponse<R> {
 }
 
 impl<R: Request> PendingResponse<R> {
-    /// Waits for the response and passes it, decoded, to `see`.
+    /// Waits for the response, decodes it, and returns the result of calling the `see` callback on it.
     ///
     /// # Errors
     ///
     /// See [`PeerError`].
     pub async fn response<T>(self, see: impl FnOnce(R::Response<'_>) -> T) -> Result<T, PeerError> {
-        let body = self.receiver.await.map_err(|_| disconnected("the node is shutting down"))??;
-        Ok(see(R::Response::decode(&mut Reader::new(&body), self.version).map_err(disconnected)?))
+        let body = self.receiver.await.map_err(|_| disconnected_error("the node is shutting down"))??;
+        Ok(see(R::Response::decode(&mut Reader::new(&body), self.version).map_err(disconnected_error)?))
     }
 }
 
-fn disconnected(reason: impl fmt::Display) -> PeerError {
+fn disconnected_error(reason: impl fmt::Display) -> PeerError {
     PeerError::Disconnected(reason.to_string())
 }
 
@@ -191,9 +191,9 @@ struct QueuedPeerRequest {
 
 /// The socket transport: one connection per node, all on one thread.
 pub struct SocketPeerTransport {
-    runtime: Arc<OnceLock<Runtime>>,
+    runtime: Arc<OnceLock<TransportRuntime>>,
     options: ChannelOptions,
-    nodes: Mutex<BTreeMap<Address, mpsc::Sender<QueuedPeerRequest>>>,
+    nodes: Mutex<BTreeMap<PeerAddress, mpsc::Sender<QueuedPeerRequest>>>,
 }
 
 impl fmt::Debug for SocketPeerTransport {
@@ -202,28 +202,28 @@ impl fmt::Debug for SocketPeerTransport {
     }
 }
 
-/// The event loop that runs the connections. It is either the caller's event loop or a dedicated thread that stops when
-/// this value is dropped.
-struct Runtime {
+/// The event loop that runs the connections: either the caller's, or one on a dedicated thread. The dedicated thread
+/// stops when this value is dropped.
+struct TransportRuntime {
     handle: Handle,
     _stop_on_drop: Option<oneshot::Sender<()>>,
 }
 
-impl Runtime {
+impl TransportRuntime {
     /// Starts a dedicated thread with its own runtime.
-    fn start(name: &str) -> std::io::Result<Runtime> {
+    fn start(name: &str) -> std::io::Result<TransportRuntime> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let handle = runtime.handle().clone();
         let (until_dropped, dropped) = oneshot::channel::<()>();
         let body = move || drop(runtime.block_on(dropped));
         std::thread::Builder::new().name(format!("peers-{name}")).spawn(body)?;
-        Ok(Runtime { handle, _stop_on_drop: Some(until_dropped) })
+        Ok(TransportRuntime { handle, _stop_on_drop: Some(until_dropped) })
     }
 }
 
 impl SocketPeerTransport {
-    /// Creates a transport whose connections use `client_id` and `security`. Its thread starts with the first request,
-    /// so a standalone node has none.
+    /// Creates a transport whose connections use `client_id` and `security`. The transport's thread starts with the
+    /// first request, so a standalone node never starts it.
     #[must_use]
     pub fn new_lazy(client_id: String, security: Option<Arc<ClientSecurity>>) -> Arc<Self> {
         Self::with_runtime(Arc::default(), client_id, security)
@@ -237,7 +237,7 @@ impl SocketPeerTransport {
     }
 
     fn with_runtime(
-        runtime: Arc<OnceLock<Runtime>>,
+        runtime: Arc<OnceLock<TransportRuntime>>,
         client_id: String,
         security: Option<Arc<ClientSecurity>>,
     ) -> Arc<Self> {
@@ -250,17 +250,17 @@ impl SocketPeerTransport {
     #[must_use]
     pub fn new(runtime: Handle, client_id: String) -> Arc<Self> {
         let peers = Self::new_lazy(client_id, None);
-        peers.runtime.get_or_init(|| Runtime { handle: runtime, _stop_on_drop: None });
+        peers.runtime.get_or_init(|| TransportRuntime { handle: runtime, _stop_on_drop: None });
         peers
     }
 
     fn runtime(&self) -> &Handle {
         let start_runtime =
-            || Runtime::start(&self.options.client_id).expect("failed to spawn the peer network thread");
+            || TransportRuntime::start(&self.options.client_id).expect("failed to spawn the peer network thread");
         &self.runtime.get_or_init(start_runtime).handle
     }
 
-    fn request_sender_for(&self, to: &Address) -> mpsc::Sender<QueuedPeerRequest> {
+    fn request_sender_for(&self, to: &PeerAddress) -> mpsc::Sender<QueuedPeerRequest> {
         let mut nodes = self.nodes.lock();
         if let Some(known) = nodes.get(to).filter(|known| !known.is_closed()) {
             return known.clone();
@@ -273,7 +273,7 @@ impl SocketPeerTransport {
 }
 
 impl PeerTransport for SocketPeerTransport {
-    fn send(&self, to: &Address, request: PeerRequest, on_response: ResponseCallback) {
+    fn send(&self, to: &PeerAddress, request: PeerRequest, on_response: ResponseCallback) {
         let result = self.request_sender_for(to).try_send(QueuedPeerRequest { request, on_response });
         if let Err(mpsc::error::TrySendError::Full(command) | mpsc::error::TrySendError::Closed(command)) = result {
             (command.on_response)(Err(PeerError::Disconnected(format!(
@@ -282,13 +282,13 @@ impl PeerTransport for SocketPeerTransport {
         }
     }
 
-    fn watch(&self, address: &Address, on_exit: PeerExitCallback) -> WatchGuard {
+    fn watch_for_exit(&self, address: &PeerAddress, on_exit: PeerExitCallback) -> ExitWatchGuard {
         let task = self.runtime().spawn(watch_for_peer_exit(address.to_string(), self.options.clone(), on_exit));
         Box::new(WatchTaskGuard(task.abort_handle()))
     }
 
     fn use_current_runtime(&self) {
-        self.runtime.get_or_init(|| Runtime { handle: Handle::current(), _stop_on_drop: None });
+        self.runtime.get_or_init(|| TransportRuntime { handle: Handle::current(), _stop_on_drop: None });
     }
 }
 
@@ -382,7 +382,7 @@ async fn run_connection(address: String, options: ChannelOptions, commands: mpsc
 async fn start_request(
     channel: &Channel,
     request: &PeerRequest,
-) -> Result<crate::outbound::channel::RawInFlight, ChannelError> {
+) -> Result<crate::outbound::channel::RawInFlightRequest, ChannelError> {
     let PeerRequest { key, version, body, timeout } = request;
     if !channel.broker_versions(*key).is_some_and(|range| (range.min..=range.max).contains(version)) {
         return Err(ChannelError::UnsupportedVersion {
@@ -411,13 +411,14 @@ async fn is_connection_refused(address: &str) -> bool {
     matches!(connected, Ok(Err(error)) if error.kind() == std::io::ErrorKind::ConnectionRefused)
 }
 
-/// Keeps an idle connection to a peer. When it closes, reconnects; a refused connection means that the peer has exited.
+/// Keeps an idle connection to a peer open, reconnecting whenever it closes. A refused connection means that the peer's
+/// process has exited.
 async fn watch_for_peer_exit(address: String, options: ChannelOptions, on_exit: PeerExitCallback) {
     let mut has_listened = false;
     let (mut since, mut attempts) = (Instant::now(), 0);
     loop {
-        if attempts == MAX_WATCH_ATTEMPTS {
-            tokio::time::sleep_until(since + WATCH_BACKOFF).await;
+        if attempts == MAX_EXIT_WATCH_ATTEMPTS {
+            tokio::time::sleep_until(since + EXIT_WATCH_BACKOFF).await;
             (since, attempts) = (Instant::now(), 0);
         }
         attempts += 1;
@@ -432,7 +433,7 @@ async fn watch_for_peer_exit(address: String, options: ChannelOptions, on_exit: 
                 Err(ChannelError::Connect { is_connection_refused: true, .. }) => on_exit(has_listened),
                 Err(_) => {}
             }
-            tokio::time::sleep(WATCH_BACKOFF).await;
+            tokio::time::sleep(EXIT_WATCH_BACKOFF).await;
             continue;
         }
         match tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect(&address)).await {
@@ -445,7 +446,7 @@ async fn watch_for_peer_exit(address: String, options: ChannelOptions, on_exit: 
             Ok(Err(error)) if error.kind() == std::io::ErrorKind::ConnectionRefused => on_exit(has_listened),
             Ok(Err(_)) | Err(_) => {}
         }
-        tokio::time::sleep(WATCH_BACKOFF).await;
+        tokio::time::sleep(EXIT_WATCH_BACKOFF).await;
     }
 }
 

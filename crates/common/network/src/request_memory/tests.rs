@@ -86,7 +86,7 @@ fn small_frame_has_priority_over_large_ones() {
 }
 
 #[test]
-fn one_connection_may_exceed_memory_limit_when_all_others_holding_memory_wait() {
+fn one_connection_may_exceed_memory_limit_to_avoid_deadlock() {
     let memory = RequestMemory::new(100);
     let (mut one, mut other) =
         (FakeConnection::new(&memory, LARGE_FRAME_BYTES), FakeConnection::new(&memory, LARGE_FRAME_BYTES));
@@ -133,7 +133,7 @@ fn dropped_reservation_releases_memory_and_queue_position() {
 /// must complete. This sometimes requires exceeding the memory limit, but never by more than one frame.
 /// Covers attack S03 of `docs/internals/attacks.md`.
 #[test]
-fn every_frame_completes_with_memory_limit_exceeded_by_at_most_one_frame() {
+fn all_frames_complete_and_memory_overshoot_is_at_most_one_frame() {
     const FRAME_MAX: usize = 4 << 20;
     const MEMORY_LIMIT_BYTES: usize = 6 << 20;
     let mut beyond = 0;

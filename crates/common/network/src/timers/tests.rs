@@ -23,7 +23,7 @@ async fn measure_timeout(timers: &TimerPool, time: Duration) -> Duration {
 }
 
 #[tokio::test(start_paused = true)]
-async fn wait_times_out_at_its_own_deadline_with_reused_timer() {
+async fn timeout_uses_new_deadline_when_timer_is_reused() {
     let timers = TimerPool::default();
     for time in [SECOND, 3 * SECOND, 30 * SECOND, SECOND / 2, SECOND, Duration::ZERO, SECOND] {
         assert_eq!(measure_timeout(&timers, time).await, time);
@@ -60,7 +60,7 @@ async fn event_that_is_already_ready_does_not_use_a_timer() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn event_at_exact_deadline_is_returned_instead_of_timeout() {
+async fn event_wins_when_it_coincides_with_timeout() {
     let timers = TimerPool::default();
     assert_eq!(timers.timeout(SECOND, sleep_for(SECOND)).await, Some(()));
 }

@@ -3,14 +3,14 @@
 //!
 //! New connections use the latest files, and open connections are unaffected. An invalid file is logged and ignored.
 
-mod kernel;
+mod cert_verification;
+mod kernel_tls;
 mod read_ahead;
 mod settings;
-mod trust;
 
 use crate::transport::Transport;
 use arc_swap::ArcSwap;
-pub(crate) use kernel::KernelTls;
+pub(crate) use kernel_tls::KernelTls;
 use parking_lot::Mutex;
 pub(crate) use read_ahead::ReadAheadSocket;
 use rustls::pki_types::ServerName;
@@ -44,7 +44,7 @@ struct ReloadableTlsConfig<C> {
     file_states: Mutex<Vec<FileState>>,
 }
 
-/// A file's path with its size and modification time, or `None` if it is missing.
+/// A file's path, along with its size and modification time (`None` if the file is missing).
 type FileState = (PathBuf, Option<(u64, SystemTime)>);
 
 impl<C> fmt::Debug for ReloadableTlsConfig<C> {
@@ -136,12 +136,12 @@ impl TlsServer {
         if !self.0.load().settings.kernel_tls_enabled {
             return self.accept(stream).await.map(|stream| Transport::Tls(Box::new(stream)));
         }
-        let mut stream = self.handshake(ReadAheadSocket::with_record_reads(stream)).await?;
+        let mut stream = self.handshake(ReadAheadSocket::reading_one_record_at_a_time(stream)).await?;
         let (below, connection) = stream.get_mut();
         let has_read_on = connection.process_new_packets().map_err(io::Error::other)?.plaintext_bytes_to_read() > 0;
-        if below.enable_read_ahead() && !has_read_on && kernel::try_enable(below.socket()) {
+        if below.enable_read_ahead() && !has_read_on && kernel_tls::try_enable_kernel_tls(below.socket()) {
             let (below, connection) = stream.into_inner();
-            return KernelTls::from_handshake(below, connection).map(|tls| Transport::Kernel(Box::new(tls)));
+            return KernelTls::from_handshake(below, connection).map(|tls| Transport::KernelTls(Box::new(tls)));
         }
         Ok(Transport::Tls(Box::new(TlsStream::Server(stream))))
     }

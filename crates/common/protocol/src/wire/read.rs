@@ -14,8 +14,9 @@ const STRING_BYTES_MAX: usize = 0x7fff;
 /// How many bytes the decoder may allocate per byte received, for the first MiB of a frame. This is enough even for an
 /// array of three-character names, which takes much more space in memory than on the wire.
 const ALLOC_BUDGET_PER_BYTE: usize = 16;
-/// Number of bytes at the start of a frame that get the higher per-byte budget (1 MiB).
-const HIGH_BUDGET_PREFIX_BYTES: usize = 1 << 20;
+/// The number of bytes at the start of a frame (1 MiB) to which `ALLOC_BUDGET_PER_BYTE` applies. Later bytes get a
+/// lower allocation budget.
+const HIGH_ALLOC_BUDGET_PREFIX_LEN: usize = 1 << 20;
 /// How many bytes the decoder may allocate per byte received, beyond the first MiB of a frame. This is lower than for
 /// the first MiB, because no legitimate frame of that size consists only of very short names (S07 in
 /// docs/internals/attacks.md).
@@ -33,7 +34,7 @@ pub enum DecodeError {
         /// Bytes that are left.
         remaining_bytes: usize,
     },
-    /// A length below -1, or -1 where the version allows no null.
+    /// A length is below -1, or is -1 (null) for a field that is not nullable in this version.
     InvalidLength(i64),
     /// More elements than [`MAX_ARRAY_ELEMENTS`].
     TooManyElements(usize),
@@ -61,7 +62,7 @@ impl fmt::Display for DecodeError {
             DecodeError::Truncated { needed_bytes, remaining_bytes } => {
                 write!(f, "truncated input: need {needed_bytes} bytes, but only {remaining_bytes} remain")
             }
-            DecodeError::InvalidLength(length) => write!(f, "{length} is not a valid length here"),
+            DecodeError::InvalidLength(length) => write!(f, "invalid length {length} for this field"),
             DecodeError::TooManyElements(n) => {
                 write!(f, "an array of {n} elements exceeds the limit of {MAX_ARRAY_ELEMENTS}")
             }
@@ -105,7 +106,7 @@ impl<'a> Reader<'a> {
     /// Creates a reader over `bytes`, whose length determines the allocation budget.
     #[must_use]
     pub fn new(bytes: &'a [u8]) -> Self {
-        let dense = bytes.len().min(HIGH_BUDGET_PREFIX_BYTES);
+        let dense = bytes.len().min(HIGH_ALLOC_BUDGET_PREFIX_LEN);
         let further = (bytes.len() - dense).saturating_mul(ALLOC_BUDGET_PER_TAIL_BYTE);
         Self { rest: bytes, alloc_budget: dense * ALLOC_BUDGET_PER_BYTE + further + BASE_ALLOC_BUDGET }
     }
@@ -319,12 +320,13 @@ impl<'a> Reader<'a> {
         Ok(())
     }
 
-    /// Reads a tagged field section (KIP-482). `known` decodes the value of a tag that it recognizes and returns
-    /// `true`. The bytes of other tags are stored in `unknown`.
+    /// Reads a tagged field section (KIP-482). For each tag, the `known` callback decodes the value and returns `true`
+    /// if it recognizes the tag. The bytes of other tags are stored in `unknown`.
     ///
     /// # Errors
     ///
-    /// Fails if `known` does, or if the tags are too many, out of order, or not of their declared size.
+    /// Fails if `known` fails, if there are too many tags, if they are out of order, or if a value does not match its
+    /// declared size.
     pub fn tagged(
         &mut self,
         unknown: &mut UnknownTags,

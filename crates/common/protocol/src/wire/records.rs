@@ -13,7 +13,7 @@ pub enum Records<'a> {
     /// The length of record batches that will be sent directly from a file. The encoder writes only the length, and
     /// adds a [`Splice`](crate::wire::Splice) that marks where the file's bytes belong. Decoding never produces this
     /// variant.
-    Spliced(usize),
+    FileRegionLen(usize),
 }
 
 impl Records<'_> {
@@ -23,7 +23,7 @@ impl Records<'_> {
         match self {
             Records::Null => 0,
             Records::Bytes(bytes) => bytes.len(),
-            Records::Spliced(len) => *len,
+            Records::FileRegionLen(len) => *len,
         }
     }
 
@@ -39,7 +39,7 @@ impl Records<'_> {
         match self {
             Records::Null => Records::Null,
             Records::Bytes(bytes) => Records::Bytes(Cow::Owned(bytes.into_owned())),
-            Records::Spliced(len) => Records::Spliced(len),
+            Records::FileRegionLen(len) => Records::FileRegionLen(len),
         }
     }
 }

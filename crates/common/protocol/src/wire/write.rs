@@ -1,4 +1,4 @@
-//! Sizing and writing primitives.
+//! Writes the protocol's primitive types and computes their encoded sizes.
 
 use super::{Records, UnknownTags};
 use std::fmt;
@@ -50,7 +50,7 @@ pub trait Sink {
     fn put(&mut self, bytes: &[u8]);
     /// Notes that `len` bytes belong at the current position but will be sent from elsewhere, such as a file, instead
     /// of being written to this sink.
-    fn splice(&mut self, len: usize);
+    fn mark_splice(&mut self, len: usize);
 
     /// Writes a boolean.
     #[inline]
@@ -174,9 +174,9 @@ pub trait Sink {
         match records {
             Records::Null => self.length(compact, None),
             Records::Bytes(bytes) => self.bytes(compact, Some(bytes)),
-            Records::Spliced(len) => {
+            Records::FileRegionLen(len) => {
                 self.length(compact, Some(*len))?;
-                self.splice(*len);
+                self.mark_splice(*len);
                 Ok(())
             }
         }
@@ -234,7 +234,7 @@ impl Sink for LengthSink {
         self.0 += bytes.len();
     }
     #[inline]
-    fn splice(&mut self, len: usize) {
+    fn mark_splice(&mut self, len: usize) {
         self.0 += len;
     }
 }
@@ -273,7 +273,7 @@ impl Sink for Writer {
         self.buf.extend_from_slice(bytes);
     }
     #[inline]
-    fn splice(&mut self, len: usize) {
+    fn mark_splice(&mut self, len: usize) {
         self.splices.push(Splice { offset: self.buf.len(), len });
     }
     #[inline]

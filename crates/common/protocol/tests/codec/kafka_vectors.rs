@@ -15,11 +15,12 @@ const VECTOR_FILES: &[&str] = &[
     include_str!("../../vectors/metadata.txt"),
     include_str!("../../vectors/log.txt"),
 ];
-/// The field values that Kafka decodes from the fully populated test vector for the newest version of each message.
+/// The expected field values for the newest version of each message, as Kafka decodes them from the fully populated
+/// test vector.
 const EXPECTED_FIELD_VALUES: &str = include_str!("../../vectors/values.txt");
 
 /// The bytes that Kafka writes for one message, identical across a range of versions.
-pub(super) struct Vector {
+pub(super) struct TestVector {
     pub(super) message: &'static str,
     /// The kind of test vector: `default`, `filled`, `nulls` or `older` (see `vectors/README.md`).
     pub(super) kind: &'static str,
@@ -44,7 +45,7 @@ fn unhex(text: &str) -> Vec<u8> {
 }
 
 /// Returns all vectors, and Kafka's version range for each message.
-pub(super) fn load_vectors() -> (Vec<Vector>, BTreeMap<&'static str, RangeInclusive<i16>>) {
+pub(super) fn load_vectors() -> (Vec<TestVector>, BTreeMap<&'static str, RangeInclusive<i16>>) {
     let (mut vectors, mut versions, mut message) = (Vec::new(), BTreeMap::new(), "");
     for line in VECTOR_FILES.iter().flat_map(|file| file.lines()) {
         let words: Vec<&str> = line.split_whitespace().collect();
@@ -53,7 +54,7 @@ pub(super) fn load_vectors() -> (Vec<Vector>, BTreeMap<&'static str, RangeInclus
                 message = name;
                 versions.insert(name, parse_version_range(kafka));
             }
-            [kind, from_to, bytes, values] => vectors.push(Vector {
+            [kind, from_to, bytes, values] => vectors.push(TestVector {
                 message,
                 kind,
                 versions: parse_version_range(from_to),
@@ -101,7 +102,7 @@ fn every_message_and_version_has_vectors() {
 }
 
 /// Runs `check` on every encodable vector in each of its versions, and reports all differences together.
-fn check_each_vector(mut check: impl FnMut(&Vector, i16, &Codec) -> Result<(), String>) {
+fn check_each_vector(mut check: impl FnMut(&TestVector, i16, &Codec) -> Result<(), String>) {
     let mut mismatches = Vec::new();
     for vector in load_vectors().0.into_iter().filter(|vector| !vector.rejected_by_kafka) {
         for version in vector.versions.clone() {
@@ -144,10 +145,10 @@ fn decoded_field_values_match_kafka() {
     });
 }
 
-/// A fully populated message is encoded in each of its versions. Fields that a version lacks are dropped or rejected,
-/// as in Kafka.
+/// Encodes a fully populated message in each of its versions. If a version lacks a field, the field must be dropped or
+/// encoding must fail, whichever Kafka does.
 #[test]
-fn encoding_in_older_version_handles_unsupported_fields_like_kafka() {
+fn fields_missing_from_older_version_are_handled_as_in_kafka() {
     let (vectors, kafka) = load_vectors();
     let older = || vectors.iter().filter(|vector| vector.kind == "older");
     let newest = older().filter(|vector| vector.versions.contains(kafka[vector.message].end()));
@@ -188,8 +189,9 @@ fn newest_version_values_match_kafka() {
             panic!("invalid values line: {line}")
         };
         let version: i16 = version.parse().unwrap();
-        let fits =
-            |vector: &&Vector| vector.message == name && vector.kind == "filled" && vector.versions.contains(&version);
+        let fits = |vector: &&TestVector| {
+            vector.message == name && vector.kind == "filled" && vector.versions.contains(&version)
+        };
         let vector = vectors.iter().find(fits).unwrap();
         let debug = (codec_for_message(name).describe)(&vector.bytes, version).unwrap();
         assert_eq!(canonicalize(&debug), expected, "{name} v{version}");
@@ -198,8 +200,8 @@ fn newest_version_values_match_kafka() {
     assert_eq!(seen, CODECS.iter().map(|codec| codec.name).collect());
 }
 
-/// Kafka's metadata records, framed with frame version, type and version, decode as the right record and re-encode
-/// identically.
+/// Metadata records written by Kafka must decode to the correct record type and re-encode to the same bytes. Each
+/// record is prefixed with its frame version, record type and record version.
 #[test]
 fn framed_metadata_records_round_trip() {
     let (vectors, _) = load_vectors();

@@ -2,7 +2,7 @@
 //! that crate encodes must round-trip through Thalweg's codec unchanged. The inputs are Kafka's test vectors, plus
 //! mutations of those vectors to cover more values.
 
-use super::kafka_vectors::{Vector, codec_for_message, load_vectors};
+use super::kafka_vectors::{TestVector, codec_for_message, load_vectors};
 use bytes::{Bytes, BytesMut};
 use codec_table::Codec;
 use kafka_protocol::messages::{ApiKey as TheirKey, RequestKind, ResponseKind};
@@ -16,24 +16,24 @@ const MUTATIONS_PER_VECTOR: usize = 24;
 /// Ways in which the `kafka-protocol` crate deviates from Kafka 4.4, whose message classes generated the test vectors.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum CodecDeviation {
-    /// The `kafka-protocol` crate lists the version in its API table and supports it for the response, but rejects it
-    /// for the request. That crate omits a request's latest version while Kafka marks the version as unstable.
-    RequestLacksVersion,
-    /// The `kafka-protocol` crate treats a nullable struct as null unless its presence byte is 1. Kafka and Thalweg
-    /// treat it as null only if that byte is negative.
-    PresenceByte,
+    /// The `kafka-protocol` crate supports this version for the response and lists it in its API table, but rejects it
+    /// for the request. This happens when Kafka marks a request's latest version as unstable.
+    RejectsRequestVersion,
+    /// The codecs interpret the byte that precedes a nullable struct differently. The `kafka-protocol` crate treats the
+    /// struct as null unless this presence byte is 1. Kafka and Thalweg treat it as null only if the byte is negative.
+    StrictPresenceByte,
 }
 
 /// All known differences, verified by [`listed_deviations_of_kafka_protocol_crate_still_exist`].
 const KNOWN_DEVIATIONS: &[(&str, i16, CodecDeviation)] = &[
-    ("InitProducerIdRequest", 6, CodecDeviation::RequestLacksVersion), // KIP-939: prepared transactions
-    ("OffsetCommitRequest", 10, CodecDeviation::RequestLacksVersion),  // topic IDs instead of names
-    ("OffsetFetchRequest", 10, CodecDeviation::RequestLacksVersion),   // topic IDs instead of names
-    ("DescribeTopicPartitionsRequest", 0, CodecDeviation::PresenceByte),
-    ("DescribeTopicPartitionsResponse", 0, CodecDeviation::PresenceByte),
-    ("ConsumerGroupHeartbeatResponse", 0, CodecDeviation::PresenceByte),
-    ("ConsumerGroupHeartbeatResponse", 1, CodecDeviation::PresenceByte),
-    ("ShareGroupHeartbeatResponse", 1, CodecDeviation::PresenceByte),
+    ("InitProducerIdRequest", 6, CodecDeviation::RejectsRequestVersion), // KIP-939: prepared transactions
+    ("OffsetCommitRequest", 10, CodecDeviation::RejectsRequestVersion),  // topic IDs instead of names
+    ("OffsetFetchRequest", 10, CodecDeviation::RejectsRequestVersion),   // topic IDs instead of names
+    ("DescribeTopicPartitionsRequest", 0, CodecDeviation::StrictPresenceByte),
+    ("DescribeTopicPartitionsResponse", 0, CodecDeviation::StrictPresenceByte),
+    ("ConsumerGroupHeartbeatResponse", 0, CodecDeviation::StrictPresenceByte),
+    ("ConsumerGroupHeartbeatResponse", 1, CodecDeviation::StrictPresenceByte),
+    ("ShareGroupHeartbeatResponse", 1, CodecDeviation::StrictPresenceByte),
 ];
 
 fn known_deviation(message: &str, version: i16) -> Option<CodecDeviation> {
@@ -41,7 +41,7 @@ fn known_deviation(message: &str, version: i16) -> Option<CodecDeviation> {
 }
 
 /// Returns the API key and whether the message is a request, if both codecs support this version.
-fn shared_api(message: &str, version: i16) -> Option<(TheirKey, bool)> {
+fn api_supported_by_both(message: &str, version: i16) -> Option<(TheirKey, bool)> {
     let (api, is_request) = match message.strip_suffix("Request") {
         Some(api) => (api, true),
         None => (message.strip_suffix("Response")?, false),
@@ -64,12 +64,12 @@ fn other_codec_round_trip(api: (TheirKey, bool), bytes: &[u8], version: i16) -> 
 }
 
 /// Runs `check` on the vectors of all messages and versions that both codecs support.
-fn check_shared_vectors(mut check: impl FnMut(&Vector, i16, &Codec, (TheirKey, bool)) -> Result<(), String>) {
+fn check_shared_vectors(mut check: impl FnMut(&TestVector, i16, &Codec, (TheirKey, bool)) -> Result<(), String>) {
     let mut mismatches = Vec::new();
     let mut seen = BTreeSet::new();
     for vector in load_vectors().0.iter().filter(|vector| !vector.rejected_by_kafka) {
         for version in vector.versions.clone() {
-            let Some(api) = shared_api(vector.message, version) else { continue };
+            let Some(api) = api_supported_by_both(vector.message, version) else { continue };
             seen.insert((vector.message, version));
             if let Err(reason) = check(vector, version, codec_for_message(vector.message), api) {
                 mismatches.push(format!("{} v{version} {}: {reason}", vector.message, vector.kind));
@@ -83,7 +83,7 @@ fn check_shared_vectors(mut check: impl FnMut(&Vector, i16, &Codec, (TheirKey, b
 #[test]
 fn bytes_encoded_by_kafka_protocol_crate_round_trip_unchanged() {
     check_shared_vectors(|vector, version, codec, api| {
-        if known_deviation(vector.message, version) == Some(CodecDeviation::RequestLacksVersion) {
+        if known_deviation(vector.message, version) == Some(CodecDeviation::RejectsRequestVersion) {
             return Ok(());
         }
         let written = other_codec_round_trip(api, &vector.bytes, version)?;
@@ -95,12 +95,12 @@ fn bytes_encoded_by_kafka_protocol_crate_round_trip_unchanged() {
 }
 
 #[test]
-fn kafka_protocol_crate_and_thalweg_encode_mutated_vectors_identically() {
+fn encoding_of_mutated_messages_matches_kafka_protocol_crate() {
     let mut rng = SeededRng::new(18);
     let mut compared = 0;
     check_shared_vectors(|vector, version, codec, api| {
         let known = known_deviation(vector.message, version);
-        if known == Some(CodecDeviation::RequestLacksVersion) {
+        if known == Some(CodecDeviation::RejectsRequestVersion) {
             return Ok(());
         }
         for _ in 0..MUTATIONS_PER_VECTOR {
@@ -114,9 +114,9 @@ fn kafka_protocol_crate_and_thalweg_encode_mutated_vectors_identically() {
                 continue;
             }
             let ours = (codec.round_trip)(&bytes, version).unwrap();
-            if known == Some(CodecDeviation::PresenceByte) {
-                // Use Thalweg's re-encoded bytes as the input, because their presence bytes for nullable structs have
-                // values that both codecs interpret the same way.
+            if known == Some(CodecDeviation::StrictPresenceByte) {
+                // Use Thalweg's re-encoded bytes as the input. Re-encoding normalizes the presence bytes of nullable
+                // structs to values that both codecs interpret the same way.
                 bytes.clone_from(&ours);
             }
             let written =
@@ -135,19 +135,20 @@ fn kafka_protocol_crate_and_thalweg_encode_mutated_vectors_identically() {
 fn listed_deviations_of_kafka_protocol_crate_still_exist() {
     for &(message, version, differs) in KNOWN_DEVIATIONS {
         let codec = codec_for_message(message);
-        let api = shared_api(message, version)
+        let api = api_supported_by_both(message, version)
             .unwrap_or_else(|| panic!("{message} v{version} is not supported by both codecs"));
         let vectors = load_vectors().0;
         let mut filled = vectors
             .iter()
             .filter(|one| !one.rejected_by_kafka && one.message == message && one.versions.contains(&version));
         let is_fixed = match differs {
-            CodecDeviation::RequestLacksVersion => {
+            CodecDeviation::RejectsRequestVersion => {
                 filled.any(|one| other_codec_round_trip(api, &one.bytes, version).is_ok())
             }
-            CodecDeviation::PresenceByte => !filled.any(|one| {
-                // Find a presence byte: a byte with value 1 that can be changed to 2 without affecting Thalweg's codec,
-                // while the `kafka-protocol` crate then decodes the message differently.
+            CodecDeviation::StrictPresenceByte => !filled.any(|one| {
+                // Look for the presence byte of a nullable struct by changing each byte from 1 to 2 in turn. Changing a
+                // presence byte makes no difference to Thalweg's codec, but makes the `kafka-protocol` crate decode the
+                // message differently.
                 let changed = (0..one.bytes.len()).filter(|&at| one.bytes[at] == 1).map(|at| {
                     let mut bytes = one.bytes.clone();
                     bytes[at] = 2;

@@ -43,7 +43,7 @@ fn allocation_budget_per_byte_drops_from_16_to_4_after_first_mib() {
 
 /// Covers attack S04 of `docs/internals/attacks.md`.
 #[test]
-fn array_with_more_elements_than_bytes_is_rejected_before_reading_elements() {
+fn array_length_beyond_remaining_bytes_is_rejected_early() {
     let mut read = 0;
     let result = Reader::new(&[0, 0, 0, 5, 1, 2, 3, 4]).array(false, |r| {
         read += 1;
@@ -122,7 +122,7 @@ fn tiny_request_that_declares_huge_array_is_rejected() {
 
 #[test]
 fn records_sent_from_file_count_toward_encoded_length() {
-    let partition = PartitionData { records: Records::Spliced(1_000), ..PartitionData::default() };
+    let partition = PartitionData { records: Records::FileRegionLen(1_000), ..PartitionData::default() };
     let topic = FetchableTopicResponse { partitions: vec![partition], ..FetchableTopicResponse::default() };
     let response = FetchResponse { responses: vec![topic], ..FetchResponse::default() };
     for version in [4, 11, 12, 18] {

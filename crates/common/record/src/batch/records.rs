@@ -6,7 +6,7 @@ mod rewrite;
 
 pub use rewrite::{DeleteHorizon, FilterResult, RecordFilter};
 
-use crate::compress::{Codec, CompressError, MAX_DECOMPRESSED_BATCH_BYTES, Reader, Scratch};
+use crate::compress::{Codec, CompressError, CompressionScratch, MAX_DECOMPRESSED_BATCH_BYTES, Reader};
 use crate::header::{BatchError, BatchHeader, TimestampType};
 use crate::varint::{get_i32, get_i64};
 use std::borrow::Cow;
@@ -134,7 +134,7 @@ pub(crate) fn visit_records(
     header: &BatchHeader,
     codec: Codec,
     payload: &[u8],
-    scratch: &mut Scratch,
+    scratch: &mut CompressionScratch,
     record_bytes_max: usize,
     mut visit: impl FnMut(&RecordView<'_>) -> ControlFlow<()>,
 ) -> Result<(), BatchError> {
@@ -171,7 +171,7 @@ pub(crate) fn visit_timestamps(
     header: &BatchHeader,
     codec: Codec,
     payload: &[u8],
-    scratch: &mut Scratch,
+    scratch: &mut CompressionScratch,
     record_bytes_max: usize,
     mut visit: impl FnMut(Timestamp, Offset) -> ControlFlow<()>,
 ) -> Result<(), BatchError> {
@@ -188,7 +188,7 @@ pub(crate) fn visit_timestamps(
     let mut stream = DecompressionWindow { source, window: &mut scratch.window, start: 0, end: 0, consumed_bytes: 0 };
     for index in 0..header.record_count {
         let malformed = |reason| BatchError::Record { index, reason };
-        let (timestamp_delta, offset_delta) = stream.next_deltas(record_bytes_max)?.map_err(malformed)?;
+        let (timestamp_delta, offset_delta) = stream.read_next_record_deltas(record_bytes_max)?.map_err(malformed)?;
         let (timestamp, offset) = timestamp_and_offset(header, timestamp_delta, offset_delta);
         if visit(timestamp, offset).is_break() {
             break;
@@ -236,7 +236,10 @@ impl DecompressionWindow<'_, '_> {
     }
 
     /// Returns the timestamp delta and offset delta of the next record, and skips the record's remaining fields.
-    fn next_deltas(&mut self, record_bytes_max: usize) -> Result<Result<(i64, i32), &'static str>, CompressError> {
+    fn read_next_record_deltas(
+        &mut self,
+        record_bytes_max: usize,
+    ) -> Result<Result<(i64, i32), &'static str>, CompressError> {
         self.fill_at_least(MAX_RECORD_PREFIX_BYTES)?;
         let window = &self.window[self.start..self.end];
         let Some((length, len)) = get_i32(window) else { return Ok(Err(BAD_VARINT)) };

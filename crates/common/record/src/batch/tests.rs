@@ -2,7 +2,7 @@ use super::{BATCH_OVERHEAD, BatchError, BatchHeader, BatchView, Batches};
 use crate::{BatchBuilder, BatchOptions, NewRecord};
 use types::{Offset, Timestamp};
 
-fn batch(values: &[&str]) -> Vec<u8> {
+fn build_batch(values: &[&str]) -> Vec<u8> {
     let mut builder = BatchBuilder::new(BatchOptions::default());
     for value in values {
         builder.append(&NewRecord {
@@ -16,8 +16,8 @@ fn batch(values: &[&str]) -> Vec<u8> {
 
 #[test]
 fn iterates_over_batches_in_buffer() {
-    let mut buffer = batch(&["a", "b"]);
-    buffer.extend(batch(&["c"]));
+    let mut buffer = build_batch(&["a", "b"]);
+    buffer.extend(build_batch(&["c"]));
     let counts: Vec<_> = Batches::new(&buffer).map(|batch| batch.unwrap().header.record_count).collect();
     assert_eq!(counts, [2, 1]);
     let truncated = &buffer[..buffer.len() - 1];
@@ -26,7 +26,7 @@ fn iterates_over_batches_in_buffer() {
 
 #[test]
 fn headers_round_trip() {
-    let bytes = batch(&["x"]);
+    let bytes = build_batch(&["x"]);
     let header = BatchHeader::parse(&bytes).unwrap();
     assert_eq!(header.to_bytes(), bytes[..BATCH_OVERHEAD]);
     let moved = BatchHeader { base_offset: Offset(42), ..header };
@@ -36,7 +36,7 @@ fn headers_round_trip() {
 
 #[test]
 fn invalid_batch_headers_are_rejected() {
-    let good = batch(&["x"]);
+    let good = build_batch(&["x"]);
     assert!(matches!(BatchHeader::parse(&good[..60]), Err(BatchError::Truncated { .. })));
     for magic in [0, 1, 3, 255] {
         let mut bad = good.clone();

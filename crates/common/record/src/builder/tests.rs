@@ -8,7 +8,7 @@ fn predicted_size_matches_built_size() {
         let value = vec![7_u8; usize::try_from(i * 3).unwrap()];
         let record =
             NewRecord { timestamp: Timestamp(1_000 - i * 17), key: Some(b"key"), value: Some(&value), headers: &[] };
-        let announced = builder.size_with(&record);
+        let announced = builder.size_after_append(&record);
         assert_eq!(builder.append(&record), i32::try_from(i).unwrap());
         assert_eq!(builder.uncompressed_size(), announced);
     }

@@ -17,29 +17,29 @@ const FLAGS_RESERVED: u8 = 0xe0;
 
 #[derive(Default)]
 pub(super) struct GzipContexts {
-    inflate: Option<Decompress>,
-    deflate: Option<(i32, Compress)>,
+    decompressor: Option<Decompress>,
+    compressor: Option<(i32, Compress)>,
     checksum: MemberChecksum,
 }
 
 impl GzipContexts {
     pub(super) fn reader<'a>(&'a mut self, input: &'a [u8]) -> Reader<'a> {
-        let inflate = self.inflate.get_or_insert_with(|| Decompress::new(false));
-        Reader { rest: input, inflate, checksum: &mut self.checksum, in_member: false, members: 0 }
+        let decompressor = self.decompressor.get_or_insert_with(|| Decompress::new(false));
+        Reader { rest: input, decompressor, checksum: &mut self.checksum, in_member: false, members: 0 }
     }
 
     pub(super) fn writer(&mut self, level: i32, out: &mut Vec<u8>) -> Writer<'_> {
         out.extend_from_slice(&GZIP_HEADER);
-        if self.deflate.as_ref().is_some_and(|(cached_level, _)| *cached_level != level) {
-            self.deflate = None;
+        if self.compressor.as_ref().is_some_and(|(cached_level, _)| *cached_level != level) {
+            self.compressor = None;
         }
-        let (_, deflate) = self.deflate.get_or_insert_with(|| {
+        let (_, compressor) = self.compressor.get_or_insert_with(|| {
             let level = Compression::new(u32::try_from(level).unwrap_or(LEVEL_DEFAULT as u32));
             (level.level() as i32, Compress::new(level, false))
         });
-        deflate.reset();
+        compressor.reset();
         self.checksum = MemberChecksum::default();
-        Writer { deflate, checksum: &mut self.checksum }
+        Writer { compressor, checksum: &mut self.checksum }
     }
 }
 
@@ -71,7 +71,7 @@ impl MemberChecksum {
 /// Reads concatenated gzip members and verifies each against its trailer.
 pub(crate) struct Reader<'a> {
     rest: &'a [u8],
-    inflate: &'a mut Decompress,
+    decompressor: &'a mut Decompress,
     checksum: &'a mut MemberChecksum,
     in_member: bool,
     members: u32,
@@ -87,15 +87,15 @@ impl Reader<'_> {
                     return Ok(0);
                 }
                 self.rest = skip_header(self.rest).ok_or(CORRUPT_GZIP_ERROR)?;
-                self.inflate.reset(false);
+                self.decompressor.reset(false);
                 *self.checksum = MemberChecksum::default();
                 self.in_member = true;
             }
-            let (read_before, written_before) = (self.inflate.total_in(), self.inflate.total_out());
+            let (read_before, written_before) = (self.decompressor.total_in(), self.decompressor.total_out());
             let status =
-                self.inflate.decompress(self.rest, out, FlushDecompress::None).map_err(|_| CORRUPT_GZIP_ERROR)?;
-            let read = (self.inflate.total_in() - read_before) as usize;
-            let written = (self.inflate.total_out() - written_before) as usize;
+                self.decompressor.decompress(self.rest, out, FlushDecompress::None).map_err(|_| CORRUPT_GZIP_ERROR)?;
+            let read = (self.decompressor.total_in() - read_before) as usize;
+            let written = (self.decompressor.total_out() - written_before) as usize;
             self.rest = &self.rest[read..];
             self.checksum.add(&out[..written]);
             if status == Status::StreamEnd {
@@ -136,7 +136,7 @@ fn skip_header(bytes: &[u8]) -> Option<&[u8]> {
 }
 
 pub(crate) struct Writer<'a> {
-    deflate: &'a mut Compress,
+    compressor: &'a mut Compress,
     checksum: &'a mut MemberChecksum,
 }
 
@@ -154,9 +154,9 @@ impl Writer<'_> {
     fn deflate_into(&mut self, mut input: &[u8], flush: FlushCompress, out: &mut Vec<u8>) {
         loop {
             out.reserve(CHUNK_BYTES.min(input.len() / 2 + 64));
-            let before = self.deflate.total_in();
-            let status = self.deflate.compress_vec(input, out, flush).expect("deflate should accept any input");
-            input = &input[(self.deflate.total_in() - before) as usize..];
+            let before = self.compressor.total_in();
+            let status = self.compressor.compress_vec(input, out, flush).expect("deflate should accept any input");
+            input = &input[(self.compressor.total_in() - before) as usize..];
             let full = out.len() == out.capacity();
             let done = match flush {
                 FlushCompress::Finish => status == Status::StreamEnd,

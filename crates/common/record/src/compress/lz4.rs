@@ -69,7 +69,8 @@ pub(crate) struct Reader<'a> {
     flags: u8,
     block_max: usize,
     block: &'a mut Vec<u8>,
-    /// Unread part of an uncompressed block. A compressed block is read from `block[from..to]` instead.
+    /// The unread bytes of the current block, if it is stored uncompressed. A compressed block is read from
+    /// `block[start..end]` instead.
     stored: &'a [u8],
     start: usize,
     end: usize,

@@ -7,34 +7,34 @@ use std::fmt;
 /// The maximum size of a buffer that is kept for reuse. Larger buffers are freed after the batch, so that one unusually
 /// large batch does not hold memory permanently.
 const MAX_RETAINED_BYTES: usize = 4 * 1024 * 1024;
-/// Maximum size of a retained zstd context. Levels up to 19 use windows of up to 8 MiB.
+/// The maximum size of a zstd context that is kept for reuse. Compression levels up to 19 use windows of up to 8 MiB.
 const MAX_RETAINED_ZSTD_BYTES: usize = 10 * 1024 * 1024;
 
 /// Codec contexts and buffers that are reused across batches. Keep one per thread: creating them costs more than
 /// processing most batches.
 #[derive(Default)]
-pub struct Scratch {
+pub struct CompressionScratch {
     pub(crate) contexts: CodecContexts,
     /// The codec contexts used to compress the output during recompression. They are separate because the input is
     /// being decompressed at the same time.
     pub(crate) target: CodecContexts,
     pub(crate) window: Vec<u8>,
     pub(crate) records: Vec<u8>,
-    /// Bytes decompressed by validation since the last `take_decompressed_bytes` call.
-    pub(crate) decompressed_bytes: usize,
+    /// Bytes decompressed by validation since the last `take_decompressed_byte_count` call.
+    pub(crate) decompressed_byte_count: usize,
 }
 
-impl fmt::Debug for Scratch {
+impl fmt::Debug for CompressionScratch {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Scratch").finish_non_exhaustive()
     }
 }
 
-impl Scratch {
+impl CompressionScratch {
     /// Returns and resets the number of bytes that [`validate`](crate::validate()) has decompressed, including rejected
     /// batches. This measures the cost of validation.
-    pub fn take_decompressed_bytes(&mut self) -> usize {
-        std::mem::take(&mut self.decompressed_bytes)
+    pub fn take_decompressed_byte_count(&mut self) -> usize {
+        std::mem::take(&mut self.decompressed_byte_count)
     }
 
     /// Compresses `input` and appends the result to `out`.
@@ -130,8 +130,8 @@ impl CodecContexts {
         })
     }
 
-    /// Returns a compressing writer and immediately writes the stream header to `out`. If given, `size` must be exactly
-    /// the number of bytes that will be written.
+    /// Returns a compressing writer and immediately writes the stream header to `out`. If `size` is given, it must be
+    /// the exact number of uncompressed bytes that will be written.
     pub(crate) fn writer(&mut self, compression: Compression, size: Option<usize>, out: &mut Vec<u8>) -> Writer<'_> {
         match compression.codec {
             Codec::None => Writer::None,

@@ -1,4 +1,4 @@
-use super::{Codec, CompressError, Compression, Scratch, compress, decompress};
+use super::{Codec, CompressError, Compression, CompressionScratch, compress, decompress};
 use proptest::prelude::*;
 
 fn round_trip(compression: Compression, input: &[u8]) {
@@ -49,15 +49,15 @@ fn compression_level_affects_compressed_size() {
 
 #[test]
 fn contexts_are_reusable_across_codecs() {
-    let mut scratch = Scratch::default();
+    let mut scratch = CompressionScratch::default();
     for round in 0..3_u8 {
         for &codec in Codec::ALL {
             for level in [None, Some(1), Some(i32::from(round) + 2)] {
                 let input = vec![round; 100_000 + usize::from(round) * 7];
                 let (mut packed, mut out) = (b"before".to_vec(), b"kept".to_vec());
                 scratch.compress(Compression { codec, level }, &input, &mut packed);
-                // Leave the contexts in the middle of a truncated stream, to check that this does not affect the next
-                // stream.
+                // Decompress a truncated stream, which leaves the codec contexts in mid-stream. This must not affect
+                // the next stream.
                 let _ = scratch.decompress(codec, &packed[6..packed.len() - 3], 1 << 20, &mut Vec::new());
                 let _ = scratch.decompress(codec, &packed[6..], 1_000, &mut Vec::new());
                 scratch.decompress(codec, &packed[6..], 1 << 20, &mut out).unwrap();

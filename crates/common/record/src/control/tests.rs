@@ -4,7 +4,7 @@ use super::{
 use types::{NodeId, Timestamp, Uuid};
 
 #[test]
-fn control_record_values_round_trip_unless_truncated() {
+fn control_record_values_round_trip_and_reject_truncated_input() {
     let voter =
         |version| LeaderVoter { node: NodeId(3), directory_id: if version > 0 { Uuid(77) } else { Uuid::ZERO } };
     for version in 0..=1 {

@@ -6,8 +6,8 @@ use crate::control::{
     VoterEndpoint, Voters,
 };
 use crate::{
-    BatchBuilder, BatchOptions, BatchView, Codec, Header, MAX_DECOMPRESSED_BATCH_BYTES, NewRecord, ProducePolicy,
-    RecordView, Scratch, TimestampType, validate,
+    BatchBuilder, BatchOptions, BatchValidationConfig, BatchView, Codec, CompressionScratch, Header,
+    MAX_DECOMPRESSED_BATCH_BYTES, NewRecord, RecordView, TimestampType, validate,
 };
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -16,7 +16,7 @@ use types::{LeaderEpoch, NodeId, Offset, ProducerEpoch, ProducerId, Timestamp, U
 const NOW: Timestamp = Timestamp(1_700_000_000_000);
 const DIRECTORY_ID: Uuid = Uuid(0x0102_0304_0506_0708_1112_1314_1516_1718);
 
-fn vectors() -> BTreeMap<&'static str, Vec<u8>> {
+fn load_kafka_batches() -> BTreeMap<&'static str, Vec<u8>> {
     let lines = include_str!("../../testdata/kafka-batches.txt").lines();
     lines.map(|line| line.split_once(' ').unwrap()).map(|(name, text)| (name, decode_base64(text))).collect()
 }
@@ -49,7 +49,7 @@ fn read_records_all_ways(name: &str, bytes: &[u8]) -> Vec<OwnedRecord> {
     let (batch, rest) = BatchView::parse(bytes).unwrap();
     batch.verify_crc().unwrap();
     assert!(rest.is_empty(), "{name}");
-    let mut scratch = Scratch::default();
+    let mut scratch = CompressionScratch::default();
     let all_records: Vec<_> =
         batch.records(&mut Vec::new(), 1 << 20).unwrap().map(|record| to_owned_record(&record.unwrap())).collect();
     let again: Vec<_> = batch
@@ -95,7 +95,7 @@ fn large_records() -> Vec<OwnedRecord> {
 #[test]
 fn reads_kafka_batches_of_every_codec_and_level() {
     let mut codecs = Vec::new();
-    for (name, bytes) in vectors() {
+    for (name, bytes) in load_kafka_batches() {
         let expected = match name.split('-').next().unwrap() {
             "small" | "transactional" => small_records(false),
             "appendtime" => small_records(true),
@@ -112,25 +112,25 @@ fn reads_kafka_batches_of_every_codec_and_level() {
 
 #[test]
 fn kafka_batches_pass_validation_unchanged() {
-    let policy = ProducePolicy {
+    let policy = BatchValidationConfig {
         batch_bytes_max: 1 << 20,
         max_decompressed_record_bytes: 1 << 20,
         max_decompressed_batch_bytes: MAX_DECOMPRESSED_BATCH_BYTES,
         timestamp_type: TimestampType::CreateTime,
         timestamp_before_max_ms: i64::MAX,
         timestamp_after_max_ms: i64::MAX,
-        compacted: false,
+        is_compacted_topic: false,
         compression: None,
         now: NOW,
     };
-    let mut scratch = Scratch::default();
-    for (name, mut bytes) in vectors() {
+    let mut scratch = CompressionScratch::default();
+    for (name, mut bytes) in load_kafka_batches() {
         if !["small", "large", "transactional"].iter().any(|kind| name.starts_with(kind)) {
             continue;
         }
         bytes[..8].fill(0);
         let valid = validate(&bytes, &policy, &mut scratch).unwrap();
-        assert_eq!(valid.stamp(Offset(0), LeaderEpoch(9))[..], bytes[..61], "{name}");
+        assert_eq!(valid.stamped_header(Offset(0), LeaderEpoch(9))[..], bytes[..61], "{name}");
         assert_eq!(valid.payload(), &bytes[61..], "{name}");
         let newest =
             if name.starts_with("large") { (NOW.plus_millis(159), 159) } else { (NOW.plus_millis(86_400_000), 2) };
@@ -163,9 +163,10 @@ fn uncompressed_batch_matches_kafka_byte_for_byte() {
         builder.append(&NewRecord { timestamp: earlier, key: None, value: Some(b""), headers: &[] });
         let later = NOW.plus_millis(86_400_000);
         builder.append(&NewRecord { timestamp: later, key: Some(b""), value: None, headers: &rocket });
-        assert_eq!(builder.build(), vectors()[name], "{name}");
+        assert_eq!(builder.build(), load_kafka_batches()[name], "{name}");
     }
-    let (batch, _) = BatchView::parse(&vectors()["transactional"]).map(|(batch, _)| (batch.header, ())).unwrap();
+    let (batch, _) =
+        BatchView::parse(&load_kafka_batches()["transactional"]).map(|(batch, _)| (batch.header, ())).unwrap();
     assert_eq!((batch.last_sequence(), batch.is_transactional()), (0, true));
 }
 
@@ -196,7 +197,7 @@ fn control_batches_match_kafka_byte_for_byte() {
         ("kraft-version", 2, ControlRecord::KRaftVersion(KRaftVersion { level: 1 })),
         ("voters", 3, ControlRecord::KRaftVoters(Voters { voters: vec![voter] })),
     ];
-    let vectors = vectors();
+    let vectors = load_kafka_batches();
     for (name, offset, record) in cases {
         let built =
             control::build_metadata_control_batch(Offset(offset), LeaderEpoch(9), NOW, std::slice::from_ref(&record));

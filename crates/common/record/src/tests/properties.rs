@@ -1,9 +1,9 @@
 //! Property tests which check that validation accepts a batch only if every record-reading method can read it.
 
 use crate::{
-    BATCH_OVERHEAD, BatchBuilder, BatchError, BatchHeader, BatchOptions, BatchView, Batches, Codec, Compression,
-    Header, MAX_DECOMPRESSED_BATCH_BYTES, NewRecord, ProducePolicy, RecordView, Scratch, TimestampType, compress,
-    crc32c, decompress, validate,
+    BATCH_OVERHEAD, BatchBuilder, BatchError, BatchHeader, BatchOptions, BatchValidationConfig, BatchView, Batches,
+    Codec, Compression, CompressionScratch, Header, MAX_DECOMPRESSED_BATCH_BYTES, NewRecord, RecordView, TimestampType,
+    compress, crc32c, decompress, validate,
 };
 use proptest::prelude::*;
 use std::ops::ControlFlow;
@@ -36,14 +36,14 @@ fn nullable_bytes_strategy() -> impl Strategy<Value = Option<Vec<u8>>> {
     ]
 }
 
-fn record() -> impl Strategy<Value = OwnedRecord> {
+fn record_strategy() -> impl Strategy<Value = OwnedRecord> {
     let headers =
         proptest::collection::vec((".{0,6}", proptest::option::of(proptest::collection::vec(any::<u8>(), 0..9))), 0..3);
     (-1_i64..i64::from(i32::MAX), nullable_bytes_strategy(), nullable_bytes_strategy(), headers)
         .prop_map(|(timestamp, key, value, headers)| OwnedRecord { timestamp, key, value, headers })
 }
 
-fn compression() -> impl Strategy<Value = Compression> {
+fn compression_strategy() -> impl Strategy<Value = Compression> {
     (0..Codec::ALL.len(), proptest::option::of(-3_i32..13))
         .prop_map(|(codec, level)| Compression { codec: Codec::ALL[codec], level })
 }
@@ -63,22 +63,22 @@ fn build_batch(compression: Compression, records: &[OwnedRecord]) -> Vec<u8> {
     builder.build()
 }
 
-fn policy(compression: Option<Compression>) -> ProducePolicy {
-    ProducePolicy {
+fn validation_config(compression: Option<Compression>) -> BatchValidationConfig {
+    BatchValidationConfig {
         batch_bytes_max: 8 << 20,
         max_decompressed_record_bytes: 8 << 20,
         max_decompressed_batch_bytes: MAX_DECOMPRESSED_BATCH_BYTES,
         timestamp_type: TimestampType::CreateTime,
         timestamp_before_max_ms: i64::MAX,
         timestamp_after_max_ms: i64::MAX,
-        compacted: false,
+        is_compacted_topic: false,
         compression,
         now: Timestamp(0),
     }
 }
 
 /// Returns all records of the batch, or the first error.
-fn read_all(bytes: &[u8], scratch: &mut Scratch) -> Result<Vec<OwnedRecord>, BatchError> {
+fn read_all(bytes: &[u8], scratch: &mut CompressionScratch) -> Result<Vec<OwnedRecord>, BatchError> {
     let (batch, _) = BatchView::parse(bytes)?;
     batch
         .records_with_scratch(scratch, 64 << 20)?
@@ -86,7 +86,7 @@ fn read_all(bytes: &[u8], scratch: &mut Scratch) -> Result<Vec<OwnedRecord>, Bat
         .collect()
 }
 
-fn read_streaming(bytes: &[u8], scratch: &mut Scratch) -> Result<Vec<OwnedRecord>, BatchError> {
+fn read_streaming(bytes: &[u8], scratch: &mut CompressionScratch) -> Result<Vec<OwnedRecord>, BatchError> {
     let mut records = Vec::new();
     BatchView::parse(bytes)?.0.for_each_record(scratch, 8 << 20, |record| {
         records.push(OwnedRecord::from_view(record));
@@ -107,8 +107,8 @@ fn fix_length_and_crc(mut bytes: Vec<u8>) -> Vec<u8> {
 
 /// Checks that if validation accepts the batch, every reader can read it and finds the declared record count. Returns
 /// whether it was accepted.
-fn check_readable_if_accepted(bytes: &[u8], scratch: &mut Scratch) -> Result<bool, TestCaseError> {
-    let Ok(valid) = validate(bytes, &policy(None), scratch) else {
+fn check_readable_if_accepted(bytes: &[u8], scratch: &mut CompressionScratch) -> Result<bool, TestCaseError> {
+    let Ok(valid) = validate(bytes, &validation_config(None), scratch) else {
         return Ok(false);
     };
     let count = usize::try_from(valid.record_count()).unwrap();
@@ -126,17 +126,17 @@ proptest! {
 
     #[test]
     fn built_batch_can_be_read_validated_and_recompressed(
-        records in proptest::collection::vec(record(), 1..12),
-        from in compression(),
-        to in compression(),
+        records in proptest::collection::vec(record_strategy(), 1..12),
+        from in compression_strategy(),
+        to in compression_strategy(),
     ) {
-        let mut scratch = Scratch::default();
+        let mut scratch = CompressionScratch::default();
         let bytes = build_batch(from, &records);
         prop_assert_eq!(read_all(&bytes, &mut scratch), Ok(records.clone()));
         prop_assert_eq!(read_streaming(&bytes, &mut scratch), Ok(records.clone()));
-        let policy = policy(Some(to));
+        let policy = validation_config(Some(to));
         let valid = validate(&bytes, &policy, &mut scratch).unwrap();
-        let mut stored = valid.stamp(Offset(3), LeaderEpoch(4)).to_vec();
+        let mut stored = valid.stamped_header(Offset(3), LeaderEpoch(4)).to_vec();
         stored.extend_from_slice(valid.payload());
         let (view, rest) = BatchView::parse(&stored).unwrap();
         prop_assert!(rest.is_empty() && view.verify_crc().is_ok());
@@ -145,27 +145,27 @@ proptest! {
     }
 
     #[test]
-    fn truncated_batch_is_rejected(records in proptest::collection::vec(record(), 1..4), compression in compression(), at in any::<prop::sample::Index>()) {
+    fn truncated_batch_is_rejected(records in proptest::collection::vec(record_strategy(), 1..4), compression in compression_strategy(), at in any::<prop::sample::Index>()) {
         let bytes = build_batch(compression, &records);
         let truncated = &bytes[..at.index(bytes.len())];
-        prop_assert!(validate(truncated, &policy(None), &mut Scratch::default()).is_err());
+        prop_assert!(validate(truncated, &validation_config(None), &mut CompressionScratch::default()).is_err());
         prop_assert!(BatchView::parse(truncated).is_err());
-        // Also check that truncated records are rejected if the batch's length and checksum are corrected to match
-        // them.
+        // The truncated batch must also be rejected after its length and checksum have been updated to match the
+        // truncated bytes.
         if truncated.len() >= BATCH_OVERHEAD {
-            prop_assert!(validate(&fix_length_and_crc(truncated.to_vec()), &policy(None), &mut Scratch::default()).is_err());
+            prop_assert!(validate(&fix_length_and_crc(truncated.to_vec()), &validation_config(None), &mut CompressionScratch::default()).is_err());
         }
     }
 
     /// Covers attack S17 of `docs/internals/attacks.md`.
     #[test]
     fn mutated_records_with_valid_crc_are_rejected_or_readable(
-        records in proptest::collection::vec(record(), 1..6),
-        compression in compression(),
+        records in proptest::collection::vec(record_strategy(), 1..6),
+        compression in compression_strategy(),
         changes in proptest::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 1..4),
         inside in any::<bool>(),
     ) {
-        let mut scratch = Scratch::default();
+        let mut scratch = CompressionScratch::default();
         let mut bytes = build_batch(compression, &records);
         if inside {
             // Mutate the records before compressing, so the compressed stream is valid but its content is not.
@@ -191,7 +191,7 @@ proptest! {
 
     #[test]
     fn hostile_bytes_never_panic(bytes in proptest::collection::vec(any::<u8>(), 0..300)) {
-        let _ = validate(&bytes, &policy(None), &mut Scratch::default());
+        let _ = validate(&bytes, &validation_config(None), &mut CompressionScratch::default());
         prop_assert!(Batches::new(&bytes).count() <= bytes.len() / BATCH_OVERHEAD + 1);
         let _ = crate::control::LeaderChange::decode(&bytes);
         let _ = crate::control::Voters::decode(&bytes);
@@ -207,8 +207,8 @@ fn batch_with_non_utf8_header_key_is_accepted_and_readable() {
     assert_eq!(&bytes[at..at + 2], b"ab");
     bytes[at] = 0xff;
     let bytes = fix_length_and_crc(bytes);
-    let mut scratch = Scratch::default();
-    assert!(validate(&bytes, &policy(None), &mut scratch).is_ok());
+    let mut scratch = CompressionScratch::default();
+    assert!(validate(&bytes, &validation_config(None), &mut scratch).is_ok());
     assert_eq!(read_all(&bytes, &mut scratch).unwrap()[0].headers[0].0, "\u{fffd}b");
 }
 
@@ -225,6 +225,9 @@ fn overlong_length_varint_is_rejected() {
         plain.splice(..1, [plain[0] | 0x80, 0x80, 0x80, 0x80, 0x80, 0]);
         bytes.truncate(BATCH_OVERHEAD);
         compress(Compression::new(codec), &plain, &mut bytes);
-        assert!(validate(&fix_length_and_crc(bytes), &policy(None), &mut Scratch::default()).is_err(), "{codec:?}");
+        assert!(
+            validate(&fix_length_and_crc(bytes), &validation_config(None), &mut CompressionScratch::default()).is_err(),
+            "{codec:?}"
+        );
     }
 }

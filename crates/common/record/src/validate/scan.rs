@@ -5,7 +5,7 @@ use crate::batch::records::FieldCursor;
 use crate::compress::{CompressError, Reader};
 use crate::varint::{get_i32, get_i64};
 
-/// Size of the stream window in bytes. The longest varint always fits.
+/// Size of the buffer through which a decompressed stream is read, in bytes. It is large enough for the longest varint.
 pub(super) const WINDOW_BYTES: usize = 16 * 1024;
 /// Maximum length of a varint in bytes.
 const VARINT_MAX: usize = 10;
@@ -54,8 +54,8 @@ pub(super) fn scan_slice(
 ) -> Result<(), (i32, RecordScanError)> {
     let mut rest = payload;
     for index in 0..count {
-        // Call `each` separately in the fast and slow branches, so that the fast path keeps the record's fields in
-        // registers. Passing them through memory would cost three times as much as reading the record.
+        // Call the `each` callback separately in the fast and slow branches, so that the fast path keeps the record's
+        // fields in registers. Passing the fields through memory would cost three times as much as reading the record.
         if let Some((walk, after)) = read_record_fast(rest, index) {
             each(walk);
             rest = after;
@@ -249,7 +249,7 @@ impl StreamScanner<'_, '_> {
         self.fill_for_varint()?;
         let found = get_i32(&self.window[self.window_start..self.window_end]);
         let (value, len) = found.ok_or("a variable-length integer is truncated or too long")?;
-        self.count_consumed(len)?;
+        self.consume_record_bytes(len)?;
         Ok(value)
     }
 
@@ -257,11 +257,11 @@ impl StreamScanner<'_, '_> {
         self.fill_for_varint()?;
         let found = get_i64(&self.window[self.window_start..self.window_end]);
         let (value, len) = found.ok_or("a variable-length integer is truncated or too long")?;
-        self.count_consumed(len)?;
+        self.consume_record_bytes(len)?;
         Ok(value)
     }
 
-    fn count_consumed(&mut self, len: usize) -> Result<(), RecordScanError> {
+    fn consume_record_bytes(&mut self, len: usize) -> Result<(), RecordScanError> {
         self.record_bytes_left =
             self.record_bytes_left.checked_sub(len).ok_or("its fields are longer than its declared length")?;
         self.window_start += len;

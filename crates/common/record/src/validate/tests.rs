@@ -1,4 +1,4 @@
-use super::{MAX_DECOMPRESSED_BATCH_BYTES, ProducePolicy, Scratch, validate};
+use super::{BatchValidationConfig, CompressionScratch, MAX_DECOMPRESSED_BATCH_BYTES, validate};
 use crate::varint::put_i64;
 use crate::{
     BatchBuilder, BatchHeader, BatchOptions, BatchView, Codec, Compression, NewRecord, TimestampType, compress, crc32c,
@@ -8,21 +8,21 @@ use types::{ErrorCode, LeaderEpoch, Offset, ProducerEpoch, ProducerId, Timestamp
 
 const NOW: Timestamp = Timestamp(1_700_000_000_000);
 
-fn policy() -> ProducePolicy {
-    ProducePolicy {
+fn validation_config() -> BatchValidationConfig {
+    BatchValidationConfig {
         batch_bytes_max: 1_048_588,
         max_decompressed_record_bytes: i32::MAX as usize,
         max_decompressed_batch_bytes: MAX_DECOMPRESSED_BATCH_BYTES,
         timestamp_type: TimestampType::CreateTime,
         timestamp_before_max_ms: i64::MAX,
         timestamp_after_max_ms: 3_600_000,
-        compacted: false,
+        is_compacted_topic: false,
         compression: None,
         now: NOW,
     }
 }
 
-fn batch(options: BatchOptions, count: i64) -> Vec<u8> {
+fn build_batch(options: BatchOptions, count: i64) -> Vec<u8> {
     let mut builder = BatchBuilder::new(options);
     for i in 0..count {
         let value = format!("value {i}");
@@ -32,7 +32,7 @@ fn batch(options: BatchOptions, count: i64) -> Vec<u8> {
     builder.build()
 }
 
-fn options(codec: Codec) -> BatchOptions {
+fn batch_options(codec: Codec) -> BatchOptions {
     BatchOptions { compression: Compression::new(codec), ..BatchOptions::default() }
 }
 
@@ -47,17 +47,17 @@ fn with_modified_header(bytes: &[u8], change: impl FnOnce(&mut BatchHeader)) -> 
     bytes
 }
 
-fn rejection_code(bytes: &[u8], policy: &ProducePolicy) -> ErrorCode {
-    validate(bytes, policy, &mut Scratch::default()).unwrap_err().code
+fn rejection_code(bytes: &[u8], policy: &BatchValidationConfig) -> ErrorCode {
+    validate(bytes, policy, &mut CompressionScratch::default()).unwrap_err().code
 }
 
 #[test]
 fn storing_valid_batch_changes_only_base_offset_and_leader_epoch() {
     for &codec in Codec::ALL {
-        let bytes = batch(options(codec), 3);
-        let mut scratch = Scratch::default();
-        let valid = validate(&bytes, &policy(), &mut scratch).unwrap();
-        let mut stored = valid.stamp(Offset(7), LeaderEpoch(2)).to_vec();
+        let bytes = build_batch(batch_options(codec), 3);
+        let mut scratch = CompressionScratch::default();
+        let valid = validate(&bytes, &validation_config(), &mut scratch).unwrap();
+        let mut stored = valid.stamped_header(Offset(7), LeaderEpoch(2)).to_vec();
         stored.extend_from_slice(valid.payload());
         let (view, _) = BatchView::parse(&stored).unwrap();
         view.verify_crc().unwrap();
@@ -69,7 +69,7 @@ fn storing_valid_batch_changes_only_base_offset_and_leader_epoch() {
 /// Covers attack S17 of `docs/internals/attacks.md`.
 #[test]
 fn wrong_record_counts_and_offset_deltas_are_rejected() {
-    let good = batch(BatchOptions::default(), 3);
+    let good = build_batch(BatchOptions::default(), 3);
     let corruptions: [fn(&mut BatchHeader); 7] = [
         |h| h.last_offset_delta = 1,
         |h| h.last_offset_delta = 3,
@@ -80,17 +80,20 @@ fn wrong_record_counts_and_offset_deltas_are_rejected() {
         |h| (h.record_count, h.last_offset_delta) = (0, -1),
     ];
     for corruption in corruptions {
-        assert_eq!(rejection_code(&with_modified_header(&good, corruption), &policy()), ErrorCode::InvalidRecord);
+        assert_eq!(
+            rejection_code(&with_modified_header(&good, corruption), &validation_config()),
+            ErrorCode::InvalidRecord
+        );
     }
 }
 
 #[test]
 fn wrong_max_timestamp_is_corrected() {
-    let bytes = with_modified_header(&batch(BatchOptions::default(), 3), |h| h.max_timestamp = Timestamp(5));
-    let mut scratch = Scratch::default();
-    let valid = validate(&bytes, &policy(), &mut scratch).unwrap();
+    let bytes = with_modified_header(&build_batch(BatchOptions::default(), 3), |h| h.max_timestamp = Timestamp(5));
+    let mut scratch = CompressionScratch::default();
+    let valid = validate(&bytes, &validation_config(), &mut scratch).unwrap();
     assert_eq!(valid.header().max_timestamp, NOW.plus_millis(2));
-    let mut stored = valid.stamp(Offset(0), LeaderEpoch(0)).to_vec();
+    let mut stored = valid.stamped_header(Offset(0), LeaderEpoch(0)).to_vec();
     stored.extend_from_slice(valid.payload());
     BatchView::parse(&stored).unwrap().0.verify_crc().unwrap();
 }
@@ -98,54 +101,55 @@ fn wrong_max_timestamp_is_corrected() {
 /// Covers attack S18 of `docs/internals/attacks.md`.
 #[test]
 fn bad_checksum_is_rejected_with_corrupt_message() {
-    let mut bytes = batch(BatchOptions::default(), 3);
+    let mut bytes = build_batch(BatchOptions::default(), 3);
     *bytes.last_mut().unwrap() ^= 0x40;
-    assert_eq!(rejection_code(&bytes, &policy()), ErrorCode::CorruptMessage);
+    assert_eq!(rejection_code(&bytes, &validation_config()), ErrorCode::CorruptMessage);
 }
 
 /// Covers attack S19 of `docs/internals/attacks.md`.
 #[test]
 fn control_batches_and_bad_producer_fields_are_rejected() {
     let control = BatchOptions { control: true, ..BatchOptions::default() };
-    assert_eq!(rejection_code(&batch(control, 1), &policy()), ErrorCode::InvalidRecord);
+    assert_eq!(rejection_code(&build_batch(control, 1), &validation_config()), ErrorCode::InvalidRecord);
     let transactional = BatchOptions { transactional: true, ..BatchOptions::default() };
-    assert_eq!(rejection_code(&batch(transactional, 1), &policy()), ErrorCode::InvalidRecord);
+    assert_eq!(rejection_code(&build_batch(transactional, 1), &validation_config()), ErrorCode::InvalidRecord);
     let no_sequence =
         BatchOptions { producer_id: ProducerId(1), producer_epoch: ProducerEpoch(0), ..BatchOptions::default() };
-    assert_eq!(rejection_code(&batch(no_sequence, 1), &policy()), ErrorCode::InvalidRecord);
+    assert_eq!(rejection_code(&build_batch(no_sequence, 1), &validation_config()), ErrorCode::InvalidRecord);
 }
 
 /// Covers attack S20 of `docs/internals/attacks.md`.
 #[test]
 fn two_batches_for_one_partition_are_rejected() {
-    let mut bytes = batch(BatchOptions::default(), 1);
-    bytes.extend(batch(BatchOptions::default(), 1));
-    assert_eq!(rejection_code(&bytes, &policy()), ErrorCode::InvalidRecord);
+    let mut bytes = build_batch(BatchOptions::default(), 1);
+    bytes.extend(build_batch(BatchOptions::default(), 1));
+    assert_eq!(rejection_code(&bytes, &validation_config()), ErrorCode::InvalidRecord);
 }
 
 /// Covers attack S21 of `docs/internals/attacks.md`.
 #[test]
 fn out_of_range_timestamps_are_reported_per_record() {
-    let bytes = batch(BatchOptions::default(), 3);
-    let early = ProducePolicy { now: NOW.plus_millis(-3_600_001), ..policy() };
-    let rejection = validate(&bytes, &early, &mut Scratch::default()).unwrap_err();
+    let bytes = build_batch(BatchOptions::default(), 3);
+    let early = BatchValidationConfig { now: NOW.plus_millis(-3_600_001), ..validation_config() };
+    let rejection = validate(&bytes, &early, &mut CompressionScratch::default()).unwrap_err();
     assert_eq!(rejection.code, ErrorCode::InvalidTimestamp);
     assert_eq!(rejection.record_errors.iter().map(|(index, _)| *index).collect::<Vec<_>>(), [0, 1, 2]);
     assert_eq!(rejection.message, "One or more records have been rejected due to invalid timestamp");
     let words = "of message with offset 2 is out of range. The timestamp should be within [";
     assert!(rejection.record_errors[2].1.contains(words), "{rejection:?}");
-    let late = ProducePolicy { timestamp_before_max_ms: 10, now: NOW.plus_millis(12), ..policy() };
-    let rejection = validate(&bytes, &late, &mut Scratch::default()).unwrap_err();
+    let late = BatchValidationConfig { timestamp_before_max_ms: 10, now: NOW.plus_millis(12), ..validation_config() };
+    let rejection = validate(&bytes, &late, &mut CompressionScratch::default()).unwrap_err();
     assert_eq!(rejection.record_errors.iter().map(|(index, _)| *index).collect::<Vec<_>>(), [0, 1]);
     let claims = with_modified_header(&bytes, |h| h.attributes |= 8);
-    assert_eq!(rejection_code(&claims, &policy()), ErrorCode::InvalidTimestamp);
+    assert_eq!(rejection_code(&claims, &validation_config()), ErrorCode::InvalidTimestamp);
 }
 
 /// Covers attack S22 of `docs/internals/attacks.md`.
 #[test]
 fn compacted_topic_requires_keys() {
-    let compacted = ProducePolicy { compacted: true, ..policy() };
-    let rejection = validate(&batch(BatchOptions::default(), 3), &compacted, &mut Scratch::default()).unwrap_err();
+    let compacted = BatchValidationConfig { is_compacted_topic: true, ..validation_config() };
+    let rejection =
+        validate(&build_batch(BatchOptions::default(), 3), &compacted, &mut CompressionScratch::default()).unwrap_err();
     assert_eq!(rejection.code, ErrorCode::InvalidRecord);
     assert_eq!(rejection.record_errors.len(), 1);
     assert_eq!(rejection.record_errors[0].0, 1);
@@ -167,7 +171,7 @@ fn raw_record(delta: i64, key: i64, value: &[u8], value_len: i64, end: &[u8]) ->
 
 /// Builds a batch that contains `payload` and declares `count` records.
 fn raw_batch(codec: Codec, count: i32, payload: &[u8]) -> Vec<u8> {
-    let mut bytes = batch(options(codec), 1);
+    let mut bytes = build_batch(batch_options(codec), 1);
     bytes.truncate(61);
     compress(Compression::new(codec), payload, &mut bytes);
     let size = bytes.len();
@@ -207,10 +211,17 @@ fn malformed_records_are_rejected() {
             ("a length past the end", second(good(1))[..2 * size].to_vec()),
         ];
         for &codec in Codec::ALL {
-            assert!(validate(&raw_batch(codec, 2, &second(good(1))), &policy(), &mut Scratch::default()).is_ok());
+            assert!(
+                validate(
+                    &raw_batch(codec, 2, &second(good(1))),
+                    &validation_config(),
+                    &mut CompressionScratch::default()
+                )
+                .is_ok()
+            );
             for (corruption, payload) in &cases {
                 let bytes = raw_batch(codec, 2, payload);
-                let outcome = validate(&bytes, &policy(), &mut Scratch::default());
+                let outcome = validate(&bytes, &validation_config(), &mut CompressionScratch::default());
                 let code = outcome.map(|_| ()).map_err(|rejection| rejection.code);
                 assert_eq!(code, Err(ErrorCode::InvalidRecord), "{codec:?}, {size}: {corruption}");
             }
@@ -223,8 +234,9 @@ fn malformed_records_are_rejected() {
 /// Covers attack S22 of `docs/internals/attacks.md`.
 #[test]
 fn invalid_timestamp_error_takes_precedence_over_missing_key_error() {
-    let both = ProducePolicy { compacted: true, timestamp_after_max_ms: 1, ..policy() };
-    let rejection = validate(&batch(BatchOptions::default(), 3), &both, &mut Scratch::default()).unwrap_err();
+    let both = BatchValidationConfig { is_compacted_topic: true, timestamp_after_max_ms: 1, ..validation_config() };
+    let rejection =
+        validate(&build_batch(BatchOptions::default(), 3), &both, &mut CompressionScratch::default()).unwrap_err();
     assert_eq!(rejection.code, ErrorCode::InvalidTimestamp);
     assert_eq!(rejection.record_errors.iter().map(|(index, _)| *index).collect::<Vec<_>>(), [1, 2]);
     assert!(rejection.record_errors[0].1.contains("without key"), "{rejection:?}");
@@ -232,20 +244,20 @@ fn invalid_timestamp_error_takes_precedence_over_missing_key_error() {
 
 /// Covers attack S21 of `docs/internals/attacks.md`.
 #[test]
-fn timestamp_bounds_exempt_minus_one_but_not_other_negative_timestamps() {
-    let strict = ProducePolicy { timestamp_before_max_ms: 0, timestamp_after_max_ms: 0, ..policy() };
+fn timestamp_range_check_skips_only_the_no_timestamp_value() {
+    let strict = BatchValidationConfig { timestamp_before_max_ms: 0, timestamp_after_max_ms: 0, ..validation_config() };
     let none = |timestamp| {
         let mut builder = BatchBuilder::new(BatchOptions::default());
         builder.append(&NewRecord { timestamp: Timestamp(timestamp), ..NewRecord::default() });
         builder.build()
     };
-    let (bytes, mut scratch) = (none(-1), Scratch::default());
+    let (bytes, mut scratch) = (none(-1), CompressionScratch::default());
     assert_eq!(validate(&bytes, &strict, &mut scratch).unwrap().header().max_timestamp, Timestamp::NONE);
     assert_eq!(rejection_code(&none(-2), &strict), ErrorCode::InvalidTimestamp);
     assert_eq!(rejection_code(&none(i64::MIN), &strict), ErrorCode::InvalidTimestamp);
     let bytes = none(-5);
-    assert_eq!(validate(&bytes, &policy(), &mut scratch).unwrap().header().max_timestamp, Timestamp::NONE);
-    let append_time = ProducePolicy { timestamp_type: TimestampType::LogAppendTime, ..strict };
+    assert_eq!(validate(&bytes, &validation_config(), &mut scratch).unwrap().header().max_timestamp, Timestamp::NONE);
+    let append_time = BatchValidationConfig { timestamp_type: TimestampType::LogAppendTime, ..strict };
     assert!(
         validate(&bytes, &append_time, &mut scratch).is_ok(),
         "timestamp bounds should not apply with LogAppendTime"
@@ -254,7 +266,7 @@ fn timestamp_bounds_exempt_minus_one_but_not_other_negative_timestamps() {
 
 #[test]
 fn rejections_use_kafka_error_codes() {
-    let good = batch(BatchOptions::default(), 3);
+    let good = build_batch(BatchOptions::default(), 3);
     let with = |at: usize, byte: u8| {
         let mut bytes = good.clone();
         bytes[at] = byte;
@@ -275,7 +287,7 @@ fn rejections_use_kafka_error_codes() {
         (with_modified_header(&good, |h| h.attributes = 0x40), ErrorCode::InvalidRecord),
     ];
     for (bytes, code) in cases {
-        assert_eq!(rejection_code(&bytes, &policy()), code, "{:?}", BatchHeader::parse(&bytes));
+        assert_eq!(rejection_code(&bytes, &validation_config()), code, "{:?}", BatchHeader::parse(&bytes));
     }
 }
 
@@ -285,13 +297,13 @@ fn rejections_use_kafka_error_codes() {
 fn decompression_bomb_is_scanned_in_constant_memory() {
     let value = vec![0_u8; 8 << 20];
     for &codec in &Codec::ALL[1..] {
-        let mut builder = BatchBuilder::new(options(codec));
+        let mut builder = BatchBuilder::new(batch_options(codec));
         for _ in 0..4 {
             builder.append(&NewRecord { timestamp: NOW, key: None, value: Some(&value), headers: &[] });
         }
         let bytes = builder.build();
-        let mut scratch = Scratch::default();
-        let roomy = ProducePolicy { batch_bytes_max: 1 << 30, ..policy() };
+        let mut scratch = CompressionScratch::default();
+        let roomy = BatchValidationConfig { batch_bytes_max: 1 << 30, ..validation_config() };
         validate(&bytes, &roomy, &mut scratch).unwrap();
         assert!(scratch.retained_bytes() < 3 << 20, "{codec:?} keeps {}", scratch.retained_bytes());
         // Looking up an offset by timestamp must also use constant memory, so the lookup must not buffer entire
@@ -303,7 +315,7 @@ fn decompression_bomb_is_scanned_in_constant_memory() {
             "{codec:?} retains {} bytes after a lookup",
             scratch.retained_bytes()
         );
-        let unpacked = ProducePolicy { compression: Some(Compression::NONE), ..policy() };
+        let unpacked = BatchValidationConfig { compression: Some(Compression::NONE), ..validation_config() };
         assert_eq!(
             rejection_code(&bytes, &unpacked),
             ErrorCode::MessageTooLarge,
@@ -320,8 +332,11 @@ fn recompression_stops_at_the_size_limit() {
     builder.append(&NewRecord { timestamp: NOW, key: None, value: Some(&noise), headers: &[] });
     let bytes = builder.build();
     for &codec in &Codec::ALL[1..] {
-        let tight =
-            ProducePolicy { batch_bytes_max: bytes.len(), compression: Some(Compression::new(codec)), ..policy() };
+        let tight = BatchValidationConfig {
+            batch_bytes_max: bytes.len(),
+            compression: Some(Compression::new(codec)),
+            ..validation_config()
+        };
         assert_eq!(
             rejection_code(&bytes, &tight),
             ErrorCode::MessageTooLarge,
@@ -332,8 +347,8 @@ fn recompression_stops_at_the_size_limit() {
 
 #[test]
 fn oversized_batch_is_rejected() {
-    let bytes = batch(BatchOptions::default(), 100);
-    let small = ProducePolicy { batch_bytes_max: bytes.len() - 1, ..policy() };
+    let bytes = build_batch(BatchOptions::default(), 100);
+    let small = BatchValidationConfig { batch_bytes_max: bytes.len() - 1, ..validation_config() };
     assert_eq!(rejection_code(&bytes, &small), ErrorCode::MessageTooLarge);
 }
 
@@ -343,17 +358,17 @@ fn oversized_batch_is_rejected() {
 fn record_over_decompressed_size_limit_is_rejected() {
     let value = vec![0_u8; 100_000];
     for &codec in &Codec::ALL[1..] {
-        let mut builder = BatchBuilder::new(options(codec));
+        let mut builder = BatchBuilder::new(batch_options(codec));
         for value in [&value[..10], &value, &value[..10]] {
             builder.append(&NewRecord { timestamp: NOW, key: None, value: Some(value), headers: &[] });
         }
         let bytes = builder.build();
-        let bounded = ProducePolicy { max_decompressed_record_bytes: 100_000, ..policy() };
-        let rejection = validate(&bytes, &bounded, &mut Scratch::default()).unwrap_err();
+        let bounded = BatchValidationConfig { max_decompressed_record_bytes: 100_000, ..validation_config() };
+        let rejection = validate(&bytes, &bounded, &mut CompressionScratch::default()).unwrap_err();
         assert_eq!(rejection.code, ErrorCode::InvalidRecord, "{codec:?}");
-        assert!(rejection.message.starts_with("record 1 of 1000"), "{}", rejection.message);
-        let roomy = ProducePolicy { max_decompressed_record_bytes: 100_100, ..policy() };
-        assert!(validate(&bytes, &roomy, &mut Scratch::default()).is_ok(), "{codec:?}");
+        assert!(rejection.message.starts_with("record 1 decompresses to 1000"), "{}", rejection.message);
+        let roomy = BatchValidationConfig { max_decompressed_record_bytes: 100_100, ..validation_config() };
+        assert!(validate(&bytes, &roomy, &mut CompressionScratch::default()).is_ok(), "{codec:?}");
     }
 }
 
@@ -361,36 +376,36 @@ fn record_over_decompressed_size_limit_is_rejected() {
 /// the batch is rejected.
 /// Covers attack S16 of `docs/internals/attacks.md`.
 #[test]
-fn batch_exceeding_remaining_decompression_budget_of_request_is_rejected() {
+fn batch_is_rejected_when_request_exceeds_decompression_limit() {
     for &codec in &Codec::ALL[1..] {
-        let mut builder = BatchBuilder::new(options(codec));
+        let mut builder = BatchBuilder::new(batch_options(codec));
         for _ in 0..3 {
             builder.append(&NewRecord { timestamp: NOW, key: None, value: Some(&[0; 100_000]), headers: &[] });
         }
         let bytes = builder.build();
-        let mut scratch = Scratch::default();
-        assert!(validate(&bytes, &policy(), &mut scratch).is_ok());
-        let total_bytes = scratch.take_decompressed_bytes();
+        let mut scratch = CompressionScratch::default();
+        assert!(validate(&bytes, &validation_config(), &mut scratch).is_ok());
+        let total_bytes = scratch.take_decompressed_byte_count();
         assert!(
-            (300_000..300_100).contains(&total_bytes) && scratch.take_decompressed_bytes() == 0,
+            (300_000..300_100).contains(&total_bytes) && scratch.take_decompressed_byte_count() == 0,
             "{codec:?}: {total_bytes}"
         );
-        let enough = ProducePolicy { max_decompressed_batch_bytes: total_bytes, ..policy() };
+        let enough = BatchValidationConfig { max_decompressed_batch_bytes: total_bytes, ..validation_config() };
         assert!(validate(&bytes, &enough, &mut scratch).is_ok(), "{codec:?}");
-        scratch.take_decompressed_bytes();
-        let less = ProducePolicy { max_decompressed_batch_bytes: total_bytes - 1, ..policy() };
+        scratch.take_decompressed_byte_count();
+        let less = BatchValidationConfig { max_decompressed_batch_bytes: total_bytes - 1, ..validation_config() };
         assert_eq!(validate(&bytes, &less, &mut scratch).unwrap_err().code, ErrorCode::MessageTooLarge, "{codec:?}");
-        assert!(scratch.take_decompressed_bytes() > 200_000, "{codec:?}");
+        assert!(scratch.take_decompressed_byte_count() > 200_000, "{codec:?}");
     }
 }
 
 #[test]
 fn log_append_time_is_set_with_valid_checksum() {
-    let stamped = ProducePolicy { timestamp_type: TimestampType::LogAppendTime, ..policy() };
-    let bytes = batch(BatchOptions::default(), 3);
-    let mut scratch = Scratch::default();
+    let stamped = BatchValidationConfig { timestamp_type: TimestampType::LogAppendTime, ..validation_config() };
+    let bytes = build_batch(BatchOptions::default(), 3);
+    let mut scratch = CompressionScratch::default();
     let valid = validate(&bytes, &stamped, &mut scratch).unwrap();
-    let mut stored = valid.stamp(Offset(0), LeaderEpoch(0)).to_vec();
+    let mut stored = valid.stamped_header(Offset(0), LeaderEpoch(0)).to_vec();
     stored.extend_from_slice(valid.payload());
     let (view, _) = BatchView::parse(&stored).unwrap();
     view.verify_crc().unwrap();
@@ -401,12 +416,13 @@ fn log_append_time_is_set_with_valid_checksum() {
 fn batch_is_recompressed_to_the_topic_codec() {
     for &from in Codec::ALL {
         for &to in Codec::ALL {
-            let target = ProducePolicy { compression: Some(Compression::new(to)), ..policy() };
-            let bytes = batch(BatchOptions { compression: Compression::new(from), ..BatchOptions::default() }, 50);
-            let mut scratch = Scratch::default();
+            let target = BatchValidationConfig { compression: Some(Compression::new(to)), ..validation_config() };
+            let bytes =
+                build_batch(BatchOptions { compression: Compression::new(from), ..BatchOptions::default() }, 50);
+            let mut scratch = CompressionScratch::default();
             let valid = validate(&bytes, &target, &mut scratch).unwrap();
             assert_eq!(valid.codec(), to);
-            let mut stored = valid.stamp(Offset(0), LeaderEpoch(0)).to_vec();
+            let mut stored = valid.stamped_header(Offset(0), LeaderEpoch(0)).to_vec();
             stored.extend_from_slice(valid.payload());
             let (view, _) = BatchView::parse(&stored).unwrap();
             view.verify_crc().unwrap();
@@ -425,10 +441,10 @@ proptest! {
     /// Any flipped bit outside the leader epoch is detected, and nothing panics.
     #[test]
     fn any_flipped_bit_is_detected(codec in 0_usize..5, at in any::<prop::sample::Index>(), bit in 0_u8..8) {
-        let mut bytes = batch(BatchOptions { compression: Compression::new(Codec::ALL[codec]), ..BatchOptions::default() }, 5);
+        let mut bytes = build_batch(BatchOptions { compression: Compression::new(Codec::ALL[codec]), ..BatchOptions::default() }, 5);
         let at = at.index(bytes.len());
         bytes[at] ^= 1 << bit;
-        let accepted = validate(&bytes, &policy(), &mut Scratch::default()).is_ok();
+        let accepted = validate(&bytes, &validation_config(), &mut CompressionScratch::default()).is_ok();
         prop_assert_eq!(accepted, (12..16).contains(&at));
     }
 
@@ -436,7 +452,7 @@ proptest! {
     /// Covers attack S23 of `docs/internals/attacks.md`.
     #[test]
     fn hostile_payloads_do_not_panic(payload in proptest::collection::vec(any::<u8>(), 0..300), codec in 0_i16..8, count in any::<i32>()) {
-        let mut bytes = batch(BatchOptions::default(), 1);
+        let mut bytes = build_batch(BatchOptions::default(), 1);
         bytes.truncate(61);
         bytes.extend_from_slice(&payload);
         let size = bytes.len();
@@ -446,7 +462,7 @@ proptest! {
             h.record_count = count;
             h.last_offset_delta = count.wrapping_sub(1);
         });
-        let _ = validate(&hostile, &policy(), &mut Scratch::default());
+        let _ = validate(&hostile, &validation_config(), &mut CompressionScratch::default());
         let (view, _) = BatchView::parse(&hostile).unwrap();
         if let Ok(records) = view.records(&mut Vec::new(), 1 << 20) {
             prop_assert!(records.count() <= payload.len() + (1 << 20));

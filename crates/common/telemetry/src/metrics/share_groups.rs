@@ -7,9 +7,9 @@ use crate::catalog::MetricDefinition;
 /// Metrics of share groups.
 #[derive(Debug, Default)]
 pub struct ShareMetrics {
-    /// The share coordinator's partitions.
+    /// Metrics of the share coordinator's partitions.
     pub coordinator: CoordinatorMetrics,
-    /// Members that fetch from this node.
+    /// Share group members that fetch from this node.
     pub sessions: Gauge,
     /// Records delivered to members.
     pub deliveries: Counter,

@@ -9,7 +9,7 @@ fn same_seed_gives_same_sequence() {
 }
 
 #[test]
-fn below_returns_every_value_under_the_bound_and_no_other() {
+fn bounded_random_numbers_cover_exactly_the_requested_range() {
     let mut rng = SeededRng::new(3);
     let mut seen = [false; 7];
     for _ in 0..1_000 {

@@ -16,7 +16,7 @@ use types::Timestamp;
 const FORMAT_VERSION: u8 = 0;
 /// Maximum number of samples that an encoded chunk may declare. The limit exists because chunks read from the log are
 /// untrusted input.
-const MAX_SAMPLES: usize = 1 << 20;
+const MAX_SAMPLES_PER_CHUNK: usize = 1 << 20;
 /// Resolution of time lag in ms, coarse enough for a sample to fit in two bytes.
 const TIME_LAG_UNIT_MS: u64 = 100;
 
@@ -24,28 +24,28 @@ const TIME_LAG_UNIT_MS: u64 = 100;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ChunkKind {
     /// Ten minutes of per-minute samples by partition.
-    PartitionMinutes,
+    PerMinuteByPartition,
     /// One hour of per-minute samples by topic.
-    TopicMinutes,
+    PerMinuteByTopic,
     /// One day of hourly samples by topic and by partition. Each hour holds the maximum of its minutes.
-    Hours,
+    Hourly,
 }
 
 impl ChunkKind {
-    /// All kinds, the shortest first.
-    pub const ALL: [ChunkKind; 3] = [ChunkKind::PartitionMinutes, ChunkKind::TopicMinutes, ChunkKind::Hours];
+    /// All chunk kinds, ordered from the shortest period to the longest.
+    pub const ALL: [ChunkKind; 3] = [ChunkKind::PerMinuteByPartition, ChunkKind::PerMinuteByTopic, ChunkKind::Hourly];
 
     fn name(self) -> &'static str {
         match self {
-            ChunkKind::PartitionMinutes => "partition-minutes",
-            ChunkKind::TopicMinutes => "topic-minutes",
-            ChunkKind::Hours => "hours",
+            ChunkKind::PerMinuteByPartition => "partition-minutes",
+            ChunkKind::PerMinuteByTopic => "topic-minutes",
+            ChunkKind::Hourly => "hours",
         }
     }
 
     /// Returns the minutes per sample.
     fn step_minutes(self) -> i64 {
-        if self == ChunkKind::Hours { 60 } else { 1 }
+        if self == ChunkKind::Hourly { 60 } else { 1 }
     }
 
     /// Returns the milliseconds per sample.
@@ -57,19 +57,19 @@ impl ChunkKind {
     /// Returns the number of samples per row of a chunk.
     fn samples_per_row(self) -> usize {
         match self {
-            ChunkKind::PartitionMinutes => 10,
-            ChunkKind::TopicMinutes => 60,
-            ChunkKind::Hours => 24,
+            ChunkKind::PerMinuteByPartition => 10,
+            ChunkKind::PerMinuteByTopic => 60,
+            ChunkKind::Hourly => 24,
         }
     }
 
-    /// Returns the number of chunks of this kind that the log retains: enough to cover an hour, a day or 31 days,
-    /// depending on the kind, plus the chunk that is being filled.
+    /// Returns how many chunks of this kind the log retains. They cover the kind's retention period (an hour, a day or
+    /// 31 days), plus one more chunk that is still being filled.
     pub(super) fn retained_chunks(self) -> i64 {
         match self {
-            ChunkKind::PartitionMinutes => 7,
-            ChunkKind::TopicMinutes => 25,
-            ChunkKind::Hours => 32,
+            ChunkKind::PerMinuteByPartition => 7,
+            ChunkKind::PerMinuteByTopic => 25,
+            ChunkKind::Hourly => 32,
         }
     }
 
@@ -88,18 +88,19 @@ struct TopicSamples {
 
 /// A few minutes or hours of a group's lag.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Chunk {
+pub struct LagHistoryChunk {
     kind: ChunkKind,
-    /// Sequence number among chunks of this kind since the Unix epoch.
+    /// The index of this chunk's time period, counted from the Unix epoch. The length of a period depends on the
+    /// chunk's kind.
     sequence: i64,
     topics: BTreeMap<Arc<str>, TopicSamples>,
 }
 
-impl Chunk {
+impl LagHistoryChunk {
     /// Creates the empty chunk that contains `minute`.
-    pub(super) fn for_minute(kind: ChunkKind, minute: i64) -> Chunk {
+    pub(super) fn for_minute(kind: ChunkKind, minute: i64) -> LagHistoryChunk {
         let sequence = minute.div_euclid(kind.step_minutes() * kind.samples_per_row() as i64);
-        Chunk { kind, sequence, topics: BTreeMap::new() }
+        LagHistoryChunk { kind, sequence, topics: BTreeMap::new() }
     }
 
     /// Returns the chunk's kind.
@@ -110,36 +111,36 @@ impl Chunk {
 
     /// Returns the time of the chunk's first sample, as the number of sampling intervals (minutes or hours) since the
     /// Unix epoch.
-    pub(super) fn first_step(&self) -> i64 {
+    pub(super) fn first_sample_interval(&self) -> i64 {
         self.sequence * self.kind.samples_per_row() as i64
     }
 
     pub(super) fn contains_minute(&self, minute: i64) -> bool {
-        Chunk::for_minute(self.kind, minute).sequence == self.sequence
+        LagHistoryChunk::for_minute(self.kind, minute).sequence == self.sequence
     }
 
     /// Returns whether this chunk covers the current period or the one just before it. A new coordinator restores its
     /// in-memory history from such chunks.
     #[must_use]
-    pub fn is_recent(&self, now: Timestamp) -> bool {
-        self.sequence >= Chunk::for_minute(self.kind, now.0.div_euclid(MINUTE_MS)).sequence - 1
+    pub fn is_current_or_previous(&self, now: Timestamp) -> bool {
+        self.sequence >= LagHistoryChunk::for_minute(self.kind, now.0.div_euclid(MINUTE_MS)).sequence - 1
     }
 
-    pub(super) fn has_same_period(&self, other: &Chunk) -> bool {
+    pub(super) fn has_same_period(&self, other: &LagHistoryChunk) -> bool {
         (self.kind, self.sequence) == (other.kind, other.sequence)
     }
 
     /// Returns the index of the row that holds the topic's total lag, or `None` if this kind of chunk stores no topic
     /// totals.
     fn topic_row(&self) -> Option<usize> {
-        (self.kind != ChunkKind::PartitionMinutes).then_some(0)
+        (self.kind != ChunkKind::PerMinuteByPartition).then_some(0)
     }
 
     fn partition_row(&self, partition: usize) -> Option<usize> {
         match self.kind {
-            ChunkKind::PartitionMinutes => Some(partition),
-            ChunkKind::TopicMinutes => None,
-            ChunkKind::Hours => Some(partition + 1),
+            ChunkKind::PerMinuteByPartition => Some(partition),
+            ChunkKind::PerMinuteByTopic => None,
+            ChunkKind::Hourly => Some(partition + 1),
         }
     }
 
@@ -156,7 +157,7 @@ impl Chunk {
     fn put_sample(&mut self, minute: i64, topic: &Arc<str>, row: Option<usize>, measure: LagMeasurement) {
         let Some(row) = row else { return };
         let length = self.kind.samples_per_row();
-        let Some(step) = usize::try_from(minute.div_euclid(self.kind.step_minutes()) - self.first_step())
+        let Some(step) = usize::try_from(minute.div_euclid(self.kind.step_minutes()) - self.first_sample_interval())
             .ok()
             .filter(|at| *at < length)
         else {
@@ -177,7 +178,7 @@ impl Chunk {
     }
 
     /// Merges the samples of another chunk for the same period.
-    pub(super) fn merge(&mut self, other: &Chunk) {
+    pub(super) fn merge(&mut self, other: &LagHistoryChunk) {
         for (topic, from) in &other.topics {
             let to = self.topics.entry(Arc::clone(topic)).or_default();
             for (to, from) in [(&mut to.records, &from.records), (&mut to.time_lags, &from.time_lags)] {
@@ -189,7 +190,7 @@ impl Chunk {
 
     /// Returns the samples of each topic's total as (minute, lag) pairs.
     pub(super) fn topic_samples(&self) -> impl Iterator<Item = (i64, LagMeasurement)> {
-        let (first, length) = (self.first_step(), self.kind.samples_per_row());
+        let (first, length) = (self.first_sample_interval(), self.kind.samples_per_row());
         self.topics.values().flat_map(move |cells| {
             (0..length)
                 .zip(first..)
@@ -203,7 +204,7 @@ impl Chunk {
     pub(super) fn rows(
         &self,
     ) -> impl Iterator<Item = (&Arc<str>, Option<usize>, impl Iterator<Item = (i64, LagMeasurement)>)> {
-        let (first, length) = (self.first_step(), self.kind.samples_per_row());
+        let (first, length) = (self.first_sample_interval(), self.kind.samples_per_row());
         let before = self.partition_row(0);
         self.topics.iter().flat_map(move |(topic, cells)| {
             (0..cells.records.len() / length).map(move |row| {
@@ -234,7 +235,7 @@ impl Chunk {
     /// Decodes a record into its group and chunk. Returns `None` if the record is corrupt, has another version or is
     /// not a chunk. The chunk is `None` for a tombstone.
     #[must_use]
-    pub fn decode_record<'k>(key: &'k [u8], value: Option<&[u8]>) -> Option<(&'k str, Option<Chunk>)> {
+    pub fn decode_record<'k>(key: &'k [u8], value: Option<&[u8]>) -> Option<(&'k str, Option<LagHistoryChunk>)> {
         let mut parts = std::str::from_utf8(key).ok()?.splitn(3, '/');
         let name = parts.next()?;
         let kind = ChunkKind::ALL.into_iter().find(|kind| kind.name() == name)?;
@@ -246,7 +247,7 @@ impl Chunk {
             return None;
         }
         let sequence = i64::try_from(level::read_varint(&mut rest)?).ok()?;
-        let (mut topics, mut cells_left) = (BTreeMap::new(), MAX_SAMPLES);
+        let (mut topics, mut cells_left) = (BTreeMap::new(), MAX_SAMPLES_PER_CHUNK);
         while !rest.is_empty() {
             let length = usize::try_from(level::read_varint(&mut rest)?).ok()?;
             let (topic, after) = rest.split_at_checked(length)?;
@@ -259,8 +260,8 @@ impl Chunk {
             let time_lags = levels.split_off(cells);
             topics.insert(std::str::from_utf8(topic).ok()?.into(), TopicSamples { records: levels, time_lags });
         }
-        // Bound the chunk number so that multiplying it by the period cannot overflow.
-        (sequence < i64::from(u32::MAX)).then_some((group, Some(Chunk { kind, sequence, topics })))
+        // Reject a sequence number so large that multiplying it by the period length could overflow.
+        (sequence < i64::from(u32::MAX)).then_some((group, Some(LagHistoryChunk { kind, sequence, topics })))
     }
 }
 

@@ -1,4 +1,6 @@
-use super::{Chunk, ChunkKind, GroupHistory, LagHistoryRecord, MINUTE_MS, build_series, tombstones};
+use super::{
+    ChunkKind, GroupLagHistory, LagHistoryChunk, LagHistoryRecord, MINUTE_MS, build_series, history_tombstones,
+};
 use crate::count::{LogOffsets, PartitionLag, compute_partition_lag};
 use crate::scan::ReadableRecords;
 use crate::trend::LagMeasurement;
@@ -40,11 +42,10 @@ impl FakeCompactedLog {
         records.into_iter().map(write).sum()
     }
 
-    fn chunks(&self, group: &str) -> Vec<Chunk> {
-        let read = self
-            .0
-            .iter()
-            .map(|(key, value)| Chunk::decode_record(key, value.as_deref()).expect("the chunk should decode"));
+    fn chunks(&self, group: &str) -> Vec<LagHistoryChunk> {
+        let read = self.0.iter().map(|(key, value)| {
+            LagHistoryChunk::decode_record(key, value.as_deref()).expect("the chunk should decode")
+        });
         read.filter(|(chunk_group, _)| *chunk_group == group).filter_map(|(_, chunk)| chunk).collect()
     }
 
@@ -54,8 +55,8 @@ impl FakeCompactedLog {
 }
 
 #[test]
-fn history_has_minute_and_hour_resolution() {
-    let (mut history, mut log) = (GroupHistory::default(), FakeCompactedLog::default());
+fn history_can_be_queried_per_minute_and_per_hour() {
+    let (mut history, mut log) = (GroupLagHistory::default(), FakeCompactedLog::default());
     let minutes = 3 * 24 * 60 + 30;
     for minute in 0..minutes {
         let now = DAY_START_MS + minute * MINUTE_MS;
@@ -93,7 +94,7 @@ fn history_has_minute_and_hour_resolution() {
 /// The log size is bounded because record keys are reused. This holds even if two coordinators write to the log.
 #[test]
 fn log_retains_at_most_one_month() {
-    let (mut history, mut log, mut sizes) = (GroupHistory::default(), FakeCompactedLog::default(), BTreeSet::new());
+    let (mut history, mut log, mut sizes) = (GroupLagHistory::default(), FakeCompactedLog::default(), BTreeSet::new());
     for hour in 0..80 * 24 {
         let now = DAY_START_MS + hour * HOUR_MS;
         let sample = lags_by_topic(&[("rides", vec![partition_lag(3, 100, now)])]);
@@ -103,13 +104,13 @@ fn log_retains_at_most_one_month() {
         }
     }
     assert_eq!(sizes.into_iter().max(), Some(7 + 25 + 32));
-    log.write(tombstones("g"));
+    log.write(history_tombstones("g"));
     assert!(log.0.values().all(Option::is_none), "all records of a deleted group should be tombstoned");
 }
 
 #[test]
 fn new_coordinator_continues_lag_history_of_previous_coordinator() {
-    let (mut first, mut log) = (GroupHistory::default(), FakeCompactedLog::default());
+    let (mut first, mut log) = (GroupLagHistory::default(), FakeCompactedLog::default());
     let at = |minute: i64| DAY_START_MS + minute * MINUTE_MS;
     let sample = |minute: i64| lags_by_topic(&[("rides", vec![partition_lag(100 + minute, 1_000, at(minute))])]);
     for minute in 0..34 {
@@ -117,7 +118,7 @@ fn new_coordinator_continues_lag_history_of_previous_coordinator() {
     }
     // A clean shutdown writes the open chunks.
     log.write(first.open_chunks().iter().map(|chunk| chunk.to_record("g")));
-    let mut second = GroupHistory::default();
+    let mut second = GroupLagHistory::default();
     second.restore_from_chunks(&log.chunks("g"), Timestamp(at(36)));
     assert_eq!(second.recent_totals().len(), 34);
     for minute in 36..72 {
@@ -133,14 +134,14 @@ fn new_coordinator_continues_lag_history_of_previous_coordinator() {
     assert_eq!(missing, [34, 35], "only the minutes without a coordinator should be missing");
     // If the second coordinator had not resumed from the log, its chunks would have overwritten those of the first
     // coordinator.
-    let retained = log.chunks("g").into_iter().filter(|chunk| chunk.kind() == ChunkKind::TopicMinutes);
+    let retained = log.chunks("g").into_iter().filter(|chunk| chunk.kind() == ChunkKind::PerMinuteByTopic);
     assert_eq!(retained.map(|chunk| chunk.topic_samples().count()).sum::<usize>(), 58 + 10);
 }
 
 #[test]
 fn invalid_chunk_records_are_skipped() {
     let chunk = {
-        let mut history = GroupHistory::default();
+        let mut history = GroupLagHistory::default();
         history.record_sample(
             Timestamp(DAY_START_MS),
             &lags_by_topic(&[("rides", vec![partition_lag(3, 100, DAY_START_MS)])]),
@@ -149,17 +150,17 @@ fn invalid_chunk_records_are_skipped() {
     };
     let LagHistoryRecord { key, value } = chunk.to_record("a/b");
     let value = value.expect("the record should have a value");
-    assert_eq!(Chunk::decode_record(&key, Some(&value)), Some(("a/b", Some(chunk))));
-    assert_eq!(Chunk::decode_record(&key, None), Some(("a/b", None)));
-    assert_eq!(Chunk::decode_record(b"other/1/g", None), None);
+    assert_eq!(LagHistoryChunk::decode_record(&key, Some(&value)), Some(("a/b", Some(chunk))));
+    assert_eq!(LagHistoryChunk::decode_record(&key, None), Some(("a/b", None)));
+    assert_eq!(LagHistoryChunk::decode_record(b"other/1/g", None), None);
     for end in 0..value.len() {
         // A truncated value can still be valid, with fewer topics.
-        let found = Chunk::decode_record(&key, Some(&value[..end]));
+        let found = LagHistoryChunk::decode_record(&key, Some(&value[..end]));
         assert!(found.is_none() || end < 6, "{end}");
     }
     // This malformed value declares a hundred million rows.
     let huge = [&[0, 1, 1, b't'][..], &[0x80, 0xc2, 0xd7, 0x2f], &[0, 0xff, 0xff, 0x7f]].concat();
-    assert_eq!(Chunk::decode_record(&key, Some(&huge)), None);
+    assert_eq!(LagHistoryChunk::decode_record(&key, Some(&huge)), None);
 }
 
 /// Simulates a month of lag history for 100 partitions in 10 topics. Half of the partitions are fully consumed, and the
@@ -167,10 +168,10 @@ fn invalid_chunk_records_are_skipped() {
 #[test]
 fn encoded_lag_history_takes_at_most_two_bytes_per_sample() {
     let (mut history, mut log, mut rng) =
-        (GroupHistory::default(), FakeCompactedLog::default(), types::SeededRng::new(7));
+        (GroupLagHistory::default(), FakeCompactedLog::default(), types::SeededRng::new(7));
     let names: Vec<Arc<str>> = (0..10).map(|at| format!("topic-number-{at}").into()).collect();
     let mut lags = [1_000_i64; 100];
-    // Sample once an hour, except on the last day, the only one retained at minute resolution.
+    // Sample once an hour, but every minute on the last day, because per-minute samples are retained for only one day.
     let (days, last) = (32 * 24 * 60, 31 * 24 * 60);
     for minute in (0..last).step_by(60).chain(last..days) {
         let now = DAY_START_MS + minute * MINUTE_MS;

@@ -1,6 +1,6 @@
 //! Converts chunks into time series for lag history queries.
 
-use super::{Chunk, ChunkKind, MINUTE_MS};
+use super::{ChunkKind, LagHistoryChunk, MINUTE_MS};
 use crate::trend::LagMeasurement;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -32,10 +32,10 @@ type SeriesKey<'a> = (&'a Arc<str>, Option<usize>);
 /// milliseconds. Uses minute resolution if per-minute samples are retained for that long, and hour resolution
 /// otherwise.
 #[must_use]
-pub fn build_series(chunks: &[Chunk], now_ms: i64, since_ms: i64, topic: Option<&str>) -> Vec<LagSeries> {
+pub fn build_series(chunks: &[LagHistoryChunk], now_ms: i64, since_ms: i64, topic: Option<&str>) -> Vec<LagSeries> {
     let since_ms = since_ms.clamp(0, MONTH_MS);
-    let topics = if since_ms <= DAY_MS { ChunkKind::TopicMinutes } else { ChunkKind::Hours };
-    let partitions = if since_ms <= HOUR_MS { ChunkKind::PartitionMinutes } else { ChunkKind::Hours };
+    let topics = if since_ms <= DAY_MS { ChunkKind::PerMinuteByTopic } else { ChunkKind::Hourly };
+    let partitions = if since_ms <= HOUR_MS { ChunkKind::PerMinuteByPartition } else { ChunkKind::Hourly };
     let mut found: BTreeMap<SeriesKey<'_>, (ChunkKind, BTreeMap<i64, LagMeasurement>)> = BTreeMap::new();
     for chunk in chunks {
         for (row_topic, partition, measures) in chunk.rows() {

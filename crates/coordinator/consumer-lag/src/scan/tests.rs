@@ -1,4 +1,4 @@
-use super::{BatchScan, ReadableRecords};
+use super::{ReadableRecordScanner, ReadableRecords};
 use record::control::{ControlRecord, EndTxnMarker};
 use record::{BatchBuilder, BatchOptions, NewRecord};
 use types::{Offset, ProducerEpoch, ProducerId, Timestamp};
@@ -30,7 +30,7 @@ fn with_base_offset(base: i64, mut batch: Vec<u8>) -> Vec<u8> {
 }
 
 fn count_readable(bytes: &[u8], aborted: &[(i64, i64)], from: i64, end: i64) -> ReadableRecords {
-    let mut walk = BatchScan::new(from, end);
+    let mut walk = ReadableRecordScanner::new(from, end);
     walk.add_aborted(aborted.iter().copied());
     walk.scan_batches(bytes);
     walk.finish(false)
@@ -38,7 +38,7 @@ fn count_readable(bytes: &[u8], aborted: &[(i64, i64)], from: i64, end: i64) -> 
 
 #[test]
 fn markers_and_aborted_records_are_not_counted() {
-    // A group that has read everything is positioned at the marker.
+    // A group that has read all records has its offset at the transaction marker.
     assert_eq!(count_readable(&abort_marker_batch(10, 7), &[], 10, 11), ReadableRecords::default());
     let log = [
         producer_batch(0, -1, 4),
@@ -102,12 +102,16 @@ fn compacted_records_are_not_counted() {
 }
 
 #[test]
-fn batch_truncated_after_its_header_is_counted_as_a_whole_batch() {
+fn truncated_batch_is_counted_using_its_header() {
     let (first, second) = (producer_batch(0, -1, 50), producer_batch(50, -1, 5));
-    let mut walk = BatchScan::new(0, 55);
+    let mut walk = ReadableRecordScanner::new(0, 55);
     assert_eq!(walk.scan_batches(&first[..100]), first.len());
     assert_eq!((walk.next_offset(), walk.is_done()), (50, false));
     assert_eq!(walk.scan_batches(&second), second.len());
     assert_eq!((walk.is_done(), walk.finish(true).records), (true, 55));
-    assert_eq!(BatchScan::new(0, 55).scan_batches(&first[..60]), 0, "an incomplete header should cover no bytes");
+    assert_eq!(
+        ReadableRecordScanner::new(0, 55).scan_batches(&first[..60]),
+        0,
+        "an incomplete header should cover no bytes"
+    );
 }

@@ -1,18 +1,18 @@
-//! Tests of batching and response release, using a simple counter machine.
+//! Tests of how a shard batches records and when it releases responses, using a state machine that keeps a counter.
 
 use super::{ReleaseCondition, Shard};
 use crate::testing::{TestDriver, run_random_steps};
 use crate::{
-    BatchKind, Effects, Now, PendingRequestId, RecordOrigin, StateMachine, TransactionEnd, TransactionOutcome,
+    BatchKind, CurrentTime, Effects, PendingRequestId, RecordOrigin, StateMachine, TransactionEnd, TransactionOutcome,
 };
-use types::{ApiError, ErrorCode, Monotonic, Offset, ProducerEpoch, ProducerId, SeededRng, Timestamp};
+use types::{ApiError, ErrorCode, MonotonicTime, Offset, ProducerEpoch, ProducerId, SeededRng, Timestamp};
 
 /// A test state machine whose state is the sum of its records. Each time its timer fires, it adds 1 to the sum.
 #[derive(Default)]
 struct CounterMachine {
     sum: u64,
     /// Enables a deliberate bug that the test harness must detect: the sum changes without a record being written.
-    skips_record: bool,
+    has_skip_record_bug: bool,
 }
 
 impl StateMachine for CounterMachine {
@@ -27,9 +27,9 @@ impl StateMachine for CounterMachine {
 
     fn end_transaction(&mut self, _: ProducerId, _: TransactionOutcome) {}
 
-    fn on_loaded(&mut self, _: Now, _: &mut Effects<Self>) {}
+    fn on_loaded(&mut self, _: CurrentTime, _: &mut Effects<Self>) {}
 
-    fn on_timer(&mut self, now: Now, timer: &u8, effects: &mut Effects<Self>) {
+    fn on_timer(&mut self, now: CurrentTime, timer: &u8, effects: &mut Effects<Self>) {
         effects.append(1);
         effects.schedule_timer(*timer, now.monotonic.plus_millis(1_000));
     }
@@ -57,7 +57,7 @@ fn ready_responses(shard: &mut Shard<CounterMachine>) -> Vec<(u64, u64)> {
 
 fn open_shard() -> Shard<CounterMachine> {
     let mut shard = Shard::new(CounterMachine::default());
-    shard.finish_loading(Now { monotonic: Monotonic(0), wall: Timestamp(0) }, Offset(5), Offset(5));
+    shard.finish_loading(CurrentTime { monotonic: MonotonicTime(0), wall: Timestamp(0) }, Offset(5), Offset(5));
     shard
 }
 
@@ -74,7 +74,7 @@ fn response_waits_until_its_records_are_committed() {
 }
 
 #[test]
-fn read_only_response_waits_for_uncommitted_state() {
+fn read_only_response_waits_until_earlier_writes_commit() {
     let mut shard = open_shard();
     request_sum(&mut shard, 1);
     assert_eq!(ready_responses(&mut shard), [(1, 0)], "the response should be immediate when everything is committed");
@@ -90,7 +90,7 @@ fn read_only_response_waits_for_uncommitted_state() {
 }
 
 #[test]
-fn requests_during_in_flight_batch_share_the_next_batch() {
+fn requests_share_next_batch_while_previous_batch_is_in_flight() {
     let mut shard = open_shard();
     request_add(&mut shard, 1, 1);
     assert_eq!(shard.take_batch().expect("an idle shard should return a batch immediately").records, [1]);
@@ -150,7 +150,7 @@ fn operation_with_atomic_parts_can_span_batches() {
     shard.run_operation(|_, effects| {
         for number in [200_000, 200_001, 200_002] {
             effects.append(number);
-            effects.end_atomic_part();
+            effects.allow_batch_split();
         }
     });
     assert_eq!(shard.take_batch().expect("a full batch should be available").records, [200_000, 200_001]);
@@ -162,19 +162,22 @@ fn operation_with_atomic_parts_can_span_batches() {
 /// Transactional batches are appended immediately, because the partition's log is queried to find out whether a
 /// transaction has ended.
 #[test]
-fn transactional_records_get_their_own_batch_without_waiting_for_commit() {
+fn transactional_batch_does_not_wait_for_previous_batch_to_commit() {
     let mut shard = open_shard();
     let transaction = (ProducerId(7), ProducerEpoch(0));
     let end = TransactionEnd { transaction, outcome: TransactionOutcome::Commit, coordinator_epoch: 3 };
     request_add(&mut shard, 1, 1);
-    assert_eq!(shard.take_batch().expect("an idle shard should return a batch immediately").kind, BatchKind::Plain);
+    assert_eq!(
+        shard.take_batch().expect("an idle shard should return a batch immediately").kind,
+        BatchKind::NonTransactional
+    );
     shard.on_appended(Offset(6));
     request_add(&mut shard, 2, 2);
     assert!(shard.take_batch().is_none(), "no batch should be returned until the first one is committed");
     shard.run_operation(|_, effects| {
         effects.append_in_transaction(3, transaction);
         effects.append_in_transaction(4, transaction);
-        effects.end_atomic_part();
+        effects.allow_batch_split();
         effects.end_transaction(end);
     });
     request_add(&mut shard, 3, 5);
@@ -184,7 +187,7 @@ fn transactional_records_get_their_own_batch_without_waiting_for_commit() {
         shard.on_appended(Offset(6 + i64::try_from(batches.len()).expect("few")));
     }
     let of_transaction = (vec![3, 4], BatchKind::InTransaction(transaction));
-    assert_eq!(batches, [(vec![2], BatchKind::Plain), of_transaction, (vec![], BatchKind::End(end))]);
+    assert_eq!(batches, [(vec![2], BatchKind::NonTransactional), of_transaction, (vec![], BatchKind::End(end))]);
 }
 
 #[test]
@@ -221,37 +224,37 @@ fn high_watermark_never_decreases() {
 #[test]
 fn timers_fire_and_their_records_are_staged() {
     let mut shard = open_shard();
-    shard.run_operation(|_, effects| effects.schedule_timer(1, Monotonic(5)));
-    shard.tick(Now { monotonic: Monotonic(4), wall: Timestamp(0) });
-    assert_eq!(shard.staged_len(), 0);
-    shard.tick(Now { monotonic: Monotonic(5), wall: Timestamp(0) });
-    assert_eq!((shard.staged_len(), shard.machine().sum), (1, 1));
-    assert_eq!(shard.next_deadline(), Some(Monotonic(5).plus_millis(1_000)));
+    shard.run_operation(|_, effects| effects.schedule_timer(1, MonotonicTime(5)));
+    shard.tick(CurrentTime { monotonic: MonotonicTime(4), wall: Timestamp(0) });
+    assert_eq!(shard.unappended_change_count(), 0);
+    shard.tick(CurrentTime { monotonic: MonotonicTime(5), wall: Timestamp(0) });
+    assert_eq!((shard.unappended_change_count(), shard.state_machine().sum), (1, 1));
+    assert_eq!(shard.next_deadline(), Some(MonotonicTime(5).plus_millis(1_000)));
 }
 
 struct CounterDriver {
-    skips_record: bool,
+    has_skip_record_bug: bool,
 }
 
 impl TestDriver for CounterDriver {
     type Machine = CounterMachine;
 
     fn new_machine(&mut self) -> CounterMachine {
-        CounterMachine { sum: 0, skips_record: self.skips_record }
+        CounterMachine { sum: 0, has_skip_record_bug: self.has_skip_record_bug }
     }
 
     fn send_random_request(
         &mut self,
         rng: &mut SeededRng,
         machine: &mut CounterMachine,
-        now: Now,
+        now: CurrentTime,
         ticket: PendingRequestId,
         effects: &mut Effects<CounterMachine>,
     ) {
         let number = rng.below(10);
         match rng.below(4) {
             0 => effects.schedule_timer(1, now.monotonic.plus_millis(50)),
-            1 if machine.skips_record => machine.sum += 1,
+            1 if machine.has_skip_record_bug => machine.sum += 1,
             _ => effects.append(number),
         }
         if number == 9 {
@@ -279,7 +282,7 @@ impl TestDriver for CounterDriver {
 #[test]
 fn correct_state_machine_passes_the_randomized_test_harness() {
     for seed in 0..50 {
-        run_random_steps(&mut CounterDriver { skips_record: false }, seed, 500);
+        run_random_steps(&mut CounterDriver { has_skip_record_bug: false }, seed, 500);
     }
 }
 
@@ -288,6 +291,6 @@ fn correct_state_machine_passes_the_randomized_test_harness() {
 #[should_panic(expected = "the replayed state differs from the live state")]
 fn state_change_without_record_is_detected() {
     for seed in 0..50 {
-        run_random_steps(&mut CounterDriver { skips_record: true }, seed, 500);
+        run_random_steps(&mut CounterDriver { has_skip_record_bug: true }, seed, 500);
     }
 }

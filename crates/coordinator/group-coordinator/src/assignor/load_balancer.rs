@@ -20,7 +20,8 @@ pub(super) struct MemberLoadBalancer {
     high_start: usize,
     /// Members from this index on have no partition to give up.
     high_end: usize,
-    /// One past the index in `sorted_members` of the next member to give up a partition. Counts down to `high_start`.
+    /// The index in `sorted_members` just after the next member to give up a partition. It decreases toward
+    /// `high_start`.
     high_next: usize,
     /// The number of partitions that each of the most loaded members (the high range) had before the current round.
     high_level: i64,

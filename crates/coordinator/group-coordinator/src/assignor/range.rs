@@ -1,7 +1,8 @@
-//! Range assignor: assigns each topic's partitions in order to its subscribers in order, static members first.
+//! The range assignor. It divides each topic's partitions into contiguous ranges and assigns them to the topic's
+//! subscribers in order, static members first.
 //!
-//! Members with the same subscription get the same partitions of all topics that have the same partition count, as
-//! joins on co-partitioned topics require.
+//! If members have the same subscription, each member gets the same partition numbers in all topics with the same
+//! partition count, as joins on co-partitioned topics require.
 
 use super::{GroupAssignment, GroupSpec, MemberSpec, TopicPartitions};
 use std::cmp::Ordering;

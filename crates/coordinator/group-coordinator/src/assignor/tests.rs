@@ -174,7 +174,7 @@ fn uniform_assignor_is_balanced_complete_and_sticky() {
 }
 
 #[test]
-fn heterogeneous_uniform_is_complete_and_locally_balanced() {
+fn uniform_assignor_balances_groups_with_different_subscriptions() {
     for seed in 0..300 {
         let mut rng = SeededRng::new(seed);
         let mut world = random_group(&mut rng, true);

@@ -28,8 +28,9 @@ pub(super) fn assign(group: &GroupSpec<'_>) -> GroupAssignment {
         let quota = least + usize::from(may_have_extra);
         let (retained, left) = retain_partitions(index, member.assigned, quota, &holders, &mut free);
         members.push(retained);
-        // If partitions do not divide evenly, some members get one extra. A member that is below its quota leaves its
-        // extra partition to a later member, as long as enough members remain to take all extras.
+        // If the partitions do not divide evenly, some members get one extra. A member that does not already own enough
+        // partitions to fill its quota passes the extra one on to a later member, provided that enough members remain
+        // to take all the extras.
         let skips_extra = left > 0 && may_have_extra && count - index > extra;
         let left = left - usize::from(skips_extra);
         extra -= usize::from(may_have_extra && !skips_extra);

@@ -141,7 +141,7 @@ fn balance_topic(topic: &mut TopicAssignmentState, loads: &mut [usize]) -> usize
         owner.iter().for_each(|owner| owned.entry(*owner).or_default().push(partition));
     }
     let mut moved = 0;
-    while let Some((from, partition)) = next_to_move(&mut levels, &mut owned, loads) {
+    while let Some((from, partition)) = next_partition_to_move(&mut levels, &mut owned, loads) {
         let to = levels.next_low(loads);
         if levels.is_balanced() {
             break;
@@ -154,10 +154,10 @@ fn balance_topic(topic: &mut TopicAssignmentState, loads: &mut [usize]) -> usize
     moved
 }
 
-/// Picks the next partition to move, and returns its owner's index and the partition. The owner is the most loaded
-/// subscriber that still has a partition it held at the start of this balancing pass, and the last such partition is
-/// picked. A partition is therefore never moved twice in one pass.
-fn next_to_move(
+/// Picks the next partition to move, and returns its owner's index and the partition. It picks the last movable
+/// partition of the most loaded subscriber that has one. A partition is movable only if it has not changed owner during
+/// this balancing pass, so no partition moves twice in one pass.
+fn next_partition_to_move(
     levels: &mut MemberLoadBalancer,
     owned: &mut BTreeMap<usize, Vec<usize>>,
     loads: &[usize],

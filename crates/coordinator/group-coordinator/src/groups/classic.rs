@@ -42,18 +42,18 @@ pub(crate) use sync::{heartbeat, sync};
 pub(crate) use timers::{on_loaded, on_timer};
 
 use crate::group_id::GroupId;
-use crate::groups::{Groups, Timer};
+use crate::groups::{GroupShardState, Timer};
 use crate::rebalance_history::{PartitionOwners, RebalanceHistories};
 use crate::record::RECORD_BYTES_MAX;
 use crate::{EventCounters, Record, Settings, error_from_code};
-use coordinator_core::{Effects, Now};
+use coordinator_core::{CurrentTime, Effects};
 use protocol::consumer_protocol;
 use protocol::messages::group_metadata_key::GroupMetadataKey;
 use protocol::messages::group_metadata_value::{GroupMetadataValue, MemberMetadata};
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use types::{ApiError, ErrorCode, Monotonic, SeededRng};
+use types::{ApiError, ErrorCode, MonotonicTime, SeededRng};
 
 /// The protocol type of consumers.
 pub const CONSUMER_PROTOCOL_TYPE: &str = "consumer";
@@ -114,32 +114,32 @@ pub struct ClassicGroup {
     /// Member ids by instance id.
     static_members: BTreeMap<String, String>,
     /// Members that were assigned an ID and must rejoin with it, with their deadlines (KIP-394).
-    pending_joins: BTreeMap<String, Monotonic>,
+    pending_joins: BTreeMap<String, MonotonicTime>,
     pending_syncs: BTreeSet<String>,
-    join_deadline: Option<(Monotonic, JoinWait)>,
-    sync_deadline: Option<Monotonic>,
+    join_deadline: Option<(MonotonicTime, JoinWait)>,
+    sync_deadline: Option<MonotonicTime>,
     new_member_added: bool,
     /// The subscribed topics, if the members are consumers and their subscriptions can be parsed.
     subscribed: Option<BTreeSet<String>>,
 }
 
 /// The context for an operation on a classic group.
-pub(crate) struct StepContext<'a> {
+pub(crate) struct OperationContext<'a> {
     pub(crate) id: GroupId,
-    pub(crate) now: Now,
+    pub(crate) now: CurrentTime,
     pub(crate) settings: &'a Settings,
     pub(crate) rng: &'a mut SeededRng,
     pub(crate) history: &'a mut RebalanceHistories,
     pub(crate) counters: &'a mut EventCounters,
-    pub(crate) effects: &'a mut Effects<Groups>,
+    pub(crate) effects: &'a mut Effects<GroupShardState>,
 }
 
-impl StepContext<'_> {
-    fn schedule_timer(&mut self, at: Monotonic) {
+impl OperationContext<'_> {
+    fn schedule_timer(&mut self, at: MonotonicTime) {
         self.effects.schedule_timer(Timer::Group(GroupId::clone(&self.id)), at);
     }
 
-    fn deadline_after_ms(&self, ms: i32) -> Monotonic {
+    fn deadline_after_ms(&self, ms: i32) -> MonotonicTime {
         self.now.monotonic.plus_millis(i64::from(ms))
     }
 
@@ -150,7 +150,7 @@ impl StepContext<'_> {
 
 impl ClassicGroup {
     /// Creates an empty group for a first JoinGroup request.
-    pub(crate) fn new(now: Now) -> Self {
+    pub(crate) fn new(now: CurrentTime) -> Self {
         Self { state_timestamp: now.wall.0, ..Self::new_simple() }
     }
 
@@ -224,7 +224,7 @@ impl ClassicGroup {
         member
     }
 
-    fn transition(&mut self, to: State, now: Now) {
+    fn transition(&mut self, to: State, now: CurrentTime) {
         self.previous = self.state;
         self.state = to;
         self.state_timestamp = now.wall.0;
@@ -438,7 +438,7 @@ impl ClassicGroup {
     /// Returns UNKNOWN_MEMBER_ID, FENCED_INSTANCE_ID, ILLEGAL_GENERATION or REBALANCE_IN_PROGRESS, as Kafka does.
     pub(crate) fn check_commit(
         &mut self,
-        step: &mut StepContext<'_>,
+        step: &mut OperationContext<'_>,
         member_id: &str,
         instance: Option<&str>,
         generation: i32,
@@ -447,7 +447,7 @@ impl ClassicGroup {
             return Ok(());
         }
         if generation >= 0 || !member_id.is_empty() || instance.is_some() {
-            self.check_committer(member_id, instance, generation)?;
+            self.validate_offset_committer(member_id, instance, generation)?;
         } else if self.state != State::Empty {
             return Err(error_from_code(ErrorCode::UnknownMemberId));
         }
@@ -466,7 +466,7 @@ impl ClassicGroup {
     /// # Errors
     ///
     /// Returns UNKNOWN_MEMBER_ID, FENCED_INSTANCE_ID or ILLEGAL_GENERATION.
-    pub(crate) fn check_committer(
+    pub(crate) fn validate_offset_committer(
         &self,
         member_id: &str,
         instance: Option<&str>,

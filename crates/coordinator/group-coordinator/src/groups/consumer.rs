@@ -34,10 +34,10 @@ mod heartbeat;
 mod leave;
 mod member;
 mod offsets;
+mod operation_context;
 mod reconcile;
 mod records;
 pub(crate) mod regex;
-mod step;
 mod target;
 #[cfg(test)]
 pub(crate) mod test_support;
@@ -45,13 +45,13 @@ mod validate;
 
 pub use fence::TopicAuthorizer;
 pub(crate) use fence::{ConsumerRuntimeState, on_loaded, on_timer};
-pub(crate) use hash::TopicHashes;
+pub(crate) use hash::TopicHashCache;
 pub(crate) use heartbeat::heartbeat;
 pub use member::{Member, MemberState, OwnedPartitions};
-pub use regex::ResolvedRegex;
 #[cfg(test)]
-pub(crate) use step::ConfigOverrides;
-pub(crate) use step::{Config, GroupConfigOverrides, StepContext};
+pub(crate) use operation_context::ConfigOverrides;
+pub(crate) use operation_context::{ConsumerGroupConfig, GroupConfigOverrides, OperationContext};
+pub use regex::ResolvedRegex;
 
 use crate::assignor::TopicPartitions;
 use crate::rebalance_history::PartitionOwners;
@@ -79,7 +79,7 @@ pub struct ConsumerGroup {
     members: BTreeMap<String, Member>,
     target_assignments: BTreeMap<String, TopicPartitions>,
     resolved_regexes: BTreeMap<String, ResolvedRegex>,
-    /// Whether the log still has the partition metadata record written by Kafka before 4.1.
+    /// Whether the log still contains the legacy partition metadata record, which Kafka wrote before version 4.1.
     has_partition_metadata: bool,
     /// Member ids by instance id.
     static_members: BTreeMap<String, String>,
@@ -90,7 +90,8 @@ pub struct ConsumerGroup {
 }
 
 impl Default for ConsumerGroup {
-    /// Creates a group without records. As in Kafka, it starts at epoch 1 with an empty target for that epoch.
+    /// Creates a group to which no records have been applied. As in Kafka, the group starts at epoch 1 with an empty
+    /// target assignment for that epoch.
     fn default() -> Self {
         Self {
             epoch: 1,
@@ -200,7 +201,7 @@ impl ConsumerGroup {
 
     /// Returns the topics that a member subscribes to by name or by regular expression.
     fn subscribed_topics_of<'a>(&'a self, member: &'a Member) -> impl Iterator<Item = &'a str> {
-        let resolved = member.regex().and_then(|regex| self.resolved_regexes.get(regex));
+        let resolved = member.subscribed_regex().and_then(|regex| self.resolved_regexes.get(regex));
         let by_regex = resolved.into_iter().flat_map(|resolved| &resolved.topics);
         member.topics.iter().chain(by_regex).map(String::as_str)
     }
@@ -252,12 +253,12 @@ impl ConsumerGroup {
         let members = self.members.keys();
         let mut all: Vec<Record> =
             members.clone().map(|member| records::current_assignment_tombstone(id, member)).collect();
-        all.extend(members.clone().map(|member| records::target_tombstone(id, member)));
+        all.extend(members.clone().map(|member| records::target_assignment_tombstone(id, member)));
         all.push(records::target_epoch_tombstone(id));
         all.extend(members.map(|member| records::member_tombstone(id, member)));
         all.extend(self.resolved_regexes.keys().map(|regex| records::regex_tombstone(id, regex)));
         all.push(records::partition_metadata_tombstone(id));
-        all.push(records::epoch_tombstone(id));
+        all.push(records::group_epoch_tombstone(id));
         all
     }
 }
@@ -297,7 +298,7 @@ impl ConsumerGroup {
         if let Some(instance) = &member.instance_id {
             self.static_members.insert(instance.clone(), id.to_owned());
         }
-        if let Some(regex) = member.regex() {
+        if let Some(regex) = member.subscribed_regex() {
             *self.regex_subscribers.entry(regex.to_owned()).or_default() += 1;
         }
         for (topic, partition) in member.all_partitions() {
@@ -318,7 +319,7 @@ impl ConsumerGroup {
         {
             self.static_members.remove(instance);
         }
-        if let Some(regex) = member.regex()
+        if let Some(regex) = member.subscribed_regex()
             && let Some(count) = self.regex_subscribers.get_mut(regex)
         {
             *count -= 1;

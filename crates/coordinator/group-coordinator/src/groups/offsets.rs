@@ -29,8 +29,8 @@ pub struct CommittedOffset {
     pub expire_timestamp: i64,
     /// The topic ID, or zero if the commit did not include it.
     pub topic_id: Uuid,
-    /// The position of this commit in the order of all offset commits in the shard. Used to decide which of two commits
-    /// is later.
+    /// A sequence number that increases with each offset commit in the shard. Used to decide which of two commits is
+    /// later.
     sequence: u64,
 }
 

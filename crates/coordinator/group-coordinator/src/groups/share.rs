@@ -8,7 +8,7 @@
 //! The group moves from `Empty` to `Stable` when the first member joins, and back when the last member leaves or times
 //! out.
 //!
-//! [`ShareGroup`] holds exactly the state in its records. Session timers are kept separately in [`SoftState`] and restart
+//! [`ShareGroup`] holds exactly the state in its records. Session timers are kept separately in [`ShareRuntimeState`] and restart
 //! when a shard loads.
 
 mod assignor;
@@ -18,21 +18,21 @@ mod heartbeat;
 mod leave;
 mod member;
 mod offsets;
+mod operation_context;
 mod records;
-mod soft_state;
+mod runtime_state;
 mod states;
-mod step;
 mod target;
 
-pub(crate) use configs::Configs;
+pub(crate) use configs::ShareGroupConfigs;
 pub use heartbeat::HeartbeatOutcome;
 pub(crate) use heartbeat::heartbeat;
 pub use member::Member;
 pub use offsets::{AlterOffsetsResult, ShareStateDeletion};
-pub use soft_state::SoftState;
-pub(crate) use soft_state::{on_loaded, on_timer};
+pub(crate) use operation_context::OperationContext;
+pub use runtime_state::ShareRuntimeState;
+pub(crate) use runtime_state::{on_loaded, on_timer};
 pub use states::{InitializeStateRequest, PartitionsByTopicId, StatePartitionMetadata};
-pub(crate) use step::StepContext;
 
 use crate::assignor::TopicPartitions;
 use crate::groups::Group;
@@ -65,7 +65,8 @@ pub struct ShareGroup {
 }
 
 impl Default for ShareGroup {
-    /// Creates a group without records. As in Kafka, it starts at epoch 1 with an empty target for that epoch.
+    /// Creates a group to which no records have been applied. As in Kafka, the group starts at epoch 1 with an empty
+    /// target assignment for that epoch.
     fn default() -> Self {
         Self {
             epoch: 1,
@@ -134,7 +135,7 @@ impl ShareGroup {
     }
 
     /// Returns the topics that are subscribed to or have state in the share coordinator.
-    pub(crate) fn topics(&self) -> BTreeSet<&str> {
+    pub(crate) fn subscribed_or_state_topics(&self) -> BTreeSet<&str> {
         let with_states =
             self.states.iter().flat_map(|states| states.initialized.values()).map(|(name, _)| name.as_str());
         self.subscribed_topics().into_iter().chain(with_states).collect()
@@ -149,11 +150,11 @@ impl ShareGroup {
         let members = self.members.keys();
         let mut all: Vec<Record> =
             members.clone().map(|member| records::current_assignment_tombstone(id, member)).collect();
-        all.extend(members.clone().map(|member| records::target_tombstone(id, member)));
+        all.extend(members.clone().map(|member| records::target_assignment_tombstone(id, member)));
         all.push(records::target_epoch_tombstone(id));
         all.extend(members.map(|member| records::member_tombstone(id, member)));
         all.push(records::state_metadata_tombstone(id));
-        all.push(records::epoch_tombstone(id));
+        all.push(records::group_epoch_tombstone(id));
         all
     }
 }
@@ -168,7 +169,7 @@ fn not_found_error(found: Option<&Group>, id: &str) -> ApiError {
 }
 
 /// Returns the error for an offset commit or fetch on a share group, which has no committed offsets.
-pub(crate) fn no_offsets_error(id: &str) -> ApiError {
+pub(crate) fn not_consumer_group_error(id: &str) -> ApiError {
     ApiError::new(ErrorCode::GroupIdNotFound, format!("Group {id} is not a consumer group."))
 }
 

@@ -1,13 +1,13 @@
 //! Statistics for a shard's metrics: group and offset counts, and activity since the last poll.
 
-use crate::groups::{Group, Groups, classic, consumer, share, streams};
+use crate::groups::{Group, GroupShardState, classic, consumer, share, streams};
 use std::collections::BTreeMap;
 
 /// Event counters, as in Kafka's `group-coordinator-metrics`. They are not part of the replayed state, so loading a log
 /// does not change them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct EventCounters {
-    /// Completed classic group rebalances (generations that the leader has assigned).
+    /// Completed classic group rebalances. A rebalance completes when the group leader sends its assignment.
     pub classic_rebalances: u64,
     /// Consumer group epoch bumps.
     pub consumer_rebalances: u64,
@@ -51,7 +51,7 @@ impl Default for GroupCounts {
     }
 }
 
-impl Groups {
+impl GroupShardState {
     /// Returns and resets the activity counters.
     pub fn take_counters(&mut self) -> EventCounters {
         std::mem::take(&mut self.counters)

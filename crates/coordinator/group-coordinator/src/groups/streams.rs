@@ -14,7 +14,7 @@
 //! - `Empty` when the last member is removed.
 //!
 //! [`StreamsGroup`] holds exactly the state in its records. Session timers, the topology's topic requirements and
-//! members' reported task offsets are kept separately in [`SoftState`] and are rebuilt when a shard loads.
+//! members' reported task offsets are kept separately in [`StreamsRuntimeState`] and are rebuilt when a shard loads.
 //!
 //! A heartbeat is fully validated before anything changes ([`validate`]). After that, each record is applied as it is
 //! created, so later steps see earlier changes.
@@ -26,11 +26,11 @@ mod heartbeat;
 mod leave;
 mod member;
 mod offsets;
+mod operation_context;
 mod reconcile;
 mod records;
 mod response;
-mod soft_state;
-mod step;
+mod runtime_state;
 mod target;
 mod tasks;
 #[cfg(test)]
@@ -38,15 +38,15 @@ pub(crate) mod test_support;
 mod topology;
 mod validate;
 
-pub(crate) use configs::Configs;
+pub(crate) use configs::StreamsGroupConfigs;
 pub use describe::DescribeOptions;
 pub(crate) use heartbeat::heartbeat;
 pub use member::{Member, MemberState};
-pub use response::Heartbeat;
-pub use soft_state::SoftState;
-pub(crate) use soft_state::{on_loaded, on_timer};
-pub(crate) use step::StepContext;
-pub use tasks::{Role, Task, Tasks};
+pub(crate) use operation_context::OperationContext;
+pub use response::StreamsHeartbeatResult;
+pub use runtime_state::StreamsRuntimeState;
+pub(crate) use runtime_state::{on_loaded, on_timer};
+pub use tasks::{Task, TaskRole, Tasks};
 
 use crate::record::Record;
 use protocol::messages::streams_group_metadata_value::StreamsGroupMetadataValue;
@@ -64,8 +64,8 @@ pub(crate) const GROUP_TYPE: &str = "streams";
 /// A group of the streams protocol.
 #[derive(Clone, Debug, PartialEq)]
 pub struct StreamsGroup {
-    /// The group metadata record. It holds the group epoch, and the topic metadata hash and configs from the time when
-    /// that epoch began.
+    /// The group metadata record. It holds the group epoch, along with the topic metadata hash and the configs as they
+    /// were at the start of that epoch.
     metadata: StreamsGroupMetadataValue<'static>,
     target_epoch: i32,
     /// When the target assignment was computed, in ms since the Unix epoch. 0 means that the next assignment need not
@@ -189,7 +189,7 @@ impl StreamsGroup {
     }
 
     /// Returns whether a change to `topic` can affect the configured topology.
-    pub(crate) fn depends_on(&self, topic: &str) -> bool {
+    pub(crate) fn topology_depends_on(&self, topic: &str) -> bool {
         self.topology.as_ref().is_some_and(|known| topology::required_topics(known).contains(topic))
     }
 
@@ -203,10 +203,10 @@ impl StreamsGroup {
         let members = self.members.keys();
         let mut all: Vec<Record> =
             members.clone().map(|member| records::current_assignment_tombstone(id, member)).collect();
-        all.extend(members.clone().map(|member| records::target_tombstone(id, member)));
+        all.extend(members.clone().map(|member| records::target_assignment_tombstone(id, member)));
         all.push(records::target_epoch_tombstone(id));
         all.extend(members.map(|member| records::member_tombstone(id, member)));
-        all.push(records::epoch_tombstone(id));
+        all.push(records::group_epoch_tombstone(id));
         all.push(records::topology_tombstone(id));
         all
     }

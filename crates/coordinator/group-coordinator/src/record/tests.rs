@@ -27,7 +27,7 @@ fn records_round_trip() {
 }
 
 #[test]
-fn key_starts_with_type_and_value_with_version() {
+fn key_starts_with_record_type_and_value_starts_with_version() {
     let key =
         m::offset_commit_key::OffsetCommitKey { group: Cow::Borrowed("g"), topic: Cow::Borrowed("t"), partition: 3 };
     let plain = Record::Offset(key.clone(), Some(Default::default()));

@@ -5,7 +5,7 @@
 //! Checks that no two members consume the same partition and that the log holds the group's full state.
 
 use coordinator_core::testing::{TestDriver, run_random_steps};
-use coordinator_core::{Effects, Now, PendingRequestId};
+use coordinator_core::{CurrentTime, Effects, PendingRequestId};
 use metadata::{MetadataChanges, MetadataImage, MetadataProvenance};
 use protocol::consumer_protocol;
 use protocol::messages as m;
@@ -13,7 +13,7 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use thalweg_group_coordinator::consumer::State;
-use thalweg_group_coordinator::{Group, Groups, Reply, RequestContext, Settings, classic};
+use thalweg_group_coordinator::{Group, GroupShardState, Reply, RequestContext, Settings, classic};
 use types::{ApiError, NodeId, Offset, SeededRng, Uuid};
 
 type Partitions = BTreeSet<(Uuid, i32)>;
@@ -54,7 +54,7 @@ struct ConsumerDriver {
     members_created: u32,
     machines_created: u64,
     /// Whether classic-protocol members take part.
-    is_mixed: bool,
+    has_classic_members: bool,
     /// Whether the group was a classic group when it last had members. Used to count how often the group's type
     /// changes.
     was_classic: Option<bool>,
@@ -70,7 +70,7 @@ const STATIC_CLIENT_INDEX: usize = 0;
 const REGEX_CLIENT: usize = 1;
 
 /// Encodes a classic member's subscription to `t`.
-fn subscription_to_t() -> Vec<u8> {
+fn encode_subscription() -> Vec<u8> {
     let subscription = m::consumer_protocol_subscription::ConsumerProtocolSubscription {
         topics: vec!["t".into()],
         ..Default::default()
@@ -82,7 +82,7 @@ fn subscription_to_t() -> Vec<u8> {
 fn range_protocol() -> m::join_group_request::JoinGroupRequestProtocol<'static> {
     m::join_group_request::JoinGroupRequestProtocol {
         name: "range".into(),
-        metadata: subscription_to_t().into(),
+        metadata: encode_subscription().into(),
         ..Default::default()
     }
 }
@@ -148,9 +148,9 @@ impl ConsumerDriver {
     fn send_classic_request(
         &mut self,
         at: usize,
-        groups: &mut Groups,
+        groups: &mut GroupShardState,
         cx: RequestContext<'_>,
-        effects: &mut Effects<Groups>,
+        effects: &mut Effects<GroupShardState>,
     ) {
         let client = &mut self.clients[at];
         let member_id = || Cow::Owned(client.id.clone());
@@ -274,7 +274,7 @@ impl ConsumerDriver {
     }
 
     /// Applies the client's last assignment: it revokes partitions first and only then takes new ones.
-    fn apply_assignment(&mut self, at: usize, groups: &Groups) {
+    fn apply_assignment(&mut self, at: usize, groups: &GroupShardState) {
         let client = &mut self.clients[at];
         if client.has.is_subset(&client.received_assignment) {
             client.has.clone_from(&client.received_assignment);
@@ -284,7 +284,7 @@ impl ConsumerDriver {
         self.check_owners(groups);
     }
 
-    fn count_migrations(&mut self, groups: &Groups) {
+    fn count_migrations(&mut self, groups: &GroupShardState) {
         let is_classic = match groups.group("g") {
             Some(Group::Consumer(group, _)) if !group.is_empty() => false,
             Some(Group::Classic(group)) if !group.members().is_empty() => true,
@@ -294,7 +294,7 @@ impl ConsumerDriver {
         self.migrations += u32::from(before.is_some_and(|before| before != is_classic));
     }
 
-    fn check_owners(&self, groups: &Groups) {
+    fn check_owners(&self, groups: &GroupShardState) {
         // Check only clients that are still members. A removed client keeps consuming, because it does not learn of its
         // removal until its next request.
         let is_member = |id: &String| match groups.group("g") {
@@ -317,9 +317,9 @@ impl ConsumerDriver {
 }
 
 impl TestDriver for ConsumerDriver {
-    type Machine = Groups;
+    type Machine = GroupShardState;
 
-    fn new_machine(&mut self) -> Groups {
+    fn new_machine(&mut self) -> GroupShardState {
         self.clients.resize(CLIENT_COUNT, Client::default());
         if self.partitions == 0 {
             self.partitions = 6;
@@ -330,16 +330,16 @@ impl TestDriver for ConsumerDriver {
         settings.classic_initial_rebalance_delay_ms = 100;
         // Use a new seed, so that generated member IDs do not repeat after a coordinator move.
         self.machines_created += 1;
-        Groups::new(Arc::new(settings), self.image.clone(), SeededRng::new(self.machines_created))
+        GroupShardState::new(Arc::new(settings), self.image.clone(), SeededRng::new(self.machines_created))
     }
 
     fn send_random_request(
         &mut self,
         rng: &mut SeededRng,
-        groups: &mut Groups,
-        now: Now,
+        groups: &mut GroupShardState,
+        now: CurrentTime,
         request_id: PendingRequestId,
-        effects: &mut Effects<Groups>,
+        effects: &mut Effects<GroupShardState>,
     ) {
         self.count_migrations(groups);
         let at = usize::try_from(rng.below(CLIENT_COUNT as u64)).expect("few");
@@ -355,17 +355,17 @@ impl TestDriver for ConsumerDriver {
                     groups.on_metadata(now, self.image.clone(), &[Uuid(1)], effects);
                     effects.reply(request_id, Ok(Reply::Done));
                 }
-                _ => groups.list(cx, &thalweg_group_coordinator::Filter::default(), effects),
+                _ => groups.list(cx, &thalweg_group_coordinator::ListGroupsFilter::default(), effects),
             }
             return;
         }
         self.client_by_request.insert(request_id, at);
         if self.clients[at].id.is_empty() {
-            self.clients[at].is_classic = self.is_mixed && rng.below(4) > 0;
+            self.clients[at].is_classic = self.has_classic_members && rng.below(4) > 0;
         }
         if self.clients[at].is_classic {
             if self.clients[at].next == NextClassicRequest::Heartbeat && rng.below(15) == 0 {
-                // The client stops consuming.
+                // The client stops consuming and leaves the group.
                 let leaving = m::leave_group_request::MemberIdentity {
                     member_id: std::mem::take(&mut self.clients[at]).id.into(),
                     ..Default::default()
@@ -439,7 +439,7 @@ impl TestDriver for ConsumerDriver {
         self.clients.iter_mut().for_each(|client| client.in_flight = None);
     }
 
-    fn check_same_state(&self, live: &Groups, folded: &Groups) -> Result<(), String> {
+    fn check_same_state(&self, live: &GroupShardState, folded: &GroupShardState) -> Result<(), String> {
         if live.offsets() != folded.offsets() {
             return Err(format!("live offsets are {:?}, but the log gives {:?}", live.offsets(), folded.offsets()));
         }
@@ -483,7 +483,7 @@ fn consumer_groups_keep_invariants_under_random_operations() {
 fn mixed_protocol_groups_keep_invariants_under_random_operations() {
     let mut migrations = 0;
     for seed in 0..150 {
-        let mut consumers = ConsumerDriver { is_mixed: true, ..ConsumerDriver::default() };
+        let mut consumers = ConsumerDriver { has_classic_members: true, ..ConsumerDriver::default() };
         run_random_steps(&mut consumers, seed, 800);
         migrations += consumers.migrations;
     }

@@ -5,14 +5,14 @@ mod consumers;
 mod streams;
 
 use coordinator_core::testing::{TestDriver, run_random_steps};
-use coordinator_core::{Effects, Now, PendingRequestId};
+use coordinator_core::{CurrentTime, Effects, PendingRequestId};
 use metadata::MetadataImage;
 use protocol::messages as m;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use thalweg_group_coordinator::classic::State;
-use thalweg_group_coordinator::{Group, Groups, Reply, RequestContext, Settings};
+use thalweg_group_coordinator::{Group, GroupShardState, Reply, RequestContext, Settings};
 use types::{ApiError, SeededRng};
 
 #[derive(Clone, Debug, Default)]
@@ -23,7 +23,7 @@ struct Client {
     must_sync: bool,
 }
 
-/// Six clients in two groups.
+/// Test driver that simulates six classic-protocol clients, spread over two groups.
 #[derive(Default)]
 struct ClassicDriver {
     clients: Vec<Client>,
@@ -35,14 +35,14 @@ const CLIENT_COUNT: usize = 6;
 /// Index of the static member.
 const STATIC_CLIENT_INDEX: usize = 5;
 
-fn group_of(client: usize) -> &'static str {
+fn group_id_for_client(client: usize) -> &'static str {
     if client.is_multiple_of(2) { "even" } else { "odd" }
 }
 
 impl ClassicDriver {
     fn join_request(&self, client: usize) -> m::join_group_request::JoinGroupRequest<'static> {
         m::join_group_request::JoinGroupRequest {
-            group_id: Cow::Borrowed(group_of(client)),
+            group_id: Cow::Borrowed(group_id_for_client(client)),
             session_timeout_ms: 10_000,
             rebalance_timeout_ms: 20_000,
             member_id: Cow::Owned(self.clients[client].id.clone()),
@@ -64,7 +64,7 @@ impl ClassicDriver {
             ..Default::default()
         });
         m::sync_group_request::SyncGroupRequest {
-            group_id: Cow::Borrowed(group_of(client)),
+            group_id: Cow::Borrowed(group_id_for_client(client)),
             generation_id: one.generation,
             member_id: Cow::Owned(one.id.clone()),
             assignments: assignments.collect(),
@@ -79,7 +79,7 @@ impl ClassicDriver {
     ) -> m::offset_commit_request::OffsetCommitRequest<'static> {
         use m::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
         m::offset_commit_request::OffsetCommitRequest {
-            group_id: Cow::Borrowed(group_of(client)),
+            group_id: Cow::Borrowed(group_id_for_client(client)),
             generation_id_or_member_epoch: self.clients[client].generation,
             member_id: Cow::Owned(self.clients[client].id.clone()),
             retention_time_ms: -1,
@@ -98,21 +98,21 @@ impl ClassicDriver {
 }
 
 impl TestDriver for ClassicDriver {
-    type Machine = Groups;
+    type Machine = GroupShardState;
 
-    fn new_machine(&mut self) -> Groups {
+    fn new_machine(&mut self) -> GroupShardState {
         self.clients.resize(CLIENT_COUNT, Client::default());
         let settings = Settings { classic_initial_rebalance_delay_ms: 100, ..Settings::default() };
-        Groups::new(Arc::new(settings), MetadataImage::default(), SeededRng::new(1))
+        GroupShardState::new(Arc::new(settings), MetadataImage::default(), SeededRng::new(1))
     }
 
     fn send_random_request(
         &mut self,
         rng: &mut SeededRng,
-        groups: &mut Groups,
-        now: Now,
+        groups: &mut GroupShardState,
+        now: CurrentTime,
         request_id: PendingRequestId,
-        effects: &mut Effects<Groups>,
+        effects: &mut Effects<GroupShardState>,
     ) {
         let client = usize::try_from(rng.below(CLIENT_COUNT as u64)).expect("few");
         self.client_by_request.insert(request_id, (client, self.clients[client].id.clone()));
@@ -122,7 +122,7 @@ impl TestDriver for ClassicDriver {
             0 => groups.leave(
                 cx,
                 &m::leave_group_request::LeaveGroupRequest {
-                    group_id: Cow::Borrowed(group_of(client)),
+                    group_id: Cow::Borrowed(group_id_for_client(client)),
                     members: vec![m::leave_group_request::MemberIdentity {
                         member_id: Cow::Owned(one.id.clone()),
                         ..Default::default()
@@ -131,7 +131,7 @@ impl TestDriver for ClassicDriver {
                 },
                 effects,
             ),
-            1 => groups.delete(cx, &[group_of(client)], effects),
+            1 => groups.delete(cx, &[group_id_for_client(client)], effects),
             2..6 => groups.commit_offsets(
                 cx,
                 &self.offset_commit_request(client, i64::try_from(rng.below(1_000)).expect("small")),
@@ -140,7 +140,7 @@ impl TestDriver for ClassicDriver {
             6..10 => groups.heartbeat(
                 cx,
                 &m::heartbeat_request::HeartbeatRequest {
-                    group_id: Cow::Borrowed(group_of(client)),
+                    group_id: Cow::Borrowed(group_id_for_client(client)),
                     generation_id: one.generation,
                     member_id: Cow::Owned(one.id.clone()),
                     ..Default::default()
@@ -192,11 +192,11 @@ impl TestDriver for ClassicDriver {
         self.client_by_request.clear();
     }
 
-    fn check_same_state(&self, live: &Groups, folded: &Groups) -> Result<(), String> {
+    fn check_same_state(&self, live: &GroupShardState, folded: &GroupShardState) -> Result<(), String> {
         if live.offsets() != folded.offsets() {
             return Err(format!("live offsets are {:?}, but the log gives {:?}", live.offsets(), folded.offsets()));
         }
-        for id in live.ids() {
+        for id in live.group_ids() {
             let (Some(Group::Classic(live)), Some(Group::Classic(folded))) = (live.group(id), folded.group(id)) else {
                 return Err(format!("{id} is not in the log"));
             };
@@ -220,7 +220,7 @@ impl TestDriver for ClassicDriver {
                 ));
             }
         }
-        let extra = folded.ids().find(|id| live.group(id).is_none());
+        let extra = folded.group_ids().find(|id| live.group(id).is_none());
         extra.map_or(Ok(()), |id| Err(format!("{id} is only in the log")))
     }
 }

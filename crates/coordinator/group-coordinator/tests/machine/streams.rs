@@ -1,11 +1,11 @@
-//! Runs the randomized machine harness with Kafka Streams threads: two processes with two threads each and one with a
-//! single thread. Runs include standbys, a static member, growing topics and coordinator moves.
+//! Runs the randomized state machine test harness with five Kafka Streams threads in three processes (two, two and
+//! one). Runs include standby tasks, a static member, topics that gain partitions, and coordinator moves.
 //!
 //! Checks that no two members run the same active task, that no process holds a task twice, and that the log holds the
 //! group's full state.
 
 use coordinator_core::testing::{TestDriver, run_random_steps};
-use coordinator_core::{Effects, Now, PendingRequestId};
+use coordinator_core::{CurrentTime, Effects, PendingRequestId};
 use metadata::{MetadataChanges, MetadataImage, MetadataProvenance};
 use protocol::messages as m;
 use protocol::messages::streams_group_heartbeat_request as request;
@@ -13,7 +13,7 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use thalweg_group_coordinator::streams::State;
-use thalweg_group_coordinator::{Group, Groups, Reply, RequestContext, Settings};
+use thalweg_group_coordinator::{Group, GroupShardState, Reply, RequestContext, Settings};
 use types::{ApiError, Offset, SeededRng, Uuid};
 
 /// Subtopology and partition.
@@ -47,11 +47,11 @@ const CLIENT_COUNT: usize = 5;
 /// Index of the static member.
 const STATIC_CLIENT_INDEX: usize = 0;
 
-fn process_of(client: usize) -> usize {
+fn process_for_client(client: usize) -> usize {
     client / 2
 }
 
-/// The application's topics. They have the same partition count and grow together.
+/// The application's topics. The test adds partitions to all of them at once, so their partition counts stay equal.
 const TOPICS: [&str; 3] = ["text", "by-word", "counts"];
 
 fn set_topic_partitions(image: &mut MetadataImage, partitions: i32) {
@@ -123,7 +123,7 @@ impl StreamsDriver {
             instance_id: (at == STATIC_CLIENT_INDEX).then_some(Cow::Borrowed("fixed")),
             rebalance_timeout_ms: if is_joining { 20_000 } else { -1 },
             topology: is_joining.then(topology),
-            process_id: is_joining.then(|| format!("p{}", process_of(at)).into()),
+            process_id: is_joining.then(|| format!("p{}", process_for_client(at)).into()),
             active_tasks: is_full.then(|| to_task_ids(&client.has[0])),
             standby_tasks: is_full.then(|| to_task_ids(&client.has[1])),
             warmup_tasks: is_full.then(Vec::new),
@@ -131,10 +131,10 @@ impl StreamsDriver {
         }
     }
 
-    /// Applies one step of the client's last assignment. If the client holds tasks that are no longer assigned in that
-    /// role, it only revokes them. Otherwise, it takes the new tasks. Standby and active tasks are updated in the same
-    /// step.
-    fn apply_assignment(&mut self, at: usize, groups: &Groups) {
+    /// Moves the client one step toward the last assignment that it received. If the client holds active or standby
+    /// tasks that are not in that assignment, this step only revokes them. Otherwise, the client starts its new active
+    /// and standby tasks.
+    fn apply_assignment(&mut self, at: usize, groups: &GroupShardState) {
         let client = &mut self.clients[at];
         let revokes = |role: usize| !client.has[role].is_subset(&client.received_tasks[role]);
         if revokes(0) || revokes(1) {
@@ -148,7 +148,7 @@ impl StreamsDriver {
         self.check_owners(groups);
     }
 
-    fn check_owners(&self, groups: &Groups) {
+    fn check_owners(&self, groups: &GroupShardState) {
         // Check only clients that are still members. A removed client keeps running its tasks, because it does not
         // learn of its removal until its next request.
         let Some(Group::Streams(group, _)) = groups.group("g") else { return };
@@ -159,7 +159,7 @@ impl StreamsDriver {
                 assert_eq!(active.insert(task, at), None, "two members process {task:?}: {:?}", self.clients);
             }
             for task in client.has.iter().flatten() {
-                let before = of_process.insert((process_of(at), task), at);
+                let before = of_process.insert((process_for_client(at), task), at);
                 assert_eq!(before, None, "a process holds {task:?} twice: {:?}", self.clients);
             }
         }
@@ -167,9 +167,9 @@ impl StreamsDriver {
 }
 
 impl TestDriver for StreamsDriver {
-    type Machine = Groups;
+    type Machine = GroupShardState;
 
-    fn new_machine(&mut self) -> Groups {
+    fn new_machine(&mut self) -> GroupShardState {
         self.clients.resize(CLIENT_COUNT, Client::default());
         if self.partitions == 0 {
             self.partitions = 3;
@@ -179,16 +179,16 @@ impl TestDriver for StreamsDriver {
         settings.streams.assignment_interval.default_ms = 100;
         settings.streams.initial_rebalance_delay_ms = 100;
         settings.streams.standby_replicas = 1;
-        Groups::new(Arc::new(settings), self.image.clone(), SeededRng::new(1))
+        GroupShardState::new(Arc::new(settings), self.image.clone(), SeededRng::new(1))
     }
 
     fn send_random_request(
         &mut self,
         rng: &mut SeededRng,
-        groups: &mut Groups,
-        now: Now,
+        groups: &mut GroupShardState,
+        now: CurrentTime,
         request_id: PendingRequestId,
-        effects: &mut Effects<Groups>,
+        effects: &mut Effects<GroupShardState>,
     ) {
         let at = usize::try_from(rng.below(CLIENT_COUNT as u64)).expect("few");
         let cx = RequestContext { now, request_id, version: 1, client_id: "c", client_host: "/::1" };
@@ -261,7 +261,7 @@ impl TestDriver for StreamsDriver {
         self.clients.iter_mut().for_each(|client| client.in_flight_request = None);
     }
 
-    fn check_same_state(&self, live: &Groups, folded: &Groups) -> Result<(), String> {
+    fn check_same_state(&self, live: &GroupShardState, folded: &GroupShardState) -> Result<(), String> {
         match (live.group("g"), folded.group("g")) {
             (None, None) => Ok(()),
             (Some(Group::Streams(live, _)), Some(Group::Streams(folded, _))) if live == folded => Ok(()),

@@ -13,7 +13,7 @@ use std::borrow::Cow;
 
 const SNAPSHOT_RECORD_TYPE: i16 = 0;
 const UPDATE_RECORD_TYPE: i16 = 1;
-const VERSION: i16 = 0;
+const RECORD_VERSION: i16 = 0;
 
 /// One change of a share-partition's state.
 #[derive(Clone, Debug, PartialEq)]
@@ -34,14 +34,14 @@ impl Record {
                 let key = ShareSnapshotKey { group_id, topic_id, partition };
                 (
                     encode_with_prefix(SNAPSHOT_RECORD_TYPE, &key),
-                    value.as_ref().map(|value| encode_with_prefix(VERSION, value)),
+                    value.as_ref().map(|value| encode_with_prefix(RECORD_VERSION, value)),
                 )
             }
             Record::Update(key, value) => {
                 let (group_id, topic_id, partition) = (Cow::Borrowed(&*key.group), key.topic, key.partition);
                 (
                     encode_with_prefix(UPDATE_RECORD_TYPE, &ShareUpdateKey { group_id, topic_id, partition }),
-                    Some(encode_with_prefix(VERSION, value)),
+                    Some(encode_with_prefix(RECORD_VERSION, value)),
                 )
             }
         }
@@ -56,7 +56,7 @@ impl Record {
         let mut reader = Reader::new(key);
         match reader.i16()? {
             SNAPSHOT_RECORD_TYPE => {
-                let key = ShareSnapshotKey::decode(&mut reader, VERSION)?;
+                let key = ShareSnapshotKey::decode(&mut reader, RECORD_VERSION)?;
                 let key = SharePartitionKey {
                     group: key.group_id.as_ref().into(),
                     topic: key.topic_id,
@@ -70,7 +70,7 @@ impl Record {
                 Ok(Some(Record::Snapshot(key, value.transpose()?)))
             }
             UPDATE_RECORD_TYPE => {
-                let key = ShareUpdateKey::decode(&mut reader, VERSION)?;
+                let key = ShareUpdateKey::decode(&mut reader, RECORD_VERSION)?;
                 let key = SharePartitionKey {
                     group: key.group_id.as_ref().into(),
                     topic: key.topic_id,
@@ -91,9 +91,9 @@ impl Record {
     pub(super) fn size(&self) -> usize {
         let (key, value) = match self {
             Record::Snapshot(key, value) => {
-                (key, value.as_ref().map_or(0, |value| value.encoded_len(VERSION).unwrap_or(0)))
+                (key, value.as_ref().map_or(0, |value| value.encoded_len(RECORD_VERSION).unwrap_or(0)))
             }
-            Record::Update(key, value) => (key, value.encoded_len(VERSION).unwrap_or(0)),
+            Record::Update(key, value) => (key, value.encoded_len(RECORD_VERSION).unwrap_or(0)),
         };
         key.group.len() + value + 40
     }
@@ -101,7 +101,7 @@ impl Record {
 
 fn encode_with_prefix(prefix: i16, body: &impl Encode) -> Vec<u8> {
     let mut writer = Writer { buf: prefix.to_be_bytes().to_vec(), ..Writer::default() };
-    body.encode(&mut writer, VERSION).expect("a record should encode in its version");
+    body.encode(&mut writer, RECORD_VERSION).expect("a record should encode in its version");
     writer.buf
 }
 

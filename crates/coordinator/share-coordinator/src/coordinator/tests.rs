@@ -1,4 +1,5 @@
-//! Tests of the share coordinator against Kafka's records and the machine invariants.
+//! Tests that the share coordinator writes the same records as Kafka, and that it keeps its invariants under random
+//! operations.
 
 use super::*;
 use crate::delivery_state::{ACKNOWLEDGED, ARCHIVED, AVAILABLE};
@@ -6,10 +7,10 @@ use coordinator_core::testing::{TestDriver, run_random_steps};
 use metadata::MetadataChanges;
 use protocol::messages::partition_record::PartitionRecord;
 use protocol::messages::topic_record::TopicRecord;
-use types::{Monotonic, SeededRng, Timestamp};
+use types::{MonotonicTime, SeededRng, Timestamp};
 
 const TOPIC: Uuid = Uuid(7);
-const NOW: Now = Now { monotonic: Monotonic(0), wall: Timestamp(1_000) };
+const NOW: CurrentTime = CurrentTime { monotonic: MonotonicTime(0), wall: Timestamp(1_000) };
 
 fn image() -> MetadataImage {
     let mut image = MetadataImage::default();
@@ -102,8 +103,8 @@ fn stale_leader_and_state_epochs_are_fenced() {
     let late = StateUpdate { leader_epoch: 3, ..state_write(0, 0, &[]) };
     assert_eq!(write(&mut states, late).0, Err(ErrorCode::FencedStateEpoch));
     let (reply, _) =
-        run_and_apply(&mut states, |states, effects| states.summary(PendingRequestId(0), &key(0), effects));
-    let summary = Summary { state_epoch: 5, leader_epoch: 0, start: 9, complete_count: 0 };
+        run_and_apply(&mut states, |states, effects| states.read_summary(PendingRequestId(0), &key(0), effects));
+    let summary = ShareStateSummary { state_epoch: 5, leader_epoch: 0, start: 9, complete_count: 0 };
     assert_eq!(reply, Ok(Reply::Summary(summary)));
 }
 
@@ -117,7 +118,7 @@ fn topic_deletion_deletes_share_state() {
 }
 
 #[test]
-fn full_state_can_be_restored_from_snapshot_all_records_alone() {
+fn state_can_be_restored_from_latest_snapshots_alone() {
     let mut states = ShareStates::new(Settings::default(), image());
     let initial = InitialState { state_epoch: 0, start: 0 };
     let (reply, _) = run_and_apply(&mut states, |states, effects| {
@@ -142,7 +143,7 @@ fn full_state_can_be_restored_from_snapshot_all_records_alone() {
     assert!(!states.snapshot_all(NOW, &mut Effects::default()), "a second snapshot should not be needed");
 }
 
-/// Partition leaders that randomly write, read and reset state.
+/// Test driver that sends random requests to initialize, read, write and delete share-partition state.
 #[derive(Default)]
 struct LeaderDriver {
     pending_requests: usize,
@@ -159,7 +160,7 @@ impl TestDriver for LeaderDriver {
         &mut self,
         rng: &mut SeededRng,
         machine: &mut ShareStates,
-        now: Now,
+        now: CurrentTime,
         ticket: PendingRequestId,
         effects: &mut Effects<ShareStates>,
     ) {
@@ -170,7 +171,7 @@ impl TestDriver for LeaderDriver {
         match rng.below(10) {
             0 => machine.initialize(now, ticket, &key, InitialState { state_epoch: epoch, start: first }, effects),
             1 => machine.delete(ticket, &key, effects),
-            2 => machine.summary(ticket, &key, effects),
+            2 => machine.read_summary(ticket, &key, effects),
             3 => machine.read(now, ticket, &key, epoch, effects),
             _ => {
                 let batches = vec![batch(first, first + 3, AVAILABLE, 1), batch(first + 4, first + 4, ARCHIVED, 2)];

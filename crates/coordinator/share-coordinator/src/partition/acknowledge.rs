@@ -1,31 +1,31 @@
 //! Acknowledges and releases records: on a member's request, when it leaves, or when its lock expires.
 
 use super::{
-    AcquisitionLock, DeadLetterRange, DeliveryState, InFlightRange, Limits, RangeState, SharePartition, StateWrite,
-    state_after_release,
+    AcquisitionLock, DeadLetterRange, DeliveryState, InFlightRange, RangeState, SharePartition, SharePartitionConfig,
+    StateWrite, state_after_release,
 };
 use crate::StateBatch;
 use std::sync::Arc;
-use types::{ApiError, ErrorCode, Monotonic};
+use types::{ApiError, ErrorCode, MonotonicTime};
 
 /// Acknowledge types, with Kafka's numeric codes.
 mod ack_type {
     /// There is no record at this offset, because compaction removed it or the offset holds a transaction marker.
-    pub(super) const GAP: i8 = 0;
-    pub(super) const ACCEPT: i8 = 1;
-    pub(super) const RELEASE: i8 = 2;
-    pub(super) const REJECT: i8 = 3;
+    pub(super) const ACK_TYPE_GAP: i8 = 0;
+    pub(super) const ACK_TYPE_ACCEPT: i8 = 1;
+    pub(super) const ACK_TYPE_RELEASE: i8 = 2;
+    pub(super) const ACK_TYPE_REJECT: i8 = 3;
     /// The member needs more time and renews its lock (KIP-1222).
-    pub(super) const RENEW: i8 = 4;
+    pub(super) const ACK_TYPE_RENEW: i8 = 4;
 }
 
 /// A member's acknowledgement of a range of records.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Acknowledgement {
     /// The first offset.
-    pub first: i64,
+    pub first_offset: i64,
     /// The last offset.
-    pub last: i64,
+    pub last_offset: i64,
     /// The acknowledge types: one per record, or a single one for the entire range.
     pub ack_types: Vec<i8>,
 }
@@ -35,9 +35,9 @@ impl Acknowledgement {
     fn ranges_by_type(&self) -> Vec<(i64, i64, i8)> {
         let mut parts: Vec<(i64, i64, i8)> = Vec::new();
         if let [ack_type] = self.ack_types[..] {
-            return vec![(self.first, self.last, ack_type)];
+            return vec![(self.first_offset, self.last_offset, ack_type)];
         }
-        for (offset, ack_type) in (self.first..=self.last).zip(&self.ack_types) {
+        for (offset, ack_type) in (self.first_offset..=self.last_offset).zip(&self.ack_types) {
             match parts.last_mut() {
                 Some((_, last, before)) if before == ack_type => *last = offset,
                 _ => parts.push((offset, offset, *ack_type)),
@@ -72,14 +72,14 @@ impl SharePartition {
     /// never delivered. In that case nothing changes, except that renewed locks stay renewed.
     pub fn acknowledge(
         &mut self,
-        now: Monotonic,
-        limits: &Limits,
+        now: MonotonicTime,
+        limits: &SharePartitionConfig,
         member: &Arc<str>,
         all: &[Acknowledgement],
     ) -> Result<Option<StateWrite>, ApiError> {
         let mut deciding = AckChanges { write_id: self.write_count + 1, ..AckChanges::default() };
         let start = self.start;
-        for one in all.iter().filter(|one| one.last >= start) {
+        for one in all.iter().filter(|one| one.last_offset >= start) {
             let result = self.check_delivered(one).and_then(|()| {
                 let mut parts = one.ranges_by_type().into_iter();
                 parts.try_for_each(|(first, last, ack_type)| {
@@ -98,17 +98,17 @@ impl SharePartition {
 
     fn check_delivered(&self, one: &Acknowledgement) -> Result<(), ApiError> {
         let invalid = |reason: &'static str| Err(ApiError::new(ErrorCode::InvalidRequest, reason));
-        let from = one.first.max(self.start);
+        let from = one.first_offset.max(self.start);
         if self.ranges.range(..=from).next_back().is_none() {
             return Err(invalid_record_state(
                 "Batch record not found. The request batch offsets are not found in the cache.",
             ));
         }
-        let end = self.ranges.range(..=one.last).next_back().map_or(self.start, |(_, run)| run.original_range.1);
-        if end < one.first {
+        let end = self.ranges.range(..=one.last_offset).next_back().map_or(self.start, |(_, run)| run.original_range.1);
+        if end < one.first_offset {
             return invalid("Batch record not found. The first offset in request is past acquired records.");
         }
-        if end < one.last {
+        if end < one.last_offset {
             return invalid("Batch record not found. The last offset in request is past acquired records.");
         }
         Ok(())
@@ -116,8 +116,8 @@ impl SharePartition {
 
     fn apply_ack(
         &mut self,
-        now: Monotonic,
-        limits: &Limits,
+        now: MonotonicTime,
+        limits: &SharePartitionConfig,
         member: &Arc<str>,
         (first_offset, last_offset): (i64, i64),
         ack_type: i8,
@@ -127,21 +127,21 @@ impl SharePartition {
             return Ok(());
         }
         self.check_acquired_by(member, first_offset, last_offset)?;
-        if ack_type == ack_type::RENEW && !limits.renew_enabled {
+        if ack_type == ack_type::ACK_TYPE_RENEW && !limits.renew_enabled {
             return Err(invalid_record_state("Renewing acquisition locks is not enabled for the group."));
         }
         let number = deciding.write_id;
         for (first_offset, run) in self.ranges_within(first_offset, last_offset) {
             let RangeState::Acquired(lock) = &mut run.state else { continue };
             let outcome = match ack_type {
-                ack_type::RENEW => {
+                ack_type::ACK_TYPE_RENEW => {
                     lock.expires_at = now.plus_millis(i64::from(limits.lock_ms));
                     continue;
                 }
-                ack_type::ACCEPT => DeliveryState::Acknowledged,
-                ack_type::RELEASE => state_after_release(run.count, limits),
-                ack_type::REJECT if limits.has_dlq => DeliveryState::Archiving,
-                ack_type::REJECT | ack_type::GAP => DeliveryState::Archived,
+                ack_type::ACK_TYPE_ACCEPT => DeliveryState::Acknowledged,
+                ack_type::ACK_TYPE_RELEASE => state_after_release(run.count, limits),
+                ack_type::ACK_TYPE_REJECT if limits.has_dlq => DeliveryState::Archiving,
+                ack_type::ACK_TYPE_REJECT | ack_type::ACK_TYPE_GAP => DeliveryState::Archived,
                 _ => {
                     return Err(ApiError::new(
                         ErrorCode::InvalidRequest,
@@ -154,10 +154,10 @@ impl SharePartition {
             deciding.batches.push(StateBatch { first_offset, last_offset, state: outcome.code(), count });
             if outcome == DeliveryState::Archiving {
                 deciding.dead_letters.push(DeadLetterRange {
-                    first: first_offset,
-                    last: last_offset,
+                    first_offset: first_offset,
+                    last_offset: last_offset,
                     count,
-                    is_rejected: ack_type == ack_type::REJECT,
+                    is_rejected: ack_type == ack_type::ACK_TYPE_REJECT,
                 });
             }
         }
@@ -199,7 +199,13 @@ impl SharePartition {
     /// Handles the completion of a write to the share coordinator. If the write failed, its records stay acquired by
     /// the member that acknowledged them, unless that member's lock has expired. Returns whether more records can now
     /// be acquired.
-    pub fn complete_write(&mut self, now: Monotonic, limits: &Limits, write: &StateWrite, is_written: bool) -> bool {
+    pub fn complete_write(
+        &mut self,
+        now: MonotonicTime,
+        limits: &SharePartitionConfig,
+        write: &StateWrite,
+        is_written: bool,
+    ) -> bool {
         let start = self.start;
         let (mut is_free, mut earliest_expiry) = (false, self.next_lock_expiry);
         for batch in &write.batches {
@@ -225,13 +231,13 @@ impl SharePartition {
     }
 
     /// Releases all records held by a member that has left.
-    pub fn release_member(&mut self, limits: &Limits, member: &str) -> Option<StateWrite> {
-        self.release_where(limits, |lock| *lock.member == *member)
+    pub fn release_member_records(&mut self, limits: &SharePartitionConfig, member: &str) -> Option<StateWrite> {
+        self.release_locks_where(limits, |lock| *lock.member == *member)
     }
 
     /// Releases records whose lock has expired.
-    pub fn release_expired_locks(&mut self, now: Monotonic, limits: &Limits) -> Option<StateWrite> {
-        let write = self.release_where(limits, |lock| lock.expires_at <= now);
+    pub fn release_expired_locks(&mut self, now: MonotonicTime, limits: &SharePartitionConfig) -> Option<StateWrite> {
+        let write = self.release_locks_where(limits, |lock| lock.expires_at <= now);
         let locks = self.ranges.values().filter_map(|run| match &run.state {
             RangeState::Acquired(lock) => Some(lock.expires_at),
             RangeState::Is(_) | RangeState::PendingWrite(..) => None,
@@ -240,7 +246,11 @@ impl SharePartition {
         write
     }
 
-    fn release_where(&mut self, limits: &Limits, is_over: impl Fn(&AcquisitionLock) -> bool) -> Option<StateWrite> {
+    fn release_locks_where(
+        &mut self,
+        limits: &SharePartitionConfig,
+        is_over: impl Fn(&AcquisitionLock) -> bool,
+    ) -> Option<StateWrite> {
         let (mut batches, mut dead) = (Vec::new(), Vec::new());
         for (first_offset, run) in &mut self.ranges {
             let InFlightRange { last_offset, count, state, .. } = run;
@@ -253,7 +263,12 @@ impl SharePartition {
             *state = RangeState::Is(outcome);
             batches.push(StateBatch { first_offset, last_offset, state: outcome.code(), count });
             if outcome == DeliveryState::Archiving {
-                dead.push(DeadLetterRange { first: first_offset, last: last_offset, count, is_rejected: false });
+                dead.push(DeadLetterRange {
+                    first_offset: first_offset,
+                    last_offset: last_offset,
+                    count,
+                    is_rejected: false,
+                });
             }
         }
         if batches.is_empty() {
@@ -267,7 +282,7 @@ impl SharePartition {
     /// Archives records after their dead-letter write has completed or been abandoned.
     pub fn archive_dead_letters(&mut self, range: &DeadLetterRange) -> Option<StateWrite> {
         let mut batches = Vec::new();
-        for (first_offset, run) in self.ranges_within(range.first, range.last) {
+        for (first_offset, run) in self.ranges_within(range.first_offset, range.last_offset) {
             if run.state == RangeState::Is(DeliveryState::Archiving) {
                 run.state = RangeState::Is(DeliveryState::Archived);
                 let state = DeliveryState::Archived.code();

@@ -1,11 +1,12 @@
 //! Acquires records for a share group member. Released records are redelivered first, followed by records that were
 //! never delivered.
 
-use super::{AcquisitionLock, DeliveryState, InFlightRange, Limits, RangeState, SharePartition};
+use super::{AcquisitionLock, DeliveryState, InFlightRange, RangeState, SharePartition, SharePartitionConfig};
 use std::sync::Arc;
-use types::Monotonic;
+use types::MonotonicTime;
 
-/// The lowest delivery count at which redelivery can be throttled. Throttled records are redelivered in smaller groups.
+/// The lowest delivery count at which redelivery may be throttled, meaning that fewer records are redelivered at a
+/// time.
 const REDELIVERY_THROTTLE_THRESHOLD: i16 = 2;
 
 /// Whether a member acquires entire batches (KIP-1206).
@@ -21,9 +22,9 @@ pub enum AcquireMode {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LogBatch {
     /// The first offset.
-    pub first: i64,
+    pub first_offset: i64,
     /// The last offset.
-    pub last: i64,
+    pub last_offset_in_batch: i64,
     /// Whether the batch belongs to an aborted transaction and the group uses `read_committed`.
     pub is_aborted: bool,
 }
@@ -45,17 +46,17 @@ pub struct AcquireRequest {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AcquiredRange {
     /// The first offset.
-    pub first: i64,
+    pub first_offset: i64,
     /// The last offset.
-    pub last: i64,
+    pub last_offset: i64,
     /// The delivery count, including this delivery.
     pub count: i16,
 }
 
 /// The state of an acquisition in progress.
-struct Acquisition<'a> {
+struct AcquisitionProgress<'a> {
     lock: AcquisitionLock,
-    limits: &'a Limits,
+    limits: &'a SharePartitionConfig,
     request: &'a AcquireRequest,
     log: &'a [LogBatch],
     /// Number of records that may still be acquired.
@@ -63,10 +64,10 @@ struct Acquisition<'a> {
     acquired: Vec<AcquiredRange>,
 }
 
-impl Acquisition<'_> {
-    fn add_acquired(&mut self, first: i64, last: i64, count: i16) {
-        self.remaining_records -= last - first + 1;
-        self.acquired.push(AcquiredRange { first, last, count });
+impl AcquisitionProgress<'_> {
+    fn add_acquired(&mut self, first_offset: i64, last_offset: i64, count: i16) {
+        self.remaining_records -= last_offset - first_offset + 1;
+        self.acquired.push(AcquiredRange { first_offset, last_offset, count });
     }
 }
 
@@ -75,7 +76,7 @@ impl SharePartition {
     /// offset to the last one that may be needed. Returns `None` if nothing can be acquired until records are
     /// acknowledged.
     #[must_use]
-    pub fn fetch_range(&self, limits: &Limits, records_max: i64) -> Option<(i64, i64)> {
+    pub fn fetch_range(&self, limits: &SharePartitionConfig, records_max: i64) -> Option<(i64, i64)> {
         let (mut from, mut left) = (None, records_max);
         for (first, last) in self.available_ranges() {
             from.get_or_insert(first);
@@ -102,31 +103,33 @@ impl SharePartition {
         })
     }
 
-    /// Acquires records for a member from `log`, the batches read starting at `from`. `from` must come from
-    /// [`SharePartition::fetch_range`]. Records of aborted transactions are archived instead of acquired.
+    /// Acquires records for a member. `log` holds the batches that were read starting at offset `from`, which must be
+    /// the start of the range returned by [`SharePartition::fetch_range`]. Records of aborted transactions are archived
+    /// instead of acquired.
     pub fn acquire(
         &mut self,
-        now: Monotonic,
-        limits: &Limits,
+        now: MonotonicTime,
+        limits: &SharePartitionConfig,
         request: &AcquireRequest,
         from: i64,
         log: &[LogBatch],
     ) -> Vec<AcquiredRange> {
         let (Some(first), Some(last)) = (log.first(), log.last()) else { return Vec::new() };
-        if last.last < self.start || request.records_max <= 0 {
+        if last.last_offset_in_batch < self.start || request.records_max <= 0 {
             return Vec::new();
         }
         let capacity = limits.max_record_locks - self.in_flight_count();
         let (remaining_records, last) = match capacity {
-            1.. => (request.records_max.min(capacity), last.last),
+            1.. => (request.records_max.min(capacity), last.last_offset_in_batch),
             // The limit on in-flight records is reached, so only released records can be acquired and no new ones.
-            _ => (request.records_max.min(self.next - from), last.last.min(self.next - 1)),
+            _ => (request.records_max.min(self.next - from), last.last_offset_in_batch.min(self.next - 1)),
         };
-        self.archive_compacted_offsets(from, first.first);
+        self.archive_compacted_offsets(from, first.first_offset);
         let expires_at = now.plus_millis(i64::from(limits.lock_ms));
         let lock = AcquisitionLock { member: Arc::clone(&request.member), expires_at };
-        let mut acquisition = Acquisition { lock, limits, request, log, remaining_records, acquired: Vec::new() };
-        let mut at = first.first.max(self.start);
+        let mut acquisition =
+            AcquisitionProgress { lock, limits, request, log, remaining_records, acquired: Vec::new() };
+        let mut at = first.first_offset.max(self.start);
         while at <= last && acquisition.remaining_records > 0 {
             let around = self.ranges.range(..=at).next_back().filter(|(_, run)| run.last_offset >= at);
             let next =
@@ -134,7 +137,7 @@ impl SharePartition {
             at = match next {
                 Some((first, (_, end))) if first <= at => {
                     let end = end.min(last);
-                    if !self.reacquire(&mut acquisition, at, end) {
+                    if !self.acquire_for_redelivery(&mut acquisition, at, end) {
                         break;
                     }
                     end + 1
@@ -150,7 +153,7 @@ impl SharePartition {
         acquired
     }
 
-    /// Archives the offsets from `from` up to `to`, which compaction has removed from the log.
+    /// Archives the offsets in `from..to`, whose records compaction has removed from the log.
     fn archive_compacted_offsets(&mut self, from: i64, to: i64) {
         if to <= from {
             return;
@@ -182,12 +185,12 @@ impl SharePartition {
     }
 
     /// Acquires never-delivered records in this range. Returns the last offset covered.
-    fn acquire_new(&mut self, acquisition: &mut Acquisition<'_>, first: i64, last: i64) -> i64 {
+    fn acquire_new(&mut self, acquisition: &mut AcquisitionProgress<'_>, first: i64, last: i64) -> i64 {
         let end = if acquisition.remaining_records < last - first + 1 {
             // Extend to the end of the batch that contains the last requested record.
             let target_last = first + acquisition.remaining_records - 1;
-            let batch = acquisition.log.iter().rfind(|batch| batch.first <= target_last);
-            batch.map_or(target_last, |batch| batch.last.max(target_last)).min(last)
+            let batch = acquisition.log.iter().rfind(|batch| batch.first_offset <= target_last);
+            batch.map_or(target_last, |batch| batch.last_offset_in_batch.max(target_last)).min(last)
         } else {
             last
         };
@@ -199,10 +202,10 @@ impl SharePartition {
             AcquireMode::BatchOptimized => {
                 let mut from = first;
                 if end - first + 1 > request.batch_size {
-                    for batch in log.iter().take_while(|batch| batch.first <= end) {
-                        if batch.first - from >= request.batch_size {
-                            self.lock_new(acquisition, from, batch.first - 1, batch.first - 1);
-                            from = batch.first;
+                    for batch in log.iter().take_while(|batch| batch.first_offset <= end) {
+                        if batch.first_offset - from >= request.batch_size {
+                            self.lock_new(acquisition, from, batch.first_offset - 1, batch.first_offset - 1);
+                            from = batch.first_offset;
                         }
                     }
                 }
@@ -219,7 +222,7 @@ impl SharePartition {
 
     /// Starts tracking the never-delivered records from `first` to `last_offset`. Records up to `last_locked` are acquired,
     /// and later records stay available.
-    fn lock_new(&mut self, acquisition: &mut Acquisition<'_>, first: i64, last_offset: i64, last_locked: i64) {
+    fn lock_new(&mut self, acquisition: &mut AcquisitionProgress<'_>, first: i64, last_offset: i64, last_locked: i64) {
         let original_range = (first, last_offset);
         let locked = InFlightRange {
             last_offset: last_locked,
@@ -245,7 +248,7 @@ impl SharePartition {
     ///
     /// Records with a high delivery count are handed out in progressively smaller groups, and one at a time on the last
     /// attempt. This keeps a poison record from using up the delivery attempts of the records around it.
-    fn reacquire(&mut self, acquisition: &mut Acquisition<'_>, first: i64, last: i64) -> bool {
+    fn acquire_for_redelivery(&mut self, acquisition: &mut AcquisitionProgress<'_>, first: i64, last: i64) -> bool {
         let limit = acquisition.limits.max_deliveries;
         let throttled_from = REDELIVERY_THROTTLE_THRESHOLD.max(limit.saturating_add(1) / 2);
         let free: Vec<(i64, i16)> = self
@@ -276,7 +279,7 @@ impl SharePartition {
             }
             allowed = part.map_or(allowed, |part: i64| allowed.min((part - acquired).max(1)));
             self.split_range_at(first + allowed);
-            self.relock(acquisition, first);
+            self.lock_range_for_redelivery(acquisition, first);
             acquired += allowed;
             let is_full = acquisition.request.mode == AcquireMode::RecordLimit && acquisition.remaining_records <= 0;
             if allowed < len || is_last_attempt || is_full || part.is_some_and(|part| acquired >= part) {
@@ -286,16 +289,18 @@ impl SharePartition {
         !(is_throttled && acquired > 0)
     }
 
-    fn relock(&mut self, acquisition: &mut Acquisition<'_>, first: i64) {
+    fn lock_range_for_redelivery(&mut self, acquisition: &mut AcquisitionProgress<'_>, first: i64) {
         let Some(run) = self.ranges.get_mut(&first) else { return };
         run.count = run.count.saturating_add(1);
         run.state = RangeState::Acquired(acquisition.lock.clone());
         let (last, count) = (run.last_offset, run.count);
         match acquisition.acquired.last_mut() {
             Some(before)
-                if before.last + 1 == first && before.count == count && before.first >= run.original_range.0 =>
+                if before.last_offset + 1 == first
+                    && before.count == count
+                    && before.first_offset >= run.original_range.0 =>
             {
-                before.last = last;
+                before.last_offset = last;
                 acquisition.remaining_records -= last - first + 1;
             }
             _ => acquisition.add_acquired(first, last, count),
@@ -308,15 +313,16 @@ impl SharePartition {
         for batch in log.iter().filter(|batch| batch.is_aborted) {
             let mut rest = Vec::with_capacity(left.len() + 1);
             for one in left {
-                let (first, last) = (one.first.max(batch.first), one.last.min(batch.last));
+                let (first, last) =
+                    (one.first_offset.max(batch.first_offset), one.last_offset.min(batch.last_offset_in_batch));
                 if first > last {
                     rest.push(one);
                     continue;
                 }
                 self.ranges_within(first, last)
                     .for_each(|(_, run)| run.state = RangeState::Is(DeliveryState::Archived));
-                rest.extend((one.first < first).then(|| AcquiredRange { last: first - 1, ..one }));
-                rest.extend((last < one.last).then(|| AcquiredRange { first: last + 1, ..one }));
+                rest.extend((one.first_offset < first).then(|| AcquiredRange { last_offset: first - 1, ..one }));
+                rest.extend((last < one.last_offset).then(|| AcquiredRange { first_offset: last + 1, ..one }));
             }
             left = rest;
         }

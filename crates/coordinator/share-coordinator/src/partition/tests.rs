@@ -10,8 +10,8 @@ const ACK_TYPE_NAMES: [&str; 5] = ["gap", "accept", "release", "reject", "renew"
 const STATE_NAMES: [&str; 5] = ["available", "acquired", "acknowledged", "archiving", "archived"];
 
 struct SharePartitionFixture {
-    now: Monotonic,
-    limits: Limits,
+    now: MonotonicTime,
+    limits: SharePartitionConfig,
     log: Vec<LogBatch>,
     partition: SharePartition,
 }
@@ -41,16 +41,22 @@ fn format_write(write: Option<&StateWrite>) -> String {
         format!("{} {state} x{}", format_range(batch.first_offset, batch.last_offset), batch.count)
     });
     let batches = batches.collect::<Vec<_>>().join(", ");
-    let dead = write.dead_letters.iter().map(|dead| format!(" dead {}", format_range(dead.first, dead.last)));
+    let dead =
+        write.dead_letters.iter().map(|dead| format!(" dead {}", format_range(dead.first_offset, dead.last_offset)));
     format!("from {} {} done: {batches}{}", write.start, write.complete_count, dead.collect::<String>())
 }
 
 impl SharePartitionFixture {
     fn new() -> Self {
-        let limits =
-            Limits { lock_ms: 5_000, max_record_locks: 2_000, max_deliveries: 5, renew_enabled: true, has_dlq: false };
+        let limits = SharePartitionConfig {
+            lock_ms: 5_000,
+            max_record_locks: 2_000,
+            max_deliveries: 5,
+            renew_enabled: true,
+            has_dlq: false,
+        };
         let partition = SharePartition::new(0, &[]).expect("an empty state should be valid");
-        Self { now: Monotonic(0), limits, log: Vec::new(), partition }
+        Self { now: MonotonicTime(0), limits, log: Vec::new(), partition }
     }
 
     fn apply_event(&mut self, words: &[&str]) -> String {
@@ -58,7 +64,11 @@ impl SharePartitionFixture {
             ["log", batches @ ..] => {
                 let batches = batches.iter().map(|batch| {
                     let (first_offset, last_offset) = parse_offset_range(batch.trim_end_matches('!'));
-                    LogBatch { first: first_offset, last: last_offset, is_aborted: batch.ends_with('!') }
+                    LogBatch {
+                        first_offset: first_offset,
+                        last_offset_in_batch: last_offset,
+                        is_aborted: batch.ends_with('!'),
+                    }
                 });
                 self.log = batches.collect();
                 String::new()
@@ -98,10 +108,15 @@ impl SharePartitionFixture {
             }
             ["dead-lettered", offsets] => {
                 let (first_offset, last_offset) = parse_offset_range(offsets);
-                let dead = DeadLetterRange { first: first_offset, last: last_offset, count: 0, is_rejected: false };
+                let dead = DeadLetterRange {
+                    first_offset: first_offset,
+                    last_offset: last_offset,
+                    count: 0,
+                    is_rejected: false,
+                };
                 format_write(self.partition.archive_dead_letters(&dead).as_ref())
             }
-            [member, "leaves"] => format_write(self.partition.release_member(&self.limits, member).as_ref()),
+            [member, "leaves"] => format_write(self.partition.release_member_records(&self.limits, member).as_ref()),
             [member, "acquires", count, options @ ..] => {
                 self.acquire(member, count.parse().expect("the count should parse"), options)
             }
@@ -114,7 +129,8 @@ impl SharePartitionFixture {
                 });
                 let ack_types = ack_types.map(|at| i8::try_from(at).expect("few")).collect();
                 let (first_offset, last_offset) = parse_offset_range(offsets);
-                let acknowledgement = Acknowledgement { first: first_offset, last: last_offset, ack_types };
+                let acknowledgement =
+                    Acknowledgement { first_offset: first_offset, last_offset: last_offset, ack_types };
                 self.acknowledge(member, &[acknowledgement], *verb == "acknowledges")
             }
             other => panic!("unknown event {other:?}"),
@@ -127,12 +143,13 @@ impl SharePartitionFixture {
             return "lock limit reached".to_owned();
         };
         // A read starts at the batch that contains `from`, or at the next existing batch.
-        let after = self.log.iter().filter(|batch| batch.last >= from).enumerate();
+        let after = self.log.iter().filter(|batch| batch.last_offset_in_batch >= from).enumerate();
         let log: Vec<LogBatch> =
-            after.take_while(|(at, batch)| *at == 0 || batch.first <= to).map(|(_, batch)| *batch).collect();
+            after.take_while(|(at, batch)| *at == 0 || batch.first_offset <= to).map(|(_, batch)| *batch).collect();
         let request = AcquireRequest { member: member.into(), mode, records_max, batch_size: records_max };
         let acquired = self.partition.acquire(self.now, &self.limits, &request, from, &log);
-        let acquired = acquired.iter().map(|one| format!("{} x{}", format_range(one.first, one.last), one.count));
+        let acquired =
+            acquired.iter().map(|one| format!("{} x{}", format_range(one.first_offset, one.last_offset), one.count));
         let acquired = acquired.collect::<Vec<_>>().join(", ");
         if acquired.is_empty() { "nothing".to_owned() } else { acquired }
     }
@@ -181,11 +198,15 @@ fn every_record_completes_under_random_member_behavior() {
         play.limits.max_record_locks = 40;
         let mut at = 0;
         while at < 120 {
-            let last = at + rng.below(9) as i64;
-            play.log.push(LogBatch { first: at, last, is_aborted: rng.below(12) == 0 });
-            at = last + 1 + if rng.below(10) == 0 { rng.below(4) as i64 } else { 0 };
+            let last_offset = at + rng.below(9) as i64;
+            play.log.push(LogBatch {
+                first_offset: at,
+                last_offset_in_batch: last_offset,
+                is_aborted: rng.below(12) == 0,
+            });
+            at = last_offset + 1 + if rng.below(10) == 0 { rng.below(4) as i64 } else { 0 };
         }
-        let end = play.log.last().expect("some").last + 1;
+        let end = play.log.last().expect("some").last_offset_in_batch + 1;
         let members = ["a", "b", "c"];
         for step in 0.. {
             assert!(step < 20_000, "seed {seed}: {:#?}", play.partition);
@@ -198,13 +219,13 @@ fn every_record_completes_under_random_member_behavior() {
                     play.acquire(member, 1 + rng.below(12) as i64, options);
                 }
                 _ => {
-                    let locked_range = play.partition.ranges.iter().find_map(|(first, run)| match &run.state {
-                        RangeState::Acquired(lock) if *lock.member == *member => Some((*first, run.last_offset)),
+                    let locked_range = play.partition.ranges.iter().find_map(|(first_offset, run)| match &run.state {
+                        RangeState::Acquired(lock) if *lock.member == *member => Some((*first_offset, run.last_offset)),
                         _ => None,
                     });
-                    let Some((first, last)) = locked_range else { continue };
-                    let last = first + rng.below((last - first + 1) as u64) as i64;
-                    let one = Acknowledgement { first, last, ack_types: vec![rng.below(5) as i8] };
+                    let Some((first_offset, last_offset)) = locked_range else { continue };
+                    let last_offset = first_offset + rng.below((last_offset - first_offset + 1) as u64) as i64;
+                    let one = Acknowledgement { first_offset, last_offset, ack_types: vec![rng.below(5) as i8] };
                     let outcome = play.acknowledge(member, &[one], rng.below(5) > 0);
                     assert!(outcome.starts_with("from") || outcome == "nothing", "seed {seed}: {outcome}");
                 }

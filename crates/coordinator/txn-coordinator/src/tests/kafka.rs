@@ -1,14 +1,14 @@
 //! Byte-for-byte comparison with the records that Apache Kafka 4.4.0 wrote for the same operations.
 
 use super::{TxnFixture, producer};
-use crate::{Entry, Record};
+use crate::{Record, TransactionMetadata};
 use coordinator_core::TransactionOutcome;
 use protocol::messages::transaction_log_value::TransactionLogValue;
 use types::Timestamp;
 
-/// The hex-encoded record key of transactional ID `tx`. `VALUES` holds the record values that Kafka wrote for it, in
-/// log order. They cover initialization, a committed transaction with two partitions, an aborted transaction, and an
-/// open transaction that the next InitProducerId aborts.
+/// The hex-encoded record key of transactional ID `tx`. `RECORD_VALUES_HEX` holds the record values that Kafka wrote
+/// for this key, in log order. They cover initialization, a committed transaction with two partitions, an aborted
+/// transaction, and an open transaction that the next InitProducerId aborts.
 const RECORD_KEY_HEX: &str = "000000027478";
 const RECORD_VALUES_HEX: [&str; 11] = [
     "0001000000000000000200000000ea600000000001a28a538760ffffffffffffffff0100080000000000000002",
@@ -54,8 +54,9 @@ fn kafka_records_round_trip() {
     for value in RECORD_VALUES_HEX.into_iter().chain(V0_VALUES) {
         let record = decode_record(value);
         assert_eq!(record.encode(), (decode_hex(RECORD_KEY_HEX), Some(decode_hex(value))));
-        let entry = Entry::from_record(record.value.as_ref().expect("the record should not be a tombstone"))
-            .expect("the state should be known");
+        let entry =
+            TransactionMetadata::from_record(record.value.as_ref().expect("the record should not be a tombstone"))
+                .expect("the state should be known");
         assert_eq!(entry.to_record(1), with_sorted_partitions(&record), "no field should be lost");
     }
     assert_eq!(
@@ -70,7 +71,7 @@ fn kafka_records_round_trip() {
 #[test]
 fn same_operations_write_same_records_as_kafka() {
     let mut world = TxnFixture::new(2);
-    world.init("other", None).expect("the first producer should initialize");
+    world.init_producer_id("other", None).expect("the first producer should initialize");
     world.log.clear();
     let expected: Vec<_> =
         RECORD_VALUES_HEX.iter().map(|value| with_sorted_partitions(&decode_record(value))).collect();
@@ -78,23 +79,23 @@ fn same_operations_write_same_records_as_kafka() {
         world.now.wall = Timestamp(expected[record].transaction_last_update_timestamp_ms);
     };
     at(&mut world, 0);
-    world.init("tx", None).expect("the producer should initialize");
+    world.init_producer_id("tx", None).expect("the producer should initialize");
     for (record, partition) in [(1, ("t", 2)), (2, ("t", 0))] {
         at(&mut world, record);
-        world.add(producer(2, 0), &[partition]).expect("added");
+        world.add_partitions(producer(2, 0), &[partition]).expect("added");
     }
     at(&mut world, 3);
-    world.end(producer(2, 0), TransactionOutcome::Commit, 2).expect("committed");
+    world.end_txn(producer(2, 0), TransactionOutcome::Commit, 2).expect("committed");
     at(&mut world, 4);
     world.ack_all_markers();
     at(&mut world, 5);
-    world.add(producer(2, 1), &[("u", 0)]).expect("added");
+    world.add_partitions(producer(2, 1), &[("u", 0)]).expect("added");
     at(&mut world, 6);
-    world.end(producer(2, 1), TransactionOutcome::Abort, 2).expect("aborted");
+    world.end_txn(producer(2, 1), TransactionOutcome::Abort, 2).expect("aborted");
     at(&mut world, 7);
     world.ack_all_markers();
     at(&mut world, 8);
-    world.add(producer(2, 2), &[("u", 0)]).expect("added");
+    world.add_partitions(producer(2, 2), &[("u", 0)]).expect("added");
     at(&mut world, 9);
     world.start_init("tx", None);
     at(&mut world, 10);

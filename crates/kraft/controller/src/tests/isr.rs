@@ -22,7 +22,7 @@ fn fixture() -> ControllerFixture {
     let mut rig = ControllerFixture::new(3);
     let assignments =
         vec![CreatableReplicaAssignment { partition_index: 0, broker_ids: vec![1, 2, 3], ..Default::default() }];
-    assert_eq!(rig.create(CreatableTopic { assignments, ..topic("t", -1, -1) }).0, ErrorCode::None);
+    assert_eq!(rig.create(CreatableTopic { assignments, ..creatable_topic("t", -1, -1) }).0, ErrorCode::None);
     rig
 }
 
@@ -38,7 +38,7 @@ impl ControllerFixture {
     fn send_request<R: ControllerRequest>(&mut self, request: &R) -> R::Response<'static> {
         let ctx = ControllerRequestContext {
             version: 3,
-            now: Monotonic(0),
+            now: MonotonicTime(0),
             wall_time: Timestamp(0),
             log_end: Offset(100),
             kraft_version: 1,
@@ -57,7 +57,7 @@ impl ControllerFixture {
 
     fn unfence_broker(&mut self, node: i32) {
         let epoch = self.controller.image().broker(NodeId(node)).unwrap().epoch().0;
-        self.send_request(&heartbeat(node, epoch, &[]));
+        self.send_request(&heartbeat_request(node, epoch, &[]));
     }
 }
 
@@ -131,8 +131,8 @@ fn invalid_isr_changes_are_rejected() {
 #[test]
 fn controlled_shutdown_completes_only_after_leadership_has_moved() {
     let mut rig = fixture();
-    let stop = BrokerHeartbeatRequest { want_shut_down: true, ..heartbeat(1, 1, &[]) };
-    let slow = BrokerHeartbeatRequest { current_metadata_offset: 100, ..heartbeat(3, 3, &[]) };
+    let stop = BrokerHeartbeatRequest { want_shut_down: true, ..heartbeat_request(1, 1, &[]) };
+    let slow = BrokerHeartbeatRequest { current_metadata_offset: 100, ..heartbeat_request(3, 3, &[]) };
     rig.send_request(&slow);
     let reply = rig.send_request(&stop);
     assert!(!reply.should_shut_down && !reply.is_fenced);
@@ -222,9 +222,12 @@ fn new_broker_reusing_an_unregistered_id_is_not_an_eligible_leader_replica() {
 #[test]
 fn partition_cannot_be_created_if_its_only_replica_is_shutting_down() {
     let mut rig = fixture();
-    rig.send_request(&BrokerHeartbeatRequest { want_shut_down: true, ..heartbeat(1, 1, &[]) });
+    rig.send_request(&BrokerHeartbeatRequest { want_shut_down: true, ..heartbeat_request(1, 1, &[]) });
     let assignments = vec![CreatableReplicaAssignment { broker_ids: vec![1], ..Default::default() }];
-    assert_eq!(rig.create(CreatableTopic { assignments, ..topic("u", -1, -1) }).0, ErrorCode::InvalidReplicaAssignment);
+    assert_eq!(
+        rig.create(CreatableTopic { assignments, ..creatable_topic("u", -1, -1) }).0,
+        ErrorCode::InvalidReplicaAssignment
+    );
 }
 
 /// Dropping a replica must bump the leader epoch. Otherwise, if the replica were added again, the leader could assume
@@ -240,7 +243,7 @@ fn dropping_a_replica_bumps_the_leader_epoch() {
 }
 
 #[test]
-fn replication_factor_during_reassignment_is_that_of_target_replicas() {
+fn replication_factor_check_ignores_replicas_being_removed() {
     let mut rig = fixture();
     assert_eq!(reassign(&mut rig, Some(vec![1])), ErrorCode::None);
     assert_eq!(reassign(&mut rig, Some(vec![2, 3])), ErrorCode::None);
@@ -256,10 +259,11 @@ fn replication_factor_during_reassignment_is_that_of_target_replicas() {
 /// Restarts a broker and unfences it. The registration reports `previous_broker_epoch` as the epoch of the broker's
 /// last clean shutdown, so -1 simulates an unclean shutdown.
 fn restart(rig: &mut ControllerFixture, node: i32, previous_broker_epoch: i64) {
-    let again = BrokerRegistrationRequest { incarnation_id: Uuid(5), previous_broker_epoch, ..registration(node) };
-    let decision = rig.controller.register_broker(Monotonic(0), &again, Offset(200)).unwrap();
+    let again =
+        BrokerRegistrationRequest { incarnation_id: Uuid(5), previous_broker_epoch, ..registration_request(node) };
+    let decision = rig.controller.register_broker(MonotonicTime(0), &again, Offset(200)).unwrap();
     let epoch = rig.commit(decision).broker_epoch;
-    rig.send_request(&heartbeat(node, epoch, &[]));
+    rig.send_request(&heartbeat_request(node, epoch, &[]));
 }
 
 /// The expected states were observed with Apache Kafka 4.4.0 in December 2026, using three replicas,
@@ -345,7 +349,7 @@ fn replacing_a_reassignment_keeps_replicas_that_are_eligible_to_lead() {
 /// Regression test: a reassignment that lowered the replication factor to two completed immediately, leaving only one
 /// of the two replicas in sync. The expected behavior matches Kafka.
 #[test]
-fn reassignment_that_lowers_replication_factor_waits_for_all_target_replicas_to_be_in_sync() {
+fn lowering_replication_factor_waits_until_target_replicas_are_in_sync() {
     let mut rig = fixture();
     assert_eq!(alter_isr(&mut rig, &[(1, 1), (2, 2)], |_| {}).0, 0);
     assert_eq!(reassign(&mut rig, Some(vec![1, 3])), ErrorCode::None);
@@ -357,21 +361,23 @@ fn reassignment_that_lowers_replication_factor_waits_for_all_target_replicas_to_
 /// Regression test: a single late heartbeat was taken as the broker's regular interval, which lengthened its next
 /// session to as much as 8 s.
 #[test]
-fn session_grows_only_for_consistently_slow_heartbeats() {
+fn one_late_heartbeat_does_not_lengthen_the_session_timeout() {
     for (heartbeats_ms, session_ms) in [([0, 500, 2_500], 3_000), ([0, 2_000, 4_000], 8_000)] {
         let mut rig = fixture();
         rig.controller.settings.session_timeout_ms = 3_000;
         for at in heartbeats_ms {
-            rig.controller.heartbeat(Monotonic(0).plus_millis(at), &heartbeat(2, 2, &[]), Offset(0)).unwrap();
+            rig.controller
+                .heartbeat(MonotonicTime(0).plus_millis(at), &heartbeat_request(2, 2, &[]), Offset(0))
+                .unwrap();
         }
-        assert_eq!(rig.controller.sessions[&NodeId(2)], Monotonic(0).plus_millis(heartbeats_ms[2] + session_ms));
+        assert_eq!(rig.controller.sessions[&NodeId(2)], MonotonicTime(0).plus_millis(heartbeats_ms[2] + session_ms));
     }
 }
 
 #[test]
 fn reassignment_can_complete_or_be_canceled() {
     let mut rig = fixture();
-    let decision = rig.controller.register_broker(Monotonic(0), &registration(4), Offset(4)).unwrap();
+    let decision = rig.controller.register_broker(MonotonicTime(0), &registration_request(4), Offset(4)).unwrap();
     rig.commit(decision);
     rig.unfence_broker(4);
     assert_eq!(reassign(&mut rig, None), ErrorCode::NoReassignmentInProgress);
@@ -404,22 +410,22 @@ fn unregistered_broker_is_removed() {
 #[test]
 fn new_controller_waits_a_full_session_timeout_before_fencing_brokers() {
     let mut rig = fixture();
-    let now = Monotonic(0).plus_millis(50_000);
+    let now = MonotonicTime(0).plus_millis(50_000);
     rig.controller.start_sessions(now, NodeId(1), None);
-    assert!(rig.controller.fence_expired(now.plus_millis(8_999), NodeId(1), &BTreeMap::new()).is_empty());
-    let records = rig.controller.fence_expired(now.plus_millis(9_000), NodeId(1), &BTreeMap::new());
+    assert!(rig.controller.fence_expired_brokers(now.plus_millis(8_999), NodeId(1), &BTreeMap::new()).is_empty());
+    let records = rig.controller.fence_expired_brokers(now.plus_millis(9_000), NodeId(1), &BTreeMap::new());
     rig.commit(ControllerResult { records, response: () });
     let now = partition(&rig);
     assert_eq!((now.leader, ids(&now.isr)), (NodeId(1), vec![1]), "the controller's local broker should not be fenced");
 }
 
 #[test]
-fn session_of_broker_on_failed_controller_node_starts_at_last_contact() {
+fn broker_on_failed_controller_node_times_out_counting_from_last_contact() {
     let mut rig = fixture();
-    let at = |ms| Monotonic(0).plus_millis(ms);
+    let at = |ms| MonotonicTime(0).plus_millis(ms);
     rig.controller.start_sessions(at(50_000), NodeId(1), Some((NodeId(2), at(48_000))));
-    assert!(rig.controller.fence_expired(at(56_999), NodeId(1), &BTreeMap::new()).is_empty());
-    let records = rig.controller.fence_expired(at(57_000), NodeId(1), &BTreeMap::new());
+    assert!(rig.controller.fence_expired_brokers(at(56_999), NodeId(1), &BTreeMap::new()).is_empty());
+    let records = rig.controller.fence_expired_brokers(at(57_000), NodeId(1), &BTreeMap::new());
     rig.commit(ControllerResult { records, response: () });
     assert_eq!(ids(&partition(&rig).isr), [1, 3]);
 }
@@ -430,16 +436,16 @@ fn session_of_broker_on_failed_controller_node_starts_at_last_contact() {
 fn slow_heartbeat_interval_extends_the_session() {
     let mut rig = fixture();
     rig.controller.settings.session_timeout_ms = 4_000;
-    let at = |ms| Monotonic(0).plus_millis(ms);
+    let at = |ms| MonotonicTime(0).plus_millis(ms);
     for ms in [50_000, 52_000] {
         for broker in 1..=3 {
             let epoch = rig.controller.image().broker(NodeId(broker)).unwrap().epoch().0;
-            let decision = rig.controller.heartbeat(at(ms), &heartbeat(broker, epoch, &[]), Offset(0)).unwrap();
+            let decision = rig.controller.heartbeat(at(ms), &heartbeat_request(broker, epoch, &[]), Offset(0)).unwrap();
             rig.commit(decision);
         }
     }
-    assert!(rig.controller.fence_expired(at(59_999), NodeId::NONE, &BTreeMap::new()).is_empty());
-    assert!(!rig.controller.fence_expired(at(60_000), NodeId::NONE, &BTreeMap::new()).is_empty());
+    assert!(rig.controller.fence_expired_brokers(at(59_999), NodeId::NONE, &BTreeMap::new()).is_empty());
+    assert!(!rig.controller.fence_expired_brokers(at(60_000), NodeId::NONE, &BTreeMap::new()).is_empty());
 }
 
 /// With `unclean.leader.election.enable=true`, any available replica can become the leader. Otherwise, the partition
@@ -450,7 +456,7 @@ fn unclean_election_happens_only_if_enabled() {
         let mut rig = ControllerFixture::with_static_configs(3, &[("unclean.leader.election.enable", value)]);
         let assignments =
             vec![CreatableReplicaAssignment { partition_index: 0, broker_ids: vec![1, 2, 3], ..Default::default() }];
-        assert_eq!(rig.create(CreatableTopic { assignments, ..topic("t", -1, -1) }).0, ErrorCode::None);
+        assert_eq!(rig.create(CreatableTopic { assignments, ..creatable_topic("t", -1, -1) }).0, ErrorCode::None);
         assert_eq!(alter_isr(&mut rig, &[(1, 1)], |_| {}).1, [1]);
         rig.fence_broker(1);
         let now = partition(&rig);

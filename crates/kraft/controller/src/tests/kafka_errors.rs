@@ -1,7 +1,7 @@
 //! Regression tests for differences from Kafka found by the differential tests
 //! (`crates/broker/server/tests/differential`).
 
-use super::{ControllerFixture, registration, topic};
+use super::{ControllerFixture, creatable_topic, registration_request};
 use config::ConfigType;
 use protocol::messages::alter_configs_request::{self, AlterConfigsRequest};
 use protocol::messages::create_partitions_request::{CreatePartitionsRequest, CreatePartitionsTopic};
@@ -12,7 +12,7 @@ use protocol::messages::register_controller_record::RegisterControllerRecord;
 use protocol::messages::update_features_request::{FeatureUpdateKey, UpdateFeaturesRequest};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
-use types::{ErrorCode, Monotonic, Offset, Uuid};
+use types::{ErrorCode, MonotonicTime, Offset, Uuid};
 
 const TOPIC_RESOURCE_TYPE: i8 = 2;
 const BROKER_RESOURCE_TYPE: i8 = 4;
@@ -122,9 +122,9 @@ fn registration_error_lists_all_unsupported_features_and_how_to_downgrade_them()
         let level = FeatureLevelRecord { name: name.into(), feature_level, ..FeatureLevelRecord::default() };
         rig.controller.apply(&level.into());
     }
-    let mut older = registration(1);
+    let mut older = registration_request(1);
     older.features.retain(|feature| feature.name == "metadata.version");
-    let rejected = rig.controller.register_broker(Monotonic(0), &older, Offset(1)).unwrap_err();
+    let rejected = rig.controller.register_broker(MonotonicTime(0), &older, Offset(1)).unwrap_err();
     assert_eq!(rejected.code, ErrorCode::UnsupportedVersion);
     for part in [
         "broker 1 does not support the cluster's finalized feature levels: share.version 1, transaction.version 2",
@@ -177,7 +177,7 @@ fn group_session_timeout_must_exceed_heartbeat_interval() {
 #[test]
 fn duplicate_config_resource_or_key_is_rejected() {
     let mut rig = ControllerFixture::new(1);
-    rig.create(topic("t", 1, 1));
+    rig.create(creatable_topic("t", 1, 1));
     let one = set_config(TOPIC_RESOURCE_TYPE, "t", "retention.ms", "7").resources;
     let twice = IncrementalAlterConfigsRequest {
         resources: [one.clone(), one].concat(),
@@ -203,9 +203,9 @@ fn duplicate_config_resource_or_key_is_rejected() {
 }
 
 #[test]
-fn duplicate_topic_is_rejected_with_a_single_result() {
+fn topic_listed_twice_in_a_request_gets_a_single_error() {
     let mut rig = ControllerFixture::new(1);
-    rig.create(topic("t", 1, 1));
+    rig.create(creatable_topic("t", 1, 1));
     let id = rig.controller.image().topics().by_name("t").unwrap().id();
     let named = |name: Option<&'static str>, topic_id| DeleteTopicState {
         name: name.map(Into::into),
@@ -284,9 +284,9 @@ fn elr_feature_requires_supporting_metadata_version() {
 #[test]
 fn feature_upgrade_requires_support_from_all_nodes() {
     let mut rig = ControllerFixture::new(1);
-    let mut older = registration(2);
+    let mut older = registration_request(2);
     older.features.retain(|feature| feature.name != "share.version");
-    let decision = rig.controller.register_broker(Monotonic(0), &older, Offset(2)).unwrap();
+    let decision = rig.controller.register_broker(MonotonicTime(0), &older, Offset(2)).unwrap();
     rig.commit(decision);
     let error_for = |rig: &ControllerFixture, name| upgrade_error(rig, &[(name, 1)]).unwrap_or_default();
     assert!(error_for(&rig, "share.version").contains("Broker 2 only supports versions 0-0"));

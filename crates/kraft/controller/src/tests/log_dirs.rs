@@ -17,8 +17,8 @@ fn fixture() -> ControllerFixture {
 /// Registers and unfences a new incarnation of a broker, after its previous session has expired.
 fn register(rig: &mut ControllerFixture, id: i32, log_dirs: &[Uuid], log_end: i64) {
     let incarnation_id = Uuid(log_end as u128);
-    let request = BrokerRegistrationRequest { log_dirs: log_dirs.to_vec(), incarnation_id, ..registration(id) };
-    let later = Monotonic(0).plus_millis(9_000);
+    let request = BrokerRegistrationRequest { log_dirs: log_dirs.to_vec(), incarnation_id, ..registration_request(id) };
+    let later = MonotonicTime(0).plus_millis(9_000);
     let decision = rig.controller.register_broker(later, &request, Offset(log_end)).unwrap();
     let epoch = rig.commit(decision).broker_epoch;
     send_heartbeat(rig, id, epoch, &[]);
@@ -27,19 +27,21 @@ fn register(rig: &mut ControllerFixture, id: i32, log_dirs: &[Uuid], log_end: i6
 /// Sends a heartbeat and returns the number of records that it produced.
 fn send_heartbeat(rig: &mut ControllerFixture, id: i32, epoch: i64, offline: &[Uuid]) -> usize {
     let before = rig.log.len();
-    let decision = rig.controller.heartbeat(Monotonic(0), &heartbeat(id, epoch, offline), Offset(0)).unwrap();
+    let decision =
+        rig.controller.heartbeat(MonotonicTime(0), &heartbeat_request(id, epoch, offline), Offset(0)).unwrap();
     rig.commit(decision);
     rig.log.len() - before
 }
 
-/// Creates a topic with the given replicas and each partition's log directories.
+/// Creates a topic with one partition per entry of `directories`. Every partition has the given replicas, and each
+/// entry lists the log directories of those replicas.
 fn create_topic(rig: &mut ControllerFixture, name: &'static str, replicas: &[i32], directories: &[&[Uuid]]) {
     let assignments = (0..).zip(directories).map(|(partition_index, _)| CreatableReplicaAssignment {
         partition_index,
         broker_ids: replicas.to_vec(),
         ..CreatableReplicaAssignment::default()
     });
-    let topic = CreatableTopic { assignments: assignments.collect(), ..topic(name, -1, -1) };
+    let topic = CreatableTopic { assignments: assignments.collect(), ..creatable_topic(name, -1, -1) };
     assert_eq!(rig.create(topic).0, ErrorCode::None);
     let topic_id = rig.controller.image().topics().by_name(name).unwrap().id();
     for (partition_id, directories) in (0..).zip(directories) {
@@ -64,7 +66,7 @@ fn leader_isr_and_offline(rig: &ControllerFixture, name: &str, index: i32) -> (i
 #[test]
 fn assign_replica_dirs_changes_only_replicas_of_the_given_broker() {
     let mut rig = fixture();
-    let request = CreateTopicsRequest { topics: vec![topic("t", 2, 2)], ..CreateTopicsRequest::default() };
+    let request = CreateTopicsRequest { topics: vec![creatable_topic("t", 2, 2)], ..CreateTopicsRequest::default() };
     let mut decision = rig.controller.create_topics(&request, crate::UNLIMITED_QUOTA);
     let mut dirs = vec![Uuid(1_000), Uuid(1_001)];
     crate::assign_replica_dirs(&mut decision.records, NodeId(1), || dirs.pop());
@@ -77,7 +79,7 @@ fn assign_replica_dirs_changes_only_replicas_of_the_given_broker() {
         "a broker with several log directories should choose one itself"
     );
     let mut decision = rig.controller.create_topics(
-        &CreateTopicsRequest { topics: vec![topic("u", 1, 2)], ..CreateTopicsRequest::default() },
+        &CreateTopicsRequest { topics: vec![creatable_topic("u", 1, 2)], ..CreateTopicsRequest::default() },
         crate::UNLIMITED_QUOTA,
     );
     crate::assign_replica_dirs(&mut decision.records, NodeId(1), || None);
@@ -135,7 +137,7 @@ fn leader_is_reelected_only_when_its_log_dir_is_online() {
 }
 
 #[test]
-fn follower_takes_over_from_failed_log_dir_only_if_its_own_log_dir_is_online() {
+fn follower_with_offline_log_dir_cannot_become_leader() {
     let mut rig = fixture();
     create_topic(&mut rig, "t", &[1, 2], &[&[Uuid(1_000), Uuid(2_000)], &[Uuid(1_000), Uuid(2_001)]]);
     send_heartbeat(&mut rig, 2, 2, &[Uuid(2_001)]);
@@ -149,11 +151,11 @@ fn follower_takes_over_from_failed_log_dir_only_if_its_own_log_dir_is_online() {
 #[test]
 fn broker_with_only_cordoned_log_dir_keeps_leading_but_gets_no_new_partitions() {
     let mut rig = ControllerFixture::new(1);
-    assert_eq!(rig.create(topic("t", 1, 1)).0, ErrorCode::None);
-    let cordon = BrokerHeartbeatRequest { cordoned_log_dirs: Some(vec![Uuid(5_001)]), ..heartbeat(1, 1, &[]) };
-    let decision = rig.controller.heartbeat(Monotonic(0), &cordon, Offset(0)).unwrap();
+    assert_eq!(rig.create(creatable_topic("t", 1, 1)).0, ErrorCode::None);
+    let cordon = BrokerHeartbeatRequest { cordoned_log_dirs: Some(vec![Uuid(5_001)]), ..heartbeat_request(1, 1, &[]) };
+    let decision = rig.controller.heartbeat(MonotonicTime(0), &cordon, Offset(0)).unwrap();
     rig.commit(decision);
-    assert_eq!(rig.create(topic("u", 1, 1)).0, ErrorCode::InvalidReplicationFactor);
+    assert_eq!(rig.create(creatable_topic("u", 1, 1)).0, ErrorCode::InvalidReplicationFactor);
     let more = CreatePartitionsTopic { name: "t".into(), count: 2, assignments: None, ..Default::default() };
     let request = CreatePartitionsRequest { topics: vec![more], ..CreatePartitionsRequest::default() };
     let rejected = rig.controller.create_partitions(&request, crate::UNLIMITED_QUOTA).response.results[0].error_code;

@@ -3,7 +3,7 @@ use crate::{Settings, UNLIMITED_QUOTA};
 use auth::Secret;
 use protocol::messages::create_delegation_token_request::CreatableRenewers;
 use std::collections::BTreeMap;
-use types::{Monotonic, Offset, SeededRng};
+use types::{MonotonicTime, Offset, SeededRng};
 
 const HOUR_MS: i64 = 3_600_000;
 const DAY_MS: i64 = 24 * HOUR_MS;
@@ -29,7 +29,7 @@ fn controller_with_tokens() -> Controller {
 }
 
 fn request_context(principal: &str, wall_time: i64) -> ControllerRequestContext<'_> {
-    let (wall_time, now, log_end) = (Timestamp(wall_time), Monotonic(0), Offset(0));
+    let (wall_time, now, log_end) = (Timestamp(wall_time), MonotonicTime(0), Offset(0));
     ControllerRequestContext {
         version: 3,
         now,
@@ -119,7 +119,7 @@ fn token_cannot_outlive_its_max_lifetime() {
 }
 
 /// A user who is neither the owner nor a renewer cannot renew or expire a token, even if that user requested the token
-/// or has ACLs on it (S36 in `docs/internals/attacks.md`).
+/// or has ACLs on it.
 /// Covers attack S36 of `docs/internals/attacks.md`.
 #[test]
 fn only_owner_and_renewers_can_renew_or_expire_a_token() {
@@ -144,8 +144,7 @@ fn only_owner_and_renewers_can_renew_or_expire_a_token() {
     assert_eq!(renew(&mut controller, "User:bob", NOW_MS, b"guess", -1), Err(ErrorCode::DelegationTokenNotFound));
 }
 
-/// A token always authenticates as a `User`, so an owner of any other principal type must be rejected (S37 in
-/// `docs/internals/attacks.md`).
+/// A token always authenticates as a `User`, so an owner of any other principal type must be rejected.
 /// Covers attack S37 of `docs/internals/attacks.md`.
 #[test]
 fn token_owner_must_be_an_ordinary_user() {
@@ -155,8 +154,7 @@ fn token_owner_must_be_an_ordinary_user() {
     }
 }
 
-/// The number of tokens per user is limited because every node keeps all tokens in memory (S47 in
-/// `docs/internals/attacks.md`).
+/// The number of tokens per user is limited because every node keeps all tokens in memory.
 /// Covers attack S47 of `docs/internals/attacks.md`.
 #[test]
 fn token_creation_fails_when_user_reaches_token_limit() {

@@ -44,7 +44,7 @@ fn metadata_version_record(level: i16) -> MetadataRecord<'static> {
     .into()
 }
 
-fn image(records: &[MetadataRecord<'static>]) -> MetadataImage {
+fn image_from_records(records: &[MetadataRecord<'static>]) -> MetadataImage {
     let mut image = MetadataImage::default();
     records.iter().for_each(|record| image.apply(record, &mut MetadataChanges::default()));
     image
@@ -62,7 +62,7 @@ fn leader_change_bumps_leader_and_partition_epochs() {
         }
         .into()
     };
-    let image = image(&[topic_record(9, "t"), partition_record(9, 0), change(-1), change(-2)]);
+    let image = image_from_records(&[topic_record(9, "t"), partition_record(9, 0), change(-1), change(-2)]);
     let found = image.topics().by_name("t").unwrap().partition(0).unwrap();
     assert_eq!((found.leader, found.leader_epoch, found.partition_epoch), (NodeId::NONE, LeaderEpoch(1), 2));
 }
@@ -70,7 +70,7 @@ fn leader_change_bumps_leader_and_partition_epochs() {
 #[test]
 fn metadata_transaction_is_visible_only_after_it_ends() {
     let begin_txn: MetadataRecord<'static> = BeginTransactionRecord::default().into();
-    let mut image = image(&[begin_txn, topic_record(9, "t")]);
+    let mut image = image_from_records(&[begin_txn, topic_record(9, "t")]);
     assert!(image.topics().is_empty() && image.in_transaction());
     image.apply(&EndTransactionRecord::default().into(), &mut MetadataChanges::default());
     assert_eq!(image.topics().len(), 1);
@@ -86,7 +86,7 @@ fn removing_a_topic_removes_its_configs() {
         ..ConfigRecord::default()
     }
     .into();
-    let mut image = image(&[topic_record(9, "t"), config]);
+    let mut image = image_from_records(&[topic_record(9, "t"), config]);
     assert_eq!(image.configs(2, "t").count(), 1);
     image.apply(
         &RemoveTopicRecord { topic_id: Uuid(9), ..RemoveTopicRecord::default() }.into(),
@@ -111,7 +111,7 @@ proptest! {
                 _ => PartitionChangeRecord { partition_id: n, topic_id: Uuid(id + 200), leader: n - 2, ..PartitionChangeRecord::default() }.into(),
             });
         }
-        let before = image(&records);
+        let before = image_from_records(&records);
         let mut after = MetadataImage::default();
         for (record, version) in before.to_records() {
             let frame = record.encode_frame(version).unwrap();

@@ -20,14 +20,14 @@
 //! - A restarted leader never leads the same epoch again, because it may have lost its last records.
 
 use super::replication::DelayedQuorumFetch;
-use super::{InjectedBug, Output, Quorum, ReplicaState, RequestId};
+use super::{InjectedBug, Quorum, RaftOutput, ReplicaState, RequestId};
 use crate::election_state::ElectionState;
 use crate::message::{FetchRequest, Request, Response, VoteRequest, VoteResponse, VoterChangeOutcome};
 use crate::snapshot::SnapshotId;
 use record::control::Voter;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
-use types::{LeaderEpoch, Monotonic, NodeId, Offset, Timestamp, Uuid};
+use types::{LeaderEpoch, MonotonicTime, NodeId, Offset, Timestamp, Uuid};
 
 /// Maximum number of replicas that a leader tracks.
 const REPLICAS_MAX: usize = 1_000;
@@ -38,18 +38,18 @@ pub(super) enum Role {
     /// Before the first step.
     Starting,
     /// The node knows no leader, and may already have voted in this epoch. It starts an election at `deadline`.
-    Unattached { deadline: Monotonic },
+    Unattached { deadline: MonotonicTime },
     /// Fetches from the leader. Observers have this role too.
     Follower(FollowerState),
     /// The node is collecting votes as a candidate or, if `pre_vote` is set, collecting pre-votes (Kafka's prospective
     /// state).
-    Campaigning { pre_vote: bool, votes: Votes, deadline: Monotonic, retry_at: Monotonic },
+    Campaigning { pre_vote: bool, votes: Votes, deadline: MonotonicTime, retry_at: MonotonicTime },
     /// Leads the epoch.
     Leader {
         /// The time of each other voter's last fetch.
-        fetched_at: BTreeMap<NodeId, Monotonic>,
+        last_fetch_by_voter: BTreeMap<NodeId, MonotonicTime>,
         /// The time at which BeginQuorumEpoch is sent again.
-        resend_begin_epoch_at: Monotonic,
+        resend_begin_epoch_at: MonotonicTime,
         /// Delayed fetches that wait for new data, at most one per replica.
         delayed_fetches: BTreeMap<NodeId, DelayedQuorumFetch>,
         /// Every replica that has fetched.
@@ -61,7 +61,7 @@ pub(super) enum Role {
         reported_voters: BTreeMap<NodeId, Voter>,
     },
     /// The node was the leader of this epoch and has resigned.
-    Resigned { deadline: Monotonic },
+    Resigned { deadline: MonotonicTime },
 }
 
 /// The state of a follower.
@@ -69,9 +69,9 @@ pub(super) enum Role {
 pub(super) struct FollowerState {
     pub(super) leader: NodeId,
     /// When to start an election, unless the leader responds first.
-    pub(super) deadline: Monotonic,
+    pub(super) deadline: MonotonicTime,
     /// When to send the next fetch or retry the last one.
-    pub(super) next_fetch_at: Monotonic,
+    pub(super) next_fetch_at: MonotonicTime,
     /// The correlation ID of the in-flight fetch.
     pub(super) in_flight_fetch: Option<u64>,
     /// Whether this leader has responded to a fetch. Once it has, this node denies pre-votes.
@@ -79,10 +79,10 @@ pub(super) struct FollowerState {
     /// The snapshot being fetched from the leader. Log fetches are paused in the meantime.
     pub(super) snapshot_being_fetched: Option<SnapshotId>,
     /// The earliest time to send the next voter change request to the leader.
-    pub(super) next_voter_change_at: Monotonic,
+    pub(super) next_voter_change_at: MonotonicTime,
     /// Whether the leader has acknowledged this node's UpdateRaftVoter request. Used in a static quorum, where no log
     /// record confirms the update.
-    pub(super) is_update_acked: bool,
+    pub(super) is_voter_update_acked: bool,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -94,7 +94,7 @@ pub(super) struct Votes {
 impl Quorum {
     /// Returns when the server must next send [`super::RaftInput::Tick`].
     #[must_use]
-    pub fn next_deadline(&self) -> Option<Monotonic> {
+    pub fn next_deadline(&self) -> Option<MonotonicTime> {
         match &self.role {
             Role::Starting => Some(self.now),
             Role::Unattached { deadline } | Role::Resigned { deadline } => Some(*deadline),
@@ -112,7 +112,7 @@ impl Quorum {
         }
     }
 
-    pub(super) fn on_tick(&mut self, out: &mut Vec<Output>) {
+    pub(super) fn on_tick(&mut self, out: &mut Vec<RaftOutput>) {
         let now = self.now;
         match &self.role {
             Role::Starting => self.start(out),
@@ -141,19 +141,22 @@ impl Quorum {
 
     /// Transitions to `role`. A former leader completes its delayed fetches and pending voter change with a not-leader
     /// response.
-    pub(super) fn transition_to(&mut self, role: Role, out: &mut Vec<Output>) {
+    pub(super) fn transition_to(&mut self, role: Role, out: &mut Vec<RaftOutput>) {
         if let Role::Leader { delayed_fetches, pending_voter_change, .. } = std::mem::replace(&mut self.role, role) {
             if let Some((request, _)) = pending_voter_change {
-                out.push(Output::Respond { request, response: Response::ChangeVoters(VoterChangeOutcome::NotLeader) });
+                out.push(RaftOutput::Respond {
+                    request,
+                    response: Response::ChangeVoters(VoterChangeOutcome::NotLeader),
+                });
             }
             for delayed_fetches in delayed_fetches.into_values() {
                 let response = Response::Fetch(self.fetch_response(&delayed_fetches.fetch));
-                out.push(Output::Respond { request: delayed_fetches.request, response });
+                out.push(RaftOutput::Respond { request: delayed_fetches.request, response });
             }
         }
     }
 
-    fn start(&mut self, out: &mut Vec<Output>) {
+    fn start(&mut self, out: &mut Vec<RaftOutput>) {
         match self.state.leader {
             _ if self.is_voter() && self.majority_size() == 1 => self.become_candidate(out),
             Some(leader) if leader != self.local_id() => self.become_follower(leader, out),
@@ -163,7 +166,7 @@ impl Quorum {
 
     /// Looks for a leader after the previous one stopped responding. A voter starts a pre-vote. An observer fetches
     /// from the next voter or bootstrap server, whose response names the leader.
-    fn discover_leader(&mut self, out: &mut Vec<Output>) {
+    fn discover_leader(&mut self, out: &mut Vec<RaftOutput>) {
         if self.may_lead() {
             return self.request_votes(true, out);
         }
@@ -171,12 +174,12 @@ impl Quorum {
         self.transition_to(Role::Unattached { deadline }, out);
         let mut peers = self.peers();
         peers.extend(&self.settings.bootstrap);
-        self.fetch_from_any(&peers, out);
+        self.fetch_round_robin(&peers, out);
     }
 
     /// Fetches from one of `nodes` to discover the leader. Uses round-robin, so that an unresponsive node does not
     /// cause consecutive timeouts.
-    fn fetch_from_any(&mut self, nodes: &[NodeId], out: &mut Vec<Output>) {
+    fn fetch_round_robin(&mut self, nodes: &[NodeId], out: &mut Vec<RaftOutput>) {
         if !nodes.is_empty() {
             self.discovery_attempts = self.discovery_attempts.wrapping_add(1);
             self.send_fetch(nodes[self.discovery_attempts % nodes.len()], out);
@@ -188,7 +191,7 @@ impl Quorum {
         Duration::from_nanos(self.rng.below(nanos.max(1)))
     }
 
-    fn election_deadline(&mut self) -> Monotonic {
+    fn election_deadline(&mut self) -> MonotonicTime {
         let timeout = self.settings.timeouts.election_timeout;
         let jitter = self.random_jitter(timeout);
         self.now.plus(timeout).plus(jitter)
@@ -199,7 +202,7 @@ impl Quorum {
     /// Each voter adds a different delay, because followers receive responses at the same moment and would otherwise
     /// time out together. Two simultaneous candidates would split the vote, and both would wait for the unresponsive
     /// leader's vote.
-    pub(super) fn fetch_deadline(&self) -> Monotonic {
+    pub(super) fn fetch_deadline(&self) -> MonotonicTime {
         let rank = self.voter_states.keys().position(|node| *node == self.local_id()).unwrap_or(0);
         let timing = self.settings.timeouts;
         self.now.plus(timing.fetch_timeout + timing.election_stagger * u32::try_from(rank).unwrap_or(0))
@@ -211,17 +214,17 @@ impl Quorum {
         epoch: LeaderEpoch,
         leader: Option<NodeId>,
         voted: Option<(NodeId, Uuid)>,
-        out: &mut Vec<Output>,
+        out: &mut Vec<RaftOutput>,
     ) {
         assert!(epoch >= self.state.epoch, "the epoch must not decrease: got {epoch} after {}", self.state.epoch);
         let state = ElectionState { epoch, leader, voted, static_voters: self.state.static_voters.clone() };
         if state != self.state {
             self.state = state;
-            out.push(Output::PersistElectionState(self.state.clone()));
+            out.push(RaftOutput::PersistElectionState(self.state.clone()));
         }
     }
 
-    pub(super) fn become_unattached(&mut self, epoch: LeaderEpoch, out: &mut Vec<Output>) {
+    pub(super) fn become_unattached(&mut self, epoch: LeaderEpoch, out: &mut Vec<RaftOutput>) {
         if epoch > self.state.epoch {
             self.set_election_state(epoch, None, None, out);
         }
@@ -234,7 +237,12 @@ impl Quorum {
     ///
     /// An observer does not adopt an epoch that has no leader. The only voter that reached that epoch may be gone, and
     /// because epochs never decrease, the observer could then never follow a leader of an earlier epoch.
-    pub(super) fn learn_leader(&mut self, epoch: LeaderEpoch, leader: Option<NodeId>, out: &mut Vec<Output>) {
+    pub(super) fn adopt_epoch_and_leader(
+        &mut self,
+        epoch: LeaderEpoch,
+        leader: Option<NodeId>,
+        out: &mut Vec<RaftOutput>,
+    ) {
         let leader = leader.filter(|leader| *leader != self.local_id());
         let is_newer = epoch > self.state.epoch;
         match leader {
@@ -255,14 +263,14 @@ impl Quorum {
     }
 
     /// Starts a new epoch and votes for itself. A sole voter wins immediately.
-    pub(super) fn become_candidate(&mut self, out: &mut Vec<Output>) {
+    pub(super) fn become_candidate(&mut self, out: &mut Vec<RaftOutput>) {
         let me = (self.local_id(), self.settings.local_replica.directory_id);
         self.set_election_state(LeaderEpoch(self.state.epoch.0 + 1), None, Some(me), out);
         self.request_votes(false, out);
     }
 
     /// Starts collecting votes or pre-votes.
-    fn request_votes(&mut self, pre_vote: bool, out: &mut Vec<Output>) {
+    fn request_votes(&mut self, pre_vote: bool, out: &mut Vec<RaftOutput>) {
         let deadline = self.election_deadline();
         let mut votes = Votes::default();
         if self.is_voter() {
@@ -277,9 +285,9 @@ impl Quorum {
     ///
     /// Also fetches from a bootstrap server, because all known voters may have been replaced while this node was
     /// offline.
-    fn abandon_pre_vote(&mut self, out: &mut Vec<Output>) {
+    fn abandon_pre_vote(&mut self, out: &mut Vec<RaftOutput>) {
         let servers = self.settings.bootstrap.clone();
-        self.fetch_from_any(&servers, out);
+        self.fetch_round_robin(&servers, out);
         match self.leader() {
             Some(leader) => self.become_follower(leader, out),
             None => self.back_off_election(out),
@@ -287,7 +295,7 @@ impl Quorum {
     }
 
     /// Sends a vote request to each voter that has not responded yet.
-    fn send_vote_requests(&mut self, out: &mut Vec<Output>) {
+    fn send_vote_requests(&mut self, out: &mut Vec<RaftOutput>) {
         let peers = self.peers();
         let next = self.now.plus(self.settings.timeouts.request_timeout);
         let Role::Campaigning { pre_vote, votes, retry_at, .. } = &mut self.role else { return };
@@ -301,20 +309,20 @@ impl Quorum {
         };
         let unresponsive =
             peers.into_iter().filter(|node| !votes.granted.contains(node) && !votes.denied_by.contains(node));
-        out.extend(unresponsive.map(|to| Output::SendRequest { to, request: Request::Vote(request(to)) }));
+        out.extend(unresponsive.map(|to| RaftOutput::SendRequest { to, request: Request::Vote(request(to)) }));
     }
 
     /// Handles a vote request, even if this node's voter set does not include this node or the candidate. The record
     /// that added them may exist only in the candidate's log, and the candidate may need this vote to reach a majority
     /// (KIP-853).
-    pub(super) fn on_vote(&mut self, from: NodeId, id: RequestId, request: VoteRequest, out: &mut Vec<Output>) {
+    pub(super) fn on_vote(&mut self, from: NodeId, id: RequestId, request: VoteRequest, out: &mut Vec<RaftOutput>) {
         if request.epoch > self.state.epoch {
             self.become_unattached(request.epoch, out);
         }
         let up_to_date = request.log_end >= self.log.last_epoch_end();
         let local_dir = self.settings.local_replica.directory_id;
         let is_for_self = [local_dir, Uuid::ZERO].contains(&request.voter_directory_id)
-            || self.has_injected_bug(InjectedBug::ReplacedDiskVotes);
+            || self.has_injected_bug(InjectedBug::VotesAfterDiskReplaced);
         // If a candidate with an outdated log asks this observer for its vote, the observer must run for election
         // itself. It has to deny the vote, so the election would otherwise never complete.
         self.must_start_election |= request.voter_directory_id == local_dir && !up_to_date && !self.is_voter();
@@ -327,9 +335,10 @@ impl Quorum {
             };
         let pre_vote = request.pre_vote;
         let response = VoteResponse { epoch: self.state.epoch, leader: self.leader(), granted, pre_vote };
-        out.push(Output::Respond { request: id, response: Response::Vote(response) });
-        // The sender denied this node's pre-vote earlier, while it still followed the leader. Its own pre-vote request
-        // shows that it has since lost the leader, and its log is too far behind for it to win, so ask it again.
+        out.push(RaftOutput::Respond { request: id, response: Response::Vote(response) });
+        // The sender denied this node's pre-vote earlier because it still followed the leader. Now that the sender is
+        // requesting pre-votes itself, it must have lost the leader too. Its log is too far behind for it to win, so
+        // request its pre-vote again.
         if let Role::Campaigning { pre_vote: true, votes, .. } = &mut self.role
             && (request.pre_vote && !up_to_date)
             && votes.denied_by.remove(&from)
@@ -343,13 +352,15 @@ impl Quorum {
     fn grants_pre_votes(&self) -> bool {
         match &self.role {
             Role::Leader { .. } => false,
-            Role::Follower(following) => !following.fetched || self.has_injected_bug(InjectedBug::PreVoteDespiteLeader),
+            Role::Follower(following) => {
+                !following.fetched || self.has_injected_bug(InjectedBug::GrantsPreVoteWithLiveLeader)
+            }
             Role::Starting | Role::Unattached { .. } | Role::Campaigning { .. } | Role::Resigned { .. } => true,
         }
     }
 
     /// Decides whether to grant a vote in the current epoch, and persists a granted vote.
-    fn grant_vote(&mut self, candidate: NodeId, directory: Uuid, up_to_date: bool, out: &mut Vec<Output>) -> bool {
+    fn grant_vote(&mut self, candidate: NodeId, directory: Uuid, up_to_date: bool, out: &mut Vec<RaftOutput>) -> bool {
         let key = (candidate, directory);
         if self.state.leader.is_some() || self.state.voted.is_some_and(|voted| voted != key) {
             return false;
@@ -369,11 +380,11 @@ impl Quorum {
         true
     }
 
-    pub(super) fn on_vote_response(&mut self, from: NodeId, response: VoteResponse, out: &mut Vec<Output>) {
+    pub(super) fn on_vote_response(&mut self, from: NodeId, response: VoteResponse, out: &mut Vec<RaftOutput>) {
         // Ignore the leader named in a granted pre-vote. The voter granted it because the voter has also lost contact
         // with that leader.
         if !(response.pre_vote && response.granted) {
-            self.learn_leader(response.epoch, response.leader, out);
+            self.adopt_epoch_and_leader(response.epoch, response.leader, out);
         }
         if response.epoch != self.state.epoch || !self.voter_states.contains_key(&from) {
             return;
@@ -390,7 +401,7 @@ impl Quorum {
         self.count_votes(out);
     }
 
-    fn count_votes(&mut self, out: &mut Vec<Output>) {
+    fn count_votes(&mut self, out: &mut Vec<RaftOutput>) {
         let majority = self.majority_size();
         let Role::Campaigning { pre_vote, votes, .. } = &self.role else { return };
         let can_still_win = votes.denied_by.len() + majority <= self.voter_states.len();
@@ -405,22 +416,22 @@ impl Quorum {
 
     /// Backs off briefly after a lost election or before the first one. If another candidate was faster, this node will
     /// learn of it soon.
-    fn back_off_election(&mut self, out: &mut Vec<Output>) {
+    fn back_off_election(&mut self, out: &mut Vec<RaftOutput>) {
         let delay = self.settings.timeouts.election_stagger * 2
             + self.random_jitter(self.settings.timeouts.election_stagger * 4);
         let deadline = self.now.plus(delay);
         self.transition_to(Role::Unattached { deadline }, out);
     }
 
-    pub(super) fn become_leader(&mut self, out: &mut Vec<Output>) {
+    pub(super) fn become_leader(&mut self, out: &mut Vec<RaftOutput>) {
         let me = self.local_id();
         for (node, state) in &mut self.voter_states {
             state.durable_end_offset = if *node == me { self.durable_end_offset } else { Offset::NONE };
         }
-        let fetched_at = self.peers().into_iter().map(|node| (node, self.now)).collect();
+        let last_fetch_by_voter = self.peers().into_iter().map(|node| (node, self.now)).collect();
         let (delayed_fetches, replicas, reported_voters) = Default::default();
         let role = Role::Leader {
-            fetched_at,
+            last_fetch_by_voter,
             resend_begin_epoch_at: self.now,
             delayed_fetches,
             replicas,
@@ -431,7 +442,7 @@ impl Quorum {
     }
 
     /// Sends BeginQuorumEpoch to the other voters. Repeated periodically because messages can be lost.
-    pub(super) fn send_begin_quorum_epoch(&mut self, out: &mut Vec<Output>) {
+    pub(super) fn send_begin_quorum_epoch(&mut self, out: &mut Vec<RaftOutput>) {
         let epoch = self.state.epoch;
         for to in self.peers() {
             Self::send_request(to, Request::BeginQuorumEpoch { epoch }, out);
@@ -444,10 +455,10 @@ impl Quorum {
 
     /// Returns the time at which this leader must resign unless it receives fetches from a majority of voters, counting
     /// itself.
-    fn quorum_deadline(&self) -> Option<Monotonic> {
-        let Role::Leader { fetched_at, .. } = &self.role else { return None };
+    fn quorum_deadline(&self) -> Option<MonotonicTime> {
+        let Role::Leader { last_fetch_by_voter, .. } = &self.role else { return None };
         let others = self.majority_size() - usize::from(self.is_voter());
-        let mut times: Vec<Monotonic> = fetched_at.values().copied().collect();
+        let mut times: Vec<MonotonicTime> = last_fetch_by_voter.values().copied().collect();
         times.sort_unstable_by(|a, b| b.cmp(a));
         let oldest_needed = times.get(others.checked_sub(1)?)?;
         Some(oldest_needed.plus(self.settings.timeouts.voter_liveness_timeout()))
@@ -457,8 +468,8 @@ impl Quorum {
     pub(super) fn record_fetch(&mut self, from: NodeId, request: &FetchRequest) {
         let (now, wall, log_end) = (self.now, self.wall_time, self.log_end());
         let is_voter = self.has_voter(from, request.directory_id);
-        let Role::Leader { fetched_at, replicas, .. } = &mut self.role else { return };
-        if is_voter && let Some(at) = fetched_at.get_mut(&from) {
+        let Role::Leader { last_fetch_by_voter, replicas, .. } = &mut self.role else { return };
+        if is_voter && let Some(at) = last_fetch_by_voter.get_mut(&from) {
             *at = now;
         }
         let before = replicas.get(&from).map_or(Timestamp::NONE, |state| state.last_caught_up_wall_time);
@@ -467,7 +478,7 @@ impl Quorum {
                 directory_id: request.directory_id,
                 log_end: request.log_end.end,
                 high_watermark: request.high_watermark,
-                fetched_at: now,
+                last_fetch_at: now,
                 last_fetch_wall_time: wall,
                 last_caught_up_wall_time: if request.log_end.end >= log_end { wall } else { before },
             };
@@ -477,7 +488,7 @@ impl Quorum {
 
     /// Resigns leadership in favor of the voter with the longest log. Called on shutdown, or when a majority has
     /// stopped fetching: nothing can be committed then, and the other voters may have elected a new leader.
-    pub fn resign(&mut self, out: &mut Vec<Output>) {
+    pub fn resign(&mut self, out: &mut Vec<RaftOutput>) {
         if !self.is_leader() {
             return;
         }
@@ -499,7 +510,7 @@ impl Quorum {
     }
 
     /// Handles a node that has exited. If it was the leader, starts an election without waiting for the fetch timeout.
-    pub(super) fn on_peer_exited(&mut self, node: NodeId, out: &mut Vec<Output>) {
+    pub(super) fn on_peer_exited(&mut self, node: NodeId, out: &mut Vec<RaftOutput>) {
         let successors: Vec<NodeId> = self.voter_states.keys().copied().filter(|other| *other != node).collect();
         self.schedule_successor_election(node, &successors);
         if let Role::Campaigning { votes, .. } = &mut self.role
@@ -523,7 +534,8 @@ impl Quorum {
         }
     }
 
-    /// Schedules an election according to this node's position in `successors`, if it follows `leader`.
+    /// Schedules an election if this node is following `leader`. The later this node appears in `successors`, the
+    /// longer it waits.
     fn schedule_successor_election(&mut self, leader: NodeId, successors: &[NodeId]) {
         let rank = successors.iter().position(|node| *node == self.local_id()).unwrap_or(successors.len());
         let step = self.settings.timeouts.election_stagger;

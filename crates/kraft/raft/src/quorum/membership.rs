@@ -10,7 +10,7 @@
 //! to join as a voter (KIP-1186).
 
 use super::election::Role;
-use super::{InjectedBug, Output, Quorum, RequestId, VoterState, add_control};
+use super::{InjectedBug, Quorum, RaftOutput, RequestId, VoterState, add_control};
 use crate::message::{Request, Response, VoterChange, VoterChangeOutcome};
 use crate::voters::VoterSet;
 use record::BatchBuilder;
@@ -29,16 +29,17 @@ impl Quorum {
         };
         self.voter_states = self.voters.latest().voters.values().map(state).collect();
         let (now, peers) = (self.now, self.peers());
-        if let Role::Leader { fetched_at, .. } = &mut self.role {
-            *fetched_at = peers.iter().map(|node| (*node, fetched_at.get(node).copied().unwrap_or(now))).collect();
+        if let Role::Leader { last_fetch_by_voter, .. } = &mut self.role {
+            *last_fetch_by_voter =
+                peers.iter().map(|node| (*node, last_fetch_by_voter.get(node).copied().unwrap_or(now))).collect();
         }
     }
 
     /// Returns whether this node may become leader.
     ///
     /// A removed voter may still lead until its removal is committed, because it may be the only node that has the
-    /// removal record and the remaining voters may need its log. If the node does not know whether the removal is
-    /// committed, a candidate's vote request tells it that it is still needed.
+    /// removal record and the remaining voters may need its log. The node may also lead if a candidate's vote request
+    /// has shown that the election cannot complete otherwise (see `must_start_election`).
     pub(super) fn may_lead(&self) -> bool {
         let me = &self.settings.local_replica;
         let was_voter = || self.voters.voters_at(self.high_watermark).contains_replica(me.node, me.directory_id);
@@ -54,8 +55,8 @@ impl Quorum {
         me
     }
 
-    /// Returns the voter set that a new leader must write, if it is not in the log yet or the leader's own address has
-    /// changed.
+    /// Returns the voter set that a new leader must write to the log. Returns `None` if the quorum is static, or if the
+    /// log already has a voters record with the leader's current address.
     pub(super) fn voters_to_write(&self) -> Option<VoterSet> {
         let latest = self.voters.latest();
         let mut voters = latest.clone();
@@ -81,7 +82,7 @@ impl Quorum {
     }
 
     /// Performs a voter change, or responds with the reason that it was rejected.
-    pub(super) fn on_change_voters(&mut self, id: RequestId, change: &VoterChange, out: &mut Vec<Output>) {
+    pub(super) fn on_change_voters(&mut self, id: RequestId, change: &VoterChange, out: &mut Vec<RaftOutput>) {
         let outcome = match self.voters_after_change(change) {
             Ok(Some(voters)) => {
                 let mut batch = self.batch_builder(true);
@@ -100,7 +101,7 @@ impl Quorum {
             Ok(None) => VoterChangeOutcome::Done,
             Err(outcome) => outcome,
         };
-        out.push(Output::Respond { request: id, response: Response::ChangeVoters(outcome) });
+        out.push(RaftOutput::Respond { request: id, response: Response::ChangeVoters(outcome) });
     }
 
     /// Returns the voter set after a change, or `None` if no record is needed.
@@ -154,7 +155,7 @@ impl Quorum {
                     return Err(VoterChangeOutcome::Unknown);
                 }
                 if !self.has_live_majority(&voters) {
-                    return Err(VoterChangeOutcome::NoMajority);
+                    return Err(VoterChangeOutcome::NoReachableMajority);
                 }
             }
         }
@@ -170,7 +171,7 @@ impl Quorum {
         let lives = |voter: &&Voter| {
             let replica =
                 replicas.get(&voter.node).filter(|state| voters.contains_replica(voter.node, state.directory_id));
-            voter.node == self.local_id() || replica.is_some_and(|state| self.now.since(state.fetched_at) < timeout)
+            voter.node == self.local_id() || replica.is_some_and(|state| self.now.since(state.last_fetch_at) < timeout)
         };
         voters.voters.values().filter(lives).count() > voters.voters.len() / 2
     }
@@ -180,21 +181,21 @@ impl Quorum {
     /// current leader has never seen.
     fn can_change_voters(&self) -> bool {
         let leads_for_sure =
-            self.high_watermark > self.epoch_start || self.has_injected_bug(InjectedBug::EarlyVoterChange);
+            self.high_watermark > self.epoch_start || self.has_injected_bug(InjectedBug::VoterChangeBeforeEpochCommit);
         leads_for_sure
             && (self.high_watermark > self.voters.latest_offset()
                 || self.has_injected_bug(InjectedBug::OverlappingVoterChanges))
     }
 
     /// Completes a voter change once it is committed.
-    pub(super) fn on_voters_committed(&mut self, out: &mut Vec<Output>) {
+    pub(super) fn on_voters_committed(&mut self, out: &mut Vec<RaftOutput>) {
         if self.high_watermark <= self.voters.latest_offset() {
             return;
         }
         if let Role::Leader { pending_voter_change, .. } = &mut self.role
             && let Some((request, _)) = pending_voter_change.take()
         {
-            out.push(Output::Respond { request, response: Response::ChangeVoters(VoterChangeOutcome::Done) });
+            out.push(RaftOutput::Respond { request, response: Response::ChangeVoters(VoterChangeOutcome::Done) });
         }
         if !self.is_voter() {
             self.resign(out);
@@ -229,10 +230,10 @@ impl Quorum {
     }
 
     /// Sends this node's pending voter change to the leader, and retries periodically while one is pending.
-    pub(super) fn send_voter_change(&mut self, out: &mut Vec<Output>) {
+    pub(super) fn send_voter_change(&mut self, out: &mut Vec<RaftOutput>) {
         let Role::Follower(following) = &self.role else { return };
         let (leader, is_due) = (following.leader, self.now >= following.next_voter_change_at);
-        let Some(change) = self.needed_voter_change(following.is_update_acked).filter(|_| is_due) else { return };
+        let Some(change) = self.needed_voter_change(following.is_voter_update_acked).filter(|_| is_due) else { return };
         let later = self.now.plus(self.settings.timeouts.fetch_timeout);
         if let Role::Follower(following) = &mut self.role {
             following.next_voter_change_at = later;
@@ -246,7 +247,7 @@ impl Quorum {
         if let Role::Follower(following) = &mut self.role
             && following.leader == from
         {
-            following.is_update_acked |= outcome == VoterChangeOutcome::Done;
+            following.is_voter_update_acked |= outcome == VoterChangeOutcome::Done;
         }
     }
 }

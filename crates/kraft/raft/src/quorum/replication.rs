@@ -11,14 +11,14 @@
 //! followers would learn of a commit only with the next record.
 
 use super::election::{FollowerState, Role};
-use super::{InjectedBug, MAX_DELAYED_FETCHES, Output, Quorum, RequestId};
+use super::{InjectedBug, MAX_DELAYED_FETCHES, Quorum, RaftOutput, RequestId};
 use crate::log_epochs::{EpochEnd, LogEpochs};
 use crate::message::{FetchRequest, FetchResponse, Request, Response};
 use crate::snapshot::SnapshotId;
 use crate::voters::{VoterHistory, VoterSet};
 use record::control::ControlType;
 use record::{BatchView, Batches};
-use types::{LeaderEpoch, Monotonic, NodeId, Offset};
+use types::{LeaderEpoch, MonotonicTime, NodeId, Offset};
 
 /// Maximum decompressed size of a control batch, in bytes.
 const CONTROL_BYTES_MAX: usize = 1 << 20;
@@ -29,12 +29,12 @@ pub(super) struct DelayedQuorumFetch {
     pub(super) request: RequestId,
     pub(super) fetch: FetchRequest,
     /// When to respond even if there is nothing new.
-    pub(super) deadline: Monotonic,
+    pub(super) deadline: MonotonicTime,
 }
 
 impl Quorum {
     /// Becomes a follower of `leader`, which must already be set in the election state.
-    pub(super) fn become_follower(&mut self, leader: NodeId, out: &mut Vec<Output>) {
+    pub(super) fn become_follower(&mut self, leader: NodeId, out: &mut Vec<RaftOutput>) {
         let deadline = self.now.plus(self.settings.timeouts.fetch_timeout);
         let next_fetch_at = self.now;
         let following = FollowerState {
@@ -45,13 +45,13 @@ impl Quorum {
             fetched: false,
             snapshot_being_fetched: None,
             next_voter_change_at: self.now,
-            is_update_acked: false,
+            is_voter_update_acked: false,
         };
         self.transition_to(Role::Follower(following), out);
         self.fetch_from_leader_if_ready(out);
     }
 
-    pub(super) fn fetch_from_leader_if_ready(&mut self, out: &mut Vec<Output>) {
+    pub(super) fn fetch_from_leader_if_ready(&mut self, out: &mut Vec<RaftOutput>) {
         let is_synced =
             self.durable_end_offset >= self.log_end() || self.has_injected_bug(InjectedBug::CountsUnsyncedRecords);
         let again = self.now.plus(self.settings.timeouts.fetch_wait).plus(self.settings.timeouts.request_timeout);
@@ -59,7 +59,7 @@ impl Quorum {
         let Role::Follower(following) = &mut self.role else { return };
         following.next_fetch_at = again;
         // Fetch only if the whole log is on disk and no snapshot is being fetched. If a sync is still in progress,
-        // `fetch_when_durable` sends the fetch when the sync completes.
+        // `fetch_if_none_in_flight` sends the fetch when the sync completes.
         if is_synced && following.snapshot_being_fetched.is_none() {
             following.in_flight_fetch = Some(correlation);
             let leader = following.leader;
@@ -67,7 +67,7 @@ impl Quorum {
         }
     }
 
-    pub(super) fn send_fetch(&mut self, to: NodeId, out: &mut Vec<Output>) {
+    pub(super) fn send_fetch(&mut self, to: NodeId, out: &mut Vec<RaftOutput>) {
         self.correlation += 1;
         let request = FetchRequest {
             correlation: self.correlation,
@@ -79,7 +79,7 @@ impl Quorum {
         Self::send_request(to, Request::Fetch(request), out);
     }
 
-    pub(super) fn fetch_when_durable(&mut self, out: &mut Vec<Output>) {
+    pub(super) fn fetch_if_none_in_flight(&mut self, out: &mut Vec<RaftOutput>) {
         if let Role::Follower(following) = &self.role
             && following.in_flight_fetch.is_none()
         {
@@ -107,17 +107,17 @@ impl Quorum {
         }
     }
 
-    pub(super) fn on_fetch(&mut self, from: NodeId, id: RequestId, request: FetchRequest, out: &mut Vec<Output>) {
+    pub(super) fn on_fetch(&mut self, from: NodeId, id: RequestId, request: FetchRequest, out: &mut Vec<RaftOutput>) {
         let mut response = self.fetch_response(&request);
         if !self.is_leader() || request.epoch != self.state.epoch {
-            return out.push(Output::Respond { request: id, response: Response::Fetch(response) });
+            return out.push(RaftOutput::Respond { request: id, response: Response::Fetch(response) });
         }
         let is_voter = self.has_voter(from, request.directory_id);
         self.record_fetch(from, &request);
         let floor = self.log.epoch_before_start();
         if request.log_end.end < floor.end || request.log_end.epoch < floor.epoch {
             response.snapshot = self.snapshot;
-            return out.push(Output::Respond { request: id, response: Response::Fetch(response) });
+            return out.push(RaftOutput::Respond { request: id, response: Response::Fetch(response) });
         }
         let known = self.log.epoch_end(request.log_end.epoch);
         let is_ignored = self.has_injected_bug(InjectedBug::DivergenceIgnored) && request.log_end.end <= self.log_end();
@@ -127,10 +127,10 @@ impl Quorum {
             // divergence and would repeat the fetch forever.
             let epoch = if known.epoch == LeaderEpoch::NONE { request.log_end.epoch } else { known.epoch };
             response.diverging = Some(EpochEnd { epoch, ..known });
-            return out.push(Output::Respond { request: id, response: Response::Fetch(response) });
+            return out.push(RaftOutput::Respond { request: id, response: Response::Fetch(response) });
         }
         if is_voter && from != self.local_id() {
-            self.on_durable(from, request.log_end.end, out);
+            self.on_log_durable(from, request.log_end.end, out);
         }
         self.delay_fetch(from, id, request, out);
         self.complete_ready_fetches(out);
@@ -138,19 +138,19 @@ impl Quorum {
 
     /// Delays a fetch until there are new records or a new high watermark. A replica has only one fetch in flight, so
     /// an earlier delayed fetch from the same replica is obsolete and gets an empty response.
-    fn delay_fetch(&mut self, from: NodeId, request: RequestId, fetch: FetchRequest, out: &mut Vec<Output>) {
+    fn delay_fetch(&mut self, from: NodeId, request: RequestId, fetch: FetchRequest, out: &mut Vec<RaftOutput>) {
         let deadline = self.now.plus(self.settings.timeouts.fetch_wait);
         let now = self.now;
         let Role::Leader { delayed_fetches, .. } = &mut self.role else { return };
         let deadline = if delayed_fetches.len() < MAX_DELAYED_FETCHES { deadline } else { now };
         if let Some(earlier) = delayed_fetches.insert(from, DelayedQuorumFetch { request, fetch, deadline }) {
             let response = Response::Fetch(self.fetch_response(&earlier.fetch));
-            out.push(Output::Respond { request: earlier.request, response });
+            out.push(RaftOutput::Respond { request: earlier.request, response });
         }
     }
 
     /// Completes the delayed fetches for which there are new records or a new high watermark.
-    pub(super) fn complete_ready_fetches(&mut self, out: &mut Vec<Output>) {
+    pub(super) fn complete_ready_fetches(&mut self, out: &mut Vec<RaftOutput>) {
         let (log_end, high_watermark) = (self.log_end(), self.reported_high_watermark());
         self.complete_fetches_where(out, |parked| {
             parked.fetch.log_end.end < log_end || parked.fetch.high_watermark < high_watermark
@@ -158,12 +158,12 @@ impl Quorum {
     }
 
     /// Completes the delayed fetches that have expired.
-    pub(super) fn expire_delayed_fetches(&mut self, out: &mut Vec<Output>) {
+    pub(super) fn expire_delayed_fetches(&mut self, out: &mut Vec<RaftOutput>) {
         let now = self.now;
         self.complete_fetches_where(out, |parked| parked.deadline <= now);
     }
 
-    fn complete_fetches_where(&mut self, out: &mut Vec<Output>, is_due: impl Fn(&DelayedQuorumFetch) -> bool) {
+    fn complete_fetches_where(&mut self, out: &mut Vec<RaftOutput>, is_due: impl Fn(&DelayedQuorumFetch) -> bool) {
         let Role::Leader { delayed_fetches, .. } = &mut self.role else { return };
         let due: Vec<DelayedQuorumFetch> = delayed_fetches
             .extract_if(.., |_, delayed_fetches| is_due(delayed_fetches))
@@ -172,16 +172,16 @@ impl Quorum {
         for DelayedQuorumFetch { request, fetch, .. } in due {
             let response = self.fetch_response(&fetch);
             out.push(if fetch.log_end.end < self.log_end() {
-                Output::RespondWithRecords { request, start_offset: fetch.log_end.end, response }
+                RaftOutput::RespondWithRecords { request, start_offset: fetch.log_end.end, response }
             } else {
-                Output::Respond { request, response: Response::Fetch(response) }
+                RaftOutput::Respond { request, response: Response::Fetch(response) }
             });
         }
     }
 
-    pub(super) fn on_fetch_response(&mut self, from: NodeId, response: FetchResponse, out: &mut Vec<Output>) {
+    pub(super) fn on_fetch_response(&mut self, from: NodeId, response: FetchResponse, out: &mut Vec<RaftOutput>) {
         let was_abandoned = matches!(self.role, Role::Unattached { .. }) && response.leader == self.state.leader;
-        self.learn_leader(response.epoch, response.leader, out);
+        self.adopt_epoch_and_leader(response.epoch, response.leader, out);
         let is_leaders = response.epoch == self.state.epoch && response.leader == Some(from);
         let timing = self.settings.timeouts;
         let now = self.now;
@@ -196,9 +196,9 @@ impl Quorum {
         if !may_lead && is_leaders {
             following.deadline = deadline;
         } else if !may_lead && was_abandoned {
-            // The voter still names the leader that this observer had given up on, but may be about to time out on that
-            // leader too. A broker must find the next leader within one session timeout, so wait only half the fetch
-            // timeout, unless the leader itself responds.
+            // The voter reported the same leader that this observer has already timed out on, and the voter may soon
+            // time out on that leader too. A broker must find the next leader within one session timeout, so wait only
+            // half the fetch timeout for the reported leader to respond.
             following.deadline = now.plus(timing.fetch_timeout / 2);
         }
         if following.leader != from || following.in_flight_fetch != Some(response.correlation) {
@@ -217,19 +217,19 @@ impl Quorum {
         (self.must_start_election, self.last_leader) = (false, Some((from, now)));
         if let Some(snapshot) = response.snapshot {
             following.snapshot_being_fetched = Some(snapshot);
-            return out.push(Output::Load { from, snapshot });
+            return out.push(RaftOutput::Load { from, snapshot });
         }
         if let Some(diverging) = response.diverging {
             self.truncate_diverging_records(diverging, out);
             return self.fetch_from_leader_if_ready(out);
         }
-        let is_valid = response.records.is_empty() || self.accept_batches(&response.records);
+        let is_valid = response.records.is_empty() || self.accept_fetched_batches(&response.records);
         if !is_valid {
             pause_fetching(&mut self.role, now.plus(timing.retry_backoff));
             return;
         }
         if !response.records.is_empty() {
-            out.push(Output::Append(response.records));
+            out.push(RaftOutput::Append(response.records));
         }
         self.leader_high_watermark = response.high_watermark;
         self.advance_follower_high_watermark(out);
@@ -239,7 +239,7 @@ impl Quorum {
 
     /// Truncates records that the leader does not have (KIP-595). The logs agree up to the smaller end offset of their
     /// last common epoch.
-    fn truncate_diverging_records(&mut self, diverging: EpochEnd, out: &mut Vec<Output>) {
+    fn truncate_diverging_records(&mut self, diverging: EpochEnd, out: &mut Vec<RaftOutput>) {
         let mine = self.log.epoch_end(diverging.epoch);
         let end = if mine.epoch == diverging.epoch { mine.end.min(diverging.end) } else { mine.end };
         assert!(
@@ -257,13 +257,13 @@ impl Quorum {
             if let Some(state) = self.voter_states.get_mut(&me) {
                 state.durable_end_offset = state.durable_end_offset.min(end);
             }
-            out.push(Output::Truncate(end));
+            out.push(RaftOutput::Truncate(end));
         }
     }
 
     /// Validates fetched batches and, if all are complete, contiguous and in non-decreasing epoch order, adds them to
     /// the log state. Voter records in them take effect immediately.
-    fn accept_batches(&mut self, records: &[u8]) -> bool {
+    fn accept_fetched_batches(&mut self, records: &[u8]) -> bool {
         let mut log = self.log.clone();
         let mut voters = self.voters.clone();
         for batch in Batches::new(records) {
@@ -288,11 +288,11 @@ impl Quorum {
     }
 
     /// Advances a follower's high watermark to the leader's, capped at the follower's synced offset.
-    pub(super) fn advance_follower_high_watermark(&mut self, out: &mut Vec<Output>) {
+    pub(super) fn advance_follower_high_watermark(&mut self, out: &mut Vec<RaftOutput>) {
         let committed = self.leader_high_watermark.min(self.durable_end_offset);
         if matches!(self.role, Role::Follower(_)) && committed > self.high_watermark {
             self.high_watermark = committed;
-            out.push(Output::HighWatermark(committed));
+            out.push(RaftOutput::HighWatermark(committed));
         }
     }
 
@@ -310,7 +310,12 @@ impl Quorum {
         matches!(&self.role, Role::Follower(following) if following.snapshot_being_fetched == Some(snapshot))
     }
 
-    pub(super) fn on_snapshot_loaded(&mut self, snapshot: SnapshotId, voters: Option<VoterSet>, out: &mut Vec<Output>) {
+    pub(super) fn on_snapshot_loaded(
+        &mut self,
+        snapshot: SnapshotId,
+        voters: Option<VoterSet>,
+        out: &mut Vec<RaftOutput>,
+    ) {
         if !self.is_fetching_snapshot(snapshot) {
             return;
         }
@@ -324,7 +329,7 @@ impl Quorum {
         self.snapshot = self.snapshot.max(Some(snapshot));
         if floor.end > self.high_watermark {
             self.high_watermark = floor.end;
-            out.push(Output::HighWatermark(floor.end));
+            out.push(RaftOutput::HighWatermark(floor.end));
         }
         self.on_snapshot_failed();
         self.fetch_from_leader_if_ready(out);
@@ -350,7 +355,7 @@ fn apply_voter_records(voters: &mut VoterHistory, batch: &BatchView<'_>) -> Opti
     Some(())
 }
 
-fn pause_fetching(role: &mut Role, until: Monotonic) {
+fn pause_fetching(role: &mut Role, until: MonotonicTime) {
     if let Role::Follower(following) = role {
         following.next_fetch_at = until;
     }

@@ -1,12 +1,12 @@
 mod simulation;
 
-use super::{Output, Quorum, QuorumTimeouts, RaftInput, RequestId, Settings};
+use super::{Quorum, QuorumTimeouts, RaftInput, RaftOutput, RequestId, Settings};
 use crate::message::{FetchRequest, FetchResponse, Request, Response, VoteRequest};
 use crate::{ElectionState, EpochEnd, LogEpochs, VoterHistory, VoterSet};
 
 use record::control::{LeaderChange, Voter, Voters};
 use record::{BatchView, Batches};
-use types::{LeaderEpoch, Monotonic, NodeId, Offset, Timestamp, Uuid};
+use types::{LeaderEpoch, MonotonicTime, NodeId, Offset, Timestamp, Uuid};
 
 fn settings(voters: i32, dynamic: bool) -> Settings {
     let voter = |id: i32| Voter {
@@ -27,7 +27,7 @@ fn settings(voters: i32, dynamic: bool) -> Settings {
     }
 }
 
-fn elected_leader(voters: i32, dynamic: bool, log_end: i64) -> (Quorum, Vec<Output>) {
+fn elected_leader(voters: i32, dynamic: bool, log_end: i64) -> (Quorum, Vec<RaftOutput>) {
     let settings = settings(voters, dynamic);
     let first = VoterHistory::new(Offset::NONE, settings.voters.clone());
     let log = LogEpochs::new(EpochEnd::EMPTY, [], Offset(log_end));
@@ -40,7 +40,7 @@ fn elected_leader(voters: i32, dynamic: bool, log_end: i64) -> (Quorum, Vec<Outp
 #[test]
 fn sole_voter_persists_its_vote_before_leading() {
     let (quorum, out) = elected_leader(1, true, 0);
-    let [Output::PersistElectionState(vote), Output::PersistElectionState(leader), Output::Append(batch)] =
+    let [RaftOutput::PersistElectionState(vote), RaftOutput::PersistElectionState(leader), RaftOutput::Append(batch)] =
         out.as_slice()
     else {
         panic!("{out:?}")
@@ -61,7 +61,7 @@ fn one_of_three_voters_cannot_elect_itself() {
     assert!(!quorum.is_leader());
     assert!(matches!(
         out.as_slice(),
-        [Output::PersistElectionState(_), Output::SendRequest { .. }, Output::SendRequest { .. }]
+        [RaftOutput::PersistElectionState(_), RaftOutput::SendRequest { .. }, RaftOutput::SendRequest { .. }]
     ));
 }
 
@@ -69,10 +69,10 @@ fn one_of_three_voters_cannot_elect_itself() {
 fn old_epoch_records_commit_only_with_a_current_epoch_record() {
     let (mut quorum, mut out) = elected_leader(1, false, 10);
     out.clear();
-    quorum.on_durable(NodeId(1), Offset(10), &mut out);
+    quorum.on_log_durable(NodeId(1), Offset(10), &mut out);
     assert_eq!((out.len(), quorum.high_watermark()), (0, Offset::ZERO));
-    quorum.on_durable(NodeId(1), Offset(11), &mut out);
-    assert_eq!(out, [Output::HighWatermark(Offset(11))]);
+    quorum.on_log_durable(NodeId(1), Offset(11), &mut out);
+    assert_eq!(out, [RaftOutput::HighWatermark(Offset(11))]);
 }
 
 #[test]
@@ -80,13 +80,13 @@ fn high_watermark_counts_only_synced_records_and_never_decreases() {
     let (mut quorum, mut out) = elected_leader(1, false, 0);
     let last = quorum.append(Timestamp(6), &[vec![1], vec![2]], &mut out);
     assert_eq!((last, quorum.log_end(), quorum.high_watermark()), (Offset(2), Offset(3), Offset::ZERO));
-    quorum.on_durable(NodeId(1), Offset(3), &mut out);
-    quorum.on_durable(NodeId(1), Offset(1), &mut out);
-    quorum.on_durable(NodeId(9), Offset(99), &mut out);
+    quorum.on_log_durable(NodeId(1), Offset(3), &mut out);
+    quorum.on_log_durable(NodeId(1), Offset(1), &mut out);
+    quorum.on_log_durable(NodeId(9), Offset(99), &mut out);
     assert_eq!(quorum.high_watermark(), Offset(3));
     let batches: Vec<u8> = out
         .iter()
-        .filter_map(|output| if let Output::Append(bytes) = output { Some(bytes.clone()) } else { None })
+        .filter_map(|output| if let RaftOutput::Append(bytes) = output { Some(bytes.clone()) } else { None })
         .flatten()
         .collect();
     let bases: Vec<_> = Batches::new(&batches).map(|batch| batch.unwrap().header.base_offset).collect();
@@ -96,9 +96,9 @@ fn high_watermark_counts_only_synced_records_and_never_decreases() {
 /// Regression test for a bug seen with a Thalweg leader whose log was empty and an Apache Kafka voter that had briefly
 /// been leader. The leader must not report a diverging epoch of -1, because Kafka treats that as no divergence.
 #[test]
-fn fetch_with_epoch_older_than_leader_log_gets_nonnegative_diverging_epoch() {
+fn leader_never_reports_a_negative_diverging_epoch() {
     let (mut quorum, mut out) = elected_leader(1, false, 0);
-    quorum.step(Monotonic(0), Timestamp(5), RaftInput::LogDurableUpTo(Offset(1)), &mut out);
+    quorum.step(MonotonicTime(0), Timestamp(5), RaftInput::LogDurableUpTo(Offset(1)), &mut out);
     quorum.state.epoch = LeaderEpoch(2);
     quorum.log = LogEpochs::new(EpochEnd::EMPTY, [(LeaderEpoch(2), Offset::ZERO)], Offset(1));
     out.clear();
@@ -111,7 +111,7 @@ fn fetch_with_epoch_older_than_leader_log_gets_nonnegative_diverging_epoch() {
         high_watermark: Offset::ZERO,
     };
     quorum.on_fetch(NodeId(9), RequestId(1), request, &mut out);
-    let [Output::Respond { response: Response::Fetch(response), .. }] = out.as_slice() else { panic!("{out:?}") };
+    let [RaftOutput::Respond { response: Response::Fetch(response), .. }] = out.as_slice() else { panic!("{out:?}") };
     assert_eq!(response.diverging, Some(EpochEnd { epoch: LeaderEpoch(1), end: Offset::ZERO }));
 }
 
@@ -128,18 +128,19 @@ fn new_leader_reports_no_high_watermark_before_its_first_commit() {
         let request = FetchRequest { correlation: 1, epoch, directory_id: Uuid(7), log_end, high_watermark };
         quorum.on_fetch(NodeId(9), RequestId(1), request, &mut out);
         out.iter().find_map(|output| match output {
-            Output::RespondWithRecords { response, .. } => Some(response.high_watermark),
-            Output::Respond { response: Response::Fetch(response), .. } => Some(response.high_watermark),
+            RaftOutput::RespondWithRecords { response, .. } => Some(response.high_watermark),
+            RaftOutput::Respond { response: Response::Fetch(response), .. } => Some(response.high_watermark),
             _ => None,
         })
     };
     assert_eq!(reported(&mut quorum, 10), Some(Offset::NONE), "the records should still be returned");
     assert_eq!(reported(&mut quorum, 11), None, "the fetch should wait, because nothing has changed");
-    quorum.step(Monotonic(0), Timestamp(5), RaftInput::LogDurableUpTo(Offset(11)), &mut Vec::new());
+    quorum.step(MonotonicTime(0), Timestamp(5), RaftInput::LogDurableUpTo(Offset(11)), &mut Vec::new());
     assert_eq!(reported(&mut quorum, 11), Some(Offset(11)));
 }
 
-/// Reports divergence at `end` to a follower with ten records, five of them committed. Returns its new log end offset.
+/// Sends a fetch response whose diverging epoch ends at offset `end` to a follower that has ten records, five of them
+/// committed. Returns the follower's log end offset afterward.
 fn log_end_after_divergence(end: i64) -> Offset {
     let (settings, epoch, from) = (settings(3, false), LeaderEpoch(1), NodeId(2));
     let first = VoterHistory::new(Offset::NONE, settings.voters.clone());
@@ -147,11 +148,11 @@ fn log_end_after_divergence(end: i64) -> Offset {
     let log = LogEpochs::new(EpochEnd::EMPTY, [(epoch, Offset::ZERO)], Offset(10));
     let (mut follower, mut out) = (Quorum::new(settings, state, log, first), Vec::new());
     (follower.high_watermark, follower.durable_end_offset) = (Offset(5), Offset(10));
-    follower.step(Monotonic(0), Timestamp(0), RaftInput::Tick, &mut out);
-    let Some(Output::SendRequest { request: Request::Fetch(fetch), .. }) = out.pop() else { panic!("{out:?}") };
+    follower.step(MonotonicTime(0), Timestamp(0), RaftInput::Tick, &mut out);
+    let Some(RaftOutput::SendRequest { request: Request::Fetch(fetch), .. }) = out.pop() else { panic!("{out:?}") };
     let diverging = Some(EpochEnd { epoch, end: Offset(end) });
     let response = Response::Fetch(FetchResponse { diverging, ..follower.fetch_response(&fetch) });
-    follower.step(Monotonic(0), Timestamp(0), RaftInput::Response { from, response }, &mut out);
+    follower.step(MonotonicTime(0), Timestamp(0), RaftInput::Response { from, response }, &mut out);
     follower.log_end()
 }
 
@@ -163,8 +164,8 @@ fn follower_halts_instead_of_truncating_committed_records() {
     assert!(halted.downcast_ref::<String>().is_some_and(|reason| reason.contains("below the high watermark 5")));
 }
 
-/// Returns the time in ms from the election of node 3 until an observer discovers it. The previous leader, node 2, is
-/// frozen.
+/// Returns how many ms an observer takes to discover the new leader, node 3, after its election. The previous leader,
+/// node 2, is unresponsive.
 fn leader_discovery_ms(seed: u64, elected_at: i64) -> i64 {
     let mut settings = Settings { seed, ..settings(3, false) };
     settings.local_replica.node = NodeId(9);
@@ -172,11 +173,11 @@ fn leader_discovery_ms(seed: u64, elected_at: i64) -> i64 {
     let state = ElectionState { epoch: LeaderEpoch(1), leader: Some(NodeId(2)), ..ElectionState::unattached(vec![]) };
     let mut observer = Quorum::new(settings, state, LogEpochs::new(EpochEnd::EMPTY, [], Offset::ZERO), first);
     let has_found = |millis: &i64| {
-        let (now, mut out) = (Monotonic(0).plus_millis(*millis), Vec::new());
+        let (now, mut out) = (MonotonicTime(0).plus_millis(*millis), Vec::new());
         let (epoch, leader) = if *millis < elected_at { (1, 2) } else { (2, 3) };
         observer.step(now, Timestamp(0), RaftInput::Tick, &mut out);
         for output in out {
-            let Output::SendRequest { to: from @ NodeId(1 | 3), request: Request::Fetch(fetch) } = output else {
+            let RaftOutput::SendRequest { to: from @ NodeId(1 | 3), request: Request::Fetch(fetch) } = output else {
                 continue;
             };
             let (epoch, leader) = (LeaderEpoch(epoch), Some(NodeId(leader)));
@@ -212,8 +213,8 @@ fn peer_cannot_exhaust_the_epoch_range() {
     for request in [i32::MAX, i32::MAX - 1, i32::MAX / 2 + 1].map(LeaderEpoch).into_iter().flat_map(requests) {
         let (mut quorum, _) = elected_leader(1, false, 0);
         let (input, mut out) = (RaftInput::Request { from: NodeId(2), id: RequestId(1), request }, Vec::new());
-        quorum.step(Monotonic(0), Timestamp(0), input, &mut out);
-        assert!(matches!(out[..], [Output::Respond { .. }]), "{out:?}");
+        quorum.step(MonotonicTime(0), Timestamp(0), input, &mut out);
+        assert!(matches!(out[..], [RaftOutput::Respond { .. }]), "{out:?}");
         assert_eq!((quorum.epoch(), quorum.is_leader()), (LeaderEpoch(1), true));
     }
 }

@@ -10,7 +10,7 @@ use pkcs8::der::{Decode, Encode};
 use pkcs12::pfx::Pfx;
 use types::ConfigError;
 
-/// Reads a store. Without `password` its integrity is not checked, as in Java.
+/// Reads a PKCS #12 store. As in Java, the store's integrity is checked only if `password` is given.
 pub(super) fn read_store(
     bytes: &[u8],
     password: Option<&Secret>,
@@ -35,8 +35,8 @@ pub(super) fn read_store(
     for bag in &archive.keys {
         let id = bag.local_key_id.as_ref().map(|id| &id.0);
         let leaf = archive.certs.iter().position(|other| id.is_some() && other.local_key_id.as_ref() == id);
-        // In a store with a single key, no certificate has to be marked as belonging to the key. If none is marked, the
-        // first certificate is the key's.
+        // A store with a single key does not have to mark which certificate belongs to the key. If none is marked, use
+        // the first certificate.
         let chain = all.get(leaf.unwrap_or(0)).map_or_else(Vec::new, |leaf| build_chain(leaf.clone(), &all));
         keys.push(KeyEntry { key: bag.key.as_der().to_vec(), chain });
     }

@@ -46,7 +46,7 @@ fn validator() -> BearerValidator {
     }
 }
 
-fn header() -> Value {
+fn jwt_header() -> Value {
     json!({"alg": "ES256", "kid": "one"})
 }
 
@@ -58,12 +58,12 @@ fn claims() -> Value {
 #[test]
 fn valid_token_yields_its_principal() {
     let provider = TestIdentityProvider::new();
-    let checked = validator().validate_token(&provider.sign_token(&header(), &claims()), &provider.keys(), NOW_MS);
+    let checked = validator().validate_token(&provider.sign_token(&jwt_header(), &claims()), &provider.keys(), NOW_MS);
     assert_eq!(checked, Ok(BearerToken { principal: "alice".to_owned(), expires_at_ms: NOW_MS + 60_000 }));
 }
 
 /// A token is accepted only if it is signed with a provider key of the matching type, is within its validity period,
-/// and has the expected audience (S31 in `docs/internals/attacks.md`).
+/// and has the expected audience.
 /// Covers attack S31 of `docs/internals/attacks.md`.
 #[test]
 fn bearer_token_with_invalid_signature_or_claims_is_rejected() {
@@ -79,20 +79,24 @@ fn bearer_token_with_invalid_signature_or_claims_is_rejected() {
         assert!(error.contains(reason), "{error}");
     };
     for other in ["none", "HS256", "RS256", "ES384"] {
-        assert_rejected(with(header(), "alg", json!(other)), claims(), "does not match the identity provider's keys");
+        assert_rejected(
+            with(jwt_header(), "alg", json!(other)),
+            claims(),
+            "does not match the identity provider's keys",
+        );
     }
-    assert_rejected(with(header(), "kid", json!("two")), claims(), "no key");
-    assert_rejected(with(header(), "crit", json!(["b64"])), claims(), "extension");
-    assert_rejected(header(), with(claims(), "exp", json!(now - 31)), "expired");
-    assert_rejected(header(), with(claims(), "exp", Value::Null), "no expiration time");
-    assert_rejected(header(), with(claims(), "nbf", json!(now + 31)), "not valid yet");
-    assert_rejected(header(), with(claims(), "iat", Value::Null), "iat");
-    assert_rejected(header(), with(claims(), "iss", json!("https://other.example")), "unexpected issuer");
-    assert_rejected(header(), with(claims(), "aud", json!("web")), "unexpected audience");
-    assert_rejected(header(), with(claims(), "sub", json!(" ")), "no subject");
-    let foreign_token = TestIdentityProvider::new().sign_token(&header(), &claims());
+    assert_rejected(with(jwt_header(), "kid", json!("two")), claims(), "no key");
+    assert_rejected(with(jwt_header(), "crit", json!(["b64"])), claims(), "extension");
+    assert_rejected(jwt_header(), with(claims(), "exp", json!(now - 31)), "expired");
+    assert_rejected(jwt_header(), with(claims(), "exp", Value::Null), "no expiration time");
+    assert_rejected(jwt_header(), with(claims(), "nbf", json!(now + 31)), "not valid yet");
+    assert_rejected(jwt_header(), with(claims(), "iat", Value::Null), "iat");
+    assert_rejected(jwt_header(), with(claims(), "iss", json!("https://other.example")), "unexpected issuer");
+    assert_rejected(jwt_header(), with(claims(), "aud", json!("web")), "unexpected audience");
+    assert_rejected(jwt_header(), with(claims(), "sub", json!(" ")), "no subject");
+    let foreign_token = TestIdentityProvider::new().sign_token(&jwt_header(), &claims());
     assert!(validator().validate_token(&foreign_token, &provider.keys(), NOW_MS).is_err());
-    let good = provider.sign_token(&header(), &claims());
+    let good = provider.sign_token(&jwt_header(), &claims());
     let unsigned = &good[..=good.rfind('.').expect("the token should contain a period")];
     for invalid in ["", ".", "..", "a.b.c", unsigned] {
         assert!(validator().validate_token(invalid, &provider.keys(), NOW_MS).is_err(), "{invalid}");

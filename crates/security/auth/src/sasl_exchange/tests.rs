@@ -1,5 +1,5 @@
 use super::{
-    AuthenticatedClient, AuthenticationFailure, CredentialStore, Credentials, SaslClient, SaslServer, SaslStep,
+    AuthenticatedClient, AuthenticationFailure, CredentialStore, Credentials, SaslClient, SaslServer, SaslStepResult,
 };
 use crate::{BearerToken, Mechanism, ScramCredential, ScramHash, Secret};
 use std::num::NonZeroU32;
@@ -33,7 +33,7 @@ impl CredentialStore for TestCredentialStore {
     fn new_nonce(&self) -> String {
         "theirs".to_owned()
     }
-    fn node_secret(&self) -> &[u8] {
+    fn fake_salt_secret(&self) -> &[u8] {
         b"secret"
     }
 }
@@ -53,11 +53,11 @@ fn run_exchange(
     let mut message = client.first_message();
     loop {
         match server.step(&message, &TestCredentialStore)? {
-            SaslStep::Continue(response) => {
+            SaslStepResult::Continue(response) => {
                 let next = client.respond(&response).expect("the client should accept the server's message");
                 message = next.expect("the client should have another message to send");
             }
-            SaslStep::Done(response, authenticated) => {
+            SaslStepResult::Done(response, authenticated) => {
                 assert_eq!(client.respond(&response), Ok(None));
                 return Ok(authenticated);
             }
@@ -101,7 +101,7 @@ fn scram_uses_username_sent_before_the_sasl_exchange() {
     assert_eq!(login_as("alice", "wrong"), login_as("carol", "right"));
     assert!(login_as("alice", "wrong").is_err());
     let first = SaslServer::scram_for_user(ScramHash::Sha256, "alice").step(b"y,,n=,r=mine", &TestCredentialStore);
-    assert!(matches!(first, Ok(SaslStep::Continue(_))), "{first:?}");
+    assert!(matches!(first, Ok(SaslStepResult::Continue(_))), "{first:?}");
     // Channel binding is not supported.
     assert!(
         SaslServer::scram_for_user(ScramHash::Sha256, "alice")
@@ -110,7 +110,7 @@ fn scram_uses_username_sent_before_the_sasl_exchange() {
     );
 }
 
-/// An attacker must not be able to learn whether a user exists (S26 in `docs/internals/attacks.md`).
+/// An attacker must not be able to learn whether a user exists.
 /// Covers attack S26 of `docs/internals/attacks.md`.
 #[test]
 fn unknown_user_and_wrong_password_are_indistinguishable() {
@@ -135,8 +135,7 @@ fn unknown_user_and_wrong_password_are_indistinguishable() {
     assert_eq!(error, scram);
 }
 
-/// A client that knows one user's password must not be able to act as another user (S27 in
-/// `docs/internals/attacks.md`).
+/// A client that knows one user's password must not be able to act as another user.
 /// Covers attack S27 of `docs/internals/attacks.md`.
 #[test]
 fn authorization_id_that_differs_from_authenticated_user_is_rejected() {
@@ -153,7 +152,7 @@ fn authorization_id_that_differs_from_authenticated_user_is_rejected() {
 }
 
 #[test]
-fn invalid_bearer_token_fails_after_client_acknowledgment() {
+fn invalid_bearer_token_fails_login_after_client_acknowledges_the_error() {
     let failure = login(Mechanism::OauthBearer, &Credentials::Bearer(Secret::new("old"))).expect_err("it has expired");
     assert_eq!(
         (failure.message.as_str(), failure.detail.as_deref()),
@@ -166,7 +165,7 @@ fn invalid_bearer_token_fails_after_client_acknowledgment() {
 #[test]
 fn old_librdkafka_is_identified_in_the_failure_reason() {
     let mut server = SaslServer::new(Mechanism::Scram(ScramHash::Sha256));
-    assert!(matches!(server.step(b"n,,n=alice,r=mine", &TestCredentialStore), Ok(SaslStep::Continue(_))));
+    assert!(matches!(server.step(b"n,,n=alice,r=mine", &TestCredentialStore), Ok(SaslStepResult::Continue(_))));
     let failure = server
         .step(b"c=biws,r=mineminetheirs,p=AAAA", &TestCredentialStore)
         .expect_err("a mismatched nonce should be rejected");
@@ -174,7 +173,7 @@ fn old_librdkafka_is_identified_in_the_failure_reason() {
     assert!(failure.message.ends_with("invalid credentials with SASL mechanism SCRAM-SHA-256"));
 }
 
-/// Messages with a malformed username or password must fail authentication (S30 in `docs/internals/attacks.md`).
+/// Messages with a malformed username or password must fail authentication.
 /// Covers attack S30 of `docs/internals/attacks.md`.
 #[test]
 fn malformed_sasl_messages_are_rejected_by_every_mechanism() {

@@ -1,4 +1,6 @@
-use super::{Client, ClientFirst, ScramChallenge, ScramCredential, ScramHash, escape_username, unescape_username};
+use super::{
+    ClientFirstMessage, ScramChallenge, ScramClient, ScramCredential, ScramHash, escape_username, unescape_username,
+};
 use crate::Secret;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -10,12 +12,13 @@ fn scram_messages_match_rfc_7677_example() {
     let salt = STANDARD.decode("W22ZaJ0SNY7soEsUEjb6gQ==").expect("the RFC's salt should be base64");
     let rounds = NonZeroU32::new(4096).expect("4096 should be nonzero");
     let credential = ScramCredential::from_password(ScramHash::Sha256, "pencil", salt, rounds);
-    let first = ClientFirst::parse(b"n,,n=user,r=rOprNGfwEbeRWgbNEkqO").expect("the client-first message should parse");
+    let first =
+        ClientFirstMessage::parse(b"n,,n=user,r=rOprNGfwEbeRWgbNEkqO").expect("the client-first message should parse");
     let challenge = ScramChallenge::new(ScramHash::Sha256, credential, first, "%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0");
     let expected = "r=rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0,s=W22ZaJ0SNY7soEsUEjb6gQ==,i=4096";
     assert_eq!(std::str::from_utf8(challenge.server_first_message()), Ok(expected));
 
-    let mut client = Client::new(ScramHash::Sha256, "user", &Secret::new("pencil"), false, "rOprNGfwEbeRWgbNEkqO");
+    let mut client = ScramClient::new(ScramHash::Sha256, "user", &Secret::new("pencil"), false, "rOprNGfwEbeRWgbNEkqO");
     let last = client
         .respond(challenge.server_first_message())
         .expect("the server-first message should be valid")
@@ -31,8 +34,9 @@ fn scram_messages_match_rfc_7677_example() {
 fn run_exchange(hash: ScramHash, password: &str) -> Option<Vec<u8>> {
     let rounds = NonZeroU32::new(4096).expect("4096 should be nonzero");
     let credential = ScramCredential::from_password(hash, "right", b"salt".to_vec(), rounds);
-    let mut client = Client::new(hash, "a,b=c", &Secret::new(password), false, "mine");
-    let first = ClientFirst::parse(&client.client_first()).expect("the client-first message should parse");
+    let mut client = ScramClient::new(hash, "a,b=c", &Secret::new(password), false, "mine");
+    let first =
+        ClientFirstMessage::parse(&client.client_first_message()).expect("the client-first message should parse");
     assert_eq!((first.user.as_str(), first.is_token), ("a,b=c", false));
     let challenge = ScramChallenge::new(hash, credential, first, "theirs");
     let last = client
@@ -51,16 +55,15 @@ fn scram_exchange_succeeds_only_with_the_correct_password() {
     }
 }
 
-/// A captured client proof must be rejected in any other exchange, and so must a modified client-final message (S28 in
-/// `docs/internals/attacks.md`).
+/// A captured client proof must be rejected in any other exchange, and so must a modified client-final message.
 /// Covers attack S28 of `docs/internals/attacks.md`.
 #[test]
 fn scram_proof_cannot_be_replayed_or_modified() {
     let rounds = NonZeroU32::new(4096).expect("4096 should be nonzero");
     let credential = ScramCredential::from_password(ScramHash::Sha256, "right", b"salt".to_vec(), rounds);
-    let first = || ClientFirst::parse(b"n,,n=alice,r=mine").expect("the client-first message should parse");
+    let first = || ClientFirstMessage::parse(b"n,,n=alice,r=mine").expect("the client-first message should parse");
     let challenge = |nonce: &str| ScramChallenge::new(ScramHash::Sha256, credential.clone(), first(), nonce);
-    let mut client = Client::new(ScramHash::Sha256, "alice", &Secret::new("right"), false, "mine");
+    let mut client = ScramClient::new(ScramHash::Sha256, "alice", &Secret::new("right"), false, "mine");
     let last = client
         .respond(challenge("one").server_first_message())
         .expect("the server-first message should be valid")
@@ -74,28 +77,27 @@ fn scram_proof_cannot_be_replayed_or_modified() {
 }
 
 /// The client rejects an iteration count that is too high, which would waste its CPU time, or too low, which would make
-/// its proof cheap to brute-force (S28 in `docs/internals/attacks.md`).
+/// its proof cheap to brute-force.
 /// Covers attack S28 of `docs/internals/attacks.md`.
 #[test]
 fn scram_client_rejects_iteration_count_outside_allowed_range() {
     for (rounds, is_fine) in [(1, false), (4095, false), (4096, true), (16384, true), (16385, false), (0, false)] {
-        let mut client = Client::new(ScramHash::Sha256, "alice", &Secret::new("right"), false, "mine");
+        let mut client = ScramClient::new(ScramHash::Sha256, "alice", &Secret::new("right"), false, "mine");
         let response = client.respond(format!("r=mineone,s=c2FsdA==,i={rounds}").as_bytes());
         assert_eq!(response.is_ok(), is_fine, "{rounds}: {response:?}");
     }
-    let mut client = Client::new(ScramHash::Sha256, "alice", &Secret::new("right"), false, "mine");
+    let mut client = ScramClient::new(ScramHash::Sha256, "alice", &Secret::new("right"), false, "mine");
     assert!(client.respond(b"r=mine,s=c2FsdA==,i=4096").is_err(), "the server must extend the nonce");
 }
 
 #[test]
 fn client_rejects_server_with_wrong_signature() {
-    let mut client = Client::new(ScramHash::Sha256, "alice", &Secret::new("right"), false, "mine");
+    let mut client = ScramClient::new(ScramHash::Sha256, "alice", &Secret::new("right"), false, "mine");
     assert!(matches!(client.respond(b"r=mineone,s=c2FsdA==,i=4096"), Ok(Some(_))));
     assert!(client.respond(b"v=AAAA").is_err());
 }
 
-/// An unknown user always gets the same fake salt, so an attacker cannot find out which users exist by comparing salts
-/// (S29 in `docs/internals/attacks.md`).
+/// An unknown user always gets the same fake salt, so an attacker cannot find out which users exist by comparing salts.
 /// Covers attack S29 of `docs/internals/attacks.md`.
 #[test]
 fn unknown_user_always_gets_the_same_fake_salt() {
@@ -118,11 +120,11 @@ fn username_escaping_round_trips() {
 #[test]
 fn malformed_client_first_message_is_rejected() {
     let token =
-        ClientFirst::parse(b"n,a=alice,n=id,r=x,tokenauth=true").expect("the client-first message should parse");
+        ClientFirstMessage::parse(b"n,a=alice,n=id,r=x,tokenauth=true").expect("the client-first message should parse");
     assert!(token.is_token && token.authorization_id == "alice" && token.user == "id");
     for invalid in
         ["", "n,,", "y,,n=a,r=x", "p=tls-unique,,n=a,r=x", "n,,m=1,n=a,r=x", "n,,n=a", "n,,n=,r=x", "n,,n=a,r="]
     {
-        assert_eq!(ClientFirst::parse(invalid.as_bytes()), None, "{invalid}");
+        assert_eq!(ClientFirstMessage::parse(invalid.as_bytes()), None, "{invalid}");
     }
 }

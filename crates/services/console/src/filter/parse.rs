@@ -228,16 +228,16 @@ impl Parser {
                 }
                 steps => Operand::Header(steps.iter().map(step_name).collect::<Vec<_>>().join(".")),
             },
-            "anywhere" => Operand::Anywhere,
+            "anywhere" => Operand::KeyValueOrHeaders,
             "partition" => Operand::Partition,
             "offset" => Operand::Offset,
             "timestamp" => Operand::Timestamp,
             "size" => Operand::Size,
             other => {
                 self.position -= 1;
-                return Err(
-                    self.syntax_error(format!("`{other}` is not part of a record: use value.{other} for a field"))
-                );
+                return Err(self.syntax_error(format!(
+                    "unknown record attribute `{other}`: to refer to a field of the record value, use value.{other}"
+                )));
             }
         };
         Ok(operand)

@@ -1,4 +1,4 @@
-use super::{DecodedRecord, Filter, Headers};
+use super::{DecodedRecord, Headers, RecordFilter};
 use std::borrow::Cow;
 
 fn filter_matches(expression: &str) -> bool {
@@ -21,7 +21,7 @@ fn filter_matches(expression: &str) -> bool {
         value: Some(Cow::Borrowed(value)),
         headers: &headers,
     };
-    Filter::parse(expression).expect(expression).matches(&record)
+    RecordFilter::parse(expression).expect(expression).matches(&record)
 }
 
 #[test]
@@ -77,7 +77,7 @@ fn tombstone_differs_from_the_text_null() {
         let (partition, offset, timestamp, size, key) = (0, 0, 0, 0, None);
         let record =
             DecodedRecord { partition, offset, timestamp, size, key, value: value.map(Cow::Borrowed), headers: &none };
-        Filter::parse(expression).expect(expression).matches(&record)
+        RecordFilter::parse(expression).expect(expression).matches(&record)
     };
     assert!(matches(None, "value = null") && !matches(Some(b"null"), "value = null"));
     assert!(matches(Some(b"null"), "value = 'null'") && !matches(None, "value = 'null'"));
@@ -99,17 +99,20 @@ fn syntax_error_reports_its_position() {
         ("key = 1 § 2", 8, "§"),
         ("value > null", 12, "can only be compared"),
     ] {
-        let error = Filter::parse(text).expect_err(text);
+        let error = RecordFilter::parse(text).expect_err(text);
         assert!(error.position == at && error.message.contains(reason), "{text}: {error:?}");
     }
     let deep = "(".repeat(100_000);
     assert!(
-        Filter::parse(&deep).expect_err("excessive nesting should be rejected").message.contains("more than 64 levels")
+        RecordFilter::parse(&deep)
+            .expect_err("excessive nesting should be rejected")
+            .message
+            .contains("more than 64 levels")
     );
 }
 
 #[test]
-fn key_filter_requires_exact_match_and_text_filter_a_substring() {
+fn key_filter_matches_exactly_and_text_filter_matches_substrings() {
     let none = Headers::new;
     let record = DecodedRecord {
         partition: 0,
@@ -120,7 +123,7 @@ fn key_filter_requires_exact_match_and_text_filter_a_substring() {
         value: None,
         headers: &none,
     };
-    let all = Filter::all_of(vec![Filter::with_key("lagos-7"), Filter::containing("gos")]);
+    let all = RecordFilter::all_of(vec![RecordFilter::with_key("lagos-7"), RecordFilter::containing("gos")]);
     assert!(all.matches(&record));
-    assert!(!Filter::with_key("lagos").matches(&record) && !Filter::containing("Lagos").matches(&record));
+    assert!(!RecordFilter::with_key("lagos").matches(&record) && !RecordFilter::containing("Lagos").matches(&record));
 }

@@ -1,6 +1,6 @@
 //! Search criteria, parsed from the query string.
 
-use crate::filter::{Filter, SubstringPrefilter};
+use crate::filter::{RecordFilter, SubstringPrefilter};
 use crate::query::Query;
 use crate::render::RecordRenderer;
 use crate::response::HttpError;
@@ -15,13 +15,13 @@ const LIMIT_MAX: usize = 5_000;
 
 /// The criteria of a search.
 pub(super) struct SearchCriteria {
-    filter: Option<Filter>,
+    filter: Option<RecordFilter>,
     /// The exact key to search for.
     key: Option<String>,
     partition: Option<i32>,
     /// The time range, in ms since the Unix epoch: inclusive start and exclusive end.
     time_range: (Option<i64>, Option<i64>),
-    /// The first offset.
+    /// The lowest offset to search in each partition.
     offset: Option<i64>,
     pub(super) isolation: Isolation,
     pub(super) limit: usize,
@@ -31,14 +31,14 @@ pub(super) struct SearchCriteria {
 impl SearchCriteria {
     pub(super) fn from_query(query: &Query) -> Result<SearchCriteria, HttpError> {
         let mut filters = Vec::new();
-        filters.extend(query.get("key").map(Filter::with_key));
-        filters.extend(query.get("text").map(Filter::containing));
+        filters.extend(query.get("key").map(RecordFilter::with_key));
+        filters.extend(query.get("text").map(RecordFilter::containing));
         if let Some(expression) = query.get("where") {
-            filters.push(Filter::parse(expression).map_err(|error| HttpError::bad_request(error.to_string()))?);
+            filters.push(RecordFilter::parse(expression).map_err(|error| HttpError::bad_request(error.to_string()))?);
         }
         let isolation = if query.is_set("uncommitted") { Isolation::ReadUncommitted } else { Isolation::ReadCommitted };
         Ok(SearchCriteria {
-            filter: (!filters.is_empty()).then(|| Filter::all_of(filters)),
+            filter: (!filters.is_empty()).then(|| RecordFilter::all_of(filters)),
             key: query.get("key").map(str::to_owned),
             partition: query.get_parsed("partition")?,
             time_range: (query.get_parsed("from")?, query.get_parsed("to")?),
@@ -68,7 +68,7 @@ impl SearchCriteria {
 
     pub(super) fn matches(&self, renderer: &RecordRenderer<'_>, partition: i32, record: &RecordView<'_>) -> bool {
         let Some(filter) = &self.filter else { return true };
-        renderer.with_decoded(partition, record, |seen| filter.matches(seen))
+        renderer.with_decoded_record(partition, record, |seen| filter.matches(seen))
     }
 
     pub(super) async fn partitions(&self, client: &Client, topic: &str) -> Result<Vec<i32>, HttpError> {

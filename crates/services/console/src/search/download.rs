@@ -1,11 +1,11 @@
 //! Exports records as a file, oldest first and partition by partition, either as JSON lines that `thalweg produce`
 //! accepts or as CSV.
 
-use super::{STALL_TIMEOUT, SearchAbort, SearchCriteria};
+use super::{STALL_TIMEOUT, SearchAbortReason, SearchCriteria};
 use crate::query::Query;
 use crate::render::RecordRenderer;
 use crate::response::{HandlerResult, HttpError, NDJSON_CONTENT_TYPE};
-use crate::{Service, UserContext};
+use crate::{ConsoleService, UserContext};
 use client::{Consumer, ConsumerOptions, PartitionRecords, Start};
 use http_server::{Body, BodySender, Response, ResponseWithHeaders};
 use record::RecordView;
@@ -24,24 +24,31 @@ enum Format {
 }
 
 /// Starts a download. Without `limit`, it includes all matching records.
-pub(crate) async fn download(service: &Rc<Service>, ctx: Rc<UserContext>, topic: &str, query: &Query) -> HandlerResult {
+pub(crate) async fn download(
+    service: &Rc<ConsoleService>,
+    ctx: Rc<UserContext>,
+    topic: &str,
+    query: &Query,
+) -> HandlerResult {
     let criteria = SearchCriteria::from_query(query)?;
     let remaining_records = query.get_parsed::<u64>("limit")?.unwrap_or(u64::MAX);
     let (format, ending, content_type) = match query.get("as") {
         None | Some("jsonl") => (Format::JsonLines, "jsonl", NDJSON_CONTENT_TYPE),
         Some("csv") => (Format::Csv, "csv", CSV_CONTENT_TYPE),
-        Some(other) => return Err(HttpError::bad_request(format!("`as` must be jsonl or csv, not `{other}`"))),
+        Some(other) => {
+            return Err(HttpError::bad_request(format!("the `as` parameter must be jsonl or csv, not `{other}`")));
+        }
     };
     let ranges = criteria.offset_ranges(&ctx.client, topic).await?;
     service.refresh_schemas().await;
     let (chunks, body) = Body::streamed();
     let (service, name) = (Rc::clone(service), topic.to_owned());
     tokio::task::spawn_local(async move {
-        let mut file = DownloadWriter { format, topic: &name, remaining_records, chunks: &chunks };
+        let mut file = DownloadWriter { format, topic: &name, remaining_records, body_sender: &chunks };
         match file.write(&service, &ctx, &criteria, ranges).await {
-            Ok(()) | Err(SearchAbort::Disconnected) => {}
+            Ok(()) | Err(SearchAbortReason::Disconnected) => {}
             // The file is incomplete, so write the reason as its last line.
-            Err(SearchAbort::Failed(failure)) => {
+            Err(SearchAbortReason::Failed(failure)) => {
                 tracing::warn!(topic = name, reason = failure.message(), "record download failed before completion");
                 drop(chunks.send(format!("{}\n", json!({"error": failure.message()})).into()).await);
             }
@@ -58,20 +65,20 @@ struct DownloadWriter<'a> {
     format: Format,
     topic: &'a str,
     remaining_records: u64,
-    chunks: &'a BodySender,
+    body_sender: &'a BodySender,
 }
 
 impl DownloadWriter<'_> {
     async fn write(
         &mut self,
-        service: &Service,
+        service: &ConsoleService,
         ctx: &UserContext,
         criteria: &SearchCriteria,
         ranges: Vec<(i32, Range<i64>)>,
-    ) -> Result<(), SearchAbort> {
+    ) -> Result<(), SearchAbortReason> {
         let renderer = RecordRenderer { masks: service.settings.masks.for_topic(self.topic), reader: &service.reader };
         if self.format == Format::Csv {
-            self.chunks.send(CSV_HEADER_ROW.into()).await.map_err(|_| SearchAbort::Disconnected)?;
+            self.body_sender.send(CSV_HEADER_ROW.into()).await.map_err(|_| SearchAbortReason::Disconnected)?;
         }
         for (partition, range) in ranges.into_iter().filter(|(_, range)| !range.is_empty()) {
             let options = ConsumerOptions {
@@ -89,7 +96,7 @@ impl DownloadWriter<'_> {
                     next = next.max(records.next_offset());
                     let text = self.format_records(&renderer, criteria, &records, range.end)?;
                     if !text.is_empty() {
-                        self.chunks.send(text.into()).await.map_err(|_| SearchAbort::Disconnected)?;
+                        self.body_sender.send(text.into()).await.map_err(|_| SearchAbortReason::Disconnected)?;
                     }
                 }
                 tokio::task::yield_now().await;

@@ -2,7 +2,7 @@
 
 use super::{HandlerResult, V3Request};
 use crate::reply::{ProxyError, Reply};
-use authorizer::{Acl, Filter, Operation, Pattern, PatternFilter, Permission, ResourceType};
+use authorizer::{Acl, AclFilter, Operation, PatternFilter, PatternType, Permission, ResourceType};
 use schema_formats::rest::{percent_decode, percent_encode};
 use serde_json::{Value, json};
 
@@ -62,7 +62,7 @@ impl V3Request<'_> {
         Ok(Acl {
             resource_type: find_by_name(ResourceType::ALL, text("resource_type")?, ResourceType::name)?,
             name: text("resource_name")?.into(),
-            pattern: find_by_name(Pattern::ALL, text("pattern_type")?, Pattern::name)?,
+            pattern: find_by_name(PatternType::ALL, text("pattern_type")?, PatternType::name)?,
             principal: text("principal")?.into(),
             host: text("host")?.into(),
             operation: find_by_name(Operation::ALL, text("operation")?, Operation::name)?,
@@ -83,8 +83,8 @@ impl V3Request<'_> {
     }
 }
 
-fn parse_acl_filter(attributes: &[(&'static str, String)]) -> Result<Filter, ProxyError> {
-    let mut filter = Filter::MATCH_ALL;
+fn parse_acl_filter(attributes: &[(&'static str, String)]) -> Result<AclFilter, ProxyError> {
+    let mut filter = AclFilter::MATCH_ALL;
     for (name, value) in attributes {
         // `ANY` is Kafka's wildcard filter value.
         if value == "ANY" {
@@ -94,7 +94,9 @@ fn parse_acl_filter(attributes: &[(&'static str, String)]) -> Result<Filter, Pro
             "resource_type" => filter.resource_type = Some(find_by_name(ResourceType::ALL, value, ResourceType::name)?),
             "resource_name" => filter.name = Some(value.as_str().into()),
             "pattern_type" if value == "MATCH" => filter.pattern = PatternFilter::Match,
-            "pattern_type" => filter.pattern = PatternFilter::Exact(find_by_name(Pattern::ALL, value, Pattern::name)?),
+            "pattern_type" => {
+                filter.pattern = PatternFilter::Exact(find_by_name(PatternType::ALL, value, PatternType::name)?)
+            }
             "principal" => filter.principal = Some(value.as_str().into()),
             "host" => filter.host = Some(value.as_str().into()),
             "operation" => filter.operation = Some(find_by_name(Operation::ALL, value, Operation::name)?),

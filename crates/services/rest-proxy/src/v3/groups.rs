@@ -6,7 +6,7 @@ use client::{GroupMember, Isolation, ListedGroup};
 use serde_json::{Value, json};
 
 /// A group's lag in one partition.
-struct Lag<'a> {
+struct PartitionLag<'a> {
     topic: String,
     partition: i32,
     committed: i64,
@@ -15,8 +15,8 @@ struct Lag<'a> {
     member: Option<&'a GroupMember>,
 }
 
-impl Lag<'_> {
-    fn count(&self) -> i64 {
+impl PartitionLag<'_> {
+    fn record_count(&self) -> i64 {
         (self.end - self.committed).max(0)
     }
 }
@@ -64,7 +64,8 @@ impl V3Request<'_> {
             }
             ["lags", topic, "partitions", partition] => {
                 let lags = self.lags(id, &members).await?;
-                let is_match = |lag: &&Lag<'_>| lag.topic == *topic && lag.partition.to_string() == **partition;
+                let is_match =
+                    |lag: &&PartitionLag<'_>| lag.topic == *topic && lag.partition.to_string() == **partition;
                 self.lag_json(id, lags.iter().find(is_match).ok_or_else(ProxyError::not_found)?)
             }
             ["lag-summary"] => self.lag_summary_json(id, &self.lags(id, &members).await?)?,
@@ -120,7 +121,7 @@ impl V3Request<'_> {
         self.list_json("KafkaConsumerAssignmentList", &self.cluster_path(&path), all)
     }
 
-    async fn lags<'m>(&self, group: &str, members: &'m [GroupMember]) -> Result<Vec<Lag<'m>>, ProxyError> {
+    async fn lags<'m>(&self, group: &str, members: &'m [GroupMember]) -> Result<Vec<PartitionLag<'m>>, ProxyError> {
         let mut lags = Vec::new();
         for ((topic, partition), committed) in self.proxy.admin.group_offsets(group, Isolation::ReadCommitted).await? {
             let end = self.proxy.client.offset_range(&topic, partition, Isolation::ReadUncommitted).await?.1;
@@ -129,13 +130,13 @@ impl V3Request<'_> {
                 assigned.is_some_and(|numbers| numbers.contains(&partition))
             };
             let member = members.iter().find(reads);
-            lags.push(Lag { topic, partition, committed: committed.offset, end, member });
+            lags.push(PartitionLag { topic, partition, committed: committed.offset, end, member });
         }
         Ok(lags)
     }
 
-    fn lag_json(&self, group: &str, lag: &Lag<'_>) -> Value {
-        let Lag { topic, partition, committed, end, member } = lag;
+    fn lag_json(&self, group: &str, lag: &PartitionLag<'_>) -> Value {
+        let PartitionLag { topic, partition, committed, end, member } = lag;
         let path = format!("/consumer-groups/{group}/lags/{topic}/partitions/{partition}");
         let name = format!("/consumer-group={group}/lag={topic}/partition={partition}");
         self.resource_json(
@@ -147,14 +148,14 @@ impl V3Request<'_> {
                 "consumer_id": member.map_or("", |member| &member.id),
                 "instance_id": member.and_then(|member| member.instance_id.as_ref()),
                 "client_id": member.map_or("", |member| &member.client_id),
-                "current_offset": committed, "log_end_offset": end, "lag": lag.count(),
+                "current_offset": committed, "log_end_offset": end, "lag": lag.record_count(),
             }),
         )
     }
 
     /// Returns the maximum and total lag.
-    fn lag_summary_json(&self, group: &str, lags: &[Lag<'_>]) -> Result<Value, ProxyError> {
-        let most = lags.iter().max_by_key(|lag| lag.count()).ok_or_else(ProxyError::not_found)?;
+    fn lag_summary_json(&self, group: &str, lags: &[PartitionLag<'_>]) -> Result<Value, ProxyError> {
+        let most = lags.iter().max_by_key(|lag| lag.record_count()).ok_or_else(ProxyError::not_found)?;
         let member = most.member;
         let consumer =
             member.map(|member| self.related_link(&format!("/consumer-groups/{group}/consumers/{}", member.id)));
@@ -168,8 +169,8 @@ impl V3Request<'_> {
                 "max_lag_consumer_id": member.map_or("", |member| &member.id),
                 "max_lag_instance_id": member.and_then(|member| member.instance_id.as_ref()),
                 "max_lag_client_id": member.map_or("", |member| &member.client_id),
-                "max_lag_topic_name": most.topic, "max_lag_partition_id": most.partition, "max_lag": most.count(),
-                "total_lag": lags.iter().map(Lag::count).sum::<i64>(),
+                "max_lag_topic_name": most.topic, "max_lag_partition_id": most.partition, "max_lag": most.record_count(),
+                "total_lag": lags.iter().map(PartitionLag::record_count).sum::<i64>(),
                 "max_lag_consumer": consumer,
                 "max_lag_partition": self.related_link(&format!("/topics/{}/partitions/{}", most.topic, most.partition)),
             }),

@@ -1,15 +1,19 @@
-//! Checks whether a reader schema can read everything that a writer schema allows. Follows "Schema Resolution" in the
-//! Avro specification, as Avro's Java library checks it without seeing any data.
+//! Checks whether a reader schema can read all data written with a writer schema. The rules are those of "Schema
+//! Resolution" in the Avro specification, applied to the two schemas alone, as in Avro's Java library.
 
-use super::{Body, Field, Kind, MAX_DEPTH, Name, NamedType, Node, Schema};
-use crate::difference::{Difference, ReaderWriterLabels};
+use super::{Field, MAX_DEPTH, Name, NamedType, NamedTypeBody, Schema, TypeKind, TypeNode};
+use crate::incompatibility::{Incompatibility, ReaderWriterLabels};
 use std::collections::BTreeMap;
 
 /// Maximum number of reported incompatibilities. Without a limit, a type that is used in many places would have its
 /// incompatibilities repeated for every use.
 const MAX_DIFFERENCES: usize = 50;
 
-pub(crate) fn find_incompatibilities(reader: &Schema, writer: &Schema, labels: ReaderWriterLabels) -> Vec<Difference> {
+pub(crate) fn find_incompatibilities(
+    reader: &Schema,
+    writer: &Schema,
+    labels: ReaderWriterLabels,
+) -> Vec<Incompatibility> {
     let mut check =
         CompatibilityChecker { reader, writer, labels, cache: BTreeMap::new(), depth: 0, differences: Vec::new() };
     check.check_nodes(&reader.root, &writer.root, "/");
@@ -22,33 +26,37 @@ struct CompatibilityChecker<'a> {
     labels: ReaderWriterLabels,
     /// Cached results for the pairs of named types compared so far. A pair that is still being compared counts as
     /// compatible, so that the comparison of recursive types terminates.
-    cache: BTreeMap<(usize, usize), Vec<Difference>>,
+    cache: BTreeMap<(usize, usize), Vec<Incompatibility>>,
     /// The current nesting depth of named types.
     depth: usize,
-    differences: Vec<Difference>,
+    differences: Vec<Incompatibility>,
 }
 
 impl CompatibilityChecker<'_> {
-    fn check_nodes(&mut self, reader: &Node, writer: &Node, path: &str) {
+    fn check_nodes(&mut self, reader: &TypeNode, writer: &TypeNode, path: &str) {
         match (&reader.kind, &writer.kind) {
-            (Kind::Union(_), Kind::Union(branches)) => {
+            (TypeKind::Union(_), TypeKind::Union(branches)) => {
                 for (index, branch) in branches.iter().enumerate() {
                     self.check_union_branch(reader, branch, &child_path(path, index));
                 }
             }
-            (_, Kind::Union(branches)) => branches.iter().for_each(|branch| self.check_nodes(reader, branch, path)),
-            (Kind::Union(_), _) => self.check_union_branch(reader, writer, path),
-            (Kind::Array(reader), Kind::Array(writer)) => self.check_nodes(reader, writer, &child_path(path, "items")),
-            (Kind::Map(reader), Kind::Map(writer)) => self.check_nodes(reader, writer, &child_path(path, "values")),
-            (Kind::Named(reader), Kind::Named(writer)) => self.check_named(*reader, *writer, path),
+            (_, TypeKind::Union(branches)) => branches.iter().for_each(|branch| self.check_nodes(reader, branch, path)),
+            (TypeKind::Union(_), _) => self.check_union_branch(reader, writer, path),
+            (TypeKind::Array(reader), TypeKind::Array(writer)) => {
+                self.check_nodes(reader, writer, &child_path(path, "items"))
+            }
+            (TypeKind::Map(reader), TypeKind::Map(writer)) => {
+                self.check_nodes(reader, writer, &child_path(path, "values"))
+            }
+            (TypeKind::Named(reader), TypeKind::Named(writer)) => self.check_named(*reader, *writer, path),
             _ if can_read(&reader.kind, &writer.kind) => {}
             _ => self.report_type_mismatch(reader, writer, path),
         }
     }
 
     /// Checks that the reader's union has a branch for the writer's type.
-    fn check_union_branch(&mut self, union: &Node, writer: &Node, path: &str) {
-        let Kind::Union(branches) = &union.kind else { return };
+    fn check_union_branch(&mut self, union: &TypeNode, writer: &TypeNode, path: &str) {
+        let TypeKind::Union(branches) = &union.kind else { return };
         let before = self.differences.len();
         for branch in branches {
             self.check_nodes(branch, writer, path);
@@ -88,9 +96,9 @@ impl CompatibilityChecker<'_> {
     fn check_definitions(&mut self, reader: &NamedType, writer: &NamedType, path: &str) {
         let ReaderWriterLabels { reader: new, writer: old } = self.labels;
         match (&reader.body, &writer.body) {
-            (Body::Record { .. }, Body::Record { .. })
-            | (Body::Enum { .. }, Body::Enum { .. })
-            | (Body::Fixed { .. }, Body::Fixed { .. })
+            (NamedTypeBody::Record { .. }, NamedTypeBody::Record { .. })
+            | (NamedTypeBody::Enum { .. }, NamedTypeBody::Enum { .. })
+            | (NamedTypeBody::Fixed { .. }, NamedTypeBody::Fixed { .. })
                 if !names_match(reader, &writer.name) =>
             {
                 let description = format!("The name of the schema has changed (path '{}')", child_path(path, "name"));
@@ -101,12 +109,12 @@ impl CompatibilityChecker<'_> {
                     format!("expected: {}", writer.name.full_name()),
                 );
             }
-            (Body::Record { fields: readers, .. }, Body::Record { fields: writers, .. }) => {
+            (NamedTypeBody::Record { fields: readers, .. }, NamedTypeBody::Record { fields: writers, .. }) => {
                 for (index, field) in readers.iter().enumerate() {
                     self.check_field(field, writers, &child_path(&child_path(path, "fields"), index));
                 }
             }
-            (Body::Enum { symbols, default }, Body::Enum { symbols: written, .. }) => {
+            (NamedTypeBody::Enum { symbols, default }, NamedTypeBody::Enum { symbols: written, .. }) => {
                 let missing: Vec<&str> =
                     written.iter().filter(|symbol| !symbols.contains(symbol)).map(String::as_str).collect();
                 if !missing.is_empty() && default.is_none() {
@@ -122,7 +130,7 @@ impl CompatibilityChecker<'_> {
                     );
                 }
             }
-            (Body::Fixed { size }, Body::Fixed { size: written }) if size != written => {
+            (NamedTypeBody::Fixed { size }, NamedTypeBody::Fixed { size: written }) if size != written => {
                 let path = child_path(path, "size");
                 let description = format!(
                     "The size of FIXED type field at path '{path}' in the {new} schema does not match with the {old} schema"
@@ -134,7 +142,7 @@ impl CompatibilityChecker<'_> {
                     format!("expected: {written}, found: {size}"),
                 );
             }
-            (Body::Fixed { .. }, Body::Fixed { .. }) => {}
+            (NamedTypeBody::Fixed { .. }, NamedTypeBody::Fixed { .. }) => {}
             _ => self.report_kind_mismatch(kind_name(reader), kind_name(writer), path),
         }
     }
@@ -162,7 +170,7 @@ impl CompatibilityChecker<'_> {
         }
     }
 
-    fn report_type_mismatch(&mut self, reader: &Node, writer: &Node, path: &str) {
+    fn report_type_mismatch(&mut self, reader: &TypeNode, writer: &TypeNode, path: &str) {
         self.report_kind_mismatch(&type_label(self.reader, reader), &type_label(self.writer, writer), path);
     }
 
@@ -175,21 +183,21 @@ impl CompatibilityChecker<'_> {
     }
 
     fn add_difference(&mut self, reason: &'static str, path: &str, description: String, detail: String) {
-        self.differences.push(Difference { reason, path: path.to_owned(), description, detail: Some(detail) });
+        self.differences.push(Incompatibility { reason, path: path.to_owned(), description, detail: Some(detail) });
     }
 }
 
 /// Returns whether a value of the primitive type `writer` can be read as `reader`.
-fn can_read(reader: &Kind, writer: &Kind) -> bool {
+fn can_read(reader: &TypeKind, writer: &TypeKind) -> bool {
     match writer {
-        Kind::Null => matches!(reader, Kind::Null),
-        Kind::Boolean => matches!(reader, Kind::Boolean),
-        Kind::Int => matches!(reader, Kind::Int | Kind::Long | Kind::Float | Kind::Double),
-        Kind::Long => matches!(reader, Kind::Long | Kind::Float | Kind::Double),
-        Kind::Float => matches!(reader, Kind::Float | Kind::Double),
-        Kind::Double => matches!(reader, Kind::Double),
-        Kind::Bytes | Kind::String => matches!(reader, Kind::Bytes | Kind::String),
-        Kind::Array(_) | Kind::Map(_) | Kind::Union(_) | Kind::Named(_) => false,
+        TypeKind::Null => matches!(reader, TypeKind::Null),
+        TypeKind::Boolean => matches!(reader, TypeKind::Boolean),
+        TypeKind::Int => matches!(reader, TypeKind::Int | TypeKind::Long | TypeKind::Float | TypeKind::Double),
+        TypeKind::Long => matches!(reader, TypeKind::Long | TypeKind::Float | TypeKind::Double),
+        TypeKind::Float => matches!(reader, TypeKind::Float | TypeKind::Double),
+        TypeKind::Double => matches!(reader, TypeKind::Double),
+        TypeKind::Bytes | TypeKind::String => matches!(reader, TypeKind::Bytes | TypeKind::String),
+        TypeKind::Array(_) | TypeKind::Map(_) | TypeKind::Union(_) | TypeKind::Named(_) => false,
     }
 }
 
@@ -200,15 +208,15 @@ pub(super) fn names_match(reader: &NamedType, writer: &Name) -> bool {
 
 fn kind_name(named: &NamedType) -> &'static str {
     match named.body {
-        Body::Record { .. } => "RECORD",
-        Body::Enum { .. } => "ENUM",
-        Body::Fixed { .. } => "FIXED",
+        NamedTypeBody::Record { .. } => "RECORD",
+        NamedTypeBody::Enum { .. } => "ENUM",
+        NamedTypeBody::Fixed { .. } => "FIXED",
     }
 }
 
-fn type_label(schema: &Schema, node: &Node) -> String {
+fn type_label(schema: &Schema, node: &TypeNode) -> String {
     match &node.kind {
-        Kind::Named(index) => kind_name(&schema.names[*index]).to_owned(),
+        TypeKind::Named(index) => kind_name(&schema.names[*index]).to_owned(),
         _ => node.name(schema).to_ascii_uppercase(),
     }
 }

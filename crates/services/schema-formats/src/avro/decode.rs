@@ -3,11 +3,11 @@
 //! The input is untrusted: lengths are checked against the remaining bytes, and nesting depth and value count are
 //! bounded.
 
-use super::{Body, Kind, MAX_DEPTH, Node, Schema, Value};
+use super::{MAX_DEPTH, NamedTypeBody, Schema, TypeKind, TypeNode, Value};
 use crate::parsing::ValidationError;
 
-/// A decoder reads at most one value per input byte, plus this many. Without the limit, a tiny input could declare any
-/// number of items that take zero bytes, such as nulls.
+/// The number of values that a decoder may read beyond one per input byte. Some values, such as nulls, take zero bytes,
+/// so without a limit a tiny input could declare any number of them.
 const EMPTY_VALUES_MAX: usize = 64 * 1024;
 
 pub(super) fn decode(schema: &Schema, bytes: &[u8]) -> Result<Value, ValidationError> {
@@ -15,8 +15,8 @@ pub(super) fn decode(schema: &Schema, bytes: &[u8]) -> Result<Value, ValidationE
 }
 
 /// Decodes a value of a type within the schema.
-pub(super) fn decode_node(schema: &Schema, node: &Node, bytes: &[u8]) -> Result<Value, ValidationError> {
-    let mut decoder = Decoder { schema, remaining: bytes, values_left: bytes.len() + EMPTY_VALUES_MAX };
+pub(super) fn decode_node(schema: &Schema, node: &TypeNode, bytes: &[u8]) -> Result<Value, ValidationError> {
+    let mut decoder = Decoder { schema, remaining: bytes, remaining_value_budget: bytes.len() + EMPTY_VALUES_MAX };
     let value = decoder.read_value(node, 0)?;
     match decoder.remaining.len() {
         0 => Ok(value),
@@ -29,32 +29,31 @@ pub(super) fn decode_node(schema: &Schema, node: &Node, bytes: &[u8]) -> Result<
 struct Decoder<'a> {
     schema: &'a Schema,
     remaining: &'a [u8],
-    values_left: usize,
+    remaining_value_budget: usize,
 }
 
 impl<'a> Decoder<'a> {
-    fn read_value(&mut self, node: &Node, depth: usize) -> Result<Value, ValidationError> {
+    fn read_value(&mut self, node: &TypeNode, depth: usize) -> Result<Value, ValidationError> {
         if depth > MAX_DEPTH {
             return Err(ValidationError(format!("values are nested more than {MAX_DEPTH} levels deep")));
         }
-        self.values_left = self
-            .values_left
-            .checked_sub(1)
-            .ok_or_else(|| ValidationError("the data has too many empty values".to_owned()))?;
+        self.remaining_value_budget = self.remaining_value_budget.checked_sub(1).ok_or_else(|| {
+            ValidationError("the data has too many values that take zero bytes, such as nulls".to_owned())
+        })?;
         Ok(match &node.kind {
-            Kind::Null => Value::Null,
-            Kind::Boolean => match self.take(1)?[0] {
+            TypeKind::Null => Value::Null,
+            TypeKind::Boolean => match self.take(1)?[0] {
                 0 => Value::Boolean(false),
                 1 => Value::Boolean(true),
                 other => return Err(ValidationError(format!("{other} is not a valid boolean"))),
             },
-            Kind::Int => Value::Int(self.read_int()?),
-            Kind::Long => Value::Long(self.read_long()?),
-            Kind::Float => Value::Float(f32::from_le_bytes(self.read_byte_array()?)),
-            Kind::Double => Value::Double(f64::from_le_bytes(self.read_byte_array()?)),
-            Kind::Bytes => Value::Bytes(self.read_bytes()?.to_vec()),
-            Kind::String => Value::String(self.read_string()?),
-            Kind::Array(items) => {
+            TypeKind::Int => Value::Int(self.read_int()?),
+            TypeKind::Long => Value::Long(self.read_long()?),
+            TypeKind::Float => Value::Float(f32::from_le_bytes(self.read_byte_array()?)),
+            TypeKind::Double => Value::Double(f64::from_le_bytes(self.read_byte_array()?)),
+            TypeKind::Bytes => Value::Bytes(self.read_bytes()?.to_vec()),
+            TypeKind::String => Value::String(self.read_string()?),
+            TypeKind::Array(items) => {
                 let mut values = Vec::new();
                 self.read_blocks(|decoder| {
                     values.push(decoder.read_value(items, depth + 1)?);
@@ -62,7 +61,7 @@ impl<'a> Decoder<'a> {
                 })?;
                 Value::Array(values)
             }
-            Kind::Map(inner) => {
+            TypeKind::Map(inner) => {
                 let mut values = Vec::new();
                 self.read_blocks(|decoder| {
                     values.push((decoder.read_string()?, decoder.read_value(inner, depth + 1)?));
@@ -70,26 +69,26 @@ impl<'a> Decoder<'a> {
                 })?;
                 Value::Map(values)
             }
-            Kind::Union(branches) => {
+            TypeKind::Union(branches) => {
                 let index = self.read_index("branch", branches.len())?;
                 Value::Union(index, Box::new(self.read_value(&branches[index], depth + 1)?))
             }
-            Kind::Named(name_index) => self.read_named(*name_index, depth)?,
+            TypeKind::Named(name_index) => self.read_named(*name_index, depth)?,
         })
     }
 
     fn read_named(&mut self, name_index: usize, depth: usize) -> Result<Value, ValidationError> {
         let schema = self.schema;
         match &schema.names[name_index].body {
-            Body::Record { fields, .. } => {
+            NamedTypeBody::Record { fields, .. } => {
                 let fields = fields.iter().map(|field| self.read_value(&field.node, depth + 1));
                 Ok(Value::Record(fields.collect::<Result<_, _>>()?))
             }
-            Body::Enum { symbols, .. } => {
+            NamedTypeBody::Enum { symbols, .. } => {
                 let index = self.read_index("symbol", symbols.len())?;
                 Ok(Value::Enum(symbols[index].clone()))
             }
-            Body::Fixed { size } => Ok(Value::Bytes(self.take(*size)?.to_vec())),
+            NamedTypeBody::Fixed { size } => Ok(Value::Bytes(self.take(*size)?.to_vec())),
         }
     }
 
@@ -160,6 +159,6 @@ impl<'a> Decoder<'a> {
                 return Ok((value >> 1) as i64 ^ -((value & 1) as i64));
             }
         }
-        Err(ValidationError("a number has more than 64 bits".to_owned()))
+        Err(ValidationError("a variable-length integer is longer than 64 bits".to_owned()))
     }
 }

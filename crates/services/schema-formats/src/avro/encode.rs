@@ -2,7 +2,7 @@
 //! which case the first matching branch is used.
 
 use super::logical_type::LogicalType;
-use super::{Body, JsonForm, Kind, MAX_DEPTH, Node, Schema};
+use super::{JsonForm, MAX_DEPTH, NamedTypeBody, Schema, TypeKind, TypeNode};
 use crate::parsing::ValidationError;
 use serde_json::Value as Json;
 
@@ -11,14 +11,14 @@ use serde_json::Value as Json;
 const VALUES_MAX: usize = 10_000_000;
 
 pub(super) fn encode(schema: &Schema, json: &Json, form: JsonForm) -> Result<Vec<u8>, ValidationError> {
-    let mut encoder = Encoder { schema, form, values_left: VALUES_MAX, out: Vec::new() };
+    let mut encoder = Encoder { schema, form, remaining_value_budget: VALUES_MAX, out: Vec::new() };
     encoder.write_value(&schema.root, json, 0)?;
     Ok(encoder.out)
 }
 
 /// Encodes a field's default, which the schema gives as JSON.
-pub(super) fn encode_default(schema: &Schema, node: &Node, json: &Json) -> Result<Vec<u8>, ValidationError> {
-    let mut encoder = Encoder { schema, form: JsonForm::Avro, values_left: VALUES_MAX, out: Vec::new() };
+pub(super) fn encode_default(schema: &Schema, node: &TypeNode, json: &Json) -> Result<Vec<u8>, ValidationError> {
+    let mut encoder = Encoder { schema, form: JsonForm::Avro, remaining_value_budget: VALUES_MAX, out: Vec::new() };
     encoder.write_value(node, json, 0)?;
     Ok(encoder.out)
 }
@@ -26,17 +26,17 @@ pub(super) fn encode_default(schema: &Schema, node: &Node, json: &Json) -> Resul
 struct Encoder<'a> {
     schema: &'a Schema,
     form: JsonForm,
-    values_left: usize,
+    remaining_value_budget: usize,
     out: Vec<u8>,
 }
 
 impl Encoder<'_> {
-    fn write_value(&mut self, node: &Node, json: &Json, depth: usize) -> Result<(), ValidationError> {
+    fn write_value(&mut self, node: &TypeNode, json: &Json, depth: usize) -> Result<(), ValidationError> {
         if depth > MAX_DEPTH {
             return Err(ValidationError(format!("values are nested more than {MAX_DEPTH} levels deep")));
         }
-        self.values_left = self
-            .values_left
+        self.remaining_value_budget = self
+            .remaining_value_budget
             .checked_sub(1)
             .ok_or_else(|| ValidationError(format!("the data has more than {VALUES_MAX} values")))?;
         let carried = match self.form.is_human_readable() {
@@ -44,37 +44,38 @@ impl Encoder<'_> {
             false => None,
         };
         let json = carried.as_ref().unwrap_or(json);
-        let mismatch = || ValidationError(format!("expected {}, found {}", node.name(self.schema), abbreviate(json)));
+        let mismatch =
+            || ValidationError(format!("expected {}, found {}", node.name(self.schema), truncated_json_text(json)));
         match (&node.kind, json) {
-            (Kind::Null, Json::Null) => {}
-            (Kind::Boolean, Json::Bool(value)) => self.out.push(u8::from(*value)),
-            (Kind::Int, _) => {
+            (TypeKind::Null, Json::Null) => {}
+            (TypeKind::Boolean, Json::Bool(value)) => self.out.push(u8::from(*value)),
+            (TypeKind::Int, _) => {
                 let value = json_to_integer(json).and_then(|value| i32::try_from(value).ok()).ok_or_else(mismatch)?;
                 self.write_long(i64::from(value));
             }
-            (Kind::Long, _) => {
+            (TypeKind::Long, _) => {
                 let value = json_to_integer(json).ok_or_else(mismatch)?;
                 self.write_long(value);
             }
-            (Kind::Float, _) => {
+            (TypeKind::Float, _) => {
                 let value = json_to_float(json).ok_or_else(mismatch)? as f32;
                 self.out.extend(value.to_le_bytes());
             }
-            (Kind::Double, _) => {
+            (TypeKind::Double, _) => {
                 let value = json_to_float(json).ok_or_else(mismatch)?;
                 self.out.extend(value.to_le_bytes());
             }
-            (Kind::String, Json::String(text)) => self.write_bytes(text.as_bytes()),
-            (Kind::Bytes, Json::String(text)) => {
+            (TypeKind::String, Json::String(text)) => self.write_bytes(text.as_bytes()),
+            (TypeKind::Bytes, Json::String(text)) => {
                 let bytes = bytes_from_json_string(text).ok_or_else(mismatch)?;
                 self.write_bytes(&bytes);
             }
-            (Kind::Array(inner), Json::Array(items)) => {
+            (TypeKind::Array(inner), Json::Array(items)) => {
                 self.write_block(items.len(), |encoder| {
                     items.iter().try_for_each(|item| encoder.write_value(inner, item, depth + 1))
                 })?;
             }
-            (Kind::Map(inner), Json::Object(entries)) => {
+            (TypeKind::Map(inner), Json::Object(entries)) => {
                 self.write_block(entries.len(), |encoder| {
                     entries.iter().try_for_each(|(key, value)| {
                         encoder.write_bytes(key.as_bytes());
@@ -82,8 +83,8 @@ impl Encoder<'_> {
                     })
                 })?;
             }
-            (Kind::Union(branches), _) => self.write_union(branches, json, depth)?,
-            (Kind::Named(index), _) => self.write_named(*index, json, depth, mismatch)?,
+            (TypeKind::Union(branches), _) => self.write_union(branches, json, depth)?,
+            (TypeKind::Named(index), _) => self.write_named(*index, json, depth, mismatch)?,
             _ => return Err(mismatch()),
         }
         Ok(())
@@ -98,7 +99,7 @@ impl Encoder<'_> {
     ) -> Result<(), ValidationError> {
         let schema = self.schema;
         match (&schema.names[name_index].body, json) {
-            (Body::Record { fields, .. }, Json::Object(object)) => {
+            (NamedTypeBody::Record { fields, .. }, Json::Object(object)) => {
                 if let Some(unknown) = object.keys().find(|key| !fields.iter().any(|field| field.name == **key)) {
                     let name = schema.names[name_index].name.full_name();
                     return Err(ValidationError(format!("record {name} has no field \"{unknown}\"")));
@@ -118,14 +119,14 @@ impl Encoder<'_> {
                 }
                 Ok(())
             }
-            (Body::Enum { symbols, .. }, Json::String(symbol)) => {
+            (NamedTypeBody::Enum { symbols, .. }, Json::String(symbol)) => {
                 let index = symbols.iter().position(|known| known == symbol);
                 let index =
                     index.ok_or_else(|| ValidationError(format!("{json} is not one of {}", symbols.join(", "))))?;
                 self.write_long(index as i64);
                 Ok(())
             }
-            (Body::Fixed { size }, Json::String(text)) => {
+            (NamedTypeBody::Fixed { size }, Json::String(text)) => {
                 let bytes = bytes_from_json_string(text).filter(|bytes| bytes.len() == *size).ok_or_else(mismatch)?;
                 self.out.extend(bytes);
                 Ok(())
@@ -134,7 +135,7 @@ impl Encoder<'_> {
         }
     }
 
-    fn write_union(&mut self, branches: &[Node], json: &Json, depth: usize) -> Result<(), ValidationError> {
+    fn write_union(&mut self, branches: &[TypeNode], json: &Json, depth: usize) -> Result<(), ValidationError> {
         let start = self.out.len();
         let tagged = json.as_object().filter(|object| object.len() == 1).and_then(|object| object.iter().next());
         if let Some((tag, inner)) = tagged
@@ -159,7 +160,7 @@ impl Encoder<'_> {
         }
         Err(ValidationError(match reasons.len() {
             1..=3 => reasons.join("; "),
-            _ => format!("{} matches none of the union's {} types", abbreviate(json), branches.len()),
+            _ => format!("{} matches none of the union's {} types", truncated_json_text(json), branches.len()),
         }))
     }
 
@@ -214,7 +215,7 @@ fn bytes_from_json_string(text: &str) -> Option<Vec<u8>> {
     text.chars().map(|c| u8::try_from(u32::from(c)).ok()).collect()
 }
 
-fn abbreviate(json: &Json) -> String {
+fn truncated_json_text(json: &Json) -> String {
     let text = json.to_string();
     match text.char_indices().nth(60) {
         Some((end, _)) => format!("{}...", &text[..end]),

@@ -1,7 +1,7 @@
 //! Avro logical types: times, dates, decimals and UUIDs. A logical type says how to interpret the underlying number or
 //! bytes, for example with which time unit or decimal scale.
 
-use super::{Body, Kind, Node, Schema, Value, decimal};
+use super::{NamedTypeBody, Schema, TypeKind, TypeNode, Value, decimal};
 use crate::parsing::ValidationError;
 use jiff::SignedDuration;
 use jiff::civil::{Date, DateTime, Time};
@@ -45,32 +45,32 @@ const NANOS_PER_SECOND: i128 = 1_000_000_000;
 const MAX_EXACT_DIGITS: usize = 15;
 
 impl LogicalType {
-    pub(super) fn from_node(schema: &Schema, node: &Node) -> LogicalType {
+    pub(super) fn from_node(schema: &Schema, node: &TypeNode) -> LogicalType {
         let (attributes, size) = match &node.kind {
-            Kind::Named(index) => match &schema.names[*index].body {
-                Body::Fixed { size } => (&schema.names[*index].attributes, Some(*size)),
-                Body::Record { .. } | Body::Enum { .. } => return LogicalType::Plain,
+            TypeKind::Named(index) => match &schema.names[*index].body {
+                NamedTypeBody::Fixed { size } => (&schema.names[*index].attributes, Some(*size)),
+                NamedTypeBody::Record { .. } | NamedTypeBody::Enum { .. } => return LogicalType::Plain,
             },
             _ => (&node.attributes, None),
         };
         let name = attributes.get("logicalType").and_then(|name| name.as_str()).unwrap_or_default();
         let time = |units_per_second, kind| LogicalType::Time { units_per_second, kind };
         match (name, &node.kind) {
-            ("date", Kind::Int) => LogicalType::Date,
-            ("time-millis", Kind::Int) => time(1_000, TimeKind::TimeOfDay),
-            ("time-micros", Kind::Long) => time(1_000_000, TimeKind::TimeOfDay),
-            ("timestamp-millis", Kind::Long) => time(1_000, TimeKind::Instant),
-            ("timestamp-micros", Kind::Long) => time(1_000_000, TimeKind::Instant),
-            ("timestamp-nanos", Kind::Long) => time(1_000_000_000, TimeKind::Instant),
-            ("local-timestamp-millis", Kind::Long) => time(1_000, TimeKind::Local),
-            ("local-timestamp-micros", Kind::Long) => time(1_000_000, TimeKind::Local),
-            ("local-timestamp-nanos", Kind::Long) => time(1_000_000_000, TimeKind::Local),
-            ("decimal", Kind::Bytes | Kind::Named(_)) => {
+            ("date", TypeKind::Int) => LogicalType::Date,
+            ("time-millis", TypeKind::Int) => time(1_000, TimeKind::TimeOfDay),
+            ("time-micros", TypeKind::Long) => time(1_000_000, TimeKind::TimeOfDay),
+            ("timestamp-millis", TypeKind::Long) => time(1_000, TimeKind::Instant),
+            ("timestamp-micros", TypeKind::Long) => time(1_000_000, TimeKind::Instant),
+            ("timestamp-nanos", TypeKind::Long) => time(1_000_000_000, TimeKind::Instant),
+            ("local-timestamp-millis", TypeKind::Long) => time(1_000, TimeKind::Local),
+            ("local-timestamp-micros", TypeKind::Long) => time(1_000_000, TimeKind::Local),
+            ("local-timestamp-nanos", TypeKind::Long) => time(1_000_000_000, TimeKind::Local),
+            ("decimal", TypeKind::Bytes | TypeKind::Named(_)) => {
                 let number = |name: &str| attributes.get(name).and_then(Json::as_u64).map(|n| n as usize);
                 let (scale, precision) = (number("scale").unwrap_or(0), number("precision").unwrap_or(usize::MAX));
                 LogicalType::Decimal { scale, precision, size }
             }
-            ("uuid", Kind::Named(_)) if size == Some(16) => LogicalType::Uuid,
+            ("uuid", TypeKind::Named(_)) if size == Some(16) => LogicalType::Uuid,
             _ => LogicalType::Plain,
         }
     }
@@ -110,7 +110,9 @@ impl LogicalType {
 
     /// Encodes a decimal of this type.
     fn encode_decimal(self, text: &str) -> Result<Vec<u8>, ValidationError> {
-        let LogicalType::Decimal { scale, precision, size } = self else { unreachable!("only called for decimals") };
+        let LogicalType::Decimal { scale, precision, size } = self else {
+            unreachable!("encode_decimal should only be called on a decimal type")
+        };
         let bytes = decimal::from_text(text, scale, precision)?;
         let Some(size) = size else { return Ok(bytes) };
         decimal::sign_extend(&bytes, size)
@@ -160,7 +162,7 @@ impl LogicalType {
                 let digits = text.chars().filter(char::is_ascii_digit).count();
                 if number.is_f64() && digits > MAX_EXACT_DIGITS {
                     return Err(ValidationError(format!(
-                        "{text} may have lost precision: write the number as a text string"
+                        "{text} may have lost precision as a JSON number: write it as a JSON string instead"
                     )));
                 }
                 bytes_to_json(self.encode_decimal(&text)?)
@@ -188,7 +190,10 @@ impl LogicalType {
                     }
                 };
                 let number = nanos.div_euclid(NANOS_PER_SECOND / i128::from(units_per_second));
-                Json::from(i64::try_from(number).map_err(|_| no("time within the range of this unit"))?)
+                Json::from(
+                    i64::try_from(number)
+                        .map_err(|_| no("time within the range that the schema's time unit can represent"))?,
+                )
             }
             _ => return Ok(None),
         }))

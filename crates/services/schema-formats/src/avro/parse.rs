@@ -1,18 +1,19 @@
 //! Parses Avro schema text. The JSON parser bounds the nesting depth.
 
-use super::{Body, Field, Kind, Name, NamedType, Node, Schema};
-use crate::parsing::{Import, ValidationError};
+use super::{Field, Name, NamedType, NamedTypeBody, Schema, TypeKind, TypeNode};
+use crate::parsing::{ReferencedSchema, ValidationError};
 use serde_json::{Map, Value as Json};
 use std::collections::BTreeMap;
 
-/// Reserved attributes. They are dropped on types where they have no meaning.
+/// Attribute names that Avro reserves on types. The parser drops such an attribute from a type on which it has no
+/// meaning.
 const RESERVED_TYPE_ATTRIBUTES: [&str; 10] =
     ["doc", "fields", "items", "name", "namespace", "size", "symbols", "values", "type", "aliases"];
 const RESERVED_FIELD_ATTRIBUTES: [&str; 6] = ["default", "doc", "name", "order", "type", "aliases"];
 
 type Object = Map<String, Json>;
 
-pub(super) fn parse(text: &str, imports: &[Import]) -> Result<Schema, ValidationError> {
+pub(super) fn parse(text: &str, imports: &[ReferencedSchema]) -> Result<Schema, ValidationError> {
     let mut parser = Parser::default();
     for import in imports {
         let json = parse_json(&import.text)?;
@@ -20,14 +21,14 @@ pub(super) fn parse(text: &str, imports: &[Import]) -> Result<Schema, Validation
             .parse_node(&json, None)
             .map_err(|ValidationError(reason)| ValidationError(format!("in reference {}: {reason}", import.name)))?;
     }
-    let imported_count = parser.names.len();
+    let imported_type_count = parser.names.len();
     let root = parser.parse_node(&parse_json(text)?, None)?;
     let names = parser
         .names
         .into_iter()
         .map(|named| named.expect("every named type should be complete after parsing"))
         .collect();
-    Ok(Schema { names, imported_count, root })
+    Ok(Schema { names, imported_type_count, root })
 }
 
 fn parse_json(text: &str) -> Result<Json, ValidationError> {
@@ -43,7 +44,7 @@ struct Parser {
 }
 
 impl Parser {
-    fn parse_node(&mut self, json: &Json, space: Option<&str>) -> Result<Node, ValidationError> {
+    fn parse_node(&mut self, json: &Json, space: Option<&str>) -> Result<TypeNode, ValidationError> {
         match json {
             Json::String(name) => self.resolve_name(name, space),
             Json::Array(branches) => self.parse_union(branches, space),
@@ -52,25 +53,25 @@ impl Parser {
         }
     }
 
-    fn resolve_name(&self, text: &str, space: Option<&str>) -> Result<Node, ValidationError> {
+    fn resolve_name(&self, text: &str, space: Option<&str>) -> Result<TypeNode, ValidationError> {
         if let Some(kind) = parse_primitive(text) {
-            return Ok(Node { kind, attributes: Map::new() });
+            return Ok(TypeNode { kind, attributes: Map::new() });
         }
         let inside = self.index_by_name.get(&Name::new(text, space).full_name());
         // An unqualified name may also refer to a type in the null namespace.
         let found = inside.or_else(|| self.index_by_name.get(text));
         let index = found
             .ok_or_else(|| ValidationError(format!("Undefined schema: {}", Name::new(text, space).full_name())))?;
-        Ok(Node { kind: Kind::Named(*index), attributes: Map::new() })
+        Ok(TypeNode { kind: TypeKind::Named(*index), attributes: Map::new() })
     }
 
-    fn parse_union(&mut self, branches: &[Json], space: Option<&str>) -> Result<Node, ValidationError> {
+    fn parse_union(&mut self, branches: &[Json], space: Option<&str>) -> Result<TypeNode, ValidationError> {
         let branches = branches.iter().map(|branch| self.parse_node(branch, space)).collect::<Result<Vec<_>, _>>()?;
         let mut seen = Vec::with_capacity(branches.len());
         for branch in &branches {
             let name = match &branch.kind {
-                Kind::Union(_) => return Err(ValidationError("Nested union".to_owned())),
-                Kind::Named(index) => format!("type {index}"),
+                TypeKind::Union(_) => return Err(ValidationError("Nested union".to_owned())),
+                TypeKind::Named(index) => format!("type {index}"),
                 other => format!("{:?}", std::mem::discriminant(other)),
             };
             if seen.contains(&name) {
@@ -78,10 +79,10 @@ impl Parser {
             }
             seen.push(name);
         }
-        Ok(Node { kind: Kind::Union(branches), attributes: Map::new() })
+        Ok(TypeNode { kind: TypeKind::Union(branches), attributes: Map::new() })
     }
 
-    fn parse_object(&mut self, object: &Object, space: Option<&str>) -> Result<Node, ValidationError> {
+    fn parse_object(&mut self, object: &Object, space: Option<&str>) -> Result<TypeNode, ValidationError> {
         let name = match object.get("type") {
             Some(Json::String(name)) => name.as_str(),
             None => return Err(ValidationError(format!("No type: {}", Json::Object(object.clone())))),
@@ -92,15 +93,15 @@ impl Parser {
             object.get(name).ok_or_else(|| ValidationError(format!("no {name}: {}", Json::Object(object.clone()))))
         };
         if let Some(kind) = parse_primitive(name) {
-            return Ok(Node { kind, attributes: attributes() });
+            return Ok(TypeNode { kind, attributes: attributes() });
         }
         match name {
-            "array" => Ok(Node {
-                kind: Kind::Array(Box::new(self.parse_node(part("items")?, space)?)),
+            "array" => Ok(TypeNode {
+                kind: TypeKind::Array(Box::new(self.parse_node(part("items")?, space)?)),
                 attributes: attributes(),
             }),
-            "map" => Ok(Node {
-                kind: Kind::Map(Box::new(self.parse_node(part("values")?, space)?)),
+            "map" => Ok(TypeNode {
+                kind: TypeKind::Map(Box::new(self.parse_node(part("values")?, space)?)),
                 attributes: attributes(),
             }),
             "record" | "error" | "enum" | "fixed" => self.parse_named(name, object, space),
@@ -108,7 +109,7 @@ impl Parser {
         }
     }
 
-    fn parse_named(&mut self, kind: &str, object: &Object, space: Option<&str>) -> Result<Node, ValidationError> {
+    fn parse_named(&mut self, kind: &str, object: &Object, space: Option<&str>) -> Result<TypeNode, ValidationError> {
         let text =
             string_attribute(object, "name")?.ok_or_else(|| ValidationError(format!("No name in schema: {kind}")))?;
         let own_space = string_attribute(object, "namespace")?;
@@ -126,7 +127,7 @@ impl Parser {
         let body = match kind {
             "enum" => parse_enum(object)?,
             "fixed" => parse_fixed(object)?,
-            _ => Body::Record {
+            _ => NamedTypeBody::Record {
                 is_error: kind == "error",
                 fields: self.parse_fields(object, name.namespace.as_deref())?,
             },
@@ -139,7 +140,7 @@ impl Parser {
         }
         let doc = string_attribute(object, "doc")?.map(str::to_owned);
         self.names[index] = Some(NamedType { name, doc, aliases, attributes, body });
-        Ok(Node { kind: Kind::Named(index), attributes: Map::new() })
+        Ok(TypeNode { kind: TypeKind::Named(index), attributes: Map::new() })
     }
 
     fn parse_fields(&mut self, object: &Object, space: Option<&str>) -> Result<Vec<Field>, ValidationError> {
@@ -194,7 +195,7 @@ fn missing_type_error() -> ValidationError {
     )
 }
 
-fn parse_enum(object: &Object) -> Result<Body, ValidationError> {
+fn parse_enum(object: &Object) -> Result<NamedTypeBody, ValidationError> {
     if !object.get("symbols").is_some_and(Json::is_array) {
         return Err(ValidationError("Enum has no symbols".to_owned()));
     }
@@ -209,25 +210,25 @@ fn parse_enum(object: &Object) -> Result<Body, ValidationError> {
     if let Some(default) = default.as_ref().filter(|default| !symbols.contains(default)) {
         return Err(ValidationError(format!("The Enum Default: {default} is not in the enum symbol set")));
     }
-    Ok(Body::Enum { symbols, default })
+    Ok(NamedTypeBody::Enum { symbols, default })
 }
 
-fn parse_fixed(object: &Object) -> Result<Body, ValidationError> {
+fn parse_fixed(object: &Object) -> Result<NamedTypeBody, ValidationError> {
     let size = object.get("size").and_then(Json::as_u64).and_then(|size| i32::try_from(size).ok());
     let size = size.ok_or_else(|| ValidationError("Invalid or no size".to_owned()))?;
-    Ok(Body::Fixed { size: size as usize })
+    Ok(NamedTypeBody::Fixed { size: size as usize })
 }
 
-fn parse_primitive(name: &str) -> Option<Kind> {
+fn parse_primitive(name: &str) -> Option<TypeKind> {
     Some(match name {
-        "null" => Kind::Null,
-        "boolean" => Kind::Boolean,
-        "int" => Kind::Int,
-        "long" => Kind::Long,
-        "float" => Kind::Float,
-        "double" => Kind::Double,
-        "bytes" => Kind::Bytes,
-        "string" => Kind::String,
+        "null" => TypeKind::Null,
+        "boolean" => TypeKind::Boolean,
+        "int" => TypeKind::Int,
+        "long" => TypeKind::Long,
+        "float" => TypeKind::Float,
+        "double" => TypeKind::Double,
+        "bytes" => TypeKind::Bytes,
+        "string" => TypeKind::String,
         _ => return None,
     })
 }

@@ -1,12 +1,12 @@
 //! Prints a schema byte for byte as Avro's Java library does, because registries look up schemas by this text.
 
-use super::{Body, Field, Kind, MAX_DEPTH, Name, NamedType, Node, Schema};
+use super::{Field, MAX_DEPTH, Name, NamedType, NamedTypeBody, Schema, TypeKind, TypeNode};
 use crate::text::write_json;
 use serde_json::{Map, Value as Json};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Style {
-    /// The form that is registered.
+pub(super) enum PrintStyle {
+    /// The form in which the schema registry stores the schema.
     Registered,
     /// With custom attributes sorted by name.
     Normalized,
@@ -14,11 +14,16 @@ pub(super) enum Style {
     Resolved,
 }
 
-pub(super) fn print(schema: &Schema, style: Style) -> String {
-    let known = if style == Style::Resolved { 0 } else { schema.imported_count };
-    let printed = (0..schema.names.len()).map(|index| index < known).collect();
-    let mut printer =
-        Printer { schema, sort_attributes: style == Style::Normalized, printed, depth: 0, out: String::new() };
+pub(super) fn print(schema: &Schema, style: PrintStyle) -> String {
+    let known = if style == PrintStyle::Resolved { 0 } else { schema.imported_type_count };
+    let is_type_printed = (0..schema.names.len()).map(|index| index < known).collect();
+    let mut printer = Printer {
+        schema,
+        sort_attributes: style == PrintStyle::Normalized,
+        is_type_printed,
+        depth: 0,
+        out: String::new(),
+    };
     printer.write_node(&schema.root, None);
     printer.out
 }
@@ -27,19 +32,19 @@ struct Printer<'a> {
     schema: &'a Schema,
     sort_attributes: bool,
     /// Which named types have been printed. Later uses print only the name.
-    printed: Vec<bool>,
+    is_type_printed: Vec<bool>,
     /// The current nesting depth of named types.
     depth: usize,
     out: String,
 }
 
 impl Printer<'_> {
-    fn write_node(&mut self, node: &Node, space: Option<&str>) {
+    fn write_node(&mut self, node: &TypeNode, space: Option<&str>) {
         match &node.kind {
-            Kind::Union(branches) => self.write_list(branches, |printer, branch| printer.write_node(branch, space)),
-            Kind::Named(index) => self.write_named(*index, space),
-            Kind::Array(items) => self.write_container("array", "items", items, node, space),
-            Kind::Map(values) => self.write_container("map", "values", values, node, space),
+            TypeKind::Union(branches) => self.write_list(branches, |printer, branch| printer.write_node(branch, space)),
+            TypeKind::Named(index) => self.write_named(*index, space),
+            TypeKind::Array(items) => self.write_container("array", "items", items, node, space),
+            TypeKind::Map(values) => self.write_container("map", "values", values, node, space),
             _ if node.attributes.is_empty() => self.write_string(&node.name(self.schema)),
             _ => {
                 self.out.push_str("{\"type\":");
@@ -50,7 +55,7 @@ impl Printer<'_> {
         }
     }
 
-    fn write_container(&mut self, kind: &str, part: &str, inner: &Node, node: &Node, space: Option<&str>) {
+    fn write_container(&mut self, kind: &str, part: &str, inner: &TypeNode, node: &TypeNode, space: Option<&str>) {
         self.out.push_str(&format!("{{\"type\":\"{kind}\",\"{part}\":"));
         self.write_node(inner, space);
         self.write_attributes(&node.attributes);
@@ -62,16 +67,16 @@ impl Printer<'_> {
         let named = &schema.names[index];
         // Print only the name if the type was printed before or is nested too deeply. The depth check is needed because
         // inlining referenced schemas can exceed the depth that the parser allows in one schema.
-        if self.depth > MAX_DEPTH || std::mem::replace(&mut self.printed[index], true) {
+        if self.depth > MAX_DEPTH || std::mem::replace(&mut self.is_type_printed[index], true) {
             self.write_string(&name_in_namespace(&named.name, space));
             return;
         }
         self.depth += 1;
         let kind = match &named.body {
-            Body::Record { is_error: false, .. } => "record",
-            Body::Record { is_error: true, .. } => "error",
-            Body::Enum { .. } => "enum",
-            Body::Fixed { .. } => "fixed",
+            NamedTypeBody::Record { is_error: false, .. } => "record",
+            NamedTypeBody::Record { is_error: true, .. } => "error",
+            NamedTypeBody::Enum { .. } => "enum",
+            NamedTypeBody::Fixed { .. } => "fixed",
         };
         self.out.push_str(&format!("{{\"type\":\"{kind}\",\"name\":"));
         self.write_string(&named.name.name);
@@ -91,11 +96,11 @@ impl Printer<'_> {
 
     fn write_body(&mut self, named: &NamedType) {
         match &named.body {
-            Body::Record { fields, .. } => {
+            NamedTypeBody::Record { fields, .. } => {
                 self.out.push_str(",\"fields\":");
                 self.write_list(fields, |printer, field| printer.write_field(field, named.name.namespace.as_deref()));
             }
-            Body::Enum { symbols, default } => {
+            NamedTypeBody::Enum { symbols, default } => {
                 self.out.push_str(",\"symbols\":");
                 self.write_list(symbols, |printer, symbol| printer.write_string(symbol));
                 if let Some(default) = default {
@@ -103,7 +108,7 @@ impl Printer<'_> {
                     self.write_string(default);
                 }
             }
-            Body::Fixed { size } => self.out.push_str(&format!(",\"size\":{size}")),
+            NamedTypeBody::Fixed { size } => self.out.push_str(&format!(",\"size\":{size}")),
         }
     }
 

@@ -5,15 +5,20 @@
 
 use super::compatibility::names_match;
 use super::logical_type::LogicalType;
-use super::{Body, Field, Kind, Node, Schema, Value};
+use super::{Field, NamedTypeBody, Schema, TypeKind, TypeNode, Value};
 use crate::parsing::ValidationError;
 use std::cell::Cell;
 
-/// Maximum number of resolution steps. A value in nested unions is tried against every branch of each.
-const MAX_STEPS: usize = 10_000_000;
+/// Maximum number of steps to resolve one value. The limit is needed because, with nested unions, a value may be tried
+/// against every branch at every level.
+const MAX_RESOLUTION_STEPS: usize = 10_000_000;
 
 pub(super) fn resolve(reader: &Schema, writer: &Schema, value: Value) -> Result<Value, ValidationError> {
-    Resolver { reader, writer, steps_left: Cell::new(MAX_STEPS) }.resolve_value(&reader.root, &writer.root, value)
+    Resolver { reader, writer, steps_left: Cell::new(MAX_RESOLUTION_STEPS) }.resolve_value(
+        &reader.root,
+        &writer.root,
+        value,
+    )
 }
 
 struct Resolver<'a> {
@@ -23,15 +28,15 @@ struct Resolver<'a> {
 }
 
 impl Resolver<'_> {
-    fn resolve_value(&self, reader: &Node, writer: &Node, value: Value) -> Result<Value, ValidationError> {
+    fn resolve_value(&self, reader: &TypeNode, writer: &TypeNode, value: Value) -> Result<Value, ValidationError> {
         let left = self.steps_left.get().checked_sub(1);
         self.steps_left.set(
             left.ok_or_else(|| ValidationError("schema resolution has too many union branches to try".to_owned()))?,
         );
-        if let (Value::Union(branch, inner), Kind::Union(branches)) = (&value, &writer.kind) {
+        if let (Value::Union(branch, inner), TypeKind::Union(branches)) = (&value, &writer.kind) {
             return self.resolve_value(reader, &branches[*branch], Value::clone(inner));
         }
-        if let Kind::Union(branches) = &reader.kind {
+        if let TypeKind::Union(branches) = &reader.kind {
             return self.resolve_union_branch(branches, writer, value);
         }
         let value =
@@ -41,46 +46,51 @@ impl Resolver<'_> {
             ValidationError(format!("{writer} cannot be read as {reader}"))
         };
         Ok(match (value, &reader.kind, &writer.kind) {
-            (value @ Value::Null, Kind::Null, _) | (value @ Value::Boolean(_), Kind::Boolean, _) => value,
-            (value @ Value::Int(_), Kind::Int, _) | (value @ Value::Long(_), Kind::Long, _) => value,
-            (Value::Int(value), Kind::Long, _) => Value::Long(i64::from(value)),
-            (Value::Int(value), Kind::Float, _) => Value::Float(value as f32),
-            (Value::Int(value), Kind::Double, _) => Value::Double(f64::from(value)),
-            (Value::Long(value), Kind::Float, _) => Value::Float(value as f32),
-            (Value::Long(value), Kind::Double, _) => Value::Double(value as f64),
-            (value @ Value::Float(_), Kind::Float, _) | (value @ Value::Double(_), Kind::Double, _) => value,
-            (Value::Float(value), Kind::Double, _) => Value::Double(f64::from(value)),
-            (value @ Value::String(_), Kind::String, _) => value,
-            (value @ Value::Bytes(_), Kind::Bytes, Kind::Bytes) => value,
-            (Value::String(value), Kind::Bytes, _) => Value::Bytes(value.into_bytes()),
-            (Value::Bytes(value), Kind::String, Kind::Bytes) => Value::String(
+            (value @ Value::Null, TypeKind::Null, _) | (value @ Value::Boolean(_), TypeKind::Boolean, _) => value,
+            (value @ Value::Int(_), TypeKind::Int, _) | (value @ Value::Long(_), TypeKind::Long, _) => value,
+            (Value::Int(value), TypeKind::Long, _) => Value::Long(i64::from(value)),
+            (Value::Int(value), TypeKind::Float, _) => Value::Float(value as f32),
+            (Value::Int(value), TypeKind::Double, _) => Value::Double(f64::from(value)),
+            (Value::Long(value), TypeKind::Float, _) => Value::Float(value as f32),
+            (Value::Long(value), TypeKind::Double, _) => Value::Double(value as f64),
+            (value @ Value::Float(_), TypeKind::Float, _) | (value @ Value::Double(_), TypeKind::Double, _) => value,
+            (Value::Float(value), TypeKind::Double, _) => Value::Double(f64::from(value)),
+            (value @ Value::String(_), TypeKind::String, _) => value,
+            (value @ Value::Bytes(_), TypeKind::Bytes, TypeKind::Bytes) => value,
+            (Value::String(value), TypeKind::Bytes, _) => Value::Bytes(value.into_bytes()),
+            (Value::Bytes(value), TypeKind::String, TypeKind::Bytes) => Value::String(
                 String::from_utf8(value).map_err(|_| ValidationError("the bytes are not valid UTF-8".to_owned()))?,
             ),
-            (Value::Array(items), Kind::Array(reader), Kind::Array(writer)) => {
+            (Value::Array(items), TypeKind::Array(reader), TypeKind::Array(writer)) => {
                 let items = items.into_iter().map(|item| self.resolve_value(reader, writer, item));
                 Value::Array(items.collect::<Result<_, _>>()?)
             }
-            (Value::Map(entries), Kind::Map(reader), Kind::Map(writer)) => {
+            (Value::Map(entries), TypeKind::Map(reader), TypeKind::Map(writer)) => {
                 let entries =
                     entries.into_iter().map(|(key, value)| Ok((key, self.resolve_value(reader, writer, value)?)));
                 Value::Map(entries.collect::<Result<_, _>>()?)
             }
-            (value, Kind::Named(reader), Kind::Named(writer)) => self.resolve_named(*reader, *writer, value)?,
+            (value, TypeKind::Named(reader), TypeKind::Named(writer)) => self.resolve_named(*reader, *writer, value)?,
             _ => return Err(misfit()),
         })
     }
 
     /// Resolves a value to one branch of the reader's union. Prefers a branch with the same type and full name, then a
     /// branch that matches by unqualified name or alias, and then the first branch that can read the value.
-    fn resolve_union_branch(&self, branches: &[Node], writer: &Node, value: Value) -> Result<Value, ValidationError> {
+    fn resolve_union_branch(
+        &self,
+        branches: &[TypeNode],
+        writer: &TypeNode,
+        value: Value,
+    ) -> Result<Value, ValidationError> {
         let name = writer.name(self.writer);
-        let is_match = |branch: &Node| match (&branch.kind, &writer.kind) {
-            (Kind::Named(reader), Kind::Named(writer)) => {
+        let is_match = |branch: &TypeNode| match (&branch.kind, &writer.kind) {
+            (TypeKind::Named(reader), TypeKind::Named(writer)) => {
                 names_match(&self.reader.names[*reader], &self.writer.names[*writer].name)
             }
             _ => false,
         };
-        let rank = |branch: &Node| match branch.name(self.reader) == name {
+        let rank = |branch: &TypeNode| match branch.name(self.reader) == name {
             true => 0,
             false if is_match(branch) => 1,
             false => 2,
@@ -106,17 +116,21 @@ impl Resolver<'_> {
             ))),
         };
         match (value, &reader.body, &writer.body) {
-            (Value::Record(values), Body::Record { fields, .. }, Body::Record { fields: written, .. }) => {
-                self.resolve_record(fields, written, values)
-            }
-            (Value::Enum(symbol), Body::Enum { symbols, default }, Body::Enum { .. }) => {
+            (
+                Value::Record(values),
+                NamedTypeBody::Record { fields, .. },
+                NamedTypeBody::Record { fields: written, .. },
+            ) => self.resolve_record(fields, written, values),
+            (Value::Enum(symbol), NamedTypeBody::Enum { symbols, default }, NamedTypeBody::Enum { .. }) => {
                 same_name()?;
                 let known = Some(&symbol).filter(|symbol| symbols.contains(symbol)).or(default.as_ref());
                 let known = known
                     .ok_or_else(|| ValidationError(format!("{} has no symbol {symbol}", reader.name.full_name())))?;
                 Ok(Value::Enum(known.clone()))
             }
-            (Value::Bytes(bytes), Body::Fixed { size }, Body::Fixed { .. }) if bytes.len() == *size => {
+            (Value::Bytes(bytes), NamedTypeBody::Fixed { size }, NamedTypeBody::Fixed { .. })
+                if bytes.len() == *size =>
+            {
                 same_name()?;
                 Ok(Value::Bytes(bytes))
             }

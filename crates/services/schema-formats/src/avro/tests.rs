@@ -1,7 +1,7 @@
 //! Compares this implementation with Avro's Java library 1.12.2 and Confluent Schema Registry 8.5.
 
 use super::{JsonForm, Schema, Value};
-use crate::difference::ReaderWriterLabels;
+use crate::incompatibility::ReaderWriterLabels;
 use serde_json::{Value as Json, json};
 
 fn parse_test_cases(text: &'static str) -> impl Iterator<Item = (String, Json)> {
@@ -29,7 +29,8 @@ const KNOWN_DIFFERENCES: [(&str, &str); 5] = [
     ("long 2^53+1 to double", "9007199254740992.0"),
 ];
 
-/// Normalizes recorded values to our JSON form: bytes as characters, and all numbers as doubles.
+/// Normalizes JSON so that expected and actual values can be compared: `{"hex": ..}` becomes a string with one
+/// character per byte, and all numbers become doubles.
 fn normalize_json(json: &Json) -> Json {
     match json {
         Json::Object(object) if object.len() == 1 && object.contains_key("hex") => {

@@ -1,7 +1,7 @@
 //! Avro values and their conversion to JSON.
 
 use super::logical_type::LogicalType;
-use super::{Body, Kind, Node, Schema};
+use super::{NamedTypeBody, Schema, TypeKind, TypeNode};
 use serde_json::{Map, Value as Json};
 
 /// A decoded Avro value. A logical type, such as a time, is represented by its underlying number or bytes.
@@ -55,7 +55,7 @@ impl JsonForm {
     }
 }
 
-pub(super) fn to_json(schema: &Schema, node: &Node, value: &Value, form: JsonForm) -> Json {
+pub(super) fn to_json(schema: &Schema, node: &TypeNode, value: &Value, form: JsonForm) -> Json {
     if form.is_human_readable()
         && let Some(text) = LogicalType::from_node(schema, node).to_human_readable(value)
     {
@@ -71,26 +71,28 @@ pub(super) fn to_json(schema: &Schema, node: &Node, value: &Value, form: JsonFor
         (Value::String(value) | Value::Enum(value), _) => Json::String(value.clone()),
         // Avro's JSON encoding writes each byte as the character with that code point.
         (Value::Bytes(value), _) => Json::String(value.iter().copied().map(char::from).collect()),
-        (Value::Array(items), Kind::Array(inner)) => {
+        (Value::Array(items), TypeKind::Array(inner)) => {
             items.iter().map(|item| to_json(schema, inner, item, form)).collect()
         }
-        (Value::Map(entries), Kind::Map(inner)) => {
+        (Value::Map(entries), TypeKind::Map(inner)) => {
             Json::Object(entries.iter().map(|(k, v)| (k.clone(), to_json(schema, inner, v, form))).collect())
         }
-        (Value::Record(values), Kind::Named(index)) => match &schema.names[*index].body {
-            Body::Record { fields, .. } => {
+        (Value::Record(values), TypeKind::Named(index)) => match &schema.names[*index].body {
+            NamedTypeBody::Record { fields, .. } => {
                 let entry = |(field, value): (&super::Field, &Value)| {
                     (field.name.clone(), to_json(schema, &field.node, value, form))
                 };
                 Json::Object(fields.iter().zip(values).map(entry).collect())
             }
-            Body::Enum { .. } | Body::Fixed { .. } => unreachable!("a record value should have a record schema"),
+            NamedTypeBody::Enum { .. } | NamedTypeBody::Fixed { .. } => {
+                unreachable!("a record value should have a record schema")
+            }
         },
-        (Value::Union(branch, inner), Kind::Union(branches)) => {
+        (Value::Union(branch, inner), TypeKind::Union(branches)) => {
             let node = &branches[*branch];
             let json = to_json(schema, node, inner, form);
             match (form, &node.kind) {
-                (JsonForm::Plain | JsonForm::HumanReadable, _) | (_, Kind::Null) => json,
+                (JsonForm::Plain | JsonForm::HumanReadable, _) | (_, TypeKind::Null) => json,
                 (JsonForm::Avro | JsonForm::HumanReadableTagged, _) => {
                     Json::Object(Map::from_iter([(node.name(schema), json)]))
                 }

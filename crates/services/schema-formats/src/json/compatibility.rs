@@ -5,8 +5,8 @@ mod limits;
 mod object;
 
 use super::Schema;
-use super::shape::{Combination, CombinationPart, Shape, Subschema, Type};
-use crate::difference::{Difference, ReaderWriterLabels};
+use super::shape::{Combination, CombinationPart, SchemaShape, Subschema, Type};
+use crate::incompatibility::{Incompatibility, ReaderWriterLabels};
 use std::collections::BTreeMap;
 
 /// Maximum comparison depth. References allow a small schema to nest very deeply.
@@ -16,12 +16,16 @@ const MAX_DEPTH: usize = 150;
 const MAX_COMPARISONS: usize = 1_000_000;
 const MAX_DIFFERENCES: usize = 50;
 
-pub(crate) fn find_incompatibilities(reader: &Schema, writer: &Schema, roles: ReaderWriterLabels) -> Vec<Difference> {
+pub(crate) fn find_incompatibilities(
+    reader: &Schema,
+    writer: &Schema,
+    role_labels: ReaderWriterLabels,
+) -> Vec<Incompatibility> {
     let comparisons_left = MAX_COMPARISONS;
     let mut check = CompatibilityChecker {
         reader,
         writer,
-        roles,
+        role_labels,
         result_cache: BTreeMap::new(),
         depth: 0,
         comparisons_left,
@@ -34,13 +38,13 @@ pub(crate) fn find_incompatibilities(reader: &Schema, writer: &Schema, roles: Re
 struct CompatibilityChecker<'a> {
     reader: &'a Schema,
     writer: &'a Schema,
-    roles: ReaderWriterLabels,
+    role_labels: ReaderWriterLabels,
     /// Cached results for the schema pairs compared so far, keyed by their memory addresses. A pair that is still being
     /// compared counts as compatible, so that the comparison of recursive schemas terminates.
-    result_cache: BTreeMap<(usize, usize), Vec<Difference>>,
+    result_cache: BTreeMap<(usize, usize), Vec<Incompatibility>>,
     depth: usize,
     comparisons_left: usize,
-    incompatibilities: Vec<Difference>,
+    incompatibilities: Vec<Incompatibility>,
 }
 
 impl<'a> CompatibilityChecker<'a> {
@@ -58,7 +62,7 @@ impl<'a> CompatibilityChecker<'a> {
         self.result_cache.insert(key, self.incompatibilities[before..].to_vec());
     }
 
-    fn compare_shapes(&mut self, new: &Shape<'a>, old: &Shape<'a>, path: &str) {
+    fn compare_shapes(&mut self, new: &SchemaShape<'a>, old: &SchemaShape<'a>, path: &str) {
         if self.depth > MAX_DEPTH || self.comparisons_left == 0 {
             return self.add_incompatibility(
                 "TOO_LARGE_TO_COMPARE",
@@ -68,19 +72,25 @@ impl<'a> CompatibilityChecker<'a> {
         }
         self.depth += 1;
         self.comparisons_left -= 1;
-        self.compare(new, old, path);
+        self.compare_shapes_unguarded(new, old, path);
         self.depth -= 1;
     }
 
-    fn compare(&mut self, new: &Shape<'a>, old: &Shape<'a>, path: &str) {
+    fn compare_shapes_unguarded(&mut self, new: &SchemaShape<'a>, old: &SchemaShape<'a>, path: &str) {
         match (new, old) {
-            (Shape::Any, _) | (_, Shape::Never) => {}
-            (Shape::Combined(reader, new), Shape::Combined(writer, old)) => {
+            (SchemaShape::Any, _) | (_, SchemaShape::Never) => {}
+            (SchemaShape::Combined(reader, new), SchemaShape::Combined(writer, old)) => {
                 self.compare_combinations(*reader, new, *writer, old, path);
             }
-            (Shape::Combined(combination, parts), old) => self.compare_combined_reader(*combination, parts, old, path),
-            (new, Shape::Combined(combination, parts)) => self.compare_combined_writer(new, *combination, parts, path),
-            (Shape::Typed(reader, new_at, new), Shape::Typed(writer, old_at, old)) if can_read(*reader, *writer) => {
+            (SchemaShape::Combined(combination, parts), old) => {
+                self.compare_combined_reader(*combination, parts, old, path)
+            }
+            (new, SchemaShape::Combined(combination, parts)) => {
+                self.compare_combined_writer(new, *combination, parts, path)
+            }
+            (SchemaShape::Typed(reader, new_at, new), SchemaShape::Typed(writer, old_at, old))
+                if can_read(*reader, *writer) =>
+            {
                 match reader {
                     Type::String => self.check_string(new, old, path),
                     Type::Integer | Type::Number => self.check_number(new, old, path),
@@ -89,18 +99,18 @@ impl<'a> CompatibilityChecker<'a> {
                     Type::Null | Type::Boolean => {}
                 }
             }
-            (Shape::Typed(Type::Integer, ..), Shape::Typed(Type::Number, ..)) => {
+            (SchemaShape::Typed(Type::Integer, ..), SchemaShape::Typed(Type::Number, ..)) => {
                 self.add_incompatibility("TYPE_NARROWED", path, "has a narrower type");
             }
-            (Shape::Enum(new), Shape::Enum(old)) => {
+            (SchemaShape::Enum(new), SchemaShape::Enum(old)) => {
                 if !old.iter().all(|value| new.contains(value)) {
                     let is_narrower = new.iter().all(|value| old.contains(value));
                     let reason = if is_narrower { "ENUM_ARRAY_NARROWED" } else { "ENUM_ARRAY_CHANGED" };
                     self.add_incompatibility(reason, path, "is missing enum values");
                 }
             }
-            (Shape::Const(new), Shape::Const(old)) if new == old => {}
-            (Shape::Not(new), Shape::Not(old)) => self.compare_negations(*new, *old, path),
+            (SchemaShape::Const(new), SchemaShape::Const(old)) if new == old => {}
+            (SchemaShape::Not(new), SchemaShape::Not(old)) => self.compare_negations(*new, *old, path),
             _ => self.add_incompatibility("TYPE_CHANGED", path, "has a different type"),
         }
     }
@@ -110,7 +120,7 @@ impl<'a> CompatibilityChecker<'a> {
         let mut turned = CompatibilityChecker {
             reader: self.writer,
             writer: self.reader,
-            roles: self.roles,
+            role_labels: self.role_labels,
             result_cache: BTreeMap::new(),
             depth: self.depth,
             comparisons_left: self.comparisons_left,
@@ -128,7 +138,7 @@ impl<'a> CompatibilityChecker<'a> {
         &mut self,
         combination: Combination,
         parts: &[CombinationPart<'a>],
-        old: &Shape<'a>,
+        old: &SchemaShape<'a>,
         path: &str,
     ) {
         let before = self.incompatibilities.len();
@@ -142,14 +152,14 @@ impl<'a> CompatibilityChecker<'a> {
             }
         }
         if combination != Combination::AllOf {
-            self.add_incompatibility("TYPE_CHANGED", path, "has none of the old types");
+            self.add_incompatibility("TYPE_CHANGED", path, "accepts none of the previously allowed types");
         }
     }
 
     /// Checks a reader schema that has a single type against a writer schema that uses `anyOf`, `oneOf` or `allOf`.
     fn compare_combined_writer(
         &mut self,
-        new: &Shape<'a>,
+        new: &SchemaShape<'a>,
         combination: Combination,
         parts: &[CombinationPart<'a>],
         path: &str,
@@ -182,7 +192,11 @@ impl<'a> CompatibilityChecker<'a> {
         // A value that matches `oneOf` or `allOf` also matches `anyOf`. No other change of combinator is guaranteed to
         // be safe.
         if reader != writer && reader != Combination::AnyOf {
-            return self.add_incompatibility("COMBINED_TYPE_CHANGED", path, "uses a different kind of combination");
+            return self.add_incompatibility(
+                "COMBINED_TYPE_CHANGED",
+                path,
+                "uses a different combining keyword (anyOf, oneOf or allOf)",
+            );
         }
         let (reason, description) = match writer {
             Combination::AllOf if reader == Combination::AllOf && new.len() > old.len() => {
@@ -225,7 +239,7 @@ impl<'a> CompatibilityChecker<'a> {
     }
 
     fn add_incompatibility(&mut self, reason: &'static str, path: &str, detail: &str) {
-        let ReaderWriterLabels { reader, writer } = self.roles;
+        let ReaderWriterLabels { reader, writer } = self.role_labels;
         let description = format!("The {reader} schema {detail} at path '{path}' than the {writer} schema");
         let description = match detail.contains("more") || detail.contains("narrower") || detail.contains("fewer") {
             true => description,
@@ -235,7 +249,7 @@ impl<'a> CompatibilityChecker<'a> {
     }
 
     fn add_described(&mut self, reason: &'static str, path: &str, description: String) {
-        self.incompatibilities.push(Difference { reason, path: path.to_owned(), description, detail: None });
+        self.incompatibilities.push(Incompatibility { reason, path: path.to_owned(), description, detail: None });
     }
 }
 

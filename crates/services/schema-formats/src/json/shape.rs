@@ -6,7 +6,7 @@ use crate::parsing::ValidationError;
 use crate::text::percent_decode;
 use serde_json::{Map, Value as Json};
 
-/// A subschema in one of the documents.
+/// A subschema, with the index of the document that contains it: either the schema itself or one that it references.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Subschema<'a> {
     pub(super) document_index: usize,
@@ -34,12 +34,12 @@ pub(super) enum Combination {
 }
 
 #[derive(Clone, Debug)]
-pub(super) enum Shape<'a> {
+pub(super) enum SchemaShape<'a> {
     /// `true` or `{}`: every value.
     Any,
     /// `false`: no value.
     Never,
-    /// A single type. Its limits are in the attributes.
+    /// A single JSON type. The map holds the subschema's keywords, which may constrain the values further.
     Typed(Type, Subschema<'a>, &'a Map<String, Json>),
     Const(&'a Json),
     Enum(&'a [Json]),
@@ -47,11 +47,12 @@ pub(super) enum Shape<'a> {
     Combined(Combination, Vec<CombinationPart<'a>>),
 }
 
-/// A part of a combination: either a subschema or one keyword of the enclosing schema.
+/// One member of a combination (`anyOf`, `oneOf` or `allOf`): either a subschema, or the constraint from one keyword of
+/// the enclosing schema.
 #[derive(Clone, Debug)]
 pub(super) enum CombinationPart<'a> {
     Schema(Subschema<'a>),
-    Keyword(Shape<'a>),
+    Keyword(SchemaShape<'a>),
 }
 
 const TYPES: [(&str, Type); 7] = [
@@ -104,43 +105,43 @@ impl Schema {
     }
 
     /// Returns the shape of a subschema. References were validated during parsing.
-    pub(super) fn shape<'a>(&'a self, subschema: Subschema<'a>) -> Shape<'a> {
+    pub(super) fn shape<'a>(&'a self, subschema: Subschema<'a>) -> SchemaShape<'a> {
         let subschema = self.follow_refs(subschema).unwrap_or(subschema);
         let object = match subschema.json {
-            Json::Bool(false) => return Shape::Never,
+            Json::Bool(false) => return SchemaShape::Never,
             Json::Object(object) => object,
-            _ => return Shape::Any,
+            _ => return SchemaShape::Any,
         };
         let mut parts = Vec::new();
         if let Some(types) = shape_from_types(subschema, object) {
             parts.push(CombinationPart::Keyword(types));
         }
         if let Some(Json::Array(values)) = object.get("enum") {
-            parts.push(CombinationPart::Keyword(Shape::Enum(values)));
+            parts.push(CombinationPart::Keyword(SchemaShape::Enum(values)));
         }
         if let Some(value) = object.get("const") {
-            parts.push(CombinationPart::Keyword(Shape::Const(value)));
+            parts.push(CombinationPart::Keyword(SchemaShape::Const(value)));
         }
         if let Some(inner) = object.get("not") {
-            parts.push(CombinationPart::Keyword(Shape::Not(subschema.child(inner))));
+            parts.push(CombinationPart::Keyword(SchemaShape::Not(subschema.child(inner))));
         }
         for (keyword, combination) in COMBINATIONS {
             if let Some(Json::Array(inner)) = object.get(keyword) {
                 let inner = inner.iter().map(|json| CombinationPart::Schema(subschema.child(json))).collect();
-                parts.push(CombinationPart::Keyword(Shape::Combined(combination, inner)));
+                parts.push(CombinationPart::Keyword(SchemaShape::Combined(combination, inner)));
             }
         }
         match parts.len() {
-            0 => Shape::Any,
+            0 => SchemaShape::Any,
             1 => match parts.remove(0) {
                 CombinationPart::Keyword(shape) => shape,
                 CombinationPart::Schema(subschema) => self.shape(subschema),
             },
-            _ => Shape::Combined(Combination::AllOf, parts),
+            _ => SchemaShape::Combined(Combination::AllOf, parts),
         }
     }
 
-    pub(super) fn part_shape<'a>(&'a self, part: &CombinationPart<'a>) -> Shape<'a> {
+    pub(super) fn part_shape<'a>(&'a self, part: &CombinationPart<'a>) -> SchemaShape<'a> {
         match part {
             CombinationPart::Schema(subschema) => self.shape(*subschema),
             CombinationPart::Keyword(shape) => shape.clone(),
@@ -166,7 +167,7 @@ impl Schema {
             _ => self.documents.iter().position(is_match).or_else(|| self.find_document_by_suffix(name)),
         };
         let document_index = document_index
-            .ok_or_else(|| ValidationError(format!("cannot resolve $ref: no reference is named {name}")))?;
+            .ok_or_else(|| ValidationError(format!("cannot resolve $ref: the schema has no reference named {name}")))?;
         let root = &self.documents[document_index].json;
         let json = match fragment {
             "" => Some(root),
@@ -187,7 +188,7 @@ impl Schema {
     }
 }
 
-fn shape_from_types<'a>(subschema: Subschema<'a>, object: &'a Map<String, Json>) -> Option<Shape<'a>> {
+fn shape_from_types<'a>(subschema: Subschema<'a>, object: &'a Map<String, Json>) -> Option<SchemaShape<'a>> {
     let known = |name: &str| TYPES.iter().find(|(known, _)| *known == name).map(|(_, kind)| *kind);
     let kinds: Vec<Type> = match object.get("type") {
         Some(Json::String(name)) => known(name).into_iter().collect(),
@@ -201,13 +202,13 @@ fn shape_from_types<'a>(subschema: Subschema<'a>, object: &'a Map<String, Json>)
                 .collect();
             return match implied.as_slice() {
                 [] => None,
-                [kind] => Some(Shape::Typed(*kind, subschema, object)),
+                [kind] => Some(SchemaShape::Typed(*kind, subschema, object)),
                 _ => Some(combine_types(Combination::AllOf, &implied, subschema, object)),
             };
         }
     };
     match kinds.as_slice() {
-        [kind] => Some(Shape::Typed(*kind, subschema, object)),
+        [kind] => Some(SchemaShape::Typed(*kind, subschema, object)),
         _ => Some(combine_types(Combination::AnyOf, &kinds, subschema, object)),
     }
 }
@@ -217,10 +218,10 @@ fn combine_types<'a>(
     kinds: &[Type],
     subschema: Subschema<'a>,
     object: &'a Map<String, Json>,
-) -> Shape<'a> {
-    Shape::Combined(
+) -> SchemaShape<'a> {
+    SchemaShape::Combined(
         combination,
-        kinds.iter().map(|kind| CombinationPart::Keyword(Shape::Typed(*kind, subschema, object))).collect(),
+        kinds.iter().map(|kind| CombinationPart::Keyword(SchemaShape::Typed(*kind, subschema, object))).collect(),
     )
 }
 

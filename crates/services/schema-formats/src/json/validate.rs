@@ -33,7 +33,7 @@ struct Validator<'a> {
 impl<'a> Validator<'a> {
     fn validate_value(&mut self, subschema: Subschema<'a>, value: &Json, at: &str) -> JsonValidationResult {
         if self.depth > MAX_DEPTH || self.steps_left == 0 {
-            return Err("the schema is too recursive to validate against".to_owned());
+            return Err("validation exceeded the limit on nesting depth or number of steps".to_owned());
         }
         self.depth += 1;
         self.steps_left -= 1;

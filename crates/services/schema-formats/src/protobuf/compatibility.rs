@@ -1,13 +1,21 @@
 //! Checks whether a reader schema can read everything that a writer schema allows. Fields are matched by number.
 
 use super::Schema;
-use crate::difference::{Difference, ReaderWriterLabels};
+use crate::incompatibility::{Incompatibility, ReaderWriterLabels};
 use prost_reflect::{Cardinality, FieldDescriptor, Kind, MessageDescriptor, OneofDescriptor, Syntax};
 use std::collections::BTreeSet;
 
-pub(crate) fn find_incompatibilities(reader: &Schema, writer: &Schema, roles: ReaderWriterLabels) -> Vec<Difference> {
-    let mut check =
-        CompatibilityChecker { roles, seen: BTreeSet::new(), pending: Vec::new(), found_differences: Vec::new() };
+pub(crate) fn find_incompatibilities(
+    reader: &Schema,
+    writer: &Schema,
+    roles: ReaderWriterLabels,
+) -> Vec<Incompatibility> {
+    let mut check = CompatibilityChecker {
+        roles,
+        seen_writer_messages: BTreeSet::new(),
+        pending: Vec::new(),
+        found_differences: Vec::new(),
+    };
     if reader.root_file.package_name() != writer.root_file.package_name() {
         let ReaderWriterLabels { reader, writer } = roles;
         let description =
@@ -25,14 +33,14 @@ pub(crate) fn find_incompatibilities(reader: &Schema, writer: &Schema, roles: Re
 struct CompatibilityChecker {
     roles: ReaderWriterLabels,
     /// The writer's messages that have been compared or are queued.
-    seen: BTreeSet<String>,
+    seen_writer_messages: BTreeSet<String>,
     pending: Vec<(MessageDescriptor, MessageDescriptor, String)>,
-    found_differences: Vec<Difference>,
+    found_differences: Vec<Incompatibility>,
 }
 
 /// Wire encodings. A scalar may change to another type with the same encoding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Encoding {
+enum WireEncoding {
     Varint,
     ZigZag,
     Fixed32,
@@ -61,7 +69,7 @@ impl CompatibilityChecker {
     }
 
     fn enqueue(&mut self, reader: MessageDescriptor, writer: MessageDescriptor, path: String) {
-        if self.seen.insert(writer.full_name().to_owned()) {
+        if self.seen_writer_messages.insert(writer.full_name().to_owned()) {
             self.pending.push((reader, writer, path));
         }
     }
@@ -77,7 +85,11 @@ impl CompatibilityChecker {
         }
         for new in reader.fields().filter(|new| writer.get_field(new.number()).is_none()) {
             if new.cardinality() == Cardinality::Required {
-                self.report("REQUIRED_FIELD_ADDED", &child_path(path, new.number()), "has a new required field");
+                self.report_difference(
+                    "REQUIRED_FIELD_ADDED",
+                    &child_path(path, new.number()),
+                    "has a new required field",
+                );
             }
         }
         for oneof in reader.oneofs().filter(|oneof| !is_synthetic(oneof)) {
@@ -87,11 +99,11 @@ impl CompatibilityChecker {
 
     fn check_removed_field(&mut self, old: &FieldDescriptor, reader: &MessageDescriptor, path: &str) {
         if old.cardinality() == Cardinality::Required {
-            self.report("REQUIRED_FIELD_REMOVED", path, "lacks a required field");
+            self.report_difference("REQUIRED_FIELD_REMOVED", path, "lacks a required field");
         }
         let is_retained = |oneof: &OneofDescriptor| reader.oneofs().any(|other| other.name() == oneof.name());
         if declared_oneof(old).is_some_and(|oneof| is_retained(&oneof)) {
-            self.report("ONEOF_FIELD_REMOVED", path, "lacks a oneof field");
+            self.report_difference("ONEOF_FIELD_REMOVED", path, "lacks a oneof field");
         }
     }
 
@@ -108,14 +120,14 @@ impl CompatibilityChecker {
         match moved.as_slice() {
             [] => {}
             [first, ..] if is_old => {
-                self.report(
+                self.report_difference(
                     "FIELD_MOVED_TO_EXISTING_ONEOF",
                     &child_path(path, first),
                     "has a field moved into an existing oneof",
                 );
             }
             [_, _, ..] if !is_renamed => {
-                self.report(
+                self.report_difference(
                     "MULTIPLE_FIELDS_MOVED_TO_ONEOF",
                     &child_path(path, oneof.name()),
                     "has several fields moved into a new oneof",
@@ -129,12 +141,12 @@ impl CompatibilityChecker {
         match (new.kind(), old.kind()) {
             _ if new.is_map() != old.is_map() => self.report_kind_changed(path),
             (Kind::Message(new), Kind::Message(old)) if new.is_map_entry() && old.is_map_entry() => {
-                self.check_kinds(&new.map_entry_key_field(), &old.map_entry_key_field(), path);
-                self.check_kinds(&new.map_entry_value_field(), &old.map_entry_value_field(), path);
+                self.check_field_types(&new.map_entry_key_field(), &old.map_entry_key_field(), path);
+                self.check_field_types(&new.map_entry_value_field(), &old.map_entry_value_field(), path);
             }
-            _ => self.check_kinds(new, old, path),
+            _ => self.check_field_types(new, old, path),
         }
-        let is_number = !matches!(encoding(&new.kind()), Encoding::Text | Encoding::Message);
+        let is_number = !matches!(wire_encoding(&new.kind()), WireEncoding::Text | WireEncoding::Message);
         let (label, before) = (new.cardinality(), old.cardinality());
         let is_incompatible = match (label, before) {
             (Cardinality::Required, Cardinality::Required) => false,
@@ -147,20 +159,20 @@ impl CompatibilityChecker {
             _ => false,
         };
         if is_incompatible {
-            self.report("FIELD_NUMERIC_LABEL_CHANGED", path, "has a different field label");
+            self.report_difference("FIELD_NUMERIC_LABEL_CHANGED", path, "has a different field label");
         }
     }
 
-    fn check_kinds(&mut self, new: &FieldDescriptor, old: &FieldDescriptor, path: &str) {
+    fn check_field_types(&mut self, new: &FieldDescriptor, old: &FieldDescriptor, path: &str) {
         match (new.kind(), old.kind()) {
             (Kind::Message(new), Kind::Message(old)) if new.full_name() == old.full_name() => {
                 self.enqueue(new, old, path.to_owned());
             }
             (Kind::Message(_), Kind::Message(_)) => {
-                self.report("FIELD_NAMED_TYPE_CHANGED", path, "has a field with a different message type");
+                self.report_difference("FIELD_NAMED_TYPE_CHANGED", path, "has a field with a different message type");
             }
             (Kind::Message(_), _) | (_, Kind::Message(_)) => self.report_kind_changed(path),
-            (new, old) if encoding(&new) == encoding(&old) => {}
+            (new, old) if wire_encoding(&new) == wire_encoding(&old) => {}
             _ => {
                 let ReaderWriterLabels { reader, writer } = self.roles;
                 let description = format!(
@@ -172,10 +184,10 @@ impl CompatibilityChecker {
     }
 
     fn report_kind_changed(&mut self, path: &str) {
-        self.report("FIELD_KIND_CHANGED", path, "has a different kind of field");
+        self.report_difference("FIELD_KIND_CHANGED", path, "has a different kind of field");
     }
 
-    fn report(&mut self, reason: &'static str, path: &str, description: &str) {
+    fn report_difference(&mut self, reason: &'static str, path: &str, description: &str) {
         let ReaderWriterLabels { reader, writer } = self.roles;
         self.push_difference(
             reason,
@@ -185,20 +197,20 @@ impl CompatibilityChecker {
     }
 
     fn push_difference(&mut self, reason: &'static str, path: &str, description: String) {
-        self.found_differences.push(Difference { reason, path: path.to_owned(), description, detail: None });
+        self.found_differences.push(Incompatibility { reason, path: path.to_owned(), description, detail: None });
     }
 }
 
-fn encoding(kind: &Kind) -> Encoding {
+fn wire_encoding(kind: &Kind) -> WireEncoding {
     match kind {
-        Kind::Int32 | Kind::Int64 | Kind::Uint32 | Kind::Uint64 | Kind::Bool | Kind::Enum(_) => Encoding::Varint,
-        Kind::Sint32 | Kind::Sint64 => Encoding::ZigZag,
-        Kind::Fixed32 | Kind::Sfixed32 => Encoding::Fixed32,
-        Kind::Fixed64 | Kind::Sfixed64 => Encoding::Fixed64,
-        Kind::Float => Encoding::Float,
-        Kind::Double => Encoding::Double,
-        Kind::String | Kind::Bytes => Encoding::Text,
-        Kind::Message(_) => Encoding::Message,
+        Kind::Int32 | Kind::Int64 | Kind::Uint32 | Kind::Uint64 | Kind::Bool | Kind::Enum(_) => WireEncoding::Varint,
+        Kind::Sint32 | Kind::Sint64 => WireEncoding::ZigZag,
+        Kind::Fixed32 | Kind::Sfixed32 => WireEncoding::Fixed32,
+        Kind::Fixed64 | Kind::Sfixed64 => WireEncoding::Fixed64,
+        Kind::Float => WireEncoding::Float,
+        Kind::Double => WireEncoding::Double,
+        Kind::String | Kind::Bytes => WireEncoding::Text,
+        Kind::Message(_) => WireEncoding::Message,
     }
 }
 

@@ -1,4 +1,5 @@
-//! Descriptor variants: the binary form for Confluent's clients, and the canonical order for `normalize=true`.
+//! Builds two variants of a schema's file descriptor: the one that Confluent's clients receive in binary form, and the
+//! canonically ordered one that is used for `normalize=true`.
 
 use super::print::{is_in_oneof, is_map_entry, refers_to_nested_message};
 use prost_types::field_descriptor_proto::Label;
@@ -53,7 +54,7 @@ fn described_field(field: &FieldDescriptorProto, resolved: &FieldDescriptorProto
 }
 
 /// Returns the schema in canonical order, with fully qualified type names.
-pub(super) fn normalized(file: &FileDescriptorProto, resolved: &FileDescriptorProto) -> FileDescriptorProto {
+pub(super) fn normalize_file(file: &FileDescriptorProto, resolved: &FileDescriptorProto) -> FileDescriptorProto {
     let mut file = FileDescriptorProto { source_code_info: None, ..file.clone() };
     if file.public_dependency.is_empty() && file.weak_dependency.is_empty() {
         file.dependency.sort();

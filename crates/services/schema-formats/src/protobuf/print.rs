@@ -10,7 +10,8 @@ use prost_types::{
 };
 use std::collections::BTreeMap;
 
-/// Descriptor field numbers, which form the source paths of comments.
+/// Field numbers in Protobuf's descriptor messages. A comment's location in the source is identified by a path built
+/// from these numbers.
 mod tag {
     pub(super) const FILE_MESSAGE: i32 = 4;
     pub(super) const FILE_ENUM_TAG: i32 = 5;

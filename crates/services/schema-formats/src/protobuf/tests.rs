@@ -15,7 +15,7 @@ fn nested_messages_are_printed_as_in_confluent_registry() {
 }
 
 #[test]
-fn printed_protobuf_schema_is_unchanged_when_parsed_and_printed_again() {
+fn printed_protobuf_schema_round_trips() {
     let source = r#"// Of the fleet.
         syntax = "proto2"; package a.b; import "google/protobuf/timestamp.proto"; option java_package = "x";
         // A ride.
@@ -44,7 +44,7 @@ fn printed_protobuf_schema_is_unchanged_when_parsed_and_printed_again() {
 }
 
 #[test]
-fn protobuf_message_selected_by_indexes_round_trips_through_json() {
+fn protobuf_message_round_trips_through_json() {
     let schema = Schema::parse(TWO_MESSAGE_SCHEMA, &[]).expect("the schema should parse");
     assert_eq!(schema.message_indexes("B.D"), Some(vec![1, 1]));
     assert_eq!(schema.message_indexes("E"), None);

@@ -3,10 +3,10 @@
 
 /// Returns the text of the well-known file at `path`.
 pub(super) fn file_text(path: &str) -> Option<&'static str> {
-    FILES.iter().find(|(known, _)| *known == path).map(|(_, text)| *text)
+    WELL_KNOWN_PROTO_FILES.iter().find(|(known, _)| *known == path).map(|(_, text)| *text)
 }
 
-const FILES: [(&str, &str); 19] = [
+const WELL_KNOWN_PROTO_FILES: [(&str, &str); 19] = [
     (
         "google/type/calendar_period.proto",
         r#"syntax = "proto3"; package google.type;

@@ -1,8 +1,8 @@
 //! Associations, which map a topic to subjects other than `TOPIC-value` and `TOPIC-key`. Newer Confluent clients query
 //! them before producing or consuming.
 
-use super::record::{Key, TENANT};
-use super::state::State;
+use super::record::{DEFAULT_TENANT, RecordKey};
+use super::state::RegistryState;
 use super::{ChangePlan, Guid, RegistryError, subject};
 use serde_json::{Map, Value as Json, json};
 use std::sync::Arc;
@@ -77,7 +77,7 @@ impl AssociationKey {
     }
 
     pub(super) fn to_json(&self) -> Json {
-        json!({"keytype": "ASSOC", "tenant": TENANT, "resourceName": self.name, "resourceNamespace": self.namespace,
+        json!({"keytype": "ASSOC", "tenant": DEFAULT_TENANT, "resourceName": self.name, "resourceNamespace": self.namespace,
             "resourceType": self.resource_type, "associationType": self.association_type, "subject": self.subject, "magic": 0})
     }
 }
@@ -121,7 +121,7 @@ impl Association {
     }
 }
 
-impl State {
+impl RegistryState {
     pub(super) fn put_association(&mut self, key: AssociationKey, value: &Json, written: Timestamp) {
         let Some(value) = value.as_object().cloned() else { return };
         let created_at = self.associations.get(&key).map_or(written, |known| known.created_at);
@@ -140,7 +140,8 @@ impl State {
         }
     }
 
-    /// Returns the associations that match a resource ID, a namespace and name, or a subject.
+    /// Returns the associations whose fields have the values given in `by`, such as a resource ID or a subject. If
+    /// `kinds` is not empty, only associations of those types are returned.
     #[must_use]
     pub fn associations_json(&self, by: &[(&str, &str)], kinds: &[String]) -> Json {
         let is_match = |association: &&Arc<Association>| {
@@ -183,10 +184,10 @@ impl State {
                 continue;
             }
             let guid = Guid::compute(&format!("{}{}", key.to_json(), new.id), &[], None);
-            let value = json!({"guid": guid.to_string(), "tenant": TENANT, "resourceName": new.name, "resourceNamespace": new.namespace,
+            let value = json!({"guid": guid.to_string(), "tenant": DEFAULT_TENANT, "resourceName": new.name, "resourceNamespace": new.namespace,
                 "resourceId": new.id, "resourceType": new.resource_type, "associationType": purpose, "subject": subject,
                 "lifecycle": lifecycle, "frozen": is_frozen});
-            records.push(Key::Association(key).to_record(&value));
+            records.push(RecordKey::Association(key).to_record(&value));
             created.push(json!({"subject": subject, "associationType": purpose, "lifecycle": lifecycle}));
         }
         let mut response = json!({"resourceName": new.name, "resourceNamespace": new.namespace, "resourceId": new.id, "resourceType": new.resource_type});
@@ -203,7 +204,7 @@ impl State {
                 && (purposes.is_empty() || purposes.contains(&key.association_type))
         };
         let matching = self.associations.iter().filter(is_match);
-        let records = matching.map(|(key, _)| Key::Association(key.clone()).tombstone()).collect();
+        let records = matching.map(|(key, _)| RecordKey::Association(key.clone()).tombstone()).collect();
         ChangePlan { records, response: Json::Null }
     }
 }

@@ -1,15 +1,15 @@
 //! Compatibility levels: which versions a new schema is checked against, and in which direction.
 
-use super::metadata::Metadata;
-use super::state::{State, Version};
+use super::metadata::SchemaMetadata;
+use super::state::{RegistryState, SchemaVersion};
 use super::{Reference, RegistryError};
-use crate::difference::{Difference, ReaderWriterLabels};
+use crate::incompatibility::{Incompatibility, ReaderWriterLabels};
 use crate::schema::{Schema, SchemaType};
 use std::sync::Arc;
 
 /// A subject's compatibility level.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Level {
+pub enum CompatibilityLevel {
     /// No compatibility check.
     None,
     /// The new version can read data written with the latest version.
@@ -26,35 +26,35 @@ pub enum Level {
     FullTransitive,
 }
 
-impl Level {
-    const ALL: [Level; 7] = [
-        Level::None,
-        Level::Backward,
-        Level::BackwardTransitive,
-        Level::Forward,
-        Level::ForwardTransitive,
-        Level::Full,
-        Level::FullTransitive,
+impl CompatibilityLevel {
+    const ALL: [CompatibilityLevel; 7] = [
+        CompatibilityLevel::None,
+        CompatibilityLevel::Backward,
+        CompatibilityLevel::BackwardTransitive,
+        CompatibilityLevel::Forward,
+        CompatibilityLevel::ForwardTransitive,
+        CompatibilityLevel::Full,
+        CompatibilityLevel::FullTransitive,
     ];
 
     /// Returns the name used in the REST API.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
-            Level::None => "NONE",
-            Level::Backward => "BACKWARD",
-            Level::BackwardTransitive => "BACKWARD_TRANSITIVE",
-            Level::Forward => "FORWARD",
-            Level::ForwardTransitive => "FORWARD_TRANSITIVE",
-            Level::Full => "FULL",
-            Level::FullTransitive => "FULL_TRANSITIVE",
+            CompatibilityLevel::None => "NONE",
+            CompatibilityLevel::Backward => "BACKWARD",
+            CompatibilityLevel::BackwardTransitive => "BACKWARD_TRANSITIVE",
+            CompatibilityLevel::Forward => "FORWARD",
+            CompatibilityLevel::ForwardTransitive => "FORWARD_TRANSITIVE",
+            CompatibilityLevel::Full => "FULL",
+            CompatibilityLevel::FullTransitive => "FULL_TRANSITIVE",
         }
     }
 
     /// Parses a level name, ignoring case.
     #[must_use]
-    pub fn parse(name: &str) -> Option<Level> {
-        Level::ALL.into_iter().find(|level| level.name().eq_ignore_ascii_case(name))
+    pub fn parse(name: &str) -> Option<CompatibilityLevel> {
+        CompatibilityLevel::ALL.into_iter().find(|level| level.name().eq_ignore_ascii_case(name))
     }
 
     pub(super) fn unknown_level_error() -> RegistryError {
@@ -63,25 +63,32 @@ impl Level {
     }
 
     fn is_transitive(self) -> bool {
-        matches!(self, Level::BackwardTransitive | Level::ForwardTransitive | Level::FullTransitive)
+        matches!(
+            self,
+            CompatibilityLevel::BackwardTransitive
+                | CompatibilityLevel::ForwardTransitive
+                | CompatibilityLevel::FullTransitive
+        )
     }
 
     fn directions_to_check(self) -> &'static [ReaderWriterLabels] {
         match self {
-            Level::None => &[],
-            Level::Backward | Level::BackwardTransitive => &[ReaderWriterLabels::BACKWARD],
-            Level::Forward | Level::ForwardTransitive => &[ReaderWriterLabels::FORWARD],
-            Level::Full | Level::FullTransitive => &[ReaderWriterLabels::BACKWARD, ReaderWriterLabels::FORWARD],
+            CompatibilityLevel::None => &[],
+            CompatibilityLevel::Backward | CompatibilityLevel::BackwardTransitive => &[ReaderWriterLabels::BACKWARD],
+            CompatibilityLevel::Forward | CompatibilityLevel::ForwardTransitive => &[ReaderWriterLabels::FORWARD],
+            CompatibilityLevel::Full | CompatibilityLevel::FullTransitive => {
+                &[ReaderWriterLabels::BACKWARD, ReaderWriterLabels::FORWARD]
+            }
         }
     }
 }
 
-impl State {
+impl RegistryState {
     /// Parses a version's schema, including its references.
     ///
     /// # Errors
     /// Returns an error if a reference no longer exists or the text cannot be parsed.
-    pub fn parse_version_schema(&self, version: &Version) -> Result<Schema, RegistryError> {
+    pub fn parse_version_schema(&self, version: &SchemaVersion) -> Result<Schema, RegistryError> {
         self.parse_schema(version.kind, &version.text, &version.references)
     }
 
@@ -107,14 +114,14 @@ impl State {
         &self,
         subject: &str,
         schema: &Schema,
-        metadata: Option<&Metadata>,
-    ) -> Result<Option<Conflict>, RegistryError> {
+        metadata: Option<&SchemaMetadata>,
+    ) -> Result<Option<IncompatibleVersion>, RegistryError> {
         let level = self.compatibility_level(Some(subject));
         let group = self.compatibility_group(subject);
-        let group_of = |metadata: Option<&Metadata>| {
+        let group_of = |metadata: Option<&SchemaMetadata>| {
             group.as_ref().map(|group| metadata.and_then(|metadata| metadata.properties.get(group)).cloned())
         };
-        let is_comparable = |version: &&Arc<Version>| group_of(version.metadata.as_ref()) == group_of(metadata);
+        let is_comparable = |version: &&Arc<SchemaVersion>| group_of(version.metadata.as_ref()) == group_of(metadata);
         let earlier = self.live_versions(subject).rev().filter(is_comparable);
         let count = if level.is_transitive() { usize::MAX } else { 1 };
         self.find_conflict_in(schema, earlier.take(count), level)
@@ -124,10 +131,10 @@ impl State {
     pub(super) fn find_conflict_in<'a>(
         &self,
         schema: &Schema,
-        versions: impl Iterator<Item = &'a Arc<Version>>,
-        level: Level,
-    ) -> Result<Option<Conflict>, RegistryError> {
-        for version in versions.filter(|_| level != Level::None) {
+        versions: impl Iterator<Item = &'a Arc<SchemaVersion>>,
+        level: CompatibilityLevel,
+    ) -> Result<Option<IncompatibleVersion>, RegistryError> {
+        for version in versions.filter(|_| level != CompatibilityLevel::None) {
             let old = self.parse_version_schema(version)?;
             let mut differences = Some(Vec::new());
             for roles in level.directions_to_check() {
@@ -139,7 +146,7 @@ impl State {
                 }
             }
             if differences.as_ref().is_none_or(|found| !found.is_empty()) {
-                return Ok(Some(Conflict { version: Arc::clone(version), level, differences }));
+                return Ok(Some(IncompatibleVersion { version: Arc::clone(version), level, differences }));
             }
         }
         Ok(None)
@@ -148,22 +155,22 @@ impl State {
 
 /// An existing version that a new schema is incompatible with.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Conflict {
+pub struct IncompatibleVersion {
     /// The version.
-    pub version: Arc<Version>,
+    pub version: Arc<SchemaVersion>,
     /// The subject's compatibility level.
-    pub level: Level,
+    pub level: CompatibilityLevel,
     /// The incompatibilities; `None` if the two have different schema types.
-    pub differences: Option<Vec<Difference>>,
+    pub differences: Option<Vec<Incompatibility>>,
 }
 
 const TYPE_MISMATCH_MESSAGE: &str = "Incompatible because of different schema type";
 
-impl Conflict {
+impl IncompatibleVersion {
     /// Returns the incompatibilities as human-readable sentences.
     #[must_use]
     pub fn readable_messages(&self) -> Vec<String> {
-        let sentence = |difference: &Difference| match &difference.detail {
+        let sentence = |difference: &Incompatibility| match &difference.detail {
             Some(detail) if !difference.description.contains(detail) => {
                 format!("{} ({detail})", difference.description)
             }

@@ -1,14 +1,14 @@
 //! Two-step deletion. A soft delete hides a version, but data with its ID stays readable. A permanent delete then
 //! removes it.
 
-use super::record::{Key, version_record};
+use super::record::{RecordKey, version_record};
 use super::settings::Mode;
-use super::state::{State, Version, VersionSelector};
+use super::state::{RegistryState, SchemaVersion, VersionSelector};
 use super::{ChangePlan, RegistryError, subject};
 use serde_json::{Value as Json, json};
 use std::sync::Arc;
 
-impl State {
+impl RegistryState {
     pub(super) fn delete_version(
         &self,
         name: &str,
@@ -17,7 +17,7 @@ impl State {
     ) -> Result<ChangePlan, RegistryError> {
         let name = self.resolve_alias(name);
         self.check_deletion(&name)?;
-        let version = self.version(&name, which, which != VersionSelector::Latest || permanent)?;
+        let version = self.find_version(&name, which, which != VersionSelector::Latest || permanent)?;
         let number = version.version;
         let record = match (permanent, version.is_deleted) {
             (true, false) => {
@@ -31,10 +31,10 @@ impl State {
                 );
                 return Err(RegistryError::new(40406, message));
             }
-            (true, true) => Key::Schema { subject: name, version: number }.tombstone(),
-            (false, false) => version_record(&Version { is_deleted: true, ..Version::clone(version) }),
+            (true, true) => RecordKey::Schema { subject: name, version: number }.tombstone(),
+            (false, false) => version_record(&SchemaVersion { is_deleted: true, ..SchemaVersion::clone(version) }),
         };
-        self.check_referrers(version, permanent)?;
+        self.check_not_referenced(version, permanent)?;
         Ok(ChangePlan { records: vec![record], response: json!(number) })
     }
 
@@ -44,8 +44,8 @@ impl State {
         if self.associations.values().any(|association| association.subject() == name) {
             return Err(RegistryError::new(40904, format!("An association already exists for subject '{name}'")));
         }
-        let all: Vec<&Arc<Version>> = self.versions(&name).collect();
-        let live: Vec<&Arc<Version>> = self.live_versions(&name).collect();
+        let all: Vec<&Arc<SchemaVersion>> = self.versions(&name).collect();
+        let live: Vec<&Arc<SchemaVersion>> = self.live_versions(&name).collect();
         match (all.is_empty(), live.last(), permanent) {
             (true, _, _) => Err(RegistryError::subject_not_found(&name)),
             (_, None, false) => {
@@ -57,14 +57,17 @@ impl State {
                 Err(RegistryError::new(40405, message))
             }
             (_, Some(last), false) => {
-                live.iter().try_for_each(|version| self.check_referrers(version, false))?;
-                let key = Key::DeleteSubject { subject: name.clone() };
+                live.iter().try_for_each(|version| self.check_not_referenced(version, false))?;
+                let key = RecordKey::DeleteSubject { subject: name.clone() };
                 let record = key.to_record(&json!({"subject": name, "version": last.version}));
                 Ok(ChangePlan { records: vec![record], response: version_numbers(&live) })
             }
             (_, None, true) => {
-                all.iter().try_for_each(|version| self.check_referrers(version, true))?;
-                let key = |version: &&Arc<Version>| Key::Schema { subject: name.clone(), version: version.version };
+                all.iter().try_for_each(|version| self.check_not_referenced(version, true))?;
+                let key = |version: &&Arc<SchemaVersion>| RecordKey::Schema {
+                    subject: name.clone(),
+                    version: version.version,
+                };
                 // Delete versions from highest to lowest. If only some of the tombstones are written, the registry then
                 // still knows which version numbers are taken.
                 let records = all.iter().rev().map(|version| key(version).tombstone()).collect();
@@ -80,7 +83,8 @@ impl State {
             return Err(RegistryError::new(42211, format!("The specified context '{context}' is not empty.")));
         }
         let is_known = self.contexts.contains(context);
-        let records = is_known.then(|| Key::Context { context: context.to_owned() }.tombstone()).into_iter().collect();
+        let records =
+            is_known.then(|| RecordKey::Context { context: context.to_owned() }.tombstone()).into_iter().collect();
         Ok(ChangePlan { records, response: Json::Null })
     }
 
@@ -96,7 +100,7 @@ impl State {
 
     /// Rejects the deletion of a schema that another schema references. A soft-deleted schema must stay readable, so
     /// its references also block a permanent delete.
-    fn check_referrers(&self, version: &Version, permanent: bool) -> Result<(), RegistryError> {
+    fn check_not_referenced(&self, version: &SchemaVersion, permanent: bool) -> Result<(), RegistryError> {
         if self.referencing_schema_ids(version, permanent).is_empty() {
             return Ok(());
         }
@@ -105,6 +109,6 @@ impl State {
     }
 }
 
-fn version_numbers(versions: &[&Arc<Version>]) -> Json {
+fn version_numbers(versions: &[&Arc<SchemaVersion>]) -> Json {
     versions.iter().map(|version| json!(version.version)).collect()
 }

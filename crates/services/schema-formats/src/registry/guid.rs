@@ -1,6 +1,6 @@
 //! Content-based schema GUIDs, which are the same in every registry.
 
-use super::metadata::Metadata;
+use super::metadata::SchemaMetadata;
 use super::state::Reference;
 use std::fmt;
 
@@ -11,7 +11,7 @@ pub struct Guid(pub u128);
 impl Guid {
     /// Computes the GUID of a schema in its stored form.
     #[must_use]
-    pub fn compute(text: &str, references: &[Reference], metadata: Option<&Metadata>) -> Guid {
+    pub fn compute(text: &str, references: &[Reference], metadata: Option<&SchemaMetadata>) -> Guid {
         let mut hash = md5::Context::new();
         hash.consume(text);
         for reference in references {
@@ -21,7 +21,7 @@ impl Guid {
         }
         if let Some(metadata) = metadata {
             hash.consume([1]);
-            metadata.hashed_strings().for_each(|text| hash.consume(text));
+            metadata.strings_in_hash_order().for_each(|text| hash.consume(text));
         }
         Guid(u128::from_be_bytes(hash.finalize().0))
     }

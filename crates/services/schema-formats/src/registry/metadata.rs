@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// The metadata of a schema.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Metadata {
+pub struct SchemaMetadata {
     /// Tags, keyed by the path of the element that they apply to.
     pub tags: BTreeMap<String, BTreeSet<String>>,
     /// Properties by name.
@@ -15,25 +15,25 @@ pub struct Metadata {
     pub sensitive: BTreeSet<String>,
 }
 
-impl Metadata {
+impl SchemaMetadata {
     /// Parses metadata from JSON. Returns `None` if it is empty.
     #[must_use]
-    pub fn from_json(json: &Json) -> Option<Metadata> {
+    pub fn from_json(json: &Json) -> Option<SchemaMetadata> {
         let texts =
             |json: &Json| json.as_array().into_iter().flatten().filter_map(Json::as_str).map(str::to_owned).collect();
         let part = |name: &str| json.get(name).and_then(Json::as_object).into_iter().flatten();
         let property = |(name, value): (&String, &Json)| {
             (name.clone(), value.as_str().map_or_else(|| value.to_string(), str::to_owned))
         };
-        let metadata = Metadata {
+        let metadata = SchemaMetadata {
             tags: part("tags").map(|(path, tags)| (path.clone(), texts(tags))).collect(),
             properties: part("properties").map(property).collect(),
             sensitive: json.get("sensitive").map(texts).unwrap_or_default(),
         };
-        (metadata != Metadata::default()).then_some(metadata)
+        (metadata != SchemaMetadata::default()).then_some(metadata)
     }
 
-    /// Converts to JSON, in the order that the registry stores.
+    /// Converts the metadata to JSON, with its fields in the order in which the registry stores them.
     #[must_use]
     pub fn to_json(&self) -> Json {
         let mut json = Map::new();
@@ -56,7 +56,7 @@ impl Metadata {
     /// Merges `overrides` into this metadata. If both have an entry with the same name, the entry from `overrides` is
     /// used.
     #[must_use]
-    pub fn merged(mut self, overrides: Option<&Metadata>) -> Metadata {
+    pub fn merged(mut self, overrides: Option<&SchemaMetadata>) -> SchemaMetadata {
         if let Some(overrides) = overrides {
             self.tags.extend(overrides.tags.clone());
             self.properties.extend(overrides.properties.clone());
@@ -66,7 +66,7 @@ impl Metadata {
     }
 
     /// Returns all strings in the order in which the GUID hashes them.
-    pub(super) fn hashed_strings(&self) -> impl Iterator<Item = &str> {
+    pub(super) fn strings_in_hash_order(&self) -> impl Iterator<Item = &str> {
         let tags = self.tags.iter().flat_map(|(path, tags)| std::iter::once(path).chain(tags));
         let properties = self.properties.iter().flat_map(|(name, value)| [name, value]);
         tags.chain(properties).chain(&self.sensitive).map(String::as_str)

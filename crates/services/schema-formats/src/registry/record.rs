@@ -2,11 +2,11 @@
 //! bytes, because log compaction compares keys byte by byte.
 
 use super::associations::AssociationKey;
-use super::state::Version;
+use super::state::SchemaVersion;
 use serde_json::{Map, Value as Json, json};
 
 /// The tenant name of a single-tenant registry.
-pub(super) const TENANT: &str = "default";
+pub(super) const DEFAULT_TENANT: &str = "default";
 
 /// A record to be written.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -19,7 +19,7 @@ pub struct Record {
 
 /// A parsed record key.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) enum Key {
+pub(super) enum RecordKey {
     Schema { subject: String, version: i32 },
     Config { subject: Option<String> },
     Mode { subject: Option<String> },
@@ -29,24 +29,24 @@ pub(super) enum Key {
     Association(AssociationKey),
 }
 
-impl Key {
+impl RecordKey {
     /// Parses a key. Returns `None` for keys that do not affect the state, such as NOOP, and for unknown key types from
     /// a newer registry.
-    pub(super) fn parse(key: &[u8]) -> Option<Key> {
+    pub(super) fn parse(key: &[u8]) -> Option<RecordKey> {
         let json: Json = serde_json::from_slice(key).ok()?;
         let text = |name: &str| json.get(name).and_then(Json::as_str).map(str::to_owned);
         let subject = || text("subject");
         Some(match json.get("keytype")?.as_str()? {
             "SCHEMA" => {
                 let version = i32::try_from(json.get("version")?.as_i64()?).ok()?;
-                Key::Schema { subject: subject()?, version }
+                RecordKey::Schema { subject: subject()?, version }
             }
-            "CONFIG" => Key::Config { subject: subject() },
-            "MODE" => Key::Mode { subject: subject() },
-            "DELETE_SUBJECT" => Key::DeleteSubject { subject: subject()? },
-            "CLEAR_SUBJECT" => Key::ClearSubject { subject: subject()? },
-            "CONTEXT" => Key::Context { context: text("context")? },
-            "ASSOC" => Key::Association(AssociationKey::from_json(&json)?),
+            "CONFIG" => RecordKey::Config { subject: subject() },
+            "MODE" => RecordKey::Mode { subject: subject() },
+            "DELETE_SUBJECT" => RecordKey::DeleteSubject { subject: subject()? },
+            "CLEAR_SUBJECT" => RecordKey::ClearSubject { subject: subject()? },
+            "CONTEXT" => RecordKey::Context { context: text("context")? },
+            "ASSOC" => RecordKey::Association(AssociationKey::from_json(&json)?),
             _ => return None,
         })
     }
@@ -57,15 +57,17 @@ impl Key {
             None => json!({"keytype": kind, "magic": 0}),
         };
         let json = match self {
-            Key::Schema { subject, version } => {
+            RecordKey::Schema { subject, version } => {
                 json!({"keytype": "SCHEMA", "subject": subject, "version": version, "magic": 1})
             }
-            Key::Config { subject } => with_subject("CONFIG", subject.as_ref()),
-            Key::Mode { subject } => with_subject("MODE", subject.as_ref()),
-            Key::DeleteSubject { subject } => with_subject("DELETE_SUBJECT", Some(subject)),
-            Key::ClearSubject { subject } => with_subject("CLEAR_SUBJECT", Some(subject)),
-            Key::Context { context } => json!({"keytype": "CONTEXT", "tenant": TENANT, "context": context, "magic": 0}),
-            Key::Association(key) => key.to_json(),
+            RecordKey::Config { subject } => with_subject("CONFIG", subject.as_ref()),
+            RecordKey::Mode { subject } => with_subject("MODE", subject.as_ref()),
+            RecordKey::DeleteSubject { subject } => with_subject("DELETE_SUBJECT", Some(subject)),
+            RecordKey::ClearSubject { subject } => with_subject("CLEAR_SUBJECT", Some(subject)),
+            RecordKey::Context { context } => {
+                json!({"keytype": "CONTEXT", "tenant": DEFAULT_TENANT, "context": context, "magic": 0})
+            }
+            RecordKey::Association(key) => key.to_json(),
         };
         json.to_string()
     }
@@ -88,7 +90,7 @@ impl Key {
 }
 
 /// Returns the record for a schema version.
-pub(super) fn version_record(version: &Version) -> Record {
+pub(super) fn version_record(version: &SchemaVersion) -> Record {
     let mut value = Map::new();
     value.insert("subject".to_owned(), json!(version.subject));
     value.insert("version".to_owned(), json!(version.version));
@@ -102,5 +104,5 @@ pub(super) fn version_record(version: &Version) -> Record {
     }
     value.insert("schema".to_owned(), json!(version.text));
     value.insert("deleted".to_owned(), json!(version.is_deleted));
-    Key::Schema { subject: version.subject.clone(), version: version.version }.to_record(&Json::Object(value))
+    RecordKey::Schema { subject: version.subject.clone(), version: version.version }.to_record(&Json::Object(value))
 }

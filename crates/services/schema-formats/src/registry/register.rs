@@ -1,11 +1,11 @@
 //! Schema registration, lookup and compatibility testing.
 
-use super::compatibility::Conflict;
+use super::compatibility::IncompatibleVersion;
 use super::guid::Guid;
-use super::metadata::Metadata;
-use super::record::{Key, TENANT, version_record};
+use super::metadata::SchemaMetadata;
+use super::record::{DEFAULT_TENANT, RecordKey, version_record};
 use super::settings::Mode;
-use super::state::{Reference, State, Version, VersionSelector};
+use super::state::{Reference, RegistryState, SchemaVersion, VersionSelector};
 use super::{ChangePlan, RegistryError, subject};
 use crate::schema::{Schema, SchemaType};
 use serde_json::{Value as Json, json};
@@ -18,22 +18,22 @@ pub(super) const VERSION_PROPERTY: &str = "confluent:version";
 /// A schema in a request.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct NewSchema {
-    /// The schema text. Empty means the latest version.
+    /// The schema text. If it is empty, the text of the subject's latest version is used.
     pub text: String,
     /// The schema type; Avro by default.
     pub kind: Option<String>,
     /// The schema's references.
     pub references: Vec<Reference>,
     /// The schema's metadata.
-    pub metadata: Option<Metadata>,
-    /// The required version number.
+    pub metadata: Option<SchemaMetadata>,
+    /// The version number that the schema must be registered as, if the request specifies one.
     pub version: Option<i32>,
     /// The schema's existing ID, for an import.
     pub id: Option<i32>,
 }
 
 impl NewSchema {
-    /// Parses a request body. Rules are ignored, as in Confluent's free registry.
+    /// Parses a request body. Data contract rules are ignored, as in the free edition of Confluent Schema Registry.
     ///
     /// # Errors
     /// Returns an error if a field has the wrong type.
@@ -59,7 +59,7 @@ impl NewSchema {
             text: text("schema")?.unwrap_or_default(),
             kind: text("schemaType")?,
             references,
-            metadata: part("metadata").and_then(Metadata::from_json),
+            metadata: part("metadata").and_then(SchemaMetadata::from_json),
             version: number("version")?.filter(|version| *version > 0),
             id: number("id")?.filter(|id| *id >= 0),
         })
@@ -73,10 +73,10 @@ pub struct CanonicalSchema {
     schema: Schema,
     text: String,
     references: Vec<Reference>,
-    metadata: Option<Metadata>,
+    metadata: Option<SchemaMetadata>,
 }
 
-impl State {
+impl RegistryState {
     /// Parses a request's schema into the form that the subject stores.
     fn canonicalize_schema(
         &self,
@@ -100,9 +100,15 @@ impl State {
         Ok(CanonicalSchema { kind, schema, text, references, metadata })
     }
 
-    /// Returns the newest identical version. Metadata is compared only if the request has any.
-    fn find_identical_version(&self, name: &str, target: &CanonicalSchema, deleted_too: bool) -> Option<&Arc<Version>> {
-        let is_match = |version: &&Arc<Version>| {
+    /// Returns the subject's newest version that is identical to `target`. Metadata is compared only if `target` has
+    /// metadata.
+    fn find_identical_version(
+        &self,
+        name: &str,
+        target: &CanonicalSchema,
+        deleted_too: bool,
+    ) -> Option<&Arc<SchemaVersion>> {
+        let is_match = |version: &&Arc<SchemaVersion>| {
             (deleted_too || !version.is_deleted)
                 && version.kind == target.kind
                 && version.references == target.references
@@ -113,9 +119,9 @@ impl State {
 
     /// Returns the newest version that is equivalent to `target` but may be stored with different text, for example
     /// because it was normalized or was written by another registry implementation.
-    fn find_equivalent(&self, name: &str, target: &CanonicalSchema, deleted_too: bool) -> Option<&Arc<Version>> {
+    fn find_equivalent(&self, name: &str, target: &CanonicalSchema, deleted_too: bool) -> Option<&Arc<SchemaVersion>> {
         let normalized = target.schema.normalized_text();
-        let is_equivalent = |version: &&Arc<Version>| {
+        let is_equivalent = |version: &&Arc<SchemaVersion>| {
             (deleted_too || !version.is_deleted)
                 && version.kind == target.kind
                 && version.references == target.references
@@ -129,7 +135,7 @@ impl State {
     pub(super) fn register(&self, name: &str, new: &NewSchema, normalize: bool) -> Result<ChangePlan, RegistryError> {
         let name = self.resolve_alias(name);
         let mode = self.mode(Some(&name));
-        let found = |version: &Version, with_time| ChangePlan {
+        let found = |version: &SchemaVersion, with_time| ChangePlan {
             records: Vec::new(),
             response: register_response(version, with_time),
         };
@@ -205,15 +211,15 @@ impl State {
         let id = id.ok_or_else(|| RegistryError::new(50001, "no schema IDs are left"))?;
         let mut records = Vec::new();
         if context != subject::DEFAULT_CONTEXT && !self.contexts.contains(context) {
-            let key = Key::Context { context: context.to_owned() };
-            records.push(key.to_record(&json!({"tenant": TENANT, "context": context})));
+            let key = RecordKey::Context { context: context.to_owned() };
+            records.push(key.to_record(&json!({"tenant": DEFAULT_TENANT, "context": context})));
         }
         if let Some(old) =
             self.find_identical_version(name, &schema, true).filter(|old| old.is_deleted && old.version != version)
         {
-            records.push(Key::Schema { subject: name.to_owned(), version: old.version }.tombstone());
+            records.push(RecordKey::Schema { subject: name.to_owned(), version: old.version }.tombstone());
         }
-        let version = Version {
+        let version = SchemaVersion {
             subject: name.to_owned(),
             version,
             id,
@@ -267,7 +273,7 @@ impl State {
         which: Option<VersionSelector>,
         new: &NewSchema,
         normalize: bool,
-    ) -> Result<Option<Conflict>, RegistryError> {
+    ) -> Result<Option<IncompatibleVersion>, RegistryError> {
         let name = self.resolve_alias(name);
         let schema = self.canonicalize_schema(&name, new, normalize)?;
         let version = match which {
@@ -283,7 +289,7 @@ impl State {
 }
 
 /// Returns the response to a registration.
-fn register_response(version: &Version, with_time: bool) -> Json {
+fn register_response(version: &SchemaVersion, with_time: bool) -> Json {
     let mut json = super::view::version_to_json(version, with_time);
     if let Some(json) = json.as_object_mut() {
         json.shift_remove("subject");

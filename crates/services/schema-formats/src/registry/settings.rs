@@ -1,9 +1,9 @@
 //! Configs and modes at the subject, context and global levels. The most specific level applies.
 
-use super::compatibility::Level;
-use super::metadata::Metadata;
-use super::record::Key;
-use super::state::State;
+use super::compatibility::CompatibilityLevel;
+use super::metadata::SchemaMetadata;
+use super::record::RecordKey;
+use super::state::RegistryState;
 use super::{ChangePlan, RegistryError, subject};
 use serde_json::{Map, Value as Json, json};
 use std::sync::Arc;
@@ -14,7 +14,7 @@ const CONFIG_NAMES: [&str; 6] =
     ["alias", "normalize", "compatibilityLevel", "compatibilityGroup", "defaultMetadata", "overrideMetadata"];
 const COMPATIBILITY_LEVEL_CONFIG: &str = "compatibilityLevel";
 
-/// The changes that a subject allows.
+/// A subject's mode, which determines the changes that are allowed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mode {
     /// All changes except imports.
@@ -66,8 +66,8 @@ impl Config {
         self.0.get(name)?.as_str()
     }
 
-    pub(super) fn compatibility_level(&self) -> Option<Level> {
-        self.string_field(COMPATIBILITY_LEVEL_CONFIG).and_then(Level::parse)
+    pub(super) fn compatibility_level(&self) -> Option<CompatibilityLevel> {
+        self.string_field(COMPATIBILITY_LEVEL_CONFIG).and_then(CompatibilityLevel::parse)
     }
 
     pub(super) fn compatibility_group(&self) -> Option<&str> {
@@ -83,7 +83,8 @@ impl Config {
     }
 }
 
-/// Returns the levels that apply to a subject, most specific first.
+/// Returns the keys under which a subject's configs are looked up, most specific first: the subject, its context, and
+/// the global level.
 fn config_scopes(name: Option<&str>) -> Vec<String> {
     let context = name.map(subject::context_of).and_then(subject::context_config_key);
     let mut levels: Vec<String> = name.map(str::to_owned).into_iter().chain(context).collect();
@@ -92,7 +93,7 @@ fn config_scopes(name: Option<&str>) -> Vec<String> {
     levels
 }
 
-impl State {
+impl RegistryState {
     /// Returns the most specific value of a config, for a subject or globally.
     fn effective_config<T>(&self, name: Option<&str>, pick: impl Fn(&Config) -> Option<T>) -> Option<T> {
         config_scopes(name).iter().find_map(|level| self.configs.get(level.as_str()).and_then(|config| pick(config)))
@@ -100,8 +101,8 @@ impl State {
 
     /// Returns the effective compatibility level of a subject.
     #[must_use]
-    pub fn compatibility_level(&self, subject: Option<&str>) -> Level {
-        self.effective_config(subject, Config::compatibility_level).unwrap_or(Level::Backward)
+    pub fn compatibility_level(&self, subject: Option<&str>) -> CompatibilityLevel {
+        self.effective_config(subject, Config::compatibility_level).unwrap_or(CompatibilityLevel::Backward)
     }
 
     pub(super) fn compatibility_group(&self, subject: &str) -> Option<String> {
@@ -115,15 +116,15 @@ impl State {
 
     /// Returns the metadata to store for a schema. Starts from the subject's default metadata, merges in the schema's
     /// own metadata, and then applies the subject's override metadata.
-    pub(super) fn merged_metadata(&self, subject: &str, specific: Option<&Metadata>) -> Option<Metadata> {
+    pub(super) fn merged_metadata(&self, subject: &str, specific: Option<&SchemaMetadata>) -> Option<SchemaMetadata> {
         let metadata_config = |name: &str| {
-            self.effective_config(Some(subject), |config| config.0.get(name).and_then(Metadata::from_json))
+            self.effective_config(Some(subject), |config| config.0.get(name).and_then(SchemaMetadata::from_json))
         };
         let merged = metadata_config("defaultMetadata")
             .unwrap_or_default()
             .merged(specific)
             .merged(metadata_config("overrideMetadata").as_ref());
-        (merged != Metadata::default()).then_some(merged)
+        (merged != SchemaMetadata::default()).then_some(merged)
     }
 
     /// Resolves a subject name, following its alias if it has one.
@@ -187,7 +188,13 @@ impl State {
             }
             let value = match name {
                 COMPATIBILITY_LEVEL_CONFIG => {
-                    json!(value.as_str().and_then(Level::parse).ok_or_else(Level::unknown_level_error)?.name())
+                    json!(
+                        value
+                            .as_str()
+                            .and_then(CompatibilityLevel::parse)
+                            .ok_or_else(CompatibilityLevel::unknown_level_error)?
+                            .name()
+                    )
                 }
                 "normalize" => json!(value.as_bool().unwrap_or(false)),
                 _ => value.clone(),
@@ -195,7 +202,8 @@ impl State {
             config.insert(name.to_owned(), value);
         }
         let config = Config::from_stored(&Json::Object(config));
-        let record = Key::Config { subject: subject.map(str::to_owned) }.settings_record(subject, config.0.clone());
+        let record =
+            RecordKey::Config { subject: subject.map(str::to_owned) }.settings_record(subject, config.0.clone());
         Ok(ChangePlan { records: vec![record], response: config.to_update_response() })
     }
 
@@ -207,7 +215,7 @@ impl State {
         };
         let mut reply = known.0.clone();
         reply.entry(COMPATIBILITY_LEVEL_CONFIG).or_insert_with(|| json!(self.compatibility_level(subject).name()));
-        let record = Key::Config { subject: subject.map(str::to_owned) }.tombstone();
+        let record = RecordKey::Config { subject: subject.map(str::to_owned) }.tombstone();
         Ok(ChangePlan { records: vec![record], response: Json::Object(reply) })
     }
 
@@ -219,7 +227,7 @@ impl State {
         if mode == Mode::Import && !force && self.mode(name) != Mode::Import {
             let in_scope = |subject: &str| match name {
                 None => true,
-                Some(name) if subject::split(name).1.is_empty() => {
+                Some(name) if subject::split_context_and_name(name).1.is_empty() => {
                     subject::context_of(subject) == subject::context_of(name)
                 }
                 Some(name) => subject == name,
@@ -230,12 +238,12 @@ impl State {
             // Clear the subject's soft-deleted versions, because their version numbers could conflict with those of the
             // imported versions.
             if let Some(subject) = name {
-                let key = Key::ClearSubject { subject: subject.to_owned() };
+                let key = RecordKey::ClearSubject { subject: subject.to_owned() };
                 records.push(key.settings_record(name, Map::new()));
             }
         }
         let value = Map::from_iter([("mode".to_owned(), json!(mode.name()))]);
-        records.push(Key::Mode { subject: name.map(str::to_owned) }.settings_record(name, value));
+        records.push(RecordKey::Mode { subject: name.map(str::to_owned) }.settings_record(name, value));
         Ok(ChangePlan { records, response: json!({"mode": mode.name()}) })
     }
 
@@ -244,7 +252,7 @@ impl State {
             (None, Some(subject)) => return Err(RegistryError::subject_not_found(subject)),
             (known, _) => known.copied().unwrap_or(Mode::ReadWrite),
         };
-        let record = Key::Mode { subject: subject.map(str::to_owned) }.tombstone();
+        let record = RecordKey::Mode { subject: subject.map(str::to_owned) }.tombstone();
         Ok(ChangePlan { records: vec![record], response: json!({"mode": known.name()}) })
     }
 }

@@ -5,11 +5,11 @@
 
 use super::associations::{Association, AssociationKey};
 use super::guid::Guid;
-use super::metadata::Metadata;
-use super::record::Key;
+use super::metadata::SchemaMetadata;
+use super::record::RecordKey;
 use super::settings::{Config, Mode};
 use super::{RegistryError, subject};
-use crate::parsing::Import;
+use crate::parsing::ReferencedSchema;
 use crate::schema::SchemaType;
 use imbl::{OrdMap, OrdSet};
 use serde_json::{Value as Json, json};
@@ -22,7 +22,7 @@ const MAX_IMPORTS: usize = 1000;
 
 /// A version of a subject.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Version {
+pub struct SchemaVersion {
     /// The subject, qualified with its context unless that is the default.
     pub subject: String,
     /// The version number, starting at 1.
@@ -34,7 +34,7 @@ pub struct Version {
     /// The schema's references.
     pub references: Vec<Reference>,
     /// The schema's metadata.
-    pub metadata: Option<Metadata>,
+    pub metadata: Option<SchemaMetadata>,
     /// The schema text.
     pub text: String,
     /// Whether the version is soft-deleted.
@@ -106,8 +106,8 @@ type SubjectVersion = (Arc<str>, i32);
 
 /// The complete state of a registry.
 #[derive(Clone, Debug, Default)]
-pub struct State {
-    pub(super) subjects: OrdMap<Arc<str>, OrdMap<i32, Arc<Version>>>,
+pub struct RegistryState {
+    pub(super) subjects: OrdMap<Arc<str>, OrdMap<i32, Arc<SchemaVersion>>>,
     /// The versions that use each ID, keyed by context and ID.
     pub(super) ids: OrdMap<(Arc<str>, i32), OrdSet<SubjectVersion>>,
     /// The schema IDs assigned to each GUID, keyed by context and GUID. When an identical schema is registered again,
@@ -122,54 +122,54 @@ pub struct State {
     pub(super) associations: OrdMap<AssociationKey, Arc<Association>>,
 }
 
-impl State {
+impl RegistryState {
     /// Applies a record from the topic.
     pub fn apply(&mut self, key: &[u8], value: Option<&[u8]>, written: Timestamp) {
-        let Some(key) = Key::parse(key) else { return };
+        let Some(key) = RecordKey::parse(key) else { return };
         let value: Option<Json> = value.and_then(|value| serde_json::from_slice(value).ok());
         match (key, value) {
-            (Key::Schema { subject, version }, None) => self.remove_version(&subject, version),
-            (Key::Schema { subject, version }, Some(value)) => {
+            (RecordKey::Schema { subject, version }, None) => self.remove_version(&subject, version),
+            (RecordKey::Schema { subject, version }, Some(value)) => {
                 if let Some(version) = read_version(subject, version, &value, written) {
                     self.put_version(version);
                 }
             }
-            (Key::Config { subject }, value) => {
+            (RecordKey::Config { subject }, value) => {
                 let name = Arc::from(subject.unwrap_or_default());
                 match value {
                     Some(value) => self.configs.insert(name, Arc::new(Config::from_stored(&value))),
                     None => self.configs.remove(&name),
                 };
             }
-            (Key::Mode { subject }, value) => {
+            (RecordKey::Mode { subject }, value) => {
                 let name = Arc::from(subject.unwrap_or_default());
                 match value.as_ref().and_then(|value| Mode::parse(value.get("mode")?.as_str()?)) {
                     Some(mode) => self.modes.insert(name, mode),
                     None => self.modes.remove(&name),
                 };
             }
-            (Key::DeleteSubject { subject }, Some(value)) => {
+            (RecordKey::DeleteSubject { subject }, Some(value)) => {
                 let up_to = value.get("version").and_then(Json::as_i64).unwrap_or(0);
                 self.mark_deleted(&subject, up_to);
             }
-            (Key::ClearSubject { subject }, Some(_)) => {
+            (RecordKey::ClearSubject { subject }, Some(_)) => {
                 let versions: Vec<i32> = self.versions(&subject).map(|version| version.version).collect();
                 versions.into_iter().for_each(|version| self.remove_version(&subject, version));
             }
-            (Key::Context { context }, Some(_)) => drop(self.contexts.insert(Arc::from(context))),
-            (Key::Context { context }, None) => drop(self.contexts.remove(&*context)),
-            (Key::Association(key), value) => match value {
+            (RecordKey::Context { context }, Some(_)) => drop(self.contexts.insert(Arc::from(context))),
+            (RecordKey::Context { context }, None) => drop(self.contexts.remove(&*context)),
+            (RecordKey::Association(key), value) => match value {
                 Some(value) => self.put_association(key, &value, written),
                 None => drop(self.associations.remove(&key)),
             },
-            (Key::DeleteSubject { .. } | Key::ClearSubject { .. }, None) => {}
+            (RecordKey::DeleteSubject { .. } | RecordKey::ClearSubject { .. }, None) => {}
         }
     }
 
     /// Reserves the schema ID found in a `_schemas` record whose transaction was never committed, so that the ID is not
     /// assigned to another schema.
-    pub fn reserve_id(&mut self, key: &[u8], value: &[u8]) {
-        let Some(Key::Schema { subject, .. }) = Key::parse(key) else { return };
+    pub fn reserve_schema_id(&mut self, key: &[u8], value: &[u8]) {
+        let Some(RecordKey::Schema { subject, .. }) = RecordKey::parse(key) else { return };
         let value: Option<Json> = serde_json::from_slice(value).ok();
         let id = value.and_then(|value| value.get("id")?.as_i64()).and_then(|id| i32::try_from(id).ok());
         if let Some(id) = id {
@@ -178,7 +178,7 @@ impl State {
         }
     }
 
-    fn put_version(&mut self, version: Version) {
+    fn put_version(&mut self, version: SchemaVersion) {
         let context: Arc<str> = Arc::from(subject::context_of(&version.subject));
         let version_key = (Arc::from(&*version.subject), version.version);
         let used = self.ids.get(&(Arc::clone(&context), version.id));
@@ -233,17 +233,17 @@ impl State {
         }
     }
 
-    pub(super) fn version_at(&self, (subject, version): &SubjectVersion) -> Option<&Arc<Version>> {
+    pub(super) fn version_at(&self, (subject, version): &SubjectVersion) -> Option<&Arc<SchemaVersion>> {
         self.subjects.get(subject)?.get(version)
     }
 
     /// Returns all versions of a subject in order, including soft-deleted ones.
-    pub fn versions(&self, subject: &str) -> impl DoubleEndedIterator<Item = &Arc<Version>> {
+    pub fn versions(&self, subject: &str) -> impl DoubleEndedIterator<Item = &Arc<SchemaVersion>> {
         self.subjects.get(subject).into_iter().flat_map(|versions| versions.values())
     }
 
     /// Returns the versions of a subject that are not deleted.
-    pub fn live_versions(&self, subject: &str) -> impl DoubleEndedIterator<Item = &Arc<Version>> {
+    pub fn live_versions(&self, subject: &str) -> impl DoubleEndedIterator<Item = &Arc<SchemaVersion>> {
         self.versions(subject).filter(|version| !version.is_deleted)
     }
 
@@ -253,7 +253,7 @@ impl State {
     }
 
     /// Returns the versions that use an ID, ordered by subject.
-    pub(super) fn versions_with_id(&self, context: &str, id: i32) -> impl Iterator<Item = &Arc<Version>> {
+    pub(super) fn versions_with_id(&self, context: &str, id: i32) -> impl Iterator<Item = &Arc<SchemaVersion>> {
         self.ids
             .get(&(Arc::from(context), id))
             .into_iter()
@@ -263,7 +263,7 @@ impl State {
 
     /// Returns the subjects that `version` references, directly or indirectly.
     #[must_use]
-    pub fn referenced_subjects(&self, version: &Version) -> BTreeSet<Arc<str>> {
+    pub fn referenced_subjects(&self, version: &SchemaVersion) -> BTreeSet<Arc<str>> {
         let (mut seen, mut stack) = (BTreeSet::new(), version.references.iter().collect::<Vec<_>>());
         while let Some(reference) = stack.pop() {
             let key = (Arc::from(subject::canonical_name(&reference.subject)), reference.version);
@@ -279,7 +279,7 @@ impl State {
     ///
     /// # Errors
     /// Returns an error if a reference is missing or there are too many.
-    pub fn resolve_imports(&self, references: &[Reference]) -> Result<Vec<Import>, RegistryError> {
+    pub fn resolve_imports(&self, references: &[Reference]) -> Result<Vec<ReferencedSchema>, RegistryError> {
         let mut found = Vec::new();
         let mut seen = BTreeSet::new();
         // Each entry is visited twice: first to push its references, then to emit it.
@@ -293,7 +293,7 @@ impl State {
                 ))
             })?;
             if is_ready {
-                found.push(Import { name: reference.name.clone(), text: version.text.clone() });
+                found.push(ReferencedSchema { name: reference.name.clone(), text: version.text.clone() });
             } else if seen.insert(version_key) {
                 if seen.len() > MAX_IMPORTS {
                     return Err(RegistryError::invalid_schema(format!(
@@ -308,13 +308,13 @@ impl State {
     }
 }
 
-fn read_version(subject: String, version: i32, value: &Json, timestamp: Timestamp) -> Option<Version> {
+fn read_version(subject: String, version: i32, value: &Json, timestamp: Timestamp) -> Option<SchemaVersion> {
     let references = value.get("references").and_then(Json::as_array).into_iter().flatten();
     let references: Vec<Reference> = references.filter_map(Reference::from_json).collect();
-    let metadata = value.get("metadata").and_then(Metadata::from_json);
+    let metadata = value.get("metadata").and_then(SchemaMetadata::from_json);
     let text = value.get("schema")?.as_str()?.to_owned();
     let kind = value.get("schemaType").and_then(Json::as_str).map_or(Some(SchemaType::Avro), SchemaType::from_name)?;
-    Some(Version {
+    Some(SchemaVersion {
         subject,
         version,
         id: i32::try_from(value.get("id")?.as_i64()?).ok()?,

@@ -9,28 +9,28 @@ pub const ALL_CONTEXTS: &str = ":*:";
 /// Returns the context of a subject.
 #[must_use]
 pub fn context_of(subject: &str) -> &str {
-    split(subject).0
+    split_context_and_name(subject).0
 }
 
-/// Returns the topic that a subject describes, which is the subject name without `-key` or `-value`. A subject without
-/// either suffix, such as that of an imported file, is authorized as if it were a topic of the same name.
+/// Returns the topic that a subject belongs to: the subject name without its context and its `-key` or `-value` suffix.
+/// A subject with neither suffix, such as `common.proto`, is authorized as a topic of that name.
 #[must_use]
 pub fn topic_of(subject: &str) -> &str {
-    let name = split(subject).1;
+    let name = split_context_and_name(subject).1;
     name.strip_suffix("-value").or_else(|| name.strip_suffix("-key")).unwrap_or(name)
 }
 
 /// Returns whether `name` is a whole context, such as `:.team:`, instead of a subject.
 #[must_use]
 pub fn is_context(name: &str) -> bool {
-    split(name).1.is_empty()
+    split_context_and_name(name).1.is_empty()
 }
 
 /// Qualifies a subject with a context, in stored form. `context` may be written as `.team` or `:.team:`.
 #[must_use]
 pub fn qualify(context: &str, subject: &str) -> String {
     let context = context.trim_matches(':');
-    match split(subject) {
+    match split_context_and_name(subject) {
         (DEFAULT_CONTEXT, name) if context != DEFAULT_CONTEXT && !context.is_empty() => format!(":{context}:{name}"),
         _ => canonical_name(subject),
     }
@@ -39,19 +39,20 @@ pub fn qualify(context: &str, subject: &str) -> String {
 /// Returns a subject's stored form, which omits the default context.
 #[must_use]
 pub(super) fn canonical_name(subject: &str) -> String {
-    match split(subject) {
+    match split_context_and_name(subject) {
         (DEFAULT_CONTEXT, name) => name.to_owned(),
         _ => subject.to_owned(),
     }
 }
 
 /// Splits a subject into its context and unqualified name.
-pub(super) fn split(subject: &str) -> (&str, &str) {
+pub(super) fn split_context_and_name(subject: &str) -> (&str, &str) {
     let qualified = subject.strip_prefix(':').filter(|rest| rest.starts_with('.'));
     qualified.and_then(|rest| rest.split_once(':')).unwrap_or((DEFAULT_CONTEXT, subject))
 }
 
-/// Returns the name of a context's config level, such as `:.team:`, or `None` for the default context.
+/// Returns the key under which a context's configs are stored, such as `:.team:`. Returns `None` for the default
+/// context.
 pub(super) fn context_config_key(context: &str) -> Option<String> {
     (context != DEFAULT_CONTEXT).then(|| format!(":{context}:"))
 }
@@ -63,10 +64,10 @@ pub(super) fn display_context(context: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::{canonical_name, qualify, split, topic_of};
+    use super::{canonical_name, qualify, split_context_and_name, topic_of};
 
     #[test]
-    fn topic_name_is_subject_without_context_and_key_or_value_suffix() {
+    fn topic_name_is_derived_from_subject_name() {
         assert_eq!(topic_of("orders-value"), "orders");
         assert_eq!(topic_of(":.team:orders-key"), "orders");
         assert_eq!(topic_of("common.proto"), "common.proto");
@@ -74,9 +75,9 @@ mod tests {
 
     #[test]
     fn subject_prefix_is_a_context_only_if_it_starts_with_a_dot() {
-        assert_eq!(split(":.team:orders"), (".team", "orders"));
-        assert_eq!(split(":team:orders"), (".", ":team:orders"));
-        assert_eq!(split("orders"), (".", "orders"));
+        assert_eq!(split_context_and_name(":.team:orders"), (".team", "orders"));
+        assert_eq!(split_context_and_name(":team:orders"), (".", ":team:orders"));
+        assert_eq!(split_context_and_name("orders"), (".", "orders"));
         assert_eq!(canonical_name(":.:orders"), "orders");
         assert_eq!(qualify(".team", "orders"), ":.team:orders");
         assert_eq!(qualify(":.team:", "orders"), ":.team:orders");

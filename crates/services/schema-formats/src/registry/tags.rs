@@ -1,25 +1,25 @@
 //! Tags on Avro records and fields. Changing them registers a new version of the schema.
 
 use super::register::{NewSchema, VERSION_PROPERTY};
-use super::state::{State, VersionSelector};
+use super::state::{RegistryState, VersionSelector};
 use super::{ChangePlan, RegistryError};
 use crate::schema::SchemaType;
 use serde_json::{Map, Value as Json};
 
-/// The attribute that Confluent's clients read.
+/// The Avro schema attribute from which Confluent's clients read tags.
 const TAGS_ATTRIBUTE: &str = "confluent:tags";
 
-impl State {
+impl RegistryState {
     pub(super) fn update_tags(
         &self,
         name: &str,
         which: VersionSelector,
         request: &Map<String, Json>,
     ) -> Result<ChangePlan, RegistryError> {
-        let version = self.version(name, which, false)?;
+        let version = self.find_version(name, which, false)?;
         if version.kind != SchemaType::Avro {
             let message = format!(
-                "inline tags are supported only in Avro schemas, not {}: put them in the metadata",
+                "inline tags are supported only in Avro schemas, not {}: put the tags in the schema's metadata instead",
                 version.kind.name()
             );
             return Err(RegistryError::invalid_schema(message));

@@ -1,8 +1,8 @@
 //! Replays two hundred test cases whose expected results were recorded from Confluent Schema Registry 8.5.
 
-use super::{Change, NewSchema, Reference, State};
+use super::{NewSchema, Reference, RegistryChange, RegistryState};
 use crate::avro::JsonForm;
-use crate::data::Reader;
+use crate::data::SchemaRecordDecoder;
 use serde_json::{Value as Json, json};
 use types::Timestamp;
 
@@ -11,7 +11,7 @@ fn parse_json_lines(text: &'static str) -> impl Iterator<Item = Json> {
 }
 
 /// Applies a change. Returns false if it is rejected as incompatible.
-fn try_apply(state: &mut State, change: &Change) -> bool {
+fn try_apply(state: &mut RegistryState, change: &RegistryChange) -> bool {
     match state.plan_change(change) {
         Ok(decision) => {
             for record in decision.records {
@@ -26,21 +26,21 @@ fn try_apply(state: &mut State, change: &Change) -> bool {
     }
 }
 
-fn register(state: &mut State, subject: &str, kind: &str, text: &str, references: &Json) -> bool {
+fn register(state: &mut RegistryState, subject: &str, kind: &str, text: &str, references: &Json) -> bool {
     let references = references.as_array().into_iter().flatten().filter_map(Reference::from_json).collect();
     let schema = NewSchema { text: text.to_owned(), kind: Some(kind.to_owned()), references, ..NewSchema::default() };
-    try_apply(state, &Change::Register { subject: subject.to_owned(), schema, normalize: false })
+    try_apply(state, &RegistryChange::Register { subject: subject.to_owned(), schema, normalize: false })
 }
 
-fn set_level(state: &mut State, subject: &str, level: &str) {
+fn set_level(state: &mut RegistryState, subject: &str, level: &str) {
     let config = json!({"compatibility": level}).as_object().cloned().expect("the config should be an object");
-    assert!(try_apply(state, &Change::SetConfig { subject: Some(subject.to_owned()), config }));
+    assert!(try_apply(state, &RegistryChange::SetConfig { subject: Some(subject.to_owned()), config }));
 }
 
 /// Registers the schemas that the cases in `testdata/matrix.jsonl` import. Each gets two versions, and the second
 /// version changes a type.
-fn state_with_imports() -> State {
-    let mut state = State::default();
+fn state_with_imports() -> RegistryState {
+    let mut state = RegistryState::default();
     let avro = |kind: &str| json!({"type": "record", "name": "C", "fields": [{"name": "x", "type": kind}]}).to_string();
     let json =
         |kind: &str| json!({"type": "object", "properties": {"x": {"type": kind}}, "additionalProperties": false});
@@ -66,7 +66,7 @@ fn records_from_all_clients_decode_with_their_schema() {
         (0..hex.len()).step_by(2).map(|at| u8::from_str_radix(&hex[at..at + 2], 16).expect("hex")).collect()
     };
     for row in parse_json_lines(include_str!("../../testdata/wire.jsonl")) {
-        let mut state = State::default();
+        let mut state = RegistryState::default();
         let (kind, text) = (
             row["kind"].as_str().expect("`kind` should be a string"),
             row["schema"].as_str().expect("`schema` should be a string"),
@@ -82,7 +82,9 @@ fn records_from_all_clients_decode_with_their_schema() {
             value[1..5].copy_from_slice(&1_i32.to_be_bytes());
         }
         let header = Some(&header[..]).filter(|header| !header.is_empty());
-        let named = Reader::new(state).split_schema_and_payload(&value, header).expect("the schema should be found");
+        let named = SchemaRecordDecoder::new(state)
+            .split_schema_and_payload(&value, header)
+            .expect("the schema should be found");
         let read = named.and_then(|(schema, data)| schema.decode(&data, JsonForm::HumanReadable).ok());
         assert_eq!(read.unwrap_or_default(), row["data"], "{row}");
     }
@@ -131,10 +133,10 @@ fn json_and_protobuf_error_types_match_confluent_registry() {
             kind: row["type"].as_str().map(str::to_owned),
             ..NewSchema::default()
         };
-        let mut state = State::default();
+        let mut state = RegistryState::default();
         try_apply(
             &mut state,
-            &Change::Register { subject: "s".to_owned(), schema: new(&row["old"]), normalize: false },
+            &RegistryChange::Register { subject: "s".to_owned(), schema: new(&row["old"]), normalize: false },
         );
         let conflict =
             state.test_compatibility("s", None, &new(&row["new"]), false).expect("both schemas should parse");

@@ -1,6 +1,6 @@
 //! Responses to the REST API's read requests.
 
-use super::state::{State, Version, VersionSelector};
+use super::state::{RegistryState, SchemaVersion, VersionSelector};
 use super::{ALL_CONTEXTS, DEFAULT_CONTEXT, Guid, RegistryError, subject};
 use crate::schema::Schema;
 use serde::ser::{Serialize, SerializeMap, Serializer};
@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 /// The requested format of a schema's text.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Format {
+pub enum SchemaTextFormat {
     /// The stored text.
     #[default]
     Stored,
@@ -39,24 +39,24 @@ pub struct ListFilter {
 }
 
 impl ListFilter {
-    fn matches_version(&self, version: &Version) -> bool {
+    fn matches_version(&self, version: &SchemaVersion) -> bool {
         if self.deleted_only { version.is_deleted } else { self.deleted || !version.is_deleted }
     }
 
     fn matches_subject(&self, subject: &str) -> bool {
         let prefix = self.prefix.as_deref().unwrap_or(ALL_CONTEXTS);
         match prefix.strip_prefix(ALL_CONTEXTS) {
-            Some(name) => subject::split(subject).1.starts_with(name),
+            Some(name) => subject::split_context_and_name(subject).1.starts_with(name),
             None if prefix.starts_with(":.") => {
-                let (context, name) = subject::split(prefix);
-                let (prefix_context, rest) = subject::split(subject);
+                let (context, name) = subject::split_context_and_name(prefix);
+                let (prefix_context, rest) = subject::split_context_and_name(subject);
                 context == prefix_context && rest.starts_with(name)
             }
             None => subject.starts_with(prefix),
         }
     }
 
-    fn page<T>(&self, all: impl Iterator<Item = T>) -> Vec<T> {
+    fn paginate<T>(&self, all: impl Iterator<Item = T>) -> Vec<T> {
         all.skip(self.offset).take(self.limit.unwrap_or(usize::MAX)).collect()
     }
 }
@@ -64,7 +64,7 @@ impl ListFilter {
 /// A schema version in the form used in responses. It can be serialized directly to text, which is done for the most
 /// common request, lookup by ID.
 struct VersionResponse<'a> {
-    version: &'a Version,
+    version: &'a SchemaVersion,
     text: &'a str,
     /// The fields to omit.
     omitted_fields: &'a [&'a str],
@@ -103,7 +103,7 @@ impl Serialize for VersionResponse<'_> {
 }
 
 /// Converts a version to JSON.
-pub(super) fn version_to_json(version: &Version, include_timestamp: bool) -> Json {
+pub(super) fn version_to_json(version: &SchemaVersion, include_timestamp: bool) -> Json {
     to_json_value(&VersionResponse { version, text: &version.text, omitted_fields: &[], include_timestamp })
 }
 
@@ -111,10 +111,10 @@ fn to_json_value(response: &VersionResponse<'_>) -> Json {
     serde_json::to_value(response).expect("a version response should serialize to JSON")
 }
 
-/// A schema, with each context that has it and its ID there.
-pub type SchemaWithIds<'a> = (&'a Arc<Version>, Vec<(String, i32)>);
+/// A schema, with the ID that it has in each context where it is registered.
+pub type SchemaWithIds<'a> = (&'a Arc<SchemaVersion>, Vec<(String, i32)>);
 
-impl State {
+impl RegistryState {
     /// Returns the subjects that have a version matching `selection`.
     #[must_use]
     pub fn subjects_json(&self, selection: &ListFilter) -> Json {
@@ -122,7 +122,7 @@ impl State {
             selection.matches_subject(subject)
                 && self.versions(subject).any(|version| selection.matches_version(version))
         };
-        json!(selection.page(self.subjects.keys().filter(is_match).map(|subject| subject.to_string())))
+        json!(selection.paginate(self.subjects.keys().filter(is_match).map(|subject| subject.to_string())))
     }
 
     /// Returns all contexts.
@@ -138,12 +138,12 @@ impl State {
         let versions = |subject: &Arc<str>| {
             let selected = self.versions(subject).filter(|version| selection.matches_version(version));
             let count = if selection.latest_only { 1 } else { usize::MAX };
-            let mut selected: Vec<&Arc<Version>> = selected.rev().take(count).collect();
+            let mut selected: Vec<&Arc<SchemaVersion>> = selected.rev().take(count).collect();
             selected.reverse();
             selected
         };
         let subjects = self.subjects.keys().filter(|subject| selection.matches_subject(subject));
-        Json::Array(selection.page(subjects.flat_map(versions).map(|version| version_to_json(version, true))))
+        Json::Array(selection.paginate(subjects.flat_map(versions).map(|version| version_to_json(version, true))))
     }
 
     /// Returns a subject's version numbers.
@@ -159,7 +159,7 @@ impl State {
             .collect();
         match selected.is_empty() {
             true => Err(RegistryError::subject_not_found(&name)),
-            false => Ok(json!(selection.page(selected.into_iter()))),
+            false => Ok(json!(selection.paginate(selected.into_iter()))),
         }
     }
 
@@ -167,12 +167,12 @@ impl State {
     ///
     /// # Errors
     /// Returns an error if the subject or version does not exist.
-    pub fn version(
+    pub fn find_version(
         &self,
         name: &str,
         which: VersionSelector,
         deleted_too: bool,
-    ) -> Result<&Arc<Version>, RegistryError> {
+    ) -> Result<&Arc<SchemaVersion>, RegistryError> {
         let name = self.resolve_alias(name);
         let mut versions = self.versions(&name).filter(|version| deleted_too || !version.is_deleted).peekable();
         if versions.peek().is_none() {
@@ -190,7 +190,7 @@ impl State {
     ///
     /// # Errors
     /// Returns an error if its text cannot be converted to `format`.
-    pub fn version_json(&self, version: &Version, format: Format) -> Result<Json, RegistryError> {
+    pub fn version_json(&self, version: &SchemaVersion, format: SchemaTextFormat) -> Result<Json, RegistryError> {
         Ok(to_json_value(&VersionResponse {
             version,
             text: &self.text_in_format(version, format)?,
@@ -202,11 +202,11 @@ impl State {
     /// Serializes a version to JSON text, omitting the fields in `omitted_fields`.
     ///
     /// # Errors
-    /// See [`State::version_json`].
+    /// See [`RegistryState::version_json`].
     pub fn serialize_version(
         &self,
-        version: &Version,
-        format: Format,
+        version: &SchemaVersion,
+        format: SchemaTextFormat,
         omitted_fields: &[&str],
     ) -> Result<String, RegistryError> {
         let response = VersionResponse {
@@ -222,13 +222,17 @@ impl State {
     ///
     /// # Errors
     /// Returns an error if its references no longer exist.
-    pub fn text_in_format<'v>(&self, version: &'v Version, format: Format) -> Result<Cow<'v, str>, RegistryError> {
-        if format == Format::Stored {
+    pub fn text_in_format<'v>(
+        &self,
+        version: &'v SchemaVersion,
+        format: SchemaTextFormat,
+    ) -> Result<Cow<'v, str>, RegistryError> {
+        if format == SchemaTextFormat::Stored {
             return Ok(Cow::Borrowed(&version.text));
         }
         Ok(match (self.parse_version_schema(version)?, format) {
-            (Schema::Avro(schema), Format::Resolved) => Cow::Owned(schema.to_resolved_text()),
-            (Schema::Protobuf(schema), Format::Serialized) => Cow::Owned(schema.to_base64_descriptor()),
+            (Schema::Avro(schema), SchemaTextFormat::Resolved) => Cow::Owned(schema.to_resolved_text()),
+            (Schema::Protobuf(schema), SchemaTextFormat::Serialized) => Cow::Owned(schema.to_base64_descriptor()),
             _ => Cow::Borrowed(&version.text),
         })
     }
@@ -240,7 +244,7 @@ impl State {
     ///
     /// # Errors
     /// Returns an error if there is no such schema.
-    pub fn schema_by_id(&self, id: i32, name: Option<&str>) -> Result<&Arc<Version>, RegistryError> {
+    pub fn schema_by_id(&self, id: i32, name: Option<&str>) -> Result<&Arc<SchemaVersion>, RegistryError> {
         let context = name.map_or(DEFAULT_CONTEXT, subject::context_of);
         let in_context = |name: &str, context: &str| {
             let name = subject::qualify(context, name);
@@ -272,7 +276,7 @@ impl State {
     ///
     /// # Errors
     /// Returns an error if the ID does not exist.
-    pub fn id_usages(
+    pub fn subject_versions_with_id(
         &self,
         id: i32,
         name: Option<&str>,
@@ -287,7 +291,7 @@ impl State {
         Ok(live.map(|version| (version.subject.clone(), version.version)).collect())
     }
 
-    /// Returns the subjects that use the schema found by [`State::schema_by_id`].
+    /// Returns the subjects that use the schema found by [`RegistryState::schema_by_id`].
     #[must_use]
     pub fn subjects_with_id(&self, id: i32, name: Option<&str>) -> BTreeSet<String> {
         let Ok(found) = self.schema_by_id(id, name) else { return BTreeSet::new() };
@@ -321,8 +325,8 @@ impl State {
         found.map(|version| (version, ids)).ok_or_else(unknown)
     }
 
-    /// Returns the newest version whose metadata has all the `target` properties. A property without a value only has
-    /// to exist.
+    /// Returns the newest version whose metadata has all the `target` properties. A property given without a value
+    /// matches any value.
     ///
     /// # Errors
     /// Returns an error if no version matches.
@@ -331,9 +335,9 @@ impl State {
         name: &str,
         target: &[(String, Option<String>)],
         deleted_too: bool,
-    ) -> Result<&Arc<Version>, RegistryError> {
-        self.version(name, VersionSelector::Latest, deleted_too)?;
-        let has = |version: &Version, (name, value): &(String, Option<String>)| {
+    ) -> Result<&Arc<SchemaVersion>, RegistryError> {
+        self.find_version(name, VersionSelector::Latest, deleted_too)?;
+        let has = |version: &SchemaVersion, (name, value): &(String, Option<String>)| {
             let found = version.metadata.as_ref().and_then(|metadata| metadata.properties.get(name));
             found.is_some_and(|found| value.as_ref().is_none_or(|value| value == found))
         };
@@ -346,8 +350,8 @@ impl State {
 
     /// Returns the IDs of the schemas that reference a version.
     #[must_use]
-    pub fn referencing_schema_ids(&self, version: &Version, deleted_too: bool) -> Vec<i32> {
-        let refers = |other: &&Arc<Version>| {
+    pub fn referencing_schema_ids(&self, version: &SchemaVersion, deleted_too: bool) -> Vec<i32> {
+        let refers = |other: &&Arc<SchemaVersion>| {
             (deleted_too || !other.is_deleted)
                 && other.references.iter().any(|reference| {
                     reference.version == version.version

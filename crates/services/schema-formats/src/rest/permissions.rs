@@ -1,12 +1,13 @@
 //! The permissions that a request requires.
 //!
-//! A subject is authorized as the topic that it describes: if you can write to a topic, you can register its schemas.
-//! Aliases are resolved first. Changes that reach beyond one subject require ALTER on the cluster.
+//! Access to a subject is controlled by the ACLs of its topic. For example, a user who can write to a topic can
+//! register its schemas. Subject aliases are resolved before the check. Changes that affect more than one subject
+//! require ALTER on the cluster.
 
 use super::api::ENDPOINTS;
 use super::request::{ParsedRequest, Request};
 use crate::openapi::{EndpointMatch, match_endpoint};
-use crate::registry::{Mode, NewSchema, State, Version, VersionSelector, is_context, qualify, topic_of};
+use crate::registry::{Mode, NewSchema, RegistryState, SchemaVersion, VersionSelector, is_context, qualify, topic_of};
 use authorizer::Operation;
 use serde_json::Value as Json;
 use std::collections::BTreeSet;
@@ -47,7 +48,7 @@ impl RequiredPermission {
 
     /// Returns the permissions for an operation on the subject that `name` resolves to.
     #[must_use]
-    pub fn for_subject(state: &State, operation: Operation, name: &str) -> Vec<RequiredPermission> {
+    pub fn for_subject(state: &RegistryState, operation: Operation, name: &str) -> Vec<RequiredPermission> {
         // The subject that an alias points to can itself be an alias. Requests that tag or delete a version follow both
         // aliases, so require the permission on both targets.
         let target = state.resolve_alias(name);
@@ -57,14 +58,15 @@ impl RequiredPermission {
 
     /// Returns the permissions to read the schema with `id` and all schemas that it references.
     #[must_use]
-    pub fn for_schema_subjects(state: &State, id: i32) -> Vec<RequiredPermission> {
+    pub fn for_schema_subjects(state: &RegistryState, id: i32) -> Vec<RequiredPermission> {
         let referenced =
             state.schema_by_id(id, None).into_iter().flat_map(|version| state.referenced_subjects(version));
         let referenced = referenced.map(|subject| RequiredPermission::for_subject_topic(Operation::Describe, &subject));
         RequiredPermission::for_any_subject(&state.subjects_with_id(id, None)).into_iter().chain(referenced).collect()
     }
 
-    /// Returns the permission to read a schema that `subjects` share, or `None` if no subject has it.
+    /// Returns the permission needed to read a schema that is registered under `subjects`: DESCRIBE on the topic of any
+    /// one of them. Returns `None` if `subjects` is empty.
     #[must_use]
     pub fn for_any_subject(subjects: &BTreeSet<String>) -> Option<RequiredPermission> {
         let topics = subjects.iter().map(|subject| AclResource::Topic(topic_of(subject).to_owned()));
@@ -74,20 +76,20 @@ impl RequiredPermission {
 
     /// Returns the permissions that the method, path and query require. Does not read the body.
     #[must_use]
-    pub fn for_path(state: &State, request: &Request<'_>) -> Vec<RequiredPermission> {
-        permissions_for_route(state, request, |target, path| target.for_path(path))
+    pub fn for_path(state: &RegistryState, request: &Request<'_>) -> Vec<RequiredPermission> {
+        permissions_for_route(state, request, |target, path| target.permissions_for_path(path))
     }
 
     /// Returns the further permissions that the body requires. Parses its JSON, but not the schema in it.
     #[must_use]
-    pub fn for_body(state: &State, request: &Request<'_>) -> Vec<RequiredPermission> {
-        permissions_for_route(state, request, |target, path| target.for_body(path))
+    pub fn for_body(state: &RegistryState, request: &Request<'_>) -> Vec<RequiredPermission> {
+        permissions_for_route(state, request, |target, path| target.permissions_for_body(path))
     }
 }
 
-/// A request that the registry serves.
+/// A request to be authorized, with the registry state and the context named in its path.
 struct AuthorizationTarget<'a> {
-    state: &'a State,
+    state: &'a RegistryState,
     request: &'a ParsedRequest<'a>,
     context: Option<&'a str>,
 }
@@ -95,11 +97,11 @@ struct AuthorizationTarget<'a> {
 /// Strips any `/contexts/{context}` prefix from the path and calls `needed` with the remainder. A request for an
 /// unknown endpoint needs no permission, because its only result is an error.
 fn permissions_for_route(
-    state: &State,
+    state: &RegistryState,
     request: &Request<'_>,
     needed: impl Fn(&AuthorizationTarget<'_>, &[&str]) -> Vec<RequiredPermission>,
 ) -> Vec<RequiredPermission> {
-    let Ok(parsed) = ParsedRequest::read(request) else { return Vec::new() };
+    let Ok(parsed) = ParsedRequest::parse(request) else { return Vec::new() };
     let segments: Vec<&str> = parsed.path.iter().map(String::as_str).collect();
     let (context, path) = super::split_context(&segments);
     match match_endpoint(ENDPOINTS, parsed.method, path) {
@@ -113,7 +115,7 @@ impl AuthorizationTarget<'_> {
         qualify(self.context.unwrap_or_default(), subject)
     }
 
-    fn for_path(&self, path: &[&str]) -> Vec<RequiredPermission> {
+    fn permissions_for_path(&self, path: &[&str]) -> Vec<RequiredPermission> {
         let state = self.state;
         let on = |operation, subject: &str| RequiredPermission::for_subject(state, operation, &self.qualify(subject));
         let describe = |resource: AclResource| vec![RequiredPermission::new(Operation::Describe, resource)];
@@ -143,7 +145,7 @@ impl AuthorizationTarget<'_> {
         };
         // With `format=resolved`, the response includes the referenced schemas, so the user needs permission to read
         // those too.
-        if self.request.query("format") == Some("resolved") {
+        if self.request.query_param("format") == Some("resolved") {
             let subjects =
                 self.returned_versions(path).into_iter().flat_map(|version| state.referenced_subjects(version));
             needed.extend(subjects.map(|subject| RequiredPermission::for_subject_topic(Operation::Describe, &subject)));
@@ -152,18 +154,18 @@ impl AuthorizationTarget<'_> {
     }
 
     fn id_lookup_subject(&self) -> Option<String> {
-        self.request.query("subject").or(self.context.map(|_| "")).map(|subject| self.qualify(subject))
+        self.request.query_param("subject").or(self.context.map(|_| "")).map(|subject| self.qualify(subject))
     }
 
     /// Returns the versions whose text the response can contain.
-    fn returned_versions(&self, path: &[&str]) -> Vec<&Version> {
+    fn returned_versions(&self, path: &[&str]) -> Vec<&SchemaVersion> {
         let state = self.state;
         let found = match path {
             ["subjects", subject, "metadata"] => {
                 return state.versions(&state.resolve_alias(&self.qualify(subject))).map(AsRef::as_ref).collect();
             }
             ["subjects", subject, "versions", version, ..] => VersionSelector::parse(version)
-                .and_then(|which| state.version(&self.qualify(subject), which, self.request.bool_param("deleted")))
+                .and_then(|which| state.find_version(&self.qualify(subject), which, self.request.bool_param("deleted")))
                 .ok(),
             ["schemas", "ids", id, ..] => {
                 id.parse().ok().and_then(|id| state.schema_by_id(id, self.id_lookup_subject().as_deref()).ok())
@@ -174,8 +176,8 @@ impl AuthorizationTarget<'_> {
         found.into_iter().map(AsRef::as_ref).collect()
     }
 
-    fn for_body(&self, path: &[&str]) -> Vec<RequiredPermission> {
-        let (state, body) = (self.state, self.request.body("").unwrap_or_default());
+    fn permissions_for_body(&self, path: &[&str]) -> Vec<RequiredPermission> {
+        let (state, body) = (self.state, self.request.body_as_json("").unwrap_or_default());
         let admin_if =
             |is_needed: bool| is_needed.then(RequiredPermission::cluster_admin).into_iter().collect::<Vec<_>>();
         match (self.request.method, path) {
@@ -208,8 +210,8 @@ impl AuthorizationTarget<'_> {
 #[cfg(test)]
 mod tests {
     use super::{AclResource, RequiredPermission};
-    use crate::registry::State;
-    use crate::rest::{Request, RouteOutcome, respond};
+    use crate::registry::RegistryState;
+    use crate::rest::{Request, RouteOutcome, route_request};
     use types::Timestamp;
 
     const SCHEMA_WITH_REFERENCE: &str =
@@ -221,8 +223,8 @@ mod tests {
         Request { method, path, query, body: body.as_bytes(), ..Request::default() }
     }
 
-    fn populated_state() -> State {
-        let mut state = State::default();
+    fn populated_state() -> RegistryState {
+        let mut state = RegistryState::default();
         for (line, body) in [
             ("POST /subjects/rides-value/versions", r#"{"schema": "\"string\""}"#),
             ("POST /subjects/copies-value/versions", r#"{"schema": "\"string\""}"#),
@@ -233,7 +235,9 @@ mod tests {
             ("PUT /config/far-value", r#"{"alias": "mine-value"}"#),
             ("PUT /mode/moved-value", r#"{"mode": "IMPORT"}"#),
         ] {
-            let RouteOutcome::Change(change, _) = respond(&state, "", &request(line, body)) else { panic!("{line}") };
+            let RouteOutcome::Change(change, _) = route_request(&state, "", &request(line, body)) else {
+                panic!("{line}")
+            };
             for record in state.plan_change(&change).expect("the change should be valid").records {
                 state.apply(record.key.as_bytes(), record.value.as_deref().map(str::as_bytes), Timestamp(1));
             }
@@ -241,7 +245,7 @@ mod tests {
         state
     }
 
-    fn describe(needed: &[RequiredPermission]) -> String {
+    fn describe_permissions(needed: &[RequiredPermission]) -> String {
         let name = |resource: &AclResource| {
             if let AclResource::Topic(name) = resource { name.clone() } else { "cluster".to_owned() }
         };
@@ -252,7 +256,7 @@ mod tests {
     }
 
     #[test]
-    fn request_path_requires_permission_on_the_topic_of_its_subject() {
+    fn subject_request_requires_permission_on_its_topic() {
         let state = populated_state();
         let guid = format!("GET /schemas/guids/{}", state.schema_by_id(1, None).expect("registered").guid);
         for (line, expected) in [
@@ -291,7 +295,11 @@ mod tests {
             ("GET /config", ""),
             ("GET /", ""),
         ] {
-            assert_eq!(describe(&RequiredPermission::for_path(&state, &request(line, "not JSON"))), expected, "{line}");
+            assert_eq!(
+                describe_permissions(&RequiredPermission::for_path(&state, &request(line, "not JSON"))),
+                expected,
+                "{line}"
+            );
         }
     }
 
@@ -311,7 +319,7 @@ mod tests {
             ("POST /subjects/moved-value/versions", r#"{"schema": "\"int\"", "id": 9}"#, "ALTER cluster"),
         ] {
             assert_eq!(
-                describe(&RequiredPermission::for_body(&state, &request(line, body))),
+                describe_permissions(&RequiredPermission::for_body(&state, &request(line, body))),
                 expected,
                 "{line} {body}"
             );

@@ -50,7 +50,7 @@ impl Response {
         Response::json(error.status(), content_type, &json)
     }
 
-    /// Creates an error response for a request that reached no endpoint.
+    /// Creates an error response for a request that was rejected before it reached an endpoint.
     pub(super) fn http_error(status: u16, message: &str) -> Response {
         let body = json!({"error_code": status, "message": message}).to_string();
         Response { status, content_type: None, body }
@@ -68,7 +68,7 @@ pub(super) struct ParsedRequest<'a> {
 }
 
 impl<'a> ParsedRequest<'a> {
-    pub(super) fn read(request: &Request<'a>) -> Result<ParsedRequest<'a>, Response> {
+    pub(super) fn parse(request: &Request<'a>) -> Result<ParsedRequest<'a>, Response> {
         let accept = request.accept.unwrap_or("*/*");
         let content_type =
             negotiate_content_type(accept).ok_or_else(|| Response::http_error(406, "HTTP 406 Not Acceptable"))?;
@@ -85,7 +85,7 @@ impl<'a> ParsedRequest<'a> {
         };
         Ok(ParsedRequest {
             method: request.method,
-            path: segments(request.path),
+            path: path_segments(request.path),
             query: request.query.split('&').filter(|part| !part.is_empty()).map(pair).collect(),
             content_type,
             body: request.body,
@@ -96,18 +96,18 @@ impl<'a> ParsedRequest<'a> {
         self.query.iter().filter(move |(known, _)| known == name).map(|(_, value)| value.as_str())
     }
 
-    pub(super) fn query(&self, name: &str) -> Option<&str> {
+    pub(super) fn query_param(&self, name: &str) -> Option<&str> {
         self.query_values(name).next().filter(|value| !value.is_empty())
     }
 
     /// Returns whether a parameter is `true`, ignoring case, because Python clients send `True`.
     pub(super) fn bool_param(&self, name: &str) -> bool {
-        self.query(name).is_some_and(|value| value.eq_ignore_ascii_case("true"))
+        self.query_param(name).is_some_and(|value| value.eq_ignore_ascii_case("true"))
     }
 
     /// Parses a non-negative numeric parameter. -1 means unset.
     pub(super) fn number_param(&self, name: &str) -> Result<Option<usize>, RegistryError> {
-        match self.query(name) {
+        match self.query_param(name) {
             None | Some("-1") => Ok(None),
             Some(text) => text
                 .parse()
@@ -117,7 +117,7 @@ impl<'a> ParsedRequest<'a> {
     }
 
     /// Parses the body as JSON. `description` is Confluent's name for the request, used in the error message.
-    pub(super) fn body(&self, description: &str) -> Result<Json, RegistryError> {
+    pub(super) fn body_as_json(&self, description: &str) -> Result<Json, RegistryError> {
         if self.body.is_empty() {
             return Err(RegistryError::new(422, format!("{description}: the body must not be null (was null)")));
         }
@@ -126,7 +126,7 @@ impl<'a> ParsedRequest<'a> {
     }
 
     pub(super) fn body_as_object(&self, description: &str) -> Result<Map<String, Json>, RegistryError> {
-        match self.body(description)? {
+        match self.body_as_json(description)? {
             Json::Object(object) => Ok(object),
             other => Err(RegistryError::new(400, format!("the request body must be a JSON object, not {other}"))),
         }
@@ -135,7 +135,7 @@ impl<'a> ParsedRequest<'a> {
 
 /// Splits a path into percent-decoded segments.
 #[must_use]
-pub fn segments(path: &str) -> Vec<String> {
+pub fn path_segments(path: &str) -> Vec<String> {
     path.split('/').filter(|part| !part.is_empty()).map(percent_decode).collect()
 }
 

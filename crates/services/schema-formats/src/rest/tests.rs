@@ -1,21 +1,21 @@
 //! Replays two sessions recorded against Confluent Schema Registry 8.5, and compares each response and the resulting
 //! records.
 
-use super::{Request, Response, RouteOutcome, respond};
-use crate::registry::{Record, State};
+use super::{Request, Response, RouteOutcome, route_request};
+use crate::registry::{Record, RegistryState};
 use serde_json::{Value as Json, json};
 use types::Timestamp;
 
 /// An in-memory registry that collects records instead of writing them to a topic.
 #[derive(Default)]
 struct Registry {
-    state: State,
+    state: RegistryState,
     written_records: Vec<Record>,
 }
 
 impl Registry {
     fn send(&mut self, request: &Request<'_>) -> Response {
-        match respond(&self.state, "cluster", request) {
+        match route_request(&self.state, "cluster", request) {
             RouteOutcome::Respond(response) => response,
             RouteOutcome::Change(change, pending) => pending.finish(self.state.plan_change(&change).map(|decision| {
                 for record in decision.records {
@@ -101,13 +101,14 @@ fn metadata_contexts_and_associations_match_confluent_registry() {
     replay_session(include_str!("../../testdata/story-2.jsonl"), include_str!("../../testdata/topic-2.jsonl"));
 }
 
-/// Checks that no documented endpoint returns the response for an unknown path, which would mean that it has no route.
+/// Checks that every endpoint in the OpenAPI document has a route, that is, it does not respond as an unknown path
+/// would.
 #[test]
 fn every_documented_endpoint_is_served() {
     for (method, path) in super::api::ENDPOINTS.iter().map(crate::openapi::Endpoint::method_and_path) {
         let path = path.replace("{id}", "1").replace("{version}", "1").replace(['{', '}'], "");
         let request = Request { method, path: &path, body: b"{}", ..Request::default() };
-        let is_unknown = match respond(&State::default(), "cluster", &request) {
+        let is_unknown = match route_request(&RegistryState::default(), "cluster", &request) {
             RouteOutcome::Respond(response) => response.content_type.is_none(),
             RouteOutcome::Change(..) => false,
         };

@@ -1,9 +1,9 @@
 //! Writes changes in consecutive transactions. The first write takes over the transactional ID, which fences all other
 //! registries. A fenced registry takes the ID back, reads what it missed, and reevaluates its changes.
 
-use crate::topic::{SCHEMAS_TOPIC, Topic};
+use crate::topic::{SCHEMAS_TOPIC, SchemasTopic};
 use client::{Error, Producer, ProducerOptions, ProducerRecord, TransactionOptions};
-use schema_formats::registry::{Change, Record, RegistryError, State};
+use schema_formats::registry::{Record, RegistryChange, RegistryError, RegistryState};
 use serde_json::Value as Json;
 use std::rc::Rc;
 use std::time::Duration;
@@ -27,17 +27,17 @@ type ChangeResult = Result<Json, RegistryError>;
 
 /// A queued change and the channel for its result.
 pub(crate) struct QueuedChange {
-    pub(crate) change: Change,
+    pub(crate) change: RegistryChange,
     pub(crate) reply: oneshot::Sender<ChangeResult>,
 }
 
 /// Writes queued changes until all senders are dropped.
-pub(crate) async fn run(topic: Rc<Topic>, mut queue: mpsc::Receiver<QueuedChange>) {
+pub(crate) async fn run(topic: Rc<SchemasTopic>, mut queue: mpsc::Receiver<QueuedChange>) {
     let mut writer =
         Writer { topic, producer: None, in_doubt_commit: None, rng: SeededRng::new(now().0.unsigned_abs()) };
     while let Some(first) = queue.recv().await {
         let together = drain_batch(first, &mut queue);
-        let changes: Vec<Change> = together.iter().map(|queued| queued.change.clone()).collect();
+        let changes: Vec<RegistryChange> = together.iter().map(|queued| queued.change.clone()).collect();
         let replies = writer.write_changes(&changes).await;
         for (queued, reply) in together.into_iter().zip(replies) {
             // Ignore the error if the client has disconnected.
@@ -58,7 +58,7 @@ fn drain_batch<T>(first: T, queue: &mut mpsc::Receiver<T>) -> Vec<T> {
 }
 
 struct Writer {
-    topic: Rc<Topic>,
+    topic: Rc<SchemasTopic>,
     /// The transactional producer, kept until another registry fences it.
     producer: Option<Producer>,
     /// Set when the outcome of a transaction commit is unknown. Holds the transaction's last offset, and the responses
@@ -68,7 +68,7 @@ struct Writer {
 }
 
 impl Writer {
-    async fn write_changes(&mut self, changes: &[Change]) -> Vec<ChangeResult> {
+    async fn write_changes(&mut self, changes: &[RegistryChange]) -> Vec<ChangeResult> {
         let deadline = Instant::now() + REQUEST_TIMEOUT;
         let mut longest_pause_ms = INITIAL_BACKOFF_MS;
         loop {
@@ -89,7 +89,7 @@ impl Writer {
         }
     }
 
-    async fn try_write(&mut self, changes: &[Change]) -> Result<Vec<ChangeResult>, String> {
+    async fn try_write(&mut self, changes: &[RegistryChange]) -> Result<Vec<ChangeResult>, String> {
         if self.producer.is_none() {
             let transactional = TransactionOptions { id: TRANSACTIONAL_ID.to_owned(), timeout: REQUEST_TIMEOUT };
             let options = ProducerOptions {
@@ -141,7 +141,7 @@ impl Writer {
 }
 
 /// Evaluates changes in order, each against the state left by the previous ones.
-fn plan_changes(mut state: State, changes: &[Change]) -> (Vec<Record>, Vec<ChangeResult>) {
+fn plan_changes(mut state: RegistryState, changes: &[RegistryChange]) -> (Vec<Record>, Vec<ChangeResult>) {
     let mut records = Vec::new();
     let mut replies = Vec::with_capacity(changes.len());
     for change in changes {

@@ -122,7 +122,10 @@ impl Compiler<'_> {
             let Some(common) = ty.common_supertype(&item.ty) else {
                 return error_at(
                     written.pos,
-                    format!("type mismatch: this value is {}, but another is {ty}; CAST one of them", item.ty),
+                    format!(
+                        "type mismatch: this value is {}, but the other values are {ty}; CAST them to the same type",
+                        item.ty
+                    ),
                 );
             };
             ty = common;

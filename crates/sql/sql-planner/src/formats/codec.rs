@@ -13,12 +13,12 @@ use crate::json::{self, TimeFormat};
 use crate::types::Type;
 use crate::value::Value;
 use schema_formats::avro::JsonForm;
-use schema_formats::{Schema, SchemaType, wire};
+use schema_formats::{Schema, SchemaType, wire_format};
 use serde_json::Value as Json;
 use std::sync::Arc;
 
 /// A schema and, for Protobuf, one of its messages.
-pub(crate) struct Codec {
+pub(crate) struct SchemaCodec {
     schema: Arc<Schema>,
     /// The Protobuf message indexes.
     message: Vec<usize>,
@@ -28,9 +28,9 @@ pub(crate) struct Codec {
 /// A named value with its type.
 pub(super) type NamedValue<'a> = (&'a (String, Type), &'a Value);
 
-impl Codec {
-    pub(super) fn new(schema: Arc<Schema>, message: Vec<usize>) -> Result<Codec, FormatError> {
-        Ok(Codec { shape: SchemaShape::from_schema(&schema, &message)?, schema, message })
+impl SchemaCodec {
+    pub(super) fn new(schema: Arc<Schema>, message: Vec<usize>) -> Result<SchemaCodec, FormatError> {
+        Ok(SchemaCodec { shape: SchemaShape::from_schema(&schema, &message)?, schema, message })
     }
 
     /// Returns the format name used in statements.
@@ -43,10 +43,12 @@ impl Codec {
     }
 
     /// Returns the bytes that precede the data in a record: the schema ID and, for Protobuf, the message indexes.
-    pub(super) fn wire_prefix(&self, id: i32) -> Vec<u8> {
+    pub(super) fn wire_format_prefix(&self, id: i32) -> Vec<u8> {
         match self.schema.kind() {
-            SchemaType::Protobuf => wire::prefix_with_schema_id(id, &wire::encode_message_indexes(&self.message)),
-            SchemaType::Avro | SchemaType::Json => wire::prefix_with_schema_id(id, &[]),
+            SchemaType::Protobuf => {
+                wire_format::prefix_with_schema_id(id, &wire_format::encode_message_indexes(&self.message))
+            }
+            SchemaType::Avro | SchemaType::Json => wire_format::prefix_with_schema_id(id, &[]),
         }
     }
 
@@ -151,7 +153,7 @@ impl Codec {
             (Value::Struct(values), Type::Struct(fields), _) => {
                 self.write_struct(&fields.iter().zip(values.iter()).collect::<Vec<_>>(), shape, to)?;
             }
-            // Protobuf has no null among the items of a list or the values of a map.
+            // Protobuf does not allow null list items or map values, so write the type's default value instead.
             (Value::Null, ..) if self.schema.kind() == SchemaType::Protobuf => {
                 to.push_str(scalar::protobuf_default(shape))
             }
@@ -168,7 +170,7 @@ impl Codec {
             return Ok(());
         };
         to.push('{');
-        for (field, cell) in fields.iter().zip(values_by_field(cells, fields)?) {
+        for (field, cell) in fields.iter().zip(match_values_to_fields(cells, fields)?) {
             match cell {
                 Some(((_, ty), value)) if !value.is_null() => {
                     start_entry(&field.name, to);
@@ -195,7 +197,10 @@ pub(crate) fn field_index(fields: &[Field], column: &str) -> Option<usize> {
 }
 
 /// Matches values to fields. A non-null value without a field is an error, because it would be lost.
-fn values_by_field<'a>(cells: &[NamedValue<'a>], fields: &[Field]) -> Result<Vec<Option<NamedValue<'a>>>, FormatError> {
+fn match_values_to_fields<'a>(
+    cells: &[NamedValue<'a>],
+    fields: &[Field],
+) -> Result<Vec<Option<NamedValue<'a>>>, FormatError> {
     let mut found = vec![None; fields.len()];
     for cell @ ((name, _), value) in cells {
         match field_index(fields, name) {

@@ -14,7 +14,7 @@ use crate::error::{FormatError, Result, error_at};
 use crate::json::{self, Reader, TimeFormat};
 use crate::types::Type;
 use crate::value::Value;
-pub(crate) use codec::{Codec, field_index};
+pub(crate) use codec::{SchemaCodec, field_index};
 pub use registry::SchemaLookup;
 use registry::TopicSchemas;
 pub(crate) use registry::{Registry, SchemaOptions};
@@ -27,7 +27,7 @@ pub use test_registry::TestRegistry;
 /// Serialization format of record keys or values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Format {
-    /// A JSON object, or a single value if [`Layout::is_wrapped`] is false.
+    /// A JSON object, or a single value if [`SerdeLayout::wraps_single_value`] is false.
     Json,
     /// Values separated by the given character.
     Delimited(char),
@@ -64,7 +64,7 @@ impl KeyOrValue {
         format!("{topic}-{}", self.name())
     }
 
-    /// Returns the SQL option names for [`SchemaOptions`], in field order.
+    /// Returns the names of the SQL options that set the fields of [`SchemaOptions`], in the order of those fields.
     pub(crate) fn schema_option_names(self) -> [&'static str; 3] {
         match self {
             KeyOrValue::Key => ["KEY_SCHEMA_ID", "KEY_SCHEMA_FULL_NAME", "KEY_PROTOBUF_NULLABLE_REPRESENTATION"],
@@ -77,11 +77,11 @@ impl KeyOrValue {
 
 /// The columns of a key or value, together with their serialization format.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Layout {
+pub(crate) struct SerdeLayout {
     pub(crate) format: Format,
     pub(crate) columns: Vec<(String, Type)>,
     /// Whether a single column is wrapped in an object.
-    pub(crate) is_wrapped: bool,
+    pub(crate) wraps_single_value: bool,
     /// Schemas of the topic's keys or values. Set only for schema-based formats.
     pub(crate) schemas: Option<Arc<TopicSchemas>>,
 }
@@ -121,7 +121,7 @@ impl Format {
 
     /// Returns whether the format always wraps a single column in an object instead of writing the bare value. True for
     /// Protobuf, which can only encode messages.
-    pub(crate) fn always_wraps(self) -> bool {
+    pub(crate) fn always_wraps_single_value(self) -> bool {
         matches!(self, Format::SchemaBased(PROTOBUF | PROTOBUF_NOSR))
     }
 
@@ -137,32 +137,37 @@ impl Format {
     }
 }
 
-impl Layout {
+impl SerdeLayout {
     /// Creates a key layout, in which a single column is unwrapped if the format allows it.
-    pub(crate) fn for_keys(format: Format, columns: Vec<(String, Type)>) -> Layout {
-        Layout::new(format, columns, false)
+    pub(crate) fn for_keys(format: Format, columns: Vec<(String, Type)>) -> SerdeLayout {
+        SerdeLayout::new(format, columns, false)
     }
 
     /// Creates a layout. `wraps_one` selects whether a single column is wrapped in an object or written as a bare
     /// value, if the format supports both.
-    pub(crate) fn new(format: Format, columns: Vec<(String, Type)>, wraps_one: bool) -> Layout {
-        let is_wrapped = wraps_one || columns.len() != 1 || format.always_wraps();
-        Layout { format, columns, is_wrapped, schemas: None }
+    pub(crate) fn new(format: Format, columns: Vec<(String, Type)>, wraps_one: bool) -> SerdeLayout {
+        let wraps_single_value = wraps_one || columns.len() != 1 || format.always_wraps_single_value();
+        SerdeLayout { format, columns, wraps_single_value, schemas: None }
     }
 
     /// Attaches the schemas of `subject` if the format is schema-based.
-    pub(crate) fn with_schemas(self, registry: Option<&Registry>, subject: String, options: SchemaOptions) -> Layout {
+    pub(crate) fn with_schemas(
+        self,
+        registry: Option<&Registry>,
+        subject: String,
+        options: SchemaOptions,
+    ) -> SerdeLayout {
         let Format::SchemaBased(format) = self.format else { return self };
-        let derived_schema = schema::from_layout(format, &self, &subject, &options);
+        let derived_schema = schema::derive_from_layout(format, &self, &subject, &options);
         let registry = registry.filter(|_| self.format.needs_registry()).cloned();
         let schemas = TopicSchemas { registry, subject, options, derived_schema, target: Mutex::default() };
-        Layout { schemas: Some(Arc::new(schemas)), ..self }
+        SerdeLayout { schemas: Some(Arc::new(schemas)), ..self }
     }
 
     /// Returns a layout with the same format and options but different columns. The schema is looked up again on the
     /// first write.
-    pub(crate) fn with_columns(&self, columns: Vec<(String, Type)>) -> Layout {
-        let layout = Layout::new(self.format, columns, self.is_wrapped);
+    pub(crate) fn with_columns(&self, columns: Vec<(String, Type)>) -> SerdeLayout {
+        let layout = SerdeLayout::new(self.format, columns, self.wraps_single_value);
         match self.schemas.as_deref() {
             Some(old) => layout.with_schemas(old.registry.as_ref(), old.subject.clone(), old.options.clone()),
             None => layout,
@@ -171,9 +176,9 @@ impl Layout {
 
     /// Returns the layout in which the engine serializes keys to compare them. Schema-based formats are replaced by
     /// JSON, because equal keys written with different schemas can have different bytes.
-    pub(crate) fn internal_key_layout(&self) -> Layout {
+    pub(crate) fn internal_key_layout(&self) -> SerdeLayout {
         match self.format {
-            Format::SchemaBased(_) => Layout::for_keys(Format::Json, self.columns.clone()),
+            Format::SchemaBased(_) => SerdeLayout::for_keys(Format::Json, self.columns.clone()),
             _ => self.clone(),
         }
     }
@@ -203,11 +208,13 @@ impl Layout {
     /// Checks that the format can represent the columns.
     pub(crate) fn check_columns_supported(&self, at: usize, is_key: bool) -> Result<()> {
         let side = if is_key { "key" } else { "value" };
-        let Layout { format, columns, .. } = self;
+        let SerdeLayout { format, columns, .. } = self;
         if is_key && let Some((name, ty)) = columns.iter().find(|(_, ty)| has_map(ty)) {
             return error_at(
                 at,
-                format!("{name} is {ty}, but a MAP cannot be a key: its serialized order is undefined"),
+                format!(
+                    "column {name} has type {ty}, but a key cannot contain a MAP, because map entries have no defined serialization order"
+                ),
             );
         }
         match format {
@@ -249,7 +256,7 @@ impl Layout {
         }
     }
 
-    /// Fetches the schema that `bytes` refers to, if any, so that [`Layout::decode`] finds it in the cache.
+    /// Fetches the schema that `bytes` refers to, if any, so that [`SerdeLayout::decode`] finds it in the cache.
     pub(crate) fn fetch_schema(&self, bytes: Option<&[u8]>) -> std::result::Result<(), FormatError> {
         let registry = self.schemas.as_ref().and_then(|schemas| schemas.registry.as_ref());
         registry.zip(bytes).map_or(Ok(()), |(registry, bytes)| registry.fetch_schema_for(bytes))
@@ -286,7 +293,7 @@ impl Layout {
         mut found: impl FnMut(usize, Value),
     ) -> Option<()> {
         match &self.columns[..] {
-            [(_, ty)] if !self.is_wrapped => found(0, reader.read_value(ty).ok()?),
+            [(_, ty)] if !self.wraps_single_value => found(0, reader.read_value(ty).ok()?),
             columns if reader.peek() == b'{' => {
                 let fields = columns.iter().map(|(name, ty)| (name.as_str(), ty));
                 reader.read_fields(fields, is_needed, found).ok()?;
@@ -311,8 +318,8 @@ impl Layout {
         let target = schemas.resolve_write_codec().map_err(|error| in_subject(error.into()))?;
         let data = match &self.columns[..] {
             // Serializers encode an unwrapped `NULL` as a null key or value.
-            [_] if !self.is_wrapped && values[0].is_null() => return Ok(None),
-            [(_, ty)] if !self.is_wrapped => target.codec.write_value(&values[0], ty),
+            [_] if !self.wraps_single_value && values[0].is_null() => return Ok(None),
+            [(_, ty)] if !self.wraps_single_value => target.codec.write_value(&values[0], ty),
             columns => target.codec.write_columns(columns, values),
         };
         Ok(Some([&target.prefix[..], &data.map_err(|error| in_subject(error.into()))?].concat()))
@@ -326,11 +333,13 @@ impl Layout {
             Format::SchemaBased(_) if self.columns.is_empty() => None,
             Format::Kafka => kafka::encode_value(values.first()?),
             Format::Delimited(delimiter) => Some(delimited::encode_line(values, delimiter, &self.columns)),
-            Format::SchemaBased(name) => unreachable!("{name} needs a schema"),
+            Format::SchemaBased(name) => unreachable!("format {name} cannot be encoded without a schema"),
             Format::Json => {
                 let mut text = String::with_capacity(16 * values.len());
                 match &self.columns[..] {
-                    [(_, ty)] if !self.is_wrapped => json::write_value(&values[0], ty, TimeFormat::Numeric, &mut text),
+                    [(_, ty)] if !self.wraps_single_value => {
+                        json::write_value(&values[0], ty, TimeFormat::Numeric, &mut text)
+                    }
                     columns => {
                         let fields = columns.iter().map(|(name, ty)| (name.as_str(), ty)).zip(values);
                         json::write_object(fields, TimeFormat::Numeric, &mut text);
@@ -358,7 +367,7 @@ impl Layout {
         }
     }
 
-    /// Converts bytes to JSON. The inverse of [`Layout::json_to_bytes`].
+    /// Converts bytes to JSON. The inverse of [`SerdeLayout::json_to_bytes`].
     pub(crate) fn bytes_to_json(&self, bytes: &[u8]) -> Option<String> {
         let mut text = String::new();
         match self.format {

@@ -5,10 +5,10 @@
 //! 2. The schema derived from the columns, if it is registered under the topic's subject.
 //! 3. The subject's latest schema, which another writer registered.
 
-use super::codec::Codec;
+use super::codec::SchemaCodec;
 use super::schema::SchemaToRegister;
 use crate::error::FormatError;
-use schema_formats::{Schema, SchemaType, wire};
+use schema_formats::{Schema, SchemaType, wire_format};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -36,7 +36,7 @@ type CodecKey = (i32, Vec<usize>);
 #[derive(Clone)]
 pub(crate) struct Registry {
     schemas: Arc<dyn SchemaLookup>,
-    codecs: Arc<Mutex<BTreeMap<CodecKey, Arc<Codec>>>>,
+    codecs: Arc<Mutex<BTreeMap<CodecKey, Arc<SchemaCodec>>>>,
 }
 
 impl fmt::Debug for Registry {
@@ -52,17 +52,17 @@ impl Registry {
 
     /// Looks up the schema that a key or value refers to. Fails if the registry cannot be queried.
     pub(crate) fn fetch_schema_for(&self, bytes: &[u8]) -> Result<(), FormatError> {
-        wire::split_schema_id(bytes).map_or(Ok(()), |(id, _)| self.schemas.schema_by_id(id).map(drop))
+        wire_format::split_schema_id(bytes).map_or(Ok(()), |(id, _)| self.schemas.schema_by_id(id).map(drop))
     }
 
     /// Decodes a key or value and returns its codec and JSON text. Returns `None` if the bytes are not valid data for a
     /// known schema.
-    pub(crate) fn decode_to_json(&self, bytes: &[u8]) -> Option<(Arc<Codec>, String)> {
-        let (id, data) = wire::split_schema_id(bytes)?;
+    pub(crate) fn decode_to_json(&self, bytes: &[u8]) -> Option<(Arc<SchemaCodec>, String)> {
+        let (id, data) = wire_format::split_schema_id(bytes)?;
         let schema = self.schemas.schema_by_id(id).ok()??;
         let is_protobuf = schema.kind() == SchemaType::Protobuf;
-        let (message, data) = if is_protobuf { wire::read_message_indexes(data)? } else { (Vec::new(), data) };
-        let codec = self.codec((id, message), schema).ok()?;
+        let (message, data) = if is_protobuf { wire_format::read_message_indexes(data)? } else { (Vec::new(), data) };
+        let codec = self.get_or_create_codec((id, message), schema).ok()?;
         let json = codec.decode_to_json(data)?;
         Some((codec, json))
     }
@@ -73,13 +73,13 @@ impl Registry {
         &self,
         subject: &str,
         options: &SchemaOptions,
-    ) -> Result<Option<Arc<Codec>>, FormatError> {
+    ) -> Result<Option<Arc<SchemaCodec>>, FormatError> {
         let id = options.id.map_or_else(|| self.schemas.latest_id(subject), |id| Ok(Some(id)))?;
         id.map(|id| self.codec_for_id(id, options)).transpose()
     }
 
     /// Returns the codec for schema `id`. For Protobuf, `options` can select a message; the default is the first.
-    fn codec_for_id(&self, id: i32, options: &SchemaOptions) -> Result<Arc<Codec>, FormatError> {
+    fn codec_for_id(&self, id: i32, options: &SchemaOptions) -> Result<Arc<SchemaCodec>, FormatError> {
         let unknown = || format!("schema ID {id} is not in the registry; run `thalweg schema list` to see the IDs");
         let schema = self.schemas.schema_by_id(id)?.ok_or_else(unknown)?;
         let message = match (&*schema, &options.full_name) {
@@ -90,10 +90,10 @@ impl Registry {
             (Schema::Protobuf(_), None) => vec![0],
             (Schema::Avro(_) | Schema::Json(_), _) => Vec::new(),
         };
-        self.codec((id, message), schema)
+        self.get_or_create_codec((id, message), schema)
     }
 
-    fn codec(&self, key: CodecKey, schema: Arc<Schema>) -> Result<Arc<Codec>, FormatError> {
+    fn get_or_create_codec(&self, key: CodecKey, schema: Arc<Schema>) -> Result<Arc<SchemaCodec>, FormatError> {
         let mut codecs = self.codecs.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(known) = codecs.get(&key) {
             return Ok(Arc::clone(known));
@@ -101,7 +101,7 @@ impl Registry {
         if codecs.len() == CODECS_MAX {
             codecs.clear();
         }
-        let codec = Arc::new(Codec::new(schema, key.1.clone())?);
+        let codec = Arc::new(SchemaCodec::new(schema, key.1.clone())?);
         codecs.insert(key, Arc::clone(&codec));
         Ok(codec)
     }
@@ -120,7 +120,7 @@ pub(crate) struct SchemaOptions {
 
 /// The codec used for writing, and the wire format prefix that precedes the data in each record.
 pub(super) struct WriteCodec {
-    pub(super) codec: Arc<Codec>,
+    pub(super) codec: Arc<SchemaCodec>,
     pub(super) prefix: Vec<u8>,
 }
 
@@ -171,7 +171,10 @@ impl TopicSchemas {
         let Some(registry) = &self.registry else {
             let derived = self.derived_schema.as_ref().ok_or("Protobuf cannot represent these columns")?;
             let schema = Schema::parse(derived.kind, &derived.text, &[]).map_err(|invalid| invalid.to_string())?;
-            return Ok(WriteCodec { codec: Arc::new(Codec::new(Arc::new(schema), vec![0])?), prefix: Vec::new() });
+            return Ok(WriteCodec {
+                codec: Arc::new(SchemaCodec::new(Arc::new(schema), vec![0])?),
+                prefix: Vec::new(),
+            });
         };
         let mut id = self.options.id;
         if let (None, Some(derived)) = (id, &self.derived_schema) {
@@ -180,9 +183,10 @@ impl TopicSchemas {
         if id.is_none() {
             id = registry.schemas.latest_id(&self.subject)?;
         }
-        let fix = "register one, or declare the topic with PARTITIONS to generate it from the columns";
+        let fix =
+            "register a schema, or set PARTITIONS in the WITH clause so that a schema is generated from the columns";
         let id = id.ok_or_else(|| format!("the subject has no schema; {fix}"))?;
         let codec = registry.codec_for_id(id, &self.options)?;
-        Ok(WriteCodec { prefix: codec.wire_prefix(id), codec })
+        Ok(WriteCodec { prefix: codec.wire_format_prefix(id), codec })
     }
 }

@@ -1,6 +1,6 @@
 //! Derives Avro, JSON Schema and Protobuf schemas from the columns that a query writes.
 
-use super::{Layout, SchemaOptions};
+use super::{SchemaOptions, SerdeLayout};
 use crate::types::Type;
 use schema_formats::SchemaType;
 use std::collections::BTreeSet;
@@ -21,15 +21,15 @@ const DEFAULT_AVRO_RECORD_NAME: &str = "io.confluent.ksql.avro_schemas.KsqlDataS
 const DEFAULT_PROTOBUF_MESSAGE_NAME: &str = "ConnectDefault1";
 
 /// Derives a schema from a layout's columns. Returns `None` if the format cannot represent one of them.
-pub(super) fn from_layout(
+pub(super) fn derive_from_layout(
     format: &str,
-    layout: &Layout,
+    layout: &SerdeLayout,
     subject: &str,
     options: &SchemaOptions,
 ) -> Option<SchemaToRegister> {
     let ty = match &layout.columns[..] {
         [] => return None,
-        [(_, ty)] if !layout.is_wrapped => ty.clone(),
+        [(_, ty)] if !layout.wraps_single_value => ty.clone(),
         columns => Type::Struct(columns.into()),
     };
     let full_name = options.full_name.as_deref();

@@ -53,12 +53,12 @@ impl SchemaShape {
     /// Returns the shape of `schema`. `message` is the index path of a Protobuf message; other formats ignore it.
     pub(super) fn from_schema(schema: &Schema, message: &[usize]) -> Result<SchemaShape, FormatError> {
         let parsed = |text: String| serde_json::from_str(&text).map_err(|error| error.to_string());
-        let mut walk = Traversal::default();
+        let mut walk = SchemaTraversal::default();
         let shape = match schema {
             Schema::Avro(schema) => avro::from_avro(&parsed(schema.to_resolved_text())?, &mut walk),
             Schema::Json(schema) => json::from_json_schema(&parsed(schema.to_json_text())?, &mut walk),
             Schema::Protobuf(schema) => {
-                let found = schema.message(message).ok_or("the schema does not define the requested message")?;
+                let found = schema.find_message(message).ok_or("the schema does not define the requested message")?;
                 protobuf::message_shape(&found, &mut walk)
             }
         };
@@ -81,7 +81,8 @@ impl SchemaShape {
     }
 }
 
-/// Converts fields to columns. Names that differ only in case keep their spelling, so that column names stay unique.
+/// Converts fields to columns. If two field names differ only in case, they are not converted to uppercase, so that the
+/// column names stay unique.
 fn fields_to_columns(fields: &[Field], case: NameCase) -> Vec<(String, Type)> {
     let column = |field: &Field| {
         let is_unique = fields.iter().filter(|other| other.name.eq_ignore_ascii_case(&field.name)).count() == 1;
@@ -109,15 +110,15 @@ fn numeric_attribute(attribute: &serde_json::Value, name: &str) -> Option<u32> {
 
 /// Traversal state that limits the depth and size of a schema.
 #[derive(Default)]
-struct Traversal {
+struct SchemaTraversal {
     /// The ancestors of the current node, each with its type name if it has one.
     ancestors: Vec<Option<String>>,
     node_count: usize,
 }
 
-impl Traversal {
+impl SchemaTraversal {
     /// Visits a node, unless it is recursive or exceeds a limit.
-    fn enter(&mut self, name: Option<&str>, visit: impl FnOnce(&mut Traversal) -> SchemaShape) -> SchemaShape {
+    fn enter(&mut self, name: Option<&str>, visit: impl FnOnce(&mut SchemaTraversal) -> SchemaShape) -> SchemaShape {
         self.node_count += 1;
         let is_recursive = name.is_some() && self.ancestors.iter().any(|outer| outer.as_deref() == name);
         if is_recursive || self.ancestors.len() == MAX_DEPTH || self.node_count > MAX_NODES {

@@ -17,7 +17,8 @@ struct RegistryState {
 }
 
 impl TestRegistry {
-    /// Registers a new version under the schema's subject and returns its ID, which is `id` or else the next free one.
+    /// Registers a new version under the schema's subject and returns its schema ID. Uses `id` if given, and the next
+    /// free ID otherwise.
     ///
     /// # Errors
     ///

@@ -14,11 +14,11 @@ fn catalog_with_schemas(schemas: &[(&str, &str)]) -> (Catalog, Arc<TestRegistry>
             SchemaToRegister { subject: (*subject).to_owned(), kind: SchemaType::Avro, text: (*text).to_owned() };
         registry.register(&schema, None).expect("the schema should register");
     }
-    (Catalog::new(|| 0).with_schemas(registry.clone()), registry)
+    (Catalog::new(|| 0).with_schema_lookup(registry.clone()), registry)
 }
 
 fn execute_statement(catalog: &mut Catalog, statement: &str) -> StatementOutcome {
-    catalog.execute(statement).unwrap_or_else(|reason| panic!("{}", reason.with_source(statement)))
+    catalog.execute(statement).unwrap_or_else(|reason| panic!("{}", reason.with_statement_text(statement)))
 }
 
 const FARE_SCHEMA: &str = r#"{"type": "record", "name": "R", "fields": [
@@ -34,7 +34,7 @@ fn avro_decimal_is_decoded_with_schema_scale_not_column_scale() {
         &mut catalog,
         "CREATE STREAM r (fare DECIMAL(10, 4)) WITH (KAFKA_TOPIC = 'r', VALUE_FORMAT = 'AVRO')",
     );
-    let StatementOutcome::Transient(select_query) =
+    let StatementOutcome::RunTransientQuery(select_query) =
         execute_statement(&mut catalog, "SELECT fare FROM r WHERE fare = 12.5")
     else {
         panic!("expected a transient query")
@@ -76,8 +76,8 @@ fn protobuf_decimals_and_times_use_kafka_connect_messages() {
         catalog.source("AGAIN").expect("declared").format_columns(),
         catalog.source("P").expect("declared").format_columns()
     );
-    // When a stream is inferred from an undeclared topic, each field of a Protobuf key becomes a key column, as in a
-    // declared stream. A stored declaration has no other way to represent such a key.
+    // When a stream is inferred from an undeclared topic, each field of a Protobuf key must become its own key column,
+    // as in a declared stream. Otherwise the stream could not be stored as a `CREATE STREAM` statement.
     catalog
         .infer_stream("GUESSED", "p", &[(value.as_deref(), value.as_deref())])
         .expect("the registry lookup should succeed");
@@ -106,11 +106,13 @@ fn undeclared_topic_infers_columns_from_schemas() {
 /// A node restores its stream declarations at every startup. Restoring one must not add columns from a schema that was
 /// registered after the stream was declared.
 #[test]
-fn schema_registered_later_adds_no_columns_to_declaration() {
+fn restored_stream_ignores_schemas_registered_after_it_was_declared() {
     let (mut before, _) = catalog_with_schemas(&[]);
     execute_statement(&mut before, "CREATE STREAM r (n INT) WITH (KAFKA_TOPIC = 'r', FORMAT = 'AVRO')");
     let (mut later, _) = catalog_with_schemas(&[("r-key", "\"int\"")]);
-    later.restore(&before.source("R").expect("declared").declaration()).expect("the declaration should restore");
+    later
+        .restore(&before.source("R").expect("declared").to_create_statement())
+        .expect("the declaration should restore");
     assert_eq!(later.source("R").expect("restored").format_columns(), "`N` INTEGER");
 }
 
@@ -126,7 +128,7 @@ fn schema_based_keys_are_compared_by_value() {
     assert_eq!(table.canonical_key(&keys[0]), table.canonical_key(&keys[1]));
     assert_eq!(table.canonical_key(b"7"), None);
     let statement = "CREATE TABLE sums AS SELECT id, SUM(n) AS n FROM t GROUP BY id";
-    let StatementOutcome::Persistent(query) = execute_statement(&mut catalog, statement) else {
+    let StatementOutcome::StartPersistentQuery(query) = execute_statement(&mut catalog, statement) else {
         panic!("expected a persistent query")
     };
     registry.register_if_absent(&query.into).expect("the schema should register");
@@ -136,7 +138,7 @@ fn schema_based_keys_are_compared_by_value() {
         driver.pipe_record("t", record).expect("read");
     }
     let last = driver.read_records("SUMS").pop().expect("the query should write a result");
-    // Both keys are the same, so the second row has replaced the first.
+    // The two input keys decode to the same value, so the second row has replaced the first.
     assert_eq!((last.key, last.value), (Some(vec![0, 0, 0, 0, 3, 14]), Some(br#"{"N":2}"#.to_vec())));
 }
 
@@ -151,7 +153,7 @@ fn table_with_schema_based_keys_is_repartitioned_for_join() {
     );
     execute_statement(&mut catalog, "CREATE STREAM s (id INT) WITH (KAFKA_TOPIC = 's', VALUE_FORMAT = 'JSON')");
     let statement = "CREATE STREAM o AS SELECT s.id, n FROM s JOIN t ON s.id = t.id";
-    let StatementOutcome::Persistent(query) = execute_statement(&mut catalog, statement) else {
+    let StatementOutcome::StartPersistentQuery(query) = execute_statement(&mut catalog, statement) else {
         panic!("expected a persistent query")
     };
     let topology = query.topology("app").expect("the topology should build");
@@ -182,10 +184,11 @@ impl crate::SchemaLookup for UnreachableRegistry {
 /// Regression test: while the schema registry was unreachable, a query skipped records as malformed and committed their
 /// offsets.
 #[test]
-fn query_fails_instead_of_skipping_records_when_schema_registry_is_unreachable() {
-    let mut catalog = Catalog::new(|| 0).with_schemas(Arc::new(UnreachableRegistry));
+fn query_fails_when_schema_registry_is_unreachable() {
+    let mut catalog = Catalog::new(|| 0).with_schema_lookup(Arc::new(UnreachableRegistry));
     execute_statement(&mut catalog, "CREATE STREAM r (fare DOUBLE) WITH (KAFKA_TOPIC = 'r', VALUE_FORMAT = 'AVRO')");
-    let StatementOutcome::Persistent(query) = execute_statement(&mut catalog, "CREATE STREAM o AS SELECT * FROM r")
+    let StatementOutcome::StartPersistentQuery(query) =
+        execute_statement(&mut catalog, "CREATE STREAM o AS SELECT * FROM r")
     else {
         panic!("expected a persistent query")
     };

@@ -5,7 +5,7 @@ use crate::types::Type;
 use crate::value::Value;
 use std::collections::BTreeSet;
 
-pub(super) const ALL: &[Function] = &[
+pub(super) const COLLECTION_FUNCTIONS: &[Function] = &[
     Function::new("AS_VALUE", "T -> T", "copies a key column into the record value", |a, _| a.first().cloned())
         .accepting_null(),
     Function::new("COALESCE", "T, T.. -> T", "the first non-NULL argument", |a, _| {
@@ -28,7 +28,7 @@ pub(super) const ALL: &[Function] = &[
     })
     .accepting_null(),
     Function::new("ARRAY_DISTINCT", "ARRAY<T> -> ARRAY<T>", "the distinct elements", |a, _| {
-        Some(distinct(as_array_items(&a[0])?.iter()))
+        Some(to_distinct_array(as_array_items(&a[0])?.iter()))
     }),
     Function::new(
         "ARRAY_EXCEPT",
@@ -36,7 +36,7 @@ pub(super) const ALL: &[Function] = &[
         "the distinct elements of the first array that are not in the second",
         |a, _| {
             let other: BTreeSet<&Value> = as_array_items(&a[1])?.iter().collect();
-            Some(distinct(as_array_items(&a[0])?.iter().filter(|item| !other.contains(item))))
+            Some(to_distinct_array(as_array_items(&a[0])?.iter().filter(|item| !other.contains(item))))
         },
     ),
     Function::new(
@@ -45,14 +45,14 @@ pub(super) const ALL: &[Function] = &[
         "the distinct elements that are in both arrays",
         |a, _| {
             let other: BTreeSet<&Value> = as_array_items(&a[1])?.iter().collect();
-            Some(distinct(as_array_items(&a[0])?.iter().filter(|item| other.contains(item))))
+            Some(to_distinct_array(as_array_items(&a[0])?.iter().filter(|item| other.contains(item))))
         },
     ),
     Function::new(
         "ARRAY_UNION",
         "ARRAY<T>, ARRAY<T> -> ARRAY<T>",
         "the distinct elements that are in either array",
-        |a, _| Some(distinct(as_array_items(&a[0])?.iter().chain(as_array_items(&a[1])?))),
+        |a, _| Some(to_distinct_array(as_array_items(&a[0])?.iter().chain(as_array_items(&a[1])?))),
     ),
     Function::new("ARRAY_CONCAT", "ARRAY<T>, ARRAY<T> -> ARRAY<T>", "the concatenation of both arrays", |a, _| {
         let all: Vec<Value> = a.iter().filter_map(as_array_items).flatten().cloned().collect();
@@ -134,15 +134,15 @@ pub(super) const ALL: &[Function] = &[
             Some(map_entries(&a[0])?.iter().map(entry).collect::<Vec<_>>().into())
         },
     ),
-    Function::new("EXPLODE", "ARRAY<T> -> T", "one row per element", |a, _| a.first().cloned()).returning_rows(),
+    Function::new("EXPLODE", "ARRAY<T> -> T", "one row per element", |a, _| a.first().cloned()).into_table_function(),
     Function::new(
         "CUBE_EXPLODE",
         "ARRAY<T> -> ARRAY<T>",
-        "one row per combination of elements, with NULL for those omitted",
-        cube,
+        "one row for each subset of the array's elements, with the omitted elements replaced by NULL",
+        cube_combinations,
     )
-    .with_result_bytes(cube_result_bytes)
-    .returning_rows(),
+    .with_size_estimator(estimate_cube_bytes)
+    .into_table_function(),
 ];
 
 fn as_array_items(value: &Value) -> Option<&[Value]> {
@@ -159,7 +159,7 @@ fn map_entries(value: &Value) -> Option<&[(Value, Value)]> {
     }
 }
 
-fn distinct<'a>(items: impl Iterator<Item = &'a Value>) -> Value {
+fn to_distinct_array<'a>(items: impl Iterator<Item = &'a Value>) -> Value {
     let mut seen = BTreeSet::new();
     items.filter(|item| seen.insert(*item)).cloned().collect::<Vec<_>>().into()
 }
@@ -187,7 +187,7 @@ fn generate_series(arguments: &[Value], ty: &Type) -> Option<Value> {
     )
 }
 
-fn cube_result_bytes(arguments: &[Value]) -> usize {
+fn estimate_cube_bytes(arguments: &[Value]) -> usize {
     let items = as_array_items(&arguments[0]).unwrap_or_default();
     let choices = items.iter().filter(|item| !item.is_null()).count();
     size_of_val(items) << choices.min(13)
@@ -195,7 +195,7 @@ fn cube_result_bytes(arguments: &[Value]) -> usize {
 
 /// Returns every array that can be formed by replacing any subset of the input array's items with `NULL`. Items that
 /// are already `NULL` do not produce duplicates.
-fn cube(arguments: &[Value], _: &Type) -> Option<Value> {
+fn cube_combinations(arguments: &[Value], _: &Type) -> Option<Value> {
     let items = as_array_items(&arguments[0])?;
     let mut rows = vec![Vec::new()];
     for item in items {

@@ -2,14 +2,14 @@
 
 use super::{Function, i64_arg, str_arg};
 use crate::parser::time_unit_ms;
-use crate::time::{DateTimePattern, convert_zone, date_from_epoch_days, epoch_days, lookup_zone};
+use crate::time::{DateTimePattern, convert_zone, date_from_epoch_days, lookup_zone, to_epoch_days};
 use crate::value::Value;
 use jiff::ToSpan;
 use jiff::tz::TimeZone;
 
 const MS_PER_DAY: i64 = 86_400_000;
 
-pub(super) const ALL: &[Function] = &[
+pub(super) const DATE_FUNCTIONS: &[Function] = &[
     Function::new("DATEADD", "UNIT, INT, DATE -> DATE", "adds an interval to a date", |a, _| add_time_units(a, 1)),
     Function::new("DATESUB", "UNIT, INT, DATE -> DATE", "subtracts an interval from a date", |a, _| {
         add_time_units(a, -1)
@@ -137,7 +137,7 @@ fn add_time_units(arguments: &[Value], sign: i64) -> Option<Value> {
             let day = date_from_epoch_days(i32::try_from(millis.div_euclid(MS_PER_DAY)).ok()?)?
                 .checked_add(months.months())
                 .ok()?;
-            Some(i64::from(epoch_days(day)?) * MS_PER_DAY + millis.rem_euclid(MS_PER_DAY))
+            Some(i64::from(to_epoch_days(day)?) * MS_PER_DAY + millis.rem_euclid(MS_PER_DAY))
         }
         None => millis.checked_add(count.checked_mul(i64::try_from(time_unit_ms(unit)?).ok()?)?),
     };

@@ -1,11 +1,11 @@
 //! Functions on JSON strings.
 
 use super::{Function, str_arg, total_len};
-use crate::json::{Reader, TimeFormat, compact, write_string, write_value};
+use crate::json::{Reader, TimeFormat, strip_whitespace, write_string, write_value};
 use crate::types::Type;
 use crate::value::Value;
 
-pub(super) const ALL: &[Function] = &[
+pub(super) const JSON_FUNCTIONS: &[Function] = &[
     Function::new(
         "EXTRACTJSONFIELD",
         "STRING, STRING -> STRING",
@@ -26,7 +26,7 @@ pub(super) const ALL: &[Function] = &[
         };
         let mut wanted = String::new();
         write_value(&a[1], &of, TimeFormat::Numeric, &mut wanted);
-        Some(parse_array_items(str_arg(a, 0))?.iter().any(|item| compact(item) == wanted).into())
+        Some(parse_array_items(str_arg(a, 0))?.iter().any(|item| strip_whitespace(item) == wanted).into())
     })
     .accepting_null(),
     Function::new("JSON_ARRAY_LENGTH", "STRING -> INT", "the length of a JSON array", |a, _| {
@@ -36,7 +36,7 @@ pub(super) const ALL: &[Function] = &[
         Some(
             parse_array_items(str_arg(a, 0))?
                 .into_iter()
-                .map(|item| Value::from(compact(item)))
+                .map(|item| Value::from(strip_whitespace(item)))
                 .collect::<Vec<_>>()
                 .into(),
         )
@@ -60,7 +60,7 @@ pub(super) const ALL: &[Function] = &[
         },
     ),
     Function::new("JSON_CONCAT", "STRING, STRING.. -> STRING", "concatenates JSON arrays or objects", |a, _| concat(a))
-        .with_result_bytes(total_len),
+        .with_size_estimator(total_len),
 ];
 
 /// Converts a raw JSON value to text. Strings are unquoted, and `null` yields `None`.
@@ -68,7 +68,7 @@ fn raw_json_to_text(raw: &str) -> Option<Value> {
     match raw.as_bytes().first()? {
         b'"' => Some(Value::from(&*Reader::new(raw).read_string().ok()?)),
         b'n' => None,
-        _ => Some(compact(raw).into()),
+        _ => Some(strip_whitespace(raw).into()),
     }
 }
 

@@ -6,7 +6,7 @@ use crate::decimal::{Decimal, Rounding, power_of_ten};
 use crate::types::Type;
 use crate::value::Value;
 
-pub(super) const ALL: &[Function] = &[
+pub(super) const MATH_FUNCTIONS: &[Function] = &[
     Function::new("ABS", "N -> N", "the absolute value", |a, _| {
         Some(match &a[0] {
             Value::Int(number) => Value::Int(number.wrapping_abs()),

@@ -15,7 +15,7 @@ mod url;
 /// A built-in function. Overloads are written as `STRING, INT? -> STRING`; see [`overloads`].
 pub(crate) struct Function {
     pub(crate) name: &'static str,
-    pub(crate) overloads: &'static str,
+    pub(crate) overload_signatures: &'static str,
     /// Description shown by `SHOW FUNCTIONS` and `DESCRIBE FUNCTION`.
     pub(crate) description: &'static str,
     /// Whether the function is called with `NULL` arguments. If false, any `NULL` argument makes the result `NULL`.
@@ -32,13 +32,13 @@ pub(crate) struct Function {
 impl Function {
     const fn new(
         name: &'static str,
-        overloads: &'static str,
+        overload_signatures: &'static str,
         description: &'static str,
         eval: fn(&[Value], &Type) -> Option<Value>,
     ) -> Function {
         Function {
             name,
-            overloads,
+            overload_signatures,
             description,
             accepts_null: false,
             is_table_function: false,
@@ -47,7 +47,7 @@ impl Function {
         }
     }
 
-    const fn with_result_bytes(self, result_bytes: fn(&[Value]) -> usize) -> Function {
+    const fn with_size_estimator(self, result_bytes: fn(&[Value]) -> usize) -> Function {
         Function { result_bytes, ..self }
     }
 
@@ -55,7 +55,7 @@ impl Function {
         Function { accepts_null: true, ..self }
     }
 
-    const fn returning_rows(self) -> Function {
+    const fn into_table_function(self) -> Function {
         Function { is_table_function: true, accepts_null: true, ..self }
     }
 }
@@ -73,15 +73,22 @@ impl std::fmt::Debug for Function {
 }
 
 /// All functions, grouped by category.
-pub(crate) const FUNCTIONS_BY_CATEGORY: [&[Function]; 6] =
-    [text::ALL, math::ALL, collections::ALL, dates::ALL, json::ALL, url::ALL];
+pub(crate) const FUNCTIONS_BY_CATEGORY: [&[Function]; 6] = [
+    text::TEXT_FUNCTIONS,
+    math::MATH_FUNCTIONS,
+    collections::COLLECTION_FUNCTIONS,
+    dates::DATE_FUNCTIONS,
+    json::JSON_FUNCTIONS,
+    url::URL_FUNCTIONS,
+];
 
 /// Looks up a function by name.
 pub(crate) fn find(name: &str) -> Option<&'static Function> {
     FUNCTIONS_BY_CATEGORY.iter().flat_map(|group| group.iter()).find(|function| function.name == name)
 }
 
-/// Adjusts the result type of calls whose type depends on the number of arguments.
+/// Adjusts a call's result type where it depends on the number of arguments: `ROUND` or `TRUNC` of a decimal has scale
+/// 0 if the number of decimal places is omitted.
 pub(crate) fn result_type(name: &str, result: Type, arguments: usize) -> Type {
     match result {
         Type::Decimal(precision, scale) if arguments == 1 && matches!(name, "ROUND" | "TRUNC") => {
@@ -91,7 +98,7 @@ pub(crate) fn result_type(name: &str, result: Type, arguments: usize) -> Type {
     }
 }
 
-/// Returns the result type if the call reads the current time.
+/// If the call returns the current time, as `NOW()` does, returns its result type. Returns `None` for any other call.
 pub(crate) fn current_time_type(name: &str, arguments: usize) -> Option<Type> {
     match (name, arguments) {
         ("UNIX_TIMESTAMP", 0) => Some(Type::BigInt),
@@ -110,12 +117,12 @@ pub(crate) struct Signature {
 impl Function {
     /// Returns the overload that best matches the argument types.
     pub(crate) fn signature(&self, arguments: &[Type]) -> Option<Signature> {
-        overloads::best_overload(self.overloads, arguments)
+        overloads::best_overload(self.overload_signatures, arguments)
     }
 
     /// Returns the function's call syntax, for help and error messages.
     pub(crate) fn usage(&self) -> String {
-        let forms = self.overloads.split(';').map(|form| {
+        let forms = self.overload_signatures.split(';').map(|form| {
             let (takes, _) = form.split_once("->").unwrap_or((form, ""));
             format!("{}({})", self.name, takes.trim())
         });

@@ -90,7 +90,8 @@ fn parse_type_pattern(text: &str) -> TypePattern {
     })
 }
 
-/// Returns the cost of converting an argument to a pattern, or `None` if it does not match.
+/// Matches an argument's type against a parameter's type pattern, binding any type variables. Returns the cost of the
+/// implicit cast that is needed, or `None` if the type does not match.
 fn unify(pattern: &TypePattern, argument: &Type, bindings: &mut TypeVarBindings) -> Option<u32> {
     match (pattern, argument) {
         (_, Type::Null) => Some(0),
@@ -143,7 +144,7 @@ mod tests {
     use crate::types::Type;
 
     #[test]
-    fn overload_that_needs_the_smallest_type_conversion_is_chosen() {
+    fn overload_with_cheapest_implicit_cast_is_chosen() {
         let result =
             |forms: &str, arguments: &[Type]| best_overload(forms, arguments).map(|signature| signature.result);
         assert_eq!(result("DOUBLE -> DOUBLE; BIGINT -> BIGINT", &[Type::Int]), Some(Type::BigInt));

@@ -8,7 +8,7 @@ use crate::value::Value;
 use regex::Regex;
 use std::cell::RefCell;
 
-pub(super) const ALL: &[Function] = &[
+pub(super) const TEXT_FUNCTIONS: &[Function] = &[
     Function::new("LCASE", "STRING -> STRING", "converts to lowercase", |a, _| {
         Some(str_arg(a, 0).to_lowercase().into())
     }),
@@ -32,7 +32,7 @@ pub(super) const ALL: &[Function] = &[
         "concatenates the arguments, ignoring NULLs",
         |a, _| join(a, &Value::Null),
     )
-    .with_result_bytes(total_len)
+    .with_size_estimator(total_len)
     .accepting_null(),
     Function::new(
         "CONCAT_WS",
@@ -40,7 +40,7 @@ pub(super) const ALL: &[Function] = &[
         "concatenates the arguments, using the first as the separator",
         |a, _| if a[0].is_null() { None } else { join(&a[1..], &a[0]) },
     )
-    .with_result_bytes(|a| total_len(&a[1..]) + arg_len(a, 0) * a.len())
+    .with_size_estimator(|a| total_len(&a[1..]) + arg_len(a, 0) * a.len())
     .accepting_null(),
     Function::new(
         "SUBSTRING",
@@ -54,7 +54,7 @@ pub(super) const ALL: &[Function] = &[
         "splits at a delimiter",
         split,
     )
-    .with_result_bytes(|a| if arg_len(a, 1) == 0 { arg_len(a, 0) * size_of::<Value>() } else { 0 }),
+    .with_size_estimator(|a| if arg_len(a, 1) == 0 { arg_len(a, 0) * size_of::<Value>() } else { 0 }),
     Function::new(
         "SPLIT_TO_MAP",
         "STRING, STRING, STRING -> MAP<STRING, STRING>",
@@ -64,7 +64,7 @@ pub(super) const ALL: &[Function] = &[
     Function::new("REPLACE", "STRING, STRING, STRING -> STRING", "replaces every occurrence of a substring", |a, _| {
         Some(str_arg(a, 0).replace(str_arg(a, 1), str_arg(a, 2)).into())
     })
-    .with_result_bytes(|a| str_arg(a, 0).matches(str_arg(a, 1)).count().saturating_mul(arg_len(a, 2))),
+    .with_size_estimator(|a| str_arg(a, 0).matches(str_arg(a, 1)).count().saturating_mul(arg_len(a, 2))),
     Function::new(
         "INSTR",
         "STRING, STRING, INT?, INT? -> INT",
@@ -74,11 +74,11 @@ pub(super) const ALL: &[Function] = &[
     Function::new("LPAD", "STRING, INT, STRING -> STRING; BYTES, INT, BYTES -> BYTES", "pads on the left", |a, _| {
         pad(a, true)
     })
-    .with_result_bytes(padded_len),
+    .with_size_estimator(padded_len),
     Function::new("RPAD", "STRING, INT, STRING -> STRING; BYTES, INT, BYTES -> BYTES", "pads on the right", |a, _| {
         pad(a, false)
     })
-    .with_result_bytes(padded_len),
+    .with_size_estimator(padded_len),
     Function::new(
         "CHR",
         "INT -> STRING; STRING -> STRING",
@@ -98,7 +98,7 @@ pub(super) const ALL: &[Function] = &[
     Function::new(
         "ELT",
         "INT, STRING, STRING.. -> STRING",
-        "the string at the given position in the remaining arguments",
+        "the nth of the string arguments, where n is the first argument",
         |a, _| a.get(usize::try_from(i64_arg(a, 0)?).ok().filter(|at| *at > 0)?).cloned(),
     )
     .accepting_null(),
@@ -109,16 +109,16 @@ pub(super) const ALL: &[Function] = &[
         |a, _| Some(str_arg(a, 0).chars().map(mask_char).collect::<String>().into()),
     ),
     Function::new("MASK_LEFT", "STRING, INT -> STRING", "masks the first n characters", |a, _| {
-        mask_part(a, |at, _, n| at < n)
+        mask_selected_chars(a, |at, _, n| at < n)
     }),
     Function::new("MASK_RIGHT", "STRING, INT -> STRING", "masks the last n characters", |a, _| {
-        mask_part(a, |at, length, n| at + n >= length)
+        mask_selected_chars(a, |at, length, n| at + n >= length)
     }),
     Function::new("MASK_KEEP_LEFT", "STRING, INT -> STRING", "masks all but the first n characters", |a, _| {
-        mask_part(a, |at, _, n| at >= n)
+        mask_selected_chars(a, |at, _, n| at >= n)
     }),
     Function::new("MASK_KEEP_RIGHT", "STRING, INT -> STRING", "masks all but the last n characters", |a, _| {
-        mask_part(a, |at, length, n| at + n < length)
+        mask_selected_chars(a, |at, length, n| at + n < length)
     }),
     Function::new(
         "REGEXP_EXTRACT",
@@ -146,7 +146,7 @@ pub(super) const ALL: &[Function] = &[
     Function::new("REGEXP_REPLACE", "STRING, STRING, STRING -> STRING", "replaces every match of a pattern", |a, _| {
         with_regex(str_arg(a, 1), |regex| Some(regex.replace_all(str_arg(a, 0), str_arg(a, 2)).as_ref().into()))
     })
-    .with_result_bytes(max_replaced_len),
+    .with_size_estimator(max_replaced_len),
     Function::new(
         "REGEXP_SPLIT_TO_ARRAY",
         "STRING, STRING -> ARRAY<STRING>",
@@ -195,7 +195,7 @@ pub(super) const ALL: &[Function] = &[
             Some(items.iter().map(|item| format_value(item, &Type::Null)).collect::<Vec<_>>().join(between).into())
         },
     )
-    .with_result_bytes(|a| arg_len(a, 0).saturating_mul(arg_len(a, 1)))
+    .with_size_estimator(|a| arg_len(a, 0).saturating_mul(arg_len(a, 1)))
     .accepting_null(),
 ];
 
@@ -369,7 +369,7 @@ fn mask_char(ch: char) -> char {
     }
 }
 
-fn mask_part(arguments: &[Value], is_masked: impl Fn(usize, usize, usize) -> bool) -> Option<Value> {
+fn mask_selected_chars(arguments: &[Value], is_masked: impl Fn(usize, usize, usize) -> bool) -> Option<Value> {
     let (text, count) = (str_arg(arguments, 0), usize::try_from(i64_arg(arguments, 1)?).ok()?);
     let length = text.chars().count();
     let ch = |(at, ch): (usize, char)| if is_masked(at, length, count) { mask_char(ch) } else { ch };

@@ -3,7 +3,7 @@
 use super::{Function, str_arg};
 use crate::value::Value;
 
-pub(super) const ALL: &[Function] = &[
+pub(super) const URL_FUNCTIONS: &[Function] = &[
     Function::new("URL_ENCODE_PARAM", "STRING -> STRING", "URL-encodes a string", |a, _| {
         Some(encode(str_arg(a, 0)).into())
     }),
@@ -50,7 +50,7 @@ struct Url<'a> {
     fragment: Option<&'a str>,
 }
 
-fn split_optional(text: &str, at: char) -> (&str, Option<&str>) {
+fn split_optional_suffix(text: &str, at: char) -> (&str, Option<&str>) {
     text.split_once(at).map_or((text, None), |(before, after)| (before, Some(after)))
 }
 
@@ -60,13 +60,13 @@ impl Url<'_> {
         if text.contains([' ', '<', '>', '"']) {
             return None;
         }
-        let (text, fragment) = split_optional(text, '#');
-        let (text, query) = split_optional(text, '?');
+        let (text, fragment) = split_optional_suffix(text, '#');
+        let (text, query) = split_optional_suffix(text, '?');
         let Some((protocol, rest)) = text.split_once("://") else {
             return Some(Url { protocol: None, host: None, port: None, path: text, query, fragment });
         };
         let (authority, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
-        let (host, port) = split_optional(authority.rsplit('@').next()?, ':');
+        let (host, port) = split_optional_suffix(authority.rsplit('@').next()?, ':');
         Some(Url { protocol: Some(protocol), host: Some(host), port, path, query, fragment })
     }
 }

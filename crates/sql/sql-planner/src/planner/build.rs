@@ -5,11 +5,11 @@
 
 use crate::ast::{JoinKind, WindowKind};
 use crate::expr::Expr;
-use crate::formats::{Format, Layout};
+use crate::formats::{Format, SerdeLayout};
 use crate::planner::plan::{GroupByStep, Plan};
-use crate::planner::reader::{KeyRowDecoder, SourceReader, split_window};
+use crate::planner::reader::{KeyRowDecoder, SourceReader, split_window_suffix};
 use crate::planner::relation::{JoinStrategy, JoinedRelation, Relation, RelationNode};
-use crate::source::{PSEUDO_COLUMNS, Source, Windowing};
+use crate::source::{KeyWindowType, PSEUDO_COLUMNS, Source};
 use crate::value::{Row, Value};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -24,10 +24,10 @@ mod subqueries;
 mod unions;
 
 /// A serialized key.
-pub(crate) type Key = Vec<u8>;
+pub(crate) type SerializedKey = Vec<u8>;
 
-type RowStream = KStream<Key, Option<Row>>;
-type RowTable = KTable<Key, Row>;
+type RowStream = KStream<SerializedKey, Option<Row>>;
+type RowTable = KTable<SerializedKey, Row>;
 
 /// The stream or table produced by a plan node.
 enum StreamOrTable {
@@ -53,17 +53,17 @@ impl StreamOrTable {
 /// The intermediate rows from which a plan's output columns are computed: a stream, a table or a windowed table.
 enum ResultRows {
     StreamOrTable(StreamOrTable),
-    Windows(KTable<Windowed<Key>, Row>),
+    Windows(KTable<Windowed<SerializedKey>, Row>),
 }
 
 /// A key that may be windowed.
 pub(crate) trait MaybeWindowedKey: Clone + Send + Sync + 'static {
-    fn key(&self) -> &Key;
+    fn key(&self) -> &SerializedKey;
     fn window(&self) -> Option<(Timestamp, Timestamp)>;
 }
 
-impl MaybeWindowedKey for Key {
-    fn key(&self) -> &Key {
+impl MaybeWindowedKey for SerializedKey {
+    fn key(&self) -> &SerializedKey {
         self
     }
 
@@ -72,8 +72,8 @@ impl MaybeWindowedKey for Key {
     }
 }
 
-impl MaybeWindowedKey for Windowed<Key> {
-    fn key(&self) -> &Key {
+impl MaybeWindowedKey for Windowed<SerializedKey> {
+    fn key(&self) -> &SerializedKey {
         &self.key
     }
 
@@ -88,18 +88,23 @@ pub(crate) trait ResultSink {
 }
 
 /// Topology builder. Names state stores explicitly, so that they are found again after an engine upgrade.
-struct Builder<'a> {
+struct PlanTopologyBuilder<'a> {
     topology: &'a StreamsBuilder,
     stores: u32,
     skipped_record_count: Arc<AtomicU64>,
-    /// Whether the relation being built is, or is part of, one side of a join.
-    is_joining: bool,
+    /// Whether the builder is currently building an input of a join, at any depth.
+    is_inside_join: bool,
 }
 
 /// Adds a plan to the topology and passes its results to `end`.
-pub(crate) fn build(topology: &StreamsBuilder, plan: &Plan, end: impl ResultSink) {
-    match (Builder { topology, stores: 0, skipped_record_count: plan.skipped_record_count.clone(), is_joining: false })
-        .build_plan(plan)
+pub(crate) fn add_plan_to_topology(topology: &StreamsBuilder, plan: &Plan, end: impl ResultSink) {
+    match (PlanTopologyBuilder {
+        topology,
+        stores: 0,
+        skipped_record_count: plan.skipped_record_count.clone(),
+        is_inside_join: false,
+    })
+    .build_plan(plan)
     {
         ResultRows::StreamOrTable(StreamOrTable::Events(events)) => end.consume(&events),
         ResultRows::StreamOrTable(StreamOrTable::Rows(rows)) => end.consume(&rows.to_stream()),
@@ -137,22 +142,22 @@ fn apply_table_functions(events: &RowStream, makers: Vec<Expr>, width: usize) ->
 }
 
 /// Evaluates and serializes a key. Returns `None` if any part is `NULL`.
-fn eval_key(key: &Layout, by: &[Expr], row: &[Value]) -> Option<Key> {
+fn eval_key(key: &SerdeLayout, by: &[Expr], row: &[Value]) -> Option<SerializedKey> {
     let parts: Vec<Value> = by.iter().map(|one| one.eval_or_null(row)).collect();
     if parts.iter().any(Value::is_null) { None } else { key.encode_without_schema(&parts) }
 }
 
-impl Builder<'_> {
+impl PlanTopologyBuilder<'_> {
     fn next_store_name(&mut self, kind: &str) -> String {
         self.stores += 1;
         format!("{kind}-{}", self.stores)
     }
 
-    /// Runs `build` with `is_joining` set, so that the relations it builds are treated as inputs of a join.
+    /// Runs `build` with `is_inside_join` set, so that the relations it builds are treated as inputs of a join.
     fn build_join_sides<T>(&mut self, build: impl FnOnce(&mut Self) -> T) -> T {
-        let before = std::mem::replace(&mut self.is_joining, true);
+        let before = std::mem::replace(&mut self.is_inside_join, true);
         let built = build(self);
-        self.is_joining = before;
+        self.is_inside_join = before;
         built
     }
 
@@ -196,7 +201,7 @@ impl Builder<'_> {
         match &relation.node {
             RelationNode::Source(source, used) => self.build_source(source, used),
             RelationNode::Join(join) => self.build_join(join),
-            RelationNode::LatestWindows(windows) => self.build_latest_windows(windows),
+            RelationNode::LatestWindowPerKey(windows) => self.build_latest_window_table(windows),
             RelationNode::Queries(plans) => self.build_union(plans),
             RelationNode::KeyedUnion(plans) => self.build_keyed_union(plans),
             RelationNode::Distinct(all) => self.build_distinct(all),
@@ -219,7 +224,7 @@ impl Builder<'_> {
         // The source topic is partitioned by key bytes that include a schema ID, but the other side of the join is
         // partitioned by the JSON form of the key, so equal keys can be in different partitions. Selecting the key
         // again makes the streams library repartition the records before the join.
-        if self.is_joining && source.key_column_count() > 0 && matches!(source.key.format, Format::SchemaBased(_)) {
+        if self.is_inside_join && source.key_column_count() > 0 && matches!(source.key.format, Format::SchemaBased(_)) {
             events = events.select_key(|key, _| key.cloned());
         }
         if source.is_table {
@@ -231,7 +236,7 @@ impl Builder<'_> {
 
     /// Converts a windowed table to a table that holds only the latest window of each key. When a window is deleted,
     /// the key is removed from the new table unless the key has a newer window.
-    fn build_latest_windows(&mut self, windows: &Relation) -> StreamOrTable {
+    fn build_latest_window_table(&mut self, windows: &Relation) -> StreamOrTable {
         let StreamOrTable::Rows(rows) = self.build_relation(windows) else {
             unreachable!("LATEST applies only to tables")
         };
@@ -240,16 +245,16 @@ impl Builder<'_> {
             .zip(index_of(PSEUDO_COLUMNS[3]))
             .expect("windowed rows should have both pseudocolumns");
         let (keys, windowing) = (KeyRowDecoder::new(windows), windows.window);
-        let bare = move |key: Option<&Key>, row: &Option<Row>| {
+        let bare = move |key: Option<&SerializedKey>, row: &Option<Row>| {
             let key = key?;
-            let (bare, _) = split_window(key, windowing)?;
+            let (bare, _) = split_window_suffix(key, windowing)?;
             // Represent a deletion as a row decoded from the key alone. Such a row has no timestamp, so the filter
             // below removes it.
             let row = row.clone().or_else(|| keys.decode_row(key).map(Row))?;
             Some((bare.to_vec(), row))
         };
         let by_key = rows.to_stream().map(move |key, row| bare(key, row).unzip());
-        let newest = move |_: &Key, row: &Option<Row>, known: Row| match row {
+        let newest = move |_: &SerializedKey, row: &Option<Row>, known: Row| match row {
             Some(row) if known.0.is_empty() || row.0[start] >= known.0[start] => row.clone(),
             _ => known,
         };
@@ -333,7 +338,7 @@ impl Builder<'_> {
                 if matches!(join.strategy, JoinStrategy::ForeignKey) =>
             {
                 let (key, by) = (join.key.clone(), join.join_key_exprs[0].clone());
-                let named = move |_: &Key, row: &Row| eval_key(&key, &by, &row.0);
+                let named = move |_: &SerializedKey, row: &Row| eval_key(&key, &by, &row.0);
                 StreamOrTable::Rows(match join.kind {
                     JoinKind::Inner => left.join_foreign_key(&right, named, move |a, b| both(Some(a), Some(b))),
                     _ => left.left_join_foreign_key(&right, named, move |a, b| both(Some(a), b)),
@@ -354,9 +359,9 @@ impl Builder<'_> {
 
     fn build_group_by(&mut self, flow: StreamOrTable, plan: &Plan, group: &GroupByStep) -> ResultRows {
         let (key, by) = (group.key.clone(), group.group_exprs.clone());
-        let keeps_nulls = group.keeps_nulls;
+        let keeps_nulls = group.keeps_null_groups;
         let key_of = move |row: &Row| match () {
-            () if by.is_empty() => Some(Key::new()),
+            () if by.is_empty() => Some(SerializedKey::new()),
             () if keeps_nulls => {
                 key.encode_without_schema(&by.iter().map(|one| one.eval_or_null(&row.0)).collect::<Vec<_>>())
             }
@@ -369,11 +374,11 @@ impl Builder<'_> {
         match flow {
             StreamOrTable::Rows(rows) => {
                 let groups = rows.group_by(move |_, row| (key_of(row), row.clone()));
-                let add = move |_: &Key, row: &Row, mut state: Row| {
+                let add = move |_: &SerializedKey, row: &Row, mut state: Row| {
                     adds.iter().zip(&mut state.0).for_each(|(call, state)| call.add(state, &row.0));
                     state
                 };
-                let undo = move |_: &Key, row: &Row, mut state: Row| {
+                let undo = move |_: &SerializedKey, row: &Row, mut state: Row| {
                     undoes.iter().zip(&mut state.0).for_each(|(call, state)| call.retract(state, &row.0));
                     state
                 };
@@ -391,7 +396,7 @@ impl Builder<'_> {
                     true => events.group_by_key(),
                     false => events.group_by(move |_, row| row.as_ref().and_then(&key_of)),
                 };
-                let add = move |_: &Key, row: &Option<Row>, mut state: Row| {
+                let add = move |_: &SerializedKey, row: &Option<Row>, mut state: Row| {
                     if let Some(row) = row {
                         adds.iter().zip(&mut state.0).for_each(|(call, state)| call.add(state, &row.0));
                     }
@@ -414,23 +419,23 @@ impl Builder<'_> {
     }
 }
 
-/// Used to compute the default grace period of a window, which is this duration minus the window size. With
-/// `EMIT FINAL`, the default grace period is zero instead.
-const DEFAULT_GRACE_BASE: Duration = Duration::from_secs(24 * 3600);
+/// A window's default grace period is this duration minus the window size. With `EMIT FINAL`, the default grace period
+/// is zero instead.
+const DEFAULT_SIZE_PLUS_GRACE: Duration = Duration::from_secs(24 * 3600);
 
 fn aggregate_windows(
-    groups: &KGroupedStream<Key, Option<Row>>,
+    groups: &KGroupedStream<SerializedKey, Option<Row>>,
     group: &GroupByStep,
     start: impl Fn() -> Row + Send + Sync + 'static,
-    add: impl Fn(&Key, &Option<Row>, Row) -> Row + Send + Sync + 'static,
+    add: impl Fn(&SerializedKey, &Option<Row>, Row) -> Row + Send + Sync + 'static,
     store: String,
-) -> KTable<Windowed<Key>, Row> {
+) -> KTable<Windowed<SerializedKey>, Row> {
     let window = group.window.as_ref().expect("the group should have a window");
     let emit = if group.emits_final { EmitStrategy::OnWindowClose } else { EmitStrategy::OnWindowUpdate };
     let grace = |size: Duration| match (window.grace, group.emits_final) {
         (Some(grace), _) => grace,
         (None, true) => Duration::ZERO,
-        (None, false) => DEFAULT_GRACE_BASE.saturating_sub(size),
+        (None, false) => DEFAULT_SIZE_PLUS_GRACE.saturating_sub(size),
     };
     match window.window_kind {
         WindowKind::Tumbling(size) => groups
@@ -443,7 +448,7 @@ fn aggregate_windows(
         }
         WindowKind::Session(gap) => {
             let calls = group.aggregates.clone();
-            let merge = move |_: &Key, a: Row, b: Row| {
+            let merge = move |_: &SerializedKey, a: Row, b: Row| {
                 Row(calls.iter().zip(a.0.into_iter().zip(b.0)).map(|(call, (a, b))| call.merge(a, b)).collect())
             };
             let windows = SessionWindows::of_inactivity_gap(gap).grace(grace(gap));
@@ -498,7 +503,7 @@ fn join_streams(
     let windows = JoinWindows::of_time_difference(before.max(after)).before(before).after(after);
     let windows = match within.grace {
         Some(grace) => windows.grace(grace),
-        None => windows.grace(DEFAULT_GRACE_BASE.saturating_sub(before + after)).emit_unmatched_eagerly(),
+        None => windows.grace(DEFAULT_SIZE_PLUS_GRACE.saturating_sub(before + after)).emit_unmatched_eagerly(),
     };
     match join.kind {
         JoinKind::Inner => left.join(right, move |a, b| Some(both(Some(a), Some(b))), windows),
@@ -509,8 +514,12 @@ fn join_streams(
 }
 
 /// Appends the window timestamps to a serialized key.
-pub(crate) fn append_window(mut key: Key, windowing: Windowing, (start, end): (Timestamp, Timestamp)) -> Key {
-    if windowing == Windowing::Session {
+pub(crate) fn append_window(
+    mut key: SerializedKey,
+    windowing: KeyWindowType,
+    (start, end): (Timestamp, Timestamp),
+) -> SerializedKey {
+    if windowing == KeyWindowType::Session {
         key.extend_from_slice(&end.0.to_be_bytes());
     }
     key.extend_from_slice(&start.0.to_be_bytes());

@@ -1,21 +1,22 @@
 //! The catalog of streams, tables, types and settings, and the execution of statements against it.
 
 use crate::ast::{
-    Assert, ColumnDefinition, CreateHeader, DeclaredColumnRole, ExpressionKind as Written, FromClause, QueryControl,
-    Select, SelectItem, Statement,
+    AssertStatement, ColumnDefinition, CreateHeader, DeclaredColumnRole, ExpressionKind as Written, FromClause,
+    QueryControl, Select, SelectItem, Statement,
 };
 use crate::compile::{Compiler, UserDefinedTypes, suggest_name};
 use crate::error::{Result, SqlError, error_at};
 use crate::expr::{Clock, Expr};
 use crate::formats::{Format, Registry, SchemaLookup};
 use crate::lexer::{TokenType as TokenKind, substitute_variables, tokenize};
-use crate::names::Name;
+use crate::names::Identifier;
 use crate::parser::Parser;
 use crate::planner::plan::{Plan, plan_query};
 use crate::planner::query::{PersistentQuery, TransientQuery, UnresolvedQuery};
 use crate::planner::relation::SourceResolver;
 use crate::source::{
-    FormatDefaults, PSEUDO_COLUMNS, Source, WithOptions, build_declared_source, columns_with_role, resolve_columns,
+    FormatDefaults, PSEUDO_COLUMNS, Source, WithClauseOptions, build_declared_source, columns_with_role,
+    resolve_columns,
 };
 use crate::types::{Type, quote_identifier};
 use crate::value::Value;
@@ -64,7 +65,7 @@ pub enum StatementOutcome {
     /// No action is needed. Contains a status message.
     Done(String),
     /// A stream or table was declared. Create its topic if it specifies a partition count and the topic does not exist.
-    Declared(Arc<Source>),
+    SourceDeclared(Arc<Source>),
     /// Display a tabular listing, such as the output of `SHOW` or `DESCRIBE`.
     Table {
         /// The kind of listing.
@@ -88,7 +89,7 @@ pub enum StatementOutcome {
         query: Option<String>,
     },
     /// Start a persistent query, which writes to a topic.
-    Persistent(Arc<PersistentQuery>),
+    StartPersistentQuery(Arc<PersistentQuery>),
     /// The result of a `SELECT` without `FROM`.
     Row {
         /// The column names and types.
@@ -97,7 +98,7 @@ pub enum StatementOutcome {
         row: Vec<Value>,
     },
     /// Run a transient query and return its results to the client.
-    Transient(Arc<TransientQuery>),
+    RunTransientQuery(Arc<TransientQuery>),
     /// Produce a record.
     Insert(InsertedRecord),
     /// Assert that the given record is the next record in its topic. Used only in tests.
@@ -189,7 +190,7 @@ impl Catalog {
 
     /// Sets the schema registry, which is needed to read records that carry a schema ID.
     #[must_use]
-    pub fn with_schemas(self, schemas: Arc<dyn SchemaLookup>) -> Catalog {
+    pub fn with_schema_lookup(self, schemas: Arc<dyn SchemaLookup>) -> Catalog {
         Catalog { registry: Some(Registry::new(schemas)), ..self }
     }
 
@@ -209,7 +210,7 @@ impl Catalog {
     /// # Errors
     ///
     /// Fails if a value carries a schema ID and the registry cannot be queried.
-    pub fn infer_stream(&mut self, name: &str, topic: &str, samples: &[crate::Sample<'_>]) -> Result<()> {
+    pub fn infer_stream(&mut self, name: &str, topic: &str, samples: &[crate::SampleRecord<'_>]) -> Result<()> {
         if let Some((registry, value)) = self.registry.as_ref().zip(samples.iter().find_map(|(_, value)| *value)) {
             registry.fetch_schema_for(value).map_err(|reason| SqlError::new(0, reason))?;
         }
@@ -289,7 +290,7 @@ impl Catalog {
         Ok(FormatDefaults {
             key: format("ksql.persistence.default.format.key")?.unwrap_or(Format::Kafka),
             value: format("ksql.persistence.default.format.value")?,
-            is_wrapped: self.setting_value("ksql.persistence.wrap.single.values") != Some("false"),
+            wraps_single_value: self.setting_value("ksql.persistence.wrap.single.values") != Some("false"),
             registry: self.registry.clone(),
             is_restoring: self.is_restoring,
         })
@@ -309,7 +310,7 @@ impl Catalog {
         }
     }
 
-    /// Executes a statement that was accepted earlier, such as a [`Source::declaration`]. The schema registry is not
+    /// Executes a statement that was accepted earlier, such as a [`Source::to_create_statement`]. The schema registry is not
     /// queried, so schemas registered after the original execution do not add columns.
     ///
     /// # Errors
@@ -327,8 +328,8 @@ impl Catalog {
         let done = |text: String| Ok(StatementOutcome::Done(text));
         match statement {
             Statement::CreateSource(create, columns) => self.create_source(&create, &columns),
-            Statement::CreateAs(create, select) => self.create_as(&create, &select, text),
-            Statement::InsertSelect(name, select) => self.insert_select(&name, &select, text),
+            Statement::CreateAs(create, select) => self.execute_create_as(&create, &select, text),
+            Statement::InsertSelect(name, select) => self.execute_insert_select(&name, &select, text),
             Statement::InsertValues { name, columns, values } => {
                 self.build_insert_record(&name, &columns, &values).map(StatementOutcome::Insert)
             }
@@ -377,7 +378,7 @@ impl Catalog {
             }
             Statement::Select(select) if select.from.name.text.is_empty() => self.eval_select_without_from(&select),
             Statement::Select(select) => {
-                self.plan_transient(&select).map(|transient| StatementOutcome::Transient(Arc::new(transient)))
+                self.plan_transient(&select).map(|transient| StatementOutcome::RunTransientQuery(Arc::new(transient)))
             }
             Statement::Print { topic, from_beginning, limit } => {
                 Ok(StatementOutcome::Print { topic: topic.text, from_beginning, limit })
@@ -401,7 +402,7 @@ impl Catalog {
         Ok(StatementOutcome::Row { columns, row })
     }
 
-    fn lookup_source(&self, name: &Name) -> Result<&Arc<Source>> {
+    fn lookup_source(&self, name: &Identifier) -> Result<&Arc<Source>> {
         if name.text.is_empty() {
             return error_at(name.position, "missing FROM clause; specify a stream, table or topic");
         }
@@ -411,8 +412,10 @@ impl Catalog {
                 let known: Vec<&str> = self.sources.keys().map(String::as_str).collect();
                 let quoted = known.iter().find(|known| known.eq_ignore_ascii_case(&name.text));
                 let near = match quoted {
-                    Some(known) if **known != known.to_uppercase() => format!("; write `{known}`, in quotes"),
-                    Some(known) => format!("; write {known}, without quotes"),
+                    Some(known) if **known != known.to_uppercase() => {
+                        format!("; did you mean the quoted name `{known}`?")
+                    }
+                    Some(known) => format!("; did you mean {known}, without quotes?"),
                     None => suggest_name(&name.text, &known),
                 };
                 let message = format!("unknown stream or table {}{near}", name.text);
@@ -426,7 +429,7 @@ impl Catalog {
         if self.should_keep_existing(create)? {
             return Ok(StatementOutcome::Done(format!("{} already exists", created.name)));
         }
-        self.register_source(create, created).map(StatementOutcome::Declared)
+        self.register_source(create, created).map(StatementOutcome::SourceDeclared)
     }
 
     /// Returns true if the stream or table already exists and the statement has `IF NOT EXISTS`. Fails if it already
@@ -459,7 +462,7 @@ impl Catalog {
 
     fn drop_source(
         &mut self,
-        name: &Name,
+        name: &Identifier,
         is_table: bool,
         if_exists: bool,
         delete_topic: bool,
@@ -476,7 +479,7 @@ impl Catalog {
         if delete_topic && source.is_read_only {
             return error_at(
                 name.position,
-                format!("cannot delete the topic of {}: a SOURCE does not own its topic", name.text),
+                format!("cannot delete the topic of {}, because it was declared as a read-only SOURCE", name.text),
             );
         }
         self.sources.remove(&name.text);
@@ -488,12 +491,20 @@ impl Catalog {
         })
     }
 
-    fn execute_alter(&mut self, name: &Name, is_table: bool, columns: &[ColumnDefinition]) -> Result<StatementOutcome> {
+    fn execute_alter(
+        &mut self,
+        name: &Identifier,
+        is_table: bool,
+        columns: &[ColumnDefinition],
+    ) -> Result<StatementOutcome> {
         let source = self.lookup_source(name)?.clone();
         if source.is_table != is_table || source.is_read_only {
             return error_at(
                 name.position,
-                format!("cannot alter {}: it is a SOURCE, or STREAM/TABLE does not match its type", name.text),
+                format!(
+                    "cannot alter {}: either it is a read-only SOURCE, or the statement names the wrong kind (STREAM or TABLE)",
+                    name.text
+                ),
             );
         }
         let mut altered = (*source).clone();
@@ -533,7 +544,7 @@ impl Catalog {
         let open = |inner| Box::new(UnresolvedQuery { select: select.clone(), catalog: self.clone(), inner });
         Ok(TransientQuery {
             open: Some(inner).filter(|inner| !inner.is_empty()).map(open),
-            ..self.plan_resolved(&known)?
+            ..self.plan_resolved_transient(&known)?
         })
     }
 
@@ -553,7 +564,7 @@ impl Catalog {
     }
 
     /// Plans a transient query that has no unresolved subqueries.
-    pub(crate) fn plan_resolved(&self, select: &Select) -> Result<TransientQuery> {
+    pub(crate) fn plan_resolved_transient(&self, select: &Select) -> Result<TransientQuery> {
         let mut plan = self.plan(select, false)?;
         if let Some(one) = select.partition_by.first() {
             return error_at(one.pos, "PARTITION BY applies only to queries that write to a topic; remove it");
@@ -583,17 +594,17 @@ impl Catalog {
         Ok(TransientQuery { plan, is_push, columns, keys, open: None })
     }
 
-    fn execute_assert(&self, assert: Assert) -> Result<StatementOutcome> {
+    fn execute_assert(&self, assert: AssertStatement) -> Result<StatementOutcome> {
         match assert {
-            Assert::Values { name, columns, values } => {
+            AssertStatement::Values { name, columns, values } => {
                 self.build_insert_record(&name, &columns, &values).map(StatementOutcome::AssertRecord)
             }
-            Assert::Topic { name } => {
+            AssertStatement::Topic { name } => {
                 Err(SqlError::unsupported(name.position, "ASSERT TOPIC is not supported yet; use SHOW TOPICS"))
             }
-            Assert::Source { name, is_table, columns, settings } => {
+            AssertStatement::Source { name, is_table, columns, settings } => {
                 let source = self.lookup_source(&name)?;
-                WithOptions::new(name.position, &settings)?;
+                WithClauseOptions::new(name.position, &settings)?;
                 let expected = resolve_columns(&columns, is_table, &self.types)?;
                 let expected = expected.iter().map(|column| (&column.name, &column.data_type, &column.role));
                 let is_same =
@@ -640,7 +651,10 @@ fn check_replacement(at: usize, old: &Source, created: &Source) -> Result<()> {
     if !created.value.columns.starts_with(&old.value.columns) {
         return error_at(
             at,
-            format!("replacing {name} can only append columns; its schema is {}", old.format_columns()),
+            format!(
+                "CREATE OR REPLACE can only append columns to {name}; its current columns are {}",
+                old.format_columns()
+            ),
         );
     }
     Ok(())

@@ -27,7 +27,7 @@ pub struct SourceRecord<'a> {
 
 /// Number of low bits of a packed offset that hold the record's real offset; the higher bits hold its partition.
 /// Packing is needed because one task reads all partitions of a topic as if they were a single partition.
-pub(crate) const OFFSET_BITS: u32 = 47;
+pub(crate) const PACKED_OFFSET_BITS: u32 = 47;
 
 /// A record in transit between two subtopologies.
 struct InTransitRecord {
@@ -45,7 +45,7 @@ pub struct LocalQueryRunner {
     tasks: Vec<Task>,
     /// Index of the task that reads each topic.
     task_by_topic: Vec<Option<usize>>,
-    globals: GlobalStores,
+    global_stores: GlobalStores,
     in_transit: VecDeque<InTransitRecord>,
     uncommitted_count: u32,
 }
@@ -73,9 +73,9 @@ impl LocalQueryRunner {
             }
             tasks.push(task);
         }
-        let globals = GlobalStores::new(&topology, open);
+        let global_stores = GlobalStores::new(&topology, open);
         let (query, in_transit) = (query.clone(), VecDeque::new());
-        Ok(LocalQueryRunner { query, topology, tasks, task_by_topic, globals, in_transit, uncommitted_count: 0 })
+        Ok(LocalQueryRunner { query, topology, tasks, task_by_topic, global_stores, in_transit, uncommitted_count: 0 })
     }
 
     /// Returns the index of a topic, for [`LocalQueryRunner::process_event`].
@@ -95,7 +95,7 @@ impl LocalQueryRunner {
         event: &SourceRecord<'_>,
         found: &mut impl FnMut(ResultUpdate),
     ) -> Result<(), TaskError> {
-        let offset = Offset(event.offset | i64::from(event.partition) << OFFSET_BITS);
+        let offset = Offset(event.offset | i64::from(event.partition) << PACKED_OFFSET_BITS);
         let SourceRecord { key, value, headers, .. } = *event;
         // Records in Kafka's oldest message format have no timestamp.
         let timestamp = Timestamp(event.timestamp.max(0));
@@ -114,7 +114,7 @@ impl LocalQueryRunner {
         found: &mut impl FnMut(ResultUpdate),
     ) -> Result<(), TaskError> {
         let Some(id) = self.task_by_topic.get(topic).copied().flatten() else { return Ok(()) };
-        match self.tasks[id].process(&self.globals, topic, incoming, Timestamp(0)) {
+        match self.tasks[id].process(&self.global_stores, topic, incoming, Timestamp(0)) {
             Err(TaskError::Record(_)) => {}
             outcome => outcome?,
         }
@@ -167,12 +167,12 @@ impl LocalQueryRunner {
     pub fn flush(&mut self, found: &mut impl FnMut(ResultUpdate)) -> Result<(), TaskError> {
         // Flushing a task can feed records to another task, which can in turn feed the next.
         for id in 0..self.tasks.len() {
-            self.tasks[id].flush(&self.globals, Timestamp(0))?;
+            self.tasks[id].flush(&self.global_stores, Timestamp(0))?;
             self.drain_task_output(id, found);
             self.process_in_transit(found)?;
         }
         for id in 0..self.tasks.len() {
-            self.tasks[id].flush(&self.globals, Timestamp(0))?;
+            self.tasks[id].flush(&self.global_stores, Timestamp(0))?;
             self.drain_task_output(id, found);
         }
         self.commit();

@@ -5,10 +5,10 @@ use crate::ast::{Emit, Expression, ExpressionKind as Written, FromClause, Select
 use crate::compile::{CallResolver, Column, ColumnRole, Compiler, UserDefinedTypes};
 use crate::error::{Result, SqlError, error_at};
 use crate::expr::{Clock, Expr, ExprKind};
-use crate::formats::{Format, Layout};
+use crate::formats::{Format, SerdeLayout};
 use crate::planner::reader::KeyRowDecoder;
 use crate::planner::relation::{Relation, SourceResolver};
-use crate::source::{PSEUDO_COLUMNS, Windowing};
+use crate::source::{KeyWindowType, PSEUDO_COLUMNS};
 use crate::types::Type;
 use crate::value::Value;
 use std::sync::Arc;
@@ -30,8 +30,8 @@ pub(crate) struct Plan {
     /// The key expressions of `PARTITION BY`, if present.
     pub(crate) partition: Option<Vec<Expr>>,
     pub(crate) columns: Vec<ResultColumn>,
-    /// For each key column, the expressions whose value equals that column. They are evaluated against the same input
-    /// row as `columns`.
+    /// For each key column, the expressions that are known to have the same value as that column. They are evaluated
+    /// against the same input row as `columns`.
     pub(crate) keys: Vec<Vec<Expr>>,
     pub(crate) order_by: Vec<(Expr, bool)>,
     pub(crate) limit: Option<usize>,
@@ -48,8 +48,8 @@ pub(crate) struct GroupByStep {
     /// Whether the records are already keyed by the grouping expressions.
     pub(crate) is_keyed_by_group: bool,
     /// Whether rows with a `NULL` grouping column are kept. `DISTINCT` keeps them; `GROUP BY` drops them.
-    pub(crate) keeps_nulls: bool,
-    pub(crate) key: Layout,
+    pub(crate) keeps_null_groups: bool,
+    pub(crate) key: SerdeLayout,
     pub(crate) aggregates: Vec<AggregateCall>,
     pub(crate) window: Option<Window>,
     pub(crate) emits_final: bool,
@@ -84,7 +84,7 @@ impl Plan {
     }
 
     /// Returns the layout of result keys inside the topology, before they are written to a topic.
-    pub(crate) fn result_key(&self) -> &Layout {
+    pub(crate) fn result_key(&self) -> &SerdeLayout {
         match &self.group {
             Some(group) if !group.is_keyed_by_group => &group.key,
             _ => &self.relation.key,
@@ -92,11 +92,11 @@ impl Plan {
     }
 
     /// Returns the window type of the result keys.
-    pub(crate) fn windowing(&self) -> Option<Windowing> {
+    pub(crate) fn windowing(&self) -> Option<KeyWindowType> {
         match &self.group {
             Some(group) => group.window.as_ref().map(|window| match window.window_kind {
-                WindowKind::Session(_) => Windowing::Session,
-                WindowKind::Tumbling(size) | WindowKind::Hopping(size, _) => Windowing::Time(size),
+                WindowKind::Session(_) => KeyWindowType::Session,
+                WindowKind::Tumbling(size) | WindowKind::Hopping(size, _) => KeyWindowType::Time(size),
             }),
             None if self.partition.is_some() => None,
             None => self.relation.window,
@@ -126,7 +126,7 @@ pub(crate) fn plan_query(sources: &dyn SourceResolver, select: &Select, is_persi
         ..Select::new(
             select.pos,
             vec![(select.pos, SelectItem::Wildcard)],
-            FromClause::source(select.from.name.clone()),
+            FromClause::from_source(select.from.name.clone()),
         )
     };
     plan_select(Relation::plan_distinct(sources, inner)?, sources, &outer, is_persistent)
@@ -160,7 +160,7 @@ fn plan_select(relation: Relation, sources: &dyn SourceResolver, select: &Select
     if let Some((first, _)) = makers.calls.first()
         && relation.is_table
     {
-        return Err(SqlError::stream_only(*first, "a table function"));
+        return Err(SqlError::requires_stream(*first, "a table function"));
     }
     let mut order_by = Vec::new();
     for (by, descends) in &select.order_by {
@@ -255,7 +255,8 @@ struct WildcardContext<'a> {
     is_persistent: bool,
 }
 
-/// The expanded select list with its column names, and the expressions that form a new key.
+/// A select list after `*` has been expanded, with the context needed to compile it. The last field holds the
+/// expressions that form the new key, if the query changes the key.
 struct SelectList(Vec<(usize, Option<String>, Expression)>, UserDefinedTypes, Clock, Vec<Expr>);
 
 impl WildcardContext<'_> {
@@ -432,7 +433,7 @@ impl CallResolver for TableFunctionCalls {
 
 impl Plan {
     /// Returns, for each key column, the index of the select list column that has the same value.
-    pub(crate) fn selected_keys(&self, at: usize) -> Result<Vec<usize>> {
+    pub(crate) fn selected_key_indexes(&self, at: usize) -> Result<Vec<usize>> {
         let mut found = Vec::new();
         for key_exprs in &self.keys {
             let shows = |expr: &Expr| {
@@ -445,7 +446,9 @@ impl Plan {
                     let (one, name) = (&self.columns[one].name, &other.name);
                     return error_at(
                         other.pos,
-                        format!("{name} selects the key {one} a second time; use AS_VALUE({one}) AS {name}"),
+                        format!(
+                            "column {name} selects the key column {one} a second time; to copy the key into the value, use AS_VALUE({one}) AS {name}"
+                        ),
                     );
                 }
                 None if key_exprs.is_empty() => {

@@ -4,12 +4,12 @@
 use crate::ast::{ExpressionKind as Written, Select};
 use crate::error::SqlError;
 use crate::expr::Expr;
-use crate::formats::Layout;
-use crate::planner::build::{Key, MaybeWindowedKey, ResultSink, append_window, build};
+use crate::formats::SerdeLayout;
+use crate::planner::build::{MaybeWindowedKey, ResultSink, SerializedKey, add_plan_to_topology, append_window};
 use crate::planner::catalog::Catalog;
 use crate::planner::plan::{Plan, empty_row};
-use crate::planner::reader::{KeyRowDecoder, extract_timestamp, split_window};
-use crate::source::{Source, TimeColumn, Windowing};
+use crate::planner::reader::{KeyRowDecoder, extract_timestamp, split_window_suffix};
+use crate::source::{KeyWindowType, Source, TimeColumn};
 use crate::types::Type;
 use crate::value::{Row, Value};
 use std::cmp::Ordering;
@@ -19,7 +19,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use streams_dsl::{Datum, Headers, Invalid, KStream, Processor, ProcessorContext, Record, StreamsBuilder, Topology};
 use types::Timestamp;
 
-type StreamsFailure = streams_dsl::TaskError;
+type StreamsTaskError = streams_dsl::TaskError;
 
 /// A persistent query, which continuously writes its results to a topic.
 #[derive(Debug)]
@@ -70,7 +70,7 @@ impl PersistentQuery {
     /// # Errors
     ///
     /// Fails if the streams library rejects the topology.
-    pub fn state_layout(&self) -> Result<String, Invalid> {
+    pub fn describe_state_layout(&self) -> Result<String, Invalid> {
         let mut text = self.topology("query")?.to_string();
         self.plan.describe_state(&mut text);
         Ok(text)
@@ -92,7 +92,11 @@ impl PersistentQuery {
 
     /// Defines the query's topology.
     pub fn define_topology(&self, builder: &StreamsBuilder) {
-        build(builder, &self.plan, TopicSink { writer: self.writer.clone(), topic: self.into.topic.clone() });
+        add_plan_to_topology(
+            builder,
+            &self.plan,
+            TopicSink { writer: self.writer.clone(), topic: self.into.topic.clone() },
+        );
     }
 
     /// Builds the query's topology.
@@ -113,9 +117,9 @@ pub(crate) enum OutputKey {
     /// The key bytes are passed through unchanged.
     Unchanged,
     /// The key is converted from the first layout to the second.
-    Converted(Layout, Layout),
+    Converted(SerdeLayout, SerdeLayout),
     /// The key is computed from these expressions.
-    Computed(Layout, Vec<Expr>),
+    Computed(SerdeLayout, Vec<Expr>),
 }
 
 /// Serializes result rows to records.
@@ -123,17 +127,21 @@ pub(crate) enum OutputKey {
 pub(crate) struct ResultWriter {
     pub(crate) key: OutputKey,
     pub(crate) values: Vec<Expr>,
-    pub(crate) value: Layout,
+    pub(crate) value: SerdeLayout,
     pub(crate) time: Option<(Expr, TimeColumn)>,
     pub(crate) keys: KeyRowDecoder,
-    pub(crate) window: Option<Windowing>,
+    pub(crate) window: Option<KeyWindowType>,
 }
 
 impl ResultWriter {
-    fn encode_key(&self, key: &Key, window: Option<(Timestamp, Timestamp)>) -> Result<Option<Key>, StreamsFailure> {
+    fn encode_key(
+        &self,
+        key: &SerializedKey,
+        window: Option<(Timestamp, Timestamp)>,
+    ) -> Result<Option<SerializedKey>, StreamsTaskError> {
         let written = match &self.key {
             OutputKey::Converted(from, to) => {
-                let Some((bare, _)) = split_window(key, self.window.filter(|_| window.is_none())) else {
+                let Some((bare, _)) = split_window_suffix(key, self.window.filter(|_| window.is_none())) else {
                     return Ok(None);
                 };
                 let mut parts = vec![Value::Null; from.columns.len()];
@@ -141,7 +149,7 @@ impl ResultWriter {
                     return Ok(None);
                 }
                 let Some(mut written) =
-                    to.encode_for_topic(&parts).map_err(|error| StreamsFailure::Result(error.into()))?
+                    to.encode_for_topic(&parts).map_err(|error| StreamsTaskError::Result(error.into()))?
                 else {
                     return Ok(None);
                 };
@@ -184,7 +192,7 @@ impl<K: MaybeWindowedKey> Processor<K, Option<Row>> for WriteRows {
         &mut self,
         context: &mut ProcessorContext<'_, '_, Self::Key, Self::Value>,
         record: Record<'_, K, Option<Row>>,
-    ) -> Result<(), StreamsFailure> {
+    ) -> Result<(), StreamsTaskError> {
         let writer = &*self.writer;
         let output_key = match &writer.key {
             OutputKey::None => None,
@@ -197,7 +205,7 @@ impl<K: MaybeWindowedKey> Processor<K, Option<Row>> for WriteRows {
                 if parts.len() == 1 && parts[0].is_null() {
                     None
                 } else {
-                    layout.encode_for_topic(&parts).map_err(|error| StreamsFailure::Result(error.into()))?
+                    layout.encode_for_topic(&parts).map_err(|error| StreamsTaskError::Result(error.into()))?
                 }
             }
             _ => match record.key {
@@ -219,7 +227,7 @@ impl<K: MaybeWindowedKey> Processor<K, Option<Row>> for WriteRows {
                 }
                 self.values.clear();
                 self.values.extend(writer.values.iter().map(|one| one.eval_or_null(row)));
-                writer.value.encode_for_topic(&self.values).map_err(|error| StreamsFailure::Result(error.into()))?
+                writer.value.encode_for_topic(&self.values).map_err(|error| StreamsTaskError::Result(error.into()))?
             }
             None => None,
         };
@@ -287,7 +295,7 @@ impl TransientQuery {
     /// must be read from the beginning even if the query starts at the latest offset.
     #[must_use]
     pub fn is_lookup_only(&self, topic: &str) -> bool {
-        !self.plan.relation.is_driven_by(topic)
+        !self.plan.relation.is_triggered_by_topic(topic)
     }
 
     /// Returns the subqueries. Evaluate them first, then pass their rows to [`TransientQuery::with_subquery_results`]
@@ -297,7 +305,8 @@ impl TransientQuery {
         self.open.as_ref().map_or(&[], |open| &open.inner)
     }
 
-    /// Returns this query with each of [`TransientQuery::inner`] replaced by its rows.
+    /// Returns this query with each of its [`TransientQuery::subqueries`] replaced by the corresponding entry of
+    /// `rows`.
     ///
     /// # Errors
     ///
@@ -312,7 +321,7 @@ impl TransientQuery {
                 one.kind = Written::SubqueryResult(values, inner.columns[0].1.clone());
             }
         });
-        let mut transient = open.catalog.plan_resolved(&select)?;
+        let mut transient = open.catalog.plan_resolved_transient(&select)?;
         transient.plan.skipped_record_count = Arc::clone(&self.plan.skipped_record_count);
         Ok(transient)
     }
@@ -351,7 +360,7 @@ impl TransientQuery {
         Topology::build("answer", |builder| {
             let columns = self.plan.output_exprs.clone();
             let keys = self.deleted_row_decoder();
-            build(
+            add_plan_to_topology(
                 builder,
                 &self.plan,
                 QueryResultSink {
@@ -421,7 +430,7 @@ impl TransientQuery {
 struct QueryResultSink {
     columns: Vec<Expr>,
     keys: KeyRowDecoder,
-    window: Option<Windowing>,
+    window: Option<KeyWindowType>,
     is_push: bool,
     is_table: bool,
 }
@@ -443,7 +452,7 @@ impl<K: MaybeWindowedKey> Processor<K, Option<Row>> for ResultRowProcessor {
         &mut self,
         context: &mut ProcessorContext<'_, '_, Self::Key, Self::Value>,
         record: Record<'_, K, Option<Row>>,
-    ) -> Result<(), StreamsFailure> {
+    ) -> Result<(), StreamsTaskError> {
         let QueryResultSink { columns, keys, window, is_push, is_table } = &*self.0;
         let key = record.key.map(|key| match (*window, key.window()) {
             (Some(windowing), Some(window)) => append_window(key.key().clone(), windowing, window),
@@ -473,7 +482,7 @@ mod tests {
             catalog.execute(&declared).expect("the declaration should be accepted");
         }
         match catalog.execute(query) {
-            Ok(StatementOutcome::Persistent(query)) => query.id.clone(),
+            Ok(StatementOutcome::StartPersistentQuery(query)) => query.id.clone(),
             other => panic!("{query}: {other:?}"),
         }
     }
@@ -486,7 +495,7 @@ mod tests {
                 .execute(&format!("CREATE {kind} {name} (k INT {key}, n INT) WITH ({with})"))
                 .expect("the source should be declared");
         }
-        catalog.execute(query).unwrap_or_else(|reason| panic!("{}", reason.with_source(query)))
+        catalog.execute(query).unwrap_or_else(|reason| panic!("{}", reason.with_statement_text(query)))
     }
 
     /// A node refuses to resume a query whose state layout has changed. If this test fails, the change would break
@@ -494,10 +503,10 @@ mod tests {
     #[test]
     fn subquery_and_union_state_layouts_are_stable() {
         let layout = |query: &str| {
-            let StatementOutcome::Persistent(planned) = plan_query(query) else {
+            let StatementOutcome::StartPersistentQuery(planned) = plan_query(query) else {
                 panic!("{query} should be a persistent query")
             };
-            format!("{query}\n{}\n", planned.state_layout().expect("the topology should build"))
+            format!("{query}\n{}\n", planned.describe_state_layout().expect("the topology should build"))
         };
         let layouts = [
             "CREATE STREAM o AS SELECT * FROM s WHERE n IN (SELECT n FROM t)",
@@ -516,7 +525,8 @@ mod tests {
     #[test]
     fn tables_in_joins_and_subqueries_are_marked_as_lookup_only() {
         for rest in ["JOIN t ON s.k = t.k", "WHERE n IN (SELECT n FROM t)"] {
-            let StatementOutcome::Transient(transient) = plan_query(&format!("SELECT s.n FROM s {rest} EMIT CHANGES"))
+            let StatementOutcome::RunTransientQuery(transient) =
+                plan_query(&format!("SELECT s.n FROM s {rest} EMIT CHANGES"))
             else {
                 panic!("{rest} should be a transient query")
             };
@@ -525,7 +535,7 @@ mod tests {
     }
 
     #[test]
-    fn query_id_ignores_formatting_but_changes_with_statement_or_input_types() {
+    fn query_id_depends_only_on_normalized_statement_and_input_types() {
         let first = query_id("INT", "INSERT INTO t SELECT * FROM s WHERE n > 1;");
         assert_eq!(first, query_id("INT", "insert into t -- again\n select * from s where n > 1"));
         assert_ne!(first, query_id("INT", "INSERT INTO t SELECT * FROM s WHERE n > 2"));

@@ -2,12 +2,12 @@
 
 use crate::error::FormatError;
 use crate::expr::Expr;
-use crate::formats::{Format, Layout};
-use crate::planner::build::Key;
-use crate::planner::local::OFFSET_BITS;
+use crate::formats::{Format, SerdeLayout};
+use crate::planner::build::SerializedKey;
+use crate::planner::local::PACKED_OFFSET_BITS;
 use crate::planner::plan::empty_row;
 use crate::planner::relation::Relation;
-use crate::source::{PSEUDO_COLUMNS, Source, TimeColumn, Windowing};
+use crate::source::{KeyWindowType, PSEUDO_COLUMNS, Source, TimeColumn};
 use crate::types::Type;
 use crate::value::{Row, Value};
 use jiff::tz::TimeZone;
@@ -19,16 +19,16 @@ use types::Timestamp;
 type SplitWindowedKey<'k> = (&'k [u8], Option<(i64, i64)>);
 
 /// Splits the window suffix off a serialized key.
-pub(crate) fn split_window(key: &[u8], windowing: Option<Windowing>) -> Option<SplitWindowedKey<'_>> {
+pub(crate) fn split_window_suffix(key: &[u8], windowing: Option<KeyWindowType>) -> Option<SplitWindowedKey<'_>> {
     let time = |bytes: &[u8]| Some(i64::from_be_bytes(bytes.try_into().ok()?));
     Some(match windowing {
         None => (key, None),
-        Some(Windowing::Time(size)) => {
+        Some(KeyWindowType::Time(size)) => {
             let (key, start) = key.split_at_checked(key.len().checked_sub(8)?)?;
             let start = time(start)?;
             (key, Some((start, start.saturating_add(i64::try_from(size.as_millis()).unwrap_or(i64::MAX)))))
         }
-        Some(Windowing::Session) => {
+        Some(KeyWindowType::Session) => {
             let (key, times) = key.split_at_checked(key.len().checked_sub(16)?)?;
             (key, Some((time(&times[8..])?, time(&times[..8])?)))
         }
@@ -40,18 +40,18 @@ pub(crate) struct SourceReader {
     source: Arc<Source>,
     /// For each column of the row, whether the query uses it.
     used_columns: Vec<bool>,
-    /// Row index of each value column.
+    /// The position of each value column in the decoded row.
     values: Vec<usize>,
     uses_key: bool,
     uses_value: bool,
     /// Whether the query uses any column of this source. If false, records are decoded as empty rows, because the query
     /// only counts them.
     uses_any_column: bool,
-    /// Row index of the timestamp column.
+    /// The position of the timestamp column in the decoded row.
     time: Option<usize>,
     /// Whether keys are reserialized in canonical form, because equal keys may arrive as different bytes.
     rewrites_key: bool,
-    canonical_key_layout: Layout,
+    canonical_key_layout: SerdeLayout,
 }
 
 impl SourceReader {
@@ -90,13 +90,13 @@ impl SourceReader {
     }
 
     /// Decodes a record into its key bytes, row and timestamp. Returns `None` if it is not in the source's format.
-    pub(crate) fn read(&self, raw: &RawEvent<'_>) -> Option<(Option<Key>, Option<Row>, Timestamp)> {
+    pub(crate) fn read(&self, raw: &RawEvent<'_>) -> Option<(Option<SerializedKey>, Option<Row>, Timestamp)> {
         let source = &*self.source;
         let mut row = if self.uses_any_column { empty_row(self.used_columns.len()) } else { Vec::new() };
         let mut key = raw.key.filter(|_| source.key_column_count() > 0).map(<[u8]>::to_vec);
         let mut window = None;
         if let Some(bytes) = raw.key.filter(|_| source.key_column_count() > 0) {
-            let (bare, found) = split_window(bytes, source.window)?;
+            let (bare, found) = split_window_suffix(bytes, source.window)?;
             window = found;
             if self.uses_key {
                 source.key.decode(
@@ -133,8 +133,8 @@ impl SourceReader {
         let pseudo = source.columns.len();
         row[pseudo] = Value::BigInt(timestamp.0);
         // When one task processes all partitions, the partition is packed into the high bits of the offset.
-        row[pseudo + 1] = Value::Int(raw.partition.0 + (raw.offset.0 >> OFFSET_BITS) as i32);
-        row[pseudo + 2] = Value::BigInt(raw.offset.0 & ((1 << OFFSET_BITS) - 1));
+        row[pseudo + 1] = Value::Int(raw.partition.0 + (raw.offset.0 >> PACKED_OFFSET_BITS) as i32);
+        row[pseudo + 2] = Value::BigInt(raw.offset.0 & ((1 << PACKED_OFFSET_BITS) - 1));
         if let Some((start, end)) = window {
             (row[pseudo + 3], row[pseudo + 4]) = (Value::BigInt(start), Value::BigInt(end));
         }
@@ -177,10 +177,10 @@ pub(crate) fn extract_timestamp(value: &Value, column: &TimeColumn) -> Option<i6
 /// Reconstructs rows from keys alone, leaving all other columns `NULL`.
 #[derive(Clone, Debug)]
 pub(crate) struct KeyRowDecoder {
-    pub(crate) key: Layout,
-    pub(crate) window: Option<Windowing>,
+    pub(crate) key: SerdeLayout,
+    pub(crate) window: Option<KeyWindowType>,
     pub(crate) key_indexes: Vec<Vec<usize>>,
-    /// Row index of the window start, which is followed by the window end.
+    /// The position of the window start column in the decoded row. The window end column follows it.
     pub(crate) window_start_index: Option<usize>,
     pub(crate) column_count: usize,
 }
@@ -196,9 +196,9 @@ impl KeyRowDecoder {
         }
     }
 
-    pub(crate) fn decode_row(&self, key: &Key) -> Option<Vec<Value>> {
+    pub(crate) fn decode_row(&self, key: &SerializedKey) -> Option<Vec<Value>> {
         let mut row = empty_row(self.column_count);
-        let (bare, window) = split_window(key, self.window)?;
+        let (bare, window) = split_window_suffix(key, self.window)?;
         if let (Some(at), Some((start, end))) = (self.window_start_index, window) {
             (row[at], row[at + 1]) = (Value::BigInt(start), Value::BigInt(end));
         }

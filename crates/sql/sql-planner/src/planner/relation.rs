@@ -4,10 +4,10 @@ use crate::ast::{FromClause, Join, JoinKind, WithinClause};
 use crate::compile::{Column, ColumnRole, UserDefinedTypes};
 use crate::error::{Result, SqlError, error_at};
 use crate::expr::{Clock, Expr};
-use crate::formats::{Format, Layout};
+use crate::formats::{Format, SerdeLayout};
 use crate::planner::plan::Plan;
-use crate::source::{PSEUDO_COLUMNS, Source, Windowing};
-use conditions::{JoinConditions, and_all};
+use crate::source::{KeyWindowType, PSEUDO_COLUMNS, Source};
+use conditions::{JoinConditions, combine_with_and};
 use std::sync::Arc;
 pub(crate) use subqueries::{Subquery, SubqueryLookup};
 
@@ -22,10 +22,10 @@ pub(crate) struct Relation {
     pub(crate) columns: Vec<Column>,
     pub(crate) is_table: bool,
     /// Layout of the record keys.
-    pub(crate) key: Layout,
-    pub(crate) window: Option<Windowing>,
-    /// For each key column, the expressions over the row whose value equals that column. The key column takes its name
-    /// from the first of these expressions that is a plain column reference.
+    pub(crate) key: SerdeLayout,
+    pub(crate) window: Option<KeyWindowType>,
+    /// For each key column, the expressions that are known to have the same value as that column. The key column is
+    /// named after the first of these expressions that is a plain column reference.
     pub(crate) keys: Vec<Vec<Expr>>,
     /// The first source in the `FROM` clause. The query's output uses this source's serialization formats by default.
     pub(crate) first_source: Arc<Source>,
@@ -39,7 +39,7 @@ pub(crate) enum RelationNode {
     /// The union of the rows of these queries.
     Queries(Vec<Plan>),
     /// The latest window of each key of a windowed table.
-    LatestWindows(Box<Relation>),
+    LatestWindowPerKey(Box<Relation>),
     /// The union of these tables, with a synthetic key as the last column.
     KeyedUnion(Vec<Plan>),
     /// The distinct rows. For a table, a synthetic key is added as the last column.
@@ -74,7 +74,7 @@ pub(crate) struct JoinedRelation {
     pub(crate) extra_condition: Option<Expr>,
     /// For each side, whether it must be rekeyed before the join.
     pub(crate) needs_rekey: [bool; 2],
-    pub(crate) key: Layout,
+    pub(crate) key: SerdeLayout,
     /// Whether synthetic key columns are appended to the row, because no source column always holds the key.
     pub(crate) has_synthetic_key: bool,
 }
@@ -105,9 +105,9 @@ impl Relation {
     }
 
     /// Returns the latest window of each key, keyed without the window.
-    fn latest_windows(self, at: usize) -> Result<Relation> {
+    fn latest_window_per_key(self, at: usize) -> Result<Relation> {
         if !self.is_table || self.window.is_none() {
-            let hint = "it returns the newest window of each key; remove it";
+            let hint = "it selects the newest window of each key, so remove LATEST if the source has no windows";
             return error_at(at, format!("LATEST requires a windowed table: {hint}"));
         }
         let (columns, keys) = (self.columns.clone(), self.keys.clone());
@@ -119,7 +119,7 @@ impl Relation {
             window: None,
             keys,
             first_source,
-            node: RelationNode::LatestWindows(Box::new(self)),
+            node: RelationNode::LatestWindowPerKey(Box::new(self)),
         })
     }
 
@@ -137,7 +137,7 @@ impl Relation {
             let source = sources.source(from)?;
             let alias = from.alias.as_ref().unwrap_or(&from.name);
             let relation = Relation::from_source(source, &alias.text);
-            if from.latest_window_only { relation.latest_windows(from.name.position) } else { Ok(relation) }
+            if from.latest_window_only { relation.latest_window_per_key(from.name.position) } else { Ok(relation) }
         };
         let mut relation = one(from)?;
         for join in joins {
@@ -172,7 +172,7 @@ impl Relation {
             conditions.equi_pairs.sort_by_key(|pair| key_index(pair).unwrap_or(usize::MAX));
         }
         let on = [0, 1].map(|side| conditions.equi_pairs.iter().map(|pair| pair[side].clone()).collect::<Vec<Expr>>());
-        let also = and_all(conditions.residual);
+        let also = combine_with_and(conditions.residual_conditions);
         let strategy = left.choose_join_strategy(join, &right, &on)?;
         if also.is_some() {
             check_extra_condition(join, &strategy)?;
@@ -185,7 +185,7 @@ impl Relation {
         let lead = if right.is_table && stays(1) || !stays(0) && stays(1) { 1 } else { 0 };
         let mut key = sides[lead].key.clone();
         key.columns = on[lead].iter().enumerate().map(|(at, one)| (format!("K{at}"), one.ty.clone())).collect();
-        key.is_wrapped = key.columns.len() != 1;
+        key.wraps_single_value = key.columns.len() != 1;
         if key.format == Format::None || key.check_columns_supported(join.pos, true).is_err() {
             if stays(lead) {
                 key.check_columns_supported(join.pos, true)?;
@@ -234,12 +234,17 @@ impl Relation {
                 if right.window.is_some() && !has_same_windows {
                     return error_at(
                         join.pos,
-                        format!("{other} has one row per window; use JOIN LATEST({other}) to get the newest one"),
+                        format!(
+                            "{other} is windowed, so it has one row per window for each key; use JOIN LATEST({other}) to join with the newest window"
+                        ),
                     );
                 }
                 if !right.is_keyed_by(&on[1]) {
                     let keys = keys.join(", ");
-                    return error_at(join.pos, format!("a join with {other} must use its full key: {keys}"));
+                    return error_at(
+                        join.pos,
+                        format!("a join with table {other} must match on all of its key columns: {keys}"),
+                    );
                 }
                 match (is_table, join.kind) {
                     (false, JoinKind::Full | JoinKind::Right) => error_at(
@@ -255,7 +260,9 @@ impl Relation {
                     }
                     (true, JoinKind::Full | JoinKind::Right) => error_at(
                         join.pos,
-                        format!("unmatched rows of {other} have no key in {name}; use JOIN or LEFT JOIN"),
+                        format!(
+                            "a foreign-key join cannot be RIGHT or FULL, because unmatched rows of {other} have no key in {name}; use JOIN or LEFT JOIN"
+                        ),
                     ),
                     (true, _) => Ok(JoinStrategy::ForeignKey),
                 }
@@ -271,8 +278,8 @@ impl Relation {
         strategy: JoinStrategy,
         (join_key_exprs, extra_condition): ([Vec<Expr>; 2], Option<Expr>),
         needs_rekey: [bool; 2],
-        key: Layout,
-        window: Option<Option<Windowing>>,
+        key: SerdeLayout,
+        window: Option<Option<KeyWindowType>>,
     ) -> Relation {
         let width = left.columns.len();
         let mut columns = [&left.columns[..], &right.columns[..]].concat();
@@ -336,7 +343,7 @@ impl Relation {
             // Subqueries in `FROM` have already marked their own sources.
             RelationNode::Queries(_) | RelationNode::KeyedUnion(_) | RelationNode::Distinct(_) => {}
             RelationNode::Subquery(subquery) => subquery.mark_used_columns(needed),
-            RelationNode::LatestWindows(windows) => {
+            RelationNode::LatestWindowPerKey(windows) => {
                 // The pseudo columns are needed to find the latest window.
                 let is_needed = |column: &Column| PSEUDO_COLUMNS.contains(&column.name.as_str());
                 let needed = needed.iter().zip(&windows.columns).map(|(needed, column)| *needed || is_needed(column));
@@ -366,7 +373,7 @@ impl Relation {
             RelationNode::Queries(plans) | RelationNode::KeyedUnion(plans) => {
                 plans.iter().map(|plan| &plan.relation).collect()
             }
-            RelationNode::LatestWindows(all) | RelationNode::Distinct(all) => vec![all],
+            RelationNode::LatestWindowPerKey(all) | RelationNode::Distinct(all) => vec![all],
             RelationNode::Join(join) => vec![&join.left, &join.right],
             RelationNode::Subquery(subquery) => vec![&subquery.outer, &subquery.inner],
         }
@@ -380,15 +387,16 @@ impl Relation {
         self.children().into_iter().for_each(|part| part.for_each_source(see));
     }
 
-    /// Returns whether the records of `topic` trigger results, as opposed to only being looked up.
-    pub(crate) fn is_driven_by(&self, topic: &str) -> bool {
+    /// Returns whether a record of `topic` can cause the relation to emit a result. Returns false if the topic is used
+    /// only for lookups.
+    pub(crate) fn is_triggered_by_topic(&self, topic: &str) -> bool {
         match &self.node {
             RelationNode::Source(source, _) => source.topic == topic,
             RelationNode::Join(join) if matches!(join.strategy, JoinStrategy::StreamTable) => {
-                join.left.is_driven_by(topic)
+                join.left.is_triggered_by_topic(topic)
             }
-            RelationNode::Subquery(subquery) => subquery.outer.is_driven_by(topic),
-            _ => self.children().into_iter().any(|part| part.is_driven_by(topic)),
+            RelationNode::Subquery(subquery) => subquery.outer.is_triggered_by_topic(topic),
+            _ => self.children().into_iter().any(|part| part.is_triggered_by_topic(topic)),
         }
     }
 
@@ -421,7 +429,7 @@ impl Relation {
                 let types: Vec<String> = all.columns.iter().map(|column| column.sql_type.to_string()).collect();
                 text.push_str(&format!("distinct: {}\n", types.join(", ")));
             }
-            RelationNode::LatestWindows(windows) => windows.describe_state(text),
+            RelationNode::LatestWindowPerKey(windows) => windows.describe_state(text),
             RelationNode::Join(join) => {
                 join.left.describe_state(text);
                 join.right.describe_state(text);
@@ -468,7 +476,7 @@ fn check_extra_condition(join: &Join, strategy: &JoinStrategy) -> Result<()> {
 
 impl SqlError {
     /// Creates the error for a stream-only operation applied to a table.
-    pub(crate) fn stream_only(at: usize, operation: &str) -> SqlError {
+    pub(crate) fn requires_stream(at: usize, operation: &str) -> SqlError {
         SqlError::new(at, format!("{operation} requires a stream, not a table"))
     }
 }

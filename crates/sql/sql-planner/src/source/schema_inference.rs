@@ -1,16 +1,16 @@
 //! Infers columns from registered schemas, and parses the options that select a schema.
 
-use super::{DeclaredColumn, PSEUDO_COLUMNS, WithOptions};
+use super::{DeclaredColumn, PSEUDO_COLUMNS, WithClauseOptions};
 use crate::ast::DeclaredColumnRole;
 use crate::error::{Result, SqlError, error_at};
 use crate::formats::{
-    Codec, Field, Format, KeyOrValue, Layout, NameCase, PROTOBUF, PROTOBUF_NOSR, Registry, SchemaOptions, SchemaShape,
-    field_index, is_name,
+    Field, Format, KeyOrValue, NameCase, PROTOBUF, PROTOBUF_NOSR, Registry, SchemaCodec, SchemaOptions, SchemaShape,
+    SerdeLayout, field_index, is_name,
 };
 use crate::types::Type;
 use std::sync::Arc;
 
-impl WithOptions {
+impl WithClauseOptions {
     /// Parses the schema options for keys or values, rejecting those that do not apply to the format.
     pub(crate) fn parse_schema_options(&self, side: KeyOrValue, format: Format) -> Result<SchemaOptions> {
         let [id, full_name, nulls] = side.schema_option_names();
@@ -49,24 +49,25 @@ impl WithOptions {
 }
 
 /// The registry subject for a topic's keys or values, with the statement's options.
-pub(crate) struct Subject<'a> {
+pub(crate) struct SchemaSubject<'a> {
     pub(crate) registry: &'a Registry,
-    pub(crate) options: &'a WithOptions,
+    pub(crate) options: &'a WithClauseOptions,
     pub(crate) topic: &'a str,
     pub(crate) side: KeyOrValue,
     pub(crate) format: Format,
 }
 
-impl Subject<'_> {
+impl SchemaSubject<'_> {
     /// Appends the columns that the subject's schema defines. Adds nothing if there is no schema, or if the statement
     /// already declares columns for this part of the record (key or value).
     pub(super) fn infer_columns(&self, columns: &mut Vec<DeclaredColumn>) -> Result<()> {
         let role = if self.side == KeyOrValue::Key { DeclaredColumnRole::Key } else { DeclaredColumnRole::Value };
         let (option, has_id) = (self.id_option(), self.options.string_option(self.id_option()).is_some());
         if columns.iter().any(|column| column.role == role) {
-            let reason =
-                format!("the schema of {option} already defines these columns; remove either {option} or the columns");
-            return if has_id { error_at(self.id_option_pos(), reason) } else { Ok(()) };
+            let reason = format!(
+                "the schema selected by {option} already defines these columns; remove either {option} or the column definitions"
+            );
+            return if has_id { error_at(self.schema_id_option_pos(), reason) } else { Ok(()) };
         }
         let Some(codec) = self.codec()? else { return Ok(()) };
         // ksqlDB preserves the case of field names if the schema is selected by ID.
@@ -78,7 +79,7 @@ impl Subject<'_> {
                 (false, KeyOrValue::Key) => {
                     let fix = "declare the key columns with KEY or PRIMARY KEY";
                     return error_at(
-                        self.id_option_pos(),
+                        self.schema_id_option_pos(),
                         format!("column {name} of the key schema conflicts with an existing column; {fix}"),
                     );
                 }
@@ -102,23 +103,26 @@ impl Subject<'_> {
             (KeyOrValue::Value, ty) if is_unwrapped => Ok(vec![("ROWVAL".to_owned(), ty)]),
             (_, Type::Struct(fields)) => Ok(fields.to_vec()),
             (_, ty) => {
-                let fix = "set WRAP_SINGLE_VALUE = false to read it as the column ROWVAL";
+                let fix = "set WRAP_SINGLE_VALUE = false to read each value as a single column named ROWVAL";
                 error_at(
-                    self.id_option_pos(),
-                    format!("the values of {} are {ty}, which has no fields; {fix}", self.topic),
+                    self.schema_id_option_pos(),
+                    format!(
+                        "the values in topic {} have type {ty}, which has no fields to use as columns; {fix}",
+                        self.topic
+                    ),
                 )
             }
         }
     }
 
     /// Fails if the statement specifies a schema ID and the query's result columns do not match that schema.
-    pub(crate) fn check_matches_schema(&self, layout: &Layout) -> Result<()> {
+    pub(crate) fn check_matches_schema(&self, layout: &SerdeLayout) -> Result<()> {
         let option = self.id_option();
         let Some(codec) = self.options.string_option(option).map(|_| self.codec()).transpose()?.flatten() else {
             return Ok(());
         };
         let written = match &layout.columns[..] {
-            [(_, ty)] if !layout.is_wrapped => ty.clone(),
+            [(_, ty)] if !layout.wraps_single_value => ty.clone(),
             columns => Type::Struct(columns.into()),
         };
         if is_writable_as(&written, &codec.shape) {
@@ -127,12 +131,12 @@ impl Subject<'_> {
         let expected = codec.shape.to_type(NameCase::Exact);
         let fix = "select the fields of the schema, with its names and types";
         error_at(
-            self.id_option_pos(),
+            self.schema_id_option_pos(),
             format!("the schema of {option} has {expected}, but the query produces {written}; {fix}"),
         )
     }
 
-    fn codec(&self) -> Result<Option<Arc<Codec>>> {
+    fn codec(&self) -> Result<Option<Arc<SchemaCodec>>> {
         if !self.format.needs_registry() {
             return Ok(None);
         }
@@ -141,12 +145,12 @@ impl Subject<'_> {
         let found = self
             .registry
             .declared_codec(&subject, &options)
-            .map_err(|reason| SqlError::new(self.id_option_pos(), reason))?;
+            .map_err(|reason| SqlError::new(self.schema_id_option_pos(), reason))?;
         match found.as_ref().map(|codec| codec.format_name()).filter(|found| *found != self.format.name()) {
             Some(found) => {
                 let option = format!("{}_FORMAT", self.side.name().to_uppercase());
                 error_at(
-                    self.id_option_pos(),
+                    self.schema_id_option_pos(),
                     format!("the schema of {subject} has format {found}; set {option} = '{found}'"),
                 )
             }
@@ -158,7 +162,7 @@ impl Subject<'_> {
         self.side.schema_option_names()[0]
     }
 
-    fn id_option_pos(&self) -> usize {
+    fn schema_id_option_pos(&self) -> usize {
         self.options.position_of(self.id_option())
     }
 }

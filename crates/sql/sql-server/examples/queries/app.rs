@@ -1,5 +1,5 @@
-//! Runs a SQL query as an application of the streams library's benchmark. The query uses the same topics and is run in
-//! the same way as the benchmark's own applications.
+//! Runs a SQL query under the streams library's benchmark, for comparison with that benchmark's own applications. The
+//! query uses the same topics and is run in the same way as those applications.
 
 use crate::node::message_error;
 use sql_planner::{Catalog, StatementOutcome};
@@ -22,7 +22,7 @@ pub(crate) async fn run(bootstrap: &str, operation: &str, application: &str) -> 
     catalog.execute(
         "CREATE STREAM events (k STRING KEY, v STRING) WITH (KAFKA_TOPIC = 'bench-in', VALUE_FORMAT = 'KAFKA')",
     )?;
-    let StatementOutcome::Persistent(query) = catalog.execute(query)? else {
+    let StatementOutcome::StartPersistentQuery(query) = catalog.execute(query)? else {
         return Err(message_error("the statement is not a persistent query"));
     };
     App::new(application, |builder| query.define_topology(builder), StreamsOptions::with_bootstrap(bootstrap))?

@@ -3,7 +3,7 @@
 use crate::node::{error_with_context, message_error};
 use client::{Client, ClientOptions};
 use http_server::{Listener, ListenerOptions};
-use schema_registry::{AnonymousPolicy, AuthConfig, Cluster};
+use schema_registry::{AnonymousPolicy, AuthConfig, ClusterConnectionConfig};
 use std::io::Write;
 use std::path::Path;
 use thalweg_sql_server::{Engine, Error, serve, serve_postgres};
@@ -11,12 +11,16 @@ use tokio::task::LocalSet;
 
 /// Starts the engine and prints `ready` followed by the ksqlDB API port and the Postgres port.
 pub(crate) async fn run(bootstrap: &str, dir: &str) -> Result<(), Error> {
-    let engine = Engine::start(Cluster { bootstrap: bootstrap.to_owned(), security: None }, Path::new(dir), None)?;
+    let engine = Engine::start(
+        ClusterConnectionConfig { bootstrap: bootstrap.to_owned(), security: None },
+        Path::new(dir),
+        None,
+    )?;
     let listen = || Listener::open("127.0.0.1:0", &ListenerOptions::default()).map_err(message_error);
     let (rest, postgres) = (listen()?, listen()?);
     println!("ready {} {}", rest.address().port(), postgres.address().port());
     std::io::stdout().flush().map_err(|error| error_with_context("failed to flush stdout", error))?;
-    let auth_config = AuthConfig::without_login(AnonymousPolicy::Trusted);
+    let auth_config = AuthConfig::without_login(AnonymousPolicy::ServicePermissions);
     let entry = engine.session_factory();
     let client = Client::connect(bootstrap, ClientOptions::default()).await?;
     let both = LocalSet::new();

@@ -1,6 +1,6 @@
 //! Benchmarks a large number of small, idle queries.
 
-use crate::node::Node;
+use crate::node::BrokerAndEngine;
 use client::{Client, Consumer, ConsumerOptions, Isolation, Producer, ProducerOptions, ProducerRecord, Start};
 use std::time::Duration;
 use thalweg_sql_server::Error;
@@ -14,7 +14,7 @@ const IDLE_WAIT: Duration = Duration::from_secs(20);
 const IDLE_MEASUREMENT_TIME: Duration = Duration::from_secs(15);
 
 pub(crate) async fn run(binary: &str, count: usize) -> Result<(), Error> {
-    let node = Node::start(binary)?;
+    let node = BrokerAndEngine::start(binary)?;
     let client = node.client().await?;
     node.execute(
         "CREATE STREAM sales (shop STRING KEY, n INT) WITH (KAFKA_TOPIC = 'sales', VALUE_FORMAT = 'JSON', PARTITIONS = 1);",
@@ -53,7 +53,7 @@ fn create_query_statement(number: usize) -> String {
 }
 
 /// Starts a query and returns the milliseconds until its first result can be consumed.
-async fn time_to_first_result(node: &Node, client: &Client, name: &str) -> Result<u128, Error> {
+async fn time_to_first_result(node: &BrokerAndEngine, client: &Client, name: &str) -> Result<u128, Error> {
     let started = Instant::now();
     node.execute(&format!("CREATE TABLE {name} AS SELECT shop, COUNT(*) AS n FROM sales GROUP BY shop;"))?;
     let options = ConsumerOptions { isolation: Isolation::ReadCommitted, ..ConsumerOptions::default() };
@@ -64,7 +64,7 @@ async fn time_to_first_result(node: &Node, client: &Client, name: &str) -> Resul
 }
 
 /// Returns the idle engine's CPU usage in percent of one core, and its memory in MiB.
-async fn measure_idle(node: &Node) -> Result<(f64, f64), Error> {
+async fn measure_idle(node: &BrokerAndEngine) -> Result<(f64, f64), Error> {
     let (before, _) = node.resource_usage()?;
     sleep(IDLE_MEASUREMENT_TIME).await;
     let (after, memory) = node.resource_usage()?;

@@ -1,6 +1,6 @@
 //! Benchmarks key lookups in a table that is being updated.
 
-use crate::node::{Node, error_with_context, message_error};
+use crate::node::{BrokerAndEngine, error_with_context, message_error};
 use client::{Producer, ProducerOptions, ProducerRecord};
 use std::time::Duration;
 use thalweg_sql_server::Error;
@@ -17,7 +17,7 @@ const LOOKUP_COUNT: usize = 10_000;
 const LOOKUP_INTERVAL: Duration = Duration::from_millis(1);
 
 pub(crate) async fn run(binary: &str) -> Result<(), Error> {
-    let node = Node::start(binary)?;
+    let node = BrokerAndEngine::start(binary)?;
     node.execute(
         "CREATE STREAM sales (shop STRING KEY, n INT) WITH (KAFKA_TOPIC = 'sales', VALUE_FORMAT = 'JSON', PARTITIONS = 1);
          CREATE TABLE sold AS SELECT shop, SUM(n) AS n, COUNT(*) AS sales FROM sales GROUP BY shop;",
@@ -61,7 +61,7 @@ pub(crate) async fn run(binary: &str) -> Result<(), Error> {
 
 /// Runs the lookups and returns their latencies in microseconds, sorted.
 #[expect(clippy::disallowed_methods, reason = "the lookup client runs on its own thread")]
-fn run_lookups(postgres: &mut crate::node::Postgres) -> Result<Vec<u128>, Error> {
+fn run_lookups(postgres: &mut crate::node::PostgresConnection) -> Result<Vec<u128>, Error> {
     let mut times = Vec::with_capacity(LOOKUP_COUNT);
     for number in 0..LOOKUP_COUNT as u64 {
         let query = format!("SELECT * FROM sold WHERE shop = 'shop-{}'", number * 31 % KEY_COUNT);

@@ -11,7 +11,7 @@ use thalweg_sql_server::Error;
 const CLOCK_TICKS_PER_SEC: f64 = 100.0;
 
 /// A broker process and a SQL engine process.
-pub(crate) struct Node {
+pub(crate) struct BrokerAndEngine {
     node: Child,
     engine: Child,
     pub(crate) bootstrap: String,
@@ -43,8 +43,8 @@ fn spawn_until_ready(command: &mut Command) -> Result<(Child, String), Error> {
     Ok((process, ready.ok_or_else(|| message_error(format!("the process failed to start: `{line}`")))?))
 }
 
-impl Node {
-    pub(crate) fn start(binary: &str) -> Result<Node, Error> {
+impl BrokerAndEngine {
+    pub(crate) fn start(binary: &str) -> Result<BrokerAndEngine, Error> {
         let dir = std::env::temp_dir().join(format!("thalweg-queries-{}", std::process::id()));
         let mut command = Command::new(binary);
         let (node, bootstrap) =
@@ -57,7 +57,7 @@ impl Node {
         let [rest_port, postgres] = ports[..] else {
             return Err(message_error("expected the engine to print two ports"));
         };
-        Ok(Node { node, engine, bootstrap, rest_port, postgres, dir })
+        Ok(BrokerAndEngine { node, engine, bootstrap, rest_port, postgres, dir })
     }
 
     pub(crate) async fn client(&self) -> Result<Client, Error> {
@@ -77,11 +77,11 @@ impl Node {
     }
 
     /// Opens a Postgres connection and completes the handshake.
-    pub(crate) fn connect_postgres(&self) -> Result<Postgres, Error> {
+    pub(crate) fn connect_postgres(&self) -> Result<PostgresConnection, Error> {
         let stream = TcpStream::connect(("127.0.0.1", self.postgres))
             .map_err(|error| error_with_context("request to the engine failed", error))?;
         stream.set_nodelay(true).map_err(|error| error_with_context("request to the engine failed", error))?;
-        let mut postgres = Postgres(stream);
+        let mut postgres = PostgresConnection(stream);
         let parameters = b"\x00\x03\x00\x00user\0bench\0\0";
         postgres.send(None, parameters)?;
         postgres.read_response()?;
@@ -108,7 +108,7 @@ impl Node {
     }
 }
 
-impl Drop for Node {
+impl Drop for BrokerAndEngine {
     fn drop(&mut self) {
         // Ignore errors: a process may have already exited, and a leftover directory is harmless.
         for process in [&mut self.engine, &mut self.node] {
@@ -119,9 +119,9 @@ impl Drop for Node {
 }
 
 /// A connection to the engine's Postgres port.
-pub(crate) struct Postgres(TcpStream);
+pub(crate) struct PostgresConnection(TcpStream);
 
-impl Postgres {
+impl PostgresConnection {
     fn send(&mut self, kind: Option<u8>, body: &[u8]) -> Result<(), Error> {
         let length = u32::try_from(body.len() + 4).expect("the message length should fit in a u32").to_be_bytes();
         let message: Vec<u8> = kind.into_iter().chain(length).chain(body.iter().copied()).collect();

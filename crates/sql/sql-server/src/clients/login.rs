@@ -1,7 +1,7 @@
 //! Runs the Postgres handshake on a socket.
 
 use auth::CredentialStore;
-use http_server::Stream;
+use http_server::ConnectionStream;
 use network::TlsServer;
 use pgwire::{CancelKey, Connection, Handshake, HandshakeStep};
 use std::io;
@@ -10,12 +10,12 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 /// Delays the response to a wrong password, to slow down guessing.
-const FAILURE_DELAY: Duration = Duration::from_secs(1);
+const FAILED_LOGIN_DELAY: Duration = Duration::from_secs(1);
 
 /// The outcome of a handshake.
 pub(super) enum HandshakeOutcome {
     /// The client has authenticated, or does not have to.
-    Session(Stream, Box<Connection>),
+    Session(ConnectionStream, Box<Connection>),
     /// The client connected to cancel the statement of the session with this key.
     Cancel(CancelKey),
     /// The client failed to authenticate, or disconnected.
@@ -24,7 +24,7 @@ pub(super) enum HandshakeOutcome {
 
 /// Negotiates TLS and authenticates the client against `accounts`, if there are any.
 pub(super) async fn perform_handshake(
-    mut stream: Stream,
+    mut stream: ConnectionStream,
     key: CancelKey,
     accounts: Option<&dyn CredentialStore>,
     tls: Option<Arc<TlsServer>>,
@@ -39,7 +39,7 @@ pub(super) async fn perform_handshake(
         let mut output = Vec::new();
         let progress = handshake.receive(&bytes[..length], &mut output).map_err(io::Error::other)?;
         if matches!(progress, HandshakeStep::Rejected) {
-            tokio::time::sleep(FAILURE_DELAY).await;
+            tokio::time::sleep(FAILED_LOGIN_DELAY).await;
         }
         stream.write_all(&output).await?;
         handshake = match progress {

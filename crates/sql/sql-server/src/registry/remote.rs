@@ -10,7 +10,7 @@ use hyper::{Method, Request, StatusCode, Uri};
 use network::{TlsClient, TlsSettings};
 use parking_lot::Mutex;
 use schema_formats::rest::percent_encode;
-use schema_formats::{Import, Schema, SchemaType};
+use schema_formats::{ReferencedSchema, Schema, SchemaType};
 use serde::Deserialize;
 use serde_json::json;
 use sql_planner::{FormatError, SchemaToRegister};
@@ -40,11 +40,11 @@ struct SchemaResponse {
     schema: Option<String>,
     schema_type: Option<String>,
     #[serde(default)]
-    references: Vec<Reference>,
+    references: Vec<SchemaReference>,
 }
 
 #[derive(Deserialize)]
-struct Reference {
+struct SchemaReference {
     name: String,
     subject: String,
     version: i32,
@@ -67,7 +67,8 @@ impl RemoteRegistry {
         let invalid_url =
             || format!("invalid schema registry URL {url}; expected a single http://HOST:PORT or https://HOST");
         let url: Uri = url.parse().ok().filter(is_http).ok_or_else(invalid_url)?;
-        let tls = || TlsSettings::read(&|name| config(&format!("schema.registry.{name}"))).and_then(TlsClient::new);
+        let tls =
+            || TlsSettings::from_configs(&|name| config(&format!("schema.registry.{name}"))).and_then(TlsClient::new);
         let tls = (url.scheme_str() == Some("https")).then(tls).transpose()?.map(Arc::new);
         let login = config("schema.registry.basic.auth.user.info").or_else(|| config("basic.auth.user.info"));
         let authorization = login.map(|login| format!("Basic {}", STANDARD.encode(login)));
@@ -96,11 +97,11 @@ impl RemoteRegistry {
     /// Fetches the referenced schemas and appends each to `imports` after its own dependencies.
     fn fetch_references(
         &self,
-        references: &[Reference],
-        imports: &mut Vec<Import>,
+        references: &[SchemaReference],
+        imports: &mut Vec<ReferencedSchema>,
         left: &mut usize,
     ) -> Result<(), FormatError> {
-        for Reference { name, subject, version } in references {
+        for SchemaReference { name, subject, version } in references {
             if imports.iter().any(|known| known.name == *name) {
                 continue;
             }
@@ -109,11 +110,11 @@ impl RemoteRegistry {
             *left = left.checked_sub(1).ok_or_else(too_many)?;
             let Some(SchemaResponse { schema: Some(text), references, .. }) = self.send_request(&path, None)? else {
                 return Err(self
-                    .error_message(&path, "this version is referenced by a schema but does not exist")
+                    .error_message(&path, "a schema references this subject version, which does not exist")
                     .into());
             };
             self.fetch_references(&references, imports, left)?;
-            imports.push(Import { name: name.clone(), text });
+            imports.push(ReferencedSchema { name: name.clone(), text });
         }
         Ok(())
     }
@@ -125,7 +126,7 @@ impl RemoteRegistry {
         posted: Option<&SchemaToRegister>,
     ) -> Result<Option<SchemaResponse>, FormatError> {
         let exchange = || -> Result<(StatusCode, Vec<u8>), BoxError> {
-            let request = self.request(path, posted)?;
+            let request = self.build_request(path, posted)?;
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
             let response = runtime.block_on(network::fetch(self.tls.clone(), request, MAX_RESPONSE_BYTES))?;
             Ok((response.status(), response.into_body().to_vec()))
@@ -149,7 +150,7 @@ impl RemoteRegistry {
         }
     }
 
-    fn request(&self, path: &str, posted: Option<&SchemaToRegister>) -> Result<Request<String>, BoxError> {
+    fn build_request(&self, path: &str, posted: Option<&SchemaToRegister>) -> Result<Request<String>, BoxError> {
         let mut request = Request::builder()
             .method(if posted.is_some() { Method::POST } else { Method::GET })
             .uri(format!("{}{path}", self.url.to_string().trim_end_matches('/')))

@@ -1,9 +1,9 @@
 //! Response entities of `/ksql` for each kind of statement.
 
 use crate::error::Error;
-use crate::query_runner::{State, query_not_found};
+use crate::query_runner::{QueryState, query_not_found};
 use crate::session::Session;
-use crate::shared::CommandResult;
+use crate::shared_state::CommandResult;
 use crate::stored_state::StoredQuery;
 use client::Admin;
 use serde_json::{Map, Value as Json, json};
@@ -23,7 +23,7 @@ pub(super) fn command_entity(changed: &CommandResult, statement: &str) -> Json {
 }
 
 /// Returns the entity for a read-only statement.
-pub(super) async fn read_only_entity(
+pub(super) async fn read_only_statement_entity(
     session: &Session,
     outcome: StatementOutcome,
     statement: &str,
@@ -47,7 +47,7 @@ pub(super) async fn read_only_entity(
     Ok(entity)
 }
 
-fn query_summary_json(query: &StoredQuery, state: &State) -> Json {
+fn query_summary_json(query: &StoredQuery, state: &QueryState) -> Json {
     json!({
         "queryString": query.statement,
         "sinks": [query.into],
@@ -62,10 +62,10 @@ fn query_summary_json(query: &StoredQuery, state: &State) -> Json {
 
 async fn explain_entity(session: &Session, id: &str) -> Result<Json, Error> {
     let found = session.queries().await.into_iter().find(|(query, _)| query.id.eq_ignore_ascii_case(id));
-    let (query, state): (Arc<StoredQuery>, State) = found.ok_or_else(|| query_not_found(id))?;
+    let (query, state): (Arc<StoredQuery>, QueryState) = found.ok_or_else(|| query_not_found(id))?;
     let errors = match &state {
-        State::Failed(reason) => json!([{ "errorMessage": reason, "type": "SYSTEM" }]),
-        State::Running | State::Paused => json!([]),
+        QueryState::Failed(reason) => json!([{ "errorMessage": reason, "type": "SYSTEM" }]),
+        QueryState::Running | QueryState::Paused => json!([]),
     };
     Ok(json!({ "@type": "queryDescription", "queryDescription": {
         "id": query.id,
@@ -147,7 +147,7 @@ async fn source_description_json(session: &Session, source: &Source) -> Json {
         ("fields", json!(source_fields_json(source))),
         ("partitions", json!(topic.map_or(0, |topic| topic.partitions.len()))),
         ("replication", json!(replicas)),
-        ("statement", json!(source.declaration())),
+        ("statement", json!(source.to_create_statement())),
         ("extended", json!(false)),
     ] {
         description[name] = value;

@@ -2,7 +2,7 @@
 
 use super::{ERROR_CODE_SERVER_ERROR, JSON_CONTENT_TYPE};
 use crate::error::Error;
-use crate::feed::RowSink;
+use crate::query_feed::RowSink;
 use http_server::{Body, BodySender, Response};
 use serde_json::{Value as Json, json};
 use sql_planner::{Type, Value};
@@ -77,7 +77,7 @@ impl RowResponseWriter {
     }
 
     /// Returns a future that completes when the client disconnects.
-    pub(super) fn disconnected(&self) -> impl Future<Output = ()> + use<> {
+    pub(super) fn wait_for_disconnect(&self) -> impl Future<Output = ()> + use<> {
         let to = self.sender.clone();
         async move { to.closed().await }
     }
@@ -99,7 +99,7 @@ impl RowResponseWriter {
     }
 
     /// Ends the response, with an optional final message.
-    pub(super) async fn end(&mut self, last: Option<Json>) -> Result<(), Error> {
+    pub(super) async fn close_body(&mut self, last: Option<Json>) -> Result<(), Error> {
         if let Some(last) = last {
             self.append_item(&last.to_string());
         }
@@ -109,7 +109,11 @@ impl RowResponseWriter {
 
     /// Finishes the response with the query's outcome. If the query failed before anything was sent, the error goes to
     /// `on_start` and replaces the whole response. A later error is appended to the body.
-    pub(super) async fn finish(&mut self, result: Result<(), Error>, limit_reached: bool) -> Result<(), Error> {
+    pub(super) async fn finish_with_result(
+        &mut self,
+        result: Result<(), Error>,
+        limit_reached: bool,
+    ) -> Result<(), Error> {
         let last = match result {
             Err(error) => {
                 if let Some(on_start) = self.on_start.take() {
@@ -129,7 +133,7 @@ impl RowResponseWriter {
             }
             Ok(()) => None,
         };
-        self.end(last).await
+        self.close_body(last).await
     }
 }
 

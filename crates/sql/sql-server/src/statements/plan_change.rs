@@ -1,13 +1,13 @@
 //! Validates a statement against the current state and computes the records that apply it.
 
-use super::{ChangeFailure, CommandTopic};
+use super::{ApplyChangeError, CommandTopic};
 use crate::error::Error;
 use crate::permissions::{Permissions, User};
 use crate::query_runner::query_not_found;
-use crate::registry::Registrar;
+use crate::registry::SchemaRegistrar;
 use crate::session;
-use crate::shared::{CommandResult, EngineRequest};
-use crate::stored_state::{CommandRecord, NewQueryIdentity, StoredQuery, StoredState, diff_records};
+use crate::shared_state::{CommandResult, EngineRequest};
+use crate::stored_state::{CommandRecord, NewQueryIdentity, StoredQuery, StoredState, catalog_diff_records};
 use crate::topics::TopicPreparer;
 use authorizer::{Operation, Resource};
 use sql_planner::{Catalog, PersistentQuery, QueryControl, StatementOutcome};
@@ -46,10 +46,10 @@ impl CommandTopic {
         stored: &StoredState,
         request: &EngineRequest,
         number: i64,
-    ) -> Result<PlannedChange, ChangeFailure> {
+    ) -> Result<PlannedChange, ApplyChangeError> {
         let (client, permissions) = (self.log.client(), request.permissions.as_ref());
         let mut catalog = stored.catalog.with_session_settings(&request.session);
-        let hidden = permissions.map(|permissions| permissions.restrict(&mut catalog)).unwrap_or_default();
+        let hidden = permissions.map(|permissions| permissions.restrict_catalog(&mut catalog)).unwrap_or_default();
         let statement = catalog.substitute_variables(&request.statement)?;
         let (before, outcome) = loop {
             let before = catalog.clone();
@@ -61,18 +61,18 @@ impl CommandTopic {
                 },
             }
         };
-        let records = diff_records(&before, &catalog);
+        let records = catalog_diff_records(&before, &catalog);
         let mut changed = records.iter().filter_map(|(key, _)| key.strip_prefix("source/"));
         if let Some(name) = changed.find(|name| hidden.contains(*name)) {
             let reason = format!("{name} already exists, and you are not authorized to describe its topic");
             return Err(Error::Forbidden(reason).into());
         }
         let mut decision = match &outcome {
-            StatementOutcome::Declared(source) => {
+            StatementOutcome::SourceDeclared(source) => {
                 let command = format!("{}/{}/create", source_kind(source.is_table), source.name);
                 PlannedChange::new(records, number, command, format!("created {}", source.name))
             }
-            StatementOutcome::Persistent(query) => {
+            StatementOutcome::StartPersistentQuery(query) => {
                 let author = permissions.map(|permissions| permissions.user.clone());
                 self.plan_query_start(stored, &catalog, (&statement, author), (query, number), records)?
             }
@@ -84,16 +84,16 @@ impl CommandTopic {
                 let text = format!("deleted topic {topic}");
                 plan_alter_or_drop(stored, &before, records, number, text, Some(topic.clone()))?
             }
-            _ => return Err(ChangeFailure::Permanent(Error::other("this statement changes nothing"))),
+            _ => return Err(ApplyChangeError::Permanent(Error::other("this statement changes nothing"))),
         };
-        permissions.map_or(Ok(()), |permissions| authorize(stored, permissions, &decision))?;
+        permissions.map_or(Ok(()), |permissions| authorize_change(stored, permissions, &decision))?;
         decision.records.extend(ownership_records(stored, permissions, &decision.records));
         let next = stored.with_records(&decision.records)?;
         permissions.map_or(Ok(()), |permissions| check_quota(stored, &next, permissions))?;
-        let topics = TopicPreparer { client, registrar: Registrar::Cluster(client), permissions };
+        let topics = TopicPreparer { client, registrar: SchemaRegistrar::Cluster(client), permissions };
         match &outcome {
-            StatementOutcome::Declared(source) => topics.prepare_source_topic(source).await?,
-            StatementOutcome::Persistent(query) => topics.prepare_result_topic(query).await?,
+            StatementOutcome::SourceDeclared(source) => topics.prepare_source_topic(source).await?,
+            StatementOutcome::StartPersistentQuery(query) => topics.prepare_result_topic(query).await?,
             _ => {}
         }
         Ok(decision)
@@ -107,16 +107,16 @@ impl CommandTopic {
         (statement, author): (&str, Option<User>),
         (query, number): (&Arc<PersistentQuery>, i64),
         mut records: Vec<CommandRecord>,
-    ) -> Result<PlannedChange, ChangeFailure> {
+    ) -> Result<PlannedChange, ApplyChangeError> {
         let into = &query.into;
         let id = format!("{}_{}_{number}", query.kind, into.name);
         let mut beginning = NewQueryIdentity { application: format!("sql-{}", sanitize_id(&id)), id, author };
         if let Some(old) =
-            stored.queries.values().find(|old| old.creates_output(&into.name)).filter(|_| creates_output(query))
+            stored.queries.values().find(|old| old.creates_output(&into.name)).filter(|_| is_create_as_select(query))
         {
             let name = &into.name;
             if !query.can_resume_from(&*old.plan(&self.shared.schemas())?) {
-                return Err(ChangeFailure::Permanent(Error::other(format!(
+                return Err(ApplyChangeError::Permanent(Error::other(format!(
                     "the new query cannot reuse the state of {name}; DROP {name} first, or use another name"
                 ))));
             }
@@ -124,7 +124,7 @@ impl CommandTopic {
         }
         let new_query = StoredQuery::new(beginning, statement, query, catalog)?;
         records.push(new_query.to_record());
-        let action = if creates_output(query) { "create" } else { "insert" };
+        let action = if is_create_as_select(query) { "create" } else { "insert" };
         let command = format!("{}/{}/{action}", source_kind(into.is_table), into.name);
         let message = format!("{} is written to the topic {} by query {}", into.name, into.topic, new_query.id);
         let mut decision = PlannedChange::new(records, number, command, message);
@@ -134,7 +134,7 @@ impl CommandTopic {
 }
 
 /// Checks that the user owns every source, type and query that a change affects, or has ALTER on the cluster.
-fn authorize(stored: &StoredState, permissions: &Permissions, decision: &PlannedChange) -> Result<(), Error> {
+fn authorize_change(stored: &StoredState, permissions: &Permissions, decision: &PlannedChange) -> Result<(), Error> {
     let mut existing = decision.records.iter().map(|(key, _)| key).filter(|key| stored.contains(key));
     if let Some(key) = existing.find(|key| stored.owner(key) != Some(&permissions.user.principal)) {
         let denied =
@@ -152,7 +152,9 @@ fn check_quota(before: &StoredState, after: &StoredState, permissions: &Permissi
         return Ok(());
     }
     permissions.require(Operation::Alter, Resource::CLUSTER).map_err(|error| {
-        Error::Forbidden(format!("your statements would take more than {USER_BYTES_MAX} bytes; drop some ({error})"))
+        Error::Forbidden(format!(
+            "your stored SQL definitions would exceed the quota of {USER_BYTES_MAX} bytes; drop some of them ({error})"
+        ))
     })
 }
 
@@ -172,7 +174,7 @@ fn ownership_records(
 }
 
 /// Returns whether a query creates its output stream or table, as opposed to inserting into it.
-fn creates_output(query: &PersistentQuery) -> bool {
+fn is_create_as_select(query: &PersistentQuery) -> bool {
     query.kind != "INSERTQUERY"
 }
 
@@ -192,11 +194,11 @@ fn plan_query_control(
     action: QueryControl,
     id: Option<&str>,
     number: i64,
-) -> Result<PlannedChange, ChangeFailure> {
+) -> Result<PlannedChange, ApplyChangeError> {
     let is_match = |query: &&Arc<StoredQuery>| id.is_none_or(|id| id.eq_ignore_ascii_case(&query.id));
     let matching: Vec<&Arc<StoredQuery>> = stored.queries.values().filter(is_match).collect();
     if let Some(id) = id.filter(|_| matching.is_empty()) {
-        return Err(ChangeFailure::Permanent(query_not_found(id)));
+        return Err(ApplyChangeError::Permanent(query_not_found(id)));
     }
     let record = |query: &&Arc<StoredQuery>| match action {
         QueryControl::Terminate => (format!("query/{}", query.id), None),
@@ -214,8 +216,8 @@ fn plan_query_control(
     Ok(PlannedChange::new(matching.iter().map(record).collect(), number, command, message))
 }
 
-/// Plans the remaining effects of an `ALTER` or `DROP` statement. Dropping a stream or table also terminates the query
-/// that created it. Fails if other queries use the dropped stream or table.
+/// Completes the change for an `ALTER` or `DROP` statement, given the `records` that update the catalog. Dropping a
+/// stream or table also terminates the query that created it. Fails if other queries use the dropped stream or table.
 fn plan_alter_or_drop(
     stored: &StoredState,
     before: &Catalog,
@@ -223,7 +225,7 @@ fn plan_alter_or_drop(
     number: i64,
     text: String,
     topic_to_delete: Option<String>,
-) -> Result<PlannedChange, ChangeFailure> {
+) -> Result<PlannedChange, ApplyChangeError> {
     let mut command = "catalog/-/change".to_owned();
     let changed = records.first().and_then(|(key, value)| Some((key.split_once('/')?, value.is_some())));
     if let Some(((object_type, name), exists)) = changed {
@@ -243,7 +245,7 @@ fn plan_alter_or_drop(
         let users: Vec<&str> = stored.queries.values().filter(uses).map(|query| query.id.as_str()).collect();
         if !users.is_empty() {
             let users = users.join(", ");
-            return Err(ChangeFailure::Permanent(Error::other(format!(
+            return Err(ApplyChangeError::Permanent(Error::other(format!(
                 "{name} is used by {users}; TERMINATE those queries first"
             ))));
         }

@@ -3,7 +3,7 @@ use parking_lot::Mutex;
 use partition_log::{DiskError, PendingLogSync};
 use std::sync::Arc;
 use test_util::ManualClock;
-use types::{Clock, Monotonic, Offset};
+use types::{Clock, MonotonicTime, Offset};
 
 #[derive(Default)]
 struct TestMember {
@@ -18,7 +18,7 @@ impl GroupCommitMember for TestMember {
             dirs: vec![],
             end_offset: Offset(1),
             truncation_count: 0,
-            dir_truncation_count: 0,
+            log_dir_truncation_count: 0,
             key: None,
             is_low_priority: false,
         }))
@@ -29,7 +29,7 @@ impl GroupCommitMember for TestMember {
     fn on_disk_failure(&self, _: &Committer, _: &DiskError) {
         self.events.lock().push("failed");
     }
-    fn on_timer(self: Arc<Self>, _: Monotonic) {
+    fn on_timer(self: Arc<Self>, _: MonotonicTime) {
         self.events.lock().push("reminded");
     }
 }
@@ -168,7 +168,7 @@ fn new_timer_replaces_previous_timer_of_same_member() {
 }
 
 #[test]
-fn inline_commit_requires_idle_committer_and_fast_previous_round() {
+fn commit_runs_inline_only_if_committer_is_idle_and_last_round_was_fast() {
     let clock = Arc::new(ManualClock::default());
     let committer = Committer::new(Arc::clone(&clock) as Arc<dyn Clock>);
     let commits_inline = || {

@@ -107,7 +107,8 @@ impl KeyMap {
         KeyLookup(self.slot_for(key, 0), offset)
     }
 
-    /// Returns, for each record in `lookups`, true unless the map has a later offset for the record's key.
+    /// Yields, for each record in `lookups`, whether it is the latest record of its key. A record counts as the latest
+    /// if the map has no higher offset for its key.
     pub(super) fn are_latest<'a>(&'a self, lookups: &'a [KeyLookup]) -> impl Iterator<Item = bool> + 'a {
         lookups.chunks(KEYS_PER_BATCH).flat_map(|some| {
             prefetch_slots(&self.slots, some.iter().map(|KeyLookup(slot, _)| slot));
@@ -136,7 +137,7 @@ impl KeyMap {
 
     /// Returns the latest offset of a key, or `None` if the key is not in the map.
     fn find_latest_offset(&self, target: Slot) -> Option<Offset> {
-        let (len, mut at, mut distance) = (self.slots.len(), ideal_index(target, self.slots.len()), 0);
+        let (len, mut at, mut distance) = (self.slots.len(), first_probe_index(target, self.slots.len()), 0);
         loop {
             let found = self.slots[at];
             if found.is_free() || probe_distance(found, at, len) < distance {
@@ -181,15 +182,15 @@ impl KeyMap {
     }
 }
 
-/// Loads the slot where each key's probe starts into the CPU cache, so that the following lookups hit the cache. The
-/// loads are independent of each other, so together they take little longer than one cache miss.
+/// Prefetches into the CPU cache the first slot that a lookup of each key will read. The memory loads are independent
+/// of each other, so all of them together take little longer than one cache miss.
 fn prefetch_slots<'a>(slots: &[Slot], target: impl Iterator<Item = &'a Slot>) {
-    let read = target.fold(0, |read, slot| read ^ slots[ideal_index(*slot, slots.len())].low);
+    let read = target.fold(0, |read, slot| read ^ slots[first_probe_index(*slot, slots.len())].low);
     std::hint::black_box(read);
 }
 
 /// Returns the index at which probing for `slot` starts, in a table of `len` slots.
-fn ideal_index(slot: Slot, len: usize) -> usize {
+fn first_probe_index(slot: Slot, len: usize) -> usize {
     ((u128::from(slot.high) * len as u128) >> 64) as usize
 }
 
@@ -199,7 +200,7 @@ fn next_probe_index(at: usize, len: usize) -> usize {
 
 /// Returns the probe distance of the slot stored at `at`.
 fn probe_distance(slot: Slot, at: usize, len: usize) -> usize {
-    let ideal = ideal_index(slot, len);
+    let ideal = first_probe_index(slot, len);
     if at >= ideal { at - ideal } else { at + len - ideal }
 }
 
@@ -207,7 +208,7 @@ fn probe_distance(slot: Slot, at: usize, len: usize) -> usize {
 /// hashing, so that probes stay short in a nearly full table.
 fn insert_slot(slots: &mut [Slot], mut slot: Slot) -> bool {
     let len = slots.len();
-    let (mut at, mut distance, mut is_moved) = (ideal_index(slot, len), 0, false);
+    let (mut at, mut distance, mut is_moved) = (first_probe_index(slot, len), 0, false);
     loop {
         let found = &mut slots[at];
         if found.is_free() {

@@ -73,7 +73,8 @@ impl<'a> NewSegment<'a> {
         if self.buffer.len() >= WRITE_BUFFER_BYTES { self.flush() } else { Ok(()) }
     }
 
-    /// Updates the indexes as an append does, adding an entry once more than the index interval has been written.
+    /// Updates the indexes in the same way as a log append: an entry is added when more than `index.interval.bytes`
+    /// have been written since the previous entry.
     fn update_indexes(&mut self, header: &BatchHeader, position: u64) {
         if header.max_timestamp > self.max_timestamp.0 {
             self.max_timestamp = (header.max_timestamp, header.last_offset());
@@ -109,7 +110,7 @@ impl<'a> NewSegment<'a> {
     fn flush(&mut self) -> Result<(), DiskError> {
         let path = || cleaned_file_path(&self.dir, self.base, "log");
         self.throttle.before_disk_io();
-        self.file.write_all_at(&[&self.buffer], self.written_bytes).map_err(DiskError::with_context("write", path))?;
+        self.file.write_all_at(&[&self.buffer], self.written_bytes).map_err(DiskError::lazy_context("write", path))?;
         self.written_bytes += self.buffer.len() as u64;
         self.throttle.maybe_throttle(self.buffer.len() as u64);
         self.buffer.clear();

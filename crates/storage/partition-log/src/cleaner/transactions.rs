@@ -10,9 +10,11 @@ use types::{Offset, ProducerId};
 pub(super) struct CleanerTxnState {
     /// Aborted transactions that the scan has not reached yet, ordered by first offset.
     upcoming_aborts: VecDeque<TxnEntry>,
-    /// Aborted transactions that are open at the scan position, each with whether one of its batches was seen.
+    /// Aborted transactions that have started, but not ended, at the current position of the scan. The flag is true if
+    /// the scan has seen a batch of the transaction.
     aborted: BTreeMap<ProducerId, (TxnEntry, bool)>,
-    /// Producers with a non-aborted transactional batch since their last marker.
+    /// Producers that have written a transactional batch since their last transaction marker, excluding batches of
+    /// aborted transactions.
     committed: BTreeSet<ProducerId>,
 }
 

@@ -1,4 +1,4 @@
-use super::{CleanShutdown, LogDir, MetaProperties, PartitionDir, is_empty_dir, parse_partition_dir};
+use super::{CleanShutdownMarker, LogDir, MetaProperties, PartitionDir, is_empty_dir, parse_partition_dir};
 use crate::{Disk, FaultyMemDisk, OpenMode};
 use std::path::Path;
 use std::sync::Arc;
@@ -22,15 +22,15 @@ fn meta_properties_round_trip() {
 }
 
 #[test]
-fn clean_shutdown_marker_is_reported_on_open_until_log_dir_is_marked_in_use() {
+fn clean_shutdown_marker_persists_until_log_dir_is_marked_in_use() {
     let (disk, _) = formatted_disk();
     let (dir, state) = LogDir::open(Arc::clone(&disk), Path::new("/d")).unwrap();
     assert_eq!(state.clean_shutdown, None);
     assert!(LogDir::open(Arc::clone(&disk), Path::new("/d")).is_err(), "the directory should be locked");
-    dir.mark_clean_shutdown(CleanShutdown { broker_epoch: 42 }).unwrap();
+    dir.mark_clean_shutdown(CleanShutdownMarker { broker_epoch: 42 }).unwrap();
     drop(dir);
     let (dir, state) = LogDir::open(Arc::clone(&disk), Path::new("/d")).unwrap();
-    assert_eq!(state.clean_shutdown, Some(CleanShutdown { broker_epoch: 42 }));
+    assert_eq!(state.clean_shutdown, Some(CleanShutdownMarker { broker_epoch: 42 }));
     dir.mark_in_use().unwrap();
     drop(dir);
     assert_eq!(LogDir::open(Arc::clone(&disk), Path::new("/d")).unwrap().1.clean_shutdown, None);
@@ -71,7 +71,7 @@ fn unsynced_data_is_synced_on_open_after_unclean_shutdown() {
         meta.store(&disk, Path::new("/d")).unwrap();
         let (dir, _) = LogDir::open(Arc::new(disk.clone()), Path::new("/d")).unwrap();
         if is_clean {
-            dir.mark_clean_shutdown(CleanShutdown { broker_epoch: 1 }).unwrap();
+            dir.mark_clean_shutdown(CleanShutdownMarker { broker_epoch: 1 }).unwrap();
         }
         drop(dir);
         let segment = Path::new("/d/t-0/00000000000000000000.log");

@@ -15,7 +15,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 #[derive(Debug)]
 pub struct OpenFile {
     state: Mutex<FileState>,
-    /// Whether the file was accessed since the last call to [`OpenFile::take_accessed`].
+    /// Whether the file was accessed since the last call to [`OpenFile::take_accessed_flag`].
     was_accessed: AtomicBool,
 }
 
@@ -87,7 +87,7 @@ impl OpenFile {
     }
 
     /// Returns whether the file was accessed since the previous call.
-    pub(crate) fn take_accessed(&self) -> bool {
+    pub(crate) fn take_accessed_flag(&self) -> bool {
         self.was_accessed.swap(false, Ordering::Relaxed)
     }
 
@@ -111,7 +111,7 @@ impl SegmentReader {
         &self.file
     }
 
-    /// Returns the file for one system call, or `None` if the segment was removed.
+    /// Returns the file, or `None` if the segment was removed. Hold the returned handle for only one system call.
     #[must_use]
     pub fn file_if_open(&self) -> Option<Arc<dyn DiskFile>> {
         self.file.file_if_open()
@@ -153,7 +153,7 @@ mod tests {
     use std::sync::{Arc, Weak};
 
     /// Returns a four-byte file and a weak reference that shows whether it is still open.
-    fn shared_file() -> (Arc<OpenFile>, Weak<dyn DiskFile>) {
+    fn create_open_file() -> (Arc<OpenFile>, Weak<dyn DiskFile>) {
         let disk = FaultyMemDisk::new(1);
         disk.create_dir(Path::new("/d")).unwrap();
         let file = disk.open(Path::new("/d/f"), OpenMode::Write).unwrap();
@@ -164,7 +164,7 @@ mod tests {
 
     #[test]
     fn close_is_deferred_until_last_reader_is_dropped() {
-        let (file, descriptor) = shared_file();
+        let (file, descriptor) = create_open_file();
         let reader = file.new_reader().unwrap();
         let another = reader.clone();
         file.close();
@@ -179,7 +179,7 @@ mod tests {
 
     #[test]
     fn force_closed_file_is_closed_despite_readers() {
-        let (file, descriptor) = shared_file();
+        let (file, descriptor) = create_open_file();
         let reader = file.new_reader().unwrap();
         file.force_close();
         assert!(descriptor.upgrade().is_none());

@@ -19,9 +19,9 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::SystemTime;
 use types::Timestamp;
 
-/// Target size of one write system call. Larger writes are barely faster, and they make the page cache allocate large
-/// folios (contiguous groups of pages). A virtual machine must often obtain that memory from its host first, at ten
-/// times the CPU cost.
+/// Target size in bytes of one write system call. Larger writes are barely faster, and they make the page cache
+/// allocate large folios (contiguous groups of pages). In a virtual machine, the memory for a large folio must often be
+/// obtained from the host first, which costs ten times as much CPU.
 const WRITE_SLICE_BYTES: usize = 256 * 1024;
 /// Size of the largest page cache folio on Linux with 4 KiB pages.
 const MAX_FOLIO_BYTES: u64 = 2 << 20;
@@ -57,19 +57,19 @@ pub fn segments_open_max() -> usize {
 pub struct RealDisk {
     /// An open descriptor for each directory passed to [`Disk::track_write_errors`]. The descriptor is opened before
     /// the first write and is used to sync the directory's file system, so that no write error is missed.
-    sync_descriptors: Mutex<BTreeMap<PathBuf, Arc<File>>>,
+    sync_fd_by_dir: Mutex<BTreeMap<PathBuf, Arc<File>>>,
 }
 
 impl RealDisk {
     /// Creates a disk that tracks no directories for write errors yet.
     #[must_use]
     pub const fn new() -> Self {
-        Self { sync_descriptors: Mutex::new(BTreeMap::new()) }
+        Self { sync_fd_by_dir: Mutex::new(BTreeMap::new()) }
     }
 
-    fn sync_descriptor(&self, path: &Path) -> io::Result<Arc<File>> {
+    fn fd_for_sync(&self, path: &Path) -> io::Result<Arc<File>> {
         // Ignore poisoning: the map is always consistent.
-        let watched = self.sync_descriptors.lock().unwrap_or_else(PoisonError::into_inner);
+        let watched = self.sync_fd_by_dir.lock().unwrap_or_else(PoisonError::into_inner);
         match watched.get(path) {
             Some(file) => Ok(Arc::clone(file)),
             None => Ok(Arc::new(File::open(path)?)),
@@ -133,9 +133,10 @@ impl DiskFile for RealFile {
         rustix::fs::fadvise(&self.0, 0, None, rustix::fs::Advice::DontNeed).map_err(io::Error::from)
     }
 
-    /// `cachestat` also counts pages that are still being read from disk, so an additional probe must confirm that the
-    /// data has arrived. Pages arrive in order, so probing the last byte of the range is enough.
-    fn is_in_memory(&self, position: u64, len: usize) -> bool {
+    /// Checks the range with `cachestat` if available. Because `cachestat` also counts pages that are still being read
+    /// from disk, this then checks that the last byte can be read without blocking. Pages are read in order, so the
+    /// earlier bytes need no such check.
+    fn is_in_page_cache(&self, position: u64, len: usize) -> bool {
         let end = position + len as u64;
         match cachestat::is_cached(&self.0, position, len) {
             Some(cached) => cached && self.is_cached_at(end - 1),
@@ -170,8 +171,8 @@ impl DiskFile for RealFile {
     }
 
     fn evict_from_cache(&self, position: u64, len: usize) {
-        // Extend the range back to the previous folio boundary. The kernel drops only whole folios, so evicting the
-        // preceding range left the folio that spans both ranges in the cache.
+        // Extend the range back to the previous folio boundary. The kernel evicts only whole folios, so a folio that
+        // spans this range and the preceding one is still cached, even if the preceding range was evicted.
         let before = position % MAX_FOLIO_BYTES;
         let len = NonZeroU64::new(before + len as u64);
         // Ignore errors, because `fadvise` is only a hint. The kernel eventually evicts any pages that stay cached.
@@ -291,16 +292,16 @@ impl Disk for RealDisk {
     }
 
     fn sync_filesystem(&self, path: &Path) -> io::Result<()> {
-        Ok(rustix::fs::syncfs(self.sync_descriptor(path)?)?)
+        Ok(rustix::fs::syncfs(self.fd_for_sync(path)?)?)
     }
 
     fn track_write_errors(&self, path: &Path) -> io::Result<()> {
         let file = Arc::new(File::open(path)?);
-        self.sync_descriptors.lock().unwrap_or_else(PoisonError::into_inner).insert(path.to_owned(), file);
+        self.sync_fd_by_dir.lock().unwrap_or_else(PoisonError::into_inner).insert(path.to_owned(), file);
         Ok(())
     }
 
-    fn space(&self, path: &Path) -> io::Result<DiskSpace> {
+    fn disk_space(&self, path: &Path) -> io::Result<DiskSpace> {
         let stat = rustix::fs::statvfs(path)?;
         Ok(DiskSpace {
             total_bytes: stat.f_blocks.saturating_mul(stat.f_frsize),

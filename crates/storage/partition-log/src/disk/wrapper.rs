@@ -16,10 +16,10 @@ use types::Timestamp;
 /// A [`Disk`] that wraps another. See that trait for each method's behavior and errors.
 pub trait DiskWrapper: Send + Sync + Debug {
     /// Returns the wrapped disk.
-    fn target(&self) -> &dyn Disk;
+    fn inner_disk(&self) -> &dyn Disk;
     /// Delegates to the target by default.
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
-        self.target().open(path, mode)
+        self.inner_disk().open(path, mode)
     }
     /// Opens a segment. The default calls this wrapper's `open`; the file stays open until its log closes it.
     fn open_segment(&self, path: &Path, mode: OpenMode) -> io::Result<SegmentReader> {
@@ -27,55 +27,55 @@ pub trait DiskWrapper: Send + Sync + Debug {
     }
     /// Delegates to the target by default.
     fn create_dir(&self, path: &Path) -> io::Result<()> {
-        self.target().create_dir(path)
+        self.inner_disk().create_dir(path)
     }
     /// Delegates to the target by default.
     fn list_entries(&self, path: &Path) -> io::Result<Vec<DirEntry>> {
-        self.target().list_entries(path)
+        self.inner_disk().list_entries(path)
     }
-    /// Delegates to the wrapped disk by default. Overriding this wrapper's `list` does not affect this method.
+    /// Delegates to the wrapped disk by default. Overriding `list_entries` does not affect this method.
     fn list_names(&self, path: &Path) -> io::Result<Vec<(String, bool)>> {
-        self.target().list_names(path)
+        self.inner_disk().list_names(path)
     }
     /// Delegates to the wrapped disk by default. Overriding this wrapper's `open` does not affect this method.
     fn file_len(&self, path: &Path) -> io::Result<u64> {
-        self.target().file_len(path)
+        self.inner_disk().file_len(path)
     }
     /// Delegates to the target by default.
     fn modified_time(&self, path: &Path) -> io::Result<Timestamp> {
-        self.target().modified_time(path)
+        self.inner_disk().modified_time(path)
     }
     /// Delegates to the target by default.
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        self.target().rename(from, to)
+        self.inner_disk().rename(from, to)
     }
     /// Delegates to the target by default.
     fn remove_file(&self, path: &Path) -> io::Result<()> {
-        self.target().remove_file(path)
+        self.inner_disk().remove_file(path)
     }
     /// Delegates to the target by default.
     fn remove_dir_all(&self, path: &Path) -> io::Result<()> {
-        self.target().remove_dir_all(path)
+        self.inner_disk().remove_dir_all(path)
     }
     /// Delegates to the target by default.
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
-        self.target().sync_dir(path)
+        self.inner_disk().sync_dir(path)
     }
     /// Delegates to the target by default.
     fn sync_filesystem(&self, path: &Path) -> io::Result<()> {
-        self.target().sync_filesystem(path)
+        self.inner_disk().sync_filesystem(path)
     }
     /// Delegates to the target by default.
     fn track_write_errors(&self, path: &Path) -> io::Result<()> {
-        self.target().track_write_errors(path)
+        self.inner_disk().track_write_errors(path)
     }
     /// Delegates to the target by default.
-    fn space(&self, path: &Path) -> io::Result<DiskSpace> {
-        self.target().space(path)
+    fn disk_space(&self, path: &Path) -> io::Result<DiskSpace> {
+        self.inner_disk().disk_space(path)
     }
     /// Delegates to the target by default.
     fn lock(&self, path: &Path) -> io::Result<Option<Box<dyn DiskLock>>> {
-        self.target().lock(path)
+        self.inner_disk().lock(path)
     }
 }
 
@@ -119,8 +119,8 @@ impl<T: DiskWrapper> Disk for T {
     fn track_write_errors(&self, path: &Path) -> io::Result<()> {
         DiskWrapper::track_write_errors(self, path)
     }
-    fn space(&self, path: &Path) -> io::Result<DiskSpace> {
-        DiskWrapper::space(self, path)
+    fn disk_space(&self, path: &Path) -> io::Result<DiskSpace> {
+        DiskWrapper::disk_space(self, path)
     }
     fn lock(&self, path: &Path) -> io::Result<Option<Box<dyn DiskLock>>> {
         DiskWrapper::lock(self, path)
@@ -131,54 +131,54 @@ impl<T: DiskWrapper> Disk for T {
 #[expect(clippy::len_without_is_empty, reason = "DiskFile derives is_empty from len")]
 pub trait DiskFileWrapper: Send + Sync + Debug {
     /// Returns the wrapped file.
-    fn target(&self) -> &dyn DiskFile;
+    fn inner_file(&self) -> &dyn DiskFile;
     /// Delegates to the target by default.
     fn read_at(&self, buf: &mut [u8], position: u64) -> io::Result<usize> {
-        self.target().read_at(buf, position)
+        self.inner_file().read_at(buf, position)
     }
     /// Delegates to the target by default.
     fn write_all_at(&self, bufs: &[&[u8]], position: u64) -> io::Result<()> {
-        self.target().write_all_at(bufs, position)
+        self.inner_file().write_all_at(bufs, position)
     }
     /// Delegates to the target by default.
     fn sync_data(&self) -> io::Result<()> {
-        self.target().sync_data()
+        self.inner_file().sync_data()
     }
     /// Delegates to the target by default.
     fn set_len(&self, len: u64) -> io::Result<()> {
-        self.target().set_len(len)
+        self.inner_file().set_len(len)
     }
     /// Delegates to the target by default.
     fn len(&self) -> io::Result<u64> {
-        self.target().len()
+        self.inner_file().len()
     }
     /// Delegates to the target by default.
-    fn is_in_memory(&self, position: u64, len: usize) -> bool {
-        self.target().is_in_memory(position, len)
+    fn is_in_page_cache(&self, position: u64, len: usize) -> bool {
+        self.inner_file().is_in_page_cache(position, len)
     }
     /// Delegates to the target by default.
     fn read_ahead(&self, position: u64, len: usize) -> io::Result<()> {
-        self.target().read_ahead(position, len)
+        self.inner_file().read_ahead(position, len)
     }
     /// Delegates to the target by default.
     fn write_back(&self, position: u64, len: u64) -> io::Result<()> {
-        self.target().write_back(position, len)
+        self.inner_file().write_back(position, len)
     }
     /// Delegates to the target by default.
     fn start_write_back(&self, position: u64, len: u64) -> io::Result<()> {
-        self.target().start_write_back(position, len)
+        self.inner_file().start_write_back(position, len)
     }
     /// Delegates to the target by default.
     fn evict_from_cache(&self, position: u64, len: usize) {
-        self.target().evict_from_cache(position, len);
+        self.inner_file().evict_from_cache(position, len);
     }
     /// Delegates to the target by default.
     fn drop_cache(&self) -> io::Result<()> {
-        self.target().drop_cache()
+        self.inner_file().drop_cache()
     }
     /// Delegates to the target by default.
     fn fd(&self) -> Option<BorrowedFd<'_>> {
-        self.target().fd()
+        self.inner_file().fd()
     }
 }
 
@@ -198,8 +198,8 @@ impl<T: DiskFileWrapper> DiskFile for T {
     fn len(&self) -> io::Result<u64> {
         DiskFileWrapper::len(self)
     }
-    fn is_in_memory(&self, position: u64, len: usize) -> bool {
-        DiskFileWrapper::is_in_memory(self, position, len)
+    fn is_in_page_cache(&self, position: u64, len: usize) -> bool {
+        DiskFileWrapper::is_in_page_cache(self, position, len)
     }
     fn read_ahead(&self, position: u64, len: usize) -> io::Result<()> {
         DiskFileWrapper::read_ahead(self, position, len)

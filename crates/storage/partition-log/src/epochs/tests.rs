@@ -12,7 +12,7 @@ fn epochs_from_pairs(pairs: &[(i32, i64)]) -> LeaderEpochs {
 }
 
 #[test]
-fn unknown_epoch_resolves_to_largest_lower_epoch() {
+fn end_offset_for_unknown_epoch_uses_closest_earlier_epoch() {
     let epochs = epochs_from_pairs(&[(1, 0), (3, 10), (6, 20)]);
     let end = |epoch| epochs.end_offset_for(LeaderEpoch(epoch), Offset(30)).map(|(e, o)| (e.0, o.0));
     assert_eq!(end(6), Some((6, 30)));

@@ -1,12 +1,12 @@
-use super::{Index, OffsetEntry, PAGE_ENTRIES};
+use super::{OffsetEntry, PAGE_ENTRIES, SparseIndex};
 use crate::{Disk, FaultyMemDisk};
 use std::path::{Path, PathBuf};
 
 const ENTRY_COUNT: i32 = 5 * PAGE_ENTRIES as i32 + 77;
 
-fn populated_index(disk: &FaultyMemDisk, path: &Path) -> Index<OffsetEntry> {
+fn populated_index(disk: &FaultyMemDisk, path: &Path) -> SparseIndex<OffsetEntry> {
     disk.create_dir(path.parent().unwrap()).unwrap();
-    let mut index = Index::empty();
+    let mut index = SparseIndex::empty();
     for at in 1..=ENTRY_COUNT {
         let entry = OffsetEntry { relative_offset: at * 10, position: at * 100 };
         index.append(disk, || path.to_owned(), entry).unwrap();
@@ -29,7 +29,7 @@ fn floor_lookup_returns_correct_entry_regardless_of_lookup_order() {
 }
 
 #[test]
-fn sequential_reader_opens_file_once_per_page() {
+fn sequential_lookups_open_index_file_once_per_page() {
     let (disk, path) = (FaultyMemDisk::new(1), PathBuf::from("/d/i"));
     let mut index = populated_index(&disk, &path);
     let mut opened = 0;

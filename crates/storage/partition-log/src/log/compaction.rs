@@ -8,9 +8,9 @@ use super::{Log, SWAP_SUFFIX};
 use crate::cleaner::{
     CLEANED_SUFFIX, CleanedSegment, CleaningPlan, LastProducerWrite, SEGMENT_FILE_SUFFIXES, SourceSegment,
 };
-use crate::deletion::{Deletion, ReleasedFiles};
+use crate::deletion::{DelayedDeletion, ReleasedFiles};
 use crate::error::{DiskError, ReadError};
-use crate::index::Index;
+use crate::index::SparseIndex;
 use crate::producers::SNAPSHOT;
 use crate::segment::Segment;
 use std::io::ErrorKind;
@@ -50,15 +50,16 @@ impl Log {
         self.first_dirty_offset = offset.min(self.log_end);
     }
 
-    fn effective_dirty_offset(&self) -> Offset {
+    fn effective_first_dirty_offset(&self) -> Offset {
         self.first_dirty_offset.max(self.log_start)
     }
 
-    /// Returns the number of leading segments that can be compacted. Excludes the active segment and any that extend
-    /// past `bound` or contain records that are too recent.
+    /// Returns how many segments, counting from the oldest, can be compacted. Counting stops at the active segment, at
+    /// a segment that extends past offset `bound`, or at a segment with dirty records newer than
+    /// `min.compaction.lag.ms`.
     fn cleanable_segment_count(&mut self, now: Timestamp, bound: Offset) -> Result<usize, ReadError> {
         let (disk, dir) = (Arc::clone(&self.disk), self.partition_dir.clone());
-        let (dirty_from, lag_ms) = (self.effective_dirty_offset(), self.config.min_compaction_lag_ms);
+        let (dirty_from, lag_ms) = (self.effective_first_dirty_offset(), self.config.min_compaction_lag_ms);
         for at in 0..self.segments.len() - 1 {
             let end = self.segments[at + 1].base;
             let is_new = lag_ms > 0 && end > dirty_from && {
@@ -81,7 +82,7 @@ impl Log {
         if !self.config.is_compacted || self.offline.is_some() {
             return Ok(None);
         }
-        let (count, dirty_from) = (self.cleanable_segment_count(now, bound)?, self.effective_dirty_offset());
+        let (count, dirty_from) = (self.cleanable_segment_count(now, bound)?, self.effective_first_dirty_offset());
         let mut stats = CleanableStats { dirty_bytes: 0, clean_bytes: 0, is_overdue: false };
         let (disk, dir) = (Arc::clone(&self.disk), self.partition_dir.clone());
         for at in 0..count {
@@ -104,7 +105,8 @@ impl Log {
     ///
     /// Fails on a disk error or corrupt data.
     pub fn plan_cleaning(&mut self, now: Timestamp, bound: Offset) -> Result<Option<CleaningPlan>, ReadError> {
-        let (count, first_dirty_offset) = (self.cleanable_segment_count(now, bound)?, self.effective_dirty_offset());
+        let (count, first_dirty_offset) =
+            (self.cleanable_segment_count(now, bound)?, self.effective_first_dirty_offset());
         let source = |at: usize| {
             let segment = &self.segments[at];
             let index_bytes = segment.offsets.size_bytes().max(segment.time_index.size_bytes());
@@ -149,15 +151,23 @@ impl Log {
     /// # Errors
     ///
     /// Fails on a disk error, which takes the log offline.
-    pub fn swap_in_cleaned(&mut self, plan: &CleaningPlan, new: CleanedSegment) -> Result<Option<Deletion>, DiskError> {
-        let swapped = self.try_swap_in(plan, new);
+    pub fn swap_in_cleaned(
+        &mut self,
+        plan: &CleaningPlan,
+        new: CleanedSegment,
+    ) -> Result<Option<DelayedDeletion>, DiskError> {
+        let swapped = self.try_swap_in_cleaned(plan, new);
         if let Err(error) = &swapped {
             self.mark_offline(error.clone());
         }
         swapped
     }
 
-    fn try_swap_in(&mut self, plan: &CleaningPlan, new: CleanedSegment) -> Result<Option<Deletion>, DiskError> {
+    fn try_swap_in_cleaned(
+        &mut self,
+        plan: &CleaningPlan,
+        new: CleanedSegment,
+    ) -> Result<Option<DelayedDeletion>, DiskError> {
         let from = self.segments.partition_point(|segment| segment.base < new.base);
         let to = self.segments.partition_point(|segment| segment.base < new.end);
         let expected = plan.source_segments.iter().filter(|source| (new.base..new.end).contains(&source.base));
@@ -199,9 +209,10 @@ impl Log {
             // next to it after a crash.
             self.sync_names()?;
         }
-        // Remove `.swap` from the log file before the indexes. If an index lost the suffix first, crash recovery would
-        // delete it as belonging to an old segment. Most indexes can be rebuilt, but the transaction index cannot, so
-        // sync in between if there is one.
+        // Remove the `.swap` suffix from the log file first and from the index files second. In the opposite order,
+        // crash recovery would mistake a renamed index for that of an old segment and delete it. Most indexes can be
+        // rebuilt, but the transaction index cannot, so if the segment has one, sync the directory between the two
+        // steps.
         self.change_suffixes(new.base, &SEGMENT_FILE_SUFFIXES[..1], SWAP_SUFFIX, "")?;
         if new.has_aborted {
             self.sync_names()?;
@@ -216,7 +227,7 @@ impl Log {
         self.max_timestamp_scan = None;
         self.dir_entries_dirty = true;
         self.has_unflushed_writes = true;
-        Ok(Some(Deletion::for_files(paths, files, self.config.file_delete_delay_ms)))
+        Ok(Some(DelayedDeletion::for_files(paths, files, self.config.file_delete_delay_ms)))
     }
 
     /// Renames a segment's files from one temporary suffix to another. Ignores missing files, since not every segment
@@ -247,8 +258,8 @@ impl Log {
             let path = self.partition_dir.segment_file_path(new.base, suffix);
             let len = disk.file_len(&path).map_err(DiskError::context("measure", &path))?;
             match suffix {
-                "index" => segment.offsets = Index::load(disk, &path, len)?.unwrap_or_else(Index::empty),
-                _ => segment.time_index = Index::load(disk, &path, len)?.unwrap_or_else(Index::empty),
+                "index" => segment.offsets = SparseIndex::load(disk, &path, len)?.unwrap_or_else(SparseIndex::empty),
+                _ => segment.time_index = SparseIndex::load(disk, &path, len)?.unwrap_or_else(SparseIndex::empty),
             }
         }
         Ok(segment)

@@ -53,13 +53,13 @@ impl Log {
             return Ok(None);
         }
         let key = self.wal.as_ref().map(|(_, topic_id)| self.wal_key(*topic_id));
-        let dir_truncation_count = self.wal.as_ref().map_or(0, |(write_ahead, _)| write_ahead.truncation_count());
+        let log_dir_truncation_count = self.wal.as_ref().map_or(0, |(write_ahead, _)| write_ahead.truncation_count());
         Ok(Some(PendingLogSync {
             writes,
             dirs,
             end_offset: self.log_end,
             truncation_count: self.truncation_count,
-            dir_truncation_count,
+            log_dir_truncation_count,
             key,
             is_low_priority: false,
         }))
@@ -69,8 +69,8 @@ impl Log {
     /// been truncated or gone offline.
     #[must_use]
     pub fn durable_end_offset(&self, ticket: &PendingLogSync) -> Option<Offset> {
-        // Do not trust a successful commit if the log is offline. The kernel reports a write error only once, so a sync
-        // made by the log itself may have received the error that the commit missed.
+        // If the log is offline, its data may not be durable even though the commit succeeded. The kernel reports a
+        // write error only once, so the error may have gone to a sync made by the log itself instead of to the commit.
         (ticket.truncation_count == self.truncation_count && self.offline.is_none()).then_some(ticket.end_offset)
     }
 
@@ -97,11 +97,11 @@ impl Log {
         if let Some(error) = &self.offline {
             return Err(error.as_ref().clone());
         }
-        let is_touched = std::mem::take(&mut self.has_unflushed_writes) || (closes && self.needs_close);
+        let is_touched = std::mem::take(&mut self.has_unflushed_writes) || (closes && self.needs_write_on_close);
         if !is_touched && !self.dir_entries_dirty {
             return Ok(None);
         }
-        self.needs_close = !closes && (self.needs_close || is_touched);
+        self.needs_write_on_close = !closes && (self.needs_write_on_close || is_touched);
         let disk = Arc::clone(&self.disk);
         let ActiveSegment { segment, partition_dir } = self.active_segment();
         segment.flush_indexes(disk.as_ref(), partition_dir, closes)?;
@@ -181,7 +181,7 @@ impl Log {
     /// Fails on a disk error.
     pub fn flush(&mut self) -> Result<(), DiskError> {
         let ticket = self.start_flush()?;
-        self.flush_now(ticket)
+        self.complete_pending_flush(ticket)
     }
 
     /// Flushes the log so that the next start needs no recovery.
@@ -191,10 +191,10 @@ impl Log {
     /// Fails on a disk error.
     pub fn close(&mut self) -> Result<(), DiskError> {
         let ticket = self.start_close()?;
-        self.flush_now(ticket)
+        self.complete_pending_flush(ticket)
     }
 
-    fn flush_now(&mut self, ticket: Option<PendingLogFlush>) -> Result<(), DiskError> {
+    fn complete_pending_flush(&mut self, ticket: Option<PendingLogFlush>) -> Result<(), DiskError> {
         let Some(ticket) = ticket else { return Ok(()) };
         let (tickets, dir) = (std::slice::from_ref(&ticket), self.partition_dir.path());
         flush_files(self.disk.as_ref(), &dir, tickets)?;
@@ -222,7 +222,7 @@ impl Log {
 
     /// Records a truncation in the write-ahead file, so that crash recovery does not restore any data at or after
     /// `position` in the segment with base offset `base`.
-    pub(super) fn record_truncation(&self, base: Offset, position: u64) -> Result<(), DiskError> {
+    pub(super) fn record_truncation_in_wal(&self, base: Offset, position: u64) -> Result<(), DiskError> {
         match &self.wal {
             Some((write_ahead, topic_id)) => write_ahead.record_truncation(&self.wal_key(*topic_id), base, position),
             None => Ok(()),

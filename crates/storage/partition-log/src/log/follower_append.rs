@@ -47,7 +47,7 @@ impl Log {
                 self.write_replicated(&bytes[unwritten.clone()])?;
                 unwritten.start = unwritten.end;
             }
-            self.write_batch(now, &[batch.bytes()], &header, WriteMode::Deferred)?;
+            self.write_batch(now, &[batch.bytes()], &header, WriteMode::DeferredToCaller)?;
             unwritten.end += header.size;
             Ok(())
         });

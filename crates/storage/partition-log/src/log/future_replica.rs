@@ -25,7 +25,8 @@ pub fn has_move_marker(disk: &dyn Disk, dir: &Path) -> Result<bool, DiskError> {
     disk.read(&file).map(|found| found.is_some()).map_err(DiskError::context("read", &file))
 }
 
-/// Removes the move marker, once this is the only directory with the partition's name.
+/// Removes the move marker from `dir`. Call this only when no other log directory has a directory with the partition's
+/// name.
 ///
 /// # Errors
 ///
@@ -84,9 +85,9 @@ impl Log {
         self.epochs_dirty |= !old.epoch_pending && self.epochs != old.epochs;
         self.epochs.clone_from(&old.epochs);
         self.epoch_pending = old.epoch_pending;
-        // Compact the new log from the beginning, because some records may have been copied before the old log
-        // compacted them. If compaction is no longer enabled, keep the old value, which then only shows that the log
-        // may have offset gaps.
+        // Compact the new log from the beginning, because some records may have been copied before compaction removed
+        // them from the old log. If compaction is no longer enabled, keep the old log's `first_dirty_offset`. In that
+        // case, it is used only to tell that the log may have offset gaps.
         self.first_dirty_offset = if self.config.is_compacted { Offset::ZERO } else { old.first_dirty_offset };
         self.has_unflushed_writes = true;
     }

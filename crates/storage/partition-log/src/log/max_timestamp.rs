@@ -4,7 +4,7 @@
 //! the record with that timestamp may have been deleted, so the headers of the remaining batches are scanned instead.
 //! The scan result is cached, so that repeated requests do not repeat the scan.
 
-use super::{FoundTimestamp, Log};
+use super::{Log, TimestampLookupResult};
 use crate::error::ReadError;
 use crate::segment::LocatedBatch;
 use std::ops::ControlFlow;
@@ -16,7 +16,7 @@ type TimestampAndOffset = (Timestamp, Offset);
 
 /// Cached progress of the scan through the segment that contains the log start offset.
 #[derive(Debug)]
-pub(super) struct StartSegmentScan {
+pub(super) struct MaxTimestampScan {
     log_start: Offset,
     /// Position of the next batch to scan.
     next_position: u64,
@@ -29,7 +29,7 @@ impl Log {
     /// # Errors
     ///
     /// Fails on a disk error or corrupt data.
-    pub fn max_timestamp(&mut self) -> Result<Option<FoundTimestamp>, ReadError> {
+    pub fn max_timestamp(&mut self) -> Result<Option<TimestampLookupResult>, ReadError> {
         let disk = Arc::clone(&self.disk);
         let first = self.segments.partition_point(|segment| segment.base <= self.log_start).saturating_sub(1);
         let mut best: Option<(TimestampAndOffset, usize)> = None;
@@ -49,7 +49,7 @@ impl Log {
         }
     }
 
-    /// Returns the batch with the largest timestamp in segment `at`, whose first records are deleted.
+    /// Finds the largest timestamp in the segment at index `at`, ignoring the records below the log start offset.
     fn max_timestamp_after_log_start(&mut self, at: usize) -> Result<Option<TimestampAndOffset>, ReadError> {
         let disk = Arc::clone(&self.disk);
         let segment = &mut self.segments[at];
@@ -74,18 +74,18 @@ impl Log {
     }
 
     /// Starts the scan at the batch that contains the log start offset, ignoring its deleted records.
-    fn scan_from_log_start(&mut self, at: usize) -> Result<StartSegmentScan, ReadError> {
+    fn scan_from_log_start(&mut self, at: usize) -> Result<MaxTimestampScan, ReadError> {
         let log_start = self.log_start;
         let disk = Arc::clone(&self.disk);
         let Some(batch) = self.segments[at].locate_by_offset(disk.as_ref(), &self.partition_dir, log_start)? else {
-            return Ok(StartSegmentScan { log_start, next_position: self.segments[at].size, max_timestamp: None });
+            return Ok(MaxTimestampScan { log_start, next_position: self.segments[at].size, max_timestamp: None });
         };
         if batch.header.base_offset >= log_start {
-            return Ok(StartSegmentScan { log_start, next_position: batch.position, max_timestamp: None });
+            return Ok(MaxTimestampScan { log_start, next_position: batch.position, max_timestamp: None });
         }
         let max_timestamp =
             self.batch_max_timestamp(at, &batch)?.map(|max_timestamp| (max_timestamp, batch.header.last_offset()));
-        Ok(StartSegmentScan { log_start, next_position: batch.position + batch.header.size as u64, max_timestamp })
+        Ok(MaxTimestampScan { log_start, next_position: batch.position + batch.header.size as u64, max_timestamp })
     }
 
     /// Returns the largest timestamp among a batch's records at or after the log start offset.

@@ -9,7 +9,7 @@ use super::{Log, LogOptions, corruption_error};
 use crate::disk::Disk;
 use crate::epochs::LeaderEpochs;
 use crate::error::{DiskError, LogError, ReadError};
-use crate::index::{Index, OffsetEntry};
+use crate::index::{OffsetEntry, SparseIndex};
 use crate::producers::ProducerStates;
 use crate::segment::{Segment, fits_relative_offset};
 use std::path::Path;
@@ -48,7 +48,7 @@ impl Log {
             // A new log has no file contents for a flush to write. Only its directory entries need syncing, and the
             // first commit does that.
             has_unflushed_writes: false,
-            needs_close: false,
+            needs_write_on_close: false,
             unsynced_files: Vec::new(),
             max_timestamp_scan: None,
             offline: None,
@@ -102,7 +102,7 @@ impl Log {
             epochs_dirty: false,
             epoch_pending: false,
             has_unflushed_writes: !options.had_clean_shutdown,
-            needs_close: false,
+            needs_write_on_close: false,
             unsynced_files: Vec::new(),
             max_timestamp_scan: None,
             offline: None,
@@ -209,9 +209,9 @@ impl Log {
         let len = |suffix: &str| files.other_file_sizes.get(&(base, suffix.to_owned())).copied();
         let (Some(offsets), Some(times)) = (len("index"), len("timeindex")) else { return Ok(false) };
         let disk = self.disk.as_ref();
-        let offsets: Option<Index<OffsetEntry>> =
-            Index::load(disk, &self.partition_dir.segment_file_path(base, "index"), offsets)?;
-        let times = Index::load(disk, &self.partition_dir.segment_file_path(base, "timeindex"), times)?;
+        let offsets: Option<SparseIndex<OffsetEntry>> =
+            SparseIndex::load(disk, &self.partition_dir.segment_file_path(base, "index"), offsets)?;
+        let times = SparseIndex::load(disk, &self.partition_dir.segment_file_path(base, "timeindex"), times)?;
         let (Some(offsets), Some(times)) = (offsets, times) else { return Ok(false) };
         let segment = &mut self.segments[at];
         let within = offsets.last().is_none_or(|last| u64::try_from(last.position).is_ok_and(|p| p < segment.size));
@@ -239,7 +239,10 @@ impl Log {
         match misfit {
             Ok(None) => {}
             Ok(Some(found)) => {
-                let reason = format!("offset {} follows offset {end}", found.header.base_offset);
+                let reason = format!(
+                    "batch has invalid base offset {}; the preceding data ends at offset {end}",
+                    found.header.base_offset
+                );
                 return Err(corruption_error(log_path, found.position, reason));
             }
             Err(ReadError::Disk(error)) => return Err(error.into()),

@@ -11,8 +11,9 @@ use types::{Offset, Timestamp};
 impl Log {
     /// Loads the latest valid producer snapshot and replays the batches after it.
     ///
-    /// After a crash, `untrusted_from` is set. Snapshots above that offset, and aborted transaction index entries at or
-    /// above it, are rebuilt, because they may not have reached the disk or may refer to batches that were lost.
+    /// `untrusted_from` is set only after a crash. Producer snapshots above that offset are rebuilt, and so are aborted
+    /// transaction index entries at or above it. Both may not have reached the disk, or may refer to batches that were
+    /// lost.
     pub(super) fn load_producers(
         &mut self,
         files: &SegmentFileListing,
@@ -51,7 +52,7 @@ impl Log {
             }
         }
         if let Some(untrusted) = untrusted_from {
-            self.discard_untrusted_aborts(untrusted)?;
+            self.discard_aborted_txns_from(untrusted)?;
         }
         if self.config.disabled_checks.skip_producer_replay.is_active() {
             return Ok(());
@@ -65,7 +66,7 @@ impl Log {
 
     /// Discards the aborted transaction index entries at or after offset `untrusted`. The index files of later segments
     /// have already been removed, so only the index of the segment that contains `untrusted` is truncated.
-    fn discard_untrusted_aborts(&mut self, untrusted: Offset) -> Result<(), LogError> {
+    fn discard_aborted_txns_from(&mut self, untrusted: Offset) -> Result<(), LogError> {
         let first = self.segments.partition_point(|segment| segment.base < untrusted);
         self.segments[first..].iter_mut().for_each(|segment| segment.has_aborted = false);
         match first.checked_sub(1) {
@@ -95,7 +96,7 @@ impl Log {
                 let mut bytes = Vec::new();
                 if header.has_producer_id() && header.is_control() {
                     bytes = vec![0; header.size];
-                    let file = self.segments[at].file(disk.as_ref(), &dir)?;
+                    let file = self.segments[at].write_buffered_and_get_file(disk.as_ref(), &dir)?;
                     file.read_at(&mut bytes, batch.position).map_err(DiskError::context("read", &log_path))?;
                 }
                 if header.has_producer_id() && written.is_none() {
@@ -115,9 +116,8 @@ impl Log {
             }
             self.segments[at].release_resources();
         }
-        // Apply all replayed transaction markers by treating the whole log as being below the high watermark. The
-        // replayed batches are either already below it or will be above it again, and their markers apply in both
-        // cases.
+        // Make all replayed transaction markers take effect, by acting as if the high watermark were at the log end
+        // offset. The markers apply whether or not the real high watermark has reached them yet.
         self.producers.on_high_watermark(self.log_end);
         Ok(())
     }

@@ -5,7 +5,7 @@ use crate::commit::sync_files;
 use crate::disk::{OpenMode, SegmentReader};
 use crate::error::{DiskError, ReadError};
 use crate::segment::LocatedBatch;
-use record::{BatchView, Scratch, TimestampType};
+use record::{BatchView, CompressionScratch, TimestampType};
 use std::ops::ControlFlow;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -26,12 +26,12 @@ pub struct SegmentSlice {
     pub len: usize,
     /// The file position from which the data was recently written by this process. Data from here on is assumed to be
     /// in the page cache, which saves the system call that would check.
-    pub cached_from_position: u64,
+    pub page_cache_start_position: u64,
 }
 
 /// The result of a timestamp lookup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct FoundTimestamp {
+pub struct TimestampLookupResult {
     /// The record's timestamp.
     pub timestamp: Timestamp,
     /// The record's offset.
@@ -73,7 +73,7 @@ impl Log {
                     continue;
                 }
                 let file = self.segments[at].reader(disk.as_ref(), &self.partition_dir)?;
-                return Ok(SegmentSlice { file, position: 0, len: 0, cached_from_position: 0 });
+                return Ok(SegmentSlice { file, position: 0, len: 0, page_cache_start_position: 0 });
             };
             let end = if next_base.map_or(upper >= self.log_end, |base| upper >= base) {
                 segment.size
@@ -93,7 +93,7 @@ impl Log {
                 file,
                 position: first.position,
                 len,
-                cached_from_position: segment.cached_from_position(next_base.is_none()),
+                page_cache_start_position: segment.page_cache_start_position(next_base.is_none()),
             });
         }
     }
@@ -103,7 +103,7 @@ impl Log {
     /// # Errors
     ///
     /// Fails on a disk error or corrupt data.
-    pub fn offset_for_timestamp(&mut self, time: Timestamp) -> Result<Option<FoundTimestamp>, ReadError> {
+    pub fn offset_for_timestamp(&mut self, time: Timestamp) -> Result<Option<TimestampLookupResult>, ReadError> {
         let disk = Arc::clone(&self.disk);
         let first = self.segments.partition_point(|segment| segment.base <= self.log_start).saturating_sub(1);
         for at in first..self.segments.len() {
@@ -139,10 +139,10 @@ impl Log {
         at: usize,
         batch: &LocatedBatch,
         time: Timestamp,
-    ) -> Result<Option<FoundTimestamp>, ReadError> {
+    ) -> Result<Option<TimestampLookupResult>, ReadError> {
         let epoch = batch.header.leader_epoch;
         if batch.header.timestamp_type() == TimestampType::LogAppendTime && batch.header.base_offset >= self.log_start {
-            return Ok(Some(FoundTimestamp {
+            return Ok(Some(TimestampLookupResult {
                 timestamp: batch.header.max_timestamp,
                 offset: batch.header.base_offset,
                 epoch,
@@ -151,7 +151,7 @@ impl Log {
         let (log_start, mut found) = (self.log_start, None);
         self.for_each_timestamp(at, batch, |timestamp, offset| {
             if timestamp >= time && offset >= log_start {
-                found = Some(FoundTimestamp { timestamp, offset, epoch });
+                found = Some(TimestampLookupResult { timestamp, offset, epoch });
                 return ControlFlow::Break(());
             }
             ControlFlow::Continue(())
@@ -168,12 +168,12 @@ impl Log {
     ) -> Result<(), ReadError> {
         let mut bytes = vec![0; batch.header.size];
         let log = self.partition_dir.segment_file_path(self.segments[at].base, "log");
-        let file = self.segments[at].file(self.disk.as_ref(), &self.partition_dir)?;
+        let file = self.segments[at].write_buffered_and_get_file(self.disk.as_ref(), &self.partition_dir)?;
         let read = file.read_at(&mut bytes, batch.position).map_err(DiskError::context("read", &log))?;
         let (view, _) = BatchView::parse(&bytes[..read])?;
         // As in Kafka, `max.decompressed.message.bytes` limits the size of a single record. The whole batch may be
         // larger, because it is never held in memory fully decompressed.
-        view.for_each_timestamp(&mut Scratch::default(), self.config.max_decompressed_bytes, visit)?;
+        view.for_each_timestamp(&mut CompressionScratch::default(), self.config.max_decompressed_bytes, visit)?;
         Ok(())
     }
 
@@ -187,7 +187,7 @@ impl Log {
         let read = slice
             .file
             .read_at(&mut bytes, slice.position)
-            .map_err(DiskError::with_context("read a segment of", || self.partition_dir.path()))?;
+            .map_err(DiskError::lazy_context("read a segment of", || self.partition_dir.path()))?;
         bytes.truncate(read);
         Ok(bytes)
     }
@@ -208,7 +208,7 @@ impl Log {
     ///
     /// Fails on a disk error.
     pub fn write_topic_id(&mut self, id: types::Uuid) -> Result<(), DiskError> {
-        let temp_path = self.write_topic_id_temp(id)?;
+        let temp_path = self.write_topic_id_temp_file(id)?;
         sync_files(self.disk.as_ref(), &self.partition_dir.path(), std::slice::from_ref(&temp_path))?;
         self.name_topic_id()
     }
@@ -219,7 +219,7 @@ impl Log {
     /// # Errors
     ///
     /// Fails on a disk error.
-    pub fn write_topic_id_temp(&mut self, id: types::Uuid) -> Result<PathBuf, DiskError> {
+    pub fn write_topic_id_temp_file(&mut self, id: types::Uuid) -> Result<PathBuf, DiskError> {
         let temp_path = self.partition_dir.join(TOPIC_ID_TEMP_FILE);
         let text = crate::topic_id::partition_metadata_text(id);
         let file = self.disk.open(&temp_path, OpenMode::Truncate).map_err(DiskError::context("create", &temp_path))?;

@@ -10,7 +10,7 @@ use super::{Log, corruption_error};
 use crate::batch_scan::{InvalidBatchReason, ScanBuffer};
 use crate::disk::OpenMode;
 use crate::error::{DiskError, LogError, ReadError};
-use crate::index::{Index, OffsetEntry, TimeEntry};
+use crate::index::{OffsetEntry, SparseIndex, TimeEntry};
 use crate::segment::Segment;
 use record::BatchHeader;
 use std::sync::Arc;
@@ -76,8 +76,8 @@ impl Drop for RecoveryTracker<'_> {
     }
 }
 
-/// The state of a recovery scan that has reached `position` in a segment. A scan resumed midway has the same state as
-/// one that started at the beginning of the segment.
+/// The state of a recovery scan that has reached `position` in a segment. The state is the same whether the scan
+/// started at the beginning of the segment or partway through it.
 struct SegmentScanState {
     segment: Segment,
     position: u64,
@@ -85,7 +85,7 @@ struct SegmentScanState {
     next_offset: Offset,
 }
 
-type LoadedIndexes = (Option<Index<OffsetEntry>>, Option<Index<TimeEntry>>);
+type LoadedIndexes = (Option<SparseIndex<OffsetEntry>>, Option<SparseIndex<TimeEntry>>);
 
 impl Log {
     /// Scans the log above the recovery point and truncates it at the first incomplete or corrupt batch. Returns the
@@ -171,10 +171,10 @@ impl Log {
         let disk = Arc::clone(&self.disk);
         let disk = disk.as_ref();
         let is_below = |entry: OffsetEntry| i64::from(entry.relative_offset) < below;
-        let offsets = Index::load_while(disk, &index, offsets_len, is_below)?;
+        let offsets = SparseIndex::load_while(disk, &index, offsets_len, is_below)?;
         let Some(entry) = offsets.last() else { return Ok(None) };
         let is_before = |time: TimeEntry| time.relative_offset <= entry.relative_offset;
-        let times = Index::load_while(disk, &time_index, times_len, is_before)?;
+        let times = SparseIndex::load_while(disk, &time_index, times_len, is_before)?;
         let mut segment = Segment::from_dir_listing(base, size);
         (segment.offsets, segment.time_index, segment.has_aborted) = (offsets, times, has_aborted);
         let Some(header) = self.indexed_batch_header(&mut segment, entry)? else { return Ok(None) };
@@ -202,7 +202,8 @@ impl Log {
             return Ok(None);
         };
         let log_path = self.partition_dir.segment_file_path(segment.base, "log");
-        let (file, size) = (segment.file(self.disk.as_ref(), &self.partition_dir)?, segment.size);
+        let (file, size) =
+            (segment.write_buffered_and_get_file(self.disk.as_ref(), &self.partition_dir)?, segment.size);
         match ScanBuffer::default().read_batch(file.as_ref(), &log_path, position, size) {
             Ok(header) => {
                 let matches_entry = header.base_offset >= segment.base
@@ -239,8 +240,8 @@ impl Log {
 
     /// Scans a segment, writes its missing index entries and returns its end offset.
     ///
-    /// Corruption at or above the recovery point truncates the log there and returns `None`. Corruption below it, or
-    /// anywhere in a `flushed` segment, is an error.
+    /// If the scan finds corruption at or above the recovery point, truncates the log there and returns `None`. Returns
+    /// an error if the corruption is below the recovery point or if `flushed` is true.
     fn scan_segment(
         &mut self,
         at: usize,
@@ -253,7 +254,7 @@ impl Log {
         let (disk, interval) = (Arc::clone(&self.disk), self.config.index_interval_bytes);
         let disk = disk.as_ref();
         let (base, log_path) = (segment.base, self.partition_dir.segment_file_path(segment.base, "log"));
-        let file = segment.file(disk, &self.partition_dir)?;
+        let file = segment.write_buffered_and_get_file(disk, &self.partition_dir)?;
         // Drop the file from the page cache so that recovery reads what is really on disk. After a failed sync, the
         // cache can hold data that never reached the device.
         file.drop_cache().map_err(DiskError::context("drop the page cache of", &log_path))?;
@@ -285,7 +286,10 @@ impl Log {
             // Check the batch's base offset against the expected offset. The CRC does not cover the base offset, so
             // this is the only way to detect that it is corrupt.
             if !self.is_valid_next_batch(at, &segment, next_offset, &header) {
-                let reason = format!("offset {} follows offset {next_offset}", header.base_offset);
+                let reason = format!(
+                    "batch has invalid base offset {}; the preceding data ends at offset {next_offset}",
+                    header.base_offset
+                );
                 let scan = SegmentScanState { segment, position, next_offset };
                 return self.handle_corruption(at, scan, flushed, &reason, tally);
             }
@@ -315,7 +319,8 @@ impl Log {
             && self.segments.get(at + 1).is_none_or(|next| header.last_offset() < next.base)
     }
 
-    /// Loads the indexes without rebuilding them, as a faulty recovery would. Used as a negative control in tests.
+    /// Loads the indexes without validating or rebuilding them. This is a deliberate bug, enabled only to check that
+    /// the tests detect it.
     fn load_unverified_indexes(&self, base: Offset) -> Result<LoadedIndexes, LogError> {
         let len = |suffix: &str| -> Result<u64, LogError> {
             let file = self.partition_dir.segment_file_path(base, suffix);
@@ -323,8 +328,8 @@ impl Log {
             Ok(found.map_or(0, |bytes| bytes.len() as u64))
         };
         let offsets =
-            Index::load(self.disk.as_ref(), &self.partition_dir.segment_file_path(base, "index"), len("index")?)?;
-        let times = Index::load(
+            SparseIndex::load(self.disk.as_ref(), &self.partition_dir.segment_file_path(base, "index"), len("index")?)?;
+        let times = SparseIndex::load(
             self.disk.as_ref(),
             &self.partition_dir.segment_file_path(base, "timeindex"),
             len("timeindex")?,

@@ -2,7 +2,7 @@
 //! immediately and removed after a delay, so that reads in progress can finish.
 
 use super::Log;
-use crate::deletion::{Deletion, ReleasedFiles};
+use crate::deletion::{DelayedDeletion, ReleasedFiles};
 use crate::error::{DiskError, ReadError};
 use crate::producers::SNAPSHOT;
 use crate::segment::Segment;
@@ -12,7 +12,7 @@ use types::{ApiError, ErrorCode, Offset, Timestamp};
 
 /// When DeleteRecords covers the whole active segment, the segment is rolled and deleted only if it has at least this
 /// many bytes. Freeing less space is not worth creating the files of a new segment.
-const MIN_ROLL_FOR_DELETE_BYTES: u64 = 1 << 20;
+const MIN_BYTES_TO_ROLL_ON_DELETE: u64 = 1 << 20;
 
 impl Log {
     /// Checks that `offset` is a valid log start offset.
@@ -45,7 +45,11 @@ impl Log {
     /// # Errors
     ///
     /// Fails on a disk error or corrupt data.
-    pub fn apply_retention(&mut self, now: Timestamp, high_watermark: Offset) -> Result<Option<Deletion>, ReadError> {
+    pub fn apply_retention(
+        &mut self,
+        now: Timestamp,
+        high_watermark: Offset,
+    ) -> Result<Option<DelayedDeletion>, ReadError> {
         let mut surplus = match u64::try_from(self.config.retention_bytes) {
             Ok(retention_bytes) if self.config.delete => self.size_bytes().saturating_sub(retention_bytes),
             _ => 0,
@@ -75,7 +79,7 @@ impl Log {
             // Never delete records that are not in tiered storage yet, however old. Roll the active segment so that it
             // can be uploaded.
             if self.config.tiered && !is_below_start && end > self.remote_end_offset {
-                rolls = is_active && segment.size >= MIN_ROLL_FOR_DELETE_BYTES;
+                rolls = is_active && segment.size >= MIN_BYTES_TO_ROLL_ON_DELETE;
                 break;
             }
             surplus = surplus.saturating_sub(segment.size);
@@ -93,7 +97,7 @@ impl Log {
     /// # Errors
     ///
     /// Fails on a disk error.
-    pub fn drop_deleted(&mut self) -> Result<Option<Deletion>, DiskError> {
+    pub fn drop_deleted(&mut self) -> Result<Option<DelayedDeletion>, DiskError> {
         let deleted = (0..self.segments.len()).take_while(|at| self.is_below_log_start(*at)).count();
         self.delete_oldest_segments(deleted)
     }
@@ -102,12 +106,12 @@ impl Log {
     fn is_below_log_start(&self, at: usize) -> bool {
         match self.segments.get(at + 1) {
             Some(next) => next.base <= self.log_start,
-            None => self.log_end <= self.log_start && self.segments[at].size >= MIN_ROLL_FOR_DELETE_BYTES,
+            None => self.log_end <= self.log_start && self.segments[at].size >= MIN_BYTES_TO_ROLL_ON_DELETE,
         }
     }
 
     /// Deletes the oldest `count` segments. If that includes the active segment, a new active segment is rolled first.
-    fn delete_oldest_segments(&mut self, count: usize) -> Result<Option<Deletion>, DiskError> {
+    fn delete_oldest_segments(&mut self, count: usize) -> Result<Option<DelayedDeletion>, DiskError> {
         if count == 0 {
             return Ok(None);
         }
@@ -126,17 +130,18 @@ impl Log {
             }
         }
         let first = self.segments[0].base;
-        self.advance_local_start(first);
-        // Remove leader epochs only below the first segment's base offset, even if the log start offset is higher. A
-        // crash before the log start offset is checkpointed would move it back to that base offset. Also keep the
-        // epochs of records in tiered storage, because they identify which remote segments belong to this log.
+        self.advance_local_start_offset(first);
+        // Remove only the leader epochs below the first segment's base offset, even if the log start offset is higher.
+        // If the node crashes before checkpointing the log start offset, that offset falls back to the first segment's
+        // base offset. Also keep the epochs of records in tiered storage, because they identify which remote segments
+        // belong to this log.
         let is_shorter = self.epochs.truncate_from_start(first.min(self.log_start()));
         // For a tiered log, also write any unflushed epochs now. Recovery normally rebuilds them from the batches, but
         // the deleted batches are no longer on local disk.
         if is_shorter || (self.config.tiered && self.epochs_dirty) {
             self.epochs.store(self.disk.as_ref(), &self.partition_dir.path())?;
         }
-        Ok(Some(Deletion::for_files(paths, files, self.config.file_delete_delay_ms)))
+        Ok(Some(DelayedDeletion::for_files(paths, files, self.config.file_delete_delay_ms)))
     }
 
     /// Syncs the producer snapshot at offset `first`, unless a flush has already synced it. Once the segments before

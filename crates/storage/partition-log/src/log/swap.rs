@@ -103,7 +103,10 @@ fn segment_end_offset(disk: &dyn Disk, log: &Path, base: Offset) -> Result<Offse
                 position += header.size as u64;
             }
             Ok(header) => {
-                let reason = format!("offset {} follows offset {end}", header.base_offset);
+                let reason = format!(
+                    "batch has invalid base offset {}; the preceding data ends at offset {end}",
+                    header.base_offset
+                );
                 return Err(corruption_error(log.to_owned(), position, reason));
             }
             Err(InvalidBatchReason::Disk(error)) => return Err(error.into()),

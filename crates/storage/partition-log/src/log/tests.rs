@@ -212,7 +212,7 @@ fn truncating_inside_a_batch_removes_the_whole_batch() {
 }
 
 #[test]
-fn recovery_truncates_partially_written_batch_once_and_then_changes_nothing() {
+fn recovery_of_partially_written_batch_is_idempotent() {
     let disk = FaultyMemDisk::new(1);
     let mut log = new_log(&disk);
     for _ in 0..8 {
@@ -282,11 +282,11 @@ fn append_error_takes_log_offline_permanently() {
     let disk = FaultyMemDisk::new(1);
     let mut log = new_log(&disk);
     append_batch(&mut log, 2, 10);
-    disk.fail_after(Some(0));
+    disk.fail_after_operations(Some(0));
     let bytes = build_batch(2, 2, 10);
     let valid = ValidBatch::from_internal_batch(&bytes).unwrap();
     assert!(matches!(log.append(Timestamp(0), &valid, LeaderEpoch(0)), Err(AppendError::Offline(_))));
-    disk.fail_after(None);
+    disk.fail_after_operations(None);
     assert!(matches!(log.append(Timestamp(0), &valid, LeaderEpoch(0)), Err(AppendError::Offline(_))));
     assert_eq!(log.log_end(), Offset(2));
 }
@@ -403,7 +403,7 @@ proptest! {
 }
 
 #[test]
-fn negative_control_records_are_lost_without_directory_sync() {
+fn power_loss_test_detects_missing_directory_sync() {
     let lost = (0..50_u64).any(|seed| {
         let steps: Vec<_> = (0..40_u8).map(|i| (i.wrapping_mul(7).wrapping_add(seed as u8), 50)).collect();
         let (confirmed, _, found) = run_until_power_loss(seed, &steps, false);
@@ -419,6 +419,6 @@ fn commit_returns_error_when_sync_fails() {
     sync_log(&disk, &mut log);
     append_batch(&mut log, 1, 10);
     let ticket = log.prepare_sync().unwrap().unwrap();
-    disk.fail_after(Some(0));
+    disk.fail_after_operations(Some(0));
     assert!(commit_pending_syncs(&disk, Path::new("/d"), None, &[ticket]).is_err());
 }

@@ -65,9 +65,11 @@ impl Log {
         self.remote_end_offset
     }
 
-    /// Records the offset range that is available in tiered storage: `from` is the start of the remote records that
-    /// lead up to the first local segment, and `to` is the offset up to which the log has been uploaded. If the log
-    /// start offset is below `from`, it is advanced, because the earlier records are lost.
+    /// Records which offsets are available in tiered storage.
+    ///
+    /// `from` is the first offset of the remote records that continue, without a gap, up to the first local segment.
+    /// Earlier records are lost, so the log start offset is advanced to `from` if it is lower. `to` is the offset up to
+    /// which the log has been uploaded.
     pub fn set_tiered(&mut self, from: Offset, to: Offset) {
         if self.config.tiered {
             self.tiered_start = self.tiered_start.map(|start| start.max(from)).filter(|start| *start < self.log_start);
@@ -85,7 +87,7 @@ impl Log {
 
     /// Advances the local log start offset to `first`. For a tiered log, the overall log start offset does not change,
     /// because the earlier records are still in tiered storage.
-    pub(super) fn advance_local_start(&mut self, first: Offset) {
+    pub(super) fn advance_local_start_offset(&mut self, first: Offset) {
         let start = self.log_start();
         self.log_start = self.log_start.max(first);
         self.tiered_start = Some(start).filter(|start| self.config.tiered && *start < self.log_start);
@@ -187,7 +189,7 @@ impl SegmentFiles {
     /// # Errors
     ///
     /// Fails on a disk error.
-    pub fn read(&self, disk: &dyn Disk) -> Result<SegmentIndexes, DiskError> {
+    pub fn read_indexes(&self, disk: &dyn Disk) -> Result<SegmentIndexes, DiskError> {
         let read = |path: &PathBuf| disk.read(path).map_err(DiskError::context("read", path));
         let [offsets, times, producers] = &self.indexes;
         Ok(SegmentIndexes {

@@ -51,14 +51,15 @@ impl Log {
         self.truncate_fully(offset)
     }
 
-    /// Truncates a segment at `position` and syncs it. Without the sync, a crash could bring back truncated records,
-    /// either mixed with the records that replaced them or following those records in a segment that recovery no longer
-    /// scans.
+    /// Truncates a segment at `position` and syncs it.
+    ///
+    /// Without the sync, a crash could bring the truncated records back. They could then be mixed with the records that
+    /// replaced them, or remain at the end of a segment that recovery no longer scans.
     pub(super) fn truncate_segment(&self, segment: &mut Segment, position: u64) -> Result<(), DiskError> {
         segment.truncate(self.disk.as_ref(), &self.partition_dir, position)?;
         let log_path = self.partition_dir.segment_file_path(segment.base, "log");
         segment
-            .file(self.disk.as_ref(), &self.partition_dir)?
+            .write_buffered_and_get_file(self.disk.as_ref(), &self.partition_dir)?
             .sync_data()
             .map_err(DiskError::context("sync", &log_path))
     }
@@ -115,7 +116,10 @@ impl Log {
         for (segment, end) in self.segments.iter_mut().zip(ends) {
             if end >= self.recovery_point {
                 let path = dir.segment_file_path(segment.base, "log");
-                segment.file(disk.as_ref(), &dir)?.sync_data().map_err(DiskError::context("sync", &path))?;
+                segment
+                    .write_buffered_and_get_file(disk.as_ref(), &dir)?
+                    .sync_data()
+                    .map_err(DiskError::context("sync", &path))?;
             }
         }
         self.sync_dir()
@@ -147,7 +151,7 @@ impl Log {
         self.truncation_count += 1;
         self.max_timestamp_scan = None;
         self.has_unflushed_writes = true;
-        self.record_truncation(base, position)?;
+        self.record_truncation_in_wal(base, position)?;
         self.drop_segments_from(at + 1, &mut 0)?;
         if position < self.segments[at].size {
             let mut segment = self.segments.pop().expect("the searched segment should exist");
@@ -155,12 +159,14 @@ impl Log {
             self.segments.push(segment);
             truncated?;
         }
-        self.record_truncation(base, position)?;
+        self.record_truncation_in_wal(base, position)?;
         self.find_end()?;
         if self.log_end > offset {
             // The log still ends above `offset`, so the index must have pointed to the wrong batch. Indexes have no
             // checksum, so this is the only way to notice the corruption.
-            let reason = format!("cannot truncate the log to offset {offset}: the index points past it");
+            let reason = format!(
+                "cannot truncate the log to offset {offset}: the offset index points to a batch after that offset"
+            );
             return Err(corruption_error(log_path, 0, reason));
         }
         self.recovery_point = self.recovery_point.min(self.log_end);
@@ -175,9 +181,9 @@ impl Log {
         self.load_producers(&files, None)
     }
 
-    /// Lowers the log end offset of an empty log to `first`, leaving the log start offset unchanged and therefore above
-    /// the end. A follower needs this when the leader's log start offset is inside a batch, because it receives that
-    /// whole batch.
+    /// Lowers the log end offset of an empty log to `first`. The log start offset does not change, so it ends up above
+    /// the log end offset. A follower needs this when the leader's log start offset is in the middle of a batch,
+    /// because the leader sends that whole batch.
     ///
     /// # Errors
     ///
@@ -209,7 +215,7 @@ impl Log {
         self.truncation_count += 1;
         self.max_timestamp_scan = None;
         self.has_unflushed_writes = true;
-        self.record_truncation(Offset::ZERO, 0)?;
+        self.record_truncation_in_wal(Offset::ZERO, 0)?;
         self.drop_segments_from(0, &mut 0)?;
         for (offset, suffix) in
             list_segment_files(self.disk.as_ref(), &self.partition_dir.path())?.other_file_sizes.keys()
@@ -226,6 +232,6 @@ impl Log {
         self.epochs = LeaderEpochs::default();
         self.epochs.store(self.disk.as_ref(), &self.partition_dir.path())?;
         self.dir_entries_dirty = true;
-        self.record_truncation(Offset::ZERO, 0).map_err(Into::into)
+        self.record_truncation_in_wal(Offset::ZERO, 0).map_err(Into::into)
     }
 }

@@ -29,11 +29,11 @@ impl Log {
         }
     }
 
-    /// Reads those of a producer's last five batches that the snapshot did not include from the log. Returns false if
-    /// none are missing. Runs at most once per producer.
+    /// Completes a producer's deduplication window (its last five batches) by reading the missing batches from the log.
+    /// Returns false if none were missing. The log is read at most once per producer.
     fn complete_window(&mut self, id: ProducerId) -> Result<bool, AppendError> {
         let Some((epoch, upper, missing)) = self.producers.partial_dedup_window(id) else { return Ok(false) };
-        let earlier = self.batches_before(id, epoch, upper, missing).map_err(|error| match error {
+        let earlier = self.producer_batches_before(id, epoch, upper, missing).map_err(|error| match error {
             ReadError::Disk(error) => {
                 self.mark_offline(error.clone());
                 AppendError::Offline(error)
@@ -47,7 +47,7 @@ impl Log {
 
     /// Returns up to `missing` of the most recent batches that the producer wrote in the given epoch before offset
     /// `upper`, oldest first.
-    fn batches_before(
+    fn producer_batches_before(
         &mut self,
         id: ProducerId,
         epoch: ProducerEpoch,

@@ -4,7 +4,7 @@ use types::{SeededRng, Timestamp};
 
 /// An unsynced change to a file.
 #[derive(Clone, Debug)]
-enum Change {
+enum UnsyncedFileChange {
     Write { position: usize, bytes: Vec<u8> },
     Len(usize),
 }
@@ -17,15 +17,15 @@ pub(super) struct File {
     /// The bytes that are guaranteed to survive a power loss.
     durable: Vec<u8>,
     /// Changes since the last sync, in order.
-    unsynced: Vec<Change>,
+    unsynced: Vec<UnsyncedFileChange>,
     /// The modification time.
     pub(super) modified: Timestamp,
 }
 
-fn apply_change(bytes: &mut Vec<u8>, change: &Change) {
+fn apply_change(bytes: &mut Vec<u8>, change: &UnsyncedFileChange) {
     match change {
-        Change::Len(len) => bytes.resize(*len, 0),
-        Change::Write { position, bytes: new } => {
+        UnsyncedFileChange::Len(len) => bytes.resize(*len, 0),
+        UnsyncedFileChange::Write { position, bytes: new } => {
             if bytes.len() < position + new.len() {
                 bytes.resize(position + new.len(), 0);
             }
@@ -41,14 +41,14 @@ impl File {
     }
 
     pub(super) fn write(&mut self, position: usize, bytes: &[u8]) {
-        self.apply_unsynced_change(Change::Write { position, bytes: bytes.to_vec() });
+        self.apply_unsynced_change(UnsyncedFileChange::Write { position, bytes: bytes.to_vec() });
     }
 
     pub(super) fn set_len(&mut self, len: usize) {
-        self.apply_unsynced_change(Change::Len(len));
+        self.apply_unsynced_change(UnsyncedFileChange::Len(len));
     }
 
-    fn apply_unsynced_change(&mut self, change: Change) {
+    fn apply_unsynced_change(&mut self, change: UnsyncedFileChange) {
         apply_change(&mut self.cached, &change);
         self.unsynced.push(change);
     }
@@ -101,14 +101,17 @@ impl File {
     fn apply_random_prefix(&self, bytes: &mut Vec<u8>, rng: &mut SeededRng, sector: usize) {
         let complete = rng.below(self.unsynced.len() as u64 + 1) as usize;
         self.unsynced[..complete].iter().for_each(|change| apply_change(bytes, change));
-        if let Some(Change::Write { position, bytes: torn }) = self.unsynced.get(complete) {
+        if let Some(UnsyncedFileChange::Write { position, bytes: torn }) = self.unsynced.get(complete) {
             let mut surviving_len = rng.below(torn.len() as u64 + 1) as usize;
             if rng.below(2) == 0 {
                 // Sectors are written atomically, so round the surviving part of the write down to a sector boundary,
                 // measured from the start of the file.
                 surviving_len = ((position + surviving_len) / sector * sector).saturating_sub(*position);
             }
-            apply_change(bytes, &Change::Write { position: *position, bytes: torn[..surviving_len].to_vec() });
+            apply_change(
+                bytes,
+                &UnsyncedFileChange::Write { position: *position, bytes: torn[..surviving_len].to_vec() },
+            );
         }
     }
 
@@ -119,18 +122,21 @@ impl File {
         for change in &self.unsynced {
             apply_change(&mut cache, change);
             match change {
-                Change::Len(len) => {
+                UnsyncedFileChange::Len(len) => {
                     if rng.below(8) < odds {
                         bytes.truncate(*len);
                     }
                 }
-                Change::Write { position, bytes: new } => {
+                UnsyncedFileChange::Write { position, bytes: new } => {
                     for from in (position / sector * sector..position + new.len()).step_by(sector) {
                         let to = (from + sector).min(cache.len());
                         // Copy the whole sector from the page cache, because writing a sector also persists all earlier
                         // writes to it.
                         if from < to && rng.below(8) < odds {
-                            apply_change(bytes, &Change::Write { position: from, bytes: cache[from..to].to_vec() });
+                            apply_change(
+                                bytes,
+                                &UnsyncedFileChange::Write { position: from, bytes: cache[from..to].to_vec() },
+                            );
                         }
                     }
                 }

@@ -10,7 +10,7 @@ use types::SeededRng;
 
 /// The file or directory that an entry refers to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Node {
+pub(super) enum DirEntryTarget {
     /// A file, by index.
     File(usize),
     /// A directory, by index.
@@ -18,24 +18,24 @@ pub(super) enum Node {
 }
 
 #[derive(Clone, Debug)]
-enum Change {
-    Put(String, Node),
+enum UnsyncedDirChange {
+    Put(String, DirEntryTarget),
     Remove(String),
     Rename(String, String),
 }
 
 #[derive(Clone, Debug, Default)]
 struct Dir {
-    visible: BTreeMap<String, Node>,
-    durable: BTreeMap<String, Node>,
-    unsynced: Vec<Change>,
+    visible: BTreeMap<String, DirEntryTarget>,
+    durable: BTreeMap<String, DirEntryTarget>,
+    unsynced: Vec<UnsyncedDirChange>,
 }
 
-fn apply_change(names: &mut BTreeMap<String, Node>, change: &Change) {
+fn apply_change(names: &mut BTreeMap<String, DirEntryTarget>, change: &UnsyncedDirChange) {
     match change {
-        Change::Put(name, node) => drop(names.insert(name.clone(), *node)),
-        Change::Remove(name) => drop(names.remove(name)),
-        Change::Rename(from, to) => {
+        UnsyncedDirChange::Put(name, node) => drop(names.insert(name.clone(), *node)),
+        UnsyncedDirChange::Remove(name) => drop(names.remove(name)),
+        UnsyncedDirChange::Rename(from, to) => {
             if let Some(node) = names.remove(from) {
                 names.insert(to.clone(), node);
             }
@@ -44,7 +44,7 @@ fn apply_change(names: &mut BTreeMap<String, Node>, change: &Change) {
 }
 
 impl Dir {
-    fn apply_unsynced_change(&mut self, change: Change) {
+    fn apply_unsynced_change(&mut self, change: UnsyncedDirChange) {
         apply_change(&mut self.visible, &change);
         self.unsynced.push(change);
     }
@@ -71,11 +71,11 @@ impl DirectoryTree {
         DirectoryTree { dirs: vec![Dir::default()] }
     }
 
-    pub(super) fn get(&self, path: &Path) -> Option<Node> {
-        let mut node = Node::Dir(0);
+    pub(super) fn get(&self, path: &Path) -> Option<DirEntryTarget> {
+        let mut node = DirEntryTarget::Dir(0);
         for part in path.components() {
             let Component::Normal(name) = part else { continue };
-            let Node::Dir(at) = node else { return None };
+            let DirEntryTarget::Dir(at) = node else { return None };
             node = *self.dirs[at].visible.get(&*name.to_string_lossy())?;
         }
         Some(node)
@@ -83,12 +83,12 @@ impl DirectoryTree {
 
     fn dir_index(&self, path: &Path) -> io::Result<usize> {
         match self.get(path) {
-            Some(Node::Dir(at)) => Ok(at),
+            Some(DirEntryTarget::Dir(at)) => Ok(at),
             _ => Err(not_found_error(path)),
         }
     }
 
-    pub(super) fn list(&self, path: &Path) -> io::Result<&BTreeMap<String, Node>> {
+    pub(super) fn list(&self, path: &Path) -> io::Result<&BTreeMap<String, DirEntryTarget>> {
         Ok(&self.dirs[self.dir_index(path)?].visible)
     }
 
@@ -98,8 +98,8 @@ impl DirectoryTree {
         while let Some(at) = dirs.pop() {
             for node in self.dirs[at].visible.values() {
                 match node {
-                    Node::File(number) => drop(files.insert(*number)),
-                    Node::Dir(at) => dirs.push(*at),
+                    DirEntryTarget::File(number) => drop(files.insert(*number)),
+                    DirEntryTarget::Dir(at) => dirs.push(*at),
                 }
             }
         }
@@ -111,10 +111,10 @@ impl DirectoryTree {
         self.dir_index(split_path(path)?.0).map(drop)
     }
 
-    pub(super) fn put(&mut self, path: &Path, node: Node) -> io::Result<()> {
+    pub(super) fn put(&mut self, path: &Path, node: DirEntryTarget) -> io::Result<()> {
         let (dir, name) = split_path(path)?;
         let at = self.dir_index(dir)?;
-        self.dirs[at].apply_unsynced_change(Change::Put(name, node));
+        self.dirs[at].apply_unsynced_change(UnsyncedDirChange::Put(name, node));
         Ok(())
     }
 
@@ -124,12 +124,12 @@ impl DirectoryTree {
         above.reverse();
         for dir in above {
             match self.get(dir) {
-                Some(Node::Dir(_)) => {}
-                Some(Node::File(_)) => return Err(io::Error::other(format!("{} is a file", dir.display()))),
+                Some(DirEntryTarget::Dir(_)) => {}
+                Some(DirEntryTarget::File(_)) => return Err(io::Error::other(format!("{} is a file", dir.display()))),
                 None => {
                     let at = self.dirs.len();
                     self.dirs.push(Dir::default());
-                    self.put(dir, Node::Dir(at))?;
+                    self.put(dir, DirEntryTarget::Dir(at))?;
                     if dir.parent() == Some(Path::new("/")) {
                         self.sync(Path::new("/"))?;
                     }
@@ -144,17 +144,17 @@ impl DirectoryTree {
         let ((from_dir, from_name), (to_dir, to_name)) = (split_path(from)?, split_path(to)?);
         let (old, new) = (self.dir_index(from_dir)?, self.dir_index(to_dir)?);
         if old == new {
-            self.dirs[old].apply_unsynced_change(Change::Rename(from_name, to_name));
+            self.dirs[old].apply_unsynced_change(UnsyncedDirChange::Rename(from_name, to_name));
         } else {
-            self.dirs[new].apply_unsynced_change(Change::Put(to_name, node));
-            self.dirs[old].apply_unsynced_change(Change::Remove(from_name));
+            self.dirs[new].apply_unsynced_change(UnsyncedDirChange::Put(to_name, node));
+            self.dirs[old].apply_unsynced_change(UnsyncedDirChange::Remove(from_name));
         }
         Ok(())
     }
 
     pub(super) fn remove_file(&mut self, path: &Path) -> io::Result<()> {
         match self.get(path) {
-            Some(Node::File(_)) => self.remove(path),
+            Some(DirEntryTarget::File(_)) => self.remove(path),
             _ => Err(not_found_error(path)),
         }
     }
@@ -162,17 +162,18 @@ impl DirectoryTree {
     fn remove(&mut self, path: &Path) -> io::Result<()> {
         let (dir, name) = split_path(path)?;
         let at = self.dir_index(dir)?;
-        self.dirs[at].apply_unsynced_change(Change::Remove(name));
+        self.dirs[at].apply_unsynced_change(UnsyncedDirChange::Remove(name));
         Ok(())
     }
 
     /// Removes a directory's entries one by one, and then the directory itself.
     pub(super) fn remove_dir_all(&mut self, path: &Path) -> io::Result<()> {
-        let names: Vec<(String, Node)> = self.list(path)?.iter().map(|(name, node)| (name.clone(), *node)).collect();
+        let names: Vec<(String, DirEntryTarget)> =
+            self.list(path)?.iter().map(|(name, node)| (name.clone(), *node)).collect();
         for (name, node) in names {
             match node {
-                Node::File(_) => self.remove(&path.join(name))?,
-                Node::Dir(_) => self.remove_dir_all(&path.join(name))?,
+                DirEntryTarget::File(_) => self.remove(&path.join(name))?,
+                DirEntryTarget::Dir(_) => self.remove_dir_all(&path.join(name))?,
             }
         }
         self.remove(path)
@@ -180,22 +181,22 @@ impl DirectoryTree {
 
     pub(super) fn sync(&mut self, path: &Path) -> io::Result<()> {
         let at = self.dir_index(path)?;
-        self.sync_dir_at(at);
+        self.sync_dir_by_index(at);
         Ok(())
     }
 
-    fn sync_dir_at(&mut self, at: usize) {
+    fn sync_dir_by_index(&mut self, at: usize) {
         let dir = &mut self.dirs[at];
         dir.durable.clone_from(&dir.visible);
         dir.unsynced.clear();
     }
 
     pub(super) fn sync_all(&mut self) {
-        (0..self.dirs.len()).for_each(|at| self.sync_dir_at(at));
+        (0..self.dirs.len()).for_each(|at| self.sync_dir_by_index(at));
     }
 
-    /// Returns the directory tree that survives a power loss. `file` creates the surviving copy of the file with a
-    /// given index and returns the copy's index.
+    /// Returns the directory tree as it would be after a power loss. The `file` callback is given the index of a file,
+    /// creates the copy of it that survives, and returns the index of that copy.
     pub(super) fn after_power_loss(
         &self,
         rng: &mut SeededRng,
@@ -226,8 +227,8 @@ impl DirectoryTree {
         after.dirs.push(Dir::default());
         for node in names.values_mut() {
             *node = match *node {
-                Node::File(at) => Node::File(file(rng, at)),
-                Node::Dir(at) => Node::Dir(self.copy_surviving_entries(at, rng, file, after)),
+                DirEntryTarget::File(at) => DirEntryTarget::File(file(rng, at)),
+                DirEntryTarget::Dir(at) => DirEntryTarget::Dir(self.copy_surviving_entries(at, rng, file, after)),
             };
         }
         after.dirs[number] = Dir { visible: names.clone(), durable: names, unsynced: Vec::new() };

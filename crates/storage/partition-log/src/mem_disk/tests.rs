@@ -96,7 +96,7 @@ fn sync_after_failed_sync_succeeds_without_persisting_lost_data() {
     let left = power_loss_outcomes(|disk| {
         let file = synced_file(disk, FILE_A, b"");
         file.write_all_at(&[b"lost"], 0).unwrap();
-        disk.inject(DiskFault::Sync, 0);
+        disk.inject_fault(DiskFault::Sync, 0);
         assert!(file.sync_data().is_err());
         file.sync_data().unwrap();
         assert_eq!(read_file(disk, FILE_A).unwrap(), b"lost", "the data should still be in the page cache");
@@ -108,11 +108,11 @@ fn sync_after_failed_sync_succeeds_without_persisting_lost_data() {
 fn injected_faults_make_reads_and_writes_fail() {
     let disk = new_disk(1);
     let file = synced_file(&disk, FILE_A, b"0123");
-    disk.inject(DiskFault::Write, 1);
+    disk.inject_fault(DiskFault::Write, 1);
     file.write_all_at(&[b"4"], 4).unwrap();
     assert!(file.write_all_at(&[b"5"], 5).is_err());
     assert_eq!(read_file(&disk, FILE_A).unwrap(), b"01234");
-    disk.inject(DiskFault::Read, 0);
+    disk.inject_fault(DiskFault::Read, 0);
     assert!(disk.read(Path::new(FILE_A)).is_err());
     assert_eq!(disk.faults_triggered(), 2);
     disk.limit_free_space(Some(2));

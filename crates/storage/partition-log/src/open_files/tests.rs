@@ -1,7 +1,7 @@
 use super::FileLimitedDisk;
 use crate::{
-    CommitMethod, Deletion, Disk, DiskFile, DiskFileWrapper, DiskWrapper, FaultyMemDisk, Log, LogConfig, LogOptions,
-    OpenMode, PendingLogSync, WriteAheadLog, commit_pending_syncs,
+    DelayedDeletion, Disk, DiskFile, DiskFileWrapper, DiskWrapper, FaultyMemDisk, Log, LogConfig, LogOptions, OpenMode,
+    PendingLogSync, SyncMethod, WriteAheadLog, commit_pending_syncs,
 };
 use record::{BatchBuilder, BatchOptions, NewRecord, ValidBatch};
 use std::io;
@@ -27,13 +27,13 @@ struct CountedFile {
 }
 
 impl DiskFileWrapper for CountedFile {
-    fn target(&self) -> &dyn DiskFile {
+    fn inner_file(&self) -> &dyn DiskFile {
         self.inner.as_ref()
     }
 }
 
 impl DiskWrapper for CountingDisk {
-    fn target(&self) -> &dyn Disk {
+    fn inner_disk(&self) -> &dyn Disk {
         &self.inner
     }
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
@@ -122,14 +122,14 @@ fn many_logs_are_written_and_read_with_few_files_open() {
 }
 
 #[test]
-fn large_commit_round_is_durable_within_open_file_limit() {
+fn commit_of_many_logs_is_durable_and_respects_open_file_limit() {
     let mut many = ManyLogsFixture::new(FILES_MAX);
     many.append_to_each();
     let tickets = many.pending_syncs();
     assert_eq!(tickets.len(), LOG_COUNT);
     assert!(many.open_file_count() <= FILES_MAX, "{} files are open", many.open_file_count());
     let committed = commit_pending_syncs(many.disk.as_ref(), Path::new(LOG_DIR), Some(&many.wal), &tickets).unwrap();
-    assert_eq!(committed, CommitMethod::WalSynced);
+    assert_eq!(committed, SyncMethod::WalSynced);
     assert!(many.open_file_count() <= FILES_MAX + 1, "{} files are open", many.open_file_count());
     let left: Arc<dyn Disk> = Arc::new(many.mem_disk.crash());
     crate::replay(left.as_ref(), Path::new(LOG_DIR)).unwrap();
@@ -147,7 +147,7 @@ fn commit_reopens_closed_segment_files_to_sync_them() {
     tickets.truncate(2);
     assert!(tickets.iter().all(|ticket| ticket.writes[0].file.file_if_open().is_none()));
     let committed = commit_pending_syncs(many.disk.as_ref(), Path::new(LOG_DIR), Some(&many.wal), &tickets).unwrap();
-    assert_eq!(committed, CommitMethod::Files);
+    assert_eq!(committed, SyncMethod::Files);
     let left: Arc<dyn Disk> = Arc::new(many.mem_disk.crash());
     for at in 0..2 {
         let (log, _) = Log::open(Arc::clone(&left), log_options(at)).unwrap();
@@ -215,7 +215,7 @@ fn removed_segment_file_is_closed_even_if_recently_used() {
 /// Removal must close a segment even while it is being read, because a slow or paused consumer may take minutes to
 /// finish reading a response.
 #[test]
-fn deleted_segment_stays_readable_only_until_removed() {
+fn deleted_segment_stays_readable_until_its_file_is_removed() {
     let (many, mut log) = log_with_five_segments();
     let slice = log.read(Offset(0), Offset(5), 1 << 20, true).unwrap();
     log.delete_records(Offset(1), Offset(5)).unwrap();
@@ -235,7 +235,7 @@ fn deleted_log_releases_its_files() {
     let released = log.release_for_deletion();
     let renamed = Path::new(LOG_DIR).join("t-0.gone-delete");
     many.disk.rename(&log_options(0).partition_dir.path(), &renamed).unwrap();
-    let deletion = Deletion::for_dir(renamed.clone(), released, 0);
+    let deletion = DelayedDeletion::for_dir(renamed.clone(), released, 0);
     assert!(deletion.is_read() && log.read_slice(&slice).is_ok());
     deletion.remove(many.disk.as_ref()).unwrap();
     assert!(many.disk.list_names(&renamed).is_err());
@@ -258,7 +258,7 @@ fn truncated_segments_are_closed_despite_readers() {
 
 /// Unlike Thalweg, Kafka keeps the active segment, so deleting all records of a Kafka partition may free no disk space.
 #[test]
-fn active_segment_is_removed_if_all_its_records_are_deleted_and_it_is_large() {
+fn deleting_all_records_removes_active_segment_only_if_it_is_large() {
     let (many, mut log) = log_with_five_segments();
     log.delete_records(Offset(5), Offset(5)).unwrap();
     log.drop_deleted().unwrap().unwrap().remove(many.disk.as_ref()).unwrap();

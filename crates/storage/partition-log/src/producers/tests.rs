@@ -1,6 +1,6 @@
 use super::{ProducerStateError, ProducerStates};
 use record::{BatchBuilder, BatchHeader, BatchOptions, NewRecord};
-use types::{Monotonic, Offset, ProducerEpoch, ProducerId, Timestamp};
+use types::{MonotonicTime, Offset, ProducerEpoch, ProducerId, Timestamp};
 
 /// The broker's time, also used as the record timestamp.
 const NOW: Timestamp = Timestamp(1_000);
@@ -100,8 +100,8 @@ fn open_transaction_holds_back_last_stable_offset() {
     assert_eq!(states.first_unstable_offset(Offset(8)), None);
 }
 
-fn instant_at(ms: i64) -> Monotonic {
-    Monotonic::default().plus_millis(ms)
+fn instant_at(ms: i64) -> MonotonicTime {
+    MonotonicTime::default().plus_millis(ms)
 }
 
 /// Record timestamps far before or after the broker's time do not affect expiration.
@@ -130,7 +130,7 @@ fn idle_producer_expires_regardless_of_record_timestamps() {
 }
 
 #[test]
-fn expiration_timer_of_producer_loaded_from_snapshot_starts_at_load_time() {
+fn idle_time_of_producer_loaded_from_snapshot_is_measured_from_load() {
     let mut states = ProducerStates::default();
     states.apply(&batch_header(0, 0, 1, 0), None, NOW);
     let mut states = ProducerStates::from_snapshot(&states.to_snapshot()).unwrap();
@@ -267,7 +267,7 @@ fn non_transactional_batch_is_rejected_during_open_transaction() {
 }
 
 #[test]
-fn unknown_producer_with_per_transaction_epochs_must_start_at_sequence_zero() {
+fn unknown_producer_must_start_at_sequence_zero_if_epoch_is_bumped_per_transaction() {
     let states = ProducerStates::default();
     let guard = states.new_transaction(ProducerId(7), ProducerEpoch(0), false).unwrap();
     assert_eq!(

@@ -9,31 +9,31 @@ use super::{ProducerStateError, ProducerStates};
 use record::BatchHeader;
 use types::{Offset, ProducerEpoch, ProducerId};
 
-/// Verification guard for a transaction that has not written to this log yet. Captures the state at the time the
-/// coordinator was queried.
+/// A snapshot of the producer's state, taken when the broker asks the coordinator to verify a transaction that has not
+/// written to this log yet. It is used to detect whether the transaction ended during the verification.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TxnVerificationGuard {
-    last_marker: Option<Offset>,
+    last_marker_offset: Option<Offset>,
     /// Whether each of the producer's transactions has its own epoch and starts at sequence 0 (KIP-890).
     pub has_epoch_per_txn: bool,
 }
 
-/// The offset of a producer's last transaction marker. It is kept only in memory and is used only to tell consecutive
-/// transactions apart. All values compare equal, so that the offset does not affect comparisons of producer state.
+/// The offset of a producer's last transaction marker, kept in memory only to tell consecutive transactions apart. Any
+/// two `LastMarker`s compare equal, so that they are ignored when producer states are compared.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct LastMarker(pub(super) Option<Offset>);
+pub(super) struct LastTxnMarkerOffset(pub(super) Option<Offset>);
 
-impl PartialEq for LastMarker {
+impl PartialEq for LastTxnMarkerOffset {
     fn eq(&self, _: &Self) -> bool {
         true
     }
 }
 
-impl Eq for LastMarker {}
+impl Eq for LastTxnMarkerOffset {}
 
 impl ProducerStates {
-    /// Returns a guard if the producer's transaction must be verified with the coordinator, or `None` if it has already
-    /// written to this log. `has_epoch_per_txn` is stored in the guard.
+    /// Returns a verification guard if the producer's transaction must be verified with the coordinator. Returns `None`
+    /// if the transaction has already written to this log. `has_epoch_per_txn` is stored in the guard.
     ///
     /// # Errors
     ///
@@ -45,14 +45,14 @@ impl ProducerStates {
         has_epoch_per_txn: bool,
     ) -> Result<Option<TxnVerificationGuard>, ProducerStateError> {
         let Some(entry) = self.producers.get(&id) else {
-            return Ok(Some(TxnVerificationGuard { last_marker: None, has_epoch_per_txn }));
+            return Ok(Some(TxnVerificationGuard { last_marker_offset: None, has_epoch_per_txn }));
         };
         if epoch < entry.epoch {
             return Err(ProducerStateError::Fenced { id, current: entry.epoch, batch_epoch: epoch });
         }
         let is_known = entry.epoch == epoch && entry.txn_first_offset.is_some();
-        let last_marker = entry.last_marker.0;
-        Ok((!is_known).then_some(TxnVerificationGuard { last_marker, has_epoch_per_txn }))
+        let last_marker_offset = entry.last_marker_offset.0;
+        Ok((!is_known).then_some(TxnVerificationGuard { last_marker_offset, has_epoch_per_txn }))
     }
 
     /// Validates a transactional batch. Either its transaction must already be open in this log, or `new` must be a
@@ -95,11 +95,13 @@ impl ProducerStates {
         new: Option<TxnVerificationGuard>,
     ) -> Result<(), ProducerStateError> {
         let Some(now) = self.new_transaction(id, epoch, false)? else { return Ok(()) };
-        // Normally, a new marker since verification means that the transaction has ended. Skip that check if each
-        // transaction has its own producer epoch, because an ended transaction would have been fenced above. In that
-        // case, a new marker belongs to the previous transaction, which the coordinator completes before it admits the
-        // next one.
-        let is_verified = new.is_some_and(|then| then.has_epoch_per_txn || then.last_marker == now.last_marker);
+        // A marker written since the verification normally means that the verified transaction has ended.
+        //
+        // The exception is a producer whose epoch is bumped for every transaction. If its transaction had ended, it
+        // would have been fenced above. The new marker must therefore belong to the previous transaction, which the
+        // coordinator completes before it admits the next one.
+        let is_verified =
+            new.is_some_and(|then| then.has_epoch_per_txn || then.last_marker_offset == now.last_marker_offset);
         if is_verified { Ok(()) } else { Err(ProducerStateError::NoTransaction { id }) }
     }
 

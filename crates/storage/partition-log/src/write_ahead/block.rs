@@ -11,7 +11,7 @@ const BLOCK_MAGIC: &[u8; 8] = b"thalwal1";
 const CONTROL_MAGIC: &[u8; 8] = b"thalctl1";
 /// Size of a block header: magic, generation, block number, length and CRC.
 pub(super) const HEADER_BYTES: usize = 32;
-/// Size of a control slot: magic, sequence, first live generation, area size and CRC.
+/// Size of a control slot: magic, sequence, first live generation, region size and CRC.
 const CONTROL_BYTES: usize = 36;
 const CRC_POSITION: usize = 28;
 
@@ -30,14 +30,14 @@ pub(super) struct WalControlRecord {
     /// The oldest generation of blocks that crash recovery must replay. The data of older generations is already synced
     /// in the segments.
     pub(super) first_live_generation: u64,
-    pub(super) area_bytes: u64,
+    pub(super) wal_region_bytes: u64,
 }
 
 impl WalControlRecord {
     /// Serializes the record for a slot.
     pub(super) fn encode(self) -> Vec<u8> {
         let mut bytes = CONTROL_MAGIC.to_vec();
-        for number in [self.sequence, self.first_live_generation, self.area_bytes] {
+        for number in [self.sequence, self.first_live_generation, self.wal_region_bytes] {
             bytes.extend_from_slice(&number.to_be_bytes());
         }
         bytes.extend_from_slice(&crc32c(&bytes).to_be_bytes());
@@ -53,7 +53,7 @@ impl WalControlRecord {
             is_valid.then(|| WalControlRecord {
                 sequence: read_u64(body, 8),
                 first_live_generation: read_u64(body, 16),
-                area_bytes: read_u64(body, 24),
+                wal_region_bytes: read_u64(body, 24),
             })
         };
         CONTROL_SLOT_POSITIONS.map(|at| slot(at as usize)).into_iter().flatten().max_by_key(|control| control.sequence)
@@ -88,7 +88,7 @@ fn checksum(block: &[u8]) -> u32 {
     crc32c(&block[..CRC_POSITION]).rotate_left(7) ^ crc32c(&block[HEADER_BYTES..])
 }
 
-fn put_key(buffer: &mut Vec<u8>, kind: u8, key: &WriteAheadKey, base: Offset, position: u64) {
+fn put_record_header(buffer: &mut Vec<u8>, kind: u8, key: &WriteAheadKey, base: Offset, position: u64) {
     buffer.push(kind);
     buffer.extend_from_slice(&key.topic_id.0.to_be_bytes());
     let len = u16::try_from(key.dir_name.len()).expect("a directory name should be at most 255 bytes");
@@ -105,7 +105,7 @@ pub(super) fn put_data_record(
     write: &UnsyncedWrite,
     file: &dyn DiskFile,
 ) -> io::Result<()> {
-    put_key(buffer, KIND_DATA, key, write.base, write.start);
+    put_record_header(buffer, KIND_DATA, key, write.base, write.start);
     let len_at = buffer.len();
     let from = len_at + 4;
     let len = usize::try_from(write.end - write.start).map_err(io::Error::other)?;
@@ -121,7 +121,7 @@ pub(super) fn put_data_record(
 
 /// Appends a truncation record.
 pub(super) fn put_truncation(buffer: &mut Vec<u8>, key: &WriteAheadKey, base: Offset, position: u64) {
-    put_key(buffer, KIND_TRUNCATION, key, base, position);
+    put_record_header(buffer, KIND_TRUNCATION, key, base, position);
     buffer.extend_from_slice(&0_u32.to_be_bytes());
 }
 
@@ -129,7 +129,7 @@ pub(super) fn put_truncation(buffer: &mut Vec<u8>, key: &WriteAheadKey, base: Of
 /// started.
 pub(super) fn put_prev_block_count(buffer: &mut Vec<u8>, blocks: u64) {
     let empty_key = WriteAheadKey { dir_name: "".into(), topic_id: Uuid(0) };
-    put_key(buffer, KIND_PREV_BLOCK_COUNT, &empty_key, Offset::ZERO, blocks);
+    put_record_header(buffer, KIND_PREV_BLOCK_COUNT, &empty_key, Offset::ZERO, blocks);
     buffer.extend_from_slice(&0_u32.to_be_bytes());
 }
 
@@ -160,8 +160,8 @@ pub(super) enum RecordOperation<'a> {
     Bytes(&'a [u8]),
     /// A truncation. Replay discards the data that earlier records wrote at or after this record's position.
     Truncation,
-    /// The record's position holds the previous generation's block count. This is the first record of every generation
-    /// that has a predecessor.
+    /// Stores the number of blocks in the previous generation, in the record's `position` field. Every generation
+    /// except the first starts with this record.
     PrevBlockCount,
 }
 

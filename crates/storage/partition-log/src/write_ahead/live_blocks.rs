@@ -10,17 +10,17 @@
 //! - Blocks without a valid control slot.
 
 use super::block::{self, RecordOperation, WalControlRecord};
-use super::{ALIGNMENT_BYTES, FIRST_AREA_POSITION};
+use super::{ALIGNMENT_BYTES, FIRST_WAL_REGION_POSITION};
 use crate::error::LogError;
 use std::path::Path;
 
-/// Maximum area size. A larger value in the control record indicates corruption.
-const MAX_AREA_BYTES: u64 = 1 << 30;
-/// Maximum number of blocks with an invalid checksum that are examined in one area. A power loss leaves at most one.
-/// The limit bounds recovery time, because verifying each checksum can require reading the rest of the area.
+/// Maximum region size. A larger value in the control record indicates corruption.
+const MAX_WAL_REGION_BYTES: u64 = 1 << 30;
+/// Maximum number of blocks with an invalid checksum that are examined in one region. A power loss leaves at most one.
+/// The limit bounds recovery time, because verifying each checksum can require reading the rest of the region.
 const MAX_TORN_BLOCKS: usize = 16;
 
-/// The live blocks of an area.
+/// The live blocks of a region.
 pub(super) struct LiveBlocks<'a> {
     generation: u64,
     /// Each block's position in the file, and its records.
@@ -48,15 +48,15 @@ pub(super) fn find_live_blocks<'a>(
     let Some(control) = WalControlRecord::read(bytes) else {
         // The control record is made durable before any block is written, so block data without a valid control record
         // indicates corruption.
-        let has_blocks = bytes.iter().skip(FIRST_AREA_POSITION as usize).any(|byte| *byte != 0);
+        let has_blocks = bytes.iter().skip(FIRST_WAL_REGION_POSITION as usize).any(|byte| *byte != 0);
         let reason = "blocks were written, but both control slots that identify the valid blocks are corrupt";
         return if has_blocks { Err(corruption_error(file, 0, reason)) } else { Ok(Vec::new()) };
     };
-    let area_len = usize::try_from(control.area_bytes.min(MAX_AREA_BYTES)).unwrap_or(usize::MAX);
+    let area_len = usize::try_from(control.wal_region_bytes.min(MAX_WAL_REGION_BYTES)).unwrap_or(usize::MAX);
     let mut runs = Vec::new();
-    for area_at in [FIRST_AREA_POSITION as usize, FIRST_AREA_POSITION as usize + area_len] {
+    for area_at in [FIRST_WAL_REGION_POSITION as usize, FIRST_WAL_REGION_POSITION as usize + area_len] {
         let area = bytes.get(area_at..bytes.len().min(area_at + area_len)).unwrap_or_default();
-        let run = scan_area(area, area_at, control.first_live_generation, verify);
+        let run = scan_region_for_live_blocks(area, area_at, control.first_live_generation, verify);
         if verify {
             check_no_later_block(file, area, area_at, &run, control.first_live_generation)?;
         }
@@ -70,8 +70,8 @@ pub(super) fn find_live_blocks<'a>(
     Ok(runs)
 }
 
-/// Returns the consecutive intact blocks at the start of an area.
-fn scan_area(area: &[u8], area_at: usize, live_from: u64, verify: bool) -> LiveBlocks<'_> {
+/// Returns the consecutive intact blocks at the start of a region.
+fn scan_region_for_live_blocks(area: &[u8], area_at: usize, live_from: u64, verify: bool) -> LiveBlocks<'_> {
     let generation = block::peek_header(area).map_or(0, |(generation, _)| generation);
     let mut run = LiveBlocks { generation, blocks: Vec::new(), end: area_at };
     if generation < live_from {
@@ -87,7 +87,7 @@ fn scan_area(area: &[u8], area_at: usize, live_from: u64, verify: bool) -> LiveB
     run
 }
 
-/// Checks that no intact block follows the first invalid block of an area. A block is written only after all earlier
+/// Checks that no intact block follows the first invalid block of a region. A block is written only after all earlier
 /// blocks are durable, so a later intact block proves that the invalid one was corrupted rather than partially written.
 fn check_no_later_block(
     file: &Path,
@@ -110,7 +110,11 @@ fn check_no_later_block(
             return Err(corruption_error(file, run.end, &reason));
         }
         if torn > MAX_TORN_BLOCKS {
-            return Err(corruption_error(file, run.end, "more blocks are torn than a power loss can explain"));
+            return Err(corruption_error(
+                file,
+                run.end,
+                "too many blocks are invalid for a power loss to be the cause",
+            ));
         }
     }
     Ok(())

@@ -12,7 +12,7 @@ use super::{WRITE_AHEAD_FILE, remove_wal_file};
 use crate::disk::{Disk, OpenMode};
 use crate::error::{DiskError, LogError};
 use crate::partition_dir::PartitionDirPath;
-use crate::topic_id::{Owner, read_owner_allowing_corruption};
+use crate::topic_id::{PartitionDirOwner, read_owner_allowing_corruption};
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
@@ -45,7 +45,7 @@ type ReplayPlan<'a> = BTreeMap<(&'a str, Uuid), BTreeMap<Offset, Vec<(u64, &'a [
 ///
 /// Fails on a disk error, or if a block that was durable is corrupt rather than torn. The file is then left unchanged.
 pub fn replay(disk: &dyn Disk, root: &Path) -> Result<WalReplayStats, LogError> {
-    replay_inner(disk, root, true)
+    replay_with_optional_checks(disk, root, true)
 }
 
 /// Drops a file from the page cache, which after a failed sync can hold data that a power loss would discard.
@@ -59,7 +59,11 @@ fn evict_from_cache(disk: &dyn Disk, file: &Path) -> Result<(), DiskError> {
 
 /// Implements `replay`. If `verify` is false, the safety checks are skipped; only tests do this, to prove that they
 /// fail without those checks.
-pub(super) fn replay_inner(disk: &dyn Disk, root: &Path, verify: bool) -> Result<WalReplayStats, LogError> {
+pub(super) fn replay_with_optional_checks(
+    disk: &dyn Disk,
+    root: &Path,
+    verify: bool,
+) -> Result<WalReplayStats, LogError> {
     let file = root.join(WRITE_AHEAD_FILE);
     evict_from_cache(disk, &file)?;
     let bytes = disk.read(&file).map_err(DiskError::context("read", &file))?.unwrap_or_default();
@@ -87,7 +91,7 @@ pub(super) fn replay_inner(disk: &dyn Disk, root: &Path, verify: bool) -> Result
     Ok(replayed)
 }
 
-/// Adds the records from one area's live blocks to the replay `plan`, in the order in which they were written.
+/// Adds the records from one region's live blocks to the replay `plan`, in the order in which they were written.
 fn add_blocks_to_plan<'a>(
     file: &Path,
     run: &LiveBlocks<'a>,
@@ -133,10 +137,10 @@ fn restore_writes(
 ) -> Result<(), LogError> {
     let path = dir.path();
     match read_owner_allowing_corruption(disk, &path, topic_id)? {
-        Owner::Expected => {}
+        PartitionDirOwner::Expected => {}
         // Skip this directory. Either its creation never completed, so none of its records were acknowledged, or it now
         // belongs to another topic.
-        Owner::Unassigned | Owner::OtherTopic(_) => return Ok(()),
+        PartitionDirOwner::Unassigned | PartitionDirOwner::OtherTopic(_) => return Ok(()),
     }
     let names = disk.list_entries(&path).map_err(DiskError::context("list", &path))?;
     let bases: Vec<Offset> = names
@@ -151,7 +155,7 @@ fn restore_writes(
             let outcome =
                 if verify { target.restore(*position, data) } else { target.restore_unchecked(*position, data) };
             match outcome? {
-                RestoreOutcome::Written(bytes) => replayed.bytes += bytes,
+                RestoreOutcome::BytesWritten(bytes) => replayed.bytes += bytes,
                 RestoreOutcome::Rejected(reason) => {
                     let log = dir.segment_file_path(*base, "log");
                     replayed.skipped_segments.push(format!("{}: {reason}", log.display()));

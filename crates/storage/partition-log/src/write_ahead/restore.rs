@@ -17,7 +17,7 @@
 use crate::batch_scan::{InvalidBatchReason, ScanBuffer};
 use crate::disk::{Disk, DiskFile, OpenMode};
 use crate::error::{DiskError, LogError, ReadError};
-use crate::index::{Index, OffsetEntry};
+use crate::index::{OffsetEntry, SparseIndex};
 use crate::partition_dir::PartitionDirPath;
 use crate::segment::Segment;
 use record::BatchHeader;
@@ -43,7 +43,7 @@ pub(super) struct RestoreTarget<'d> {
 pub(super) enum RestoreOutcome {
     /// The write was restored. Holds the number of bytes that had to be written; all other bytes were already in the
     /// segment.
-    Written(u64),
+    BytesWritten(u64),
     /// The write was not restored, because the segment's contents conflict with it. Holds the reason.
     Rejected(String),
 }
@@ -51,7 +51,7 @@ pub(super) enum RestoreOutcome {
 /// The state of a segment at the position where a batch should start.
 enum BoundaryCheck {
     /// The preceding batches end exactly at the position. Holds the lowest base offset that the next batch may have.
-    Boundary(Offset),
+    AtBatchBoundary(Offset),
     /// The preceding batches do not end at the position. Holds a description of the mismatch.
     Mismatch(String),
     /// The preceding batches are corrupt, so it is unknown whether the position is a batch boundary.
@@ -77,7 +77,7 @@ impl<'d> RestoreTarget<'d> {
     /// Overwrites the segment without checking for conflicts. Used only by tests, to prove that they fail without the
     /// checks.
     pub(super) fn restore_unchecked(&mut self, position: u64, data: &[u8]) -> Result<RestoreOutcome, LogError> {
-        self.write(position, data).map(RestoreOutcome::Written)
+        self.write(position, data).map(RestoreOutcome::BytesWritten)
     }
 
     fn write(&mut self, position: u64, data: &[u8]) -> Result<u64, LogError> {
@@ -91,24 +91,26 @@ impl<'d> RestoreTarget<'d> {
     /// Restores `data`, which starts with a batch, at `position`.
     pub(super) fn restore(&mut self, position: u64, data: &[u8]) -> Result<RestoreOutcome, LogError> {
         let least = match self.check_boundary(position)? {
-            BoundaryCheck::Boundary(offset) => Some(offset),
+            BoundaryCheck::AtBatchBoundary(offset) => Some(offset),
             BoundaryCheck::Mismatch(reason) => return Ok(RestoreOutcome::Rejected(reason)),
-            // Restore the write without a lower offset bound. The log is unreadable past the earlier corruption, so
-            // there are no readable records here to protect.
+            // Restore the data without checking its offsets against those of the preceding batches. Those batches are
+            // corrupt, so nothing after them can be read, and no readable record can be overwritten.
             BoundaryCheck::Corrupt => None,
         };
-        if let Some(reason) = self.offset_conflict(data, least) {
+        if let Some(reason) = self.find_offset_conflict(data, least) {
             return Ok(RestoreOutcome::Rejected(reason));
         }
         let present_len = match self.already_present_bytes(position, data, least.unwrap_or(self.base))? {
             Ok(present_len) => present_len,
             Err(header) => {
-                let reason =
-                    format!("an intact batch with offset {} exists at or after byte {position}", header.base_offset);
+                let reason = format!(
+                    "the segment already has a different intact batch, with base offset {}, at or after byte {position}",
+                    header.base_offset
+                );
                 return Ok(RestoreOutcome::Rejected(reason));
             }
         };
-        self.write(position + present_len as u64, &data[present_len..]).map(RestoreOutcome::Written)
+        self.write(position + present_len as u64, &data[present_len..]).map(RestoreOutcome::BytesWritten)
     }
 
     /// Follows the batch headers up to `position`.
@@ -132,13 +134,13 @@ impl<'d> RestoreTarget<'d> {
         match walked {
             Err(ReadError::Disk(error)) => Err(error.into()),
             Ok(Some(found)) if at < position => Ok(BoundaryCheck::Mismatch(format!(
-                "offset {} follows offset {offset} at byte {at}",
+                "batch has invalid base offset {}; the preceding data ends at offset {offset}, byte {at}",
                 found.header.base_offset
             ))),
             Err(_) if at < position => Ok(BoundaryCheck::Corrupt),
             Ok(_) | Err(_) if at == position => {
                 self.known_boundary = (at, offset);
-                Ok(BoundaryCheck::Boundary(offset))
+                Ok(BoundaryCheck::AtBatchBoundary(offset))
             }
             Ok(_) | Err(_) => Ok(BoundaryCheck::Mismatch(if at < position {
                 format!("the log ends at byte {at}, before byte {position}")
@@ -155,7 +157,8 @@ impl<'d> RestoreTarget<'d> {
         let index = self.dir.segment_file_path(self.base, "index");
         let Some(bytes) = self.disk.read(&index).map_err(DiskError::context("read", &index))? else { return Ok(start) };
         let position_of = |entry: OffsetEntry| u64::try_from(entry.position).unwrap_or(0);
-        let before = Index::load_while(self.disk, &index, bytes.len() as u64, |entry| position_of(entry) < position)?;
+        let before =
+            SparseIndex::load_while(self.disk, &index, bytes.len() as u64, |entry| position_of(entry) < position)?;
         let Some(entry) = before.last() else { return Ok(start) };
         let offset = segment.absolute_offset(entry.relative_offset);
         let found = segment.scan_for_batch(self.disk, &self.dir, position_of(entry), |_| true);
@@ -168,7 +171,7 @@ impl<'d> RestoreTarget<'d> {
 
     /// Checks that the offsets of the batches in `data` are at least `least` and below the next segment's base offset.
     /// Returns a description of the conflict if they are not.
-    fn offset_conflict(&self, data: &[u8], least: Option<Offset>) -> Option<String> {
+    fn find_offset_conflict(&self, data: &[u8], least: Option<Offset>) -> Option<String> {
         let batches: Vec<BatchHeader> = batch_headers(data);
         let (first, last) = (batches.first()?.base_offset, batches.last()?.last_offset());
         if least.is_some_and(|least| first < least) {

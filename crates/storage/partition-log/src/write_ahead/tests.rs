@@ -2,18 +2,17 @@ mod corruption;
 mod foreign_writes;
 mod model;
 
-use super::{FIRST_AREA_POSITION, WRITE_AHEAD_FILE, WriteAheadLog};
+use super::{FIRST_WAL_REGION_POSITION, WRITE_AHEAD_FILE, WriteAheadLog};
 use crate::mem_disk::DiskFault;
 use crate::{
-    CommitMethod, Disk, FaultyMemDisk, Log, LogConfig, LogError, LogOptions, PendingLogSync, commit_pending_syncs,
-    replay,
+    Disk, FaultyMemDisk, Log, LogConfig, LogError, LogOptions, PendingLogSync, SyncMethod, commit_pending_syncs, replay,
 };
 use record::{BatchBuilder, BatchOptions, Batches, NewRecord, ValidBatch};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use types::{LeaderEpoch, Offset, SeededRng, Timestamp, Uuid};
 
-const TEST_AREA_BYTES: u64 = 128 << 10;
+const TEST_WAL_REGION_BYTES: u64 = 128 << 10;
 
 fn log_options(dir: PathBuf, recovery_point: Offset, had_clean_shutdown: bool) -> LogOptions {
     let config = LogConfig {
@@ -72,8 +71,12 @@ fn create_logs_with_wal(disk: &FaultyMemDisk, count: usize) -> (Arc<WriteAheadLo
     let root = Path::new("/d");
     disk.create_dir(root).unwrap();
     let shared: Arc<dyn Disk> = Arc::new(disk.clone());
-    let write_ahead =
-        Arc::new(WriteAheadLog::with_area_bytes(Arc::clone(&shared), root, &mut SeededRng::new(7), TEST_AREA_BYTES));
+    let write_ahead = Arc::new(WriteAheadLog::with_region_bytes(
+        Arc::clone(&shared),
+        root,
+        &mut SeededRng::new(7),
+        TEST_WAL_REGION_BYTES,
+    ));
     let open = |at: usize| {
         let mut log =
             Log::create(Arc::clone(&shared), log_options(root.join(format!("t-{at}")), Offset::ZERO, false)).unwrap();
@@ -102,7 +105,7 @@ fn commit_logs(
     disk: &FaultyMemDisk,
     write_ahead: &WriteAheadLog,
     logs: &mut [Log],
-) -> Result<CommitMethod, crate::DiskError> {
+) -> Result<SyncMethod, crate::DiskError> {
     commit_pending_syncs(disk, Path::new("/d"), Some(write_ahead), &pending_syncs(logs))
 }
 
@@ -115,39 +118,39 @@ fn commit_of_many_dirty_segments_needs_only_one_sync() {
     let disk = FaultyMemDisk::new(1);
     let (write_ahead, mut logs) = create_logs_with_wal(&disk, 20);
     append_to_each_log(&mut logs, 10);
-    assert_eq!(commit_logs(&disk, &write_ahead, &mut logs).unwrap(), CommitMethod::WalSynced);
+    assert_eq!(commit_logs(&disk, &write_ahead, &mut logs).unwrap(), SyncMethod::WalSynced);
     append_to_each_log(&mut logs, 10);
     let before = disk.operation_count();
-    assert_eq!(commit_logs(&disk, &write_ahead, &mut logs).unwrap(), CommitMethod::WalSynced);
+    assert_eq!(commit_logs(&disk, &write_ahead, &mut logs).unwrap(), SyncMethod::WalSynced);
     assert_eq!(disk.operation_count() - before, 2, "one write and one sync");
-    assert_eq!(commit_logs(&disk, &write_ahead, &mut logs).unwrap(), CommitMethod::NothingToSync);
+    assert_eq!(commit_logs(&disk, &write_ahead, &mut logs).unwrap(), SyncMethod::NothingToSync);
     append_to_each_log(&mut logs[..2], 10);
-    assert_eq!(commit_logs(&disk, &write_ahead, &mut logs).unwrap(), CommitMethod::Files);
+    assert_eq!(commit_logs(&disk, &write_ahead, &mut logs).unwrap(), SyncMethod::Files);
     append_to_each_log(&mut logs, 1_500);
     append_to_each_log(&mut logs[..1], 60_000);
     assert_eq!(
         commit_logs(&disk, &write_ahead, &mut logs).unwrap(),
-        CommitMethod::FileSystemSynced,
+        SyncMethod::FileSystemSynced,
         "a large commit should not be written twice"
     );
 }
 
 #[test]
-fn small_single_segment_rounds_use_write_ahead_only_when_busy() {
+fn small_commit_of_one_segment_uses_write_ahead_file_only_if_log_dir_is_busy() {
     let disk = FaultyMemDisk::new(1);
     let (write_ahead, mut logs) = create_logs_with_wal(&disk, 1);
-    let mut now = types::Monotonic::default();
+    let mut now = types::MonotonicTime::default();
     let mut round_after = |millis, size| {
         now = now.plus_millis(millis);
         write_ahead.on_commit_start(now);
         append_to_each_log(&mut logs, size);
         commit_logs(&disk, &write_ahead, &mut logs).unwrap()
     };
-    assert!((0..40).all(|_| round_after(10, 10) == CommitMethod::Files));
-    let close: Vec<CommitMethod> = (0..20).map(|_| round_after(1, 10)).collect();
-    assert_eq!((close[0], close[19]), (CommitMethod::Files, CommitMethod::WalSynced));
-    assert_eq!(round_after(1, 65_000), CommitMethod::Files, "a large commit should not be written twice");
-    assert_eq!(round_after(10, 10), CommitMethod::Files);
+    assert!((0..40).all(|_| round_after(10, 10) == SyncMethod::Files));
+    let close: Vec<SyncMethod> = (0..20).map(|_| round_after(1, 10)).collect();
+    assert_eq!((close[0], close[19]), (SyncMethod::Files, SyncMethod::WalSynced));
+    assert_eq!(round_after(1, 65_000), SyncMethod::Files, "a large commit should not be written twice");
+    assert_eq!(round_after(10, 10), SyncMethod::Files);
 }
 
 #[test]
@@ -157,20 +160,20 @@ fn write_ahead_file_reuses_space_and_stays_within_size_limit() {
     let (mut passed_by, mut retired) = (0, 0);
     for _ in 0..300 {
         append_to_each_log(&mut logs, 200);
-        passed_by += usize::from(commit_logs(&disk, &write_ahead, &mut logs).unwrap() != CommitMethod::WalSynced);
-        if write_ahead.should_retire() {
-            retired += usize::from(write_ahead.retire_area().unwrap());
+        passed_by += usize::from(commit_logs(&disk, &write_ahead, &mut logs).unwrap() != SyncMethod::WalSynced);
+        if write_ahead.should_retire_active_region() {
+            retired += usize::from(write_ahead.sync_and_retire_region().unwrap());
         }
     }
     assert_eq!(passed_by, 0, "every commit should fit in the write-ahead file");
     assert!(retired > 5);
-    assert!(read_wal_file(&disk).len() as u64 <= FIRST_AREA_POSITION + 2 * TEST_AREA_BYTES);
+    assert!(read_wal_file(&disk).len() as u64 <= FIRST_WAL_REGION_POSITION + 2 * TEST_WAL_REGION_BYTES);
     for _ in 0..100 {
         append_to_each_log(&mut logs, 200);
-        passed_by += usize::from(commit_logs(&disk, &write_ahead, &mut logs).unwrap() != CommitMethod::WalSynced);
+        passed_by += usize::from(commit_logs(&disk, &write_ahead, &mut logs).unwrap() != SyncMethod::WalSynced);
     }
     assert!(passed_by > 0, "a full write-ahead file that is never retired should be bypassed");
-    assert!(write_ahead.retire_area().unwrap() && write_ahead.is_empty());
+    assert!(write_ahead.sync_and_retire_region().unwrap() && write_ahead.is_empty());
     write_ahead.remove().unwrap();
     assert!(disk.read(&Path::new("/d").join(WRITE_AHEAD_FILE)).unwrap().is_none());
 }
@@ -183,13 +186,13 @@ fn failed_write_ahead_sync_is_not_retried() {
         append_to_each_log(&mut logs, 10);
         commit_logs(&disk, &write_ahead, &mut logs).unwrap();
         append_to_each_log(&mut logs, 10);
-        disk.inject(fault, 0);
+        disk.inject_fault(fault, 0);
         let error = commit_logs(&disk, &write_ahead, &mut logs).unwrap_err();
         assert!(error.path.ends_with(WRITE_AHEAD_FILE), "{error}");
         append_to_each_log(&mut logs, 10);
         let before = disk.operation_count();
         assert!(commit_logs(&disk, &write_ahead, &mut logs).is_err());
-        assert!(write_ahead.retire_area().is_err() && write_ahead.remove().is_err());
+        assert!(write_ahead.sync_and_retire_region().is_err() && write_ahead.remove().is_err());
         assert_eq!(
             disk.operation_count(),
             before,
@@ -222,7 +225,7 @@ fn corrupt_block_is_reported_unless_it_is_the_last() {
     for block in 0..3 {
         for at in [0, 9, 20, 25, 29, 40, 300] {
             let mut bad = intact.clone();
-            bad[(FIRST_AREA_POSITION + block * 4_096) as usize + at] ^= 4;
+            bad[(FIRST_WAL_REGION_POSITION + block * 4_096) as usize + at] ^= 4;
             drop(disk.open(&path, crate::OpenMode::Write).unwrap());
             disk.overwrite(&path, &bad);
             match replay(&disk, Path::new("/d")) {
@@ -240,41 +243,41 @@ fn first_value_after_a_torn_block(verify: bool) -> i64 {
     let disk = FaultyMemDisk::new(1);
     let (write_ahead, mut logs) = create_logs_with_wal(&disk, 5);
     let path = Path::new("/d").join(WRITE_AHEAD_FILE);
-    // Skip past the first generation of blocks. Its first block has no record for a previous generation, so its layout
-    // differs from that of later ones.
+    // Use up the first generation of write-ahead blocks. Its first block lacks the `PrevBlockCount` record, so its
+    // layout differs from that of the first block in later generations.
     for _ in 0..2 {
         append_to_each_log(&mut logs[..4], 300);
         commit_logs(&disk, &write_ahead, &mut logs[..4]).unwrap();
-        write_ahead.retire_area().unwrap();
+        write_ahead.sync_and_retire_region().unwrap();
     }
     append_to_each_log(&mut logs, 300);
     commit_logs(&disk, &write_ahead, &mut logs).unwrap();
     let old = read_wal_file(&disk);
-    write_ahead.retire_area().unwrap();
+    write_ahead.sync_and_retire_region().unwrap();
     // Truncate the last log and replace its first record.
     logs[4].truncate_to(Offset::ZERO).unwrap();
     let bytes = build_batch(7, 1, 300);
     logs[4].append(Timestamp(1_000), &ValidBatch::from_internal_batch(&bytes).unwrap(), LeaderEpoch(0)).unwrap();
     append_to_each_log(&mut logs[..4], 300);
     commit_logs(&disk, &write_ahead, &mut logs).unwrap();
-    write_ahead.retire_area().unwrap();
+    write_ahead.sync_and_retire_region().unwrap();
     append_to_each_log(&mut logs, 300);
     commit_logs(&disk, &write_ahead, &mut logs).unwrap();
     // Simulate a power loss during the last, unacknowledged commit round: only the block's first sector was written,
     // and the rest still holds the older block's bytes.
     let mut torn = read_wal_file(&disk);
-    let from = FIRST_AREA_POSITION as usize + 512;
+    let from = FIRST_WAL_REGION_POSITION as usize + 512;
     torn[from..from + 4_096 - 512].copy_from_slice(&old[from..from + 4_096 - 512]);
     disk.overwrite(&path, &torn);
     drop(logs);
-    super::replay::replay_inner(&disk, Path::new("/d"), verify).unwrap();
+    super::replay::replay_with_optional_checks(&disk, Path::new("/d"), verify).unwrap();
     let dir = Path::new("/d").join("t-4");
     let (mut log, _) = Log::open(Arc::new(disk), log_options(dir, Offset::ZERO, false)).unwrap();
     read_values(&mut log)[0]
 }
 
 #[test]
-fn checksum_prevents_replay_of_stale_records_from_partially_written_block() {
+fn partially_written_block_fails_checksum_and_is_not_replayed() {
     assert_eq!(first_value_after_a_torn_block(true), 7);
     assert_eq!(first_value_after_a_torn_block(false), 0, "negative control");
 }
@@ -291,13 +294,13 @@ fn replay_does_not_panic_on_arbitrary_bytes() {
     let mut rng = SeededRng::new(3);
     for _ in 0..500 {
         let mut bad = intact.clone();
-        bad.truncate(rng.below(FIRST_AREA_POSITION + 4_096) as usize + 1);
+        bad.truncate(rng.below(FIRST_WAL_REGION_POSITION + 4_096) as usize + 1);
         let at = rng.below(bad.len() as u64) as usize;
         bad[at] = rng.next_u64() as u8;
         drop(disk.open(&path, crate::OpenMode::Write).unwrap());
         disk.overwrite(&path, &bad);
         drop(replay(&disk, Path::new("/d")));
-        drop(super::replay::replay_inner(&disk, Path::new("/d"), false));
+        drop(super::replay::replay_with_optional_checks(&disk, Path::new("/d"), false));
     }
 }
 
@@ -307,14 +310,14 @@ fn write_ahead_space_is_not_freed_after_segment_sync_fails() {
         let disk = FaultyMemDisk::new(seed);
         let (write_ahead, mut logs) = create_logs_with_wal(&disk, 5);
         append_to_each_log(&mut logs, 10);
-        assert_eq!(commit_logs(&disk, &write_ahead, &mut logs).unwrap(), CommitMethod::WalSynced);
+        assert_eq!(commit_logs(&disk, &write_ahead, &mut logs).unwrap(), SyncMethod::WalSynced);
         append_to_each_log(&mut logs[..1], 10);
-        disk.inject(DiskFault::Sync, 0);
+        disk.inject_fault(DiskFault::Sync, 0);
         commit_logs(&disk, &write_ahead, &mut logs[..1]).unwrap_err();
-        // Retiring the area must fail too. It would reopen and sync the segments, and that sync would succeed even
+        // Retiring the region must fail too. It would reopen and sync the segments, and that sync would succeed even
         // though the data was lost.
-        write_ahead.retire_area().unwrap_err();
-        write_ahead.wait_for_commit_and_check().unwrap_err();
+        write_ahead.sync_and_retire_region().unwrap_err();
+        write_ahead.await_commit_and_check_failure().unwrap_err();
         drop(logs);
         let after = disk.crash();
         replay(&after, Path::new("/d")).unwrap();
@@ -342,7 +345,7 @@ fn commit_fails_if_another_thread_reports_sync_failure_during_it() {
 /// intact.
 fn survives_power_loss(disk: &FaultyMemDisk, write_ahead: &WriteAheadLog, logs: &mut [Log]) -> bool {
     append_to_each_log(logs, 33);
-    assert_eq!(commit_logs(disk, write_ahead, logs).unwrap(), CommitMethod::WalSynced);
+    assert_eq!(commit_logs(disk, write_ahead, logs).unwrap(), SyncMethod::WalSynced);
     let (confirmed, left) = (read_values(&mut logs[0]), disk.crash());
     let is_complete = replay(&left, Path::new("/d")).unwrap().skipped_segments.is_empty();
     let (mut log, _) = Log::open(Arc::new(left), log_options("/d/t-0".into(), Offset::ZERO, false)).unwrap();
@@ -352,7 +355,7 @@ fn survives_power_loss(disk: &FaultyMemDisk, write_ahead: &WriteAheadLog, logs: 
 /// After the log is truncated and appended to again, the byte range of the earlier pending sync falls in the middle of
 /// a new batch.
 #[test]
-fn pending_sync_from_before_truncation_does_not_hide_later_records() {
+fn committing_sync_prepared_before_truncation_does_not_lose_later_records() {
     for seed in 0..20 {
         let disk = FaultyMemDisk::new(seed);
         let (write_ahead, mut logs) = create_logs_with_wal(&disk, 4);
@@ -369,9 +372,9 @@ fn pending_sync_from_before_truncation_does_not_hide_later_records() {
     }
 }
 
-/// A replica is removed from the node and later recreated with different records. Replay must not overwrite them with
-/// the old records. As a negative control, the test also shows that it does so if the removal is not recorded as a
-/// truncation.
+/// A replica is removed from the node and later recreated with different records. Replay must not overwrite the new
+/// records with the old ones. To check the test itself, it also verifies that replay does overwrite them if the removal
+/// is not recorded as a truncation.
 #[test]
 fn replay_does_not_restore_old_records_into_recreated_log() {
     let survives = |seed, records_truncation| {

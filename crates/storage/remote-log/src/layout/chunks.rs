@@ -53,7 +53,7 @@ impl ChunkIndex {
 
     /// Returns the number of chunks.
     #[must_use]
-    pub fn count(&self) -> u64 {
+    pub fn chunk_count(&self) -> u64 {
         self.file_bytes.div_ceil(self.chunk_bytes)
     }
 
@@ -76,7 +76,7 @@ impl ChunkIndex {
         match &self.stored {
             StoredChunkSizes::Fixed { chunk_bytes, last_chunk_bytes } => {
                 let start = chunk.saturating_mul(*chunk_bytes);
-                start..start + if chunk + 1 == self.count() { *last_chunk_bytes } else { *chunk_bytes }
+                start..start + if chunk + 1 == self.chunk_count() { *last_chunk_bytes } else { *chunk_bytes }
             }
             StoredChunkSizes::Variable(ends) => {
                 let at = usize::try_from(chunk).unwrap_or(usize::MAX);

@@ -60,7 +60,7 @@ impl Indexes {
 
     /// Concatenates the files, and returns the object with the byte range of each file.
     #[must_use]
-    pub fn join(&self) -> (Vec<u8>, IndexRanges) {
+    pub fn concatenate(&self) -> (Vec<u8>, IndexRanges) {
         let mut object = Vec::new();
         let mut add = |file: &[u8]| {
             let start = object.len() as u64;

@@ -203,9 +203,11 @@ fn parse_chunk_index(json: JsonChunkIndex) -> Result<ChunkIndex, String> {
     }
     let chunks = ChunkIndex { chunk_bytes, file_bytes, stored };
     match &chunks.stored {
-        StoredChunkSizes::Variable(ends) if ends.len() as u64 != chunks.count() => {
-            Err(format!("it lists {} chunks, but the segment size requires {}", ends.len(), chunks.count()))
-        }
+        StoredChunkSizes::Variable(ends) if ends.len() as u64 != chunks.chunk_count() => Err(format!(
+            "found {} chunk sizes, but a segment of this size has {} chunks",
+            ends.len(),
+            chunks.chunk_count()
+        )),
         StoredChunkSizes::Fixed { chunk_bytes: full, last_chunk_bytes }
             if *full < chunk_bytes || *last_chunk_bytes < last_chunk_size(chunk_bytes, file_bytes) =>
         {

@@ -67,8 +67,8 @@ pub fn object_key(prefix: &str, tp: &TopicIdPartition, segment: &RemoteSegment, 
     format!("{}{key}.{suffix}", custom_prefix.as_deref().unwrap_or(prefix))
 }
 
-/// Returns custom metadata that points to this segment's objects. A segment of another topic that carries this metadata
-/// reads the same objects.
+/// Returns custom metadata that contains the object key of `segment`. If a segment of another topic is given this
+/// metadata, it is read from the same objects as `segment`.
 #[must_use]
 pub fn custom_metadata_referencing(tp: &TopicIdPartition, segment: &RemoteSegment) -> Box<[u8]> {
     let named = ObjectKeyFields::from_segment(segment);

@@ -33,7 +33,7 @@ fn golden_segment() -> (TopicIdPartition, RemoteSegment) {
     (tp, segment)
 }
 
-fn indexes() -> Indexes {
+fn golden_indexes() -> Indexes {
     Indexes {
         offsets: vector!("source/segment.index").to_vec(),
         timestamp_index: vector!("source/segment.timeindex").to_vec(),
@@ -57,7 +57,7 @@ fn object_keys_match_aiven_plugin() {
 #[test]
 fn manifests_and_indexes_match_aiven_plugin() {
     let (tp, segment) = golden_segment();
-    let (object, ranges) = indexes().join();
+    let (object, ranges) = golden_indexes().concatenate();
     assert_eq!(object, vector!("plain/segment.indexes"));
     for (chunk_bytes, expected) in
         [(1024, &vector!("plain/segment.rsm-manifest")[..]), (4 << 20, vector!("one-chunk/segment.rsm-manifest"))]
@@ -66,7 +66,7 @@ fn manifests_and_indexes_match_aiven_plugin() {
         assert_eq!(parse_json(&manifest.to_json()), parse_json(expected));
         assert_eq!(Manifest::from_json(expected).unwrap(), manifest);
     }
-    let none = Manifest::new(&tp, &segment, ChunkIndex::fixed_size(1024, 3044, 0), Indexes::default().join().1);
+    let none = Manifest::new(&tp, &segment, ChunkIndex::fixed_size(1024, 3044, 0), Indexes::default().concatenate().1);
     let written = parse_json(&none.to_json());
     assert!(written["segmentIndexes"].get("transaction").unwrap().is_null(), "the plugin requires the field");
     assert!(written.get("encryption").is_none());
@@ -75,7 +75,7 @@ fn manifests_and_indexes_match_aiven_plugin() {
 /// Decodes and concatenates all chunks of a `.log` object.
 fn decode_chunks(manifest: &Manifest, object: &[u8]) -> Vec<u8> {
     let mut file = Vec::new();
-    for chunk in 0..manifest.chunks.count() {
+    for chunk in 0..manifest.chunks.chunk_count() {
         let stored = manifest.chunks.stored_range(chunk);
         let stored = &object[stored.start as usize..stored.end as usize];
         let part = manifest.chunks.original_range(chunk);
@@ -105,7 +105,7 @@ fn compressed_chunks_and_sizes_round_trip() {
             SEGMENT_CONTENTS.chunks(chunk_bytes).map(|chunk| compress_chunk(chunk).unwrap()).collect();
         let sizes: Vec<u32> = sealed.iter().map(|chunk| chunk.len() as u32).collect();
         let chunks = ChunkIndex::variable_size(chunk_bytes as u64, 3044, &sizes);
-        let manifest = Manifest::new(&tp, &segment, chunks, indexes().join().1);
+        let manifest = Manifest::new(&tp, &segment, chunks, golden_indexes().concatenate().1);
         let read = Manifest::from_json(&manifest.to_json()).unwrap();
         assert_eq!(read, manifest);
         assert_eq!(decode_chunks(&read, &sealed.concat()), SEGMENT_CONTENTS);

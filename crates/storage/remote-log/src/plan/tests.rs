@@ -1,6 +1,6 @@
 use super::{LocalLog, LocalSegment, TieringPlan, TieringPolicy, plan_tiering};
 use crate::remote_log::tests::{epoch_history, segment, state_change_event, uploaded_log};
-use crate::{Event, RemoteLog, SegmentState};
+use crate::{RemoteLog, RemoteLogMetadataEvent, SegmentState};
 use types::{NodeId, Offset, Timestamp, Uuid};
 
 const LOCAL_NODE: NodeId = NodeId(1);
@@ -70,7 +70,7 @@ fn upload_waits_for_copy_lag_ms_or_copy_lag_bytes() {
 }
 
 #[test]
-fn retention_deletes_only_after_log_start_is_persisted() {
+fn retention_persists_log_start_offset_before_deleting_remote_segments() {
     let remote = ten_record_segments(&[(1, 0), (2, 10), (3, 20)]);
     let policy = TieringPolicy { retention_ms: 100, ..RETAIN_ALL };
     let first = run_plan(115, &policy, &local_log(0, &[20, 30]), &remote);
@@ -101,11 +101,11 @@ fn expired_segment_is_not_uploaded() {
 #[test]
 fn partial_upload_is_deleted_only_after_another_segment_holds_its_records() {
     let mut remote = ten_record_segments(&[(1, 0)]);
-    remote.apply(Event::SegmentAdded(segment(2, (10, 19), &[(0, 10)])));
+    remote.apply(RemoteLogMetadataEvent::SegmentAdded(segment(2, (10, 19), &[(0, 10)])));
     let log = local_log(0, &[0, 10, 20]);
     let plan = run_plan(0, &RETAIN_ALL, &log, &remote);
     assert_eq!((plan.segment_to_upload, &plan.deletions[..]), (Some(log.segments[1]), &[][..]));
-    remote.apply(Event::SegmentAdded(segment(3, (10, 19), &[(0, 10)])));
+    remote.apply(RemoteLogMetadataEvent::SegmentAdded(segment(3, (10, 19), &[(0, 10)])));
     remote.apply(state_change_event(3, SegmentState::CopyFinished));
     assert_eq!(run_plan(0, &RETAIN_ALL, &log, &remote).deletions, [Uuid(2)]);
     // If another node started the partial upload, it may still be in progress, so it is deleted only after the timeout.
@@ -118,7 +118,7 @@ fn planned_deletions(me: NodeId, now: i64, log: &LocalLog, remote: &RemoteLog) -
 }
 
 #[test]
-fn segment_in_delete_started_state_is_planned_for_deletion_again() {
+fn interrupted_remote_segment_deletion_is_retried() {
     let mut remote = ten_record_segments(&[(1, 0), (2, 10)]);
     remote.apply(state_change_event(2, SegmentState::DeleteStarted));
     let log = local_log(0, &[0, 10]);

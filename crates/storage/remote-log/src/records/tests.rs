@@ -1,4 +1,4 @@
-use super::{Event, TopicIdPartition, decode, encode, metadata_partition};
+use super::{RemoteLogMetadataEvent, TopicIdPartition, decode, encode, metadata_partition};
 use crate::{DeletionState, SegmentState};
 use types::{LeaderEpoch, NodeId, Offset, Timestamp, Uuid};
 
@@ -6,7 +6,7 @@ fn decode_hex(hex: &str) -> Vec<u8> {
     (0..hex.len() / 2).map(|at| u8::from_str_radix(&hex[2 * at..2 * at + 2], 16).unwrap()).collect()
 }
 
-fn golden_records() -> Vec<(Vec<u8>, TopicIdPartition, Event)> {
+fn golden_records() -> Vec<(Vec<u8>, TopicIdPartition, RemoteLogMetadataEvent)> {
     let lines = include_str!("../../testdata/metadata-records.txt").lines().filter(|line| line.starts_with("01"));
     let read = lines.map(|line| {
         let value = decode_hex(line.split_whitespace().next().unwrap());
@@ -26,16 +26,18 @@ fn records_are_byte_identical_to_kafka() {
 }
 
 #[test]
-fn kafka_records_of_one_segment_decode_to_the_four_lifecycle_states() {
+fn kafka_records_for_each_segment_state_are_decoded() {
     let all = golden_records();
-    let Event::SegmentAdded(segment) = &all[0].2 else { panic!("the first record should start an upload") };
+    let RemoteLogMetadataEvent::SegmentAdded(segment) = &all[0].2 else {
+        panic!("the first record should start an upload")
+    };
     assert_eq!((segment.first_offset, segment.last_offset, segment.bytes), (Offset(0), Offset(22), 661));
     assert_eq!(segment.epochs, [(LeaderEpoch(0), Offset(0))]);
     assert!(!segment.has_aborted);
     let states: Vec<SegmentState> = all[1..4]
         .iter()
         .map(|(_, _, event)| match event {
-            Event::SegmentUpdated { id, state, .. } if *id == segment.id => *state,
+            RemoteLogMetadataEvent::SegmentUpdated { id, state, .. } if *id == segment.id => *state,
             other => panic!("{other:?}"),
         })
         .collect();
@@ -56,7 +58,7 @@ fn truncated_or_unknown_record_is_an_error() {
 fn partition_delete_record_round_trips() {
     let tp = golden_records().remove(0).1;
     for state in [DeletionState::Marked, DeletionState::Started, DeletionState::Finished] {
-        let event = Event::Deleted { broker: NodeId(1), event_time: Timestamp(7), state };
+        let event = RemoteLogMetadataEvent::Deleted { broker: NodeId(1), event_time: Timestamp(7), state };
         assert_eq!(decode(&encode(&tp, &event)), Ok((tp.clone(), event)));
     }
 }

@@ -1,5 +1,5 @@
 use super::RemoteLog;
-use crate::{Event, LeaderEpochHistory, RemoteSegment, SegmentState};
+use crate::{LeaderEpochHistory, RemoteLogMetadataEvent, RemoteSegment, SegmentState};
 use types::{LeaderEpoch, NodeId, Offset, Timestamp, Uuid};
 
 /// Returns a remote segment with the given offset range and leader epochs.
@@ -23,8 +23,14 @@ pub(crate) fn epoch_history(epochs: &[(i32, i64)]) -> LeaderEpochHistory {
     LeaderEpochHistory::new(epochs.iter().map(|(epoch, offset)| (LeaderEpoch(*epoch), Offset(*offset))).collect())
 }
 
-pub(crate) fn state_change_event(id: u128, state: SegmentState) -> Event {
-    Event::SegmentUpdated { id: Uuid(id), broker: NodeId(1), event_time: Timestamp(0), custom_metadata: None, state }
+pub(crate) fn state_change_event(id: u128, state: SegmentState) -> RemoteLogMetadataEvent {
+    RemoteLogMetadataEvent::SegmentUpdated {
+        id: Uuid(id),
+        broker: NodeId(1),
+        event_time: Timestamp(0),
+        custom_metadata: None,
+        state,
+    }
 }
 
 /// Returns a remote log in which all these segments are fully uploaded.
@@ -32,17 +38,17 @@ pub(crate) fn uploaded_log(segments: impl IntoIterator<Item = RemoteSegment>) ->
     let mut log = RemoteLog::default();
     for segment in segments {
         let id = segment.id.0;
-        log.apply(Event::SegmentAdded(segment));
+        log.apply(RemoteLogMetadataEvent::SegmentAdded(segment));
         log.apply(state_change_event(id, SegmentState::CopyFinished));
     }
     log
 }
 
 #[test]
-fn segment_is_readable_from_upload_finish_until_delete_start() {
+fn remote_segment_is_readable_only_in_copy_finished_state() {
     let (mut log, history) = (RemoteLog::default(), epoch_history(&[(0, 0)]));
     let found = |log: &RemoteLog| log.find_segment_for_offset(Offset(5), &history).map(|segment| segment.id.0);
-    log.apply(Event::SegmentAdded(segment(7, (0, 9), &[(0, 0)])));
+    log.apply(RemoteLogMetadataEvent::SegmentAdded(segment(7, (0, 9), &[(0, 0)])));
     assert_eq!(found(&log), None);
     log.apply(state_change_event(7, SegmentState::CopyFinished));
     assert_eq!(found(&log), Some(7));
@@ -65,11 +71,11 @@ fn segments_with_divergent_epochs_are_not_read() {
     let log = uploaded_log([of_epoch_1, of_epoch_2]);
     let now = epoch_history(&[(0, 0), (2, 50)]);
     assert_eq!(log.find_segment_for_offset(Offset(60), &now).map(|segment| segment.id.0), Some(2));
-    assert_eq!(log.contiguous_end(Offset(0), &now), Offset(80));
-    // With a truncated leader epoch history, only the epochs that it still contains are compared, and the segment
-    // matches them.
+    assert_eq!(log.contiguous_end_offset(Offset(0), &now), Offset(80));
+    // If the start of the leader epoch history has been truncated, only the remaining epochs are compared. The segment
+    // from epoch 1 therefore matches.
     let truncated = epoch_history(&[(1, 60)]);
-    assert_eq!(log.contiguous_end(Offset(60), &truncated), Offset(100));
+    assert_eq!(log.contiguous_end_offset(Offset(60), &truncated), Offset(100));
     assert_eq!(
         log.find_segment_for_offset(Offset(60), &LeaderEpochHistory::default()),
         None,
@@ -88,8 +94,8 @@ fn covering_segments_picks_fewest_segments_among_overlapping_ones() {
     assert_eq!(ids(0), [1, 5]);
     assert_eq!(ids(6), [3, 5]);
     assert_eq!(ids(22), Vec::<u128>::new());
-    assert_eq!(log.contiguous_end(Offset(3), &history), Offset(22));
-    assert_eq!(log.contiguous_start(Offset(0), Offset(40), &history), Offset(30));
-    assert_eq!(log.contiguous_start(Offset(0), Offset(15), &history), Offset(0));
-    assert_eq!(log.contiguous_start(Offset(0), Offset(50), &history), Offset(50));
+    assert_eq!(log.contiguous_end_offset(Offset(3), &history), Offset(22));
+    assert_eq!(log.contiguous_start_offset(Offset(0), Offset(40), &history), Offset(30));
+    assert_eq!(log.contiguous_start_offset(Offset(0), Offset(15), &history), Offset(0));
+    assert_eq!(log.contiguous_start_offset(Offset(0), Offset(50), &history), Offset(50));
 }

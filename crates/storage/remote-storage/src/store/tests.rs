@@ -1,7 +1,7 @@
 mod s3;
 
-use super::{RemoteStorageError, Store, UploadSource};
-use crate::{EncryptionSettings, KeyFiles, Reader, RemoteSegmentRef, StoreSettings};
+use super::{RemoteSegmentStore, RemoteStorageError, UploadSource};
+use crate::{EncryptionSettings, KeyFiles, RemoteSegmentReader, RemoteSegmentRef, StoreSettings};
 use record::{BatchBuilder, BatchOptions, NewRecord};
 use remote_log::layout::Indexes;
 use remote_log::{RemoteSegment, SegmentState, TopicIdPartition};
@@ -24,7 +24,7 @@ impl UploadSource for MemSegmentFile {
 
 /// Returns a segment of two-record batches whose timestamps are ten times their offsets, with an index entry for every
 /// third batch.
-fn segment(first: i64, batches: i64, value: &[u8]) -> (RemoteSegmentRef, MemSegmentFile, Indexes) {
+fn build_segment(first: i64, batches: i64, value: &[u8]) -> (RemoteSegmentRef, MemSegmentFile, Indexes) {
     let (mut file, mut offsets, mut timestamp_index) = (Vec::new(), Vec::new(), Vec::new());
     for at in 0..batches {
         let base = first + 2 * at;
@@ -60,9 +60,9 @@ fn segment(first: i64, batches: i64, value: &[u8]) -> (RemoteSegmentRef, MemSegm
     (RemoteSegmentRef { topic_partition: Arc::new(tp), segment: Arc::new(segment) }, MemSegmentFile(file), indexes)
 }
 
-fn open_store_and_reader(settings: StoreSettings) -> (Arc<Store>, Arc<Reader>) {
-    let store = Arc::new(Store::open(settings).unwrap());
-    (Arc::clone(&store), Reader::new(store))
+fn open_store_and_reader(settings: StoreSettings) -> (Arc<RemoteSegmentStore>, Arc<RemoteSegmentReader>) {
+    let store = Arc::new(RemoteSegmentStore::open(settings).unwrap());
+    (Arc::clone(&store), RemoteSegmentReader::new(store))
 }
 
 fn block_on(test: impl Future<Output = ()>) {
@@ -77,11 +77,11 @@ fn remote_segments_are_read_by_offset_and_timestamp() {
             let settings = StoreSettings {
                 chunk_bytes,
                 compression_enabled,
-                part_bytes: 250,
+                upload_part_bytes: 250,
                 ..StoreSettings::for_dir(&*scratch)
             };
             let (store, reader) = open_store_and_reader(settings);
-            let (copied, file, indexes) = segment(100, 20, b"some value");
+            let (copied, file, indexes) = build_segment(100, 20, b"some value");
             store.upload_segment((&copied.topic_partition, &copied.segment), &file, &indexes, u64::MAX).await.unwrap();
             let batch = file.0.len() / 20;
             for offset in [100, 101, 104, 121, 139] {
@@ -91,8 +91,8 @@ fn remote_segments_are_read_by_offset_and_timestamp() {
                 assert_eq!(records.read_at(0, &mut read), read.len());
                 assert_eq!(read, file.0[from..file.0.len().min(from + 3 * batch)], "{offset}");
             }
-            // KIP-74: a first batch that exceeds the size limit is returned by itself if `at_least_one` is true, and is
-            // not returned otherwise.
+            // KIP-74: if the first batch exceeds the size limit, it is returned only when `at_least_one` is true, and
+            // then without any other batch.
             assert_eq!(reader.read(&copied, Offset(104), 1, true).await.unwrap().len(), batch);
             assert!(reader.read(&copied, Offset(104), 1, false).await.unwrap().is_empty());
             for (time, from, found) in
@@ -110,7 +110,7 @@ fn segment_without_manifest_is_not_found() {
     block_on(async {
         let scratch = TempDir::new("stores");
         let (store, reader) = open_store_and_reader(StoreSettings::for_dir(&*scratch));
-        let (copied, file, indexes) = segment(0, 3, b"v");
+        let (copied, file, indexes) = build_segment(0, 3, b"v");
         let segment_ref = (&*copied.topic_partition, &*copied.segment);
         store.upload_segment(segment_ref, &file, &indexes, u64::MAX).await.unwrap();
         let names: Vec<String> = store.list_objects().await.unwrap().into_iter().map(|(name, _)| name).collect();
@@ -136,7 +136,7 @@ fn read_returns_batches_before_failed_chunk() {
         let scratch = TempDir::new("stores");
         let (store, reader) =
             open_store_and_reader(StoreSettings { chunk_bytes: 100, ..StoreSettings::for_dir(&*scratch) });
-        let (copied, file, indexes) = segment(0, 20, b"some value");
+        let (copied, file, indexes) = build_segment(0, 20, b"some value");
         store.upload_segment((&copied.topic_partition, &copied.segment), &file, &indexes, u64::MAX).await.unwrap();
         let object = remote_log::layout::object_key(
             "",
@@ -164,7 +164,7 @@ fn unreadable_segment_is_not_uploaded() {
     block_on(async {
         let scratch = TempDir::new("stores");
         let (store, _) = open_store_and_reader(StoreSettings::for_dir(&*scratch));
-        let (copied, _, indexes) = segment(0, 3, b"v");
+        let (copied, _, indexes) = build_segment(0, 3, b"v");
         let put = store
             .upload_segment((&copied.topic_partition, &copied.segment), &UnreadableSource, &indexes, u64::MAX)
             .await;
@@ -184,7 +184,7 @@ fn cache_stays_bounded_during_large_read() {
             ..StoreSettings::for_dir(&*scratch)
         };
         let (store, reader) = open_store_and_reader(settings);
-        let (copied, file, indexes) = segment(0, 200, &[7; 100]);
+        let (copied, file, indexes) = build_segment(0, 200, &[7; 100]);
         store.upload_segment((&copied.topic_partition, &copied.segment), &file, &indexes, u64::MAX).await.unwrap();
         let mut read = 0;
         for offset in (0..400).step_by(4) {
@@ -196,7 +196,7 @@ fn cache_stays_bounded_during_large_read() {
 }
 
 #[test]
-fn single_reader_uses_at_most_about_a_third_of_the_cache() {
+fn sequential_read_leaves_most_of_the_cache_free() {
     block_on(async {
         let scratch = TempDir::new("stores");
         let (chunk_bytes, cache_bytes, read_ahead_bytes) = (4_000, 72_000, 8_000);
@@ -207,7 +207,7 @@ fn single_reader_uses_at_most_about_a_third_of_the_cache() {
             ..StoreSettings::for_dir(&*scratch)
         });
         for (first, batches_a_fetch) in (0..1_000).step_by(40).zip([1, 5].into_iter().cycle()) {
-            let (copied, file, indexes) = segment(first, 20, &[7; 500]);
+            let (copied, file, indexes) = build_segment(first, 20, &[7; 500]);
             store.upload_segment((&copied.topic_partition, &copied.segment), &file, &indexes, u64::MAX).await.unwrap();
             for offset in (first..first + 40).step_by(2 * batches_a_fetch) {
                 reader.read(&copied, Offset(offset), file.0.len() / 20 * batches_a_fetch, true).await.unwrap();
@@ -222,7 +222,7 @@ fn single_reader_uses_at_most_about_a_third_of_the_cache() {
 fn segments_written_by_aiven_plugin_are_readable() {
     let vectors = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../remote-log/testdata");
     let source = std::fs::read(vectors.join("source/segment.log")).unwrap();
-    let (mut copied, ..) = segment(0, 50, b"");
+    let (mut copied, ..) = build_segment(0, 50, b"");
     copied.topic_partition = Arc::new(TopicIdPartition { topic: "ledger".to_owned(), topic_id: Uuid(9), partition: 0 });
     block_on(async {
         for variant in ["plain", "one-chunk", "zstd", "aes", "zstd-aes"] {
@@ -263,7 +263,7 @@ fn encrypted_segment_is_readable_only_with_its_key_pair() {
                 open_store_and_reader(StoreSettings { encryption, ..settings })
             };
             let (store, reader) = with(Some(encryption_settings("new", Some("new"))));
-            let (copied, file, indexes) = segment(0, 50, b"a secret of ours");
+            let (copied, file, indexes) = build_segment(0, 50, b"a secret of ours");
             store.upload_segment((&copied.topic_partition, &copied.segment), &file, &indexes, u64::MAX).await.unwrap();
             let records = reader.read(&copied, Offset(0), file.0.len(), true).await.unwrap();
             let mut read = vec![0; records.len()];

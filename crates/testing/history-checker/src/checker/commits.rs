@@ -3,14 +3,14 @@
 
 use super::end_offsets::find_regressions;
 use super::{AnomalyKind, CheckReport};
-use crate::events::{Event, Span};
+use crate::events::{Event, OperationInterval};
 use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Default)]
 struct OffsetCommitHistory {
     requested: BTreeSet<i64>,
-    acked_commits: Vec<(Span, i64)>,
-    observed_offsets: Vec<(Span, i64)>,
+    acked_commits: Vec<(OperationInterval, i64)>,
+    observed_offsets: Vec<(OperationInterval, i64)>,
 }
 
 pub(super) fn check_committed_offsets(history: &[Event], report: &mut CheckReport) {
@@ -35,13 +35,13 @@ pub(super) fn check_committed_offsets(history: &[Event], report: &mut CheckRepor
     for ((group, partition), register) in registers {
         for (_, observed) in &register.observed_offsets {
             if *observed >= 0 && !register.requested.contains(observed) {
-                report.add_anomaly(AnomalyKind::UnexpectedCommit, || {
+                report.add_anomaly(AnomalyKind::UnexpectedCommittedOffset, || {
                     format!("group {group}, partition {partition}: {observed}")
                 });
             }
         }
         for (promised, observed) in find_regressions(register.acked_commits, register.observed_offsets) {
-            report.add_anomaly(AnomalyKind::CommitRegressed, || {
+            report.add_anomaly(AnomalyKind::CommittedOffsetRegressed, || {
                 format!("group {group}, partition {partition}: {promised} was committed, but {observed} was returned")
             });
         }

@@ -2,14 +2,14 @@
 //! never decreases.
 
 use super::{AnomalyKind, CheckReport, offset_after};
-use crate::events::{Acks, Event, ProduceOutcome, Span};
+use crate::events::{Acks, Event, OperationInterval, ProduceOutcome};
 use std::collections::BTreeMap;
 
 pub(super) fn check_end_offsets(history: &[Event], is_cluster: bool, report: &mut CheckReport) {
-    // For each partition, collect the operations that prove a minimum log end offset (`promises`) and the operations
-    // that report a log end offset.
-    let mut promises: BTreeMap<i32, Vec<(Span, i64)>> = BTreeMap::new();
-    let mut tellings: BTreeMap<i32, Vec<(Span, i64)>> = BTreeMap::new();
+    // For each partition, collect two lists: operations that guarantee a minimum log end offset (`promises`), and
+    // operations that observed a log end offset (`tellings`).
+    let mut promises: BTreeMap<i32, Vec<(OperationInterval, i64)>> = BTreeMap::new();
+    let mut tellings: BTreeMap<i32, Vec<(OperationInterval, i64)>> = BTreeMap::new();
     for event in history {
         match event {
             Event::LatestOffset { span, partition, offset: end }
@@ -43,15 +43,21 @@ pub(super) fn check_end_offsets(history: &[Event], is_cluster: bool, report: &mu
     }
 }
 
-/// Finds values that went backward. Returns `(guaranteed, observed)` for each operation in `tellings` that observed a
-/// lower value than an already completed operation in `promises` had guaranteed.
-pub(super) fn find_regressions(mut promises: Vec<(Span, i64)>, mut tellings: Vec<(Span, i64)>) -> Vec<(i64, i64)> {
-    promises.sort_by_key(|(span, _)| span.completed);
-    tellings.sort_by_key(|(span, _)| span.invoked);
+/// Finds offsets that went backward. `promises` are operations that guaranteed a minimum offset, and `tellings` are
+/// operations that observed an offset.
+///
+/// Returns `(guaranteed, observed)` for each observation that is lower than an offset guaranteed before the observing
+/// operation started.
+pub(super) fn find_regressions(
+    mut promises: Vec<(OperationInterval, i64)>,
+    mut tellings: Vec<(OperationInterval, i64)>,
+) -> Vec<(i64, i64)> {
+    promises.sort_by_key(|(span, _)| span.completed_at);
+    tellings.sort_by_key(|(span, _)| span.invoked_at);
     let mut found = Vec::new();
     let (mut at, mut highest) = (0, i64::MIN);
     for (span, observed) in tellings {
-        while promises.get(at).is_some_and(|(promise, _)| promise.completed < span.invoked) {
+        while promises.get(at).is_some_and(|(promise, _)| promise.completed_at < span.invoked_at) {
             highest = highest.max(promises[at].1);
             at += 1;
         }

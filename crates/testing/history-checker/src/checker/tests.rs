@@ -1,16 +1,16 @@
 use super::{AnomalyKind, check_cluster, check_single_node_history};
-use crate::events::{Acks, Event, ProduceOutcome, RecordRun, RecordValueId, Span, UNKNOWN_PRODUCER};
+use crate::events::{Acks, Event, OperationInterval, ProduceOutcome, RecordRun, RecordValueId, UNKNOWN_PRODUCER};
 
-fn span(invoked: u64, completed: u64) -> Span {
-    Span { invoked, completed }
+fn span(invoked_at: u64, completed_at: u64) -> OperationInterval {
+    OperationInterval { invoked_at, completed_at }
 }
 
-fn value(producer: u32, counter: u64) -> RecordValueId {
-    RecordValueId { producer, counter }
+fn record_value_id(producer: u32, send_index: u64) -> RecordValueId {
+    RecordValueId { producer, send_index }
 }
 
 fn record_run(offset: i64, producer: u32, counter: u64, count: u64) -> RecordRun {
-    RecordRun { offset, first_value: value(producer, counter), count }
+    RecordRun { offset, first_value: record_value_id(producer, counter), count }
 }
 
 fn produced_event(at: u64, producer: u32, counter: u64, count: u64, acks: Acks, base: Option<i64>) -> Event {
@@ -19,7 +19,7 @@ fn produced_event(at: u64, producer: u32, counter: u64, count: u64, acks: Acks, 
     Event::Produced {
         span: span(at, completed),
         partition: 0,
-        first_value: value(producer, counter),
+        first_value: record_value_id(producer, counter),
         count,
         acks,
         outcome,
@@ -99,22 +99,29 @@ fn valid_history() -> Vec<Event> {
 /// Returns a batch that was sent at tick 22 and acknowledged after a restart.
 fn late_acked_batch() -> Event {
     let outcome = ProduceOutcome::Acked { base: 5 };
-    Event::Produced { span: span(22, 35), partition: 0, first_value: value(0, 3), count: 2, acks: Acks::All, outcome }
+    Event::Produced {
+        span: span(22, 35),
+        partition: 0,
+        first_value: record_value_id(0, 3),
+        count: 2,
+        acks: Acks::All,
+        outcome,
+    }
 }
 
 /// Returns the valid history with the event at index `at` replaced.
-fn history_with(at: usize, event: Event) -> Vec<Event> {
+fn history_with_event_replaced(at: usize, event: Event) -> Vec<Event> {
     let mut history = valid_history();
     history[at] = event;
     history
 }
 
 #[test]
-fn valid_history_is_reported_with_no_anomalies_and_correct_record_counts() {
+fn valid_history_has_no_anomalies() {
     let report = check_single_node_history(&valid_history());
     assert_eq!(report.anomalies, []);
     assert_eq!((report.acks_all_records, report.acks_leader_records, report.lost_records), (5, 3, 0));
-    assert_eq!((report.allowed_losses, report.acked_commits, report.duplicated_records), (1, 1, 0));
+    assert_eq!((report.lost_acks_one_records, report.acked_commits, report.duplicated_records), (1, 1, 0));
 }
 
 #[test]
@@ -171,7 +178,7 @@ fn response_during_power_loss_is_not_an_acknowledgment() {
             AnomalyKind::LostWrite,
             AnomalyKind::LostAfterRead,
             AnomalyKind::EndOffsetRegressed,
-            AnomalyKind::CommitRegressed,
+            AnomalyKind::CommittedOffsetRegressed,
             AnomalyKind::TopicLost
         ]
     );
@@ -205,7 +212,7 @@ fn record_that_no_producer_wrote_is_detected() {
         [AnomalyKind::UnexpectedRecord]
     );
     assert_eq!(
-        anomaly_kinds(&history_with(3, read_event(14, 5, &[record_run(0, UNKNOWN_PRODUCER, 0, 1)]))),
+        anomaly_kinds(&history_with_event_replaced(3, read_event(14, 5, &[record_run(0, UNKNOWN_PRODUCER, 0, 1)]))),
         [AnomalyKind::UnexpectedRecord]
     );
 }
@@ -302,17 +309,17 @@ fn end_offset_regression_is_detected() {
 fn committed_offset_regression_is_detected() {
     assert_eq!(
         anomaly_kinds(&[commit_event(1, 3, true), committed_offset_event(3, -1)]),
-        [AnomalyKind::CommitRegressed]
+        [AnomalyKind::CommittedOffsetRegressed]
     );
     assert_eq!(
         anomaly_kinds(&[commit_event(1, 3, true), commit_event(3, 4, true), committed_offset_event(5, 3)]),
-        [AnomalyKind::CommitRegressed]
+        [AnomalyKind::CommittedOffsetRegressed]
     );
     // Once a client has fetched a committed offset, that offset must not regress, even if the commit was never
     // acknowledged.
     assert_eq!(
         anomaly_kinds(&[commit_event(1, 3, false), committed_offset_event(3, 3), committed_offset_event(5, -1)]),
-        [AnomalyKind::CommitRegressed]
+        [AnomalyKind::CommittedOffsetRegressed]
     );
     assert_eq!(
         anomaly_kinds(&[commit_event(1, 3, false), committed_offset_event(5, -1), committed_offset_event(7, 3)]),
@@ -324,7 +331,7 @@ fn committed_offset_regression_is_detected() {
 fn offset_that_was_never_committed_is_detected() {
     assert_eq!(
         anomaly_kinds(&[commit_event(1, 3, true), committed_offset_event(3, 4)]),
-        [AnomalyKind::UnexpectedCommit]
+        [AnomalyKind::UnexpectedCommittedOffset]
     );
 }
 
@@ -366,12 +373,14 @@ fn rejection_of_valid_request_is_detected() {
 #[test]
 fn any_corruption_of_valid_history_is_detected() {
     let Event::Log { runs, end, .. } = valid_history()[19].clone() else { panic!("event 19 should be the last log") };
-    let records: Vec<_> =
-        runs.iter().flat_map(|r| (0..r.count).map(|n| (r.first_value.producer, r.first_value.counter + n))).collect();
+    let records: Vec<_> = runs
+        .iter()
+        .flat_map(|r| (0..r.count).map(|n| (r.first_value.producer, r.first_value.send_index + n)))
+        .collect();
     let spoilt = |records: &[(u32, u64)], end: i64| {
         let runs: Vec<_> =
             records.iter().zip(0..).map(|(&(producer, counter), at)| record_run(at, producer, counter, 1)).collect();
-        anomaly_kinds(&history_with(19, full_log_event(46, end, &runs)))
+        anomaly_kinds(&history_with_event_replaced(19, full_log_event(46, end, &runs)))
     };
     assert_eq!(spoilt(&records, end), []);
     for at in 0..records.len() {
@@ -394,7 +403,7 @@ fn any_corruption_of_valid_history_is_detected() {
 }
 
 #[test]
-fn in_cluster_fetch_may_report_lower_end_offset_but_list_offsets_may_not() {
+fn cluster_check_allows_stale_end_offset_from_fetch_but_not_from_list_offsets() {
     let acked = produced_event(1, 0, 0, 2, Acks::All, Some(0));
     let fetched = [acked.clone(), read_event(3, 0, &[])];
     assert!(check_single_node_history(&fetched).has_anomaly(AnomalyKind::EndOffsetRegressed));

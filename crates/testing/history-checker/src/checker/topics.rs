@@ -2,13 +2,13 @@
 //! acknowledged. While either is in flight, both outcomes are valid.
 
 use super::{AnomalyKind, CheckReport};
-use crate::events::{Event, Span};
+use crate::events::{Event, OperationInterval};
 use std::collections::BTreeMap;
 
 #[derive(Default)]
 struct TopicLifecycle {
-    created: Option<(Span, bool)>,
-    deleted: Option<(Span, bool)>,
+    created: Option<(OperationInterval, bool)>,
+    deleted: Option<(OperationInterval, bool)>,
 }
 
 pub(super) fn check_topic_existence(history: &[Event], report: &mut CheckReport) {
@@ -22,8 +22,8 @@ pub(super) fn check_topic_existence(history: &[Event], report: &mut CheckReport)
     for event in history {
         let Event::Topics { span, names } = event else { continue };
         for (name, known) in &topics {
-            let is_due = known.created.is_some_and(|(done, acked)| acked && done.completed < span.invoked);
-            let may_be_deleted = known.deleted.is_some_and(|(done, _)| done.invoked < span.completed);
+            let is_due = known.created.is_some_and(|(done, acked)| acked && done.completed_at < span.invoked_at);
+            let may_be_deleted = known.deleted.is_some_and(|(done, _)| done.invoked_at < span.completed_at);
             if is_due && !may_be_deleted && !names.iter().any(|found| found == name) {
                 report.add_anomaly(AnomalyKind::TopicLost, || (*name).to_owned());
             }
@@ -31,10 +31,10 @@ pub(super) fn check_topic_existence(history: &[Event], report: &mut CheckReport)
         for name in names {
             let known = topics.get(name.as_str());
             let was_requested =
-                known.is_some_and(|known| known.created.is_some_and(|(done, _)| done.invoked < span.completed));
+                known.is_some_and(|known| known.created.is_some_and(|(done, _)| done.invoked_at < span.completed_at));
             let is_deleted = known
                 .and_then(|known| known.deleted)
-                .is_some_and(|(done, acked)| acked && done.completed < span.invoked);
+                .is_some_and(|(done, acked)| acked && done.completed_at < span.invoked_at);
             if !was_requested || is_deleted {
                 report.add_anomaly(AnomalyKind::UnexpectedTopic, || name.clone());
             }

@@ -40,10 +40,10 @@ pub struct TransactionHistory {
     /// All transaction attempts, keyed by a unique ID.
     pub transactions: BTreeMap<String, Transaction>,
     /// The records of each partition that the transactions wrote to, in offset order.
-    pub outputs: BTreeMap<String, Vec<VisibleRecord>>,
-    /// The input values that each output partition must contain, for outputs that copy an input partition. No value
-    /// occurs twice.
-    pub inputs: BTreeMap<String, Vec<String>>,
+    pub output_records: BTreeMap<String, Vec<VisibleRecord>>,
+    /// For each output partition that is a copy of an input partition, the input values that it must contain. The
+    /// values are unique.
+    pub expected_input_values: BTreeMap<String, Vec<String>>,
 }
 
 /// Checks a transaction history for visible aborted records, partially visible transactions, lost transactions, and
@@ -51,7 +51,7 @@ pub struct TransactionHistory {
 #[must_use]
 pub fn check_transactions(history: &TransactionHistory) -> CheckReport {
     let (mut report, mut visible) = (CheckReport::default(), BTreeMap::<&str, usize>::new());
-    history.outputs.values().flatten().for_each(|record| *visible.entry(&record.transaction).or_default() += 1);
+    history.output_records.values().flatten().for_each(|record| *visible.entry(&record.transaction).or_default() += 1);
     for (id, Transaction { records, outcome }) in &history.transactions {
         let seen = visible.remove(id.as_str()).unwrap_or(0);
         let kind = match outcome {
@@ -69,8 +69,13 @@ pub fn check_transactions(history: &TransactionHistory) -> CheckReport {
             format!("{seen} records of transaction {id} are visible, but it never began")
         });
     }
-    for (partition, input) in &history.inputs {
-        check_exactly_once(&mut report, partition, input, history.outputs.get(partition).map_or(&[], Vec::as_slice));
+    for (partition, input) in &history.expected_input_values {
+        check_exactly_once(
+            &mut report,
+            partition,
+            input,
+            history.output_records.get(partition).map_or(&[], Vec::as_slice),
+        );
     }
     report
 }
@@ -99,12 +104,15 @@ fn check_exactly_once(report: &mut CheckReport, partition: &str, input: &[String
 mod tests {
     use super::{AnomalyKind, ObservedTxnOutcome, Transaction, TransactionHistory, VisibleRecord, check_transactions};
 
-    /// Returns the anomalies in a test history with three transactions: `a` committed, `b` aborted, and the outcome of
-    /// `c` is unknown. Each wrote one record to the partition `copy` (whose input values are 1 and 2) and one to the
-    /// partition `side`.
-    /// The arguments list the visible records of each partition. For example, `a1` is the value 1 written by
-    /// transaction `a`.
-    fn anomalies(copy: &str, side: &str) -> Vec<AnomalyKind> {
+    /// Returns the anomalies found in a history of three transactions: `a` committed, `b` aborted, and the outcome of
+    /// `c` is unknown.
+    ///
+    /// Each transaction wrote one record to each of two partitions, named `copy` and `side`. The `copy` partition is
+    /// expected to contain the input values 1 and 2.
+    ///
+    /// Each argument lists the records visible in the partition of that name. For example, `a1` is the value 1 written
+    /// by transaction `a`.
+    fn anomalies_for_outputs(copy: &str, side: &str) -> Vec<AnomalyKind> {
         let record = |word: &str| VisibleRecord { transaction: word[..1].to_owned(), value: word[1..].to_owned() };
         let output = |name: &str, records: &str| (name.to_owned(), records.split_whitespace().map(record).collect());
         let endings = [
@@ -114,15 +122,15 @@ mod tests {
         ];
         let history = TransactionHistory {
             transactions: endings.map(|(id, outcome)| (id.to_owned(), Transaction { records: 2, outcome })).into(),
-            outputs: [output("copy", copy), output("side", side)].into(),
-            inputs: [("copy".to_owned(), vec!["1".to_owned(), "2".to_owned()])].into(),
+            output_records: [output("copy", copy), output("side", side)].into(),
+            expected_input_values: [("copy".to_owned(), vec!["1".to_owned(), "2".to_owned()])].into(),
         };
         check_transactions(&history).anomalies.iter().map(|anomaly| anomaly.kind).collect()
     }
 
     #[test]
     fn valid_transaction_history_has_no_anomalies() {
-        assert_eq!(anomalies("a1 c2", "ax cx"), []);
+        assert_eq!(anomalies_for_outputs("a1 c2", "ax cx"), []);
     }
 
     #[test]
@@ -140,7 +148,7 @@ mod tests {
             ("a1 c2", "ax cx zx", &[AnomalyKind::UnexpectedRecord]),
             ("a1 c3", "ax cx", &[AnomalyKind::UnexpectedRecord, AnomalyKind::LostWrite]),
         ] {
-            assert_eq!(anomalies(copy, side), expected, "{copy} / {side}");
+            assert_eq!(anomalies_for_outputs(copy, side), expected, "{copy} / {side}");
         }
     }
 }

@@ -18,7 +18,7 @@ pub(super) fn check_uniqueness(history: &[Event], report: &mut CheckReport) {
     for event in history {
         if let Event::Produced { partition, first_value, count, .. } = event {
             let sent = partitions.entry(*partition).or_default().sent_counts.entry(first_value.producer).or_default();
-            *sent = (*sent).max(first_value.counter + count);
+            *sent = (*sent).max(first_value.send_index + count);
         }
     }
     for event in history {
@@ -44,10 +44,12 @@ pub(super) fn check_uniqueness(history: &[Event], report: &mut CheckReport) {
 
 fn check_record_run(partition: i32, known: &mut ObservedPartitionValues, run: &RecordRun, report: &mut CheckReport) {
     for n in 0..run.count {
-        let (offset, value) =
-            (offset_after(run.offset, n), RecordValueId { counter: run.first_value.counter + n, ..run.first_value });
+        let (offset, value) = (
+            offset_after(run.offset, n),
+            RecordValueId { send_index: run.first_value.send_index + n, ..run.first_value },
+        );
         let sent = known.sent_counts.get(&value.producer).copied().unwrap_or(0);
-        if value.producer == UNKNOWN_PRODUCER || value.counter >= sent {
+        if value.producer == UNKNOWN_PRODUCER || value.send_index >= sent {
             report.add_anomaly(AnomalyKind::UnexpectedRecord, || {
                 format!("partition {partition}, offset {offset}: {value:?} was never sent")
             });

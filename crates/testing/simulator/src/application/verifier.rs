@@ -28,12 +28,12 @@ pub(super) struct WordCountVerifier {
     pub(super) has_topics: watch::Sender<bool>,
     /// Whether the output must contain every intermediate count of each word. This is `true` if the application has no
     /// record cache, because a cache suppresses intermediate counts.
-    pub(super) expects_every_count: bool,
+    pub(super) expects_intermediate_counts: bool,
 }
 
 impl WordCountVerifier {
-    /// Produces words until `stop`, then waits for the results. Returns the number of words, or a description of the
-    /// violation.
+    /// Produces words until `stop` is signaled, then waits for the application's output and verifies it. Returns the
+    /// number of words, or an error that describes what is wrong with the output.
     pub(super) async fn run(mut self, client: Client, stop: watch::Receiver<bool>) -> Result<u64, String> {
         retry_until_ok(async || create_topics(&client).await).await;
         self.has_topics.send_replace(true);
@@ -68,7 +68,10 @@ impl WordCountVerifier {
         for (word, count) in counts {
             let count = i64::from_be_bytes(count[..].try_into().map_err(|_| "a count should be 8 bytes")?);
             let before = newest.insert(word, count).unwrap_or(0);
-            if count <= before || count > occurrences(words, word) || (self.expects_every_count && count > before + 1) {
+            if count <= before
+                || count > occurrences(words, word)
+                || (self.expects_intermediate_counts && count > before + 1)
+            {
                 let (times, word) = (occurrences(words, word), String::from_utf8_lossy(word));
                 return Err(format!(
                     "the application counts {count} after {before} for `{word}`, which occurs {times} times"
@@ -78,9 +81,9 @@ impl WordCountVerifier {
         Ok(newest.values().sum::<i64>() == words.len() as i64)
     }
 
-    /// Returns whether interactive queries sent to one instance return the final count of every word, whether the count
-    /// is stored on that instance or on another. The result may be `false` for a while, because a state store can lag
-    /// behind the committed output.
+    /// Queries one application instance for the count of every word, including counts stored on other instances, and
+    /// returns whether all counts are final. May return `false` for a while, because a state store can lag behind the
+    /// committed output.
     async fn stores_match_counts(&self, words: &Records) -> Result<bool, String> {
         let Some(handle) = self.handle.borrow().clone() else { return Ok(false) };
         for word in VOCABULARY {
@@ -101,7 +104,8 @@ fn occurrences(words: &Records, word: &[u8]) -> i64 {
     words.iter().filter(|(_, value)| value == word).count() as i64
 }
 
-/// Retries until `attempt` succeeds. If it never does, the run reports a separate violation.
+/// Retries `attempt` until it succeeds. There is no timeout here, because the simulation itself reports a violation if
+/// the verifier never finishes.
 async fn retry_until_ok<T>(mut attempt: impl AsyncFnMut() -> Result<T, client::Error>) -> T {
     loop {
         match attempt().await {

@@ -1,13 +1,14 @@
 //! Simulated admin client: creates, expands, configures and deletes topics, and deletes records.
-//! The client has one operation in flight at a time. If the outcome of a change is unknown, the client first completes
-//! a barrier: an unrelated config change whose success proves that the earlier change is no longer pending. It then
-//! describes the topics, which must match the state either before or after the uncertain change.
+//!
+//! The client has one operation in flight at a time. If it does not know whether a change was applied, it makes an
+//! unrelated config change, called a barrier. Once the barrier succeeds, the earlier change can no longer be pending.
+//! The client then describes the topics, which must be in the state from either before or after that change.
 
 use super::{
     Client, InFlightRequests, STATIC_TOPICS, SimClientContext, decode_response, is_stale_metadata_error, pick_random,
 };
 use crate::model::{PartitionKey, Topic, TopicChange};
-use crate::topics::{LEDGER_TOPIC, tiered_configs};
+use crate::topics::{TXN_OUTPUT_TOPIC, tiered_configs};
 use protocol::messages::create_partitions_request::{CreatePartitionsRequest, CreatePartitionsTopic};
 use protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig, CreateTopicsRequest};
 use protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic};
@@ -19,7 +20,7 @@ use protocol::messages::incremental_alter_configs_request::{
 use protocol::messages::metadata_request::MetadataRequest;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
-use types::{ErrorCode, Monotonic, SeededRng, Uuid};
+use types::{ErrorCode, MonotonicTime, SeededRng, Uuid};
 
 /// Topics that are created and deleted during the run.
 const DYNAMIC_TOPICS: [&str; 3] = ["north", "south", "east"];
@@ -31,7 +32,7 @@ const RESOURCE_TOPIC: i8 = 2;
 const CONFIG_OPERATION_SET: i8 = 0;
 /// The topic config that the client changes as a barrier, to wait until all earlier changes have finished. This config
 /// is ignored when actual and expected configs are compared.
-const BARRIER_CONFIG: &str = "file.delete.delay.ms";
+const BARRIER_CONFIG_NAME: &str = "file.delete.delay.ms";
 
 enum SentRequest {
     Change(TopicChange),
@@ -41,9 +42,9 @@ enum SentRequest {
     },
     /// A config change that serves only as a barrier: once it succeeds, all earlier changes have either completed or
     /// failed.
-    Barrier,
+    BarrierConfigChange,
     /// A request that checks whether the connected node's metadata already includes the latest barrier config change.
-    BarrierCheck,
+    DescribeBarrierConfig,
     Topics,
     Configs(BTreeMap<String, Topic>),
 }
@@ -56,11 +57,11 @@ pub(crate) struct Admin {
     is_outcome_unknown: bool,
     /// Whether the barrier config change has completed, which means that no earlier change can still alter the topic
     /// metadata.
-    is_barrier_done: bool,
+    is_barrier_change_acked: bool,
     /// Whether the connected node has applied the barrier. Only used in a cluster.
-    is_barrier_applied: bool,
+    is_barrier_applied_on_node: bool,
     barrier_count: u64,
-    idle_until: Monotonic,
+    idle_until: MonotonicTime,
 }
 
 fn describe_configs_request(topics: &BTreeMap<String, Topic>) -> DescribeConfigsRequest<'static> {
@@ -95,10 +96,10 @@ impl Admin {
             rng,
             in_flight: InFlightRequests::new("admin".to_owned()),
             is_outcome_unknown: false,
-            is_barrier_done: false,
-            is_barrier_applied: false,
+            is_barrier_change_acked: false,
+            is_barrier_applied_on_node: false,
             barrier_count: 0,
-            idle_until: Monotonic(0),
+            idle_until: MonotonicTime(0),
         }
     }
 
@@ -220,7 +221,7 @@ impl Admin {
     fn on_change_result(&mut self, cx: &mut SimClientContext<'_>, change: &TopicChange, code: i16, id: Option<Uuid>) {
         match ErrorCode::from_code(code) {
             Some(ErrorCode::None) => {
-                cx.model.counts.metadata_changes += 1;
+                cx.model.event_counts.metadata_changes += 1;
                 if let (TopicChange::Create { configs, .. }, Some(id)) = (change, id)
                     && configs.contains_key("retention.bytes")
                 {
@@ -244,40 +245,40 @@ impl Admin {
     }
 
     fn mark_outcome_unknown(&mut self) {
-        (self.is_outcome_unknown, self.is_barrier_done, self.is_barrier_applied) = (true, false, false);
+        (self.is_outcome_unknown, self.is_barrier_change_acked, self.is_barrier_applied_on_node) = (true, false, false);
     }
 
     /// Finds out whether a change with an unknown outcome was applied. Sends a barrier config change to wait for
     /// pending changes, then lists all topics, then describes their configs.
     fn resolve_unknown_outcome(&mut self, cx: &mut SimClientContext<'_>) {
-        if self.is_barrier_done && cx.is_cluster && !self.is_barrier_applied {
+        if self.is_barrier_change_acked && cx.is_cluster && !self.is_barrier_applied_on_node {
             let topics = BTreeMap::from([(STATIC_TOPICS[0].to_owned(), Topic::default())]);
-            return self.in_flight.send(cx, 4, &describe_configs_request(&topics), SentRequest::BarrierCheck);
+            return self.in_flight.send(cx, 4, &describe_configs_request(&topics), SentRequest::DescribeBarrierConfig);
         }
-        if self.is_barrier_done {
+        if self.is_barrier_change_acked {
             return self.request_metadata(cx);
         }
         self.barrier_count += 1;
         self.in_flight.send(
             cx,
             1,
-            &set_config_request(STATIC_TOPICS[0], BARRIER_CONFIG, &self.barrier_value()),
-            SentRequest::Barrier,
+            &set_config_request(STATIC_TOPICS[0], BARRIER_CONFIG_NAME, &self.barrier_config_value()),
+            SentRequest::BarrierConfigChange,
         );
     }
 
     /// Returns the config value set by the latest barrier.
-    fn barrier_value(&self) -> String {
+    fn barrier_config_value(&self) -> String {
         (60_000 + self.barrier_count).to_string()
     }
 
-    fn on_barrier_check(&mut self, cx: &mut SimClientContext<'_>, frame: &[u8], version: i16) {
+    fn on_describe_barrier_response(&mut self, cx: &mut SimClientContext<'_>, frame: &[u8], version: i16) {
         match decode_response::<DescribeConfigsRequest<'_>>(frame, version) {
             Ok(response) => {
                 let mut configs = response.results.iter().flat_map(|result| &result.configs);
                 let value =
-                    configs.find(|config| config.name == BARRIER_CONFIG).and_then(|config| config.value.clone());
-                self.is_barrier_applied = value.as_deref() == Some(&*self.barrier_value());
+                    configs.find(|config| config.name == BARRIER_CONFIG_NAME).and_then(|config| config.value.clone());
+                self.is_barrier_applied_on_node = value.as_deref() == Some(&*self.barrier_config_value());
             }
             Err(reason) => cx.model.record_violation(reason),
         }
@@ -300,7 +301,7 @@ impl Admin {
         let mut topics = BTreeMap::new();
         for topic in response.topics.iter().filter(|topic| !topic.is_internal) {
             let name = topic.name.as_deref().unwrap_or_default().to_owned();
-            if name == LEDGER_TOPIC || name == remote_log::METADATA_TOPIC {
+            if name == TXN_OUTPUT_TOPIC || name == remote_log::METADATA_TOPIC {
                 continue;
             }
             let partitions = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
@@ -324,7 +325,7 @@ impl Admin {
         for result in &response.results {
             let Some(topic) = topics.get_mut(&*result.resource_name) else { continue };
             let overrides = result.configs.iter().filter(|config| config.config_source == SOURCE_TOPIC);
-            for config in overrides.filter(|config| config.name != BARRIER_CONFIG) {
+            for config in overrides.filter(|config| config.name != BARRIER_CONFIG_NAME) {
                 let value = config.value.as_deref().unwrap_or_default().to_owned();
                 topic.configs.insert(config.name.to_string(), value);
             }
@@ -372,7 +373,7 @@ impl Admin {
         };
         match ErrorCode::from_code(partition.error_code) {
             Some(ErrorCode::None) => {
-                cx.model.counts.deletions += 1;
+                cx.model.event_counts.deletions += 1;
                 if partition.low_watermark < offset {
                     let low = partition.low_watermark;
                     return cx
@@ -392,7 +393,7 @@ impl Admin {
 }
 
 impl Client for Admin {
-    fn act(&mut self, cx: &mut SimClientContext<'_>) {
+    fn maybe_send_requests(&mut self, cx: &mut SimClientContext<'_>) {
         self.in_flight.check_timeout(cx);
         if cx.should_disconnect || self.in_flight.len() > 0 || cx.now < self.idle_until {
             return;
@@ -401,7 +402,7 @@ impl Client for Admin {
         if self.is_outcome_unknown {
             return self.resolve_unknown_outcome(cx);
         }
-        if cx.is_ending {
+        if cx.is_run_ending {
             return;
         }
         match self.rng.below(8) {
@@ -422,13 +423,16 @@ impl Client for Admin {
         match sent {
             SentRequest::Change(change) => self.on_change_response(cx, &change, frame, version),
             SentRequest::Delete { key, offset } => self.on_delete_records(cx, key, offset, frame, version),
-            SentRequest::Barrier => match decode_response::<IncrementalAlterConfigsRequest<'_>>(frame, version) {
-                Ok(response) => {
-                    self.is_barrier_done = response.responses.iter().all(|resource| resource.error_code == 0)
+            SentRequest::BarrierConfigChange => {
+                match decode_response::<IncrementalAlterConfigsRequest<'_>>(frame, version) {
+                    Ok(response) => {
+                        self.is_barrier_change_acked =
+                            response.responses.iter().all(|resource| resource.error_code == 0)
+                    }
+                    Err(reason) => cx.model.record_violation(reason),
                 }
-                Err(reason) => cx.model.record_violation(reason),
-            },
-            SentRequest::BarrierCheck => self.on_barrier_check(cx, frame, version),
+            }
+            SentRequest::DescribeBarrierConfig => self.on_describe_barrier_response(cx, frame, version),
             SentRequest::Topics => self.on_metadata_response(cx, frame, version),
             SentRequest::Configs(topics) => self.on_configs_response(cx, topics, frame, version),
         }
@@ -440,7 +444,7 @@ impl Client for Admin {
         }
         // Start the barrier over: its request may have been lost with the connection, and the next connection may go to
         // a node that has not applied it.
-        (self.is_barrier_done, self.is_barrier_applied) = (false, false);
+        (self.is_barrier_change_acked, self.is_barrier_applied_on_node) = (false, false);
         self.idle_until = cx.now.plus_millis(self.rng.below(300) as i64);
     }
 

@@ -1,9 +1,9 @@
-//! A simulated `read_committed` consumer. It repeatedly reads the `ledger` topic, which the transactional producers
+//! A simulated `read_committed` consumer. It repeatedly reads the transaction topic, which the transactional producers
 //! write to, from the beginning.
 
 use super::txn_producer::NUMBER_HEADER;
 use super::{Client, InFlightRequests, SimClientContext, decode_response, is_stale_metadata_error, sessionless_fetch};
-use crate::model::{LedgerRecord, PartitionKey};
+use crate::model::{ConsumedTxnRecord, PartitionKey};
 use crate::negative_controls::InjectedBug;
 use protocol::messages::fetch_request::FetchRequest;
 use protocol::messages::fetch_response::{AbortedTransaction, PartitionData};
@@ -11,7 +11,7 @@ use protocol::wire::Records;
 use record::Batches;
 use record::control::ControlType;
 use std::collections::BTreeSet;
-use types::{ErrorCode, Monotonic, SeededRng};
+use types::{ErrorCode, MonotonicTime, SeededRng};
 
 /// The decompression limit in bytes. The simulator's records are far smaller.
 const RECORD_BYTES_MAX: usize = 1 << 20;
@@ -23,7 +23,10 @@ pub(crate) fn committed_fetch(key: PartitionKey, epoch: i32, offset: i64) -> Fet
 
 /// Returns the committed records of a response from `position` on, and the next fetch offset. Like a real client, skips
 /// the transactions that the broker lists as aborted.
-pub(crate) fn committed_records(data: &PartitionData<'_>, position: i64) -> Result<(Vec<LedgerRecord>, i64), String> {
+pub(crate) fn committed_records(
+    data: &PartitionData<'_>,
+    position: i64,
+) -> Result<(Vec<ConsumedTxnRecord>, i64), String> {
     let Records::Bytes(bytes) = &data.records else { return Ok((Vec::new(), position)) };
     let mut ended: Vec<&AbortedTransaction> = data.aborted_transactions.iter().flatten().collect();
     ended.sort_by_key(|aborted| std::cmp::Reverse(aborted.first_offset));
@@ -50,7 +53,7 @@ pub(crate) fn committed_records(data: &PartitionData<'_>, position: i64) -> Resu
                     record_id.and_then(|value| value.first_chunk::<8>()).ok_or("a record is missing its number")?;
                 let key = record.key.and_then(|key| key.first()).ok_or("a record is missing its key")?;
                 let (record_id, is_tombstone) = (u64::from_be_bytes(*record_id), record.value.is_none());
-                entries.push(LedgerRecord { offset: record.offset.0, record_id, key: *key, is_tombstone });
+                entries.push(ConsumedTxnRecord { offset: record.offset.0, record_id, key: *key, is_tombstone });
             }
         }
     }
@@ -64,13 +67,13 @@ pub(crate) struct ReadCommittedConsumer {
     in_flight: InFlightRequests<(i32, i64)>,
     partition: i32,
     position: i64,
-    idle_until: Monotonic,
+    idle_until: MonotonicTime,
 }
 
 impl ReadCommittedConsumer {
     pub(crate) fn new(number: usize, rng: SeededRng) -> ReadCommittedConsumer {
         let in_flight = InFlightRequests::new(format!("auditor-{number}"));
-        ReadCommittedConsumer { rng, in_flight, partition: 0, position: 0, idle_until: Monotonic(0) }
+        ReadCommittedConsumer { rng, in_flight, partition: 0, position: 0, idle_until: MonotonicTime(0) }
     }
 
     /// Moves to the beginning of the next partition.
@@ -97,7 +100,7 @@ impl ReadCommittedConsumer {
         }
         match committed_records(data, position) {
             Ok((entries, next)) => {
-                cx.model.counts.read_committed += entries.len() as u64;
+                cx.model.event_counts.read_committed += entries.len() as u64;
                 let found = cx.model.transactions.check_fetched_records(partition, &entries);
                 cx.model.record_if_violation(found.map_err(|reason| format!("ledger partition {partition}: {reason}")));
                 self.position = next;
@@ -111,9 +114,9 @@ impl ReadCommittedConsumer {
 }
 
 impl Client for ReadCommittedConsumer {
-    fn act(&mut self, cx: &mut SimClientContext<'_>) {
+    fn maybe_send_requests(&mut self, cx: &mut SimClientContext<'_>) {
         self.in_flight.check_timeout(cx);
-        if cx.should_disconnect || cx.is_ending || self.in_flight.len() > 0 || cx.now < self.idle_until {
+        if cx.should_disconnect || cx.is_run_ending || self.in_flight.len() > 0 || cx.now < self.idle_until {
             return;
         }
         self.idle_until = cx.now.plus_millis(self.rng.below(30) as i64);

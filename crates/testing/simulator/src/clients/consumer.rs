@@ -11,7 +11,7 @@ use protocol::wire::Records;
 use record::Batches;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
-use types::{ErrorCode, Monotonic, SeededRng};
+use types::{ErrorCode, MonotonicTime, SeededRng};
 
 const LATEST_TIMESTAMP: i64 = -1;
 const EARLIEST_TIMESTAMP: i64 = -2;
@@ -39,7 +39,7 @@ pub(crate) struct Consumer {
     session: (i32, i32),
     /// The partitions in the fetch session, with the fetch offsets last sent.
     session_offsets: BTreeMap<PartitionKey, i64>,
-    idle_until: Monotonic,
+    idle_until: MonotonicTime,
 }
 
 impl Consumer {
@@ -52,7 +52,7 @@ impl Consumer {
             positions: BTreeMap::new(),
             session: (0, 0),
             session_offsets: BTreeMap::new(),
-            idle_until: Monotonic(0),
+            idle_until: MonotonicTime(0),
         }
     }
 
@@ -220,11 +220,11 @@ impl Consumer {
         }
         let records = match &data.records {
             Records::Bytes(bytes) => parse_records_from(bytes, position),
-            Records::Null | Records::Spliced(_) => Ok(Vec::new()),
+            Records::Null | Records::FileRegionLen(_) => Ok(Vec::new()),
         };
         match records {
             Ok(records) => {
-                cx.model.counts.read += records.len() as u64;
+                cx.model.event_counts.read += records.len() as u64;
                 let bounds = (data.high_watermark, data.log_start_offset);
                 let found = cx.model.log_model_mut(key).check_fetched_records(floor, position, bounds, &records);
                 cx.model.check_log(found.map_err(|reason| format!("{} {key:?}: {reason}", self.in_flight.name)));
@@ -273,7 +273,9 @@ impl Consumer {
                 };
                 cx.model.record_if_violation(found.map_err(|reason| format!("ListOffsets of {key:?}: {reason}")));
             }
-            Some(ErrorCode::OffsetNotAvailable) => cx.model.scenarios.counts.record(RiskyScenario::NewLeaderNotReady),
+            Some(ErrorCode::OffsetNotAvailable) => {
+                cx.model.scenario_detector.counts.record(RiskyScenario::NewLeaderNotReady)
+            }
             Some(ErrorCode::KafkaStorageError | ErrorCode::RequestTimedOut) => {}
             code if is_stale_metadata_error(cx, code) => {}
             other => cx.model.record_violation(format!("ListOffsets of {key:?} failed with {other:?}")),
@@ -301,9 +303,9 @@ pub(crate) fn parse_records_from(bytes: &[u8], position: i64) -> Result<Vec<(i64
 }
 
 impl Client for Consumer {
-    fn act(&mut self, cx: &mut SimClientContext<'_>) {
+    fn maybe_send_requests(&mut self, cx: &mut SimClientContext<'_>) {
         self.in_flight.check_timeout(cx);
-        if cx.should_disconnect || cx.is_ending || self.in_flight.len() > 0 || cx.now < self.idle_until {
+        if cx.should_disconnect || cx.is_run_ending || self.in_flight.len() > 0 || cx.now < self.idle_until {
             return;
         }
         self.idle_until = cx.now.plus_millis(self.rng.below(20) as i64);

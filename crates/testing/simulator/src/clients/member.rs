@@ -13,7 +13,7 @@ use protocol::messages::offset_commit_request::{
 use protocol::messages::offset_fetch_request::{OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchRequestTopics};
 use protocol::messages::sync_group_request::{SyncGroupRequest, SyncGroupRequestAssignment};
 use std::borrow::Cow;
-use types::{ErrorCode, Monotonic, SeededRng};
+use types::{ErrorCode, MonotonicTime, SeededRng};
 
 const GROUP: &str = "crew";
 const TOPIC: &str = STATIC_TOPICS[0];
@@ -106,7 +106,7 @@ fn apply_commit_response(
     let code = code.and_then(ErrorCode::from_code);
     match code {
         Some(ErrorCode::None) => {
-            cx.model.counts.offset_commits += 1;
+            cx.model.event_counts.offset_commits += 1;
             cx.model.groups.on_commit_acked(handle, cx.step);
         }
         Some(
@@ -173,8 +173,8 @@ pub(crate) struct Member {
     in_flight: InFlightRequests<SentRequest>,
     id: String,
     state: State,
-    idle_until: Monotonic,
-    next_heartbeat: Monotonic,
+    idle_until: MonotonicTime,
+    next_heartbeat: MonotonicTime,
 }
 
 impl Member {
@@ -184,8 +184,8 @@ impl Member {
             in_flight: InFlightRequests::new(format!("member-{number}")),
             id: String::new(),
             state: State::Unjoined,
-            idle_until: Monotonic(0),
-            next_heartbeat: Monotonic(0),
+            idle_until: MonotonicTime(0),
+            next_heartbeat: MonotonicTime(0),
         }
     }
 
@@ -226,7 +226,7 @@ impl Member {
         self.in_flight.send(cx, 5, &request, SentRequest::Sync(generation));
     }
 
-    fn act_when_stable(&mut self, cx: &mut SimClientContext<'_>, generation: i32, owned: &[i32]) {
+    fn send_requests_when_stable(&mut self, cx: &mut SimClientContext<'_>, generation: i32, owned: &[i32]) {
         if cx.now >= self.next_heartbeat {
             self.next_heartbeat = cx.now.plus_millis(2_000);
             let request = HeartbeatRequest {
@@ -238,7 +238,7 @@ impl Member {
             return self.in_flight.send(cx, 4, &request, SentRequest::Heartbeat);
         }
         match self.rng.below(40) {
-            0 if !cx.is_ending => {
+            0 if !cx.is_run_ending => {
                 let member = MemberIdentity { member_id: Cow::Owned(self.id.clone()), ..MemberIdentity::default() };
                 let request = LeaveGroupRequest {
                     group_id: Cow::Borrowed(GROUP),
@@ -247,14 +247,14 @@ impl Member {
                 };
                 self.in_flight.send(cx, 5, &request, SentRequest::Leave);
             }
-            1..=12 if !owned.is_empty() && !cx.is_ending => {
+            1..=12 if !owned.is_empty() && !cx.is_run_ending => {
                 let partition = owned[self.rng.below(owned.len() as u64) as usize];
                 let Some(offset) = max_seen_end_offset(cx, partition) else { return };
                 let (handle, tag) = cx.model.groups.on_commit_sent(GROUP, TOPIC, partition, offset, cx.step);
                 let request = offset_commit_request(GROUP, (generation, &self.id), partition, offset, &tag);
                 self.in_flight.send(cx, COMMIT_VERSION, &request, SentRequest::Commit(handle));
             }
-            13..=16 if !cx.is_ending => {
+            13..=16 if !cx.is_run_ending => {
                 let request = fetch_offsets(GROUP, partition_count(cx));
                 self.in_flight.send(cx, FETCH_VERSION, &request, SentRequest::OffsetFetch(cx.step));
             }
@@ -302,7 +302,7 @@ impl Member {
             .filter_map(|four| four.first_chunk::<4>())
             .map(|four| i32::from_be_bytes(*four))
             .collect();
-        cx.model.counts.assignments += 1;
+        cx.model.event_counts.assignments += 1;
         for partition in &owned {
             let found = cx.model.groups.record_assignment(GROUP, generation, *partition, &self.id);
             cx.model.record_if_violation(found);
@@ -312,7 +312,7 @@ impl Member {
 }
 
 impl Client for Member {
-    fn act(&mut self, cx: &mut SimClientContext<'_>) {
+    fn maybe_send_requests(&mut self, cx: &mut SimClientContext<'_>) {
         self.in_flight.check_timeout(cx);
         if cx.should_disconnect || self.in_flight.len() > 0 || cx.now < self.idle_until || partition_count(cx) == 0 {
             return;
@@ -321,7 +321,7 @@ impl Client for Member {
             State::Unjoined | State::Joining | State::Syncing => self.send_join_group(cx),
             State::Joined(generation, assignments) => self.send_sync_group(cx, generation, &assignments),
             State::Stable(generation, owned) => {
-                self.act_when_stable(cx, generation, &owned);
+                self.send_requests_when_stable(cx, generation, &owned);
                 self.state = State::Stable(generation, owned);
             }
         }
@@ -377,7 +377,7 @@ pub(crate) struct SimOffsetCommitter {
     rng: SeededRng,
     group: String,
     in_flight: InFlightRequests<SentRequest>,
-    idle_until: Monotonic,
+    idle_until: MonotonicTime,
 }
 
 impl SimOffsetCommitter {
@@ -386,16 +386,21 @@ impl SimOffsetCommitter {
             rng,
             group: format!("solo-{number}"),
             in_flight: InFlightRequests::new(format!("committer-{number}")),
-            idle_until: Monotonic(0),
+            idle_until: MonotonicTime(0),
         }
     }
 }
 
 impl Client for SimOffsetCommitter {
-    fn act(&mut self, cx: &mut SimClientContext<'_>) {
+    fn maybe_send_requests(&mut self, cx: &mut SimClientContext<'_>) {
         self.in_flight.check_timeout(cx);
         let count = partition_count(cx);
-        if cx.should_disconnect || cx.is_ending || self.in_flight.len() > 1 || cx.now < self.idle_until || count == 0 {
+        if cx.should_disconnect
+            || cx.is_run_ending
+            || self.in_flight.len() > 1
+            || cx.now < self.idle_until
+            || count == 0
+        {
             return;
         }
         self.idle_until = cx.now.plus_millis(self.rng.below(100) as i64);

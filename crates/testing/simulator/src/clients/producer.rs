@@ -12,7 +12,7 @@ use protocol::wire::Records;
 use record::{BatchBuilder, BatchOptions, Codec, Compression, NewRecord};
 use std::borrow::Cow;
 use std::collections::{BTreeMap, VecDeque};
-use types::{ErrorCode, Monotonic, ProducerEpoch, ProducerId, SeededRng};
+use types::{ErrorCode, MonotonicTime, ProducerEpoch, ProducerId, SeededRng};
 
 /// The maximum number of in-flight batches: Kafka's limit for idempotent producers.
 const MAX_IN_FLIGHT: usize = 5;
@@ -33,9 +33,9 @@ struct Batch {
     is_first_in_partition: bool,
     /// The number of times that a node process had exited when the batch was created. Used to tell whether a node has
     /// restarted since then.
-    prior_node_exits: u64,
-    /// The value of `LowDiskPeriods::current_marker` when the batch was created. Used to tell whether disk space has been low
-    /// since then.
+    node_exits_at_creation: u64,
+    /// The value of `LowDiskPeriods::current_marker` when the batch was created. Used to tell whether disk space has
+    /// run low at any time since then.
     low_disk_marker: u64,
 }
 
@@ -59,7 +59,7 @@ pub(crate) struct Producer {
     /// Batches to retry, in order.
     retry_queue: VecDeque<Batch>,
     /// The end of the current backoff.
-    backoff_until: Monotonic,
+    backoff_until: MonotonicTime,
 }
 
 impl Producer {
@@ -90,7 +90,7 @@ impl Producer {
             sequences: BTreeMap::new(),
             record_counter: 0,
             retry_queue: VecDeque::new(),
-            backoff_until: Monotonic(0),
+            backoff_until: MonotonicTime(0),
         }
     }
 
@@ -143,17 +143,17 @@ impl Producer {
             acks: self.acks,
             is_retry: false,
             is_first_in_partition: cx.model.log_model_mut(key).max_seen_high_watermark() == 0,
-            prior_node_exits: cx.model.counts.process_exits(),
+            node_exits_at_creation: cx.model.event_counts.process_exits(),
             low_disk_marker: cx.model.low_disk_periods.current_marker(),
         })
     }
 
     fn send_batch(&mut self, cx: &mut SimClientContext<'_>, mut batch: Batch) {
-        if cx.control == Some(InjectedBug::BufferReused) {
+        if cx.control == Some(InjectedBug::RetrySendsWrongBatch) {
             batch.bytes = self.retry_queue.back().map_or(batch.bytes, |newest| newest.bytes.clone());
         }
         if batch.is_retry {
-            cx.model.counts.retried_batches += 1;
+            cx.model.event_counts.retried_batches += 1;
         }
         let acks = if cx.control == Some(InjectedBug::AckBeforeCommit) && batch.acks == -1 { 1 } else { batch.acks };
         let request = ProduceRequest {
@@ -223,25 +223,25 @@ impl Producer {
         let found = if batch.acks == -1 {
             log.on_acked_all(base_offset, &batch.values)
         } else {
-            log.on_acked_leader(base_offset, &batch.values)
+            log.on_acked_by_leader(base_offset, &batch.values)
         };
         if batch.is_retry && base_offset < floor {
-            cx.model.counts.deduplicated_batches += 1;
+            cx.model.event_counts.deduplicated_batches += 1;
         }
         if batch.acks == -1 {
-            cx.model.counts.acked_batches += 1;
+            cx.model.event_counts.acked_batches += 1;
         }
         cx.model.check_log(found.map_err(|reason| format!("{} {:?}: {reason}", self.in_flight.name, batch.key)));
     }
 
-    /// Handles `OUT_OF_ORDER_SEQUENCE_NUMBER`, which is only valid in these cases:
+    /// Handles `OUT_OF_ORDER_SEQUENCE_NUMBER`. The error is expected only in these cases:
+    ///
     /// - An earlier batch is missing from the log, because it is still in flight or was sent with acks=1 and lost.
-    /// - The batch was already written, but the broker has restarted and no longer recognizes the retry, because
-    ///   Kafka's producer snapshot stores only each producer's last batch.
-    /// - The batch was rejected for lack of disk space, and the next batch was then accepted, because a producer that
-    ///   the broker does not know may start at any sequence number.
-    /// - The batch was rejected by a broker that was not yet the leader, and the next batch was then accepted for the
-    ///   same reason. A new tiered partition causes the same sequence of events while it looks up its remote segments.
+    /// - The batch was already written, but the broker has restarted and no longer recognizes the retry. Kafka's
+    ///   producer snapshot stores only each producer's last batch.
+    /// - The broker rejected the batch temporarily and then accepted the next one, because an unknown producer may
+    ///   start at any sequence number. A batch is rejected temporarily if the disk is full, if the broker is not yet
+    ///   the leader, or if a new tiered partition is still looking up its remote segments.
     fn on_out_of_order(
         &mut self,
         cx: &mut SimClientContext<'_>,
@@ -253,7 +253,7 @@ impl Producer {
         // Batches for a topic that is being deleted are abandoned.
         let is_doomed = cx.model.log_model_mut(batch.key).is_being_deleted;
         let was_rejected = batch.is_retry && cx.model.low_disk_periods.occurred_since(batch.low_disk_marker);
-        let is_forgotten = batch.is_retry && cx.model.counts.process_exits() > batch.prior_node_exits;
+        let is_forgotten = batch.is_retry && cx.model.event_counts.process_exits() > batch.node_exits_at_creation;
         let is_tiered_first_retry = cx.is_tiered && batch.is_retry && batch.is_first_in_partition;
         let is_excused = is_doomed || was_rejected || is_tiered_first_retry;
         if !earlier && batch.acks == -1 && !is_excused && !cx.model.is_corrupt && !cx.is_cluster {
@@ -278,13 +278,13 @@ impl Producer {
 }
 
 impl Client for Producer {
-    fn act(&mut self, cx: &mut SimClientContext<'_>) {
+    fn maybe_send_requests(&mut self, cx: &mut SimClientContext<'_>) {
         self.in_flight.check_timeout(cx);
         if cx.now < self.backoff_until || cx.should_disconnect {
             return;
         }
         if self.idempotent && self.id.is_none() {
-            if self.in_flight.len() == 0 && (!cx.is_ending || !self.retry_queue.is_empty()) {
+            if self.in_flight.len() == 0 && (!cx.is_run_ending || !self.retry_queue.is_empty()) {
                 self.sequences.clear();
                 self.in_flight.send(
                     cx,
@@ -306,7 +306,7 @@ impl Client for Producer {
         if let Some(mut batch) = self.retry_queue.pop_front() {
             batch.is_retry = true;
             self.send_batch(cx, batch);
-        } else if !cx.is_ending
+        } else if !cx.is_run_ending
             && let Some(batch) = self.new_batch(cx)
         {
             self.send_batch(cx, batch);

@@ -10,13 +10,13 @@ use protocol::messages::alter_replica_log_dirs_request::{
     AlterReplicaLogDir, AlterReplicaLogDirTopic, AlterReplicaLogDirsRequest,
 };
 use std::borrow::Cow;
-use types::{ErrorCode, Monotonic, SeededRng};
+use types::{ErrorCode, MonotonicTime, SeededRng};
 
 const TIMEOUT_MS: i32 = 10_000;
 /// The maximum pause between moves, in milliseconds. Most moves, but not all, finish before the next one starts.
 const MAX_PAUSE_MS: u64 = 4_000;
 /// One in this many requests cancels a reassignment instead of starting one.
-const CANCEL_ONE_IN: u64 = 6;
+const REQUESTS_PER_CANCELLATION: u64 = 6;
 
 /// The log directories of machines that have two.
 const LOG_DIRS: [&str; 2] = ["/d1", "/d2"];
@@ -33,13 +33,18 @@ pub(crate) struct SimReplicaMover {
     rng: SeededRng,
     in_flight: InFlightRequests<SentRequest>,
     nodes: i32,
-    idle_until: Monotonic,
+    idle_until: MonotonicTime,
 }
 
 impl SimReplicaMover {
     pub(crate) fn new(nodes: usize, rng: SeededRng) -> SimReplicaMover {
         let nodes = i32::try_from(nodes).expect("the node count should fit in an i32");
-        SimReplicaMover { rng, in_flight: InFlightRequests::new("mover".to_owned()), nodes, idle_until: Monotonic(0) }
+        SimReplicaMover {
+            rng,
+            in_flight: InFlightRequests::new("mover".to_owned()),
+            nodes,
+            idle_until: MonotonicTime(0),
+        }
     }
 
     fn move_to_dir(&mut self, cx: &mut SimClientContext<'_>, topic: String, partition: i32) {
@@ -61,7 +66,7 @@ impl SimReplicaMover {
         };
         let code = response.results.first().and_then(|topic| topic.partitions.first()).map(|one| one.error_code);
         match code.and_then(ErrorCode::from_code) {
-            Some(ErrorCode::None) => cx.model.counts.dir_moves += 1,
+            Some(ErrorCode::None) => cx.model.event_counts.dir_moves += 1,
             // The broker has only one log directory, a directory has failed, or the broker does not host the replica.
             Some(
                 ErrorCode::LogDirNotFound
@@ -88,9 +93,9 @@ impl SimReplicaMover {
 }
 
 impl Client for SimReplicaMover {
-    fn act(&mut self, cx: &mut SimClientContext<'_>) {
+    fn maybe_send_requests(&mut self, cx: &mut SimClientContext<'_>) {
         self.in_flight.check_timeout(cx);
-        if cx.is_ending || cx.should_disconnect || self.in_flight.len() > 0 || cx.now < self.idle_until {
+        if cx.is_run_ending || cx.should_disconnect || self.in_flight.len() > 0 || cx.now < self.idle_until {
             return;
         }
         self.idle_until = cx.now.plus_millis(self.rng.below(MAX_PAUSE_MS) as i64);
@@ -104,7 +109,7 @@ impl Client for SimReplicaMover {
         if !cx.is_cluster || self.rng.below(3) == 0 {
             return self.move_to_dir(cx, name, key.1);
         }
-        let replicas = (self.rng.below(CANCEL_ONE_IN) != 0).then(|| self.random_replicas());
+        let replicas = (self.rng.below(REQUESTS_PER_CANCELLATION) != 0).then(|| self.random_replicas());
         let partition =
             ReassignablePartition { partition_index: key.1, replicas: replicas.clone(), ..Default::default() };
         let topic = ReassignableTopic { name: Cow::Owned(name), partitions: vec![partition], ..Default::default() };
@@ -128,7 +133,7 @@ impl Client for SimReplicaMover {
         let code = partition.map_or(response.error_code, |partition| partition.error_code);
         match (ErrorCode::from_code(code), replicas) {
             (Some(ErrorCode::None), Some(replicas)) => {
-                cx.model.counts.reassignments += 1;
+                cx.model.event_counts.reassignments += 1;
                 cx.model.replicas.reassignments.insert(key, replicas);
             }
             (Some(ErrorCode::None | ErrorCode::NoReassignmentInProgress), None) => {}

@@ -12,7 +12,7 @@ use protocol::messages::share_fetch_response::PartitionData;
 use protocol::messages::share_group_heartbeat_request::ShareGroupHeartbeatRequest;
 use protocol::wire::Records;
 use std::borrow::Cow;
-use types::{ErrorCode, Monotonic, SeededRng, Uuid};
+use types::{ErrorCode, MonotonicTime, SeededRng, Uuid};
 
 pub(crate) const SHARE_GROUP: &str = "shift";
 const SHARE_TOPIC: &str = STATIC_TOPICS[1];
@@ -37,7 +37,7 @@ pub(crate) struct SimShareConsumer {
     in_flight: InFlightRequests<SentRequest>,
     id: String,
     epoch: i32,
-    next_heartbeat: Monotonic,
+    next_heartbeat: MonotonicTime,
     /// Whether the next heartbeat must include all fields, for example because a response was lost. The coordinator
     /// resends the assignment only in response to such a full heartbeat.
     needs_full_heartbeat: bool,
@@ -48,11 +48,11 @@ pub(crate) struct SimShareConsumer {
     acquired: Vec<(i64, i64)>,
     /// The partition's leader epoch when the records were fetched.
     acquired_epoch: i32,
-    idle_until: Monotonic,
+    idle_until: MonotonicTime,
     /// The partitions that are fully consumed. Used at the end of the run.
     empty: Vec<PartitionKey>,
-    /// Describes the record that was still undelivered when a fetch last returned nothing.
-    undelivered_description: Option<String>,
+    /// If the last empty fetch left a record undelivered, a description of that record.
+    undelivered_record_description: Option<String>,
 }
 
 impl SimShareConsumer {
@@ -63,15 +63,15 @@ impl SimShareConsumer {
             rng,
             in_flight: InFlightRequests::new(format!("sharer-{client_index}")),
             epoch: 0,
-            next_heartbeat: Monotonic(0),
+            next_heartbeat: MonotonicTime(0),
             needs_full_heartbeat: true,
             assigned: Vec::new(),
             session: None,
             acquired: Vec::new(),
             acquired_epoch: -1,
-            idle_until: Monotonic(0),
+            idle_until: MonotonicTime(0),
             empty: Vec::new(),
-            undelivered_description: None,
+            undelivered_record_description: None,
         }
     }
 
@@ -131,8 +131,8 @@ impl SimShareConsumer {
             group_id: Some(Cow::Borrowed(SHARE_GROUP)),
             member_id: Some(Cow::Owned(self.id.clone())),
             share_session_epoch: *epoch,
-            // Long enough for the leader to load the share-partition state.
-            max_wait_ms: if cx.is_ending { 500 } else { self.rng.below(300) as i32 },
+            // At the end of the run, wait long enough for the leader to load the share-partition state.
+            max_wait_ms: if cx.is_run_ending { 500 } else { self.rng.below(300) as i32 },
             min_bytes: 1,
             max_bytes: 60_000,
             max_records,
@@ -189,7 +189,7 @@ impl SimShareConsumer {
         let first = data.acquired_records.first().map_or(0, |acquired| acquired.first_offset);
         let records = match &data.records {
             Records::Bytes(bytes) => parse_records_from(bytes, first),
-            Records::Null | Records::Spliced(_) => Ok(Vec::new()),
+            Records::Null | Records::FileRegionLen(_) => Ok(Vec::new()),
         };
         let offsets: Vec<i64> = match records {
             Ok(records) => records.into_iter().map(|(offset, _)| offset).collect(),
@@ -211,19 +211,19 @@ impl SimShareConsumer {
                 moment,
             );
             cx.model.record_if_violation(result.map_err(|reason| format!("share group, {key:?}: {reason}")));
-            cx.model.counts.share_acquired += (last - first + 1).unsigned_abs();
+            cx.model.event_counts.share_acquired += (last - first + 1).unsigned_abs();
             self.acquired.push((first, last));
             self.acquired_epoch = context.epoch;
         }
-        // An empty response proves nothing early in a share session, because the leader may not have loaded the
-        // share-partition state yet.
-        let is_sure = context.sent_at >= cx.model.share_group.all_available_at()
+        // Do not conclude from an empty response early in a share session that no records are left. The leader may not
+        // have loaded the share-partition state yet.
+        let is_sure = context.sent_at >= cx.model.share_group.all_records_deliverable_at()
             && self.session.is_some_and(|(_, epoch)| epoch > 3);
-        if cx.is_ending && data.acquired_records.is_empty() && is_sure {
-            // A slow share coordinator also causes empty responses, so keep fetching. A record that is never delivered
-            // fails the run.
-            self.undelivered_description = cx.model.check_share_progress(key, context.end).err();
-            if self.undelivered_description.is_none() {
+        if cx.is_run_ending && data.acquired_records.is_empty() && is_sure {
+            // Keep fetching if a record is still undelivered, because the response may be empty only because the share
+            // coordinator is slow. If the record is never delivered, the run fails.
+            self.undelivered_record_description = cx.model.check_share_progress(key, context.end).err();
+            if self.undelivered_record_description.is_none() {
                 self.empty.push(key);
                 self.session = None;
             }
@@ -240,14 +240,14 @@ impl SimShareConsumer {
             self.acquired.push((middle + 1, last));
         }
         let ack_type = match self.rng.below(20) {
-            0..=4 if !cx.is_ending => ACK_TYPE_RELEASE,
+            0..=4 if !cx.is_run_ending => ACK_TYPE_RELEASE,
             5 => ACK_TYPE_REJECT,
             _ => ACK_TYPE_ACCEPT,
         };
         let batch = acknowledge::AcknowledgementBatch {
             first_offset: first,
             last_offset: middle,
-            acknowledge_types: vec![if cx.control == Some(InjectedBug::AcceptedRedelivered) {
+            acknowledge_types: vec![if cx.control == Some(InjectedBug::AcceptedRecordsRedelivered) {
                 ACK_TYPE_RELEASE
             } else {
                 ack_type
@@ -291,7 +291,7 @@ impl SimShareConsumer {
         match ErrorCode::from_code(code) {
             Some(ErrorCode::None) if ack_type == ACK_TYPE_RELEASE => {}
             Some(ErrorCode::None) => {
-                cx.model.counts.accepted += 1;
+                cx.model.event_counts.accepted += 1;
                 cx.model.share_group.on_ack_confirmed(key, range, cx.step);
             }
             // The acquisition lock has expired, or was lost with the leader.
@@ -332,7 +332,7 @@ fn is_retriable(cx: &SimClientContext<'_>, code: Option<ErrorCode>) -> bool {
 }
 
 impl Client for SimShareConsumer {
-    fn act(&mut self, cx: &mut SimClientContext<'_>) {
+    fn maybe_send_requests(&mut self, cx: &mut SimClientContext<'_>) {
         self.in_flight.check_timeout(cx);
         if cx.should_disconnect || self.in_flight.len() > 0 || cx.now < self.idle_until {
             return;
@@ -370,7 +370,7 @@ impl Client for SimShareConsumer {
         (!is_done).then(|| {
             format!(
                 "{} has not finished consuming its partitions: {:?}",
-                self.in_flight.name, self.undelivered_description
+                self.in_flight.name, self.undelivered_record_description
             )
         })
     }

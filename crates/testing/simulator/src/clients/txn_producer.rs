@@ -1,5 +1,5 @@
-//! A transactional producer. It runs transactions one at a time, writes each to several partitions of the ledger topic,
-//! and retries EndTxn until the outcome is known.
+//! A transactional producer. It runs transactions one at a time, writes each to several partitions of the transaction
+//! topic, and retries EndTxn until the outcome is known.
 //!
 //! Its connection can break, so a request may arrive late, during the next transaction. Such a request must not affect
 //! that transaction.
@@ -12,7 +12,7 @@ use protocol::wire::Records;
 use record::{BatchBuilder, BatchOptions, Header, NewRecord};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
-use types::{ErrorCode, Monotonic, ProducerEpoch, ProducerId, SeededRng, Uuid};
+use types::{ErrorCode, MonotonicTime, ProducerEpoch, ProducerId, SeededRng, Uuid};
 
 /// The number of keys per producer. No two producers share a key.
 const KEYS_PER_PRODUCER: u8 = 6;
@@ -32,9 +32,9 @@ struct CurrentTransaction {
     batch: Option<(i32, Vec<u8>)>,
     /// Whether to commit or abort, once decided.
     should_commit: Option<bool>,
-    started_at: Monotonic,
+    started_at: MonotonicTime,
     /// The number of wall clock jumps before the transaction began.
-    prior_clock_jumps: usize,
+    clock_jump_count_at_start: usize,
 }
 
 enum SentRequest {
@@ -54,8 +54,8 @@ pub(crate) struct SimTxnProducer {
     sequences: BTreeMap<i32, i32>,
     current: Option<CurrentTransaction>,
     /// Whether an InitProducerId from a closed connection may still arrive and fence this producer.
-    may_have_stale_init: bool,
-    backoff_until: Monotonic,
+    may_be_fenced_by_stale_init: bool,
+    backoff_until: MonotonicTime,
 }
 
 impl SimTxnProducer {
@@ -69,8 +69,8 @@ impl SimTxnProducer {
             producer: None,
             sequences: BTreeMap::new(),
             current: None,
-            may_have_stale_init: false,
-            backoff_until: Monotonic(0),
+            may_be_fenced_by_stale_init: false,
+            backoff_until: MonotonicTime(0),
         }
     }
 
@@ -162,7 +162,7 @@ impl SimTxnProducer {
         cx.model.transactions.epochs.insert(self.id.clone(), self.producer.map_or(-1, |(_, epoch)| epoch));
         if let Some(committed) = current.should_commit {
             self.send_end_txn(cx, current.number, committed);
-        } else if current.remaining_batches == 0 || cx.is_ending {
+        } else if current.remaining_batches == 0 || cx.is_run_ending {
             let committed = current.batch.is_none() && self.rng.below(4) != 0;
             current.should_commit = Some(committed);
             self.send_end_txn(cx, current.number, committed);
@@ -197,7 +197,7 @@ impl SimTxnProducer {
                 current.remaining_batches -= 1;
                 current.batch = None;
             }
-            // The transaction can only be aborted.
+            // After any of these errors, the producer must abort the transaction.
             Some(
                 ErrorCode::InvalidProducerEpoch
                 | ErrorCode::ProducerFenced
@@ -224,7 +224,7 @@ impl SimTxnProducer {
             Some(ErrorCode::None) => {
                 self.producer = Some(producer);
                 self.sequences.clear();
-                cx.model.counts.transactions += u64::from(committed);
+                cx.model.event_counts.transactions += u64::from(committed);
                 self.on_txn_complete(cx, number, committed);
             }
             // Once the coordinator has decided to commit, every EndTxn retry succeeds. These errors therefore prove
@@ -247,11 +247,11 @@ impl SimTxnProducer {
     /// Checks that a transaction failure is justified: the transaction timed out, or the producer was fenced.
     fn check_failure_is_expected(&self, cx: &mut SimClientContext<'_>, code: i16) {
         let Some(current) = &self.current else { return };
-        // The coordinator measures the transaction timeout with its wall clock, so allow for the largest forward jump,
-        // even if the clock has since jumped back.
-        let latest = cx.now.plus_millis(cx.model.clock_jumps.max_forward_jump_ms(current.prior_clock_jumps));
+        // The coordinator measures the transaction timeout with its wall clock. The transaction may therefore time out
+        // early by as much as the largest forward clock jump, even if the clock has since jumped back.
+        let latest = cx.now.plus_millis(cx.model.clock_jumps.max_forward_jump_ms(current.clock_jump_count_at_start));
         let is_late = latest >= current.started_at.plus_millis(i64::from(TIMEOUT_MS));
-        if !is_late && !self.may_have_stale_init && !cx.had_disk_fault {
+        if !is_late && !self.may_be_fenced_by_stale_init && !cx.had_disk_fault {
             let code = ErrorCode::from_code(code);
             cx.model.record_violation(format!("{}: transaction {} failed with {code:?}", self.id, current.number));
         }
@@ -270,18 +270,18 @@ fn is_retriable(code: i16) -> bool {
 }
 
 impl Client for SimTxnProducer {
-    fn act(&mut self, cx: &mut SimClientContext<'_>) {
+    fn maybe_send_requests(&mut self, cx: &mut SimClientContext<'_>) {
         self.in_flight.check_timeout(cx);
         if cx.should_disconnect || self.in_flight.len() > 0 || cx.now < self.backoff_until {
             return;
         }
         match self.current.take() {
             Some(current) if self.producer.is_some() => self.continue_transaction(cx, current),
-            None if cx.is_ending => {}
+            None if cx.is_run_ending => {}
             _ if self.producer.is_none() => self.send_init_producer_id(cx),
             _ => {
                 let (number, remaining_batches) = (cx.model.transactions.begin(), 1 + self.rng.below(4));
-                let (started_at, prior_clock_jumps) = (cx.now, cx.model.clock_jumps.count());
+                let (started_at, clock_jump_count_at_start) = (cx.now, cx.model.clock_jumps.count());
                 self.continue_transaction(
                     cx,
                     CurrentTransaction {
@@ -290,7 +290,7 @@ impl Client for SimTxnProducer {
                         batch: None,
                         should_commit: None,
                         started_at,
-                        prior_clock_jumps,
+                        clock_jump_count_at_start,
                     },
                 );
             }
@@ -317,7 +317,7 @@ impl Client for SimTxnProducer {
     }
 
     fn on_disconnect(&mut self, cx: &mut SimClientContext<'_>) {
-        self.may_have_stale_init |= self.in_flight.drain().iter().any(|sent| matches!(sent, SentRequest::Init));
+        self.may_be_fenced_by_stale_init |= self.in_flight.drain().iter().any(|sent| matches!(sent, SentRequest::Init));
         self.back_off(cx);
     }
 

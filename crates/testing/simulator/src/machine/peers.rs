@@ -6,7 +6,7 @@ use crate::connection::SimConnection;
 use crate::machine::Machine;
 use crate::negative_controls::InjectedBug;
 use crate::trace::Trace;
-use network::{Address, PeerError, PeerExitCallback, PeerRequest, PeerTransport, ResponseCallback, WatchGuard};
+use network::{ExitWatchGuard, PeerAddress, PeerError, PeerExitCallback, PeerRequest, PeerTransport, ResponseCallback};
 use protocol::messages::alter_partition_response::AlterPartitionResponse;
 use protocol::wire::{Decode, Reader, Response};
 use protocol::{ApiKey, frame};
@@ -14,12 +14,13 @@ use server::PeerConnections;
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
-use types::Monotonic;
+use types::MonotonicTime;
 
-/// The maximum number of closed connections whose frames can still arrive. More would only slow the run down.
-const MAX_LATE_CONNECTIONS: usize = 16;
+/// Maximum number of closed connections whose in-flight frames are still delivered. A higher limit would only slow down
+/// the run.
+const MAX_LINGERING_CONNECTIONS: usize = 16;
 /// The channel for client requests forwarded to the controller.
-const FORWARDING_CHANNEL: usize = 2;
+const FORWARDING_CHANNEL_ID: usize = 2;
 /// The channel for replica fetches.
 const REPLICATION_CHANNEL: usize = 3;
 /// The channel for the internal client that accesses remote log metadata. That client's Fetch requests use channel
@@ -27,7 +28,7 @@ const REPLICATION_CHANNEL: usize = 3;
 const REMOTE_METADATA_CHANNEL: usize = 8;
 /// The first channel number used by a client application. The application uses one channel per Kafka API, as if each
 /// API had its own connection.
-const FIRST_APP_CHANNEL: usize = 100;
+const FIRST_APP_CHANNEL_ID: usize = 100;
 /// The interval between notifications that a watched node has exited, in milliseconds.
 const EXIT_NOTIFY_INTERVAL_MS: i64 = 200;
 
@@ -42,32 +43,32 @@ impl StandaloneNetwork {
 }
 
 impl PeerTransport for StandaloneNetwork {
-    fn send(&self, _to: &Address, _request: PeerRequest, on_response: ResponseCallback) {
+    fn send(&self, _to: &PeerAddress, _request: PeerRequest, on_response: ResponseCallback) {
         on_response(Err(PeerError::PeerExited));
     }
 
-    fn watch(&self, _address: &Address, _on_exit: PeerExitCallback) -> WatchGuard {
+    fn watch_for_exit(&self, _address: &PeerAddress, _on_exit: PeerExitCallback) -> ExitWatchGuard {
         Box::new(())
     }
 }
 
 /// The transport of one process. Requests fail once the process has exited.
 #[derive(Debug)]
-pub(crate) struct ProcessTransport {
+pub(crate) struct ProcessScopedTransport {
     pub(crate) inner: Arc<dyn PeerTransport>,
     pub(crate) process: Weak<()>,
 }
 
-impl PeerTransport for ProcessTransport {
-    fn send(&self, to: &Address, request: PeerRequest, on_response: ResponseCallback) {
+impl PeerTransport for ProcessScopedTransport {
+    fn send(&self, to: &PeerAddress, request: PeerRequest, on_response: ResponseCallback) {
         match self.process.strong_count() {
             0 => on_response(Err(PeerError::Disconnected("the process has exited".to_owned()))),
             _ => self.inner.send(to, request, on_response),
         }
     }
 
-    fn watch(&self, address: &Address, on_exit: PeerExitCallback) -> WatchGuard {
-        self.inner.watch(address, on_exit)
+    fn watch_for_exit(&self, address: &PeerAddress, on_exit: PeerExitCallback) -> ExitWatchGuard {
+        self.inner.watch_for_exit(address, on_exit)
     }
 }
 
@@ -85,21 +86,21 @@ struct LivenessWatch {
     watcher_machine: usize,
     port: u16,
     on_exit: PeerExitCallback,
-    guard: Weak<()>,
+    registration_guard: Weak<()>,
     /// The earliest time of the next notification.
-    next: Monotonic,
+    next: MonotonicTime,
 }
 
 /// Requests and watches that nodes have submitted since the last poll.
 #[derive(Default)]
-struct SubmittedTraffic {
+struct PendingRequestsAndWatches {
     requests: Vec<SimPeerRequest>,
     watches: Vec<LivenessWatch>,
 }
 
-type Mailbox = Arc<Mutex<SubmittedTraffic>>;
+type Mailbox = Arc<Mutex<PendingRequestsAndWatches>>;
 
-fn lock_mailbox(mailbox: &Mailbox) -> MutexGuard<'_, SubmittedTraffic> {
+fn lock_mailbox(mailbox: &Mailbox) -> MutexGuard<'_, PendingRequestsAndWatches> {
     mailbox.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -117,11 +118,11 @@ impl std::fmt::Debug for SimPeerChannel {
 }
 
 impl PeerTransport for SimPeerChannel {
-    fn send(&self, to: &Address, request: PeerRequest, on_response: ResponseCallback) {
+    fn send(&self, to: &PeerAddress, request: PeerRequest, on_response: ResponseCallback) {
         // A fetch may block waiting for records, so the tiered storage client uses a separate connection for it.
         let channel = match self.channel {
             REMOTE_METADATA_CHANNEL => REMOTE_METADATA_CHANNEL + usize::from(request.key == ApiKey::Fetch),
-            FIRST_APP_CHANNEL => FIRST_APP_CHANNEL + request.key as usize,
+            FIRST_APP_CHANNEL_ID => FIRST_APP_CHANNEL_ID + request.key as usize,
             channel => channel,
         };
         let question =
@@ -129,10 +130,16 @@ impl PeerTransport for SimPeerChannel {
         lock_mailbox(&self.mailbox).requests.push(question);
     }
 
-    fn watch(&self, address: &Address, on_exit: PeerExitCallback) -> WatchGuard {
+    fn watch_for_exit(&self, address: &PeerAddress, on_exit: PeerExitCallback) -> ExitWatchGuard {
         let watch = Arc::new(());
-        let (guard, next) = (Arc::downgrade(&watch), Monotonic(0));
-        let watched = LivenessWatch { watcher_machine: self.source_machine, port: address.port, on_exit, guard, next };
+        let (registration_guard, next) = (Arc::downgrade(&watch), MonotonicTime(0));
+        let watched = LivenessWatch {
+            watcher_machine: self.source_machine,
+            port: address.port,
+            on_exit,
+            registration_guard,
+            next,
+        };
         lock_mailbox(&self.mailbox).watches.push(watched);
         Box::new(watch)
     }
@@ -145,7 +152,7 @@ type PeerConnectionKey = (usize, usize, u16);
 struct InFlightPeerRequest {
     key: ApiKey,
     version: i16,
-    deadline: Monotonic,
+    deadline: MonotonicTime,
     on_response: ResponseCallback,
 }
 
@@ -197,8 +204,8 @@ impl NetworkStep {
 struct DelayedFetchResponses {
     machine: usize,
     /// When the node loses its leaderships, or `None` if it already has.
-    loses_leadership_at: Option<Monotonic>,
-    released_at: Monotonic,
+    loses_leadership_at: Option<MonotonicTime>,
+    released_at: MonotonicTime,
 }
 
 /// The simulated network: all traffic in flight between nodes.
@@ -206,13 +213,13 @@ struct DelayedFetchResponses {
 pub(crate) struct SimNetwork {
     mailbox: Mailbox,
     connections: BTreeMap<PeerConnectionKey, SimPeerConnection>,
-    late_connections: Vec<(usize, SimConnection)>,
+    lingering_connections: Vec<(usize, SimConnection)>,
     /// The partitioned directions, as (source, destination) machine pairs.
     blocked_links: BTreeSet<(usize, usize)>,
     delayed_fetches: Option<DelayedFetchResponses>,
     control: Option<InjectedBug>,
     /// The number of AlterPartition requests from other nodes that the controller rejected.
-    pub(crate) isr_rejections: u64,
+    pub(crate) alter_partition_rejections: u64,
 }
 
 impl SimNetwork {
@@ -231,7 +238,7 @@ impl SimNetwork {
 
     /// Returns the transport for an application on a machine without a node.
     pub(crate) fn app_transport(&self, from: usize) -> Arc<dyn PeerTransport> {
-        self.channel(from, FIRST_APP_CHANNEL)
+        self.channel(from, FIRST_APP_CHANNEL_ID)
     }
 
     /// Returns a node's connections to the other nodes.
@@ -240,7 +247,7 @@ impl SimNetwork {
         PeerConnections {
             quorum: channel(0),
             controller: channel(1),
-            forwarded_requests: channel(FORWARDING_CHANNEL),
+            forwarded_requests: channel(FORWARDING_CHANNEL_ID),
             replicas: channel(REPLICATION_CHANNEL),
             transactions: channel(4),
             markers: channel(5),
@@ -260,7 +267,7 @@ impl SimNetwork {
             let link = line.connection.as_ref();
             let deliver = link.is_some_and(|link| link.has_frame() && arrives(from, to));
             let can_advance = link.is_some_and(SimConnection::can_advance);
-            let is_delayed = key.1 == FIRST_APP_CHANNEL + ApiKey::Fetch as usize
+            let is_delayed = key.1 == FIRST_APP_CHANNEL_ID + ApiKey::Fetch as usize
                 && self.delayed_fetches.is_some_and(|delayed| delayed.machine == to);
             let receive =
                 !is_delayed && link.is_some_and(|link| (link.has_reply() || link.is_finished()) && arrives(to, from));
@@ -274,7 +281,7 @@ impl SimNetwork {
         self.connections
             .iter()
             .flat_map(of_line)
-            .chain((0..self.late_connections.len()).map(NetworkStep::DeliverLateFrame))
+            .chain((0..self.lingering_connections.len()).map(NetworkStep::DeliverLateFrame))
     }
 
     pub(crate) fn execute_step(&mut self, hop: NetworkStep, trace: &mut Trace) {
@@ -291,9 +298,9 @@ impl SimNetwork {
             }
             NetworkStep::ReceiveResponse(key) => self.receive_response(key),
             NetworkStep::DeliverLateFrame(at) => {
-                if let Some((_, link)) = self.late_connections.get_mut(at) {
+                if let Some((_, link)) = self.lingering_connections.get_mut(at) {
                     link.deliver_request(trace);
-                    self.late_connections.retain(|(_, link)| link.has_frame());
+                    self.lingering_connections.retain(|(_, link)| link.has_frame());
                 }
             }
         }
@@ -312,30 +319,30 @@ impl SimNetwork {
         if key == ApiKey::AlterPartition {
             let response = AlterPartitionResponse::decode(&mut reader, version);
             let response = response.expect("a node's response should decode");
-            self.isr_rejections += u64::from(response.has_error());
+            self.alter_partition_rejections += u64::from(response.has_error());
         }
         on_response(header.map(|_| body.into()).map_err(|error| PeerError::Disconnected(error.to_string())));
     }
 
     fn close_connection(&mut self, key: PeerConnectionKey, error: &PeerError) {
         let left = self.connections.remove(&key).and_then(|line| line.close_with_error(error));
-        self.late_connections.extend(left.filter(|_| self.allows_late_frames(key)));
+        self.lingering_connections.extend(left.filter(|_| self.allows_late_frames(key)));
     }
 
     /// Returns whether frames sent on this connection may still be delivered after it closes. This is not allowed for
     /// forwarded metadata changes, because the model could then no longer determine the metadata state.
     fn allows_late_frames(&self, key: PeerConnectionKey) -> bool {
-        key.1 != FORWARDING_CHANNEL && self.late_connections.len() < MAX_LATE_CONNECTIONS
+        key.1 != FORWARDING_CHANNEL_ID && self.lingering_connections.len() < MAX_LINGERING_CONNECTIONS
     }
 
     /// Returns whether a request forwarded by a machine is still in flight to the controller.
-    pub(crate) fn is_forwarding(&self, at: usize) -> bool {
-        let mut lines = self.connections.iter().filter(|(key, _)| (key.0, key.1) == (at, FORWARDING_CHANNEL));
+    pub(crate) fn has_forwarded_request_pending(&self, at: usize) -> bool {
+        let mut lines = self.connections.iter().filter(|(key, _)| (key.0, key.1) == (at, FORWARDING_CHANNEL_ID));
         lines.any(|(_, line)| line.connection.as_ref().is_some_and(SimConnection::has_frame))
     }
 
     /// Times out expired requests, notifies watchers, and sends newly submitted requests.
-    pub(crate) fn poll(&mut self, now: Monotonic, machines: &mut [Machine]) {
+    pub(crate) fn poll(&mut self, now: MonotonicTime, machines: &mut [Machine]) {
         let is_over = |line: &SimPeerConnection| line.in_flight.iter().any(|request| request.deadline <= now);
         let expired: Vec<PeerConnectionKey> =
             self.connections.iter().filter(|(_, line)| is_over(line)).map(|(key, _)| *key).collect();
@@ -346,7 +353,7 @@ impl SimNetwork {
             && delayed.loses_leadership_at.take_if(|at| *at <= now).is_some()
         {
             let machine = delayed.machine;
-            self.report_false_exit(machine);
+            self.send_false_exit_notification(machine);
         }
         loop {
             let questions = std::mem::take(&mut lock_mailbox(&self.mailbox).requests);
@@ -357,7 +364,7 @@ impl SimNetwork {
         }
     }
 
-    fn send_request(&mut self, now: Monotonic, question: SimPeerRequest, machines: &mut [Machine]) {
+    fn send_request(&mut self, now: MonotonicTime, question: SimPeerRequest, machines: &mut [Machine]) {
         let SimPeerRequest { from_machine, channel, port, mut request, on_response } = question;
         if let Some(control) = self.control.filter(|_| channel == REPLICATION_CHANNEL) {
             request = control.tamper_with_fetch(request);
@@ -377,7 +384,7 @@ impl SimNetwork {
             }
         };
         line.correlation += 1;
-        let frame = request.frame(line.correlation, &format!("machine-{from_machine}"));
+        let frame = request.encode_frame(line.correlation, &format!("machine-{from_machine}"));
         if let Some(connection) = &mut line.connection {
             connection.send(frame.expect("a node's requests should fit in a frame"));
         }
@@ -392,28 +399,29 @@ impl SimNetwork {
 
     /// Notifies each node that watches a peer whose process has exited, as a refused connection would. No notification
     /// is sent if the peer's machine is powered off or partitioned, because it then does not respond at all.
-    fn notify_watchers(&mut self, now: Monotonic, machines: &[Machine]) {
+    fn notify_watchers(&mut self, now: MonotonicTime, machines: &[Machine]) {
         let mut watched = std::mem::take(&mut lock_mailbox(&self.mailbox).watches);
-        watched.retain(|watched| watched.guard.strong_count() > 0);
+        watched.retain(|watched| watched.registration_guard.strong_count() > 0);
         for one in watched.iter_mut().filter(|one| one.next <= now) {
             let (from, to) = (one.watcher_machine, Machine::index_for_port(one.port));
             let is_partitioned = self.blocked_links.contains(&(from, to)) || self.blocked_links.contains(&(to, from));
             if machines[to].node.is_none() && !machines[to].is_powered_off && !is_partitioned {
                 one.next = now.plus_millis(EXIT_NOTIFY_INTERVAL_MS);
-                // Pass `true` (the peer was listening earlier), because a simulated node always listens before it
-                // registers.
+                // The argument `true` means that the peer had been listening before it exited. That always holds here,
+                // because a simulated node starts listening before it registers.
                 (one.on_exit)(true);
             }
         }
         lock_mailbox(&self.mailbox).watches.append(&mut watched);
     }
 
-    /// Tells each node that watches machine `at`, once, that the machine's process has exited, although it is still
-    /// running. Returns the number of nodes notified.
-    pub(crate) fn report_false_exit(&mut self, at: usize) -> u64 {
+    /// Sends a false notification that the process on machine `at` has exited, once to each node that watches that
+    /// machine. The process keeps running. Returns the number of nodes notified.
+    pub(crate) fn send_false_exit_notification(&mut self, at: usize) -> u64 {
         // Release the mailbox lock before notifying, because a notified node submits requests to the same mailbox.
         let mut watched = std::mem::take(&mut lock_mailbox(&self.mailbox).watches);
-        let is_target = |one: &&LivenessWatch| one.guard.strong_count() > 0 && Machine::index_for_port(one.port) == at;
+        let is_target =
+            |one: &&LivenessWatch| one.registration_guard.strong_count() > 0 && Machine::index_for_port(one.port) == at;
         let mut notified = 0;
         for one in watched.iter().filter(is_target) {
             (one.on_exit)(true);
@@ -425,7 +433,12 @@ impl SimNetwork {
 
     /// Delays a node's Fetch responses to applications and moves its leaderships, so that the responses arrive from a
     /// former leader.
-    pub(crate) fn delay_fetch_responses(&mut self, machine: usize, deposed_at: Monotonic, released_at: Monotonic) {
+    pub(crate) fn delay_fetch_responses(
+        &mut self,
+        machine: usize,
+        deposed_at: MonotonicTime,
+        released_at: MonotonicTime,
+    ) {
         self.delayed_fetches =
             Some(DelayedFetchResponses { machine, loses_leadership_at: Some(deposed_at), released_at });
     }
@@ -433,7 +446,7 @@ impl SimNetwork {
     /// Handles the exit of a machine's process. Its peers see their connections close, unless the machine is powered
     /// off.
     pub(crate) fn on_process_exit(&mut self, at: usize, is_dark: bool) {
-        self.late_connections.retain(|(to, _)| *to != at);
+        self.lingering_connections.retain(|(to, _)| *to != at);
         lock_mailbox(&self.mailbox).requests.retain(|question| question.from_machine != at);
         let outgoing: Vec<PeerConnectionKey> = self.connections.keys().copied().filter(|key| key.0 == at).collect();
         for key in outgoing {
@@ -444,7 +457,7 @@ impl SimNetwork {
                 .connection
                 .filter(|link| line.to_machine != at && link.has_frame())
                 .map(|link| (line.to_machine, link));
-            self.late_connections.extend(left.filter(|_| self.allows_late_frames(key)));
+            self.lingering_connections.extend(left.filter(|_| self.allows_late_frames(key)));
         }
         let incoming: Vec<PeerConnectionKey> =
             self.connections.iter().filter(|(_, line)| line.to_machine == at).map(|(key, _)| *key).collect();

@@ -1,5 +1,6 @@
 //! Invariants that relate the cluster metadata to the replicas. A leader candidate is a member of the ISR or of the
-//! eligible leader replicas (ELR).
+//! eligible leader replicas (ELR). The IDs refer to docs/internals/invariants.md.
+//!
 //! - Every leader candidate has all acknowledged records (I1, I3).
 //! - A leader waits for all candidates before it commits records (I4).
 //! - Acknowledged records are on two disks (I10).
@@ -32,9 +33,11 @@ pub(crate) struct ReplicationInvariants {
 struct AcknowledgedRecords {
     /// The leader candidates in the newest image must have all records before this offset.
     end: i64,
-    /// Acknowledged end offsets that are not enforced yet, each with the metadata log's high watermark at the time of
-    /// the acknowledgement. An offset is enforced once a metadata image reaches that high watermark, because an older
-    /// image may still list a node that had already left the ISR.
+    /// Acknowledged end offsets that leader candidates are not yet required to have. Each is paired with the metadata
+    /// log's high watermark at the time of the acknowledgement.
+    ///
+    /// An offset becomes required once a metadata image reaches that high watermark. An older image may still list a
+    /// node that had already left the ISR.
     pending_end_offsets: VecDeque<(Offset, i64)>,
     /// The highest durable end offset that each machine has reached.
     durable_end_offsets: BTreeMap<usize, Offset>,
@@ -63,7 +66,7 @@ impl ReplicationInvariants {
             for (index, partition) in topic.partitions_from(0) {
                 self.partitions.entry((topic.id(), index)).or_default().had_single_replica |=
                     partition.replicas.len() == 1;
-                if !has_valid_elr(partition) || !candidates_are_replicas(partition) {
+                if !has_valid_elr(partition) || !leader_candidates_are_replicas(partition) {
                     return Err(format!(
                         "I8: the replicas, ISR and ELR of {}-{index} are inconsistent: {partition:?}",
                         topic.name()
@@ -144,7 +147,7 @@ fn has_valid_elr(partition: &PartitionRegistration) -> bool {
 }
 
 /// Returns whether the leader and all candidates are replicas. A node deletes partitions for which it is not a replica.
-fn candidates_are_replicas(partition: &PartitionRegistration) -> bool {
+fn leader_candidates_are_replicas(partition: &PartitionRegistration) -> bool {
     let leader = [partition.leader].into_iter().filter(|leader| *leader != NodeId::NONE);
     let candidates = partition.isr.iter().chain(&partition.elr).chain(&partition.last_known_elr);
     candidates.copied().chain(leader).all(|node| partition.replicas.contains(&node))

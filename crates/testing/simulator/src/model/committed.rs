@@ -1,18 +1,19 @@
 //! Checks that committed records are identical on all nodes and never become uncommitted. This applies to topic
-//! partitions (I5) and to the metadata log (I9).
+//! partitions and to the metadata log (invariants I5 and I9 in docs/internals/invariants.md).
 
 use super::PartitionKey;
-use raft_runtime::Status;
+use raft_runtime::QuorumStatus;
 use std::collections::BTreeMap;
 use types::{LeaderEpoch, NodeId, Offset};
 
 /// The records that nodes have considered committed.
 #[derive(Debug, Default)]
 pub(crate) struct CommittedRecords {
-    /// For each high watermark that a replica had, the leader epoch of the record before it.
+    /// For each partition, maps every high watermark observed on a replica to the leader epoch of the last record below
+    /// that high watermark.
     epochs: BTreeMap<PartitionKey, BTreeMap<Offset, LeaderEpoch>>,
     /// The last quorum status of each running node.
-    quorum_statuses: BTreeMap<NodeId, Status>,
+    quorum_statuses: BTreeMap<NodeId, QuorumStatus>,
     /// The highest end offset that each node's metadata log has reached.
     max_end_offsets: BTreeMap<NodeId, Offset>,
     /// The highest high watermark of the metadata log, and the epoch in which it was first seen.
@@ -39,8 +40,13 @@ impl CommittedRecords {
 
     /// Checks a node's view of the quorum. `snapshot_end` is the end offset of its newest snapshot on disk. Returns
     /// whether the node has truncated its metadata log since the last check.
-    pub(crate) fn check_quorum(&mut self, node: NodeId, now: Status, snapshot_end: Offset) -> Result<bool, String> {
-        let Status { epoch, high_watermark, log_start, log_end, .. } = now;
+    pub(crate) fn check_quorum(
+        &mut self,
+        node: NodeId,
+        now: QuorumStatus,
+        snapshot_end: Offset,
+    ) -> Result<bool, String> {
+        let QuorumStatus { epoch, high_watermark, log_start, log_end, .. } = now;
         if snapshot_end < log_start {
             return Err(format!(
                 "I9: the log of node {node} starts at {log_start}, its snapshots end at {snapshot_end}"
@@ -53,7 +59,8 @@ impl CommittedRecords {
             let was = format!("epoch {} and high watermark {}", before.epoch, before.high_watermark);
             return Err(format!("I9: node {node} regressed from {was} to {epoch} and {high_watermark}"));
         }
-        // Only a snapshot fetched from another node moves the log start offset past the previous log end offset.
+        // Fail if the leader has loaded a snapshot from another node. Nothing else can move the log start offset past
+        // the previous log end offset.
         if now.leader == node && log_start > before.log_end {
             return Err(format!("I9: node {node} is the leader, but has loaded a snapshot that ends at {log_start}"));
         }
@@ -64,7 +71,8 @@ impl CommittedRecords {
         if now.leader == node && high_watermark > committed {
             // Accept a majority of either the old or the new voter set, because the voters may have changed in this
             // step. At the first check of a run, the state of the other nodes is not known yet.
-            let is_backed = self.has_majority(&before, high_watermark) || self.has_majority(&now, high_watermark);
+            let is_backed = self.is_replicated_to_majority(&before, high_watermark)
+                || self.is_replicated_to_majority(&now, high_watermark);
             if high_watermark > before.high_watermark && !is_backed {
                 return Err(format!(
                     "I9: node {node} committed {high_watermark} without a majority; the logs end at {:?}",
@@ -82,7 +90,7 @@ impl CommittedRecords {
         self.quorum_statuses.remove(&node);
     }
 
-    fn has_majority(&self, status: &Status, end: Offset) -> bool {
+    fn is_replicated_to_majority(&self, status: &QuorumStatus, end: Offset) -> bool {
         let reached = status.voters.iter().filter(|voter| self.max_end_offsets.get(&voter.node) >= Some(&end));
         reached.count() * 2 > status.voters.len()
     }

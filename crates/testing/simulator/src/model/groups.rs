@@ -60,8 +60,8 @@ impl ConsumerGroupsModel {
         }
     }
 
-    /// Checks that no committed offset exceeds the log end offset of the partition's latest leader (I14). Clients only
-    /// commit offsets that they have observed.
+    /// Checks that no committed offset exceeds the log end offset of the partition's latest leader (invariant I14 in
+    /// docs/internals/invariants.md). This must hold because clients commit only offsets that they have observed.
     pub(crate) fn check_against_log_end(&self, topic: &str, partition: i32, log_end: i64) -> Result<(), String> {
         match self.max_committed.get(topic).and_then(|highest| highest.get(&partition)) {
             Some(highest) if *highest > log_end => {

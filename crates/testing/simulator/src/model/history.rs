@@ -2,7 +2,7 @@
 //! response as it arrives; the history checker provides an independent second check.
 
 use history_checker::{
-    Acks, AnomalyKind, Event, ProduceOutcome, RecordRun, RecordValueId, Span, Tick, UNKNOWN_PRODUCER,
+    Acks, AnomalyKind, Event, OperationInterval, ProduceOutcome, RecordRun, RecordValueId, Tick, UNKNOWN_PRODUCER,
 };
 use std::collections::BTreeMap;
 
@@ -33,17 +33,17 @@ impl HistoryRecorder {
         2 * self.events.len() as Tick
     }
 
-    fn span_since(&self, invoked: Tick) -> Span {
-        Span { invoked, completed: self.now() + 1 }
+    fn span_since(&self, invoked_at: Tick) -> OperationInterval {
+        OperationInterval { invoked_at, completed_at: self.now() + 1 }
     }
 
     pub(super) fn on_record_sent(&mut self, value: u64, source: RecordSource) {
-        let (producer, invoked) = (self.next.len() as u32, self.now());
-        let next = self.next.entry(source).or_insert(RecordValueId { producer, counter: 0 });
+        let (producer, invoked_at) = (self.next.len() as u32, self.now());
+        let next = self.next.entry(source).or_insert(RecordValueId { producer, send_index: 0 });
         let name = *next;
-        next.counter += 1;
-        self.sent_records.insert(value, (name, invoked));
-        self.record_produce(Span { invoked, completed: Tick::MAX }, name, ProduceOutcome::Unknown);
+        next.send_index += 1;
+        self.sent_records.insert(value, (name, invoked_at));
+        self.record_produce(OperationInterval { invoked_at, completed_at: Tick::MAX }, name, ProduceOutcome::Unknown);
     }
 
     pub(super) fn record_ack(&mut self, offset: i64, value: u64) {
@@ -51,7 +51,7 @@ impl HistoryRecorder {
         self.record_produce(self.span_since(invoked), name, ProduceOutcome::Acked { base: offset });
     }
 
-    fn record_produce(&mut self, span: Span, first_value: RecordValueId, outcome: ProduceOutcome) {
+    fn record_produce(&mut self, span: OperationInterval, first_value: RecordValueId, outcome: ProduceOutcome) {
         self.events.push(Event::Produced {
             span,
             partition: PARTITION,
@@ -71,7 +71,7 @@ impl HistoryRecorder {
         let name = |value| {
             self.sent_records
                 .get(value)
-                .map_or(RecordValueId { producer: UNKNOWN_PRODUCER, counter: 0 }, |(name, _)| *name)
+                .map_or(RecordValueId { producer: UNKNOWN_PRODUCER, send_index: 0 }, |(name, _)| *name)
         };
         records
             .iter()

@@ -47,7 +47,7 @@ pub(crate) struct LogModel {
     pub(crate) full_truncation_offset: i64,
     /// Whether a producer retried an already deleted record, and a replica that had discarded its entire log appended
     /// the retry as a new record.
-    pub(crate) has_reappended: bool,
+    pub(crate) has_reappended_deleted_record: bool,
     /// Whether a retention config can delete segments.
     pub(crate) has_retention: bool,
     /// Whether the topic's deletion was requested.
@@ -115,7 +115,7 @@ impl LogModel {
             // retried record again. The history checker would report that as an anomaly, so discard this partition's
             // history.
             Some(known) if known.min(offset) < self.full_truncation_offset => {
-                (self.has_reappended, self.history) = (true, None);
+                (self.has_reappended_deleted_record, self.history) = (true, None);
                 Ok(())
             }
             Some(known) => Err(format!("{value} is at offset {known} and at {offset}")),
@@ -137,7 +137,7 @@ impl LogModel {
     }
 
     /// Records a batch acknowledged with acks=1, which is in the page cache.
-    pub(crate) fn on_acked_leader(&mut self, base_offset: i64, values: &[u64]) -> Result<(), String> {
+    pub(crate) fn on_acked_by_leader(&mut self, base_offset: i64, values: &[u64]) -> Result<(), String> {
         if self.is_corrupt {
             return Ok(());
         }

@@ -1,4 +1,5 @@
-//! Checks invariants that span nodes:
+//! Checks invariants that span nodes. The IDs refer to docs/internals/invariants.md.
+//!
 //! - The metadata quorum (I9) and each partition have at most one leader per epoch.
 //! - A leader has all acknowledged records (I2).
 
@@ -37,7 +38,7 @@ impl ObservedLeaders {
         self.reassignments.get(&key).is_none_or(is)
     }
 
-    pub(crate) fn check_quorum(&mut self, at: usize, quorum: &raft_runtime::Status) -> Result<(), String> {
+    pub(crate) fn check_quorum(&mut self, at: usize, quorum: &raft_runtime::QuorumStatus) -> Result<(), String> {
         if quorum.leader == NodeId::NONE {
             return Ok(());
         }

@@ -16,7 +16,7 @@ pub enum RiskyScenario {
     /// A replica with a stale high watermark is elected leader.
     StaleHighWatermarkLeader,
     /// A replica misses a leader epoch.
-    EpochMissed,
+    ReplicaMissedLeaderEpoch,
     /// A leader is elected after an epoch in which nothing was written.
     EpochWithoutRecords,
     /// A node still acts as leader after another has been elected.
@@ -29,8 +29,8 @@ pub enum RiskyScenario {
     IsrShrunk,
     /// The controller rejects an ISR change.
     IsrChangeRejected,
-    /// A partition whose ISR is smaller than `min.insync.replicas` adds a replica to its eligible leader replicas (ELR,
-    /// KIP-966).
+    /// A replica is added to the eligible leader replicas (ELR, KIP-966) because the partition's ISR is smaller than
+    /// `min.insync.replicas`.
     Eligible,
     /// An ELR member is elected leader.
     ElrMemberElected,
@@ -40,8 +40,7 @@ pub enum RiskyScenario {
     FollowerFullyTruncated,
     /// A node truncates its metadata log.
     MetadataLogTruncated,
-    /// The active controller's process exits, and restarts while the quorum is still in the epoch in which it was the
-    /// leader.
+    /// The active controller's process exits, and restarts before the quorum has moved to a new epoch.
     ControllerRestarted,
     /// The active controller resigns while its node keeps running.
     ControllerResigned,
@@ -56,7 +55,7 @@ pub enum RiskyScenario {
 /// All scenarios, in declaration order.
 pub const ALL_SCENARIOS: [RiskyScenario; 18] = [
     RiskyScenario::StaleHighWatermarkLeader,
-    RiskyScenario::EpochMissed,
+    RiskyScenario::ReplicaMissedLeaderEpoch,
     RiskyScenario::EpochWithoutRecords,
     RiskyScenario::ZombieLeader,
     RiskyScenario::FollowerTruncated,
@@ -162,7 +161,10 @@ impl ScenarioDetector {
         let committed = std::mem::replace(known, (*known).max(view.high_watermark));
         let reached = &mut self.counts;
         if let Some(before) = before {
-            reached.record_if(epoch.0 > before.epoch.0 + 1 && before.epoch.0 >= 0, RiskyScenario::EpochMissed);
+            reached.record_if(
+                epoch.0 > before.epoch.0 + 1 && before.epoch.0 >= 0,
+                RiskyScenario::ReplicaMissedLeaderEpoch,
+            );
             let is_shorter = log_end < before.log_end;
             reached.record_if(is_shorter && !is_leader, RiskyScenario::FollowerTruncated);
         }
@@ -197,7 +199,7 @@ impl ScenarioDetector {
         self.quorum_log.iter().flat_map(|line| [line.as_str(), "\n"]).collect()
     }
 
-    fn log_quorum_change(&mut self, at: usize, quorum: &raft_runtime::Status) {
+    fn log_quorum_change(&mut self, at: usize, quorum: &raft_runtime::QuorumStatus) {
         let now = (quorum.epoch, quorum.leader, quorum.high_watermark);
         if self.last_quorum_states.insert(at, now) == Some(now) {
             return;
@@ -213,7 +215,7 @@ impl ScenarioDetector {
         }
     }
 
-    pub(crate) fn observe_quorum(&mut self, at: usize, quorum: &raft_runtime::Status) {
+    pub(crate) fn observe_quorum(&mut self, at: usize, quorum: &raft_runtime::QuorumStatus) {
         self.log_quorum_change(at, quorum);
         let node = NodeId(i32::try_from(at + 1).unwrap_or(0));
         let is_leader = quorum.leader == node;

@@ -4,7 +4,7 @@
 use super::PartitionKey;
 use std::collections::BTreeMap;
 use std::ops::Range;
-use types::Monotonic;
+use types::MonotonicTime;
 
 /// The acquisition lock duration in milliseconds (`group.share.record.lock.duration.ms`).
 pub(crate) const LOCK_MS: i64 = 1_000;
@@ -15,7 +15,7 @@ const MAX_DELIVERIES: i16 = 5;
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ShareFetchContext {
     pub(crate) step: u64,
-    pub(crate) sent_at: Monotonic,
+    pub(crate) sent_at: MonotonicTime,
     /// The partition's latest leader epoch.
     pub(crate) epoch: i32,
     /// The end offset of the records known to be committed.
@@ -36,7 +36,7 @@ struct ShareRecordState {
     /// The step in which the broker confirmed that the record was accepted or rejected.
     completed_step: Option<u64>,
     /// Whether a member has sent an accept or reject, possibly without getting a response.
-    maybe_completed: bool,
+    is_accept_or_reject_sent: bool,
 }
 
 /// The records of the group, by partition and offset.
@@ -45,9 +45,9 @@ pub(crate) struct ShareGroupModel {
     records: BTreeMap<(PartitionKey, i64), ShareRecordState>,
     /// The number of lost ShareFetch responses. Each may have used up a delivery attempt.
     lost_responses: i16,
-    /// The time from which every remaining record should be deliverable. Before then, a record may still be locked by a
-    /// member that has abandoned it, or be delayed by a slow object store.
-    all_available_at: Monotonic,
+    /// The time by which every remaining record should be deliverable. Until then, an abandoned record may still be
+    /// locked, and a slow object store may delay deliveries.
+    all_records_deliverable_at: MonotonicTime,
 }
 
 impl ShareGroupModel {
@@ -58,7 +58,7 @@ impl ShareGroupModel {
         (first, last, deliveries): (i64, i64, i16),
         member: usize,
         fetch: ShareFetchContext,
-        (step, now): (u64, Monotonic),
+        (step, now): (u64, MonotonicTime),
     ) -> Result<(), String> {
         if !(1..=MAX_DELIVERIES).contains(&deliveries) {
             return Err(format!("offsets {first} to {last} were delivered with invalid delivery count {deliveries}"));
@@ -86,7 +86,7 @@ impl ShareGroupModel {
     pub(crate) fn on_ack_sent(&mut self, key: PartitionKey, first: i64, last: i64, is_done: bool) {
         for (_, record) in self.records.range_mut((key, first)..=(key, last)) {
             record.acquisition = None;
-            record.maybe_completed |= is_done;
+            record.is_accept_or_reject_sent |= is_done;
         }
     }
 
@@ -107,18 +107,18 @@ impl ShareGroupModel {
     }
 
     /// Records that a member has forgotten its acquired records. They become available when their locks expire.
-    pub(crate) fn on_records_abandoned(&mut self, now: Monotonic) {
-        self.expect_delays(now.plus_millis(LOCK_MS + 100));
+    pub(crate) fn on_records_abandoned(&mut self, now: MonotonicTime) {
+        self.allow_delivery_delays_until(now.plus_millis(LOCK_MS + 100));
     }
 
     /// Records that deliveries may be delayed until `until`. Before that time, an empty ShareFetch response does not
     /// prove that all records were consumed.
-    pub(crate) fn expect_delays(&mut self, until: Monotonic) {
-        self.all_available_at = self.all_available_at.max(until);
+    pub(crate) fn allow_delivery_delays_until(&mut self, until: MonotonicTime) {
+        self.all_records_deliverable_at = self.all_records_deliverable_at.max(until);
     }
 
-    pub(crate) fn all_available_at(&self) -> Monotonic {
-        self.all_available_at
+    pub(crate) fn all_records_deliverable_at(&self) -> MonotonicTime {
+        self.all_records_deliverable_at
     }
 
     /// Checks that each record in `offsets` was accepted or rejected, or reached the delivery limit.
@@ -126,7 +126,7 @@ impl ShareGroupModel {
         for offset in offsets {
             let record = self.records.get(&(key, offset));
             let deliveries = record.map_or(0, |record| record.delivery_count);
-            let is_done = record.is_some_and(|record| record.maybe_completed);
+            let is_done = record.is_some_and(|record| record.is_accept_or_reject_sent);
             if !is_done && deliveries.saturating_add(self.lost_responses) < MAX_DELIVERIES {
                 return Err(format!(
                     "offset {offset} was delivered {deliveries} times, and never completed or redelivered"

@@ -39,8 +39,8 @@ impl TopicsModel {
         self.existing.iter().map(|(name, topic)| (name.as_str(), topic))
     }
 
-    /// Records a requested change. Its topic's state is uncertain until the change is acknowledged or the topics are
-    /// listed.
+    /// Records a requested change. The state of the affected topic is uncertain until the change is acknowledged or the
+    /// topics are listed.
     pub(crate) fn on_change_sent(&mut self, change: TopicChange) {
         self.pending_change = Some(change);
     }

@@ -1,4 +1,4 @@
-//! The model of the `ledger` topic, a compacted topic that only transactional producers write to.
+//! The model of the transaction topic, a compacted topic that only transactional producers write to.
 //! Each producer has its own keys, runs one transaction at a time, and retries until it learns each outcome. The final
 //! value of each key is therefore known, regardless of crashes and compaction.
 
@@ -27,7 +27,7 @@ struct SentRecord {
 
 /// A record that was read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct LedgerRecord {
+pub(crate) struct ConsumedTxnRecord {
     pub(crate) offset: i64,
     /// The unique number from the record's header.
     pub(crate) record_id: u64,
@@ -35,7 +35,7 @@ pub(crate) struct LedgerRecord {
     pub(crate) is_tombstone: bool,
 }
 
-/// The expected state of the `ledger` topic and of the transactions that write to it.
+/// The expected state of the transaction topic and of the transactions that write to it.
 #[derive(Debug, Default)]
 pub(crate) struct TransactionModel {
     /// The topic ID and partition count, once the topic is created.
@@ -85,9 +85,13 @@ impl TransactionModel {
     }
 
     /// Checks the records that a `read_committed` consumer received, in order.
-    pub(crate) fn check_fetched_records(&mut self, partition: i32, entries: &[LedgerRecord]) -> Result<(), String> {
+    pub(crate) fn check_fetched_records(
+        &mut self,
+        partition: i32,
+        entries: &[ConsumedTxnRecord],
+    ) -> Result<(), String> {
         for entry in entries {
-            let LedgerRecord { offset, record_id, key, is_tombstone } = *entry;
+            let ConsumedTxnRecord { offset, record_id, key, is_tombstone } = *entry;
             let written = self.sent_records.get(&record_id).copied();
             let written = written
                 .filter(|known| (known.partition, known.key, known.is_tombstone) == (partition, key, is_tombstone));
@@ -112,7 +116,7 @@ impl TransactionModel {
     }
 
     /// Checks a complete read of a partition after all transactions have ended (I13, I15).
-    pub(crate) fn check_full_read(&self, partition: i32, entries: &[LedgerRecord]) -> Result<(), String> {
+    pub(crate) fn check_full_read(&self, partition: i32, entries: &[ConsumedTxnRecord]) -> Result<(), String> {
         let is_committed =
             |written: &SentRecord| self.txn_states.get(&written.transaction) == Some(&ModelTxnState::Committed);
         let mut expected: BTreeMap<u8, u64> = BTreeMap::new();

@@ -1,12 +1,12 @@
 //! The actions that the scheduler chooses from, and their execution.
 
-use super::{MAX_ABANDONED_CONNECTIONS, World};
+use super::{MAX_ABANDONED_CONNECTIONS, Simulation};
 use crate::client_connections::ClientConnections;
 use crate::clients::{Client, SimClientContext};
 use crate::connection::SimConnection;
 use crate::machine::GroupCommitStage;
 use crate::machine::peers::NetworkStep;
-use crate::options::REPLICA_MOVER_CLIENT;
+use crate::options::REPLICA_MOVER_CLIENT_INDEX;
 use types::Clock;
 
 /// An action that a step can take. The numbers are indexes of machines, clients and log directories.
@@ -46,7 +46,7 @@ pub(super) enum NodeTask {
     MetadataPublisher,
     Housekeeping,
     Coordinators,
-    ColdReads,
+    UncachedReads,
     Cleaner(usize),
     Quorum,
     Tasks,
@@ -54,7 +54,7 @@ pub(super) enum NodeTask {
     LogDirMoves,
 }
 
-impl World {
+impl Simulation {
     pub(super) fn choose_action(&mut self) -> Option<Action> {
         let mut actions: Vec<(u64, Action)> = vec![(8, Action::AdvanceTime)];
         let down = (0..self.machines.len()).filter(|at| self.machines[*at].node.is_none());
@@ -84,11 +84,11 @@ impl World {
             let tasks = [
                 (1, NodeTask::Housekeeping),
                 (2, NodeTask::Coordinators),
-                (2, NodeTask::ColdReads),
+                (2, NodeTask::UncachedReads),
                 (3, NodeTask::MetadataPublisher),
             ];
             actions.extend(tasks.map(node_task));
-            if self.machines[node_index].commit_stages.len() > 1 && self.is_client_enabled(REPLICA_MOVER_CLIENT) {
+            if self.machines[node_index].commit_stages.len() > 1 && self.is_client_enabled(REPLICA_MOVER_CLIENT_INDEX) {
                 actions.push(node_task((2, NodeTask::LogDirMoves)));
             }
             if self.is_cluster() {
@@ -126,7 +126,7 @@ impl World {
     }
 
     fn add_disk_actions(&self, actions: &mut Vec<(u64, Action)>) {
-        if self.has_ledger_clients() {
+        if self.has_transactional_clients() {
             for node_index in self.running_nodes() {
                 let cleaner = |dir| (1, Action::NodeTask { node_index, task: NodeTask::Cleaner(dir) });
                 actions.extend((0..self.machines[node_index].commit_stages.len()).map(cleaner));
@@ -178,7 +178,7 @@ impl World {
             Action::StopNode(node_index) => self.poll_shutdown(node_index),
             Action::Application => {
                 if let Some(application) = &mut self.application {
-                    let found = application.poll_processes(&mut self.peer_network, &mut self.model.counts).await;
+                    let found = application.poll_processes(&mut self.peer_network, &mut self.model.event_counts).await;
                     self.model.record_if_violation(found);
                 }
             }
@@ -204,11 +204,11 @@ impl World {
                 self.trace.record("coordinate", [node_index, 0, 0, 0]);
                 node.step_coordinators();
             }
-            NodeTask::ColdReads => drop(node.run_cold_read()),
+            NodeTask::UncachedReads => drop(node.run_cold_read()),
             NodeTask::Cleaner(dir) => {
                 if node.compact_one_log(dir) {
                     self.trace.record("clean", [dir as i64, node_index, 0, 0]);
-                    self.model.counts.compactions += 1;
+                    self.model.event_counts.compactions += 1;
                 }
             }
             NodeTask::Quorum => node.step_quorum(),
@@ -237,12 +237,12 @@ impl World {
         let mut outbox = Vec::new();
         let mut cx = SimClientContext {
             now: self.clock.monotonic(),
-            wall_time: self.clock.wall(),
+            wall_time: self.clock.wall_time(),
             step: self.trace.step_count(),
             model: &mut self.model,
             outbox: &mut outbox,
             should_disconnect: false,
-            is_ending: self.is_final_phase,
+            is_run_ending: self.is_final_phase,
             had_disk_fault: self.machines.iter().any(|machine| machine.disk.faults_triggered() > 0),
             is_cluster: self.machines.len() > 1,
             is_tiered: self.store.is_some(),
@@ -266,7 +266,7 @@ impl World {
         }
     }
 
-    /// Routes a client's frame to its destination node. Returns `false` if there is none.
+    /// Routes a client's frame to its destination node. Returns `false` if there is no running node to send it to.
     fn send_client_frame(&mut self, client: usize, frame: Vec<u8>, expects_response: bool) -> bool {
         let Some(at) = self.route_request(client, &frame) else { return false };
         let Some(node) = &mut self.machines[at].node else { return false };
@@ -275,7 +275,7 @@ impl World {
     }
 
     fn run_client(&mut self, client: usize) {
-        self.with_client(client, |client, cx| client.act(cx));
+        self.with_client(client, |client, cx| client.maybe_send_requests(cx));
     }
 
     fn receive_response(&mut self, client: usize) {
@@ -293,8 +293,8 @@ impl World {
     /// Breaks a client's connections. Frames that it has already sent may still arrive.
     pub(super) fn disconnect_client(&mut self, client: usize) {
         let routes = &self.connections[client];
-        // If the model cannot handle this client's requests arriving after a disconnect, only disconnect the client
-        // when it has nothing in flight.
+        // Disconnect a client with requests in flight only if the model can handle those requests arriving after the
+        // disconnect.
         if routes.is_open() && (self.clients[client].tolerates_late_requests() || routes.is_idle()) {
             self.abandon_connections(client);
         }
@@ -303,12 +303,12 @@ impl World {
     fn abandon_connections(&mut self, client: usize) {
         self.trace.record("disconnect", [client as i64, 0, 0, 0]);
         let routes = std::mem::take(&mut self.connections[client]);
-        self.retain_abandoned(routes);
+        self.keep_abandoned_connections(routes);
         self.with_client(client, |client, cx| client.on_disconnect(cx));
     }
 
     /// Keeps abandoned connections whose frames may still arrive.
-    pub(super) fn retain_abandoned(&mut self, routes: ClientConnections) {
+    pub(super) fn keep_abandoned_connections(&mut self, routes: ClientConnections) {
         for (at, link) in routes.into_connections() {
             if self.abandoned_connections.len() < MAX_ABANDONED_CONNECTIONS && link.has_frame() {
                 self.abandoned_connections.push((at, link));

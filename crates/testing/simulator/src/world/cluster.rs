@@ -1,12 +1,12 @@
 //! Cluster support: request routing, network partitions, controlled shutdown, and the convergence checks at the end of
 //! a run.
 
-use super::World;
+use super::Simulation;
 use crate::clients::ADMIN_CLIENT_INDEX;
 use crate::machine::Machine;
 use crate::model::{PartitionKey, RiskyScenario};
-use crate::options::REPLICA_MOVER_CLIENT;
-use network::{Address, PeerRequest};
+use crate::options::REPLICA_MOVER_CLIENT_INDEX;
+use network::{PeerAddress, PeerRequest};
 use protocol::messages::add_raft_voter_request::{AddRaftVoterRequest, Listener};
 use protocol::messages::delete_records_request::DeleteRecordsRequest;
 use protocol::messages::end_txn_request::EndTxnRequest;
@@ -128,9 +128,9 @@ impl RequestTarget {
     }
 }
 
-impl World {
-    /// Returns the destination machine of a client's frame, based on the possibly stale metadata of a random ready
-    /// broker. A client ignores metadata that is older than what it has already seen (KIP-320).
+impl Simulation {
+    /// Returns the machine to send a client's frame to. Routing uses the metadata of a randomly chosen ready broker,
+    /// which may be stale. A client ignores metadata that is older than what it has already seen (KIP-320).
     pub(super) fn route_request(&mut self, client: usize, frame: &[u8]) -> Option<usize> {
         if !self.is_cluster() {
             return Some(0);
@@ -141,7 +141,7 @@ impl World {
         let broker = self.machines[at].node.as_ref()?;
         let target = RequestTarget::from_frame(frame).expect("the client's request should decode");
         if matches!(target, RequestTarget::Any) {
-            return if [ADMIN_CLIENT_INDEX, REPLICA_MOVER_CLIENT].contains(&client) {
+            return if [ADMIN_CLIENT_INDEX, REPLICA_MOVER_CLIENT_INDEX].contains(&client) {
                 self.route_metadata_change(client, at)
             } else {
                 Some(at)
@@ -165,7 +165,7 @@ impl World {
             .unwrap_or(any);
         // Do not switch nodes while the previous node is still forwarding a change to the controller. The new request
         // could overtake that change, and the final state would be ambiguous.
-        if last.is_some_and(|last| last != at && self.peer_network.is_forwarding(last)) {
+        if last.is_some_and(|last| last != at && self.peer_network.has_forwarded_request_pending(last)) {
             return None;
         }
         self.last_contacted_machines.insert(client, at);
@@ -176,8 +176,8 @@ impl World {
     pub(super) fn poll_peer_network(&mut self) {
         if self.has_messages() {
             self.peer_network.poll(self.clock.monotonic(), &mut self.machines);
-            let rejections = std::mem::take(&mut self.peer_network.isr_rejections);
-            self.model.scenarios.counts.record_if(rejections > 0, RiskyScenario::IsrChangeRejected);
+            let rejections = std::mem::take(&mut self.peer_network.alter_partition_rejections);
+            self.model.scenario_detector.counts.record_if(rejections > 0, RiskyScenario::IsrChangeRejected);
         }
     }
 
@@ -193,7 +193,7 @@ impl World {
         let other = others[self.scheduler_rng.below(others.len() as u64) as usize];
         let kind = self.scheduler_rng.below(4);
         self.trace.record("cut", [at as i64, other as i64, kind.cast_signed(), 0]);
-        self.model.counts.network_partitions += 1;
+        self.model.event_counts.network_partitions += 1;
         match kind {
             0 => self.peer_network.block_link(at, other),
             1 => {
@@ -221,7 +221,7 @@ impl World {
         let any = self.scheduler_rng.below(quorum.voters.len().max(1) as u64) as usize;
         let Some((voter, leader)) = quorum.voters.get(any).zip(quorum.leader_address.as_ref()) else { return };
         self.trace.record("remove voter", [i64::from(voter.node.0), i64::from(quorum.leader.0), 0, 0]);
-        self.model.counts.voters_removed += 1;
+        self.model.event_counts.voters_removed += 1;
         let (voter_id, voter_directory_id) = (voter.node.0, voter.directory_id);
         let request = RemoveRaftVoterRequest { cluster_id: None, voter_id, voter_directory_id, ..Default::default() };
         let outbound =
@@ -229,7 +229,7 @@ impl World {
         self.peer_network.peer_connections(at).forwarded_requests.send(leader, outbound, Box::new(drop));
     }
 
-    fn add_voter(&mut self, from: usize, added: usize, leader: &Address) {
+    fn add_voter(&mut self, from: usize, added: usize, leader: &PeerAddress) {
         self.trace.record("add voter", [added as i64, 0, 0, 0]);
         let port = Machine::controller_port(added);
         let request = AddRaftVoterRequest {
@@ -299,7 +299,7 @@ impl World {
         self.machines[at].shutdown_deadline.is_some()
     }
 
-    /// Stops the node once it has no leaderships left or the shutdown has timed out.
+    /// Stops the node once it no longer leads any partition, or once the shutdown times out.
     pub(super) fn poll_shutdown(&mut self, at: usize) {
         let now = self.clock.monotonic();
         let machine = &mut self.machines[at];
@@ -320,7 +320,7 @@ impl World {
         self.unconverged_reason_except(&BTreeSet::new())
     }
 
-    /// Like [`World::unconverged_reason`], but ignores the `spared` partitions.
+    /// Like [`Simulation::unconverged_reason`], but ignores the `spared` partitions.
     pub(super) fn unconverged_reason_except(&self, spared: &BTreeSet<PartitionKey>) -> Option<String> {
         if !self.is_cluster() {
             return self.machines[0].node.is_none().then(|| "the node is not running".to_owned());

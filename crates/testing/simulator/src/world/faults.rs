@@ -1,13 +1,13 @@
 //! Fault injection (power, processes, disks and the inter-node network) and node restarts.
 
-use super::World;
+use super::Simulation;
 use crate::client_connections::ClientConnections;
 use crate::machine::GroupCommitStage;
 use partition_log::{Disk, DiskFault, FaultyMemDisk};
 use std::path::{Path, PathBuf};
 use types::Clock;
 
-impl World {
+impl Simulation {
     /// Injects or repairs a random fault.
     pub(super) async fn inject_random_fault(&mut self) {
         let faults = self.options.faults;
@@ -15,7 +15,7 @@ impl World {
             return self.delay_fetch_responses();
         }
         if let Some(application) = self.application.as_mut().filter(|_| self.scheduler_rng.below(3) > 0) {
-            self.model.counts.instance_exits += 1;
+            self.model.event_counts.streams_instance_exits += 1;
             return application.stop_random_instance(&mut self.peer_network, &mut self.trace);
         }
         let at = if self.is_cluster() { self.scheduler_rng.below(self.machines.len() as u64) as usize } else { 0 };
@@ -31,7 +31,7 @@ impl World {
                 4 if faults.power_losses => return self.inject_cluster_power_loss(),
                 5..=7 if self.options.has_disk_wipes() => return self.wipe_disk(at),
                 5 | 6 if self.options.has_dynamic_quorum() => return self.change_voters(at),
-                12 => return self.report_false_exit(at),
+                12 => return self.send_false_exit_notification(at),
                 _ => {}
             }
         }
@@ -57,7 +57,7 @@ impl World {
 
     /// Skews or resets the wall clock, either on all machines or, in a cluster, only on machine `at`.
     fn skew_clocks(&mut self, at: usize) {
-        self.model.counts.clock_jumps += 1;
+        self.model.event_counts.clock_jumps += 1;
         let skew = self.scheduler_rng.below(2_400_000).cast_signed() - 1_200_000;
         let skew = if self.scheduler_rng.below(2) == 0 { 0 } else { skew };
         if self.is_cluster() && self.scheduler_rng.below(3) > 0 {
@@ -69,21 +69,21 @@ impl World {
         let skews = self.machines.iter().map(|machine| machine.clock.skew_ms());
         let (lowest, highest) = skews.fold((skew, skew), |(low, high), one| (low.min(one), high.max(one)));
         self.trace.record("clocks", [at as i64, skew, lowest, highest]);
-        self.model.counts.clock_skews += u64::from(lowest < highest);
+        self.model.event_counts.clock_skews += u64::from(lowest < highest);
         self.model.clock_jumps.record(lowest..=highest);
     }
 
-    /// Tells the peers that watch node `at` that its process has exited, although the node is still running.
-    fn report_false_exit(&mut self, at: usize) {
+    /// Falsely reports to the peers monitoring node `at` that its process has exited. The node keeps running.
+    fn send_false_exit_notification(&mut self, at: usize) {
         self.trace.record("false exit report", [at as i64, 0, 0, 0]);
-        self.model.counts.false_exit_reports += self.peer_network.report_false_exit(at);
+        self.model.event_counts.false_exit_notifications += self.peer_network.send_false_exit_notification(at);
     }
 
     fn delay_fetch_responses(&mut self) {
         let at = self.scheduler_rng.below(self.machines.len() as u64) as usize;
         let [before, after] = [500, 2_000].map(|millis| self.scheduler_rng.below(millis).cast_signed());
         self.trace.record("late fetch responses", [at as i64, before, after, 0]);
-        self.model.counts.late_responses += 1;
+        self.model.event_counts.late_responses += 1;
         let deposed_at = self.clock.monotonic().plus_millis(before);
         self.peer_network.delay_fetch_responses(at, deposed_at, deposed_at.plus_millis(after));
     }
@@ -104,8 +104,8 @@ impl World {
             return;
         }
         self.trace.record("wipe", [at as i64, 0, 0, 0]);
-        self.model.counts.disk_wipes += 1;
-        self.model.counts.disk_faults += self.machines[at].disk.faults_triggered();
+        self.model.event_counts.disk_wipes += 1;
+        self.model.event_counts.disk_faults += self.machines[at].disk.faults_triggered();
         self.break_connections(at, false);
         let wiped = self.machines[at].wipe_disk(at);
         self.model.record_if_violation(wiped);
@@ -117,14 +117,14 @@ impl World {
         self.trace.record("disk error", [kind.cast_signed(), after.cast_signed(), at as i64, 0]);
         let disk = &self.machines[at].disk;
         match kind {
-            0 | 1 => disk.inject(DiskFault::Sync, after / 4),
-            2 => disk.inject(DiskFault::Write, after),
-            3 => disk.inject(DiskFault::ShortWrite, after),
+            0 | 1 => disk.inject_fault(DiskFault::Sync, after / 4),
+            2 => disk.inject_fault(DiskFault::Write, after),
+            3 => disk.inject_fault(DiskFault::ShortWrite, after),
             4 => {
                 disk.limit_free_space(Some(after * 100));
                 self.model.low_disk_periods.start();
             }
-            _ => disk.inject(DiskFault::Read, after),
+            _ => disk.inject_fault(DiskFault::Read, after),
         }
     }
 
@@ -137,7 +137,7 @@ impl World {
         self.model.low_disk_periods.end();
     }
 
-    /// Flips one bit in a random file. A node with the only replica cannot repair the corruption; it can only report
+    /// Flips one bit in a random file. Without another replica, the node can report the corruption but cannot repair
     /// it.
     fn flip_bit(&mut self, at: usize) {
         let mut files = Vec::new();
@@ -155,7 +155,7 @@ impl World {
     /// Kills the process. Its writes remain in the page cache.
     pub(super) fn kill_node(&mut self, at: usize) {
         self.trace.record("kill", [at as i64, 0, 0, 0]);
-        self.model.counts.kills += 1;
+        self.model.event_counts.kills += 1;
         self.break_connections(at, false);
         self.machines[at].kill();
         self.maybe_lose_page_cache(at);
@@ -170,14 +170,14 @@ impl World {
     }
 
     pub(super) fn inject_power_loss(&mut self, at: usize, left: FaultyMemDisk) {
-        self.model.counts.power_losses += 1;
+        self.model.event_counts.power_losses += 1;
         self.break_connections(at, true);
-        self.model.counts.disk_faults += self.machines[at].disk.faults_triggered();
+        self.model.event_counts.disk_faults += self.machines[at].disk.faults_triggered();
         self.machines[at].lose_power(left);
         self.model.on_power_loss();
     }
 
-    /// Stops a node cleanly, after its leaderships have moved.
+    /// Stops a node cleanly, after leadership of its partitions has moved to other nodes.
     pub(super) fn stop_node(&mut self, at: usize) {
         self.trace.record("stop", [at as i64, 0, 0, 0]);
         if let Some(node) = &mut self.machines[at].node {
@@ -198,12 +198,12 @@ impl World {
         let stopped = self.machines[at].stop();
         if let Some(left) = self.machines[at].disk.take_crashed_disk() {
             self.trace.record("power loss during shutdown", [at as i64, 0, 0, 0]);
-            self.model.counts.recovery_power_losses += 1;
+            self.model.event_counts.recovery_power_losses += 1;
             return self.inject_power_loss(at, left);
         }
         self.maybe_lose_page_cache(at);
         match stopped {
-            Ok(()) => self.model.counts.clean_stops += 1,
+            Ok(()) => self.model.event_counts.clean_stops += 1,
             Err(_) if self.machines[at].had_disk_fault() || self.model.is_corrupt => {}
             Err(reason) => self.model.record_violation(format!("the node failed to shut down cleanly: {reason}")),
         }
@@ -224,7 +224,7 @@ impl World {
         }
         if let Some(left) = machine.disk.take_crashed_disk() {
             self.trace.record("power loss during startup", [at as i64, 0, 0, 0]);
-            self.model.counts.recovery_power_losses += 1;
+            self.model.event_counts.recovery_power_losses += 1;
             return self.inject_power_loss(at, left);
         }
         match started {
@@ -250,11 +250,11 @@ impl World {
             let mut routes = std::mem::take(&mut self.connections[client]);
             self.deliver_some_responses(client, at, &mut routes);
             routes.close(at);
-            self.retain_abandoned(routes);
+            self.keep_abandoned_connections(routes);
             self.with_client(client, |client, cx| client.on_disconnect(cx));
         }
         self.machines[at].commit_stages.iter_mut().for_each(|stage| *stage = GroupCommitStage::Idle);
-        self.model.scenarios.on_node_exit(at, is_dark);
+        self.model.scenario_detector.on_node_exit(at, is_dark);
         self.model.committed.on_node_exit(types::NodeId(at as i32 + 1));
         self.peer_network.on_process_exit(at, is_dark);
     }

@@ -1,12 +1,12 @@
 //! Requests that arrive after their client has abandoned the connection (KAFKA-17754, KAFKA-14402).
 
-use super::World;
+use super::Simulation;
 use crate::negative_controls::InjectedBug;
 use protocol::messages::end_txn_request::EndTxnRequest;
 use protocol::wire::{Decode, Reader};
 use protocol::{ApiKey, frame};
 
-impl World {
+impl Simulation {
     /// Delivers the next frame of an abandoned connection, or drops the connection.
     pub(super) fn deliver_late_frame(&mut self, at: usize) {
         self.trace.record("late", [at as i64, 0, 0, 0]);

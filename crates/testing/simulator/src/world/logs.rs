@@ -1,6 +1,6 @@
 //! Reads a partition's batches from each machine's disk, to check that the replicas match and to debug failed runs.
 
-use super::World;
+use super::Simulation;
 use partition_log::Disk;
 use record::Batches;
 use server::PartitionView;
@@ -39,7 +39,7 @@ impl ReplicaChangeLog {
     }
 }
 
-impl World {
+impl Simulation {
     /// Checks that all replicas of a partition have the same bytes for each batch that they have (I5).
     pub(super) fn match_logs(&self, partition: &str) -> Result<(), String> {
         let mut known = BTreeMap::new();

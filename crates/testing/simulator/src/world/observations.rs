@@ -4,19 +4,19 @@
 
 use crate::machine::Machine;
 use metadata::MetadataImage;
-use raft_runtime::{ReplicaStatus, Status};
+use raft_runtime::{QuorumStatus, ReplicaStatus};
 use server::PartitionView;
 use std::sync::Arc;
 use types::Offset;
 
-/// How many times all nodes are checked after a change. One pass is not enough, because checking one node can raise the
-/// requirements for a node that was checked earlier in the same pass.
-const CHECK_PASSES: u8 = 2;
+/// How many times all nodes are checked after a change. One pass is not enough: what the model learns from one node can
+/// tighten the checks for a node that was already checked in that pass.
+const CHECK_PASSES_PER_CHANGE: u8 = 2;
 
 /// The state of one node that the model reads.
 pub(super) struct NodeObservation {
     pub(super) partition_views: Vec<PartitionView>,
-    pub(super) quorum: Status,
+    pub(super) quorum: QuorumStatus,
     pub(super) snapshot_end: Offset,
     image: Arc<MetadataImage>,
     disk_operations: u64,
@@ -25,12 +25,12 @@ pub(super) struct NodeObservation {
 /// The observed state of all machines, with `None` where no node is running.
 pub(super) struct NodeObservations {
     by_machine: Vec<Option<NodeObservation>>,
-    remaining_passes: u8,
+    remaining_check_passes: u8,
 }
 
 impl NodeObservations {
     pub(super) fn new(machines: usize) -> NodeObservations {
-        NodeObservations { by_machine: (0..machines).map(|_| None).collect(), remaining_passes: 0 }
+        NodeObservations { by_machine: (0..machines).map(|_| None).collect(), remaining_check_passes: 0 }
     }
 
     pub(super) fn for_machine(&self, at: usize) -> Option<&NodeObservation> {
@@ -39,7 +39,7 @@ impl NodeObservations {
 
     /// Schedules the cross-node checks after the model has learned something new, such as an acknowledged record.
     pub(super) fn schedule_checks(&mut self) {
-        self.remaining_passes = CHECK_PASSES;
+        self.remaining_check_passes = CHECK_PASSES_PER_CHANGE;
     }
 
     /// Refreshes the state of all machines after a step, and returns whether the cross-node checks are due.
@@ -51,8 +51,8 @@ impl NodeObservations {
                 self.schedule_checks();
             }
         }
-        let is_due = self.remaining_passes > 0;
-        self.remaining_passes = self.remaining_passes.saturating_sub(1);
+        let is_due = self.remaining_check_passes > 0;
+        self.remaining_check_passes = self.remaining_check_passes.saturating_sub(1);
         is_due
     }
 }
@@ -79,8 +79,9 @@ impl NodeObservation {
 /// Ignores timestamps, addresses and observers, because no check reads them.
 impl PartialEq for NodeObservation {
     fn eq(&self, other: &NodeObservation) -> bool {
-        let summary =
-            |status: &Status| (status.leader, status.epoch, status.high_watermark, status.log_start, status.log_end);
+        let summary = |status: &QuorumStatus| {
+            (status.leader, status.epoch, status.high_watermark, status.log_start, status.log_end)
+        };
         let voter = |status: &ReplicaStatus| (status.node, status.directory_id, status.log_end_offset);
         Arc::ptr_eq(&self.image, &other.image)
             && self.snapshot_end == other.snapshot_end

@@ -1,8 +1,8 @@
 //! The setup and final phases of a run. Setup creates the permanent topics. The final phase heals all faults; every
 //! client must then get its responses, and all acknowledged data must be present.
 
-use super::{World, tiered_storage};
-use crate::application::Application;
+use super::{Simulation, tiered_storage};
+use crate::application::SimStreamsApplication;
 use crate::clients::{STATIC_TOPICS, fetch_offsets, parse_records_from, sessionless_fetch};
 use crate::connection::SimConnection;
 use crate::model::{PartitionKey, TopicChange};
@@ -18,7 +18,7 @@ use std::collections::BTreeSet;
 use types::ErrorCode;
 
 /// The index of the client that performs the final verification.
-const VERIFIER_CLIENT: usize = 99;
+const VERIFIER_CLIENT_INDEX: usize = 99;
 /// The number of steps within which all clients must finish once faults have stopped.
 const MAX_DRAIN_STEPS: u64 = 40_000;
 /// The number of steps within which all clients of a cluster must finish once faults have stopped. It is higher than
@@ -29,7 +29,7 @@ const MAX_CONVERGE_ITERATIONS: u64 = 20_000;
 /// The number of iterations within which an otherwise idle node must respond to a request.
 const MAX_REQUEST_ITERATIONS: u64 = 5_000;
 
-impl World {
+impl Simulation {
     /// Creates the topics that exist for the whole run.
     pub(super) async fn create_static_topics(&mut self) {
         if !self.run_until_converged().await {
@@ -73,8 +73,8 @@ impl World {
                 .await;
             match found {
                 Ok(Some(0)) => {
-                    if self.has_ledger_clients() {
-                        self.create_ledger_topics().await;
+                    if self.has_transactional_clients() {
+                        self.create_transaction_topics().await;
                     }
                     if self.has_share_clients() {
                         self.configure_share_group().await;
@@ -110,15 +110,15 @@ impl World {
     ) -> Result<T, String> {
         let frame = frame::encode_request(R::KEY, version, 1, Some("onlooker"), request);
         let frame = frame.map_err(|error| error.to_string())?;
-        let mut at = self.route_request(VERIFIER_CLIENT, &frame);
-        // The cluster may need to converge again: a large time jump just before it last converged may have expired
-        // broker sessions since then.
+        let mut at = self.route_request(VERIFIER_CLIENT_INDEX, &frame);
+        // Wait for the cluster to converge again if necessary. Broker sessions can expire after convergence if the
+        // clock made a large jump shortly before.
         if at.is_none() && self.run_until_converged().await {
-            at = self.route_request(VERIFIER_CLIENT, &frame);
+            at = self.route_request(VERIFIER_CLIENT_INDEX, &frame);
         }
         let node = at.and_then(|at| self.machines[at].node.as_mut());
         let Some(node) = node else { return Err("the node is down".to_owned()) };
-        let mut link = SimConnection::new(node, VERIFIER_CLIENT);
+        let mut link = SimConnection::new(node, VERIFIER_CLIENT_INDEX);
         link.send(frame);
         link.deliver_request(&mut self.trace);
         for _ in 0..MAX_REQUEST_ITERATIONS {
@@ -178,7 +178,7 @@ impl World {
             }
         }
         self.stop_store_delays();
-        self.application.iter().for_each(Application::finish_input);
+        self.application.iter().for_each(SimStreamsApplication::finish_input);
         self.drain_clients().await;
         self.application = None;
         if self.is_finished() || self.model.is_corrupt {
@@ -191,7 +191,7 @@ impl World {
         if !self.is_finished() {
             self.verify_final_state().await;
         }
-        self.model.counts.disk_faults +=
+        self.model.event_counts.disk_faults +=
             self.machines.iter().map(|machine| machine.disk.faults_triggered()).sum::<u64>();
     }
 
@@ -218,10 +218,10 @@ impl World {
         }
     }
 
-    /// Ends a run in which the `stranded` partitions have no leader until an operator intervenes. Any client may be
-    /// blocked on those partitions. All other partitions must converge and contain all acknowledged records.
+    /// Ends a run in which the `stranded` partitions cannot elect a leader without an operator. Clients may be stuck
+    /// waiting for those partitions, but all other partitions must converge and contain all acknowledged records.
     async fn finish_leaderless_run(&mut self, stranded: &BTreeSet<PartitionKey>) {
-        self.model.counts.leaderless_runs += 1;
+        self.model.event_counts.leaderless_runs += 1;
         for _ in 0..MAX_CONVERGE_ITERATIONS {
             if self.unconverged_reason_except(stranded).is_none() {
                 break;
@@ -270,7 +270,7 @@ impl World {
         for group in ["crew", "solo-8"] {
             self.verify_group(group, partitions).await;
         }
-        self.verify_ledger().await;
+        self.verify_last_committed_values().await;
     }
 
     /// Reads and validates all partitions except the `spared` ones.
@@ -313,7 +313,7 @@ impl World {
                 let data = response.responses.first().and_then(|topic| topic.partitions.first())?;
                 let records = match &data.records {
                     Records::Bytes(bytes) => parse_records_from(bytes, at),
-                    Records::Null | Records::Spliced(_) => Ok(Vec::new()),
+                    Records::Null | Records::FileRegionLen(_) => Ok(Vec::new()),
                 };
                 Some((data.error_code, data.high_watermark, data.log_start_offset, records))
             });
@@ -333,7 +333,8 @@ impl World {
                         self.run_background_once().await;
                     }
                 }
-                // Retention has advanced in the meantime. The log start offset is validated after each step.
+                // Retention deleted the records at this offset in the meantime, so resume at the new log start offset.
+                // That offset is validated separately, after each step.
                 Ok(Some((code, ..))) if code == ErrorCode::OffsetOutOfRange.code() && self.max_log_start(key) > at => {
                     log_start = self.max_log_start(key);
                     at = log_start;
@@ -351,7 +352,7 @@ impl World {
         }
         let found = self.model.log_model_mut(key).check_full_read(log_start, &all);
         match found.and_then(|()| self.model.log_model_mut(key).check_history(log_start, &all)) {
-            Ok(records) => self.model.counts.checked_records += records,
+            Ok(records) => self.model.event_counts.checked_records += records,
             Err(reason) => self.model.record_violation(format!("{key:?}: {reason}")),
         }
     }

@@ -1,6 +1,6 @@
 //! Share group setup. The group starts at the earliest offset of its topic.
 
-use super::World;
+use super::Simulation;
 use crate::clients::SHARE_GROUP;
 use crate::options::SHARE_CLIENTS;
 use protocol::messages::incremental_alter_configs_request::{
@@ -11,7 +11,7 @@ use std::borrow::Cow;
 /// The config resource type for groups.
 const GROUP_RESOURCE_TYPE: i8 = 32;
 
-impl World {
+impl Simulation {
     /// Returns whether the share group members are enabled.
     pub(super) fn has_share_clients(&self) -> bool {
         SHARE_CLIENTS.into_iter().any(|client| self.is_client_enabled(client))

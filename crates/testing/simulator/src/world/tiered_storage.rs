@@ -1,7 +1,7 @@
 //! Tiered storage support for simulation runs. Sets the topic configs, and after the run simulates one idle day, during
 //! which all unneeded local and remote data must be deleted.
 
-use super::World;
+use super::Simulation;
 use crate::clients::STATIC_TOPICS;
 use crate::negative_controls::InjectedBug;
 use crate::topics::tiered_configs;
@@ -16,27 +16,31 @@ use types::Clock;
 /// The size of each time jump in the simulated day, in milliseconds. In-flight requests fail on a jump, as after a
 /// machine resumes from sleep.
 const TIME_JUMP_MS: u64 = 300_000;
-const JUMPS_PER_DAY: u64 = 24 * 3_600_000 / TIME_JUMP_MS;
+const TIME_JUMPS_PER_DAY: u64 = 24 * 3_600_000 / TIME_JUMP_MS;
 /// The number of iterations after each jump. A segment upload takes tens of them.
-const ITERATIONS_PER_JUMP: u64 = 60;
-/// The number of iterations to run after the first two of every 32 time jumps, instead of [`ITERATIONS_PER_JUMP`]. A
-/// time jump aborts uploads, and cleaning up after them also takes iterations. Without these longer periods, some
+const ITERATIONS_PER_TIME_JUMP: u64 = 60;
+/// The number of iterations in an extended period, which replaces [`ITERATIONS_PER_TIME_JUMP`] for two of every 32 time
+/// jumps.
+///
+/// Each time jump aborts the uploads in progress, and the cleanup also takes iterations. Without extended periods, some
 /// partitions would never finish an upload.
-const EXTENDED_ITERATIONS: u64 = 400;
+const ITERATIONS_TO_FINISH_UPLOADS: u64 = 400;
 const ITERATION_MS: u64 = 10;
 
 pub(super) fn topic_configs(is_tiered: bool) -> BTreeMap<String, String> {
     if is_tiered { tiered_configs() } else { BTreeMap::new() }
 }
 
-impl World {
-    /// Stops injecting object store delays, but not failures. Once the delayed requests have finished, a share group
-    /// member that gets no records may conclude that none are left.
+impl Simulation {
+    /// Stops delaying object store requests; failures are still injected. Once the delayed requests have finished, an
+    /// empty response tells a share group member that no records are left.
     pub(super) fn stop_store_delays(&mut self) {
         let Some(store) = &self.store else { return };
         let faults = InjectedBug::store_faults(self.options.control);
         store.set_faults(StoreFaults { slow_percent: 0, ..faults });
-        self.model.share_group.expect_delays(self.clock.monotonic().plus_millis(faults.max_delay_ms.cast_signed()));
+        self.model
+            .share_group
+            .allow_delivery_delays_until(self.clock.monotonic().plus_millis(faults.max_delay_ms.cast_signed()));
     }
 
     /// Simulates a day without writes or node faults. Afterward, the object store must contain exactly the needed
@@ -45,16 +49,16 @@ impl World {
         if let Some(store) = &self.store {
             store.set_faults(InjectedBug::store_faults(self.options.control));
         }
-        for leap in 0..JUMPS_PER_DAY {
-            // Stop the object store faults only halfway through the simulated day, because most uploads happen during
-            // that day. Under the negative control, the store keeps losing objects until the end.
+        for leap in 0..TIME_JUMPS_PER_DAY {
+            // Keep injecting object store faults for the first half of the simulated day, because most of the run's
+            // uploads happen during this day. If a bug is injected, the store keeps losing objects until the end.
             if let Some(store) =
-                self.store.as_ref().filter(|_| leap == JUMPS_PER_DAY / 2 && self.options.control.is_none())
+                self.store.as_ref().filter(|_| leap == TIME_JUMPS_PER_DAY / 2 && self.options.control.is_none())
             {
                 store.set_faults(StoreFaults::default());
             }
             self.advance_by(TIME_JUMP_MS).await;
-            for _ in 0..if leap % 32 < 2 { EXTENDED_ITERATIONS } else { ITERATIONS_PER_JUMP } {
+            for _ in 0..if leap % 32 < 2 { ITERATIONS_TO_FINISH_UPLOADS } else { ITERATIONS_PER_TIME_JUMP } {
                 self.run_background_once().await;
                 self.advance_by(ITERATION_MS).await;
             }
@@ -64,17 +68,17 @@ impl World {
             }
         }
         if let Some(store) = &self.store {
-            self.model.counts.store_faults = store.faults_triggered();
-            self.model.counts.remote_segments = (store.object_keys().len() / SUFFIXES.len()) as u64;
+            self.model.event_counts.store_faults = store.faults_triggered();
+            self.model.event_counts.remote_segments = (store.object_keys().len() / SUFFIXES.len()) as u64;
         }
-        let found = self.find_object_mismatch().or_else(|| self.find_excess_local_segments());
+        let found = self.find_orphan_or_missing_object().or_else(|| self.find_excess_local_segments());
         if let Some(reason) = found {
             self.model.record_violation(format!("after a simulated day, {reason}"));
         }
     }
 
     /// Describes the first object that is orphaned or missing.
-    fn find_object_mismatch(&self) -> Option<String> {
+    fn find_orphan_or_missing_object(&self) -> Option<String> {
         let stored = self.store.as_ref()?.object_keys();
         let mut needed = BTreeSet::new();
         for node in self.machines.iter().filter_map(|machine| machine.node.as_ref()) {
@@ -92,7 +96,8 @@ impl World {
         })
     }
 
-    /// Describes the first partition with more local segments than the active one and one being uploaded.
+    /// Describes the first partition that has too many local segments. Two are allowed: the active segment and one that
+    /// is being uploaded.
     fn find_excess_local_segments(&self) -> Option<String> {
         for machine in &self.machines {
             for dir in ["/d1", "/d2"].map(Path::new) {

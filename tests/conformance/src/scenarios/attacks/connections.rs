@@ -16,12 +16,12 @@ use std::time::Duration;
 const IDLE_CONNECTION_COUNT: u64 = 10_000;
 /// The memory allowance per connection, in bytes.
 const CONNECTION_BYTES_MAX: u64 = 20 << 10;
-/// The allowance for other open files on each side.
+/// The number of file descriptors that the test and the node each reserve for files other than the test's connections.
 const RESERVED_FDS: u64 = 500;
 
 /// The number of slow connections of each kind.
 const SLOW_CONNECTIONS: usize = 100;
-/// The bytes that a connection sends of a 100 MiB frame before it stalls.
+/// The number of bytes of a 100 MiB frame that a connection sends before it stalls.
 const BYTES_BEFORE_STALL: usize = 256 << 10;
 /// `connections.max.idle.ms` for S03.
 const IDLE_MS: &str = "2000";
@@ -67,7 +67,7 @@ pub(in super::super) fn partial_large_frames(context: &ScenarioContext<'_>) -> R
     // This well-behaved client's frame does not fit in the per-connection buffer, so it needs the shared request memory
     // that the attackers hold.
     let mut honest = connect(&target.node.address)?;
-    let batch = HandcraftedBatch::new(now_ms(), &[encode_record(0, None, Some(&vec![7; LARGE_RECORD_BYTES]))]).bytes();
+    let batch = HandcraftedBatch::new(now_ms(), &[encode_record(0, None, Some(&vec![7; LARGE_RECORD_BYTES]))]).encode();
     let started = now();
     let (error, _) = produce(&mut honest, "honest", ACKS_ALL, &batch)
         .context("producing a large record during partial large frames")?;

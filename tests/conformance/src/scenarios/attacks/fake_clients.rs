@@ -15,7 +15,7 @@ use std::io::Write;
 use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
-/// The replica IDs for S24: the node's own, others, and the maximum.
+/// The replica IDs that attack S24 claims to have: the node's own ID, two other IDs, and `i32::MAX`.
 const FAKE_REPLICA_IDS: [i32; 4] = [1, 2, 7, i32::MAX];
 const NOT_LEADER_OR_FOLLOWER: i16 = 6;
 
@@ -29,7 +29,7 @@ const PRODUCER_BYTES_MAX: usize = 512;
 const GROUP_BYTES_MAX: usize = 3 << 10;
 /// The memory allowance in KiB for the records and commits themselves: buffers, indexes, and group records not yet on
 /// disk.
-const MAX_OVERHEAD_KIB: u64 = 32 << 10;
+const MAX_MEMORY_OVERHEAD_KIB: u64 = 32 << 10;
 /// The timeout for the whole scenario.
 const SCENARIO_TIMEOUT: Duration = Duration::from_secs(300);
 
@@ -39,7 +39,7 @@ pub(in super::super) fn fake_replicas(context: &ScenarioContext<'_>) -> Result<(
     let target = NodeUnderAttack::start(context, context.launch_config()?)?;
     let mut stream = connect(&target.node.address)?;
     create_topic(&mut stream, "followed", &[])?;
-    let batch = HandcraftedBatch::new(now_ms(), &[encode_record(0, None, Some(b"not for replicas"))]).bytes();
+    let batch = HandcraftedBatch::new(now_ms(), &[encode_record(0, None, Some(b"not for replicas"))]).encode();
     let (error, first) = produce(&mut stream, "followed", ACKS_ALL, &batch)?;
     ensure(error == 0, || format!("produce returned error {error}"))?;
     for replica in FAKE_REPLICA_IDS {
@@ -96,7 +96,7 @@ pub(in super::super) fn many_producers_and_groups(context: &ScenarioContext<'_>)
         let mut batch = HandcraftedBatch::new(now_ms(), &[encode_record(0, None, Some(b"v"))]);
         // The node assigns small producer IDs, so IDs from one million up have not been assigned to any producer.
         batch.producer = (1_000_000 + number as i64, 0, 0);
-        request_frame(0, 7, number as i32, &produce_body(b"written", 1, &batch.bytes()))
+        request_frame(0, 7, number as i32, &produce_body(b"written", 1, &batch.encode()))
     })?;
     // Records acknowledged with acks=1 become visible once they are on disk.
     let mut end = 0;
@@ -137,7 +137,7 @@ pub(in super::super) fn many_producers_and_groups(context: &ScenarioContext<'_>)
     target.finish(
         context,
         &format!("{PRODUCER_AND_GROUP_COUNT} producers and as many groups"),
-        ((PRODUCER_AND_GROUP_COUNT * (PRODUCER_BYTES_MAX + GROUP_BYTES_MAX)) >> 10) as u64 + MAX_OVERHEAD_KIB,
+        ((PRODUCER_AND_GROUP_COUNT * (PRODUCER_BYTES_MAX + GROUP_BYTES_MAX)) >> 10) as u64 + MAX_MEMORY_OVERHEAD_KIB,
     )
 }
 

@@ -15,7 +15,7 @@ use std::time::Duration;
 const ENTRIES_PER_REQUEST: usize = 1_000_000;
 /// The memory allowance in KiB for handling one request with a million entries, in addition to the request's own size
 /// of 6 to 40 MB. It covers receiving the request, decoding it and building the response.
-const MAX_HUGE_REQUEST_KIB: u64 = 320 << 10;
+const MAX_HUGE_REQUEST_MEMORY_KIB: u64 = 320 << 10;
 /// The number of topics that one Metadata request asks to auto-create.
 const AUTO_CREATED_TOPICS: usize = 20_000;
 
@@ -28,8 +28,8 @@ const BACKPRESSURE_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// The partition count of a topic that makes a small Metadata request return a large response.
 const WIDE_TOPIC_PARTITIONS: i32 = 2_000;
-/// The number of Metadata requests that each connection sends. [`BLOCKED_CONNECTIONS`] connections send them behind a
-/// long-polling Fetch, and [`NON_READING_CONNECTIONS`] connections send them without one.
+/// The number of Metadata requests that each connection sends. [`BLOCKED_CONNECTIONS`] connections send a long-polling
+/// Fetch first, which delays the responses; [`NON_READING_CONNECTIONS`] connections send only the Metadata requests.
 const REQUESTS_PER_CONNECTION: i32 = 250;
 const BLOCKED_CONNECTIONS: usize = 12;
 const NON_READING_CONNECTIONS: usize = 250;
@@ -93,7 +93,7 @@ pub(in super::super) fn huge_requests(context: &ScenarioContext<'_>) -> Result<(
     let metadata = [&encode_array_len(AUTO_CREATED_TOPICS)[..], &names.collect::<Vec<u8>>(), &[1]].concat();
     expect_response_or_close(&mut connect(&target.node.address)?, &request_frame(3, 4, 1, &metadata))
         .context("auto-creating topics")?;
-    target.finish(context, "requests with a million entries", MAX_HUGE_REQUEST_KIB)
+    target.finish(context, "requests with a million entries", MAX_HUGE_REQUEST_MEMORY_KIB)
 }
 
 /// Floods the node with requests without reading the responses. The node must stop reading.

@@ -100,8 +100,8 @@ pub(in super::super) fn malformed_frames(context: &ScenarioContext<'_>) -> Resul
     target.finish(context, "malformed frames", MAX_RSS_GROWTH_KIB)
 }
 
-/// KIP-511: a client with an unsupported ApiVersions version gets the supported versions in a v0 response, which every
-/// client can read.
+/// KIP-511: an ApiVersions request with an unsupported version gets a v0 response that lists the supported versions.
+/// Every client can read v0.
 pub(in super::super) fn api_versions_downgrade(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     let node = context.launch_config()?.start(context)?;
     let mut stream = connect(&node.address)?;

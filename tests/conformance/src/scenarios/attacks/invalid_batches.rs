@@ -36,14 +36,14 @@ fn batch_with_raw_record(body: &[u8]) -> HandcraftedBatch {
 }
 
 fn invalid_header_cases() -> Vec<InvalidBatchCase> {
-    let case = |description, batch: HandcraftedBatch| (description, batch.bytes(), "any", vec![INVALID_RECORD]);
-    let mut truncated = valid_batch().bytes();
+    let case = |description, batch: HandcraftedBatch| (description, batch.encode(), "any", vec![INVALID_RECORD]);
+    let mut truncated = valid_batch().encode();
     truncated.truncate(40);
-    let mut long = valid_batch().bytes();
+    let mut long = valid_batch().encode();
     long[8..12].copy_from_slice(&i32::MAX.to_be_bytes());
-    let mut negative = valid_batch().bytes();
+    let mut negative = valid_batch().encode();
     negative[8..12].copy_from_slice(&(-1_i32).to_be_bytes());
-    let mut sum = valid_batch().bytes();
+    let mut sum = valid_batch().encode();
     sum[17] ^= 1;
     vec![
         case("S17 a count of 2^31 - 1 records", HandcraftedBatch { count: i32::MAX, ..valid_batch() }),
@@ -79,20 +79,20 @@ fn invalid_header_cases() -> Vec<InvalidBatchCase> {
         ("S18 a batch with a negative length", negative, "any", vec![INVALID_RECORD, CORRUPT_MESSAGE]),
         (
             "S18 an unknown magic value",
-            HandcraftedBatch { magic: 9, ..valid_batch() }.bytes(),
+            HandcraftedBatch { magic: 9, ..valid_batch() }.encode(),
             "any",
             vec![INVALID_RECORD, CORRUPT_MESSAGE],
         ),
         (
             "S19 a transactional batch without a producer",
-            HandcraftedBatch { attributes: TRANSACTIONAL_FLAG, ..valid_batch() }.bytes(),
+            HandcraftedBatch { attributes: TRANSACTIONAL_FLAG, ..valid_batch() }.encode(),
             "any",
             vec![TRANSACTIONAL_ID_AUTHORIZATION_FAILED],
         ),
-        ("S20 two batches", [valid_batch().bytes(), valid_batch().bytes()].concat(), "any", vec![INVALID_RECORD]),
+        ("S20 two batches", [valid_batch().encode(), valid_batch().encode()].concat(), "any", vec![INVALID_RECORD]),
         (
             "an unknown codec",
-            HandcraftedBatch { attributes: 7, ..valid_batch() }.bytes(),
+            HandcraftedBatch { attributes: 7, ..valid_batch() }.encode(),
             "any",
             vec![UNSUPPORTED_COMPRESSION_TYPE, INVALID_RECORD, CORRUPT_MESSAGE],
         ),
@@ -100,7 +100,7 @@ fn invalid_header_cases() -> Vec<InvalidBatchCase> {
 }
 
 fn invalid_record_cases() -> Vec<InvalidBatchCase> {
-    let case = |description, batch: HandcraftedBatch| (description, batch.bytes(), "any", vec![INVALID_RECORD]);
+    let case = |description, batch: HandcraftedBatch| (description, batch.encode(), "any", vec![INVALID_RECORD]);
     let number = |value: i64| {
         let mut out = Vec::new();
         write_varint(&mut out, value);
@@ -108,7 +108,7 @@ fn invalid_record_cases() -> Vec<InvalidBatchCase> {
     };
     // The start of a record, up to its headers: attributes, timestamp delta, offset delta, null key and null value.
     let to_headers = [0, 0, 0, 1, 1];
-    let old = |time: i64| HandcraftedBatch::new(time, &[encode_record(0, Some(b"k"), Some(b"v"))]).bytes();
+    let old = |time: i64| HandcraftedBatch::new(time, &[encode_record(0, Some(b"k"), Some(b"v"))]).encode();
     vec![
         case("S23 2^31 - 1 headers", batch_with_raw_record(&[&to_headers[..], &number(i64::from(i32::MAX))].concat())),
         case("S23 a negative header count", batch_with_raw_record(&[&to_headers[..], &number(-1)].concat())),
@@ -140,7 +140,7 @@ fn invalid_record_cases() -> Vec<InvalidBatchCase> {
         ),
         (
             "S22 no key in a compacted topic",
-            HandcraftedBatch::new(now_ms(), &[encode_record(0, None, Some(b"v"))]).bytes(),
+            HandcraftedBatch::new(now_ms(), &[encode_record(0, None, Some(b"v"))]).encode(),
             "compacted",
             vec![INVALID_RECORD],
         ),
@@ -165,7 +165,7 @@ pub(in super::super) fn invalid_batches(context: &ScenarioContext<'_>) -> Result
         ("a valid batch", valid_batch()),
         ("a wrong max timestamp", HandcraftedBatch { max_timestamp: 5, ..valid_batch() }),
     ] {
-        let (error, _) = produce(&mut stream, "any", ACKS_ALL, &batch.bytes()).context(description)?;
+        let (error, _) = produce(&mut stream, "any", ACKS_ALL, &batch.encode()).context(description)?;
         ensure(error == 0, || format!("{description}: error {error}"))?;
     }
     target.finish(context, "invalid batches", MAX_RSS_GROWTH_KIB)

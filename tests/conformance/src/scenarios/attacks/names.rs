@@ -15,7 +15,7 @@ use std::io::Write;
 use std::path::Path;
 
 const INVALID_TOPIC: i16 = 17;
-/// The acceptable error codes for an auto-created topic that does not exist yet or has an invalid name.
+/// The acceptable error codes for a Produce request to a topic that does not exist yet or has an invalid name.
 const MISSING_TOPIC_ERRORS: [i16; 2] = [3, INVALID_TOPIC];
 
 /// A fake log line that the attack tries to inject.
@@ -44,7 +44,7 @@ fn frame_with_client_id(client: &[u8], key: i16, version: i16, body: &[u8]) -> V
 }
 
 /// Sends control characters in every client-supplied name: client ID, topic, group, member, config and client software.
-pub(in super::super) fn names_in_logs(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+pub(in super::super) fn control_characters_in_names(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     let target = NodeUnderAttack::start(context, context.launch_config()?)?;
     let address = target.node.address.clone();
     let mut stream = connect(&address)?;
@@ -112,7 +112,7 @@ pub(in super::super) fn names_in_logs(context: &ScenarioContext<'_>) -> Result<(
 }
 
 fn valid_batch() -> Vec<u8> {
-    HandcraftedBatch::new(now_ms(), &[encode_record(0, Some(b"k"), Some(b"v"))]).bytes()
+    HandcraftedBatch::new(now_ms(), &[encode_record(0, Some(b"k"), Some(b"v"))]).encode()
 }
 
 /// Returns the names of a directory's entries.
@@ -122,7 +122,7 @@ fn list_dir(dir: &Path) -> Result<BTreeSet<String>, TestError> {
 }
 
 /// Sends topic names that would resolve to another path, another topic's directory, or the node's own files.
-pub(in super::super) fn names_on_disk(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+pub(in super::super) fn path_traversal_in_topic_names(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     let plan = context.launch_config()?;
     let data = plan.data.clone();
     let target = NodeUnderAttack::start(context, plan)?;

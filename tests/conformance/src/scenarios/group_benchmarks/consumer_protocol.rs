@@ -20,9 +20,9 @@ const EXPANDED_PARTITIONS: i32 = 1_500;
 /// API key and version.
 const CREATE_TOPICS: (i16, i16) = (19, 2);
 const CREATE_PARTITIONS: (i16, i16) = (37, 0);
-/// The maximum number of heartbeat rounds that a rebalance may take, whatever the order in which heartbeats arrive. In
-/// these rounds a new member joins, a member with too many partitions is notified and revokes some, and the waiting
-/// member acquires them.
+/// The maximum number of heartbeat rounds that a rebalance may take, regardless of the order in which heartbeats
+/// arrive. The rounds cover these steps: a new member joins, an existing member is told to revoke partitions, it
+/// revokes them, and the new member acquires them.
 const MAX_HEARTBEAT_ROUNDS: usize = 5;
 
 /// Encodes an unsigned varint.
@@ -129,17 +129,17 @@ struct Member {
     epoch: i32,
     owned: OwnedPartitions,
     /// Whether the owned partitions differ from those last reported.
-    has_owned_changed: bool,
+    owned_partitions_changed: bool,
 }
 
 impl Member {
     fn new(address: &str, number: usize) -> Result<Member, TestError> {
         let (stream, id) = (connect(address)?, format!("member-{number:03}"));
-        Ok(Member { stream, id, epoch: 0, owned: ([0; 16], Vec::new()), has_owned_changed: false })
+        Ok(Member { stream, id, epoch: 0, owned: ([0; 16], Vec::new()), owned_partitions_changed: false })
     }
 
     fn send_heartbeat(&mut self, epoch: i32) -> Result<(), TestError> {
-        let changed_partitions = self.has_owned_changed.then_some(&self.owned);
+        let changed_partitions = self.owned_partitions_changed.then_some(&self.owned);
         let request = consumer_heartbeat_request(GROUP, &self.id, epoch, TOPIC, changed_partitions);
         self.stream.write_all(&request).context("sending")
     }
@@ -147,7 +147,8 @@ impl Member {
     fn read_response(&mut self) -> Result<(), TestError> {
         let response = parse_heartbeat_response(ResponseReader(&read_frame(&mut self.stream)?[4..]))?;
         self.epoch = response.epoch;
-        self.has_owned_changed = response.assignment.as_ref().is_some_and(|assignment| *assignment != self.owned);
+        self.owned_partitions_changed =
+            response.assignment.as_ref().is_some_and(|assignment| *assignment != self.owned);
         self.owned = response.assignment.unwrap_or_else(|| std::mem::take(&mut self.owned));
         Ok(())
     }
@@ -221,7 +222,7 @@ fn await_epoch_change(members: &mut [Member]) -> Result<Duration, TestError> {
 
 /// A KIP-848 group converges in one round trip per member if no partition is revoked, and in a few if partitions move
 /// between members.
-pub(in super::super) fn many_kip848_members(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+pub(in super::super) fn benchmark_large_kip848_group(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     let plan = super::super::groups::fast_rebalance_config(context)?.with_config("socket.listen.backlog.size", "1024");
     // Use a session timeout that survives a slow machine, and compute target assignments without delay.
     let plan = plan.with_config("group.consumer.session.timeout.ms", "60000");
@@ -261,7 +262,7 @@ pub(in super::super) fn many_kip848_members(context: &ScenarioContext<'_>) -> Re
     })?;
 
     for member in &mut leaving {
-        (member.epoch, member.has_owned_changed) = (0, false);
+        (member.epoch, member.owned_partitions_changed) = (0, false);
         member.owned.1.clear();
     }
     members.append(&mut leaving);

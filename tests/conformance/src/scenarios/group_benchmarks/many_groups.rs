@@ -3,8 +3,8 @@
 use super::super::attacks::connections;
 use super::consumer_protocol;
 use super::{
-    API_VERSIONS, HEARTBEAT_API_KEY, JOIN_GROUP, ResponseReader, SYNC_GROUP, TICK_US, await_coordinator, cpu_ticks,
-    encode_bytes, encode_string,
+    API_VERSIONS, CPU_TICK_MICROS, HEARTBEAT_API_KEY, JOIN_GROUP, ResponseReader, SYNC_GROUP, await_coordinator,
+    cpu_ticks, encode_bytes, encode_string,
 };
 use conformance::error::{ErrorContext, TestError, ensure};
 use conformance::harness::ScenarioContext;
@@ -30,7 +30,7 @@ const SESSION_MS: i32 = 1_000_000;
 
 /// The number of slices that the measurement is split into. Each slice measures every request kind in turn, so that
 /// changes in machine speed affect all kinds equally.
-const MEASUREMENT_SLICES: u32 = 5;
+const MEASUREMENT_INTERVAL_COUNT: u32 = 5;
 
 /// How requests are sent.
 #[derive(Clone, Copy)]
@@ -51,15 +51,15 @@ impl RequestSchedule {
         seconds.map_or(RequestSchedule::Rounds(HEARTBEATS_PER_MEMBER), RequestSchedule::RealTime)
     }
 
-    /// Returns the share of this schedule that runs in one of the [`MEASUREMENT_SLICES`] slices of the measurement.
-    fn per_slice(self) -> RequestSchedule {
+    /// Returns the share of this schedule that runs in one of the [`MEASUREMENT_INTERVAL_COUNT`] slices of the measurement.
+    fn per_measurement_interval(self) -> RequestSchedule {
         match self {
-            RequestSchedule::Rounds(rounds) => RequestSchedule::Rounds(rounds / MEASUREMENT_SLICES as usize),
-            RequestSchedule::RealTime(lasts) => RequestSchedule::RealTime(lasts / MEASUREMENT_SLICES),
+            RequestSchedule::Rounds(rounds) => RequestSchedule::Rounds(rounds / MEASUREMENT_INTERVAL_COUNT as usize),
+            RequestSchedule::RealTime(lasts) => RequestSchedule::RealTime(lasts / MEASUREMENT_INTERVAL_COUNT),
         }
     }
 
-    fn connections(self) -> usize {
+    fn connection_count(self) -> usize {
         match self {
             RequestSchedule::Rounds(_) => CONNECTIONS,
             RequestSchedule::RealTime(_) => GROUP_COUNT * MEMBERS_PER_GROUP,
@@ -76,7 +76,7 @@ struct LoadTestMember {
 }
 
 /// Creates the members of all groups.
-fn members(prefix: &str, connections: usize) -> Vec<LoadTestMember> {
+fn create_members(prefix: &str, connections: usize) -> Vec<LoadTestMember> {
     let all = GROUP_COUNT * MEMBERS_PER_GROUP;
     let member = |number| LoadTestMember {
         connection: number * connections / all,
@@ -171,7 +171,7 @@ impl CpuCost {
 
     /// Returns the CPU time per request, in microseconds.
     fn per_request_us(&self) -> f64 {
-        self.cpu_ticks as f64 * TICK_US / self.requests as f64
+        self.cpu_ticks as f64 * CPU_TICK_MICROS / self.requests as f64
     }
 }
 
@@ -238,7 +238,7 @@ fn expect_no_error(_: &mut LoadTestMember, mut reply: ResponseReader<'_>) -> Res
 }
 
 /// With 1,000 groups of ten members for each protocol, a heartbeat costs at most twice as much as the smallest request.
-pub(in super::super) fn many_groups(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+pub(in super::super) fn benchmark_many_groups(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     let schedule = RequestSchedule::from_env();
     let plan = super::super::groups::fast_rebalance_config(context)?.with_config("socket.listen.backlog.size", "1024");
     // Delay the first rebalance so that all members join the first generation. Their JoinGroup requests use separate
@@ -249,20 +249,20 @@ pub(in super::super) fn many_groups(context: &ScenarioContext<'_>) -> Result<(),
     let node = plan.with_config("group.consumer.assignment.interval.ms", "0").start(context)?;
     await_coordinator(&node)?;
     let pid = node.child.pid();
-    let fit = connections::raise_fd_limit(context, schedule.connections() as u64)?;
+    let fit = connections::raise_fd_limit(context, schedule.connection_count() as u64)?;
     let mut connections: Vec<TcpStream> = (0..fit).map(|_| connect(&node.address)).collect::<Result<_, _>>()?;
-    let mut classic = members("classic", connections.len());
+    let mut classic = create_members("classic", connections.len());
     CLASSIC_JOIN.send_round(&mut classic, &mut connections).context("joins")?;
     CLASSIC_SYNC.send_round(&mut classic, &mut connections).context("syncs")?;
-    let mut modern = members("modern", connections.len());
+    let mut modern = create_members("modern", connections.len());
     // Run several rounds: each join bumps the group epoch, so the members that joined first only reach the final epoch
     // with their second heartbeat.
     (0..3)
         .try_for_each(|_| CONSUMER_HEARTBEAT.send_round(&mut modern, &mut connections))
         .context("joining the KIP-848 groups")?;
     let [mut smallest, mut classics, mut moderns] = [CpuCost::default(), CpuCost::default(), CpuCost::default()];
-    for _ in 0..MEASUREMENT_SLICES {
-        let per_alternation = schedule.per_slice();
+    for _ in 0..MEASUREMENT_INTERVAL_COUNT {
+        let per_alternation = schedule.per_measurement_interval();
         smallest
             .measure_and_add(pid, per_alternation, &BASELINE_REQUEST, &mut classic, &mut connections)
             .context("ApiVersions")?;
@@ -277,11 +277,11 @@ pub(in super::super) fn many_groups(context: &ScenarioContext<'_>) -> Result<(),
         [smallest.per_request_us(), classics.per_request_us(), moderns.per_request_us()];
     let mode = match schedule {
         RequestSchedule::Rounds(rounds) => {
-            format!("{rounds} rounds in {MEASUREMENT_SLICES} alternations over {CONNECTIONS} connections")
+            format!("{rounds} rounds in {MEASUREMENT_INTERVAL_COUNT} alternations over {CONNECTIONS} connections")
         }
         RequestSchedule::RealTime(lasts) => {
             format!(
-                "{} s each in {MEASUREMENT_SLICES} alternations, every member on its own schedule and connection",
+                "{} s each in {MEASUREMENT_INTERVAL_COUNT} alternations, every member on its own schedule and connection",
                 lasts.as_secs()
             )
         }
@@ -291,8 +291,8 @@ pub(in super::super) fn many_groups(context: &ScenarioContext<'_>) -> Result<(),
          ConsumerGroupHeartbeat, {smallest:.2} us per ApiVersions"
     ));
     // Allow a measurement error of one CPU clock tick for each slice of the measurement.
-    let grain =
-        f64::from(MEASUREMENT_SLICES) * TICK_US / (HEARTBEATS_PER_MEMBER * GROUP_COUNT * MEMBERS_PER_GROUP) as f64;
+    let grain = f64::from(MEASUREMENT_INTERVAL_COUNT) * CPU_TICK_MICROS
+        / (HEARTBEATS_PER_MEMBER * GROUP_COUNT * MEMBERS_PER_GROUP) as f64;
     ensure(classics.max(moderns) <= 2.0 * smallest + grain || node.kind == node::BrokerKind::Kafka, || {
         format!("{classics:.2} and {moderns:.2} us for heartbeats, {smallest:.2} us for an ApiVersions")
     })?;

@@ -1,8 +1,8 @@
 //! Runs the guide's cluster page: three nodes with the page's config files, and all its commands.
 
-use super::{CLUSTER_PAGE, DISPLAY_ONLY_BLOCKS, GuideRunner, strict_shell};
+use super::{CLUSTER_PAGE, DISPLAY_ONLY_BLOCK_TYPES, GuideRunner, fail_fast_shell_command};
 use conformance::error::{ErrorContext, TestError, ensure, fail};
-use conformance::guide::{CodeBlock, code_blocks};
+use conformance::guide_code_blocks::{CodeBlock, code_blocks};
 use conformance::harness::ScenarioContext;
 use conformance::process::{CLIENT_DEADLINE, ChildProcess, run};
 use std::path::PathBuf;
@@ -14,7 +14,7 @@ const PORTS: [&str; 2] = ["9092", "9093"];
 
 /// Local stand-ins for the three machines in the guide's cluster page. Each machine is mapped to a local directory and
 /// local ports.
-struct Machines {
+struct LocalGuideCluster {
     /// Each address in the page, with its local replacement.
     addresses: Vec<(String, String)>,
     dirs: Vec<PathBuf>,
@@ -23,7 +23,8 @@ struct Machines {
 
 pub(super) fn run_cluster_page(reader: &GuideRunner<'_>) -> Result<(), TestError> {
     let context = reader.ctx;
-    let (mut fixed, mut dynamic) = (Machines::new(context, "fixed")?, Machines::new(context, "dynamic")?);
+    let (mut fixed, mut dynamic) =
+        (LocalGuideCluster::new(context, "fixed")?, LocalGuideCluster::new(context, "dynamic")?);
     let mut file = String::new();
     for block in code_blocks(CLUSTER_PAGE)? {
         let done = match block.info_string.as_str() {
@@ -31,12 +32,12 @@ pub(super) fn run_cluster_page(reader: &GuideRunner<'_>) -> Result<(), TestError
                 file.clone_from(&block.text);
                 fixed.write_configs(&file)
             }
-            "properties dynamic" => dynamic.write_configs(&with_other_quorum(&file, &block.text)),
+            "properties dynamic" => dynamic.write_configs(&replace_quorum_voters_line(&file, &block.text)),
             "sh node" => fixed.start(reader, &block),
             "sh dynamic format" => dynamic.start_dynamic_quorum(reader, &block),
             "sh cluster" => fixed.run_block(reader, &block),
             "sh dynamic" => dynamic.run_block(reader, &block),
-            kind if DISPLAY_ONLY_BLOCKS.contains(&kind) => Ok(()),
+            kind if DISPLAY_ONLY_BLOCK_TYPES.contains(&kind) => Ok(()),
             other => fail(format!("no test handles blocks of kind `{other}` on this page")),
         };
         done.map_err(|error| error.context(&block.location))?;
@@ -49,20 +50,20 @@ pub(super) fn run_cluster_page(reader: &GuideRunner<'_>) -> Result<(), TestError
 }
 
 /// Returns a node's config file with `line` in place of `controller.quorum.voters`.
-fn with_other_quorum(file: &str, line: &str) -> String {
+fn replace_quorum_voters_line(file: &str, line: &str) -> String {
     let others = file.lines().filter(|line| !line.starts_with("controller.quorum.voters"));
     others.chain([line]).flat_map(|line| [line, "\n"]).collect()
 }
 
-impl Machines {
-    fn new(context: &ScenarioContext<'_>, name: &str) -> Result<Machines, TestError> {
+impl LocalGuideCluster {
+    fn new(context: &ScenarioContext<'_>, name: &str) -> Result<LocalGuideCluster, TestError> {
         let named = HOSTS.iter().flat_map(|host| PORTS.map(|port| format!("{host}:{port}")));
         let addresses = named.map(|named| (named, format!("127.0.0.1:{}", context.reserve_port()))).collect();
         let dirs: Vec<PathBuf> = HOSTS.iter().map(|host| context.path(name).join(host)).collect();
         for dir in &dirs {
             std::fs::create_dir_all(dir).context(dir.display())?;
         }
-        Ok(Machines { addresses, dirs, processes: Vec::new() })
+        Ok(LocalGuideCluster { addresses, dirs, processes: Vec::new() })
     }
 
     fn localize_addresses(&self, text: &str) -> String {
@@ -101,8 +102,8 @@ impl Machines {
         let id = reader.run_shell("thalweg storage random-uuid")?;
         for (dir, format) in self.dirs.iter().zip(formats) {
             let format = format.replace("ID", id.trim());
-            run(reader.with_dir_and_env(strict_shell(&format)).current_dir(dir), CLIENT_DEADLINE)?;
-            let mut command = reader.with_dir_and_env(strict_shell(&format!("exec {serve}")));
+            run(reader.with_dir_and_env(fail_fast_shell_command(&format)).current_dir(dir), CLIENT_DEADLINE)?;
+            let mut command = reader.with_dir_and_env(fail_fast_shell_command(&format!("exec {serve}")));
             self.processes.push(ChildProcess::start(command.current_dir(dir), &dir.join("node.log"))?);
         }
         let is_ready = |line: &str| line.starts_with("ready ").then_some(());
@@ -110,7 +111,7 @@ impl Machines {
     }
 
     fn run_block(&self, reader: &GuideRunner<'_>, block: &CodeBlock) -> Result<(), TestError> {
-        let mut command = reader.with_dir_and_env(strict_shell(&self.localize_addresses(&block.text)));
+        let mut command = reader.with_dir_and_env(fail_fast_shell_command(&self.localize_addresses(&block.text)));
         command.env("THALWEG_BOOTSTRAP", self.localize_addresses("one.example:9092"));
         run(&mut command, CLIENT_DEADLINE).map(drop)
     }

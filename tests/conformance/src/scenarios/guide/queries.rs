@@ -1,6 +1,6 @@
 //! Kills and restarts a SQL query that writes to a topic, as described in the guide's SQL page.
 
-use super::{GuideRunner, strict_shell};
+use super::{GuideRunner, fail_fast_shell_command};
 use conformance::error::{TestError, ensure};
 use conformance::external_tools;
 use conformance::process::{CLIENT_DEADLINE, poll_until, run, run_unchecked};
@@ -54,6 +54,7 @@ fn await_count(reader: &GuideRunner<'_>, expected: u64) -> Result<u64, TestError
 /// Returns the highest count in the query's topic, or `None` while it is empty.
 fn highest_sales_count(reader: &GuideRunner<'_>) -> Result<Option<u64>, TestError> {
     let query = "thalweg sql -o json -e 'SELECT MAX(n) AS n FROM sold'";
-    let output = run_unchecked(&mut reader.with_dir_and_env(strict_shell(query)), CLIENT_DEADLINE)?.stdout_text();
+    let output =
+        run_unchecked(&mut reader.with_dir_and_env(fail_fast_shell_command(query)), CLIENT_DEADLINE)?.stdout_text();
     Ok(output.trim().strip_prefix("{\"N\":").and_then(|rest| rest.strip_suffix('}')?.parse().ok()))
 }

@@ -1,9 +1,9 @@
-//! DescribeAcls, CreateAcls and DeleteAcls. A node without an authorizer returns the same error as Kafka without one:
-//! MirrorMaker continues after that response, but treats a closed connection as a failure.
+//! DescribeAcls, CreateAcls and DeleteAcls. If no authorizer is configured, these APIs return the same error as in
+//! Kafka. MirrorMaker continues after that error, whereas it treats a closed connection as a failure.
 
 use crate::api::reply_via_controller;
 use crate::request::caller::Caller;
-use authorizer::{Acl, Filter, Pattern, ResourceType};
+use authorizer::{Acl, AclFilter, PatternType, ResourceType};
 use network::Reply;
 use node_context::NodeContext;
 use protocol::messages::create_acls_request::CreateAclsRequest;
@@ -41,7 +41,7 @@ pub(crate) fn describe(context: &NodeContext, caller: &Caller, request: &Describ
     }
     let text = |text: &Option<Cow<'_, str>>| text.as_deref().map(Box::from);
     let texts = [&r.resource_name_filter, &r.principal_filter, &r.host_filter].map(text);
-    let Some(filter) = Filter::from_codes(codes, texts) else { return close_connection(caller) };
+    let Some(filter) = AclFilter::from_codes(codes, texts) else { return close_connection(caller) };
     caller.reply_now(&DescribeAclsResponse {
         error_message: None,
         resources: matching_acls(context, &filter),
@@ -50,8 +50,8 @@ pub(crate) fn describe(context: &NodeContext, caller: &Caller, request: &Describ
 }
 
 /// Returns the ACLs that match a filter, grouped by resource.
-fn matching_acls(context: &NodeContext, filter: &Filter) -> Vec<DescribeAclsResource<'static>> {
-    let mut resources: BTreeMap<(ResourceType, Box<str>, Pattern), Vec<AclDescription<'static>>> = BTreeMap::new();
+fn matching_acls(context: &NodeContext, filter: &AclFilter) -> Vec<DescribeAclsResource<'static>> {
+    let mut resources: BTreeMap<(ResourceType, Box<str>, PatternType), Vec<AclDescription<'static>>> = BTreeMap::new();
     for r in context.image().acls() {
         let codes = [r.resource_type, r.pattern_type, r.operation, r.permission_type];
         let acl = Acl::from_codes(codes, &r.resource_name, &r.principal, &r.host);

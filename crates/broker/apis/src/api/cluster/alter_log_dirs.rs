@@ -19,7 +19,7 @@ pub(crate) fn handle(manager: &ReplicaManager, caller: &Caller, request: &AlterR
         for topic in &dir.topics {
             let partitions = topic.partitions.iter().map(|index| {
                 let started = start_replica_move(manager, &dir.path, &topic.name, *index).inspect_err(|error| {
-                    tracing::info!(topic = %telemetry::sanitize(&topic.name), index, %error, "failed to move a replica to another log directory");
+                    tracing::info!(topic = %telemetry::truncate_and_escape(&topic.name), index, %error, "failed to move a replica to another log directory");
                 });
                 AlterReplicaLogDirPartitionResult {
                     partition_index: *index,
@@ -48,7 +48,7 @@ fn start_replica_move(manager: &ReplicaManager, path: &str, topic: &str, index: 
         return Err(ApiError::new(ErrorCode::InvalidTopicException, reason));
     }
     let to = manager.partitions.dir_index_by_path(path).ok_or_else(|| {
-        let reason = format!("{} is not listed in log.dirs", telemetry::sanitize(path));
+        let reason = format!("{} is not listed in log.dirs", telemetry::truncate_and_escape(path));
         ApiError::new(ErrorCode::LogDirNotFound, reason)
     })?;
     if manager.log_dirs[to].is_offline() {

@@ -6,10 +6,10 @@ use crate::request::caller::{Caller, Principal};
 use crate::request::reply_to::ReplyTo;
 use crate::request::session::Session;
 use authorizer::{Operation, Resource};
-use network::{ClientSoftware, ConnContext, Reply};
+use network::{ClientSoftware, ConnectionContext, Reply};
 use node_context::NodeContext;
 use protocol::ApiKey;
-use protocol::extension::IDENTITY_TAG;
+use protocol::custom_tagged_fields::IDENTITY_TAG;
 use protocol::messages::api_versions_request::ApiVersionsRequest;
 use protocol::messages::api_versions_response::{
     ApiVersion, ApiVersionsResponse, FinalizedFeatureKey, SupportedFeatureKey,
@@ -21,7 +21,7 @@ use types::{ApiError, ErrorCode};
 pub(crate) fn handle(
     context: &NodeContext,
     caller: &Caller,
-    cx: &mut ConnContext<Session>,
+    cx: &mut ConnectionContext<Session>,
     request: &ApiVersionsRequest<'_>,
 ) -> Reply {
     if caller.version() >= 3 {
@@ -55,14 +55,16 @@ pub(crate) fn handle(
         .map(|requested_identity| apply_requested_identity(caller, &mut cx.session, requested_identity))
         .transpose()
     {
-        Ok(tags) => caller
-            .reply_now(&ApiVersionsResponse { unknown_tags: tags.unwrap_or_default(), ..response(context, caller) }),
+        Ok(tags) => caller.reply_now(&ApiVersionsResponse {
+            unknown_tags: tags.unwrap_or_default(),
+            ..build_response(context, caller)
+        }),
         Err(error) => caller.reply_error(request, &error),
     }
 }
 
-/// Replaces the connection's host and principal with `requested_identity`, unless that is empty. Returns the
-/// connection's resulting identity as a tagged field. See [`IDENTITY_TAG`].
+/// Sets the host and principal that the connection is authorized as to `requested_identity`. An empty value leaves them
+/// unchanged. Returns the connection's resulting identity as a tagged field. See [`IDENTITY_TAG`].
 fn apply_requested_identity(
     caller: &Caller,
     session: &mut Session,
@@ -110,7 +112,7 @@ fn is_software_name(text: &str) -> bool {
     edge(text.chars().next()) && edge(text.chars().next_back()) && text.chars().all(inner)
 }
 
-fn response(context: &NodeContext, caller: &Caller) -> ApiVersionsResponse<'static> {
+fn build_response(context: &NodeContext, caller: &Caller) -> ApiVersionsResponse<'static> {
     let served =
         ApiKey::ALL.iter().filter(|key| crate::api::is_enabled_on_listener(**key, caller.is_on_controller_listener()));
     let image = context.image();

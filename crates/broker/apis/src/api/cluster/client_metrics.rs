@@ -23,8 +23,7 @@ const CODECS: [Codec; 4] = [Codec::Zstd, Codec::Lz4, Codec::Gzip, Codec::Snappy]
 /// The maximum decompressed size of a PushTelemetry payload, as a multiple of `telemetry.max.bytes`. Payloads compress
 /// well because metric names repeat.
 const MAX_DECOMPRESSION_RATIO: usize = 8;
-/// The wildcard that subscribes to all metrics. When it is used, it must be the only entry in the response's list of
-/// requested metrics.
+/// The wildcard that subscribes to all metrics. If present, it must be the only requested metric in the response.
 const ALL_METRICS: &str = "*";
 
 pub(crate) fn handle_get_subscriptions(

@@ -4,7 +4,7 @@ use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
 use network::Reply;
 use partition::ReplicaManager;
-use protocol::extension::UNCLEANABLE_TAG;
+use protocol::custom_tagged_fields::UNCLEANABLE_PARTITION_TAG;
 use protocol::messages::describe_log_dirs_request::DescribeLogDirsRequest;
 use protocol::messages::describe_log_dirs_response::{
     DescribeLogDirsPartition, DescribeLogDirsResponse, DescribeLogDirsResult, DescribeLogDirsTopic,
@@ -43,7 +43,7 @@ pub(crate) fn handle(manager: &ReplicaManager, caller: &Caller, request: &Descri
                 offset_lag: 0,
                 is_future_key: false,
                 unknown_tags: match partition.is_uncleanable() {
-                    true => UnknownTags::single(UNCLEANABLE_TAG, Vec::new()),
+                    true => UnknownTags::single(UNCLEANABLE_PARTITION_TAG, Vec::new()),
                     false => UnknownTags::default(),
                 },
             });

@@ -8,7 +8,7 @@ use protocol::messages::describe_quorum_response::{
     DescribeQuorumResponse, Listener, Node, PartitionData, ReplicaState, TopicData,
 };
 use protocol::wire::Request;
-use raft_runtime::{METADATA_TOPIC, ReplicaStatus, Status};
+use raft_runtime::{METADATA_TOPIC, QuorumStatus, ReplicaStatus};
 use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::Duration;
@@ -43,7 +43,7 @@ fn describe(
     context: &NodeContext,
     caller: &Caller,
     request: &DescribeQuorumRequest<'_>,
-    status: &Status,
+    status: &QuorumStatus,
 ) -> DescribeQuorumResponse<'static> {
     let has_directories = caller.version() >= DIRECTORY_IDS_MIN_VERSION;
     let state = |replica: &ReplicaStatus| ReplicaState {

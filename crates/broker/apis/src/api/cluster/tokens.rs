@@ -29,7 +29,7 @@ const NO_TIMESTAMP: i64 = -1;
 /// The first version whose responses include the token requester.
 const REQUESTER_MIN_VERSION: i16 = 3;
 
-fn check_auth_method(caller: &Caller) -> Result<(), ApiError> {
+fn check_token_request_allowed(caller: &Caller) -> Result<(), ApiError> {
     match caller.identity().auth_method {
         AuthenticationMethod::UserCredentials => Ok(()),
         AuthenticationMethod::None | AuthenticationMethod::Token => Err(ApiError::new(
@@ -46,7 +46,7 @@ pub(crate) fn create(broker: &Arc<Broker>, caller: &Caller, request: CreateDeleg
         None => requester,
     };
     let user = owner.to_string();
-    let checked = check_auth_method(caller).and_then(|()| match owner == requester {
+    let checked = check_token_request_allowed(caller).and_then(|()| match owner == requester {
         true => Ok(()),
         false => caller.check(Operation::CreateTokens, Resource { resource_type: ResourceType::User, name: &user }),
     });
@@ -68,7 +68,7 @@ pub(crate) fn create(broker: &Arc<Broker>, caller: &Caller, request: CreateDeleg
 }
 
 pub(crate) fn renew(broker: &Arc<Broker>, caller: &Caller, request: RenewDelegationTokenRequest<'_>) -> Reply {
-    match check_auth_method(caller) {
+    match check_token_request_allowed(caller) {
         Ok(()) => crate::api::reply_via_controller(&broker.context, caller, TIMEOUT_MS, request.into_owned()),
         Err(error) => caller.reply_now(&RenewDelegationTokenResponse {
             error_code: error.code.code(),
@@ -79,7 +79,7 @@ pub(crate) fn renew(broker: &Arc<Broker>, caller: &Caller, request: RenewDelegat
 }
 
 pub(crate) fn expire(broker: &Arc<Broker>, caller: &Caller, request: ExpireDelegationTokenRequest<'_>) -> Reply {
-    match check_auth_method(caller) {
+    match check_token_request_allowed(caller) {
         Ok(()) => crate::api::reply_via_controller(&broker.context, caller, TIMEOUT_MS, request.into_owned()),
         Err(error) => caller.reply_now(&ExpireDelegationTokenResponse {
             error_code: error.code.code(),
@@ -89,14 +89,14 @@ pub(crate) fn expire(broker: &Arc<Broker>, caller: &Caller, request: ExpireDeleg
     }
 }
 
-/// Lists the tokens that the caller owns, requested or may renew, and those that an ACL on the token or its owner
-/// allows it to describe.
+/// Lists the tokens that the caller may see. These are the tokens that the caller owns, has requested or may renew,
+/// plus any that an ACL on the token or on its owner allows the caller to describe.
 pub(crate) fn describe(broker: &Broker, caller: &Caller, request: &DescribeDelegationTokenRequest<'_>) -> Reply {
     let error_response = |error: &ApiError| {
         let error_code = error.code.code();
         caller.reply_now(&DescribeDelegationTokenResponse { error_code, ..DescribeDelegationTokenResponse::default() })
     };
-    if let Err(error) = check_auth_method(caller) {
+    if let Err(error) = check_token_request_allowed(caller) {
         return error_response(&error);
     }
     let Some(key) = &broker.authentication.token_key else {

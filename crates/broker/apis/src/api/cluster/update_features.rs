@@ -19,10 +19,11 @@ pub(crate) fn handle(context: &Arc<NodeContext>, caller: &Caller, request: Updat
     if !is_raised || request.validate_only || context.quorum.kraft_version() > 0 || !context.quorum.is_active() {
         return reply_via_controller(context, caller, TIMEOUT_MS, request);
     }
-    // `kraft.version` is not a controller record: the quorum itself writes its voter set to the log.
+    // The `kraft.version` level is not stored in a controller record. Instead, the quorum upgrades itself by writing
+    // its voter set to the log.
     let (context, caller) = (Arc::clone(context), caller.clone());
     Reply::Deferred(Box::pin(async move {
-        let outcome = match context.quorum.upgrade_to_dynamic().await {
+        let outcome = match context.quorum.upgrade_to_dynamic_quorum().await {
             Ok(()) => {
                 crate::api::forwarding::send_to_controller(&context, &caller, TIMEOUT_MS, caller.version(), &request)
                     .await

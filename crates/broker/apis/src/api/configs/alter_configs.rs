@@ -4,7 +4,7 @@
 use super::describe_configs::resource;
 use super::{acl_resource, connections, loggers};
 use crate::Broker;
-use crate::api::forward_remaining;
+use crate::api::forward_accepted_items;
 use crate::request::caller::Caller;
 use crate::request::change_logging;
 use authorizer::{Operation, Resource};
@@ -48,7 +48,7 @@ pub(crate) fn handle_legacy(broker: &Arc<Broker>, caller: &Caller, request: Alte
         is_allowed
     });
     let is_left = denied.is_empty() || !request.resources.is_empty();
-    forward_remaining(&broker.context, caller, TIMEOUT_MS, (request, is_left), |_, response| {
+    forward_accepted_items(&broker.context, caller, TIMEOUT_MS, (request, is_left), |_, response| {
         response.responses.extend(denied);
     })
 }
@@ -57,7 +57,7 @@ fn authorization_error(caller: &Caller, kind: i8, name: &str) -> Option<ApiError
     caller.check(Operation::AlterConfigs, acl_resource(kind, name)).err()
 }
 
-/// Checks that the caller may write to the dead-letter topic that it sets for a group.
+/// If the request sets a group's dead-letter topic, checks that the caller may write to that topic.
 fn check_dead_letter_topic<'a>(
     caller: &Caller,
     kind: i8,
@@ -79,7 +79,7 @@ pub(crate) fn handle_incremental(
     // position.
     let mut responses = Vec::new();
     request.resources.retain(|resource| {
-        let set = resource.configs.iter().filter(|config| config.config_operation == connections::SET);
+        let set = resource.configs.iter().filter(|config| config.config_operation == connections::OP_TYPE_SET);
         let set = set.filter_map(|config| Some((&*config.name, config.value.as_deref()?)));
         let error = authorization_error(caller, resource.resource_type, &resource.resource_name)
             .or_else(|| check_dead_letter_topic(caller, resource.resource_type, set).err())
@@ -93,7 +93,7 @@ pub(crate) fn handle_incremental(
     let validate_only = request.validate_only;
     responses.extend(loggers.iter().map(|resource| alter_loggers(broker, caller, resource, validate_only)));
     let is_left = responses.is_empty() || !request.resources.is_empty();
-    forward_remaining(&broker.context, caller, TIMEOUT_MS, (request, is_left), |_, response| {
+    forward_accepted_items(&broker.context, caller, TIMEOUT_MS, (request, is_left), |_, response| {
         response.responses.extend(responses);
     })
 }

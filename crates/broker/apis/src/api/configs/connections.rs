@@ -14,10 +14,10 @@ const CORDONED_LOG_DIRS_CONFIG: &str = "cordoned.log.dirs";
 /// The wildcard for all log directories.
 const ALL_LOG_DIRS: &str = "*";
 
-/// Operations of IncrementalAlterConfigs.
-pub(super) const SET: i8 = 0;
-const DELETE: i8 = 1;
-const APPEND: i8 = 2;
+/// The operation codes of IncrementalAlterConfigs.
+pub(super) const OP_TYPE_SET: i8 = 0;
+const OP_TYPE_DELETE: i8 = 1;
+const OP_TYPE_APPEND: i8 = 2;
 
 /// Validates a resource's new values, if the resource is this broker.
 pub(super) fn validate_broker_configs(
@@ -44,7 +44,7 @@ pub(super) fn validate_changes(broker: &Broker, resource: &AlterConfigsResource<
     if resource.resource_type != resource::BROKER || *resource.resource_name != broker.context.node_id.to_string() {
         return Ok(());
     }
-    let set = resource.configs.iter().filter(|config| [SET, APPEND].contains(&config.config_operation));
+    let set = resource.configs.iter().filter(|config| [OP_TYPE_SET, OP_TYPE_APPEND].contains(&config.config_operation));
     for config in set {
         check_cordoned(broker, &config.name, config.value.as_deref().unwrap_or_default())?;
     }
@@ -55,11 +55,11 @@ pub(super) fn validate_changes(broker: &Broker, resource: &AlterConfigsResource<
     for change in resource.configs.iter().filter(|config| is_security_config(&config.name)) {
         let (name, value) = (change.name.to_string(), change.value.as_deref().unwrap_or_default());
         match change.config_operation {
-            SET => drop(values.insert(name, value.to_owned())),
-            DELETE => drop(values.remove(&name)),
+            OP_TYPE_SET => drop(values.insert(name, value.to_owned())),
+            OP_TYPE_DELETE => drop(values.remove(&name)),
             operation => {
                 let now = values.get(&name).map(String::as_str).or_else(|| broker.context.config.value(&name));
-                let changed = append_or_subtract(now.unwrap_or_default(), value, operation == APPEND);
+                let changed = append_or_subtract(now.unwrap_or_default(), value, operation == OP_TYPE_APPEND);
                 values.insert(name, changed);
             }
         }

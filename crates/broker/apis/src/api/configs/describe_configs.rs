@@ -50,7 +50,7 @@ fn describe_resource_configs(
         return loggers::describe(context.node_id, &resource.resource_name, |logger| is_requested(resource, logger));
     }
     let entries = config_entries(context, resource)?.into_iter().filter(|entry| is_requested(resource, &entry.name));
-    Ok(entries.map(|entry| describe(request, entry)).collect())
+    Ok(entries.map(|entry| to_described_config(request, entry)).collect())
 }
 
 fn is_requested(resource: &DescribeConfigsResource<'_>, name: &str) -> bool {
@@ -93,7 +93,10 @@ fn config_entries(context: &NodeContext, resource: &DescribeConfigsResource<'_>)
     }
 }
 
-fn describe(request: &DescribeConfigsRequest<'_>, entry: ConfigEntry) -> DescribeConfigsResourceResult<'static> {
+fn to_described_config(
+    request: &DescribeConfigsRequest<'_>,
+    entry: ConfigEntry,
+) -> DescribeConfigsResourceResult<'static> {
     let documentation = config::documentation(&entry.name).filter(|_| request.include_documentation);
     let synonyms = if request.include_synonyms { entry.synonyms } else { Vec::new() };
     DescribeConfigsResourceResult {

@@ -12,8 +12,8 @@ const DYNAMIC_BROKER_LOGGER_CONFIG: i8 = 6;
 /// The levels that a client may set. The logging library has further levels that Kafka's tools do not know.
 const VALID_LOG_LEVELS: [&str; 6] = ["DEBUG", "ERROR", "FATAL", "INFO", "TRACE", "WARN"];
 /// The config operations allowed on a logger.
-const SET: i8 = 0;
-const DELETE: i8 = 1;
+const OP_TYPE_SET: i8 = 0;
+const OP_TYPE_DELETE: i8 = 1;
 
 /// Returns every logger that matches `is_requested`, with its level.
 pub(crate) fn describe(
@@ -63,16 +63,20 @@ fn apply_level_change(levels: &mut LogLevels, config: &AlterableConfig<'_>) -> R
     let invalid = |reason: String| ApiError::new(ErrorCode::InvalidConfig, reason);
     let logger = &*config.name;
     match (config.config_operation, config.value.as_deref()) {
-        (SET, None) => Err(invalid_request(format!("no log level given for logger {}", telemetry::sanitize(logger)))),
-        (SET, Some(level)) if VALID_LOG_LEVELS.contains(&level) => {
+        (OP_TYPE_SET, None) => {
+            Err(invalid_request(format!("no log level given for logger {}", telemetry::truncate_and_escape(logger))))
+        }
+        (OP_TYPE_SET, Some(level)) if VALID_LOG_LEVELS.contains(&level) => {
             levels.set(logger, level).map_err(|error| invalid(error.into()))
         }
-        (SET, Some(level)) => {
-            let level = telemetry::sanitize(level);
+        (OP_TYPE_SET, Some(level)) => {
+            let level = telemetry::truncate_and_escape(level);
             Err(invalid(format!("invalid log level `{level}`; valid levels are {}", VALID_LOG_LEVELS.join(", "))))
         }
-        (DELETE, _) if logger == ROOT_LOGGER => levels.unset(logger).map_err(|error| invalid_request(error.into())),
-        (DELETE, _) => levels.unset(logger).map_err(|error| invalid(error.into())),
+        (OP_TYPE_DELETE, _) if logger == ROOT_LOGGER => {
+            levels.unset(logger).map_err(|error| invalid_request(error.into()))
+        }
+        (OP_TYPE_DELETE, _) => levels.unset(logger).map_err(|error| invalid(error.into())),
         (operation, _) => {
             Err(invalid_request(format!("operation {operation} is not supported for loggers; use SET or DELETE")))
         }
@@ -85,7 +89,7 @@ fn check_node(node: NodeId, name: &str) -> Result<(), ApiError> {
     }
     let reason = format!(
         "this is broker {node}; send the request for the loggers of broker `{}` to that broker",
-        telemetry::sanitize(name)
+        telemetry::truncate_and_escape(name)
     );
     Err(ApiError::new(ErrorCode::InvalidRequest, reason))
 }

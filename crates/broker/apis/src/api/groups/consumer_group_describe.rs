@@ -5,7 +5,7 @@ use super::describe::{DescribeParams, describe};
 use crate::request::caller::Caller;
 use coordinator_runtime::Coordinators;
 use network::Reply;
-use protocol::extension::REBALANCE_HISTORY_TAG;
+use protocol::custom_tagged_fields::REBALANCE_HISTORY_TAG;
 use protocol::messages::consumer_group_describe_request::ConsumerGroupDescribeRequest;
 use protocol::messages::consumer_group_describe_response::{ConsumerGroupDescribeResponse, DescribedGroup};
 use std::sync::Arc;

@@ -6,9 +6,9 @@ use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
 use coordinator_core::Effects;
 use coordinator_runtime::{Coordinators, lag};
-use group_coordinator::{Groups, RequestContext};
+use group_coordinator::{GroupShardState, RequestContext};
 use network::Reply;
-use protocol::extension::GROUP_LAG;
+use protocol::custom_tagged_fields::GROUP_LAG;
 use protocol::messages as m;
 use protocol::wire::{Response, UnknownTags};
 use std::borrow::Cow;
@@ -22,29 +22,29 @@ const UNAUTHORIZED_TOPICS_MESSAGE: &str =
 /// A generated `DescribedGroup` message type.
 pub(crate) trait DescribedGroupEntry: Sized + 'static {
     /// Returns an error entry for a group.
-    fn failed(id: &str, code: ErrorCode) -> Self;
+    fn error_entry(id: &str, code: ErrorCode) -> Self;
     /// Returns an error entry that reveals nothing about the group's topics.
     fn redacted(&self) -> Self;
     /// Returns the group ID, unless the entry is an error.
-    fn found_group_id(&self) -> Option<&str>;
+    fn group_id_if_found(&self) -> Option<&str>;
     fn set_operations(&mut self, operations: i32);
     /// Returns the entry's tagged fields.
-    fn tags(&mut self) -> &mut UnknownTags;
+    fn tagged_fields_mut(&mut self) -> &mut UnknownTags;
 }
 
 macro_rules! described {
     ($($module:ident),*) => {$(
         impl DescribedGroupEntry for m::$module::DescribedGroup<'static> {
-            fn failed(id: &str, code: ErrorCode) -> Self {
+            fn error_entry(id: &str, code: ErrorCode) -> Self {
                 Self { group_id: Cow::Owned(id.to_owned()), error_code: code.code(), ..Self::default() }
             }
 
             fn redacted(&self) -> Self {
                 let error_message = Some(Cow::Borrowed(UNAUTHORIZED_TOPICS_MESSAGE));
-                Self { error_message, ..Self::failed(&self.group_id, ErrorCode::TopicAuthorizationFailed) }
+                Self { error_message, ..Self::error_entry(&self.group_id, ErrorCode::TopicAuthorizationFailed) }
             }
 
-            fn found_group_id(&self) -> Option<&str> {
+            fn group_id_if_found(&self) -> Option<&str> {
                 (self.error_code == ErrorCode::None.code()).then_some(&*self.group_id)
             }
 
@@ -52,7 +52,7 @@ macro_rules! described {
                 self.authorized_operations = authorized_operations;
             }
 
-            fn tags(&mut self) -> &mut UnknownTags {
+            fn tagged_fields_mut(&mut self) -> &mut UnknownTags {
                 &mut self.unknown_tags
             }
         }
@@ -76,7 +76,7 @@ pub(crate) fn describe<G: DescribedGroupEntry, R: Response + 'static>(
     coordinators: &Arc<Coordinators>,
     caller: &Caller,
     params: &DescribeParams<'_>,
-    decide: impl Fn(&mut Groups, RequestContext<'_>, &[&str], &mut Effects<Groups>),
+    decide: impl Fn(&mut GroupShardState, RequestContext<'_>, &[&str], &mut Effects<GroupShardState>),
     parts: fn(group_coordinator::Reply) -> Option<Vec<G>>,
     topics: fn(&G) -> Vec<&str>,
     respond: fn(Vec<G>) -> R,
@@ -84,8 +84,8 @@ pub(crate) fn describe<G: DescribedGroupEntry, R: Response + 'static>(
     let (allowed, denied) = split_by_authorization(caller, Operation::Describe, params.ids.iter().map(AsRef::as_ref));
     let (named, nameless): (Vec<&str>, Vec<&str>) = allowed.into_iter().partition(|id| !id.is_empty());
     let nameless = nameless.into_iter().map(|id| (id, ErrorCode::InvalidGroupId));
-    let mut groups: Vec<G> = nameless.chain(denied).map(|(id, code)| G::failed(id, code)).collect();
-    let described = run_on_shards(coordinators, caller, named.into_iter(), decide, parts, G::failed);
+    let mut groups: Vec<G> = nameless.chain(denied).map(|(id, code)| G::error_entry(id, code)).collect();
+    let described = run_on_shards(coordinators, caller, named.into_iter(), decide, parts, G::error_entry);
     let (coordinators, caller, with_operations) = (Arc::clone(coordinators), caller.clone(), params.include_operations);
     let lag = params.tags.get(GROUP_LAG).map(<[u8]>::to_vec);
     Reply::Deferred(Box::pin(async move {
@@ -94,18 +94,19 @@ pub(crate) fn describe<G: DescribedGroupEntry, R: Response + 'static>(
             if topics(&group).into_iter().all(may_know) { group } else { group.redacted() }
         }));
         for group in groups.iter_mut().filter(|_| with_operations) {
-            if let Some(operations) = group.found_group_id().map(|id| caller.authorized_operations(Resource::group(id)))
+            if let Some(operations) =
+                group.group_id_if_found().map(|id| caller.authorized_operations(Resource::group(id)))
             {
                 group.set_operations(operations);
             }
         }
         if let Some(options) = lag {
             for group in &mut groups {
-                let Some(id) = group.found_group_id().map(str::to_owned) else { continue };
+                let Some(id) = group.group_id_if_found().map(str::to_owned) else { continue };
                 if let Some(report) =
                     lag::encode_current_lag(&coordinators, &|topic| caller.can_describe(topic), &id, &options).await
                 {
-                    group.tags().push(GROUP_LAG, report);
+                    group.tagged_fields_mut().push(GROUP_LAG, report);
                 }
             }
         }

@@ -5,7 +5,7 @@ use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
 use coordinator_runtime::{Coordinators, lag};
 use network::Reply;
-use protocol::extension::{GROUP_LAG, REBALANCE_HISTORY_TAG};
+use protocol::custom_tagged_fields::{GROUP_LAG, REBALANCE_HISTORY_TAG};
 use protocol::messages::describe_groups_request::DescribeGroupsRequest;
 use protocol::messages::describe_groups_response::{DescribeGroupsResponse, DescribedGroup};
 use std::borrow::Cow;
@@ -38,8 +38,8 @@ pub(crate) fn handle(coordinators: &Arc<Coordinators>, caller: &Caller, request:
                 group.authorized_operations = caller.authorized_operations(Resource::group(&group.group_id))
             });
         }
-        // In older response versions, a group that does not exist or is not a classic group is reported with the state
-        // Dead instead of an error.
+        // For a group that does not exist or is not a classic group, older response versions report the state Dead
+        // instead of an error.
         let found = groups.iter_mut().filter(|group| group.error_code == 0 && group.group_state != "Dead");
         for (group, options) in found.zip(std::iter::repeat(lag.as_deref())) {
             let Some(options) = options else { break };

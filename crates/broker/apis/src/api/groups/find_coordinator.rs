@@ -6,9 +6,9 @@ use crate::request::caller::Caller;
 use crate::request::liveness::{has_other_brokers, reply_after_probes};
 use authorizer::{Operation, Resource};
 use coordinator_runtime::coordinators::{
-    GroupCoordinator, HostedStateMachine, ShareCoordinator, TransactionCoordinator,
+    CoordinatorStateMachine, GroupCoordinator, ShareCoordinator, TransactionCoordinator,
 };
-use group_coordinator::Groups;
+use group_coordinator::GroupShardState;
 use metadata::MetadataImage;
 use network::Reply;
 use node_context::{CREATE_TOPICS_VERSION, NodeEndpoint};
@@ -18,10 +18,10 @@ use protocol::messages::find_coordinator_response::{Coordinator, FindCoordinator
 use share_coordinator::ShareStates;
 use std::borrow::Cow;
 use std::sync::Arc;
-use txn_coordinator::Transactions;
+use txn_coordinator::TransactionShardState;
 use types::{ApiError, ErrorCode};
 
-/// Key types of the request.
+/// The coordinator key types in a FindCoordinator request.
 const KEY_TYPE_GROUP: i8 = 0;
 const KEY_TYPE_TRANSACTION: i8 = 1;
 const KEY_TYPE_SHARE: i8 = 2;
@@ -46,8 +46,8 @@ impl CoordinatorType {
     /// Returns the internal topic that stores the coordinator's state.
     fn topic(self) -> &'static str {
         match self {
-            CoordinatorType::Groups => Groups::TOPIC,
-            CoordinatorType::Transactions => Transactions::TOPIC,
+            CoordinatorType::Groups => GroupShardState::TOPIC,
+            CoordinatorType::Transactions => TransactionShardState::TOPIC,
             CoordinatorType::Share => ShareStates::TOPIC,
         }
     }
@@ -103,7 +103,7 @@ fn build_reply(broker: &Arc<Broker>, caller: &Caller, request: &FindCoordinatorR
         Ok(kind) => kind,
         Err(reason) => {
             let found = keys.into_iter().map(|key| (key, Err(ApiError::new(ErrorCode::InvalidRequest, reason))));
-            return caller.reply_now(&response(caller.version(), found.collect()));
+            return caller.reply_now(&build_response(caller.version(), found.collect()));
         }
     };
     let listener = caller.listener().to_owned();
@@ -122,7 +122,7 @@ fn build_reply(broker: &Arc<Broker>, caller: &Caller, request: &FindCoordinatorR
     });
     if allowed.is_empty() || broker.context.image().topics().by_name(kind.topic()).is_some() {
         denied.extend(find_coordinator_node(broker, kind, &listener, allowed, None));
-        return caller.reply_now(&response(caller.version(), denied));
+        return caller.reply_now(&build_response(caller.version(), denied));
     }
     let (broker, caller) = (Arc::clone(broker), caller.clone());
     Reply::Deferred(Box::pin(async move {
@@ -131,7 +131,7 @@ fn build_reply(broker: &Arc<Broker>, caller: &Caller, request: &FindCoordinatorR
             tracing::warn!(%error, "failed to create {}; its coordinators are unavailable", kind.topic());
         }
         denied.extend(find_coordinator_node(&broker, kind, &listener, allowed, failed.as_ref()));
-        caller.encode_delayed(&response(caller.version(), denied))
+        caller.encode_delayed(&build_response(caller.version(), denied))
     }))
 }
 
@@ -161,7 +161,7 @@ fn find_coordinator_node(
         let leader = partition.map(|partition| partition.leader);
         let endpoints = broker.context.endpoints(&image, listener, false);
         let found = endpoints.into_iter().find(|endpoint| Some(endpoint.node) == leader);
-        found.ok_or_else(|| unavailable("the coordinator partition has no leader reachable on this listener"))
+        found.ok_or_else(|| unavailable("the coordinator's partition has no leader that is reachable on this listener"))
     };
     keys.into_iter()
         .map(|key| {
@@ -226,7 +226,7 @@ async fn create_topic(broker: &Arc<Broker>, kind: CoordinatorType, caller: &Call
     // order to find its coordinator.
     let response = crate::api::forwarding::send_to_controller(
         &broker.context,
-        &caller.as_internal(),
+        &caller.with_node_privileges(),
         CREATE_TIMEOUT_MS,
         CREATE_TOPICS_VERSION,
         &request,
@@ -243,7 +243,7 @@ async fn create_topic(broker: &Arc<Broker>, kind: CoordinatorType, caller: &Call
     }
 }
 
-fn response(version: i16, found: Vec<(String, CoordinatorResult)>) -> FindCoordinatorResponse<'static> {
+fn build_response(version: i16, found: Vec<(String, CoordinatorResult)>) -> FindCoordinatorResponse<'static> {
     let coordinators = found.into_iter().map(|(key, found)| match found {
         Ok(endpoint) => Coordinator {
             key: Cow::Owned(key),

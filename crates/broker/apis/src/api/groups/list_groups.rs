@@ -1,12 +1,12 @@
 //! ListGroups (KIP-518, KIP-848): the groups of every shard of this node.
 
-use super::await_submitted;
+use super::await_submitted_reply;
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
 use coordinator_runtime::{Coordinators, lag};
-use group_coordinator::Filter;
+use group_coordinator::ListGroupsFilter;
 use network::Reply;
-use protocol::extension::GROUP_LAG;
+use protocol::custom_tagged_fields::GROUP_LAG;
 use protocol::messages::list_groups_request::ListGroupsRequest;
 use protocol::messages::list_groups_response::ListGroupsResponse;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ pub(crate) fn handle(coordinators: &Arc<Coordinators>, caller: &Caller, request:
     let lower = |names: &[std::borrow::Cow<'_, str>]| {
         names.iter().map(|name| name.trim().to_ascii_lowercase()).collect::<Vec<_>>()
     };
-    let filter = Filter { states: lower(&request.states_filter), types: lower(&request.types_filter) };
+    let filter = ListGroupsFilter { states: lower(&request.states_filter), types: lower(&request.types_filter) };
     let replies: Vec<_> = coordinators
         .groups
         .shard_indexes()
@@ -32,7 +32,7 @@ pub(crate) fn handle(coordinators: &Arc<Coordinators>, caller: &Caller, request:
     Reply::Deferred(Box::pin(async move {
         let mut response = ListGroupsResponse::default();
         for reply in replies {
-            match await_submitted(reply).await {
+            match await_submitted_reply(reply).await {
                 Ok(group_coordinator::Reply::List(groups)) => response.groups.extend(groups),
                 Ok(_) => response.error_code = ErrorCode::UnknownServerError.code(),
                 // This shard has moved to another broker, which now lists its groups.

@@ -2,14 +2,14 @@
 //! Consumers request stable offsets before they start reading. The coordinator answers such a request only after
 //! confirming that no other broker has taken over as coordinator.
 
-use super::{ShardResult, await_submitted, unexpected_reply_error};
+use super::{ShardResult, await_submitted_reply, unexpected_reply_error};
 use crate::request::caller::Caller;
 use crate::request::leadership_check;
 use crate::request::leadership_check::LeaderEpochSnapshot;
 use authorizer::{Operation, Resource};
 use coordinator_runtime::Coordinators;
-use coordinator_runtime::coordinators::{GroupCoordinator, HostedStateMachine, ReplyReceiver};
-use group_coordinator::Groups;
+use coordinator_runtime::coordinators::{CoordinatorStateMachine, GroupCoordinator, ReplyReceiver};
+use group_coordinator::GroupShardState;
 use metadata::MetadataImage;
 use network::Reply;
 use protocol::messages::offset_fetch_request::{OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchRequestTopics};
@@ -31,12 +31,12 @@ const TOP_LEVEL_ERROR_MIN_VERSION: i16 = 2;
 /// One requested group.
 struct PendingGroupFetch {
     group_id: String,
-    /// The requested topics and partitions. Response versions without a top-level error code report a group error on
-    /// each of these partitions.
+    /// The requested topics and partitions. If the response version has no top-level error code, an error for the group
+    /// is reported on each of these partitions instead.
     topics: Vec<OffsetFetchResponseTopics<'static>>,
     /// The results for unknown topic IDs and for topics that the caller may not describe.
     unknown: Vec<OffsetFetchResponseTopics<'static>>,
-    reply: Result<ReplyReceiver<Groups>, ApiError>,
+    reply: Result<ReplyReceiver<GroupShardState>, ApiError>,
     /// The leader epoch of the offsets partition. If set, this node must confirm that it is still the leader in that
     /// epoch before responding.
     leadership: Option<LeaderEpochSnapshot>,
@@ -55,10 +55,12 @@ pub(crate) fn handle(coordinators: &Arc<Coordinators>, caller: &Caller, request:
             leadership_check::confirm_leadership(&coordinators.replica_manager, caller.timers(), claimed).await;
         let mut groups = Vec::with_capacity(requested.len());
         for PendingGroupFetch { group_id, topics, unknown, reply, leadership } in requested {
-            let mut outcome = await_submitted(reply).await;
+            let mut outcome = await_submitted_reply(reply).await;
             if leadership.is_some_and(|claimed| !confirmed.contains(&claimed)) {
-                outcome =
-                    Err(ApiError::new(ErrorCode::NotCoordinator, "this node may no longer be the group coordinator"));
+                outcome = Err(ApiError::new(
+                    ErrorCode::NotCoordinator,
+                    "this node could not confirm that it is still the group coordinator",
+                ));
             }
             let fetches_all = topics.is_empty() && unknown.is_empty();
             let mut group = group_response(&coordinators.context.image(), version, group_id, topics, unknown, outcome);
@@ -67,7 +69,7 @@ pub(crate) fn handle(coordinators: &Arc<Coordinators>, caller: &Caller, request:
             }
             groups.push(group);
         }
-        caller.encode_delayed(&response(version, groups))
+        caller.encode_delayed(&build_response(version, groups))
     }))
 }
 
@@ -124,7 +126,7 @@ fn submit_fetch(
     let allowed = caller.check(Operation::Describe, Resource::group(&group_id));
     let shard = allowed.and_then(|()| GroupCoordinator::partition_for(&image, &group_id));
     let leadership = match shard {
-        Ok(index) if require_stable => LeaderEpochSnapshot::from_image(&image, Groups::TOPIC, index),
+        Ok(index) if require_stable => LeaderEpochSnapshot::from_image(&image, GroupShardState::TOPIC, index),
         _ => None,
     };
     let reply = shard.and_then(|index| {
@@ -200,7 +202,7 @@ fn group_error_response(
     }
 }
 
-fn response(version: i16, mut groups: Vec<OffsetFetchResponseGroup<'static>>) -> OffsetFetchResponse<'static> {
+fn build_response(version: i16, mut groups: Vec<OffsetFetchResponseGroup<'static>>) -> OffsetFetchResponse<'static> {
     if version >= BATCHED_MIN_VERSION {
         return OffsetFetchResponse { groups, ..OffsetFetchResponse::default() };
     }

@@ -6,7 +6,7 @@ use crate::request::caller::Caller;
 use coordinator_runtime::Coordinators;
 use group_coordinator::streams::DescribeOptions;
 use network::Reply;
-use protocol::extension::REBALANCE_HISTORY_TAG;
+use protocol::custom_tagged_fields::REBALANCE_HISTORY_TAG;
 use protocol::messages::streams_group_describe_request::StreamsGroupDescribeRequest;
 use protocol::messages::streams_group_describe_response::{DescribedGroup, StreamsGroupDescribeResponse};
 use std::sync::Arc;
@@ -21,7 +21,7 @@ pub(crate) fn handle(
     }
     let options = DescribeOptions {
         topology_description: request.include_topology_description,
-        with_history: request.unknown_tags.get(REBALANCE_HISTORY_TAG).is_some(),
+        include_rebalance_history: request.unknown_tags.get(REBALANCE_HISTORY_TAG).is_some(),
     };
     describe(
         coordinators,

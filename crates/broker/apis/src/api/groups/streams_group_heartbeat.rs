@@ -1,13 +1,13 @@
 //! StreamsGroupHeartbeat (KIP-1071). An application's missing internal topics are created here, on behalf of the
 //! requesting member.
 
-use super::{await_submitted, streams_protocol, unexpected_reply_error};
+use super::{await_submitted_reply, streams_protocol, unexpected_reply_error};
 use crate::api::topics::create_topics::authorize_create;
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
 use coordinator_runtime::Coordinators;
 use coordinator_runtime::coordinators::GroupCoordinator;
-use group_coordinator::streams::Heartbeat;
+use group_coordinator::streams::StreamsHeartbeatResult;
 use network::Reply;
 use node_context::CREATE_TOPICS_VERSION;
 use protocol::messages::create_topics_request::{CreatableTopic, CreateTopicsRequest};
@@ -42,12 +42,12 @@ pub(crate) fn handle(
         });
     let (coordinators, caller) = (Arc::clone(coordinators), caller.clone());
     Reply::Deferred(Box::pin(async move {
-        let response = match await_submitted(submitted).await {
+        let response = match await_submitted_reply(submitted).await {
             Ok(group_coordinator::Reply::StreamsHeartbeat(heartbeat)) if heartbeat.topics_to_create.is_empty() => {
                 heartbeat.response
             }
             Ok(group_coordinator::Reply::StreamsHeartbeat(heartbeat)) => {
-                respond_after_creating(&coordinators, &caller, *heartbeat).await
+                create_topics_and_respond(&coordinators, &caller, *heartbeat).await
             }
             Ok(_) => StreamsGroupHeartbeatResponse::from_error(&unexpected_reply_error()),
             Err(error) => StreamsGroupHeartbeatResponse::from_error(&error),
@@ -71,12 +71,12 @@ fn authorize(caller: &Caller, request: &StreamsGroupHeartbeatRequest<'_>) -> Res
 /// Creates the application's missing internal topics and then responds, so that the member's next heartbeat can return
 /// its tasks. If creation fails, the response includes the reason, because the application has no other way to learn
 /// it.
-async fn respond_after_creating(
+async fn create_topics_and_respond(
     coordinators: &Arc<Coordinators>,
     caller: &Caller,
-    heartbeat: Heartbeat,
+    heartbeat: StreamsHeartbeatResult,
 ) -> StreamsGroupHeartbeatResponse<'static> {
-    let Heartbeat { mut response, topics_to_create } = heartbeat;
+    let StreamsHeartbeatResult { mut response, topics_to_create } = heartbeat;
     let (topics_to_create, denied): (Vec<_>, Vec<_>) =
         topics_to_create.into_iter().partition(|topic| authorize_create(caller, &topic.name).is_ok());
     let denied: Vec<&str> = denied.iter().map(|topic| &*topic.name).collect();

@@ -1,14 +1,14 @@
 //! TxnOffsetCommit (KIP-98, KIP-447, KIP-890): offsets that take effect when a transaction commits.
 
 use super::offset_commit::{filter_valid_topics, merge_by_topic, with_error_code};
-use super::{await_submitted, unexpected_reply_error};
+use super::{await_submitted_reply, unexpected_reply_error};
 use crate::api::transactions::add_or_verify::{TxnPartitionsToAdd, add_or_verify_partitions};
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
 use coordinator_core::ProducerIdAndEpoch;
 use coordinator_runtime::Coordinators;
-use coordinator_runtime::coordinators::{GroupCoordinator, HostedStateMachine, is_transient_error};
-use group_coordinator::Groups;
+use coordinator_runtime::coordinators::{CoordinatorStateMachine, GroupCoordinator, is_transient_error};
+use group_coordinator::GroupShardState;
 use network::Reply;
 use protocol::messages::offset_commit_request::{
     OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
@@ -24,9 +24,9 @@ use types::{ApiError, ErrorCode, ProducerEpoch, ProducerId};
 /// The first version that identifies topics by ID.
 const TOPIC_IDS_MIN_VERSION: i16 = 6;
 /// The first version in which the coordinator adds the group's offsets partition to the transaction.
-const IMPLICIT_ADD_MIN_VERSION: i16 = 5;
+const TRANSACTION_V2_MIN_VERSION: i16 = 5;
 /// The first version whose clients understand TRANSACTION_ABORTABLE.
-const ABORTABLE_MIN_VERSION: i16 = 4;
+const ABORTABLE_ERROR_MIN_VERSION: i16 = 4;
 
 pub(crate) fn handle(coordinators: &Arc<Coordinators>, caller: &Caller, request: TxnOffsetCommitRequest<'_>) -> Reply {
     let authorized = caller
@@ -58,7 +58,7 @@ pub(crate) fn handle(coordinators: &Arc<Coordinators>, caller: &Caller, request:
                 Err(error) => error_topics(error_for_version(error.code, caller.version())),
             });
         }
-        caller.encode_delayed(&response(merge_by_topic(topics)))
+        caller.encode_delayed(&build_response(merge_by_topic(topics)))
     }))
 }
 
@@ -74,11 +74,11 @@ async fn verify_and_commit_offsets(
         ErrorCode::InvalidProducerEpoch => error,
         _ => ApiError::new(ErrorCode::NotCoordinator, error.message),
     };
-    let partition = coordinators.replica_manager.partition_by_name(Groups::TOPIC, index).map_err(moved)?;
-    let should_add = caller.version() >= IMPLICIT_ADD_MIN_VERSION;
+    let partition = coordinators.replica_manager.partition_by_name(GroupShardState::TOPIC, index).map_err(moved)?;
+    let should_add = caller.version() >= TRANSACTION_V2_MIN_VERSION;
     let new = partition.new_transaction(producer, should_add).map_err(moved)?;
     if new.is_some() {
-        let partitions = vec![(Groups::TOPIC.into(), index)];
+        let partitions = vec![(GroupShardState::TOPIC.into(), index)];
         let joining = TxnPartitionsToAdd { id, producer, partitions, should_add };
         let code = add_or_verify_partitions(coordinators, &joining).await.first().copied().unwrap_or(ErrorCode::None);
         if code != ErrorCode::None {
@@ -88,7 +88,7 @@ async fn verify_and_commit_offsets(
             ));
         }
     }
-    let reply = coordinators.groups.submit_if(
+    let reply = coordinators.groups.check_and_submit(
         index,
         |partition| partition.accept_verified_txn(producer, new),
         |groups, now, ticket, effects, ()| {
@@ -96,7 +96,7 @@ async fn verify_and_commit_offsets(
         },
         None,
     );
-    await_submitted(reply).await
+    await_submitted_reply(reply).await
 }
 
 /// Maps an error to one that a client of this version understands. A transient error must map to one that the client
@@ -104,8 +104,10 @@ async fn verify_and_commit_offsets(
 fn error_for_version(code: ErrorCode, version: i16) -> ErrorCode {
     match code {
         ErrorCode::ProducerFenced => ErrorCode::InvalidProducerEpoch,
-        ErrorCode::TransactionAbortable if version < ABORTABLE_MIN_VERSION => ErrorCode::InvalidTxnState,
-        ErrorCode::ConcurrentTransactions if version < IMPLICIT_ADD_MIN_VERSION => ErrorCode::CoordinatorLoadInProgress,
+        ErrorCode::TransactionAbortable if version < ABORTABLE_ERROR_MIN_VERSION => ErrorCode::InvalidTxnState,
+        ErrorCode::ConcurrentTransactions if version < TRANSACTION_V2_MIN_VERSION => {
+            ErrorCode::CoordinatorLoadInProgress
+        }
         ErrorCode::NotCoordinator => code,
         code if is_transient_error(code) => ErrorCode::CoordinatorLoadInProgress,
         code => code,
@@ -140,7 +142,7 @@ fn to_offset_commit_topic(topic: TxnOffsetCommitRequestTopic<'_>) -> OffsetCommi
     }
 }
 
-fn response(topics: Vec<OffsetCommitResponseTopic<'static>>) -> TxnOffsetCommitResponse<'static> {
+fn build_response(topics: Vec<OffsetCommitResponseTopic<'static>>) -> TxnOffsetCommitResponse<'static> {
     let topics = topics.into_iter().map(|topic| {
         let partitions = topic.partitions.into_iter().map(|partition| TxnOffsetCommitResponsePartition {
             partition_index: partition.partition_index,

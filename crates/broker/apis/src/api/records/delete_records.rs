@@ -8,7 +8,7 @@ use crate::request::change_logging;
 use authorizer::{Operation, Resource};
 use network::{Reply, TimerPool};
 use partition::ReplicaManager;
-use partition::partition::{Partition, Signal};
+use partition::partition::{Partition, WakeupSignal};
 use protocol::messages::delete_records_request::{DeleteRecordsRequest, DeleteRecordsTopic};
 use protocol::messages::delete_records_response::{
     DeleteRecordsPartitionResult, DeleteRecordsResponse, DeleteRecordsTopicResult,
@@ -34,7 +34,7 @@ struct PendingDeletion {
 pub(crate) fn handle(manager: &Arc<ReplicaManager>, caller: &Caller, request: DeleteRecordsRequest<'_>) -> Reply {
     let (manager, caller, request) = (Arc::clone(manager), caller.clone(), request.into_owned());
     Reply::Deferred(Box::pin(async move {
-        let mut commits = awaited_commits(&manager, &request);
+        let mut commits = collect_awaited_commits(&manager, &request);
         if !commits.is_empty() {
             commits.wait(&manager, caller.timers()).await;
         }
@@ -50,7 +50,7 @@ pub(crate) fn handle(manager: &Arc<ReplicaManager>, caller: &Caller, request: De
 
 /// Returns the partitions whose high watermark must advance before the deletion can proceed. A client must be able to
 /// delete any acknowledged record, but a record can be acknowledged before it is committed.
-fn awaited_commits(manager: &ReplicaManager, request: &DeleteRecordsRequest<'_>) -> AwaitedCommits {
+fn collect_awaited_commits(manager: &ReplicaManager, request: &DeleteRecordsRequest<'_>) -> AwaitedCommits {
     let mut commits = AwaitedCommits::default();
     let all = request.topics.iter().flat_map(|topic| topic.partitions.iter().map(move |one| (&topic.name, one)));
     for (topic, one) in all {
@@ -127,7 +127,7 @@ async fn await_start_offsets(
     time: Duration,
 ) -> Vec<String> {
     let codes = flush_start_offsets(manager, &pending).await;
-    let signal = Arc::new(Signal::default());
+    let signal = Arc::new(WakeupSignal::default());
     let _in_time = timers.timeout(time, await_low_watermarks(&pending, &signal)).await;
     let mut deleted = Vec::new();
     for (PendingDeletion { partition, start, topic, index }, code) in pending.into_iter().zip(codes) {
@@ -179,7 +179,7 @@ async fn flush_start_offsets(manager: &ReplicaManager, pending: &[PendingDeletio
 
 /// Waits until all in-sync replicas have reached the new log start offsets, for the partitions that this node still
 /// leads.
-async fn await_low_watermarks(pending: &[PendingDeletion], signal: &Arc<Signal>) {
+async fn await_low_watermarks(pending: &[PendingDeletion], signal: &Arc<WakeupSignal>) {
     let is_behind = |one: &PendingDeletion| one.partition.wait_deleted(one.start, signal) == Ok(None);
     while pending.iter().filter(|one| is_behind(one)).count() > 0 {
         signal.notified().await;

@@ -7,12 +7,12 @@ use crate::Broker;
 use crate::request::awaited_commits::COMMIT_WAIT_MS_MAX;
 use crate::request::caller::Caller;
 use network::{Reply, TimerPool};
-use partition::partition::{Partition, PartitionEvent, ReadOutcome, ReadRequest, Signal};
+use partition::partition::{Partition, PartitionEvent, ReadOutcome, ReadRequest, WakeupSignal};
 use protocol::messages::fetch_request::FetchRequest;
 use replica_fetcher::ReplicationRole;
 use replication::SessionTopic;
 use std::sync::Arc;
-use types::{ApiError, Monotonic, NodeId, Offset};
+use types::{ApiError, MonotonicTime, NodeId, Offset};
 
 mod followers;
 mod plan;
@@ -36,7 +36,7 @@ pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: &FetchReque
     };
     let is_nudge = plan.is_replica && plan.kind.session_id().is_none() && plan.targets.is_empty();
     if let Some(follower) = plan.follower.filter(|_| is_nudge) {
-        followers::complete_delayed(broker, follower.node);
+        followers::complete_delayed_fetches(broker, follower.node);
     }
     let attempt = FetchAttempt::run(broker, &plan);
     if attempt.can_complete(&plan) && !attempt.is_tiered {
@@ -47,9 +47,9 @@ pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: &FetchReque
     }
     let deadline = broker.context.clock.monotonic().plus_millis(i64::from(plan.max_wait_ms));
     let (broker, caller) = (Arc::clone(broker), caller.clone());
-    let signal = Arc::new(Signal::default());
-    // Register the delayed fetch now, before the future is first polled. The follower's very next request may be an
-    // empty Fetch that asks to complete this fetch early (a "nudge", see `followers`).
+    let signal = Arc::new(WakeupSignal::default());
+    // Register the delayed fetch now, before the future is first polled, because the follower may immediately send an
+    // empty Fetch that asks to complete this one early. See `followers`.
     let listed = followers::register_delayed_fetch(&broker, &plan, &signal);
     Reply::Deferred(Box::pin(async move {
         let _listed = listed;
@@ -92,10 +92,11 @@ impl FetchAttempt {
                     attempt.has_unsynced_records |= read.has_unsynced_records;
                     attempt.is_tiered |= read.is_tiered;
                 }
-                // As in Kafka, an unknown topic does not complete a consumer's fetch early. The fetch wait is the
-                // consumer's only backoff, so it would otherwise poll a deleted topic in a tight loop.
-                // A follower's fetch does complete early, because followers have their own backoff. A follower is
-                // usually fetching a new topic that this node is about to learn of.
+                // As in Kafka, an unknown topic does not complete a consumer's fetch early. Consumers have no backoff
+                // other than the fetch wait, so they would poll a deleted topic in a tight loop.
+                //
+                // A follower's fetch does complete early, because followers have their own backoff. In that case, the
+                // unknown topic is usually a new one that has not reached this node's metadata yet.
                 Err(_) => attempt.must_respond_now |= !target.is_unknown() || plan.follower.is_some(),
             }
             attempt.outcomes.push(outcome);
@@ -104,10 +105,10 @@ impl FetchAttempt {
     }
 
     fn can_complete(&self, plan: &FetchPlan) -> bool {
-        // If every requested topic is unknown, respond immediately only the first time that the session requests these
-        // partitions. Kafka responds immediately every time, which makes a Java consumer retry hundreds of times per
-        // second.
-        let is_unknown = !plan.has_same_partitions && plan.targets.iter().all(FetchTarget::is_unknown);
+        // If every requested topic is unknown, respond immediately, unless the session's previous response covered the
+        // same partitions. Kafka responds immediately every time, which makes a Java consumer retry hundreds of times
+        // per second.
+        let is_unknown = !plan.session_partitions_unchanged && plan.targets.iter().all(FetchTarget::is_unknown);
         let all_rest = plan.targets.is_empty() && plan.is_replica;
         let has_time = plan.max_wait_ms > 0 && (all_rest || !is_unknown);
         self.must_respond_now || self.bytes >= plan.bytes_min || !(has_time || self.waits_for_sync())
@@ -165,7 +166,7 @@ fn read_partition(
         && let SessionTopic::Id(id) = target.key.0
     {
         let lag_max_ms = broker.context.config.get_i64("replica.lag.time.max.ms");
-        broker.replicas.isr_changes.maybe_propose(
+        broker.replicas.alter_partition_queue.maybe_propose(
             (id, target.key.1),
             partition,
             &broker.context.quorum.borrow_image(),
@@ -195,8 +196,8 @@ async fn wait_for_bytes(
     broker: &Broker,
     timers: &TimerPool,
     plan: &mut FetchPlan,
-    signal: &Arc<Signal>,
-    deadline: Monotonic,
+    signal: &Arc<WakeupSignal>,
+    deadline: MonotonicTime,
 ) -> FetchAttempt {
     let sync_deadline = broker.context.clock.monotonic().plus_millis(COMMIT_WAIT_MS_MAX);
     let watch = WatchGuard { plan, signal };
@@ -222,7 +223,7 @@ async fn wait_for_bytes(
 /// A guard that unregisters the signal from the partitions however the wait ends, including when the connection closes.
 struct WatchGuard<'w> {
     plan: &'w mut FetchPlan,
-    signal: &'w Arc<Signal>,
+    signal: &'w Arc<WakeupSignal>,
 }
 
 impl WatchGuard<'_> {

@@ -9,7 +9,7 @@ use coordinator_runtime::lag;
 use network::Reply;
 use node_context::{YieldBudget, broker_config};
 use partition::partition::{FoundOffset, Isolation, Partition};
-use protocol::extension::GROUP_LAG;
+use protocol::custom_tagged_fields::GROUP_LAG;
 use protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsRequest};
 use protocol::messages::list_offsets_response::{
     ListOffsetsPartitionResponse, ListOffsetsResponse, ListOffsetsTopicResponse,
@@ -35,7 +35,7 @@ const CONSUMER_REPLICA_ID: i32 = -1;
 const READ_COMMITTED: i8 = 1;
 
 pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: ListOffsetsRequest<'_>) -> Reply {
-    let mut commits = awaited_commits(broker, &request);
+    let mut commits = collect_awaited_commits(broker, &request);
     if slow_lookup_count(&request) > 1 || !commits.is_empty() || needs_remote_search(broker, &request) {
         let (broker, caller, request) = (Arc::clone(broker), caller.clone(), request.into_owned());
         return Reply::Deferred(Box::pin(async move {
@@ -55,11 +55,11 @@ pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: ListOffsets
             .collect(),
         ..ListOffsetsTopicResponse::default()
     });
-    caller.reply_now(&response(topics.collect()))
+    caller.reply_now(&build_response(topics.collect()))
 }
 
 /// Builds the response. As in Kafka, topics with no requested partitions are omitted.
-fn response(mut topics: Vec<ListOffsetsTopicResponse<'_>>) -> ListOffsetsResponse<'_> {
+fn build_response(mut topics: Vec<ListOffsetsTopicResponse<'_>>) -> ListOffsetsResponse<'_> {
     topics.retain(|topic| !topic.partitions.is_empty());
     ListOffsetsResponse { topics, ..ListOffsetsResponse::default() }
 }
@@ -67,7 +67,7 @@ fn response(mut topics: Vec<ListOffsetsTopicResponse<'_>>) -> ListOffsetsRespons
 /// Returns the partitions whose pending writes must be committed before a consumer's ListOffsets request is answered.
 /// The latest offset and timestamp lookups must include every acknowledged record, but a record can be acknowledged
 /// before it is committed.
-fn awaited_commits(broker: &Broker, request: &ListOffsetsRequest<'_>) -> AwaitedCommits {
+fn collect_awaited_commits(broker: &Broker, request: &ListOffsetsRequest<'_>) -> AwaitedCommits {
     let mut commits = AwaitedCommits::default();
     if request.replica_id != CONSUMER_REPLICA_ID {
         return commits;
@@ -122,7 +122,7 @@ async fn handle_with_yielding<'a>(
         let name = Cow::Borrowed(&*topic.name);
         topics.push(ListOffsetsTopicResponse { name, partitions, ..ListOffsetsTopicResponse::default() });
     }
-    response(topics)
+    build_response(topics)
 }
 
 /// The request state shared by all of its partitions.
@@ -165,7 +165,7 @@ async fn find_remote_offset(
         Some(Ok(found)) => found,
         Some(Err(_)) => Err(ApiError::new(
             ErrorCode::UnknownServerError,
-            "internal error: a tiered storage offset lookup violated an invariant",
+            "internal error: the tiered storage offset lookup task panicked or was canceled",
         )),
         None => Err(ApiError::new(ErrorCode::RequestTimedOut, "tiered storage offset lookup timed out")),
     }
@@ -241,7 +241,8 @@ impl<'a> OffsetLookup<'a> {
     }
 }
 
-/// Answers a group coordinator's lag query for this partition. Only nodes may send one, because it requires log reads.
+/// Answers a group coordinator's consumer lag query for this partition. The query requires CLUSTER_ACTION permission,
+/// because answering it reads the log.
 fn lag_query_tags(broker: &Broker, caller: &Caller, topic: &str, requested: &ListOffsetsPartition) -> UnknownTags {
     if caller.check(Operation::ClusterAction, Resource::CLUSTER).is_err() {
         return UnknownTags::default();

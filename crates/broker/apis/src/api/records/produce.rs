@@ -19,7 +19,7 @@ use coordinator_core::ProducerIdAndEpoch;
 use network::{Reply, TimerPool};
 use node_context::NodeContext;
 use partition::ReplicaManager;
-use partition::partition::{AppendOutcome, CommitGroup, Partition, Signal};
+use partition::partition::{AppendOutcome, CommitGroup, Partition, WakeupSignal};
 use partition_log::TxnVerificationGuard;
 use protocol::messages::produce_request::{PartitionProduceData, ProduceRequest, TopicProduceData};
 use protocol::messages::produce_response::{
@@ -27,11 +27,11 @@ use protocol::messages::produce_response::{
     TopicProduceResponse,
 };
 use protocol::wire::Records;
-use record::{MAX_DECOMPRESSED_BATCH_BYTES, ProducePolicy};
+use record::{BatchValidationConfig, MAX_DECOMPRESSED_BATCH_BYTES};
 use std::borrow::Cow;
 use std::sync::Arc;
 use std::task::Poll;
-use types::{ApiError, AwaitedOffset, ErrorCode, Monotonic, Offset};
+use types::{ApiError, AwaitedOffset, ErrorCode, MonotonicTime, Offset};
 
 /// The first version that allows zstd batches (KIP-110).
 const ZSTD_MIN_VERSION: i16 = 7;
@@ -53,8 +53,8 @@ const TRANSACTIONAL_FLAG_MASK: u8 = 0x10;
 /// A batch that has not been acknowledged yet.
 struct PendingAck {
     partition: Arc<Partition>,
-    /// The records that must be committed to acknowledge the batch.
-    awaited_records: AwaitedOffset,
+    /// The records that must be committed before the batch can be acknowledged.
+    required_offset: AwaitedOffset,
     /// Whether the partition still had uncommitted records from earlier batches when this batch was appended.
     has_earlier_uncommitted: bool,
     /// The position of the batch's result in the response.
@@ -74,19 +74,24 @@ struct ProduceTarget {
     schema_error: Option<Box<record::BatchRejection>>,
 }
 
-/// A batch's target, or the reason why the batch cannot be appended. A slice of these results has one entry per batch,
-/// in request order.
+/// The partition to append a batch to, or the reason why the batch cannot be appended. A slice of these results has one
+/// entry per batch, in request order.
 type ProduceTargetResult = Result<ProduceTarget, ProduceError>;
 
 pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: &ProduceRequest<'_>) -> Reply {
     let manager = &broker.replica_manager;
-    if !manager.partitions.may_validate_schemas()
-        && batches(request).all(|data| batch_attributes(data) & TRANSACTIONAL_FLAG_MASK == 0)
+    if !manager.partitions.may_need_schema_validation()
+        && iter_partition_data(request).all(|data| batch_attributes(data) & TRANSACTIONAL_FLAG_MASK == 0)
     {
         return append_all(manager, caller, request, &mut resolve_targets(manager, caller, request));
     }
     if let Err(error) = transactions::authorize(caller, request) {
-        return append_all(manager, caller, request, &mut batches(request).map(|_| Err(error.clone().into())));
+        return append_all(
+            manager,
+            caller,
+            request,
+            &mut iter_partition_data(request).map(|_| Err(error.clone().into())),
+        );
     }
     let mut targets: Vec<ProduceTargetResult> = resolve_targets(manager, caller, request).collect();
     transactions::find_new(&broker.context, caller, request, &mut targets);
@@ -96,13 +101,13 @@ pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: &ProduceReq
     }
     let (broker, caller, request) = (Arc::clone(broker), caller.clone(), request.clone().into_owned());
     Reply::Blocking(Box::pin(async move {
-        transactions::verify(&broker.coordinators, &caller, &request, &mut targets).await;
-        schemas::refresh_and_recheck(&broker, &caller, &request, &mut targets).await;
+        transactions::verify_with_coordinator(&broker.coordinators, &caller, &request, &mut targets).await;
+        schemas::refresh_schemas_and_recheck(&broker, &caller, &request, &mut targets).await;
         append_all(&broker.replica_manager, &caller, &request, &mut targets.into_iter())
     }))
 }
 
-fn batches<'r, 'b>(request: &'r ProduceRequest<'b>) -> impl Iterator<Item = &'r PartitionProduceData<'b>> {
+fn iter_partition_data<'r, 'b>(request: &'r ProduceRequest<'b>) -> impl Iterator<Item = &'r PartitionProduceData<'b>> {
     request.topic_data.iter().flat_map(|topic| &topic.partition_data)
 }
 
@@ -139,20 +144,20 @@ fn append_all(
         for (data, target) in topic.partition_data.iter().zip(&mut *targets) {
             let (context, left) = (&manager.context, &mut decompressed_left);
             match target.and_then(|target| append(context, caller, request, data, target, left)) {
-                Ok(AppendedBatch { partition, written }) => {
-                    if written.is_buffered && request.acks == 1 {
+                Ok(AppendedBatch { partition, append_outcome }) => {
+                    if append_outcome.is_buffered && request.acks == 1 {
                         unwritten = Some(partition);
-                    } else if let (Some(awaited_records), ACKS_ALL) = (written.awaited_records, request.acks) {
+                    } else if let (Some(required_offset), ACKS_ALL) = (append_outcome.required_offset, request.acks) {
                         let (topic, index) = (response.responses.len(), partition_responses.len());
                         pending.push(PendingAck {
                             partition,
-                            awaited_records,
-                            has_earlier_uncommitted: written.has_earlier_uncommitted,
+                            required_offset,
+                            has_earlier_uncommitted: append_outcome.has_earlier_uncommitted,
                             topic,
                             index,
                         });
                     }
-                    partition_responses.push(appended_response(data.index, &written));
+                    partition_responses.push(partition_success_response(data.index, &append_outcome));
                 }
                 Err(error) => {
                     failed = Some(error.error.clone());
@@ -172,12 +177,12 @@ fn append_all(
     }
 }
 
-/// Responds to an acks=1 request once its only batch has been written from the partition's buffer to the log. The write
-/// is deferred so that it also covers the batches of requests pipelined behind this one.
+/// Responds to a single-batch acks=1 request after writing the partition's buffered batches to the log. The write is
+/// deferred so that it also includes the batches of later pipelined requests.
 fn respond_when_written(caller: &Caller, response: ProduceResponse<'_>, partition: Arc<Partition>) -> Reply {
     let (caller, mut response) = (caller.clone(), response.into_owned());
     Reply::Deferred(Box::pin(async move {
-        until_polled_again(&caller).await;
+        await_second_poll(&caller).await;
         if let Err(error) = partition.write_buffered() {
             set_error(&mut response.responses[0].partition_responses[0], error);
         }
@@ -237,11 +242,11 @@ fn respond(
     let deadline = manager.context.clock.monotonic().plus_millis(i64::from(request.timeout_ms));
     let (manager, caller) = (Arc::clone(manager), caller.clone());
     let mut response = response.into_owned();
-    let (signal, mut rejected) = (Arc::new(Signal::default()), Vec::new());
+    let (signal, mut rejected) = (Arc::new(WakeupSignal::default()), Vec::new());
     let open = request_group_commit(pending, &signal, &mut rejected);
     Reply::Deferred(Box::pin(async move {
         if open.iter().any(|ack| ack.has_earlier_uncommitted) {
-            until_polled_again(&caller).await;
+            await_second_poll(&caller).await;
         }
         if !signal.is_fulfilled() {
             wait_for_acks(&manager, caller.timers(), open, &signal, deadline, &mut rejected).await;
@@ -258,13 +263,13 @@ fn respond(
 /// `failed` with its error.
 fn request_group_commit(
     pending: Vec<PendingAck>,
-    signal: &Arc<Signal>,
+    signal: &Arc<WakeupSignal>,
     failed: &mut Vec<(PendingAck, ApiError)>,
 ) -> Vec<PendingAck> {
     signal.wake_after_notifications(pending.len());
     let mut group = CommitGroup::default();
     let still_open = |ack: PendingAck| {
-        match ack.partition.wait_committed(ack.awaited_records, signal, &mut group) {
+        match ack.partition.wait_committed(ack.required_offset, signal, &mut group) {
             Ok(false) => return Some(ack),
             Ok(true) => {}
             Err(error) => failed.push((ack, error)),
@@ -276,16 +281,17 @@ fn request_group_commit(
 }
 
 /// Waits until the response future is polled a second time.
-/// A connection first polls a response when it is created, and polls it again after all earlier responses have been
+///
+/// A connection polls each response future when the future is created, and again after all earlier responses have been
 /// sent. Most pipelined batches are committed by the second poll, so they never need a timer or a waker.
-async fn until_polled_again(caller: &Caller) {
+async fn await_second_poll(caller: &Caller) {
     let mut is_first = true;
     std::future::poll_fn(|cx| {
         if !std::mem::take(&mut is_first) {
             return Poll::Ready(());
         }
-        // Wake the connection only after its last pipelined request. An earlier wake-up would keep the connection from
-        // yielding to other sockets (S16).
+        // Wake the connection's task only if no further request is pipelined behind this one. Waking it earlier would
+        // keep it from yielding to other connections (S16).
         if !caller.has_next_request() {
             cx.waker().wake_by_ref();
         }
@@ -299,8 +305,8 @@ async fn wait_for_acks(
     manager: &ReplicaManager,
     timers: &TimerPool,
     mut open: Vec<PendingAck>,
-    signal: &Arc<Signal>,
-    deadline: Monotonic,
+    signal: &Arc<WakeupSignal>,
+    deadline: MonotonicTime,
     failed: &mut Vec<(PendingAck, ApiError)>,
 ) {
     while !open.is_empty() {
@@ -317,9 +323,9 @@ async fn wait_for_acks(
 
 /// Returns the batch with a timeout error if it is still uncommitted. Returns `None` if this batch was committed and
 /// the request timed out only because of other batches.
-fn timeout_error(ack: PendingAck, signal: &Arc<Signal>) -> Option<(PendingAck, ApiError)> {
+fn timeout_error(ack: PendingAck, signal: &Arc<WakeupSignal>) -> Option<(PendingAck, ApiError)> {
     ack.partition.unwatch(signal);
-    let error = match ack.partition.is_committed(ack.awaited_records) {
+    let error = match ack.partition.is_committed(ack.required_offset) {
         Ok(true) => return None,
         Ok(false) => {
             let reason =
@@ -337,7 +343,7 @@ fn batch_attributes(data: &PartitionProduceData<'_>) -> u8 {
         Records::Bytes(bytes) if bytes.get(MAGIC_OFFSET) == Some(&2) => {
             bytes.get(ATTRIBUTES_LOW_BYTE_OFFSET).copied().unwrap_or(0)
         }
-        Records::Bytes(_) | Records::Null | Records::Spliced(_) => 0,
+        Records::Bytes(_) | Records::Null | Records::FileRegionLen(_) => 0,
     }
 }
 
@@ -403,7 +409,7 @@ impl From<record::BatchRejection> for ProduceError {
 
 struct AppendedBatch {
     partition: Arc<Partition>,
-    written: AppendOutcome,
+    append_outcome: AppendOutcome,
 }
 
 fn append(
@@ -429,9 +435,9 @@ fn append(
             .into());
         }
     };
-    let policy = partition.produce_policy(context.clock.wall());
-    let policy = ProducePolicy { max_decompressed_batch_bytes: *decompressed_left, ..policy };
-    let mut scratch = caller.scratch();
+    let policy = partition.produce_policy(context.clock.wall_time());
+    let policy = BatchValidationConfig { max_decompressed_batch_bytes: *decompressed_left, ..policy };
+    let mut scratch = caller.validation_buffers();
     // Check the producer's codec, not the topic's: an old producer may write to a topic that is stored as zstd.
     if caller.version() < ZSTD_MIN_VERSION && batch_attributes(data) & CODEC_MASK == ZSTD {
         let reason = format!(
@@ -441,22 +447,22 @@ fn append(
         return Err(ApiError::new(ErrorCode::UnsupportedCompressionType, reason).into());
     }
     let validated = record::validate(bytes, &policy, &mut scratch);
-    *decompressed_left = decompressed_left.saturating_sub(scratch.take_decompressed_bytes());
+    *decompressed_left = decompressed_left.saturating_sub(scratch.take_decompressed_byte_count());
     let batch = validated.map_err(|rejection| validation_error(rejection, bytes, &partition))?;
     let is_only_batch = matches!(&request.topic_data[..], [topic] if topic.partition_data.len() == 1);
-    let written = match request.acks == 1 && is_only_batch && caller.predicts_repeat_produce(&partition) {
+    let append_outcome = match request.acks == 1 && is_only_batch && caller.expects_same_partition_next(&partition) {
         true => partition.append_buffered(&batch, new, policy.now),
         false => partition.append_produced(&batch, request.acks, new, policy.now),
     };
-    match written {
-        Ok(written) => {
+    match append_outcome {
+        Ok(append_outcome) => {
             let (len, records) = (bytes.len() as u64, u64::from(batch.record_count().unsigned_abs()));
             context.metrics.produced_bytes.add(len);
             context.metrics.produced_records.add(records);
-            partition.traffic.produced_batches.add(1);
-            partition.traffic.produced_bytes.add(len);
-            partition.traffic.produced_records.add(records);
-            Ok(AppendedBatch { partition, written })
+            partition.topic_traffic_stats.produced_batches.add(1);
+            partition.topic_traffic_stats.produced_bytes.add(len);
+            partition.topic_traffic_stats.produced_records.add(records);
+            Ok(AppendedBatch { partition, append_outcome })
         }
         Err(error) => Err(ProduceError {
             leader: is_leader_change(&error)
@@ -489,12 +495,15 @@ fn validation_error(rejection: record::BatchRejection, bytes: &[u8], partition: 
     }
 }
 
-fn appended_response(index: i32, AppendOutcome { appended, .. }: &AppendOutcome) -> PartitionProduceResponse<'static> {
+fn partition_success_response(
+    index: i32,
+    AppendOutcome { append_info, .. }: &AppendOutcome,
+) -> PartitionProduceResponse<'static> {
     PartitionProduceResponse {
         index,
-        base_offset: appended.first_offset.0,
-        log_append_time_ms: appended.log_append_time.0,
-        log_start_offset: appended.log_start_offset.0,
+        base_offset: append_info.first_offset.0,
+        log_append_time_ms: append_info.log_append_time.0,
+        log_start_offset: append_info.log_start_offset.0,
         ..PartitionProduceResponse::default()
     }
 }

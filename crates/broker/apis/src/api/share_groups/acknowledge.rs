@@ -41,8 +41,8 @@ pub(crate) fn handle(
     let settling = acker.acknowledge(request.topics.iter().flat_map(|topic| {
         topic.partitions.iter().map(|partition| {
             let batches = partition.acknowledgement_batches.iter().map(|batch| Acknowledgement {
-                first: batch.first_offset,
-                last: batch.last_offset,
+                first_offset: batch.first_offset,
+                last_offset: batch.last_offset,
                 ack_types: batch.acknowledge_types.clone(),
             });
             ((topic.topic_id, partition.partition_index), batches.collect())
@@ -52,13 +52,13 @@ pub(crate) fn handle(
     Reply::Deferred(Box::pin(async move {
         let ack_results = settling.await_persisted().await;
         if is_last {
-            coordinators.share_partitions.leave(&coordinators, &group, &member, None);
+            coordinators.share_partitions.end_member_session(&coordinators, &group, &member, None);
         }
-        caller.encode_delayed(&response(&coordinators, &caller, &group, ack_results))
+        caller.encode_delayed(&build_response(&coordinators, &caller, &group, ack_results))
     }))
 }
 
-fn response(
+fn build_response(
     coordinators: &Coordinators,
     caller: &Caller,
     group: &str,

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use tokio::sync::oneshot;
 use types::{ApiError, ErrorCode};
 
-/// The highest acknowledge type other than lock renewal.
+/// The Reject acknowledge type. Only the type that renews a lock has a higher code.
 const ACK_TYPE_REJECT: i8 = 3;
 const ACK_TYPE_RENEW: i8 = 4;
 /// The first version that supports lock renewal.
@@ -64,8 +64,8 @@ impl AcknowledgingMember<'_> {
                 }
             }
         }
-        // As in Kafka, a partition listed without acknowledgements gets a result only if the request has
-        // acknowledgements for another partition.
+        // As in Kafka, a partition without acknowledgements appears in the results only if some other partition in the
+        // request has acknowledgements.
         settling.results.extend(empty_partitions.into_iter().filter(|_| !has_no_acks).map(|tp| (tp, Ok(()))));
         settling
     }
@@ -94,7 +94,7 @@ impl AcknowledgingMember<'_> {
         // The share partition is still loading, so this leader cannot have delivered the records being acknowledged.
         let never_delivered = || ApiError::new(ErrorCode::InvalidRecordState, "these records were never delivered");
         let write = outcome.ok_or_else(never_delivered)??;
-        let records = batches.iter().map(|batch| batch.last.abs_diff(batch.first) + 1);
+        let records = batches.iter().map(|batch| batch.last_offset.abs_diff(batch.first_offset) + 1);
         coordinators.context.metrics.share_groups.acknowledgements.add(records.sum());
         Ok(write.map(|write| {
             let (tx, rx) = oneshot::channel();
@@ -109,14 +109,14 @@ impl AcknowledgingMember<'_> {
 
     fn validate_batches(&self, batches: &[Acknowledgement]) -> Result<(), ApiError> {
         let highest = if self.caller.version() >= RENEW_MIN_VERSION { ACK_TYPE_RENEW } else { ACK_TYPE_REJECT };
-        share_coordinator::check_offsets(batches.iter().flat_map(|batch| [batch.first, batch.last]))?;
+        share_coordinator::check_offsets(batches.iter().flat_map(|batch| [batch.first_offset, batch.last_offset]))?;
         let mut before = -1;
         let is_valid = batches.iter().all(|batch| {
             let count = i64::try_from(batch.ack_types.len()).unwrap_or(i64::MAX);
-            let is_after = batch.first >= before && batch.first <= batch.last;
-            before = batch.last;
+            let is_after = batch.first_offset >= before && batch.first_offset <= batch.last_offset;
+            before = batch.last_offset;
             is_after
-                && (count == 1 || (count > 1 && batch.last - batch.first == count - 1))
+                && (count == 1 || (count > 1 && batch.last_offset - batch.first_offset == count - 1))
                 && batch.ack_types.iter().all(|ack_type| {
                     (0..=highest).contains(ack_type) && (*ack_type != ACK_TYPE_RENEW || self.is_renewal)
                 })

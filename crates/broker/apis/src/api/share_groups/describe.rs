@@ -5,7 +5,7 @@ use crate::api::groups::describe::{DescribeParams, describe};
 use crate::request::caller::Caller;
 use coordinator_runtime::Coordinators;
 use network::Reply;
-use protocol::extension::REBALANCE_HISTORY_TAG;
+use protocol::custom_tagged_fields::REBALANCE_HISTORY_TAG;
 use protocol::messages::share_group_describe_request::ShareGroupDescribeRequest;
 use protocol::messages::share_group_describe_response::{DescribedGroup, ShareGroupDescribeResponse};
 use std::sync::Arc;

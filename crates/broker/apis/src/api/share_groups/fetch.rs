@@ -11,8 +11,8 @@ use crate::Broker;
 use crate::request::caller::Caller;
 use crate::request::session::Session;
 use coordinator_runtime::share_partitions::{HostedSharePartition, ShareGroupSettings};
-use network::{ConnContext, Reply};
-use partition::partition::{PartitionEvent, Signal};
+use network::{ConnectionContext, Reply};
+use partition::partition::{PartitionEvent, WakeupSignal};
 use protocol::messages::share_fetch_request::ShareFetchRequest;
 use read::{AcquireAttempt, RecordAcquirer};
 use remote_log_runtime as tiers;
@@ -22,7 +22,7 @@ use share_coordinator::sessions::{FINAL_EPOCH, INITIAL_EPOCH, TopicIdPartition};
 use std::borrow::Cow;
 use std::sync::Arc;
 use tiered::RemoteRead;
-use types::{ApiError, ErrorCode, Monotonic};
+use types::{ApiError, ErrorCode, MonotonicTime};
 
 /// The KIP-1206 acquire mode in which a member never gets more records than it requested.
 const RECORD_LIMIT: i8 = 1;
@@ -43,7 +43,7 @@ struct ShareFetchPlan {
     acquire_request: AcquireRequest,
     bytes_min: usize,
     bytes_max: usize,
-    deadline: Monotonic,
+    deadline: MonotonicTime,
     /// Whether the request opens the session, in which case the response lists all partitions.
     opens_session: bool,
     /// Whether the session closes once the response is ready.
@@ -53,7 +53,7 @@ struct ShareFetchPlan {
 pub(crate) fn handle(
     broker: &Arc<Broker>,
     caller: &Caller,
-    cx: &mut ConnContext<Session>,
+    cx: &mut ConnectionContext<Session>,
     request: &ShareFetchRequest<'_>,
 ) -> Reply {
     let named = request.topics.iter().map(|topic| topic.partitions.len().max(1)).sum();
@@ -72,7 +72,7 @@ pub(crate) fn handle(
         let fetch = wait_for_records(&broker, &caller, &plan);
         let (attempt, ack_results) = tokio::join!(fetch, await_acks(settling));
         if plan.closes_session {
-            broker.coordinators.share_partitions.leave(
+            broker.coordinators.share_partitions.end_member_session(
                 &broker.coordinators,
                 &plan.group,
                 &plan.acquire_request.member,
@@ -104,13 +104,13 @@ fn delayed_error_reply(
     let deadline = broker.context.clock.monotonic().plus_millis(i64::from(request.max_wait_ms));
     let (broker, caller) = (Arc::clone(broker), caller.clone());
     Reply::Deferred(Box::pin(async move {
-        broker.replica_manager.wait_for_signal(caller.timers(), &Signal::default(), deadline).await;
+        broker.replica_manager.wait_for_signal(caller.timers(), &WakeupSignal::default(), deadline).await;
         caller.encode_delayed(&response)
     }))
 }
 
 /// Checks that a lock renewal does not also ask for records or wait for them.
-fn check_renewal(request: &ShareFetchRequest<'_>) -> Result<(), ApiError> {
+fn validate_lock_renewal(request: &ShareFetchRequest<'_>) -> Result<(), ApiError> {
     let limits = [
         ("maxBytes", request.max_bytes),
         ("minBytes", request.min_bytes),
@@ -128,12 +128,12 @@ fn check_renewal(request: &ShareFetchRequest<'_>) -> Result<(), ApiError> {
 fn prepare_fetch(
     broker: &Arc<Broker>,
     caller: &Caller,
-    cx: &mut ConnContext<Session>,
+    cx: &mut ConnectionContext<Session>,
     request: &ShareFetchRequest<'_>,
 ) -> Result<(ShareFetchPlan, Option<PendingShareAcks>), ApiError> {
     let (group, member) =
         validate_group_member(&broker.context, caller, request.group_id.as_deref(), request.member_id.as_deref())?;
-    check_renewal(request)?;
+    validate_lock_renewal(request)?;
     let (group, member): (Arc<str>, Arc<str>) = (group.into(), member.into());
     let epoch = request.share_session_epoch;
     let has_acks = request.topics.iter().flat_map(|topic| &topic.partitions);
@@ -186,7 +186,7 @@ fn prepare_fetch(
 /// Returns the partitions in the share session. The order is rotated on each request, so that no partition is starved.
 fn session_partitions(
     broker: &Arc<Broker>,
-    cx: &mut ConnContext<Session>,
+    cx: &mut ConnectionContext<Session>,
     request: &ShareFetchRequest<'_>,
     group: &Arc<str>,
     member: &Arc<str>,
@@ -236,8 +236,8 @@ fn request_acks(request: &ShareFetchRequest<'_>) -> impl Iterator<Item = (TopicI
     request.topics.iter().flat_map(move |topic| {
         topic.partitions.iter().filter(with_words).map(|partition| {
             let batches = partition.acknowledgement_batches.iter().map(|batch| Acknowledgement {
-                first: batch.first_offset,
-                last: batch.last_offset,
+                first_offset: batch.first_offset,
+                last_offset: batch.last_offset,
                 ack_types: batch.acknowledge_types.clone(),
             });
             ((topic.topic_id, partition.partition_index), batches.collect())
@@ -247,7 +247,7 @@ fn request_acks(request: &ShareFetchRequest<'_>) -> impl Iterator<Item = (TopicI
 
 /// Waits until enough records can be acquired or the deadline passes.
 async fn wait_for_records(broker: &Arc<Broker>, caller: &Caller, plan: &ShareFetchPlan) -> AcquireAttempt {
-    let signal = Arc::new(Signal::default());
+    let signal = Arc::new(WakeupSignal::default());
     let _watch = WatchGuard { targets: &plan.targets, signal: &signal };
     let mut remote_reads: Vec<RemoteRead> = Vec::new();
     loop {
@@ -259,13 +259,13 @@ async fn wait_for_records(broker: &Arc<Broker>, caller: &Caller, plan: &ShareFet
         }
         let is_over = broker.context.clock.monotonic() >= plan.deadline;
         let has_failed = remote_reads.iter().any(|remote_reads| remote_reads.read.is_err());
-        // The first read from tiered storage is always allowed. Another member may acquire the records before that read
-        // completes, so further reads are allowed until the deadline passes, a read fails or `MAX_REMOTE_READS` is
-        // reached.
+        // The first read from tiered storage is always allowed. It may have to be repeated, because another member can
+        // acquire the records before the read completes. Stop repeating when the deadline passes, a read fails or
+        // `MAX_REMOTE_READS` is reached.
         let may_read_remote =
             remote_reads.is_empty() || (remote_reads.len() < MAX_REMOTE_READS && !is_over && !has_failed);
         let attempt = RecordAcquirer::new(&broker.coordinators, plan, &remote_reads).acquire(is_over, may_read_remote);
-        if let Some(missing) = attempt.needs_remote {
+        if let Some(missing) = attempt.required_remote_read {
             // This attempt acquired no records, so the member holds no locks while it waits for the remote read.
             remote_reads.push(tiered::fetch_remote(broker, caller, plan, missing).await);
             continue;
@@ -283,7 +283,7 @@ async fn wait_for_records(broker: &Arc<Broker>, caller: &Caller, plan: &ShareFet
 /// A guard that unregisters the signal from all waiter lists however the wait ends.
 struct WatchGuard<'w> {
     targets: &'w [ShareFetchTarget],
-    signal: &'w Arc<Signal>,
+    signal: &'w Arc<WakeupSignal>,
 }
 
 impl Drop for WatchGuard<'_> {

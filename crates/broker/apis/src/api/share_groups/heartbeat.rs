@@ -26,7 +26,7 @@ pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: &ShareGroup
         return caller.reply_error(request, &error);
     }
     let group: Arc<str> = (*request.group_id).into();
-    let (of_node, task_broker) = (caller.as_internal(), Arc::clone(broker));
+    let (of_node, task_broker) = (caller.with_node_privileges(), Arc::clone(broker));
     run_on_group_detached(
         &broker.coordinators,
         caller,
@@ -35,7 +35,7 @@ pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: &ShareGroup
         move |outcome| match outcome {
             Ok(group_coordinator::Reply::ShareHeartbeat(heartbeat)) => {
                 if let Some(initialize) = heartbeat.initialize {
-                    tokio::task::spawn_local(initialize_and_report(task_broker, of_node, group, initialize));
+                    tokio::task::spawn_local(initialize_share_state(task_broker, of_node, group, initialize));
                 }
                 heartbeat.response
             }
@@ -58,7 +58,7 @@ fn validate_request(
 }
 
 /// Initializes the partitions' state in the share coordinator and reports the outcomes to the group.
-pub(super) async fn initialize_and_report(
+pub(super) async fn initialize_share_state(
     broker: Arc<Broker>,
     of_node: Caller,
     group: Arc<str>,

@@ -1,12 +1,13 @@
-//! Share group offsets: DescribeShareGroupOffsets, AlterShareGroupOffsets and DeleteShareGroupOffsets. The group
-//! coordinator knows which partitions the group has state for, and the share coordinator stores that state.
+//! Share group offsets: DescribeShareGroupOffsets, AlterShareGroupOffsets and DeleteShareGroupOffsets. The share
+//! coordinator stores a group's state for each partition, and the group coordinator tracks which partitions have such
+//! state.
 
 mod end_offsets;
 
 use super::heartbeat::{initialize_states, report_initialized};
 use super::share_protocol;
 use crate::Broker;
-use crate::api::groups::{await_submitted, unexpected_reply_error};
+use crate::api::groups::{await_submitted_reply, unexpected_reply_error};
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
 use coordinator_core::Effects;
@@ -14,7 +15,7 @@ use coordinator_runtime::coordinators::GroupCoordinator;
 use coordinator_runtime::share_partitions::persister;
 use coordinator_runtime::share_partitions::persister::ShareStateRequest;
 use group_coordinator::share::PartitionsByTopicId;
-use group_coordinator::{Groups, RequestContext};
+use group_coordinator::{GroupShardState, RequestContext};
 use network::Reply;
 use protocol::messages::alter_share_group_offsets_request::AlterShareGroupOffsetsRequest;
 use protocol::messages::alter_share_group_offsets_response::{
@@ -33,7 +34,7 @@ use protocol::messages::describe_share_group_offsets_response::{
 };
 use protocol::wire::FromApiError;
 use share_coordinator::coordinator::Reply as Said;
-use share_coordinator::{SharePartitionKey, Summary};
+use share_coordinator::{SharePartitionKey, ShareStateSummary};
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -44,14 +45,14 @@ async fn run_on_group(
     broker: &Broker,
     caller: &Caller,
     group: &str,
-    decide: impl FnOnce(&mut Groups, RequestContext<'_>, &mut Effects<Groups>),
+    decide: impl FnOnce(&mut GroupShardState, RequestContext<'_>, &mut Effects<GroupShardState>),
 ) -> Result<group_coordinator::Reply, ApiError> {
     let submitted = GroupCoordinator::partition_for(&broker.context.image(), group).and_then(|index| {
         broker.coordinators.groups.submit(index, |groups, now, ticket, effects| {
             decide(groups, caller.group_request_context(now, ticket), effects)
         })
     });
-    await_submitted(submitted).await
+    await_submitted_reply(submitted).await
 }
 
 fn check_id(group: &str) -> Result<(), ApiError> {
@@ -120,13 +121,13 @@ async fn describe_group(
                             (topic.topic_name.into_owned(), topic.partitions.into_iter().collect()),
                         );
                     }
-                    None => others.push(unavailable_topic(topic.topic_name, &topic.partitions, denied.as_ref())),
+                    None => others.push(unavailable_topic_result(topic.topic_name, &topic.partitions, denied.as_ref())),
                 }
             }
         }
     }
     let group: Arc<str> = (*requested_group.group_id).into();
-    let mut summaries: BTreeMap<(Uuid, i32), Summary> = BTreeMap::new();
+    let mut summaries: BTreeMap<(Uuid, i32), ShareStateSummary> = BTreeMap::new();
     for (topic, (_, partitions)) in &partitions_by_topic {
         for partition in partitions {
             let key = SharePartitionKey { group: Arc::clone(&group), topic: *topic, partition: *partition };
@@ -158,13 +159,13 @@ async fn describe_group(
 }
 
 /// Returns whether the summary has enough information to compute the lag.
-fn is_counted(summary: &Summary) -> bool {
+fn is_counted(summary: &ShareStateSummary) -> bool {
     summary.start >= 0 && summary.complete_count >= 0
 }
 
 fn describe_partition_offset(
     index: i32,
-    summary: Option<&Summary>,
+    summary: Option<&ShareStateSummary>,
     latest: Option<&Result<i64, ErrorCode>>,
 ) -> Partition<'static> {
     let nowhere = Partition { partition_index: index, start_offset: -1, lag: -1, ..Partition::default() };
@@ -183,7 +184,11 @@ fn describe_partition_offset(
 }
 
 /// Returns the result for a topic that does not exist or that the caller may not describe.
-fn unavailable_topic(topic_name: Cow<'static, str>, partitions: &[i32], denied: Option<&ApiError>) -> Topic<'static> {
+fn unavailable_topic_result(
+    topic_name: Cow<'static, str>,
+    partitions: &[i32],
+    denied: Option<&ApiError>,
+) -> Topic<'static> {
     let partitions = partitions.iter().map(|index| Partition {
         partition_index: *index,
         start_offset: -1,
@@ -245,7 +250,9 @@ async fn alter_offsets(
     let (epoch, starts) = (done.initialize.state_epoch, done.initialize.topics);
     if !starts.is_empty() {
         let mut outcomes: [BTreeMap<Uuid, BTreeSet<i32>>; 2] = Default::default();
-        for ((topic, index), outcome) in initialize_states(broker, &caller.as_internal(), &group, starts, epoch).await {
+        for ((topic, index), outcome) in
+            initialize_states(broker, &caller.with_node_privileges(), &group, starts, epoch).await
+        {
             outcomes[usize::from(outcome.is_ok())].entry(topic).or_default().insert(index);
             let Err(error) = outcome else { continue };
             let mut of_topic = done.topics.iter_mut().filter(|one| one.topic_id == topic);

@@ -71,7 +71,7 @@ fn to_partition_outcome(outcome: Result<Said, ApiError>) -> PartitionOutcome {
     }
 }
 
-/// Returns the requests, or none if any topic is listed without partitions.
+/// Collects the requests. Returns an empty list if any topic is listed without partitions.
 fn collect_if_valid(requests: impl Iterator<Item = (Uuid, Vec<(i32, ShareStateRequest)>)>) -> RequestsByTopic {
     let requests: RequestsByTopic = requests.collect();
     if requests.iter().any(|(_, partitions)| partitions.is_empty()) { Vec::new() } else { requests }

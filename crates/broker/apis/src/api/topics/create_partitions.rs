@@ -1,6 +1,6 @@
 //! CreatePartitions (KIP-195): increases a topic's partition count. It can never decrease.
 
-use crate::api::forward_remaining;
+use crate::api::forward_accepted_items;
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
 use network::Reply;
@@ -26,7 +26,7 @@ pub(crate) fn handle(context: &Arc<NodeContext>, caller: &Caller, request: Creat
         }
     });
     let (timeout_ms, is_left) = (request.timeout_ms, denied.is_empty() || !request.topics.is_empty());
-    forward_remaining(context, caller, timeout_ms, (request, is_left), |_, response| {
+    forward_accepted_items(context, caller, timeout_ms, (request, is_left), |_, response| {
         response.results.extend(denied);
     })
 }

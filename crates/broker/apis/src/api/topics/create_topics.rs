@@ -1,6 +1,6 @@
 //! CreateTopics (KIP-4, KIP-195, KIP-525), and the automatic topic creation triggered by Metadata.
 
-use crate::api::forward_remaining;
+use crate::api::forward_accepted_items;
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
 use network::Reply;
@@ -27,7 +27,7 @@ pub(crate) fn handle(context: &Arc<NodeContext>, caller: &Caller, request: Creat
         }
     });
     let (timeout_ms, is_left) = (request.timeout_ms, denied.is_empty() || !request.topics.is_empty());
-    forward_remaining(context, caller, timeout_ms, (request, is_left), |caller, response| {
+    forward_accepted_items(context, caller, timeout_ms, (request, is_left), |caller, response| {
         response.topics.iter_mut().for_each(|topic| redact_configs(caller, topic));
         response.topics.extend(denied);
     })
@@ -59,8 +59,8 @@ pub(crate) struct AutoCreateResult {
     pub code: ErrorCode,
 }
 
-/// Creates the topics that a Metadata request found missing, with the partition count and replication factor from this
-/// broker's properties file. Where it sets none, the controller's defaults apply.
+/// Creates the missing topics named in a Metadata request. The partition count and replication factor come from this
+/// broker's properties file, or from the controller's defaults if the file does not set them.
 pub(crate) async fn auto_create_topics(
     context: &Arc<NodeContext>,
     caller: &Caller,

@@ -1,6 +1,6 @@
 //! DeleteTopics (KIP-516): by name, or by id since version 6.
 
-use crate::api::forward_remaining;
+use crate::api::forward_accepted_items;
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
 use metadata::MetadataImage;
@@ -33,7 +33,7 @@ pub(crate) fn handle(context: &Arc<NodeContext>, caller: &Caller, request: Delet
     }
     let (timeout_ms, is_empty) = (request.timeout_ms, request.topics.is_empty() && request.topic_names.is_empty());
     let is_left = denied.is_empty() || !is_empty;
-    forward_remaining(context, caller, timeout_ms, (request, is_left), |_, response| {
+    forward_accepted_items(context, caller, timeout_ms, (request, is_left), |_, response| {
         response.responses.extend(denied);
     })
 }

@@ -43,7 +43,7 @@ fn build_reply(broker: &Broker, caller: &Caller, request: &DescribeTopicPartitio
     }
     let limit =
         request.response_partition_limit.clamp(1, broker.context.config.max_request_partition_size_limit.max(1));
-    let mut page = Page {
+    let mut page = ResponsePage {
         remaining_partitions: usize::try_from(limit).unwrap_or(1),
         response: DescribeTopicPartitionsResponse::default(),
     };
@@ -90,12 +90,12 @@ fn invalid_cursor_response<'a>(request: &'a DescribeTopicPartitionsRequest<'_>) 
     DescribeTopicPartitionsResponse { topics: topics.collect(), ..DescribeTopicPartitionsResponse::default() }
 }
 
-struct Page {
+struct ResponsePage {
     remaining_partitions: usize,
     response: DescribeTopicPartitionsResponse<'static>,
 }
 
-impl Page {
+impl ResponsePage {
     fn is_full(&mut self, name: &str, partition_index: i32) -> bool {
         if self.remaining_partitions == 0 {
             self.response.next_cursor =
@@ -123,20 +123,20 @@ impl Page {
             if self.is_full(topic.name(), index) {
                 break;
             }
-            partitions.push(describe(image, index, partition));
+            partitions.push(describe_partition(image, index, partition));
             self.remaining_partitions -= 1;
         }
         self.response.topics.push(DescribeTopicPartitionsResponseTopic {
             name: Some(Cow::Owned(topic.name().to_string())),
             topic_id: topic.id(),
-            is_internal: broker.context.is_reported_internal(topic.name()),
+            is_internal: broker.context.is_reported_as_internal(topic.name()),
             partitions,
             ..DescribeTopicPartitionsResponseTopic::default()
         });
     }
 }
 
-fn describe(
+fn describe_partition(
     image: &MetadataImage,
     index: i32,
     partition: &PartitionRegistration,

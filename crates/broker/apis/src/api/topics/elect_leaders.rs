@@ -7,5 +7,5 @@ use protocol::messages::elect_leaders_request::ElectLeadersRequest;
 use std::sync::Arc;
 
 pub(crate) fn handle(context: &Arc<NodeContext>, caller: &Caller, request: ElectLeadersRequest<'_>) -> Reply {
-    super::forward_move_request(context, caller, request.timeout_ms, request.into_owned())
+    super::forward_with_fallback_timeout(context, caller, request.timeout_ms, request.into_owned())
 }

@@ -64,14 +64,14 @@ fn build_reply(
         return Reply::Close(reason.into());
     }
     let Some(mut requested) = requested_topics(caller.version(), request) else {
-        return caller.reply_now(&topic_ids_unsupported(request));
+        return caller.reply_now(&reject_topic_id_lookup(request));
     };
     let listener = caller.listener().to_owned();
     let image = broker.context.image();
     let denied = remove_unauthorized(caller, &image, &mut requested);
     let missing = missing_topics(&image, &requested);
     if missing.is_empty() || !request.allow_auto_topic_creation || !broker.context.config.auto_create_topics_enable {
-        let mut resp = response(broker, &image, caller.version(), &requested, &listener, listed, &[]);
+        let mut resp = build_response(broker, &image, caller.version(), &requested, &listener, listed, &[]);
         add_authorized_operations(caller, request.into(), &mut resp, denied);
         return caller.reply_now(&resp);
     }
@@ -80,7 +80,7 @@ fn build_reply(
     Reply::Deferred(Box::pin(async move {
         let created = super::create_topics::auto_create_topics(&broker.context, &caller, &missing).await;
         let mut resp =
-            response(&broker, &broker.context.image(), caller.version(), &requested, &listener, listed, &created);
+            build_response(&broker, &broker.context.image(), caller.version(), &requested, &listener, listed, &created);
         add_authorized_operations(&caller, include_ops, &mut resp, denied);
         caller.encode_delayed(&resp)
     }))
@@ -158,7 +158,7 @@ fn remove_unauthorized(
 
 /// Rejects a lookup by topic ID in Metadata versions 10 and 11. These versions have a topic ID field, but no broker
 /// ever supported it there. The response contains only the topic errors.
-fn topic_ids_unsupported(request: &MetadataRequest<'_>) -> MetadataResponse<'static> {
+fn reject_topic_id_lookup(request: &MetadataRequest<'_>) -> MetadataResponse<'static> {
     let topics = request.topics.iter().flatten().map(|topic| MetadataResponseTopic {
         error_code: ErrorCode::InvalidRequest.code(),
         name: Some(Cow::Owned(topic.name.as_deref().unwrap_or_default().to_owned())),
@@ -193,7 +193,7 @@ fn missing_topics(image: &MetadataImage, requested: &RequestedTopics) -> Vec<Str
     }
 }
 
-fn response(
+fn build_response(
     broker: &Broker,
     image: &MetadataImage,
     version: i16,
@@ -229,7 +229,7 @@ fn response(
             .context
             .endpoints(image, listener, listed == BrokerVisibility::WithRecentlyFenced)
             .into_iter()
-            .filter(|endpoint| !endpoint.fenced || broker.recently_fenced.is_listed(endpoint.node))
+            .filter(|endpoint| !endpoint.fenced || broker.recently_fenced_brokers.is_listed(endpoint.node))
             .map(|endpoint| MetadataResponseBroker {
                 node_id: endpoint.node.0,
                 host: Cow::Owned(endpoint.host),
@@ -279,18 +279,19 @@ fn existing_topic_metadata(
     listener: &str,
     topic: &TopicImage,
 ) -> MetadataResponseTopic<'static> {
-    let partitions =
-        topic.partitions_from(0).map(|(index, partition)| describe(image, version, listener, index, partition));
+    let partitions = topic
+        .partitions_from(0)
+        .map(|(index, partition)| describe_partition(image, version, listener, index, partition));
     MetadataResponseTopic {
         name: Some(Cow::Owned(topic.name().to_string())),
         topic_id: topic.id(),
-        is_internal: broker.context.is_reported_internal(topic.name()),
+        is_internal: broker.context.is_reported_as_internal(topic.name()),
         partitions: partitions.collect(),
         ..MetadataResponseTopic::default()
     }
 }
 
-fn describe(
+fn describe_partition(
     image: &MetadataImage,
     version: i16,
     listener: &str,

@@ -12,7 +12,7 @@ pub(crate) fn alter(
     caller: &Caller,
     request: AlterPartitionReassignmentsRequest<'_>,
 ) -> Reply {
-    super::forward_move_request(context, caller, request.timeout_ms, request.into_owned())
+    super::forward_with_fallback_timeout(context, caller, request.timeout_ms, request.into_owned())
 }
 
 pub(crate) fn list(
@@ -20,5 +20,5 @@ pub(crate) fn list(
     caller: &Caller,
     request: ListPartitionReassignmentsRequest<'_>,
 ) -> Reply {
-    super::forward_move_request(context, caller, request.timeout_ms, request.into_owned())
+    super::forward_with_fallback_timeout(context, caller, request.timeout_ms, request.into_owned())
 }

@@ -1,13 +1,15 @@
 //! Adds partitions to a transaction, or verifies that they have already been added.
+//!
 //! KIP-890 clients do not add partitions themselves. Instead, the partition leader adds the partition before it writes
-//! the transaction's first record. This also applies to a group's offsets partition.
-//! For older clients, the leader verifies that the client has added the partition. This prevents hanging transactions.
+//! the transaction's first record. A group's offsets partition is added in the same way.
+//!
+//! For older clients, the leader verifies that the client has added the partition, which prevents hanging transactions.
 
 use super::run_on_shard;
 use coordinator_core::ProducerIdAndEpoch;
 use coordinator_runtime::Coordinators;
 use coordinator_runtime::coordinators::{TransactionCoordinator, is_transient_error};
-use network::{Address, PeerError};
+use network::{PeerAddress, PeerError};
 use protocol::messages::add_partitions_to_txn_request::{
     AddPartitionsToTxnRequest, AddPartitionsToTxnTopic, AddPartitionsToTxnTransaction,
 };
@@ -19,7 +21,7 @@ use tokio::time::Instant;
 use txn_coordinator::AddPartitionsParams;
 use types::{ApiError, ErrorCode, NodeId};
 
-/// The API version used for a coordinator on another node.
+/// The AddPartitionsToTxn version sent to a transaction coordinator on another node.
 const ADD_PARTITIONS_VERSION: i16 = 5;
 /// The request timeout for a coordinator on another node.
 const COORDINATOR_TIMEOUT: Duration = Duration::from_secs(2);
@@ -62,7 +64,7 @@ async fn send_to_coordinator(
 ) -> Result<Vec<ErrorCode>, ApiError> {
     let (image, topic) = (
         coordinators.context.image(),
-        <txn_coordinator::Transactions as coordinator_runtime::coordinators::HostedStateMachine>::TOPIC,
+        <txn_coordinator::TransactionShardState as coordinator_runtime::coordinators::CoordinatorStateMachine>::TOPIC,
     );
     let index = TransactionCoordinator::partition_for(&image, joining.id)?;
     let partition = image.topics().by_name(topic).and_then(|topic| topic.partition(index));
@@ -75,8 +77,8 @@ async fn send_to_coordinator(
         let reason = format!("{topic}-{index} has no reachable leader");
         return Err(ApiError::new(ErrorCode::CoordinatorNotAvailable, reason));
     };
-    let address = Address { host: host.to_owned(), port };
-    let request = request(joining);
+    let address = PeerAddress { host: host.to_owned(), port };
+    let request = build_request(joining);
     let result = coordinators.context.peers.transactions.send_request(
         &address,
         &request,
@@ -108,7 +110,7 @@ async fn add_locally(
     }
 }
 
-fn request(joining: &TxnPartitionsToAdd<'_>) -> AddPartitionsToTxnRequest<'static> {
+fn build_request(joining: &TxnPartitionsToAdd<'_>) -> AddPartitionsToTxnRequest<'static> {
     let mut topics: BTreeMap<&str, Vec<i32>> = BTreeMap::new();
     joining.partitions.iter().for_each(|(topic, partition)| topics.entry(topic).or_default().push(*partition));
     let topics = topics.into_iter().map(|(name, partitions)| AddPartitionsToTxnTopic {

@@ -6,8 +6,8 @@ use crate::Broker;
 use crate::api::groups::find_coordinator::{CoordinatorType, ensure_internal_topic};
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
-use coordinator_runtime::coordinators::{GroupCoordinator, HostedStateMachine};
-use group_coordinator::Groups;
+use coordinator_runtime::coordinators::{CoordinatorStateMachine, GroupCoordinator};
+use group_coordinator::GroupShardState;
 use network::Reply;
 use protocol::messages::add_offsets_to_txn_request::AddOffsetsToTxnRequest;
 use protocol::messages::add_offsets_to_txn_response::AddOffsetsToTxnResponse;
@@ -25,7 +25,7 @@ use types::{ApiError, ErrorCode, ProducerEpoch, ProducerId};
 /// The first version that supports multiple transactions per request.
 const BATCHED_MIN_VERSION: i16 = 4;
 /// The first version in which brokers add partitions for clients that do not do so themselves.
-const IMPLICIT_ADD_MIN_VERSION: i16 = 5;
+const TRANSACTION_V2_MIN_VERSION: i16 = 5;
 
 pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: &AddPartitionsToTxnRequest<'_>) -> Reply {
     let version = caller.version();
@@ -43,7 +43,7 @@ pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: &AddPartiti
         vec![build_add_operation(id, producer, topics, false, 0)]
     } else {
         let transactions = request.transactions.iter();
-        let client_version = if version >= IMPLICIT_ADD_MIN_VERSION { 2 } else { 0 };
+        let client_version = if version >= TRANSACTION_V2_MIN_VERSION { 2 } else { 0 };
         transactions
             .map(|one| {
                 let producer = (one.producer_id, one.producer_epoch);
@@ -55,7 +55,8 @@ pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: &AddPartiti
     Reply::Deferred(Box::pin(async move {
         let mut results = Vec::with_capacity(all.len());
         for add in all {
-            // Since version 4, the requesting broker has already authorized its client.
+            // Authorize the partitions only before version 4. Later versions are sent by brokers, which have already
+            // authorized their clients.
             let of_client = Some(&caller).filter(|_| version < BATCHED_MIN_VERSION);
             let codes = validate_and_add(&broker, of_client, &add).await;
             let codes = codes.into_iter().map(|code| error_for_version(code, version, PRODUCER_FENCED_MIN_VERSION));
@@ -164,12 +165,12 @@ pub(crate) fn handle_offsets(broker: &Arc<Broker>, caller: &Caller, request: &Ad
         let created = ensure_internal_topic(&broker, CoordinatorType::Groups, &caller).await;
         let code = match created.and_then(|()| GroupCoordinator::partition_for(&broker.context.image(), &group)) {
             Ok(index) => {
-                let partitions = vec![(Groups::TOPIC.into(), index)];
+                let partitions = vec![(GroupShardState::TOPIC.into(), index)];
                 let add = AddPartitionsParams { id, producer, partitions, verify_only: false, client_version: 0 };
                 validate_and_add(&broker, None, &add).await.first().copied().unwrap_or(ErrorCode::None)
             }
             Err(error) => {
-                tracing::warn!(%error, topic = Groups::TOPIC, "failed to create the offsets topic");
+                tracing::warn!(%error, topic = GroupShardState::TOPIC, "failed to create the offsets topic");
                 ErrorCode::CoordinatorNotAvailable
             }
         };

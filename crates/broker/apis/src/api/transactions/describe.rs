@@ -11,7 +11,7 @@ use protocol::messages::list_transactions_request::ListTransactionsRequest;
 use protocol::messages::list_transactions_response::{self as listed, ListTransactionsResponse};
 use std::borrow::Cow;
 use std::sync::Arc;
-use txn_coordinator::{Entry, Filter, State, TransactionalId};
+use txn_coordinator::{ListTransactionsFilter, State, TransactionMetadata, TransactionalId};
 use types::{ApiError, ErrorCode, ProducerId};
 
 pub(crate) fn handle(
@@ -25,7 +25,7 @@ pub(crate) fn handle(
         let mut transaction_states = Vec::with_capacity(ids.len());
         for id in ids {
             let found = match caller.check(Operation::Describe, Resource::transactional_id(&id)) {
-                Ok(()) => describe(&coordinators, &id).await,
+                Ok(()) => describe_transaction(&coordinators, &id).await,
                 Err(error) => Err(error),
             };
             let state = match found {
@@ -45,7 +45,7 @@ pub(crate) fn handle(
     }))
 }
 
-async fn describe(coordinators: &Coordinators, id: &str) -> Result<Entry, ApiError> {
+async fn describe_transaction(coordinators: &Coordinators, id: &str) -> Result<TransactionMetadata, ApiError> {
     check_id(id)?;
     match run_on_shard(coordinators, id, |all, _, ticket, effects| all.describe(ticket, id, effects)).await? {
         txn_coordinator::TxnReply::Described(Some(entry)) => Ok(*entry),
@@ -57,7 +57,7 @@ async fn describe(coordinators: &Coordinators, id: &str) -> Result<Entry, ApiErr
 }
 
 /// Describes the transaction, omitting the topics that the caller may not describe.
-fn to_transaction_state(caller: &Caller, id: String, entry: &Entry) -> TransactionState<'static> {
+fn to_transaction_state(caller: &Caller, id: String, entry: &TransactionMetadata) -> TransactionState<'static> {
     let topics =
         entry.partitions.iter().filter(|(topic, _)| caller.is_authorized(Operation::Describe, Resource::topic(topic)));
     let topics = topics.map(|(topic, partitions)| TopicData {
@@ -99,7 +99,7 @@ pub(crate) fn handle_list(
         names.map(|name| (known(name), name)).partition(|(state, _)| state.is_some());
     let unknown_state_filters: Vec<Cow<'static, str>> =
         unknown.into_iter().map(|(_, name)| Cow::Owned(name.to_string())).collect();
-    let filter = Filter {
+    let filter = ListTransactionsFilter {
         states: states.into_iter().filter_map(|(state, _)| state).collect(),
         producers: request.producer_id_filters.iter().copied().map(ProducerId).collect(),
         min_duration_ms: Some(request.duration_filter).filter(|ms| *ms >= 0),

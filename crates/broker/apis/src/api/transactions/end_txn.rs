@@ -13,7 +13,7 @@ use std::sync::Arc;
 use txn_coordinator::EndTxnParams;
 use types::{ApiError, ProducerEpoch, ProducerId};
 
-/// The first version in which the client takes its next epoch from the response.
+/// The first version in which the response tells the producer which epoch to use for its next transaction.
 const EPOCH_BUMP_MIN_VERSION: i16 = 5;
 
 pub(crate) fn handle(coordinators: &Arc<Coordinators>, caller: &Caller, request: &EndTxnRequest<'_>) -> Reply {

@@ -1,12 +1,13 @@
-//! WriteTxnMarkers (KIP-98): a transaction coordinator, or an operator, ends a transaction in this node's partitions.
+//! WriteTxnMarkers (KIP-98): writes commit or abort markers to this node's partitions. The request is sent by a
+//! transaction coordinator or by an operator.
 
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
 use coordinator_core::{TransactionEnd, TransactionOutcome};
 use coordinator_runtime::Coordinators;
-use coordinator_runtime::coordinators::markers::{LocalMarkerWrites, Marker};
+use coordinator_runtime::coordinators::markers::{LocalMarkerWrites, TxnMarker};
 use network::Reply;
-use partition::partition::{CommitGroup, Signal};
+use partition::partition::{CommitGroup, WakeupSignal};
 use protocol::messages::write_txn_markers_request::{WritableTxnMarker, WriteTxnMarkersRequest};
 use protocol::messages::write_txn_markers_response::{
     WritableTxnMarkerPartitionResult, WritableTxnMarkerResult, WritableTxnMarkerTopicResult, WriteTxnMarkersResponse,
@@ -15,7 +16,7 @@ use std::borrow::Cow;
 use std::sync::Arc;
 use types::{ErrorCode, ProducerEpoch, ProducerId};
 
-/// How long markers may wait for replication, in ms. After that, the coordinator retries.
+/// How long (ms) to wait for markers to be replicated. After a timeout, the transaction coordinator retries.
 const COMMIT_MS_MAX: i64 = 25_000;
 
 pub(crate) fn handle(coordinators: &Arc<Coordinators>, caller: &Caller, request: &WriteTxnMarkersRequest<'_>) -> Reply {
@@ -26,8 +27,8 @@ pub(crate) fn handle(coordinators: &Arc<Coordinators>, caller: &Caller, request:
     {
         return caller.reply_error(request, &error);
     }
-    let markers: Vec<Marker> = request.markers.iter().flat_map(partition_markers).collect();
-    let signal = Arc::new(Signal::default());
+    let markers: Vec<TxnMarker> = request.markers.iter().flat_map(partition_markers).collect();
+    let signal = Arc::new(WakeupSignal::default());
     let mut writing = LocalMarkerWrites::start(coordinators, &markers, &signal);
     let request = request.clone().into_owned();
     let (coordinators, caller) = (Arc::clone(coordinators), caller.clone());
@@ -38,7 +39,7 @@ pub(crate) fn handle(coordinators: &Arc<Coordinators>, caller: &Caller, request:
                 break;
             }
         }
-        caller.encode_delayed(&response(&request, writing.into_error_codes().into_iter().map(to_retriable_error)))
+        caller.encode_delayed(&build_response(&request, writing.into_error_codes().into_iter().map(to_retriable_error)))
     }))
 }
 
@@ -60,7 +61,7 @@ fn to_retriable_error(code: ErrorCode) -> ErrorCode {
     }
 }
 
-fn partition_markers<'a>(marker: &'a WritableTxnMarker<'_>) -> impl Iterator<Item = Marker> + 'a {
+fn partition_markers<'a>(marker: &'a WritableTxnMarker<'_>) -> impl Iterator<Item = TxnMarker> + 'a {
     let end = TransactionEnd {
         transaction: (ProducerId(marker.producer_id), ProducerEpoch(marker.producer_epoch)),
         outcome: if marker.transaction_result { TransactionOutcome::Commit } else { TransactionOutcome::Abort },
@@ -69,11 +70,11 @@ fn partition_markers<'a>(marker: &'a WritableTxnMarker<'_>) -> impl Iterator<Ite
     let is_epoch_bumped = marker.transaction_version >= 2;
     let partitions =
         marker.topics.iter().flat_map(|topic| topic.partition_indexes.iter().map(|one| (&topic.name, *one)));
-    partitions.map(move |(topic, partition)| Marker { end, is_epoch_bumped, topic: (&**topic).into(), partition })
+    partitions.map(move |(topic, partition)| TxnMarker { end, is_epoch_bumped, topic: (&**topic).into(), partition })
 }
 
 /// Builds the response. `codes` are in the order of the request's markers.
-fn response<'a>(
+fn build_response<'a>(
     request: &'a WriteTxnMarkersRequest<'_>,
     mut codes: impl Iterator<Item = ErrorCode>,
 ) -> WriteTxnMarkersResponse<'a> {

@@ -2,8 +2,8 @@
 
 use super::ShardRuntime;
 use crate::coordinators::{CoordinatorWaker, PostCommitQueue, ReplyReceiver};
-use coordinator_core::{Effects, Now};
-use group_coordinator::{Groups, Reply, RequestContext, Settings};
+use coordinator_core::{CurrentTime, Effects};
+use group_coordinator::{GroupShardState, Reply, RequestContext, Settings};
 use log_dirs::Committer;
 use metadata::MetadataImage;
 use partition::partition::testing::{drain_commits, new_leader_partition, replace_log};
@@ -17,12 +17,12 @@ use std::path::Path;
 use std::sync::{Arc, Weak};
 use telemetry::Metrics;
 use test_util::ManualClock;
-use types::{ApiError, Clock, ErrorCode, LeaderEpoch, Monotonic, SeededRng, Timestamp};
+use types::{ApiError, Clock, ErrorCode, LeaderEpoch, MonotonicTime, SeededRng, Timestamp};
 
-const NOW: Now = Now { monotonic: Monotonic(0), wall: Timestamp(1_000) };
+const NOW: CurrentTime = CurrentTime { monotonic: MonotonicTime(0), wall: Timestamp(1_000) };
 
-fn new_groups_state_machine(image: &MetadataImage) -> Groups {
-    Groups::new(Arc::new(Settings::default()), image.clone(), SeededRng::new(1))
+fn new_groups_state_machine(image: &MetadataImage) -> GroupShardState {
+    GroupShardState::new(Arc::new(Settings::default()), image.clone(), SeededRng::new(1))
 }
 
 /// A group coordinator shard whose partition is on an in-memory disk.
@@ -30,7 +30,7 @@ struct ShardFixture {
     disk: FaultyMemDisk,
     committer: Arc<Committer>,
     partition: Arc<Partition>,
-    host: Arc<ShardRuntime<Groups>>,
+    host: Arc<ShardRuntime<GroupShardState>>,
     metrics: Arc<Metrics>,
 }
 
@@ -55,12 +55,12 @@ impl ShardFixture {
     }
 
     /// Commits one offset for a group without members.
-    fn commit_offset(&self) -> Result<ReplyReceiver<Groups>, ApiError> {
+    fn commit_offset(&self) -> Result<ReplyReceiver<GroupShardState>, ApiError> {
         self.commit_offsets(1)
     }
 
     /// Commits an offset for each of `count` partitions.
-    fn commit_offsets(&self, count: i32) -> Result<ReplyReceiver<Groups>, ApiError> {
+    fn commit_offsets(&self, count: i32) -> Result<ReplyReceiver<GroupShardState>, ApiError> {
         let request = OffsetCommitRequest {
             group_id: "g".into(),
             generation_id_or_member_epoch: -1,
@@ -78,7 +78,7 @@ impl ShardFixture {
             }],
             ..Default::default()
         };
-        let commit = |groups: &mut Groups, now, request_id, effects: &mut Effects<Groups>, ()| {
+        let commit = |groups: &mut GroupShardState, now, request_id, effects: &mut Effects<GroupShardState>, ()| {
             let cx = RequestContext { now, request_id, version: 9, client_id: "", client_host: "" };
             groups.commit_offsets(cx, &request, effects);
         };
@@ -93,7 +93,7 @@ impl ShardFixture {
     }
 
     /// Returns a new shard loaded from the same log.
-    fn reload_shard(&self) -> Arc<ShardRuntime<Groups>> {
+    fn reload_shard(&self) -> Arc<ShardRuntime<GroupShardState>> {
         let clock: Arc<dyn Clock> = Arc::new(ManualClock::default());
         let outbox = Arc::new(PostCommitQueue::new(Arc::new(CoordinatorWaker::default())));
         let (partition, metrics) = (Arc::clone(&self.partition), Arc::clone(&self.metrics));
@@ -171,7 +171,7 @@ fn offset_commit_reply_waits_until_high_watermark_passes_its_record() {
     assert!(matches!(reply.try_recv(), Ok(Ok(Reply::OffsetCommit(_)))));
     assert_eq!(coordinator.commit_seconds.count(), 1);
     let mut seen = 0;
-    assert_eq!(rig.host.collect_metrics(|machine| seen = machine.ids().count()), ("active", 0));
+    assert_eq!(rig.host.collect_metrics(|machine| seen = machine.group_ids().count()), ("active", 0));
     assert_eq!((seen, groups.offset_commits.get()), (1, 1));
     assert_eq!(rig.host.collect_metrics(|_| ()), ("active", 0));
     assert_eq!(groups.offset_commits.get(), 1, "the commit should be counted once");
@@ -182,7 +182,7 @@ fn closing_shard_flushes_metrics_and_fails_pending_requests() {
     let rig = ShardFixture::new();
     rig.load();
     let mut waits = rig.commit_offset().unwrap();
-    rig.disk.fail_after(Some(0));
+    rig.disk.fail_after_operations(Some(0));
     rig.flush();
     assert_eq!(waits.try_recv().unwrap().unwrap_err().code, ErrorCode::NotCoordinator);
     assert_eq!(rig.host.collect_metrics(|_| panic!("the state machine should have been dropped")), ("closed", 0));
@@ -200,10 +200,10 @@ impl std::fmt::Debug for LogReplacingClock {
 }
 
 impl Clock for LogReplacingClock {
-    fn wall(&self) -> Timestamp {
+    fn wall_time(&self) -> Timestamp {
         NOW.wall
     }
-    fn monotonic(&self) -> Monotonic {
+    fn monotonic(&self) -> MonotonicTime {
         if self.0.is_leader() && !self.0.is_empty() {
             replace_log(&self.0);
         }
@@ -212,7 +212,7 @@ impl Clock for LogReplacingClock {
 }
 
 #[test]
-fn offset_commit_is_not_acknowledged_by_high_watermark_of_later_leader() {
+fn offset_commit_is_not_acknowledged_after_leader_change_truncates_its_record() {
     let mut rig = ShardFixture::new();
     let (clock, outbox) = (LogReplacingClock(Arc::clone(&rig.partition)), PostCommitQueue::new(Arc::default()));
     let (partition, image) = (Arc::clone(&rig.partition), MetadataImage::default());

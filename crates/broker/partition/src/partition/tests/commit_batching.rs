@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::partition::{Isolation, ReadOutcome, ReadRequest};
-use replication::Follower;
+use replication::FollowerIdentity;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use types::{ApiError, BrokerEpoch, Clock};
 
@@ -34,14 +34,14 @@ impl LeaderFollowerFixture {
     }
 
     fn produce(&self) {
-        self.produce_with_signal(Signal::default());
+        self.produce_with_signal(WakeupSignal::default());
     }
 
-    fn produce_with_signal(&self, signal: Signal) {
+    fn produce_with_signal(&self, signal: WakeupSignal) {
         let bytes = sample_batch();
         let written =
             self.partition.append_produced(&ValidBatch::from_internal_batch(&bytes).unwrap(), -1, None, Timestamp(0));
-        let awaited = written.unwrap().awaited_records.expect("the batch should not be committed yet");
+        let awaited = written.unwrap().required_offset.expect("the batch should not be committed yet");
         assert_eq!(self.partition.wait_committed(awaited, &Arc::new(signal), &mut CommitGroup::default()), Ok(false));
     }
 
@@ -55,7 +55,7 @@ impl LeaderFollowerFixture {
     }
 
     fn read_as_follower(&self, offset: i64) -> Result<ReadOutcome, ApiError> {
-        let follower = Follower { node: NodeId(2), broker_epoch: BrokerEpoch(1) };
+        let follower = FollowerIdentity { node: NodeId(2), broker_epoch: BrokerEpoch(1) };
         self.partition.read(&ReadRequest {
             offset: Offset(offset),
             bytes_max: 1 << 20,
@@ -72,14 +72,14 @@ impl LeaderFollowerFixture {
     fn count_follower_wakeups(&self) -> Arc<AtomicUsize> {
         let woken = Arc::new(AtomicUsize::new(0));
         let counted = Arc::clone(&woken);
-        let signal = Signal::with_callback(move || _ = counted.fetch_add(1, Ordering::Relaxed));
+        let signal = WakeupSignal::with_callback(move || _ = counted.fetch_add(1, Ordering::Relaxed));
         self.partition.watch(&Arc::new(signal), PartitionEvent::Appended);
         woken
     }
 }
 
 #[test]
-fn commit_delay_holds_back_fsync_and_replication_until_expected_requests_arrive() {
+fn delayed_commit_starts_once_expected_requests_arrive() {
     let pair = LeaderFollowerFixture::with_commit_delay();
     let woken = pair.count_follower_wakeups();
     for _ in 0..2 {
@@ -158,7 +158,7 @@ fn commit_notifies_waiting_requests_newest_first() {
     let (pair, notified) = (LeaderFollowerFixture::with_commit_delay(), Arc::new(parking_lot::Mutex::new(Vec::new())));
     for request in 0..3 {
         let notified = Arc::clone(&notified);
-        pair.produce_with_signal(Signal::with_callback(move || notified.lock().push(request)));
+        pair.produce_with_signal(WakeupSignal::with_callback(move || notified.lock().push(request)));
     }
     assert!(pair.commit_once() && !pair.fetch_returns_records(9));
     assert_eq!(*notified.lock(), [2, 1, 0]);

@@ -2,9 +2,9 @@
 //! records and restart. No acknowledged record may be lost.
 //! As a negative control, the test also checks that disabling any one safety check makes at least one run fail.
 
-use super::super::{DisabledSafetyChecks, Follower, IsrProposal, LeaderAndIsr, Replica};
+use super::super::{DisabledSafetyChecks, FollowerIdentity, IsrProposal, LeaderAndIsr, Replica};
 use std::collections::BTreeMap;
-use types::{BrokerEpoch, LeaderEpoch, Monotonic, NodeId, Offset, SeededRng};
+use types::{BrokerEpoch, LeaderEpoch, MonotonicTime, NodeId, Offset, SeededRng};
 
 const NODE_COUNT: usize = 3;
 const ISR_MIN: usize = 2;
@@ -15,7 +15,7 @@ const SEED_COUNT: u64 = 300;
 /// Identifies a follower's fetch by follower, leader epoch and sequence number.
 #[derive(Clone, Copy, Debug)]
 struct FollowerFetchId {
-    follower: Follower,
+    follower: FollowerIdentity,
     epoch: i32,
     sequence: u64,
 }
@@ -64,18 +64,18 @@ enum Message {
 struct Simulation {
     rng: SeededRng,
     disabled_checks: DisabledSafetyChecks,
-    now: Monotonic,
+    now: MonotonicTime,
     nodes: Vec<Node>,
     /// The partition's leader and ISR as known to the controller.
     leader_and_isr: LeaderAndIsr,
     alive: [bool; NODE_COUNT],
     network: Vec<Message>,
-    /// The committed records by offset, which a producer or consumer has seen.
+    /// The records that a producer or consumer has seen as committed, by offset.
     committed: BTreeMap<usize, Record>,
     values: u64,
 }
 
-fn offset(end: usize) -> Offset {
+fn to_offset(end: usize) -> Offset {
     Offset(end as i64)
 }
 
@@ -102,7 +102,7 @@ impl Simulation {
         let mut world = Simulation {
             rng: SeededRng::new(seed),
             disabled_checks,
-            now: Monotonic(0),
+            now: MonotonicTime(0),
             nodes: (0..NODE_COUNT).map(|_| Node::default()).collect(),
             leader_and_isr,
             alive: [true; NODE_COUNT],
@@ -135,25 +135,26 @@ impl Simulation {
         let value = self.values;
         let Node { log, replica: Some(replica), .. } = &mut self.nodes[at] else { return };
         if replica.is_leader() {
-            log.push((replica.leader().1.0, value));
-            replica.on_appended(offset(log.len()));
+            log.push((replica.leader_and_epoch().1.0, value));
+            replica.on_appended(to_offset(log.len()));
         }
     }
 
     fn sync(&mut self, at: usize) {
         let Node { log, durable_len, replica: Some(replica), .. } = &mut self.nodes[at] else { return };
         *durable_len = log.len();
-        replica.on_durable(offset(*durable_len));
+        replica.on_durable(to_offset(*durable_len));
     }
 
     fn fetch(&mut self, at: usize) {
         let node = &mut self.nodes[at];
         let Some(replica) = node.replica.as_ref().filter(|replica| !replica.is_leader()) else { return };
         let offset = replica.fetch_offset().0 as usize;
-        let follower = Follower { node: node_id(at), broker_epoch: BrokerEpoch(node.broker_epoch) };
+        let follower = FollowerIdentity { node: node_id(at), broker_epoch: BrokerEpoch(node.broker_epoch) };
         let last_epoch = offset.checked_sub(1).map_or(-1, |last| node.log[last].0);
         node.last_fetch_seq += 1;
-        let fetch_id = FollowerFetchId { follower, epoch: replica.leader().1.0, sequence: node.last_fetch_seq };
+        let fetch_id =
+            FollowerFetchId { follower, epoch: replica.leader_and_epoch().1.0, sequence: node.last_fetch_seq };
         self.network.push(Message::Fetch { fetch_id, offset, last_epoch });
     }
 
@@ -191,7 +192,7 @@ impl Simulation {
     fn leader_in_epoch(&self, epoch: i32) -> Option<usize> {
         self.nodes.iter().position(|node| {
             let replica = node.replica.as_ref();
-            replica.is_some_and(|replica| replica.is_leader() && replica.leader().1.0 == epoch)
+            replica.is_some_and(|replica| replica.is_leader() && replica.leader_and_epoch().1.0 == epoch)
         })
     }
 
@@ -211,24 +212,24 @@ impl Simulation {
 
     /// Returns the follower that sent fetch `fetch_id`, or `None` if that follower has since sent a newer fetch or
     /// changed its leader epoch.
-    fn awaiting_follower(&mut self, fetch_id: FollowerFetchId) -> Option<&mut Node> {
+    fn follower_awaiting_fetch(&mut self, fetch_id: FollowerFetchId) -> Option<&mut Node> {
         let node = &mut self.nodes[fetch_id.follower.node.0 as usize];
         let replica = node.replica.as_ref()?;
-        let same = !replica.is_leader() && replica.leader().1.0 == fetch_id.epoch;
+        let same = !replica.is_leader() && replica.leader_and_epoch().1.0 == fetch_id.epoch;
         (same && node.last_fetch_seq == fetch_id.sequence).then_some(node)
     }
 
     fn truncate(&mut self, fetch_id: FollowerFetchId, (shared, end): (i32, usize)) {
-        let Some(node) = self.awaiting_follower(fetch_id) else { return };
+        let Some(node) = self.follower_awaiting_fetch(fetch_id) else { return };
         let end = end.min(end_offset_for_epoch(&node.log, shared).1);
         node.log.truncate(end);
         node.durable_len = node.durable_len.min(end);
         node.high_watermark = node.high_watermark.min(end);
-        node.replica.as_mut().expect("the node should be running").on_truncated(offset(end));
+        node.replica.as_mut().expect("the node should be running").on_truncated(to_offset(end));
     }
 
     fn append(&mut self, fetch_id: FollowerFetchId, from: usize, records: &[Record], high_watermark: Offset) {
-        let Some(node) = self.awaiting_follower(fetch_id) else { return };
+        let Some(node) = self.follower_awaiting_fetch(fetch_id) else { return };
         if from > node.log.len() {
             return;
         }
@@ -241,7 +242,7 @@ impl Simulation {
             }
         }
         let replica = node.replica.as_mut().expect("the node should be running");
-        replica.on_appended(offset(node.log.len()));
+        replica.on_appended(to_offset(node.log.len()));
         replica.on_fetch_response(high_watermark);
     }
 
@@ -256,12 +257,13 @@ impl Simulation {
         let (epoch, partition_epoch) = (proposal.leader_epoch.0, proposal.partition_epoch);
         let is_newest = self.leader_and_isr.leader_epoch == proposal.leader_epoch
             && self.leader_and_isr.partition_epoch == partition_epoch;
-        let is_eligible = |follower: &Follower| {
+        let is_eligible = |follower: &FollowerIdentity| {
             let at = follower.node.0 as usize;
             self.alive[at] && self.nodes[at].broker_epoch == follower.broker_epoch.0
         };
-        let stays_in_isr =
-            |follower: &Follower| follower.broker_epoch.0 < 0 && self.leader_and_isr.isr.contains(&follower.node);
+        let stays_in_isr = |follower: &FollowerIdentity| {
+            follower.broker_epoch.0 < 0 && self.leader_and_isr.isr.contains(&follower.node)
+        };
         // Send no response to a stale proposal. The leader will receive the controller's newer state, which may even be
         // the state that it proposed.
         if !is_newest {
@@ -331,7 +333,7 @@ impl Simulation {
         let node = &mut self.nodes[at];
         node.broker_epoch += 1;
         node.durable_len = node.log.len();
-        let mut replica = Replica::new(node_id(at), true, offset(node.log.len()), offset(node.high_watermark));
+        let mut replica = Replica::new(node_id(at), true, to_offset(node.log.len()), to_offset(node.high_watermark));
         replica.reconfigure(true, ISR_MIN as i32);
         node.replica = Some(replica.with_disabled_checks(self.disabled_checks));
         self.alive[at] = true;
@@ -362,7 +364,8 @@ impl Simulation {
                 ));
             }
             // Ignore a stale leader that has not yet learned that it was replaced.
-            if replica.leader().1 == self.leader_and_isr.leader_epoch && node.log.len() < self.committed.len() {
+            if replica.leader_and_epoch().1 == self.leader_and_isr.leader_epoch && node.log.len() < self.committed.len()
+            {
                 return Err(format!(
                     "I2: node {at} is the leader but lacks the committed record at offset {}",
                     node.log.len()
@@ -393,7 +396,7 @@ impl Simulation {
         let logs: Vec<_> = self.nodes.iter().map(|node| &node.log).collect();
         let committed = self.nodes.iter().filter_map(|node| node.replica.as_ref());
         let leader = committed.clone().find(|replica| replica.is_leader());
-        let all = leader.is_some_and(|leader| leader.high_watermark() == offset(logs[0].len()));
+        let all = leader.is_some_and(|leader| leader.high_watermark() == to_offset(logs[0].len()));
         if all && logs.iter().all(|log| *log == logs[0]) {
             return Ok(());
         }

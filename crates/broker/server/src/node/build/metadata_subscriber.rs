@@ -1,51 +1,52 @@
 //! The components that apply metadata changes, and the order in which they are notified.
 
 use super::CoordinatorParts;
-use crate::node::environment::Environment;
+use crate::node::environment::NodeEnvironment;
 use apis::authentication::Authentication;
 use apis::request::authorization::Authorization;
 use apis::request::recently_fenced::RecentlyFencedBrokers;
 use apis::request::throttle;
-use apis::request::throttle::Throttle;
+use apis::request::throttle::ClientQuotaManager;
 use config::NodeConfig;
 use metadata::{MetadataChanges, MetadataImage};
 use network::{ConnectionQuotas, QuotaLimits};
-use partition::Partitions;
+use partition::PartitionRegistry;
 use raft_runtime::MetadataListener;
-use replica_fetcher::ReplicationManager;
+use replica_fetcher::ReplicaFetcherManager;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use types::{Clock, ConfigError};
 
-/// If one metadata change opens at least this many partitions, the large amount of temporary memory that this uses is
-/// returned to the operating system afterward.
+/// If one metadata change opens at least this many partitions, free memory is returned to the operating system
+/// afterward. Opening that many partitions uses a lot of temporary memory.
 const MEMORY_RELEASE_MIN_PARTITIONS: usize = 256;
 
 /// The client policies derived from the metadata: quotas, ACLs and which brokers are listed to clients.
 #[derive(Clone)]
-pub(super) struct ClientPolicies {
+pub(super) struct MetadataDerivedSettings {
     pub(super) quotas: Arc<ConnectionQuotas>,
     pub(super) authorization: Arc<Authorization>,
-    pub(super) throttle: Arc<Throttle>,
+    pub(super) throttle: Arc<ClientQuotaManager>,
     pub(super) recently_fenced: Arc<RecentlyFencedBrokers>,
-    replicas: Arc<ReplicationManager>,
+    replicas: Arc<ReplicaFetcherManager>,
     authentication: Arc<Authentication>,
 }
 
-impl ClientPolicies {
+impl MetadataDerivedSettings {
     pub(super) fn new(
         config: &NodeConfig,
         clock: &Arc<dyn Clock>,
-        replicas: &Arc<ReplicationManager>,
+        replicas: &Arc<ReplicaFetcherManager>,
         authentication: &Arc<Authentication>,
-    ) -> Result<ClientPolicies, ConfigError> {
+    ) -> Result<MetadataDerivedSettings, ConfigError> {
         let quotas = ConnectionQuotas::new(connection_limits(config, &MetadataImage::default())?);
-        let (authorization, throttle) = (Arc::new(Authorization::new(config, clock)?), Arc::new(Throttle::new(config)));
+        let (authorization, throttle) =
+            (Arc::new(Authorization::new(config, clock)?), Arc::new(ClientQuotaManager::new(config)));
         let (replicas, authentication) = (Arc::clone(replicas), Arc::clone(authentication));
         let recently_fenced =
             Arc::new(RecentlyFencedBrokers::new(Arc::clone(clock), config.get_i64("broker.session.timeout.ms")));
-        Ok(ClientPolicies { quotas, authorization, throttle, recently_fenced, replicas, authentication })
+        Ok(MetadataDerivedSettings { quotas, authorization, throttle, recently_fenced, replicas, authentication })
     }
 
     /// Applies a metadata change, or the entire image at startup.
@@ -76,13 +77,13 @@ impl ClientPolicies {
 
 /// Returns a subscriber that passes each new metadata image to policies, partitions and coordinators, in that order,
 /// before any request sees it.
-pub(super) fn new_subscriber(
+pub(super) fn new_metadata_subscriber(
     config: &Arc<NodeConfig>,
-    environment: &Environment,
-    partitions: &Arc<Partitions>,
-    replicas: &Arc<ReplicationManager>,
+    environment: &NodeEnvironment,
+    partitions: &Arc<PartitionRegistry>,
+    replicas: &Arc<ReplicaFetcherManager>,
     coordinators: &CoordinatorParts,
-    policies: ClientPolicies,
+    policies: MetadataDerivedSettings,
 ) -> MetadataListener {
     let release_memory = environment.release_memory;
     let (partitions, config) = (Arc::clone(partitions), Arc::clone(config));

@@ -8,7 +8,7 @@ use apis::Broker;
 use metadata::MetadataVersion;
 use protocol::messages::controller_registration_request::ControllerRegistrationRequest;
 use std::sync::Arc;
-use types::{ApiError, ErrorCode, Monotonic};
+use types::{ApiError, ErrorCode, MonotonicTime};
 
 /// The interval between metadata checks, in ms.
 const CHECK_MS: i64 = 2_000;
@@ -18,7 +18,7 @@ const DUPLICATE_ID_CHECK_INTERVAL_MS: i64 = 30_000;
 #[derive(Default)]
 pub(super) struct ControllerRegistrar {
     /// The time of the next check; `None` before the first call.
-    next: Option<Monotonic>,
+    next: Option<MonotonicTime>,
 }
 
 impl ControllerRegistrar {
@@ -27,7 +27,7 @@ impl ControllerRegistrar {
     /// did not support controller registrations when this process first registered.
     pub(super) fn ensure_registered(
         &mut self,
-        now: Monotonic,
+        now: MonotonicTime,
         broker: &Arc<Broker>,
         request: &ControllerRegistrationRequest<'static>,
         requests: &mut BackgroundRequests,

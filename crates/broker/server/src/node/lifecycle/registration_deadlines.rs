@@ -2,7 +2,7 @@
 //! If the controllers are unreachable, the node waits indefinitely, because machines may start in any order. Kafka
 //! differs here: it gives up after a timeout even when the controllers are only unreachable.
 
-use types::{ErrorCode, Monotonic};
+use types::{ErrorCode, MonotonicTime};
 
 /// How long (ms) registration must keep failing before the first warning. The delay is long enough for a controller
 /// election to finish, or for this broker's session from before a restart to expire.
@@ -24,13 +24,13 @@ pub(super) enum FailureAction {
 /// Tracks when to warn and when to give up during a series of consecutive registration failures.
 #[derive(Default)]
 pub(super) struct RegistrationDeadlines {
-    next_warning_at: Option<Monotonic>,
-    rejected_since: Option<Monotonic>,
+    next_warning_at: Option<MonotonicTime>,
+    rejected_since: Option<MonotonicTime>,
 }
 
 impl RegistrationDeadlines {
     /// Decides what to do after registration failed with `code`. Never gives up if `limit_ms` is `None`.
-    pub(super) fn on_failure(&mut self, now: Monotonic, code: ErrorCode, limit_ms: Option<i64>) -> FailureAction {
+    pub(super) fn on_failure(&mut self, now: MonotonicTime, code: ErrorCode, limit_ms: Option<i64>) -> FailureAction {
         self.rejected_since = PERMANENT_ERRORS.contains(&code).then(|| self.rejected_since.unwrap_or(now));
         if self.rejected_since.zip(limit_ms).is_some_and(|(since, limit_ms)| now >= since.plus_millis(limit_ms)) {
             return FailureAction::GiveUp;
@@ -49,11 +49,11 @@ mod tests {
     use super::FailureAction::GiveUp;
     use super::FailureAction::Wait;
     use super::FailureAction::Warn;
-    use super::Monotonic;
+    use super::MonotonicTime;
     use super::RegistrationDeadlines;
 
     #[test]
-    fn registration_gives_up_only_if_controller_rejects_it_for_the_whole_timeout() {
+    fn registration_times_out_only_while_the_controller_keeps_rejecting_it() {
         let (absent, duplicate) = (ErrorCode::NotController, ErrorCode::DuplicateBrokerRegistration);
         let mut deadlines = RegistrationDeadlines::default();
         for (seconds, code, limit_ms, action) in [
@@ -65,7 +65,7 @@ mod tests {
             (161, duplicate, None, Warn),
             (161, duplicate, Some(60_000), GiveUp),
         ] {
-            let now = Monotonic(0).plus_millis(seconds * 1_000);
+            let now = MonotonicTime(0).plus_millis(seconds * 1_000);
             assert_eq!(deadlines.on_failure(now, code, limit_ms), action, "after {seconds} s");
         }
     }

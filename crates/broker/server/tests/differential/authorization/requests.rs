@@ -2,11 +2,11 @@
 
 // tidy: table, because every API has its request here.
 
-use super::{notation, share_groups, streams};
+use super::{response_notation, share_groups, streams};
 use crate::batches;
 use crate::canonicalize::parse_debug;
 use crate::connection::{ReconnectingConnection, RequestOutcome, decode_response_body};
-use crate::script::Script;
+use crate::script::RequestScript;
 use protocol::messages::add_partitions_to_txn_request as adding;
 use protocol::messages::alter_user_scram_credentials_request::{
     AlterUserScramCredentialsRequest, ScramCredentialDeletion,
@@ -71,7 +71,7 @@ pub(super) struct TestResources {
 
 impl TestResources {
     /// Creates the topics, groups with offsets, transactions, and a permanent group member.
-    pub(super) fn create(admin: &mut Script) -> TestResources {
+    pub(super) fn create(admin: &mut RequestScript) -> TestResources {
         let ids =
             ["own", "other", "own.log"].map(|name| (name, admin.create_topic(name, 1, &[]))).into_iter().collect();
         let mut world = TestResources { ids, producer: (0, 0), ended_producer_id: 0, member: Uuid(9), version: None };
@@ -88,7 +88,7 @@ impl TestResources {
             }
         }
         let request = world.add_partitions_to_txn_request(&OWN_AND_OTHER);
-        assert!(admin.query(3, &request, |response| response.results_by_topic_v3_and_below.len() == 2));
+        assert!(admin.send_unrecorded(3, &request, |response| response.results_by_topic_v3_and_below.len() == 2));
         let (producer_id, producer_epoch) = world.producer;
         let request = AddOffsetsToTxnRequest {
             transactional_id: "own".into(),
@@ -97,13 +97,16 @@ impl TestResources {
             group_id: "own.txn".into(),
             ..default()
         };
-        assert_eq!(admin.query(4, &request, |response| response.error_code), 0);
-        assert_eq!(admin.query(6, &world.txn_offset_commit_request(&["own"]), |response| response.topics.len()), 1);
+        assert_eq!(admin.send_unrecorded(4, &request, |response| response.error_code), 0);
+        assert_eq!(
+            admin.send_unrecorded(6, &world.txn_offset_commit_request(&["own"]), |response| response.topics.len()),
+            1
+        );
         for (group, member) in [("own.consumer", "stay".to_owned()), ("own.consumer2", world.temporary_member_id())] {
             let joins = world.join_request(group, Some(&OWN_AND_OTHER), None, &member);
-            assert_eq!(admin.query(1, &joins, |response| response.error_code), 0);
+            assert_eq!(admin.send_unrecorded(1, &joins, |response| response.error_code), 0);
         }
-        world.clean_up(admin, &("ConsumerGroupHeartbeat".to_owned(), 1, String::new()));
+        world.delete_created_resources(admin, &("ConsumerGroupHeartbeat".to_owned(), 1, String::new()));
         share_groups::create_groups(admin);
         streams::create_group(admin);
         world
@@ -136,7 +139,7 @@ impl TestResources {
     {
         let version = self.version.unwrap_or(version);
         match wire.send_and_receive(version, request) {
-            RequestOutcome::Frame(frame) => notation::format_response(
+            RequestOutcome::Frame(frame) => response_notation::format_response(
                 &parse_debug(&format!("{:?}", decode_response_body::<R>(version, &frame))),
                 self,
             ),
@@ -145,17 +148,21 @@ impl TestResources {
         }
     }
 
-    fn commit(&self, admin: &mut Script, group: &'static str) {
+    fn commit(&self, admin: &mut RequestScript, group: &'static str) {
         let request = self.offset_commit_request(group, &OWN_AND_OTHER);
-        while admin.query(9, &request, |response| response.topics[0].partitions[0].error_code) != 0 {
+        while admin.send_unrecorded(9, &request, |response| response.topics[0].partitions[0].error_code) != 0 {
             // The first FindCoordinator creates the offsets topic.
             let request = FindCoordinatorRequest { coordinator_keys: vec![group.into()], ..default() };
-            admin.query(6, &request, |_| ());
+            admin.send_unrecorded(6, &request, |_| ());
         }
     }
 
-    /// Creates the resources that a request will delete.
-    pub(super) fn prepare(&mut self, admin: &mut Script, (api, _, _): &(String, i16, String)) {
+    /// Creates the resources that the given request is going to delete, so that it has something to act on.
+    pub(super) fn create_resources_to_delete(
+        &mut self,
+        admin: &mut RequestScript,
+        (api, _, _): &(String, i16, String),
+    ) {
         match api.as_str() {
             "DeleteTopics" => {
                 for name in ["own.old", "other.old"] {
@@ -169,7 +176,7 @@ impl TestResources {
     }
 
     /// Deletes the resources that a request has created.
-    pub(super) fn clean_up(&self, admin: &mut Script, (api, _, _): &(String, i16, String)) {
+    pub(super) fn delete_created_resources(&self, admin: &mut RequestScript, (api, _, _): &(String, i16, String)) {
         let topics: &[&str] = match api.as_str() {
             "CreateTopics" | "Metadata" | "StreamsGroupHeartbeat" => &["own.new", "other.new"],
             "DeleteTopics" => &["own.old", "other.old"],
@@ -179,13 +186,13 @@ impl TestResources {
             let state = |name: &&'static str| DeleteTopicState { name: Some((*name).into()), ..default() };
             let request =
                 DeleteTopicsRequest { topics: topics.iter().map(state).collect(), timeout_ms: 5_000, ..default() };
-            admin.query(6, &request, |_| ());
+            admin.send_unrecorded(6, &request, |_| ());
         }
         if api == "StreamsGroupHeartbeat" {
             streams::remove_members(admin, self.temporary_member_id());
         }
         if api == "DeleteGroups" {
-            admin.query(
+            admin.send_unrecorded(
                 2,
                 &DeleteGroupsRequest { groups_names: to_cows(&["own.old", "other.old"]), ..default() },
                 |_| (),
@@ -198,7 +205,7 @@ impl TestResources {
                 member_epoch: -1,
                 ..default()
             };
-            admin.query(1, &leaving, |_| ());
+            admin.send_unrecorded(1, &leaving, |_| ());
         }
     }
 
@@ -249,7 +256,7 @@ impl TestResources {
             transactional: true,
             ..BatchOptions::default()
         };
-        let batch = if transactional { batches::batch(options, 1) } else { batches::plain_batch(1) };
+        let batch = if transactional { batches::build_batch(options, 1) } else { batches::plain_batch(1) };
         let data = PartitionProduceData { records: Records::Bytes(batch.into()), ..default() };
         let topic = |name: &&'static str| TopicProduceData {
             name: (*name).into(),
@@ -325,18 +332,18 @@ impl TestResources {
     }
 }
 
-pub(crate) fn init_producer(admin: &mut Script, id: &'static str) -> (i64, i16) {
+pub(crate) fn init_producer(admin: &mut RequestScript, id: &'static str) -> (i64, i16) {
     let request =
         InitProducerIdRequest { transactional_id: Some(id.into()), transaction_timeout_ms: 900_000, ..default() };
     loop {
         let result = |response: &protocol::messages::init_producer_id_response::InitProducerIdResponse| {
             (response.error_code, (response.producer_id, response.producer_epoch))
         };
-        match admin.query(5, &request, result) {
+        match admin.send_unrecorded(5, &request, result) {
             (0, producer) => return producer,
             _ => {
                 let request = FindCoordinatorRequest { key_type: 1, coordinator_keys: vec![id.into()], ..default() };
-                admin.query(6, &request, |_| ());
+                admin.send_unrecorded(6, &request, |_| ());
             }
         }
     }
@@ -360,7 +367,8 @@ fn to_cows<'a>(names: &[&'static str]) -> Vec<Cow<'a, str>> {
     names.iter().map(|name| (*name).into()).collect()
 }
 
-const CONFIGS: [(i8, &str, &str); 2] = [(2, "retention.ms", "1000000"), (32, "consumer.session.timeout.ms", "50000")];
+const TOPIC_AND_GROUP_CONFIGS: [(i8, &str, &str); 2] =
+    [(2, "retention.ms", "1000000"), (32, "consumer.session.timeout.ms", "50000")];
 
 fn describe_configs_request(resources: &[(i8, &'static str)]) -> DescribeConfigsRequest<'static> {
     let resource = |(kind, name): &(i8, &'static str)| DescribeConfigsResource {
@@ -403,7 +411,7 @@ fn incremental_alter_request(
 }
 
 fn topic_config_changes(at: usize) -> Vec<ResourceConfigEntry> {
-    let (kind, config, value) = CONFIGS[at];
+    let (kind, config, value) = TOPIC_AND_GROUP_CONFIGS[at];
     TOPICS.iter().map(|name| (kind, *name, config, value)).collect()
 }
 

@@ -2,7 +2,7 @@
 //! `own.share2` is used to acquire records, and `own.share3` has offsets but no members.
 
 use super::requests::{AuthorizationProbe, TestResources};
-use crate::script::Script;
+use crate::script::RequestScript;
 use protocol::messages as m;
 use protocol::messages::alter_share_group_offsets_request as alter;
 use protocol::messages::describe_share_group_offsets_request as describe;
@@ -24,7 +24,7 @@ fn to_cows(names: &[&'static str]) -> Vec<Cow<'static, str>> {
 }
 
 /// Creates the share groups.
-pub(super) fn create_groups(admin: &mut Script) {
+pub(super) fn create_groups(admin: &mut RequestScript) {
     // Partitions are assigned once the share coordinator has initialized them.
     for group in ["own.share", "own.share2"] {
         let joins = join_request(group, "stay", &OWN_AND_OTHER);
@@ -32,14 +32,14 @@ pub(super) fn create_groups(admin: &mut Script) {
             assert_eq!(response.error_code, 0, "{response:?}");
             response.assignment.as_ref().map_or(0, |assignment| assignment.topic_partitions.len())
         };
-        while admin.query(1, &joins, assigned) < OWN_AND_OTHER.len() {}
+        while admin.send_unrecorded(1, &joins, assigned) < OWN_AND_OTHER.len() {}
     }
     reset_offsets(admin);
 }
 
 /// Resets `own.share3` to the start of both topics.
-pub(super) fn reset_offsets(admin: &mut Script) {
-    admin.query(0, &alter_offsets_request(&OWN_AND_OTHER), |response| {
+pub(super) fn reset_offsets(admin: &mut RequestScript) {
+    admin.send_unrecorded(0, &alter_offsets_request(&OWN_AND_OTHER), |response| {
         let partitions = response.responses.iter().flat_map(|topic| &topic.partitions);
         assert!(partitions.into_iter().all(|one| one.error_code == 0), "{response:?}");
     });

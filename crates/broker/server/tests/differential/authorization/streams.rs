@@ -2,7 +2,7 @@
 //! other groups get members only during their requests.
 
 use super::requests::AuthorizationProbe;
-use crate::script::Script;
+use crate::script::RequestScript;
 use protocol::messages::streams_group_describe_request::StreamsGroupDescribeRequest;
 use protocol::messages::streams_group_heartbeat_request::{
     StreamsGroupHeartbeatRequest, Subtopology, TopicInfo, Topology,
@@ -43,13 +43,13 @@ pub(crate) fn join_request(
 }
 
 /// Creates the group that has a permanent member.
-pub(super) fn create_group(admin: &mut Script) {
+pub(super) fn create_group(admin: &mut RequestScript) {
     let joins = join_request("own.streams", "stay".to_owned(), &["own", "other"], &[]);
-    assert_eq!(admin.query(1, &joins, |response| response.error_code), 0);
+    assert_eq!(admin.send_unrecorded(1, &joins, |response| response.error_code), 0);
 }
 
 /// Removes the members that a request has added.
-pub(super) fn remove_members(admin: &mut Script, member: String) {
+pub(super) fn remove_members(admin: &mut RequestScript, member: String) {
     for group in ["own.streams2", "own.streams3"] {
         let leaves = StreamsGroupHeartbeatRequest {
             group_id: group.into(),
@@ -57,7 +57,7 @@ pub(super) fn remove_members(admin: &mut Script, member: String) {
             member_epoch: -1,
             ..default()
         };
-        admin.query(1, &leaves, |_| ());
+        admin.send_unrecorded(1, &leaves, |_| ());
     }
 }
 
@@ -82,8 +82,8 @@ pub(super) fn probe_for(api: &str, request: &str) -> Option<AuthorizationProbe> 
                 topology_epoch: 1,
                 ..default()
             };
-            // The recorded Kafka responded with UNSUPPORTED_VERSION because it had no plugin for storing topology
-            // descriptions. Map Thalweg's error to that code.
+            // The Kafka broker used for the recording returned UNSUPPORTED_VERSION, because it had no plugin for
+            // storing topology descriptions. Map Thalweg's error to that code.
             o.send(w, 0, &request).replace("UNKNOWN_MEMBER_ID", "UNSUPPORTED_VERSION")
         },
         _ => return None,

@@ -2,27 +2,27 @@
 //! ACLs, so all tools see the same permissions.
 
 use authorizer::{Operation, ResourceType};
-use cli_common::options::Format;
+use cli_common::options::OutputFormat;
 use cli_common::output::{self, Failure};
 use serde_json::json;
 use std::collections::BTreeSet;
 use std::str::FromStr;
 
 /// A named set of ACL operations for each resource type, with a description of its purpose.
-struct Role {
+struct AclRole {
     name: &'static str,
     description: &'static str,
     permissions: &'static [(ResourceType, &'static [Operation])],
 }
 
 /// All roles.
-const ROLES: &[Role] = &[
-    Role {
+const ROLES: &[AclRole] = &[
+    AclRole {
         name: "consume",
         description: "read topics as a member of a group",
         permissions: &[(ResourceType::Topic, &[Operation::Read]), (ResourceType::Group, &[Operation::Read])],
     },
-    Role {
+    AclRole {
         name: "produce",
         description: "write to topics, including in transactions",
         permissions: &[
@@ -30,7 +30,7 @@ const ROLES: &[Role] = &[
             (ResourceType::TransactionalId, &[Operation::Write]),
         ],
     },
-    Role {
+    AclRole {
         name: "observe",
         description: "view resources and their configs, without reading records",
         permissions: &[
@@ -40,7 +40,7 @@ const ROLES: &[Role] = &[
             (ResourceType::TransactionalId, &[Operation::Describe]),
         ],
     },
-    Role {
+    AclRole {
         name: "operate",
         description: "change configs, partitions and replicas, without reading records",
         permissions: &[
@@ -62,7 +62,7 @@ const ROLES: &[Role] = &[
             ),
         ],
     },
-    Role {
+    AclRole {
         name: "own",
         description: "everything",
         permissions: &[
@@ -121,7 +121,7 @@ impl PermissionArg {
 
 /// Formats operations as a role name if they match a role exactly, and otherwise as a list.
 pub(super) fn format_operations(kind: ResourceType, operations: &BTreeSet<Operation>) -> String {
-    let is_role = |role: &&Role| {
+    let is_role = |role: &&AclRole| {
         let ops: BTreeSet<Operation> = PermissionArg::Role(role.name).operations_for(kind).into_iter().collect();
         ops.len() > 1 && ops == *operations
     };
@@ -132,15 +132,15 @@ pub(super) fn format_operations(kind: ResourceType, operations: &BTreeSet<Operat
 }
 
 /// Prints the operations of each role.
-pub(super) fn print_roles(format: Format) -> Result<(), Failure> {
-    let format_permissions = |role: &Role| {
+pub(super) fn print_roles(format: OutputFormat) -> Result<(), Failure> {
+    let format_permissions = |role: &AclRole| {
         let format_entry = |(kind, operations): &(ResourceType, &[Operation])| {
             let names: Vec<String> = operations.iter().map(|operation| operation.name().to_lowercase()).collect();
             format!("{kind}:{}", names.join(","))
         };
         role.permissions.iter().map(format_entry).collect::<Vec<_>>().join(" ")
     };
-    if format == Format::Json {
+    if format == OutputFormat::Json {
         return ROLES.iter().try_for_each(|role| {
             output::print_json_line(&json!({ "role": role.name, "permissions": format_permissions(role) }))
         });

@@ -1,7 +1,7 @@
 //! `thalweg bench consume`: the equivalent of `kafka-consumer-perf-test`.
 
 use super::{BenchResult, LatencyHistogram};
-use cli_common::output::{Failure, Progress};
+use cli_common::output::{Failure, ProgressReporter};
 use client::{Client, Consumer, ConsumerOptions, Isolation, OffsetResetPolicy, Start};
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -28,7 +28,7 @@ pub(super) async fn run(
     if ends.is_empty() {
         return Err(Failure::msg(format!("topic {topic} is empty; fill it with `thalweg bench produce {topic}`")));
     }
-    let (mut progress, mut latencies) = (Progress::new("read", true), LatencyHistogram::new());
+    let (mut progress, mut latencies) = (ProgressReporter::new("read", true), LatencyHistogram::new());
     let mut left = records.unwrap_or(u64::MAX);
     let started = Instant::now();
     while left > 0 && !consumer.is_idle() {

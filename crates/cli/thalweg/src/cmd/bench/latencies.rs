@@ -6,7 +6,7 @@ use tokio::time::Duration;
 /// Number of buckets per power of two.
 const BUCKETS_PER_POWER_OF_TWO: usize = 64;
 /// Latencies below this value have one bucket per microsecond.
-const EXACT_BELOW_US: usize = 2 * BUCKETS_PER_POWER_OF_TWO;
+const EXACT_BUCKET_LIMIT_US: usize = 2 * BUCKETS_PER_POWER_OF_TWO;
 const POWER_OF_TWO_RANGE_COUNT: usize = 57;
 
 /// Histogram of latencies in microseconds.
@@ -20,7 +20,7 @@ pub(super) struct LatencyHistogram {
 impl LatencyHistogram {
     pub(super) fn new() -> LatencyHistogram {
         LatencyHistogram {
-            counts: vec![0; EXACT_BELOW_US + POWER_OF_TWO_RANGE_COUNT * BUCKETS_PER_POWER_OF_TWO],
+            counts: vec![0; EXACT_BUCKET_LIMIT_US + POWER_OF_TWO_RANGE_COUNT * BUCKETS_PER_POWER_OF_TWO],
             count: 0,
             sum_us: 0,
             max_us: 0,
@@ -63,14 +63,14 @@ fn bucket_index(micros: u64) -> usize {
     else {
         return micros as usize;
     };
-    // The seven most significant bits of the latency select its bucket. Values below `EXACT_BELOW_US` fit in seven
+    // The seven most significant bits of the latency select its bucket. Values below `EXACT_BUCKET_LIMIT_US` fit in seven
     // bits, so each of them has its own bucket.
     (micros >> doublings) as usize + doublings * BUCKETS_PER_POWER_OF_TWO
 }
 
 /// Returns the midpoint of a bucket.
 fn bucket_midpoint(index: usize) -> u64 {
-    if index < EXACT_BELOW_US {
+    if index < EXACT_BUCKET_LIMIT_US {
         return index as u64;
     }
     let doublings = index / BUCKETS_PER_POWER_OF_TWO - 1;

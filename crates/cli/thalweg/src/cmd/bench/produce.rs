@@ -1,7 +1,7 @@
 //! `thalweg bench produce`: the equivalent of `kafka-producer-perf-test`.
 
 use super::{BenchResult, LatencyHistogram};
-use cli_common::output::{Failure, Progress};
+use cli_common::output::{Failure, ProgressReporter};
 use cli_common::time::now_ms;
 use client::{Client, Delivery, Producer, ProducerOptions, ProducerRecord};
 use std::collections::VecDeque;
@@ -42,7 +42,7 @@ pub(super) async fn run(
     let producer = Producer::new(client, options).await?;
     let text = random_letters(load.size);
     let (mut in_flight, mut latencies) = (VecDeque::<SentBatch>::new(), LatencyHistogram::new());
-    let mut progress = Progress::new("sent", true);
+    let mut progress = ProgressReporter::new("sent", true);
     let (started, mut bytes_since_yield) = (Instant::now(), 0);
     for number in 0..load.records {
         if let Some(rate) = load.rate {

@@ -8,7 +8,7 @@ use client::{Client, Consumer, ConsumerOptions, Producer, ProducerOptions, Produ
 use tokio::time::{Duration, Instant};
 
 /// The partition used for the measurement.
-const PARTITION: i32 = 0;
+const MEASURED_PARTITION: i32 = 0;
 
 /// Sends records one at a time, waiting until each is consumed before sending the next.
 pub(super) async fn run(client: Client, topic: &str, records: u64, size: usize) -> Result<BenchResult, Failure> {
@@ -17,18 +17,22 @@ pub(super) async fn run(client: Client, topic: &str, records: u64, size: usize) 
     let producer = Producer::new(client.clone(), options).await?;
     client.refresh_topic(topic, true).await?;
     let mut consumer = Consumer::new(client, ConsumerOptions::default());
-    let mut next = consumer.assign(topic, PARTITION, Start::Latest).await?;
+    let mut next = consumer.assign(topic, MEASURED_PARTITION, Start::Latest).await?;
     let (text, mut latencies) = (random_letters(size), LatencyHistogram::new());
     let started = Instant::now();
     for number in 0..records {
         let at = Instant::now();
         let from = number as usize % (text.len() - size);
         let value = Some(&text[from..from + size]);
-        let record =
-            ProducerRecord { partition: Some(PARTITION), value, timestamp_ms: now_ms(), ..ProducerRecord::default() };
+        let record = ProducerRecord {
+            partition: Some(MEASURED_PARTITION),
+            value,
+            timestamp_ms: now_ms(),
+            ..ProducerRecord::default()
+        };
         let delivery = producer.send(topic, &record).await?;
         let read = async {
-            while consumer.position(topic, PARTITION).is_some_and(|position| position <= next) {
+            while consumer.position(topic, MEASURED_PARTITION).is_some_and(|position| position <= next) {
                 consumer.poll().await?;
             }
             Ok::<_, client::Error>(())

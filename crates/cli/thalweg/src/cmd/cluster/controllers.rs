@@ -1,12 +1,17 @@
 //! `thalweg cluster add-controller` and `remove-controller`: change the voters of the metadata quorum (KIP-853).
 
-use cli_common::options::Format;
+use cli_common::options::OutputFormat;
 use cli_common::output::{self, Failure};
 use client::{Admin, ControllerEndpoint, QuorumReplica};
 use serde_json::json;
 
 /// Promotes a controller to a voter. It must already be running and replicating the metadata log.
-pub(super) async fn add_controller(admin: &Admin, node: i32, at: Option<&str>, format: Format) -> Result<(), Failure> {
+pub(super) async fn add_controller(
+    admin: &Admin,
+    node: i32,
+    at: Option<&str>,
+    format: OutputFormat,
+) -> Result<(), Failure> {
     let quorum = admin.describe_quorum().await?;
     if quorum.voters.iter().any(|voter| voter.node_id == node) {
         return Err(Failure::msg(format!("controller {node} is already a voter")));
@@ -37,7 +42,7 @@ pub(super) async fn add_controller(admin: &Admin, node: i32, at: Option<&str>, f
 }
 
 /// Removes a voter from the quorum. If it is running, it keeps replicating the metadata log.
-pub(super) async fn remove_controller(admin: &Admin, node: i32, format: Format) -> Result<(), Failure> {
+pub(super) async fn remove_controller(admin: &Admin, node: i32, format: OutputFormat) -> Result<(), Failure> {
     let quorum = admin.describe_quorum().await?;
     let Some(controller) = quorum.voters.iter().find(|voter| voter.node_id == node) else {
         let ids: Vec<String> = quorum.voters.iter().map(|voter| voter.node_id.to_string()).collect();
@@ -47,13 +52,13 @@ pub(super) async fn remove_controller(admin: &Admin, node: i32, format: Format) 
     print_voter_change(controller, "is no longer a voter", format)
 }
 
-fn print_voter_change(controller: &QuorumReplica, action: &str, format: Format) -> Result<(), Failure> {
+fn print_voter_change(controller: &QuorumReplica, action: &str, format: OutputFormat) -> Result<(), Failure> {
     let (node, directory) = (controller.node_id, controller.directory_id.to_string());
     match format {
-        Format::Json => {
+        OutputFormat::Json => {
             output::print_json_line(&json!({"controller": node, "directory_id": directory, "outcome": action}))
         }
-        Format::Text => output::print_line(format_args!("controller {node} {action}")),
+        OutputFormat::Text => output::print_line(format_args!("controller {node} {action}")),
     }
 }
 

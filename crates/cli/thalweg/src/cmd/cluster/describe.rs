@@ -4,7 +4,7 @@
 
 use super::health::MAX_LISTED_PARTITIONS;
 use super::{FEATURE_HEADINGS, feature_row, feature_to_json, inspect};
-use cli_common::options::Format;
+use cli_common::options::OutputFormat;
 use cli_common::output::{self, Failure};
 use client::{
     Admin, BrokerNode, ClusterDescription, ClusterHealth, FeatureLevel, HealthProblem, QuorumDescription, QuorumReplica,
@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use types::ErrorCode;
 
-pub(super) async fn run(admin: &Admin, format: Format) -> Result<(), Failure> {
+pub(super) async fn run(admin: &Admin, format: OutputFormat) -> Result<(), Failure> {
     let health = ok_if_available(admin.check_health().await)?;
     let described = ClusterOverview {
         cluster: admin.describe_cluster().await?,
@@ -22,8 +22,8 @@ pub(super) async fn run(admin: &Admin, format: Format) -> Result<(), Failure> {
         health,
     };
     match format {
-        Format::Json => output::print_json_line(&described.to_json()),
-        Format::Text => described.print(),
+        OutputFormat::Json => output::print_json_line(&described.to_json()),
+        OutputFormat::Text => described.print(),
     }
 }
 
@@ -89,7 +89,9 @@ impl ClusterOverview {
             },
             address: broker.map(|(node, _)| node.address()).or(endpoint),
             rack: broker.and_then(|(node, _)| node.rack.clone()),
-            metadata_lag: quorum.zip(replica_state).map(|(quorum, replica)| inspect::lag(quorum, replica)),
+            metadata_lag: quorum
+                .zip(replica_state)
+                .map(|(quorum, replica)| inspect::quorum_replica_lag(quorum, replica)),
             is_fenced: broker.is_some_and(|(_, is_fenced)| *is_fenced),
             is_active_controller: quorum.is_some_and(|quorum| quorum.leader_id == id),
         }
@@ -128,7 +130,7 @@ impl ClusterOverview {
         match &self.health {
             Some(health) => print_under_replicated(health)?,
             None => output::print_line(
-                "showing controllers, lag and under-replicated partitions requires Describe on the cluster",
+                "controllers, lag and under-replicated partitions are not shown: the Describe permission on the cluster is required",
             )?,
         }
         if self.features.is_empty() {

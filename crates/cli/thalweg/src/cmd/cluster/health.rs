@@ -1,6 +1,6 @@
 //! `thalweg cluster health`: reports cluster problems and their causes.
 
-use cli_common::options::Format;
+use cli_common::options::OutputFormat;
 use cli_common::output::{self, Failure};
 use client::{Admin, ClusterHealth};
 use serde_json::json;
@@ -11,7 +11,7 @@ pub(super) const MAX_LISTED_PARTITIONS: usize = 50;
 
 /// Succeeds if all brokers are online, every partition has a leader and is fully replicated, and the controllers are
 /// caught up.
-pub(super) async fn run(admin: &Admin, format: Format) -> Result<(), Failure> {
+pub(super) async fn run(admin: &Admin, format: OutputFormat) -> Result<(), Failure> {
     let ClusterHealth { problems, brokers, topics, partitions, .. } = admin.check_health().await?;
     let summary = [
         output::format_count(brokers, "broker"),
@@ -19,7 +19,7 @@ pub(super) async fn run(admin: &Admin, format: Format) -> Result<(), Failure> {
         output::format_count(partitions, "partition"),
     ]
     .join(", ");
-    if format == Format::Json {
+    if format == OutputFormat::Json {
         let problems_json: Vec<_> = problems
             .iter()
             .map(|problem| json!({"subject": problem.subject, "reason": problem.reason, "fix": problem.fix}))

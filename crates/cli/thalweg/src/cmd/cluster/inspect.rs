@@ -1,7 +1,7 @@
 //! Commands that inspect a cluster: log directories, the metadata quorum, API versions and features.
 
 use crate::names;
-use cli_common::options::Format;
+use cli_common::options::OutputFormat;
 use cli_common::output::{self, Failure, format_bytes};
 use cli_common::time::{format_millis, now_ms};
 use client::{Admin, ClusterDescription, LogDirDescription, QuorumDescription, QuorumReplica, SupportedApi};
@@ -10,12 +10,17 @@ use serde_json::json;
 use std::collections::BTreeMap;
 
 /// Runs `thalweg cluster log-dirs` for `brokers`, or for all brokers if it is empty.
-pub(super) async fn log_dirs(admin: &Admin, brokers: &[i32], replicas: bool, format: Format) -> Result<(), Failure> {
+pub(super) async fn log_dirs(
+    admin: &Admin,
+    brokers: &[i32],
+    replicas: bool,
+    format: OutputFormat,
+) -> Result<(), Failure> {
     let brokers = select_brokers(&admin.describe_cluster().await?, brokers)?;
     let (mut dirs, mut rows) = (Vec::new(), Vec::new());
     for broker in &brokers {
         for dir in admin.describe_log_dirs(*broker).await? {
-            if format == Format::Json {
+            if format == OutputFormat::Json {
                 output::print_json_line(&log_dir_to_json(*broker, &dir))?;
                 continue;
             }
@@ -32,7 +37,7 @@ pub(super) async fn log_dirs(admin: &Admin, brokers: &[i32], replicas: bool, for
             }));
         }
     }
-    if format == Format::Json {
+    if format == OutputFormat::Json {
         return Ok(());
     }
     output::print_table(&["BROKER", "LOG DIR", "STATE", "REPLICAS", "REPLICA SIZE", "FREE", "TOTAL"], &dirs)?;
@@ -55,7 +60,7 @@ fn select_brokers(cluster: &ClusterDescription, named: &[i32]) -> Result<Vec<i32
             (true, true) => eprintln!("thalweg: skipping broker {}: it is fenced and does not serve requests", node.id),
             (true, false) => {
                 return Err(Failure::msg(format!(
-                    "broker {} is fenced and does not serve requests: start it",
+                    "broker {} is fenced and does not serve requests; start the broker and try again",
                     node.id
                 )));
             }
@@ -92,16 +97,16 @@ fn log_dir_row(broker: i32, dir: &LogDirDescription) -> Vec<String> {
 }
 
 /// Runs `thalweg cluster quorum`.
-pub(super) async fn print_quorum_status(admin: &Admin, format: Format) -> Result<(), Failure> {
+pub(super) async fn print_quorum_status(admin: &Admin, format: OutputFormat) -> Result<(), Failure> {
     let quorum = admin.describe_quorum().await?;
     let voters = quorum.voters.iter().map(|replica| (replica, "voter"));
     let observers = quorum.observers.iter().map(|replica| (replica, "observer"));
     let replicas: Vec<(&QuorumReplica, &str)> = voters.chain(observers).collect();
-    if format == Format::Json {
+    if format == OutputFormat::Json {
         let replica = |(replica, role): &(&QuorumReplica, &str)| {
             json!({
                 "node": replica.node_id, "role": role, "log_end_offset": replica.log_end_offset,
-                "lag": lag(&quorum, replica), "last_fetch_ms": replica.last_fetch_ms,
+                "lag": quorum_replica_lag(&quorum, replica), "last_fetch_ms": replica.last_fetch_ms,
                 "last_caught_up_ms": replica.last_caught_up_ms,
             })
         };
@@ -122,7 +127,7 @@ pub(super) async fn print_quorum_status(admin: &Admin, format: Format) -> Result
             replica.node_id.to_string(),
             role.to_owned(),
             replica.log_end_offset.to_string(),
-            lag(&quorum, replica).to_string(),
+            quorum_replica_lag(&quorum, replica).to_string(),
             ago(replica.last_fetch_ms),
             if replica.last_caught_up_ms < 0 { "-".to_owned() } else { format_millis(replica.last_caught_up_ms) },
         ]
@@ -132,13 +137,13 @@ pub(super) async fn print_quorum_status(admin: &Admin, format: Format) -> Result
 }
 
 /// Returns how many offsets a quorum replica is behind the leader.
-pub(super) fn lag(quorum: &QuorumDescription, replica: &QuorumReplica) -> i64 {
+pub(super) fn quorum_replica_lag(quorum: &QuorumDescription, replica: &QuorumReplica) -> i64 {
     let leader = quorum.voters.iter().find(|voter| voter.node_id == quorum.leader_id);
     leader.map_or(0, |leader| (leader.log_end_offset - replica.log_end_offset).max(0))
 }
 
 /// Runs `thalweg cluster api-versions`. Brokers that support the same versions are grouped.
-pub(super) async fn api_versions(admin: &Admin, format: Format) -> Result<(), Failure> {
+pub(super) async fn api_versions(admin: &Admin, format: OutputFormat) -> Result<(), Failure> {
     let mut brokers_by_apis: BTreeMap<Vec<SupportedApi>, Vec<i32>> = BTreeMap::new();
     for (node, is_fenced) in admin.describe_cluster().await?.brokers {
         if !is_fenced {
@@ -146,7 +151,7 @@ pub(super) async fn api_versions(admin: &Admin, format: Format) -> Result<(), Fa
         }
     }
     for (apis, brokers) in &brokers_by_apis {
-        if format == Format::Json {
+        if format == OutputFormat::Json {
             let api = |api: &SupportedApi| json!({"key": api.key, "name": api.name, "oldest": api.min_version, "newest": api.max_version});
             output::print_json_line(&json!({"brokers": brokers, "apis": apis.iter().map(api).collect::<Vec<_>>()}))?;
             continue;
@@ -172,11 +177,11 @@ pub(super) struct FeatureChange {
 pub(super) async fn show_or_update_features(
     admin: &Admin,
     change: FeatureChange,
-    format: Format,
+    format: OutputFormat,
 ) -> Result<(), Failure> {
     let known = admin.features().await?;
     if change.release.is_none() && change.set.is_empty() {
-        if format == Format::Json {
+        if format == OutputFormat::Json {
             return known.iter().try_for_each(|feature| output::print_json_line(&super::feature_to_json(feature)));
         }
         return output::print_table(
@@ -190,8 +195,8 @@ pub(super) async fn show_or_update_features(
     });
     let finalized =
         |name: &str| known.iter().find(|feature| feature.name == name).and_then(|feature| feature.finalized);
-    // Upgrading to a release only raises feature levels, and `--downgrade` only lowers them. Skip any feature whose
-    // level is already at or beyond the release's level in that direction.
+    // Without `--downgrade`, `--release` only raises feature levels; with it, `--release` only lowers them. Skip the
+    // features that would not change in that direction.
     let moves = |(name, level): &(String, i16)| match change.downgrade {
         true => finalized(name).unwrap_or(0) > *level,
         false => finalized(name).unwrap_or(0) < *level,
@@ -199,12 +204,12 @@ pub(super) async fn show_or_update_features(
     let levels: BTreeMap<String, i16> = release.filter(moves).chain(change.set.iter().cloned()).collect();
     if levels.is_empty() {
         return match format {
-            Format::Json => output::print_json_line(&json!({"changed": {}})),
-            Format::Text => output::print_line("all features are already at the requested level"),
+            OutputFormat::Json => output::print_json_line(&json!({"changed": {}})),
+            OutputFormat::Text => output::print_line("all features are already at the requested level"),
         };
     }
     admin.update_features(&levels, change.downgrade, change.dry_run).await?;
-    if format == Format::Json {
+    if format == OutputFormat::Json {
         return output::print_json_line(&json!({"changed": levels, "dry_run": change.dry_run}));
     }
     let verb = if change.dry_run { "can be set to" } else { "is" };

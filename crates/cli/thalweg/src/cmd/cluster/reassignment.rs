@@ -2,7 +2,7 @@
 //! only if `--execute` is given.
 
 use crate::names;
-use cli_common::options::Format;
+use cli_common::options::OutputFormat;
 use cli_common::output::{self, Failure};
 use client::plan::{PlannedReassignment, ReplicaAssignment, plan_balance, plan_drain};
 use client::{Admin, PartitionFailure};
@@ -23,7 +23,7 @@ pub(super) async fn plan_reassignment(
     admin: &Admin,
     aim: &ReassignmentGoal,
     execute: bool,
-    format: Format,
+    format: OutputFormat,
 ) -> Result<(), Failure> {
     let (assignments, brokers) = admin.replica_assignments().await?;
     let named = match aim {
@@ -77,8 +77,8 @@ fn plan_assignment(
         .collect())
 }
 
-fn print_plan(moves: &[PlannedReassignment], format: Format) -> Result<(), Failure> {
-    if format == Format::Json {
+fn print_plan(moves: &[PlannedReassignment], format: OutputFormat) -> Result<(), Failure> {
+    if format == OutputFormat::Json {
         return moves.iter().try_for_each(|one| {
             let ReplicaAssignment { topic, partition, replicas } = &one.current;
             output::print_json_line(
@@ -108,7 +108,7 @@ fn print_plan(moves: &[PlannedReassignment], format: Format) -> Result<(), Failu
 }
 
 /// Shows or cancels the reassignments in progress.
-pub(super) async fn list_or_cancel(admin: &Admin, cancel: bool, format: Format) -> Result<(), Failure> {
+pub(super) async fn list_or_cancel(admin: &Admin, cancel: bool, format: OutputFormat) -> Result<(), Failure> {
     let moves = admin.reassignments().await?;
     if cancel {
         let all: Vec<_> = moves.iter().map(|one| (one.topic.clone(), one.partition, None)).collect();
@@ -117,7 +117,7 @@ pub(super) async fn list_or_cancel(admin: &Admin, cancel: bool, format: Format) 
         }
         return output::print_line(format_args!("canceled {} reassignments", all.len()));
     }
-    if format == Format::Json {
+    if format == OutputFormat::Json {
         return moves.iter().try_for_each(|one| {
             output::print_json_line(&json!({
                 "topic": one.topic, "partition": one.partition, "replicas": one.replicas, "adding": one.adding, "removing": one.removing,

@@ -1,12 +1,12 @@
 //! The consume loop: selects partitions and their start and end offsets, then reads them standalone or as a group
 //! member.
 
-use super::print::Printer;
+use super::print::RecordPrinter;
 use super::{ConsumeArgs, OUTPUT_BUFFER_BYTES};
 use crate::cmd::topic::select_partitions;
 use crate::names;
-use crate::position::Position;
-use cli_common::output::{self, Failure, Progress};
+use crate::position::OffsetPosition;
+use cli_common::output::{self, Failure, ProgressReporter};
 use client::{
     Admin, Client, Consumer, ConsumerOptions, GroupConsumer, GroupConsumerEvent, GroupConsumerOptions, Isolation,
     OffsetResetPolicy, PartitionRecords, Start, TopicPartition,
@@ -46,7 +46,7 @@ pub(super) struct ConsumeLoop<'a> {
     uncommitted_offsets: BTreeMap<TopicPartition, i64>,
     last_commit_at: Instant,
     remaining_records: u64,
-    progress_bar: Progress,
+    progress_bar: ProgressReporter,
     output_buffer: Vec<u8>,
 }
 
@@ -60,7 +60,7 @@ impl<'a> ConsumeLoop<'a> {
         let source = match &command.group {
             None => RecordSource::Standalone(Box::new(Consumer::new(client.clone(), options))),
             Some(group) => {
-                let Some(start) = command.from.fixed_start() else {
+                let Some(start) = command.from.to_absolute_start() else {
                     let reason = "a group cannot start at the last N records: pass a time or an offset to --from";
                     return Err(Failure::msg(reason));
                 };
@@ -81,7 +81,7 @@ impl<'a> ConsumeLoop<'a> {
             uncommitted_offsets: BTreeMap::new(),
             last_commit_at: Instant::now(),
             remaining_records: command.count.unwrap_or(u64::MAX),
-            progress_bar: Progress::new("read", !io::stdout().is_terminal()),
+            progress_bar: ProgressReporter::new("read", !io::stdout().is_terminal()),
             output_buffer: Vec::with_capacity(2 * OUTPUT_BUFFER_BYTES),
         };
         if command.group.is_none() {
@@ -102,7 +102,8 @@ impl<'a> ConsumeLoop<'a> {
                     eprintln!("thalweg: {name}-{partition} {reason}");
                 }
                 all += 1;
-                beyond += usize::from(matches!(self.command.from, Position::At(Start::Offset(offset)) if offset > end));
+                beyond +=
+                    usize::from(matches!(self.command.from, OffsetPosition::At(Start::Offset(offset)) if offset > end));
                 let RecordSource::Standalone(consumer) = &mut self.source else { continue };
                 let position = consumer.assign(name, partition, from).await?;
                 self.set_range((name.clone(), partition), position, end);
@@ -142,7 +143,7 @@ impl<'a> ConsumeLoop<'a> {
     }
 
     /// Prints records until a stop condition is reached.
-    pub(super) async fn run(mut self, printer: &Printer) -> Result<(), Failure> {
+    pub(super) async fn run(mut self, printer: &RecordPrinter) -> Result<(), Failure> {
         let read = self.poll_and_print(printer).await;
         // Commit only if reading and printing succeeded. Otherwise leave the offsets uncommitted, so that another
         // member reads those records again.
@@ -160,15 +161,15 @@ impl<'a> ConsumeLoop<'a> {
         if let RecordSource::Member(member) = self.source
             && let Err(error) = member.leave().await
         {
-            tracing::warn!(%error, "failed to leave the group; it will wait for this member's session to expire");
+            tracing::warn!(%error, "failed to leave the group; the coordinator will remove this member when its session expires");
         }
         read
     }
 
-    async fn poll_and_print(&mut self, printer: &Printer) -> Result<(), Failure> {
+    async fn poll_and_print(&mut self, printer: &RecordPrinter) -> Result<(), Failure> {
         let (follow, is_member) = (self.command.follow, self.command.group.is_some());
         let mut stdout_done =
-            pin!(async move { if follow { stdout_closed().await } else { std::future::pending().await } });
+            pin!(async move { if follow { wait_until_stdout_closed().await } else { std::future::pending().await } });
         let mut shutdown =
             pin!(async move { if is_member { shutdown_signal().await } else { std::future::pending().await } });
         // With --follow, wait forever unless --timeout is given.
@@ -252,7 +253,7 @@ impl<'a> ConsumeLoop<'a> {
         }
     }
 
-    fn print_records(&mut self, records: &PartitionRecords, printer: &Printer) -> Result<(), Failure> {
+    fn print_records(&mut self, records: &PartitionRecords, printer: &RecordPrinter) -> Result<(), Failure> {
         let tp = (records.topic.to_string(), records.partition);
         let Some(end) = self.end_offsets.get(&tp).copied().filter(|_| self.remaining_records > 0) else {
             return Ok(());
@@ -327,7 +328,7 @@ pub(super) async fn shutdown_signal() -> Result<(), Failure> {
 
 /// Waits until the process that reads stdout has closed the pipe. Without this check, `--follow` would notice the
 /// closed pipe only when it prints the next record, which may never arrive.
-pub(super) async fn stdout_closed() {
+pub(super) async fn wait_until_stdout_closed() {
     // Duplicate the stdout descriptor only to poll it, never to write to it. The descriptor's flags are left unchanged,
     // so writes to stdout still block.
     let watched = io::stdout().as_fd().try_clone_to_owned().and_then(Sender::from_owned_fd_unchecked);
@@ -353,9 +354,9 @@ pub(super) fn flush_to_stdout(out: &mut Vec<u8>) -> io::Result<()> {
 /// Returns what to do when the read position is out of range, for example because retention deleted the next record.
 /// The consumer continues at the earliest offset, unless the user asked for a specific offset without `--follow`, in
 /// which case it fails.
-fn offset_reset_policy(from: Position, follow: bool) -> OffsetResetPolicy {
+fn offset_reset_policy(from: OffsetPosition, follow: bool) -> OffsetResetPolicy {
     match from {
-        Position::At(Start::Offset(_)) if !follow => OffsetResetPolicy::Fail,
+        OffsetPosition::At(Start::Offset(_)) if !follow => OffsetResetPolicy::Fail,
         _ => OffsetResetPolicy::Earliest,
     }
 }
@@ -365,9 +366,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn out_of_range_offset_is_an_error_only_if_given_explicitly_without_follow() {
-        let offset = Position::At(Start::Offset(7));
-        assert_eq!(offset_reset_policy(Position::At(Start::Earliest), false), OffsetResetPolicy::Earliest);
+    fn out_of_range_offset_is_reset_unless_user_asked_for_it_without_follow() {
+        let offset = OffsetPosition::At(Start::Offset(7));
+        assert_eq!(offset_reset_policy(OffsetPosition::At(Start::Earliest), false), OffsetResetPolicy::Earliest);
         assert_eq!(offset_reset_policy(offset, true), OffsetResetPolicy::Earliest);
         assert_eq!(offset_reset_policy(offset, false), OffsetResetPolicy::Fail);
     }

@@ -1,6 +1,6 @@
 //! Formats records for stdout.
 
-use crate::cmd::schema::records::Decoder;
+use crate::cmd::schema::records::RecordDecoder;
 use cli_common::output::bytes_to_json;
 use record::RecordView;
 use serde_json::{Value, json};
@@ -17,7 +17,7 @@ enum FormatPart {
 }
 
 /// The fields printed before the value.
-pub(super) struct LineOptions<'a> {
+pub(super) struct LinePrefixOptions<'a> {
     pub(super) show_headers: bool,
     pub(super) key: bool,
     /// Separator printed after each field.
@@ -25,14 +25,14 @@ pub(super) struct LineOptions<'a> {
 }
 
 /// Prints records in a fixed format.
-pub(super) struct Printer {
+pub(super) struct RecordPrinter {
     json: bool,
     parts: Vec<FormatPart>,
-    decoder: Option<Decoder>,
+    decoder: Option<RecordDecoder>,
 }
 
-impl Printer {
-    pub(super) fn for_lines(line: &LineOptions<'_>) -> Printer {
+impl RecordPrinter {
+    pub(super) fn for_lines(line: &LinePrefixOptions<'_>) -> RecordPrinter {
         let separator = || FormatPart::Literal(line.separator.as_bytes().to_vec());
         let mut parts = Vec::new();
         if line.show_headers {
@@ -42,20 +42,20 @@ impl Printer {
             parts.extend([FormatPart::Key, separator()]);
         }
         parts.extend([FormatPart::Value, FormatPart::Literal(b"\n".to_vec())]);
-        Printer { json: false, parts, decoder: None }
+        RecordPrinter { json: false, parts, decoder: None }
     }
 
-    pub(super) fn json() -> Printer {
-        Printer { json: true, parts: Vec::new(), decoder: None }
+    pub(super) fn json() -> RecordPrinter {
+        RecordPrinter { json: true, parts: Vec::new(), decoder: None }
     }
 
     /// Sets the decoder for keys and values that have a schema.
-    pub(super) fn with_decoder(self, decoder: Option<Decoder>) -> Printer {
-        Printer { decoder, ..self }
+    pub(super) fn with_decoder(self, decoder: Option<RecordDecoder>) -> RecordPrinter {
+        RecordPrinter { decoder, ..self }
     }
 
     /// Parses a format such as `%k %s\n`.
-    pub(super) fn from_format(format: &str) -> Result<Printer, String> {
+    pub(super) fn from_format(format: &str) -> Result<RecordPrinter, String> {
         let mut parts = Vec::new();
         let mut literal = String::new();
         let mut chars = format.chars();
@@ -94,7 +94,7 @@ impl Printer {
         if !literal.is_empty() {
             parts.push(FormatPart::Literal(literal.into_bytes()));
         }
-        Ok(Printer { json: false, parts, decoder: None })
+        Ok(RecordPrinter { json: false, parts, decoder: None })
     }
 
     pub(super) fn print(&self, topic: &str, partition: i32, record: &RecordView<'_>, out: &mut Vec<u8>) {

@@ -1,10 +1,10 @@
 //! Consumes as a member of a share group. Each record is acknowledged once it is printed.
 
-use super::consume_loop::{flush_to_stdout, shutdown_signal, stdout_closed};
-use super::print::Printer;
+use super::consume_loop::{flush_to_stdout, shutdown_signal, wait_until_stdout_closed};
+use super::print::RecordPrinter;
 use super::{ConsumeArgs, OUTPUT_BUFFER_BYTES};
 use crate::names;
-use cli_common::output::{self, Failure, Progress};
+use cli_common::output::{self, Failure, ProgressReporter};
 use client::{AcknowledgeType, Admin, Client, ShareConsumer, ShareConsumerOptions, ShareRecords};
 use std::io::{self, IsTerminal};
 use std::ops::ControlFlow;
@@ -17,7 +17,12 @@ const FETCH_MAX_WAIT: Duration = Duration::from_secs(2);
 const RECORDS_MAX: i32 = 500;
 
 /// Reads until no records are available to acquire, or indefinitely with `--follow`.
-pub(super) async fn run(client: &Client, command: &ConsumeArgs, group: &str, printer: &Printer) -> Result<(), Failure> {
+pub(super) async fn run(
+    client: &Client,
+    command: &ConsumeArgs,
+    group: &str,
+    printer: &RecordPrinter,
+) -> Result<(), Failure> {
     let topics = names::resolve_topic_args(&Admin::new(client.clone()), &command.topic).await?;
     let topics = topics.into_iter().map(|topic| topic.name).collect();
     let options = ShareConsumerOptions {
@@ -27,7 +32,7 @@ pub(super) async fn run(client: &Client, command: &ConsumeArgs, group: &str, pri
         ..ShareConsumerOptions::default()
     };
     let mut member = ShareConsumer::new(client.clone(), options);
-    let mut progress = Progress::new("read", !io::stdout().is_terminal());
+    let mut progress = ProgressReporter::new("read", !io::stdout().is_terminal());
     let read = poll_and_print(&mut member, command, printer, &mut progress).await;
     progress.finish();
     if read.is_ok() && progress.records == 0 && !command.follow {
@@ -42,12 +47,12 @@ pub(super) async fn run(client: &Client, command: &ConsumeArgs, group: &str, pri
 async fn poll_and_print(
     member: &mut ShareConsumer,
     command: &ConsumeArgs,
-    printer: &Printer,
-    progress: &mut Progress,
+    printer: &RecordPrinter,
+    progress: &mut ProgressReporter,
 ) -> Result<(), Failure> {
     let follow = command.follow;
     let mut stdout_done =
-        pin!(async move { if follow { stdout_closed().await } else { std::future::pending().await } });
+        pin!(async move { if follow { wait_until_stdout_closed().await } else { std::future::pending().await } });
     let mut shutdown = pin!(shutdown_signal());
     let mut left = command.count.unwrap_or(u64::MAX);
     let (mut out, mut last_activity) = (Vec::with_capacity(2 * OUTPUT_BUFFER_BYTES), Instant::now());
@@ -88,7 +93,7 @@ async fn poll_and_print(
 fn print_and_acknowledge(
     records: &ShareRecords,
     member: &mut ShareConsumer,
-    printer: &Printer,
+    printer: &RecordPrinter,
     left: &mut u64,
     out: &mut Vec<u8>,
 ) -> Result<(u64, u64), Failure> {

@@ -32,7 +32,7 @@ pub(super) struct TransferReport {
     pub(super) balance_check_count: u64,
     /// The amount by which the final sum of all balances is off for a `read_uncommitted` consumer, which also sees
     /// aborted debits.
-    pub(super) uncommitted_discrepancy: i64,
+    pub(super) read_uncommitted_sum_error: i64,
 }
 
 /// Returns the name of the accounts topic, derived from the rides topic.
@@ -50,12 +50,12 @@ pub(super) fn run(plan: &DemoPlan) -> Result<TransferReport, Failure> {
         let (moved, counted) =
             tokio::join!(run_transfers(&client, &topic), verify_committed_balances(&client, &topic, start));
         let (aborted, balance_check_count) = (moved?, counted?);
-        let uncommitted_discrepancy = sum_read_uncommitted(&client, &topic, start).await?;
+        let read_uncommitted_sum_error = sum_read_uncommitted(&client, &topic, start).await?;
         Ok(TransferReport {
             committed: TRANSFER_COUNT - aborted,
             aborted,
             balance_check_count,
-            uncommitted_discrepancy,
+            read_uncommitted_sum_error,
         })
     })
 }

@@ -40,7 +40,7 @@ pub(super) fn run(plan: &DemoPlan) -> Result<RebalanceReport, Failure> {
         let lag = commit_midpoint_offsets(&client, &admin, plan, &name).await?;
         let coordinator = admin.describe_group(&name, false).await?.coordinator;
         let topic = client.refresh_topic(&plan.topic, false).await?;
-        let group = Group { client, coordinator, name, topic: plan.topic.clone(), topic_id: topic.id };
+        let group = DemoGroup { client, coordinator, name, topic: plan.topic.clone(), topic_id: topic.id };
         let partitions = topic.partitions.len();
         let (mut first, mut second) = (group.new_member()?, group.new_member()?);
         group.heartbeat_until_balanced(&mut [&mut first], partitions).await?;
@@ -70,7 +70,7 @@ async fn commit_midpoint_offsets(client: &Client, admin: &Admin, plan: &DemoPlan
     Ok(admin.group_lag(&committed).await?.values().filter_map(client::GroupLag::records).sum())
 }
 
-struct Group {
+struct DemoGroup {
     client: Client,
     coordinator: i32,
     name: String,
@@ -78,19 +78,23 @@ struct Group {
     topic_id: Uuid,
 }
 
-struct Member {
+struct DemoGroupMember {
     id: String,
     epoch: i32,
     partitions: Vec<i32>,
 }
 
-impl Group {
-    fn new_member(&self) -> Result<Member, Failure> {
-        Ok(Member { id: random_id()?.to_string(), epoch: JOIN_GROUP_EPOCH, partitions: Vec::new() })
+impl DemoGroup {
+    fn new_member(&self) -> Result<DemoGroupMember, Failure> {
+        Ok(DemoGroupMember { id: random_id()?.to_string(), epoch: JOIN_GROUP_EPOCH, partitions: Vec::new() })
     }
 
     /// Sends heartbeats until all `partitions` are assigned evenly across the members.
-    async fn heartbeat_until_balanced(&self, members: &mut [&mut Member], partitions: usize) -> Result<(), Failure> {
+    async fn heartbeat_until_balanced(
+        &self,
+        members: &mut [&mut DemoGroupMember],
+        partitions: usize,
+    ) -> Result<(), Failure> {
         let deadline = Instant::now() + REBALANCE_TIMEOUT;
         loop {
             for member in members.iter_mut() {
@@ -112,7 +116,7 @@ impl Group {
     }
 
     /// Sends a heartbeat with the member's owned partitions and applies the returned assignment.
-    async fn heartbeat(&self, member: &mut Member) -> Result<(), Failure> {
+    async fn heartbeat(&self, member: &mut DemoGroupMember) -> Result<(), Failure> {
         let owned = TopicPartitions {
             topic_id: self.topic_id,
             partitions: member.partitions.clone(),

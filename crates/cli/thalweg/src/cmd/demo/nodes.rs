@@ -257,7 +257,7 @@ pub(super) fn run_on_thread<T: Send + 'static>(
 }
 
 pub(super) fn internal_error<E>(_: E) -> Failure {
-    Failure::msg("internal error: the demo broke an invariant")
+    Failure::msg("internal error in the demo")
 }
 
 fn path_error(path: &Path) -> impl Fn(std::io::Error) -> Failure {

@@ -82,7 +82,7 @@ impl DemoPlan {
     pub(super) fn first_event(&self) -> (String, String) {
         let mut value = String::new();
         self.write_event(&mut value, 0, 0);
-        (keys().swap_remove(0), value)
+        (event_keys().swap_remove(0), value)
     }
 
     /// Writes the event with the given key index and sequence number to `out` as JSON.
@@ -99,7 +99,7 @@ impl DemoPlan {
     }
 }
 
-fn keys() -> Vec<String> {
+fn event_keys() -> Vec<String> {
     CITIES.iter().flat_map(|city| (0..ZONE_COUNT).map(move |zone| format!("{city}/{zone}"))).collect()
 }
 
@@ -155,7 +155,7 @@ where
 
 fn join_threads<T>(threads: ThreadHandles<T>) -> Result<Vec<T>, Failure> {
     let ended = |thread: std::thread::JoinHandle<Result<T, Failure>>| {
-        thread.join().unwrap_or_else(|_| Err(Failure::msg("internal error: a demo thread broke an invariant")))
+        thread.join().unwrap_or_else(|_| Err(Failure::msg("internal error: a demo thread panicked")))
     };
     threads.into_iter().map(ended).collect()
 }
@@ -218,7 +218,7 @@ async fn run_producer(plan: &DemoPlan, index: usize) -> Result<u64, Failure> {
         ..ProducerOptions::default()
     };
     let producer = Producer::new(connect(plan).await?, options).await?;
-    let keys = keys();
+    let keys = event_keys();
     let mut value = String::new();
     let mut bytes = 0;
     for number in 0..event_count_for_key(plan.records, keys.len(), 0) {
@@ -275,7 +275,7 @@ impl EventVerifier<'_> {
 async fn run_consumer(plan: &DemoPlan, starts: &BTreeMap<i32, i64>, index: usize) -> Result<u64, Failure> {
     let mut consumer = Consumer::new(connect(plan).await?, ConsumerOptions::default());
     let is_mine = |partition: i32| partition as usize % plan.consumer_count == index;
-    let keys = keys();
+    let keys = event_keys();
     let mut check =
         EventVerifier { plan, next: HashMap::new(), missing_event_count: 0, expected: String::new(), error: None };
     for (number, key) in keys.iter().enumerate() {
@@ -330,13 +330,13 @@ mod tests {
     #[test]
     fn event_counts_per_key_sum_to_total() {
         for records in [1, 479, 480, 481, 1_000_000] {
-            let keys = keys();
+            let keys = event_keys();
             let total: u64 = (0..keys.len()).map(|key| event_count_for_key(records, keys.len(), key)).sum();
             assert_eq!(total, records);
         }
     }
 
-    fn plan(records: u64) -> DemoPlan {
+    fn demo_plan(records: u64) -> DemoPlan {
         let (bootstrap, topic) = (String::new(), String::new());
         DemoPlan {
             bootstrap,
@@ -357,7 +357,7 @@ mod tests {
     #[test]
     fn event_timestamps_are_within_the_last_hour() {
         for records in [1, 480, 481, 1_000_000, 10_000_000_000] {
-            let plan = plan(records);
+            let plan = demo_plan(records);
             let last = event_count_for_key(records, KEY_COUNT, 0) - 1;
             let age = |number| plan.start_ms - plan.event_ms(number);
             assert_eq!(age(0), EVENTS_SPAN_MS, "{records}");
@@ -366,8 +366,8 @@ mod tests {
     }
 
     #[test]
-    fn check_detects_lost_duplicated_and_modified_events() {
-        let plan = plan(1_000);
+    fn verifier_detects_lost_duplicated_and_modified_events() {
+        let plan = demo_plan(1_000);
         let event = |number| {
             let mut text = String::new();
             plan.write_event(&mut text, 3, number);

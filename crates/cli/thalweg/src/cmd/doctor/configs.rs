@@ -60,8 +60,8 @@ fn check_topic(topic: &str, configs: &ConfigValues, replicas: usize) -> Vec<Find
     }
     if deletes && (0..segment_ms).contains(&retention_ms) {
         let reason = format!(
-            "retention.ms is {retention_ms}, but only whole segments are deleted and segment.ms is {segment_ms}: records \
-             may be retained that much longer"
+            "retention.ms is {retention_ms}, but only whole segments are deleted and segment.ms is {segment_ms}: \
+             records may outlive their retention by up to segment.ms"
         );
         findings.push(Finding::warning(&subject, reason, set(&format!("segment.ms={}", retention_ms.max(1)))));
     }
@@ -122,15 +122,15 @@ mod tests {
     use super::super::FindingSeverity;
     use super::{ConfigValues, check_broker_defaults, check_topic};
 
-    fn configs(set: &[(&str, &str)]) -> ConfigValues {
+    fn config_values(set: &[(&str, &str)]) -> ConfigValues {
         set.iter().map(|(name, value)| ((*name).to_owned(), ((*value).to_owned(), true))).collect()
     }
 
     #[test]
     fn consistent_topic_configs_have_no_findings() {
         let valid = [("min.insync.replicas", "2"), ("retention.ms", "604800000"), ("segment.ms", "604800000")];
-        assert_eq!(check_topic("t", &configs(&valid), 3), []);
-        assert_eq!(check_topic("t", &configs(&[("retention.ms", "-1"), ("retention.bytes", "-1")]), 1), []);
+        assert_eq!(check_topic("t", &config_values(&valid), 3), []);
+        assert_eq!(check_topic("t", &config_values(&[("retention.ms", "-1"), ("retention.bytes", "-1")]), 1), []);
     }
 
     #[test]
@@ -151,7 +151,7 @@ mod tests {
                 "election.enable=false",
             ),
         ] {
-            let found = check_topic("t", &configs(set), 3);
+            let found = check_topic("t", &config_values(set), 3);
             assert_eq!(found.len(), 1, "{set:?}: {found:?}");
             assert_eq!(found[0].severity, weight, "{set:?}");
             assert!(found[0].fix.contains(fix), "{set:?}: {}", found[0].fix);
@@ -161,11 +161,11 @@ mod tests {
     #[test]
     fn replication_defaults_that_the_cluster_cannot_satisfy_are_reported() {
         let one_node = [("offsets.topic.replication.factor", "1"), ("transaction.state.log.min.isr", "1")];
-        assert_eq!(check_broker_defaults(&configs(&one_node), 1), []);
+        assert_eq!(check_broker_defaults(&config_values(&one_node), 1), []);
         let kafkas = [("offsets.topic.replication.factor", "3"), ("transaction.state.log.replication.factor", "3")];
-        assert_eq!(check_broker_defaults(&configs(&kafkas), 1).len(), 2);
-        assert_eq!(check_broker_defaults(&configs(&kafkas), 3), []);
+        assert_eq!(check_broker_defaults(&config_values(&kafkas), 1).len(), 2);
+        assert_eq!(check_broker_defaults(&config_values(&kafkas), 3), []);
         let pair = [("transaction.state.log.min.isr", "2"), ("transaction.state.log.replication.factor", "1")];
-        assert_eq!(check_broker_defaults(&configs(&pair), 1).len(), 1);
+        assert_eq!(check_broker_defaults(&config_values(&pair), 1).len(), 1);
     }
 }

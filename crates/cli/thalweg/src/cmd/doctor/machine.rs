@@ -20,11 +20,11 @@ pub(super) fn check_machine(config: Option<&Path>) -> Result<Vec<Finding>, Failu
     let resolved = network::resolve_placeholders(&load_properties(path)?).map_err(|error| vec![error.to_string()]);
     match resolved.and_then(|properties| NodeConfig::from_properties(&properties)) {
         Err(errors) => {
-            let fix = "fix this setting; the node will not start with it";
+            let fix = "fix this setting; the node will not start until it is valid";
             findings.extend(errors.into_iter().map(|error| Finding::error(&subject, error, fix)));
         }
         Ok(startup) => {
-            let fix = "remove the line, or accept that it has no effect";
+            let fix = "remove the line, or ignore this warning; the setting has no effect";
             findings.extend(startup.warnings.into_iter().map(|warning| Finding::warning(&subject, warning.0, fix)));
             let mut dirs = startup.config.log_dirs;
             dirs.push(startup.config.metadata_log_dir);
@@ -40,7 +40,7 @@ fn check_open_file_limit(limit: u64) -> Option<Finding> {
     (limit < MIN_OPEN_FILES).then(|| {
         Finding::warning(
             "open files",
-            format!("a node started here is limited to {limit} open files, including connections"),
+            format!("a node started on this machine is limited to {limit} open files, including connections"),
             "raise the hard limit: `ulimit -Hn 100000` as root, or LimitNOFILE=100000 in the systemd unit",
         )
     })
@@ -51,7 +51,7 @@ fn log_dir(dir: &Path) -> Option<Finding> {
     let metadata = match std::fs::metadata(dir) {
         Ok(metadata) => metadata,
         Err(error) => {
-            let fix = "mount its disk, or create it with `thalweg storage format`";
+            let fix = "mount the disk that holds this directory, or create the directory with `thalweg storage format`";
             return Some(Finding::error(subject, error.to_string(), fix));
         }
     };

@@ -9,12 +9,12 @@ use std::sync::Arc;
 use tokio::time::Duration;
 
 /// The client's TLS and authentication settings.
-type Security = Option<Arc<ClientSecurity>>;
+type OptionalClientSecurity = Option<Arc<ClientSecurity>>;
 
 /// Connection timeout per address.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
-async fn connect(address: &str, security: Security, timeout: Duration) -> Result<(), String> {
+async fn try_connect(address: &str, security: OptionalClientSecurity, timeout: Duration) -> Result<(), String> {
     let connect_timeout = timeout.min(CONNECT_TIMEOUT);
     let options =
         ChannelOptions { connect_timeout, request_timeout: connect_timeout, security, ..ChannelOptions::default() };
@@ -22,12 +22,15 @@ async fn connect(address: &str, security: Security, timeout: Duration) -> Result
 }
 
 /// Tries to connect to each bootstrap address.
-pub(super) async fn check_bootstrap_addresses(addresses: &str, security: &Security, timeout: Duration) -> Vec<Finding> {
+pub(super) async fn check_bootstrap_addresses(
+    addresses: &str,
+    security: &OptionalClientSecurity,
+    timeout: Duration,
+) -> Vec<Finding> {
     let mut findings = Vec::new();
     for address in addresses.split(',').map(str::trim).filter(|address| !address.is_empty()) {
-        if let Err(reason) = connect(address, security.clone(), timeout).await {
-            let fix =
-                "start the node at that address, or specify another with --bootstrap; a firewall may be blocking it";
+        if let Err(reason) = try_connect(address, security.clone(), timeout).await {
+            let fix = "start the node at that address, check that no firewall blocks the connection, or specify another address with --bootstrap";
             findings.push(Finding::error(format!("address {address}"), reason, fix));
         }
     }
@@ -37,7 +40,7 @@ pub(super) async fn check_bootstrap_addresses(addresses: &str, security: &Securi
 /// Tries to connect to each broker at its advertised address.
 pub(super) async fn check_advertised_listeners(
     admin: &Admin,
-    security: &Security,
+    security: &OptionalClientSecurity,
     bootstrap: &str,
 ) -> Result<Vec<Finding>, Failure> {
     let mut findings = Vec::new();
@@ -46,7 +49,7 @@ pub(super) async fn check_advertised_listeners(
     for (node, _) in brokers.iter().filter(|(_, is_fenced)| !is_fenced) {
         let subject = format!("advertised address of broker {}", node.id);
         let fix = "set advertised.listeners of that broker to a name that all of its clients can reach";
-        if let Err(reason) = connect(&node.address(), security.clone(), CONNECT_TIMEOUT).await {
+        if let Err(reason) = try_connect(&node.address(), security.clone(), CONNECT_TIMEOUT).await {
             findings.push(Finding::error(
                 subject,
                 format!("clients are told to connect to {}: {reason}", node.address()),

@@ -1,7 +1,7 @@
 //! `thalweg group describe`.
 
 use super::{explain_group_error, lag, rebalance_history};
-use cli_common::options::Format;
+use cli_common::options::OutputFormat;
 use cli_common::output::{self, Failure};
 use cli_common::time::now_ms;
 use client::{
@@ -28,7 +28,7 @@ struct PartitionLagRow {
     member: Option<String>,
 }
 
-pub(super) async fn run(admin: &Admin, groups: &[String], reason: bool, format: Format) -> Result<(), Failure> {
+pub(super) async fn run(admin: &Admin, groups: &[String], reason: bool, format: OutputFormat) -> Result<(), Failure> {
     let all = match groups.is_empty() {
         true => admin.list_groups(&[], &[]).await?.into_iter().map(|group| group.id).collect(),
         false => Vec::new(),
@@ -48,17 +48,17 @@ pub(super) async fn run(admin: &Admin, groups: &[String], reason: bool, format: 
             apply_lag_report(&mut rows, &report);
         }
         match format {
-            Format::Json => output::print_json_line(&group_to_json(&group, &rows, reason)?)?,
-            Format::Text => {
+            OutputFormat::Json => output::print_json_line(&group_to_json(&group, &rows, reason)?)?,
+            OutputFormat::Text => {
                 if number > 0 {
                     output::print_line("")?;
                 }
-                print(&group, &rows)?;
+                print_group(&group, &rows)?;
                 if let Some(note) = lag::hidden_topics_note(&group)? {
-                    output::print_line(output::sanitize(&note))?;
+                    output::print_line(output::sanitize_for_terminal(&note))?;
                 }
                 if reason {
-                    rebalance_history::print(&group)?;
+                    rebalance_history::print_history(&group)?;
                 }
             }
         }
@@ -97,8 +97,8 @@ async fn build_lag_rows(
         .iter()
         .map(|(topic_partition, committed)| (topic_partition.clone(), Some(committed.offset)))
         .collect();
-    // Also add the partitions in the coordinator's lag report. It includes partitions that the group has never
-    // consumed, which Kafka's tool omits.
+    // Also add the partitions from the coordinator's lag report. That report includes partitions that the group has
+    // never consumed, which Kafka's tool omits.
     let report = lag::parse_lag_report(group)?;
     for topic_partition in report.iter().flat_map(|report| report["partitions"].as_array()).flatten() {
         requested.entry(lag::topic_partition(topic_partition)).or_default();
@@ -159,15 +159,15 @@ fn next_record_age_seconds(lag: &GroupLag, now: i64) -> Option<f64> {
     }
 }
 
-fn print(group: &GroupDescription, rows: &[PartitionLagRow]) -> Result<(), Failure> {
+fn print_group(group: &GroupDescription, rows: &[PartitionLagRow]) -> Result<(), Failure> {
     let assignor = if group.assignor.is_empty() { String::new() } else { format!(", assignor {}", group.assignor) };
     let epoch = group.epoch.map(|epoch| format!(", epoch {epoch}")).unwrap_or_default();
     output::print_line(format_args!(
         "group {}, {}, {}{}{epoch}, {}, coordinator {}",
-        output::sanitize(&group.id),
+        output::sanitize_for_terminal(&group.id),
         group.group_type,
-        output::sanitize(&group.state),
-        output::sanitize(&assignor),
+        output::sanitize_for_terminal(&group.state),
+        output::sanitize_for_terminal(&assignor),
         output::format_count(group.members.len(), "member"),
         group.coordinator
     ))?;
@@ -228,7 +228,7 @@ fn offset_row(row: &PartitionLagRow) -> Vec<String> {
 fn row_note(row: &PartitionLagRow) -> Option<String> {
     let ((topic, partition), lag) = (&row.topic_partition, &row.lag);
     if lag.next == NextRecord::Unreachable {
-        return Some(format!("{topic}-{partition}: has no leader, so the group's lag is unknown"));
+        return Some(format!("{topic}-{partition}: the partition has no leader, so the group's lag is unknown"));
     }
     if row.open_txn_offsets > 0 {
         let behind = row.open_txn_offsets;
@@ -239,7 +239,7 @@ fn row_note(row: &PartitionLagRow) -> Option<String> {
         return row.records.filter(|records| *records > 0).map(|_| nothing);
     };
     if lag.log_end < 0 {
-        return Some(format!("{topic}-{partition}: no longer exists"));
+        return Some(format!("{topic}-{partition}: the partition no longer exists"));
     }
     if let NextRecord::Deleted { log_start_offset } = lag.next {
         let deleted = log_start_offset - committed;
@@ -297,7 +297,7 @@ fn deleted_unread_count(lag: &GroupLag) -> i64 {
 mod tests {
     use super::*;
 
-    fn row(committed: Option<i64>, log: (i64, i64), next: NextRecord) -> PartitionLagRow {
+    fn lag_row(committed: Option<i64>, log: (i64, i64), next: NextRecord) -> PartitionLagRow {
         let lag = GroupLag { committed, log_start: log.0, log_end: log.1, next };
         let seconds = next_record_age_seconds(&lag, 10_500);
         let (topic_partition, records) = (("t".to_owned(), 3), lag.records());
@@ -307,23 +307,23 @@ mod tests {
 
     #[test]
     fn lag_is_shown_as_unknown_when_it_cannot_be_computed() {
-        let behind = row(Some(4), (0, 9), NextRecord::Available { offset: 4, timestamp_ms: 10_000 });
+        let behind = lag_row(Some(4), (0, 9), NextRecord::Available { offset: 4, timestamp_ms: 10_000 });
         assert_eq!(offset_row(&behind)[2..6], ["4", "9", "5", "0.500"]);
-        let future_timestamp = row(Some(4), (0, 9), NextRecord::Available { offset: 4, timestamp_ms: 11_000 });
+        let future_timestamp = lag_row(Some(4), (0, 9), NextRecord::Available { offset: 4, timestamp_ms: 11_000 });
         assert_eq!(offset_row(&future_timestamp)[5], "-0.500", "a producer's clock may be ahead");
-        assert_eq!(offset_row(&row(Some(9), (0, 9), NextRecord::CaughtUp))[2..6], ["9", "9", "0", "0.000"]);
-        assert_eq!(offset_row(&row(None, (0, 9), NextRecord::CaughtUp))[2..6], ["-", "9", "-", "-"]);
-        let deleted = row(Some(4), (6, 9), NextRecord::Deleted { log_start_offset: 6 });
+        assert_eq!(offset_row(&lag_row(Some(9), (0, 9), NextRecord::CaughtUp))[2..6], ["9", "9", "0", "0.000"]);
+        assert_eq!(offset_row(&lag_row(None, (0, 9), NextRecord::CaughtUp))[2..6], ["-", "9", "-", "-"]);
+        let deleted = lag_row(Some(4), (6, 9), NextRecord::Deleted { log_start_offset: 6 });
         assert_eq!(offset_row(&deleted)[2..6], ["4", "9", "3", "deleted"]);
         assert!(row_note(&deleted).is_some_and(|note| note.contains("next 2 records were deleted")));
-        let deleted_topic = row(Some(4), (-1, -1), NextRecord::CaughtUp);
+        let deleted_topic = lag_row(Some(4), (-1, -1), NextRecord::CaughtUp);
         assert_eq!(offset_row(&deleted_topic)[2..6], ["4", "-", "-", "-"]);
         assert!(row_note(&deleted_topic).is_some_and(|note| note.contains("no longer exists")));
-        let offline = row(Some(4), (-1, -1), NextRecord::Unreachable);
+        let offline = lag_row(Some(4), (-1, -1), NextRecord::Unreachable);
         assert_eq!(offset_row(&offline)[2..6], ["4", "-", "-", "-"]);
         assert!(row_note(&offline).is_some_and(|note| note.contains("has no leader")));
         assert!(
-            row_note(&row(Some(12), (0, 9), NextRecord::CaughtUp))
+            row_note(&lag_row(Some(12), (0, 9), NextRecord::CaughtUp))
                 .is_some_and(|note| note.contains("beyond the log end offset 9"))
         );
     }
@@ -331,8 +331,8 @@ mod tests {
     /// When the log ends with a transaction marker, a group that has read everything still has a lag of one offset. The
     /// coordinator reports zero records, and that count must be the one shown.
     #[test]
-    fn coordinator_record_counts_override_offset_lag() {
-        let mut rows = [row(Some(8), (0, 9), NextRecord::CaughtUp), row(None, (0, 9), NextRecord::CaughtUp)];
+    fn lag_in_records_from_coordinator_is_preferred_to_offset_difference() {
+        let mut rows = [lag_row(Some(8), (0, 9), NextRecord::CaughtUp), lag_row(None, (0, 9), NextRecord::CaughtUp)];
         rows[1].topic_partition.1 = 4;
         let report = json!({"partitions": [
             {"topic": "t", "partition": 3, "records": 0, "is_upper_bound": false, "seconds": 0.0, "in_transactions": 2},

@@ -2,7 +2,7 @@
 
 use super::explain_group_error;
 use clap::Args;
-use cli_common::options::{ConnectionArgs, Format};
+use cli_common::options::{ConnectionArgs, OutputFormat};
 use cli_common::output::{self, Failure};
 use cli_common::time::{format_millis, parse_duration_millis};
 use client::{Admin, DescribeGroupOptions, GroupDescription, TopicPartition};
@@ -21,7 +21,7 @@ pub(crate) struct LagArgs {
     /// How much history to show, up to 31d; the resolution is one minute for up to a day, and one hour beyond that
     #[arg(long, value_name = "DURATION", default_value = "24h", value_parser = parse_since)]
     since: i64,
-    /// Only this topic; with --output json, also each of its partitions
+    /// Show only this topic; with --output json, also show the lag of each of its partitions
     #[arg(long, short)]
     topic: Option<String>,
     #[command(flatten)]
@@ -62,22 +62,22 @@ pub(super) fn topic_partition(part: &Value) -> TopicPartition {
     (part["topic"].as_str().unwrap_or_default().to_owned(), partition.unwrap_or(-1))
 }
 
-pub(super) async fn run(admin: &Admin, args: &LagArgs, format: Format) -> Result<(), Failure> {
+pub(super) async fn run(admin: &Admin, args: &LagArgs, format: OutputFormat) -> Result<(), Failure> {
     let options = json!({"since_ms": args.since, "topic": args.topic}).to_string();
     let extras = DescribeGroupOptions { rebalance_history: false, lag: Some(options) };
     let group = admin.describe_group_with(&args.group, &extras).await;
     let group = group.map_err(|error| explain_group_error(&args.group, error))?;
     let Some(mut report) = parse_lag_report(&group)? else {
         return Err(Failure::msg(format_args!(
-            "the group coordinator (broker {}) keeps no lag history; Apache Kafka does not support it. Use `thalweg \
-             group describe {}` for the current lag",
+            "the group coordinator (broker {}) keeps no lag history; Apache Kafka brokers do not have this feature. \
+             Use `thalweg group describe {}` for the current lag",
             group.coordinator, args.group
         )));
     };
     if let Some(topic) = &args.topic {
         filter_by_topic(&mut report, topic);
     }
-    if format == Format::Json {
+    if format == OutputFormat::Json {
         report["group"] = json!(group.id);
         return output::print_json_line(&report);
     }
@@ -113,13 +113,16 @@ fn summary_lines(group: &str, report: &Value) -> Vec<String> {
     };
     let at_most = if report["is_upper_bound"] == true { "at most " } else { "" };
     let trend = report["trend"]["text"].as_str().unwrap_or_default();
-    let mut lines =
-        vec![format!("group {}: {at_most}{}; the group {trend}", output::sanitize(group), format_lag(report))];
+    let mut lines = vec![format!(
+        "group {}: {at_most}{}; the group {trend}",
+        output::sanitize_for_terminal(group),
+        format_lag(report)
+    )];
     let most_lagging = &report["most_lagging"];
     if let Some(topic) = most_lagging["topic"].as_str() {
         let by = most_lagging["member"].as_str().map_or("unassigned".to_owned(), |member| format!("consumer {member}"));
         lines.push(
-            output::sanitize(&format!(
+            output::sanitize_for_terminal(&format!(
                 "most lag in partition {topic}-{} ({by}): {}",
                 most_lagging["partition"],
                 format_lag(most_lagging)
@@ -202,7 +205,7 @@ fn history_rows(report: &Value, since_ms: i64) -> Vec<Vec<String>> {
 mod tests {
     use super::*;
 
-    fn report() -> Value {
+    fn sample_lag_report() -> Value {
         json!({
             "records": 1_500, "is_upper_bound": false, "seconds": 12.5,
             "trend": {"text": "will catch up in about 12 minutes"},
@@ -221,7 +224,7 @@ mod tests {
 
     #[test]
     fn summary_shows_lag_trend_and_most_lagging_partition() {
-        let actual = summary_lines("billing", &report());
+        let actual = summary_lines("billing", &sample_lag_report());
         assert_eq!(
             actual,
             [
@@ -229,13 +232,13 @@ mod tests {
                 "most lag in partition rides-1 (consumer m-1): 1,400 records behind, time lag 12.5 s",
             ]
         );
-        assert_eq!(topic_rows(&report()), [["rides", "1,500", "12.5", "30", "-"]]);
+        assert_eq!(topic_rows(&sample_lag_report()), [["rides", "1,500", "12.5", "30", "-"]]);
     }
 
     #[test]
     fn history_has_one_row_per_time_bucket() {
         let rows = |since_ms| -> Vec<[String; 3]> {
-            history_rows(&report(), since_ms)
+            history_rows(&sample_lag_report(), since_ms)
                 .into_iter()
                 .map(|row| [row[0].clone(), row[1].clone(), row[2].clone()])
                 .collect()
@@ -248,7 +251,7 @@ mod tests {
             [["1970-01-01T00:00Z", "20", "4.0"]],
             "a row should show the peak lag of its hour"
         );
-        assert_eq!(history_rows(&report(), 24 * 60_000)[0][3].len(), 10, "a quarter of the longest bar");
+        assert_eq!(history_rows(&sample_lag_report(), 24 * 60_000)[0][3].len(), 10, "a quarter of the longest bar");
         assert!(history_rows(&json!({}), 1).is_empty());
     }
 }

@@ -19,7 +19,7 @@ pub(super) fn history_json(group: &GroupDescription) -> Result<Value, Failure> {
 }
 
 /// Prints the rebalance history as text.
-pub(super) fn print(group: &GroupDescription) -> Result<(), Failure> {
+pub(super) fn print_history(group: &GroupDescription) -> Result<(), Failure> {
     history_lines(group)?.into_iter().try_for_each(output::print_line)
 }
 
@@ -30,7 +30,7 @@ fn history_lines(group: &GroupDescription) -> Result<Vec<String>, Failure> {
         None => vec![
             String::new(),
             format!(
-                "the group coordinator (broker {coordinator}) keeps no rebalance history; Apache Kafka does not support it"
+                "the group coordinator (broker {coordinator}) keeps no rebalance history; Apache Kafka brokers do not have this feature"
             ),
         ],
         Some([]) => {
@@ -62,12 +62,19 @@ fn rebalance_lines(rebalance: &Value) -> Vec<String> {
     for event in rebalance["events"].as_array().into_iter().flatten() {
         let at = format_millis(event["at_ms"].as_i64().unwrap_or(0));
         let clock = at.split_once('T').map_or("", |(_, clock)| clock);
-        lines.push(format!("  {clock}  {}", output::sanitize(event["description"].as_str().unwrap_or_default())));
+        lines.push(format!(
+            "  {clock}  {}",
+            output::sanitize_for_terminal(event["description"].as_str().unwrap_or_default())
+        ));
     }
     push_omitted_count(&mut lines, number("events_dropped"), "events");
-    for (topic, from, to, partitions) in group_moved_partitions(rebalance) {
+    for (topic, from, to, partitions) in moves_by_topic_and_owners(rebalance) {
         let partitions = output::format_ranges(&partitions);
-        let (topic, from, to) = (output::sanitize(topic), output::sanitize(from), output::sanitize(to));
+        let (topic, from, to) = (
+            output::sanitize_for_terminal(topic),
+            output::sanitize_for_terminal(from),
+            output::sanitize_for_terminal(to),
+        );
         lines.push(format!("  {topic} {partitions}: {from} -> {to}"));
     }
     push_omitted_count(&mut lines, number("moves_dropped"), "moves");
@@ -75,7 +82,7 @@ fn rebalance_lines(rebalance: &Value) -> Vec<String> {
 }
 
 /// Groups moved partitions by topic, previous owner and new owner, in order of first appearance.
-fn group_moved_partitions(rebalance: &Value) -> Vec<(&str, &str, &str, Vec<i32>)> {
+fn moves_by_topic_and_owners(rebalance: &Value) -> Vec<(&str, &str, &str, Vec<i32>)> {
     let mut moves: Vec<(&str, &str, &str, Vec<i32>)> = Vec::new();
     for one in rebalance["moves"].as_array().into_iter().flatten() {
         let owner = |name: &str| one[name].as_str().unwrap_or("nobody");
@@ -99,7 +106,7 @@ fn push_omitted_count(lines: &mut Vec<String>, count: i64, label: &str) {
 mod tests {
     use super::*;
 
-    fn group(history: Option<&str>) -> GroupDescription {
+    fn group_with_history(history: Option<&str>) -> GroupDescription {
         GroupDescription {
             id: "g".to_owned(),
             group_type: "classic",
@@ -123,7 +130,7 @@ mod tests {
             "moves_dropped":0},
             {"started_ms":0,"ended_ms":0,"took_ms":0,"is_rebalance":false,"generation":3,"members":2,"events":[],"events_dropped":0,
             "moves":[],"moves_dropped":0}]"#;
-        let actual = history_lines(&group(Some(json))).expect("the history should parse");
+        let actual = history_lines(&group_with_history(Some(json))).expect("the history should parse");
         let expected = [
             "",
             "1970-01-01T00:00:00.000Z  no rebalance, generation 3 continues with 2 members",
@@ -144,21 +151,21 @@ mod tests {
         let json = r#"[{"started_ms":0,"ended_ms":0,"took_ms":0,"generation":1,"members":1,"events":[{"at_ms":0,
             "description":"b joins; its reason: \u001b[2J\n00:00:00.000Z  forged \u202eback"}],"events_dropped":0,
             "moves":[{"topic":"t","partition":0,"from":null,"to":"b\r"}],"moves_dropped":0}]"#;
-        let actual = history_lines(&group(Some(json))).expect("the history should parse");
+        let actual = history_lines(&group_with_history(Some(json))).expect("the history should parse");
         let expected = r"  00:00:00.000Z  b joins; its reason: \u{1b}[2J\n00:00:00.000Z  forged \u{202e}back";
         assert_eq!(actual[2..], [expected, r"  t 0: nobody -> b\r"]);
     }
 
     #[test]
-    fn missing_rebalance_history_is_not_an_error_unlike_malformed_history() {
+    fn missing_rebalance_history_is_not_an_error() {
         assert!(
-            history_lines(&group(None)).expect("a missing history should not be an error")[1]
+            history_lines(&group_with_history(None)).expect("a missing history should not be an error")[1]
                 .contains("keeps no rebalance history")
         );
         assert!(
-            history_lines(&group(Some("[]"))).expect("a missing history should not be an error")[1]
+            history_lines(&group_with_history(Some("[]"))).expect("a missing history should not be an error")[1]
                 .contains("no rebalance since")
         );
-        assert!(history_lines(&group(Some("{"))).is_err());
+        assert!(history_lines(&group_with_history(Some("{"))).is_err());
     }
 }

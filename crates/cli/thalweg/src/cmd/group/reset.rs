@@ -3,9 +3,9 @@
 use super::{explain_group_error, lag};
 use crate::cmd::topic::select_partitions;
 use crate::names;
-use crate::position::{Position, parse_position};
+use crate::position::{OffsetPosition, parse_position};
 use clap::Args;
-use cli_common::options::{ConnectionArgs, Format};
+use cli_common::options::{ConnectionArgs, OutputFormat};
 use cli_common::output::{self, Failure};
 use cli_common::time::{now_ms, parse_duration_millis, parse_millis};
 use client::{Admin, CommittedOffset, DescribeGroupOptions, Isolation, TopicPartition};
@@ -40,7 +40,7 @@ pub(crate) struct ResetOffsetsArgs {
 struct ResetTarget {
     /// Reset to earliest, latest, an offset, -N for the last N, a duration ago such as 1h, or a time
     #[arg(long, value_name = "WHERE", value_parser = parse_position, allow_hyphen_values = true)]
-    to: Option<Position>,
+    to: Option<OffsetPosition>,
     /// Reset to the earliest offset
     #[arg(long)]
     to_earliest: bool,
@@ -56,7 +56,7 @@ struct ResetTarget {
     /// Shift by this many records; negative moves back
     #[arg(long, value_name = "N", allow_hyphen_values = true)]
     shift_by: Option<i64>,
-    /// Reset to the first record written within this long before now, such as 90s, 15m, 2h, 7d or P1DT2H
+    /// Reset to the first record written in the last DURATION, such as 90s, 15m, 2h, 7d or P1DT2H
     #[arg(long, value_name = "DURATION", value_parser = parse_duration_arg)]
     by_duration: Option<i64>,
 }
@@ -114,7 +114,7 @@ struct PartitionOffsetReset {
     clamped_from: Option<i64>,
 }
 
-pub(super) async fn run(admin: &Admin, reset: &ResetOffsetsArgs, format: Format) -> Result<(), Failure> {
+pub(super) async fn run(admin: &Admin, reset: &ResetOffsetsArgs, format: OutputFormat) -> Result<(), Failure> {
     let group = &reset.group;
     require_empty_group(admin, group).await?;
     let is_share = is_share(admin, group).await?;
@@ -148,7 +148,7 @@ pub(super) async fn run(admin: &Admin, reset: &ResetOffsetsArgs, format: Format)
             .await
             .map_err(|error| explain_group_error(group, error))?;
     }
-    print(&moved, reset.execute, format)
+    print_offset_resets(&moved, reset.execute, format)
 }
 
 async fn require_empty_group(admin: &Admin, group: &str) -> Result<(), Failure> {
@@ -156,7 +156,7 @@ async fn require_empty_group(admin: &Admin, group: &str) -> Result<(), Failure> 
     match admin.describe_group_with(group, &extras).await {
         Ok(found) if found.state == "Empty" => {
             if let Some(note) = lag::hidden_topics_note(&found)? {
-                eprintln!("thalweg: {}", output::sanitize(&note));
+                eprintln!("thalweg: {}", output::sanitize_for_terminal(&note));
             }
             Ok(())
         }
@@ -241,8 +241,8 @@ async fn plan_partition_reset(
     })
 }
 
-fn print(moved: &[PartitionOffsetReset], executed: bool, format: Format) -> Result<(), Failure> {
-    if format == Format::Json {
+fn print_offset_resets(moved: &[PartitionOffsetReset], executed: bool, format: OutputFormat) -> Result<(), Failure> {
+    if format == OutputFormat::Json {
         return moved.iter().try_for_each(|one| {
             output::print_json_line(&json!({
                 "topic": one.topic_partition.0, "partition": one.topic_partition.1, "from": one.old_offset, "to": one.new_offset, "executed": executed,

@@ -31,7 +31,10 @@ pub(super) fn run_checks(
         .map(|problem| PreflightFailure::new(&*problem.subject, &*problem.reason, &*problem.fix));
     let mut found: Vec<PreflightFailure> = faults.collect();
     if inventory.reassignment_count > 0 {
-        let reason = format!("{} are being reassigned, and a restart would delay them", inventory.reassignment_count);
+        let reason = format!(
+            "{} are being reassigned, and restarting a node would delay the reassignments",
+            inventory.reassignment_count
+        );
         found.push(PreflightFailure::new(
             "partitions",
             reason,
@@ -65,7 +68,7 @@ fn check_config_file(member: &NodeInfo) -> Vec<PreflightFailure> {
     member.set.iter().for_each(|(name, value)| properties.set(name.as_str(), value.as_str()));
     let config_error = NodeConfig::from_properties(&properties).err().filter(|_| !member.set.is_empty());
     let subject = format!("server.properties of node {}", member.id);
-    let fix = "fix the setting; run `thalweg doctor --config server.properties` on that node to check all of it";
+    let fix = "fix the setting; run `thalweg doctor --config server.properties` on that node to check the whole file";
     config_error.into_iter().flatten().map(|reason| PreflightFailure::new(&*subject, reason, fix)).collect()
 }
 
@@ -77,7 +80,7 @@ fn check_topic(topic: &TopicReplication, brokers: &[i32]) -> Option<PreflightFai
         let fix = format!("`thalweg cluster move {name} --to {} --execute`", to.join(","));
         return Some(PreflightFailure::new(
             subject,
-            "has only one replica and will be offline while that node is replaced",
+            "has only one replica and will be offline while the node that hosts it is replaced",
             fix,
         ));
     }
@@ -99,7 +102,7 @@ fn check_quorum(inventory: &ClusterInventory) -> Option<PreflightFailure> {
     let voters = inventory.members.iter().filter(|member| member.is_voter).count();
     let reason =
         format!("the quorum has only {voters} voters: replacing one loses the majority and blocks metadata changes");
-    let fix = "add a controller (`thalweg cluster add-controller`), or accept that with --allow-downtime";
+    let fix = "add a controller (`thalweg cluster add-controller`), or accept the downtime with --allow-downtime";
     (voters < 3).then(|| PreflightFailure::new("controllers", reason, fix))
 }
 
@@ -109,7 +112,7 @@ mod tests {
     use crate::cmd::migration::inventory::{ClusterInventory, NodeImplementation, NodeInfo, TopicReplication};
     use client::HealthProblem;
 
-    fn member(id: i32) -> NodeInfo {
+    fn node_info(id: i32) -> NodeInfo {
         let listeners = "PLAINTEXT://127.0.0.1:9092,CONTROLLER://127.0.0.1:9093";
         let set = [
             ("process.roles", "broker,controller"),
@@ -133,7 +136,7 @@ mod tests {
     fn healthy_inventory() -> ClusterInventory {
         let topic = TopicReplication { name: "rides".to_owned(), replicas: 3, min_insync_replicas: 2 };
         ClusterInventory {
-            members: (1..=3).map(member).collect(),
+            members: (1..=3).map(node_info).collect(),
             topics: vec![topic],
             problems: vec![],
             reassignment_count: 0,

@@ -3,19 +3,19 @@
 use super::{files, to_failure};
 use cli_common::output::{Failure, print_line};
 use schema_formats::ReaderWriterLabels;
-use schema_formats::registry::{State, Version, VersionSelector};
+use schema_formats::registry::{RegistryState, SchemaVersion, VersionSelector};
 
 /// The maximum number of lines for which a diff is computed. For longer schemas, the output shows all old lines
 /// followed by all new lines.
 const MAX_DIFF_LINES: usize = 2000;
 
 pub(super) fn run(
-    state: &State,
+    state: &RegistryState,
     subject: &str,
     old: Option<VersionSelector>,
     new: VersionSelector,
 ) -> Result<(), Failure> {
-    let new = state.version(subject, new, true).map_err(to_failure)?;
+    let new = state.find_version(subject, new, true).map_err(to_failure)?;
     let before = || state.live_versions(subject).rev().find(|version| version.version < new.version).map(|v| v.version);
     let old = match old {
         Some(old) => old,
@@ -24,7 +24,7 @@ pub(super) fn run(
             VersionSelector::Number(before().ok_or_else(none)?)
         }
     };
-    let old = state.version(subject, old, true).map_err(to_failure)?;
+    let old = state.find_version(subject, old, true).map_err(to_failure)?;
     for (mark, text) in diff_lines(&files::pretty_print(old), &files::pretty_print(new)) {
         print_line(format_args!("{mark} {text}"))?;
     }
@@ -34,9 +34,9 @@ pub(super) fn run(
 }
 
 fn print_compatibility(
-    state: &State,
-    reader: &Version,
-    writer: &Version,
+    state: &RegistryState,
+    reader: &SchemaVersion,
+    writer: &SchemaVersion,
     roles: ReaderWriterLabels,
 ) -> Result<(), Failure> {
     let (new, old) = (

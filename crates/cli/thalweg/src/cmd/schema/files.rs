@@ -4,7 +4,7 @@ use super::to_failure;
 use clap::Args;
 use cli_common::output::{Failure, print_json_line};
 use schema_formats::SchemaType;
-use schema_formats::registry::{Change, ListFilter, NewSchema, Reference, State, Version};
+use schema_formats::registry::{ListFilter, NewSchema, Reference, RegistryChange, RegistryState, SchemaVersion};
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::io::Read;
@@ -23,7 +23,7 @@ pub(crate) struct SchemaFileArgs {
     /// A schema reference; may be repeated
     #[arg(long, short, value_parser = parse_reference, value_name = "NAME=SUBJECT[:VERSION]")]
     reference: Vec<Reference>,
-    /// Normalize the schema first, so that insignificant ordering is ignored
+    /// Normalize the schema first, so that differences in ordering that do not affect its meaning are ignored
     #[arg(long)]
     pub(super) normalize: bool,
 }
@@ -78,14 +78,14 @@ fn read_text(file: &Path) -> Result<String, Failure> {
 }
 
 /// Formats a schema for display, pretty-printing JSON.
-pub(super) fn pretty_print(version: &Version) -> String {
+pub(super) fn pretty_print(version: &SchemaVersion) -> String {
     let json = serde_json::from_str::<Value>(&version.text).ok().filter(|_| version.kind != SchemaType::Protobuf);
     let pretty = json.and_then(|json| serde_json::to_string_pretty(&json).ok());
     pretty.unwrap_or_else(|| version.text.trim_end().to_owned())
 }
 
 /// Prints all schemas in dependency order, referenced schemas first.
-pub(super) fn export(state: &State, prefix: Option<String>) -> Result<(), Failure> {
+pub(super) fn export(state: &RegistryState, prefix: Option<String>) -> Result<(), Failure> {
     let all = state.schemas_json(&ListFilter { prefix, ..ListFilter::default() });
     let mut left: Vec<&Value> = all.as_array().into_iter().flatten().collect();
     let subject_version = |json: &Value| (json["subject"].to_string(), json["version"].to_string());
@@ -114,7 +114,7 @@ pub(super) fn export(state: &State, prefix: Option<String>) -> Result<(), Failur
 
 /// Reads a file written by `thalweg schema export` and returns the registry changes that register its schemas. The
 /// changes put each subject in IMPORT mode while its schemas are registered.
-pub(super) fn read_exported_schemas(file: &Path) -> Result<Vec<Change>, Failure> {
+pub(super) fn read_exported_schemas(file: &Path) -> Result<Vec<RegistryChange>, Failure> {
     let text = read_text(file)?;
     let mut changes = Vec::new();
     let mut subjects = BTreeSet::new();
@@ -128,10 +128,10 @@ pub(super) fn read_exported_schemas(file: &Path) -> Result<Vec<Change>, Failure>
         }
         if subjects.insert(subject.clone()) {
             let mode = "IMPORT".to_owned();
-            changes.push(Change::SetMode { subject: Some(subject.clone()), mode, force: false });
+            changes.push(RegistryChange::SetMode { subject: Some(subject.clone()), mode, force: false });
         }
-        changes.push(Change::Register { subject, schema, normalize: false });
+        changes.push(RegistryChange::Register { subject, schema, normalize: false });
     }
-    changes.extend(subjects.into_iter().map(|subject| Change::DeleteMode { subject: Some(subject) }));
+    changes.extend(subjects.into_iter().map(|subject| RegistryChange::DeleteMode { subject: Some(subject) }));
     Ok(changes)
 }

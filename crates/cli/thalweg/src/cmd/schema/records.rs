@@ -6,9 +6,9 @@ use cli_common::output::Failure;
 use client::Client;
 use record::RecordView;
 use schema_formats::avro::JsonForm;
-use schema_formats::data::Reader;
-use schema_formats::registry::{Change, State, VersionSelector};
-use schema_formats::{Schema, wire};
+use schema_formats::data::SchemaRecordDecoder;
+use schema_formats::registry::{RegistryChange, RegistryState, VersionSelector};
+use schema_formats::{Schema, wire_format};
 use serde_json::Value;
 use std::cell::RefCell;
 use std::path::Path;
@@ -20,7 +20,7 @@ pub(crate) struct DecodeArgs {
     /// Decode keys and values that have a schema ID to JSON, using the cluster's schemas
     #[arg(long, short = 'd')]
     decode: bool,
-    /// Decode values that have no schema ID with this file: .avsc or .proto
+    /// Use this schema file (.avsc or .proto) to decode values that have no schema ID
     #[arg(long, value_name = "FILE")]
     value_schema: Option<std::path::PathBuf>,
     /// Like --value-schema, for keys
@@ -29,29 +29,29 @@ pub(crate) struct DecodeArgs {
 }
 
 /// Decodes keys and values to JSON.
-pub(crate) struct Decoder {
-    registry_reader: Option<RefCell<Reader>>,
+pub(crate) struct RecordDecoder {
+    registry_reader: Option<RefCell<SchemaRecordDecoder>>,
     key: Option<Schema>,
     value: Option<Schema>,
 }
 
 impl DecodeArgs {
     /// Creates the decoder, or returns `None` if no decoding was requested.
-    pub(crate) async fn build_decoder(&self, client: &Client) -> Result<Option<Decoder>, Failure> {
+    pub(crate) async fn build_decoder(&self, client: &Client) -> Result<Option<RecordDecoder>, Failure> {
         let read = |file: &Option<std::path::PathBuf>| file.as_deref().map(read_local_schema).transpose();
         let (key, value) = (read(&self.key_schema)?, read(&self.value_schema)?);
         if !self.decode && key.is_none() && value.is_none() {
             return Ok(None);
         }
         let registry_reader = match self.decode {
-            true => Some(RefCell::new(Reader::new(schema_registry::load_schemas(client).await?))),
+            true => Some(RefCell::new(SchemaRecordDecoder::new(schema_registry::load_schemas(client).await?))),
             false => None,
         };
-        Ok(Some(Decoder { registry_reader, key, value }))
+        Ok(Some(RecordDecoder { registry_reader, key, value }))
     }
 }
 
-impl Decoder {
+impl RecordDecoder {
     /// Calls `print` with the record's key and value decoded to JSON where they have a schema. Undecodable bytes are
     /// passed through with a warning.
     pub(crate) fn with_decoded(&self, tp: (&str, i32), record: &RecordView<'_>, print: impl FnOnce(&RecordView<'_>)) {
@@ -66,8 +66,8 @@ impl Decoder {
                 None
             })
         };
-        let key = json("key", record.key, &self.key, wire::KEY_HEADER);
-        let value = json("value", record.value, &self.value, wire::VALUE_HEADER);
+        let key = json("key", record.key, &self.key, wire_format::KEY_HEADER);
+        let value = json("value", record.value, &self.value, wire_format::VALUE_HEADER);
         let mut decoded = *record;
         decoded.key = key.as_deref().map(str::as_bytes).or(record.key);
         decoded.value = value.as_deref().map(str::as_bytes).or(record.value);
@@ -120,14 +120,14 @@ pub(crate) struct EncodeArgs {
 
 /// Encodes JSON in the schema registry wire format.
 #[derive(Default)]
-pub(crate) struct Encoder {
+pub(crate) struct RecordEncoder {
     key: Option<(i32, Arc<Schema>)>,
     value: Option<(i32, Arc<Schema>)>,
 }
 
 impl EncodeArgs {
-    pub(crate) async fn build_encoder(&self, client: &Client, topic: &str) -> Result<Encoder, Failure> {
-        let mut encoder = Encoder::default();
+    pub(crate) async fn build_encoder(&self, client: &Client, topic: &str) -> Result<RecordEncoder, Failure> {
+        let mut encoder = RecordEncoder::default();
         for (requested, suffix) in [(&self.key_schema, "key"), (&self.value_schema, "value")] {
             let Some(requested) = requested else { continue };
             let found = find_or_register_schema(client, requested, &format!("{topic}-{suffix}")).await?;
@@ -148,7 +148,7 @@ async fn find_or_register_schema(
             let schema = files::read_schema(Path::new(requested), None, Vec::new())?;
             let reply = write_registry_change(
                 client,
-                Change::Register { subject: subject.to_owned(), schema, normalize: false },
+                RegistryChange::Register { subject: subject.to_owned(), schema, normalize: false },
             )
             .await?;
             let version = reply["version"].as_i64().and_then(|version| i32::try_from(version).ok());
@@ -159,12 +159,12 @@ async fn find_or_register_schema(
             _ => (requested, VersionSelector::Latest),
         },
     };
-    let state: State = schema_registry::load_schemas(client).await?;
-    let version = state.version(name, version, false).map_err(to_failure)?;
+    let state: RegistryState = schema_registry::load_schemas(client).await?;
+    let version = state.find_version(name, version, false).map_err(to_failure)?;
     Ok((version.id, Arc::new(state.parse_version_schema(version).map_err(to_failure)?)))
 }
 
-impl Encoder {
+impl RecordEncoder {
     pub(crate) fn encode_key(&self, key: Option<&[u8]>) -> Result<Option<Vec<u8>>, Failure> {
         encode(self.key.as_ref(), key)
             .map_err(|reason| Failure::msg(format!("failed to encode a record key: {reason}")))
@@ -184,6 +184,6 @@ fn encode(schema: Option<&(i32, Arc<Schema>)>, text: Option<&[u8]>) -> Result<Op
     let json = json.map_err(|_| "the input is neither JSON nor UTF-8 text".to_owned())?;
     schema
         .encode(&json, JsonForm::HumanReadable)
-        .map(|data| Some(wire::prefix_with_schema_id(*id, &data)))
+        .map(|data| Some(wire_format::prefix_with_schema_id(*id, &data)))
         .map_err(|reason| format!("{reason}: {json}"))
 }

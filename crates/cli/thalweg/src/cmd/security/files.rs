@@ -1,6 +1,6 @@
 //! The files that `thalweg security` writes. They use Kafka's config names, so Java clients can read them too.
 
-use super::authority;
+use super::certificate_authority;
 use cli_common::output::Failure;
 use std::io::Write;
 use std::os::unix::fs::OpenOptionsExt;
@@ -17,10 +17,10 @@ const CONTROLLER_PORT: u16 = 9093;
 
 /// Returns the `bootstrap.servers` value.
 pub(super) fn bootstrap_servers(hosts: &[String]) -> String {
-    hosts.iter().map(|host| address(host, BROKER_PORT)).collect::<Vec<_>>().join(",")
+    hosts.iter().map(|host| format_host_port(host, BROKER_PORT)).collect::<Vec<_>>().join(",")
 }
 
-fn address(host: &str, port: u16) -> String {
+fn format_host_port(host: &str, port: u16) -> String {
     if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
 }
 
@@ -34,7 +34,8 @@ pub(super) fn node_properties(dir: &Path, hosts: &[String], id: usize, admin: &s
              share.coordinator.state.topic.replication.factor=1\nshare.coordinator.state.topic.min.isr=1\n"
         ),
         _ => {
-            let voter = |(at, host): (usize, &String)| format!("{}@{}", at + 1, address(host, CONTROLLER_PORT));
+            let voter =
+                |(at, host): (usize, &String)| format!("{}@{}", at + 1, format_host_port(host, CONTROLLER_PORT));
             let voters = hosts.iter().enumerate().map(voter).collect::<Vec<_>>().join(",");
             format!(
                 "listeners=SSL://:{BROKER_PORT},CONTROLLER://:{CONTROLLER_PORT}\ncontroller.listener.names=CONTROLLER\n\
@@ -50,7 +51,7 @@ pub(super) fn node_properties(dir: &Path, hosts: &[String], id: usize, admin: &s
          name.\nssl.client.auth=required\nssl.principal.mapping.rules=RULE:^CN=([^,]+)$/$1/\n{stores}\n# Users can \
          do only what their ACLs allow. Super users can do \
          everything.\nauthorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer\nsuper.users=User:{admin}{nodes}\n",
-        address(node_host, BROKER_PORT)
+        format_host_port(node_host, BROKER_PORT)
     )
 }
 
@@ -61,7 +62,7 @@ pub(super) fn user_properties(dir: &Path, name: &str, bootstrap: &str) -> String
 
 fn format_store_configs(dir: &Path, name: &str) -> String {
     let path = |file: &str| dir.join(file).display().to_string().replace('\\', "\\\\");
-    let (own_pem, trusted) = (path(&format!("{name}.pem")), path(authority::CA_CERT_FILE));
+    let (own_pem, trusted) = (path(&format!("{name}.pem")), path(certificate_authority::CA_CERT_FILE));
     format!(
         "ssl.keystore.type=PEM\nssl.keystore.location={own_pem}\nssl.truststore.type=PEM\nssl.truststore.location={trusted}\n"
     )

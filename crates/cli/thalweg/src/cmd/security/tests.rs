@@ -3,7 +3,7 @@ use config::{NodeConfig, Properties};
 use std::os::unix::fs::PermissionsExt;
 use test_util::TempDir;
 
-fn init(dir: &Path, hosts: &[&str]) -> InitArgs {
+fn init_args(dir: &Path, hosts: &[&str]) -> InitArgs {
     let host = hosts.iter().map(|host| (*host).to_owned()).collect();
     InitArgs { host, admin: "admin".to_owned(), dir: dir.to_path_buf() }
 }
@@ -19,7 +19,7 @@ fn error_message(result: Result<(), Failure>) -> String {
 fn every_node_gets_a_valid_config() {
     for hosts in [&["localhost"][..], &["one.example", "10.0.0.2", "::1"]] {
         let scratch = TempDir::new(&format!("security-{}", hosts.len()));
-        run_init(&init(&scratch, hosts)).expect("init should succeed in an empty directory");
+        run_init(&init_args(&scratch, hosts)).expect("init should succeed in an empty directory");
         for id in 1..=hosts.len() {
             let text = std::fs::read_to_string(scratch.join(format!("node-{id}.properties")))
                 .expect("the config file should exist");
@@ -30,12 +30,12 @@ fn every_node_gets_a_valid_config() {
     }
 }
 
-/// S45: private keys are readable only by their owner.
+/// Private keys are readable only by their owner.
 /// Covers attack S45 of `docs/internals/attacks.md`.
 #[test]
 fn private_keys_are_readable_only_by_their_owner() {
     let scratch = TempDir::new("security-modes");
-    run_init(&init(&scratch, &["localhost"])).expect("init should succeed in an empty directory");
+    run_init(&init_args(&scratch, &["localhost"])).expect("init should succeed in an empty directory");
     run(&SecurityCommand::User { name: "alice".to_owned(), dir: scratch.to_path_buf() })
         .expect("the user should be created");
     for (file, expected) in
@@ -51,9 +51,10 @@ fn private_keys_are_readable_only_by_their_owner() {
 #[test]
 fn existing_files_are_not_overwritten() {
     let scratch = TempDir::new("security-twice");
-    run_init(&init(&scratch, &["localhost"])).expect("init should succeed in an empty directory");
+    run_init(&init_args(&scratch, &["localhost"])).expect("init should succeed in an empty directory");
     assert!(
-        error_message(run_init(&init(&scratch, &["localhost"]))).contains("already contains a certificate authority")
+        error_message(run_init(&init_args(&scratch, &["localhost"])))
+            .contains("already contains a certificate authority")
     );
     let again = SecurityCommand::User { name: "admin".to_owned(), dir: scratch.to_path_buf() };
     assert!(error_message(run(&again)).contains("cannot write"));

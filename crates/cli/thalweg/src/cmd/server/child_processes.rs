@@ -4,7 +4,7 @@
 //! The node validates as much as it can before starting them, so an invalid setting or a port that is in use prevents
 //! the node from starting. If a child process fails later, the node keeps running.
 
-use crate::cmd::services::console_settings;
+use crate::cmd::http_services::read_console_settings;
 use auth::{Mechanism, ScramCredential, ScramHash};
 use authorizer::Action;
 use cli_common::options::LogOptions;
@@ -19,7 +19,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 use supervisor::{
-    AnonymousAccess, ClusterAccess, Endpoint, LaunchConfig, LoginSettings, NodeApi, Port, ProcessSpec, Supervisor,
+    AnonymousAccess, ClusterAccess, KafkaEndpoint, LaunchConfig, LoginSettings, NodeApi, ProcessSpec, ServicePort,
+    Supervisor,
 };
 use telemetry::LogLevels;
 
@@ -39,7 +40,7 @@ struct ChildProcessKind {
     memory_config: &'static str,
     /// The ports that the process listens on. Each entry has the port, the config that sets its address, and the name
     /// used for it in log messages.
-    ports: &'static [(Port, &'static str, &'static str)],
+    ports: &'static [(ServicePort, &'static str, &'static str)],
 }
 
 const HTTP_SERVICES: ChildProcessKind = ChildProcessKind {
@@ -47,9 +48,9 @@ const HTTP_SERVICES: ChildProcessKind = ChildProcessKind {
     subcommand: "services",
     memory_config: "thalweg.services.memory.max.bytes",
     ports: &[
-        (Port::SchemaRegistry, "thalweg.schema.registry.listen", "schema registry"),
-        (Port::RestProxy, "thalweg.rest.proxy.listen", "REST proxy"),
-        (Port::Console, "thalweg.console.listen", "console"),
+        (ServicePort::SchemaRegistry, "thalweg.schema.registry.listen", "schema registry"),
+        (ServicePort::RestProxy, "thalweg.rest.proxy.listen", "REST proxy"),
+        (ServicePort::Console, "thalweg.console.listen", "console"),
     ],
 };
 
@@ -57,12 +58,15 @@ const SQL_SERVER: ChildProcessKind = ChildProcessKind {
     name: "sql",
     subcommand: "supervised",
     memory_config: "thalweg.sql.memory.max.bytes",
-    ports: &[(Port::Sql, "thalweg.sql.listen", "SQL"), (Port::Postgres, "thalweg.sql.postgres.listen", "Postgres")],
+    ports: &[
+        (ServicePort::Sql, "thalweg.sql.listen", "SQL"),
+        (ServicePort::Postgres, "thalweg.sql.postgres.listen", "Postgres"),
+    ],
 };
 
-/// Starts a child process for the services that the node's configuration enables. Each process stops when its returned
+/// Starts the child processes for the services that the node's configuration enables. Each process stops when its
 /// `Supervisor` is dropped.
-pub(super) fn start(node: &Node, log: &LogOptions) -> Result<Vec<Supervisor>, Failure> {
+pub(super) fn start_service_processes(node: &Node, log: &LogOptions) -> Result<Vec<Supervisor>, Failure> {
     let host = node.service_host();
     let config = host.config();
     let is_enabled = |process: &ChildProcessKind| {
@@ -70,7 +74,7 @@ pub(super) fn start(node: &Node, log: &LogOptions) -> Result<Vec<Supervisor>, Fa
     };
     let mut specs = Vec::new();
     if is_enabled(&HTTP_SERVICES) {
-        console_settings(&|name| config.value(name), &cluster_access(&host))?;
+        read_console_settings(&|name| config.value(name), &cluster_access(&host))?;
         let is_console = |name: &&str| name.starts_with("thalweg.console.") || *name == "thalweg.audit.log";
         let names = config::broker_rows().iter().map(|row| row.name).filter(is_console);
         let settings = names.filter_map(|name| Some((name.to_owned(), config.value(name)?.to_owned()))).collect();
@@ -105,7 +109,7 @@ pub(crate) fn start_demo_console(bootstrap: &str) -> Result<(Supervisor, String)
         name: HTTP_SERVICES.name,
         program: current_executable()?,
         args: vec![HTTP_SERVICES.subcommand.into(), "--log-level=warn".into()],
-        listeners: vec![(Port::Console, listener)],
+        listeners: vec![(ServicePort::Console, listener)],
         launch_config: Box::new(move || launch.clone()),
         node: None,
     };
@@ -163,7 +167,7 @@ impl ChildProcessKind {
         })
     }
 
-    fn bind(&self, config: &NodeConfig, access: &ClusterAccess) -> Result<Vec<(Port, Listener)>, Failure> {
+    fn bind(&self, config: &NodeConfig, access: &ClusterAccess) -> Result<Vec<(ServicePort, Listener)>, Failure> {
         if access.anonymous == AnonymousAccess::Rejected && access.logins.is_none() {
             return Err(Failure::msg(
                 "the HTTP services require password login, but no listener accepts passwords: add a SASL_SSL \
@@ -182,12 +186,13 @@ impl ChildProcessKind {
         // The Postgres protocol negotiates TLS itself, and authenticates with SCRAM.
         let has_authentication = access.anonymous != AnonymousAccess::Trusted;
         let postgres =
-            ListenerOptions { has_authentication, is_password_safe_without_tls: true, ..ListenerOptions::default() };
+            ListenerOptions { has_authentication, protocol_protects_passwords: true, ..ListenerOptions::default() };
         let mut listeners = Vec::new();
         for (port, name, title) in self.ports {
             let Some(address) = non_empty_config_value(config, name) else { continue };
-            let listener = bind_with_retry(address, if *port == Port::Postgres { &postgres } else { &http })?;
-            let address = if *port == Port::Postgres { listener.address().to_string() } else { listener.to_string() };
+            let listener = bind_with_retry(address, if *port == ServicePort::Postgres { &postgres } else { &http })?;
+            let address =
+                if *port == ServicePort::Postgres { listener.address().to_string() } else { listener.to_string() };
             tracing::info!(address, "{title}");
             listeners.push((*port, listener));
         }
@@ -212,7 +217,7 @@ fn bind_with_retry(address: &str, options: &ListenerOptions) -> Result<Listener,
 /// own work, and use a client listener to log in users.
 fn cluster_access(host: &ServiceHost) -> ClusterAccess {
     let config = host.config();
-    let endpoint = |listener: &str, mechanism: Option<&str>| Endpoint {
+    let endpoint = |listener: &str, mechanism: Option<&str>| KafkaEndpoint {
         bootstrap: host.listener_address(listener),
         properties: config.security_properties(listener, mechanism),
     };

@@ -2,17 +2,17 @@
 //!
 //! The broker only compares IDs. It never parses a schema or a record's payload.
 
-use schema_registry::{Cluster, Follower};
+use schema_registry::{ClusterConnectionConfig, SchemaCache};
 use server::{RecordSchemas, RecordValidator};
 use std::fmt;
 use std::pin::Pin;
 
-pub(super) struct RegisteredSchemas(Follower);
+pub(super) struct RegisteredSchemas(SchemaCache);
 
 impl RegisteredSchemas {
     /// Creates the schema source. It does not read `_schemas` until a topic with schema validation enabled needs it.
-    pub(super) fn new(cluster: Cluster) -> RegisteredSchemas {
-        RegisteredSchemas(Follower::new(cluster))
+    pub(super) fn new(cluster: ClusterConnectionConfig) -> RegisteredSchemas {
+        RegisteredSchemas(SchemaCache::new(cluster))
     }
 }
 
@@ -24,7 +24,7 @@ impl fmt::Debug for RegisteredSchemas {
 
 impl RecordSchemas for RegisteredSchemas {
     fn record_validator(&self, topic: &str, parts: (bool, bool)) -> RecordValidator {
-        self.0.validator(topic, parts)
+        self.0.schema_id_validator(topic, parts)
     }
 
     fn refresh(&self) -> Pin<Box<dyn Future<Output = Result<(), String>>>> {

@@ -1,10 +1,10 @@
 //! `thalweg storage dump`.
 
-use super::files::{FileKind, RecordContent, base_offset, file_kind, infer_content};
-use super::schema::Schemas;
-use super::{path_error, scan};
-use cli_common::options::Format;
-use cli_common::output::{Failure, bytes_to_json, print_line, sanitize};
+use super::files::{FileKind, RecordKind, base_offset, file_kind, infer_content};
+use super::schema::MessageSchemas;
+use super::{batch_scan, path_error};
+use cli_common::options::OutputFormat;
+use cli_common::output::{Failure, bytes_to_json, print_line, sanitize_for_terminal};
 use cli_common::time::format_millis;
 use partition_log::{OffsetEntry, ProducerStates, TimeEntry, TxnEntry};
 use protocol::wire::DecodeError;
@@ -19,12 +19,12 @@ const MAX_DECOMPRESSED_BYTES: usize = 1 << 30;
 pub(super) fn run(
     files: &[PathBuf],
     records: bool,
-    decode_as: Option<RecordContent>,
-    format: Format,
+    decode_as: Option<RecordKind>,
+    format: OutputFormat,
 ) -> Result<(), Failure> {
-    let schemas = Schemas::new();
+    let schemas = MessageSchemas::new();
     for (i, file) in files.iter().enumerate() {
-        if files.len() > 1 && format == Format::Text {
+        if files.len() > 1 && format == OutputFormat::Text {
             print_line(format_args!("{}{}:", if i > 0 { "\n" } else { "" }, file.display()))?;
         }
         let kind = file_kind(file).ok_or_else(|| {
@@ -35,10 +35,10 @@ pub(super) fn run(
         })?;
         match kind {
             FileKind::Segment | FileKind::MetadataSnapshot => {
-                let content = decode_as.unwrap_or_else(|| infer_content(file));
-                dump_batches(file, records, &RecordFormatter { content, schemas: &schemas, format })?;
+                let record_kind = decode_as.unwrap_or_else(|| infer_content(file));
+                dump_batches(file, records, &RecordFormatter { record_kind, schemas: &schemas, format })?;
             }
-            FileKind::Text => text_lines(&read(file)?, format).iter().try_for_each(print_line)?,
+            FileKind::Text => text_lines(&read_file(file)?, format).iter().try_for_each(print_line)?,
             FileKind::OffsetIndex => offset_index(file, format)?,
             FileKind::TimeIndex => time_index(file, format)?,
             FileKind::TxnIndex => txn_index(file, format)?,
@@ -48,22 +48,22 @@ pub(super) fn run(
     Ok(())
 }
 
-fn read(path: &Path) -> Result<Vec<u8>, Failure> {
+fn read_file(path: &Path) -> Result<Vec<u8>, Failure> {
     std::fs::read(path).map_err(path_error(path))
 }
 
 /// Formats each line of a text file as terminal-safe text or as a JSON object.
-fn text_lines(bytes: &[u8], format: Format) -> Vec<String> {
+fn text_lines(bytes: &[u8], format: OutputFormat) -> Vec<String> {
     let text = String::from_utf8_lossy(bytes);
     let format_line = |(at, line): (usize, &str)| match format {
-        Format::Text => sanitize(line).into_owned(),
-        Format::Json => parse_line_fields(at, line).unwrap_or_else(|| json!({ "line": line })).to_string(),
+        OutputFormat::Text => sanitize_for_terminal(line).into_owned(),
+        OutputFormat::Json => parse_line_fields(at, line).unwrap_or_else(|| json!({ "line": line })).to_string(),
     };
     text.lines().enumerate().map(format_line).collect()
 }
 
-/// Parses the line with index `at` of a checkpoint, `meta.properties`, `partition.metadata` or a JSON file. Returns
-/// `None` for a comment or a corrupt line, which the caller prints verbatim.
+/// Parses one line of a checkpoint, `meta.properties`, `partition.metadata` or JSON file. `at` is the zero-based line
+/// number. Returns `None` for a comment or a corrupt line, which the caller prints verbatim.
 fn parse_line_fields(at: usize, line: &str) -> Option<Value> {
     if line.starts_with(['{', '#']) {
         return serde_json::from_str(line).ok();
@@ -95,18 +95,18 @@ fn check_no_partial_entry(path: &Path, bytes: &[u8], entry_bytes: usize) -> Resu
     }
 }
 
-fn print(format: Format, text: &str, value: impl FnOnce() -> Value) -> Result<(), Failure> {
+fn print_text_or_json(format: OutputFormat, text: &str, value: impl FnOnce() -> Value) -> Result<(), Failure> {
     match format {
-        Format::Text => print_line(text),
-        Format::Json => print_line(value()),
+        OutputFormat::Text => print_line(text),
+        OutputFormat::Json => print_line(value()),
     }
 }
 
 fn dump_batches(path: &Path, print_records: bool, records: &RecordFormatter<'_>) -> Result<(), Failure> {
     let mut scratch = Vec::new();
-    let broken = scan::for_each_batch(path, |position, batch| {
+    let broken = batch_scan::for_each_batch(path, |position, batch| {
         print_batch(position, batch, records.format)?;
-        if !print_records && records.content != RecordContent::Metadata && !batch.header.is_control() {
+        if !print_records && records.record_kind != RecordKind::Metadata && !batch.header.is_control() {
             return Ok::<(), Failure>(());
         }
         let error_at = |error| Failure::msg(format!("{} at position {position}: {error}", path.display()));
@@ -126,7 +126,7 @@ fn dump_batches(path: &Path, print_records: bool, records: &RecordFormatter<'_>)
     }
 }
 
-fn print_batch(position: u64, batch: &BatchView<'_>, format: Format) -> Result<(), Failure> {
+fn print_batch(position: u64, batch: &BatchView<'_>, format: OutputFormat) -> Result<(), Failure> {
     let header = &batch.header;
     let codec = header.codec().map_or("unknown", Codec::name);
     let valid = batch.verify_crc().is_ok();
@@ -156,7 +156,7 @@ fn print_batch(position: u64, batch: &BatchView<'_>, format: Format) -> Result<(
         format_timestamp(header.max_timestamp.0),
         header.crc,
     );
-    print(format, &text, || {
+    print_text_or_json(format, &text, || {
         json!({
             "batch": {
                 "position": position, "base_offset": header.base_offset.0, "last_offset": header.last_offset().0,
@@ -176,21 +176,21 @@ fn format_timestamp(millis: i64) -> String {
 
 /// Formats the records of a file.
 struct RecordFormatter<'a> {
-    content: RecordContent,
-    schemas: &'a Schemas,
-    format: Format,
+    record_kind: RecordKind,
+    schemas: &'a MessageSchemas,
+    format: OutputFormat,
 }
 
 impl RecordFormatter<'_> {
     /// Formats a record as one line.
     fn format_record(&self, record: &RecordView<'_>, is_control: bool) -> String {
         let decoded = self.decode_internal(record, is_control);
-        if self.format == Format::Json {
+        if self.format == OutputFormat::Json {
             return json!({ "record": record_to_json(record, decoded) }).to_string();
         }
         let content = match decoded {
-            Ok(Some((Value::Null, value))) => sanitize(&value.to_string()).into_owned(),
-            Ok(Some((key, value))) => sanitize(&format!("key {key} value {value}")).into_owned(),
+            Ok(Some((Value::Null, value))) => sanitize_for_terminal(&value.to_string()).into_owned(),
+            Ok(Some((key, value))) => sanitize_for_terminal(&format!("key {key} value {value}")).into_owned(),
             Ok(None) => format!(
                 "key {} value {}{}",
                 format_bytes(record.key),
@@ -217,9 +217,9 @@ impl RecordFormatter<'_> {
             let kind = ControlType::from_key(key).ok_or(DecodeError::UnknownRecord(-1))?;
             return Ok(Some((Value::Null, self.schemas.control_record(kind, value)?)));
         }
-        match self.content {
-            RecordContent::Plain => Ok(None),
-            RecordContent::Metadata => Ok(Some((Value::Null, self.schemas.metadata_record(value)?))),
+        match self.record_kind {
+            RecordKind::Plain => Ok(None),
+            RecordKind::Metadata => Ok(Some((Value::Null, self.schemas.metadata_record(value)?))),
             topic => self.schemas.coordinator_record(topic, key, record.value).map(Some),
         }
     }
@@ -259,11 +259,11 @@ fn format_bytes(bytes: Option<&[u8]>) -> String {
     }
 }
 
-fn offset_index(path: &Path, format: Format) -> Result<(), Failure> {
-    let (base, bytes) = (base_offset(path), read(path)?);
+fn offset_index(path: &Path, format: OutputFormat) -> Result<(), Failure> {
+    let (base, bytes) = (base_offset(path), read_file(path)?);
     for entry in OffsetEntry::parse_all(&bytes) {
         let offset = base + i64::from(entry.relative_offset);
-        print(
+        print_text_or_json(
             format,
             &format!("offset {offset} position {}", entry.position),
             || json!({"offset": offset, "position": entry.position}),
@@ -272,11 +272,11 @@ fn offset_index(path: &Path, format: Format) -> Result<(), Failure> {
     check_no_partial_entry(path, &bytes, OffsetEntry::SIZE_BYTES)
 }
 
-fn time_index(path: &Path, format: Format) -> Result<(), Failure> {
-    let (base, bytes) = (base_offset(path), read(path)?);
+fn time_index(path: &Path, format: OutputFormat) -> Result<(), Failure> {
+    let (base, bytes) = (base_offset(path), read_file(path)?);
     for entry in TimeEntry::parse_all(&bytes) {
         let offset = base + i64::from(entry.relative_offset);
-        print(
+        print_text_or_json(
             format,
             &format!("time {} offset {offset}", format_timestamp(entry.timestamp.0)),
             || json!({"timestamp": entry.timestamp.0, "offset": offset}),
@@ -285,14 +285,14 @@ fn time_index(path: &Path, format: Format) -> Result<(), Failure> {
     check_no_partial_entry(path, &bytes, TimeEntry::SIZE_BYTES)
 }
 
-fn txn_index(path: &Path, format: Format) -> Result<(), Failure> {
-    let bytes = read(path)?;
+fn txn_index(path: &Path, format: OutputFormat) -> Result<(), Failure> {
+    let bytes = read_file(path)?;
     for entry in TxnEntry::parse_all(&bytes) {
         let text = format!(
             "aborted transaction of producer {}: offsets {}..{}, last stable offset {}",
             entry.producer_id, entry.first_offset, entry.last_offset, entry.last_stable_offset
         );
-        print(format, &text, || {
+        print_text_or_json(format, &text, || {
             json!({
                 "producer_id": entry.producer_id.0, "first_offset": entry.first_offset.0, "last_offset": entry.last_offset.0,
                 "last_stable_offset": entry.last_stable_offset.0,
@@ -302,8 +302,8 @@ fn txn_index(path: &Path, format: Format) -> Result<(), Failure> {
     check_no_partial_entry(path, &bytes, TxnEntry::SIZE)
 }
 
-fn producer_snapshot(path: &Path, format: Format) -> Result<(), Failure> {
-    let states = ProducerStates::from_snapshot(&read(path)?)
+fn producer_snapshot(path: &Path, format: OutputFormat) -> Result<(), Failure> {
+    let states = ProducerStates::from_snapshot(&read_file(path)?)
         .ok_or_else(|| Failure::msg(format!("{} is corrupt: invalid checksum or length", path.display())))?;
     for (id, entry) in states.iter() {
         let last = entry.batches.back().map_or(-1, |batch| batch.last_offset.0);
@@ -315,7 +315,7 @@ fn producer_snapshot(path: &Path, format: Format) -> Result<(), Failure> {
             format_timestamp(entry.last_timestamp.0),
             entry.coordinator_epoch,
         );
-        print(format, &text, || {
+        print_text_or_json(format, &text, || {
             json!({
                 "producer_id": id.0, "producer_epoch": entry.epoch.0, "last_sequence": entry.last_sequence(),
                 "last_offset": last, "last_timestamp": entry.last_timestamp.0, "coordinator_epoch": entry.coordinator_epoch,
@@ -332,7 +332,7 @@ mod tests {
 
     #[test]
     fn text_file_lines_become_json_objects() {
-        let lines = |bytes: &[u8]| text_lines(bytes, Format::Json);
+        let lines = |bytes: &[u8]| text_lines(bytes, OutputFormat::Json);
         assert_eq!(
             lines(b"0\n1\nrides 0 17\n"),
             [r#"{"version":0}"#, r#"{"entries":1}"#, r#"{"topic":"rides","partition":0,"offset":17}"#]
@@ -342,7 +342,7 @@ mod tests {
         assert_eq!(lines(br#"{"leaderId":2,"data_version":0}"#), [r#"{"leaderId":2,"data_version":0}"#]);
         assert_eq!(lines(b"#\nnode.id=1\xff\n")[1], "{\"node.id\":\"1\u{fffd}\"}");
         assert_eq!(lines(b""), Vec::<String>::new());
-        assert_eq!(text_lines(b"version=1\n\x1b[2Jx", Format::Text), ["version=1", "\\u{1b}[2Jx"]);
+        assert_eq!(text_lines(b"version=1\n\x1b[2Jx", OutputFormat::Text), ["version=1", "\\u{1b}[2Jx"]);
     }
 
     #[test]

@@ -48,7 +48,7 @@ pub(super) fn base_offset(path: &Path) -> i64 {
 
 /// The kind of records in a file's batches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(crate) enum RecordContent {
+pub(crate) enum RecordKind {
     /// Client keys and values
     Plain,
     /// Controller records, as in `__cluster_metadata`
@@ -62,18 +62,18 @@ pub(crate) enum RecordContent {
 }
 
 /// Infers the type of a file's records from its directory name.
-pub(super) fn infer_content(path: &Path) -> RecordContent {
+pub(super) fn infer_content(path: &Path) -> RecordKind {
     if file_kind(path) == Some(FileKind::MetadataSnapshot) {
-        return RecordContent::Metadata;
+        return RecordKind::Metadata;
     }
     let absolute = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
     let dir = absolute.parent().and_then(Path::file_name).unwrap_or_default().to_string_lossy();
     match dir.rsplit_once('-').map_or("", |(topic, _)| topic) {
-        "__cluster_metadata" => RecordContent::Metadata,
-        "__consumer_offsets" => RecordContent::Offsets,
-        "__transaction_state" => RecordContent::Transactions,
-        "__share_group_state" => RecordContent::ShareState,
-        _ => RecordContent::Plain,
+        "__cluster_metadata" => RecordKind::Metadata,
+        "__consumer_offsets" => RecordKind::Offsets,
+        "__transaction_state" => RecordKind::Transactions,
+        "__share_group_state" => RecordKind::ShareState,
+        _ => RecordKind::Plain,
     }
 }
 
@@ -94,14 +94,14 @@ mod tests {
         assert_eq!(kind("picture.png"), None);
         assert_eq!(base_offset(Path::new("x/00000000000000000042.index.deleted")), 42);
         for (dir, content) in [
-            ("__cluster_metadata-0", RecordContent::Metadata),
-            ("__consumer_offsets-49", RecordContent::Offsets),
-            ("__transaction_state-7", RecordContent::Transactions),
-            ("__share_group_state-0", RecordContent::ShareState),
-            ("offsets-0", RecordContent::Plain),
+            ("__cluster_metadata-0", RecordKind::Metadata),
+            ("__consumer_offsets-49", RecordKind::Offsets),
+            ("__transaction_state-7", RecordKind::Transactions),
+            ("__share_group_state-0", RecordKind::ShareState),
+            ("offsets-0", RecordKind::Plain),
         ] {
             assert_eq!(infer_content(&Path::new("/d").join(dir).join("00000000000000000000.log")), content);
         }
-        assert_eq!(infer_content(Path::new("/d/00000000000000000000-0000000000.checkpoint")), RecordContent::Metadata);
+        assert_eq!(infer_content(Path::new("/d/00000000000000000000-0000000000.checkpoint")), RecordKind::Metadata);
     }
 }

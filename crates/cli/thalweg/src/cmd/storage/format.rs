@@ -4,7 +4,7 @@ mod scram;
 
 use super::load_config;
 use clap::Args;
-use cli_common::options::{Format, parse_feature_level};
+use cli_common::options::{OutputFormat, parse_feature_level};
 use cli_common::output::{Failure, print_json_line, print_line};
 use cli_common::time::now_ms;
 use config::NodeConfig;
@@ -32,7 +32,7 @@ pub(crate) struct FormatArgs {
     /// Skip log directories that are already formatted instead of failing
     #[arg(long, short = 'g')]
     ignore_formatted: bool,
-    /// The release that sets the initial feature levels [default: 4.4]
+    /// Use the feature levels of this Kafka release as the initial levels [default: 4.4]
     #[arg(long, short)]
     release_version: Option<String>,
     /// Set a feature level; may be repeated
@@ -51,8 +51,8 @@ pub(crate) struct FormatArgs {
     #[arg(long, short = 'S', value_name = "CREDENTIAL")]
     add_scram: Vec<String>,
     /// Output format
-    #[arg(long, value_enum, default_value_t = Format::Text)]
-    output: Format,
+    #[arg(long, value_enum, default_value_t = OutputFormat::Text)]
+    output: OutputFormat,
 }
 
 pub(super) fn run(args: &FormatArgs) -> Result<(), Failure> {
@@ -62,7 +62,7 @@ pub(super) fn run(args: &FormatArgs) -> Result<(), Failure> {
     let voters = initial_voters(args, &config, &mut rng)?;
     let levels = feature_levels(args, &config)?;
     // Parse `--add-scram` here instead of in clap, because clap would include the password in its error message.
-    let users: Result<Vec<NewUser>, String> = args.add_scram.iter().map(|text| scram::parse(text)).collect();
+    let users: Result<Vec<NewUser>, String> = args.add_scram.iter().map(|text| scram::parse_scram_arg(text)).collect();
     let users = users.map_err(|reason| Failure::msg(format!("--add-scram: {reason}")))?;
     let empty = unformatted_dirs(&all_dirs(&config), args, &config, cluster_id)?;
     if empty.is_empty() {
@@ -153,7 +153,7 @@ fn print_result(
     dirs: &[PathBuf],
     levels: &BTreeMap<String, i16>,
 ) -> Result<(), Failure> {
-    if args.output == Format::Json {
+    if args.output == OutputFormat::Json {
         return print_json_line(&json!({"cluster_id": args.cluster_id, "formatted": dirs, "features": levels}));
     }
     let version = levels.get(METADATA_VERSION).and_then(|level| MetadataVersion::from_level(*level));
@@ -240,8 +240,12 @@ fn standalone_voters(config: &NodeConfig, rng: &mut SeededRng) -> Result<Voters,
     let id = Uuid::random(rng);
     let voter = match config.listeners.iter().find(|listener| listener.is_controller) {
         Some(listener) => {
-            let host = if listener.advertised.host.is_empty() { "localhost" } else { &listener.advertised.host };
-            voter(config.node_id, id, &listener.name, host, listener.advertised.port)
+            let host = if listener.advertised_endpoint.host.is_empty() {
+                "localhost"
+            } else {
+                &listener.advertised_endpoint.host
+            };
+            voter(config.node_id, id, &listener.name, host, listener.advertised_endpoint.port)
         }
         // A voter must have an endpoint even if no other node connects to it. Use the controller endpoint from Kafka's
         // default configuration.

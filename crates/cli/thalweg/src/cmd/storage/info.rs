@@ -1,7 +1,7 @@
 //! `thalweg storage info`.
 
 use super::{load_config, path_error};
-use cli_common::options::Format;
+use cli_common::options::OutputFormat;
 use cli_common::output::{Failure, format_bytes, format_thousands, print_json_line, print_line, print_table};
 use partition_log::{MetaProperties, PartitionDir, RealDisk, parse_partition_dir};
 use serde_json::json;
@@ -16,11 +16,11 @@ struct LogDirInfo {
     partitions: BTreeMap<String, u64>,
     /// The number of partition directories whose name has a special suffix, which marks them for deletion, for a move
     /// between log directories, or for manual inspection.
-    marked_dir_count: usize,
+    suffixed_dir_count: usize,
     clean_shutdown: bool,
 }
 
-pub(super) fn run(config: Option<&Path>, dir: Option<&Path>, format: Format) -> Result<(), Failure> {
+pub(super) fn run(config: Option<&Path>, dir: Option<&Path>, format: OutputFormat) -> Result<(), Failure> {
     let paths = match (config, dir) {
         (Some(config), _) => {
             let config = load_config(config, &[])?;
@@ -44,8 +44,8 @@ pub(super) fn run(config: Option<&Path>, dir: Option<&Path>, format: Format) -> 
     }
     problems.extend(find_inconsistencies(&dirs));
     match format {
-        Format::Json => print_json(&dirs, &problems)?,
-        Format::Text => print_text(&dirs, &problems)?,
+        OutputFormat::Json => print_json(&dirs, &problems)?,
+        OutputFormat::Text => print_text(&dirs, &problems)?,
     }
     match problems.len() {
         0 => Ok(()),
@@ -59,7 +59,7 @@ fn inspect_log_dir(path: &Path) -> Result<LogDirInfo, Failure> {
         path: path.to_owned(),
         meta_properties,
         partitions: BTreeMap::new(),
-        marked_dir_count: 0,
+        suffixed_dir_count: 0,
         clean_shutdown: path.join(".kafka_cleanshutdown").exists(),
     };
     for entry in std::fs::read_dir(path).map_err(path_error(path))? {
@@ -72,7 +72,7 @@ fn inspect_log_dir(path: &Path) -> Result<LogDirInfo, Failure> {
             Some(PartitionDir::Live(_)) => {
                 dir.partitions.insert(name, dir_size_bytes(&entry.path())?);
             }
-            Some(_) => dir.marked_dir_count += 1,
+            Some(_) => dir.suffixed_dir_count += 1,
             None => {}
         }
     }
@@ -122,7 +122,7 @@ fn print_json(dirs: &[LogDirInfo], problems: &[String]) -> Result<(), Failure> {
                 })
             });
             json!({
-                "path": dir.path, "meta": meta, "clean_shutdown": dir.clean_shutdown, "marked_partition_dirs": dir.marked_dir_count,
+                "path": dir.path, "meta": meta, "clean_shutdown": dir.clean_shutdown, "marked_partition_dirs": dir.suffixed_dir_count,
                 "partitions": dir.partitions.iter().map(|(name, bytes)| json!({"name": name, "bytes": bytes})).collect::<Vec<_>>(),
             })
         })
@@ -146,8 +146,11 @@ fn print_text(dirs: &[LogDirInfo], problems: &[String]) -> Result<(), Failure> {
             format_bytes(total)
         ))?;
         print_line(if dir.clean_shutdown { "  stopped cleanly" } else { "  in use, or not stopped cleanly" })?;
-        if dir.marked_dir_count > 0 {
-            print_line(format_args!("  {} directories awaiting deletion, move or inspection", dir.marked_dir_count))?;
+        if dir.suffixed_dir_count > 0 {
+            print_line(format_args!(
+                "  {} partition directories are waiting to be deleted, moved or manually inspected",
+                dir.suffixed_dir_count
+            ))?;
         }
         let rows: Vec<Vec<String>> =
             dir.partitions.iter().map(|(name, bytes)| vec![format!("  {name}"), format_bytes(*bytes)]).collect();

@@ -4,8 +4,8 @@
 //! schema files from which those types are generated. Parsing the schemas cannot fail at run time, because they are
 //! text files in this repository and a test parses all of them.
 
-use super::files::RecordContent;
-use cli_common::output::hex_to_json;
+use super::files::RecordKind;
+use cli_common::output::bytes_to_hex_json;
 use protocol::wire::{DecodeError, Reader, UnknownTags};
 use record::control::ControlType;
 use serde_json::{Map, Value, json};
@@ -37,7 +37,7 @@ impl VersionRange {
     }
 }
 
-struct Field {
+struct FieldSchema {
     name: String,
     kind: &'static str,
     versions: VersionRange,
@@ -45,9 +45,9 @@ struct Field {
     tag: Option<(u32, VersionRange)>,
 }
 
-impl Field {
-    fn parse(words: &[&'static str]) -> Field {
-        let mut field = Field {
+impl FieldSchema {
+    fn parse(words: &[&'static str]) -> FieldSchema {
+        let mut field = FieldSchema {
             name: words[0][..1].to_ascii_lowercase() + &words[0][1..],
             kind: words[1],
             versions: VersionRange::parse(words[2]),
@@ -70,7 +70,7 @@ impl Field {
 }
 
 /// A message definition from the schemas.
-struct Message {
+struct MessageSchema {
     kind: &'static str,
     /// Kafka's name for the message.
     name: &'static str,
@@ -79,13 +79,13 @@ struct Message {
     versions: VersionRange,
     flexible: VersionRange,
     /// The fields of the message and of each nested structure that it uses, by structure name.
-    structs: BTreeMap<&'static str, Vec<Field>>,
+    structs: BTreeMap<&'static str, Vec<FieldSchema>>,
 }
 
-impl Message {
-    fn parse(words: &[&'static str]) -> Message {
+impl MessageSchema {
+    fn parse(words: &[&'static str]) -> MessageSchema {
         let prefixed = |prefix: &str| words[2..].iter().find_map(|word| word.strip_prefix(prefix));
-        Message {
+        MessageSchema {
             kind: words[0],
             name: words[1],
             id: words.get(2).and_then(|word| word.parse().ok()),
@@ -97,13 +97,13 @@ impl Message {
 }
 
 /// Decodes one version of a message.
-struct Decoder<'a> {
-    schemas: &'a Schemas,
-    message: &'a Message,
+struct MessageDecoder<'a> {
+    schemas: &'a MessageSchemas,
+    message: &'a MessageSchema,
     version: i16,
 }
 
-impl Decoder<'_> {
+impl MessageDecoder<'_> {
     fn decode(&self, reader: &mut Reader<'_>) -> Result<Value, DecodeError> {
         if !self.message.versions.contains(self.version) {
             return Err(DecodeError::UnsupportedVersion(self.version));
@@ -128,7 +128,7 @@ impl Decoder<'_> {
         Ok(Value::Object(object))
     }
 
-    fn decode_value(&self, field: &Field, kind: &str, reader: &mut Reader<'_>) -> Result<Value, DecodeError> {
+    fn decode_value(&self, field: &FieldSchema, kind: &str, reader: &mut Reader<'_>) -> Result<Value, DecodeError> {
         let compact = self.message.flexible.contains(self.version);
         if let Some(element) = kind.strip_prefix("[]") {
             let elements = reader.nullable_array(compact, |reader| self.decode_value(field, element, reader))?;
@@ -160,7 +160,7 @@ impl Decoder<'_> {
 
     /// Reads the byte that marks a structure as null or present, and returns whether it is null. Only nullable fields
     /// have this byte. Array elements are never null.
-    fn is_null(&self, field: &Field, reader: &mut Reader<'_>) -> Result<bool, DecodeError> {
+    fn is_null(&self, field: &FieldSchema, reader: &mut Reader<'_>) -> Result<bool, DecodeError> {
         if field.kind.starts_with("[]") || !field.nullable_versions.contains(self.version) {
             return Ok(false);
         }
@@ -169,11 +169,11 @@ impl Decoder<'_> {
 
     /// Decodes the opaque bytes that a member of a classic group stores with the coordinator. If the bytes are a
     /// consumer protocol message, returns its fields. Otherwise returns the bytes as hex.
-    fn decode_member_bytes(&self, field: &Field, bytes: &[u8]) -> Value {
+    fn decode_member_bytes(&self, field: &FieldSchema, bytes: &[u8]) -> Value {
         let name = match field.name.as_str() {
             "subscription" | "metadata" => "ConsumerProtocolSubscription",
             "assignment" => "ConsumerProtocolAssignment",
-            _ => return hex_to_json(bytes),
+            _ => return bytes_to_hex_json(bytes),
         };
         let mut reader = Reader::new(bytes);
         let value = reader.i16().and_then(|version| self.schemas.decoder_by_name(name, version).decode(&mut reader));
@@ -181,13 +181,13 @@ impl Decoder<'_> {
             // Accept the decoded value only if it used all of the bytes. Leftover bytes mean that the member uses some
             // other protocol than the consumer protocol.
             Ok(value) if reader.remaining() == 0 => value,
-            _ => hex_to_json(bytes),
+            _ => bytes_to_hex_json(bytes),
         }
     }
 }
 
-fn parse_messages(text: &'static str) -> Vec<Message> {
-    let mut messages: Vec<Message> = Vec::new();
+fn parse_messages(text: &'static str) -> Vec<MessageSchema> {
+    let mut messages: Vec<MessageSchema> = Vec::new();
     // The names of the structures that enclose the current schema line, indexed by indentation depth.
     let mut owners: Vec<&'static str> = Vec::new();
     for line in text.lines().filter(|line| !line.trim().is_empty() && !line.starts_with('#')) {
@@ -195,7 +195,7 @@ fn parse_messages(text: &'static str) -> Vec<Message> {
         let words: Vec<&'static str> = line.split_whitespace().collect();
         owners.truncate(depth);
         if depth == 0 {
-            messages.push(Message::parse(&words));
+            messages.push(MessageSchema::parse(&words));
             owners.push(words[1]);
             continue;
         }
@@ -205,7 +205,7 @@ fn parse_messages(text: &'static str) -> Vec<Message> {
             owners.push(words[1]);
             continue;
         }
-        let field = Field::parse(&words);
+        let field = FieldSchema::parse(&words);
         let element = field.kind.trim_start_matches("[]");
         structs.get_mut(owners[depth - 1]).expect("a field follows its struct header").push(field);
         let is_structure = element.starts_with(|first: char| first.is_ascii_uppercase());
@@ -219,28 +219,30 @@ fn parse_messages(text: &'static str) -> Vec<Message> {
 
 /// Returns which internal topic stores this kind of coordinator message. The topic is needed to identify a record,
 /// because each coordinator numbers its record types from 0.
-fn internal_topic_for(message: &Message) -> RecordContent {
+fn internal_topic_for(message: &MessageSchema) -> RecordKind {
     match message.name {
-        name if name.starts_with("TransactionLog") => RecordContent::Transactions,
-        name if name.starts_with("ShareSnapshot") || name.starts_with("ShareUpdate") => RecordContent::ShareState,
-        _ => RecordContent::Offsets,
+        name if name.starts_with("TransactionLog") => RecordKind::Transactions,
+        name if name.starts_with("ShareSnapshot") || name.starts_with("ShareUpdate") => RecordKind::ShareState,
+        _ => RecordKind::Offsets,
     }
 }
 
 /// The schemas of messages stored in logs and snapshots.
-pub(super) struct Schemas(Vec<Message>);
+pub(super) struct MessageSchemas(Vec<MessageSchema>);
 
-impl Schemas {
-    pub(super) fn new() -> Schemas {
-        Schemas(parse_messages(METADATA_SCHEMA_TEXT).into_iter().chain(parse_messages(LOG_SCHEMA_TEXT)).collect())
+impl MessageSchemas {
+    pub(super) fn new() -> MessageSchemas {
+        MessageSchemas(
+            parse_messages(METADATA_SCHEMA_TEXT).into_iter().chain(parse_messages(LOG_SCHEMA_TEXT)).collect(),
+        )
     }
 
-    fn find_decoder(&self, version: i16, is_match: impl Fn(&Message) -> bool) -> Option<Decoder<'_>> {
+    fn find_decoder(&self, version: i16, is_match: impl Fn(&MessageSchema) -> bool) -> Option<MessageDecoder<'_>> {
         let message = self.0.iter().find(|message| is_match(message))?;
-        Some(Decoder { schemas: self, message, version })
+        Some(MessageDecoder { schemas: self, message, version })
     }
 
-    fn decoder_by_name(&self, name: &str, version: i16) -> Decoder<'_> {
+    fn decoder_by_name(&self, name: &str, version: i16) -> MessageDecoder<'_> {
         self.find_decoder(version, |message| message.name == name)
             .expect("the built-in schemas have every message named here")
     }
@@ -254,7 +256,7 @@ impl Schemas {
             return Err(unknown(frame));
         }
         let version = i16::try_from(version).map_err(|_| unknown(version))?;
-        let is_match = |message: &Message| {
+        let is_match = |message: &MessageSchema| {
             message.kind == "metadata" && message.id.and_then(|message_id| u32::try_from(message_id).ok()) == Some(id)
         };
         let decoder = self.find_decoder(version, is_match).ok_or_else(|| unknown(id))?;
@@ -267,14 +269,14 @@ impl Schemas {
     /// `{"version", "data"}`.
     pub(super) fn coordinator_record(
         &self,
-        topic: RecordContent,
+        topic: RecordKind,
         key: &[u8],
         value: Option<&[u8]>,
     ) -> Result<(Value, Value), DecodeError> {
         let mut reader = Reader::new(key);
         let id = reader.i16()?;
         let of_kind = |kind: &str, version| {
-            let is_match = |message: &Message| {
+            let is_match = |message: &MessageSchema| {
                 message.kind == kind && message.id == Some(id) && internal_topic_for(message) == topic
             };
             self.find_decoder(version, is_match).ok_or(DecodeError::UnknownRecord(i64::from(id)))

@@ -1,8 +1,8 @@
 //! `thalweg storage verify`: checks every batch, record and index entry in a log directory. Read-only.
 
-use super::files::{RecordContent, base_offset, infer_content};
-use super::{path_error, scan};
-use cli_common::options::Format;
+use super::files::{RecordKind, base_offset, infer_content};
+use super::{batch_scan, path_error};
+use cli_common::options::OutputFormat;
 use cli_common::output::{Failure, format_bytes, format_thousands, print_line};
 use partition_log::{OffsetEntry, ProducerStates, TimeEntry, TxnEntry};
 use protocol::metadata_record::MetadataRecord;
@@ -23,7 +23,7 @@ struct VerifyReport {
     errors: Vec<String>,
 }
 
-pub(super) fn run(path: &Path, format: Format) -> Result<(), Failure> {
+pub(super) fn run(path: &Path, format: OutputFormat) -> Result<(), Failure> {
     let mut found = VerifyReport::default();
     for dir in dirs_to_verify(path)? {
         verify_dir(&dir, &mut found)?;
@@ -36,11 +36,11 @@ pub(super) fn run(path: &Path, format: Format) -> Result<(), Failure> {
         return Err(Failure::msg(format!("{} {message}", path.display())));
     }
     match format {
-        Format::Json => print_line(json!({
+        OutputFormat::Json => print_line(json!({
             "segments": found.segments, "batches": found.batches, "records": found.records, "bytes": found.bytes,
             "errors": found.errors,
         }))?,
-        Format::Text => {
+        OutputFormat::Text => {
             found.errors.iter().try_for_each(print_line)?;
             print_line(format_args!(
                 "{} segments, {} batches, {} records, {}",
@@ -103,7 +103,7 @@ fn verify_dir(dir: &Path, found: &mut VerifyReport) -> Result<(), Failure> {
 /// Verifies a segment and its indexes, and adds any problems to `found`. Returns the offset that follows the segment's
 /// last record.
 fn verify_segment(path: &Path, previous_end: Option<i64>, found: &mut VerifyReport) -> Result<Option<i64>, Failure> {
-    let metadata = infer_content(path) == RecordContent::Metadata;
+    let metadata = infer_content(path) == RecordKind::Metadata;
     let snapshot = path.extension().is_some_and(|extension| extension == "checkpoint");
     let mut next = if snapshot { 0 } else { base_offset(path).max(previous_end.unwrap_or(0)) };
     let mut positions = BTreeSet::new();
@@ -112,7 +112,7 @@ fn verify_segment(path: &Path, previous_end: Option<i64>, found: &mut VerifyRepo
     if !snapshot && previous_end.is_some_and(|end| end > base_offset(path)) {
         found.errors.push(format!("{}: base offset overlaps the previous segment", path.display()));
     }
-    let walked = scan::for_each_batch(path, |position, batch| {
+    let walked = batch_scan::for_each_batch(path, |position, batch| {
         positions.insert((position, batch.header.last_offset().0));
         found.batches += 1;
         found.bytes += batch.header.size as u64;
@@ -189,7 +189,10 @@ fn verify_indexes(log: &Path, positions: &BTreeSet<(u64, i64)>, found: &mut Veri
             let offset = base + i64::from(entry.relative_offset);
             let batch = positions.range((at, i64::MIN)..).next().filter(|(position, _)| *position == at);
             if !empty && batch.is_none_or(|(_, last)| *last < offset) {
-                found.errors.push(format!("{}: offset {offset} is not in a batch at position {at}", path.display()));
+                found.errors.push(format!(
+                    "{}: the index maps offset {offset} to position {at}, but no batch at that position contains it",
+                    path.display()
+                ));
             }
         }
     }

@@ -2,11 +2,11 @@
 
 use super::{remote, resolve_topics};
 use clap::Args;
-use cli_common::options::Format;
+use cli_common::options::OutputFormat;
 use cli_common::output::{self, Failure, format_bytes, format_thousands};
 use cli_common::time::now_ms;
 use client::{Admin, ConfigResource, Isolation, PartitionMetadata, TopicMetadata};
-use schema_formats::registry::{State, Version, VersionSelector};
+use schema_formats::registry::{RegistryState, SchemaVersion, VersionSelector};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -146,7 +146,12 @@ impl<'t> TopicStatistics<'t> {
     }
 }
 
-pub(super) async fn run(admin: &Admin, names: &[String], prices: StoragePrices, format: Format) -> Result<(), Failure> {
+pub(super) async fn run(
+    admin: &Admin,
+    names: &[String],
+    prices: StoragePrices,
+    format: OutputFormat,
+) -> Result<(), Failure> {
     let topics = resolve_topics(admin, names).await?;
     if topics.is_empty() {
         output::print_empty_notice(format, super::NO_TOPICS_HINT);
@@ -155,7 +160,7 @@ pub(super) async fn run(admin: &Admin, names: &[String], prices: StoragePrices, 
     let schemas = schema_registry::load_schemas(admin.client()).await.unwrap_or_else(|error| {
         // Ignore the error, so that a user who is not authorized to read the schemas can still describe the topic.
         tracing::debug!(%error, "failed to load schemas; omitting them");
-        State::default()
+        RegistryState::default()
     });
     for (number, topic) in topics.iter().enumerate() {
         let configs = admin.describe_configs(&ConfigResource::Topic(topic.name.clone())).await?;
@@ -175,7 +180,7 @@ pub(super) async fn run(admin: &Admin, names: &[String], prices: StoragePrices, 
             .map(|entry| (entry.name, entry.value.unwrap_or_default()))
             .collect();
         match format {
-            Format::Json => {
+            OutputFormat::Json => {
                 let mut json = topic_to_json(topic, &set, &stats);
                 json["local_bytes"] = json!(on_disks);
                 json["monthly_cost"] = json!({"tiered_storage": in_store, "disks": for_disks});
@@ -184,18 +189,18 @@ pub(super) async fn run(admin: &Admin, names: &[String], prices: StoragePrices, 
                 json["schemas"] = Value::Object(schemas.map(|(purpose, json)| (purpose.to_owned(), json)).collect());
                 output::print_json_line(&json)?;
             }
-            Format::Text => {
+            OutputFormat::Text => {
                 if number > 0 {
                     output::print_line("")?;
                 }
-                print(topic, &set, &stats)?;
+                print_topic(topic, &set, &stats)?;
                 for (cost, location) in [(in_store, "in tiered storage"), (for_disks, "on the disks of all replicas")] {
                     if let Some(cost) = cost {
                         output::print_line(format_args!("costs {cost:.2} per month {location}"))?;
                     }
                 }
                 for (purpose, version) in latest_schemas(&schemas, &topic.name) {
-                    let Version { subject, version, id, kind, .. } = &**version;
+                    let SchemaVersion { subject, version, id, kind, .. } = &**version;
                     output::print_line(format_args!(
                         "{purpose}s are {}: id {id}, version {version} of {subject}",
                         kind.name()
@@ -208,16 +213,19 @@ pub(super) async fn run(admin: &Admin, names: &[String], prices: StoragePrices, 
 }
 
 /// Returns the latest key and value schemas of a topic, if any.
-fn latest_schemas<'s>(state: &'s State, topic: &str) -> impl Iterator<Item = (&'static str, &'s Arc<Version>)> {
+fn latest_schemas<'s>(
+    state: &'s RegistryState,
+    topic: &str,
+) -> impl Iterator<Item = (&'static str, &'s Arc<SchemaVersion>)> {
     let newest = |purpose| {
         // Discard the error, which can only mean that the topic has no such schema.
-        let found = state.version(&state.subject_for_topic(topic, purpose), VersionSelector::Latest, false).ok();
+        let found = state.find_version(&state.subject_for_topic(topic, purpose), VersionSelector::Latest, false).ok();
         found.map(|version| (purpose, version))
     };
     ["key", "value"].map(newest).into_iter().flatten()
 }
 
-fn schema_version_json(version: &Version) -> Value {
+fn schema_version_json(version: &SchemaVersion) -> Value {
     json!({"subject": version.subject, "version": version.version, "id": version.id, "type": version.kind.name()})
 }
 
@@ -241,7 +249,7 @@ fn topic_to_json<'t>(topic: &'t TopicMetadata, configs: &[(String, String)], sta
     })
 }
 
-fn print<'t>(
+fn print_topic<'t>(
     topic: &'t TopicMetadata,
     configs: &[(String, String)],
     stats: &TopicStatistics<'t>,
@@ -263,7 +271,7 @@ fn print<'t>(
         output::print_line(format_args!("{stored} in tiered storage, {on_disks} on the disks of all replicas"))?;
     }
     for (name, value) in configs {
-        output::print_line(format_args!("  {name}={}", output::sanitize(value)))?;
+        output::print_line(format_args!("  {name}={}", output::sanitize_for_terminal(value)))?;
     }
     let all_online = topic.partitions.iter().all(|partition| partition.offline.is_empty());
     let mut headings = vec!["PARTITION", "LEADER", "EPOCH", "REPLICAS", "ISR", "START", "END", "SIZE", "RECORDS/S"];

@@ -1,8 +1,8 @@
 //! `thalweg topic offsets`: the equivalent of `kafka-get-offsets`.
 
 use super::{resolve_topics, select_partitions};
-use crate::position::{POSITION_FORMATS, Position, parse_position};
-use cli_common::options::Format;
+use crate::position::{OffsetPosition, POSITION_FORMATS, parse_position};
+use cli_common::options::OutputFormat;
 use cli_common::output::{self, Failure};
 use client::{Admin, Isolation, Start};
 use serde_json::json;
@@ -13,7 +13,7 @@ const MAX_TIMESTAMP: i64 = -3;
 /// The position to look up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum OffsetSpec {
-    Position(Position),
+    Position(OffsetPosition),
     /// The record with the largest timestamp.
     MaxTimestamp,
 }
@@ -23,12 +23,14 @@ pub(crate) enum OffsetSpec {
 pub(super) fn parse_offset_spec(text: &str) -> Result<OffsetSpec, String> {
     match text {
         "newest-time" | "max-timestamp" | "-3" => Ok(OffsetSpec::MaxTimestamp),
-        "-1" => Ok(OffsetSpec::Position(Position::At(Start::Latest))),
-        "-2" => Ok(OffsetSpec::Position(Position::At(Start::Earliest))),
+        "-1" => Ok(OffsetSpec::Position(OffsetPosition::At(Start::Latest))),
+        "-2" => Ok(OffsetSpec::Position(OffsetPosition::At(Start::Earliest))),
         _ => match parse_position(text)? {
             // Treat a plain number as a timestamp in milliseconds instead of an offset, as `kafka-get-offsets` does.
-            Position::At(Start::Offset(millis)) => Ok(OffsetSpec::Position(Position::At(Start::Timestamp(millis)))),
-            Position::BeforeEnd(_) => Err(format!("expected one of: newest-time, {POSITION_FORMATS}")),
+            OffsetPosition::At(Start::Offset(millis)) => {
+                Ok(OffsetSpec::Position(OffsetPosition::At(Start::Timestamp(millis))))
+            }
+            OffsetPosition::BeforeEnd(_) => Err(format!("expected one of: newest-time, {POSITION_FORMATS}")),
             pos => Ok(OffsetSpec::Position(pos)),
         },
     }
@@ -39,7 +41,7 @@ pub(super) async fn run(
     names: &[String],
     partitions: &[i32],
     at: Option<OffsetSpec>,
-    format: Format,
+    format: OutputFormat,
 ) -> Result<(), Failure> {
     let (client, isolation) = (admin.client(), Isolation::ReadUncommitted);
     let mut rows = Vec::new();
@@ -57,17 +59,17 @@ pub(super) async fn run(
                 }
             };
             match (format, offsets.as_slice()) {
-                (Format::Json, [start, end]) => {
+                (OutputFormat::Json, [start, end]) => {
                     output::print_json_line(
                         &json!({"topic": name, "partition": partition, "start": start, "end": end}),
                     )?;
                 }
-                (Format::Json, offsets) => {
+                (OutputFormat::Json, offsets) => {
                     output::print_json_line(
                         &json!({"topic": name, "partition": partition, "offset": offsets.first()}),
                     )?;
                 }
-                (Format::Text, offsets) => {
+                (OutputFormat::Text, offsets) => {
                     let mut row = vec![name.clone(), partition.to_string()];
                     row.extend(offsets.iter().map(i64::to_string));
                     rows.push(row);
@@ -77,9 +79,9 @@ pub(super) async fn run(
     }
     let headings = ["TOPIC", "PARTITION", "START", "END"];
     match (format, at) {
-        (Format::Json, _) => Ok(()),
-        (Format::Text, None) => output::print_table(&headings, &rows),
-        (Format::Text, Some(_)) => output::print_table(&[headings[0], headings[1], "OFFSET"], &rows),
+        (OutputFormat::Json, _) => Ok(()),
+        (OutputFormat::Text, None) => output::print_table(&headings, &rows),
+        (OutputFormat::Text, Some(_)) => output::print_table(&[headings[0], headings[1], "OFFSET"], &rows),
     }
 }
 
@@ -89,7 +91,7 @@ mod tests {
 
     #[test]
     fn parses_kafka_get_offsets_special_timestamps() {
-        let position = |start| Ok(OffsetSpec::Position(Position::At(start)));
+        let position = |start| Ok(OffsetSpec::Position(OffsetPosition::At(start)));
         assert_eq!(
             (parse_offset_spec("-1"), parse_offset_spec("latest")),
             (position(Start::Latest), position(Start::Latest))
@@ -99,7 +101,7 @@ mod tests {
             (position(Start::Earliest), Ok(OffsetSpec::MaxTimestamp))
         );
         assert_eq!(parse_offset_spec("1795514400000"), position(Start::Timestamp(1_795_514_400_000)));
-        assert_eq!(parse_offset_spec("1h"), Ok(OffsetSpec::Position(Position::MillisAgo(3_600_000))));
+        assert_eq!(parse_offset_spec("1h"), Ok(OffsetSpec::Position(OffsetPosition::MillisAgo(3_600_000))));
         assert!(parse_offset_spec("-40").is_err() && parse_offset_spec("soon").is_err());
     }
 }

@@ -20,7 +20,7 @@ pub(super) async fn remote_partition_sizes(
         topic.partitions.iter().map(|partition| remote_log::metadata_partition(topic.id, partition.partition, count));
     let mut logs: BTreeMap<i32, RemoteLog> = BTreeMap::new();
     for partition in of_topic.collect::<BTreeSet<i32>>() {
-        replay_metadata(client, topic, partition, &mut logs).await?;
+        replay_remote_log_metadata(client, topic, partition, &mut logs).await?;
     }
     let bytes = |log: &RemoteLog| {
         let finished = log.segments().filter(|segment| segment.state == SegmentState::CopyFinished);
@@ -29,7 +29,7 @@ pub(super) async fn remote_partition_sizes(
     Ok(logs.iter().map(|(partition, log)| (*partition, bytes(log))).collect())
 }
 
-async fn replay_metadata(
+async fn replay_remote_log_metadata(
     client: &Client,
     topic: &TopicMetadata,
     partition: i32,

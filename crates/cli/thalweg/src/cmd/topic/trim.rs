@@ -2,8 +2,8 @@
 
 use super::select_partitions;
 use crate::names;
-use crate::position::Position;
-use cli_common::options::Format;
+use crate::position::OffsetPosition;
+use cli_common::options::OutputFormat;
 use cli_common::output::{self, Failure, format_thousands};
 use client::{Admin, Isolation, Start};
 use serde_json::json;
@@ -12,8 +12,8 @@ pub(super) async fn run(
     admin: &Admin,
     names: &[String],
     partitions: &[i32],
-    before: Position,
-    format: Format,
+    before: OffsetPosition,
+    format: OutputFormat,
 ) -> Result<(), Failure> {
     let client = admin.client();
     let mut deletions = Vec::new();
@@ -22,10 +22,10 @@ pub(super) async fn run(
             let (start, end) = client.offset_range(&topic.name, partition, Isolation::ReadUncommitted).await?;
             // Reject an offset beyond the end of this partition. It was probably meant for another partition, and using
             // it would delete all records in this one.
-            if matches!(before, Position::At(Start::Offset(offset)) if offset > end) {
+            if matches!(before, OffsetPosition::At(Start::Offset(offset)) if offset > end) {
                 return Err(Failure::msg(format!(
-                    "nothing was deleted: the end offset of {}-{partition} is only {end}; select a partition with \
-                     --partition",
+                    "nothing was deleted: the requested offset is beyond the end of {}-{partition} (end offset \
+                     {end}); use --partition to select the intended partition",
                     topic.name
                 )));
             }
@@ -37,10 +37,10 @@ pub(super) async fn run(
         let now = if target > start { admin.delete_records(&name, partition, target).await? } else { start };
         let deleted = (now - start).max(0);
         match format {
-            Format::Json => output::print_json_line(
+            OutputFormat::Json => output::print_json_line(
                 &json!({"topic": name, "partition": partition, "start": now, "deleted_offsets": deleted}),
             )?,
-            Format::Text => output::print_line(format_args!(
+            OutputFormat::Text => output::print_line(format_args!(
                 "{name}-{partition} now starts at offset {now}; deleted {} offsets",
                 format_thousands(deleted.unsigned_abs())
             ))?,

@@ -5,7 +5,7 @@
 //! perform the restore on their own, so you can safely interrupt the command and run it again.
 
 use super::remote::{self, TopicRemoteSegments};
-use cli_common::options::Format;
+use cli_common::options::OutputFormat;
 use cli_common::output::{self, Failure, format_bytes};
 use cli_common::time::{format_millis, now_ms};
 use client::{Admin, ConfigResource, Isolation, NewTopic};
@@ -22,7 +22,7 @@ const DELETED_RETENTION_CONFIG: &str = "thalweg.remote.log.deleted.topic.retenti
 struct DeletedTopic {
     id: Uuid,
     remote_segments: TopicRemoteSegments,
-    /// When the deletion was detected, in milliseconds since the Unix epoch. The topic can be restored up to `expires_at_ms`.
+    /// When the topic's deletion was detected, in milliseconds since the Unix epoch.
     deleted_at_ms: i64,
     expires_at_ms: i64,
 }
@@ -85,7 +85,7 @@ async fn deleted_retention_ms(admin: &Admin) -> Result<i64, Failure> {
 }
 
 /// Lists the deleted topics that can be restored.
-pub(super) async fn list_deleted_topics(admin: &Admin, names: &[String], format: Format) -> Result<(), Failure> {
+pub(super) async fn list_deleted_topics(admin: &Admin, names: &[String], format: OutputFormat) -> Result<(), Failure> {
     let matches = crate::names::topic_name_predicate(names)?;
     let mut topics = find_restorable_topics(admin).await?;
     topics.retain(|topic| matches(&topic.remote_segments.topic));
@@ -96,7 +96,7 @@ pub(super) async fn list_deleted_topics(admin: &Admin, names: &[String], format:
         );
         return Ok(());
     }
-    if format == Format::Json {
+    if format == OutputFormat::Json {
         return topics.iter().try_for_each(|topic| {
             output::print_json_line(&json!({
                 "topic": topic.remote_segments.topic, "id": topic.id.to_string(), "partitions": topic.partition_count(),
@@ -121,7 +121,7 @@ pub(super) async fn list_deleted_topics(admin: &Admin, names: &[String], format:
 
 /// Restores a deleted topic. Restores the topic with ID `id` if that is given, and otherwise the most recently deleted
 /// topic called `name`.
-pub(super) async fn run(admin: &Admin, name: &str, id: Option<Uuid>, format: Format) -> Result<(), Failure> {
+pub(super) async fn run(admin: &Admin, name: &str, id: Option<Uuid>, format: OutputFormat) -> Result<(), Failure> {
     if !is_restore_in_progress(admin, name).await? {
         create_restore_target(admin, name, id).await?;
     }
@@ -132,10 +132,10 @@ pub(super) async fn run(admin: &Admin, name: &str, id: Option<Uuid>, format: For
     let (partitions, bytes) =
         (back.partitions.len(), remote::remote_partition_sizes(admin.client(), &back).await?.values().sum());
     match format {
-        Format::Json => output::print_json_line(
+        OutputFormat::Json => output::print_json_line(
             &json!({"topic": name, "id": back.id.to_string(), "partitions": partitions, "bytes": bytes}),
         ),
-        Format::Text => output::print_line(format_args!(
+        OutputFormat::Text => output::print_line(format_args!(
             "restored topic {name} with {}, {}",
             output::format_count(partitions, "partition"),
             format_bytes(bytes)
@@ -171,7 +171,7 @@ async fn create_restore_target(admin: &Admin, name: &str, id: Option<Uuid>) -> R
     let origin = RestoreSource { topic_id: topic.id, leader_epoch: topic.next_epoch() };
     let brokers = i16::try_from(admin.client().metadata().brokers.len()).unwrap_or(i16::MAX);
     let TopicDefinition { replicas, mut configs, .. } = topic.remote_segments.definition.clone().unwrap_or_else(|| {
-        tracing::warn!("the configs of {name} are unknown because Apache Kafka uploaded its records; set them again");
+        tracing::warn!("cannot restore the configs of {name} because its segments were uploaded by Apache Kafka, which does not record them; set the configs manually");
         TopicDefinition { partitions: 0, replicas: -1, configs: BTreeMap::new() }
     });
     configs.insert("remote.storage.enable".to_owned(), "true".to_owned());
@@ -201,8 +201,8 @@ async fn wait_until_online(admin: &Admin, name: &str) -> Result<(), Failure> {
         let ready = admin.client().offset_range(name, partition.partition, Isolation::ReadUncommitted).await;
         ready.map_err(|error| {
             Failure::msg(format!(
-                "the records are still being restored ({error}); the restore continues, and you can rerun this \
-                 command to wait for it"
+                "topic is not ready yet ({error}); the restore continues in the background; rerun this command to \
+                 wait for it to finish"
             ))
         })?;
     }

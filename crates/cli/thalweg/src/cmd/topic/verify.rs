@@ -1,12 +1,12 @@
 //! `thalweg topic verify`: the equivalent of `kafka-replica-verification`, as a single complete pass.
 
 use super::resolve_topics;
-use cli_common::options::Format;
+use cli_common::options::OutputFormat;
 use cli_common::output::{self, Failure};
 use client::{Admin, ConfigResource, ReplicaComparison, TopicMetadata};
 use serde_json::json;
 
-pub(super) async fn run(admin: &Admin, names: &[String], format: Format) -> Result<(), Failure> {
+pub(super) async fn run(admin: &Admin, names: &[String], format: OutputFormat) -> Result<(), Failure> {
     let topics = resolve_topics(admin, names).await?;
     let (mut compared, mut different) = (0, 0);
     for topic in &topics {
@@ -31,7 +31,10 @@ pub(super) async fn run(admin: &Admin, names: &[String], format: Format) -> Resu
     }
     match (different, compared) {
         (0, 0) => {
-            output::print_empty_notice(format, "no partition has a second replica, so there is nothing to compare");
+            output::print_empty_notice(
+                format,
+                "no partition has more than one replica, so there is nothing to compare",
+            );
             Ok(())
         }
         (0, _) => Ok(()),
@@ -53,14 +56,14 @@ fn print_comparison(
     partition: i32,
     node: i32,
     comparison: ReplicaComparison,
-    format: Format,
+    format: OutputFormat,
 ) -> Result<(), Failure> {
     let (state, offset) = match comparison {
         ReplicaComparison::Identical => ("same", None),
         ReplicaComparison::Behind(offset) => ("behind", Some(offset)),
         ReplicaComparison::DivergesAt(offset) => ("differs", Some(offset)),
     };
-    if format == Format::Json {
+    if format == OutputFormat::Json {
         return output::print_json_line(
             &json!({"topic": topic, "partition": partition, "broker": node, "replica": state, "offset": offset}),
         );

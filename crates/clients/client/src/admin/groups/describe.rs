@@ -7,7 +7,7 @@ use super::super::Admin;
 use crate::error::Error;
 use network::Channel;
 use protocol::ApiKey;
-use protocol::extension::{GROUP_LAG, REBALANCE_HISTORY_TAG};
+use protocol::custom_tagged_fields::{GROUP_LAG, REBALANCE_HISTORY_TAG};
 use protocol::messages::consumer_group_describe_request::ConsumerGroupDescribeRequest;
 use protocol::messages::consumer_group_describe_response as modern;
 use protocol::messages::describe_groups_request::DescribeGroupsRequest;
@@ -91,7 +91,7 @@ impl Admin {
     ) -> Result<GroupDescription, Error> {
         let context = format!("cannot describe group {group}");
         let attempt = async || {
-            let (channel, node) = self.coordinator(group).await?;
+            let (channel, node) = self.connect_to_coordinator(group).await?;
             let question = DescribeGroupQuery { channel: &channel, node, error_context: &context, group, options };
             if channel.broker_versions(ApiKey::ConsumerGroupDescribe).is_some()
                 && let Some(found) = describe_consumer_group(&question).await?
@@ -104,7 +104,7 @@ impl Admin {
                 return Ok(found);
             }
             if channel.broker_versions(ApiKey::ShareGroupDescribe).is_some()
-                && let Some(found) = share::describe(&question).await?
+                && let Some(found) = share::describe_share_group(&question).await?
             {
                 return Ok(found);
             }
@@ -143,9 +143,9 @@ impl DescribeGroupQuery<'_> {
         groups.pop().ok_or_else(|| Error::Invalid(format!("{}: empty response", self.error_context)))
     }
 
-    /// Checks the error code from one of the group describe APIs, and returns whether the group has the type that this
-    /// API serves. INVALID_GROUP_ID returns false instead of an error, because the empty string is a valid ID for a
-    /// classic group, which may have offsets.
+    /// Interprets the error code in a describe response. Returns `true` if the group has the type that the API
+    /// describes, and `false` if the API of the next group type should be tried. INVALID_GROUP_ID also yields `false`,
+    /// because an empty group ID is still valid for a classic group, and such a group may have offsets.
     fn matches_group_type(&self, error_code: i16, message: Option<&str>) -> Result<bool, Error> {
         match ErrorCode::from_code(error_code) {
             Some(ErrorCode::GroupIdNotFound | ErrorCode::UnsupportedVersion | ErrorCode::InvalidGroupId) => Ok(false),
@@ -155,7 +155,7 @@ impl DescribeGroupQuery<'_> {
 
     /// Builds a description with the fields that all group types share. The caller fills in the epoch, the assignor and
     /// the members.
-    fn description(&self, group_type: &'static str, state: Cow<'_, str>, tags: &UnknownTags) -> GroupDescription {
+    fn base_description(&self, group_type: &'static str, state: Cow<'_, str>, tags: &UnknownTags) -> GroupDescription {
         // Read the tagged fields that only Thalweg brokers send. Their values are always UTF-8.
         let text = |tag: u32| tags.get(tag).and_then(|json| String::from_utf8(json.to_vec()).ok());
         GroupDescription {
@@ -196,7 +196,7 @@ async fn describe_consumer_group(question: &DescribeGroupQuery<'_>) -> Result<Op
         assignor: found.assignor_name.into_owned(),
         epoch: Some(found.group_epoch),
         members,
-        ..question.description("consumer", found.group_state, &found.unknown_tags)
+        ..question.base_description("consumer", found.group_state, &found.unknown_tags)
     }))
 }
 
@@ -236,7 +236,7 @@ async fn describe_classic(question: &DescribeGroupQuery<'_>) -> Result<GroupDesc
         assignor: found.protocol_data.into_owned(),
         epoch: None,
         members,
-        ..question.description("classic", found.group_state, &found.unknown_tags)
+        ..question.base_description("classic", found.group_state, &found.unknown_tags)
     })
 }
 

@@ -12,8 +12,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 use types::ErrorCode;
 
-/// The number of bytes to fetch per partition when reading the first unread record. Only one record is needed, so this
-/// is about the size of a typical batch. The broker still returns a batch that is larger.
+/// The number of bytes to fetch per partition when reading the first unread record. One batch is enough, so this is
+/// about the size of a typical batch. If the first batch is larger, the broker returns it anyway.
 const BATCH_BYTES: i32 = 64 << 10;
 
 /// The record that a group reads next.
@@ -62,8 +62,8 @@ impl GroupLag {
     /// Returns the lag as a number of offsets, not counting offsets below the log start offset. Returns `None` if there
     /// is no committed offset or the partition is unavailable.
     ///
-    /// Some of these offsets may not hold a record. Only a broker can count the actual records; see
-    /// [`super::DescribeGroupOptions`].
+    /// The result can exceed the number of unread records, because not every offset holds a record. To get an exact
+    /// count, request it from the broker with [`super::DescribeGroupOptions`].
     #[must_use]
     pub fn records(&self) -> Option<i64> {
         (self.log_end >= 0).then_some(())?;

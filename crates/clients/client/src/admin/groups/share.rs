@@ -40,7 +40,7 @@ impl Admin {
             ..DescribeShareGroupOffsetsRequest::default()
         };
         let attempt = async || {
-            let (channel, _) = self.coordinator(group).await?;
+            let (channel, _) = self.connect_to_coordinator(group).await?;
             let frame = self.client.send(&channel, &request).await?;
             let response = frame.decode()?;
             let mut offsets = BTreeMap::new();
@@ -85,7 +85,7 @@ impl Admin {
             ..AlterShareGroupOffsetsRequest::default()
         };
         let attempt = async || {
-            let (channel, _) = self.coordinator(group).await?;
+            let (channel, _) = self.connect_to_coordinator(group).await?;
             let frame = self.client.send(&channel, &request).await?;
             let response = frame.decode()?;
             Error::check_error_code(&*context, response.error_code, response.error_message.as_deref())?;
@@ -116,7 +116,7 @@ impl Admin {
             ..DeleteShareGroupOffsetsRequest::default()
         };
         let attempt = async || {
-            let (channel, _) = self.coordinator(group).await?;
+            let (channel, _) = self.connect_to_coordinator(group).await?;
             let frame = self.client.send(&channel, &request).await?;
             let response = frame.decode()?;
             Error::check_error_code(&*context, response.error_code, response.error_message.as_deref())?;

@@ -2,9 +2,9 @@
 //! timestamp. Those sessions are deleted and replaced by one merged session.
 
 use crate::datum::{Datum, Key, Value};
-use crate::operators::windowed::WindowAggregateParts;
+use crate::operators::windowed::WindowAggregateCommon;
 use crate::record::{Change, Headers, Record};
-use crate::runtime::context::{ChangeForwarder, Context, ProcessResult, RecordOperator};
+use crate::runtime::context::{ChangeForwarder, ProcessResult, RecordOperator, TaskContext};
 use crate::runtime::state::{decode_error, split_row_key};
 use crate::window::{EmitStrategy, SessionWindows, Windowed};
 use std::sync::Arc;
@@ -25,19 +25,19 @@ pub(crate) fn session_merger<K, A: Datum, R: Value<NonNull = A>>(
 pub(crate) struct SessionWindowAggregate<K, V, A> {
     pub(crate) windows: SessionWindows,
     pub(crate) merger: SessionMerger<K, A>,
-    pub(crate) parts: WindowAggregateParts<K, V, A>,
+    pub(crate) parts: WindowAggregateCommon<K, V, A>,
     pub(crate) next: Arc<ChangeForwarder<Windowed<K>, A>>,
 }
 
 /// An existing session that a record falls into or extends.
-struct Session<A> {
+struct ExistingSession<A> {
     start: i64,
     end: i64,
     value: A,
 }
 
 impl<K: Key, V: Value, A: Datum> RecordOperator<K, V> for SessionWindowAggregate<K, V, A> {
-    fn process(&mut self, context: &mut Context<'_>, record: Record<'_, K, V>) -> ProcessResult {
+    fn process(&mut self, context: &mut TaskContext<'_>, record: Record<'_, K, V>) -> ProcessResult {
         let Some(key) = record.key else {
             context.drop_record();
             return Ok(());
@@ -55,9 +55,9 @@ impl<K: Key, V: Value, A: Datum> RecordOperator<K, V> for SessionWindowAggregate
         }
         let is_new = (start, end) == (at.0, at.0);
         let mut value = None;
-        for Session { start, end, value: session } in found {
+        for ExistingSession { start, end, value: session } in found {
             if !is_new {
-                self.parts.set(context, (&row, end, &start.to_be_bytes()), None, at);
+                self.parts.put_cached(context, (&row, end, &start.to_be_bytes()), None, at);
                 self.emit_update(context, (key, &row), (start, end), (None, Some(&session)), at)?;
             }
             value = (self.merger)(key, value, session);
@@ -68,7 +68,7 @@ impl<K: Key, V: Value, A: Datum> RecordOperator<K, V> for SessionWindowAggregate
             value.encode(&mut bytes);
             (&[][..], &bytes[..])
         });
-        self.parts.set(context, (&row, end, &start.to_be_bytes()), logged, at);
+        self.parts.put_cached(context, (&row, end, &start.to_be_bytes()), logged, at);
         self.emit_update(context, (key, &row), (start, end), (value.as_ref(), None), at)?;
         self.close_sessions(context, closed)
     }
@@ -76,7 +76,12 @@ impl<K: Key, V: Value, A: Datum> RecordOperator<K, V> for SessionWindowAggregate
 
 impl<K: Key, V: Value, A: Datum> SessionWindowAggregate<K, V, A> {
     /// Returns a key's sessions within the gap around `at`, ordered by end time.
-    fn find_sessions(&self, context: &Context<'_>, key: &[u8], at: i64) -> Result<Vec<Session<A>>, crate::TaskError> {
+    fn find_sessions(
+        &self,
+        context: &TaskContext<'_>,
+        key: &[u8],
+        at: i64,
+    ) -> Result<Vec<ExistingSession<A>>, crate::TaskError> {
         let rows = self.parts.rows.fetch(context, key, at - self.windows.gap_ms, i64::MAX);
         let sessions = rows.iter().map(|(row, value)| {
             let (_, end, start) = split_row_key(row);
@@ -84,14 +89,16 @@ impl<K: Key, V: Value, A: Datum> SessionWindowAggregate<K, V, A> {
         });
         let within = sessions.filter(|(start, ..)| *start <= at + self.windows.gap_ms);
         within
-            .map(|(start, end, value)| Ok(Session { start, end, value: A::decode(value).map_err(decode_error)? }))
+            .map(|(start, end, value)| {
+                Ok(ExistingSession { start, end, value: A::decode(value).map_err(decode_error)? })
+            })
             .collect()
     }
 
     /// Emits a session change, with the session's end as its timestamp and no headers.
     fn emit_update(
         &self,
-        context: &mut Context<'_>,
+        context: &mut TaskContext<'_>,
         (key, row): (&K, &[u8]),
         (start, end): (i64, i64),
         (new, old): (Option<&A>, Option<&A>),
@@ -105,14 +112,14 @@ impl<K: Key, V: Value, A: Datum> SessionWindowAggregate<K, V, A> {
     }
 
     /// Removes expired rows. If the emit strategy is `OnWindowClose`, first emits the sessions that have closed.
-    fn close_sessions(&self, context: &mut Context<'_>, closed: i64) -> ProcessResult {
-        let WindowAggregateParts { rows, emit, emitted_until_clock_index, .. } = &self.parts;
+    fn close_sessions(&self, context: &mut TaskContext<'_>, closed: i64) -> ProcessResult {
+        let WindowAggregateCommon { rows, emit, emitted_until_clock_index, .. } = &self.parts;
         if *emit == EmitStrategy::OnWindowUpdate {
             rows.drop_expired_segments(context, i64::MAX);
             return Ok(());
         }
-        let first = context.clocks[*emitted_until_clock_index].max(0);
-        if context.clocks[*emitted_until_clock_index] < closed && first < closed {
+        let first = context.operator_clocks[*emitted_until_clock_index].max(0);
+        if context.operator_clocks[*emitted_until_clock_index] < closed && first < closed {
             for (row, value) in rows.fetch_all(context, first, closed - 1) {
                 let (key, end, start) = split_row_key(&row);
                 let start =
@@ -126,7 +133,7 @@ impl<K: Key, V: Value, A: Datum> SessionWindowAggregate<K, V, A> {
             }
             context.advance_clock(*emitted_until_clock_index, Timestamp(closed));
         }
-        rows.drop_expired_segments(context, context.clocks[*emitted_until_clock_index].max(0));
+        rows.drop_expired_segments(context, context.operator_clocks[*emitted_until_clock_index].max(0));
         Ok(())
     }
 }

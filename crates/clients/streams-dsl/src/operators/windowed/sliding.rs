@@ -1,15 +1,16 @@
 //! Sliding windows. Each record defines a window that ends at its timestamp. It also defines a window that starts just
 //! after its timestamp, if later records fall into that window.
 //!
-//! A new record therefore updates the existing windows that contain it, and creates up to three windows: the one that
-//! ends at the record, the one that starts just after it, and the one that starts just after the preceding record, if
-//! that window was empty until now.
+//! A new record therefore updates the existing windows that contain it, and creates up to three more:
+//! - the window that ends at the new record;
+//! - the window that starts just after the new record;
+//! - the window that starts just after the preceding record, if it was empty until now.
 
 use crate::datum::{Datum, Key, Value};
 use crate::error::TaskError;
-use crate::operators::windowed::{WindowAggregateParts, WindowUpdate, ZERO_SEQUENCE};
+use crate::operators::windowed::{WindowAggregateCommon, WindowUpdate, ZERO_SEQUENCE_SUFFIX};
 use crate::record::{Change, Record};
-use crate::runtime::context::{ChangeForwarder, Context, ProcessResult, RecordOperator};
+use crate::runtime::context::{ChangeForwarder, ProcessResult, RecordOperator, TaskContext};
 use crate::runtime::state::{decode_timestamped, split_row_key};
 use crate::window::{EmitStrategy, SlidingWindows, Windowed};
 use std::sync::Arc;
@@ -17,7 +18,7 @@ use types::Timestamp;
 
 pub(crate) struct SlidingWindowAggregate<K, V, A> {
     pub(crate) windows: SlidingWindows,
-    pub(crate) parts: WindowAggregateParts<K, V, A>,
+    pub(crate) parts: WindowAggregateCommon<K, V, A>,
     pub(crate) next: Arc<ChangeForwarder<Windowed<K>, A>>,
 }
 
@@ -34,7 +35,7 @@ struct Event<'a, K, V> {
 }
 
 impl<K: Key, V: Value, A: Datum> RecordOperator<K, V> for SlidingWindowAggregate<K, V, A> {
-    fn process(&mut self, context: &mut Context<'_>, record: Record<'_, K, V>) -> ProcessResult {
+    fn process(&mut self, context: &mut TaskContext<'_>, record: Record<'_, K, V>) -> ProcessResult {
         let (Some(key), Some(_)) = (record.key, record.value.as_non_null()) else {
             context.drop_record();
             return Ok(());
@@ -50,7 +51,7 @@ impl<K: Key, V: Value, A: Datum> RecordOperator<K, V> for SlidingWindowAggregate
         if at < difference_ms {
             // The event's timestamp is less than the window size. It needs special handling because windows cannot
             // start before time 0. Such an early event cannot close any window.
-            return self.process_early(context, &event);
+            return self.process_early_record(context, &event);
         }
         self.process_in_order(context, &event)?;
         self.close_windows(context, close_time)
@@ -60,7 +61,7 @@ impl<K: Key, V: Value, A: Datum> RecordOperator<K, V> for SlidingWindowAggregate
 impl<K: Key, V: Value, A: Datum> SlidingWindowAggregate<K, V, A> {
     fn fetch_windows(
         &self,
-        context: &Context<'_>,
+        context: &TaskContext<'_>,
         key: &[u8],
         to: i64,
     ) -> Result<Vec<(i64, Timestamped<A>)>, TaskError> {
@@ -69,7 +70,7 @@ impl<K: Key, V: Value, A: Datum> SlidingWindowAggregate<K, V, A> {
         rows.iter().map(|(row, value)| Ok((split_row_key(row).1, decode_timestamped(value)?))).collect()
     }
 
-    fn process_in_order(&self, context: &mut Context<'_>, event: &Event<'_, K, V>) -> ProcessResult {
+    fn process_in_order(&self, context: &mut TaskContext<'_>, event: &Event<'_, K, V>) -> ProcessResult {
         let (at, size) = (event.record.timestamp.0, self.windows.difference_ms);
         let windows = self.fetch_windows(context, event.row, at + 1)?;
         let (mut before, mut after, mut previous) = (None, None, None);
@@ -108,7 +109,7 @@ impl<K: Key, V: Value, A: Datum> SlidingWindowAggregate<K, V, A> {
         self.create_right_window(context, event, after.filter(|_| !has_after))
     }
 
-    fn process_early(&self, context: &mut Context<'_>, event: &Event<'_, K, V>) -> ProcessResult {
+    fn process_early_record(&self, context: &mut TaskContext<'_>, event: &Event<'_, K, V>) -> ProcessResult {
         let at = event.record.timestamp.0;
         let windows = self.fetch_windows(context, event.row, at + 1)?;
         let (mut first, mut after, mut previous) = (None, None, None);
@@ -137,7 +138,7 @@ impl<K: Key, V: Value, A: Datum> SlidingWindowAggregate<K, V, A> {
     /// of those events.
     fn create_right_window(
         &self,
-        context: &mut Context<'_>,
+        context: &mut TaskContext<'_>,
         event: &Event<'_, K, V>,
         later: Option<&Timestamped<A>>,
     ) -> ProcessResult {
@@ -148,12 +149,12 @@ impl<K: Key, V: Value, A: Datum> SlidingWindowAggregate<K, V, A> {
         let key = Windowed { key: event.key.clone(), start: Timestamp(start), end };
         let (timestamp, headers) = (*last, event.record.headers);
         let change = Change { key: &key, new: Some(value), old: None, is_latest: true, timestamp, headers };
-        self.parts.emit_update(context, &self.next, (event.row, start, ZERO_SEQUENCE), timestamp, change)
+        self.parts.emit_update(context, &self.next, (event.row, start, ZERO_SEQUENCE_SUFFIX), timestamp, change)
     }
 
     fn update_window(
         &self,
-        context: &mut Context<'_>,
+        context: &mut TaskContext<'_>,
         event: &Event<'_, K, V>,
         start: i64,
         previous: Option<Timestamped<A>>,
@@ -168,19 +169,19 @@ impl<K: Key, V: Value, A: Datum> SlidingWindowAggregate<K, V, A> {
     }
 
     /// Removes expired rows. If the emit strategy is `OnWindowClose`, first emits the windows that have closed.
-    fn close_windows(&self, context: &mut Context<'_>, closed: i64) -> ProcessResult {
+    fn close_windows(&self, context: &mut TaskContext<'_>, closed: i64) -> ProcessResult {
         let (parts, size) = (&self.parts, self.windows.difference_ms);
         if parts.emit == EmitStrategy::OnWindowUpdate {
             parts.rows.drop_expired_segments(context, i64::MAX);
             return Ok(());
         }
         let untold = |emitted: i64| (emitted - size).max(0);
-        let emitted = context.clocks[parts.emitted_until_clock_index];
+        let emitted = context.operator_clocks[parts.emitted_until_clock_index];
         if emitted < closed && closed > size {
             parts.emit_closed_windows(context, &self.next, untold(emitted), closed - size - 1, size)?;
             context.advance_clock(parts.emitted_until_clock_index, Timestamp(closed));
         }
-        parts.rows.drop_expired_segments(context, untold(context.clocks[parts.emitted_until_clock_index]));
+        parts.rows.drop_expired_segments(context, untold(context.operator_clocks[parts.emitted_until_clock_index]));
         Ok(())
     }
 }

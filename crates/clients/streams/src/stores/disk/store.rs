@@ -4,7 +4,7 @@
 //! journal, which would otherwise have to be replayed at startup. Each flush also writes a special row with the
 //! changelog offsets that the flushed data corresponds to.
 
-use super::budget::StoreMemoryBudget;
+use super::memory_budget::StoreMemoryBudget;
 use crate::stores::DiskErrorSlot;
 use fjall::{Keyspace, Slice};
 use std::borrow::Cow;
@@ -17,16 +17,16 @@ use types::{Offset, Uuid};
 /// keeps the changelog replay after a crash short.
 const MAX_UNFLUSHED_RECORDS: i64 = 300_000;
 const MAX_UNFLUSHED_BYTES: usize = 64 * 1024 * 1024;
-/// Number of uncompacted files at which the writer compacts them itself.
+/// The number of level-0 files at which a flush runs a major compaction itself.
 const MAX_UNCOMPACTED_FILES: usize = 64;
 /// Prefix of every row key. Kafka allows empty keys, but fjall does not.
 const ROW_KEY_PREFIX: u8 = 0;
 /// The key of the [`ChangelogProgress`] row, which sorts after all other rows.
-const PROGRESS_KEY: &[u8] = &[1];
+const CHANGELOG_PROGRESS_KEY: &[u8] = &[1];
 /// Maximum key length: fjall stores it in 16 bits, and [`ROW_KEY_PREFIX`] takes one byte.
 const KEY_BYTES_MAX: usize = u16::MAX as usize - 1;
 
-/// How far a store has read the topic that fills it.
+/// A store's position in the topic that it is restored from.
 #[derive(Clone, PartialEq, Eq)]
 pub(super) struct ChangelogProgress {
     pub(super) topic: Uuid,
@@ -37,7 +37,7 @@ pub(super) struct ChangelogProgress {
 impl ChangelogProgress {
     /// Reads the stored progress, or returns `None` if nothing has been flushed yet.
     pub(super) fn read(rows: &Keyspace) -> fjall::Result<Option<ChangelogProgress>> {
-        let bytes = rows.get(PROGRESS_KEY)?;
+        let bytes = rows.get(CHANGELOG_PROGRESS_KEY)?;
         Ok(bytes.as_ref().and_then(|bytes| bytes.split_first_chunk()).map(|(topic, offsets)| ChangelogProgress {
             topic: Uuid::from_bytes(*topic),
             offsets: offsets.as_chunks().0.iter().map(|offset| Offset(i64::from_be_bytes(*offset))).collect(),
@@ -62,8 +62,7 @@ impl ChangelogProgress {
 
 pub(super) struct DiskStore {
     rows: Keyspace,
-    /// The changelog offsets that the store has reached, including unflushed changes. `flushed_progress` holds the
-    /// offsets as of the last flush.
+    /// The changelog offsets that the store has reached, including unflushed changes.
     progress: ChangelogProgress,
     flushed_progress: ChangelogProgress,
     /// All keys that sort before this key are deleted. `flushed_deleted_below` holds the value of this field as of the
@@ -71,7 +70,7 @@ pub(super) struct DiskStore {
     deleted_below: Vec<u8>,
     flushed_deleted_below: Vec<u8>,
     /// Committed changes that have not been flushed.
-    unflushed: RowMap,
+    unflushed_changes: RowMap,
     /// Total size of the unflushed changes in bytes, including overwritten ones.
     applied_bytes: usize,
     /// The most recently flushed changes, kept as a read cache.
@@ -95,7 +94,7 @@ impl DiskStore {
             progress,
             deleted_below: Vec::new(),
             flushed_deleted_below: Vec::new(),
-            unflushed: RowMap::default(),
+            unflushed_changes: RowMap::default(),
             applied_bytes: 0,
             read_cache: RowMap::default(),
             memory_bytes: 0,
@@ -104,7 +103,7 @@ impl DiskStore {
         }
     }
 
-    pub(super) fn offset(&self, partition: usize) -> Offset {
+    pub(super) fn changelog_offset(&self, partition: usize) -> Offset {
         self.progress.offsets[partition]
     }
 
@@ -119,7 +118,7 @@ impl DiskStore {
             self.deleted_below = deleted_below;
         }
         for (key, value) in rows.iter() {
-            self.unflushed.insert(key, value);
+            self.unflushed_changes.insert(key, value);
             self.applied_bytes += key.len() + value.map_or(0, <[u8]>::len);
         }
         self.progress.offsets[partition] = offset;
@@ -144,11 +143,13 @@ impl DiskStore {
     /// Atomically writes the unflushed changes and the changelog offsets to disk. If the write fails, the changes stay
     /// in memory.
     pub(super) fn flush(&mut self) {
-        if (self.unflushed.is_empty() && self.progress == self.flushed_progress) || self.disk_error.get().is_some() {
+        if (self.unflushed_changes.is_empty() && self.progress == self.flushed_progress)
+            || self.disk_error.get().is_some()
+        {
             return;
         }
         if self.ok_or_record_error(self.ingest_unflushed()).is_some() {
-            self.read_cache = std::mem::take(&mut self.unflushed);
+            self.read_cache = std::mem::take(&mut self.unflushed_changes);
             self.applied_bytes = 0;
             self.flushed_progress.clone_from(&self.progress);
             self.flushed_deleted_below.clone_from(&self.deleted_below);
@@ -162,7 +163,7 @@ impl DiskStore {
         let counts = |(key, value): &(&[u8], Option<_>)| {
             *key >= &self.deleted_below[..] && (value.is_some() || key.len() <= KEY_BYTES_MAX)
         };
-        let mut changes: Vec<_> = self.unflushed.iter().filter(counts).collect();
+        let mut changes: Vec<_> = self.unflushed_changes.iter().filter(counts).collect();
         changes.sort_unstable_by_key(|(key, _)| *key);
         let mut files = self.rows.start_ingestion()?;
         if self.deleted_below > self.flushed_deleted_below {
@@ -179,13 +180,13 @@ impl DiskStore {
                 None => files.write_tombstone(key)?,
             }
         }
-        files.write(PROGRESS_KEY, self.progress.to_bytes())?;
+        files.write(CHANGELOG_PROGRESS_KEY, self.progress.to_bytes())?;
         files.finish()?;
         if self.rows.l0_table_count() >= MAX_UNCOMPACTED_FILES { self.rows.major_compact() } else { Ok(()) }
     }
 
     fn count_memory(&mut self) {
-        let now = self.unflushed.memory_bytes() + self.read_cache.memory_bytes();
+        let now = self.unflushed_changes.memory_bytes() + self.read_cache.memory_bytes();
         self.budget.record_usage(std::mem::replace(&mut self.memory_bytes, now), now);
     }
 
@@ -215,13 +216,13 @@ fn encode_row_key(key: &[u8]) -> fjall::Result<Bytes> {
     Ok(stored)
 }
 
-/// The store of a task, which has a single partition.
+/// Implements `StateStore` for a task's store, which is restored from a single changelog partition.
 impl StateStore for DiskStore {
     fn get(&self, key: &[u8]) -> Option<Cow<'_, [u8]>> {
         if key < &self.deleted_below[..] {
             return None;
         }
-        if let Some(value) = self.unflushed.get(key).or_else(|| self.read_cache.get(key)) {
+        if let Some(value) = self.unflushed_changes.get(key).or_else(|| self.read_cache.get(key)) {
             return value.map(Cow::Borrowed);
         }
         if key.len() > KEY_BYTES_MAX {
@@ -237,12 +238,12 @@ impl StateStore for DiskStore {
             _ => (Bound::Included(&self.deleted_below[..]), &self.deleted_below[..]),
         };
         let Some(first) = self.ok_or_record_error(encode_row_key(key)) else { return Box::new(std::iter::empty()) };
-        let written = self.rows.range::<&[u8], _>((from.map(|_| &first[..]), Bound::Excluded(PROGRESS_KEY)));
+        let written = self.rows.range::<&[u8], _>((from.map(|_| &first[..]), Bound::Excluded(CHANGELOG_PROGRESS_KEY)));
         let written = written.map_while(|row| {
             let (key, value) = self.ok_or_record_error(row.into_inner())?;
             Some((Cow::Owned(key[1..].to_vec()), Cow::Owned(value.to_vec())))
         });
-        Box::new(overlay(written, self.unflushed.range(from)))
+        Box::new(overlay(written, self.unflushed_changes.range(from)))
     }
 
     fn apply(&mut self, changes: StoreChanges, changelog: Offset) {
@@ -250,7 +251,7 @@ impl StateStore for DiskStore {
     }
 
     fn changelog(&self) -> Offset {
-        self.offset(0)
+        self.changelog_offset(0)
     }
 }
 

@@ -1,5 +1,5 @@
 use super::*;
-use crate::pool::BufferPool;
+use crate::buffer_pool::BufferPool;
 use std::rc::Rc;
 use tokio::io::AsyncWriteExt;
 use tokio::net::{TcpListener, TcpStream};
@@ -47,7 +47,7 @@ async fn receive_buffer_grows_only_with_bytes_received() {
 /// Receives a response of `size` bytes that is sent in chunks. Returns the successive capacities of its buffer.
 async fn receive_and_track_capacities(size: usize) -> Vec<usize> {
     let (mut near, mut far) = socket_pair().await;
-    let mut input = ReceiveBuffer::new(crate::pool::NoPool, RequestReservation::default(), 100 << 20);
+    let mut input = ReceiveBuffer::new(crate::buffer_pool::NoPool, RequestReservation::default(), 100 << 20);
     let sent = [&i32::try_from(size).expect("small").to_be_bytes(), &vec![7; size][..]].concat();
     let (mut received, mut capacities) = (0, Vec::new());
     for chunk in sent.chunks(10_000) {

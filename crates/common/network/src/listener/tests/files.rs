@@ -34,7 +34,7 @@ impl SendFile for MemFile {
     }
 }
 
-/// Bytes held by the process in 1 MiB chunks, like tiered storage data.
+/// An in-memory file that exposes its bytes in 1 MiB chunks, as tiered storage data does.
 #[derive(Debug)]
 struct ChunkedMemFile(MemFile);
 
@@ -243,7 +243,7 @@ async fn send_sizes_for_two_readers(gaps: &[usize]) -> Vec<usize> {
 }
 
 #[tokio::test]
-async fn bytes_after_last_file_range_are_sent_before_yielding_to_other_connection() {
+async fn response_tail_after_last_file_range_is_sent_without_yielding() {
     assert_eq!(send_sizes_for_two_readers(&[4, 3]).await, [8, 8, 10_000, 3, 10_000, 3]);
 }
 

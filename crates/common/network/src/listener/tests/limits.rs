@@ -204,14 +204,14 @@ async fn non_reading_peer_is_closed_when_response_memory_is_exhausted() {
             tokio::task::yield_now().await;
         }
         assert_eq!(
-            closed.slow_closes.load(Ordering::Relaxed),
+            closed.slow_request_closes.load(Ordering::Relaxed),
             0,
             "no connection should be closed with only {} bytes in use",
             memory.used_bytes()
         );
         let _deaf = connect_non_readers(&running).await;
         let started = tokio::time::Instant::now();
-        while closed.slow_closes.load(Ordering::Relaxed) == 0 {
+        while closed.slow_request_closes.load(Ordering::Relaxed) == 0 {
             tokio::time::advance(Duration::from_millis(500)).await;
             assert!(
                 started.elapsed().as_secs() < 60,
@@ -227,7 +227,7 @@ async fn non_reading_peer_is_closed_when_response_memory_is_exhausted() {
 /// closed.
 /// Covers attack S12 of `docs/internals/attacks.md`.
 #[tokio::test(start_paused = true)]
-async fn peer_is_not_closed_for_unread_responses_queued_behind_pending_response() {
+async fn peer_is_not_closed_while_its_responses_wait_behind_a_pending_one() {
     let (options, _) = low_response_memory();
     let closed = Arc::new(MemoryEventCounts::default());
     let options = ListenerOptions { observer: Arc::clone(&closed) as Arc<dyn ConnectionObserver>, ..options };
@@ -240,7 +240,7 @@ async fn peer_is_not_closed_for_unread_responses_queued_behind_pending_response(
             tokio::task::yield_now().await;
         }
         let _deaf = connect_non_readers(&running).await;
-        while closed.slow_closes.load(Ordering::Relaxed) == 0 {
+        while closed.slow_request_closes.load(Ordering::Relaxed) == 0 {
             tokio::time::advance(Duration::from_millis(500)).await;
         }
         gate.open();
@@ -310,7 +310,7 @@ async fn per_ip_connection_limit_is_enforced() {
 /// Covers attack S13 of `docs/internals/attacks.md`.
 #[test]
 fn connection_future_is_at_most_2_kib() {
-    fn future_size_bytes<F>(_: impl Fn(Transport, Peer, ConnectionResources<ScriptedService>) -> F) -> usize {
+    fn future_size_bytes<F>(_: impl Fn(Transport, ConnectionInfo, ConnectionResources<ScriptedService>) -> F) -> usize {
         size_of::<F>()
     }
     let bytes = future_size_bytes(connection::run::<ScriptedService>);

@@ -11,7 +11,7 @@ const PARTIAL_FRAME_SENDER_COUNT: usize = 8;
 #[derive(Default)]
 pub(super) struct MemoryEventCounts {
     memory_waits: AtomicUsize,
-    pub(super) slow_closes: AtomicUsize,
+    pub(super) slow_request_closes: AtomicUsize,
 }
 
 impl ConnectionObserver for MemoryEventCounts {
@@ -19,7 +19,7 @@ impl ConnectionObserver for MemoryEventCounts {
         self.memory_waits.fetch_add(1, Ordering::Relaxed);
     }
     fn slow_request_closed(&self) {
-        self.slow_closes.fetch_add(1, Ordering::Relaxed);
+        self.slow_request_closes.fetch_add(1, Ordering::Relaxed);
     }
 }
 
@@ -80,7 +80,7 @@ async fn partial_frames_do_not_starve_other_connections() {
         let mut large = running.connect().await;
         assert_echo_round_trip(&mut large, 800_000).await;
         assert!(started.elapsed().as_secs() < 60, "the request took {:?}", started.elapsed());
-        let slow = counts.slow_closes.load(Ordering::Relaxed);
+        let slow = counts.slow_request_closes.load(Ordering::Relaxed);
         assert!(slow > 0 && counts.memory_waits.load(Ordering::Relaxed) > 0, "{slow} slow connections were closed");
         drop(stalled);
         while memory.used_bytes() > 0 {
@@ -110,7 +110,7 @@ async fn slow_sender_is_closed_only_if_other_connections_wait_for_memory() {
             }
         };
         tokio::join!(drip, assert_echo_round_trip(&mut other, 900_000));
-        assert_eq!((counts.slow_closes.load(Ordering::Relaxed), memory.waiter_count()), (1, 0));
+        assert_eq!((counts.slow_request_closes.load(Ordering::Relaxed), memory.waiter_count()), (1, 0));
     })
     .await;
 }
@@ -118,7 +118,7 @@ async fn slow_sender_is_closed_only_if_other_connections_wait_for_memory() {
 /// No client is slow, but the partial frames together exceed the memory limit.
 /// Covers attack S03 of `docs/internals/attacks.md`.
 #[tokio::test]
-async fn concurrent_large_frames_complete_even_if_their_total_exceeds_memory_limit() {
+async fn concurrent_frames_complete_even_if_total_exceeds_memory_limit() {
     let (options, memory, counts) = low_request_memory();
     with_listener(options, Rc::new(ScriptedService::default()), async |running: RunningListener| {
         let mut streams = Vec::new();
@@ -152,14 +152,14 @@ async fn concurrent_large_frames_complete_even_if_their_total_exceeds_memory_lim
         while memory.used_bytes() > 0 {
             tokio::task::yield_now().await;
         }
-        assert_eq!(counts.slow_closes.load(Ordering::Relaxed), 0);
+        assert_eq!(counts.slow_request_closes.load(Ordering::Relaxed), 0);
         assert_eq!((memory.used_bytes(), memory.waiter_count()), (0, 0));
     })
     .await;
 }
 
 #[tokio::test]
-async fn backpressured_connection_releases_empty_buffer() {
+async fn connection_releases_request_memory_while_reading_is_paused() {
     let (options, memory, _) = low_request_memory();
     let options = ListenerOptions { max_pipelined_responses: 1, ..options };
     let service = Rc::new(ScriptedService::default());

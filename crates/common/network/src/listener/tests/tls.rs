@@ -1,6 +1,6 @@
 //! Listener tests over TLS, with certificates from a test CA.
 
-mod kernel;
+mod kernel_tls;
 
 use super::files::{os_file, set_up_response, test_content};
 use super::*;
@@ -57,7 +57,7 @@ fn tls_settings(dir: &Path, identity: Option<&str>, further: &[(&str, &str)]) ->
         "ssl.truststore.location" => Some(path("ca.pem")),
         _ => further.iter().find(|(known, _)| *known == name).map(|(_, value)| (*value).to_owned()),
     };
-    TlsSettings::read(&value).expect("the settings should be valid")
+    TlsSettings::from_configs(&value).expect("the settings should be valid")
 }
 
 fn tls_listener_options(dir: &Path, further: &[(&str, &str)]) -> ListenerOptions {
@@ -205,7 +205,7 @@ async fn frames_and_file_ranges_arrive_intact_over_tls() {
 }
 
 /// A listener that requires client certificates must reject clients without a valid one, and a client must verify the
-/// server's identity (S34 in docs/internals/attacks.md).
+/// server's identity.
 /// Covers attack S34 of `docs/internals/attacks.md`.
 #[tokio::test]
 async fn invalid_certificates_are_rejected() {
@@ -307,8 +307,7 @@ async fn replaced_certificate_files_apply_to_new_connections() {
     .await;
 }
 
-/// A client that stalls during the TLS handshake must not be able to hold a socket for long (S13 in
-/// docs/internals/attacks.md).
+/// A client that stalls during the TLS handshake must not be able to hold a socket for long.
 /// Covers attack S13 of `docs/internals/attacks.md`.
 #[tokio::test(start_paused = true)]
 async fn stalled_tls_handshake_times_out() {

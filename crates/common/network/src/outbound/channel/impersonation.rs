@@ -7,7 +7,7 @@
 
 use super::{Channel, ChannelError, ChannelOptions};
 use crate::outbound::client_security::ClientSecurity;
-use protocol::extension::IDENTITY_TAG;
+use protocol::custom_tagged_fields::IDENTITY_TAG;
 use protocol::messages::api_versions_request::ApiVersionsRequest;
 use protocol::wire::UnknownTags;
 use std::net::IpAddr;
@@ -15,11 +15,11 @@ use std::sync::Arc;
 
 /// The user that a connection is opened for.
 #[derive(Clone, Debug)]
-pub struct OnBehalfOf {
-    /// The listener (`host:port`) that verifies the user's credentials, once for each connection.
+pub struct ImpersonatedUser {
+    /// The listener (`host:port`) at which the user's credentials are verified each time a connection is opened.
     pub login_address: String,
     /// The user's credentials; `None` for a listener without authentication.
-    pub login: Option<Arc<ClientSecurity>>,
+    pub user_credentials: Option<Arc<ClientSecurity>>,
     /// The user's address.
     pub host: IpAddr,
 }
@@ -27,9 +27,12 @@ pub struct OnBehalfOf {
 impl Channel {
     /// Asks the broker to authorize this connection as `user`. The connection expires at the same time as the user's
     /// own SASL session would.
-    pub(super) async fn impersonate(&self, user: &OnBehalfOf) -> Result<(), ChannelError> {
-        let options =
-            ChannelOptions { security: user.login.clone(), on_behalf_of: None, ..self.shared.options.clone() };
+    pub(super) async fn impersonate(&self, user: &ImpersonatedUser) -> Result<(), ChannelError> {
+        let options = ChannelOptions {
+            security: user.user_credentials.clone(),
+            on_behalf_of: None,
+            ..self.shared.options.clone()
+        };
         let login = Channel::connect(&user.login_address, options).await?;
         self.send_identity_request(format!("{} {}", user.host, login.principal().await?)).await?;
         if let Some(end) = *login.shared.session_end.lock() {

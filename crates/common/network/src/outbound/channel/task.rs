@@ -1,9 +1,9 @@
 //! The task that owns a channel's socket.
 
 use super::ChannelOptions;
+use crate::buffer_pool::NoPool;
 use crate::connection::input::{ReceiveBuffer, ReceiveOutcome};
 use crate::error::ProtocolError;
-use crate::pool::NoPool;
 use crate::request_memory::RequestReservation;
 use crate::transport::Transport;
 use std::collections::VecDeque;
@@ -84,7 +84,7 @@ pub(super) struct ConnectionTask {
     input: ReceiveBuffer<NoPool>,
     send_queue: VecDeque<QueuedFrame>,
     /// Bytes of the front frame that have been sent.
-    front_sent_bytes: usize,
+    front_frame_sent_bytes: usize,
     unsent_bytes: usize,
     /// The requests awaiting responses. A broker responds in request order.
     in_flight: VecDeque<(i32, oneshot::Sender<Vec<u8>>)>,
@@ -107,7 +107,7 @@ impl ConnectionTask {
             max_in_flight: options.max_in_flight,
             input: ReceiveBuffer::new(NoPool, RequestReservation::default(), options.response_bytes_max),
             send_queue: VecDeque::new(),
-            front_sent_bytes: 0,
+            front_frame_sent_bytes: 0,
             unsent_bytes: 0,
             in_flight: VecDeque::new(),
             idle: options.idle_max.map(IdleTimer::new),
@@ -146,7 +146,7 @@ impl ConnectionTask {
                 && !self.transport.has_buffered_output()
             {
                 self.transport.send_close_notify(cx);
-                return Poll::Ready("the client closed it".to_owned());
+                return Poll::Ready("closed by the client".to_owned());
             }
             if !(progressed || sent || received) {
                 if self.closing || !self.is_idle_expired(cx) {
@@ -197,7 +197,7 @@ impl ConnectionTask {
         let mut moved = false;
         while !self.send_queue.is_empty() {
             let mut slices = [IoSlice::new(&[]); MAX_FRAMES_PER_WRITE];
-            let mut start = self.front_sent_bytes;
+            let mut start = self.front_frame_sent_bytes;
             let mut count = 0;
             for outbound in self.send_queue.iter().take(MAX_FRAMES_PER_WRITE) {
                 slices[count] = IoSlice::new(&outbound.frame[start..]);
@@ -220,13 +220,13 @@ impl ConnectionTask {
     fn advance_send_queue(&mut self, mut sent: usize) {
         self.unsent_bytes -= sent;
         while let Some(front) = self.send_queue.front_mut() {
-            let left = front.frame.len() - self.front_sent_bytes;
+            let left = front.frame.len() - self.front_frame_sent_bytes;
             if sent < left {
-                self.front_sent_bytes += sent;
+                self.front_frame_sent_bytes += sent;
                 return;
             }
             sent -= left;
-            self.front_sent_bytes = 0;
+            self.front_frame_sent_bytes = 0;
             // Ignore a send error, which only means that the caller was canceled and dropped the receiver.
             let _ = front.on_write.take().map(|written| written.send(()));
             self.send_queue.pop_front();
@@ -238,7 +238,7 @@ impl ConnectionTask {
             // `WaitingForMemory` cannot occur here, because client connections do not use the shared memory budget.
             Ok(ReceiveOutcome::WouldBlock | ReceiveOutcome::WaitingForMemory) => return Ok(false),
             Ok(ReceiveOutcome::Bytes(_)) => {}
-            Ok(ReceiveOutcome::End) => return Err("the broker closed it".into()),
+            Ok(ReceiveOutcome::End) => return Err("closed by the broker".into()),
             Err(error) => return Err(error.to_string().into()),
         }
         while let Some(frame) = self.input.next_frame()? {

@@ -1,4 +1,5 @@
-//! API version discovery (KIP-35), including brokers that do not support the ApiVersions version used (KIP-511).
+//! API version discovery (KIP-35). Also handles brokers that do not support the client's version of the ApiVersions
+//! request itself (KIP-511).
 
 use super::{Channel, ChannelError};
 use protocol::ApiKey;

@@ -1,4 +1,4 @@
-use super::{Address, PeerError, PeerTransport, SocketPeerTransport};
+use super::{PeerAddress, PeerError, PeerTransport, SocketPeerTransport};
 use protocol::ApiKey;
 use protocol::messages::api_versions_request::ApiVersionsRequest;
 use protocol::messages::api_versions_response::{ApiVersion, ApiVersionsResponse};
@@ -10,10 +10,10 @@ use tokio::time::Duration;
 
 const TIMEOUT: Duration = Duration::from_secs(20);
 
-async fn listen() -> (TcpListener, Address) {
+async fn listen() -> (TcpListener, PeerAddress) {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("loopback");
     let port = listener.local_addr().expect("bound").port();
-    (listener, Address { host: "127.0.0.1".to_owned(), port })
+    (listener, PeerAddress { host: "127.0.0.1".to_owned(), port })
 }
 
 /// Responds to `times` ApiVersions requests.
@@ -33,7 +33,7 @@ async fn respond_to_api_versions(stream: &mut TcpStream, times: usize) {
     }
 }
 
-async fn send_api_versions(peers: &Arc<SocketPeerTransport>, to: &Address) -> Result<usize, PeerError> {
+async fn send_api_versions(peers: &Arc<SocketPeerTransport>, to: &PeerAddress) -> Result<usize, PeerError> {
     let peers: Arc<dyn PeerTransport> = Arc::clone(peers) as Arc<dyn PeerTransport>;
     peers.send_request(to, &ApiVersionsRequest::default(), 3, TIMEOUT, |response| response.api_keys.len()).await
 }
@@ -66,7 +66,8 @@ async fn watch_reports_exited_peer() {
     let (listener, address) = listen().await;
     let peers = SocketPeerTransport::new(tokio::runtime::Handle::current(), "1".to_owned());
     let (exit_tx, mut exit_rx) = mpsc::channel(64);
-    let watch = peers.watch(&address, Box::new(move |has_listened| exit_tx.try_send(has_listened).unwrap_or_default()));
+    let watch = peers
+        .watch_for_exit(&address, Box::new(move |has_listened| exit_tx.try_send(has_listened).unwrap_or_default()));
     let (stream, _) = listener.accept().await.expect("the watch should connect");
     drop(stream);
     let (stream, _) = listener.accept().await.expect("the watch should reconnect while the peer is alive");
@@ -77,20 +78,20 @@ async fn watch_reports_exited_peer() {
     // Dropping the watch drops its callback, which closes the channel.
     while exit_rx.recv().await.is_some() {}
     let (exit_tx, mut exit_rx) = mpsc::channel(64);
-    let _watch =
-        peers.watch(&address, Box::new(move |has_listened| exit_tx.try_send(has_listened).unwrap_or_default()));
+    let _watch = peers
+        .watch_for_exit(&address, Box::new(move |has_listened| exit_tx.try_send(has_listened).unwrap_or_default()));
     assert_eq!(exit_rx.recv().await, Some(false), "the peer should be reported as never having listened");
 }
 
-/// The test measures time with a second watch on a closed port, whose callback fires once per backoff period.
+/// The test measures time by also watching a closed port. That watch's callback fires once per backoff period.
 #[tokio::test]
 async fn watch_does_not_spin_if_listener_closes_every_connection() {
     let (listener, closing) = listen().await;
     let (_, refusing) = listen().await;
     let peers = SocketPeerTransport::new(tokio::runtime::Handle::current(), "1".to_owned());
     let (tick, mut ticks) = mpsc::channel(64);
-    let _clock = peers.watch(&refusing, Box::new(move |_| tick.try_send(()).unwrap_or_default()));
-    let _watch = peers.watch(&closing, Box::new(drop));
+    let _clock = peers.watch_for_exit(&refusing, Box::new(move |_| tick.try_send(()).unwrap_or_default()));
+    let _watch = peers.watch_for_exit(&closing, Box::new(drop));
     let (mut pauses, mut connections) = (0, 0);
     while pauses < 3 {
         tokio::select! {

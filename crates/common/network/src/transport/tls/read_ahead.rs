@@ -28,7 +28,8 @@ pub struct ReadAheadSocket {
     /// Read-ahead buffer. The bytes from the read position on have not been consumed yet.
     buffer: Vec<u8>,
     read_pos: usize,
-    /// The position in the current record. Set only during a handshake that may be followed by kernel TLS.
+    /// The read position in the current TLS record. Set only during the handshake, and only if the connection may then
+    /// switch to kernel TLS.
     record: Option<RecordCursor>,
 }
 
@@ -81,7 +82,7 @@ impl ReadAheadSocket {
 
     /// Creates a socket that reads one TLS record at a time. Requests that follow the handshake then stay in the
     /// kernel's socket buffer, as the switch to kernel TLS requires.
-    pub(crate) fn with_record_reads(stream: TcpStream) -> ReadAheadSocket {
+    pub(crate) fn reading_one_record_at_a_time(stream: TcpStream) -> ReadAheadSocket {
         ReadAheadSocket { record: Some(RecordCursor::default()), ..ReadAheadSocket::new(stream) }
     }
 

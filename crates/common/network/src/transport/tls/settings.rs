@@ -1,6 +1,6 @@
 //! Kafka's `ssl.*` configs and their conversion to rustls configs.
 
-use super::trust::{ClientVerifier, ServerVerifier};
+use super::cert_verification::{ClientVerifier, ServerVerifier};
 use auth::{KeyEntry, KeyStore, Secret, StoreKind};
 use rustls::crypto::ring::kx_group::{SECP256R1, SECP384R1, X25519};
 use rustls::crypto::{CryptoProvider, SupportedKxGroup, ring};
@@ -41,7 +41,7 @@ enum StoreSource {
 
 #[derive(Clone, Debug)]
 struct StoreSettings {
-    /// The name of the store's config, for error messages.
+    /// The name of the config that specifies this keystore or truststore, for error messages.
     config: &'static str,
     source: StoreSource,
     kind: StoreKind,
@@ -86,7 +86,7 @@ impl TlsSettings {
     /// # Errors
     ///
     /// Fails if a config is invalid. The message names it and the accepted values.
-    pub fn read(value: &dyn Fn(&str) -> Option<String>) -> Result<TlsSettings, ConfigError> {
+    pub fn from_configs(value: &dyn Fn(&str) -> Option<String>) -> Result<TlsSettings, ConfigError> {
         let value = |name: &str| value(name).filter(|value| !value.trim().is_empty());
         let client_auth = match value("ssl.client.auth").as_deref() {
             None | Some("none") => ClientAuth::None,
@@ -127,7 +127,7 @@ impl TlsSettings {
     }
 
     fn crypto_provider(&self) -> Result<Arc<CryptoProvider>, ConfigError> {
-        let mut provider = default_provider();
+        let mut provider = default_crypto_provider();
         if !self.cipher_suites.is_empty() {
             // Java uses the standard suite names, while rustls prefixes the TLS 1.3 suites with their version.
             let name = |suite: &SupportedCipherSuite| format!("{:?}", suite.suite()).replace("TLS13_", "TLS_");
@@ -135,7 +135,7 @@ impl TlsSettings {
             provider.cipher_suites.retain(|suite| rank(suite).is_some());
             provider.cipher_suites.sort_by_key(rank);
             if provider.cipher_suites.is_empty() {
-                let known: Vec<String> = default_provider().cipher_suites.iter().map(name).collect();
+                let known: Vec<String> = default_crypto_provider().cipher_suites.iter().map(name).collect();
                 return Err(format!(
                     "ssl.cipher.suites contains no supported cipher suite; supported: {}",
                     known.join(", ")
@@ -170,7 +170,7 @@ impl TlsSettings {
         let trusted: Vec<CertificateDer<'static>> =
             loaded.certificates.into_iter().chain(of_keys).map(CertificateDer::from).collect();
         for certificate in &trusted {
-            let name = || auth::subject(certificate).unwrap_or_default();
+            let name = || auth::certificate_subject(certificate).unwrap_or_default();
             let added = roots.add(certificate.clone());
             added.map_err(|error| store.error_message(&format!("invalid certificate `{}`: {error}", name())))?;
         }
@@ -185,7 +185,7 @@ impl TlsSettings {
     deprecated,
     reason = "the alternative crypto provider takes longer to build than the rest of the node, and needs a C++ source tree"
 )]
-fn default_provider() -> CryptoProvider {
+fn default_crypto_provider() -> CryptoProvider {
     let mut provider = ring::default_provider();
     // Put the fast curves first. The default list starts with P-384, which makes a handshake ten times as expensive.
     provider.kx_groups = [FAST_CURVES, &[SECP384R1]].concat();
@@ -262,7 +262,8 @@ pub(super) struct ServerConfigsByCurve {
 }
 
 impl ServerConfigsByCurve {
-    /// Returns the config for a client that supports `curves`, which is `None` if the client lists none.
+    /// Returns the config to use for a client that supports `curves`. `curves` is `None` if the client did not list
+    /// any.
     pub(super) fn for_client(&self, curves: Option<&[NamedGroup]>) -> Arc<ServerConfig> {
         let is_slow = |curves: &[NamedGroup]| !FAST_CURVES.iter().any(|quick| curves.contains(&quick.name()));
         Arc::clone(if curves.is_some_and(is_slow) { &self.p384_only } else { &self.fast_curves })
@@ -336,8 +337,9 @@ pub(super) fn build_client_config(settings: &TlsSettings) -> Result<ClientConfig
 fn unusable_key_message(error: &rustls::Error) -> String {
     // Give a specific message for X.509 version 1 certificates, because many Kafka guides generate them.
     if format!("{error:?}").contains("UnsupportedCertVersion") {
-        return "ssl.keystore.location: X.509 version 1 certificates (created by `openssl x509 -req` without -extfile) \
-             are not supported: sign it again with a subjectAltName".into();
+        return "ssl.keystore.location: X.509 version 1 certificates (created by `openssl x509 -req` without \
+            -extfile) are not supported: reissue the certificate with a subjectAltName"
+            .into();
     }
     format!("ssl.keystore.location: {error}")
 }

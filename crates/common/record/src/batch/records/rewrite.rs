@@ -1,11 +1,12 @@
-//! Rewrites batches during compaction. Retained records keep their offsets, producer and position in the batch, so
-//! consumers and retrying producers are unaffected. See KIP-534 for the delete horizon.
+//! Rewrites batches during compaction. Retained records keep their offsets, producer information and position in the
+//! batch, so consumers and retrying producers are unaffected. A rewritten batch may also get a delete horizon, the time
+//! after which its tombstones can be removed (KIP-534).
 
 use super::{RecordIter, RecordView};
 use crate::BatchView;
-use crate::compress::{Codec, Compression, Scratch};
+use crate::compress::{Codec, Compression, CompressionScratch};
 use crate::crc::crc32c;
-use crate::header::{BATCH_OVERHEAD, BatchError, BatchHeader, CRC_COVERAGE_START, TimestampType, attribute};
+use crate::header::{BATCH_OVERHEAD, BatchError, BatchHeader, CRC_COVERAGE_START, TimestampType, attribute_bits};
 use crate::varint::{len_i64, put_i32, put_i64};
 use std::ops::ControlFlow;
 use types::Timestamp;
@@ -28,7 +29,7 @@ pub struct DeleteHorizon {
     pub timestamp: Timestamp,
     /// Whether to set the delete horizon even if the batch has no tombstones. Used for a transaction marker that is no
     /// longer needed, so that a later compaction can remove it.
-    pub set_without_tombstones: bool,
+    pub applies_without_tombstones: bool,
 }
 
 /// Decides which records of a batch to retain during compaction. The filter receives all records of the batch before it
@@ -37,7 +38,7 @@ pub trait RecordFilter {
     /// Receives the next record.
     fn observe(&mut self, record: &RecordView<'_>);
     /// Returns whether to retain each record, in the order received.
-    fn retain_flags(&mut self) -> Vec<bool>;
+    fn retention_decisions(&mut self) -> Vec<bool>;
 }
 
 impl BatchView<'_> {
@@ -47,9 +48,9 @@ impl BatchView<'_> {
     /// # Errors
     ///
     /// See [`BatchView::for_each_record`].
-    pub fn retain(
+    pub fn filter_into(
         &self,
-        scratch: &mut Scratch,
+        scratch: &mut CompressionScratch,
         record_bytes_max: usize,
         delete_horizon: DeleteHorizon,
         filter: &mut impl RecordFilter,
@@ -69,11 +70,11 @@ impl BatchView<'_> {
                 None
             }
         };
-        let retained = filter.retain_flags();
+        let retained = filter.retention_decisions();
         let has_tombstone = tombstones.into_iter().any(|at: usize| retained.get(at) == Some(&true));
         let count = retained.iter().filter(|keep| **keep).count();
         let needs_horizon =
-            (has_tombstone || delete_horizon.set_without_tombstones) && !self.header.has_delete_horizon();
+            (has_tombstone || delete_horizon.applies_without_tombstones) && !self.header.has_delete_horizon();
         if count == 0 {
             return Ok(FilterResult::Empty);
         }
@@ -108,8 +109,8 @@ impl BatchView<'_> {
         Ok(FilterResult::Rewritten(count))
     }
 
-    /// Visits the records of an uncompressed batch and returns the byte position of each in the payload. The caller
-    /// then needs to parse again only the records that it retains, which are usually a minority.
+    /// Visits the records of an uncompressed batch and returns each record's byte position in the payload. With these
+    /// positions, the caller can re-parse just the records that it retains, which are usually a minority.
     fn visit_with_positions(
         &self,
         mut visit: impl FnMut(&RecordView<'_>) -> ControlFlow<()>,
@@ -129,7 +130,7 @@ impl BatchView<'_> {
 
     /// Appends the batch to `out` without any records, to preserve its producer's last sequence number.
     pub fn write_empty_batch(&self, out: &mut Vec<u8>) {
-        let attributes = self.header.attributes & !(attribute::CODEC_MASK | attribute::DELETE_HORIZON_FLAG);
+        let attributes = self.header.attributes & !(attribute_bits::CODEC_MASK | attribute_bits::DELETE_HORIZON_FLAG);
         let header = BatchHeader {
             attributes,
             record_count: 0,
@@ -182,7 +183,7 @@ impl BatchRewriter {
         out.extend_from_slice(record.headers);
     }
 
-    fn finish(self, record_count: i32, scratch: &mut Scratch, out: &mut Vec<u8>) {
+    fn finish(self, record_count: i32, scratch: &mut CompressionScratch, out: &mut Vec<u8>) {
         let BatchRewriter { header, delete_horizon, records, base, max } = self;
         let codec = header.codec().unwrap_or(Codec::None);
         let max_timestamp = match header.timestamp_type() {
@@ -190,7 +191,8 @@ impl BatchRewriter {
             TimestampType::CreateTime => max.unwrap_or(Timestamp::NONE),
         };
         let header = BatchHeader {
-            attributes: header.attributes | if delete_horizon.is_some() { attribute::DELETE_HORIZON_FLAG } else { 0 },
+            attributes: header.attributes
+                | if delete_horizon.is_some() { attribute_bits::DELETE_HORIZON_FLAG } else { 0 },
             base_timestamp: base.unwrap_or(Timestamp::NONE),
             max_timestamp,
             record_count,

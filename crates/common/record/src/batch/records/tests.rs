@@ -1,4 +1,4 @@
-use crate::{BatchBuilder, BatchOptions, BatchView, Codec, Compression, Header, NewRecord, Scratch};
+use crate::{BatchBuilder, BatchOptions, BatchView, Codec, Compression, CompressionScratch, Header, NewRecord};
 use std::ops::ControlFlow;
 use types::{Offset, Timestamp};
 
@@ -17,7 +17,7 @@ fn keys_values_headers_and_nulls_round_trip() {
         assert!(rest.is_empty());
         assert_eq!((batch.header.max_timestamp, batch.header.base_timestamp), (Timestamp(100), Timestamp(100)));
         let mut times = Vec::new();
-        let visited = batch.for_each_timestamp(&mut Scratch::default(), 1 << 20, |timestamp, offset| {
+        let visited = batch.for_each_timestamp(&mut CompressionScratch::default(), 1 << 20, |timestamp, offset| {
             times.push((timestamp.0, offset.0));
             ControlFlow::Continue(())
         });

@@ -6,7 +6,7 @@ use crate::assignor::{AssignorKind, GroupAssignment, TopicPartitions};
 use std::collections::{BTreeMap, BTreeSet};
 use types::Uuid;
 
-const VECTORS: &str = include_str!("../../../testdata/kafka-assignors.txt");
+const KAFKA_TEST_VECTORS: &str = include_str!("../../../testdata/kafka-assignors.txt");
 
 /// One step of a scenario: the current group and the assignment that Kafka computed.
 struct ScenarioStep<'a> {
@@ -38,7 +38,7 @@ fn parse_partitions(text: &str) -> BTreeSet<i32> {
 
 fn parse_scenarios() -> Vec<Vec<ScenarioStep<'static>>> {
     let mut scenarios: Vec<Vec<ScenarioStep<'_>>> = Vec::new();
-    let mut lines = VECTORS.lines();
+    let mut lines = KAFKA_TEST_VECTORS.lines();
     while let Some(line) = lines.next() {
         let words: Vec<&str> = line.split(' ').collect();
         match words[..] {

@@ -4,9 +4,9 @@
 
 use super::errors::{join_error, sync_error};
 use super::rebalance::prepare_rebalance;
-use super::{CONSUMER_PROTOCOL_TYPE, ClassicGroup, Member, State, StepContext};
+use super::{CONSUMER_PROTOCOL_TYPE, ClassicGroup, Member, OperationContext, State};
 use crate::groups::consumer::{self, ConsumerGroup};
-use coordinator_core::{Effects, Now};
+use coordinator_core::{CurrentTime, Effects};
 use metadata::MetadataImage;
 use protocol::consumer_protocol;
 use protocol::messages::consumer_protocol_assignment::{ConsumerProtocolAssignment, TopicPartition};
@@ -59,7 +59,7 @@ impl ClassicGroup {
         consumers: &ConsumerGroup,
         leaving: &BTreeSet<String>,
         image: &MetadataImage,
-        now: Now,
+        now: CurrentTime,
     ) -> Result<Self, ConversionError> {
         let mut group = Self {
             state: State::Stable,
@@ -102,7 +102,7 @@ impl ClassicGroup {
 
     /// Starts the members' session timers. If `rebalance` is `Some`, also starts a rebalance with that text as the
     /// reason.
-    pub(crate) fn start_sessions(&mut self, step: &mut StepContext<'_>, rebalance: Option<String>) {
+    pub(crate) fn start_sessions(&mut self, step: &mut OperationContext<'_>, rebalance: Option<String>) {
         let ids: Vec<String> = self.members.keys().cloned().collect();
         for id in &ids {
             self.renew_session(step, id);
@@ -113,7 +113,7 @@ impl ClassicGroup {
     }
 
     /// Tells members with a pending JoinGroup or SyncGroup to rejoin, because the group is becoming a consumer group.
-    pub(crate) fn tell_members_to_rejoin(&mut self, effects: &mut Effects<crate::Groups>) {
+    pub(crate) fn tell_members_to_rejoin(&mut self, effects: &mut Effects<crate::GroupShardState>) {
         for (id, member) in &mut self.members {
             if let Some(ticket) = member.awaiting_join.take() {
                 effects.reply(ticket, Ok(join_error(ErrorCode::RebalanceInProgress, id)));

@@ -3,9 +3,9 @@
 use super::errors::{join_error, sync_error};
 use super::member::{Member, copy_protocols};
 use super::rebalance::{complete_join, prepare_rebalance, prepare_rebalance_or_complete_join, try_complete_join};
-use super::{ClassicGroup, State, StepContext};
+use super::{ClassicGroup, OperationContext, State};
 use crate::group_id::GroupId;
-use crate::groups::{Group, Groups, Reply, RequestContext, consumer};
+use crate::groups::{Group, GroupShardState, Reply, RequestContext, consumer};
 use coordinator_core::{Effects, PendingRequestId};
 use protocol::messages::join_group_request::JoinGroupRequest;
 use protocol::messages::join_group_response::{JoinGroupResponse, JoinGroupResponseMember};
@@ -38,21 +38,21 @@ pub(super) struct ParsedJoinRequest<'a> {
 }
 
 impl ParsedJoinRequest<'_> {
-    fn reply(&self, step: &mut StepContext<'_>, reply: Reply) {
+    fn reply(&self, step: &mut OperationContext<'_>, reply: Reply) {
         step.effects.reply(self.cx.request_id, Ok(reply));
     }
 
-    fn reject(&self, step: &mut StepContext<'_>, code: ErrorCode, member_id: &str) {
+    fn reject(&self, step: &mut OperationContext<'_>, code: ErrorCode, member_id: &str) {
         self.reply(step, join_error(code, member_id));
     }
 }
 
 /// Handles a JoinGroup request. The response is sent immediately or when the join phase completes.
 pub(crate) fn join(
-    groups: &mut Groups,
+    groups: &mut GroupShardState,
     cx: RequestContext<'_>,
     request: &JoinGroupRequest<'_>,
-    effects: &mut Effects<Groups>,
+    effects: &mut Effects<GroupShardState>,
 ) {
     let timeout_ms = request.session_timeout_ms;
     let settings = &groups.settings;
@@ -113,7 +113,7 @@ pub(crate) fn join(
     join_group(group, &mut step, join);
 }
 
-fn join_group(group: &mut ClassicGroup, step: &mut StepContext<'_>, join: ParsedJoinRequest<'_>) {
+fn join_group(group: &mut ClassicGroup, step: &mut OperationContext<'_>, join: ParsedJoinRequest<'_>) {
     if !has_capacity_for(group, step, join.member_id) {
         let was_member = group.remove_member(join.member_id).is_some();
         join.reject(step, ErrorCode::GroupMaxSizeReached, "");
@@ -130,7 +130,7 @@ fn join_group(group: &mut ClassicGroup, step: &mut StepContext<'_>, join: Parsed
 
 /// Returns whether the group has capacity for the member. During the join phase, only members that have already
 /// rejoined are counted. If the group size limit was lowered, the members that rejoin last are therefore rejected.
-fn has_capacity_for(group: &ClassicGroup, step: &StepContext<'_>, member_id: &str) -> bool {
+fn has_capacity_for(group: &ClassicGroup, step: &OperationContext<'_>, member_id: &str) -> bool {
     let max_size = step.settings.classic_size_max;
     let member = group.members.get(member_id);
     match group.state {
@@ -142,7 +142,7 @@ fn has_capacity_for(group: &ClassicGroup, step: &StepContext<'_>, member_id: &st
     }
 }
 
-fn join_new(group: &mut ClassicGroup, step: &mut StepContext<'_>, join: ParsedJoinRequest<'_>) {
+fn join_new(group: &mut ClassicGroup, step: &mut OperationContext<'_>, join: ParsedJoinRequest<'_>) {
     let member_id = new_member_id(step.rng, join.instance_id.unwrap_or(join.cx.client_id));
     match join.instance_id {
         Some(instance) => match group.static_members.get(instance).cloned() {
@@ -173,12 +173,12 @@ fn new_member_id(rng: &mut SeededRng, prefix: &str) -> String {
     id
 }
 
-fn join_existing_member(group: &mut ClassicGroup, step: &mut StepContext<'_>, join: ParsedJoinRequest<'_>) {
+fn join_existing_member(group: &mut ClassicGroup, step: &mut OperationContext<'_>, join: ParsedJoinRequest<'_>) {
     let id = join.member_id;
     if group.pending_joins.contains_key(id) {
         if join.instance_id.is_some() {
-            // Pending member IDs are handed out with MEMBER_ID_REQUIRED, which static members never receive. A request
-            // with an instance ID therefore cannot own this pending ID.
+            // A request with an instance ID cannot own this pending member ID. Such IDs are issued only with
+            // MEMBER_ID_REQUIRED, which static members never receive.
             return join.reject(step, ErrorCode::UnknownMemberId, id);
         }
         let id = id.to_owned();
@@ -210,7 +210,7 @@ fn join_existing_member(group: &mut ClassicGroup, step: &mut StepContext<'_>, jo
     prepare_rebalance_or_complete_join(group, step, reason);
 }
 
-fn add_member(group: &mut ClassicGroup, step: &mut StepContext<'_>, join: ParsedJoinRequest<'_>, id: String) {
+fn add_member(group: &mut ClassicGroup, step: &mut OperationContext<'_>, join: ParsedJoinRequest<'_>, id: String) {
     let deadline = step.deadline_after_ms(NEW_MEMBER_JOIN_TIMEOUT_MS);
     let member = Member {
         instance_id: join.instance_id.map(str::to_owned),
@@ -240,14 +240,14 @@ fn add_member(group: &mut ClassicGroup, step: &mut StepContext<'_>, join: Parsed
     prepare_rebalance_or_complete_join(group, step, reason);
 }
 
-fn update_member(group: &mut ClassicGroup, step: &mut StepContext<'_>, join: &ParsedJoinRequest<'_>, id: &str) {
+fn update_member(group: &mut ClassicGroup, step: &mut OperationContext<'_>, join: &ParsedJoinRequest<'_>, id: &str) {
     if let Some(member) = group.members.get_mut(id) {
         group.supported.remove(member);
         member.protocols.clone_from(&join.protocols);
         group.supported.add(member);
         member.rebalance_timeout_ms = join.rebalance_timeout_ms;
         member.session_timeout_ms = join.session_timeout_ms;
-        // A client that resends the request has abandoned the earlier one.
+        // If the member already has a pending JoinGroup request, the client has abandoned it, so fail it.
         if let Some(older) = member.awaiting_join.replace(join.cx.request_id) {
             step.effects.reply(older, Ok(join_error(ErrorCode::RebalanceInProgress, id)));
         }
@@ -257,7 +257,7 @@ fn update_member(group: &mut ClassicGroup, step: &mut StepContext<'_>, join: &Pa
 /// Handles a static member that rejoins without a member ID: assigns a new ID and fences the previous one.
 fn replace_static_member(
     group: &mut ClassicGroup,
-    step: &mut StepContext<'_>,
+    step: &mut OperationContext<'_>,
     join: ParsedJoinRequest<'_>,
     old: &str,
     new: &str,
@@ -298,7 +298,7 @@ fn replace_static_member(
 /// rebalance. The group is persisted with the new member ID as its only change.
 fn respond_to_replaced_member(
     group: &mut ClassicGroup,
-    step: &mut StepContext<'_>,
+    step: &mut OperationContext<'_>,
     join: &ParsedJoinRequest<'_>,
     id: &str,
     was_leader: &str,
@@ -352,7 +352,7 @@ impl ClassicGroup {
     }
 
     /// Assigns a new ID to a static member and fences the pending requests of the old ID.
-    fn replace_member_id(&mut self, step: &mut StepContext<'_>, old: &str, new: &str) {
+    fn replace_member_id(&mut self, step: &mut OperationContext<'_>, old: &str, new: &str) {
         let Some(mut member) = self.members.remove(old) else { return };
         if let Some(ticket) = member.awaiting_join.take() {
             step.effects.reply(ticket, Ok(join_error(ErrorCode::FencedInstanceId, old)));
@@ -367,12 +367,12 @@ impl ClassicGroup {
             self.leader = Some(new.to_owned());
         }
         self.pending_syncs.remove(old);
-        step.history.rename_member(&step.id, old, new);
+        step.history.replace_member_id(&step.id, old, new);
         member.is_new = false;
         self.members.insert(new.to_owned(), member);
     }
 
-    pub(super) fn respond_to_join(&mut self, step: &mut StepContext<'_>, id: &str, reply: Reply) -> bool {
+    pub(super) fn respond_to_join(&mut self, step: &mut OperationContext<'_>, id: &str, reply: Reply) -> bool {
         let ticket = self.members.get_mut(id).and_then(|member| member.awaiting_join.take());
         ticket.is_some_and(|ticket: PendingRequestId| {
             step.effects.reply(ticket, Ok(reply));
@@ -382,6 +382,6 @@ impl ClassicGroup {
 }
 
 /// Completes the join phase when its timer expires.
-pub(super) fn end_wait(group: &mut ClassicGroup, step: &mut StepContext<'_>) {
+pub(super) fn end_wait(group: &mut ClassicGroup, step: &mut OperationContext<'_>) {
     complete_join(group, step);
 }

@@ -1,8 +1,8 @@
 //! Handles LeaveGroup.
 
 use super::rebalance::{rebalance_after_removal, remove_member};
-use super::{ClassicGroup, StepContext};
-use crate::groups::{Group, Groups, Reply, RequestContext, consumer};
+use super::{ClassicGroup, OperationContext};
+use crate::groups::{Group, GroupShardState, Reply, RequestContext, consumer};
 use coordinator_core::Effects;
 use protocol::messages::leave_group_request::{LeaveGroupRequest, MemberIdentity};
 use protocol::messages::leave_group_response::{LeaveGroupResponse, MemberResponse};
@@ -14,10 +14,10 @@ const BATCH_LEAVE_MIN_VERSION: i16 = 3;
 
 /// Handles a LeaveGroup request.
 pub(crate) fn leave(
-    groups: &mut Groups,
+    groups: &mut GroupShardState,
     cx: RequestContext<'_>,
     request: &LeaveGroupRequest<'_>,
-    effects: &mut Effects<Groups>,
+    effects: &mut Effects<GroupShardState>,
 ) {
     let id = groups.intern_group_id(&request.group_id);
     let single = [MemberIdentity { member_id: Cow::Borrowed(&*request.member_id), ..MemberIdentity::default() }];
@@ -36,7 +36,11 @@ pub(crate) fn leave(
     send_leave_response(cx, members, effects);
 }
 
-fn send_leave_response(cx: RequestContext<'_>, members: Vec<MemberResponse<'static>>, effects: &mut Effects<Groups>) {
+fn send_leave_response(
+    cx: RequestContext<'_>,
+    members: Vec<MemberResponse<'static>>,
+    effects: &mut Effects<GroupShardState>,
+) {
     let mut response = LeaveGroupResponse::default();
     if cx.version < BATCH_LEAVE_MIN_VERSION {
         response.error_code = members.first().map_or(0, |member| member.error_code);
@@ -57,7 +61,7 @@ fn member_response(member: &MemberIdentity<'_>, code: ErrorCode) -> MemberRespon
 
 fn leave_group(
     group: &mut ClassicGroup,
-    step: &mut StepContext<'_>,
+    step: &mut OperationContext<'_>,
     leaving: &[MemberIdentity<'_>],
 ) -> Vec<MemberResponse<'static>> {
     let mut responses = Vec::with_capacity(leaving.len());
@@ -74,7 +78,7 @@ fn leave_group(
 
 fn leave_member(
     group: &mut ClassicGroup,
-    step: &mut StepContext<'_>,
+    step: &mut OperationContext<'_>,
     member: &MemberIdentity<'_>,
     removed: &mut Vec<String>,
 ) -> ErrorCode {

@@ -4,7 +4,7 @@ use coordinator_core::PendingRequestId;
 use protocol::messages::group_metadata_value::MemberMetadata;
 use protocol::messages::join_group_request::JoinGroupRequestProtocol;
 use std::collections::{BTreeMap, BTreeSet};
-use types::Monotonic;
+use types::MonotonicTime;
 
 /// A member of a classic group.
 #[derive(Clone, Debug, PartialEq)]
@@ -30,8 +30,9 @@ pub struct Member {
     /// Whether the member is new: it has not received its first JoinGroup response yet, and therefore cannot send
     /// heartbeats.
     pub(super) is_new: bool,
-    /// When the session expires. `None` if the deadline passed while the member had a pending request.
-    pub(super) deadline: Option<Monotonic>,
+    /// When the session expires. `None` if the deadline passed while the member was waiting for a JoinGroup or
+    /// SyncGroup response, during which its session cannot expire.
+    pub(super) deadline: Option<MonotonicTime>,
 }
 
 impl Member {
@@ -71,7 +72,7 @@ impl Member {
 
     /// Returns whether a pending JoinGroup or SyncGroup request keeps the member's session alive without heartbeats.
     /// Always false for a new member, so that a new member's first JoinGroup request can time out.
-    pub(super) fn is_kept_alive(&self) -> bool {
+    pub(super) fn is_kept_alive_by_request(&self) -> bool {
         !self.is_new && (self.awaiting_join.is_some() || self.awaiting_sync.is_some())
     }
 }

@@ -2,7 +2,7 @@
 //! when the next generation begins.
 
 use super::errors::{join_error, sync_error};
-use super::{ClassicGroup, JoinWait, State, StepContext};
+use super::{ClassicGroup, JoinWait, OperationContext, State};
 use crate::groups::Reply;
 use crate::rebalance_history::PartitionOwners;
 use types::ErrorCode;
@@ -12,7 +12,11 @@ use types::ErrorCode;
 const MIN_JOIN_RECHECK_MS: i32 = 1_000;
 
 /// Starts a rebalance, or tries to complete the join phase if one is in progress.
-pub(super) fn prepare_rebalance_or_complete_join(group: &mut ClassicGroup, step: &mut StepContext<'_>, reason: String) {
+pub(super) fn prepare_rebalance_or_complete_join(
+    group: &mut ClassicGroup,
+    step: &mut OperationContext<'_>,
+    reason: String,
+) {
     if group.state == State::PreparingRebalance {
         step.record_event(reason);
         try_complete_join(group, step);
@@ -22,7 +26,7 @@ pub(super) fn prepare_rebalance_or_complete_join(group: &mut ClassicGroup, step:
 }
 
 /// Starts a rebalance.
-pub(super) fn prepare_rebalance(group: &mut ClassicGroup, step: &mut StepContext<'_>, reason: String) {
+pub(super) fn prepare_rebalance(group: &mut ClassicGroup, step: &mut OperationContext<'_>, reason: String) {
     step.record_event(reason);
     if group.state == State::CompletingRebalance {
         // Members waiting for this generation's assignment will not get one and must rejoin.
@@ -57,14 +61,14 @@ pub(super) fn prepare_rebalance(group: &mut ClassicGroup, step: &mut StepContext
     }
 }
 
-fn wait_for_joins(group: &mut ClassicGroup, step: &mut StepContext<'_>, ms: i32, wait: JoinWait) {
+fn wait_for_joins(group: &mut ClassicGroup, step: &mut OperationContext<'_>, ms: i32, wait: JoinWait) {
     let at = step.deadline_after_ms(ms);
     group.join_deadline = Some((at, wait));
     step.schedule_timer(at);
 }
 
 /// Completes the join phase if all members have joined. A previously empty group waits for the initial delay instead.
-pub(super) fn try_complete_join(group: &mut ClassicGroup, step: &mut StepContext<'_>) {
+pub(super) fn try_complete_join(group: &mut ClassicGroup, step: &mut OperationContext<'_>) {
     if group.state == State::PreparingRebalance && group.previous != State::Empty && group.has_all_joined() {
         complete_join(group, step);
     }
@@ -74,7 +78,7 @@ pub(super) fn try_complete_join(group: &mut ClassicGroup, step: &mut StepContext
 /// timeout (KIP-134).
 pub(super) fn try_complete_initial_delay(
     group: &mut ClassicGroup,
-    step: &mut StepContext<'_>,
+    step: &mut OperationContext<'_>,
     delay_ms: i32,
     remaining_ms: i32,
 ) {
@@ -90,7 +94,7 @@ pub(super) fn try_complete_initial_delay(
 
 /// Completes the join phase: removes dynamic members that did not rejoin, starts the next generation and responds to
 /// all pending joins.
-pub(super) fn complete_join(group: &mut ClassicGroup, step: &mut StepContext<'_>) {
+pub(super) fn complete_join(group: &mut ClassicGroup, step: &mut OperationContext<'_>) {
     group.join_deadline = None;
     group.new_member_added = false;
     let late: Vec<String> = group
@@ -129,7 +133,7 @@ pub(super) fn complete_join(group: &mut ClassicGroup, step: &mut StepContext<'_>
 
 /// Ensures that the group leader is a member that has rejoined, electing a new leader if necessary. Returns false if no
 /// member has rejoined.
-fn elect_leader(group: &mut ClassicGroup, step: &mut StepContext<'_>) -> bool {
+fn elect_leader(group: &mut ClassicGroup, step: &mut OperationContext<'_>) -> bool {
     let has_joined = |id: &str| group.members.get(id).is_some_and(|member| member.awaiting_join.is_some());
     if group.leader.as_deref().is_some_and(has_joined) {
         return true;
@@ -141,7 +145,7 @@ fn elect_leader(group: &mut ClassicGroup, step: &mut StepContext<'_>) -> bool {
     true
 }
 
-fn send_join_responses(group: &mut ClassicGroup, step: &mut StepContext<'_>) {
+fn send_join_responses(group: &mut ClassicGroup, step: &mut OperationContext<'_>) {
     let ids: Vec<String> = group.members.keys().cloned().collect();
     for id in ids {
         let members = if group.is_leader(&id) { group.members_for_leader() } else { Vec::new() };
@@ -159,14 +163,14 @@ fn send_join_responses(group: &mut ClassicGroup, step: &mut StepContext<'_>) {
 }
 
 /// Removes a member that left or timed out, and fails its pending requests with UNKNOWN_MEMBER_ID.
-pub(super) fn remove_member(group: &mut ClassicGroup, step: &mut StepContext<'_>, id: &str) {
+pub(super) fn remove_member(group: &mut ClassicGroup, step: &mut OperationContext<'_>, id: &str) {
     group.respond_to_join(step, id, join_error(ErrorCode::UnknownMemberId, ""));
     group.respond_to_sync(step, id, sync_error(ErrorCode::UnknownMemberId));
     group.remove_member(id);
 }
 
 /// Starts a rebalance after members were removed, or tries to complete the current join phase.
-pub(super) fn rebalance_after_removal(group: &mut ClassicGroup, step: &mut StepContext<'_>, reason: String) {
+pub(super) fn rebalance_after_removal(group: &mut ClassicGroup, step: &mut OperationContext<'_>, reason: String) {
     match group.state {
         State::Stable | State::CompletingRebalance => prepare_rebalance(group, step, reason),
         State::PreparingRebalance => {

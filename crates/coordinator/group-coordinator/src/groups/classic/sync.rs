@@ -2,9 +2,9 @@
 
 use super::errors::sync_error;
 use super::rebalance::prepare_rebalance;
-use super::{ClassicGroup, State, StepContext};
+use super::{ClassicGroup, OperationContext, State};
 use crate::error_from_code;
-use crate::groups::{Groups, Reply, RequestContext, consumer};
+use crate::groups::{GroupShardState, Reply, RequestContext, consumer};
 use crate::record::RECORD_BYTES_MAX;
 use coordinator_core::Effects;
 use protocol::messages::heartbeat_request::HeartbeatRequest;
@@ -17,10 +17,10 @@ use types::{ApiError, ErrorCode};
 
 /// Handles a SyncGroup request. The response is sent immediately or when the leader's assignment arrives.
 pub(crate) fn sync(
-    groups: &mut Groups,
+    groups: &mut GroupShardState,
     cx: RequestContext<'_>,
     request: &SyncGroupRequest<'_>,
-    effects: &mut Effects<Groups>,
+    effects: &mut Effects<GroupShardState>,
 ) {
     let Some((group, mut step)) = groups.classic_context(&request.group_id, cx.now, effects) else {
         return consumer::classic::sync(groups, cx, request, effects);
@@ -71,7 +71,7 @@ fn validate_sync_request(group: &ClassicGroup, request: &SyncGroupRequest<'_>) -
 
 /// Persists the leader's assignment and distributes it to all members. The responses are sent when the record is
 /// committed.
-fn apply_assignment(group: &mut ClassicGroup, step: &mut StepContext<'_>, request: &SyncGroupRequest<'_>) {
+fn apply_assignment(group: &mut ClassicGroup, step: &mut OperationContext<'_>, request: &SyncGroupRequest<'_>) {
     let mut assigned: BTreeMap<&str, &[u8]> =
         request.assignments.iter().map(|one| (&*one.member_id, &*one.assignment)).collect();
     for (id, member) in &mut group.members {
@@ -97,7 +97,7 @@ fn apply_assignment(group: &mut ClassicGroup, step: &mut StepContext<'_>, reques
 
 /// Rejects an assignment that is too large to persist. As in Kafka, waiting members get an error and the group
 /// rebalances.
-fn reject_assignment(group: &mut ClassicGroup, step: &mut StepContext<'_>) {
+fn reject_assignment(group: &mut ClassicGroup, step: &mut OperationContext<'_>) {
     let ids: Vec<String> = group.members.keys().cloned().collect();
     for id in ids {
         if group.respond_to_sync(step, &id, sync_error(ErrorCode::UnknownServerError)) {
@@ -110,10 +110,10 @@ fn reject_assignment(group: &mut ClassicGroup, step: &mut StepContext<'_>) {
 
 /// Handles a Heartbeat request.
 pub(crate) fn heartbeat(
-    groups: &mut Groups,
+    groups: &mut GroupShardState,
     cx: RequestContext<'_>,
     request: &HeartbeatRequest<'_>,
-    effects: &mut Effects<Groups>,
+    effects: &mut Effects<GroupShardState>,
 ) {
     let outcome = match groups.classic_context(&request.group_id, cx.now, effects) {
         Some((group, mut step)) => handle_heartbeat(group, &mut step, request),
@@ -126,7 +126,7 @@ pub(crate) fn heartbeat(
 
 fn handle_heartbeat(
     group: &mut ClassicGroup,
-    step: &mut StepContext<'_>,
+    step: &mut OperationContext<'_>,
     request: &HeartbeatRequest<'_>,
 ) -> Result<(), ApiError> {
     group.check_member(&request.member_id, request.group_instance_id.as_deref())?;
@@ -154,7 +154,7 @@ impl ClassicGroup {
         })
     }
 
-    pub(super) fn respond_to_sync(&mut self, step: &mut StepContext<'_>, id: &str, reply: Reply) -> bool {
+    pub(super) fn respond_to_sync(&mut self, step: &mut OperationContext<'_>, id: &str, reply: Reply) -> bool {
         let ticket = self.members.get_mut(id).and_then(|member| member.awaiting_sync.take());
         ticket.is_some_and(|ticket| {
             step.effects.reply(ticket, Ok(reply));
@@ -171,7 +171,7 @@ impl ClassicGroup {
     }
 
     /// Renews a member's session.
-    pub(super) fn renew_session(&mut self, step: &mut StepContext<'_>, id: &str) {
+    pub(super) fn renew_session(&mut self, step: &mut OperationContext<'_>, id: &str) {
         let Some(member) = self.members.get_mut(id) else { return };
         let at = step.deadline_after_ms(member.session_timeout_ms);
         // Extending a session deadline needs no new timer. When the timer for the old deadline fires, the group

@@ -3,7 +3,7 @@
 use super::State;
 use crate::testing::{Harness, TestJoin, join_request, to_error_code};
 use crate::{ClassicGroup, Group, Record, Settings};
-use coordinator_core::Now;
+use coordinator_core::CurrentTime;
 use types::ErrorCode;
 
 fn no_delay_settings() -> Settings {
@@ -11,7 +11,7 @@ fn no_delay_settings() -> Settings {
 }
 
 fn classic_group(world: &Harness) -> &ClassicGroup {
-    match world.shard.machine().group("g") {
+    match world.shard.state_machine().group("g") {
         Some(Group::Classic(group)) => group,
         other => panic!("expected a classic group, got {other:?}"),
     }
@@ -205,7 +205,7 @@ fn stale_generation_is_rejected_in_sync_and_commit() {
     );
     assert_eq!(world.commit_offset(&ids[0], generation, 0, 5), ErrorCode::None);
     assert_eq!(world.commit_offset(&ids[0], generation - 1, 0, 3), ErrorCode::IllegalGeneration);
-    assert_eq!(world.shard.machine().offsets().get("g", "t", 0).map(|known| known.offset), Some(5), "unchanged");
+    assert_eq!(world.shard.state_machine().offsets().get("g", "t", 0).map(|known| known.offset), Some(5), "unchanged");
 }
 
 #[test]
@@ -224,7 +224,7 @@ fn fenced_instance_cannot_commit_offsets() {
     };
     assert_eq!(commit(&mut world, &new.member_id, new.generation_id, 5), ErrorCode::None);
     assert_eq!(commit(&mut world, &old.member_id, old.generation_id, 3), ErrorCode::FencedInstanceId);
-    assert_eq!(world.shard.machine().offsets().get("g", "t", 0).map(|known| known.offset), Some(5), "unchanged");
+    assert_eq!(world.shard.state_machine().offsets().get("g", "t", 0).map(|known| known.offset), Some(5), "unchanged");
 }
 
 #[test]
@@ -249,7 +249,7 @@ fn leader_failure_during_sync_triggers_rebalance() {
 }
 
 #[test]
-fn offset_commit_is_allowed_while_preparing_rebalance_but_not_while_completing_it() {
+fn offset_commit_during_rebalance_is_allowed_only_in_join_phase() {
     let mut world = Harness::new(no_delay_settings());
     let (ids, generation) = create_stable_group(&mut world, 2);
     let first = world.join(&join_request(&ids[0]));
@@ -307,7 +307,7 @@ fn static_member_rejoins_without_rebalance() {
 }
 
 #[test]
-fn rejoining_static_leader_gets_old_leader_id_before_v9() {
+fn static_leader_rejoining_before_v9_is_treated_as_follower() {
     let mut world = Harness::new(no_delay_settings());
     let fixed = TestJoin { instance: Some("i1"), version: 8, ..join_request("") };
     let first = world.join(&fixed);
@@ -393,7 +393,7 @@ fn static_member_session_restarts_after_long_sync_wait() {
 /// Regression test: with a rebalance timeout of zero, the coordinator thread spun forever while it waited for a static
 /// member to rejoin.
 #[test]
-fn group_with_zero_rebalance_timeout_waits_for_static_member_session_to_expire() {
+fn zero_rebalance_timeout_does_not_cause_busy_loop() {
     let mut world = Harness::new(no_delay_settings());
     let joining = |instance| TestJoin { instance: Some(instance), rebalance_ms: 0, ..join_request("") };
     let leads = world.join(&joining("a"));
@@ -419,7 +419,8 @@ fn overdue_deadlines_are_processed_in_order() {
     let ticket = world.sync(&unresponsive, 1, &[(&unresponsive, b"all")]);
     assert_eq!(world.sync_response(ticket).0, ErrorCode::None);
     let (id, ticket) = world.join_new(&join_request(""));
-    let late = Now { monotonic: world.now.monotonic.plus_millis(70_000), wall: world.now.wall.plus_millis(70_000) };
+    let late =
+        CurrentTime { monotonic: world.now.monotonic.plus_millis(70_000), wall: world.now.wall.plus_millis(70_000) };
     world.now = late;
     world.shard.tick(late);
     world.commit_staged_batches();
@@ -530,7 +531,7 @@ fn full_group_rejects_new_members() {
 }
 
 #[test]
-fn rejoin_with_unchanged_protocols_triggers_rebalance_only_for_the_leader() {
+fn only_leader_triggers_rebalance_by_rejoining_with_same_protocols() {
     let mut world = Harness::new(no_delay_settings());
     let (ids, generation) = create_stable_group(&mut world, 2);
     let (leader, follower) = match classic_group(&world).is_leader(&ids[0]) {
@@ -584,8 +585,8 @@ fn rebalance_history_records_joins_and_leaves() {
     world.leave(&[(&ids[0], None)]);
     let events: Vec<String> = world
         .shard
-        .machine()
-        .history()
+        .state_machine()
+        .rebalance_history()
         .rebalances("g")
         .flat_map(|rebalance| rebalance.events.iter().map(|event| event.description.clone()))
         .collect();
@@ -622,7 +623,7 @@ fn rebalance_history_records_partition_moves() {
     assert!(first > generation);
     world.leave(&[(&ids[1], None)]);
     again(&mut world, &[&ids[0]], &[&[1, 2]]);
-    let history = world.shard.machine().history();
+    let history = world.shard.state_machine().rebalance_history();
     let moves = &history.rebalances("g").last().expect("a rebalance should be recorded").moves;
     let summaries: Vec<(i32, Option<&str>, Option<&str>)> =
         moves.iter().map(|one| (one.partition, one.from.as_deref(), one.to.as_deref())).collect();
@@ -643,12 +644,19 @@ fn rebalance_history_records_static_member_rejoin() {
     let join = world.join(&one);
     let new = world.join_response(join).member_id.to_string();
     assert_ne!(new, old);
-    let history = world.shard.machine().history();
+    let history = world.shard.state_machine().rebalance_history();
     let last = history.rebalances("g").last().expect("the rebalance should be recorded");
     assert_eq!((last.is_rebalance, last.generation, last.members), (false, generation, 1));
     assert!(last.events[0].description.contains(&format!("{old} is fenced")), "{last:?}");
     // The partition does not move; only its owner's member ID changes.
     world.leave(&[(&new, Some("i"))]);
-    let last = world.shard.machine().history().rebalances("g").last().cloned().expect("a rebalance should be recorded");
+    let last = world
+        .shard
+        .state_machine()
+        .rebalance_history()
+        .rebalances("g")
+        .last()
+        .cloned()
+        .expect("a rebalance should be recorded");
     assert_eq!(last.moves.iter().map(|one| one.from.as_deref()).collect::<Vec<_>>(), [Some(new.as_str())]);
 }

@@ -4,11 +4,12 @@ use super::join::end_wait;
 use super::rebalance::{
     prepare_rebalance, rebalance_after_removal, remove_member, try_complete_initial_delay, try_complete_join,
 };
-use super::{ClassicGroup, JoinWait, State, StepContext};
-use types::Monotonic;
+use super::{ClassicGroup, JoinWait, OperationContext, State};
+use types::MonotonicTime;
 
-/// Restarts session timers after the group is loaded. A group over its size limit rebalances to shrink.
-pub(crate) fn on_loaded(group: &mut ClassicGroup, step: &mut StepContext<'_>) {
+/// Restarts session timers after the group is loaded. If the group exceeds its size limit, starts a rebalance to shrink
+/// it.
+pub(crate) fn on_loaded(group: &mut ClassicGroup, step: &mut OperationContext<'_>) {
     let ids: Vec<String> = group.members.keys().cloned().collect();
     for id in &ids {
         group.renew_session(step, id);
@@ -24,7 +25,7 @@ pub(crate) fn on_loaded(group: &mut ClassicGroup, step: &mut StepContext<'_>) {
 }
 
 /// Processes expired deadlines and schedules the next timer.
-pub(crate) fn on_timer(group: &mut ClassicGroup, step: &mut StepContext<'_>) {
+pub(crate) fn on_timer(group: &mut ClassicGroup, step: &mut OperationContext<'_>) {
     let now = step.now.monotonic;
     // If the timer fires late, several deadlines may be due. Process them in chronological order. Otherwise, starting
     // the new generation would renew a session that expired before the join phase ended.
@@ -48,7 +49,7 @@ pub(crate) fn on_timer(group: &mut ClassicGroup, step: &mut StepContext<'_>) {
 }
 
 /// Removes members whose sync, join or session deadline is at or before `at`.
-fn expire_members(group: &mut ClassicGroup, step: &mut StepContext<'_>, at: Monotonic) {
+fn expire_members(group: &mut ClassicGroup, step: &mut OperationContext<'_>, at: MonotonicTime) {
     if group.sync_deadline.is_some_and(|until| until <= at) {
         group.sync_deadline = None;
         expire_syncs(group, step);
@@ -58,7 +59,7 @@ fn expire_members(group: &mut ClassicGroup, step: &mut StepContext<'_>, at: Mono
 }
 
 /// Removes members that joined but never sent SyncGroup.
-fn expire_syncs(group: &mut ClassicGroup, step: &mut StepContext<'_>) {
+fn expire_syncs(group: &mut ClassicGroup, step: &mut OperationContext<'_>) {
     let expired: Vec<String> = std::mem::take(&mut group.pending_syncs).into_iter().collect();
     if expired.is_empty() || !matches!(group.state, State::CompletingRebalance | State::Stable) {
         return;
@@ -73,7 +74,7 @@ fn expire_syncs(group: &mut ClassicGroup, step: &mut StepContext<'_>) {
     );
 }
 
-fn expire_pending_joins(group: &mut ClassicGroup, step: &mut StepContext<'_>, now: Monotonic) {
+fn expire_pending_joins(group: &mut ClassicGroup, step: &mut OperationContext<'_>, now: MonotonicTime) {
     let before = group.pending_joins.len();
     group.pending_joins.retain(|_, until| *until > now);
     if group.pending_joins.len() < before {
@@ -81,14 +82,14 @@ fn expire_pending_joins(group: &mut ClassicGroup, step: &mut StepContext<'_>, no
     }
 }
 
-fn expire_sessions(group: &mut ClassicGroup, step: &mut StepContext<'_>, now: Monotonic) {
+fn expire_sessions(group: &mut ClassicGroup, step: &mut OperationContext<'_>, now: MonotonicTime) {
     let mut expired = Vec::new();
     for (id, member) in &mut group.members {
         if member.deadline.is_some_and(|at| at <= now) {
             // Clear the deadline, because a member with a pending request does not expire. The member's session
             // restarts when the response is sent.
             member.deadline = None;
-            if !member.is_kept_alive() {
+            if !member.is_kept_alive_by_request() {
                 expired.push(id.clone());
             }
         }
@@ -106,7 +107,7 @@ fn expire_sessions(group: &mut ClassicGroup, step: &mut StepContext<'_>, now: Mo
 }
 
 impl ClassicGroup {
-    fn next_deadline(&self) -> Option<Monotonic> {
+    fn next_deadline(&self) -> Option<MonotonicTime> {
         let sessions = self.members.values().filter_map(|member| member.deadline);
         let pending = self.pending_joins.values().copied();
         let waits = self.join_deadline.map(|(at, _)| at).into_iter().chain(self.sync_deadline);

@@ -9,7 +9,7 @@ use super::{ConsumerGroup, Member, MemberState, convert, leave, target, validate
 use crate::assignor::TopicPartitions;
 use crate::group_id::GroupId;
 use crate::groups::classic::{CONSUMER_PROTOCOL_TYPE, join_error, sync_error};
-use crate::groups::{Group, Groups, Reply, RequestContext, classic};
+use crate::groups::{Group, GroupShardState, Reply, RequestContext, classic};
 use crate::membership::unknown_member;
 use crate::record::RECORD_BYTES_MAX;
 use crate::settings::MigrationPolicy;
@@ -30,11 +30,11 @@ use types::{ApiError, ErrorCode, Uuid};
 
 /// Handles a JoinGroup request for a non-empty consumer group.
 pub(crate) fn join(
-    groups: &mut Groups,
+    groups: &mut GroupShardState,
     id: &GroupId,
     cx: RequestContext<'_>,
     request: &JoinGroupRequest<'_>,
-    effects: &mut Effects<Groups>,
+    effects: &mut Effects<GroupShardState>,
 ) {
     let member_id = match &*request.member_id {
         "" => Uuid::random(&mut groups.rng).to_string(),
@@ -101,12 +101,12 @@ fn validate_join<'a>(
 }
 
 fn try_join(
-    groups: &mut Groups,
+    groups: &mut GroupShardState,
     id: &GroupId,
     cx: RequestContext<'_>,
     request: &JoinGroupRequest<'_>,
     member_id: &str,
-    effects: &mut Effects<Groups>,
+    effects: &mut Effects<GroupShardState>,
 ) -> Result<JoinGroupResponse<'static>, ApiError> {
     let Some(Group::Consumer(group, _)) = groups.groups.get(id) else {
         return Err(error_from_code(ErrorCode::InconsistentGroupProtocol));
@@ -138,8 +138,8 @@ fn try_join(
         // another member has not reached its target, because that member may still own partitions of the new member.
         let mut others = group.members().iter().filter(|(other, _)| *other != member_id);
         let is_rebalancing = others.any(|(_, other)| !other.is_reconciled_to(group.target_epoch()));
-        let reason =
-            (is_stale || is_rebalancing).then(|| format!("{member_id} replaced the last consumer protocol member"));
+        let reason = (is_stale || is_rebalancing)
+            .then(|| format!("{member_id} replaced the last member that used the consumer protocol"));
         leave::downgrade(groups, id, cx.now, &BTreeSet::new(), reason, effects)?;
     }
     Ok(JoinGroupResponse {
@@ -225,10 +225,10 @@ fn session_timeout_ms(member: &Member) -> i32 {
 
 /// Handles a SyncGroup request for a consumer group. Responds with the member's assignment at its current epoch.
 pub(crate) fn sync(
-    groups: &mut Groups,
+    groups: &mut GroupShardState,
     cx: RequestContext<'_>,
     request: &SyncGroupRequest<'_>,
-    effects: &mut Effects<Groups>,
+    effects: &mut Effects<GroupShardState>,
 ) {
     let synced = try_sync(groups, cx, request, effects);
     let reply = synced.map_or_else(|error| sync_error(error.code), Reply::Sync);
@@ -236,10 +236,10 @@ pub(crate) fn sync(
 }
 
 fn try_sync(
-    groups: &mut Groups,
+    groups: &mut GroupShardState,
     cx: RequestContext<'_>,
     request: &SyncGroupRequest<'_>,
-    effects: &mut Effects<Groups>,
+    effects: &mut Effects<GroupShardState>,
 ) -> Result<SyncGroupResponse<'static>, ApiError> {
     let Some((group, sessions, mut step)) = groups.consumer_context(&request.group_id, cx.now, effects) else {
         return Err(error_from_code(ErrorCode::UnknownMemberId));
@@ -260,8 +260,8 @@ fn try_sync(
     {
         return Err(error_from_code(ErrorCode::InconsistentGroupProtocol));
     }
-    // A member that is behind the target epoch must rejoin, unless it is revoking partitions. Such a member has just
-    // joined, and a later heartbeat tells it when to rejoin.
+    // A member that is behind the target epoch must rejoin. The exception is a member that is still revoking
+    // partitions: it has only just joined, and a later heartbeat response will tell it when to rejoin.
     if group.target_epoch() > member.epoch && member.state != MemberState::UnrevokedPartitions {
         sessions.set_join_deadline(&mut step, member_id, member.rebalance_timeout_ms);
         return Err(error_from_code(ErrorCode::RebalanceInProgress));
@@ -291,10 +291,10 @@ fn try_sync(
 /// rejoin because there is a new target assignment, because it must revoke partitions, or because the partitions it is
 /// waiting for were released.
 pub(crate) fn heartbeat(
-    groups: &mut Groups,
+    groups: &mut GroupShardState,
     cx: RequestContext<'_>,
     request: &HeartbeatRequest<'_>,
-    effects: &mut Effects<Groups>,
+    effects: &mut Effects<GroupShardState>,
 ) -> Result<(), ApiError> {
     let Some((group, sessions, mut step)) = groups.consumer_context(&request.group_id, cx.now, effects) else {
         return Err(error_from_code(ErrorCode::UnknownMemberId));
@@ -318,7 +318,7 @@ pub(crate) fn heartbeat(
     Ok(())
 }
 
-/// Returns whether another member still owns part of this member's target.
+/// Returns whether another member still owns a partition in this member's target assignment.
 fn has_unreleased_partitions(group: &ConsumerGroup, id: &str, member: &Member) -> bool {
     group.target_assignment(id).into_iter().flatten().any(|(topic, partitions)| {
         let has = |partition: &i32| member.assigned.get(topic).is_some_and(|indexes| indexes.contains_key(partition));
@@ -328,11 +328,11 @@ fn has_unreleased_partitions(group: &ConsumerGroup, id: &str, member: &Member) -
 
 /// Removes the members listed in a LeaveGroup request, whichever protocol they use. Returns an error code for each.
 pub(crate) fn leave(
-    groups: &mut Groups,
+    groups: &mut GroupShardState,
     id: &GroupId,
     cx: RequestContext<'_>,
     leaving: &[MemberIdentity<'_>],
-    effects: &mut Effects<Groups>,
+    effects: &mut Effects<GroupShardState>,
 ) -> Vec<ErrorCode> {
     let Some(Group::Consumer(group, _)) = groups.groups.get(id) else {
         return vec![ErrorCode::UnknownMemberId; leaving.len()];

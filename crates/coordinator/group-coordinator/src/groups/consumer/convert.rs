@@ -2,7 +2,7 @@
 //! and a consumer group can be downgraded again. `group.consumer.migration.policy` controls which directions are
 //! allowed.
 
-use super::{ConsumerGroup, Member, MemberState, OwnedPartitions, TopicHashes, records};
+use super::{ConsumerGroup, Member, MemberState, OwnedPartitions, TopicHashCache, records};
 use crate::assignor::TopicPartitions;
 use crate::groups::classic;
 use crate::groups::classic::ClassicGroup;
@@ -26,7 +26,7 @@ pub(super) fn build_upgraded_group(
     group: &ClassicGroup,
     settings: &Settings,
     image: &MetadataImage,
-    hashes: &mut TopicHashes,
+    hashes: &mut TopicHashCache,
 ) -> Result<ConsumerGroup, ApiError> {
     let reject = |reason: &str| {
         let reason = format!("Cannot upgrade classic group {id} to consumer group because {reason}.");
@@ -143,9 +143,8 @@ pub(super) enum DepartingMembers<'a> {
     Replaced(&'a str),
 }
 
-/// Returns whether the consumer group is downgraded to a classic group when the members in `going` depart. A downgrade
-/// requires that all remaining members use the classic protocol. `DepartingMembers::Replaced` identifies a static
-/// member that is being replaced by a classic-protocol member.
+/// Returns whether the consumer group is downgraded to a classic group when the given members leave or are replaced. A
+/// downgrade requires that all remaining members use the classic protocol.
 pub(super) fn is_downgrade(group: &ConsumerGroup, going: DepartingMembers<'_>, settings: &Settings) -> bool {
     let (others_are_classic, staying) = match going {
         DepartingMembers::Removed(ids) => {
@@ -173,7 +172,7 @@ pub(super) fn build_downgraded_group(
     group: &ConsumerGroup,
     leaving: &BTreeSet<String>,
     image: &MetadataImage,
-    now: coordinator_core::Now,
+    now: coordinator_core::CurrentTime,
 ) -> Result<ClassicGroup, ApiError> {
     let reject = |reason: &dyn std::fmt::Display| {
         ApiError::new(ErrorCode::GroupIdNotFound, format!("Cannot downgrade the classic group {id}: {reason}."))

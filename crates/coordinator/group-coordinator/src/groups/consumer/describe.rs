@@ -1,10 +1,10 @@
 //! Handles ConsumerGroupDescribe (KIP-848, KIP-1099).
 
 use super::{ConsumerGroup, Member, OwnedPartitions, target};
-use crate::groups::{Group, Groups, Reply, RequestContext};
+use crate::groups::{Group, GroupShardState, Reply, RequestContext};
 use coordinator_core::Effects;
 use metadata::MetadataImage;
-use protocol::extension::REBALANCE_HISTORY_TAG;
+use protocol::custom_tagged_fields::REBALANCE_HISTORY_TAG;
 use protocol::messages::consumer_group_describe_response as m;
 use protocol::wire::UnknownTags;
 use std::borrow::Cow;
@@ -15,7 +15,7 @@ use types::{ErrorCode, Uuid};
 const MEMBER_TYPE_CLASSIC: i8 = 0;
 const MEMBER_TYPE_CONSUMER: i8 = 1;
 
-impl Groups {
+impl GroupShardState {
     /// Handles this shard's part of a ConsumerGroupDescribe request. `with_history` adds each group's recent rebalances
     /// in a Thalweg-specific tagged field. A group listed more than once is described only once, to bound the response
     /// size.
@@ -24,7 +24,7 @@ impl Groups {
         cx: RequestContext<'_>,
         ids: &[&str],
         with_history: bool,
-        effects: &mut Effects<Groups>,
+        effects: &mut Effects<GroupShardState>,
     ) {
         let mut seen = BTreeSet::new();
         let ids = ids.iter().filter(|id| !self.groups.contains_key(**id) || seen.insert(**id));
@@ -35,7 +35,7 @@ impl Groups {
                     described.assignor_name = owned_cow(target::assignor_name(group, &self.settings.consumer));
                     if with_history {
                         described.unknown_tags =
-                            UnknownTags::single(REBALANCE_HISTORY_TAG, self.history.rebalances_json(id));
+                            UnknownTags::single(REBALANCE_HISTORY_TAG, self.rebalance_history.rebalances_json(id));
                     }
                     return described;
                 }

@@ -1,38 +1,38 @@
 //! In-memory member timers. A member is fenced if its session expires or it does not revoke partitions in time.
 
-use super::{ConsumerGroup, MemberState, StepContext, leave, regex};
+use super::{ConsumerGroup, MemberState, OperationContext, leave, regex};
 use crate::group_id::GroupId;
-use crate::groups::Groups;
-use coordinator_core::{Effects, Now};
+use crate::groups::GroupShardState;
+use coordinator_core::{CurrentTime, Effects};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
-use types::Monotonic;
+use types::MonotonicTime;
 
 /// The deadlines of one member.
 #[derive(Clone, Copy, Debug, Default)]
-struct Session {
+struct MemberDeadlines {
     /// Deadline for the next heartbeat.
-    session_deadline: Option<Monotonic>,
+    session_deadline: Option<MonotonicTime>,
     /// Deadline for revoking partitions, and the member epoch to which it applies.
-    revocation_deadline: Option<(Monotonic, i32)>,
+    revocation_deadline: Option<(MonotonicTime, i32)>,
     /// Deadline for a classic-protocol member to rejoin.
-    join: Option<Monotonic>,
+    join: Option<MonotonicTime>,
     /// Deadline for a classic-protocol member that has joined to send SyncGroup.
-    sync: Option<Monotonic>,
+    sync: Option<MonotonicTime>,
 }
 
 /// A consumer group's state that is not persisted in records.
 #[derive(Debug, Default)]
 pub struct ConsumerRuntimeState {
-    members: BTreeMap<String, Session>,
+    members: BTreeMap<String, MemberDeadlines>,
     /// Whether the group's metadata hash (KIP-1101) is up to date, meaning that no subscribed topic has changed since
     /// the hash was computed.
     pub(super) is_hash_current: bool,
     /// Whether regular expressions need to be resolved.
     pub(super) needs_regex_resolution: bool,
-    /// Restricts the topics that the group's regex subscriptions can match. Only topics that the sender of the latest
-    /// heartbeat is authorized to describe can match. `None` allows all topics.
+    /// Restricts the group's regex subscriptions to topics that the sender of the latest heartbeat is authorized to
+    /// describe. `None` allows all topics.
     pub(super) topic_filter: Option<TopicAuthorizer>,
 }
 
@@ -52,7 +52,7 @@ impl ConsumerRuntimeState {
     }
 
     /// Renews a member's session.
-    pub(super) fn renew_session(&mut self, step: &mut StepContext<'_>, id: &str, timeout_ms: i32) {
+    pub(super) fn renew_session(&mut self, step: &mut OperationContext<'_>, id: &str, timeout_ms: i32) {
         let at = step.deadline_in_ms(timeout_ms);
         let session = match self.members.get_mut(id) {
             Some(session) => session,
@@ -68,7 +68,12 @@ impl ConsumerRuntimeState {
 
     /// Sets the revocation deadline from a (timeout in ms, member epoch) pair, or clears it for `None`. The deadline
     /// applies only while the member stays at that epoch.
-    pub(super) fn set_revoke_deadline(&mut self, step: &mut StepContext<'_>, id: &str, within: Option<(i32, i32)>) {
+    pub(super) fn set_revoke_deadline(
+        &mut self,
+        step: &mut OperationContext<'_>,
+        id: &str,
+        within: Option<(i32, i32)>,
+    ) {
         let session = self.members.entry(id.to_owned()).or_default();
         session.revocation_deadline = within.map(|(ms, epoch)| (step.deadline_in_ms(ms), epoch));
         if let Some((at, _)) = session.revocation_deadline {
@@ -77,7 +82,7 @@ impl ConsumerRuntimeState {
     }
 
     /// Gives a classic-protocol member `within_ms` to rejoin. An existing deadline is kept.
-    pub(super) fn set_join_deadline(&mut self, step: &mut StepContext<'_>, id: &str, within_ms: i32) {
+    pub(super) fn set_join_deadline(&mut self, step: &mut OperationContext<'_>, id: &str, within_ms: i32) {
         let session = self.members.entry(id.to_owned()).or_default();
         if session.join.is_none() {
             let at = step.deadline_in_ms(within_ms);
@@ -87,7 +92,7 @@ impl ConsumerRuntimeState {
     }
 
     /// Records that a classic-protocol member has joined, and starts its SyncGroup deadline.
-    pub(super) fn mark_joined(&mut self, step: &mut StepContext<'_>, id: &str, session_ms: i32, within_ms: i32) {
+    pub(super) fn mark_joined(&mut self, step: &mut OperationContext<'_>, id: &str, session_ms: i32, within_ms: i32) {
         self.renew_session(step, id, session_ms);
         let at = step.deadline_in_ms(within_ms);
         if let Some(session) = self.members.get_mut(id) {
@@ -97,7 +102,7 @@ impl ConsumerRuntimeState {
     }
 
     /// Records that a classic-protocol member has received its assignment.
-    pub(super) fn mark_synced(&mut self, step: &mut StepContext<'_>, id: &str, session_ms: i32) {
+    pub(super) fn mark_synced(&mut self, step: &mut OperationContext<'_>, id: &str, session_ms: i32) {
         self.renew_session(step, id, session_ms);
         if let Some(session) = self.members.get_mut(id) {
             session.sync = None;
@@ -109,12 +114,12 @@ impl ConsumerRuntimeState {
     }
 
     /// Marks the subscribed topics' metadata as possibly changed.
-    pub(crate) fn invalidate_hash(&mut self) {
+    pub(crate) fn invalidate_metadata_hash(&mut self) {
         self.is_hash_current = false;
     }
 
     /// Returns the members whose session has expired, and those that missed a rebalance deadline.
-    fn expired_members(&self, group: &ConsumerGroup, now: Monotonic) -> (BTreeSet<String>, BTreeSet<String>) {
+    fn expired_members(&self, group: &ConsumerGroup, now: MonotonicTime) -> (BTreeSet<String>, BTreeSet<String>) {
         let (mut timed_out, mut late) = (BTreeSet::new(), BTreeSet::new());
         for (id, session) in &self.members {
             let Some(member) = group.members().get(id) else { continue };
@@ -129,9 +134,9 @@ impl ConsumerRuntimeState {
         (timed_out, late)
     }
 
-    fn next_deadline(&self) -> Option<Monotonic> {
+    fn next_deadline(&self) -> Option<MonotonicTime> {
         let all = self.members.values();
-        let deadlines = |session: &Session| {
+        let deadlines = |session: &MemberDeadlines| {
             [session.session_deadline, session.revocation_deadline.map(|(at, _)| at), session.join, session.sync]
         };
         all.flat_map(deadlines).flatten().min()
@@ -139,7 +144,7 @@ impl ConsumerRuntimeState {
 }
 
 /// Restarts member timers after the group is loaded.
-pub(crate) fn on_loaded(group: &ConsumerGroup, sessions: &mut ConsumerRuntimeState, step: &mut StepContext<'_>) {
+pub(crate) fn on_loaded(group: &ConsumerGroup, sessions: &mut ConsumerRuntimeState, step: &mut OperationContext<'_>) {
     let timeout_ms = step.session_timeout_ms();
     for (id, member) in group.members() {
         sessions.renew_session(step, id, timeout_ms);
@@ -153,7 +158,12 @@ pub(crate) fn on_loaded(group: &ConsumerGroup, sessions: &mut ConsumerRuntimeSta
 }
 
 /// Processes expired deadlines and schedules the next timer.
-pub(crate) fn on_timer(groups: &mut Groups, id: &GroupId, now: Now, effects: &mut Effects<Groups>) {
+pub(crate) fn on_timer(
+    groups: &mut GroupShardState,
+    id: &GroupId,
+    now: CurrentTime,
+    effects: &mut Effects<GroupShardState>,
+) {
     let Some((group, sessions, mut step)) = groups.consumer_context(id, now, effects) else { return };
     if std::mem::take(&mut sessions.needs_regex_resolution) {
         regex::resolve_all(group, sessions, &mut step);

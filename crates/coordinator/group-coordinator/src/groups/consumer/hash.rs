@@ -15,9 +15,9 @@ const MAX_CACHED_HASHES: usize = 100_000;
 /// group's topics. As in Kafka, a change to a broker's rack does not affect a topic's hash until the topic itself
 /// changes.
 #[derive(Debug, Default)]
-pub(crate) struct TopicHashes(BTreeMap<Box<str>, u64>);
+pub(crate) struct TopicHashCache(BTreeMap<Box<str>, u64>);
 
-impl TopicHashes {
+impl TopicHashCache {
     /// Invalidates the hash of a topic that was created, changed or deleted.
     pub(crate) fn invalidate(&mut self, topic: &str) {
         self.0.remove(topic);

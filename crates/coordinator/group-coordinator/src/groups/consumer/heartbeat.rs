@@ -4,14 +4,14 @@
 use super::reconcile::Reconciliation;
 use super::validate::{self, ValidatedHeartbeat};
 use super::{
-    ConsumerGroup, ConsumerRuntimeState, LEAVE_EPOCH, Member, MemberState, STATIC_LEAVE_EPOCH, StepContext, convert,
-    leave, records, regex, target,
+    ConsumerGroup, ConsumerRuntimeState, LEAVE_EPOCH, Member, MemberState, OperationContext, STATIC_LEAVE_EPOCH,
+    convert, leave, records, regex, target,
 };
 use crate::assignor::TopicPartitions;
 use crate::group_id::GroupId;
-use crate::groups::{Group, Groups, Reply, RequestContext};
+use crate::groups::{Group, GroupShardState, Reply, RequestContext};
 use crate::{ClassicGroup, Record};
-use coordinator_core::{Effects, Now};
+use coordinator_core::{CurrentTime, Effects};
 use protocol::messages::consumer_group_heartbeat_request::ConsumerGroupHeartbeatRequest;
 use protocol::messages::consumer_group_heartbeat_response::{
     Assignment, ConsumerGroupHeartbeatResponse, TopicPartitions as ToldPartitions,
@@ -22,10 +22,10 @@ use types::{ApiError, ErrorCode, Uuid};
 
 /// Handles a ConsumerGroupHeartbeat request.
 pub(crate) fn heartbeat(
-    groups: &mut Groups,
+    groups: &mut GroupShardState,
     cx: RequestContext<'_>,
     request: &ConsumerGroupHeartbeatRequest<'_>,
-    effects: &mut Effects<Groups>,
+    effects: &mut Effects<GroupShardState>,
 ) {
     let result =
         validate::validate_request_fields(request, cx.version, &groups.settings.consumer).and_then(|()| match request
@@ -46,7 +46,7 @@ enum PreviousGroup {
     Classic(Box<ConsumerGroup>),
 }
 
-fn previous_group(groups: &mut Groups, id: &str, is_joining: bool) -> Result<PreviousGroup, ApiError> {
+fn previous_group(groups: &mut GroupShardState, id: &str, is_joining: bool) -> Result<PreviousGroup, ApiError> {
     let not_found = |reason: String| Err(ApiError::new(ErrorCode::GroupIdNotFound, reason));
     match groups.groups.get(id) {
         Some(Group::Classic(group)) if is_joining && group.is_empty() => Ok(PreviousGroup::EmptyClassic),
@@ -62,10 +62,10 @@ fn previous_group(groups: &mut Groups, id: &str, is_joining: bool) -> Result<Pre
 }
 
 fn handle_heartbeat(
-    groups: &mut Groups,
+    groups: &mut GroupShardState,
     cx: RequestContext<'_>,
     request: &ConsumerGroupHeartbeatRequest<'_>,
-    effects: &mut Effects<Groups>,
+    effects: &mut Effects<GroupShardState>,
 ) -> Result<ConsumerGroupHeartbeatResponse<'static>, ApiError> {
     let (id, size_max) = (&*request.group_id, groups.settings.consumer.size_max);
     let member_id = match &*request.member_id {
@@ -94,7 +94,13 @@ fn handle_heartbeat(
 }
 
 /// Creates the consumer group, replacing any previous group with this ID.
-fn create_group(groups: &mut Groups, id: &GroupId, now: Now, before: PreviousGroup, effects: &mut Effects<Groups>) {
+fn create_group(
+    groups: &mut GroupShardState,
+    id: &GroupId,
+    now: CurrentTime,
+    before: PreviousGroup,
+    effects: &mut Effects<GroupShardState>,
+) {
     let (group, creation) = match before {
         PreviousGroup::Absent | PreviousGroup::EmptyClassic => (ConsumerGroup::default(), Vec::new()),
         PreviousGroup::Classic(upgraded) => {
@@ -126,7 +132,7 @@ fn create_group(groups: &mut Groups, id: &GroupId, now: Now, before: PreviousGro
 fn apply_heartbeat(
     group: &mut ConsumerGroup,
     sessions: &mut ConsumerRuntimeState,
-    step: &mut StepContext<'_>,
+    step: &mut OperationContext<'_>,
     cx: RequestContext<'_>,
     request: &ConsumerGroupHeartbeatRequest<'_>,
     id: &str,
@@ -151,12 +157,12 @@ fn apply_heartbeat(
         member_id: Some(Cow::Owned(id.to_owned())),
         member_epoch: member.epoch,
         heartbeat_interval_ms: step.heartbeat_interval_ms(),
-        assignment: send_assignment.then(|| assignment_of(member)),
+        assignment: send_assignment.then(|| to_response_assignment(member)),
         ..ConsumerGroupHeartbeatResponse::default()
     })
 }
 
-fn assignment_of(member: &Member) -> Assignment {
+fn to_response_assignment(member: &Member) -> Assignment {
     let topics = member.assigned.iter().map(|(topic, partitions)| ToldPartitions {
         topic_id: *topic,
         partitions: partitions.keys().copied().collect(),
@@ -169,7 +175,7 @@ fn assignment_of(member: &Member) -> Assignment {
 pub(super) fn replace_static_member(
     group: &mut ConsumerGroup,
     sessions: &mut ConsumerRuntimeState,
-    step: &mut StepContext<'_>,
+    step: &mut OperationContext<'_>,
     old: &str,
     new: &str,
 ) {
@@ -178,11 +184,11 @@ pub(super) fn replace_static_member(
     let had = group.target_assignments.get(old).cloned().unwrap_or_default();
     let instance = member.instance_id.as_deref().unwrap_or_default();
     step.record_rebalance_event(format!("static member {instance} rejoined as {new}; {old} is fenced"));
-    step.rebalance_history.rename_member(&step.id, old, new);
+    step.rebalance_history.replace_member_id(&step.id, old, new);
     let group_id = GroupId::clone(&step.id);
     let records: [Record; 6] = [
         records::current_assignment_tombstone(&group_id, old),
-        records::target_tombstone(&group_id, old),
+        records::target_assignment_tombstone(&group_id, old),
         records::member_tombstone(&group_id, old),
         records::member_record(&group_id, new, &member),
         records::target_record(&group_id, new, &had),
@@ -254,7 +260,7 @@ fn updated_member(
 pub(super) fn update_subscription(
     group: &mut ConsumerGroup,
     sessions: &mut ConsumerRuntimeState,
-    step: &mut StepContext<'_>,
+    step: &mut OperationContext<'_>,
     id: &str,
     updated: Option<Member>,
 ) -> bool {
@@ -267,14 +273,14 @@ pub(super) fn update_subscription(
         record_member_event(step, id, known.as_ref(), &updated);
         let record = records::member_record(&step.id, id, &updated);
         step.apply_and_append(group, record);
-        let follows = regex::update_regex(group, step, old.regex(), updated.regex());
-        is_new_regex = follows == regex::RegexUpdate::Unresolved;
+        let follows = regex::update_regex(group, step, old.subscribed_regex(), updated.subscribed_regex());
+        is_new_regex = follows == regex::RegexUpdate::NeedsResolution;
         let has_other_names = old.topics != updated.topics;
         has_changed = has_other_names || follows != regex::RegexUpdate::Unchanged;
         must_assign = has_other_names
             || follows == regex::RegexUpdate::Resolved
-            // A classic-protocol member has no regex whose resolution would bump the epoch later. If it replaces a
-            // member that had a regex, bump the epoch now.
+            // If a classic-protocol member replaces a member that had a regex subscription, bump the epoch now. The new
+            // member has no regex, so no later regex resolution would bump it.
             || (updated.classic.is_some() && follows != regex::RegexUpdate::Unchanged)
             || target::assignor_name(group, &step.config.settings.consumer) != assignor;
     }
@@ -286,11 +292,11 @@ pub(super) fn update_subscription(
 }
 
 /// Records a join or a member's change in the rebalance history.
-fn record_member_event(step: &mut StepContext<'_>, id: &str, known: Option<&Member>, updated: &Member) {
+fn record_member_event(step: &mut OperationContext<'_>, id: &str, known: Option<&Member>, updated: &Member) {
     let instance = updated.instance_id.as_deref().map(|instance| format!(" (instance {instance})")).unwrap_or_default();
     match known {
         None => step.record_rebalance_event(format!("{id}{instance} joined as a new member")),
-        Some(known) if known.topics != updated.topics || known.regex() != updated.regex() => {
+        Some(known) if known.topics != updated.topics || known.subscribed_regex() != updated.subscribed_regex() => {
             step.record_rebalance_event(format!("{id}{instance} changed its subscription"));
         }
         Some(known) if known.assignor != updated.assignor => {
@@ -309,7 +315,7 @@ fn record_member_event(step: &mut StepContext<'_>, id: &str, known: Option<&Memb
 pub(super) fn reconcile(
     group: &mut ConsumerGroup,
     sessions: &mut ConsumerRuntimeState,
-    step: &mut StepContext<'_>,
+    step: &mut OperationContext<'_>,
     id: &str,
     has_subscription_changed: bool,
     owned: Option<&TopicPartitions>,
@@ -328,7 +334,7 @@ pub(super) fn reconcile(
         has_subscription_changed,
         owned,
     };
-    let next = next.step(member)?;
+    let next = next.reconcile_once(member)?;
     if next == *member {
         return Ok(false);
     }

@@ -3,11 +3,12 @@ use crate::membership::unknown_member;
 
 use super::validate::check_static_member;
 use super::{
-    ConsumerGroup, ConsumerRuntimeState, Member, OwnedPartitions, STATIC_LEAVE_EPOCH, StepContext, convert, records,
+    ConsumerGroup, ConsumerRuntimeState, Member, OperationContext, OwnedPartitions, STATIC_LEAVE_EPOCH, convert,
+    records,
 };
 use crate::group_id::GroupId;
-use crate::groups::{Group, Groups, RequestContext};
-use coordinator_core::{Effects, Now};
+use crate::groups::{Group, GroupShardState, RequestContext};
+use coordinator_core::{CurrentTime, Effects};
 use protocol::messages::consumer_group_heartbeat_request::ConsumerGroupHeartbeatRequest;
 use protocol::messages::consumer_group_heartbeat_response::ConsumerGroupHeartbeatResponse;
 use std::borrow::Cow;
@@ -17,10 +18,10 @@ use types::{ApiError, ErrorCode};
 
 /// Handles a heartbeat with a leave epoch.
 pub(super) fn handle_leave_heartbeat(
-    groups: &mut Groups,
+    groups: &mut GroupShardState,
     cx: RequestContext<'_>,
     request: &ConsumerGroupHeartbeatRequest<'_>,
-    effects: &mut Effects<Groups>,
+    effects: &mut Effects<GroupShardState>,
 ) -> Result<ConsumerGroupHeartbeatResponse<'static>, ApiError> {
     let id = groups.intern_group_id(&request.group_id);
     let not_found = |reason: String| Err(ApiError::new(ErrorCode::GroupIdNotFound, reason));
@@ -52,10 +53,10 @@ pub(super) fn handle_leave_heartbeat(
     })
 }
 
-/// Handles a static member that leaves temporarily. The member's partitions stay reserved until its session expires.
-/// From now on, offset commits with the old member ID are fenced. The assignment epoch of each partition is reset to 0,
-/// so the returning member counts as having owned the partitions since epoch 0.
-fn leave_temporarily(group: &mut ConsumerGroup, step: &mut StepContext<'_>, id: &str) {
+/// Handles a static member that leaves temporarily. Its partitions stay reserved until its session expires, and offset
+/// commits with its old member ID are fenced. Each partition's assignment epoch is reset to 0, so that the member, once
+/// it returns, is treated as having always owned these partitions.
+fn leave_temporarily(group: &mut ConsumerGroup, step: &mut OperationContext<'_>, id: &str) {
     let member = group.members[id].clone();
     let since_0 = |owned: &OwnedPartitions| {
         let topics = owned
@@ -80,12 +81,12 @@ fn leave_temporarily(group: &mut ConsumerGroup, step: &mut StepContext<'_>, id: 
 /// Removes members, releases their partitions and bumps the group epoch. If only classic-protocol members remain, the
 /// group is downgraded.
 pub(super) fn remove_members(
-    groups: &mut Groups,
+    groups: &mut GroupShardState,
     id: &GroupId,
-    now: Now,
+    now: CurrentTime,
     leaving: &BTreeSet<String>,
     reason: String,
-    effects: &mut Effects<Groups>,
+    effects: &mut Effects<GroupShardState>,
 ) {
     let settings = Arc::clone(&groups.settings);
     let Some((group, _, mut step)) = groups.consumer_context(id, now, effects) else { return };
@@ -99,7 +100,7 @@ pub(super) fn remove_members(
             Ok(()) => return,
             // The downgrade failed because a member's subscription cannot be parsed. The group stays a consumer group,
             // and the departing members are still removed.
-            Err(error) => groups.history.record_event(id, now, error.to_string()),
+            Err(error) => groups.rebalance_history.record_event(id, now, error.to_string()),
         }
     }
     let Some((group, sessions, mut step)) = groups.consumer_context(id, now, effects) else { return };
@@ -113,12 +114,12 @@ pub(super) fn remove_members(
 ///
 /// Fails without changing anything if the members' metadata cannot be parsed or does not fit in one record.
 pub(super) fn downgrade(
-    groups: &mut Groups,
+    groups: &mut GroupShardState,
     id: &GroupId,
-    now: Now,
+    now: CurrentTime,
     leaving: &BTreeSet<String>,
     rebalance: Option<String>,
-    effects: &mut Effects<Groups>,
+    effects: &mut Effects<GroupShardState>,
 ) -> Result<(), ApiError> {
     let Some(Group::Consumer(group, _)) = groups.groups.get(id) else { return Ok(()) };
     let classic = convert::build_downgraded_group(id, group, leaving, &groups.image, now)?;
@@ -134,17 +135,17 @@ pub(super) fn downgrade(
 fn fence_members(
     group: &mut ConsumerGroup,
     sessions: &mut ConsumerRuntimeState,
-    step: &mut StepContext<'_>,
+    step: &mut OperationContext<'_>,
     leaving: &BTreeSet<String>,
 ) {
     let mut regexes = BTreeSet::new();
     for id in leaving {
         let Some(member) = group.members.get(id) else { continue };
-        regexes.extend(member.regex().map(str::to_owned));
+        regexes.extend(member.subscribed_regex().map(str::to_owned));
         let group_id = GroupId::clone(&step.id);
         for record in [
             records::current_assignment_tombstone(&group_id, id),
-            records::target_tombstone(&group_id, id),
+            records::target_assignment_tombstone(&group_id, id),
             records::member_tombstone(&group_id, id),
         ] {
             step.apply_and_append(group, record);

@@ -102,7 +102,7 @@ impl Default for Member {
 impl Member {
     /// Returns the subscribed regular expression, if any.
     #[must_use]
-    pub fn regex(&self) -> Option<&str> {
+    pub fn subscribed_regex(&self) -> Option<&str> {
         self.topic_regex.as_deref().filter(|regex| !regex.is_empty())
     }
 

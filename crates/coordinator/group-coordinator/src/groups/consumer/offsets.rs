@@ -12,7 +12,8 @@ const MEMBER_EPOCH_MIN_VERSION: i16 = 9;
 pub(crate) enum CommitCheck<'a> {
     /// All partitions may be committed.
     AllPartitions,
-    /// The commit has an older member epoch. The member may still commit partitions that it has owned since that epoch.
+    /// The commit's epoch is older than the member's current epoch. The member may commit offsets only for partitions
+    /// that it has owned since the commit's epoch.
     OwnedSinceEpoch { member: &'a Member, epoch: i32 },
 }
 

@@ -41,7 +41,7 @@ impl Reconciliation<'_> {
     /// # Errors
     ///
     /// Returns FENCED_MEMBER_EPOCH if the member's state was written by a newer version. The member must then rejoin.
-    pub(super) fn step(&self, member: &Member) -> Result<Member, ApiError> {
+    pub(super) fn reconcile_once(&self, member: &Member) -> Result<Member, ApiError> {
         match member.state {
             MemberState::Stable if member.epoch != self.target_epoch => {
                 Ok(self.advance_to_target(member, member.epoch))

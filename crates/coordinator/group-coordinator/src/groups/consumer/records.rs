@@ -3,7 +3,7 @@
 use super::{ConsumerGroup, ConsumerRuntimeState, Member, ResolvedRegex};
 use crate::assignor::TopicPartitions;
 use crate::groups::Group;
-use crate::groups::step::ReplayableGroup;
+use crate::groups::operation_context::ReplayableGroup;
 use crate::record::{Record, keys};
 use protocol::messages as m;
 use std::borrow::Cow;
@@ -34,7 +34,7 @@ pub(super) fn epoch_record(group: &str, epoch: i32, metadata_hash: i64) -> Recor
     Record::Consumer(epoch_key(group), Some(value))
 }
 
-pub(super) fn epoch_tombstone(group: &str) -> Record {
+pub(super) fn group_epoch_tombstone(group: &str) -> Record {
     Record::Consumer(epoch_key(group), None)
 }
 
@@ -68,7 +68,7 @@ pub(super) fn target_record(group: &str, member: &str, target: &TopicPartitions)
     Record::ConsumerTargetMember(target_key(group, member), Some(value))
 }
 
-pub(super) fn target_tombstone(group: &str, member: &str) -> Record {
+pub(super) fn target_assignment_tombstone(group: &str, member: &str) -> Record {
     Record::ConsumerTargetMember(target_key(group, member), None)
 }
 
@@ -146,8 +146,8 @@ impl ReplayableGroup for ConsumerGroup {
                 });
                 self.set_regex(&key.regular_expression, resolved);
             }
-            // The caller handles the tombstone that deletes the whole group. Any other record that gets here belongs to
-            // another group type.
+            // Ignore all other records. They either belong to another group type or are the tombstone for the whole
+            // group, which the caller handles.
             _ => {}
         }
     }

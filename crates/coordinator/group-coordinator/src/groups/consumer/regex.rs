@@ -5,8 +5,8 @@
 
 mod re2;
 
-use super::{ConsumerGroup, ConsumerRuntimeState, StepContext, TopicAuthorizer, records};
-use coordinator_core::Now;
+use super::{ConsumerGroup, ConsumerRuntimeState, OperationContext, TopicAuthorizer, records};
+use coordinator_core::CurrentTime;
 use metadata::MetadataImage;
 use regex::{Regex, RegexBuilder};
 use std::collections::BTreeSet;
@@ -36,7 +36,7 @@ pub(super) enum RegexUpdate {
     Unchanged,
     /// No other member subscribes to the member's new regex, so it has not been matched against the topics yet. It will
     /// be resolved soon.
-    Unresolved,
+    NeedsResolution,
     /// Another member subscribes to the new regex, but it is not resolved yet.
     ResolutionPending,
     /// The topics that the member now subscribes to are already known, so no regex needs resolving. They may differ
@@ -85,7 +85,7 @@ pub fn compile_anchored(regex: &str) -> Result<Regex, String> {
 /// subscribers left.
 pub(super) fn update_regex(
     group: &mut ConsumerGroup,
-    step: &mut StepContext<'_>,
+    step: &mut OperationContext<'_>,
     old: Option<&str>,
     new: Option<&str>,
 ) -> RegexUpdate {
@@ -99,7 +99,7 @@ pub(super) fn update_regex(
         step.apply_and_append(group, record);
     }
     match new {
-        Some(new) if group.regex_subscriber_count(new) == 1 => RegexUpdate::Unresolved,
+        Some(new) if group.regex_subscriber_count(new) == 1 => RegexUpdate::NeedsResolution,
         Some(new) if group.resolved_regexes.contains_key(new) => RegexUpdate::Resolved,
         Some(_) => RegexUpdate::ResolutionPending,
         None => RegexUpdate::Resolved,
@@ -113,7 +113,7 @@ pub(super) fn update_regex(
 pub(super) fn schedule_refresh(
     group: &ConsumerGroup,
     sessions: &mut ConsumerRuntimeState,
-    step: &mut StepContext<'_>,
+    step: &mut OperationContext<'_>,
     is_new: bool,
 ) {
     if group.regex_subscribers.is_empty() || sessions.needs_regex_resolution {
@@ -137,7 +137,11 @@ pub(super) fn schedule_refresh(
 }
 
 /// Resolves all regexes of the group, and bumps the group epoch if the matching topics or their metadata changed.
-pub(super) fn resolve_all(group: &mut ConsumerGroup, sessions: &mut ConsumerRuntimeState, step: &mut StepContext<'_>) {
+pub(super) fn resolve_all(
+    group: &mut ConsumerGroup,
+    sessions: &mut ConsumerRuntimeState,
+    step: &mut OperationContext<'_>,
+) {
     let regexes: Vec<String> = group.regex_subscribers.keys().cloned().collect();
     let mut others = Vec::new();
     for regex in &regexes {
@@ -175,11 +179,11 @@ pub(super) fn resolve_all(group: &mut ConsumerGroup, sessions: &mut ConsumerRunt
     sessions.is_hash_current = true;
 }
 
-fn empty_resolution(image: &MetadataImage, now: Now) -> ResolvedRegex {
+fn empty_resolution(image: &MetadataImage, now: CurrentTime) -> ResolvedRegex {
     ResolvedRegex { topics: BTreeSet::new(), version: image.provenance().offset.0, timestamp: now.wall.0 }
 }
 
-fn resolve(regex: &str, image: &MetadataImage, now: Now) -> Result<ResolvedRegex, ApiError> {
+fn resolve(regex: &str, image: &MetadataImage, now: CurrentTime) -> Result<ResolvedRegex, ApiError> {
     let compiled = compile(regex)?;
     let topics = image.topics().names().filter(|name| compiled.is_match(name)).map(str::to_owned).collect();
     Ok(ResolvedRegex { topics, ..empty_resolution(image, now) })

@@ -1,6 +1,6 @@
 //! Computes a consumer group's target assignment.
 
-use super::{ConsumerGroup, StepContext, records};
+use super::{ConsumerGroup, OperationContext, records};
 use crate::assignor::{AssignorKind, GroupSpec, MemberSpec, TopicPartitions};
 use crate::settings::ConsumerSettings;
 use metadata::MetadataImage;
@@ -15,7 +15,10 @@ use types::{ApiError, ErrorCode, Uuid};
 /// # Errors
 ///
 /// Returns UNKNOWN_SERVER_ERROR if the assignor fails.
-pub(super) fn update_target_assignment(group: &mut ConsumerGroup, step: &mut StepContext<'_>) -> Result<(), ApiError> {
+pub(super) fn update_target_assignment(
+    group: &mut ConsumerGroup,
+    step: &mut OperationContext<'_>,
+) -> Result<(), ApiError> {
     if group.target_epoch >= group.epoch || !is_time(group, step) {
         return Ok(());
     }
@@ -31,9 +34,9 @@ pub(super) fn update_target_assignment(group: &mut ConsumerGroup, step: &mut Ste
     Ok(())
 }
 
-/// Returns whether the assignment interval has elapsed since the target assignment was computed. Always true if the
-/// target has no timestamp, as in a group that was just empty.
-fn is_time(group: &ConsumerGroup, step: &StepContext<'_>) -> bool {
+/// Returns whether the assignment interval has elapsed since the target assignment was computed. Always returns `true`
+/// if the target has no timestamp, which is the case after the group has been empty.
+fn is_time(group: &ConsumerGroup, step: &OperationContext<'_>) -> bool {
     let interval_ms = i64::from(step.assignment_interval_ms());
     group.target_timestamp == 0 || step.age_ms(group.target_timestamp) >= interval_ms
 }
@@ -61,7 +64,7 @@ fn assign(
     // Most members have the same subscription, so resolve each distinct one to topic IDs only once.
     let mut topics: BTreeMap<(&BTreeSet<String>, Option<&str>), BTreeSet<Uuid>> = BTreeMap::new();
     for member in group.members.values() {
-        topics.entry((&member.topics, member.regex())).or_insert_with(|| group.topic_ids_of(member, image));
+        topics.entry((&member.topics, member.subscribed_regex())).or_insert_with(|| group.topic_ids_of(member, image));
     }
     let all: BTreeSet<Uuid> = topics.values().flatten().copied().collect();
     let count = |id: Uuid| i32::try_from(image.topics().by_id(id)?.partition_count()).ok();
@@ -70,7 +73,7 @@ fn assign(
     let members = group.members.iter().map(|(id, member)| {
         let spec = MemberSpec {
             instance_id: member.instance_id.as_deref(),
-            topics: &topics[&(&member.topics, member.regex())],
+            topics: &topics[&(&member.topics, member.subscribed_regex())],
             assigned: group.target_assignments.get(id).unwrap_or(&nothing),
         };
         (id.as_str(), spec)

@@ -25,7 +25,7 @@ pub(super) fn unescape(text: &str) -> String {
 }
 
 /// Builds an image with the given (name, partition count) topics, with IDs counting from 1.
-pub(crate) fn image(topics: &[(&str, i32)]) -> MetadataImage {
+pub(crate) fn image_with_topics(topics: &[(&str, i32)]) -> MetadataImage {
     let mut image = MetadataImage::default();
     for ((name, partitions), id) in topics.iter().zip(1_u128..) {
         let replicas: Vec<Vec<i32>> = (0..*partitions).map(|_| vec![1]).collect();

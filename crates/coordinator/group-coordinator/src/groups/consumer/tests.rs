@@ -1,6 +1,6 @@
 //! Tests of the consumer protocol's state transitions, responses and log records.
 
-use super::test_support::{add_topic, image};
+use super::test_support::{add_topic, image_with_topics};
 use super::{ConsumerGroup, LEAVE_EPOCH, MemberState, STATIC_LEAVE_EPOCH, State};
 use crate::settings::{BoundedConfig, ConsumerSettings};
 use crate::testing::{Harness, TestHeartbeat, join_heartbeat, plain_heartbeat};
@@ -22,18 +22,18 @@ fn no_delay_settings() -> Settings {
 
 /// Creates a coordinator with topic `t` (six partitions) and topic `u` (two).
 fn new_harness(settings: Settings) -> Harness {
-    Harness::with_image(settings, image(&[("t", 6), ("u", 2)]))
+    Harness::with_image(settings, image_with_topics(&[("t", 6), ("u", 2)]))
 }
 
-fn group(world: &Harness) -> &ConsumerGroup {
-    match world.shard.machine().group("g") {
+fn consumer_group(world: &Harness) -> &ConsumerGroup {
+    match world.shard.state_machine().group("g") {
         Some(Group::Consumer(group, _)) => group,
         other => panic!("expected a consumer group, got {other:?}"),
     }
 }
 
 fn member_state(world: &Harness, member: &str) -> MemberState {
-    group(world).members()[member].state
+    consumer_group(world).members()[member].state
 }
 
 /// Returns the partitions of `t` in a response, or `None` if it has no assignment.
@@ -136,7 +136,7 @@ fn setup_two_members(world: &mut Harness) -> i32 {
     assert_eq!(moved.member_epoch, 3);
     let got = heartbeat_ok(world, &plain_heartbeat("b", 3));
     assert_eq!(assigned_partitions(&got).map(|got| got.len()), Some(3));
-    assert_eq!(group(world).state(), State::Stable);
+    assert_eq!(consumer_group(world).state(), State::Stable);
     3
 }
 
@@ -148,7 +148,7 @@ fn first_member_gets_all_partitions_in_one_heartbeat() {
     assert_eq!(assigned_partitions(&joined), Some(vec![0, 1, 2, 3, 4, 5]));
     assert_eq!(joined.heartbeat_interval_ms, 5_000);
     assert_eq!(record_types_since(&world, 0), "member epoch its-target target current");
-    assert_eq!(group(&world).state(), State::Stable);
+    assert_eq!(consumer_group(&world).state(), State::Stable);
     let again = heartbeat_ok(&mut world, &plain_heartbeat("a", 2));
     assert_eq!(
         (again.member_epoch, assigned_partitions(&again)),
@@ -177,7 +177,7 @@ fn partitions_move_only_after_revocation() {
         (member_state(&world, "a"), member_state(&world, "b")),
         (MemberState::Stable, MemberState::UnreleasedPartitions)
     );
-    assert_eq!(group(&world).state(), State::Reconciling);
+    assert_eq!(consumer_group(&world).state(), State::Reconciling);
     let a = heartbeat_ok(&mut world, &plain_heartbeat("a", 2));
     let retained = assigned_partitions(&a).expect("the response should list the partitions to keep");
     assert_eq!(
@@ -203,7 +203,7 @@ fn partitions_move_only_after_revocation() {
         .expect("the partitions should be released");
     assert_eq!(got.len(), 3);
     assert!(retained.iter().all(|partition| !got.contains(partition)));
-    assert_eq!(group(&world).state(), State::Stable);
+    assert_eq!(consumer_group(&world).state(), State::Stable);
 }
 
 #[test]
@@ -214,17 +214,17 @@ fn partitions_are_reassigned_when_their_member_leaves() {
     let left = heartbeat_ok(&mut world, &plain_heartbeat("b", LEAVE_EPOCH));
     assert_eq!((left.member_epoch, left.member_id.as_deref()), (LEAVE_EPOCH, Some("b")));
     assert_eq!(record_types_since(&world, mark), "-current -its-target -member epoch");
-    assert_eq!(group(&world).state(), State::Assigning);
+    assert_eq!(consumer_group(&world).state(), State::Assigning);
     let all = heartbeat_ok(&mut world, &plain_heartbeat("a", epoch));
     assert_eq!((all.member_epoch, assigned_partitions(&all)), (epoch + 1, Some(vec![0, 1, 2, 3, 4, 5])));
     assert_eq!(error_code_of(world.consumer_heartbeat(&plain_heartbeat("b", epoch))), ErrorCode::UnknownMemberId);
     heartbeat_ok(&mut world, &plain_heartbeat("a", LEAVE_EPOCH));
-    assert_eq!(group(&world).state(), State::Empty);
+    assert_eq!(consumer_group(&world).state(), State::Empty);
     assert!(
         record_types_since(&world, mark).ends_with("-current -its-target -member epoch target"),
         "the empty group's target should be written"
     );
-    assert_eq!((group(&world).epoch(), group(&world).target_epoch()), (epoch + 2, epoch + 2));
+    assert_eq!((consumer_group(&world).epoch(), consumer_group(&world).target_epoch()), (epoch + 2, epoch + 2));
 }
 
 #[test]
@@ -234,7 +234,7 @@ fn member_is_removed_after_session_timeout() {
     world.advance_ms(44_000);
     heartbeat_ok(&mut world, &plain_heartbeat("a", epoch));
     world.advance_ms(1_000);
-    assert_eq!(group(&world).members().keys().collect::<Vec<_>>(), ["a"]);
+    assert_eq!(consumer_group(&world).members().keys().collect::<Vec<_>>(), ["a"]);
     assert_eq!(error_code_of(world.consumer_heartbeat(&plain_heartbeat("b", epoch))), ErrorCode::UnknownMemberId);
     assert_eq!(
         assigned_partitions(&heartbeat_ok(&mut world, &plain_heartbeat("a", epoch))).map(|all| all.len()),
@@ -255,7 +255,7 @@ fn member_that_does_not_revoke_in_time_is_fenced() {
     }
     world.advance_ms(1_000);
     assert_eq!(
-        group(&world).members().keys().collect::<Vec<_>>(),
+        consumer_group(&world).members().keys().collect::<Vec<_>>(),
         ["b"],
         "heartbeats should not extend the revocation deadline"
     );
@@ -272,7 +272,7 @@ fn member_that_revokes_partitions_in_time_stays_in_group() {
     world.advance_ms(9_999);
     heartbeat_ok(&mut world, &TestHeartbeat { owned: owned_partitions(&retained), ..plain_heartbeat("a", 2) });
     world.advance_ms(20_000);
-    assert_eq!(group(&world).members().len(), 2);
+    assert_eq!(consumer_group(&world).members().len(), 2);
 }
 
 #[test]
@@ -286,7 +286,7 @@ fn wrong_member_epoch_is_fenced() {
         ErrorCode::FencedMemberEpoch,
         "the previous epoch should be fenced if no owned partitions are reported"
     );
-    let retained: Vec<i32> = group(&world).members()["a"].assigned[&TOPIC_T].keys().copied().collect();
+    let retained: Vec<i32> = consumer_group(&world).members()["a"].assigned[&TOPIC_T].keys().copied().collect();
     let lost_response = TestHeartbeat { owned: owned_partitions(&retained), ..plain_heartbeat("a", epoch - 1) };
     assert_eq!(
         heartbeat_ok(&mut world, &lost_response).member_epoch,
@@ -309,10 +309,14 @@ fn wrong_member_epoch_is_fenced() {
 fn offset_commits_and_fetches_with_wrong_epoch_are_rejected() {
     let mut world = new_harness(no_delay_settings());
     let epoch = setup_two_members(&mut world);
-    let of_a =
-        *group(&world).members()["a"].assigned[&TOPIC_T].keys().next().expect("the member should own partitions");
-    let of_b =
-        *group(&world).members()["b"].assigned[&TOPIC_T].keys().next().expect("the member should own partitions");
+    let of_a = *consumer_group(&world).members()["a"].assigned[&TOPIC_T]
+        .keys()
+        .next()
+        .expect("the member should own partitions");
+    let of_b = *consumer_group(&world).members()["b"].assigned[&TOPIC_T]
+        .keys()
+        .next()
+        .expect("the member should own partitions");
     assert_eq!(world.commit_offset("a", epoch, of_a, 5), ErrorCode::None);
     assert_eq!(
         world.commit_offset("a", epoch, of_b, 5),
@@ -334,8 +338,9 @@ fn offset_commits_and_fetches_with_wrong_epoch_are_rejected() {
         ErrorCode::UnknownMemberId,
         "a non-member should not commit while the group has members"
     );
-    let offset =
-        |world: &Harness, partition| world.shard.machine().offsets().get("g", "t", partition).map(|known| known.offset);
+    let offset = |world: &Harness, partition| {
+        world.shard.state_machine().offsets().get("g", "t", partition).map(|known| known.offset)
+    };
     assert_eq!((offset(&world, of_a), offset(&world, of_b)), (Some(7), Some(5)));
     assert_eq!(world.fetch_offsets(Some("a"), epoch), ErrorCode::None);
     assert_eq!(world.fetch_offsets(Some("a"), epoch - 1), ErrorCode::StaleMemberEpoch);
@@ -344,7 +349,7 @@ fn offset_commits_and_fetches_with_wrong_epoch_are_rejected() {
 }
 
 #[test]
-fn member_can_commit_offsets_for_partition_until_it_has_revoked_it() {
+fn member_can_commit_offsets_for_partition_pending_revocation() {
     let mut world = new_harness(no_delay_settings());
     heartbeat_ok(&mut world, &join_heartbeat("a"));
     heartbeat_ok(&mut world, &join_heartbeat("b"));
@@ -398,7 +403,7 @@ fn static_member_regains_assignment_after_temporary_leave() {
         ErrorCode::FencedInstanceId
     );
     assert_eq!(error_code_of(world.consumer_heartbeat(&plain_heartbeat("a", b))), ErrorCode::UnknownMemberId);
-    assert_eq!(group(&world).epoch(), b, "there should be no rebalance");
+    assert_eq!(consumer_group(&world).epoch(), b, "there should be no rebalance");
     assert_eq!(world.commit_offset("a2", b, retained[0], 6), ErrorCode::None);
 }
 
@@ -408,9 +413,9 @@ fn absent_static_member_is_removed_after_session_timeout() {
     heartbeat_ok(&mut world, &TestHeartbeat { instance: Some("i"), ..join_heartbeat("a") });
     heartbeat_ok(&mut world, &TestHeartbeat { instance: Some("i"), ..plain_heartbeat("a", STATIC_LEAVE_EPOCH) });
     world.advance_ms(44_999);
-    assert_eq!(group(&world).members().len(), 1);
+    assert_eq!(consumer_group(&world).members().len(), 1);
     world.advance_ms(1);
-    assert!(group(&world).is_empty());
+    assert!(consumer_group(&world).is_empty());
 }
 
 #[test]
@@ -423,7 +428,7 @@ fn instance_id_belongs_to_one_member() {
     assert_eq!(error_code_of(world.consumer_heartbeat(&unknown)), ErrorCode::UnknownMemberId);
     let for_good = TestHeartbeat { instance: Some("i"), ..plain_heartbeat("a", LEAVE_EPOCH) };
     heartbeat_ok(&mut world, &for_good);
-    assert!(group(&world).is_empty());
+    assert!(consumer_group(&world).is_empty());
     heartbeat_ok(&mut world, &TestHeartbeat { instance: Some("i"), ..join_heartbeat("b") });
 }
 
@@ -470,8 +475,8 @@ fn partitions_of_deleted_topic_are_revoked() {
         &mut world,
         &TestHeartbeat { owned: Some(vec![(Uuid(2), vec![0, 1])]), ..plain_heartbeat("a", 2) },
     );
-    assert_eq!((done.member_epoch, group(&world).state()), (3, State::Stable));
-    assert_eq!(world.shard.machine().offsets().get("g", "t", 0), None);
+    assert_eq!((done.member_epoch, consumer_group(&world).state()), (3, State::Stable));
+    assert_eq!(world.shard.state_machine().offsets().get("g", "t", 0), None);
 }
 
 #[test]
@@ -493,7 +498,7 @@ fn subscription_change_revokes_old_partitions() {
         &mut world,
         &TestHeartbeat { topics: Some(vec![]), owned: Some(vec![]), ..plain_heartbeat("a", 3) },
     );
-    assert_eq!((none.member_epoch, group(&world).state()), (4, State::Stable));
+    assert_eq!((none.member_epoch, consumer_group(&world).state()), (4, State::Stable));
 }
 
 #[test]
@@ -533,9 +538,9 @@ fn members_select_the_server_assignor() {
     let error = other.expect_err("an unknown assignor should be rejected");
     assert_eq!(error.code, ErrorCode::UnsupportedAssignor);
     assert_eq!(error.message, "ServerAssignor mine is not supported. Supported assignors: uniform, range.");
-    let epoch = group(&world).epoch();
+    let epoch = consumer_group(&world).epoch();
     heartbeat_ok(&mut world, &TestHeartbeat { assignor: Some("uniform"), ..plain_heartbeat("a", 2) });
-    assert_eq!(group(&world).epoch(), epoch + 1, "changing the assignor should bump the epoch");
+    assert_eq!(consumer_group(&world).epoch(), epoch + 1, "changing the assignor should bump the epoch");
 }
 
 #[test]
@@ -544,13 +549,13 @@ fn target_assignment_is_computed_at_most_once_per_assignment_interval() {
     heartbeat_ok(&mut world, &join_heartbeat("a"));
     world.advance_ms(500);
     let b = heartbeat_ok(&mut world, &join_heartbeat("b"));
-    assert_eq!((b.member_epoch, group(&world).epoch(), group(&world).target_epoch()), (2, 3, 2));
-    assert_eq!(group(&world).state(), State::Assigning);
+    assert_eq!((b.member_epoch, consumer_group(&world).epoch(), consumer_group(&world).target_epoch()), (2, 3, 2));
+    assert_eq!(consumer_group(&world).state(), State::Assigning);
     heartbeat_ok(&mut world, &plain_heartbeat("a", 2));
-    assert_eq!(group(&world).target_epoch(), 2);
+    assert_eq!(consumer_group(&world).target_epoch(), 2);
     world.advance_ms(500);
     heartbeat_ok(&mut world, &plain_heartbeat("a", 2));
-    assert_eq!(group(&world).target_epoch(), 3);
+    assert_eq!(consumer_group(&world).target_epoch(), 3);
     // When a member joins an empty group, the assignment is computed without waiting for the assignment interval.
     heartbeat_ok(&mut world, &plain_heartbeat("a", LEAVE_EPOCH));
     heartbeat_ok(&mut world, &plain_heartbeat("b", LEAVE_EPOCH));
@@ -599,7 +604,7 @@ fn invalid_heartbeats_are_rejected_without_side_effects() {
         assert_eq!(error_of(&mut world, heartbeat.clone()), ErrorCode::InvalidRequest, "{heartbeat:?}");
     }
     assert_eq!(error_of(&mut world, plain_heartbeat("a", LEAVE_EPOCH)), ErrorCode::GroupIdNotFound);
-    assert!(world.log.is_empty() && world.shard.machine().group("g").is_none());
+    assert!(world.log.is_empty() && world.shard.state_machine().group("g").is_none());
     let response = heartbeat_ok(&mut world, &TestHeartbeat { version: 0, ..join_heartbeat("") });
     assert_eq!(
         response.member_id.map(|id| id.len()),
@@ -615,17 +620,17 @@ fn group_survives_coordinator_failover() {
     heartbeat_ok(&mut world, &join_heartbeat("b"));
     let retained = assigned_partitions(&heartbeat_ok(&mut world, &plain_heartbeat("a", 2)))
         .expect("the response should list the partitions to keep");
-    let before = group(&world).clone();
+    let before = consumer_group(&world).clone();
     world.reload();
-    assert_eq!(group(&world), &before, "reloading during a reconciliation should restore the same state");
+    assert_eq!(consumer_group(&world), &before, "reloading during a reconciliation should restore the same state");
     let moved =
         heartbeat_ok(&mut world, &TestHeartbeat { owned: owned_partitions(&retained), ..plain_heartbeat("a", 2) });
     assert_eq!(moved.member_epoch, 3);
     assert_eq!(assigned_partitions(&heartbeat_ok(&mut world, &plain_heartbeat("b", 3))).map(|got| got.len()), Some(3));
     world.advance_ms(44_999);
-    assert_eq!(group(&world).members().len(), 2, "sessions should start when the group is loaded");
+    assert_eq!(consumer_group(&world).members().len(), 2, "sessions should start when the group is loaded");
     world.advance_ms(1);
-    assert!(group(&world).is_empty());
+    assert!(consumer_group(&world).is_empty());
 }
 
 #[test]
@@ -636,7 +641,7 @@ fn rebalance_timeout_is_enforced_after_reload() {
     heartbeat_ok(&mut world, &plain_heartbeat("a", 2));
     world.reload();
     world.advance_ms(10_000);
-    assert_eq!(group(&world).members().keys().collect::<Vec<_>>(), ["b"]);
+    assert_eq!(consumer_group(&world).members().keys().collect::<Vec<_>>(), ["b"]);
 }
 
 #[test]
@@ -646,16 +651,16 @@ fn records_in_unexpected_order_can_be_loaded() {
     heartbeat_ok(&mut world, &plain_heartbeat("b", LEAVE_EPOCH));
     let log = world.log.clone();
     let mut tombstones: Vec<Record> = log.iter().filter(|record| record.is_tombstone()).cloned().collect();
-    tombstones.push(super::records::epoch_tombstone("g"));
+    tombstones.push(super::records::group_epoch_tombstone("g"));
     tombstones.push(crate::ClassicGroup::tombstone("g"));
     // Build a log in an unusual order. It has tombstones whose records were already compacted away, offsets that
     // precede their group's records, and duplicate records.
     world.log = tombstones.iter().cloned().chain(log.clone()).chain(log).collect();
     world.reload();
-    assert_eq!(group(&world).members().keys().collect::<Vec<_>>(), ["a"]);
+    assert_eq!(consumer_group(&world).members().keys().collect::<Vec<_>>(), ["a"]);
     world.log.extend(tombstones);
     world.reload();
-    assert!(world.shard.machine().group("g").is_none());
+    assert!(world.shard.state_machine().group("g").is_none());
 }
 
 #[test]
@@ -668,9 +673,9 @@ fn group_and_its_offsets_can_be_deleted_only_when_group_is_empty() {
     let mark = world.log.len();
     assert_eq!(world.delete("g"), ErrorCode::None);
     assert_eq!(record_types_since(&world, mark), "-offset -target -partitions -epoch");
-    assert!(world.shard.machine().group("g").is_none());
+    assert!(world.shard.state_machine().group("g").is_none());
     world.reload();
-    assert!(world.shard.machine().group("g").is_none());
+    assert!(world.shard.state_machine().group("g").is_none());
 }
 
 #[test]
@@ -689,7 +694,7 @@ fn offsets_expire_only_after_group_is_empty() {
     world.shard.run_operation(|groups, effects| groups.expire_offsets(world.now, effects));
     world.commit_staged_batches();
     assert!(
-        world.shard.machine().offsets().get("g", "t", 0).is_some(),
+        world.shard.state_machine().offsets().get("g", "t", 0).is_some(),
         "the offset should be kept while a subscribes to the topic"
     );
     heartbeat_ok(&mut world, &plain_heartbeat("a", LEAVE_EPOCH));
@@ -700,7 +705,7 @@ fn offsets_expire_only_after_group_is_empty() {
 }
 
 #[test]
-fn group_with_only_offsets_becomes_consumer_group_when_member_joins() {
+fn group_with_only_offsets_is_converted_when_consumer_joins() {
     let mut world = new_harness(no_delay_settings());
     assert_eq!(world.commit_offset("", -1, 0, 5), ErrorCode::None);
     let mark = world.log.len();
@@ -711,10 +716,10 @@ fn group_with_only_offsets_becomes_consumer_group_when_member_joins() {
         record_types_since(&world, mark)
     );
     assert_eq!(joined.member_epoch, 2);
-    assert_eq!(world.shard.machine().offsets().get("g", "t", 0).map(|known| known.offset), Some(5));
+    assert_eq!(world.shard.state_machine().offsets().get("g", "t", 0).map(|known| known.offset), Some(5));
     world.reload();
     assert_eq!(heartbeat_ok(&mut world, &plain_heartbeat("a", 2)).member_epoch, 2);
-    assert_eq!(world.shard.machine().offsets().get("g", "t", 0).map(|known| known.offset), Some(5));
+    assert_eq!(world.shard.state_machine().offsets().get("g", "t", 0).map(|known| known.offset), Some(5));
 }
 
 #[test]
@@ -735,9 +740,9 @@ fn group_configs_apply_within_broker_bounds() {
     );
     assert_eq!(heartbeat_ok(&mut world, &join_heartbeat("b")).member_epoch, 3, "the assignment should not be delayed");
     world.advance_ms(49_999);
-    assert_eq!(group(&world).members().len(), 2);
+    assert_eq!(consumer_group(&world).members().len(), 2);
     world.advance_ms(1);
-    assert!(group(&world).is_empty());
+    assert!(consumer_group(&world).is_empty());
 }
 
 /// A target assignment has a timestamp in the future if this node's clock was set back or the previous coordinator's
@@ -826,7 +831,7 @@ fn rebalance_history_records_rebalances_and_moves() {
     setup_two_members(&mut world);
     heartbeat_ok(&mut world, &plain_heartbeat("b", LEAVE_EPOCH));
     heartbeat_ok(&mut world, &plain_heartbeat("a", 3));
-    let history = world.shard.machine().history();
+    let history = world.shard.state_machine().rebalance_history();
     let entries: Vec<(i32, usize, &str, usize)> = history
         .rebalances("g")
         .map(|one| (one.generation, one.members, one.events[0].description.as_str(), one.moves.len()))

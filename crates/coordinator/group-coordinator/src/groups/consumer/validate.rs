@@ -111,8 +111,9 @@ pub(super) fn validate_membership(
         return Err(ApiError::new(ErrorCode::FencedMemberEpoch, reason));
     }
     let requested = request.subscribed_topic_regex.as_deref().filter(|regex| !regex.is_empty());
-    let is_known =
-        |regex: &str| before.and_then(Member::regex) == Some(regex) || group.regex_subscriber_count(regex) > 0;
+    let is_known = |regex: &str| {
+        before.and_then(Member::subscribed_regex) == Some(regex) || group.regex_subscriber_count(regex) > 0
+    };
     match requested {
         Some(regex) if !is_known(regex) => regex::validate_regex(regex)?,
         _ => {}
@@ -148,8 +149,8 @@ fn validate_static_join(
     let Some((known, member)) = group.static_member(instance) else {
         return Ok(ValidatedHeartbeat { replaced_member_id: None });
     };
-    // The instance ID is free only if its current holder has left temporarily. A classic-protocol member is the
-    // exception: it cannot signal a temporary leave, so the new member fences it.
+    // The instance ID can be reused only if its current holder has left temporarily. A classic-protocol holder cannot
+    // signal a temporary leave, so it is fenced by the new member instead.
     if member.epoch != STATIC_LEAVE_EPOCH && member.classic.is_none() {
         return Err(unreleased_instance_error(member_id, instance, known));
     }

@@ -2,10 +2,10 @@
 
 use super::tombstone;
 use crate::group_id::GroupId;
-use crate::groups::share::no_offsets_error;
-use crate::groups::{Group, Groups, Reply, RequestContext, Timer};
+use crate::groups::share::not_consumer_group_error;
+use crate::groups::{Group, GroupShardState, Reply, RequestContext, Timer};
 use crate::{ClassicGroup, Record, error_from_code};
-use coordinator_core::{Effects, Now, PendingRequestId, ProducerIdAndEpoch, TransactionEnd};
+use coordinator_core::{CurrentTime, Effects, PendingRequestId, ProducerIdAndEpoch, TransactionEnd};
 use protocol::messages::offset_commit_key::OffsetCommitKey;
 use protocol::messages::offset_commit_request::{
     OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
@@ -24,7 +24,7 @@ use types::{ApiError, ErrorCode};
 /// First OffsetCommit version that returns GROUP_ID_NOT_FOUND for an unknown group.
 const GROUP_ID_NOT_FOUND_MIN_VERSION: i16 = 9;
 
-impl Groups {
+impl GroupShardState {
     /// Handles an OffsetCommit request. The caller has checked that the topics exist and resolved their names.
     ///
     /// # Errors
@@ -34,14 +34,14 @@ impl Groups {
         &mut self,
         cx: RequestContext<'_>,
         request: &OffsetCommitRequest<'_>,
-        effects: &mut Effects<Groups>,
+        effects: &mut Effects<GroupShardState>,
     ) {
         let id = self.intern_group_id(&request.group_id);
         let checked = self.check_commit(&id, cx, request, effects).and_then(|()| self.check_partitions(request));
         self.append_offset_commits(checked, cx, request, None, effects);
     }
 
-    /// Like [`Groups::commit_offsets`], but within a transaction whose producer the caller has verified. The offsets
+    /// Like [`GroupShardState::commit_offsets`], but within a transaction whose producer the caller has verified. The offsets
     /// take effect when the transaction commits (KIP-447).
     ///
     /// # Errors
@@ -52,7 +52,7 @@ impl Groups {
         transaction: ProducerIdAndEpoch,
         cx: RequestContext<'_>,
         request: &OffsetCommitRequest<'_>,
-        effects: &mut Effects<Groups>,
+        effects: &mut Effects<GroupShardState>,
     ) {
         let checked = self.check_commit_in_transaction(request);
         self.append_offset_commits(checked, cx, request, Some(transaction), effects);
@@ -60,7 +60,12 @@ impl Groups {
 
     /// Writes a transaction marker to this `__consumer_offsets` partition, ending a transaction that may have committed
     /// offsets here.
-    pub fn write_marker(&mut self, ticket: PendingRequestId, end: TransactionEnd, effects: &mut Effects<Groups>) {
+    pub fn write_marker(
+        &mut self,
+        ticket: PendingRequestId,
+        end: TransactionEnd,
+        effects: &mut Effects<GroupShardState>,
+    ) {
         effects.end_transaction(end);
         effects.reply(ticket, Ok(Reply::Done));
     }
@@ -71,7 +76,7 @@ impl Groups {
         cx: RequestContext<'_>,
         request: &OffsetCommitRequest<'_>,
         transaction: Option<ProducerIdAndEpoch>,
-        effects: &mut Effects<Groups>,
+        effects: &mut Effects<GroupShardState>,
     ) {
         if let Err(error) = checked {
             effects.reply(cx.request_id, Err(error));
@@ -121,7 +126,7 @@ impl Groups {
         id: &GroupId,
         cx: RequestContext<'_>,
         request: &OffsetCommitRequest<'_>,
-        effects: &mut Effects<Groups>,
+        effects: &mut Effects<GroupShardState>,
     ) -> Result<(), ApiError> {
         if !self.groups.contains_key(id) {
             // A commit without a generation comes from an admin client or a consumer with manually assigned partitions.
@@ -144,7 +149,7 @@ impl Groups {
             Some(Group::Streams(group, _)) => {
                 return group.check_commit(id, member, generation, cx.version, partitions_of(request));
             }
-            Some(Group::Share(..)) => return Err(no_offsets_error(id)),
+            Some(Group::Share(..)) => return Err(not_consumer_group_error(id)),
             Some(Group::Classic(_)) | None => {}
         }
         match self.classic_context(id, cx.now, effects) {
@@ -162,9 +167,9 @@ impl Groups {
         match self.groups.get(id) {
             None if generation >= 0 => Err(error_from_code(ErrorCode::IllegalGeneration)),
             None => Ok(()),
-            Some(Group::Share(..)) => Err(no_offsets_error(id)),
+            Some(Group::Share(..)) => Err(not_consumer_group_error(id)),
             Some(_) if is_anonymous => Ok(()),
-            Some(Group::Classic(group)) => group.check_committer(member, instance, generation),
+            Some(Group::Classic(group)) => group.validate_offset_committer(member, instance, generation),
             Some(Group::Consumer(..)) => self.check_partitions(request).map_err(to_txn_commit_error),
             Some(Group::Streams(group, _)) => group
                 .check_commit(id, member, generation, i16::MAX, partitions_of(request))
@@ -200,7 +205,7 @@ impl Groups {
         group: &str,
         topic: &OffsetCommitRequestTopic<'_>,
         partition: &OffsetCommitRequestPartition<'_>,
-        now: Now,
+        now: CurrentTime,
         expire_timestamp: i64,
     ) -> Result<Record, ErrorCode> {
         let metadata = partition.committed_metadata.as_deref().unwrap_or_default();
@@ -230,12 +235,12 @@ impl Groups {
         &mut self,
         cx: RequestContext<'_>,
         request: &OffsetDeleteRequest<'_>,
-        effects: &mut Effects<Groups>,
+        effects: &mut Effects<GroupShardState>,
     ) {
         let checked = match self.groups.get(&*request.group_id) {
             Some(Group::Classic(group)) => group.check_delete_offsets(),
             Some(Group::Consumer(..) | Group::Streams(..)) => Ok(()),
-            Some(Group::Share(..)) => Err(no_offsets_error(&request.group_id)),
+            Some(Group::Share(..)) => Err(not_consumer_group_error(&request.group_id)),
             None => Err(error_from_code(ErrorCode::GroupIdNotFound)),
         };
         if let Err(error) = checked {
@@ -277,7 +282,7 @@ impl Groups {
         }
     }
 
-    pub(crate) fn schedule_retention(&self, now: Now, effects: &mut Effects<Groups>) {
+    pub(crate) fn schedule_offset_expiration(&self, now: CurrentTime, effects: &mut Effects<GroupShardState>) {
         effects.schedule_timer(
             Timer::OffsetRetention,
             now.monotonic.plus_millis(self.settings.offsets_retention_check_ms),
@@ -285,10 +290,10 @@ impl Groups {
     }
 
     /// Deletes expired offsets, and groups that have neither members nor offsets (KIP-211).
-    pub(crate) fn expire_offsets(&mut self, now: Now, effects: &mut Effects<Groups>) {
+    pub(crate) fn expire_offsets(&mut self, now: CurrentTime, effects: &mut Effects<GroupShardState>) {
         let mut expirations = 0;
         for (id, group) in &self.groups {
-            let expired = self.expired_offsets(id, group, now);
+            let expired = self.expired_offset_tombstones(id, group, now);
             let offset_count = self
                 .offsets
                 .for_group(id)
@@ -297,7 +302,7 @@ impl Groups {
             expirations += expired.len() as u64;
             for record in expired {
                 effects.append(record);
-                effects.end_atomic_part();
+                effects.allow_batch_split();
             }
             match group {
                 Group::Classic(group) if is_done && group.is_empty() => effects.append(ClassicGroup::tombstone(id)),
@@ -311,12 +316,12 @@ impl Groups {
                 // coordinator does not store its offsets.
                 Group::Classic(_) | Group::Consumer(..) | Group::Streams(..) | Group::Share(..) => {}
             }
-            effects.end_atomic_part();
+            effects.allow_batch_split();
         }
         self.counters.offset_expirations += expirations;
     }
 
-    fn expired_offsets(&self, id: &str, group: &Group, now: Now) -> Vec<Record> {
+    fn expired_offset_tombstones(&self, id: &str, group: &Group, now: CurrentTime) -> Vec<Record> {
         let age_from = |commit_timestamp: i64| match group {
             Group::Classic(group) => group.offset_retention_start(commit_timestamp),
             Group::Consumer(..) | Group::Streams(..) | Group::Share(..) => Some(commit_timestamp),

@@ -27,19 +27,19 @@ pub(super) fn assign(members: &[MemberSpec<'_>], assignable: &TopicPartitions) -
     };
     if members.iter().all(|member| member.topics == first.topics) {
         let all: Vec<(Uuid, i32)> = first.topics.iter().flat_map(topic_partitions).collect();
-        distribute(members, &all, &mut assigned);
+        distribute_partitions(members, &all, &mut assigned);
         return assigned;
     }
     let topics: BTreeSet<&Uuid> = members.iter().flat_map(|member| member.topics).collect();
     for topic in topics {
         let readers: Vec<MemberSpec<'_>> =
             members.iter().filter(|member| member.topics.contains(topic)).copied().collect();
-        distribute(&readers, &topic_partitions(topic), &mut assigned);
+        distribute_partitions(&readers, &topic_partitions(topic), &mut assigned);
     }
     assigned
 }
 
-fn distribute(members: &[MemberSpec<'_>], topic_partitions: &[(Uuid, i32)], assigned: &mut GroupAssignment) {
+fn distribute_partitions(members: &[MemberSpec<'_>], topic_partitions: &[(Uuid, i32)], assigned: &mut GroupAssignment) {
     if topic_partitions.is_empty() {
         return;
     }
@@ -61,8 +61,8 @@ fn distribute(members: &[MemberSpec<'_>], topic_partitions: &[(Uuid, i32)], assi
     }
     let mut next = 0;
     for owners in &mut owners {
-        // Offer the partition to the members in round-robin order. Stop once every member has been skipped in a row,
-        // because then no member can take the partition.
+        // Offer the partition to the members in round-robin order. Stop after a full round in which no member can take
+        // it.
         let mut passed = 0;
         while owners.len() < readers && passed < members.len() {
             let at = next % members.len();

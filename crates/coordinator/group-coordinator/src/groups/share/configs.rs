@@ -9,26 +9,26 @@ use std::collections::BTreeMap;
 const BROKER_RESOURCE: i8 = 4;
 const GROUP_RESOURCE: i8 = 32;
 
-/// The effective settings of one group, in ms.
+/// The effective settings of one share group. Durations are in milliseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Config {
+pub(crate) struct ShareGroupConfig {
     pub(super) session_timeout_ms: i32,
     pub(super) heartbeat_interval_ms: i32,
     pub(super) assignment_interval_ms: i32,
-    /// Time after which the group coordinator repeats its request to the share coordinator to initialize partition
-    /// state, if the earlier request has not completed.
+    /// How long the group coordinator waits for the share coordinator to initialize partition state before it retries
+    /// the request.
     pub(super) initialize_retry_ms: i64,
 }
 
 /// The settings of all share groups. Every heartbeat reads them, so they are extracted from the cluster metadata once
 /// per metadata change.
 #[derive(Debug)]
-pub(crate) struct Configs {
-    by_group: BTreeMap<Box<str>, Config>,
-    defaults: Config,
+pub(crate) struct ShareGroupConfigs {
+    by_group: BTreeMap<Box<str>, ShareGroupConfig>,
+    defaults: ShareGroupConfig,
 }
 
-impl Configs {
+impl ShareGroupConfigs {
     pub(crate) fn from_image(image: &MetadataImage, settings: &Settings) -> Self {
         let (share, node) = (&settings.share, settings.node_id.to_string());
         // The assignment interval is the only dynamic broker config. A per-broker value takes precedence over the
@@ -38,7 +38,7 @@ impl Configs {
             let (_, value) = set.find(|(name, _)| *name == "group.share.assignment.interval.ms")?;
             value.trim().parse().ok()
         };
-        let defaults = Config {
+        let defaults = ShareGroupConfig {
             session_timeout_ms: share.session_timeout.default_ms,
             heartbeat_interval_ms: share.heartbeat_interval.default_ms,
             assignment_interval_ms: share.assignment_interval.effective_value(interval(&node).or_else(|| interval(""))),
@@ -66,7 +66,7 @@ impl Configs {
         Self { by_group: by_group.collect(), defaults }
     }
 
-    pub(crate) fn for_group(&self, group: &str) -> Config {
+    pub(crate) fn for_group(&self, group: &str) -> ShareGroupConfig {
         self.by_group.get(group).copied().unwrap_or(self.defaults)
     }
 }

@@ -1,16 +1,16 @@
 //! ShareGroupDescribe (KIP-932).
 
 use super::{ASSIGNOR_NAME, Member, ShareGroup, not_found_error};
-use crate::groups::{Group, Groups, Reply, RequestContext};
+use crate::groups::{Group, GroupShardState, Reply, RequestContext};
 use coordinator_core::Effects;
 use metadata::MetadataImage;
-use protocol::extension::REBALANCE_HISTORY_TAG;
+use protocol::custom_tagged_fields::REBALANCE_HISTORY_TAG;
 use protocol::messages::share_group_describe_response as m;
 use protocol::wire::UnknownTags;
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 
-impl Groups {
+impl GroupShardState {
     /// Handles this shard's part of a ShareGroupDescribe request. `with_history` adds each group's recent rebalances in
     /// a Thalweg-specific tagged field. A group listed more than once is described only once, to bound the response
     /// size.
@@ -19,7 +19,7 @@ impl Groups {
         cx: RequestContext<'_>,
         ids: &[&str],
         with_history: bool,
-        effects: &mut Effects<Groups>,
+        effects: &mut Effects<GroupShardState>,
     ) {
         let mut seen = BTreeSet::new();
         let ids = ids.iter().filter(|id| !self.groups.contains_key(**id) || seen.insert(**id));
@@ -28,7 +28,7 @@ impl Groups {
                 let mut described = group.to_described_group(id, &self.image);
                 if with_history {
                     described.unknown_tags =
-                        UnknownTags::single(REBALANCE_HISTORY_TAG, self.history.rebalances_json(id));
+                        UnknownTags::single(REBALANCE_HISTORY_TAG, self.rebalance_history.rebalances_json(id));
                 }
                 described
             }

@@ -2,9 +2,11 @@
 //! from.
 
 use super::states::{self, InitializeStateRequest};
-use super::{LEAVE_EPOCH, Member, ShareGroup, SoftState, StepContext, leave, not_found_error, records, target};
+use super::{
+    LEAVE_EPOCH, Member, OperationContext, ShareGroup, ShareRuntimeState, leave, not_found_error, records, target,
+};
 use crate::group_id::GroupId;
-use crate::groups::{Group, Groups, Reply, RequestContext};
+use crate::groups::{Group, GroupShardState, Reply, RequestContext};
 use crate::membership::{names_fit_in_record, unknown_member};
 use coordinator_core::Effects;
 use protocol::messages::share_group_heartbeat_request::ShareGroupHeartbeatRequest;
@@ -24,10 +26,10 @@ pub struct HeartbeatOutcome {
 
 /// Handles a ShareGroupHeartbeat request.
 pub(crate) fn heartbeat(
-    groups: &mut Groups,
+    groups: &mut GroupShardState,
     cx: RequestContext<'_>,
     request: &ShareGroupHeartbeatRequest<'_>,
-    effects: &mut Effects<Groups>,
+    effects: &mut Effects<GroupShardState>,
 ) {
     let result = validate_request_fields(request).and_then(|()| match request.member_epoch {
         LEAVE_EPOCH => leave::handle_leave_heartbeat(groups, cx, request, effects),
@@ -61,17 +63,17 @@ fn validate_request_fields(request: &ShareGroupHeartbeatRequest<'_>) -> Result<(
 }
 
 fn handle_heartbeat(
-    groups: &mut Groups,
+    groups: &mut GroupShardState,
     cx: RequestContext<'_>,
     request: &ShareGroupHeartbeatRequest<'_>,
-    effects: &mut Effects<Groups>,
+    effects: &mut Effects<GroupShardState>,
 ) -> Result<HeartbeatOutcome, ApiError> {
     let (id, size_max) = (&*request.group_id, groups.settings.share.size_max);
     match groups.groups.get(id) {
         Some(Group::Share(group, _)) => validate_membership(group, id, request, size_max)?,
         None if request.member_epoch == 0 => {
             validate_membership(&ShareGroup::default(), id, request, size_max)?;
-            let group = Group::Share(ShareGroup::default(), SoftState::default());
+            let group = Group::Share(ShareGroup::default(), ShareRuntimeState::default());
             groups.groups.insert(GroupId::from(id), group);
         }
         None => return Err(ApiError::new(ErrorCode::GroupIdNotFound, format!("Share group {id} not found."))),
@@ -100,7 +102,7 @@ fn validate_membership(
         return Err(ApiError::new(ErrorCode::GroupMaxSizeReached, reason));
     }
     let known = match known {
-        // A fenced member rejoins with epoch 0.
+        // Accept epoch 0, because a fenced member uses it to rejoin.
         _ if member_epoch == 0 => return Ok(()),
         Some(known) => known,
         None => return Err(unknown_member(id, member_id)),
@@ -126,8 +128,8 @@ fn validate_membership(
 /// Applies a validated heartbeat.
 fn apply_heartbeat(
     group: &mut ShareGroup,
-    live: &mut SoftState,
-    step: &mut StepContext<'_>,
+    live: &mut ShareRuntimeState,
+    step: &mut OperationContext<'_>,
     cx: RequestContext<'_>,
     request: &ShareGroupHeartbeatRequest<'_>,
 ) -> HeartbeatOutcome {
@@ -153,7 +155,7 @@ fn apply_heartbeat(
         member_id: Some(Cow::Owned(id.to_owned())),
         member_epoch: member.epoch,
         heartbeat_interval_ms: step.config.heartbeat_interval_ms,
-        assignment: send_assignment.then(|| assignment_of(member)),
+        assignment: send_assignment.then(|| to_response_assignment(member)),
         ..ShareGroupHeartbeatResponse::default()
     };
     HeartbeatOutcome {
@@ -165,7 +167,7 @@ fn apply_heartbeat(
 /// Persists a member's updated metadata. Returns whether its subscription changed.
 fn update_subscription(
     group: &mut ShareGroup,
-    step: &mut StepContext<'_>,
+    step: &mut OperationContext<'_>,
     cx: RequestContext<'_>,
     request: &ShareGroupHeartbeatRequest<'_>,
 ) -> bool {
@@ -200,7 +202,7 @@ fn update_subscription(
 
 /// Updates a member's current assignment to match its target assignment. Returns whether the member's assigned
 /// partitions changed.
-fn reconcile(group: &mut ShareGroup, step: &mut StepContext<'_>, id: &str, is_next_epoch: bool) -> bool {
+fn reconcile(group: &mut ShareGroup, step: &mut OperationContext<'_>, id: &str, is_next_epoch: bool) -> bool {
     let member = &group.members[id];
     if !is_next_epoch && member.epoch == group.target_epoch {
         return false;
@@ -221,7 +223,7 @@ fn reconcile(group: &mut ShareGroup, step: &mut StepContext<'_>, id: &str, is_ne
     has_other_partitions
 }
 
-fn assignment_of(member: &Member) -> Assignment {
+fn to_response_assignment(member: &Member) -> Assignment {
     let topics = member.assigned.iter().map(|(topic, partitions)| TopicPartitions {
         topic_id: *topic,
         partitions: partitions.iter().copied().collect(),

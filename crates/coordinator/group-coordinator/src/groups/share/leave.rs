@@ -1,8 +1,8 @@
 //! Removes share group members that leave or time out.
 
-use super::{HeartbeatOutcome, ShareGroup, SoftState, StepContext, not_found_error, records};
+use super::{HeartbeatOutcome, OperationContext, ShareGroup, ShareRuntimeState, not_found_error, records};
 use crate::group_id::GroupId;
-use crate::groups::{Groups, RequestContext};
+use crate::groups::{GroupShardState, RequestContext};
 use crate::membership::unknown_member;
 use coordinator_core::Effects;
 use protocol::messages::share_group_heartbeat_request::ShareGroupHeartbeatRequest;
@@ -13,10 +13,10 @@ use types::ApiError;
 
 /// Handles a heartbeat with the leave epoch.
 pub(super) fn handle_leave_heartbeat(
-    groups: &mut Groups,
+    groups: &mut GroupShardState,
     cx: RequestContext<'_>,
     request: &ShareGroupHeartbeatRequest<'_>,
-    effects: &mut Effects<Groups>,
+    effects: &mut Effects<GroupShardState>,
 ) -> Result<HeartbeatOutcome, ApiError> {
     let (id, member_id) = (&*request.group_id, &*request.member_id);
     let error = not_found_error(groups.groups.get(id), id);
@@ -37,8 +37,8 @@ pub(super) fn handle_leave_heartbeat(
 /// Removes members and bumps the group epoch.
 pub(super) fn remove_members(
     group: &mut ShareGroup,
-    live: &mut SoftState,
-    step: &mut StepContext<'_>,
+    live: &mut ShareRuntimeState,
+    step: &mut OperationContext<'_>,
     leaving: &BTreeSet<String>,
     reason: impl FnOnce() -> String,
 ) {
@@ -50,7 +50,7 @@ pub(super) fn remove_members(
     for id in leaving {
         for record in [
             records::current_assignment_tombstone(&group_id, id),
-            records::target_tombstone(&group_id, id),
+            records::target_assignment_tombstone(&group_id, id),
             records::member_tombstone(&group_id, id),
         ] {
             step.apply_and_append(group, record);

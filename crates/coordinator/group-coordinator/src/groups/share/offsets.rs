@@ -4,12 +4,12 @@
 //! coordinator, with a call to the share coordinator in between.
 
 use super::{
-    InitializeStateRequest, PartitionsByTopicId, ShareGroup, SoftState, StatePartitionMetadata, StepContext,
-    not_found_error, records,
+    InitializeStateRequest, OperationContext, PartitionsByTopicId, ShareGroup, ShareRuntimeState,
+    StatePartitionMetadata, not_found_error, records,
 };
 use crate::group_id::GroupId;
-use crate::groups::{Group, Groups, Reply, RequestContext};
-use coordinator_core::{Effects, Now};
+use crate::groups::{Group, GroupShardState, Reply, RequestContext};
+use coordinator_core::{CurrentTime, Effects};
 use metadata::TopicImage;
 use protocol::messages::alter_share_group_offsets_request::AlterShareGroupOffsetsRequestTopic;
 use protocol::messages::alter_share_group_offsets_response::{
@@ -48,10 +48,10 @@ fn name_and_partitions(topic: &TopicImage) -> (String, BTreeSet<i32>) {
     (topic.name().to_string(), topic.partitions_from(0).map(|(index, _)| index).collect())
 }
 
-impl Groups {
+impl GroupShardState {
     /// Responds with the partitions for which a share group has state in the share coordinator. As in Kafka, the
     /// response for an unknown group is an empty list.
-    pub fn list_share_partitions(&mut self, cx: RequestContext<'_>, id: &str, effects: &mut Effects<Groups>) {
+    pub fn list_share_partitions(&mut self, cx: RequestContext<'_>, id: &str, effects: &mut Effects<GroupShardState>) {
         let partitions = match self.groups.get(id) {
             Some(Group::Share(ShareGroup { states: Some(states), .. }, _)) => states.initialized.clone(),
             _ => PartitionsByTopicId::new(),
@@ -62,11 +62,11 @@ impl Groups {
     /// Records whether the share coordinator succeeded in initializing the state of a group's partitions.
     pub fn on_share_state_initialized(
         &mut self,
-        now: Now,
+        now: CurrentTime,
         id: &str,
         topics: &BTreeMap<Uuid, BTreeSet<i32>>,
         succeeded: bool,
-        effects: &mut Effects<Groups>,
+        effects: &mut Effects<GroupShardState>,
     ) {
         let Some((group, live, mut step)) = self.share_context(id, now, effects) else { return };
         let Some(mut states) = group.states.clone() else { return };
@@ -90,13 +90,13 @@ impl Groups {
         cx: RequestContext<'_>,
         id: &str,
         topics: &[AlterShareGroupOffsetsRequestTopic<'_>],
-        effects: &mut Effects<Groups>,
+        effects: &mut Effects<GroupShardState>,
     ) {
         let altered = match self.groups.get(id) {
             Some(Group::Share(group, _)) if !group.is_empty() => Err(non_empty_group_error()),
             Some(Group::Share(..)) => Ok(()),
             None => {
-                let group = Group::Share(ShareGroup::default(), SoftState::default());
+                let group = Group::Share(ShareGroup::default(), ShareRuntimeState::default());
                 self.groups.insert(GroupId::from(id), group);
                 Ok(())
             }
@@ -120,7 +120,7 @@ impl Groups {
         cx: RequestContext<'_>,
         id: &str,
         topics: &[&str],
-        effects: &mut Effects<Groups>,
+        effects: &mut Effects<GroupShardState>,
     ) {
         let error = not_found_error(self.groups.get(id), id);
         let deleted = match self.share_context(id, cx.now, effects) {
@@ -133,7 +133,12 @@ impl Groups {
 
     /// Starts deleting all share state of the given groups, before the groups are deleted. Skips groups of other types
     /// and groups with members.
-    pub fn start_share_group_deletion(&mut self, cx: RequestContext<'_>, ids: &[&str], effects: &mut Effects<Groups>) {
+    pub fn start_share_group_deletion(
+        &mut self,
+        cx: RequestContext<'_>,
+        ids: &[&str],
+        effects: &mut Effects<GroupShardState>,
+    ) {
         let mut doomed = Vec::new();
         for id in ids {
             let Some((group, _, mut step)) = self.share_context(id, cx.now, effects) else { continue };
@@ -156,7 +161,13 @@ impl Groups {
     }
 
     /// Records that the share coordinator has deleted the group's state for these topics.
-    pub fn on_share_state_deleted(&mut self, now: Now, id: &str, topics: &[Uuid], effects: &mut Effects<Groups>) {
+    pub fn on_share_state_deleted(
+        &mut self,
+        now: CurrentTime,
+        id: &str,
+        topics: &[Uuid],
+        effects: &mut Effects<GroupShardState>,
+    ) {
         let Some((group, _, mut step)) = self.share_context(id, now, effects) else { return };
         let Some(mut states) = group.states.clone() else { return };
         states.deleting.retain(|topic, _| !topics.contains(topic));
@@ -165,13 +176,13 @@ impl Groups {
     }
 
     /// Removes deleted topics from the state metadata of all share groups.
-    pub(crate) fn remove_share_topics(&mut self, topics: &[Uuid], effects: &mut Effects<Groups>) {
+    pub(crate) fn remove_share_topics(&mut self, topics: &[Uuid], effects: &mut Effects<GroupShardState>) {
         for (id, group) in &self.groups {
             let Group::Share(ShareGroup { states: Some(states), .. }, _) = group else { continue };
             let mut left = states.clone();
             if topics.iter().filter(|topic| left.remove_topic(**topic)).count() > 0 {
                 effects.append(records::state_metadata_record(id, &left));
-                effects.end_atomic_part();
+                effects.allow_batch_split();
             }
         }
     }
@@ -183,8 +194,8 @@ fn non_empty_group_error() -> ApiError {
 
 fn alter_offsets(
     group: &mut ShareGroup,
-    live: &mut SoftState,
-    step: &mut StepContext<'_>,
+    live: &mut ShareRuntimeState,
+    step: &mut OperationContext<'_>,
     requested: &[AlterShareGroupOffsetsRequestTopic<'_>],
 ) -> AlterOffsetsResult {
     let mut states = group.states.clone().unwrap_or_default();
@@ -222,7 +233,7 @@ fn alter_offsets(
     AlterOffsetsResult { topics, initialize }
 }
 
-fn delete_offsets(group: &mut ShareGroup, step: &mut StepContext<'_>, names: &[&str]) -> ShareStateDeletion {
+fn delete_offsets(group: &mut ShareGroup, step: &mut OperationContext<'_>, names: &[&str]) -> ShareStateDeletion {
     let mut deleted = ShareStateDeletion::default();
     let Some(mut states) = group.states.clone() else { return deleted };
     for name in names {

@@ -1,9 +1,9 @@
 //! The records of a share group.
 
-use super::{Member, ShareGroup, SoftState, StatePartitionMetadata};
+use super::{Member, ShareGroup, ShareRuntimeState, StatePartitionMetadata};
 use crate::assignor::TopicPartitions;
 use crate::groups::Group;
-use crate::groups::step::ReplayableGroup;
+use crate::groups::operation_context::ReplayableGroup;
 use crate::record::{Record, keys};
 use protocol::messages as m;
 
@@ -31,7 +31,7 @@ pub(super) fn epoch_record(group: &str, epoch: i32, metadata_hash: i64) -> Recor
     Record::Share(epoch_key(group), Some(value))
 }
 
-pub(super) fn epoch_tombstone(group: &str) -> Record {
+pub(super) fn group_epoch_tombstone(group: &str) -> Record {
     Record::Share(epoch_key(group), None)
 }
 
@@ -61,7 +61,7 @@ pub(super) fn target_record(group: &str, member: &str, target: &TopicPartitions)
     Record::ShareTargetMember(target_key(group, member), Some(value))
 }
 
-pub(super) fn target_tombstone(group: &str, member: &str) -> Record {
+pub(super) fn target_assignment_tombstone(group: &str, member: &str) -> Record {
     Record::ShareTargetMember(target_key(group, member), None)
 }
 
@@ -93,7 +93,7 @@ impl ReplayableGroup for ShareGroup {
     }
 
     fn into_group(self) -> Group {
-        Group::Share(self, SoftState::default())
+        Group::Share(self, ShareRuntimeState::default())
     }
 
     fn apply(&mut self, record: &Record) {

@@ -1,13 +1,13 @@
 //! Tracks which partitions have state in the share coordinator. The group coordinator requests initialization for each
 //! subscribed partition, and persists the status before and after the request.
 
-use super::{ShareGroup, StepContext, records};
+use super::{OperationContext, ShareGroup, records};
 use protocol::messages::share_group_state_partition_metadata_value::{
     ShareGroupStatePartitionMetadataValue, TopicInfo, TopicPartitionsInfo,
 };
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
-use types::{Monotonic, Uuid};
+use types::{MonotonicTime, Uuid};
 
 /// Start offset for a partition that the group has never consumed. The partition leader determines where to start.
 const UNINITIALIZED_START_OFFSET: i64 = -1;
@@ -119,8 +119,8 @@ impl ShareGroup {
 /// Requests initialization of every subscribed partition that has no state. Recently requested partitions are skipped.
 pub(super) fn request_state_initialization(
     group: &mut ShareGroup,
-    requested_at: &mut BTreeMap<Uuid, Monotonic>,
-    step: &mut StepContext<'_>,
+    requested_at: &mut BTreeMap<Uuid, MonotonicTime>,
+    step: &mut OperationContext<'_>,
 ) -> Option<InitializeStateRequest> {
     let known = group.states.clone().unwrap_or_default();
     let now = step.now.monotonic;

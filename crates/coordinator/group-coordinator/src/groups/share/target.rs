@@ -1,14 +1,14 @@
 //! Computes a share group's target assignment: the partitions that each member fetches from.
 
 use super::assignor::{MemberSpec, assign};
-use super::{ShareGroup, StepContext, records};
+use super::{OperationContext, ShareGroup, records};
 use crate::assignor::TopicPartitions;
 use std::collections::BTreeSet;
 use types::Uuid;
 
 /// Computes the target assignment for the current group epoch. Does nothing if the target is already up to date, or if
 /// it was computed less than `group.share.assignment.interval.ms` ago.
-pub(super) fn update_target_assignment(group: &mut ShareGroup, step: &mut StepContext<'_>) {
+pub(super) fn update_target_assignment(group: &mut ShareGroup, step: &mut OperationContext<'_>) {
     if group.target_epoch >= group.epoch || !is_time(group, step) {
         return;
     }
@@ -32,11 +32,11 @@ pub(super) fn update_target_assignment(group: &mut ShareGroup, step: &mut StepCo
 }
 
 /// Returns the IDs of the named topics that exist.
-pub(super) fn topic_ids(names: &BTreeSet<String>, step: &StepContext<'_>) -> BTreeSet<Uuid> {
+pub(super) fn topic_ids(names: &BTreeSet<String>, step: &OperationContext<'_>) -> BTreeSet<Uuid> {
     names.iter().filter_map(|name| Some(step.image.topics().by_name(name)?.id())).collect()
 }
 
-fn is_time(group: &ShareGroup, step: &StepContext<'_>) -> bool {
+fn is_time(group: &ShareGroup, step: &OperationContext<'_>) -> bool {
     let interval_ms = i64::from(step.config.assignment_interval_ms);
     group.target_timestamp == 0 || step.age_ms(group.target_timestamp) >= interval_ms
 }

@@ -1,7 +1,7 @@
 //! Tests of the share protocol's responses and log records.
 
 use super::*;
-use crate::groups::consumer::test_support::image;
+use crate::groups::consumer::test_support::image_with_topics;
 use crate::testing::Harness;
 use crate::{Reply, Settings};
 use protocol::messages::alter_share_group_offsets_request::{
@@ -13,7 +13,7 @@ use types::{Timestamp, Uuid};
 const TOPIC_T: Uuid = Uuid(1);
 
 fn new_harness() -> Harness {
-    Harness::with_image(Settings::default(), image(&[("t", 2), ("u", 1)]))
+    Harness::with_image(Settings::default(), image_with_topics(&[("t", 2), ("u", 1)]))
 }
 
 fn heartbeat(
@@ -129,7 +129,7 @@ fn share_state_initialization_is_retried_after_timeout_or_failure() {
 }
 
 #[test]
-fn share_group_tracks_membership_through_invalid_heartbeats_leave_and_timeout() {
+fn share_group_rejects_invalid_heartbeats_and_removes_departed_members() {
     let mut world = new_harness();
     let code =
         |response: Result<HeartbeatOutcome, ApiError>| response.map_or_else(|error| error.code, |_| ErrorCode::None);
@@ -147,7 +147,7 @@ fn share_group_tracks_membership_through_invalid_heartbeats_leave_and_timeout() 
     assert_eq!(record_types_since(&world, mark), "14- 13- 10- 11 12", "the last member should time out");
     assert_eq!(world.commit_offset("a", -1, 0, 5), ErrorCode::GroupIdNotFound);
     assert_eq!(world.delete("g"), ErrorCode::None);
-    assert_eq!(world.log.last(), Some(&records::epoch_tombstone("g")));
+    assert_eq!(world.log.last(), Some(&records::group_epoch_tombstone("g")));
 }
 
 #[test]

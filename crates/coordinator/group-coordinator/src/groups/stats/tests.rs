@@ -3,7 +3,7 @@
 use super::{EventCounters, GroupCounts};
 use crate::Settings;
 use crate::groups::consumer::LEAVE_EPOCH;
-use crate::groups::consumer::test_support::image;
+use crate::groups::consumer::test_support::image_with_topics;
 use crate::testing::{Harness, join_heartbeat, join_request, plain_heartbeat};
 use types::ErrorCode;
 
@@ -17,18 +17,18 @@ fn short_timeout_settings() -> Settings {
 }
 
 fn new_harness() -> Harness {
-    Harness::with_image(short_timeout_settings(), image(&[("t", 6)]))
+    Harness::with_image(short_timeout_settings(), image_with_topics(&[("t", 6)]))
 }
 
 fn take_counters(world: &mut Harness) -> EventCounters {
     world.shard.run_operation(|groups, _| groups.take_counters())
 }
 
-/// Returns the names of the states that at least one classic group is in, the same list for consumer groups, and the
+/// Returns the states that currently have classic groups, the states that currently have consumer groups, and the
 /// number of committed offsets.
 fn group_counts(world: &Harness) -> (Vec<&'static str>, Vec<&'static str>, u64) {
     let mut counts = GroupCounts::default();
-    world.shard.machine().add_to_counts(&mut counts);
+    world.shard.state_machine().add_to_counts(&mut counts);
     let occupied = |states: &std::collections::BTreeMap<&'static str, u64>| {
         states.iter().filter(|(_, count)| **count > 0).map(|(state, _)| *state).collect()
     };

@@ -5,7 +5,7 @@
 //! most one if there are enough processes. The number of processes matters because the threads of a process share a
 //! disk, so a standby must be placed in a different process from the task's other copies.
 
-use super::tasks::{Role, Task, Tasks};
+use super::tasks::{Task, TaskRole, Tasks};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -36,19 +36,19 @@ pub(super) struct Subtopology {
 struct TaskQuota {
     min_tasks: usize,
     /// Number of members that may still have one task more than `min_tasks`.
-    extra_slots: usize,
+    members_with_extra_task: usize,
 }
 
 impl TaskQuota {
     fn new(tasks: usize, members: usize) -> Self {
-        Self { min_tasks: tasks / members, extra_slots: tasks % members }
+        Self { min_tasks: tasks / members, members_with_extra_task: tasks % members }
     }
 
     /// Claims a slot for a member that has `count` tasks. Returns false if none is available.
     fn try_claim(&mut self, count: usize) -> bool {
-        let is_above = count == self.min_tasks && self.extra_slots > 0;
+        let is_above = count == self.min_tasks && self.members_with_extra_task > 0;
         if is_above {
-            self.extra_slots -= 1;
+            self.members_with_extra_task -= 1;
         }
         is_above || count < self.min_tasks
     }
@@ -98,7 +98,7 @@ impl<'a> TaskAssignmentPlan<'a> {
         }
     }
 
-    fn assign_task(&mut self, at: usize, role: Role, task: Task) {
+    fn assign_task(&mut self, at: usize, role: TaskRole, task: Task) {
         self.tasks[at].in_role_mut(role).insert(task);
         self.task_counts[at] += 1;
         self.process_loads.entry(self.members[at].process).or_default().0 += 1;
@@ -127,7 +127,7 @@ impl<'a> TaskAssignmentPlan<'a> {
         left.sort_by(|a, b| (a.1, &a.0).cmp(&(b.1, &b.0)));
         left.retain(|task| match owners.get(task) {
             Some(at) if quota.try_claim(self.task_counts[*at]) => {
-                self.assign_task(*at, Role::Active, task.clone());
+                self.assign_task(*at, TaskRole::Active, task.clone());
                 false
             }
             _ => true,
@@ -150,7 +150,7 @@ impl<'a> TaskAssignmentPlan<'a> {
             let Some(best) = holders.iter().copied().min_by_key(rank) else { return true };
             let is_assigned = quota.try_claim(self.task_counts[best]);
             if is_assigned {
-                self.assign_task(best, Role::Active, task.clone());
+                self.assign_task(best, TaskRole::Active, task.clone());
             }
             !is_assigned
         });
@@ -158,7 +158,7 @@ impl<'a> TaskAssignmentPlan<'a> {
         for task in left {
             let least = (0..self.members.len()).min_by_key(|at| self.load_sort_key(*at));
             if let Some(at) = least {
-                self.assign_task(at, Role::Active, task);
+                self.assign_task(at, TaskRole::Active, task);
             }
         }
     }
@@ -172,9 +172,10 @@ impl<'a> TaskAssignmentPlan<'a> {
     fn assign_standbys(&mut self, tasks: &[Task], replicas: usize, active: usize) {
         let mut quota = TaskQuota::new(active + tasks.len() * replicas, self.members.len());
         for count in &self.task_counts {
-            // A member whose active tasks already exceed the per-member minimum uses up one of the quota's extra slots.
+            // Only `extra_slots` members may have more than `min_tasks` tasks. A member whose active tasks already
+            // exceed that minimum counts as one of them.
             if *count > quota.min_tasks {
-                quota.extra_slots = quota.extra_slots.saturating_sub(1);
+                quota.members_with_extra_task = quota.members_with_extra_task.saturating_sub(1);
             }
         }
         for task in tasks {
@@ -189,7 +190,7 @@ impl<'a> TaskAssignmentPlan<'a> {
                 let processes: BTreeSet<&str> = holders.iter().map(|at| self.members[*at].process).collect();
                 let candidates = (0..self.members.len()).filter(|at| !processes.contains(self.members[*at].process));
                 let has_capacity =
-                    |at: usize| self.task_counts[at] < quota.min_tasks + usize::from(quota.extra_slots > 0);
+                    |at: usize| self.task_counts[at] < quota.min_tasks + usize::from(quota.members_with_extra_task > 0);
                 let best = candidates.min_by_key(|at| {
                     let member = &self.members[*at];
                     let shared = holders.iter().map(|other| shared_tag_count(member, &self.members[*other])).max();
@@ -197,7 +198,7 @@ impl<'a> TaskAssignmentPlan<'a> {
                 });
                 let Some(best) = best else { break };
                 quota.try_claim(self.task_counts[best]);
-                self.assign_task(best, Role::Standby, task.clone());
+                self.assign_task(best, TaskRole::Standby, task.clone());
                 holders.push(best);
             }
         }

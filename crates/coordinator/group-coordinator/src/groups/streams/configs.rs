@@ -12,7 +12,7 @@ const GROUP_RESOURCE: i8 = 32;
 
 /// The effective settings of one group.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Config {
+pub(crate) struct StreamsGroupConfig {
     pub(super) session_timeout_ms: i32,
     pub(super) heartbeat_interval_ms: i32,
     pub(super) assignment_interval_ms: i32,
@@ -26,9 +26,9 @@ pub(crate) struct Config {
 /// The settings of all streams groups. Every heartbeat reads them, so they are extracted from the cluster metadata once
 /// per metadata change.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Configs {
-    by_group: BTreeMap<Box<str>, Arc<Config>>,
-    broker_defaults: Arc<Config>,
+pub(crate) struct StreamsGroupConfigs {
+    by_group: BTreeMap<Box<str>, Arc<StreamsGroupConfig>>,
+    broker_defaults: Arc<StreamsGroupConfig>,
 }
 
 /// Splits a comma-separated list.
@@ -36,7 +36,7 @@ fn split_list(list: &str) -> Vec<String> {
     list.split(',').map(str::trim).filter(|word| !word.is_empty()).map(str::to_owned).collect()
 }
 
-impl Configs {
+impl StreamsGroupConfigs {
     pub(crate) fn from_metadata(image: &MetadataImage, settings: &Settings) -> Self {
         let (streams, node) = (&settings.streams, settings.node_id.to_string());
         // The assignment interval is the only dynamic broker config. A per-broker value takes precedence over the
@@ -46,7 +46,7 @@ impl Configs {
             let (_, value) = set.find(|(name, _)| *name == "group.streams.assignment.interval.ms")?;
             value.trim().parse().ok()
         };
-        let of_all = Config {
+        let of_all = StreamsGroupConfig {
             session_timeout_ms: streams.session_timeout.default_ms,
             heartbeat_interval_ms: streams.heartbeat_interval.default_ms,
             assignment_interval_ms: streams
@@ -86,12 +86,12 @@ impl Configs {
         Self { by_group: by_group.collect(), broker_defaults: Arc::new(of_all) }
     }
 
-    pub(crate) fn group_config(&self, group: &str) -> Arc<Config> {
+    pub(crate) fn group_config(&self, group: &str) -> Arc<StreamsGroupConfig> {
         Arc::clone(self.by_group.get(group).unwrap_or(&self.broker_defaults))
     }
 }
 
-impl Config {
+impl StreamsGroupConfig {
     /// Returns the settings that affect the assignment, in the form stored in the group's record.
     pub(super) fn assignment_configs(&self) -> Vec<(&'static str, String)> {
         let mut all = vec![("num.standby.replicas", self.standby_replicas.to_string())];

@@ -1,13 +1,13 @@
 //! Handles StreamsGroupDescribe (KIP-1071) and application-supplied topology descriptions (KIP-1331).
 
-use super::soft_state::Session;
+use super::runtime_state::MemberSession;
 use super::tasks::{Task, group_by_subtopology};
 use super::validate::not_found_error;
-use super::{Member, SoftState, StreamsGroup, Tasks};
-use crate::groups::{Group, Groups, Reply, RequestContext};
+use super::{Member, StreamsGroup, StreamsRuntimeState, Tasks};
+use crate::groups::{Group, GroupShardState, Reply, RequestContext};
 use crate::membership::unknown_member;
 use coordinator_core::Effects;
-use protocol::extension::REBALANCE_HISTORY_TAG;
+use protocol::custom_tagged_fields::REBALANCE_HISTORY_TAG;
 use protocol::messages::streams_group_describe_response as m;
 use protocol::messages::streams_group_topology_description_update_request as update;
 use protocol::messages::streams_group_topology_value as v;
@@ -30,10 +30,10 @@ pub struct DescribeOptions {
     /// Whether to include the application's topology description.
     pub topology_description: bool,
     /// Whether to include recent rebalances, in a Thalweg-specific tagged field.
-    pub with_history: bool,
+    pub include_rebalance_history: bool,
 }
 
-impl Groups {
+impl GroupShardState {
     /// Handles this shard's part of a StreamsGroupDescribe request. A group listed more than once is described only
     /// once, to bound the response size.
     pub fn describe_streams(
@@ -41,16 +41,16 @@ impl Groups {
         cx: RequestContext<'_>,
         ids: &[&str],
         options: DescribeOptions,
-        effects: &mut Effects<Groups>,
+        effects: &mut Effects<GroupShardState>,
     ) {
         let mut seen = BTreeSet::new();
         let ids = ids.iter().filter(|id| !self.groups.contains_key(**id) || seen.insert(**id));
         let described = ids.map(|id| match self.groups.get(*id) {
             Some(Group::Streams(group, live)) => {
                 let mut described = group.to_described_group(id, live, options.topology_description);
-                if options.with_history {
+                if options.include_rebalance_history {
                     described.unknown_tags =
-                        UnknownTags::single(REBALANCE_HISTORY_TAG, self.history.rebalances_json(id));
+                        UnknownTags::single(REBALANCE_HISTORY_TAG, self.rebalance_history.rebalances_json(id));
                 }
                 described
             }
@@ -78,7 +78,7 @@ impl Groups {
         &mut self,
         cx: RequestContext<'_>,
         request: &update::StreamsGroupTopologyDescriptionUpdateRequest<'_>,
-        effects: &mut Effects<Groups>,
+        effects: &mut Effects<GroupShardState>,
     ) {
         let updated = self.store_description(request);
         effects.reply(cx.request_id, updated.map(|()| Reply::Done));
@@ -117,7 +117,12 @@ fn owned_cow(text: &str) -> Cow<'static, str> {
 }
 
 impl StreamsGroup {
-    fn to_described_group(&self, id: &str, live: &SoftState, with_description: bool) -> m::DescribedGroup<'static> {
+    fn to_described_group(
+        &self,
+        id: &str,
+        live: &StreamsRuntimeState,
+        with_description: bool,
+    ) -> m::DescribedGroup<'static> {
         let members = self.members.iter().map(|(id, member)| {
             let nothing = Tasks::default();
             describe_member(id, member, self.target_assignments.get(id).unwrap_or(&nothing), live.members.get(id))
@@ -143,7 +148,7 @@ impl StreamsGroup {
 }
 
 /// Describes the topology, with the partition counts of internal topics once they are known.
-fn describe_topology(topology: &v::StreamsGroupTopologyValue<'_>, live: &SoftState) -> m::Topology<'static> {
+fn describe_topology(topology: &v::StreamsGroupTopologyValue<'_>, live: &StreamsRuntimeState) -> m::Topology<'static> {
     let count = |topic: &v::TopicInfo<'_>| {
         let known = live.configured_topology.as_ref().and_then(|configured| configured.internal.get(&*topic.name));
         known.copied().unwrap_or(topic.partitions)
@@ -178,7 +183,7 @@ fn describe_topology(topology: &v::StreamsGroupTopologyValue<'_>, live: &SoftSta
     m::Topology { epoch: topology.epoch, subtopologies: Some(subtopologies.collect()), ..m::Topology::default() }
 }
 
-fn describe_member(id: &str, member: &Member, target: &Tasks, session: Option<&Session>) -> m::Member<'static> {
+fn describe_member(id: &str, member: &Member, target: &Tasks, session: Option<&MemberSession>) -> m::Member<'static> {
     let metadata = &member.metadata;
     let maybe = |text: &Option<Cow<'_, str>>| text.as_deref().map(owned_cow);
     let ids = |tasks: &BTreeSet<Task>| {
@@ -194,7 +199,7 @@ fn describe_member(id: &str, member: &Member, target: &Tasks, session: Option<&S
         warmup_tasks: ids(&tasks.warmup),
         ..m::Assignment::default()
     };
-    let offsets = |select: fn(&Session) -> &BTreeMap<Task, i64>| {
+    let offsets = |select: fn(&MemberSession) -> &BTreeMap<Task, i64>| {
         let offsets =
             session.map(select).into_iter().flatten().map(|((subtopology, partition), offset)| m::TaskOffset {
                 subtopology_id: owned_cow(subtopology),

@@ -4,12 +4,12 @@
 use super::reconcile::Reconciliation;
 use super::validate::{self, ValidatedHeartbeat, not_found_error};
 use super::{
-    Heartbeat, LEAVE_EPOCH, Member, STATIC_LEAVE_EPOCH, SoftState, State, StepContext, StreamsGroup, Tasks, leave,
-    records, response, target,
+    LEAVE_EPOCH, Member, OperationContext, STATIC_LEAVE_EPOCH, State, StreamsGroup, StreamsHeartbeatResult,
+    StreamsRuntimeState, Tasks, leave, records, response, target,
 };
 use crate::ClassicGroup;
 use crate::group_id::GroupId;
-use crate::groups::{Group, Groups, Reply, RequestContext};
+use crate::groups::{Group, GroupShardState, Reply, RequestContext};
 use coordinator_core::Effects;
 use protocol::messages::streams_group_heartbeat_request::{StreamsGroupHeartbeatRequest, TaskOffset};
 use protocol::messages::streams_group_member_metadata_value::{Endpoint, KeyValue, StreamsGroupMemberMetadataValue};
@@ -23,10 +23,10 @@ const OFFSETS_MAX: usize = 10_000;
 
 /// Handles a StreamsGroupHeartbeat request.
 pub(crate) fn heartbeat(
-    groups: &mut Groups,
+    groups: &mut GroupShardState,
     cx: RequestContext<'_>,
     request: &StreamsGroupHeartbeatRequest<'_>,
-    effects: &mut Effects<Groups>,
+    effects: &mut Effects<GroupShardState>,
 ) {
     let result = validate::validate_request_fields(request).and_then(|()| match request.member_epoch {
         LEAVE_EPOCH | STATIC_LEAVE_EPOCH => leave::handle_leave_heartbeat(groups, cx, request, effects),
@@ -36,11 +36,11 @@ pub(crate) fn heartbeat(
 }
 
 fn handle_heartbeat(
-    groups: &mut Groups,
+    groups: &mut GroupShardState,
     cx: RequestContext<'_>,
     request: &StreamsGroupHeartbeatRequest<'_>,
-    effects: &mut Effects<Groups>,
-) -> Result<Heartbeat, ApiError> {
+    effects: &mut Effects<GroupShardState>,
+) -> Result<StreamsHeartbeatResult, ApiError> {
     let (id, size_max) = (&*request.group_id, groups.settings.streams.size_max);
     if let Some((group, live, mut step)) = groups.streams_context(id, cx.now, effects) {
         let admitted = validate::validate_membership(group, live, id, request, size_max, step.image)?;
@@ -52,7 +52,7 @@ fn handle_heartbeat(
         None if request.member_epoch == 0 => {}
         found => return Err(not_found_error(found, id)),
     }
-    let (empty_group, unknown) = (StreamsGroup::default(), SoftState::default());
+    let (empty_group, unknown) = (StreamsGroup::default(), StreamsRuntimeState::default());
     let admitted = validate::validate_membership(&empty_group, &unknown, id, request, size_max, &groups.image)?;
     let group_id = groups.intern_group_id(id);
     let old = groups.groups.insert(GroupId::clone(&group_id), Group::Streams(empty_group, unknown));
@@ -72,12 +72,12 @@ fn handle_heartbeat(
 /// Applies a validated heartbeat.
 fn apply_heartbeat(
     group: &mut StreamsGroup,
-    live: &mut SoftState,
-    step: &mut StepContext<'_>,
+    live: &mut StreamsRuntimeState,
+    step: &mut OperationContext<'_>,
     cx: RequestContext<'_>,
     request: &StreamsGroupHeartbeatRequest<'_>,
     admitted: ValidatedHeartbeat,
-) -> Result<Heartbeat, ApiError> {
+) -> Result<StreamsHeartbeatResult, ApiError> {
     let id = &*request.member_id;
     if let Some(old) = admitted.replaced_id {
         replace_static_member(group, live, step, &old, id);
@@ -122,14 +122,14 @@ fn apply_heartbeat(
     live.extend_session(step, id);
     step.maybe_finish_rebalance(group);
     let send_assignment = request.member_epoch == 0 || has_other_tasks;
-    Ok(response::build(group, live, step, cx, request, delay, send_assignment))
+    Ok(response::build_heartbeat_response(group, live, step, cx, request, delay, send_assignment))
 }
 
 /// Replaces a static member's ID. The member keeps its assignment.
 fn replace_static_member(
     group: &mut StreamsGroup,
-    live: &mut SoftState,
-    step: &mut StepContext<'_>,
+    live: &mut StreamsRuntimeState,
+    step: &mut OperationContext<'_>,
     old: &str,
     new: &str,
 ) {
@@ -138,11 +138,11 @@ fn replace_static_member(
     let had = group.target_assignments.get(old).cloned().unwrap_or_default();
     let instance = member.metadata.instance_id.as_deref().unwrap_or_default();
     step.record_rebalance_event(format!("static member {instance} rejoined as {new}; {old} is fenced"));
-    step.rebalance_history.rename_member(&step.id, old, new);
+    step.rebalance_history.replace_member_id(&step.id, old, new);
     let group_id = GroupId::clone(&step.id);
     let records = [
         records::current_assignment_tombstone(&group_id, old),
-        records::target_tombstone(&group_id, old),
+        records::target_assignment_tombstone(&group_id, old),
         records::member_tombstone(&group_id, old),
         records::member_record(&group_id, new, member.metadata.clone()),
         records::target_record(&group_id, new, &had),
@@ -209,8 +209,8 @@ fn updated_metadata(
 /// Persists a member's metadata. Returns whether the change requires a new assignment.
 fn persist_member_metadata(
     group: &mut StreamsGroup,
-    live: &mut SoftState,
-    step: &mut StepContext<'_>,
+    live: &mut StreamsRuntimeState,
+    step: &mut OperationContext<'_>,
     id: &str,
     metadata: StreamsGroupMemberMetadataValue<'static>,
 ) -> bool {
@@ -245,7 +245,7 @@ fn persist_member_metadata(
 
 /// Stores the changelog offsets that the member reports, so that the assignor can give each task to a member that
 /// already has the task's local state.
-fn record_task_offsets(live: &mut SoftState, id: &str, request: &StreamsGroupHeartbeatRequest<'_>) {
+fn record_task_offsets(live: &mut StreamsRuntimeState, id: &str, request: &StreamsGroupHeartbeatRequest<'_>) {
     let session = live.members.entry(id.to_owned()).or_default();
     let read = |offsets: &[TaskOffset<'_>]| {
         let offsets = offsets.iter().take(OFFSETS_MAX);
@@ -260,7 +260,7 @@ fn record_task_offsets(live: &mut SoftState, id: &str, request: &StreamsGroupHea
 }
 
 /// Bumps the group epoch if the members, topics or assignment settings have changed.
-fn maybe_bump_epoch(group: &mut StreamsGroup, live: &SoftState, step: &mut StepContext<'_>, must: bool) {
+fn maybe_bump_epoch(group: &mut StreamsGroup, live: &StreamsRuntimeState, step: &mut OperationContext<'_>, must: bool) {
     let Some(topology) = &group.topology else { return };
     let topics = super::topology::required_topics(topology);
     let is_ready = live.configured_topology.as_ref().is_some_and(|configured| configured.problem.is_none());
@@ -278,7 +278,7 @@ fn maybe_bump_epoch(group: &mut StreamsGroup, live: &SoftState, step: &mut StepC
     if must || head != group.metadata {
         if !must {
             step.record_rebalance_event(
-                "the application's required topics or the group's configuration changed".to_owned(),
+                "the topics that the application requires changed, or the group's configuration changed".to_owned(),
             );
         }
         step.bump_streams_epoch(group, head);
@@ -292,8 +292,8 @@ fn maybe_bump_epoch(group: &mut StreamsGroup, live: &SoftState, step: &mut StepC
 /// See [`Reconciliation::step`].
 fn reconcile(
     group: &mut StreamsGroup,
-    live: &mut SoftState,
-    step: &mut StepContext<'_>,
+    live: &mut StreamsRuntimeState,
+    step: &mut OperationContext<'_>,
     id: &str,
     owned: Option<&Tasks>,
 ) -> Result<bool, ApiError> {

@@ -2,9 +2,12 @@
 use crate::membership::unknown_member;
 
 use super::validate::{check_static_member, not_found_error};
-use super::{Heartbeat, Member, STATIC_LEAVE_EPOCH, SoftState, StepContext, StreamsGroup, Tasks, records};
+use super::{
+    Member, OperationContext, STATIC_LEAVE_EPOCH, StreamsGroup, StreamsHeartbeatResult, StreamsRuntimeState, Tasks,
+    records,
+};
 use crate::group_id::GroupId;
-use crate::groups::{Group, Groups, RequestContext};
+use crate::groups::{Group, GroupShardState, RequestContext};
 use coordinator_core::Effects;
 use protocol::messages::streams_group_heartbeat_request::StreamsGroupHeartbeatRequest;
 use protocol::messages::streams_group_heartbeat_response::StreamsGroupHeartbeatResponse;
@@ -15,11 +18,11 @@ use types::ApiError;
 
 /// Handles a heartbeat with a leave epoch.
 pub(super) fn handle_leave_heartbeat(
-    groups: &mut Groups,
+    groups: &mut GroupShardState,
     cx: RequestContext<'_>,
     request: &StreamsGroupHeartbeatRequest<'_>,
-    effects: &mut Effects<Groups>,
-) -> Result<Heartbeat, ApiError> {
+    effects: &mut Effects<GroupShardState>,
+) -> Result<StreamsHeartbeatResult, ApiError> {
     let (id, member_id) = (&*request.group_id, &*request.member_id);
     if !matches!(groups.groups.get(id), Some(Group::Streams(..))) {
         return Err(not_found_error(groups.groups.get(id), id));
@@ -47,16 +50,19 @@ pub(super) fn handle_leave_heartbeat(
         status: Some(Vec::new()),
         ..StreamsGroupHeartbeatResponse::default()
     };
-    Ok(Heartbeat { response, topics_to_create: Vec::new() })
+    Ok(StreamsHeartbeatResult { response, topics_to_create: Vec::new() })
 }
 
-/// Handles a static member that leaves temporarily. The member's tasks stay reserved until its session expires. From
-/// now on, offset commits with the old member ID are fenced. The assignment epoch of each task is reset to 0, so the
-/// returning member counts as having owned the tasks since epoch 0.
-fn leave_temporarily(group: &mut StreamsGroup, step: &mut StepContext<'_>, id: &str) {
+/// Handles a static member that leaves temporarily. Its tasks stay reserved until its session expires, and offset
+/// commits with its old member ID are fenced.
+///
+/// The assignment epoch of each task is reset to 0, so when the member returns, it is treated as having owned the tasks
+/// since epoch 0.
+fn leave_temporarily(group: &mut StreamsGroup, step: &mut OperationContext<'_>, id: &str) {
     let member = group.members[id].clone();
     let task_epochs = member.assigned.active.iter().map(|task| (task.clone(), 0)).collect();
-    let absent_member = Member { epoch: STATIC_LEAVE_EPOCH, revoking_tasks: Tasks::default(), task_epochs, ..member };
+    let absent_member =
+        Member { epoch: STATIC_LEAVE_EPOCH, tasks_pending_revocation: Tasks::default(), task_epochs, ..member };
     let instance = absent_member.metadata.instance_id.as_deref().unwrap_or_default();
     step.record_rebalance_event(format!(
         "static member {instance} ({id}) left temporarily; its tasks stay assigned to it"
@@ -68,8 +74,8 @@ fn leave_temporarily(group: &mut StreamsGroup, step: &mut StepContext<'_>, id: &
 /// Removes members, releases their tasks and bumps the group epoch.
 pub(super) fn remove_members(
     group: &mut StreamsGroup,
-    live: &mut SoftState,
-    step: &mut StepContext<'_>,
+    live: &mut StreamsRuntimeState,
+    step: &mut OperationContext<'_>,
     leaving: &BTreeSet<String>,
     reason: impl FnOnce() -> String,
 ) {
@@ -83,7 +89,7 @@ pub(super) fn remove_members(
         live.endpoint_epoch += i32::from(has_endpoint);
         for record in [
             records::current_assignment_tombstone(&group_id, id),
-            records::target_tombstone(&group_id, id),
+            records::target_assignment_tombstone(&group_id, id),
             records::member_tombstone(&group_id, id),
         ] {
             step.apply_and_append(group, record);

@@ -1,6 +1,6 @@
 //! A member of a streams group: one thread of an application.
 
-use super::tasks::{Role, Task, Tasks, collect_tasks, group_by_subtopology};
+use super::tasks::{Task, TaskRole, Tasks, collect_tasks, group_by_subtopology};
 use protocol::messages::streams_group_current_member_assignment_value::{
     StreamsGroupCurrentMemberAssignmentValue, TaskIds,
 };
@@ -55,7 +55,7 @@ pub struct Member {
     /// The assigned tasks.
     pub assigned: Tasks,
     /// The tasks pending revocation.
-    pub revoking_tasks: Tasks,
+    pub tasks_pending_revocation: Tasks,
     /// The epoch at which each active task was assigned, including tasks pending revocation.
     pub task_epochs: BTreeMap<Task, i32>,
 }
@@ -68,7 +68,7 @@ impl Default for Member {
             epoch: 0,
             previous_epoch: -1,
             assigned: Tasks::default(),
-            revoking_tasks: Tasks::default(),
+            tasks_pending_revocation: Tasks::default(),
             task_epochs: BTreeMap::new(),
         }
     }
@@ -87,8 +87,8 @@ impl Member {
     }
 
     /// Returns whether the member owns the task in this role or has yet to revoke it.
-    pub(super) fn owns_task(&self, task: &Task, role: Role) -> bool {
-        self.assigned.in_role(role).contains(task) || self.revoking_tasks.in_role(role).contains(task)
+    pub(super) fn owns_task(&self, task: &Task, role: TaskRole) -> bool {
+        self.assigned.in_role(role).contains(task) || self.tasks_pending_revocation.in_role(role).contains(task)
     }
 
     pub(super) fn advance_to_epoch(&mut self, epoch: i32) {
@@ -107,7 +107,7 @@ impl Member {
             standby: tasks(&value.standby_tasks),
             warmup: tasks(&value.warmup_tasks),
         };
-        self.revoking_tasks = Tasks {
+        self.tasks_pending_revocation = Tasks {
             active: tasks(&value.active_tasks_pending_revocation),
             standby: tasks(&value.standby_tasks_pending_revocation),
             warmup: tasks(&value.warmup_tasks_pending_revocation),
@@ -140,9 +140,9 @@ impl Member {
             active_tasks: active(&self.assigned.active),
             standby_tasks: copies(&self.assigned.standby),
             warmup_tasks: copies(&self.assigned.warmup),
-            active_tasks_pending_revocation: active(&self.revoking_tasks.active),
-            standby_tasks_pending_revocation: copies(&self.revoking_tasks.standby),
-            warmup_tasks_pending_revocation: copies(&self.revoking_tasks.warmup),
+            active_tasks_pending_revocation: active(&self.tasks_pending_revocation.active),
+            standby_tasks_pending_revocation: copies(&self.tasks_pending_revocation.standby),
+            warmup_tasks_pending_revocation: copies(&self.tasks_pending_revocation.warmup),
             ..StreamsGroupCurrentMemberAssignmentValue::default()
         }
     }

@@ -13,7 +13,7 @@
 //!   to the target epoch.
 //! - To `Stable`: the member has nothing to revoke and can acquire its entire target. It moves to the target epoch.
 
-use super::tasks::{Role, Task, Tasks};
+use super::tasks::{Task, TaskRole, Tasks};
 use super::{Member, MemberState, StreamsGroup};
 use types::{ApiError, ErrorCode};
 
@@ -36,7 +36,9 @@ impl Reconciliation<'_> {
     pub(super) fn step(&self, member: &Member) -> Result<Member, ApiError> {
         match member.state {
             MemberState::Stable if member.epoch == self.group.target_epoch() => Ok(member.clone()),
-            MemberState::UnrevokedTasks if self.still_owns_any_of(&member.revoking_tasks) => Ok(member.clone()),
+            MemberState::UnrevokedTasks if self.still_owns_any_of(&member.tasks_pending_revocation) => {
+                Ok(member.clone())
+            }
             MemberState::Unknown if self.owned.is_none_or(|owned| !owned.is_empty()) => Err(ApiError::new(
                 ErrorCode::FencedMemberEpoch,
                 "The streams group member is in a unknown state. The member must abandon all its tasks and rejoin.",
@@ -54,28 +56,29 @@ impl Reconciliation<'_> {
     }
 
     /// Returns whether another member prevents this one from taking the task in this role.
-    fn is_owned_by_other(&self, task: &Task, role: Role, process: &str) -> bool {
+    fn is_owned_by_other(&self, task: &Task, role: TaskRole, process: &str) -> bool {
         self.group.members().iter().filter(|(id, _)| *id != self.id).any(|(_, other)| {
             let is_same_process = other.process_id() == process;
-            (other.owns_task(task, Role::Active) && (role == Role::Active || is_same_process))
-                || (is_same_process && Role::PASSIVE.iter().any(|role| other.owns_task(task, *role)))
+            (other.owns_task(task, TaskRole::Active) && (role == TaskRole::Active || is_same_process))
+                || (is_same_process && TaskRole::PASSIVE.iter().any(|role| other.owns_task(task, *role)))
         })
     }
 
     fn move_toward_target(&self, member: &Member) -> Member {
         let (has, process) = (&member.assigned, member.process_id());
-        let mut next = Member { assigned: Tasks::default(), revoking_tasks: Tasks::default(), ..member.clone() };
+        let mut next =
+            Member { assigned: Tasks::default(), tasks_pending_revocation: Tasks::default(), ..member.clone() };
         let (mut free, mut waits) = (Tasks::default(), false);
         for task in &self.target.active {
             if has.active.contains(task) {
                 next.assigned.active.insert(task.clone());
-            } else if self.is_owned_by_other(task, Role::Active, process) {
+            } else if self.is_owned_by_other(task, TaskRole::Active, process) {
                 waits = true;
             } else {
                 free.active.insert(task.clone());
             }
         }
-        for role in Role::PASSIVE {
+        for role in TaskRole::PASSIVE {
             for task in self.target.in_role(role) {
                 // If the member already holds the task in any role, it has the task's local state and can switch to the
                 // new role immediately.
@@ -88,31 +91,31 @@ impl Reconciliation<'_> {
                 }
             }
         }
-        next.revoking_tasks.active = has.active.difference(&self.target.active).cloned().collect();
+        next.tasks_pending_revocation.active = has.active.difference(&self.target.active).cloned().collect();
         // A standby or warmup task that is to become active keeps running until it can be promoted.
         let mut promoted = Tasks::default();
-        for role in Role::PASSIVE {
+        for role in TaskRole::PASSIVE {
             for task in has.in_role(role) {
                 if self.target.active.contains(task) {
                     promoted.in_role_mut(role).insert(task.clone());
                 } else if !self.target.has_passive(task) {
-                    next.revoking_tasks.in_role_mut(role).insert(task.clone());
+                    next.tasks_pending_revocation.in_role_mut(role).insert(task.clone());
                 }
             }
         }
-        if self.still_owns_any_of(&next.revoking_tasks) {
+        if self.still_owns_any_of(&next.tasks_pending_revocation) {
             next.state = MemberState::UnrevokedTasks;
             next.retain_passive_tasks(promoted, &Tasks::default());
-            next.stamp_assignment_epochs(member, member.epoch);
+            next.update_assignment_epochs(member, member.epoch);
             return next;
         }
-        next.revoking_tasks = Tasks::default();
+        next.tasks_pending_revocation = Tasks::default();
         next.retain_passive_tasks(promoted, &free);
-        for role in Role::ALL {
+        for role in TaskRole::ALL {
             next.assigned.in_role_mut(role).append(free.in_role_mut(role));
         }
         next.state = if waits { MemberState::UnreleasedTasks } else { MemberState::Stable };
-        next.stamp_assignment_epochs(member, self.group.target_epoch());
+        next.update_assignment_epochs(member, self.group.target_epoch());
         next
     }
 }
@@ -121,7 +124,7 @@ impl Member {
     /// Adds the standby and warmup tasks in `copies` to the member's assignment, except for those that are active tasks
     /// in `assigned`.
     fn retain_passive_tasks(&mut self, copies: Tasks, assigned: &Tasks) {
-        for role in Role::PASSIVE {
+        for role in TaskRole::PASSIVE {
             let stay = copies.in_role(role).difference(&assigned.active).cloned();
             self.assigned.in_role_mut(role).extend(stay);
         }
@@ -129,10 +132,10 @@ impl Member {
 
     /// Moves the member to `epoch` and records the assignment epoch of each active task. A task that was already active
     /// in `before` keeps its assignment epoch, and any other task gets `epoch`.
-    fn stamp_assignment_epochs(&mut self, before: &Member, epoch: i32) {
+    fn update_assignment_epochs(&mut self, before: &Member, epoch: i32) {
         self.advance_to_epoch(epoch);
         let since = |task: &Task| before.task_epochs.get(task).filter(|_| before.assigned.active.contains(task));
-        let tasks = self.assigned.active.iter().chain(&self.revoking_tasks.active);
+        let tasks = self.assigned.active.iter().chain(&self.tasks_pending_revocation.active);
         self.task_epochs = tasks.map(|task| (task.clone(), since(task).copied().unwrap_or(epoch))).collect();
     }
 }

@@ -1,9 +1,9 @@
 //! The records of a streams group.
 
 use super::tasks::{Task, collect_tasks, group_by_subtopology};
-use super::{LEAVE_EPOCH, Member, SoftState, StreamsGroup, Tasks};
+use super::{LEAVE_EPOCH, Member, StreamsGroup, StreamsRuntimeState, Tasks};
 use crate::groups::Group;
-use crate::groups::step::ReplayableGroup;
+use crate::groups::operation_context::ReplayableGroup;
 use crate::record::{Record, keys};
 use protocol::messages as m;
 use protocol::messages::streams_group_target_assignment_member_value::TaskIds;
@@ -31,7 +31,7 @@ pub(super) fn member_tombstone(group: &str, id: &str) -> Record {
     Record::StreamsMember(member_key(group, id), None)
 }
 
-/// Returns the record that stores the group epoch and the group's metadata from the time when that epoch began.
+/// Returns the record that stores the group epoch and the group's metadata as of the start of that epoch.
 pub(super) fn epoch_record(
     group: &str,
     head: m::streams_group_metadata_value::StreamsGroupMetadataValue<'static>,
@@ -39,7 +39,7 @@ pub(super) fn epoch_record(
     Record::Streams(epoch_key(group), Some(head))
 }
 
-pub(super) fn epoch_tombstone(group: &str) -> Record {
+pub(super) fn group_epoch_tombstone(group: &str) -> Record {
     Record::Streams(epoch_key(group), None)
 }
 
@@ -87,7 +87,7 @@ pub(super) fn target_record(group: &str, member: &str, target: &Tasks) -> Record
     Record::StreamsTargetMember(target_key(group, member), Some(value))
 }
 
-pub(super) fn target_tombstone(group: &str, member: &str) -> Record {
+pub(super) fn target_assignment_tombstone(group: &str, member: &str) -> Record {
     Record::StreamsTargetMember(target_key(group, member), None)
 }
 
@@ -110,7 +110,7 @@ impl ReplayableGroup for StreamsGroup {
     }
 
     fn into_group(self) -> Group {
-        Group::Streams(self, SoftState::default())
+        Group::Streams(self, StreamsRuntimeState::default())
     }
 
     fn apply(&mut self, record: &Record) {

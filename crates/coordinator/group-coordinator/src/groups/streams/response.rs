@@ -2,7 +2,7 @@
 
 use super::tasks::{Task, group_by_subtopology};
 use super::topology::ConfiguredTopology;
-use super::{Member, SoftState, StepContext, StreamsGroup};
+use super::{Member, OperationContext, StreamsGroup, StreamsRuntimeState};
 use crate::groups::RequestContext;
 use protocol::messages::create_topics_request::CreatableTopic;
 use protocol::messages::streams_group_heartbeat_request::StreamsGroupHeartbeatRequest;
@@ -23,15 +23,15 @@ const DESCRIPTION_MIN_VERSION: i16 = 1;
 const DESCRIPTION_TIMEOUT_MS: i32 = 60_000;
 
 /// Status codes.
-const STALE_TOPOLOGY: i8 = 0;
+const STATUS_STALE_TOPOLOGY: i8 = 0;
 const SHUTDOWN_APPLICATION: i8 = 4;
-const ASSIGNMENT_DELAYED: i8 = 5;
-const MISSING_CLIENT_TAGS: i8 = 6;
+const STATUS_ASSIGNMENT_DELAYED: i8 = 5;
+const STATUS_MISSING_CLIENT_TAGS: i8 = 6;
 
 /// A StreamsGroupHeartbeat response, together with the application's internal topics that do not exist yet. The topics
 /// are created under the member's principal, because the coordinator has no permissions of its own.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Heartbeat {
+pub struct StreamsHeartbeatResult {
     /// The response.
     pub response: StreamsGroupHeartbeatResponse<'static>,
     /// The topics to create.
@@ -40,15 +40,15 @@ pub struct Heartbeat {
 
 /// Builds the heartbeat response. It contains the member's epoch and a status for each condition that keeps the
 /// application from running. The member's tasks are included only if `send_assignment` is true.
-pub(super) fn build(
+pub(super) fn build_heartbeat_response(
     group: &StreamsGroup,
-    live: &mut SoftState,
-    step: &StepContext<'_>,
+    live: &mut StreamsRuntimeState,
+    step: &OperationContext<'_>,
     cx: RequestContext<'_>,
     request: &StreamsGroupHeartbeatRequest<'_>,
     delay: Option<&'static str>,
     send_assignment: bool,
-) -> Heartbeat {
+) -> StreamsHeartbeatResult {
     let member = &group.members()[&*request.member_id];
     let tasks = |tasks: &BTreeSet<Task>| {
         send_assignment.then(|| {
@@ -77,11 +77,11 @@ pub(super) fn build(
     };
     let topics_to_create =
         live.configured_topology.as_ref().map(|configured| configured.topics_to_create.clone()).unwrap_or_default();
-    Heartbeat { response, topics_to_create }
+    StreamsHeartbeatResult { response, topics_to_create }
 }
 
 /// Returns whether to request the topology description from this member. Only one member is asked at a time.
-fn should_request_description(live: &mut SoftState, step: &StepContext<'_>) -> bool {
+fn should_request_description(live: &mut StreamsRuntimeState, step: &OperationContext<'_>) -> bool {
     if live.description.is_some() || live.description_deadline.is_some_and(|until| step.now.monotonic < until) {
         return false;
     }
@@ -91,8 +91,8 @@ fn should_request_description(live: &mut SoftState, step: &StepContext<'_>) -> b
 
 fn collect_statuses(
     group: &StreamsGroup,
-    live: &SoftState,
-    step: &StepContext<'_>,
+    live: &StreamsRuntimeState,
+    step: &OperationContext<'_>,
     cx: RequestContext<'_>,
     member: &Member,
     delay: Option<&'static str>,
@@ -104,9 +104,9 @@ fn collect_statuses(
         let reason = format!(
             "The member's topology epoch {member_topology_epoch} is behind the group's topology epoch {known}."
         );
-        all.push((STALE_TOPOLOGY, reason.into()));
+        all.push((STATUS_STALE_TOPOLOGY, reason.into()));
     }
-    all.extend(delay.map(|reason| (ASSIGNMENT_DELAYED, reason.into())));
+    all.extend(delay.map(|reason| (STATUS_ASSIGNMENT_DELAYED, reason.into())));
     let problem = live.configured_topology.as_ref().and_then(|configured| configured.problem.as_ref());
     all.extend(problem.map(|problem| {
         let (code, text) = problem.status();
@@ -125,14 +125,14 @@ fn collect_statuses(
             "Missing required client tags for rack-aware standby assignment: [{}]. Configure them via 'client.tag.<tagKey>' in your Streams config.",
             missing.join(", ")
         );
-        all.push((MISSING_CLIENT_TAGS, reason.into()));
+        all.push((STATUS_MISSING_CLIENT_TAGS, reason.into()));
     }
     let status = |(status_code, status_detail)| Status { status_code, status_detail, ..Status::default() };
     all.into_iter().map(status).collect()
 }
 
 /// Returns the partitions served by each member's endpoint, for interactive queries.
-fn partitions_by_endpoint(group: &StreamsGroup, live: &SoftState) -> Vec<EndpointToPartitions<'static>> {
+fn partitions_by_endpoint(group: &StreamsGroup, live: &StreamsRuntimeState) -> Vec<EndpointToPartitions<'static>> {
     let configured = live.configured_topology.as_deref();
     let members = group.members().values().filter_map(|member| {
         let endpoint = member.metadata.user_endpoint.as_ref()?;

@@ -1,19 +1,23 @@
 //! Computes a streams group's target assignment: the tasks of each member for the group epoch.
 
 use super::assignor::{MemberSpec, Subtopology, assign};
-use super::soft_state::Session;
-use super::{SoftState, StepContext, StreamsGroup, Tasks, records};
+use super::runtime_state::MemberSession;
+use super::{OperationContext, StreamsGroup, StreamsRuntimeState, Tasks, records};
 use std::collections::BTreeMap;
 
 /// Returns whether `streams.assignment.interval.ms` has elapsed since the target assignment was computed. Always true
-/// if the target has no timestamp, as in a group that was just empty.
-pub(super) fn is_time(group: &StreamsGroup, step: &StepContext<'_>) -> bool {
+/// if the target has no timestamp, which is the case after the group has been empty.
+pub(super) fn is_time(group: &StreamsGroup, step: &OperationContext<'_>) -> bool {
     let interval_ms = i64::from(step.config.assignment_interval_ms);
     group.target_timestamp == 0 || step.age_ms(group.target_timestamp) >= interval_ms
 }
 
 /// Computes the target assignment for the group epoch. While the topology is not ready, all targets are empty.
-pub(super) fn update_target_assignment(group: &mut StreamsGroup, live: &SoftState, step: &mut StepContext<'_>) {
+pub(super) fn update_target_assignment(
+    group: &mut StreamsGroup,
+    live: &StreamsRuntimeState,
+    step: &mut OperationContext<'_>,
+) {
     let mut targets = compute_target_tasks(group, live, step);
     let ids: Vec<String> = group.members.keys().cloned().collect();
     for id in ids {
@@ -27,12 +31,16 @@ pub(super) fn update_target_assignment(group: &mut StreamsGroup, live: &SoftStat
     step.apply_and_append(group, record);
 }
 
-fn compute_target_tasks(group: &StreamsGroup, live: &SoftState, step: &StepContext<'_>) -> BTreeMap<String, Tasks> {
+fn compute_target_tasks(
+    group: &StreamsGroup,
+    live: &StreamsRuntimeState,
+    step: &OperationContext<'_>,
+) -> BTreeMap<String, Tasks> {
     let runnable = live.configured_topology.iter().flat_map(|configured| &configured.subtopologies);
     let subtopologies =
         runnable.map(|(id, sub)| Subtopology { id: id.clone(), tasks: sub.tasks, has_state: sub.has_state });
     let subtopologies: Vec<Subtopology> = subtopologies.collect();
-    let (nothing, no_session) = (Tasks::default(), Session::default());
+    let (nothing, no_session) = (Tasks::default(), MemberSession::default());
     let tags: Vec<BTreeMap<&str, &str>> = group
         .members
         .values()

@@ -10,7 +10,7 @@ pub type Task = (Arc<str>, i32);
 
 /// The role in which a member holds a task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Role {
+pub enum TaskRole {
     /// The member processes the task's input and writes its results.
     Active,
     /// The member maintains a replica of the task's state.
@@ -19,11 +19,11 @@ pub enum Role {
     Warmup,
 }
 
-impl Role {
+impl TaskRole {
     /// All roles.
-    pub const ALL: [Role; 3] = [Role::Active, Role::Standby, Role::Warmup];
+    pub const ALL: [TaskRole; 3] = [TaskRole::Active, TaskRole::Standby, TaskRole::Warmup];
     /// The roles in which a member only replays the task's changelog and does not process its input.
-    pub(super) const PASSIVE: [Role; 2] = [Role::Standby, Role::Warmup];
+    pub(super) const PASSIVE: [TaskRole; 2] = [TaskRole::Standby, TaskRole::Warmup];
 }
 
 /// The tasks of a member.
@@ -40,41 +40,41 @@ pub struct Tasks {
 impl Tasks {
     /// Returns the tasks in this role.
     #[must_use]
-    pub fn in_role(&self, role: Role) -> &BTreeSet<Task> {
+    pub fn in_role(&self, role: TaskRole) -> &BTreeSet<Task> {
         match role {
-            Role::Active => &self.active,
-            Role::Standby => &self.standby,
-            Role::Warmup => &self.warmup,
+            TaskRole::Active => &self.active,
+            TaskRole::Standby => &self.standby,
+            TaskRole::Warmup => &self.warmup,
         }
     }
 
-    pub(super) fn in_role_mut(&mut self, role: Role) -> &mut BTreeSet<Task> {
+    pub(super) fn in_role_mut(&mut self, role: TaskRole) -> &mut BTreeSet<Task> {
         match role {
-            Role::Active => &mut self.active,
-            Role::Standby => &mut self.standby,
-            Role::Warmup => &mut self.warmup,
+            TaskRole::Active => &mut self.active,
+            TaskRole::Standby => &mut self.standby,
+            TaskRole::Warmup => &mut self.warmup,
         }
     }
 
     /// Returns whether there are no tasks.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        Role::ALL.iter().all(|role| self.in_role(*role).is_empty())
+        TaskRole::ALL.iter().all(|role| self.in_role(*role).is_empty())
     }
 
     /// Returns whether `self` and `other` have at least one task in common in the same role.
     pub(super) fn intersects(&self, other: &Tasks) -> bool {
-        Role::ALL.iter().any(|role| !self.in_role(*role).is_disjoint(other.in_role(*role)))
+        TaskRole::ALL.iter().any(|role| !self.in_role(*role).is_disjoint(other.in_role(*role)))
     }
 
     /// Returns whether this set contains all tasks of `other`, in the same roles.
     pub(super) fn contains_all(&self, other: &Tasks) -> bool {
-        Role::ALL.iter().all(|role| other.in_role(*role).is_subset(self.in_role(*role)))
+        TaskRole::ALL.iter().all(|role| other.in_role(*role).is_subset(self.in_role(*role)))
     }
 
     /// Returns whether the task is held as a standby or warmup task.
     pub(super) fn has_passive(&self, task: &Task) -> bool {
-        Role::PASSIVE.iter().any(|role| self.in_role(*role).contains(task))
+        TaskRole::PASSIVE.iter().any(|role| self.in_role(*role).contains(task))
     }
 }
 
@@ -88,7 +88,8 @@ pub(super) fn collect_tasks<'a>(listed: impl Iterator<Item = (&'a str, &'a [i32]
     tasks
 }
 
-/// Groups tasks into a message's list, calling `build` with each subtopology and its partitions.
+/// Converts tasks to the per-subtopology list that protocol messages use. `build` creates each entry from a subtopology
+/// ID and its partitions.
 pub(super) fn group_by_subtopology<'a, T>(
     tasks: impl IntoIterator<Item = &'a Task>,
     mut build: impl FnMut(Cow<'static, str>, Vec<i32>) -> T,

@@ -46,7 +46,7 @@ pub(crate) fn join_heartbeat(member: &str, process: &str) -> m::StreamsGroupHear
     }
 }
 
-/// Builds a heartbeat without any changes.
+/// Builds a heartbeat that carries only the group ID, member ID and member epoch, and so reports no changes.
 pub(crate) fn plain_heartbeat(member: &str, member_epoch: i32) -> m::StreamsGroupHeartbeatRequest<'static> {
     m::StreamsGroupHeartbeatRequest {
         group_id: "g".into(),

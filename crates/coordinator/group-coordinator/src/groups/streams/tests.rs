@@ -3,24 +3,24 @@
 
 use super::test_support::{heartbeat_with_active_tasks, join_heartbeat, no_delay_settings, plain_heartbeat, topic};
 use super::{MemberState, State, StreamsGroup, records};
-use crate::groups::consumer::TopicHashes;
-use crate::groups::consumer::test_support::{add_topic, image};
-use crate::groups::step::ReplayableGroup;
+use crate::groups::consumer::TopicHashCache;
+use crate::groups::consumer::test_support::{add_topic, image_with_topics};
+use crate::groups::operation_context::ReplayableGroup;
 use crate::testing::{Harness, join_request, to_error_code};
 use crate::{Group, Record, Settings};
 use metadata::MetadataImage;
 use protocol::messages::streams_group_heartbeat_request as m;
 use types::{ErrorCode, Uuid};
 
-const VECTORS: &str = include_str!("../../../testdata/kafka-streams.txt");
+const KAFKA_TEST_VECTORS: &str = include_str!("../../../testdata/kafka-streams.txt");
 
 /// Returns an image with all word count topics, two partitions each.
 fn word_count_image() -> MetadataImage {
-    image(&[("text", 2), ("by-word", 2), ("counts", 2)])
+    image_with_topics(&[("text", 2), ("by-word", 2), ("counts", 2)])
 }
 
-fn group(world: &Harness) -> &StreamsGroup {
-    match world.shard.machine().group("g") {
+fn streams_group(world: &Harness) -> &StreamsGroup {
+    match world.shard.state_machine().group("g") {
         Some(Group::Streams(group, _)) => group,
         other => panic!("expected a streams group, got {other:?}"),
     }
@@ -63,7 +63,7 @@ fn metadata_change_during_initial_delay_defers_assignment_to_next_heartbeat() {
 /// - A new group delays its first assignment by 3 s.
 #[test]
 fn first_member_gets_tasks_after_initial_delay_and_internal_topic_creation() {
-    let mut world = Harness::with_image(Settings::default(), image(&[("text", 2)]));
+    let mut world = Harness::with_image(Settings::default(), image_with_topics(&[("text", 2)]));
     let (response, missing) = world.streams_heartbeat(&join_heartbeat("a", "p")).unwrap();
     let statuses =
         |response: &protocol::messages::streams_group_heartbeat_response::StreamsGroupHeartbeatResponse<'_>| {
@@ -76,7 +76,7 @@ fn first_member_gets_tasks_after_initial_delay_and_internal_topic_creation() {
     assert_eq!((response.member_epoch, response.active_tasks), (1, Some(vec![])));
     assert_eq!(missing, [("by-word".to_owned(), 2), ("counts".to_owned(), 2)]);
     assert_eq!(record_types_since(&world, 0), "member topology epoch current");
-    let metadata = &group(&world).members()["a"].metadata;
+    let metadata = &streams_group(&world).members()["a"].metadata;
     assert_eq!(
         (&metadata.instance_id, &metadata.rack_id),
         (&None, &None),
@@ -87,7 +87,7 @@ fn first_member_gets_tasks_after_initial_delay_and_internal_topic_creation() {
     assert_eq!(record_types_since(&world, mark), "its-target target");
     let (response, _) = world.streams_heartbeat(&plain_heartbeat("a", 1)).unwrap();
     assert_eq!((response.member_epoch, statuses(&response)), (2, vec![missing_status]));
-    assert_eq!(group(&world).state(), State::NotReady);
+    assert_eq!(streams_group(&world).state(), State::NotReady);
     let ids = [Uuid(7), Uuid(8)];
     world.publish_metadata(
         |image| {
@@ -100,7 +100,7 @@ fn first_member_gets_tasks_after_initial_delay_and_internal_topic_creation() {
     // Thalweg assigns the tasks immediately here. Kafka differs: it makes the member wait for the assignment interval.
     assert_eq!(world.heartbeat_summary(&plain_heartbeat("a", 2)), "3 [0:0,1;1:0,1] ");
     assert_eq!(record_types_since(&world, mark), "epoch its-target target current");
-    assert_eq!(group(&world).state(), State::Stable);
+    assert_eq!(streams_group(&world).state(), State::Stable);
     assert_eq!(world.heartbeat_summary(&heartbeat_with_active_tasks("a", 3, "0:1,0;1:1,0")), "3 [-] ");
 }
 
@@ -108,7 +108,7 @@ fn first_member_gets_tasks_after_initial_delay_and_internal_topic_creation() {
 /// topics, and no topic is created.
 #[test]
 fn missing_source_topic_is_reported() {
-    let mut world = Harness::with_image(no_delay_settings(), image(&[]));
+    let mut world = Harness::with_image(no_delay_settings(), image_with_topics(&[]));
     let (response, missing) = world.streams_heartbeat(&join_heartbeat("a", "p")).unwrap();
     let status = &response.status.as_ref().unwrap()[0];
     assert_eq!((status.status_code, &*status.status_detail), (1, "Source topics text are missing."));
@@ -123,11 +123,11 @@ fn task_moves_only_after_revocation() {
     assert_eq!(world.heartbeat_summary(&join_heartbeat("a", "p")), "2 [0:0,1;1:0,1] ");
     assert_eq!(world.heartbeat_summary(&join_heartbeat("b", "q")), "3 [] ");
     assert_eq!(world.heartbeat_summary(&plain_heartbeat("a", 2)), "2 [0:0;1:0] ");
-    assert_eq!(group(&world).members()["a"].state, MemberState::UnrevokedTasks);
+    assert_eq!(streams_group(&world).members()["a"].state, MemberState::UnrevokedTasks);
     assert_eq!(world.heartbeat_summary(&plain_heartbeat("b", 3)), "3 [-] ", "the tasks should still belong to a");
     assert_eq!(world.heartbeat_summary(&heartbeat_with_active_tasks("a", 2, "0:0;1:0")), "3 [-] ");
     assert_eq!(world.heartbeat_summary(&plain_heartbeat("b", 3)), "3 [0:1;1:1] ");
-    assert_eq!(group(&world).state(), State::Stable);
+    assert_eq!(streams_group(&world).state(), State::Stable);
 }
 
 /// Expects the behavior observed in Kafka: a silent member keeps its tasks until its session expires. The remaining
@@ -282,7 +282,7 @@ fn topology_description_is_requested_until_stored() {
         "only one member should be asked for the description"
     );
     let described = |world: &mut Harness| {
-        let options = super::DescribeOptions { topology_description: true, with_history: false };
+        let options = super::DescribeOptions { topology_description: true, include_rebalance_history: false };
         let ticket = world.send_request(1, |groups, cx, effects| groups.describe_streams(cx, &["g"], options, effects));
         match world.take_reply(ticket) {
             Some(Ok(crate::Reply::StreamsDescribe(mut all))) => all.remove(0),
@@ -343,7 +343,7 @@ fn invalid_heartbeats_are_rejected() {
         assert_eq!(world.streams_heartbeat(&request).unwrap_err().message, reason);
     }
     assert!(
-        world.log.is_empty() && world.shard.machine().group("g").is_none(),
+        world.log.is_empty() && world.shard.state_machine().group("g").is_none(),
         "a rejected heartbeat should change nothing"
     );
     world.heartbeat_summary(&join_heartbeat("a", "p"));
@@ -371,8 +371,10 @@ fn requests_for_another_group_type_are_rejected() {
 /// Regression test: a Kafka Streams application failed at startup if a streams group with its name had existed before.
 #[test]
 fn empty_streams_group_keeps_offsets_when_it_becomes_a_classic_group() {
-    let mut world =
-        Harness::with_image(no_delay_settings(), image(&[("t", 2), ("text", 2), ("by-word", 2), ("counts", 2)]));
+    let mut world = Harness::with_image(
+        no_delay_settings(),
+        image_with_topics(&[("t", 2), ("text", 2), ("by-word", 2), ("counts", 2)]),
+    );
     world.heartbeat_summary(&join_heartbeat("a", "p"));
     assert_eq!(world.commit_offset("a", 2, 0, 5), ErrorCode::None);
     world.streams_heartbeat(&plain_heartbeat("a", super::LEAVE_EPOCH)).expect("the member should leave");
@@ -380,13 +382,13 @@ fn empty_streams_group_keeps_offsets_when_it_becomes_a_classic_group() {
     assert_eq!(to_error_code(world.join_response(unknown_member).error_code), ErrorCode::UnknownMemberId);
     world.join_new(&join_request(""));
     world.reload();
-    assert!(matches!(world.shard.machine().group("g"), Some(Group::Classic(_))));
-    assert_eq!(world.shard.machine().offsets().get("g", "t", 0).map(|known| known.offset), Some(5));
+    assert!(matches!(world.shard.state_machine().group("g"), Some(Group::Classic(_))));
+    assert_eq!(world.shard.state_machine().offsets().get("g", "t", 0).map(|known| known.offset), Some(5));
 }
 
 #[test]
 fn member_with_stale_epoch_can_commit_only_for_tasks_it_still_owns() {
-    let mut world = Harness::with_image(no_delay_settings(), image(&[("t", 2)]));
+    let mut world = Harness::with_image(no_delay_settings(), image_with_topics(&[("t", 2)]));
     let reads_t = |member: &str, process: &str| {
         let mut request = join_heartbeat(member, process);
         let reads =
@@ -426,12 +428,12 @@ fn group_is_fully_restored_from_its_log() {
     world.heartbeat_summary(&join_heartbeat("a", "p"));
     world.heartbeat_summary(&join_heartbeat("b", "q"));
     world.heartbeat_summary(&heartbeat_with_active_tasks("a", 2, "0:0;1:0"));
-    let before = group(&world).clone();
+    let before = streams_group(&world).clone();
     world.reload();
-    assert_eq!(group(&world), &before);
+    assert_eq!(streams_group(&world), &before);
     assert_eq!(world.heartbeat_summary(&plain_heartbeat("b", 3)), "3 [0:1;1:1] ");
     world.advance_ms(45_000);
-    assert_eq!(group(&world).state(), State::Empty, "sessions should restart when the group is loaded");
+    assert_eq!(streams_group(&world).state(), State::Empty, "sessions should restart when the group is loaded");
 }
 
 fn decode_hex(hex: &str) -> Vec<u8> {
@@ -440,9 +442,9 @@ fn decode_hex(hex: &str) -> Vec<u8> {
 }
 
 #[test]
-fn records_match_kafka_bytes_and_round_trip_through_group_state() {
+fn records_written_by_kafka_are_reproduced_byte_for_byte() {
     let (mut known, mut count) = (StreamsGroup::default(), 0);
-    for line in VECTORS.lines().filter_map(|line| line.strip_prefix("record ")) {
+    for line in KAFKA_TEST_VECTORS.lines().filter_map(|line| line.strip_prefix("record ")) {
         let (key, value) = line.split_once(' ').expect("the line should have a key and a value");
         let (key, value) = (decode_hex(key), (value != "~").then(|| decode_hex(value)));
         let record = Record::decode(&key, value.as_deref()).expect("Kafka's record should decode");
@@ -471,13 +473,13 @@ fn records_match_kafka_bytes_and_round_trip_through_group_state() {
 fn topology_metadata_hash_matches_kafka() {
     let mut image = MetadataImage::default();
     let mut names = Vec::new();
-    for line in VECTORS.lines().filter_map(|line| line.strip_prefix("topic ")) {
+    for line in KAFKA_TEST_VECTORS.lines().filter_map(|line| line.strip_prefix("topic ")) {
         let parts: Vec<&str> = line.split(' ').collect();
         let replicas = vec![vec![1]; parts[2].parse().expect("the partition count should parse")];
         add_topic(&mut image, parts[0].parse().expect("the topic ID should parse"), parts[1], &replicas);
         names.push(parts[1]);
     }
-    let hash = |names: &[&str]| TopicHashes::default().combined_hash(&image, &names.iter().copied().collect());
+    let hash = |names: &[&str]| TopicHashCache::default().combined_hash(&image, &names.iter().copied().collect());
     assert_eq!(hash(&["t"]), 1_091_273_653_920_545_331);
     assert_eq!(hash(&names), -6_462_364_059_542_857_318);
 }

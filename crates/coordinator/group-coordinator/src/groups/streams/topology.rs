@@ -15,8 +15,9 @@ use types::{ApiError, ErrorCode};
 /// Maximum number of tasks in a group. The limit bounds memory and CPU use: each task takes a few hundred bytes, and
 /// computing an assignment visits every task.
 pub(super) const TASKS_MAX: i64 = 100_000;
-/// Maximum number of topics in a topology. The next constant limits how many of them may be repartition topics. Both
-/// are limited because the time to compute partition counts is proportional to their product.
+/// Maximum number of topics in a topology. `REPARTITION_TOPICS_MAX` limits how many of them may be repartition topics.
+/// The limits are needed because the time to compute partition counts is proportional to the number of topics times the
+/// number of repartition topics.
 const TOPICS_MAX: usize = 10_000;
 const REPARTITION_TOPICS_MAX: usize = 1_000;
 /// Maximum number of topics listed by name in a message. For any further topics, the message gives only their number.
@@ -105,7 +106,7 @@ fn invalid_topology_error(reason: String) -> ApiError {
 ///
 /// Returns STREAMS_INVALID_TOPOLOGY if no set of topics could satisfy the topology, or if it has more than
 /// [`TASKS_MAX`] tasks.
-pub(super) fn configure(
+pub(super) fn configure_topology(
     topology: &StreamsGroupTopologyValue<'_>,
     image: &MetadataImage,
 ) -> Result<ConfiguredTopology, ApiError> {
@@ -162,8 +163,8 @@ fn size_repartition_topics<'a>(
         if unknown.is_empty() {
             return Ok(());
         }
-        // For each repartition topic whose partition count is still unknown: the largest partition count among its
-        // upstream topics, and whether the counts of all its upstream topics are known.
+        // Maps each repartition topic that has no partition count yet to a pair: the largest known partition count of
+        // its upstream topics, and whether all of those upstream counts are known.
         let mut fed: BTreeMap<&str, (i32, bool)> = BTreeMap::new();
         for sub in &topology.subtopologies {
             let sizes = || subtopology_inputs(sub).map(|input| counts.get(input).copied());

@@ -2,7 +2,7 @@
 
 use super::tasks::{Tasks, collect_tasks};
 use super::topology::{self, ConfiguredTopology};
-use super::{Member, STATIC_LEAVE_EPOCH, SoftState, StreamsGroup};
+use super::{Member, STATIC_LEAVE_EPOCH, StreamsGroup, StreamsRuntimeState};
 use crate::groups::Group;
 use crate::membership::{self, check_instance, unknown_member, unreleased_instance_error};
 use crate::record::RECORD_BYTES_MAX;
@@ -150,7 +150,7 @@ fn to_topology_value(topology: &m::Topology<'_>) -> StreamsGroupTopologyValue<'s
 /// Validates a heartbeat against the group's state, and determines which static member it replaces, if any.
 pub(super) fn validate_membership(
     group: &StreamsGroup,
-    live: &SoftState,
+    live: &StreamsRuntimeState,
     id: &str,
     request: &StreamsGroupHeartbeatRequest<'_>,
     size_max: usize,
@@ -177,7 +177,7 @@ pub(super) fn validate_membership(
     let topology_epoch = requested.as_ref().map(|requested| requested.epoch);
     let topology = requested.map_or(Ok(None), |requested| topology_to_adopt(group, requested))?;
     let configured_topology = match (&topology, &group.topology) {
-        (Some(new), _) => Arc::new(topology::configure(new, image)?),
+        (Some(new), _) => Arc::new(topology::configure_topology(new, image)?),
         (None, Some(known)) => live.configured_topology(known, image)?,
         // A group has members but no topology only if its log is corrupt. UNKNOWN_MEMBER_ID makes the member rejoin and
         // send its topology.
@@ -189,13 +189,14 @@ pub(super) fn validate_membership(
     Ok(ValidatedHeartbeat { replaced_id, topology, configured_topology, topology_epoch })
 }
 
-/// Returns the member's topology if it should become the group's topology. That is the case if the group has no
-/// topology yet, or has no members that still run the old topology.
+/// Returns the member's topology if the group should adopt it. The group adopts a topology only if it has none yet or
+/// has no members.
+///
+/// A member with an older topology epoch is admitted and told that its topology is stale.
 ///
 /// # Errors
 ///
-/// Returns INVALID_REQUEST if the topology differs from that of the current members. A member with an older topology
-/// epoch is admitted and told that its topology is stale.
+/// Returns INVALID_REQUEST if the topology is not stale and differs from the one that the current members run.
 fn topology_to_adopt(
     group: &StreamsGroup,
     requested: StreamsGroupTopologyValue<'static>,

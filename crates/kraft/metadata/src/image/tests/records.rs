@@ -1,6 +1,6 @@
 //! Tests that every Kafka 4.4 record type has a visible effect on the image and survives a snapshot.
 
-use super::{image, metadata_version_record, partition_record, topic_record};
+use super::{image_from_records, metadata_version_record, partition_record, topic_record};
 use crate::{MetadataChanges, MetadataImage};
 use protocol::messages::abort_transaction_record::AbortTransactionRecord;
 use protocol::messages::access_control_entry_record::AccessControlEntryRecord;
@@ -90,7 +90,7 @@ fn cluster_records() -> Vec<Record> {
     ]
 }
 
-fn config(kind: i8, name: &'static str, value: Option<&'static str>) -> Record {
+fn config_record(kind: i8, name: &'static str, value: Option<&'static str>) -> Record {
     ConfigRecord {
         resource_type: kind,
         resource_name: name.into(),
@@ -124,10 +124,10 @@ fn topic_records() -> Vec<Record> {
             ..PartitionChangeRecord::default()
         }),
         ClearElrRecord { topic_name: "t".into(), ..ClearElrRecord::default() }.into(),
-        config(2, "t", Some("1")),
-        config(4, "", Some("2")),
-        config(32, "g", Some("3")),
-        config(32, "g", None),
+        config_record(2, "t", Some("1")),
+        config_record(4, "", Some("2")),
+        config_record(32, "g", Some("3")),
+        config_record(32, "g", None),
         BeginTransactionRecord::default().into(),
         topic_record(10, "held"),
         EndTransactionRecord::default().into(),
@@ -137,7 +137,7 @@ fn topic_records() -> Vec<Record> {
     ]
 }
 
-fn quota(user: Option<&'static str>, value: f64, remove: bool) -> Record {
+fn quota_record(user: Option<&'static str>, value: f64, remove: bool) -> Record {
     let entity = EntityData { entity_type: "user".into(), entity_name: user.map(Into::into), ..EntityData::default() };
     ClientQuotaRecord {
         entity: vec![entity],
@@ -180,9 +180,9 @@ fn client_and_security_records() -> Vec<Record> {
         ..DelegationTokenRecord::default()
     };
     vec![
-        quota(Some("u"), 10.5, false),
-        quota(None, 20.0, false),
-        quota(Some("u"), 0.0, true),
+        quota_record(Some("u"), 10.5, false),
+        quota_record(None, 20.0, false),
+        quota_record(Some("u"), 0.0, true),
         ProducerIdsRecord { broker_id: 1, broker_epoch: 7, next_producer_id: 1000, ..ProducerIdsRecord::default() }
             .into(),
         entry.into(),
@@ -238,7 +238,7 @@ fn every_record_type_survives_a_snapshot() {
         }
         before = after;
     }
-    assert_eq!(before, image(&history));
+    assert_eq!(before, image_from_records(&history));
     assert!(before.topics().by_name("held").is_some() && before.topics().by_name("never").is_none());
 }
 
@@ -246,7 +246,7 @@ fn every_record_type_survives_a_snapshot() {
 fn fuzz_regression_snapshot_omits_fields_unsupported_by_metadata_version() {
     let broker = RegisterBrokerRecord { broker_id: 1, is_migrating_zk_broker: true, ..RegisterBrokerRecord::default() };
     for (mv, retained) in [(7, false), (8, true), (33, true)] {
-        let image = image(&[metadata_version_record(mv), broker.clone().into()]);
+        let image = image_from_records(&[metadata_version_record(mv), broker.clone().into()]);
         let records = image.to_records();
         records.iter().for_each(|(record, version)| drop(record.encode_frame(*version).unwrap()));
         let flag = records.iter().find_map(|(record, _)| match record {
@@ -263,7 +263,7 @@ fn fuzz_regression_topic_names_and_ids_stay_one_to_one() {
         [topic_record(1, "a"), topic_record(1, "b"), topic_record(1, "b")],
         [topic_record(1, "a"), topic_record(2, "a"), topic_record(3, "a")],
     ] {
-        let image = image(&records);
+        let image = image_from_records(&records);
         assert_eq!((image.topics().len(), image.topics().iter().count()), (1, 1), "{records:?}");
     }
 }
@@ -273,7 +273,7 @@ fn fuzz_regression_leader_and_partition_epochs_saturate_at_i32_max() {
     let MetadataRecord::Partition(record) = partition_record(9, 0) else { panic!("expected a partition record") };
     let record = PartitionRecord { leader_epoch: i32::MAX, partition_epoch: i32::MAX, ..record };
     let change = PartitionChangeRecord { topic_id: Uuid(9), leader: 1, ..PartitionChangeRecord::default() };
-    let image = image(&[topic_record(9, "t"), record.into(), change.into()]);
+    let image = image_from_records(&[topic_record(9, "t"), record.into(), change.into()]);
     let partition = image.topics().by_id(Uuid(9)).unwrap().partition(0).unwrap();
     assert_eq!((partition.leader_epoch.0, partition.partition_epoch), (i32::MAX, i32::MAX));
 }

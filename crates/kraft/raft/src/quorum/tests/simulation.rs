@@ -6,13 +6,13 @@ mod invariants;
 mod members;
 mod scenarios;
 
-use super::super::{InjectedBug, Output, Quorum, QuorumTimeouts, RaftInput, RequestId, Settings};
+use super::super::{InjectedBug, Quorum, QuorumTimeouts, RaftInput, RaftOutput, RequestId, Settings};
 use crate::message::{Request, Response};
 use crate::{ElectionState, EpochEnd, LogEpochs, SnapshotId, VoterSet};
 use record::Batches;
 use record::control::Voter;
 use std::collections::{BTreeMap, BTreeSet};
-use types::{LeaderEpoch, Monotonic, NodeId, Offset, SeededRng, Timestamp, Uuid};
+use types::{LeaderEpoch, MonotonicTime, NodeId, Offset, SeededRng, Timestamp, Uuid};
 
 /// A batch of a node's log.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -39,7 +39,7 @@ struct Node {
     state: ElectionState,
     /// The highest epoch that the node has reached. A restart must not go below it.
     epoch: LeaderEpoch,
-    sync_at: Option<u64>,
+    next_sync_at_ns: Option<u64>,
     /// The ID of the node's metadata directory, which changes when its disk is replaced.
     directory: Uuid,
     /// The initial voters, from the node's configuration or from `format`.
@@ -74,7 +74,7 @@ enum Event {
         from: i32,
         target: i32,
     },
-    /// The last chunk of a snapshot arrives, if the leader still has the snapshot.
+    /// A snapshot fetch completes. It succeeds only if the leader still has the snapshot.
     Load {
         node: i32,
         leader: i32,
@@ -86,15 +86,15 @@ enum Event {
     HealNetwork,
 }
 
-/// Fault probabilities for a run, in thousandths. `message_loss` and `duplication` apply per message; `crash` and
+/// Fault probabilities for a run, in thousandths. `message_loss_per_mille` and `duplication` apply per message; `crash` and
 /// `network_partition` apply per step.
 #[derive(Clone, Copy)]
 struct FaultProbabilities {
-    message_loss: u64,
-    duplication: u64,
-    crash: u64,
+    message_loss_per_mille: u64,
+    duplication_per_mille: u64,
+    crash_per_mille: u64,
     network_partition: u64,
-    /// Maximum latency of a message and of a sync.
+    /// Maximum simulated latency of a message or a disk sync, in ns.
     max_delay_ns: u64,
     /// Maximum number of batches in a fetch response. Kept small so that followers often have only part of the leader's
     /// log.
@@ -102,17 +102,17 @@ struct FaultProbabilities {
 }
 
 const NO_FAULTS: FaultProbabilities = FaultProbabilities {
-    message_loss: 0,
-    duplication: 0,
-    crash: 0,
+    message_loss_per_mille: 0,
+    duplication_per_mille: 0,
+    crash_per_mille: 0,
     network_partition: 0,
     max_delay_ns: 5_000_000,
     batches_max: 3,
 };
 const HEAVY_FAULTS: FaultProbabilities = FaultProbabilities {
-    message_loss: 50,
-    duplication: 50,
-    crash: 4,
+    message_loss_per_mille: 50,
+    duplication_per_mille: 50,
+    crash_per_mille: 4,
     network_partition: 6,
     max_delay_ns: 60_000_000,
     batches_max: 3,
@@ -158,7 +158,7 @@ impl Simulation {
                 trimmed_batches: 0,
                 state: ElectionState::unattached(vec![]),
                 epoch: LeaderEpoch(0),
-                sync_at: None,
+                next_sync_at_ns: None,
                 directory: Uuid(id as u128),
                 initial_voters: if knows_founders { initial_voters.clone() } else { VoterSet::default() },
             };
@@ -185,7 +185,7 @@ impl Simulation {
         simulation
     }
 
-    fn random_chance(&mut self, thousandths: u64) -> bool {
+    fn chance_per_mille(&mut self, thousandths: u64) -> bool {
         self.rng.below(1_000) < thousandths
     }
 
@@ -225,7 +225,7 @@ impl Simulation {
         let node = self.nodes.get_mut(&id).unwrap();
         node.quorum = None;
         node.log.truncate(node.synced_batches);
-        node.sync_at = None;
+        node.next_sync_at_ns = None;
         self.history.on_restart(id);
     }
 
@@ -233,36 +233,36 @@ impl Simulation {
         if matches!(input, RaftInput::Request { request: Request::ChangeVoters(_), .. }) {
             self.last_voter_change_at = self.now_ns;
         }
-        let (now, wall) = (Monotonic(self.now_ns), Timestamp((self.now_ns / NANOS_PER_MILLI) as i64));
+        let (now, wall) = (MonotonicTime(self.now_ns), Timestamp((self.now_ns / NANOS_PER_MILLI) as i64));
         let Some(quorum) = &mut self.nodes.get_mut(&id).unwrap().quorum else { return };
         let mut out = Vec::new();
         quorum.step(now, wall, input, &mut out);
         self.execute_outputs(id, out);
     }
 
-    fn execute_outputs(&mut self, id: i32, out: Vec<Output>) {
+    fn execute_outputs(&mut self, id: i32, out: Vec<RaftOutput>) {
         for output in out {
             let node = self.nodes.get_mut(&id).unwrap();
             match output {
-                Output::PersistElectionState(state) => node.state = state,
-                Output::Append(bytes) => {
+                RaftOutput::PersistElectionState(state) => node.state = state,
+                RaftOutput::Append(bytes) => {
                     node.log.extend(decode_log_batches(&bytes));
                     let at = self.now_ns + self.rng.below(self.fault_probabilities.max_delay_ns) + 1;
                     let node = self.nodes.get_mut(&id).unwrap();
-                    node.sync_at = Some(node.sync_at.map_or(at, |before| before.min(at)));
+                    node.next_sync_at_ns = Some(node.next_sync_at_ns.map_or(at, |before| before.min(at)));
                 }
-                Output::Truncate(end) => {
+                RaftOutput::Truncate(end) => {
                     node.log.retain(|entry| entry.end <= end);
                     node.synced_batches = node.synced_batches.min(node.log.len());
                 }
-                Output::SendRequest { to, request } => {
+                RaftOutput::SendRequest { to, request } => {
                     if matches!(request, Request::ChangeVoters(_)) {
                         self.last_voter_change_at = self.now_ns;
                     }
                     self.send_message(id, to.0, &Message::Request(request));
                 }
-                Output::Respond { request, response } => self.respond(request, response),
-                Output::RespondWithRecords { request, start_offset, mut response } => {
+                RaftOutput::Respond { request, response } => self.respond(request, response),
+                RaftOutput::RespondWithRecords { request, start_offset, mut response } => {
                     let batches = 1 + self.rng.below(self.fault_probabilities.batches_max) as usize;
                     let node = &self.nodes[&id];
                     assert!(
@@ -274,11 +274,11 @@ impl Simulation {
                     response.records = read.flat_map(|entry| entry.bytes.clone()).collect();
                     self.respond(request, Response::Fetch(response));
                 }
-                Output::Load { from: start_offset, snapshot } => {
+                RaftOutput::Load { from: start_offset, snapshot } => {
                     let delay = 1 + self.rng.below(self.fault_probabilities.max_delay_ns);
                     self.schedule(delay, Event::Load { node: id, leader: start_offset.0, snapshot });
                 }
-                Output::HighWatermark(offset) => self.check_high_watermark(id, offset),
+                RaftOutput::HighWatermark(offset) => self.check_high_watermark(id, offset),
             }
         }
     }
@@ -291,10 +291,10 @@ impl Simulation {
     }
 
     fn send_message(&mut self, from: i32, to: i32, message: &Message) {
-        let copies = if self.random_chance(self.fault_probabilities.message_loss) {
+        let copies = if self.chance_per_mille(self.fault_probabilities.message_loss_per_mille) {
             0
         } else {
-            1 + u64::from(self.random_chance(self.fault_probabilities.duplication))
+            1 + u64::from(self.chance_per_mille(self.fault_probabilities.duplication_per_mille))
         };
         for _ in 0..copies {
             let delay = 1 + self.rng.below(self.fault_probabilities.max_delay_ns);
@@ -306,7 +306,7 @@ impl Simulation {
     fn run_next_event(&mut self) {
         let due = |node: &Node| node.quorum.as_ref().and_then(Quorum::next_deadline).map(|at| at.0);
         let timer = self.nodes.iter().filter_map(|(id, node)| Some((due(node)?, *id))).min();
-        let sync = self.nodes.iter().filter_map(|(id, node)| Some((node.sync_at?, *id))).min();
+        let sync = self.nodes.iter().filter_map(|(id, node)| Some((node.next_sync_at_ns?, *id))).min();
         let event = self.queue.first_key_value().map(|(key, _)| key.0);
         let next = [timer.map(|timer| timer.0), sync.map(|sync| sync.0), event].into_iter().flatten().min();
         self.now_ns = self.now_ns.max(next.expect("the quorum should always have a pending event"));
@@ -324,7 +324,7 @@ impl Simulation {
 
     fn complete_sync(&mut self, id: i32) {
         let node = self.nodes.get_mut(&id).unwrap();
-        node.sync_at = None;
+        node.next_sync_at_ns = None;
         node.synced_batches = node.log.len();
         let end = node.log.last().map_or(Offset(0), |entry| entry.end);
         self.step_node(id, RaftInput::LogDurableUpTo(end));
@@ -389,7 +389,7 @@ impl Simulation {
 
     /// Takes a snapshot of a node's committed records, and randomly trims the batches that it covers.
     fn take_snapshot(&mut self, id: i32) {
-        let trims = self.random_chance(500);
+        let trims = self.chance_per_mille(500);
         let node = self.nodes.get_mut(&id).unwrap();
         let Some(quorum) = &mut node.quorum else { return };
         let committed =
@@ -407,12 +407,12 @@ impl Simulation {
     fn inject_random_events(&mut self) {
         let ids: Vec<i32> = self.nodes.keys().copied().collect();
         let any = ids[self.rng.below(ids.len() as u64) as usize];
-        if self.random_chance(self.fault_probabilities.crash) && self.nodes[&any].quorum.is_some() {
+        if self.chance_per_mille(self.fault_probabilities.crash_per_mille) && self.nodes[&any].quorum.is_some() {
             self.crash_node(any);
             let down = self.rng.below(3_000) * NANOS_PER_MILLI;
             self.schedule(down, Event::Restart { node: any });
         }
-        if self.random_chance(self.fault_probabilities.network_partition) {
+        if self.chance_per_mille(self.fault_probabilities.network_partition) {
             // Block a random third of the connections, each in one direction only, because real network partitions are
             // often partial and asymmetric.
             for from in &ids {
@@ -425,10 +425,10 @@ impl Simulation {
             let lasts = self.rng.below(8_000) * NANOS_PER_MILLI;
             self.schedule(lasts, Event::HealNetwork);
         }
-        if self.random_chance(100) {
+        if self.chance_per_mille(100) {
             self.append_if_leader(any);
         }
-        if self.random_chance(20) {
+        if self.chance_per_mille(20) {
             self.take_snapshot(any);
         }
         if self.initial_voters.kraft_version > 0 {
@@ -494,7 +494,7 @@ impl Simulation {
                 |voter: &Voter| if self.nodes[&voter.node.0].directory == voter.directory_id { "" } else { " lost" };
             let named = |voter: &Voter| format!("{}{}", voter.node, has_original_disk(voter));
             let named: Vec<_> = voters.latest().voters.values().map(named).collect();
-            let last = node.quorum.as_ref().map(|quorum| quorum.log().last_epoch_end());
+            let last = node.quorum.as_ref().map(|quorum| quorum.log_epochs().last_epoch_end());
             format!("\n{id}: epoch {}, log {last:?}, voters {}", node.epoch, named.join(", "))
         };
         self.nodes.iter().map(node).collect()

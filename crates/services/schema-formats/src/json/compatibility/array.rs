@@ -2,14 +2,14 @@
 //! item and another for all remaining items.
 
 use super::limits::{ARRAY_LOWER_LIMITS, ARRAY_UPPER_LIMITS};
-use super::{CompatibilityChecker, Shape, Subschema, child_path};
+use super::{CompatibilityChecker, SchemaShape, Subschema, child_path};
 use serde_json::{Map, Value as Json};
 
 type Object = Map<String, Json>;
 
 /// An array's item schemas, independent of the draft syntax.
 struct Items<'a> {
-    all_items: Option<&'a Json>,
+    uniform_item_schema: Option<&'a Json>,
     prefix_items: &'a [Json],
     additional_items: Option<&'a Json>,
 }
@@ -17,12 +17,12 @@ struct Items<'a> {
 fn item_schemas(object: &Object) -> Items<'_> {
     match (object.get("prefixItems"), object.get("items")) {
         (Some(Json::Array(prefix_items)), additional_items) => {
-            Items { all_items: None, prefix_items, additional_items }
+            Items { uniform_item_schema: None, prefix_items, additional_items }
         }
         (_, Some(Json::Array(prefix_items))) => {
-            Items { all_items: None, prefix_items, additional_items: object.get("additionalItems") }
+            Items { uniform_item_schema: None, prefix_items, additional_items: object.get("additionalItems") }
         }
-        (_, all_items) => Items { all_items, prefix_items: &[], additional_items: None },
+        (_, uniform_item_schema) => Items { uniform_item_schema, prefix_items: &[], additional_items: None },
     }
 }
 
@@ -40,10 +40,10 @@ impl<'a> CompatibilityChecker<'a> {
         }
         let (readers, writers) = (item_schemas(new.1), item_schemas(old.1));
         let at = child_path(path, "items");
-        match (readers.all_items, writers.all_items) {
+        match (readers.uniform_item_schema, writers.uniform_item_schema) {
             (Some(reader), Some(writer)) => self.compare_subschemas(new.0.child(reader), old.0.child(writer), &at),
-            (Some(reader), None) if !matches!(self.reader.shape(new.0.child(reader)), Shape::Any) => {
-                self.add_incompatibility("TYPE_CHANGED", &at, "has a type for all items");
+            (Some(reader), None) if !matches!(self.reader.shape(new.0.child(reader)), SchemaShape::Any) => {
+                self.add_incompatibility("TYPE_CHANGED", &at, "restricts the type of all array items");
             }
             _ => {}
         }
@@ -75,8 +75,12 @@ impl<'a> CompatibilityChecker<'a> {
         match rest {
             Some(Json::Bool(false)) => {}
             None | Some(Json::Bool(true)) => {
-                if !matches!(self.reader.shape(item), Shape::Any) {
-                    self.add_incompatibility("ITEM_ADDED_TO_OPEN_CONTENT_MODEL", path, "has a type for an item");
+                if !matches!(self.reader.shape(item), SchemaShape::Any) {
+                    self.add_incompatibility(
+                        "ITEM_ADDED_TO_OPEN_CONTENT_MODEL",
+                        path,
+                        "restricts the type of the array item",
+                    );
                 }
             }
             Some(rest) => self.compare_subschemas(item, subschema.child(rest), path),
@@ -93,7 +97,7 @@ impl<'a> CompatibilityChecker<'a> {
         match rest {
             None | Some(Json::Bool(true)) => {}
             Some(Json::Bool(false)) => {
-                if !matches!(self.writer.shape(item), Shape::Never) {
+                if !matches!(self.writer.shape(item), SchemaShape::Never) {
                     self.add_incompatibility(
                         "ITEM_REMOVED_FROM_CLOSED_CONTENT_MODEL",
                         path,

@@ -7,23 +7,23 @@ use serde_json::{Map, Value as Json};
 type Object = Map<String, Json>;
 
 /// A limit's keyword, and the error types for adding it and for tightening it.
-type Limit = (&'static str, &'static str, &'static str);
+type LimitKeyword = (&'static str, &'static str, &'static str);
 
-const STRING_UPPER_LIMITS: &[Limit] = &[("maxLength", "MAX_LENGTH_ADDED", "MAX_LENGTH_DECREASED")];
-const STRING_LOWER_LIMITS: &[Limit] = &[("minLength", "MIN_LENGTH_ADDED", "MIN_LENGTH_INCREASED")];
-const NUMBER_UPPER_LIMITS: &[Limit] = &[
+const STRING_UPPER_LIMITS: &[LimitKeyword] = &[("maxLength", "MAX_LENGTH_ADDED", "MAX_LENGTH_DECREASED")];
+const STRING_LOWER_LIMITS: &[LimitKeyword] = &[("minLength", "MIN_LENGTH_ADDED", "MIN_LENGTH_INCREASED")];
+const NUMBER_UPPER_LIMITS: &[LimitKeyword] = &[
     ("maximum", "MAXIMUM_ADDED", "MAXIMUM_DECREASED"),
     ("exclusiveMaximum", "EXCLUSIVE_MAXIMUM_ADDED", "EXCLUSIVE_MAXIMUM_DECREASED"),
 ];
-const NUMBER_LOWER_LIMITS: &[Limit] = &[
+const NUMBER_LOWER_LIMITS: &[LimitKeyword] = &[
     ("minimum", "MINIMUM_ADDED", "MINIMUM_INCREASED"),
     ("exclusiveMinimum", "EXCLUSIVE_MINIMUM_ADDED", "EXCLUSIVE_MINIMUM_INCREASED"),
 ];
-pub(super) const ARRAY_UPPER_LIMITS: &[Limit] = &[("maxItems", "MAX_ITEMS_ADDED", "MAX_ITEMS_DECREASED")];
-pub(super) const ARRAY_LOWER_LIMITS: &[Limit] = &[("minItems", "MIN_ITEMS_ADDED", "MIN_ITEMS_INCREASED")];
-pub(super) const OBJECT_UPPER_LIMITS: &[Limit] =
+pub(super) const ARRAY_UPPER_LIMITS: &[LimitKeyword] = &[("maxItems", "MAX_ITEMS_ADDED", "MAX_ITEMS_DECREASED")];
+pub(super) const ARRAY_LOWER_LIMITS: &[LimitKeyword] = &[("minItems", "MIN_ITEMS_ADDED", "MIN_ITEMS_INCREASED")];
+pub(super) const OBJECT_UPPER_LIMITS: &[LimitKeyword] =
     &[("maxProperties", "MAX_PROPERTIES_ADDED", "MAX_PROPERTIES_DECREASED")];
-pub(super) const OBJECT_LOWER_LIMITS: &[Limit] =
+pub(super) const OBJECT_LOWER_LIMITS: &[LimitKeyword] =
     &[("minProperties", "MIN_PROPERTIES_ADDED", "MIN_PROPERTIES_INCREASED")];
 
 impl CompatibilityChecker<'_> {
@@ -56,7 +56,14 @@ impl CompatibilityChecker<'_> {
         }
     }
 
-    pub(super) fn check_limits(&mut self, lower: &[Limit], upper: &[Limit], new: &Object, old: &Object, path: &str) {
+    pub(super) fn check_limits(
+        &mut self,
+        lower: &[LimitKeyword],
+        upper: &[LimitKeyword],
+        new: &Object,
+        old: &Object,
+        path: &str,
+    ) {
         let tightened = |new: f64, old: f64, is_upper: bool| if is_upper { new < old } else { new > old };
         for ((keyword, added, tighter), is_upper) in
             lower.iter().map(|limit| (limit, false)).chain(upper.iter().map(|limit| (limit, true)))

@@ -2,8 +2,8 @@
 //! partially open if they must match a schema.
 
 use super::limits::{OBJECT_LOWER_LIMITS, OBJECT_UPPER_LIMITS};
-use super::{CompatibilityChecker, Shape, Subschema, child_path};
-use crate::difference::ReaderWriterLabels;
+use super::{CompatibilityChecker, SchemaShape, Subschema, child_path};
+use crate::incompatibility::ReaderWriterLabels;
 use serde_json::{Map, Value as Json};
 
 type Object = Map<String, Json>;
@@ -61,9 +61,9 @@ impl<'a> CompatibilityChecker<'a> {
         path: &str,
     ) {
         let is_demanded = is_required(new, name) && !has_default(property.json);
-        let ReaderWriterLabels { reader, writer } = self.roles;
+        let ReaderWriterLabels { reader, writer } = self.role_labels;
         match content_model(old, name) {
-            ContentModel::Open if !matches!(self.reader.shape(property), Shape::Any) => {
+            ContentModel::Open if !matches!(self.reader.shape(property), SchemaShape::Any) => {
                 let description = format!(
                     "The {reader} schema has an open content model and has a property or item at path '{path}' which is missing in the {writer} schema"
                 );
@@ -94,7 +94,7 @@ impl<'a> CompatibilityChecker<'a> {
     ) {
         match content_model(new, name) {
             ContentModel::Open => {}
-            ContentModel::Closed if matches!(self.writer.shape(property), Shape::Never) => {}
+            ContentModel::Closed if matches!(self.writer.shape(property), SchemaShape::Never) => {}
             ContentModel::Closed => {
                 self.add_incompatibility(
                     "PROPERTY_REMOVED_FROM_CLOSED_CONTENT_MODEL",

@@ -34,7 +34,7 @@ pub(super) fn decode_scalar(kind: SchemaType, json: &Json, ty: &Type, to: &mut S
             decode_decimal(&read_base64(json["value"].as_str()?)?, part("scale")?)?
         }
         (SchemaType::Protobuf, Type::Date) => {
-            epoch_days(part("year")?, part("month")?, part("day")?).unwrap_or_default()
+            date_value_from_ymd(part("year")?, part("month")?, part("day")?).unwrap_or_default()
         }
         (SchemaType::Protobuf, Type::Time) => {
             let seconds = (part("hours")? * 60 + part("minutes")?) * 60 + part("seconds")?;
@@ -125,7 +125,7 @@ fn decimal_message(value: &Value, precision: u32, scale: u32) -> Option<Json> {
 
 /// Converts a date to days since the Unix epoch. Returns `None` if the month or day is missing, which
 /// `google.type.Date` allows and SQL reads as `NULL`.
-fn epoch_days(year: i64, month: i64, day: i64) -> Option<Value> {
+fn date_value_from_ymd(year: i64, month: i64, day: i64) -> Option<Value> {
     let day = Date::new(year.try_into().ok()?, month.try_into().ok()?, day.try_into().ok()?).ok()?;
     Some(Value::Date((day - EPOCH).get_days()))
 }

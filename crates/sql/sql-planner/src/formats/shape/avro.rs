@@ -1,13 +1,13 @@
 //! Converts an Avro schema to a `SchemaShape`, which describes its structure in SQL types.
 
-use super::{Field, SchemaShape, Traversal, decimal_shape, numeric_attribute};
+use super::{Field, SchemaShape, SchemaTraversal, decimal_shape, numeric_attribute};
 use crate::types::Type;
 use serde_json::Value as Json;
 use std::collections::BTreeMap;
 
 /// Returns the shape of `schema`, whose references to other schemas must already be resolved.
-pub(super) fn from_avro(schema: &Json, walk: &mut Traversal) -> SchemaShape {
-    NamedTypes::default().shape(schema, "", walk)
+pub(super) fn from_avro(schema: &Json, walk: &mut SchemaTraversal) -> SchemaShape {
+    NamedTypes::default().node_shape(schema, "", walk)
 }
 
 /// The named types defined so far, by full name.
@@ -15,7 +15,7 @@ pub(super) fn from_avro(schema: &Json, walk: &mut Traversal) -> SchemaShape {
 struct NamedTypes<'a>(BTreeMap<String, &'a Json>);
 
 impl<'a> NamedTypes<'a> {
-    fn shape(&mut self, node: &'a Json, namespace: &str, walk: &mut Traversal) -> SchemaShape {
+    fn node_shape(&mut self, node: &'a Json, namespace: &str, walk: &mut SchemaTraversal) -> SchemaShape {
         match node {
             Json::String(name) => {
                 let full = full_name(name, namespace);
@@ -36,20 +36,20 @@ impl<'a> NamedTypes<'a> {
     }
 
     /// Returns the shape of a union. Visits all branches, because they may define types that later fields use.
-    fn union_shape(&mut self, branches: &'a [Json], namespace: &str, walk: &mut Traversal) -> SchemaShape {
+    fn union_shape(&mut self, branches: &'a [Json], namespace: &str, walk: &mut SchemaTraversal) -> SchemaShape {
         let branches = branches.iter().filter(|branch| *branch != "null");
-        let mut shapes: Vec<SchemaShape> = branches.map(|branch| self.shape(branch, namespace, walk)).collect();
+        let mut shapes: Vec<SchemaShape> = branches.map(|branch| self.node_shape(branch, namespace, walk)).collect();
         if shapes.len() == 1 { shapes.remove(0) } else { SchemaShape::Json }
     }
 
-    fn named_type_shape(&mut self, node: &'a Json, full: String, walk: &mut Traversal) -> SchemaShape {
+    fn named_type_shape(&mut self, node: &'a Json, full: String, walk: &mut SchemaTraversal) -> SchemaShape {
         self.0.insert(full.clone(), node);
         let namespace = full.rsplit_once('.').map_or("", |(namespace, _)| namespace);
         walk.enter(Some(&full), |walk| self.complex_type_shape(node, namespace, walk))
     }
 
     /// Returns the shape of a type that is declared as a JSON object.
-    fn complex_type_shape(&mut self, node: &'a Json, namespace: &str, walk: &mut Traversal) -> SchemaShape {
+    fn complex_type_shape(&mut self, node: &'a Json, namespace: &str, walk: &mut SchemaTraversal) -> SchemaShape {
         match (node["type"].as_str(), node["logicalType"].as_str()) {
             (Some("bytes" | "fixed"), Some("decimal")) => {
                 decimal_shape(numeric_attribute(node, "precision"), numeric_attribute(node, "scale").unwrap_or(0))
@@ -59,22 +59,24 @@ impl<'a> NamedTypes<'a> {
             (Some("long"), Some("timestamp-millis")) => SchemaShape::Scalar(Type::Timestamp),
             (Some("fixed"), _) => SchemaShape::Scalar(Type::Bytes),
             (Some("enum"), _) => SchemaShape::Scalar(Type::String),
-            (Some("array"), _) => SchemaShape::Array(Box::new(self.shape(&node["items"], namespace, walk))),
-            (Some("map"), _) => SchemaShape::Map(Type::String, Box::new(self.shape(&node["values"], namespace, walk))),
+            (Some("array"), _) => SchemaShape::Array(Box::new(self.node_shape(&node["items"], namespace, walk))),
+            (Some("map"), _) => {
+                SchemaShape::Map(Type::String, Box::new(self.node_shape(&node["values"], namespace, walk)))
+            }
             (Some("record" | "error"), _) => {
                 let fields = node["fields"].as_array().into_iter().flatten();
                 SchemaShape::Record(fields.map(|field| self.convert_field(field, namespace, walk)).collect())
             }
-            _ => self.shape(&node["type"], namespace, walk),
+            _ => self.node_shape(&node["type"], namespace, walk),
         }
     }
 
-    fn convert_field(&mut self, field: &'a Json, namespace: &str, walk: &mut Traversal) -> Field {
+    fn convert_field(&mut self, field: &'a Json, namespace: &str, walk: &mut SchemaTraversal) -> Field {
         let node = &field["type"];
         walk.node_count += 1;
         Field {
             name: field["name"].as_str().unwrap_or_default().to_owned(),
-            shape: self.shape(node, namespace, walk),
+            shape: self.node_shape(node, namespace, walk),
             is_nullable: node == "null" || node.as_array().is_some_and(|union| union.iter().any(|node| node == "null")),
             has_default: field.get("default").is_some(),
         }

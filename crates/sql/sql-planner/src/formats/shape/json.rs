@@ -1,16 +1,16 @@
 //! Converts a JSON Schema to a `SchemaShape`, which describes its structure in SQL types. Honors the type and field
 //! order hints that Kafka Connect adds.
 
-use super::{Field, SchemaShape, Traversal, decimal_shape, numeric_attribute};
+use super::{Field, SchemaShape, SchemaTraversal, decimal_shape, numeric_attribute};
 use crate::types::Type;
 use serde_json::{Map, Value as Json};
 
-pub(super) fn from_json_schema(schema: &Json, walk: &mut Traversal) -> SchemaShape {
+pub(super) fn from_json_schema(schema: &Json, walk: &mut SchemaTraversal) -> SchemaShape {
     subschema_shape(schema, schema, walk)
 }
 
 /// Returns the shape of a subschema. Does not follow references to other schemas.
-fn subschema_shape(root: &Json, node: &Json, walk: &mut Traversal) -> SchemaShape {
+fn subschema_shape(root: &Json, node: &Json, walk: &mut SchemaTraversal) -> SchemaShape {
     if let Some(reference) = node["$ref"].as_str() {
         let target = reference.strip_prefix('#').and_then(|pointer| root.pointer(pointer));
         return walk
@@ -23,7 +23,7 @@ fn subschema_shape(root: &Json, node: &Json, walk: &mut Traversal) -> SchemaShap
     })
 }
 
-fn shape_from_type(root: &Json, node: &Json, walk: &mut Traversal) -> SchemaShape {
+fn shape_from_type(root: &Json, node: &Json, walk: &mut SchemaTraversal) -> SchemaShape {
     let kind = match &node["type"] {
         Json::Array(kinds) => exactly_one(kinds.iter().filter(|kind| *kind != "null")),
         kind => Some(kind),
@@ -59,7 +59,12 @@ fn shape_from_type(root: &Json, node: &Json, walk: &mut Traversal) -> SchemaShap
     })
 }
 
-fn object_shape(root: &Json, properties: &Map<String, Json>, required: &Json, walk: &mut Traversal) -> SchemaShape {
+fn object_shape(
+    root: &Json,
+    properties: &Map<String, Json>,
+    required: &Json,
+    walk: &mut SchemaTraversal,
+) -> SchemaShape {
     let mut properties: Vec<(&String, &Json)> = properties.iter().collect();
     properties.sort_by_key(|(_, node)| node["connect.index"].as_u64());
     let field = |(name, node): (&String, &Json)| Field {

@@ -1,7 +1,7 @@
 //! Converts a Protobuf message type to a `SchemaShape`, which describes its structure in SQL types. Decimals, dates and
 //! times use the same message types as Kafka Connect.
 
-use super::{Field, SchemaShape, Traversal, decimal_shape};
+use super::{Field, SchemaShape, SchemaTraversal, decimal_shape};
 use crate::types::Type;
 use prost_reflect::{FieldDescriptor, Kind, MapKey, MessageDescriptor};
 
@@ -9,7 +9,7 @@ use prost_reflect::{FieldDescriptor, Kind, MapKey, MessageDescriptor};
 /// is rounded to this scale when read.
 const DEFAULT_SCALE: u32 = 9;
 
-pub(super) fn message_shape(message: &MessageDescriptor, walk: &mut Traversal) -> SchemaShape {
+pub(super) fn message_shape(message: &MessageDescriptor, walk: &mut SchemaTraversal) -> SchemaShape {
     walk.enter(Some(message.full_name()), |walk| {
         let field = |field: FieldDescriptor| Field {
             name: field.name().to_owned(),
@@ -21,7 +21,7 @@ pub(super) fn message_shape(message: &MessageDescriptor, walk: &mut Traversal) -
     })
 }
 
-fn field_shape(field: &FieldDescriptor, walk: &mut Traversal) -> SchemaShape {
+fn field_shape(field: &FieldDescriptor, walk: &mut SchemaTraversal) -> SchemaShape {
     walk.node_count += 1;
     match field.kind() {
         Kind::Message(entry) if field.is_map() => {
@@ -34,7 +34,7 @@ fn field_shape(field: &FieldDescriptor, walk: &mut Traversal) -> SchemaShape {
 }
 
 /// Returns the shape of a single value of a field.
-fn single_value_shape(kind: &Kind, field: &FieldDescriptor, walk: &mut Traversal) -> SchemaShape {
+fn single_value_shape(kind: &Kind, field: &FieldDescriptor, walk: &mut SchemaTraversal) -> SchemaShape {
     let Kind::Message(message) = kind else { return scalar_type(kind).map_or(SchemaShape::Json, SchemaShape::Scalar) };
     match message.full_name() {
         "confluent.type.Decimal" => decimal_shape(

@@ -1,10 +1,10 @@
 //! Subqueries in continuous queries: each outer row is looked up in a table that materializes the subquery's result.
 
-use super::{Builder, Key, RowStream, RowTable, StreamOrTable, eval_key};
+use super::{PlanTopologyBuilder, RowStream, RowTable, SerializedKey, StreamOrTable, eval_key};
 use crate::planner::relation::{Subquery, SubqueryLookup};
 use crate::value::{Row, Value};
 
-impl Builder<'_> {
+impl PlanTopologyBuilder<'_> {
     /// Returns the rows of the outer query under their original keys, with the subquery's result appended as a column.
     pub(super) fn build_subquery(&mut self, subquery: &Subquery) -> StreamOrTable {
         let (table, outer) = self.build_join_sides(|builder| {
@@ -30,7 +30,7 @@ impl Builder<'_> {
         match (self.build_relation(&subquery.inner), &subquery.lookup) {
             (flow, SubqueryLookup::Contains { key, dedup_expr: Some(item), .. }) => {
                 let (key, by) = (key.clone(), [item.clone()]);
-                self.distinct_rows(flow, move |row| eval_key(&key, &by, &row.0))
+                self.build_distinct_table(flow, move |row| eval_key(&key, &by, &row.0))
             }
             (StreamOrTable::Rows(rows), _) => rows,
             (StreamOrTable::Events(_), _) => unreachable!("only a table can be looked up by its own key"),
@@ -44,13 +44,17 @@ fn append_lookup_column(
     outer: StreamOrTable,
     table: &RowTable,
     width: usize,
-    probe: impl Fn(&Row) -> Option<Key> + Send + Sync + 'static,
+    probe: impl Fn(&Row) -> Option<SerializedKey> + Send + Sync + 'static,
     column: impl Fn(Option<&Row>) -> Value + Send + Sync + 'static,
 ) -> StreamOrTable {
     match outer {
         StreamOrTable::Rows(rows) => {
             let joined = move |row: &Row, found: Option<&Row>| append_column(row, width, column(found));
-            StreamOrTable::Rows(rows.left_join_foreign_key(table, move |_: &Key, row: &Row| probe(row), joined))
+            StreamOrTable::Rows(rows.left_join_foreign_key(
+                table,
+                move |_: &SerializedKey, row: &Row| probe(row),
+                joined,
+            ))
         }
         StreamOrTable::Events(events) => {
             let joined = move |row: &Row, found: Option<&Row>| Some(append_column(row, width + 1, column(found)));
@@ -66,7 +70,7 @@ fn append_lookup_column(
 fn rekey_by_lookup_key(
     events: &RowStream,
     width: usize,
-    probe: impl Fn(&Row) -> Option<Key> + Send + Sync + 'static,
+    probe: impl Fn(&Row) -> Option<SerializedKey> + Send + Sync + 'static,
 ) -> RowStream {
     events.flat_map(move |key, row| {
         let original_key = key.map_or(Value::Null, |key| Value::Bytes(key.as_slice().into()));

@@ -1,16 +1,16 @@
 //! `UNION` and `DISTINCT`: merges several queries into one stream or table, and removes duplicate rows.
 
-use super::{Builder, Key, RowStream, RowTable, StreamOrTable};
+use super::{PlanTopologyBuilder, RowStream, RowTable, SerializedKey, StreamOrTable};
 use crate::json::{self, TimeFormat};
 use crate::planner::plan::Plan;
-use crate::planner::reader::split_window;
+use crate::planner::reader::split_window_suffix;
 use crate::planner::relation::Relation;
 use crate::types::Type;
 use crate::value::{Row, Value};
 use std::sync::atomic::{AtomicU64, Ordering};
 use streams_dsl::{KeyValueStore, Processor, ProcessorContext, Record, TaskError};
 
-impl Builder<'_> {
+impl PlanTopologyBuilder<'_> {
     /// Merges the rows of all queries. The result is a table if any of them is a table.
     pub(super) fn build_union(&mut self, plans: &[Plan]) -> StreamOrTable {
         let mut flows: Vec<StreamOrTable> = plans.iter().map(|plan| self.build_projected_query(plan)).collect();
@@ -22,7 +22,7 @@ impl Builder<'_> {
             (StreamOrTable::Events(events), false) => events,
             (StreamOrTable::Events(events), true) => assign_unique_keys(number, &events),
             (StreamOrTable::Rows(rows), _) => rows.to_stream().map(move |key, row: &Option<Row>| {
-                (key.map(|key: &Key| [&number[..], &key[..]].concat()), row.clone())
+                (key.map(|key: &SerializedKey| [&number[..], &key[..]].concat()), row.clone())
             }),
         });
         let all = merge_streams(flows);
@@ -33,16 +33,16 @@ impl Builder<'_> {
         }
     }
 
-    /// Merges the rows of several tables under keys such as `2:"ann"`, made of the query's number and the row's
-    /// original key.
+    /// Merges the rows of several tables. Each row gets a new key, such as `2:"ann"`, that combines the position of its
+    /// query in the union with the row's original key.
     pub(super) fn build_keyed_union(&mut self, plans: &[Plan]) -> StreamOrTable {
         let changes = (1..).zip(plans).map(|(number, plan): (usize, &Plan)| {
             let StreamOrTable::Rows(rows) = self.build_projected_query(plan) else {
-                unreachable!("the planner passes only tables here")
+                unreachable!("the planner should pass only tables to a keyed union")
             };
             let (layout, windowing) = (plan.result_key().clone(), plan.windowing());
-            let text = move |key: &Key| {
-                let (bare, window) = split_window(key, windowing)?;
+            let text = move |key: &SerializedKey| {
+                let (bare, window) = split_window_suffix(key, windowing)?;
                 // An aggregate without `GROUP BY` has an empty key.
                 let key_text = if layout.columns.is_empty() { String::new() } else { layout.bytes_to_json(bare)? };
                 let window = window.map(|(start, end)| format!("@{start}-{end}")).unwrap_or_default();
@@ -64,17 +64,19 @@ impl Builder<'_> {
                 let name = self.next_store_name("seen");
                 let seen = self.topology.key_value_store(&name);
                 let by_row = events.select_key(move |_, row| key_of(row.as_ref()?)).repartition();
-                StreamOrTable::Events(by_row.process(&[&name], move || FirstPerKey { seen: seen.clone() }))
+                StreamOrTable::Events(by_row.process(&[&name], move || FirstPerKeyProcessor { seen: seen.clone() }))
             }
-            rows @ StreamOrTable::Rows(_) => StreamOrTable::Rows(with_key_column(&self.distinct_rows(rows, key_of))),
+            rows @ StreamOrTable::Rows(_) => {
+                StreamOrTable::Rows(with_key_column(&self.build_distinct_table(rows, key_of)))
+            }
         }
     }
 
     /// Builds a table with one row for each key that `key_of` returns.
-    pub(super) fn distinct_rows(
+    pub(super) fn build_distinct_table(
         &mut self,
         flow: StreamOrTable,
-        key_of: impl Fn(&Row) -> Option<Key> + Send + Sync + 'static,
+        key_of: impl Fn(&Row) -> Option<SerializedKey> + Send + Sync + 'static,
     ) -> RowTable {
         let store = self.next_store_name("distinct");
         match flow {
@@ -105,7 +107,7 @@ fn assign_unique_keys(number: [u8; 2], events: &RowStream) -> RowStream {
 
 /// Appends the key to each row as a string column.
 fn with_key_column(rows: &RowTable) -> RowTable {
-    rows.map_values(|key: &Key, row: &Row| {
+    rows.map_values(|key: &SerializedKey, row: &Row| {
         Row(row.0.iter().cloned().chain([Value::text(String::from_utf8_lossy(key))]).collect())
     })
 }
@@ -122,7 +124,7 @@ fn row_to_json(row: &Row, types: &[Type]) -> String {
 
 /// Returns an aggregator that counts equal rows by adding `step` for each one. The aggregate state is the count
 /// followed by the row's columns.
-fn count_aggregator(step: i64) -> impl Fn(&Key, &Row, Row) -> Row + Send + Sync + 'static {
+fn count_aggregator(step: i64) -> impl Fn(&SerializedKey, &Row, Row) -> Row + Send + Sync + 'static {
     move |_, row, state| {
         Row([Value::BigInt(duplicate_count(&state) + step)].into_iter().chain(row.0.iter().cloned()).collect())
     }
@@ -134,18 +136,18 @@ fn duplicate_count(state: &Row) -> i64 {
 
 /// A processor that forwards only the first record of each key. An aggregation cannot do this job, because its record
 /// cache may replace the first result with a later one before forwarding it.
-struct FirstPerKey {
-    seen: KeyValueStore<Key, Row>,
+struct FirstPerKeyProcessor {
+    seen: KeyValueStore<SerializedKey, Row>,
 }
 
-impl Processor<Key, Option<Row>> for FirstPerKey {
-    type Key = Option<Key>;
+impl Processor<SerializedKey, Option<Row>> for FirstPerKeyProcessor {
+    type Key = Option<SerializedKey>;
     type Value = Option<Row>;
 
     fn process(
         &mut self,
         context: &mut ProcessorContext<'_, '_, Self::Key, Self::Value>,
-        record: Record<'_, Key, Option<Row>>,
+        record: Record<'_, SerializedKey, Option<Row>>,
     ) -> Result<(), TaskError> {
         let key = record.key.expect("the repartition topic should have dropped records without a key");
         if context.get(&self.seen, key)?.is_some() {

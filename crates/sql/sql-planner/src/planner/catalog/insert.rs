@@ -4,16 +4,16 @@ use super::{Catalog, InsertedRecord};
 use crate::ast::{DeclaredColumnRole, Expression, ExpressionKind as Written};
 use crate::compile::Compiler;
 use crate::error::{Result, error_at};
-use crate::formats::Layout;
+use crate::formats::SerdeLayout;
 use crate::limits::{VALUE_BYTES_MAX, value_size_bytes};
-use crate::names::Name;
+use crate::names::Identifier;
 use crate::source::{PSEUDO_COLUMNS, Source};
 use crate::types::Type;
 use crate::value::Value;
 use std::sync::Arc;
 
 impl Catalog {
-    pub(super) fn lookup_writable_source(&self, name: &Name) -> Result<Arc<Source>> {
+    pub(super) fn lookup_writable_source(&self, name: &Identifier) -> Result<Arc<Source>> {
         let source = self.lookup_source(name)?;
         if source.is_read_only {
             return error_at(name.position, format!("cannot write to {}: a SOURCE is read-only", name.text));
@@ -26,13 +26,16 @@ impl Catalog {
     /// Builds a record from the given values. Columns that are not listed are `NULL`.
     pub(super) fn build_insert_record(
         &self,
-        name: &Name,
-        columns: &[Name],
+        name: &Identifier,
+        columns: &[Identifier],
         values: &[Expression],
     ) -> Result<InsertedRecord> {
         let into = self.lookup_writable_source(name)?;
-        let all: Vec<Name> =
-            into.columns.iter().map(|column| Name { text: column.name.clone(), position: name.position }).collect();
+        let all: Vec<Identifier> = into
+            .columns
+            .iter()
+            .map(|column| Identifier { text: column.name.clone(), position: name.position })
+            .collect();
         let columns = if columns.is_empty() { &all } else { columns };
         if columns.len() != values.len() {
             return error_at(
@@ -67,7 +70,7 @@ impl Catalog {
         }
         // Serialize with a fresh copy of the layout. The source's own layout lives as long as the node, so it may not
         // know about schemas registered since the last insert.
-        let write = |layout: &Layout, values| layout.with_columns(layout.columns.clone()).encode_for_topic(values);
+        let write = |layout: &SerdeLayout, values| layout.with_columns(layout.columns.clone()).encode_for_topic(values);
         let key = if keys.iter().all(Value::is_null) { Ok(None) } else { write(&into.key, keys) };
         let key = key.or_else(|reason| error_at(name.position, reason))?;
         let value = write(&into.value, values).or_else(|reason| error_at(name.position, reason))?;
@@ -89,7 +92,7 @@ impl Catalog {
                     None => return error_at(written.pos, format!("this value cannot be converted to {to}")),
                 }
             }
-            _ => compiler.compile_as(written, to)?.eval_constant(written.pos)?,
+            _ => compiler.compile_as_type(written, to)?.eval_constant(written.pos)?,
         };
         Ok(value)
     }

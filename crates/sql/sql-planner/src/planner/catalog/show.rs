@@ -4,13 +4,13 @@ use super::{Catalog, ListingKind, StatementOutcome};
 use crate::ast::{DeclaredColumnRole, Statement};
 use crate::error::{Result, error_at};
 use crate::functions;
-use crate::names::Name;
+use crate::names::Identifier;
 use crate::source::{DeclaredColumn, Source};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 impl Catalog {
-    pub(super) fn show(&self, object_type: &Name) -> Result<StatementOutcome> {
+    pub(super) fn show(&self, object_type: &Identifier) -> Result<StatementOutcome> {
         let text = |text: &str| text.to_owned();
         let sources = |is_table: bool| {
             let row = |source: &Arc<Source>| {
@@ -65,7 +65,7 @@ impl Catalog {
         }
     }
 
-    pub(super) fn describe(&self, name: &Name, is_function: bool) -> Result<StatementOutcome> {
+    pub(super) fn describe(&self, name: &Identifier, is_function: bool) -> Result<StatementOutcome> {
         if is_function {
             let Some(function) = functions::find(&name.text) else {
                 return error_at(name.position, format!("function {} does not exist", name.text));
@@ -94,8 +94,8 @@ impl Catalog {
         let explained = self.execute_parsed(statement, text);
         (self.sources, self.types) = (sources, types);
         let topology = match explained? {
-            StatementOutcome::Persistent(query) => query.topology("explained"),
-            StatementOutcome::Transient(transient) => transient.topology(),
+            StatementOutcome::StartPersistentQuery(query) => query.topology("explained"),
+            StatementOutcome::RunTransientQuery(transient) => transient.topology(),
             _ => return error_at(0, "only a query can be explained; use EXPLAIN SELECT .."),
         };
         match topology {

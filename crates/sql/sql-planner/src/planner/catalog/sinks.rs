@@ -7,11 +7,11 @@ use crate::compile::cast_to;
 use crate::error::{Result, error_at};
 use crate::expr::Expr;
 use crate::formats::{Format, KeyOrValue};
-use crate::names::Name;
+use crate::names::Identifier;
 use crate::planner::plan::{Plan, key_format};
 use crate::planner::query::{OutputKey, PersistentQuery, ResultWriter};
 use crate::planner::relation::RelationNode;
-use crate::source::{DeclaredColumn, Source, Subject, WithOptions};
+use crate::source::{DeclaredColumn, SchemaSubject, Source, WithClauseOptions};
 use std::sync::Arc;
 
 impl Catalog {
@@ -25,13 +25,18 @@ impl Catalog {
         }
         let plan = self.plan(select, true)?;
         if plan.relation.has_stream_table_union() {
-            let fix = "use UNION on only streams or only tables; GROUP BY turns a stream into a table";
+            let fix = "the queries in a UNION must be all streams or all tables (GROUP BY turns a stream into a table)";
             return error_at(select.pos, format!("a topic cannot hold both stream events and table rows; {fix}"));
         }
         Ok(plan)
     }
 
-    pub(super) fn create_as(&mut self, create: &CreateHeader, select: &Select, text: &str) -> Result<StatementOutcome> {
+    pub(super) fn execute_create_as(
+        &mut self,
+        create: &CreateHeader,
+        select: &Select,
+        text: &str,
+    ) -> Result<StatementOutcome> {
         let plan = self.plan_persistent(select)?;
         let name = &create.name;
         match (create.is_table, plan.is_table()) {
@@ -51,7 +56,7 @@ impl Catalog {
         if is_one_table && plan.relation.window.is_some() && plan.group.is_none() {
             return error_at(
                 name.position,
-                "a windowed table can only be read; to process it further, use CREATE STREAM on its topic",
+                "cannot create a table directly from a windowed table; declare a stream on the windowed table's topic with CREATE STREAM and query that instead",
             );
         }
         if self.should_keep_existing(create)? {
@@ -59,7 +64,7 @@ impl Catalog {
         }
         let (created, plan, writer) = self.derive_sink(create, select, plan)?;
         let into = self.register_source(create, created)?;
-        Ok(StatementOutcome::Persistent(Arc::new(PersistentQuery::new(
+        Ok(StatementOutcome::StartPersistentQuery(Arc::new(PersistentQuery::new(
             if create.is_table { "CTAS" } else { "CSAS" },
             text,
             plan,
@@ -76,8 +81,8 @@ impl Catalog {
         mut plan: Plan,
     ) -> Result<(Source, Plan, ResultWriter)> {
         let (name, defaults) = (&create.name, self.format_defaults()?);
-        let options = WithOptions::new(name.position, &create.settings)?;
-        let key_indexes = plan.selected_keys(select.pos)?;
+        let options = WithClauseOptions::new(name.position, &create.settings)?;
+        let key_indexes = plan.selected_key_indexes(select.pos)?;
         let first = plan.relation.first_source.clone();
         let column = |role: DeclaredColumnRole| {
             move |column: &crate::planner::plan::ResultColumn| DeclaredColumn {
@@ -89,13 +94,13 @@ impl Catalog {
         let is_value = |at: &usize| !key_indexes.contains(at);
         let values: Vec<usize> = (0..plan.columns.len()).filter(is_value).collect();
         if values.is_empty() {
-            let message = "the result has no value columns; select a non-key column, or AS_VALUE(..) of the key";
+            let message = "the result has no value columns; select a non-key column, or copy the key into the value with AS_VALUE(..)";
             return error_at(select.pos, message);
         }
         let keys = key_indexes.iter().map(|at| &plan.columns[*at]).map(column(DeclaredColumnRole::Key));
         let columns: Vec<DeclaredColumn> =
             keys.chain(values.iter().map(|at| &plan.columns[*at]).map(column(DeclaredColumnRole::Value))).collect();
-        let key_format = match options.format(true)? {
+        let key_format = match options.parse_format(true)? {
             Some(Format::None) if key_indexes.is_empty() => Format::None,
             Some(format) if key_indexes.is_empty() && options.string_option("KEY_FORMAT").is_some() => {
                 let hint = "the result has no key; remove KEY_FORMAT";
@@ -107,7 +112,7 @@ impl Catalog {
             Some(format) => format.check_registry(options.pos, defaults.registry.is_some())?,
             None => options.apply_delimiter(key_format(first.key.format, defaults.key), "KEY_DELIMITER")?,
         };
-        let value_format = match (options.format(false)?, first.value.format) {
+        let value_format = match (options.parse_format(false)?, first.value.format) {
             (Some(format), _) => format.check_registry(options.pos, defaults.registry.is_some())?,
             (None, format) => options.apply_delimiter(format, "VALUE_DELIMITER")?,
         };
@@ -115,11 +120,11 @@ impl Catalog {
             || format!("{}{}", self.setting_value("ksql.output.topic.name.prefix").unwrap_or_default(), name.text),
             str::to_owned,
         );
-        let (key, value) = defaults.layouts(&options, &topic, key_format, value_format, &columns)?;
+        let (key, value) = defaults.key_and_value_layouts(&options, &topic, key_format, value_format, &columns)?;
         for (side, layout) in [(KeyOrValue::Key, &key), (KeyOrValue::Value, &value)] {
             layout.check_writable(name.position)?;
             if let Some(registry) = defaults.registry_for_inference() {
-                Subject { registry, options: &options, topic: &topic, side, format: layout.format }
+                SchemaSubject { registry, options: &options, topic: &topic, side, format: layout.format }
                     .check_matches_schema(layout)?;
             }
         }
@@ -139,12 +144,20 @@ impl Catalog {
         Ok((source, plan, writer))
     }
 
-    pub(super) fn insert_select(&mut self, name: &Name, select: &Select, text: &str) -> Result<StatementOutcome> {
+    pub(super) fn execute_insert_select(
+        &mut self,
+        name: &Identifier,
+        select: &Select,
+        text: &str,
+    ) -> Result<StatementOutcome> {
         let into = self.lookup_writable_source(name)?;
         if into.is_table {
             return error_at(
                 name.position,
-                format!("{} is a table, which only one query can write; INSERT INTO requires a stream", name.text),
+                format!(
+                    "INSERT INTO .. SELECT requires a stream, but {} is a table; a table can be written by only one query",
+                    name.text
+                ),
             );
         }
         if into
@@ -158,7 +171,7 @@ impl Catalog {
         if plan.is_table() {
             return error_at(select.pos, "this query produces a table, which cannot be inserted into a stream");
         }
-        let key_indexes = plan.selected_keys(select.pos)?;
+        let key_indexes = plan.selected_key_indexes(select.pos)?;
         let values: Vec<usize> = (0..plan.columns.len()).filter(|at| !key_indexes.contains(at)).collect();
         // Widen numbers to the stream's column types.
         for (at, target) in values.iter().zip(&into.columns[into.key_column_count()..]) {
@@ -183,7 +196,13 @@ impl Catalog {
             );
         }
         let writer = create_sink_writer(&mut plan, &into, &key_indexes, &values);
-        Ok(StatementOutcome::Persistent(Arc::new(PersistentQuery::new("INSERTQUERY", text, plan, into, writer))))
+        Ok(StatementOutcome::StartPersistentQuery(Arc::new(PersistentQuery::new(
+            "INSERTQUERY",
+            text,
+            plan,
+            into,
+            writer,
+        ))))
     }
 }
 

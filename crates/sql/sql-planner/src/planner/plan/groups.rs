@@ -6,7 +6,7 @@ use crate::ast::{Emit, Expression, ExpressionKind as Written, Select};
 use crate::compile::{CallResolver, Compiler};
 use crate::error::{Result, SqlError, error_at};
 use crate::expr::{ComparisonOp, Expr, ExprKind};
-use crate::formats::{Format, Layout};
+use crate::formats::{Format, SerdeLayout};
 use crate::planner::relation::{Relation, SourceResolver};
 use crate::source::PSEUDO_COLUMNS;
 use crate::types::Type;
@@ -74,7 +74,7 @@ impl GroupCompiler<'_> {
             return error_at(written.pos, "this is not an aggregate function");
         };
         if self.is_table && !aggregate.can_retract {
-            let hint = "the aggregate cannot retract an updated row";
+            let hint = "this aggregate cannot undo a row's contribution when the row is updated";
             return error_at(written.pos, format!("{name} requires a stream, not a table: {hint}"));
         }
         if arguments.iter().any(has_aggregate) {
@@ -122,7 +122,9 @@ impl CallResolver for GroupCompiler<'_> {
             if crate::functions::find(name).is_some_and(|function| function.is_table_function) {
                 return error_at(
                     written.pos,
-                    format!("table function {name} cannot be applied to groups; use a separate query"),
+                    format!(
+                        "table function {name} cannot be applied to the result of GROUP BY; apply it in a separate query"
+                    ),
                 );
             }
         }
@@ -150,7 +152,9 @@ impl CallResolver for GroupCompiler<'_> {
         compiler.compile(written)?;
         error_at(
             written.pos,
-            format!("{name} can differ within a group; add it to GROUP BY, or use LATEST_BY_OFFSET({name})"),
+            format!(
+                "column {name} is neither grouped nor aggregated; add it to GROUP BY, or use an aggregate such as LATEST_BY_OFFSET({name})"
+            ),
         )
     }
 }
@@ -204,9 +208,9 @@ fn is_keyed_by(relation: &Relation, by: &[Expr]) -> bool {
 
 /// Returns the serialization layout of the `GROUP BY` key. Uses the input's key format if that format can represent the
 /// grouping columns, and JSON otherwise.
-fn group_key_layout(at: usize, format: Format, by: &[Expr]) -> Result<Layout> {
+fn group_key_layout(at: usize, format: Format, by: &[Expr]) -> Result<SerdeLayout> {
     let columns = by.iter().enumerate().map(|(at, one)| (format!("K{at}"), one.ty.clone())).collect();
-    let mut key = Layout::for_keys(format, columns);
+    let mut key = SerdeLayout::for_keys(format, columns);
     if key.format == Format::None || key.check_columns_supported(at, true).is_err() {
         key.format = Format::Json;
     }
@@ -224,7 +228,10 @@ pub(super) fn plan_grouped(
     is_persistent: bool,
 ) -> Result<Plan> {
     if let Some(one) = select.partition_by.first() {
-        return error_at(one.pos, "PARTITION BY is not allowed here: the grouping columns are the key; remove it");
+        return error_at(
+            one.pos,
+            "PARTITION BY cannot be used in a grouped query, whose key is its grouping columns; remove PARTITION BY",
+        );
     }
     let group_exprs = compile_group_by(sources, select, &relation, &items, is_persistent)?;
     if group_exprs.is_empty() && is_persistent {
@@ -236,7 +243,7 @@ pub(super) fn plan_grouped(
     }
     let (has_window, is_table) = (select.window.is_some(), relation.is_table);
     if has_window && is_table {
-        return Err(SqlError::stream_only(select.pos, "WINDOW"));
+        return Err(SqlError::requires_stream(select.pos, "WINDOW"));
     }
     let mut grouping =
         GroupCompiler { group_exprs: &group_exprs, aggregates: Vec::new(), sources, has_window, is_table };
@@ -261,13 +268,13 @@ pub(super) fn plan_grouped(
         let message = "GROUP BY requires an aggregate such as COUNT(*); to change the key, use PARTITION BY";
         return error_at(select.pos, message);
     }
-    let keeps_nulls = select.distinct && select.group_by.is_empty();
-    let is_keyed_by_group = !keeps_nulls && is_keyed_by(&relation, &group_exprs);
+    let keeps_null_groups = select.distinct && select.group_by.is_empty();
+    let is_keyed_by_group = !keeps_null_groups && is_keyed_by(&relation, &group_exprs);
     let keys = group_exprs.iter().enumerate().map(|(at, one)| vec![Expr::column(at, one.ty.clone())]).collect();
-    let format = if keeps_nulls { Format::Json } else { relation.key.format };
+    let format = if keeps_null_groups { Format::Json } else { relation.key.format };
     let (key, window) = (group_key_layout(select.pos, format, &group_exprs)?, select.window.clone());
     let group =
-        GroupByStep { group_exprs, is_keyed_by_group, keeps_nulls, key, aggregates, window, emits_final, having };
+        GroupByStep { group_exprs, is_keyed_by_group, keeps_null_groups, key, aggregates, window, emits_final, having };
     let limit = select.limit;
     let (rows, output_exprs, skipped_record_count) = (Vec::new(), Vec::new(), Default::default());
     Ok(Plan {

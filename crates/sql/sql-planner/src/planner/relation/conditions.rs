@@ -17,7 +17,7 @@ pub(super) struct JoinConditions<'a> {
     /// and one over the right row.
     pub(super) equi_pairs: Vec<[Expr; 2]>,
     /// The `ON` conditions that are not in `equi_pairs`. They are evaluated against the joined row.
-    pub(super) residual: Vec<Expr>,
+    pub(super) residual_conditions: Vec<Expr>,
     /// The error that explains why the first condition in `residual` cannot be used as an equi-join pair.
     non_equi_reason: Option<SqlError>,
 }
@@ -37,7 +37,7 @@ impl<'a> JoinConditions<'a> {
             right_columns,
             all_columns,
             equi_pairs: Vec::new(),
-            residual: Vec::new(),
+            residual_conditions: Vec::new(),
             non_equi_reason: None,
         };
         found.add_condition(on)?;
@@ -60,14 +60,15 @@ impl<'a> JoinConditions<'a> {
             Ok(pair) => self.equi_pairs.push(pair),
             Err(reason) => {
                 let other = self.compiler(&self.all_columns).compile_condition(on)?;
-                self.residual.push(other);
+                self.residual_conditions.push(other);
                 self.non_equi_reason.get_or_insert(reason);
             }
         }
         Ok(())
     }
 
-    /// Compiles the two operands of `=`, each over its own side's row.
+    /// Compiles an equality condition into a pair of expressions: one evaluated on the row from the left side of the
+    /// join, and one on the row from the right side.
     fn compile_equi_pair(&self, on: &Expression) -> Result<[Expr; 2]> {
         let Written::Binary(BinaryOp::Equal, a, b) = &on.kind else {
             return error_at(on.pos, "a join requires an equality condition, such as ON a.x = b.y");
@@ -105,7 +106,10 @@ impl<'a> JoinConditions<'a> {
             (false, false) => {
                 error_at(written.pos, "this side of the join condition is constant; it must refer to a column")
             }
-            _ => error_at(written.pos, "each side of = must refer to one source, but this side uses columns of two"),
+            _ => error_at(
+                written.pos,
+                "each side of = must refer to only one source, but this expression uses columns from both sides of the join",
+            ),
         }
     }
 
@@ -127,13 +131,13 @@ impl<'a> JoinConditions<'a> {
             kind: ExprKind::Compare(ComparisonOp::Equal, Box::new(left), Box::new(right.with_shifted_columns(width))),
             ty: Type::Boolean,
         };
-        self.residual.extend(more.into_iter().map(equal));
+        self.residual_conditions.extend(more.into_iter().map(equal));
         self.equi_pairs = found;
     }
 }
 
 /// Combines conditions with `AND`. Returns `None` if there are none.
-pub(super) fn and_all(conditions: Vec<Expr>) -> Option<Expr> {
+pub(super) fn combine_with_and(conditions: Vec<Expr>) -> Option<Expr> {
     let both = |a: Expr, b: Expr| Expr { kind: ExprKind::And(Box::new(a), Box::new(b)), ty: Type::Boolean };
     conditions.into_iter().reduce(both)
 }

@@ -6,8 +6,8 @@ use crate::cast::is_implicit_cast;
 use crate::compile::{Column, ColumnRole};
 use crate::error::{Result, error_at};
 use crate::expr::{Expr, ExprKind};
-use crate::formats::{Format, Layout};
-use crate::names::Name;
+use crate::formats::{Format, SerdeLayout};
+use crate::names::Identifier;
 use crate::planner::plan::{Plan, ResultColumn, plan_query};
 use crate::types::Type;
 
@@ -33,7 +33,7 @@ impl Relation {
             let matching = first.columns.iter().enumerate().filter(|(_, column)| equal.contains(&column.value));
             matching.map(|(at, column)| Expr::column(at, column.value.ty.clone())).collect::<Vec<Expr>>()
         };
-        let (mut keys, mut key, mut window): (Vec<Vec<Expr>>, Layout, _) =
+        let (mut keys, mut key, mut window): (Vec<Vec<Expr>>, SerdeLayout, _) =
             (first.keys.iter().map(shows).collect(), first.result_key().clone(), first.windowing());
         if plans.len() > 1 {
             // A union of several queries has no key columns, because the key can mean something different in each
@@ -59,11 +59,12 @@ impl Relation {
 
     /// Plans `DISTINCT` for a continuous query. The resulting stream has no key, as after `UNION ALL`.
     pub(crate) fn plan_distinct(sources: &dyn SourceResolver, select: Select) -> Result<Relation> {
-        let from = FromClause::queries(Name { text: "QUERY".to_owned(), position: select.pos }, vec![select]);
+        let from =
+            FromClause::from_queries(Identifier { text: "QUERY".to_owned(), position: select.pos }, vec![select]);
         let all = Relation::from_queries(sources, &from, false)?;
         let columns = all.columns.iter().map(|column| Column { role: ColumnRole::Value, ..column.clone() }).collect();
         let (is_table, first_source, key) =
-            (all.is_table, all.first_source.clone(), Layout::for_keys(Format::None, Vec::new()));
+            (all.is_table, all.first_source.clone(), SerdeLayout::for_keys(Format::None, Vec::new()));
         let node = RelationNode::Distinct(Box::new(all));
         let relation = Relation { columns, is_table, key, window: None, keys: Vec::new(), first_source, node };
         Ok(if is_table { relation.with_synthetic_key() } else { relation })
@@ -75,7 +76,7 @@ impl Relation {
         let names = std::iter::once("ROWKEY".to_owned()).chain((1..).map(|number| format!("ROWKEY_{number}")));
         let mut free = names.filter(|name| self.columns.iter().all(|column| column.name != *name));
         let name = free.next().expect("an unused column name should exist");
-        self.key = Layout::for_keys(Format::Kafka, vec![(name.clone(), Type::String)]);
+        self.key = SerdeLayout::for_keys(Format::Kafka, vec![(name.clone(), Type::String)]);
         self.keys = vec![vec![Expr::column(self.columns.len(), Type::String)]];
         self.columns.push(Column { table: String::new(), name, sql_type: Type::String, role: ColumnRole::Key });
         self
@@ -117,7 +118,10 @@ fn cast_union_columns(at: usize, first: &[ResultColumn], other: &[ResultColumn])
         if !is_implicit_cast(&other.value.ty, ty) {
             return error_at(
                 other.pos,
-                format!("this column is {}, but {ty} in the preceding query; add a CAST", other.value.ty),
+                format!(
+                    "this column has type {}, but the same column of the preceding query in the UNION has type {ty}; add a CAST",
+                    other.value.ty
+                ),
             );
         }
         let value = match other.value.ty == *ty {

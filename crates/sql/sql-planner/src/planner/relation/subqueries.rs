@@ -10,9 +10,9 @@ use crate::ast::{Expression, ExpressionKind as Written, FromClause, Select};
 use crate::compile::{Column, ColumnRole, Compiler, cast_to};
 use crate::error::{Result, error_at};
 use crate::expr::Expr;
-use crate::formats::{Format, Layout};
-use crate::names::Name;
-use crate::planner::build::Key;
+use crate::formats::{Format, SerdeLayout};
+use crate::names::Identifier;
+use crate::planner::build::SerializedKey;
 use crate::types::Type;
 use crate::value::Value;
 
@@ -33,15 +33,15 @@ pub(crate) struct Subquery {
 pub(crate) enum SubqueryLookup {
     /// `IN`: the new column is true if there is a row for the value.
     Contains {
-        /// The value to look up, over the outer row.
+        /// The value to look up, evaluated on the outer query's row.
         value: Expr,
-        key: Layout,
+        key: SerdeLayout,
         /// The expression by which the subquery's rows are deduplicated. `None` if the subquery selects a table's key,
         /// in which case that table is looked up directly.
         dedup_expr: Option<Expr>,
     },
     /// A scalar subquery: the new column is the value of the only row, or `default` while there is none.
-    Scalar { key: Key, default: Value },
+    Scalar { key: SerializedKey, default: Value },
 }
 
 impl Relation {
@@ -116,7 +116,7 @@ impl Subquery {
 }
 
 fn plan_subquery_relation(sources: &dyn SourceResolver, position: usize, select: &Select) -> Result<Relation> {
-    let from = FromClause::queries(Name { text: "QUERY".to_owned(), position }, vec![select.clone()]);
+    let from = FromClause::from_queries(Identifier { text: "QUERY".to_owned(), position }, vec![select.clone()]);
     let inner = Relation::from_queries(sources, &from, false)?;
     match inner.columns.len() {
         1 => Ok(inner),
@@ -127,14 +127,17 @@ fn plan_subquery_relation(sources: &dyn SourceResolver, position: usize, select:
 fn plan_in_lookup(at: usize, value: Expr, inner: &Relation) -> Result<SubqueryLookup> {
     let item = Expr::column(0, inner.columns[0].sql_type.clone());
     let Some(common) = value.ty.common_supertype(&item.ty) else {
-        return error_at(at, format!("this value is {} but must be {}; add a CAST", item.ty, value.ty));
+        return error_at(
+            at,
+            format!("the subquery returns {}, which cannot be compared with {}; add a CAST", item.ty, value.ty),
+        );
     };
     let value = cast_to(value, &common);
     let is_key = inner.is_table && inner.window.is_none() && inner.is_keyed_by(std::slice::from_ref(&item));
     if is_key && item.ty == common {
         return Ok(SubqueryLookup::Contains { value, key: inner.key.clone(), dedup_expr: None });
     }
-    let key = Layout::for_keys(Format::Json, vec![("K0".to_owned(), common.clone())]);
+    let key = SerdeLayout::for_keys(Format::Json, vec![("K0".to_owned(), common.clone())]);
     Ok(SubqueryLookup::Contains { value, key, dedup_expr: Some(cast_to(item, &common)) })
 }
 
@@ -147,7 +150,7 @@ fn plan_scalar_lookup(at: usize, inner: &Relation) -> Result<SubqueryLookup> {
     let plan = &plans[0];
     if plan.group.as_ref().is_some_and(|group| group.group_exprs.is_empty() && group.window.is_none()) {
         let default = plan.empty_input_row().and_then(|row| row.into_iter().next()).unwrap_or_default();
-        return Ok(SubqueryLookup::Scalar { key: Key::new(), default });
+        return Ok(SubqueryLookup::Scalar { key: SerializedKey::new(), default });
     }
     match plan.point_lookup_key() {
         Some(key) => Ok(SubqueryLookup::Scalar { key, default: Value::Null }),

@@ -13,7 +13,7 @@ const SYS_CACHESTAT: libc::c_long = 451;
 const PAGE_BYTES_MIN: u64 = 4096;
 
 #[repr(C)]
-struct Range {
+struct CachestatRange {
     offset: u64,
     len: u64,
 }
@@ -36,9 +36,10 @@ pub(super) fn is_cached(file: &File, position: u64, len: usize) -> Option<bool> 
         return None;
     }
     let page = u64::try_from(rustix::param::page_size()).unwrap_or(PAGE_BYTES_MIN);
-    let range = Range { offset: position, len: len as u64 };
+    let range = CachestatRange { offset: position, len: len as u64 };
     let mut counts = PageCacheStats::default();
-    // SAFETY: both pointers are to live values of the layout that the kernel documents, and it keeps neither.
+    // SAFETY: both pointers refer to live values with the layout that the kernel documents, and the kernel does not
+    // retain either pointer after the call.
     let done = unsafe { libc::syscall(SYS_CACHESTAT, file.as_raw_fd(), &raw const range, &raw mut counts, 0_u32) };
     if done != 0 {
         IS_UNSUPPORTED.store(true, Ordering::Relaxed);

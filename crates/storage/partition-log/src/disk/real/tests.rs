@@ -11,18 +11,18 @@ fn read_ahead_reloads_range_evicted_from_page_cache() {
     let file = RealDisk::new().open(&dir.join("f"), OpenMode::Write).unwrap();
     let bytes = vec![7; 5 * CACHE_PROBE_STRIDE_BYTES + 77];
     file.write_all_at(&[&bytes], 0).unwrap();
-    assert!(file.is_in_memory(0, bytes.len()), "data that was just written should be cached");
+    assert!(file.is_in_page_cache(0, bytes.len()), "data that was just written should be cached");
     file.sync_data().unwrap();
     let fd = file.fd().unwrap();
     rustix::fs::fadvise(fd.as_fd(), 0, None, Advice::DontNeed).unwrap();
     // Eviction cannot be observed everywhere: an in-memory file system evicts nothing, and a file system that does not
     // support cache probes always reports data as cached. On those file systems, only the second half of this test is
     // meaningful.
-    let was_cold = !file.is_in_memory(0, bytes.len());
+    let was_cold = !file.is_in_page_cache(0, bytes.len());
     file.read_ahead(0, bytes.len()).unwrap();
-    assert!(file.is_in_memory(0, bytes.len()));
+    assert!(file.is_in_page_cache(0, bytes.len()));
     file.evict_from_cache(0, bytes.len());
-    assert_eq!(was_cold, !file.is_in_memory(0, bytes.len()), "the range should be evicted again");
+    assert_eq!(was_cold, !file.is_in_page_cache(0, bytes.len()), "the range should be evicted again");
     eprintln!("uncached data was detected: {was_cold}");
 }
 
@@ -34,19 +34,19 @@ fn evicting_consecutive_ranges_also_drops_folios_that_span_two_ranges() {
     file.write_all_at(&[&vec![7; 8 * RANGE_BYTES]], 0).unwrap();
     file.sync_data().unwrap();
     file.evict_from_cache(0, 8 * RANGE_BYTES);
-    // Check whether the data stayed cached. An in-memory file system never evicts pages, which changes the expected
-    // result.
-    let stays = file.is_in_memory(0, 8 * RANGE_BYTES);
+    // Check whether the data is still cached after the eviction. It is on an in-memory file system, which never evicts
+    // pages, so the final assertion must expect that.
+    let stays = file.is_in_page_cache(0, 8 * RANGE_BYTES);
     let starts = || (0..8).map(|range| (range * RANGE_BYTES) as u64);
     starts().for_each(|start| file.read_ahead(start, RANGE_BYTES).unwrap());
-    assert!(file.is_in_memory(0, 8 * RANGE_BYTES));
+    assert!(file.is_in_page_cache(0, 8 * RANGE_BYTES));
     starts().for_each(|start| file.evict_from_cache(start, RANGE_BYTES));
-    let left: Vec<bool> = starts().map(|start| file.is_in_memory(start, 1)).collect();
+    let left: Vec<bool> = starts().map(|start| file.is_in_page_cache(start, 1)).collect();
     assert_eq!(left, [stays; 8]);
 }
 
 #[test]
-fn tracked_file_system_is_synced_via_original_descriptor() {
+fn sync_filesystem_uses_descriptor_opened_by_track_write_errors() {
     let scratch = TempDir::new("watched");
     let (disk, dir, moved) = (RealDisk::new(), scratch.join("dir"), scratch.join("moved"));
     disk.create_dir(&dir).unwrap();
@@ -58,7 +58,7 @@ fn tracked_file_system_is_synced_via_original_descriptor() {
 }
 
 #[test]
-fn modified_returns_last_write_time() {
+fn modified_time_returns_time_of_last_write() {
     let dir = TempDir::new("modified");
     let (disk, path) = (RealDisk::new(), dir.join("f"));
     let file = std::fs::File::create(&path).unwrap();
@@ -71,7 +71,7 @@ fn modified_returns_last_write_time() {
 }
 
 #[test]
-fn large_writes_are_split_at_slice_boundaries_without_short_pieces() {
+fn large_writes_are_split_into_aligned_chunks() {
     let split = |kib: u64, len_kib: usize| {
         let (mut done, mut lens) = (0, Vec::new());
         while done < len_kib << 10 {

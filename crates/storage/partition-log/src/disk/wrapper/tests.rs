@@ -9,11 +9,11 @@ use std::path::Path;
 use std::sync::{Arc, Mutex};
 use types::Timestamp;
 
-type Calls = Arc<Mutex<Vec<&'static str>>>;
+type RecordedCalls = Arc<Mutex<Vec<&'static str>>>;
 
 /// A disk or file that only records each call.
 #[derive(Debug, Default)]
-struct CallRecorder(Calls);
+struct CallRecorder(RecordedCalls);
 
 impl CallRecorder {
     fn record_call<T>(&self, call: &'static str, result: T) -> io::Result<T> {
@@ -56,7 +56,7 @@ impl Disk for CallRecorder {
     fn sync_filesystem(&self, _path: &Path) -> io::Result<()> {
         self.record_call("sync_filesystem", ())
     }
-    fn space(&self, _path: &Path) -> io::Result<DiskSpace> {
+    fn disk_space(&self, _path: &Path) -> io::Result<DiskSpace> {
         self.record_call("space", DiskSpace { total_bytes: 0, usable_bytes: 0 })
     }
     fn lock(&self, _path: &Path) -> io::Result<Option<Box<dyn DiskLock>>> {
@@ -80,7 +80,7 @@ impl DiskFile for CallRecorder {
     fn len(&self) -> io::Result<u64> {
         self.record_call("len", 0)
     }
-    fn is_in_memory(&self, _position: u64, _len: usize) -> bool {
+    fn is_in_page_cache(&self, _position: u64, _len: usize) -> bool {
         self.record_call("is_in_memory", true).unwrap()
     }
     fn read_ahead(&self, _position: u64, _len: usize) -> io::Result<()> {
@@ -108,13 +108,13 @@ impl DiskFile for CallRecorder {
 struct PassthroughWrapper(CallRecorder);
 
 impl DiskWrapper for PassthroughWrapper {
-    fn target(&self) -> &dyn Disk {
+    fn inner_disk(&self) -> &dyn Disk {
         &self.0
     }
 }
 
 impl DiskFileWrapper for PassthroughWrapper {
-    fn target(&self) -> &dyn DiskFile {
+    fn inner_file(&self) -> &dyn DiskFile {
         &self.0
     }
 }
@@ -135,7 +135,7 @@ fn every_disk_call_is_forwarded() {
     disk.remove_dir_all(path).unwrap();
     disk.sync_dir(path).unwrap();
     disk.sync_filesystem(path).unwrap();
-    disk.space(path).unwrap();
+    disk.disk_space(path).unwrap();
     disk.lock(path).unwrap();
     let all = [
         "open",
@@ -165,7 +165,7 @@ fn every_file_call_is_forwarded() {
     file.sync_data().unwrap();
     file.set_len(0).unwrap();
     file.len().unwrap();
-    assert!(file.is_in_memory(0, 0) && file.fd().is_none());
+    assert!(file.is_in_page_cache(0, 0) && file.fd().is_none());
     file.read_ahead(0, 0).unwrap();
     file.write_back(0, 0).unwrap();
     file.start_write_back(0, 0).unwrap();
@@ -193,7 +193,7 @@ fn every_file_call_is_forwarded() {
 struct OpenFailingDisk(FaultyMemDisk);
 
 impl DiskWrapper for OpenFailingDisk {
-    fn target(&self) -> &dyn Disk {
+    fn inner_disk(&self) -> &dyn Disk {
         &self.0
     }
     fn open(&self, _path: &Path, _mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
@@ -202,7 +202,7 @@ impl DiskWrapper for OpenFailingDisk {
 }
 
 #[test]
-fn open_segment_read_and_replace_use_wrappers_open_override() {
+fn disk_methods_that_open_files_call_the_overridden_open() {
     let (mem, path) = (FaultyMemDisk::new(1), Path::new("/f"));
     mem.replace_atomically(path, b"bytes").unwrap();
     assert_eq!(mem.read(path).unwrap().as_deref(), Some(&b"bytes"[..]), "negative control");

@@ -35,7 +35,7 @@ fn buffered_batches_take_one_write_and_are_durable_after_commit() {
 /// A producer with `acks=1` is acknowledged as soon as its unbuffered append returns. All earlier buffered batches must
 /// be written by then, so that the record survives a process crash.
 #[test]
-fn buffered_batches_are_written_on_read_unbuffered_append_roll_or_flush() {
+fn other_log_operations_write_out_buffered_batches() {
     let uses: [fn(&mut Log); 4] = [
         assert_values_match_offsets,
         |log| _ = append_batch(log, 1, 4),
@@ -56,19 +56,20 @@ fn buffered_batches_are_written_on_read_unbuffered_append_roll_or_flush() {
 /// The disk works again after the failed write. The log must not retry the write, because a successful retry would hide
 /// the failure.
 #[test]
-fn commit_fails_after_a_read_failed_to_write_buffered_batches() {
+fn commit_fails_if_earlier_write_of_buffered_batches_failed() {
     let disk = FaultyMemDisk::new(1);
     let mut log = new_log(&disk);
     append_buffered_batches(&mut log, 5);
-    disk.fail_after(Some(0));
+    disk.fail_after_operations(Some(0));
     assert!(log.read(Offset::ZERO, log.log_end(), 1 << 20, true).is_err());
-    disk.fail_after(None);
+    disk.fail_after_operations(None);
     let before = disk.operation_count();
     assert_eq!(log.prepare_sync().unwrap_err().action, "append to");
     assert_eq!(disk.operation_count(), before);
 }
 
-/// A file that records write-back and drop requests, and fails the write-back at position `fails_at`.
+/// A file that records calls to write back a range or evict it from the page cache. The write-back at position
+/// `fails_at` fails.
 #[derive(Debug)]
 struct WriteBackSpyFile {
     file: Arc<dyn DiskFile>,
@@ -77,7 +78,7 @@ struct WriteBackSpyFile {
 }
 
 impl DiskFileWrapper for WriteBackSpyFile {
-    fn target(&self) -> &dyn DiskFile {
+    fn inner_file(&self) -> &dyn DiskFile {
         self.file.as_ref()
     }
 
@@ -105,7 +106,7 @@ fn only_low_priority_commit_writes_data_back_in_slices() {
             dirs: Vec::new(),
             end_offset: Offset(1),
             truncation_count: 0,
-            dir_truncation_count: 0,
+            log_dir_truncation_count: 0,
             key: None,
             is_low_priority,
         };
@@ -135,7 +136,7 @@ fn bytes_appended_after_prepare_sync_are_also_written_back_in_slices() {
         dirs: Vec::new(),
         end_offset: Offset(1),
         truncation_count: 0,
-        dir_truncation_count: 0,
+        log_dir_truncation_count: 0,
         key: None,
         is_low_priority: true,
     };

@@ -18,9 +18,9 @@ const RECORD_COUNT: i64 = 18;
 const LAST_SEGMENT_NAME: &str = "00000000000000000012";
 
 /// Names and contents of the files of a three-segment log.
-type Files = Vec<(String, Vec<u8>)>;
+type LogFileContents = Vec<(String, Vec<u8>)>;
 
-fn sample_log_files(closed: bool) -> Files {
+fn sample_log_files(closed: bool) -> LogFileContents {
     let disk = FaultyMemDisk::new(1);
     disk.create_dir(Path::new("/d")).unwrap();
     let small = |log: &mut Log| log.reconfigure(crate::LogConfig { index_interval_bytes: 100, ..log.config().clone() });
@@ -47,7 +47,7 @@ fn sample_log_files(closed: bool) -> Files {
 
 /// Opens a log from `files`, with one file's contents replaced.
 fn open_with_changed_file(
-    files: &Files,
+    files: &LogFileContents,
     changed: (usize, &[u8]),
     clean: bool,
     recovery_point: i64,
@@ -103,7 +103,7 @@ struct CorruptionCounts {
 
 impl CorruptionCounts {
     /// Checks that a log that opens extends at least to offset `least` and returns only the values that were written.
-    fn check_and_count(&mut self, opened: Result<Log, crate::LogError>, least: i64, context: &str) {
+    fn check_and_count_outcome(&mut self, opened: Result<Log, crate::LogError>, least: i64, context: &str) {
         let Ok(mut log) = opened else {
             self.reported_on_open += 1;
             return;
@@ -173,7 +173,7 @@ fn try_all_corruptions(clean: bool, recovery_point: i64, least: impl Fn(&str) ->
         for at in 0..bytes.len() {
             if recovery_point == 0 || !is_undetectable_truncation(name, bytes, at) {
                 let context = format!("{name} truncated at {at}");
-                seen.check_and_count(
+                seen.check_and_count_outcome(
                     open_with_changed_file(&files, (number, &bytes[..at]), clean, recovery_point),
                     least(name),
                     &context,
@@ -186,7 +186,7 @@ fn try_all_corruptions(clean: bool, recovery_point: i64, least: impl Fn(&str) ->
                 let mut turned = bytes.clone();
                 turned[at] ^= 1 << bit;
                 let context = format!("{name} byte {at} bit {bit}");
-                seen.check_and_count(
+                seen.check_and_count_outcome(
                     open_with_changed_file(&files, (number, &turned), clean, recovery_point),
                     least(name),
                     &context,

@@ -20,7 +20,7 @@ fn index_write_failure_never_duplicates_offsets() {
         }
         sync_log(&disk, &mut log);
         let durable = log.log_end();
-        disk.fail_after(Some(operations));
+        disk.fail_after_operations(Some(operations));
         // These appends roll the log, so the old segment's indexes are written between two batches.
         let mut end = durable;
         for _ in 0..10 {
@@ -60,7 +60,7 @@ fn recovery_interrupted_at_any_operation_completes_on_next_start() {
         // Sync only the directory, so that the segment files survive the crash but their contents may not.
         disk.sync_dir(Path::new(PARTITION_DIR)).unwrap();
         let first = disk.crash();
-        first.fail_after(Some(operations));
+        first.fail_after_operations(Some(operations));
         drop(reopen_log(&first, false, durable));
         let second = first.crash();
         let (mut log, _) = reopen_log(&second, false, durable).unwrap();
@@ -127,7 +127,7 @@ fn error_for_truncated_leader_epoch_checkpoint_includes_file_name() {
 }
 
 #[test]
-fn rebuilt_indexes_are_synced_before_recovery_point_passes_them() {
+fn indexes_rebuilt_by_recovery_survive_power_loss() {
     for seed in 0..40 {
         let disk = FaultyMemDisk::new(seed);
         let mut log = new_log(&disk);
@@ -325,7 +325,7 @@ fn recovery_after_failed_sync_reads_device_not_page_cache() {
         sync_log(&disk, &mut log);
         append_batch(&mut log, 3, 900);
         let ticket = log.prepare_sync().unwrap().unwrap();
-        disk.inject(crate::DiskFault::Sync, 0);
+        disk.inject_fault(crate::DiskFault::Sync, 0);
         crate::commit_pending_syncs(&disk, Path::new("/d"), None, std::slice::from_ref(&ticket)).unwrap_err();
         drop(log);
         // The process restarts. The page cache still holds all the data, marked as clean.
@@ -349,7 +349,7 @@ fn truncation_with_failed_sync_leaves_no_stale_bytes() {
         append_batch(&mut log, 2, 20);
         append_batch(&mut log, 3, 200);
         sync_log(&disk, &mut log);
-        disk.inject(crate::DiskFault::Sync, 0);
+        disk.inject_fault(crate::DiskFault::Sync, 0);
         log.truncate_to(Offset(2)).unwrap_err();
         drop(log);
         let (mut log, _) = reopen_log(&disk, false, Offset::ZERO).unwrap();
@@ -431,7 +431,8 @@ fn idle_log_holds_no_open_files_after_recovery_or_during_flush() {
     assert_eq!(disk.ref_count(), before + 1, "{ticket:?}");
 }
 
-/// Creates a closed log with offsets 0 to 6 whose second segment (2 to 3) is emptied, and returns its end offset.
+/// Creates and closes a log with offsets 0 to 6, then empties the files of its second segment (offsets 2 and 3).
+/// Returns the log end offset.
 fn create_log_with_emptied_segment(disk: &FaultyMemDisk) -> Offset {
     let mut log = new_log(disk);
     for _ in 0..3 {

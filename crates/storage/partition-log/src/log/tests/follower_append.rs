@@ -7,7 +7,7 @@ fn leader_batches(offsets: std::ops::Range<i64>) -> Vec<u8> {
     let at = |offset: i64| {
         let bytes = build_batch(offset, 1, 4);
         let batch = ValidBatch::from_internal_batch(&bytes).unwrap();
-        [&batch.stamp(Offset(offset), LeaderEpoch(0)), batch.payload()].concat()
+        [&batch.stamped_header(Offset(offset), LeaderEpoch(0)), batch.payload()].concat()
     };
     offsets.flat_map(at).collect()
 }
@@ -40,11 +40,11 @@ fn prepare_sync_fails_after_follower_append_hits_disk_error() {
     for calls in 0.. {
         let disk = FaultyMemDisk::new(1);
         let mut log = new_log(&disk);
-        disk.fail_after(Some(calls));
+        disk.fail_after_operations(Some(calls));
         let Err(error) = log.append_as_follower(Timestamp(0), &leader_batches(0..60)) else {
             return assert!(calls > 3, "only {calls} calls could fail");
         };
-        disk.fail_after(None);
+        disk.fail_after_operations(None);
         assert!(matches!(error, AppendError::Offline(_)) && log.prepare_sync().is_err(), "after {calls} calls");
     }
 }
@@ -85,7 +85,7 @@ fn commit_is_not_treated_as_durable_after_sync_fails_during_roll() {
     let mut log = new_compacted_log(&disk);
     log.append_with_gaps(Timestamp(0), &leader_batches(0..3)).unwrap();
     let ticket = log.prepare_sync().unwrap().unwrap();
-    disk.inject(crate::DiskFault::Sync, 0);
+    disk.inject_fault(crate::DiskFault::Sync, 0);
     assert!(log.roll().is_err());
     commit_pending_syncs(&disk, Path::new("/d"), None, std::slice::from_ref(&ticket)).unwrap();
     assert_eq!(log.durable_end_offset(&ticket), None);

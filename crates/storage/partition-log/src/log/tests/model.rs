@@ -47,7 +47,7 @@ impl ModelBatch {
     }
 }
 
-struct ModelRun {
+struct LogModelTester {
     disk: FaultyMemDisk,
     log: Log,
     /// All batches that were not truncated, including those below the log start offset.
@@ -66,7 +66,7 @@ struct ModelRun {
     clock: i64,
 }
 
-fn config() -> LogConfig {
+fn small_segment_config() -> LogConfig {
     LogConfig {
         segment_bytes: 1_500,
         index_interval_bytes: 150,
@@ -80,7 +80,7 @@ fn config() -> LogConfig {
 fn open_log(disk: &FaultyMemDisk, recovery_point: Offset, had_clean_shutdown: bool) -> Result<Log, crate::LogError> {
     let options = LogOptions {
         partition_dir: Path::new(PARTITION_DIR).into(),
-        config: config().into(),
+        config: small_segment_config().into(),
         recovery_point,
         log_start: Offset::ZERO,
         first_dirty_offset: Offset::ZERO,
@@ -89,13 +89,13 @@ fn open_log(disk: &FaultyMemDisk, recovery_point: Offset, had_clean_shutdown: bo
     Log::open(Arc::new(disk.clone()), options).map(|(log, _)| log)
 }
 
-impl ModelRun {
-    fn new(seed: u64) -> ModelRun {
+impl LogModelTester {
+    fn new(seed: u64) -> LogModelTester {
         let disk = FaultyMemDisk::new(seed);
         disk.create_dir(Path::new(PARTITION_DIR)).unwrap();
         let log = open_log(&disk, Offset::ZERO, false).unwrap();
         disk.sync_dir(Path::new("/d")).unwrap();
-        ModelRun {
+        LogModelTester {
             disk,
             log,
             batches: Vec::new(),
@@ -209,7 +209,7 @@ impl ModelRun {
     fn crash(&mut self, arg: u16) {
         self.disk = self.disk.crash();
         if arg.is_multiple_of(3) {
-            self.disk.fail_after(Some(u64::from(arg % 32)));
+            self.disk.fail_after_operations(Some(u64::from(arg % 32)));
             drop(open_log(&self.disk, self.checkpoint, false));
             self.disk = self.disk.crash();
         }
@@ -227,7 +227,7 @@ impl ModelRun {
         self.batches.retain(|batch| batch.end_offset() <= end);
         assert_eq!(self.end_offset().max(self.start), end, "the log should end at a batch boundary");
         self.durable_end = self.durable_end.min(end);
-        self.disk.fail_after(None);
+        self.disk.fail_after_operations(None);
         self.log.start_epoch(LeaderEpoch(self.epoch));
     }
 
@@ -241,7 +241,7 @@ impl ModelRun {
 
     /// Runs a step during which the disk fails, and then crashes.
     fn inject_fault(&mut self, arg: u16) {
-        self.disk.fail_after(Some(u64::from(arg % 9)));
+        self.disk.fail_after_operations(Some(u64::from(arg % 9)));
         let failed = match arg % 4 {
             0 => self.sync().is_err(),
             1 => self.log.roll().is_err(),
@@ -374,7 +374,7 @@ proptest! {
 
     #[test]
     fn log_matches_model(seed in any::<u64>(), steps in proptest::collection::vec((any::<u8>(), any::<u16>()), 1..120)) {
-        let mut run = ModelRun::new(seed);
+        let mut run = LogModelTester::new(seed);
         for (kind, arg) in steps {
             run.step(kind, arg);
             run.check_invariants();

@@ -79,7 +79,7 @@ fn dedup_window_is_restored_only_from_current_producer_epoch() {
 }
 
 #[test]
-fn batches_from_before_two_restarts_are_still_deduplicated() {
+fn duplicate_batches_are_detected_after_two_restarts() {
     let disk = FaultyMemDisk::new(1);
     let mut log = new_log(&disk);
     for i in 0..4 {
@@ -149,7 +149,7 @@ fn recovery_removes_every_torn_snapshot() {
 }
 
 /// Creates an unflushed log in which producer 7 has a batch in the first of three segments.
-fn log_with_early_batch(disk: &FaultyMemDisk) -> Log {
+fn log_with_old_producer_batch(disk: &FaultyMemDisk) -> Log {
     let mut log = new_log(disk);
     append_producer_batch(&mut log, 7, 0, 0).unwrap();
     for sequence in (0..).step_by(2) {
@@ -178,7 +178,7 @@ fn dedups_after_segment_deletion(disk: &FaultyMemDisk, mut log: Log) -> bool {
 fn producer_state_of_deleted_segment_survives_power_loss() {
     for seed in 0..20 {
         let disk = FaultyMemDisk::new(seed);
-        assert!(dedups_after_segment_deletion(&disk, log_with_early_batch(&disk)), "seed {seed}");
+        assert!(dedups_after_segment_deletion(&disk, log_with_old_producer_batch(&disk)), "seed {seed}");
     }
 }
 
@@ -188,7 +188,7 @@ fn producer_state_of_deleted_segment_survives_power_loss() {
 fn producer_state_survives_segment_deletion_after_recovery() {
     for seed in 0..20 {
         let disk = FaultyMemDisk::new(seed);
-        drop(log_with_early_batch(&disk));
+        drop(log_with_old_producer_batch(&disk));
         let disk = disk.crash();
         let (log, _) = reopen_log(&disk, false, Offset::ZERO).unwrap();
         assert!(dedups_after_segment_deletion(&disk, log), "seed {seed}");

@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, SeededRng, Timestamp};
 
 /// Creates a log with one large segment.
-fn long_log(disk: &FaultyMemDisk) -> Log {
+fn log_with_large_segment(disk: &FaultyMemDisk) -> Log {
     let mut log = new_log(disk);
     log.reconfigure(LogConfig { segment_bytes: 1 << 30, ..LogConfig::clone(&log_options(false).config) });
     log
@@ -32,7 +32,7 @@ fn copy_disk(disk: &FaultyMemDisk) -> FaultyMemDisk {
 #[test]
 fn only_data_above_recovery_point_is_scanned() {
     let disk = FaultyMemDisk::new(1);
-    let mut log = long_log(&disk);
+    let mut log = log_with_large_segment(&disk);
     for _ in 0..500 {
         append_batch(&mut log, 2, 20);
     }
@@ -57,7 +57,7 @@ fn only_data_above_recovery_point_is_scanned() {
 #[test]
 fn only_torn_tail_above_recovery_point_is_truncated() {
     let disk = FaultyMemDisk::new(1);
-    let mut log = long_log(&disk);
+    let mut log = log_with_large_segment(&disk);
     for _ in 0..50 {
         append_batch(&mut log, 2, 20);
     }
@@ -135,7 +135,7 @@ impl RecoveryListener for ProgressRecorder {
 }
 
 #[test]
-fn recovery_progress_accounts_for_all_segments_even_if_log_is_truncated() {
+fn remaining_segment_count_reaches_zero_even_if_recovery_truncates_log() {
     for torn in [false, true] {
         let disk = FaultyMemDisk::new(1);
         let mut log = new_log(&disk);
@@ -266,7 +266,7 @@ fn recovery_from_recovery_point_equals_full_recovery() {
 #[test]
 fn zeros_in_transaction_index_after_crash_are_ignored() {
     let disk = FaultyMemDisk::new(1);
-    let mut log = long_log(&disk);
+    let mut log = log_with_large_segment(&disk);
     append_producer_batch(&mut log, 7, 0, 1_000, true);
     append_abort_marker(&mut log, 7);
     (0..20).for_each(|i| append_producer_batch(&mut log, 8, i * 2, 1_000, false));
@@ -291,7 +291,7 @@ fn zeros_in_transaction_index_after_crash_are_ignored() {
 fn index_that_points_to_wrong_batch_is_rebuilt() {
     for (name, at) in [("index", 7), ("index", 3), ("timeindex", 6), ("timeindex", 11)] {
         let disk = FaultyMemDisk::new(1);
-        let mut log = long_log(&disk);
+        let mut log = log_with_large_segment(&disk);
         for _ in 0..100 {
             append_batch(&mut log, 2, 20);
         }
@@ -315,7 +315,7 @@ fn index_that_points_to_wrong_batch_is_rebuilt() {
 #[test]
 fn zeros_preallocated_by_kafka_in_index_are_ignored() {
     let disk = FaultyMemDisk::new(1);
-    let mut log = long_log(&disk);
+    let mut log = log_with_large_segment(&disk);
     for _ in 0..500 {
         append_batch(&mut log, 2, 20);
     }
@@ -344,9 +344,9 @@ fn zeros_preallocated_by_kafka_in_index_are_ignored() {
 }
 
 #[test]
-fn max_timestamp_from_before_restart_is_kept_when_older_record_is_appended() {
+fn max_timestamp_survives_restart_and_append_of_older_record() {
     let disk = FaultyMemDisk::new(1);
-    let mut log = long_log(&disk);
+    let mut log = log_with_large_segment(&disk);
     append_producer_batch(&mut log, 7, 0, 5_000, false);
     log.close().unwrap();
     drop(log);
@@ -358,7 +358,7 @@ fn max_timestamp_from_before_restart_is_kept_when_older_record_is_appended() {
 }
 
 #[test]
-fn clean_start_read_count_does_not_grow_with_unindexed_batches() {
+fn reads_needed_to_open_cleanly_closed_log_do_not_depend_on_batch_count() {
     let reads_with = |batches: i64| {
         let disk = FaultyMemDisk::new(1);
         let mut log = new_log(&disk);

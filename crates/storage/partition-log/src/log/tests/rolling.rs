@@ -137,7 +137,7 @@ fn duplicate_batch_returns_original_log_append_time() {
         });
         builder.append(&NewRecord { timestamp: Timestamp(1_000), value: Some(b"v"), ..NewRecord::default() });
         let bytes = builder.build();
-        let policy = |now: i64| record::ProducePolicy {
+        let policy = |now: i64| record::BatchValidationConfig {
             batch_bytes_max: 1 << 20,
             max_decompressed_record_bytes: 1 << 20,
             max_decompressed_batch_bytes: record::MAX_DECOMPRESSED_BATCH_BYTES,
@@ -148,12 +148,12 @@ fn duplicate_batch_returns_original_log_append_time() {
             },
             timestamp_before_max_ms: i64::MAX,
             timestamp_after_max_ms: i64::MAX,
-            compacted: false,
+            is_compacted_topic: false,
             compression: None,
             now: Timestamp(now),
         };
         [5_000, 6_000].map(|now| {
-            let valid = record::validate(&bytes, &policy(now), &mut record::Scratch::default()).unwrap();
+            let valid = record::validate(&bytes, &policy(now), &mut record::CompressionScratch::default()).unwrap();
             let appended = log.append(Timestamp(now), &valid, LeaderEpoch(0)).unwrap();
             (appended.is_duplicate, appended.log_append_time.0)
         })

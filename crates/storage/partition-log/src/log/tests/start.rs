@@ -19,7 +19,7 @@ fn open_log(disk: &FaultyMemDisk, recovery_point: Offset, clean: bool) -> Result
 }
 
 /// Creates a multi-segment log that ends below the log start offset, and returns its recovery point.
-fn log_ending_below_start(disk: &FaultyMemDisk, unsynced: i64) -> Offset {
+fn create_log_ending_below_start(disk: &FaultyMemDisk, unsynced: i64) -> Offset {
     let mut log = new_log(disk);
     for _ in 0..25 {
         append_batch(&mut log, 2, 60);
@@ -42,7 +42,7 @@ fn append_ten_records(log: &mut Log, first: i64) {
 fn log_ending_below_its_start_offset_is_reset_to_that_offset() {
     for clean in [false, true] {
         let disk = FaultyMemDisk::new(1);
-        let point = log_ending_below_start(&disk, 0);
+        let point = create_log_ending_below_start(&disk, 0);
         let mut log = open_log(&disk, point, clean).unwrap();
         assert_eq!((log.log_start(), log.log_end(), log.segment_count()), (LOG_START_OFFSET, LOG_START_OFFSET, 1));
         append_ten_records(&mut log, LOG_START_OFFSET.0);
@@ -63,7 +63,7 @@ fn power_loss_while_resetting_log_to_start_offset_causes_no_corruption() {
     for seed in 0..20 {
         for operation in 0.. {
             let disk = FaultyMemDisk::new(seed);
-            let point = log_ending_below_start(&disk, seed as i64 % 3);
+            let point = create_log_ending_below_start(&disk, seed as i64 % 3);
             disk.schedule_power_loss(operation);
             let mut log = open_log(&disk, point, false).unwrap();
             append_ten_records(&mut log, LOG_START_OFFSET.0);
@@ -92,9 +92,9 @@ fn power_loss_while_resetting_log_to_start_offset_causes_no_corruption() {
 }
 
 #[test]
-fn lost_synced_records_are_reported_even_below_start_offset() {
+fn loss_of_synced_segment_is_reported_even_if_it_is_below_log_start_offset() {
     let disk = FaultyMemDisk::new(1);
-    let point = log_ending_below_start(&disk, 0);
+    let point = create_log_ending_below_start(&disk, 0);
     let names = disk.list_entries(Path::new(PARTITION_DIR)).unwrap();
     let last = names.iter().rev().find(|entry| entry.name.ends_with(".log")).unwrap();
     disk.remove_file(&Path::new(PARTITION_DIR).join(&last.name)).unwrap();

@@ -17,7 +17,7 @@ enum SwapStep {
     LogRenamedToFinal,
 }
 
-const STEPS: [SwapStep; 6] = [
+const ALL_SWAP_STEPS: [SwapStep; 6] = [
     SwapStep::Cleaned,
     SwapStep::LogRenamedToSwap,
     SwapStep::AllRenamedToSwap,
@@ -112,7 +112,7 @@ fn assert_log_intact(disk: &FaultyMemDisk, end: Offset, segments: usize, clean: 
 
 #[test]
 fn interrupted_kafka_swap_is_completed_or_rolled_back() {
-    for step in STEPS {
+    for step in ALL_SWAP_STEPS {
         for clean in [false, true] {
             let disk = FaultyMemDisk::new(1);
             let (segments, end) = interrupt_swap_at(&disk, step);
@@ -124,7 +124,7 @@ fn interrupted_kafka_swap_is_completed_or_rolled_back() {
 #[test]
 fn power_loss_while_completing_swap_loses_nothing() {
     let mut power_losses = 0;
-    for step in STEPS {
+    for step in ALL_SWAP_STEPS {
         for seed in 0..5 {
             for operation in 0.. {
                 let disk = FaultyMemDisk::new(seed);
@@ -149,7 +149,7 @@ fn power_loss_while_completing_swap_loses_nothing() {
 /// KAFKA-6264: Kafka was interrupted while splitting a segment in two. The second half has been renamed to `.swap`; the
 /// first half is either `.swap` or still `.cleaned`.
 #[test]
-fn interrupted_segment_split_is_completed_only_if_both_halves_are_ready() {
+fn interrupted_segment_split_is_completed_only_if_both_new_segments_are_swap_files() {
     for ready in [false, true] {
         let disk = FaultyMemDisk::new(1);
         let (bases, end) = create_multi_segment_log(&disk);

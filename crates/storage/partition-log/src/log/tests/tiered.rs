@@ -13,7 +13,7 @@ fn tiered_log_options(log_start: Offset, clean: bool) -> LogOptions {
     LogOptions { config: config.into(), log_start, ..before }
 }
 
-fn filled_log(disk: &FaultyMemDisk) -> Log {
+fn populated_tiered_log(disk: &FaultyMemDisk) -> Log {
     disk.create_dir(Path::new("/d")).unwrap();
     let mut log = Log::create(Arc::new(disk.clone()), tiered_log_options(Offset::ZERO, false)).unwrap();
     for _ in 0..60 {
@@ -31,7 +31,7 @@ fn apply_retention(log: &mut Log) {
 #[test]
 fn only_segments_in_tiered_storage_are_deleted_locally() {
     let disk = FaultyMemDisk::new(1);
-    let mut log = filled_log(&disk);
+    let mut log = populated_tiered_log(&disk);
     apply_retention(&mut log);
     assert_eq!(log.local_start(), Offset::ZERO, "nothing should be deleted before it is known to be in tiered storage");
     let closed = log.closed_segments(log.log_end()).unwrap();
@@ -53,7 +53,7 @@ fn only_segments_in_tiered_storage_are_deleted_locally() {
 #[test]
 fn log_start_offset_in_tiered_storage_survives_restart() {
     let disk = FaultyMemDisk::new(1);
-    let mut log = filled_log(&disk);
+    let mut log = populated_tiered_log(&disk);
     let closed = log.closed_segments(log.log_end()).unwrap();
     log.set_tiered(Offset::ZERO, closed[2].base_offset);
     apply_retention(&mut log);
@@ -79,10 +79,10 @@ fn log_start_offset_in_tiered_storage_survives_restart() {
 #[test]
 fn segment_upload_includes_indexes_snapshot_and_epochs() {
     let disk = FaultyMemDisk::new(1);
-    let mut log = filled_log(&disk);
+    let mut log = populated_tiered_log(&disk);
     let closed = log.closed_segments(log.log_end()).unwrap();
     let files = log.segment_files(closed[1].base_offset).unwrap().unwrap();
-    let crate::SegmentIndexes { offsets, time_index, producers, aborted } = files.read(&disk).unwrap();
+    let crate::SegmentIndexes { offsets, time_index, producers, aborted } = files.read_indexes(&disk).unwrap();
     assert!(offsets.len() >= 8 && offsets.len() % 8 == 0 && time_index.len() >= 12 && time_index.len() % 12 == 0);
     assert!(crate::ProducerStates::from_snapshot(&producers).is_some());
     assert_eq!((aborted, files.epochs.as_str()), (None, "0\n1\n0 0\n"));
@@ -94,9 +94,9 @@ fn segment_upload_includes_indexes_snapshot_and_epochs() {
 }
 
 #[test]
-fn reset_from_remote_starts_local_log_at_end_of_tiered_storage() {
+fn log_restored_from_tiered_storage_starts_locally_where_remote_data_ends() {
     let disk = FaultyMemDisk::new(1);
-    let mut log = filled_log(&disk);
+    let mut log = populated_tiered_log(&disk);
     let producers = crate::ProducerStates::default().to_snapshot();
     log.reset_from_remote(Offset(500), Offset(7), b"0\n3\n0 0\n2 100\n4 600\n", &producers).unwrap();
     assert_eq!((log.log_start(), log.local_start(), log.log_end()), (Offset(7), Offset(500), Offset(500)));

@@ -16,7 +16,7 @@ fn compressed_batch(codec: Codec) -> Vec<u8> {
 }
 
 #[test]
-fn max_decompressed_message_bytes_bounds_one_record_not_the_batch() {
+fn decompressed_size_limit_applies_per_record_not_per_batch() {
     for codec in [Codec::None, Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd] {
         let disk = FaultyMemDisk::new(1);
         let mut log = new_log(&disk);
@@ -30,7 +30,7 @@ fn max_decompressed_message_bytes_bounds_one_record_not_the_batch() {
 }
 
 #[test]
-fn only_data_appended_by_this_process_is_assumed_cached() {
+fn only_data_appended_since_log_was_opened_is_assumed_to_be_in_page_cache() {
     let disk = FaultyMemDisk::new(1);
     let mut log = new_log(&disk);
     for _ in 0..2 {
@@ -42,16 +42,16 @@ fn only_data_appended_by_this_process_is_assumed_cached() {
         .unwrap();
     }
     let end = log.log_end();
-    assert_eq!(log.read(Offset(0), end, 1 << 20, true).unwrap().cached_from_position, 0);
+    assert_eq!(log.read(Offset(0), end, 1 << 20, true).unwrap().page_cache_start_position, 0);
     log.close().unwrap();
     let (mut log, _) = super::reopen_log(&disk, true, Offset::ZERO).unwrap();
-    assert_eq!(log.read(Offset(0), end, 1 << 20, true).unwrap().cached_from_position, u64::MAX);
+    assert_eq!(log.read(Offset(0), end, 1 << 20, true).unwrap().page_cache_start_position, u64::MAX);
     let size = log.size_bytes();
     log.append(Timestamp(0), &ValidBatch::from_internal_batch(&compressed_batch(Codec::Lz4)).unwrap(), LeaderEpoch(0))
         .unwrap();
-    assert_eq!(log.read(Offset(0), end, 1 << 20, true).unwrap().cached_from_position, size);
+    assert_eq!(log.read(Offset(0), end, 1 << 20, true).unwrap().page_cache_start_position, size);
     log.roll().unwrap();
-    assert_eq!(log.read(Offset(0), end, 1 << 20, true).unwrap().cached_from_position, u64::MAX);
+    assert_eq!(log.read(Offset(0), end, 1 << 20, true).unwrap().page_cache_start_position, u64::MAX);
 }
 
 /// The recovery point equals the segment's end offset, so its records are durable. Its indexes were written afterward,

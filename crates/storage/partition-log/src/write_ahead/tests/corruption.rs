@@ -3,9 +3,9 @@
 
 use super::super::block::CONTROL_SLOT_POSITIONS;
 use super::super::live_blocks::find_live_blocks;
-use super::{TEST_AREA_BYTES, append_to_each_log, commit_logs, create_logs_with_wal, read_wal_file};
-use crate::write_ahead::{ALIGNMENT_BYTES, FIRST_AREA_POSITION, WRITE_AHEAD_FILE, WriteAheadLog, replay};
-use crate::{CommitMethod, Disk, FaultyMemDisk, LogError, OpenMode};
+use super::{TEST_WAL_REGION_BYTES, append_to_each_log, commit_logs, create_logs_with_wal, read_wal_file};
+use crate::write_ahead::{ALIGNMENT_BYTES, FIRST_WAL_REGION_POSITION, WRITE_AHEAD_FILE, WriteAheadLog, replay};
+use crate::{Disk, FaultyMemDisk, LogError, OpenMode, SyncMethod};
 use std::path::{Path, PathBuf};
 
 fn wal_path() -> PathBuf {
@@ -16,7 +16,7 @@ fn wal_path() -> PathBuf {
 fn run_commits(disk: &FaultyMemDisk, write_ahead: &WriteAheadLog, logs: &mut [crate::Log], count: usize) {
     for _ in 0..count {
         append_to_each_log(logs, 10);
-        assert_eq!(commit_logs(disk, write_ahead, logs).unwrap(), CommitMethod::WalSynced);
+        assert_eq!(commit_logs(disk, write_ahead, logs).unwrap(), SyncMethod::WalSynced);
     }
 }
 
@@ -35,7 +35,7 @@ fn replay_block_count(disk: &FaultyMemDisk, bytes: &[u8]) -> Result<u64, LogErro
 }
 
 /// Number of significant bytes in a control slot.
-const SLOT_BYTES: usize = 36;
+const CONTROL_RECORD_BYTES: usize = 36;
 
 #[test]
 fn bit_flip_in_one_control_slot_is_harmless() {
@@ -44,12 +44,12 @@ fn bit_flip_in_one_control_slot_is_harmless() {
         let (write_ahead, mut logs) = create_logs_with_wal(&disk, 5);
         for _ in 0..retired {
             run_commits(&disk, &write_ahead, &mut logs, 1);
-            assert!(write_ahead.retire_area().unwrap());
+            assert!(write_ahead.sync_and_retire_region().unwrap());
         }
         run_commits(&disk, &write_ahead, &mut logs, 3);
         let intact = read_wal_file(&disk);
         for slot in CONTROL_SLOT_POSITIONS {
-            for bit in 0..SLOT_BYTES * 8 {
+            for bit in 0..CONTROL_RECORD_BYTES * 8 {
                 let mut bad = intact.clone();
                 bad[slot as usize + bit / 8] ^= 1 << (bit % 8);
                 assert_eq!(replay_block_count(&disk, &bad).unwrap(), 3, "slot at {slot}, bit {bit}, {retired} retired");
@@ -67,50 +67,52 @@ fn missing_control_record_is_corruption_unless_file_has_no_blocks() {
     CONTROL_SLOT_POSITIONS.iter().for_each(|at| bad[*at as usize + 20] ^= 4);
     assert!(matches!(replay_block_count(&disk, &bad), Err(LogError::Corrupt { .. })));
     // A control record torn while the file was being created is harmless, because nothing was acknowledged yet.
-    bad[FIRST_AREA_POSITION as usize..].fill(0);
+    bad[FIRST_WAL_REGION_POSITION as usize..].fill(0);
     assert_eq!(replay_block_count(&disk, &bad).unwrap(), 0);
     assert_eq!(replay_block_count(&disk, &[]).unwrap(), 0);
 }
 
 #[test]
-fn corrupt_block_in_retiring_area_is_reported() {
+fn corrupt_write_ahead_block_is_reported_until_its_segments_are_synced() {
     let disk = FaultyMemDisk::new(1);
     let (write_ahead, mut logs) = create_logs_with_wal(&disk, 5);
     run_commits(&disk, &write_ahead, &mut logs, 2);
     let before = read_wal_file(&disk);
-    assert!(write_ahead.retire_area().unwrap());
+    assert!(write_ahead.sync_and_retire_region().unwrap());
     run_commits(&disk, &write_ahead, &mut logs, 1);
     // Simulate a power loss before the control record marks the segments as synced.
     let mut left = read_wal_file(&disk);
-    let (control, _) = before.split_at(FIRST_AREA_POSITION as usize);
+    let (control, _) = before.split_at(FIRST_WAL_REGION_POSITION as usize);
     left[..control.len()].copy_from_slice(control);
     assert_eq!(replay_block_count(&disk, &left).unwrap(), 3);
     for block in 0..2 {
         for at in [0, 9, 20, 25, 29, 40, 100] {
             let mut bad = left.clone();
-            bad[(FIRST_AREA_POSITION + block * ALIGNMENT_BYTES) as usize + at] ^= 4;
+            bad[(FIRST_WAL_REGION_POSITION + block * ALIGNMENT_BYTES) as usize + at] ^= 4;
             let found = replay_block_count(&disk, &bad);
             assert!(matches!(found, Err(LogError::Corrupt { .. })), "block {block} byte {at}: {found:?}");
         }
     }
     // Damage to the newest block in the file is tolerated, because a power loss can leave that block partially written.
     let mut torn = left.clone();
-    torn[(FIRST_AREA_POSITION + TEST_AREA_BYTES) as usize + 40] ^= 4;
+    torn[(FIRST_WAL_REGION_POSITION + TEST_WAL_REGION_BYTES) as usize + 40] ^= 4;
     assert_eq!(replay_block_count(&disk, &torn).unwrap(), 2);
     // Damage to a retired block is ignored, because its data is already synced in the segments.
-    let mut retired = with_first_area_retired(&left);
-    retired[FIRST_AREA_POSITION as usize + 40] ^= 4;
+    let mut retired = wal_with_first_region_retired(&left);
+    retired[FIRST_WAL_REGION_POSITION as usize + 40] ^= 4;
     assert_eq!(replay_block_count(&disk, &retired).unwrap(), 1);
 }
 
-/// Returns `left` with a control record that marks its first area as retired.
-fn with_first_area_retired(left: &[u8]) -> Vec<u8> {
+/// Returns the write-ahead file contents `left`, with the control record changed to say that the first region is
+/// retired (its data is synced in the segments).
+fn wal_with_first_region_retired(left: &[u8]) -> Vec<u8> {
     let other = FaultyMemDisk::new(1);
     let (write_ahead, mut logs) = create_logs_with_wal(&other, 5);
     run_commits(&other, &write_ahead, &mut logs, 2);
-    assert!(write_ahead.retire_area().unwrap());
+    assert!(write_ahead.sync_and_retire_region().unwrap());
     let mut bytes = left.to_vec();
-    bytes[..FIRST_AREA_POSITION as usize].copy_from_slice(&read_wal_file(&other)[..FIRST_AREA_POSITION as usize]);
+    bytes[..FIRST_WAL_REGION_POSITION as usize]
+        .copy_from_slice(&read_wal_file(&other)[..FIRST_WAL_REGION_POSITION as usize]);
     bytes
 }
 
@@ -120,7 +122,7 @@ fn area_with_too_many_invalid_blocks_is_reported_as_corrupt() {
     let (write_ahead, mut logs) = create_logs_with_wal(&disk, 5);
     run_commits(&disk, &write_ahead, &mut logs, 1);
     let mut bad = read_wal_file(&disk);
-    let (from, to) = (FIRST_AREA_POSITION as usize, (FIRST_AREA_POSITION + TEST_AREA_BYTES) as usize);
+    let (from, to) = (FIRST_WAL_REGION_POSITION as usize, (FIRST_WAL_REGION_POSITION + TEST_WAL_REGION_BYTES) as usize);
     bad.resize(to, 0);
     let header = bad[from..from + 32].to_vec();
     for at in (from..to).step_by(ALIGNMENT_BYTES as usize) {
@@ -129,7 +131,7 @@ fn area_with_too_many_invalid_blocks_is_reported_as_corrupt() {
         bad[at + 24..at + 28].copy_from_slice(&len.to_be_bytes());
     }
     let error = find_live_blocks(&wal_path(), &bad, true).err().expect("refused");
-    assert!(error.to_string().contains("than a power loss can explain"), "{error}");
+    assert!(error.to_string().contains("for a power loss to be the cause"), "{error}");
 }
 
 #[test]
@@ -141,7 +143,7 @@ fn power_loss_during_control_write_leaves_valid_slot() {
             let (write_ahead, mut logs) = create_logs_with_wal(&disk, 5);
             run_commits(&disk, &write_ahead, &mut logs, 2);
             disk.schedule_power_loss(operation);
-            assert!(write_ahead.retire_area().unwrap());
+            assert!(write_ahead.sync_and_retire_region().unwrap());
             let Some(after) = disk.take_crashed_disk() else { continue };
             found.push(replay(&after, Path::new("/d")).unwrap().block_count);
         }

@@ -31,7 +31,7 @@ fn crashed_disk_with_wal(seed: u64) -> FaultyMemDisk {
     let (write_ahead, mut logs) = create_logs_with_wal(&disk, LOG_COUNT);
     (0..SYNCED_RECORDS).for_each(|_| append_to_each_log(&mut logs, 100));
     commit_logs(&disk, &write_ahead, &mut logs).unwrap();
-    write_ahead.retire_area().unwrap();
+    write_ahead.sync_and_retire_region().unwrap();
     for _ in 0..WAL_ONLY_RECORDS {
         append_to_each_log(&mut logs, 100);
         commit_logs(&disk, &write_ahead, &mut logs).unwrap();
@@ -82,7 +82,7 @@ fn records_of_another_program_are_not_overwritten() {
             assert_eq!(disk.read(&Path::new("/d").join(WRITE_AHEAD_FILE)).unwrap(), None);
             skipped += replayed.skipped_segments.len();
             // Negative control: an unchecked replay overwrites the other program's records.
-            super::super::replay::replay_inner(&control, Path::new("/d"), false).unwrap();
+            super::super::replay::replay_with_optional_checks(&control, Path::new("/d"), false).unwrap();
             lost += (0..LOG_COUNT).filter(|at| read_values(&mut open_log(&control, *at)) != theirs[*at]).count();
         }
     }
@@ -90,7 +90,7 @@ fn records_of_another_program_are_not_overwritten() {
 }
 
 #[test]
-fn replay_restores_log_that_another_program_truncated_but_did_not_append_to() {
+fn replay_restores_records_truncated_by_another_program() {
     let mut back = 0;
     for seed in 0..60 {
         let disk = crashed_disk_with_wal(seed);

@@ -24,7 +24,7 @@ use types::{LeaderEpoch, Offset, SeededRng, Timestamp, Uuid};
 const ROOT: &str = "/d";
 const LOG_COUNT: usize = 5;
 
-/// The mechanism that is deliberately broken, for negative controls.
+/// A durability mechanism that is deliberately disabled, to check that the model test detects its absence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum DisabledMechanism {
     Nothing,
@@ -35,7 +35,7 @@ pub(super) enum DisabledMechanism {
     /// Truncations are not recorded.
     NoTruncationRecords,
     /// Segments are not synced before the space is reused.
-    NoRetire,
+    NoSegmentSyncOnRetire,
 }
 
 /// A disk that silently skips syncing some files.
@@ -52,7 +52,7 @@ struct SyncSkippingFile {
 }
 
 impl DiskFileWrapper for SyncSkippingFile {
-    fn target(&self) -> &dyn DiskFile {
+    fn inner_file(&self) -> &dyn DiskFile {
         self.inner.as_ref()
     }
     fn sync_data(&self) -> io::Result<()> {
@@ -61,7 +61,7 @@ impl DiskFileWrapper for SyncSkippingFile {
 }
 
 impl DiskWrapper for SyncSkippingDisk {
-    fn target(&self) -> &dyn Disk {
+    fn inner_disk(&self) -> &dyn Disk {
         &self.inner
     }
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
@@ -77,7 +77,7 @@ struct ModelPartition {
     log: Option<Log>,
     /// The value at each offset.
     values: Vec<i64>,
-    /// The values before the current step, to which a crash may revert.
+    /// The values at each offset before the current test step. A crash during the step may restore them.
     previous_values: Vec<i64>,
     /// Number of acknowledged offsets.
     acked_count: usize,
@@ -172,9 +172,9 @@ impl ModelRun {
         for known in &mut self.logs {
             tickets.extend(known.log.as_mut().unwrap().prepare_sync().unwrap());
         }
-        // Count each commit as four, so that the log directory becomes busy at its fourth commit. From then on, commits
-        // with only a few dirty segments also use the write-ahead file.
-        (0..4).for_each(|_| self.wal.on_commit_start(types::Monotonic::default()));
+        // Report each commit four times, so that the log directory counts as busy after only four commits. In a busy
+        // directory, even commits with few dirty segments use the write-ahead file.
+        (0..4).for_each(|_| self.wal.on_commit_start(types::MonotonicTime::default()));
         let disk = self.faulty_disk();
         commit_pending_syncs(disk.as_ref(), Path::new(ROOT), Some(&self.wal), &tickets).unwrap();
         for known in &mut self.logs {
@@ -182,11 +182,11 @@ impl ModelRun {
         }
     }
 
-    fn retire_wal_area(&mut self) {
-        if self.disabled == DisabledMechanism::NoRetire {
+    fn retire_wal_region(&mut self) {
+        if self.disabled == DisabledMechanism::NoSegmentSyncOnRetire {
             self.wal.assume_segments_synced();
         }
-        self.wal.retire_area().unwrap();
+        self.wal.sync_and_retire_region().unwrap();
     }
 
     fn flush(&mut self, closes: bool) {
@@ -361,7 +361,7 @@ impl ModelRun {
             0..=11 => self.append(at, arg / 5),
             12 => (0..LOG_COUNT).for_each(|at| self.append(at, arg)),
             13..=18 => self.commit_all(),
-            19 => self.retire_wal_area(),
+            19 => self.retire_wal_region(),
             20 => {
                 self.flush(false);
                 self.logs.iter_mut().for_each(|known| known.checkpoint = known.log.as_ref().unwrap().recovery_point());
@@ -395,7 +395,7 @@ impl ModelRun {
 
 fn new_wal(disk: &FaultyMemDisk, disabled: DisabledMechanism, rng: &mut SeededRng) -> Arc<WriteAheadLog> {
     let disk = Arc::new(SyncSkippingDisk { inner: disk.clone(), disabled });
-    Arc::new(WriteAheadLog::with_area_bytes(disk, Path::new(ROOT), rng, 128 << 10))
+    Arc::new(WriteAheadLog::with_region_bytes(disk, Path::new(ROOT), rng, 128 << 10))
 }
 
 pub(super) fn run(seed: u64, broken: DisabledMechanism, steps: &[(u8, u16)]) -> CheckResult {
@@ -430,7 +430,7 @@ fn model_test_detects_each_disabled_durability_mechanism() {
     for broken in [
         DisabledMechanism::NoSync,
         DisabledMechanism::NoReplay,
-        DisabledMechanism::NoRetire,
+        DisabledMechanism::NoSegmentSyncOnRetire,
         DisabledMechanism::NoTruncationRecords,
     ] {
         assert!(is_defect_detected(broken), "the model test does not detect {broken:?}");
@@ -457,7 +457,7 @@ fn power_loss_during_truncation_causes_no_corruption() {
 }
 
 #[test]
-fn partially_written_base_offset_is_not_mistaken_for_another_programs_write() {
+fn torn_base_offset_is_not_mistaken_for_write_by_another_program() {
     let steps = [
         (248, 47611),
         (45, 0),
@@ -499,7 +499,7 @@ fn partially_written_base_offset_is_not_mistaken_for_another_programs_write() {
 }
 
 #[test]
-fn power_loss_while_emptying_log_with_nonzero_start_is_safe() {
+fn power_loss_during_full_truncation_is_safe_with_nonzero_log_start_offset() {
     let steps = [
         (0, 0),
         (0, 0),

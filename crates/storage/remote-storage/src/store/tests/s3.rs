@@ -1,7 +1,7 @@
 //! Tests against s3s-fs, an in-process S3 server that verifies signatures and checksums. A proxy in front of it counts
 //! requests and injects failures.
 
-use super::{block_on, open_store_and_reader, segment};
+use super::{block_on, build_segment, open_store_and_reader};
 use crate::settings::{Backend, Secret};
 use crate::{RemoteStorageError, StoreSettings};
 use hyper::body::Incoming;
@@ -21,7 +21,7 @@ use types::Offset;
 const BUCKET: &str = "tiers";
 const SECRET: &str = "the secret of the test";
 /// The minimum size that S3 accepts for any part except the last.
-const PART_BYTES: u64 = 5 << 20;
+const UPLOAD_PART_BYTES: u64 = 5 << 20;
 
 /// The proxy's action for a request.
 enum ProxyAction {
@@ -60,7 +60,7 @@ impl FaultyS3Service {
             token: None,
         };
         tokio::spawn(Arc::clone(&gate).serve(listener));
-        (gate, StoreSettings { backend, part_bytes: PART_BYTES, ..StoreSettings::for_dir("") })
+        (gate, StoreSettings { backend, upload_part_bytes: UPLOAD_PART_BYTES, ..StoreSettings::for_dir("") })
     }
 
     async fn serve(self: Arc<Self>, listener: TcpListener) {
@@ -113,7 +113,7 @@ fn multipart_upload_round_trips_despite_s3_failures() {
         let dir = TempDir::new("s3-failing");
         let (gate, settings) = FaultyS3Service::open(&dir, rule, SECRET).await;
         let (store, reader) = open_store_and_reader(StoreSettings { chunk_bytes: 1 << 20, ..settings });
-        let (copied, file, indexes) = segment(0, 30, &vec![7; 100_000]);
+        let (copied, file, indexes) = build_segment(0, 30, &vec![7; 100_000]);
         store.upload_segment((&copied.topic_partition, &copied.segment), &file, &indexes, u64::MAX).await.unwrap();
         assert!(gate.count_requests(&Method::PUT, "partNumber=2") > 0);
         let records = reader.read(&copied, Offset(0), usize::MAX, true).await.unwrap();
@@ -134,7 +134,7 @@ fn failed_multipart_upload_is_aborted_and_leaves_no_segment() {
         let dir = TempDir::new("s3-half");
         let (gate, settings) = FaultyS3Service::open(&dir, rule, SECRET).await;
         let (store, reader) = open_store_and_reader(StoreSettings { chunk_bytes: 1 << 20, ..settings });
-        let (copied, file, indexes) = segment(0, 30, &vec![7; 100_000]);
+        let (copied, file, indexes) = build_segment(0, 30, &vec![7; 100_000]);
         let put = store.upload_segment((&copied.topic_partition, &copied.segment), &file, &indexes, u64::MAX).await;
         assert!(matches!(put, Err(RemoteStorageError::Unavailable(_))), "{put:?}");
         assert_eq!(
@@ -148,12 +148,12 @@ fn failed_multipart_upload_is_aborted_and_leaves_no_segment() {
 
 /// Shows that the test server really verifies signatures, which the other S3 tests rely on.
 #[test]
-fn wrong_s3_secret_fails_upload_without_appearing_in_the_error() {
+fn upload_with_wrong_s3_secret_fails_without_leaking_the_secret() {
     block_on(async {
         let dir = TempDir::new("s3-secret");
         let (store, _) =
             open_store_and_reader(FaultyS3Service::open(&dir, |_, _| ProxyAction::Forward, "another secret").await.1);
-        let (copied, file, indexes) = segment(0, 3, b"v");
+        let (copied, file, indexes) = build_segment(0, 3, b"v");
         let put = store.upload_segment((&copied.topic_partition, &copied.segment), &file, &indexes, u64::MAX).await;
         let message = put.unwrap_err().to_string();
         assert!(message.contains("SignatureDoesNotMatch") && !message.contains("another secret"), "{message}");
@@ -176,7 +176,7 @@ fn interleaved_partitions_fetch_each_chunk_about_once() {
             read_ahead_bytes: 2 * chunk_bytes,
             ..settings
         });
-        let segments: Vec<_> = (0..8).map(|at| segment(1_000 * at, 400, &[7; 75])).collect();
+        let segments: Vec<_> = (0..8).map(|at| build_segment(1_000 * at, 400, &[7; 75])).collect();
         for (copied, file, indexes) in &segments {
             store.upload_segment((&copied.topic_partition, &copied.segment), file, indexes, u64::MAX).await.unwrap();
         }

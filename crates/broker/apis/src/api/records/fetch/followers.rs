@@ -11,35 +11,36 @@
 use super::plan::{FetchPlan, FetchTarget};
 use crate::Broker;
 use parking_lot::Mutex;
-use partition::partition::Signal;
+use partition::partition::WakeupSignal;
 use replication::PartitionKey;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 use types::{NodeId, Offset};
 
-/// How many times per `replica.lag.time.max.ms` a follower's fetch session rechecks each idle partition. At least half
-/// this many checks are guaranteed.
-const SWEEPS_PER_LAG_TIME: u32 = 6;
+/// The number of times that a follower's fetch session rechecks each idle partition within `replica.lag.time.max.ms`.
+/// This is a target: only half as many checks are guaranteed.
+const IDLE_CHECKS_PER_MAX_LAG_TIME: u32 = 6;
 
-/// The delayed follower fetches. The connection and pipelining limits bound the list.
+/// The follower fetches that are waiting for records. Their number is bounded by the limits on connections and on
+/// pipelined requests.
 #[derive(Default)]
 pub struct DelayedFollowerFetches(Mutex<Vec<DelayedFetchEntry>>);
 
 struct DelayedFetchEntry {
     follower: NodeId,
     session: Option<i32>,
-    signal: Arc<Signal>,
+    signal: Arc<WakeupSignal>,
 }
 
 /// A guard that keeps a delayed follower fetch registered until the guard is dropped.
 pub(super) struct DelayedFetchGuard {
     broker: Arc<Broker>,
-    signal: Arc<Signal>,
+    signal: Arc<WakeupSignal>,
 }
 
 impl Drop for DelayedFetchGuard {
     fn drop(&mut self) {
-        self.broker.follower_fetches.0.lock().retain(|entry| !Arc::ptr_eq(&entry.signal, &self.signal));
+        self.broker.delayed_follower_fetches.0.lock().retain(|entry| !Arc::ptr_eq(&entry.signal, &self.signal));
     }
 }
 
@@ -47,20 +48,20 @@ impl Drop for DelayedFetchGuard {
 pub(super) fn register_delayed_fetch(
     broker: &Arc<Broker>,
     plan: &FetchPlan,
-    signal: &Arc<Signal>,
+    signal: &Arc<WakeupSignal>,
 ) -> Option<DelayedFetchGuard> {
     let entry = DelayedFetchEntry {
         follower: plan.follower?.node,
         session: plan.kind.session_id(),
         signal: Arc::clone(signal),
     };
-    broker.follower_fetches.0.lock().push(entry);
+    broker.delayed_follower_fetches.0.lock().push(entry);
     Some(DelayedFetchGuard { broker: Arc::clone(broker), signal: Arc::clone(signal) })
 }
 
 /// Completes a follower's delayed fetches.
-pub(super) fn complete_delayed(broker: &Broker, follower: NodeId) {
-    for entry in broker.follower_fetches.0.lock().iter().filter(|entry| entry.follower == follower) {
+pub(super) fn complete_delayed_fetches(broker: &Broker, follower: NodeId) {
+    for entry in broker.delayed_follower_fetches.0.lock().iter().filter(|entry| entry.follower == follower) {
         entry.signal.mark_needs_recheck();
         entry.signal.notify_one();
     }
@@ -68,18 +69,23 @@ pub(super) fn complete_delayed(broker: &Broker, follower: NodeId) {
 
 /// Marks the partitions on which the follower is fully caught up as idle in its fetch session. `caught_up` pairs each
 /// partition with the log start offset that was sent to the follower.
-pub(super) fn mark_idle(broker: &Arc<Broker>, plan: &FetchPlan, caught_up: &[(&FetchTarget, Offset)]) {
+pub(super) fn mark_partitions_idle(broker: &Arc<Broker>, plan: &FetchPlan, caught_up: &[(&FetchTarget, Offset)]) {
     let (Some(follower), Some(session), false) = (plan.follower, plan.kind.session_id(), caught_up.is_empty()) else {
         return;
     };
     let lag_max = Duration::from_millis(broker.context.config.get_i64("replica.lag.time.max.ms").unsigned_abs());
-    // Mark the partitions idle in the session before registering the wake-up signals. Once a partition has its signal,
-    // a change can mark it active in the session again at any time.
+    // Mark the partitions as idle before registering their wake-up signals. Once a signal is registered, it can fire at
+    // any time and mark its partition as active again.
     let keys = caught_up.iter().map(|(target, _)| &target.key);
-    broker.sessions.lock().mark_idle(session, keys, broker.context.clock.monotonic(), lag_max / SWEEPS_PER_LAG_TIME);
+    broker.sessions.lock().mark_idle(
+        session,
+        keys,
+        broker.context.clock.monotonic(),
+        lag_max / IDLE_CHECKS_PER_MAX_LAG_TIME,
+    );
     for (target, log_start) in caught_up {
         let (weak, key) = (Arc::downgrade(broker), target.key.clone());
-        let signal = Signal::with_callback(move || wake_idle_partition(&weak, session, &key));
+        let signal = WakeupSignal::with_callback(move || wake_idle_partition(&weak, session, &key));
         let partition = target.partition.as_ref();
         if !partition.is_ok_and(|partition| partition.mark_idle(follower.node, target.offset, *log_start, signal)) {
             broker.sessions.lock().wake(session, &target.key);
@@ -90,6 +96,6 @@ pub(super) fn mark_idle(broker: &Arc<Broker>, plan: &FetchPlan, caught_up: &[(&F
 fn wake_idle_partition(broker: &Weak<Broker>, session: i32, key: &PartitionKey) {
     let Some(broker) = broker.upgrade() else { return };
     broker.sessions.lock().wake(session, key);
-    let waiting = broker.follower_fetches.0.lock();
+    let waiting = broker.delayed_follower_fetches.0.lock();
     waiting.iter().filter(|entry| entry.session == Some(session)).for_each(|entry| entry.signal.notify_one());
 }

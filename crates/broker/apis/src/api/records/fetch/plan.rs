@@ -6,7 +6,7 @@ use authorizer::{Operation, Resource};
 use metadata::BrokerRegistration;
 use partition::partition::{Isolation, Partition};
 use protocol::messages::fetch_request::FetchRequest;
-use replication::{FetchKind, Follower, PartitionKey, PartitionRequest, SessionRequest, SessionTopic};
+use replication::{FetchKind, FollowerIdentity, PartitionKey, PartitionRequest, SessionRequest, SessionTopic};
 use std::sync::Arc;
 use types::{ApiError, BrokerEpoch, ErrorCode, LeaderEpoch, NodeId, Offset};
 
@@ -59,12 +59,12 @@ pub(super) struct FetchPlan {
     pub(super) bytes_max: usize,
     pub(super) max_wait_ms: i32,
     /// Whether the session's last response covered the same partitions.
-    pub(super) has_same_partitions: bool,
+    pub(super) session_partitions_unchanged: bool,
     /// Whether the fetcher is a follower that is authorized to read everything.
     pub(super) is_replica: bool,
     pub(super) isolation: Isolation,
     /// The fetching follower; `None` for a consumer.
-    pub(super) follower: Option<Follower>,
+    pub(super) follower: Option<FollowerIdentity>,
     /// Whether the fetcher is a consumer, rather than a follower or a debugging tool.
     pub(super) is_consumer: bool,
     /// The consumer's location, if it should read from a replica in its own rack (KIP-392).
@@ -93,13 +93,14 @@ impl FetchPlan {
         let (replica, epoch) =
             if version >= 15 { (state.replica_id, state.replica_epoch) } else { (request.replica_id, -1) };
         // IDs below -1 are not followers either: tools that inspect a follower's log use -2.
-        let follower = (replica >= 0).then_some(Follower { node: NodeId(replica), broker_epoch: BrokerEpoch(epoch) });
+        let follower =
+            (replica >= 0).then_some(FollowerIdentity { node: NodeId(replica), broker_epoch: BrokerEpoch(epoch) });
         let of_quota = if follower.is_some() { usize::MAX } else { broker.throttle.max_response_bytes(caller) };
         let bytes_max =
             usize::try_from(request.max_bytes).unwrap_or(0).min(broker.context.config.fetch_bytes_max).min(of_quota);
         let mut authorization = TopicReadAuthorizer::new(broker, caller, follower.is_some());
         Ok(FetchPlan {
-            has_same_partitions: matches!(kind, FetchKind::Incremental(_)) && request.topics.is_empty(),
+            session_partitions_unchanged: matches!(kind, FetchKind::Incremental(_)) && request.topics.is_empty(),
             is_replica: matches!(authorization.replica_result, Some(Ok(()))),
             kind,
             targets: partitions

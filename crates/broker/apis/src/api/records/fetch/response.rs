@@ -1,5 +1,5 @@
-//! Builds a Fetch response: the partitions that the session requires, with records as file ranges or, if they are
-//! small, as bytes.
+//! Builds a Fetch response for the partitions that the fetch session must report. Records are sent as file ranges,
+//! except for small ones, which are copied into the response.
 
 use super::plan::{FetchPlan, FetchTarget};
 use super::{FetchAttempt, followers};
@@ -21,7 +21,7 @@ use std::sync::Arc;
 use types::{ApiError, ErrorCode, LeaderEpoch, NodeId, Uuid};
 
 /// Records up to this size are copied into the response, which is cheaper than a separate system call.
-const MAX_COPY_BYTES: usize = 8 * 1024;
+const MAX_INLINE_RECORD_BYTES: usize = 8 * 1024;
 /// The first version that reports the current leader to the client.
 const CURRENT_LEADER_MIN_VERSION: i16 = 16;
 
@@ -43,13 +43,14 @@ pub(super) fn encode(
             (read.high_watermark == target.offset && !summarize_outcome(outcome).must_respond)
                 .then_some((*target, read.log_start))
         });
-        followers::mark_idle(broker, plan, &caught_up.collect::<Vec<_>>());
+        followers::mark_partitions_idle(broker, plan, &caught_up.collect::<Vec<_>>());
     }
     let mut response = FetchResponse { session_id: plan.kind.session_id().unwrap_or(0), ..FetchResponse::default() };
     let (mut files, mut leaders) = (Vec::new(), BTreeSet::new());
     let mut bytes = 0;
     for ((target, outcome), is_included) in results.drain(..).zip(included) {
-        let traffic = target.partition.as_ref().ok().filter(|_| plan.is_consumer).map(|partition| &partition.traffic);
+        let traffic =
+            target.partition.as_ref().ok().filter(|_| plan.is_consumer).map(|partition| &partition.topic_traffic_stats);
         traffic.iter().for_each(|traffic| traffic.fetches.add(1));
         if !is_included {
             continue;
@@ -102,9 +103,9 @@ fn summarize_outcome(outcome: &Result<ReadOutcome, ApiError>) -> PartitionRespon
                 || read.fetched.is_some()
                 || read.diverging.is_some()
                 || read.preferred_read_replica.is_some(),
-            // Do not record the high watermark as sent when reporting divergence, because the follower ignores it until
-            // it has truncated its log. Kafka does record it as sent, so a Kafka follower's high watermark lags until
-            // the next record arrives.
+            // When reporting divergence, do not record the high watermark as sent, because the follower ignores it
+            // until it has truncated its log. Kafka does record it as sent, which leaves a Kafka follower with a stale
+            // high watermark until the next record arrives.
             failed: read.diverging.is_some(),
         },
         Err(_) => PartitionResponseSummary { high_watermark: -1, log_start: -1, must_respond: true, failed: true },
@@ -140,11 +141,11 @@ fn partition_data(
             Some(records) => {
                 let len = records.len();
                 files.push(tiers::to_file_range(records, 0, len));
-                Records::Spliced(len)
+                Records::FileRegionLen(len)
             }
             None => Records::Bytes(Cow::Borrowed(&[])),
         },
-        Some(slice) if slice.len <= MAX_COPY_BYTES => {
+        Some(slice) if slice.len <= MAX_INLINE_RECORD_BYTES => {
             let mut bytes = vec![0; slice.len];
             let got = slice
                 .file
@@ -155,9 +156,10 @@ fn partition_data(
         }
         Some(slice) => {
             let (position, len) = (slice.position, slice.len);
-            let file = Arc::new(SegmentFile { file: slice.file, cached_from_position: slice.cached_from_position });
+            let file =
+                Arc::new(SegmentFile { file: slice.file, page_cache_start_position: slice.page_cache_start_position });
             files.push(FileRange { file, position, len });
-            Records::Spliced(len)
+            Records::FileRegionLen(len)
         }
     };
     let aborted = read.aborted.map(|entries| {

@@ -11,7 +11,7 @@ use remote_log_runtime as tiers;
 use remote_log_runtime::{RemoteReadRequest, TieredRecords, wait_max};
 use std::sync::Arc;
 use tokio::task::JoinHandle;
-use types::{ApiError, ErrorCode, Monotonic};
+use types::{ApiError, ErrorCode, MonotonicTime};
 
 type PendingRemoteFetch = Result<JoinHandle<Result<TieredRecords, ApiError>>, ApiError>;
 
@@ -22,7 +22,7 @@ pub(super) async fn fetch_remote(
     timers: &TimerPool,
     plan: &FetchPlan,
     mut attempt: FetchAttempt,
-    deadline: Monotonic,
+    deadline: MonotonicTime,
 ) -> FetchAttempt {
     if !attempt.is_tiered {
         return attempt;
@@ -66,7 +66,7 @@ pub(super) async fn fetch_remote(
                 let broken = |_| {
                     ApiError::new(
                         ErrorCode::UnknownServerError,
-                        "internal error: a tiered storage read violated an invariant",
+                        "internal error: the tiered storage read task panicked or was canceled",
                     )
                 };
                 let error = failed.map_err(broken).and_then(|read| read.map(drop)).err();

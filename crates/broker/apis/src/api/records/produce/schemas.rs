@@ -3,7 +3,7 @@
 //! A producer may use a schema immediately after registering it on another node. Before rejecting a batch, this node
 //! therefore reads the schema registry's topic to the end and checks the batch again.
 
-use super::{ProduceTargetResult, batches};
+use super::{ProduceTargetResult, iter_partition_data};
 use crate::Broker;
 use crate::request::caller::Caller;
 use crate::request::schemas::RecordValidator;
@@ -24,10 +24,10 @@ pub(super) fn validate_schemas(
     request: &ProduceRequest<'_>,
     targets: &mut [ProduceTargetResult],
 ) {
-    // As in batch validation, all batches of the request together may not decompress to more than the limit for a
-    // single batch.
+    // Apply one decompression limit to all batches of the request together, as batch validation does. The limit is the
+    // same as for a single batch.
     let mut bytes_left = MAX_DECOMPRESSED_BATCH_BYTES;
-    for (data, resolved) in batches(request).zip(targets) {
+    for (data, resolved) in iter_partition_data(request).zip(targets) {
         // Only schemas are checked here. Any other problem with a batch is reported by the append.
         let (Records::Bytes(bytes), Ok(target)) = (&data.records, resolved) else { continue };
         let (partition, parts) = (&target.partition, target.partition.requires_key_and_value_schemas());
@@ -49,7 +49,7 @@ pub(super) fn validate_schemas(
 }
 
 /// If a batch was rejected, reads the newest schemas and checks again.
-pub(super) async fn refresh_and_recheck(
+pub(super) async fn refresh_schemas_and_recheck(
     broker: &Broker,
     caller: &Caller,
     request: &ProduceRequest<'_>,
@@ -89,7 +89,7 @@ fn validate_records(
     };
     let record_bytes_max = partition.max_decompressed_bytes();
     // Unreadable records are rejected later, by batch validation.
-    let read = batch.for_each_record(&mut caller.scratch(), record_bytes_max, visit);
+    let read = batch.for_each_record(&mut caller.validation_buffers(), record_bytes_max, visit);
     if read.is_ok() && *bytes_left == 0 {
         let message = "the request has too much record data for schema validation; send smaller requests".to_owned();
         return Some(BatchRejection { code: ErrorCode::MessageTooLarge, message, record_errors: Vec::new() });

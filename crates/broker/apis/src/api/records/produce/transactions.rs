@@ -3,7 +3,7 @@
 //! If the coordinator did not know about the partition, it would never write a commit or abort marker there, and
 //! `read_committed` consumers would wait forever.
 
-use super::{ProduceTargetResult, batches};
+use super::{ProduceTargetResult, iter_partition_data};
 use crate::api::transactions::add_or_verify::{TxnPartitionsToAdd, add_or_verify_partitions};
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
@@ -17,13 +17,13 @@ use std::collections::BTreeMap;
 use types::{ApiError, ErrorCode};
 
 /// From this version on, the leader adds the partition to the transaction for the client.
-const IMPLICIT_ADD_MIN_VERSION: i16 = 12;
+const TRANSACTION_V2_MIN_VERSION: i16 = 12;
 /// The first version whose clients understand TRANSACTION_ABORTABLE.
-const ABORTABLE_MIN_VERSION: i16 = 11;
+const ABORTABLE_ERROR_MIN_VERSION: i16 = 11;
 
 /// Checks that the caller may use the request's transactional ID, if any batch is transactional.
 pub(super) fn authorize(caller: &Caller, request: &ProduceRequest<'_>) -> Result<(), ApiError> {
-    if batches(request).all(|data| transactional_batch_header(data).is_none()) {
+    if iter_partition_data(request).all(|data| transactional_batch_header(data).is_none()) {
         return Ok(());
     }
     let Some(id) = &request.transactional_id else {
@@ -40,26 +40,27 @@ pub(super) fn find_new(
     request: &ProduceRequest<'_>,
     targets: &mut [ProduceTargetResult],
 ) {
-    for (data, resolved) in batches(request).zip(targets) {
+    for (data, resolved) in iter_partition_data(request).zip(targets) {
         let (Some(header), Ok(target)) = (transactional_batch_header(data), &mut *resolved) else { continue };
         if context.is_internal(&target.partition.tp.topic) {
             continue;
         }
         let producer = (header.producer_id, header.producer_epoch);
-        match target.partition.new_transaction(producer, caller.version() >= IMPLICIT_ADD_MIN_VERSION) {
+        match target.partition.new_transaction(producer, caller.version() >= TRANSACTION_V2_MIN_VERSION) {
             Ok(new) => {
-                target.unverified_txn = (new.is_some() && needs_coordinator(context, caller)).then_some(producer);
+                target.unverified_txn = (new.is_some() && needs_txn_verification(context, caller)).then_some(producer);
                 target.new_transaction = new;
             }
             Err(error) if error.code == ErrorCode::InvalidProducerEpoch => *resolved = Err(error.into()),
-            // Another node leads the partition. The append reports that, with the leader's address.
+            // Another node leads the partition. Ignore the error here, because the append reports it along with the
+            // leader's address.
             Err(_) => {}
         }
     }
 }
 
 /// Asks the coordinator about all unverified batches, with one request for each producer.
-pub(super) async fn verify(
+pub(super) async fn verify_with_coordinator(
     coordinators: &Coordinators,
     caller: &Caller,
     request: &ProduceRequest<'_>,
@@ -72,7 +73,7 @@ pub(super) async fn verify(
         }
     }
     let (id, should_add) =
-        (request.transactional_id.as_deref().unwrap_or_default(), caller.version() >= IMPLICIT_ADD_MIN_VERSION);
+        (request.transactional_id.as_deref().unwrap_or_default(), caller.version() >= TRANSACTION_V2_MIN_VERSION);
     for (producer, targets) in by_producer {
         let names = targets.iter().filter_map(|resolved| resolved.as_ref().ok()).map(|target| &target.partition.tp);
         let partitions = names.map(|tp| (Box::from(&*tp.topic), tp.partition.0)).collect();
@@ -91,12 +92,12 @@ pub(super) async fn verify(
 
 /// Returns whether the leader must contact the transaction coordinator before appending. If verification is disabled,
 /// an older client is trusted to have added the partition to its transaction itself.
-fn needs_coordinator(context: &NodeContext, caller: &Caller) -> bool {
+fn needs_txn_verification(context: &NodeContext, caller: &Caller) -> bool {
     let verifies = || {
         let image = context.quorum.borrow_image();
         broker_config(&context.config, &image, "transaction.partition.verification.enable").as_deref() != Some("false")
     };
-    caller.version() >= IMPLICIT_ADD_MIN_VERSION || verifies()
+    caller.version() >= TRANSACTION_V2_MIN_VERSION || verifies()
 }
 
 /// Returns the batch's header if the batch is transactional.
@@ -110,8 +111,8 @@ fn transactional_batch_header(data: &PartitionProduceData<'_>) -> Option<BatchHe
 fn error_for_version(code: ErrorCode, version: i16) -> ApiError {
     let client_code = match code {
         ErrorCode::ProducerFenced => ErrorCode::InvalidProducerEpoch,
-        ErrorCode::TransactionAbortable if version < ABORTABLE_MIN_VERSION => ErrorCode::InvalidTxnState,
-        ErrorCode::ConcurrentTransactions if version < IMPLICIT_ADD_MIN_VERSION => ErrorCode::NotEnoughReplicas,
+        ErrorCode::TransactionAbortable if version < ABORTABLE_ERROR_MIN_VERSION => ErrorCode::InvalidTxnState,
+        ErrorCode::ConcurrentTransactions if version < TRANSACTION_V2_MIN_VERSION => ErrorCode::NotEnoughReplicas,
         code if is_transient_error(code) => ErrorCode::NotEnoughReplicas,
         code => code,
     };

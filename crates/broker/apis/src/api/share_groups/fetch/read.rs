@@ -19,8 +19,9 @@ use types::{ApiError, ErrorCode, LeaderEpoch, Offset};
 const HEADER_SCAN_BYTES: usize = 4 * 1024;
 /// The maximum decompressed size of a batch whose keys are read.
 const BATCH_BYTES_MAX: usize = 64 << 20;
-/// How many times one request reads further into a partition when each read finds only records of aborted transactions.
-const MAX_READS: usize = 16;
+/// The maximum number of reads of one partition per request. A read is repeated if it finds only records of aborted
+/// transactions.
+const MAX_READS_PER_PARTITION: usize = 16;
 
 /// A range of complete batches.
 #[derive(Clone)]
@@ -76,7 +77,7 @@ pub(super) struct AcquireAttempt {
     /// One outcome per partition, in plan order.
     pub(super) outcomes: Vec<Result<Option<AcquiredBatches>, ApiError>>,
     /// The partition and offset whose records must be fetched from tiered storage before anything is acquired.
-    pub(super) needs_remote: Option<(TopicIdPartition, i64)>,
+    pub(super) required_remote_read: Option<(TopicIdPartition, i64)>,
     pub(super) bytes: usize,
 }
 
@@ -96,7 +97,7 @@ pub(super) struct RecordAcquirer<'a> {
     plan: &'a ShareFetchPlan,
     /// Records that were fetched from tiered storage for this request.
     remote_reads: &'a [RemoteRead],
-    needs_remote: Cell<Option<(TopicIdPartition, i64)>>,
+    required_remote_read: Cell<Option<(TopicIdPartition, i64)>>,
 }
 
 /// A batch and its position relative to the start of its source.
@@ -112,7 +113,7 @@ impl<'a> RecordAcquirer<'a> {
         plan: &'a ShareFetchPlan,
         remote_reads: &'a [RemoteRead],
     ) -> Self {
-        Self { coordinators, plan, remote_reads, needs_remote: Cell::new(None) }
+        Self { coordinators, plan, remote_reads, required_remote_read: Cell::new(None) }
     }
 
     /// Acquires records for the member from each of its partitions.
@@ -122,7 +123,7 @@ impl<'a> RecordAcquirer<'a> {
     pub(super) fn acquire(&self, is_over: bool, may_read_remote: bool) -> AcquireAttempt {
         let plan = self.plan;
         let mut attempt =
-            AcquireAttempt { outcomes: Vec::with_capacity(plan.targets.len()), needs_remote: None, bytes: 0 };
+            AcquireAttempt { outcomes: Vec::with_capacity(plan.targets.len()), required_remote_read: None, bytes: 0 };
         if !is_over && plan.bytes_min > 1 && self.acquirable_bytes() < plan.bytes_min {
             let outcomes =
                 plan.targets.iter().map(|target| target.share_partition.as_ref().map(|_| None).map_err(Clone::clone));
@@ -135,15 +136,16 @@ impl<'a> RecordAcquirer<'a> {
             let outcome = self.acquire_from(target, &request, left, attempt.bytes == 0);
             if let Ok(Some(range)) = &outcome {
                 attempt.bytes += range.source.len();
-                let records: i64 = range.acquired.iter().map(|range| range.last - range.first + 1).sum();
+                let records: i64 = range.acquired.iter().map(|range| range.last_offset - range.first_offset + 1).sum();
                 request.records_max -= records;
                 self.coordinators.context.metrics.share_groups.deliveries.add(records.unsigned_abs());
             }
             attempt.outcomes.push(outcome);
             // If this partition needs a remote read and nothing has been acquired yet, stop here. Otherwise later
             // partitions with local records would starve it.
-            attempt.needs_remote = self.needs_remote.take().filter(|_| attempt.bytes == 0 && may_read_remote);
-            if attempt.needs_remote.is_some() {
+            attempt.required_remote_read =
+                self.required_remote_read.take().filter(|_| attempt.bytes == 0 && may_read_remote);
+            if attempt.required_remote_read.is_some() {
                 break;
             }
         }
@@ -209,7 +211,7 @@ impl<'a> RecordAcquirer<'a> {
         if request.records_max <= 0 || left == 0 {
             return Ok(None);
         }
-        for _ in 0..MAX_READS {
+        for _ in 0..MAX_READS_PER_PARTITION {
             let Some((from, to)) = self.acquirable_range(share_partition, request)? else { return Ok(None) };
             let read = match self.read(share_partition, from, left, nothing_yet) {
                 Ok(read) => read,
@@ -229,9 +231,9 @@ impl<'a> RecordAcquirer<'a> {
             let Some(last) = log.last() else { return Ok(None) };
             let (now, limits) = (self.coordinators.context.clock.monotonic(), &self.plan.settings.limits);
             let acquired = if self.plan.settings.preserves_key_order {
-                let keyed = keyed_records(&source, &found)?;
+                let keyed = read_record_key_hashes(&source, &found)?;
                 share_partition.with_state(self.coordinators, |share| {
-                    (share.acquire_in_key_order(now, limits, request, &keyed, last.last), false)
+                    (share.acquire_in_key_order(now, limits, request, &keyed, last.last_offset_in_batch), false)
                 })?
             } else {
                 share_partition
@@ -274,7 +276,7 @@ impl<'a> RecordAcquirer<'a> {
         let Some(remote) =
             self.remote_reads.iter().find(|remote| (remote.topic_partition, remote.fetch_offset) == (tp, from))
         else {
-            self.needs_remote.set(Some((tp, from)));
+            self.required_remote_read.set(Some((tp, from)));
             return Ok(None);
         };
         let remote = remote.read.clone()?;
@@ -300,15 +302,20 @@ fn scan_batches(source: &BatchSource, to: i64, aborted: &[TxnEntry]) -> Result<V
         if position + header.size > source.len() {
             break;
         }
-        let (first, last) = (header.base_offset.0, header.base_offset.0 + i64::from(header.last_offset_delta));
+        let (first_offset, last_offset_in_batch) =
+            (header.base_offset.0, header.base_offset.0 + i64::from(header.last_offset_delta));
         let aborted = aborted.iter().any(|aborted| {
             aborted.producer_id == header.producer_id
-                && (aborted.first_offset.0..=aborted.last_offset.0).contains(&first)
+                && (aborted.first_offset.0..=aborted.last_offset.0).contains(&first_offset)
         });
         let is_aborted = aborted && header.is_transactional() && !header.is_control();
-        found.push(LocatedBatch { batch: LogBatch { first, last, is_aborted }, position, size: header.size });
+        found.push(LocatedBatch {
+            batch: LogBatch { first_offset, last_offset_in_batch, is_aborted },
+            position,
+            size: header.size,
+        });
         position += header.size;
-        if last >= to {
+        if last_offset_in_batch >= to {
             break;
         }
     }
@@ -316,7 +323,7 @@ fn scan_batches(source: &BatchSource, to: i64, aborted: &[TxnEntry]) -> Result<V
 }
 
 /// Returns the records of these batches with their key hashes, excluding aborted transactions.
-fn keyed_records(source: &BatchSource, found: &[LocatedBatch]) -> Result<Vec<KeyedRecord>, ApiError> {
+fn read_record_key_hashes(source: &BatchSource, found: &[LocatedBatch]) -> Result<Vec<KeyedRecord>, ApiError> {
     let damaged = |error: &dyn std::fmt::Display| {
         ApiError::new(ErrorCode::KafkaStorageError, format!("failed to read record keys from a batch: {error}"))
     };
@@ -344,10 +351,10 @@ fn keyed_records(source: &BatchSource, found: &[LocatedBatch]) -> Result<Vec<Key
 /// Returns the part of the source that contains the acquired records.
 fn trim_to_acquired(source: &BatchSource, found: &[LocatedBatch], acquired: &[AcquiredRange]) -> BatchSource {
     let is_acquired = |found: &&LocatedBatch| {
-        let LogBatch { first, last, .. } = found.batch;
-        acquired.iter().any(|range| range.first <= last && range.last >= first)
+        let LogBatch { first_offset, last_offset_in_batch, .. } = found.batch;
+        acquired.iter().any(|range| range.first_offset <= last_offset_in_batch && range.last_offset >= first_offset)
     };
-    let first = found.iter().find(is_acquired).map_or(0, |found| found.position);
-    let end = found.iter().rev().find(is_acquired).map_or(first, |found| found.position + found.size);
-    source.subrange(first, end - first)
+    let first_offset = found.iter().find(is_acquired).map_or(0, |found| found.position);
+    let end = found.iter().rev().find(is_acquired).map_or(first_offset, |found| found.position + found.size);
+    source.subrange(first_offset, end - first_offset)
 }

@@ -20,7 +20,7 @@ use std::sync::Arc;
 use types::{ApiError, ErrorCode};
 
 /// Records up to this size are copied into the response, which is cheaper than a separate system call.
-const MAX_COPY_BYTES: usize = 8 * 1024;
+const MAX_INLINE_RECORD_BYTES: usize = 8 * 1024;
 
 pub(super) fn encode(
     context: &NodeContext,
@@ -46,8 +46,8 @@ pub(super) fn encode(
             Ok(Some(batches)) => {
                 bytes += batches.source.len() as u64;
                 if let Ok(share_partition) = &target.share_partition {
-                    share_partition.partition.traffic.fetches.add(1);
-                    share_partition.partition.traffic.fetched_bytes.add(batches.source.len() as u64);
+                    share_partition.partition.topic_traffic_stats.fetches.add(1);
+                    share_partition.partition.topic_traffic_stats.fetched_bytes.add(batches.source.len() as u64);
                 }
                 set_records(&mut data, batches, &mut files)?;
             }
@@ -77,8 +77,9 @@ fn empty_partition_data((_, partition_index): TopicIdPartition) -> PartitionData
     PartitionData { partition_index, records: Records::Bytes(Cow::Borrowed(&[])), ..PartitionData::default() }
 }
 
-/// Adds a partition's data to its topic's entry in the response. Fetched partitions are added grouped by topic, but a
-/// partition that only has acknowledgement results may belong to an earlier entry.
+/// Adds a partition's data to its topic's entry in the response. That is usually the last entry, because fetched
+/// partitions are added topic by topic. A partition that has only acknowledgement results may belong to an earlier
+/// entry.
 fn push_partition_data(
     response: &mut ShareFetchResponse<'static>,
     (topic_id, _): TopicIdPartition,
@@ -86,7 +87,7 @@ fn push_partition_data(
 ) {
     // Records sent directly from files must appear in the response in the same order as their file ranges, so they can
     // only be added to the last topic entry.
-    let known = if matches!(data.records, Records::Spliced(_)) {
+    let known = if matches!(data.records, Records::FileRegionLen(_)) {
         response.responses.last_mut().filter(|topic| topic.topic_id == topic_id)
     } else {
         response.responses.iter_mut().rev().find(|topic| topic.topic_id == topic_id)
@@ -108,15 +109,16 @@ fn set_records(
 ) -> Result<(), ProtocolError> {
     let AcquiredBatches { source, acquired } = batches;
     data.records = match source {
-        BatchSource::Local(slice) if slice.len > MAX_COPY_BYTES => {
+        BatchSource::Local(slice) if slice.len > MAX_INLINE_RECORD_BYTES => {
             let (position, len) = (slice.position, slice.len);
-            let file = Arc::new(SegmentFile { file: slice.file, cached_from_position: slice.cached_from_position });
+            let file =
+                Arc::new(SegmentFile { file: slice.file, page_cache_start_position: slice.page_cache_start_position });
             files.push(FileRange { file, position, len });
-            Records::Spliced(len)
+            Records::FileRegionLen(len)
         }
         BatchSource::Remote { records, start, len } => {
             files.push(tiers::to_file_range(records, start, len));
-            Records::Spliced(len)
+            Records::FileRegionLen(len)
         }
         source @ BatchSource::Local(_) => {
             let mut bytes = vec![0; source.len()];
@@ -126,8 +128,8 @@ fn set_records(
         }
     };
     let acquired = acquired.into_iter().map(|batches| AcquiredRecords {
-        first_offset: batches.first,
-        last_offset: batches.last,
+        first_offset: batches.first_offset,
+        last_offset: batches.last_offset,
         delivery_count: batches.count,
         ..AcquiredRecords::default()
     });

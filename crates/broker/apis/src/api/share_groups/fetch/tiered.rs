@@ -32,7 +32,7 @@ pub(super) async fn fetch_remote(
             Some(read) => read.unwrap_or_else(|_| {
                 Err(ApiError::new(
                     ErrorCode::UnknownServerError,
-                    "internal error: a tiered storage read violated an invariant",
+                    "internal error: the tiered storage read task panicked or was canceled",
                 ))
             }),
         },

@@ -26,7 +26,7 @@ const CREDENTIAL_KEYS: [&str; 5] = ["name=", "password=", "iterations=", "salt="
 
 /// Parses `SCRAM-SHA-256=[name=alice,password=alice-secret,iterations=8192]`. Base64 `salt` and `saltedpassword` may
 /// replace the password.
-pub(super) fn parse(text: &str) -> Result<NewUser, String> {
+pub(super) fn parse_scram_arg(text: &str) -> Result<NewUser, String> {
     let invalid = || "expected SCRAM-SHA-256=[name=NAME,password=PASSWORD], or the same with SCRAM-SHA-512".to_owned();
     let (mechanism, rest) = text.split_once('=').ok_or_else(invalid)?;
     let Ok(Mechanism::Scram(hash)) = Mechanism::parse(mechanism) else { return Err(invalid()) };
@@ -77,8 +77,8 @@ mod tests {
 
     #[test]
     fn parses_kafka_storage_scram_syntax() {
-        let user =
-            parse("SCRAM-SHA-256=[name=alice,iterations=8192,password=a,b=c]").expect("the credential should parse");
+        let user = parse_scram_arg("SCRAM-SHA-256=[name=alice,iterations=8192,password=a,b=c]")
+            .expect("the credential should parse");
         assert_eq!((user.name.as_str(), user.credential.iterations), ("alice", 8192));
         let rounds = NonZeroU32::new(8192).expect("8192 is not zero");
         let same = ScramCredential::from_password(user.hash, "a,b=c", user.credential.salt.clone(), rounds);
@@ -86,7 +86,7 @@ mod tests {
         let salted = STANDARD.encode(ScramHash::Sha512.salted_password("x", b"salt", rounds));
         let text = format!("SCRAM-SHA-512=[name=bob,iterations=8192,salt=\"c2FsdA==\",saltedpassword=\"{salted}\"]");
         let same = ScramCredential::from_password(ScramHash::Sha512, "x", b"salt".to_vec(), rounds);
-        assert_eq!(parse(&text).expect("the credential should parse").credential, same);
+        assert_eq!(parse_scram_arg(&text).expect("the credential should parse").credential, same);
     }
 
     #[test]
@@ -100,7 +100,7 @@ mod tests {
             "SCRAM-SHA-256=[name=a,password=s3cret,saltedpassword=AAAA]",
             "SCRAM-SHA-256=[name=*,password=s3cret]",
         ] {
-            let reason = parse(invalid).expect_err("the credential should be rejected");
+            let reason = parse_scram_arg(invalid).expect_err("the credential should be rejected");
             assert!(!reason.contains("s3cret"), "{reason}");
         }
     }

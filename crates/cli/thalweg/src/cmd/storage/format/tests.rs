@@ -18,7 +18,7 @@ fn write_node_config(dir: &Path, extra: &str) -> PathBuf {
 const BOOTSTRAP_SERVERS: &str = "controller.quorum.bootstrap.servers=127.0.0.1:9093";
 const CLUSTER_ID: &str = "Mhj_yJaBSUiAD0QCaAw6Gg";
 
-fn args(config: PathBuf) -> FormatArgs {
+fn storage_format_args(config: PathBuf) -> FormatArgs {
     FormatArgs {
         cluster_id: CLUSTER_ID.to_owned(),
         config,
@@ -30,7 +30,7 @@ fn args(config: PathBuf) -> FormatArgs {
         initial_controllers: None,
         no_initial_controllers: false,
         add_scram: Vec::new(),
-        output: Format::Json,
+        output: OutputFormat::Json,
     }
 }
 
@@ -44,7 +44,7 @@ fn error_message(result: Result<(), Failure>) -> String {
 #[test]
 fn standalone_format_writes_kafka_compatible_files() {
     let scratch = TempDir::new("format-standalone");
-    run(&args(write_node_config(&scratch, BOOTSTRAP_SERVERS))).expect("formats");
+    run(&storage_format_args(write_node_config(&scratch, BOOTSTRAP_SERVERS))).expect("formats");
     let meta = |dir: &str| {
         MetaProperties::load(&RealDisk::new(), &scratch.join(dir))
             .expect("reads")
@@ -68,7 +68,7 @@ fn standalone_format_writes_kafka_compatible_files() {
 fn set_option_overrides_a_value_from_the_config_file() {
     let scratch = TempDir::new("format-set");
     let set = vec![("node.id".to_owned(), "9".to_owned())];
-    run(&FormatArgs { set, ..args(write_node_config(&scratch, BOOTSTRAP_SERVERS)) }).expect("formats");
+    run(&FormatArgs { set, ..storage_format_args(write_node_config(&scratch, BOOTSTRAP_SERVERS)) }).expect("formats");
     let meta = MetaProperties::load(&RealDisk::new(), &scratch.join("a"))
         .expect("reads")
         .expect("the directory should be formatted");
@@ -79,12 +79,12 @@ fn set_option_overrides_a_value_from_the_config_file() {
 fn formatting_again_fails_unless_ignore_formatted_is_given() {
     let scratch = TempDir::new("format-twice");
     let config = write_node_config(&scratch, BOOTSTRAP_SERVERS);
-    run(&args(config.clone())).expect("formats");
-    assert!(error_message(run(&args(config.clone()))).contains("is already formatted"));
-    run(&FormatArgs { ignore_formatted: true, ..args(config.clone()) })
+    run(&storage_format_args(config.clone())).expect("formats");
+    assert!(error_message(run(&storage_format_args(config.clone()))).contains("is already formatted"));
+    run(&FormatArgs { ignore_formatted: true, ..storage_format_args(config.clone()) })
         .expect("formatted directories should be skipped");
     let other = "AAAAAAAAQACAAAAAAAAAAQ".to_owned();
-    let result = run(&FormatArgs { ignore_formatted: true, cluster_id: other, ..args(config) });
+    let result = run(&FormatArgs { ignore_formatted: true, cluster_id: other, ..storage_format_args(config) });
     assert!(error_message(result).contains("belongs to cluster"));
 }
 
@@ -92,23 +92,30 @@ fn formatting_again_fails_unless_ignore_formatted_is_given() {
 fn conflicting_quorum_and_feature_options_are_rejected() {
     let scratch = TempDir::new("format-options");
     let dynamic = write_node_config(&scratch, BOOTSTRAP_SERVERS);
-    let none = FormatArgs { standalone: false, ..args(dynamic.clone()) };
+    let none = FormatArgs { standalone: false, ..storage_format_args(dynamic.clone()) };
     assert!(error_message(run(&none)).contains("specify --standalone"));
-    let features =
-        |feature: &str, level| FormatArgs { feature: vec![(feature.to_owned(), level)], ..args(dynamic.clone()) };
+    let features = |feature: &str, level| FormatArgs {
+        feature: vec![(feature.to_owned(), level)],
+        ..storage_format_args(dynamic.clone())
+    };
     assert!(error_message(run(&features("kraft.version", 0))).contains("needs level 1"));
     assert!(error_message(run(&features("nonsense", 3))).contains("not supported"));
     assert!(error_message(run(&features("group.verison", 0))).contains("group.verison=0 is not supported"));
     let both = FormatArgs { release_version: Some("4.0".to_owned()), ..features("metadata.version", 33) };
     assert!(error_message(run(&both)).contains("either"));
     let fixed = write_node_config(&scratch, "controller.quorum.voters=7@127.0.0.1:9093");
-    assert!(error_message(run(&args(fixed.clone()))).contains("cannot be used with controller.quorum.voters"));
-    run(&FormatArgs { standalone: false, release_version: Some("3.7".to_owned()), ..args(fixed) }).expect("formats");
+    assert!(
+        error_message(run(&storage_format_args(fixed.clone())))
+            .contains("cannot be used with controller.quorum.voters")
+    );
+    run(&FormatArgs { standalone: false, release_version: Some("3.7".to_owned()), ..storage_format_args(fixed) })
+        .expect("formats");
 }
 
-/// Regression test: the root of a fresh ext4 volume was rejected as neither empty nor formatted.
+/// A directory that contains only `lost+found` counts as empty. Regression test: the root of a fresh ext4 volume was
+/// rejected as neither empty nor formatted.
 #[test]
-fn server_auto_formats_only_directories_that_are_empty_apart_from_lost_and_found() {
+fn server_auto_formats_only_empty_directories() {
     let scratch = TempDir::new("format-volume");
     let config =
         load_config(&write_node_config(&scratch, BOOTSTRAP_SERVERS), &[]).expect("the configuration should be valid");
@@ -126,7 +133,7 @@ fn initial_controllers_option_determines_the_voters_and_the_directory_id() {
     let scratch = TempDir::new("format-initial");
     let named = "7@127.0.0.1:9093:AAAAAAAAQACAAAAAAAAABw,8@other.example:9193:AAAAAAAAQACAAAAAAAAACA";
     let config = write_node_config(&scratch, BOOTSTRAP_SERVERS);
-    run(&FormatArgs { standalone: false, initial_controllers: Some(named.to_owned()), ..args(config) })
+    run(&FormatArgs { standalone: false, initial_controllers: Some(named.to_owned()), ..storage_format_args(config) })
         .expect("formats");
     let path = scratch.join("a/__cluster_metadata-0/00000000000000000000-0000000000.checkpoint");
     let snapshot = SnapshotReader::read(&std::fs::read(path).expect("reads")).expect("the snapshot should decode");

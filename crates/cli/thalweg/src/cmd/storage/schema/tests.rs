@@ -20,7 +20,7 @@ fn encode_with_prefix(number: i16, version: i16, message: &impl Encode) -> Vec<u
 fn every_field_type_in_the_schemas_is_supported() {
     const PRIMITIVE_TYPES: &[&str] =
         &["bool", "int8", "int16", "int32", "int64", "uint16", "uint32", "float64", "uuid", "string", "bytes"];
-    let schemas = Schemas::new();
+    let schemas = MessageSchemas::new();
     assert!(schemas.0.len() > 80, "{} messages", schemas.0.len());
     for message in &schemas.0 {
         for field in message.structs.values().flatten() {
@@ -48,15 +48,15 @@ fn metadata_record_uses_kafka_field_names() {
     };
     let frame = MetadataRecord::Partition(record).encode_frame(2).expect("encodes");
     assert_eq!(
-        Schemas::new().metadata_record(&frame).expect("decodes"),
+        MessageSchemas::new().metadata_record(&frame).expect("decodes"),
         json!({"type": "PARTITION_RECORD", "version": 2, "data": {
             "partitionId": 3, "topicId": Uuid(7).to_string(), "replicas": [1], "isr": [1], "removingReplicas": [],
             "addingReplicas": [], "leader": 1, "leaderEpoch": 4, "partitionEpoch": 5,
             "directories": [Uuid(9).to_string()], "eligibleLeaderReplicas": [2],
         }})
     );
-    assert_eq!(Schemas::new().metadata_record(&[1, 99, 0]), Err(DecodeError::UnknownRecord(99)));
-    assert_eq!(Schemas::new().metadata_record(&[2, 2, 0]), Err(DecodeError::UnknownRecord(2)));
+    assert_eq!(MessageSchemas::new().metadata_record(&[1, 99, 0]), Err(DecodeError::UnknownRecord(99)));
+    assert_eq!(MessageSchemas::new().metadata_record(&[2, 2, 0]), Err(DecodeError::UnknownRecord(2)));
 }
 
 #[test]
@@ -72,13 +72,13 @@ fn a_committed_offset_and_its_tombstone_are_decoded() {
         ..OffsetCommitValue::default()
     };
     let expected_key = json!({"type": 1, "name": "OffsetCommit", "data": {"group": "g", "topic": "t", "partition": 5}});
-    let decode = |value: Option<&[u8]>| Schemas::new().coordinator_record(RecordContent::Offsets, &key, value);
+    let decode = |value: Option<&[u8]>| MessageSchemas::new().coordinator_record(RecordKind::Offsets, &key, value);
     let expected_value = json!({"version": 4, "data": {
         "offset": 42, "leaderEpoch": 3, "metadata": "m", "commitTimestamp": 1_000, "topicId": Uuid(7).to_string(),
     }});
     assert_eq!(decode(Some(&encode_with_prefix(4, 4, &value))), Ok((expected_key.clone(), expected_value)));
     assert_eq!(decode(None), Ok((expected_key, Value::Null)));
-    let in_another_topic = Schemas::new().coordinator_record(RecordContent::Transactions, &key, None);
+    let in_another_topic = MessageSchemas::new().coordinator_record(RecordKind::Transactions, &key, None);
     assert_eq!(in_another_topic, Err(DecodeError::UnknownRecord(1)));
 }
 
@@ -98,7 +98,7 @@ fn member_subscription_is_shown_as_hex_unless_it_is_a_consumer_protocol_message(
     };
     let key = encode_with_prefix(2, 0, &protocol::messages::group_metadata_key::GroupMetadataKey::default());
     let decoded =
-        Schemas::new().coordinator_record(RecordContent::Offsets, &key, Some(&encode_with_prefix(3, 3, &group)));
+        MessageSchemas::new().coordinator_record(RecordKind::Offsets, &key, Some(&encode_with_prefix(3, 3, &group)));
     let members = decoded.expect("decodes").1["data"]["members"].clone();
     assert_eq!(members[0]["subscription"], json!({"topics": ["t"], "userData": null, "ownedPartitions": []}));
     assert_eq!(members[1]["subscription"], json!({"hex": "0001ff"}));
@@ -106,7 +106,7 @@ fn member_subscription_is_shown_as_hex_unless_it_is_a_consumer_protocol_message(
 
 #[test]
 fn control_records_are_decoded() {
-    let schemas = Schemas::new();
+    let schemas = MessageSchemas::new();
     let to_json = |record: &ControlRecord| schemas.control_record(record.control_type(), &record.encode_value());
     let marker = ControlRecord::Commit(EndTxnMarker { coordinator_epoch: 6 });
     assert_eq!(to_json(&marker), Ok(json!({"type": "COMMIT", "version": 0, "data": {"coordinatorEpoch": 6}})));

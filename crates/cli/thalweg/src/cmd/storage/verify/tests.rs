@@ -3,7 +3,7 @@ use record::{BatchBuilder, BatchOptions, NewRecord};
 use test_util::TempDir;
 use types::{Offset, Timestamp};
 
-fn batch(base_offset: i64, records: usize) -> Vec<u8> {
+fn build_batch(base_offset: i64, records: usize) -> Vec<u8> {
     let mut builder = BatchBuilder::new(BatchOptions { base_offset: Offset(base_offset), ..BatchOptions::default() });
     for i in 0..records {
         let value = format!("value {i}");
@@ -22,16 +22,16 @@ fn segment_errors(bytes: &[u8]) -> Vec<String> {
 
 #[test]
 fn valid_segment_has_no_errors() {
-    assert_eq!(segment_errors(&[batch(0, 3), batch(3, 2)].concat()), Vec::<String>::new());
+    assert_eq!(segment_errors(&[build_batch(0, 3), build_batch(3, 2)].concat()), Vec::<String>::new());
 }
 
 #[test]
 fn bit_flip_in_any_byte_is_detected() {
-    let valid = [batch(0, 3), batch(3, 2)].concat();
+    let valid = [build_batch(0, 3), build_batch(3, 2)].concat();
     for at in 0..valid.len() {
         // Skip the base offset and the leader epoch, which the CRC does not cover. Changing them is undetectable: a
         // batch with another epoch is still valid, and a larger base offset looks like a gap left by compaction.
-        let in_batch = at % batch(0, 3).len();
+        let in_batch = at % build_batch(0, 3).len();
         if (12..16).contains(&in_batch) || in_batch < 8 {
             continue;
         }
@@ -43,9 +43,9 @@ fn bit_flip_in_any_byte_is_detected() {
 
 #[test]
 fn decreasing_offsets_and_torn_writes_are_detected() {
-    let back = segment_errors(&[batch(5, 3), batch(6, 2)].concat());
+    let back = segment_errors(&[build_batch(5, 3), build_batch(6, 2)].concat());
     assert!(back[0].contains("out of order after 7"), "{back:?}");
-    let valid = [batch(0, 3), batch(3, 2)].concat();
+    let valid = [build_batch(0, 3), build_batch(3, 2)].concat();
     let torn = segment_errors(&valid[..valid.len() - 1]);
     assert!(torn[0].contains("incomplete batch: its size is"), "{torn:?}");
 }
@@ -53,7 +53,7 @@ fn decreasing_offsets_and_torn_writes_are_detected() {
 #[test]
 fn truncated_index_is_detected() {
     let dir = TempDir::new("verify-cut");
-    std::fs::write(dir.join("00000000000000000000.log"), batch(0, 3)).expect("writes");
+    std::fs::write(dir.join("00000000000000000000.log"), build_batch(0, 3)).expect("writes");
     for (extension, entry) in [("index", 8), ("timeindex", 12), ("txnindex", 34)] {
         let (path, mut found) = (dir.join("00000000000000000000").with_extension(extension), VerifyReport::default());
         std::fs::write(&path, vec![0; entry - 1]).expect("writes");
@@ -65,6 +65,6 @@ fn truncated_index_is_detected() {
 
 #[test]
 fn directory_without_segments_is_an_error() {
-    let result = run(&TempDir::new("verify-none"), Format::Text);
+    let result = run(&TempDir::new("verify-none"), OutputFormat::Text);
     assert!(matches!(result, Err(Failure::Message(reason)) if reason.contains("has no segments to verify")));
 }

@@ -6,7 +6,7 @@ use protocol::messages::share_group_describe_request::ShareGroupDescribeRequest;
 use std::borrow::Cow;
 
 /// Describes a share group. Returns `None` if the group has another type.
-pub(super) async fn describe(question: &DescribeGroupQuery<'_>) -> Result<Option<GroupDescription>, Error> {
+pub(super) async fn describe_share_group(question: &DescribeGroupQuery<'_>) -> Result<Option<GroupDescription>, Error> {
     let request = ShareGroupDescribeRequest {
         group_ids: vec![Cow::Borrowed(question.group)],
         unknown_tags: question.request_tags(),
@@ -34,6 +34,6 @@ pub(super) async fn describe(question: &DescribeGroupQuery<'_>) -> Result<Option
         assignor: found.assignor_name.into_owned(),
         epoch: Some(found.group_epoch),
         members,
-        ..question.description("share", found.group_state, &found.unknown_tags)
+        ..question.base_description("share", found.group_state, &found.unknown_tags)
     }))
 }

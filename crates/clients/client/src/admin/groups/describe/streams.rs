@@ -28,7 +28,7 @@ pub(super) async fn describe_streams_group(
         assignor: found.assignor_name.map(Cow::into_owned).unwrap_or_default(),
         epoch: Some(found.group_epoch),
         members,
-        ..question.description("streams", found.group_state, &found.unknown_tags)
+        ..question.base_description("streams", found.group_state, &found.unknown_tags)
     }))
 }
 

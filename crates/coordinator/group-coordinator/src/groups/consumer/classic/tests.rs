@@ -1,7 +1,7 @@
 //! Tests of online migration: upgrading a live classic group, groups with members of both protocols, and downgrading.
 
 use crate::groups::classic::{self, ClassicGroup};
-use crate::groups::consumer::test_support::image;
+use crate::groups::consumer::test_support::image_with_topics;
 use crate::groups::consumer::{ConsumerGroup, LEAVE_EPOCH, MemberState, STATIC_LEAVE_EPOCH, State};
 use crate::settings::{BoundedConfig, MigrationPolicy};
 use crate::testing::{Harness, TestHeartbeat, TestJoin, join_heartbeat, join_request, plain_heartbeat, to_error_code};
@@ -21,7 +21,7 @@ fn settings(migration: MigrationPolicy) -> Settings {
 }
 
 fn new_harness() -> Harness {
-    Harness::with_image(settings(MigrationPolicy::Bidirectional), image(&[("t", 6)]))
+    Harness::with_image(settings(MigrationPolicy::Bidirectional), image_with_topics(&[("t", 6)]))
 }
 
 /// Encodes a subscription to `t` with the given owned partitions. Leaks the bytes, which is negligible in tests.
@@ -48,19 +48,19 @@ fn decode_assigned_partitions(bytes: &[u8]) -> Vec<i32> {
     topics.into_iter().flat_map(|(_, partitions)| partitions).collect()
 }
 
-fn join_with_owned(member: &str, owned: &[i32]) -> TestJoin {
+fn join_with_owned_partitions(member: &str, owned: &[i32]) -> TestJoin {
     TestJoin { protocols: vec![("range", subscription_bytes(owned))], ..join_request(member) }
 }
 
 fn classic_group(world: &Harness) -> &ClassicGroup {
-    match world.shard.machine().group("g") {
+    match world.shard.state_machine().group("g") {
         Some(Group::Classic(group)) => group,
         other => panic!("expected a classic group, got {other:?}"),
     }
 }
 
 fn consumer_group(world: &Harness) -> &ConsumerGroup {
-    match world.shard.machine().group("g") {
+    match world.shard.state_machine().group("g") {
         Some(Group::Consumer(group, _)) => group,
         other => panic!("expected a consumer group, got {other:?}"),
     }
@@ -68,7 +68,7 @@ fn consumer_group(world: &Harness) -> &ConsumerGroup {
 
 /// Creates a stable classic group with one member that owns all partitions. Returns its ID and the generation.
 fn setup_classic_group(world: &mut Harness) -> (String, i32) {
-    let (id, ticket) = world.join_new(&join_with_owned("", &[]));
+    let (id, ticket) = world.join_new(&join_with_owned_partitions("", &[]));
     let generation = world.join_response(ticket).generation_id;
     let synced = world.sync(&id, generation, &[(&id, &encode_assignment(&[0, 1, 2, 3, 4, 5]))]);
     assert_eq!(world.sync_response(synced).0, ErrorCode::None);
@@ -82,7 +82,7 @@ fn setup_mixed_group(world: &mut Harness) -> (String, i32) {
     let joined = world.consumer_heartbeat(&join_heartbeat("m")).expect("the group should be upgraded");
     assert_eq!(joined.member_epoch, generation + 1);
     assert_eq!(world.heartbeat(&id, None, generation), ErrorCode::RebalanceInProgress);
-    let again = world.join(&join_with_owned(&id, &[0, 1, 2, 3, 4, 5]));
+    let again = world.join(&join_with_owned_partitions(&id, &[0, 1, 2, 3, 4, 5]));
     let again = world.join_response(again);
     assert_eq!(
         (again.error_code, again.generation_id),
@@ -97,7 +97,7 @@ fn setup_mixed_group(world: &mut Harness) -> (String, i32) {
         ErrorCode::RebalanceInProgress,
         "the member should be told to rejoin after revoking"
     );
-    let again = world.join(&join_with_owned(&id, &retained));
+    let again = world.join(&join_with_owned_partitions(&id, &retained));
     let epoch = world.join_response(again).generation_id;
     assert_eq!(epoch, generation + 1);
     let synced = world.sync(&id, epoch, &[]);
@@ -150,7 +150,7 @@ fn upgrade_records_are_in_kafka_order() {
 fn upgrade_tells_waiting_members_to_rejoin() {
     let mut world = new_harness();
     let (id, generation) = setup_classic_group(&mut world);
-    let (_, second) = world.join_new(&join_with_owned("", &[]));
+    let (_, second) = world.join_new(&join_with_owned_partitions("", &[]));
     assert!(world.is_pending(second), "the join should wait for the first member");
     world.consumer_heartbeat(&join_heartbeat("m")).expect("the group should be upgraded");
     assert_eq!(to_error_code(world.join_response(second).error_code), ErrorCode::RebalanceInProgress);
@@ -173,7 +173,7 @@ fn group_downgrades_when_last_consumer_member_leaves() {
         ErrorCode::None,
         "the member should be able to commit before rejoining"
     );
-    let again = world.join(&join_with_owned(&id, &[]));
+    let again = world.join(&join_with_owned_partitions(&id, &[]));
     let again = world.join_response(again);
     assert_eq!((again.generation_id, again.members.len()), (epoch + 1, 1), "the member should be the leader again");
     let synced = world.sync(&id, epoch + 1, &[(&id, &encode_assignment(&[0, 1, 2, 3, 4, 5]))]);
@@ -209,7 +209,7 @@ fn group_downgrades_when_last_consumer_member_times_out() {
 
 #[test]
 fn migration_policy_controls_upgrade_and_downgrade() {
-    let image = || image(&[("t", 6)]);
+    let image = || image_with_topics(&[("t", 6)]);
     for (policy, up, down) in [
         (MigrationPolicy::Disabled, false, false),
         (MigrationPolicy::Upgrade, true, false),
@@ -225,17 +225,17 @@ fn migration_policy_controls_upgrade_and_downgrade() {
         }
         let mut world = Harness::with_image(settings(policy), image());
         world.consumer_heartbeat(&join_heartbeat("m")).expect("the group should be created");
-        let joined = world.join(&join_with_owned("", &[]));
+        let joined = world.join(&join_with_owned_partitions("", &[]));
         let joined = world.join_response(joined);
         if policy == MigrationPolicy::Disabled {
             assert_eq!(to_error_code(joined.error_code), ErrorCode::InconsistentGroupProtocol);
             continue;
         }
         assert_eq!(to_error_code(joined.error_code), ErrorCode::MemberIdRequired);
-        let joined = world.join(&join_with_owned(&joined.member_id, &[]));
+        let joined = world.join(&join_with_owned_partitions(&joined.member_id, &[]));
         assert_eq!(world.join_response(joined).error_code, 0, "a member of either protocol should be able to join");
         world.consumer_heartbeat(&plain_heartbeat("m", LEAVE_EPOCH)).expect("the member should leave");
-        assert_eq!(matches!(world.shard.machine().group("g"), Some(Group::Classic(_))), down, "{policy:?}");
+        assert_eq!(matches!(world.shard.state_machine().group("g"), Some(Group::Classic(_))), down, "{policy:?}");
     }
 }
 
@@ -252,7 +252,7 @@ fn non_upgradable_group_is_left_unchanged() {
         ErrorCode::GroupIdNotFound
     );
     let mut world = self::new_harness();
-    let (id, ticket) = world.join_new(&join_with_owned("", &[]));
+    let (id, ticket) = world.join_new(&join_with_owned_partitions("", &[]));
     let generation = world.join_response(ticket).generation_id;
     let mut with_data = encode_assignment(&[0]);
     let end = with_data.len() - 4;
@@ -325,10 +325,10 @@ fn classic_requests_with_wrong_generation_or_protocol_are_rejected() {
     assert_eq!(world.commit_offset(&id, epoch, mine, 5), ErrorCode::None);
     assert_eq!(world.commit_offset(&id, epoch + 1, mine, 6), ErrorCode::IllegalGeneration);
     assert_eq!(world.commit_offset(&id, epoch - 2, mine, 7), ErrorCode::IllegalGeneration);
-    assert_eq!(world.shard.machine().offsets().get("g", "t", mine).map(|known| known.offset), Some(5));
+    assert_eq!(world.shard.state_machine().offsets().get("g", "t", mine).map(|known| known.offset), Some(5));
     let other = world.join(&TestJoin { protocols: vec![("sticky", subscription_bytes(&[]))], ..join_request("x") });
     assert_eq!(to_error_code(world.join_response(other).error_code), ErrorCode::InconsistentGroupProtocol);
-    let other = world.join(&TestJoin { protocol_type: "connect", ..join_with_owned("x", &[]) });
+    let other = world.join(&TestJoin { protocol_type: "connect", ..join_with_owned_partitions("x", &[]) });
     let rejected = world.join_response(other);
     assert_eq!((to_error_code(rejected.error_code), &*rejected.member_id), (ErrorCode::InconsistentGroupProtocol, ""));
     let other = world.join(&TestJoin { protocols: vec![("range", b"")], ..join_request("x") });
@@ -351,7 +351,7 @@ fn classic_member_is_removed_after_join_or_sync_timeout() {
         ["m"],
         "the member that never rejoined should be removed"
     );
-    let late = world.join(&join_with_owned("late", &[]));
+    let late = world.join(&join_with_owned_partitions("late", &[]));
     assert_eq!(world.join_response(late).error_code, 0);
     for _ in 0..8 {
         world.advance_ms(8_000);
@@ -367,7 +367,7 @@ fn classic_member_is_removed_after_join_or_sync_timeout() {
 }
 
 #[test]
-fn classic_member_of_consumer_group_expires_after_its_own_session_timeout() {
+fn classic_member_in_mixed_group_uses_its_own_session_timeout() {
     let mut world = new_harness();
     let (_, epoch) = setup_mixed_group(&mut world);
     world.advance_ms(9_999);
@@ -387,10 +387,10 @@ fn classic_member_rejoins_when_its_partitions_are_released() {
     let mut world = new_harness();
     world.consumer_heartbeat(&join_heartbeat("m")).expect("the group should be created");
     let id = {
-        let first = world.join(&join_with_owned("", &[]));
+        let first = world.join(&join_with_owned_partitions("", &[]));
         world.join_response(first).member_id.to_string()
     };
-    let joined = world.join(&join_with_owned(&id, &[]));
+    let joined = world.join(&join_with_owned_partitions(&id, &[]));
     let epoch = world.join_response(joined).generation_id;
     let synced = world.sync(&id, epoch, &[]);
     assert_eq!(decode_assigned_partitions(&world.sync_response(synced).1).len(), 0);
@@ -414,7 +414,7 @@ fn classic_member_rejoins_when_its_partitions_are_released() {
         ErrorCode::RebalanceInProgress,
         "the member should rejoin once the partitions are released"
     );
-    let joined = world.join(&join_with_owned(&id, &[]));
+    let joined = world.join(&join_with_owned_partitions(&id, &[]));
     assert_eq!(world.join_response(joined).generation_id, epoch);
     let synced = world.sync(&id, epoch, &[]);
     assert_eq!(decode_assigned_partitions(&world.sync_response(synced).1).len(), 3);
@@ -438,17 +438,17 @@ fn empty_consumer_group_keeps_offsets_when_it_becomes_a_classic_group() {
     world.consumer_heartbeat(&join_heartbeat("m")).expect("the group should be created");
     assert_eq!(world.commit_offset("m", 2, 0, 5), ErrorCode::None);
     world.consumer_heartbeat(&plain_heartbeat("m", LEAVE_EPOCH)).expect("the member should leave");
-    let unknown_member = world.join(&join_with_owned("stranger", &[]));
+    let unknown_member = world.join(&join_with_owned_partitions("stranger", &[]));
     assert_eq!(to_error_code(world.join_response(unknown_member).error_code), ErrorCode::UnknownMemberId);
     setup_classic_group(&mut world);
-    assert_eq!(world.shard.machine().offsets().get("g", "t", 0).map(|known| known.offset), Some(5));
+    assert_eq!(world.shard.state_machine().offsets().get("g", "t", 0).map(|known| known.offset), Some(5));
     world.reload();
     assert_eq!(classic_group(&world).members().len(), 1);
-    assert_eq!(world.shard.machine().offsets().get("g", "t", 0).map(|known| known.offset), Some(5));
+    assert_eq!(world.shard.state_machine().offsets().get("g", "t", 0).map(|known| known.offset), Some(5));
 }
 
 #[test]
-fn classic_member_replacing_static_member_downgrades_group_without_rebalance() {
+fn static_member_switching_to_classic_downgrades_without_rebalance() {
     let mut world = new_harness();
     world
         .consumer_heartbeat(&TestHeartbeat { instance: Some("i"), ..join_heartbeat("m") })
@@ -456,7 +456,7 @@ fn classic_member_replacing_static_member_downgrades_group_without_rebalance() {
     world
         .consumer_heartbeat(&TestHeartbeat { instance: Some("i"), ..plain_heartbeat("m", STATIC_LEAVE_EPOCH) })
         .expect("the temporary leave should succeed");
-    let back = world.join(&TestJoin { instance: Some("i"), ..join_with_owned("", &[]) });
+    let back = world.join(&TestJoin { instance: Some("i"), ..join_with_owned_partitions("", &[]) });
     let back = world.join_response(back);
     let id = back.member_id.to_string();
     assert_eq!((back.error_code, back.generation_id), (0, 2));
@@ -480,14 +480,15 @@ fn classic_member_replacing_static_member_downgrades_group_without_rebalance() {
 }
 
 #[test]
-fn classic_member_replacing_static_member_triggers_rebalance_if_subscription_differs() {
-    let mut world = Harness::with_image(settings(MigrationPolicy::Bidirectional), image(&[("t", 6), ("u", 1)]));
+fn downgrade_rebalances_if_static_member_changes_subscription() {
+    let mut world =
+        Harness::with_image(settings(MigrationPolicy::Bidirectional), image_with_topics(&[("t", 6), ("u", 1)]));
     world
         .consumer_heartbeat(&TestHeartbeat { instance: Some("i"), topics: Some(vec!["u"]), ..join_heartbeat("m") })
         .expect("the group should be created");
-    let joined = world.join(&join_with_owned("x", &[]));
+    let joined = world.join(&join_with_owned_partitions("x", &[]));
     assert_eq!(world.join_response(joined).error_code, 0);
-    let back = world.join(&TestJoin { instance: Some("i"), ..join_with_owned("", &[]) });
+    let back = world.join(&TestJoin { instance: Some("i"), ..join_with_owned_partitions("", &[]) });
     assert_eq!(world.join_response(back).error_code, 0);
     assert_eq!(classic_group(&world).state(), classic::State::PreparingRebalance);
     assert_eq!(classic_group(&world).members().len(), 2);

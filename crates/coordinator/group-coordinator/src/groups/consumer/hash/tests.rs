@@ -1,18 +1,18 @@
 //! Compares hashes with Kafka's. `testdata/ConsumerVectors.java` explains how the vectors were generated.
 
-use super::TopicHashes;
-use crate::groups::consumer::test_support::{add_broker, add_topic, image, unescape};
+use super::TopicHashCache;
+use crate::groups::consumer::test_support::{add_broker, add_topic, image_with_topics, unescape};
 use metadata::MetadataImage;
 use std::collections::BTreeSet;
 
-const VECTORS: &str = include_str!("../../../../testdata/kafka-consumer.txt");
+const KAFKA_TEST_VECTORS: &str = include_str!("../../../../testdata/kafka-consumer.txt");
 
 #[test]
 fn topic_metadata_hashes_match_kafka() {
     let mut image = MetadataImage::default();
     let mut was_hashed = false;
     let mut count = 0;
-    for line in VECTORS.lines() {
+    for line in KAFKA_TEST_VECTORS.lines() {
         let words: Vec<&str> = line.split(' ').collect();
         match words[..] {
             ["broker", id, rack] => {
@@ -35,7 +35,7 @@ fn topic_metadata_hashes_match_kafka() {
             ["hash", names, "=", hash] => {
                 let names: BTreeSet<&str> = names.split(',').filter(|name| *name != "-").collect();
                 assert_eq!(
-                    TopicHashes::default().combined_hash(&image, &names).to_string(),
+                    TopicHashCache::default().combined_hash(&image, &names).to_string(),
                     hash,
                     "{names:?} of {image:?}"
                 );
@@ -49,10 +49,10 @@ fn topic_metadata_hashes_match_kafka() {
 
 #[test]
 fn nonexistent_topics_do_not_affect_the_hash() {
-    let image = image(&[("a", 1)]);
-    assert_eq!(TopicHashes::default().combined_hash(&image, &BTreeSet::from(["b"])), 0);
+    let image = image_with_topics(&[("a", 1)]);
+    assert_eq!(TopicHashCache::default().combined_hash(&image, &BTreeSet::from(["b"])), 0);
     assert_eq!(
-        TopicHashes::default().combined_hash(&image, &BTreeSet::from(["a", "b"])),
-        TopicHashes::default().combined_hash(&image, &BTreeSet::from(["a"]))
+        TopicHashCache::default().combined_hash(&image, &BTreeSet::from(["a", "b"])),
+        TopicHashCache::default().combined_hash(&image, &BTreeSet::from(["a"]))
     );
 }

@@ -6,11 +6,11 @@ use crate::Record;
 use crate::assignor::TopicPartitions;
 use crate::groups::consumer::test_support::parse_owned_partitions;
 use crate::groups::consumer::{ConsumerGroup, Member, MemberState, OwnedPartitions, records};
-use crate::groups::step::ReplayableGroup;
+use crate::groups::operation_context::ReplayableGroup;
 use std::collections::{BTreeMap, BTreeSet};
 use types::{ErrorCode, SeededRng, Uuid};
 
-const VECTORS: &str = include_str!("../../../../testdata/kafka-consumer.txt");
+const KAFKA_TEST_VECTORS: &str = include_str!("../../../../testdata/kafka-consumer.txt");
 
 fn without_epochs(owned: &OwnedPartitions) -> TopicPartitions {
     owned.iter().map(|(topic, partitions)| (*topic, partitions.keys().copied().collect())).collect()
@@ -40,7 +40,7 @@ fn parse_member(words: &[&str]) -> Member {
 #[test]
 fn reconciliation_steps_match_kafka() {
     let mut count = 0;
-    for line in VECTORS.lines().filter_map(|line| line.strip_prefix("step ")) {
+    for line in KAFKA_TEST_VECTORS.lines().filter_map(|line| line.strip_prefix("step ")) {
         let (input, expected) = line.split_once(" = ").expect("the line should be `step = result`");
         let parts: Vec<Vec<&str>> = input.split(" | ").map(|part| part.split(' ').collect()).collect();
         let [before, request, owners] = &parts[..] else { panic!("{line}") };
@@ -64,7 +64,7 @@ fn reconciliation_steps_match_kafka() {
             has_subscription_changed: changed == "true",
             owned: has.as_ref(),
         };
-        match (step.step(&parse_member(before)), expected) {
+        match (step.reconcile_once(&parse_member(before)), expected) {
             (Err(error), "fenced") => assert_eq!(error.code, ErrorCode::FencedMemberEpoch),
             (got, _) => {
                 let words: Vec<&str> = expected.split(' ').collect();
@@ -104,7 +104,7 @@ impl Simulation {
         self.replayed_group.apply(&Record::decode(&key, value.as_deref()).expect("the encoded record should decode"));
     }
 
-    fn chance(&mut self, one_in: u64) -> bool {
+    fn one_in(&mut self, one_in: u64) -> bool {
         self.rng.below(one_in) == 0
     }
 
@@ -146,7 +146,7 @@ impl Simulation {
         self.clients.remove(id);
         for record in [
             records::current_assignment_tombstone("g", id),
-            records::target_tombstone("g", id),
+            records::target_assignment_tombstone("g", id),
             records::member_tombstone("g", id),
         ] {
             self.append(&record);
@@ -167,7 +167,7 @@ impl Simulation {
             has_subscription_changed,
             owned: is_full.then_some(&client.has),
         };
-        let next = next.step(&member).expect("the member's state should be known");
+        let next = next.reconcile_once(&member).expect("the member's state should be known");
         if next != member {
             self.append(&records::current_assignment_record("g", id, &next));
         }
@@ -183,7 +183,7 @@ impl Simulation {
             });
         }
         // The response may be lost, in which case the member retries.
-        if self.chance(5) {
+        if self.one_in(5) {
             return;
         }
         let client = self.clients.get_mut(id).expect("the member should exist");
@@ -290,7 +290,7 @@ fn run_simulation(seed: u64) {
 }
 
 #[test]
-fn simulated_groups_reach_target_assignment_without_assigning_a_partition_twice() {
+fn simulated_groups_converge_and_no_partition_has_two_owners() {
     for seed in 0..300 {
         run_simulation(seed);
     }

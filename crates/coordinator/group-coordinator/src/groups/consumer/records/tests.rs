@@ -5,11 +5,11 @@ use super::{current_assignment_record, epoch_record, member_record, regex_record
 use crate::Record;
 use crate::groups::consumer::ConsumerGroup;
 use crate::groups::consumer::test_support::parse_owned_partitions;
-use crate::groups::step::ReplayableGroup;
+use crate::groups::operation_context::ReplayableGroup;
 use protocol::messages::consumer_group_current_member_assignment_value as value;
 use types::Uuid;
 
-const VECTORS: &str = include_str!("../../../../testdata/kafka-consumer.txt");
+const KAFKA_TEST_VECTORS: &str = include_str!("../../../../testdata/kafka-consumer.txt");
 
 fn decode_hex(hex: &str) -> Vec<u8> {
     let pairs = (0..hex.len()).step_by(2).map(|at| u8::from_str_radix(&hex[at..at + 2], 16));
@@ -39,10 +39,10 @@ fn rebuild_record(group: &ConsumerGroup, record: &Record) -> Record {
 }
 
 #[test]
-fn records_match_kafka_bytes_and_round_trip_through_group_state() {
+fn consumer_group_records_match_kafka_byte_for_byte() {
     let mut group = ConsumerGroup::default();
     let (mut count, mut tombstones) = (0, Vec::new());
-    for line in VECTORS.lines().filter_map(|line| line.strip_prefix("record ")) {
+    for line in KAFKA_TEST_VECTORS.lines().filter_map(|line| line.strip_prefix("record ")) {
         let (key, value) = line.split_once(' ').expect("the line should have a key and a value");
         let (key, value) = (decode_hex(key), (value != "~").then(|| decode_hex(value)));
         let record = Record::decode(&key, value.as_deref()).expect("Kafka's record should decode");
@@ -97,7 +97,7 @@ fn replay_assignment(member_epoch: i32, assigned: value::TopicPartitions) -> Con
 }
 
 #[test]
-fn missing_partition_epochs_default_to_member_epoch_or_zero() {
+fn partition_assignment_epoch_defaults_to_member_epoch() {
     let since = |epoch, listed| replay_assignment(epoch, listed).members()["m"].assigned.clone();
     assert_eq!(since(7, record_topic_partitions(&[0, 1], Some(&[3, 4]))), parse_owned_partitions("1:0@3,1@4"));
     assert_eq!(since(7, record_topic_partitions(&[0, 1], None)), parse_owned_partitions("1:0@7,1@7"));
@@ -114,7 +114,7 @@ fn missing_partition_epochs_default_to_member_epoch_or_zero() {
 }
 
 #[test]
-fn removing_previous_owner_does_not_release_partition_from_new_owner() {
+fn partition_keeps_new_owner_when_previous_owner_is_removed() {
     let mut group = replay_assignment(5, record_topic_partitions(&[0], None));
     let Record::ConsumerCurrent(mut key, value) = current_assignment_record("g", "m", &group.members()["m"]) else {
         panic!("expected a current assignment record")
@@ -131,7 +131,7 @@ fn tombstones_for_missing_entries_are_ignored() {
     let mut group = ConsumerGroup::default();
     group.apply(&super::current_assignment_tombstone("g", "m"));
     group.apply(&super::member_tombstone("g", "m"));
-    group.apply(&super::target_tombstone("g", "m"));
+    group.apply(&super::target_assignment_tombstone("g", "m"));
     group.apply(&super::regex_tombstone("g", "r"));
     assert_eq!(group, ConsumerGroup::default());
 }

@@ -9,7 +9,7 @@ use std::iter::Peekable;
 use std::str::Chars;
 
 /// RE2's maximum repeat count.
-const MAX_REPEAT: u32 = 1_000;
+const MAX_REPEAT_COUNT: u32 = 1_000;
 /// The Unicode general categories of RE2/J, which accepts only these names.
 pub(super) const UNICODE_CATEGORIES: &str =
     "C Cc Cf Co Cs L Ll Lm Lo Lt Lu M Mc Me Mn N Nd Nl No P Pc Pd Pe Pf Pi Po Ps S Sc Sk Sm So Z Zl Zp Zs";
@@ -200,15 +200,15 @@ fn translate_class(rest: &mut Peekable<Chars<'_>>, out: &mut String, has_named: 
     Err("missing closing ]")
 }
 
-/// Returns the length of the POSIX class name, such as `:alpha:]`, that follows an opening bracket, or `None` if the
-/// bracket does not start a POSIX class.
+/// Returns the length of the rest of a POSIX class after its opening bracket (`:alpha:]` in `[:alpha:]`), or `None` if
+/// the bracket does not start a POSIX class.
 fn posix_class_len(rest: &Peekable<Chars<'_>>, has_named: &mut bool) -> Result<Option<usize>, &'static str> {
     if !*has_named || rest.clone().next() != Some(':') {
         return Ok(None);
     }
     let text: String = rest.clone().skip(1).take(MAX_POSIX_CLASS_CHARS).collect();
-    // No valid class name ends here. If `:]` occurs later in the pattern, RE2 treats everything up to it as a class
-    // name and rejects the pattern, so do the same.
+    // If `:]` does not follow closely enough to end a valid class name, search the rest of the pattern for it. If it is
+    // found, reject the pattern, as RE2 does, because everything before `:]` counts as an invalid class name.
     let Some((name, _)) = text.split_once(":]") else {
         *has_named = rest.clone().skip(1).zip(rest.clone().skip(2)).any(|two| two == (':', ']'));
         return if *has_named { Err(INVALID_RANGE) } else { Ok(None) };
@@ -229,7 +229,7 @@ fn repeat_count_len(rest: &Peekable<Chars<'_>>) -> Result<Option<usize>, &'stati
     if !has_end || !is_number(least) || most.is_some_and(|most| !most.is_empty() && !is_number(most)) {
         return Ok(None);
     }
-    let is_too_often = |text: &str| text.parse::<u32>().map_or(!text.is_empty(), |count| count > MAX_REPEAT);
+    let is_too_often = |text: &str| text.parse::<u32>().map_or(!text.is_empty(), |count| count > MAX_REPEAT_COUNT);
     if is_too_often(least) || most.is_some_and(is_too_often) {
         return Err("invalid repeat count");
     }

@@ -1,20 +1,20 @@
 //! Compares regex behavior with Kafka's RE2/J. `testdata/ConsumerVectors.java` explains how the vectors were generated.
 
 use super::{RegexUpdate, compile, re2, resolve, resolve_all, schedule_refresh, update_regex};
-use crate::groups::consumer::test_support::{image, unescape};
+use crate::groups::consumer::test_support::{image_with_topics, unescape};
 use crate::groups::consumer::{
-    Config, ConfigOverrides, ConsumerGroup, ConsumerRuntimeState, Member, ResolvedRegex, StepContext, TopicHashes,
-    records,
+    ConfigOverrides, ConsumerGroup, ConsumerGroupConfig, ConsumerRuntimeState, Member, OperationContext, ResolvedRegex,
+    TopicHashCache, records,
 };
-use crate::groups::step::ReplayableGroup;
+use crate::groups::operation_context::ReplayableGroup;
 use crate::rebalance_history::RebalanceHistories;
 use crate::{EventCounters, Record, Settings};
-use coordinator_core::{Effects, Now};
+use coordinator_core::{CurrentTime, Effects};
 use metadata::{MetadataImage, MetadataProvenance};
 use std::collections::BTreeSet;
-use types::{ErrorCode, Monotonic, Offset, Timestamp};
+use types::{ErrorCode, MonotonicTime, Offset, Timestamp};
 
-const VECTORS: &str = include_str!("../../../../testdata/kafka-consumer.txt");
+const KAFKA_TEST_VECTORS: &str = include_str!("../../../../testdata/kafka-consumer.txt");
 
 fn matching_names(regex: &str, names: &[&str]) -> Option<String> {
     let compiled = compile(regex).ok()?;
@@ -24,12 +24,14 @@ fn matching_names(regex: &str, names: &[&str]) -> Option<String> {
 
 #[test]
 fn regexes_match_the_same_topics_as_in_kafka() {
-    let names =
-        VECTORS.lines().find_map(|line| line.strip_prefix("names ")).expect("the vectors should list the topic names");
+    let names = KAFKA_TEST_VECTORS
+        .lines()
+        .find_map(|line| line.strip_prefix("names "))
+        .expect("the vectors should list the topic names");
     let names: Vec<&str> = names.split(' ').collect();
     let mut mismatches = Vec::new();
     let mut count = 0;
-    for line in VECTORS.lines().filter_map(|line| line.strip_prefix("regex =")) {
+    for line in KAFKA_TEST_VECTORS.lines().filter_map(|line| line.strip_prefix("regex =")) {
         let (pattern, expected) = line.rsplit_once(" = ").expect("the line should be `pattern = names`");
         let pattern = unescape(pattern);
         let got = matching_names(&pattern, &names).unwrap_or_else(|| "-invalid".to_owned());
@@ -95,15 +97,15 @@ fn translation_never_panics() {
 
 #[test]
 fn regex_matches_entire_names_of_existing_topics() {
-    let image = image(&[("foo", 1), ("foo.bar", 1), ("xfoo", 1)]);
-    let now = Now { monotonic: Monotonic(1), wall: Timestamp(77) };
+    let image = image_with_topics(&[("foo", 1), ("foo.bar", 1), ("xfoo", 1)]);
+    let now = CurrentTime { monotonic: MonotonicTime(1), wall: Timestamp(77) };
     let resolved = resolve("foo.*", &image, now).expect("the regex should be valid");
     let topics: BTreeSet<String> = ["foo", "foo.bar"].map(str::to_owned).into();
     assert_eq!((resolved.topics, resolved.timestamp), (topics, 77));
 }
 
-fn now_at(wall_ms: i64) -> Now {
-    Now { monotonic: Monotonic(1), wall: Timestamp(wall_ms) }
+fn now_at(wall_ms: i64) -> CurrentTime {
+    CurrentTime { monotonic: MonotonicTime(1), wall: Timestamp(wall_ms) }
 }
 
 fn member_with_regex(regex: &str) -> Member {
@@ -116,8 +118,8 @@ struct RegexFixture {
     sessions: ConsumerRuntimeState,
     image: MetadataImage,
     last_new_topic_offset: i64,
-    topic_hashes: TopicHashes,
-    history: RebalanceHistories,
+    topic_hashes: TopicHashCache,
+    rebalance_history: RebalanceHistories,
     counters: EventCounters,
     settings: Settings,
 }
@@ -135,10 +137,10 @@ impl RegexFixture {
         Self {
             group: ConsumerGroup::default(),
             sessions: ConsumerRuntimeState::default(),
-            image: image(&[("foo", 1)]),
+            image: image_with_topics(&[("foo", 1)]),
             last_new_topic_offset: 0,
-            topic_hashes: TopicHashes::default(),
-            history: RebalanceHistories::default(),
+            topic_hashes: TopicHashCache::default(),
+            rebalance_history: RebalanceHistories::default(),
             counters: EventCounters::default(),
             settings: Settings::default(),
         }
@@ -147,20 +149,20 @@ impl RegexFixture {
     fn with_context<T>(
         &mut self,
         wall_ms: i64,
-        act: impl FnOnce(&mut ConsumerGroup, &mut ConsumerRuntimeState, &mut StepContext<'_>) -> T,
+        act: impl FnOnce(&mut ConsumerGroup, &mut ConsumerRuntimeState, &mut OperationContext<'_>) -> T,
     ) -> (T, Vec<Record>) {
         let mut effects = Effects::default();
-        let mut step = StepContext {
+        let mut step = OperationContext {
             id: "g".into(),
             now: now_at(wall_ms),
-            config: Config {
+            config: ConsumerGroupConfig {
                 settings: &self.settings,
                 overrides: ConfigOverrides::default(),
                 last_new_topic_offset: self.last_new_topic_offset,
             },
             image: &self.image,
             topic_hashes: &mut self.topic_hashes,
-            rebalance_history: &mut self.history,
+            rebalance_history: &mut self.rebalance_history,
             event_counters: &mut self.counters,
             effects: &mut effects,
         };
@@ -173,8 +175,8 @@ impl RegexFixture {
         let (old, new) = (self.group.members().get(id).cloned().unwrap_or_default(), member_with_regex(regex));
         self.group.apply(&records::member_record("g", id, &new));
         let (regex_update, records) = self.with_context(wall_ms, |group, sessions, step| {
-            let regex_update = update_regex(group, step, old.regex(), new.regex());
-            schedule_refresh(group, sessions, step, regex_update == RegexUpdate::Unresolved);
+            let regex_update = update_regex(group, step, old.subscribed_regex(), new.subscribed_regex());
+            schedule_refresh(group, sessions, step, regex_update == RegexUpdate::NeedsResolution);
             regex_update
         });
         let resolution_records = std::mem::take(&mut self.sessions.needs_regex_resolution)
@@ -190,7 +192,7 @@ impl RegexFixture {
         self.image.set_provenance(MetadataProvenance { offset, ..self.image.provenance() });
     }
 
-    fn topics(&self, regex: &str) -> Vec<&str> {
+    fn resolved_topics(&self, regex: &str) -> Vec<&str> {
         self.group.resolved_regexes[regex].topics.iter().map(String::as_str).collect()
     }
 }
@@ -199,10 +201,10 @@ impl RegexFixture {
 fn resolved_regex_is_stored_only_while_a_member_subscribes_to_it() {
     let mut play = RegexFixture::new();
     let outcome = play.heartbeat_with_regex("m1", "foo.*", 0);
-    assert_eq!((outcome.regex_update, outcome.records.len()), (RegexUpdate::Unresolved, 0));
+    assert_eq!((outcome.regex_update, outcome.records.len()), (RegexUpdate::NeedsResolution, 0));
     let resolved = outcome.resolution_records.expect("the regex should be resolved immediately");
     assert!(matches!(&resolved[..], [Record::ConsumerRegex(..), Record::Consumer(..)]), "{resolved:?}");
-    assert_eq!(play.topics("foo.*"), ["foo"]);
+    assert_eq!(play.resolved_topics("foo.*"), ["foo"]);
     let outcome = play.heartbeat_with_regex("m2", "foo.*", 1);
     assert!(
         outcome.regex_update == RegexUpdate::Resolved
@@ -222,7 +224,7 @@ fn resolved_regex_is_stored_only_while_a_member_subscribes_to_it() {
 }
 
 #[test]
-fn regex_is_resolved_again_after_topic_creation_at_most_every_ten_seconds() {
+fn topic_creation_triggers_regex_refresh_at_most_every_ten_seconds() {
     let mut play = RegexFixture::new();
     play.heartbeat_with_regex("m1", "foo.*", 0);
     play.add_topic("foo.bar");
@@ -236,7 +238,7 @@ fn regex_is_resolved_again_after_topic_creation_at_most_every_ten_seconds() {
         outcome.regex_update == RegexUpdate::Unchanged
             && outcome.resolution_records.is_some_and(|records| records.len() == 2)
     );
-    assert_eq!((play.topics("foo.*"), play.group.epoch()), (vec!["foo", "foo.bar"], epoch + 1));
+    assert_eq!((play.resolved_topics("foo.*"), play.group.epoch()), (vec!["foo", "foo.bar"], epoch + 1));
     play.add_topic("other");
     let outcome = play.heartbeat_with_regex("m1", "foo.*", 30_000);
     assert!(
@@ -258,26 +260,26 @@ fn regex_is_resolved_again_after_topic_creation_at_most_every_ten_seconds() {
 }
 
 #[test]
-fn regex_added_within_minimum_refresh_interval_is_resolved_later() {
+fn new_regex_is_not_resolved_until_minimum_refresh_interval_passes() {
     let mut play = RegexFixture::new();
     play.heartbeat_with_regex("m1", "foo.*", 0);
     let outcome = play.heartbeat_with_regex("m2", "f.*", 5_000);
-    assert!(outcome.regex_update == RegexUpdate::Unresolved && outcome.resolution_records.is_none());
+    assert!(outcome.regex_update == RegexUpdate::NeedsResolution && outcome.resolution_records.is_none());
     assert!(
         play.heartbeat_with_regex("m3", "f.*", 5_001).regex_update == RegexUpdate::ResolutionPending,
         "the regex should not be resolved yet"
     );
     assert!(play.heartbeat_with_regex("m1", "foo.*", 10_001).resolution_records.is_some());
-    assert_eq!(play.topics("f.*"), ["foo"]);
+    assert_eq!(play.resolved_topics("f.*"), ["foo"]);
 }
 
 #[test]
-fn uncompilable_regex_from_kafka_log_does_not_block_resolution_of_other_regexes() {
+fn uncompilable_regex_in_log_does_not_block_other_regexes() {
     let mut play = RegexFixture::new();
     play.group.apply(&records::member_record("g", "m1", &member_with_regex("((((a{1,100}){1,100}){1,100}){1,100})")));
     play.heartbeat_with_regex("m2", "foo.*", 0);
-    assert_eq!(play.topics("foo.*"), ["foo"]);
-    assert_eq!(play.topics("((((a{1,100}){1,100}){1,100}){1,100})"), [""; 0]);
+    assert_eq!(play.resolved_topics("foo.*"), ["foo"]);
+    assert_eq!(play.resolved_topics("((((a{1,100}){1,100}){1,100}){1,100})"), [""; 0]);
 }
 
 #[test]

@@ -29,7 +29,7 @@ impl ObservedHistory {
         self.high_watermarks.remove(&id);
     }
 
-    /// Records a response to the operator.
+    /// Records the response to a voter change that the simulated operator requested.
     pub(super) fn record_response(&mut self, response: &Response) {
         let Response::ChangeVoters(outcome) = response else { panic!("unexpected response type: {response:?}") };
         self.voter_change_outcomes.push(*outcome);
@@ -57,13 +57,13 @@ impl Simulation {
         }
         if offset > self.history.max_leader_high_watermark {
             self.history.max_leader_high_watermark = offset;
-            self.check_majority(id, offset);
+            self.check_offset_on_majority(id, offset);
         }
     }
 
     /// Checks that a majority of voters has `offset` on disk. Uses the leader's voter set, because the leader is the
     /// first node to learn of a commit.
-    fn check_majority(&self, id: i32, offset: Offset) {
+    fn check_offset_on_majority(&self, id: i32, offset: Offset) {
         let voters = self.stored_voters(id).latest().clone();
         let has_offset = |voter: &&NodeId| {
             let node = &self.nodes[&voter.0];

@@ -56,14 +56,14 @@ impl Simulation {
 
     /// Occasionally requests a voter change from the leader, or replaces a disk.
     pub(super) fn change_members(&mut self, any: i32) {
-        if self.random_chance(30) {
+        if self.chance_per_mille(30) {
             let leads = |quorum: &Quorum| quorum.is_leader();
             let leader = self.nodes.iter().find(|(_, node)| node.quorum.as_ref().is_some_and(leads));
             if let Some(leader) = leader.map(|(id, _)| *id) {
                 self.request_voter_change(leader, any);
             }
         }
-        if self.random_chance(4) && self.can_lose_disk(any) {
+        if self.chance_per_mille(4) && self.can_lose_disk(any) {
             self.replace_disk(any);
         }
     }

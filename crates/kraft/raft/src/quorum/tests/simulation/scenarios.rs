@@ -20,7 +20,7 @@ fn run_random_faults(seed: u64, bug: Option<InjectedBug>) -> usize {
 fn run_random_voter_changes(seed: u64, bug: Option<InjectedBug>) -> usize {
     let (voters, others) = [(3, 2), (1, 4), (4, 1), (3, 3), (5, 0)][(seed % 5) as usize];
     let mut simulation = Simulation::with_voters(seed, members::dynamic_voters(voters), others, bug);
-    simulation.fault_probabilities = FaultProbabilities { crash: 2, network_partition: 3, ..HEAVY_FAULTS };
+    simulation.fault_probabilities = FaultProbabilities { crash_per_mille: 2, network_partition: 3, ..HEAVY_FAULTS };
     simulation.run(2_500);
     simulation.heal_and_verify();
     simulation.history.voter_change_outcomes.iter().filter(|outcome| **outcome == VoterChangeOutcome::Done).count()
@@ -29,9 +29,10 @@ fn run_random_voter_changes(seed: u64, bug: Option<InjectedBug>) -> usize {
 /// Runs overlapping elections: message latency is close to the election timeout, and one voter keeps restarting.
 fn run_contested_elections(seed: u64, bug: Option<InjectedBug>) {
     let mut simulation = Simulation::new(seed, 3, 0, bug);
-    simulation.fault_probabilities = FaultProbabilities { duplication: 300, max_delay_ns: 900_000_000, ..NO_FAULTS };
+    simulation.fault_probabilities =
+        FaultProbabilities { duplication_per_mille: 300, max_delay_ns: 900_000_000, ..NO_FAULTS };
     for _ in 0..400 {
-        if simulation.random_chance(100) {
+        if simulation.chance_per_mille(100) {
             simulation.crash_node(3);
             simulation.start_node(3);
         }
@@ -43,7 +44,7 @@ fn run_contested_elections(seed: u64, bug: Option<InjectedBug>) {
 fn run_crashing_leaders(seed: u64, bug: Option<InjectedBug>) {
     let mut simulation = Simulation::new(seed, 3, 0, bug);
     simulation.fault_probabilities =
-        FaultProbabilities { crash: 40, max_delay_ns: 300_000_000, batches_max: 1, ..NO_FAULTS };
+        FaultProbabilities { crash_per_mille: 40, max_delay_ns: 300_000_000, batches_max: 1, ..NO_FAULTS };
     simulation.run(800);
 }
 
@@ -75,7 +76,8 @@ fn run_raft_figure_8(seed: u64, bug: Option<InjectedBug>) {
     isolate_and_crash(&mut simulation, second);
     simulation.network_partition.clear();
     simulation.start_node(first);
-    // Run until the old batch is committed (the bug), or the third node has it along with a later batch.
+    // Run until the third node has both the old batch and a later batch. Stop early if the leader commits the old
+    // batch, which is the bug that this scenario looks for.
     loop {
         let counted = simulation.nodes[&first].quorum.as_ref().unwrap().high_watermark();
         let old = simulation.nodes[&first].log[length - 1].end;
@@ -91,7 +93,8 @@ fn run_raft_figure_8(seed: u64, bug: Option<InjectedBug>) {
     simulation.heal_and_verify();
 }
 
-/// Injects a fault and tries seeds until a run panics. Returns the panic message.
+/// Runs `run` with `bug` injected, trying different seeds until a run panics. Returns the panic message, or `None` if
+/// no run panics.
 fn find_violation<T>(bug: InjectedBug, run: impl Fn(u64, Option<InjectedBug>) -> T) -> Option<String> {
     (0..1_000).find_map(|seed| {
         let failure = catch_unwind(AssertUnwindSafe(|| run(seed, Some(bug)))).err()?;
@@ -99,7 +102,8 @@ fn find_violation<T>(bug: InjectedBug, run: impl Fn(u64, Option<InjectedBug>) ->
     })
 }
 
-/// Asserts that the fault is detected and that the panic names one of the invariants in `expected`.
+/// Asserts that the simulation detects the injected bug, and that its panic message names one of the invariants in
+/// `expected`.
 fn assert_detected<T>(bug: InjectedBug, run: impl Fn(u64, Option<InjectedBug>) -> T, expected: &[&str]) {
     let text = find_violation(bug, run).unwrap_or_else(|| panic!("{bug:?} was not detected"));
     assert!(
@@ -137,7 +141,7 @@ fn old_epoch_batch_is_not_committed_in_raft_paper_figure_8_scenario() {
 
 /// Partitions one follower from the leader, while both can reach the third node. Without pre-votes, the follower would
 /// depose the leader.
-fn run_partial_partition(seed: u64, bug: Option<InjectedBug>) {
+fn run_partial_network_partition(seed: u64, bug: Option<InjectedBug>) {
     let mut simulation = Simulation::new(seed, 3, 0, bug);
     simulation.fault_probabilities = NO_FAULTS;
     simulation.run_for(10_000);
@@ -153,7 +157,7 @@ fn run_partial_partition(seed: u64, bug: Option<InjectedBug>) {
 #[test]
 fn pre_vote_prevents_partitioned_follower_from_deposing_leader() {
     for seed in 0..20 {
-        run_partial_partition(seed, None);
+        run_partial_network_partition(seed, None);
     }
 }
 
@@ -183,7 +187,7 @@ fn simulation_detects_vote_that_is_not_persisted() {
 }
 
 #[test]
-fn simulation_detects_old_epoch_records_committed_before_a_current_epoch_record() {
+fn simulation_detects_premature_commit_of_old_epoch_records() {
     assert_detected(
         InjectedBug::CommitsEarlierEpochs,
         run_raft_figure_8,
@@ -197,12 +201,12 @@ fn simulation_detects_high_watermark_that_counts_unsynced_records() {
 }
 
 #[test]
-fn granting_pre_votes_with_a_live_leader_is_detected() {
-    assert_detected(InjectedBug::PreVoteDespiteLeader, run_partial_partition, &["was deposed"]);
+fn simulation_detects_pre_vote_granted_while_leader_is_alive() {
+    assert_detected(InjectedBug::GrantsPreVoteWithLiveLeader, run_partial_network_partition, &["was deposed"]);
 }
 
 #[test]
-fn ignored_log_divergence_is_detected() {
+fn simulation_detects_leader_that_ignores_log_divergence() {
     assert_detected(
         InjectedBug::DivergenceIgnored,
         run_random_faults,
@@ -221,7 +225,7 @@ fn simulation_detects_overlapping_voter_changes() {
 fn simulation_detects_vote_from_node_whose_disk_was_replaced() {
     let expected =
         ["leader completeness", "a committed batch changed", "truncation of committed records", "two leaders in epoch"];
-    assert_detected(InjectedBug::ReplacedDiskVotes, run_random_voter_changes, &expected);
+    assert_detected(InjectedBug::VotesAfterDiskReplaced, run_random_voter_changes, &expected);
 }
 
 /// Reproduces the bug in Raft's original algorithm for single-voter changes:
@@ -267,7 +271,7 @@ fn run_lost_voter_change(seed: u64, bug: Option<InjectedBug>) {
 fn leader_does_not_change_voters_before_committing_a_record_in_its_epoch() {
     (0..20).for_each(|seed| run_lost_voter_change(seed, None));
     let expected = ["leader completeness", "a committed batch changed", "truncation of committed records"];
-    assert_detected(InjectedBug::EarlyVoterChange, run_lost_voter_change, &expected);
+    assert_detected(InjectedBug::VoterChangeBeforeEpochCommit, run_lost_voter_change, &expected);
 }
 
 /// Restarts a leader that is the only node with the record of its own removal. The node must lead until the record is

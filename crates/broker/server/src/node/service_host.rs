@@ -1,0 +1,68 @@
+//! The parts of a node that its service processes use: its listeners, its ACLs, its users and its audit log.
+
+use apis::Broker;
+use apis::authentication::{dynamic_configs, scram_credential};
+use apis::request::audit::AuditEvent;
+use auth::{ScramCredential, ScramHash};
+use authorizer::Action;
+use config::NodeConfig;
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+/// A handle to a running node for the supervisor of its services.
+#[derive(Clone)]
+pub struct ServiceHost {
+    pub(super) broker: Arc<Broker>,
+    pub(super) bound_addrs: Vec<(String, SocketAddr)>,
+}
+
+impl ServiceHost {
+    /// Returns the node's configuration, with the TLS and SASL settings that were changed at run time.
+    #[must_use]
+    pub fn config(&self) -> Arc<NodeConfig> {
+        let config = &self.broker.context.config;
+        let dynamic = dynamic_configs(config, &self.broker.context.image());
+        let pairs = dynamic.iter().map(|(name, value)| (name.as_str(), value.as_str()));
+        // If the dynamic configs are invalid, fall back to the static configuration. The error is not logged here,
+        // because the node already logs it (and keeps its previous settings).
+        let changed = (!dynamic.is_empty()).then(|| config.with_dynamic_configs(pairs).ok()).flatten();
+        changed.map_or_else(|| Arc::clone(config), Arc::new)
+    }
+
+    /// Returns the `host:port` at which clients on this machine can reach a listener. The host is the advertised host,
+    /// because the TLS certificate names that host. The port is the one that the listener is bound to.
+    #[must_use]
+    pub fn listener_address(&self, listener: &str) -> String {
+        let found = self.bound_addrs.iter().find(|(name, _)| name == listener).or(self.bound_addrs.first());
+        let advertised =
+            self.broker.context.config.listener(listener).map(|listener| listener.advertised_endpoint.host.as_str());
+        let host = advertised.filter(|host| !host.is_empty()).unwrap_or("localhost");
+        format!("{host}:{}", found.map_or(0, |(_, address)| address.port()))
+    }
+
+    /// Returns whether the ACLs allow `action`. If `api` is set, also records the decision in the audit log under that
+    /// API name.
+    #[must_use]
+    pub fn authorize(&self, api: Option<&str>, action: &Action<'_>) -> bool {
+        let authorization = &self.broker.authorization;
+        api.map_or_else(
+            || authorization.is_allowed(action),
+            |api| authorization.authorize_background_action(api, action),
+        )
+    }
+
+    /// Records in the audit log that the service named `api` allowed or denied `action`.
+    pub fn audit(&self, api: &str, action: &Action<'_>, is_allowed: bool) {
+        let Action { principal, host, operation, resource } = *action;
+        let (client_id, listener, decision_reason) = ("", "HTTP", &"decided by the ACLs on the topic or the cluster");
+        let decision =
+            AuditEvent { principal, host, client_id, listener, api, operation, resource, is_allowed, decision_reason };
+        self.broker.authorization.audit.record_non_kafka_decision(&decision);
+    }
+
+    /// Returns a user's SCRAM credential.
+    #[must_use]
+    pub fn scram_credential(&self, hash: ScramHash, user: &str) -> Option<ScramCredential> {
+        scram_credential(&self.broker.context.quorum.borrow_image(), hash, user)
+    }
+}

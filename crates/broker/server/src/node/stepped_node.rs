@@ -1,0 +1,428 @@
+//! A node without threads, for the simulator. It has the same components as a [`Node`](super::Node), but the caller
+//! runs them one step at a time, in any order.
+//!
+//! Each method performs one iteration of one of a node's threads. This module knows nothing about the simulation and
+//! makes no scheduling decisions. Timeouts use tokio, so futures must be polled within a runtime.
+
+use super::build::{BoundListeners, UnstartedNode, build_node};
+use super::{StartError, can_transfer_leadership, close_logs_cleanly, failure_reason, request_fencing};
+use crate::node::environment::NodeEnvironment;
+use crate::node::heartbeat::HeartbeatThreadState;
+use crate::node::housekeeping::{HousekeepingState, remove_deleted_files};
+use crate::node::lifecycle::RegistrationRequests;
+use crate::node::pending_listeners::PendingListeners;
+use apis::Broker;
+use apis::api::service::NodeService;
+use apis::request::session::Session;
+use config::NodeConfig;
+use coordinator_runtime::coordinators::{CoordinatorStateMachine, GroupCoordinator, TransactionCoordinator};
+use log_dirs::{GroupCommit, LogDirHandle, RecoveryProgress};
+use metadata::MetadataImage;
+use network::{
+    ClientSoftware, ConnectionContext, ConnectionInfo, ConnectionThrottle, PrefetchFuture, Reply, SendFile, Service,
+};
+use node_context::lifecycle_stage;
+use partition::flush::sync_group_commit;
+use partition::partition::PartitionView;
+use partition::{cleaner, flush};
+use partition_log::PendingLogSync;
+use remote_log_runtime as tiers;
+use remote_log_runtime::LocalClusterAccess;
+use replica_fetcher::FollowerSyncMode;
+use std::cell::RefCell;
+use std::net::SocketAddr;
+use std::pin::Pin;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::{Context, Poll, Wake, Waker};
+use tokio::task::LocalSet;
+use types::{MonotonicTime, Uuid};
+
+/// A node without threads. The caller drives it by calling one method for each step of work that a thread would do.
+pub struct SteppedNode {
+    broker: Arc<Broker>,
+    addresses: BoundListeners,
+    registration: RegistrationRequests,
+    service: Rc<NodeService>,
+    tasks: Rc<BackgroundTasks>,
+    heartbeat: HeartbeatThreadState,
+    housekeeping: HousekeepingState,
+    /// The group commit in progress for each log directory.
+    pending_commits: Vec<Option<GroupCommit>>,
+    connections: u64,
+}
+
+/// The tasks that a node's event loops run besides serving connections.
+struct BackgroundTasks {
+    set: RefCell<LocalSet>,
+    task_ready: Arc<TaskReadyFlag>,
+}
+
+/// Set when a task is ready to be polled.
+struct TaskReadyFlag(AtomicBool);
+
+impl Wake for TaskReadyFlag {
+    fn wake(self: Arc<Self>) {
+        self.0.store(true, Ordering::Release);
+    }
+}
+
+impl BackgroundTasks {
+    fn new() -> Rc<Self> {
+        Rc::new(Self { set: RefCell::default(), task_ready: Arc::new(TaskReadyFlag(AtomicBool::new(true))) })
+    }
+}
+
+/// A connection to a [`SteppedNode`] that handles one frame at a time.
+pub struct SteppedConnection {
+    tasks: Rc<BackgroundTasks>,
+    service: Rc<NodeService>,
+    cx: ConnectionContext<Session>,
+}
+
+impl SteppedNode {
+    /// Builds a node, as [`Node::start`](super::Node::start) does.
+    ///
+    /// # Errors
+    /// See [`StartError`].
+    pub fn start(config: NodeConfig, environment: &NodeEnvironment) -> Result<SteppedNode, StartError> {
+        let progress = Arc::new(RecoveryProgress::new(Arc::clone(&environment.clock), Arc::default()));
+        let UnstartedNode { broker, addresses, registration, is_cluster, .. } =
+            build_node(config, environment, &progress)?;
+        let tasks = BackgroundTasks::new();
+        if is_cluster {
+            broker.context.quorum.start()?;
+        } else {
+            broker.context.ready.store(true, Ordering::Release);
+        }
+        if is_cluster || !broker.context.controllers.is_empty() {
+            let (replicas, manager) = (Arc::clone(&broker.replicas), Arc::clone(&broker.replica_manager));
+            tasks.set.borrow().spawn_local(replicas.run(
+                manager,
+                broker.remote_log_manager.clone(),
+                FollowerSyncMode::CommittersOnly,
+            ));
+        }
+        if let Some((remote_logs, outside)) = broker.remote_log_manager.clone().zip(environment.tiered_storage.as_ref())
+        {
+            remote_logs.serve_reads_on_current_runtime();
+            let for_clients = addresses.iter().find(|(listener, _)| !listener.is_controller);
+            let bootstrap = for_clients.map(|(_, address)| address.to_string()).unwrap_or_default();
+            let cluster =
+                LocalClusterAccess { bootstrap, security: None, transport: Some(Arc::clone(&outside.transport)) };
+            tasks.set.borrow().spawn_local(tiers::run(Arc::clone(&broker.replica_manager), remote_logs, cluster));
+        }
+        Ok(SteppedNode {
+            addresses,
+            registration: registration.clone(),
+            service: Rc::new(NodeService::new(Arc::clone(&broker))),
+            tasks,
+            heartbeat: HeartbeatThreadState::new(Arc::clone(&broker), registration, PendingListeners::default()),
+            housekeeping: HousekeepingState::new(Arc::clone(&broker)),
+            pending_commits: broker.replica_manager.log_dirs.iter().map(|_| None).collect(),
+            connections: 0,
+            broker,
+        })
+    }
+
+    /// Opens a connection from `remote` on the first client listener.
+    ///
+    /// # Panics
+    /// Panics if the node is not a broker.
+    pub fn connect(&mut self, remote: SocketAddr) -> SteppedConnection {
+        let for_clients = self.addresses.iter().position(|(listener, _)| !listener.is_controller);
+        self.connect_to_listener(for_clients.expect("a broker should have a client listener"), remote)
+    }
+
+    /// Opens a connection from `remote` on the listener with this port. Returns `None` if there is no such listener.
+    pub fn connect_to_port(&mut self, port: u16, remote: SocketAddr) -> Option<SteppedConnection> {
+        let listener = self.addresses.iter().position(|(_, address)| address.port() == port)?;
+        Some(self.connect_to_listener(listener, remote))
+    }
+
+    fn connect_to_listener(&mut self, listener: usize, remote: SocketAddr) -> SteppedConnection {
+        self.connections += 1;
+        let (listener, local_addr) = &self.addresses[listener];
+        let peer = ConnectionInfo {
+            id: self.connections,
+            remote,
+            local: *local_addr,
+            listener: Arc::from(listener.name.as_str()),
+            certificate: None,
+        };
+        let session = self.service.create_session(&peer);
+        let cx = ConnectionContext {
+            peer,
+            client: ClientSoftware::default(),
+            session,
+            throttle: ConnectionThrottle::default(),
+            has_next_frame: false,
+        };
+        SteppedConnection { tasks: Rc::clone(&self.tasks), service: Rc::clone(&self.service), cx }
+    }
+
+    /// Runs one iteration of the metadata quorum, which may have other nodes as voters.
+    pub fn step_quorum(&mut self) {
+        let _next: Option<MonotonicTime> = self.broker.context.quorum.process_events();
+    }
+
+    /// Polls the replica fetchers and other background tasks. Returns false if none was ready.
+    pub fn run_tasks(&mut self) -> bool {
+        if !self.tasks.task_ready.0.swap(false, Ordering::AcqRel) {
+            return false;
+        }
+        let waker = Waker::from(Arc::clone(&self.tasks.task_ready));
+        let _all_done = Pin::new(&mut *self.tasks.set.borrow_mut()).poll(&mut Context::from_waker(&waker));
+        true
+    }
+
+    /// Returns this node's view of the metadata quorum.
+    #[must_use]
+    pub fn quorum_status(&self) -> raft_runtime::QuorumStatus {
+        self.broker.context.quorum.status()
+    }
+
+    /// Returns the latest metadata image that this node has published.
+    #[must_use]
+    pub fn metadata(&self) -> Arc<MetadataImage> {
+        self.broker.context.image()
+    }
+
+    /// Returns the coordinator partition for a group ID, or for a transactional ID if `is_transactional`, according to
+    /// this node's published metadata.
+    #[must_use]
+    pub fn coordinator_partition(&self, is_transactional: bool, key: &str) -> Option<(Uuid, i32)> {
+        let image = self.broker.context.image();
+        let (topic, shard) = match is_transactional {
+            true => (txn_coordinator::TransactionShardState::TOPIC, TransactionCoordinator::partition_for(&image, key)),
+            false => (group_coordinator::GroupShardState::TOPIC, GroupCoordinator::partition_for(&image, key)),
+        };
+        Some((image.topics().by_name(topic)?.id(), shard.ok()?))
+    }
+
+    /// Returns whether the controller allows this node to serve clients.
+    #[must_use]
+    pub fn is_ready(&self) -> bool {
+        self.broker.context.is_ready()
+    }
+
+    /// Returns whether the published metadata shows the current incarnation of this node as registered in every role
+    /// that it has (broker, controller or both).
+    #[must_use]
+    pub fn is_registered(&self) -> bool {
+        let (image, node) = (self.broker.context.image(), self.broker.context.node_id);
+        let RegistrationRequests { broker, controller } = &self.registration;
+        image.broker(node).map(|known| known.record.incarnation_id)
+            == broker.as_ref().map(|registration| registration.incarnation_id)
+            && image.controller(node).map(|known| known.incarnation_id)
+                == controller.as_ref().map(|registration| registration.incarnation_id)
+    }
+
+    /// Starts a controlled shutdown by asking the controller to move this node's leaderships. The node keeps serving
+    /// until [`SteppedNode::can_stop`] returns true.
+    pub fn begin_controlled_shutdown(&mut self) {
+        let stage = &self.broker.context.lifecycle_stage;
+        let _not_serving = stage.compare_exchange(
+            lifecycle_stage::SERVING,
+            lifecycle_stage::CONTROLLED_SHUTDOWN,
+            Ordering::AcqRel,
+            Ordering::Acquire,
+        );
+    }
+
+    /// Returns whether the controlled shutdown has moved all leaderships away.
+    #[must_use]
+    pub fn can_stop(&self) -> bool {
+        !self.broker.context.config.roles.broker
+            || self.broker.context.lifecycle_stage.load(Ordering::Acquire) != lifecycle_stage::CONTROLLED_SHUTDOWN
+    }
+
+    /// Resigns quorum leadership, if this node is the leader and there is a successor.
+    pub fn resign_quorum_leadership(&mut self) {
+        if can_transfer_leadership(&self.broker) {
+            self.broker.context.quorum.resign();
+        }
+    }
+
+    /// Returns the number of log directories. Each has its own committer.
+    #[must_use]
+    pub fn log_dirs(&self) -> usize {
+        self.pending_commits.len()
+    }
+
+    /// Runs step 1 of a group commit: collects the pending writes of the participating logs. Returns true if a commit
+    /// is in progress, including an unfinished earlier one.
+    pub fn begin_commit(&mut self, dir: usize) -> bool {
+        if self.pending_commits[dir].is_none() {
+            self.pending_commits[dir] = self.broker.replica_manager.log_dirs[dir].committer.start_commit();
+        }
+        self.pending_commits[dir].is_some()
+    }
+
+    /// Runs step 2 of a group commit: makes the collected writes durable.
+    pub fn sync_commit(&mut self, dir: usize) {
+        if let Some(round) = &mut self.pending_commits[dir] {
+            let broker = &self.broker;
+            let handle = &broker.replica_manager.log_dirs[dir];
+            round.sync(&|tickets: &[PendingLogSync]| {
+                sync_group_commit(handle, &broker.context.metrics, broker.context.clock.as_ref(), tickets)
+            });
+        }
+    }
+
+    /// Runs step 3 of a group commit: notifies the participating logs.
+    pub fn finish_commit(&mut self, dir: usize) {
+        if let Some(round) = self.pending_commits[dir].take() {
+            let handle = &self.broker.replica_manager.log_dirs[dir];
+            handle.committer.finish_commit(round, &|error| handle.set_offline(error));
+        }
+    }
+
+    /// Publishes committed metadata, which releases the responses waiting for it. Returns false if there was nothing to
+    /// publish.
+    pub fn publish_metadata(&mut self) -> bool {
+        self.broker.context.quorum.publish()
+    }
+
+    /// Runs one tick of the heartbeat thread, housekeeping, the removal of deleted files and the flushers.
+    pub fn run_housekeeping(&mut self) {
+        self.heartbeat.tick(self.broker.context.clock.monotonic());
+        self.housekeeping.tick(self.broker.context.clock.monotonic(), self.broker.context.clock.wall_time());
+        remove_deleted_files(&self.broker, &|| true);
+        self.broker.replica_manager.log_dirs.iter().enumerate().for_each(|(at, handle)| {
+            handle.flusher.run_once(|tasks| flush::run_flush(&self.broker.replica_manager, at, tasks))
+        });
+    }
+
+    /// Compacts one log in a log directory. Returns false if none needs compaction.
+    pub fn compact_one_log(&mut self, dir: usize) -> bool {
+        cleaner::clean_dirtiest_log(
+            &self.broker.replica_manager,
+            dir,
+            cleaner::CleanerThreadControl { sleep: &|_| true, set_idle_priority: &|_| () },
+        )
+    }
+
+    /// Advances one replica move between log directories. Returns false if there is none.
+    pub fn move_replicas(&mut self) -> bool {
+        self.broker.replica_manager.partitions.run_move_step(&self.broker.replica_manager)
+    }
+
+    /// Runs one iteration of the coordinators and returns when the next is due.
+    pub fn step_coordinators(&mut self) -> Option<MonotonicTime> {
+        self.broker.coordinators.run_once()
+    }
+
+    /// Renders the `/metrics` page.
+    pub fn scrape_metrics(&self) -> impl Future<Output = String> + use<> {
+        let broker = Arc::clone(&self.broker);
+        async move { super::metrics_scrape::render_all(&broker, &[]).await }
+    }
+
+    /// Starts the task that samples consumer lag. It stops when the returned sender is dropped.
+    #[must_use]
+    pub fn start_lag_sampler(&self) -> tokio::sync::oneshot::Sender<()> {
+        let (stop, stopped) = tokio::sync::oneshot::channel();
+        self.tasks
+            .set
+            .borrow()
+            .spawn_local(coordinator_runtime::lag::run(Arc::clone(&self.broker.coordinators), stopped));
+        stop
+    }
+
+    /// Performs one pending read of data that is not in the page cache. Returns false if there is none.
+    pub fn run_cold_read(&mut self) -> bool {
+        self.broker.replica_manager.uncached_segment_reader.read_next_range()
+    }
+
+    /// Returns the remote segments that this node knows about.
+    #[must_use]
+    pub fn remote_segments(&self) -> Vec<(remote_log::TopicIdPartition, remote_log::RemoteSegment)> {
+        self.broker.remote_log_manager.as_ref().map(|remote_logs| remote_logs.all_segments()).unwrap_or_default()
+    }
+
+    /// Returns the reason the node has failed, if it has.
+    #[must_use]
+    pub fn failure_reason(&self) -> Option<String> {
+        failure_reason(&self.broker)
+    }
+
+    /// Returns the reason the node has halted, or `None` if it has not. Tokio catches panics in tasks, so this method
+    /// is the only way for the caller to learn of such a panic.
+    #[must_use]
+    pub fn halt_reason(&self) -> Option<String> {
+        self.broker.context.halt.reason()
+    }
+
+    /// Returns the node's partitions, sorted by topic ID and index.
+    #[must_use]
+    pub fn partitions(&self) -> Vec<PartitionView> {
+        self.broker.replica_manager.partitions.snapshots()
+    }
+
+    /// Starts shutdown by stopping the coordinators, which releases members waiting for a rebalance.
+    pub fn prepare_stop(&mut self) {
+        self.broker.context.ready.store(false, Ordering::Release);
+        self.broker.coordinators.groups.shut_down();
+        self.broker.coordinators.transactions.shut_down();
+        self.broker.coordinators.share_states.shut_down();
+    }
+
+    /// Stops the node cleanly. All connections must be closed first.
+    ///
+    /// # Errors
+    /// Returns the first disk error. The next start then runs recovery.
+    pub fn stop(mut self) -> Result<(), StartError> {
+        if self.broker.context.quorum.is_sole_voter() && self.broker.context.quorum.is_active() {
+            request_fencing(&self.broker)?;
+        }
+        self.broker.replica_manager.log_dirs.iter().for_each(|handle| handle.committer.close());
+        for dir in 0..self.pending_commits.len() {
+            while self.begin_commit(dir) {
+                self.sync_commit(dir);
+                self.finish_commit(dir);
+            }
+        }
+        self.publish_metadata();
+        close_logs_cleanly(&self.broker)
+    }
+}
+
+impl Drop for SteppedNode {
+    /// Abandons the log directories without a clean shutdown, which simulates a crash.
+    fn drop(&mut self) {
+        self.broker.replica_manager.log_dirs.iter().for_each(LogDirHandle::release_without_flush);
+    }
+}
+
+impl SteppedConnection {
+    /// Passes one frame to the node, without its size prefix.
+    pub fn send_frame(&mut self, frame: &[u8]) -> Reply {
+        let _tasks = self.tasks.set.borrow().enter();
+        self.service.call(&mut self.cx, frame)
+    }
+
+    /// Simulates a pipelining client: while `is_followed` is true, the node handles each frame as if the next frame had
+    /// already started to arrive.
+    pub fn set_pipelined(&mut self, is_followed: bool) {
+        self.cx.has_next_frame = is_followed;
+    }
+
+    /// Polls a response on this connection. Polling may spawn tasks on the node.
+    pub fn poll_response<T>(
+        &self,
+        mut reply: Pin<&mut (dyn Future<Output = T> + '_)>,
+        cx: &mut Context<'_>,
+    ) -> Poll<T> {
+        let _tasks = self.tasks.set.borrow().enter();
+        reply.as_mut().poll(cx)
+    }
+
+    /// Returns a future that loads a file range from disk so that it can be sent, or `None` if the range is already in
+    /// memory.
+    #[must_use]
+    pub fn prefetch_for_send(&self, file: &Arc<dyn SendFile>, position: u64, len: usize) -> Option<PrefetchFuture> {
+        self.service.prefetch(file, position, len)
+    }
+}

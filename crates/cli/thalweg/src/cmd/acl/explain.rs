@@ -1,0 +1,47 @@
+//! `thalweg acl why`: evaluates the cluster's ACLs locally to reproduce a broker's authorization decision.
+
+use super::roles::PermissionArg;
+use super::{AclResourcePattern, require_resources};
+use authorizer::{Action, AuthorizationReason, Principal, Resource};
+use cli_common::options::OutputFormat;
+use cli_common::output::{self, Failure};
+use client::Admin;
+use serde_json::json;
+use std::net::{IpAddr, Ipv4Addr};
+
+pub(super) async fn explain_authorization(
+    admin: &Admin,
+    principal: &str,
+    permission: PermissionArg,
+    resources: &[AclResourcePattern],
+    host: Option<IpAddr>,
+    format: OutputFormat,
+) -> Result<(), Failure> {
+    let (authorizer, super_users_known) = admin.build_authorizer().await?;
+    if !super_users_known {
+        eprintln!(
+            "thalweg: this broker does not expose super.users; if the user is a super user, everything is allowed"
+        );
+    }
+    let principal = Principal::parse(principal).ok_or_else(|| Failure::msg("the user name is missing or invalid"))?;
+    let host = host.unwrap_or(IpAddr::V4(Ipv4Addr::LOCALHOST));
+    for (resource_type, name, _) in require_resources(resources.to_vec())? {
+        for operation in permission.operations_for(resource_type) {
+            let action = Action { principal, host, operation, resource: Resource { resource_type, name: &name } };
+            let decision = authorizer.authorize(&action);
+            if format == OutputFormat::Json {
+                output::print_json_line(&json!({
+                    "principal": principal.to_string(), "operation": operation.name(), "resource": action.resource.to_string(),
+                    "allowed": decision.is_allowed, "reason": decision.reason.to_string(),
+                }))?;
+                continue;
+            }
+            let may = if decision.is_allowed { "may" } else { "may not" };
+            output::print_line(format_args!("{principal} {may} {operation} {}: {}", action.resource, decision.reason))?;
+            if !decision.is_allowed && !matches!(decision.reason, AuthorizationReason::Acl(_)) {
+                output::print_line("  use `thalweg acl allow` to grant access")?;
+            }
+        }
+    }
+    Ok(())
+}

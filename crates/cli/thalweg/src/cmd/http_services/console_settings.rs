@@ -1,0 +1,132 @@
+//! The console's settings: `thalweg.console.*` in `server.properties`, and the flags that set them.
+
+use auth::{Mechanism, Secret};
+use clap::Args;
+use cli_common::output::Failure;
+use config::Properties;
+use console::{MaskingRules, OidcConfig, Settings};
+use network::{TlsClient, TlsSettings};
+use std::path::PathBuf;
+use std::sync::Arc;
+use supervisor::ClusterAccess;
+
+#[derive(Args, Clone, Default)]
+pub(crate) struct ConsoleOptions {
+    /// Reject all changes in the console, whatever the ACLs allow
+    #[arg(long)]
+    console_read_only: bool,
+    /// Hide a record field in the console, such as customers:value.email, orders-*:key or t:header.user; may be
+    /// repeated
+    #[arg(long, value_name = "TOPIC:FIELD", value_parser = parse_mask_rule)]
+    console_hide: Vec<String>,
+    /// The issuer URL of an OpenID Connect provider for console logins; the brokers must accept its tokens
+    #[arg(long, value_name = "URL", requires = "console_oidc_client")]
+    console_oidc: Option<String>,
+    /// The console's client ID at the OpenID Connect provider
+    #[arg(long, value_name = "ID", requires = "console_oidc")]
+    console_oidc_client: Option<String>,
+    /// A file with the OpenID Connect client secret; not needed for a public client
+    #[arg(long, value_name = "FILE", requires = "console_oidc")]
+    console_oidc_secret: Option<PathBuf>,
+    /// Scopes to request in addition to openid
+    #[arg(long, value_name = "SCOPES", requires = "console_oidc")]
+    console_oidc_scope: Option<String>,
+    /// A PEM file with the CA of the provider's certificate [default: the system's CAs]
+    #[arg(long, value_name = "FILE", requires = "console_oidc")]
+    console_oidc_ca: Option<String>,
+    /// The console's public URL if a proxy is in front of it, such as https://kafka.example
+    #[arg(long, value_name = "URL")]
+    console_url: Option<String>,
+}
+
+fn parse_mask_rule(text: &str) -> Result<String, String> {
+    if text.contains(',') {
+        return Err("a --console-hide value cannot contain a comma; repeat the option instead".to_owned());
+    }
+    Ok(MaskingRules::default().add(text).map(|()| text.to_owned())?)
+}
+
+impl ConsoleOptions {
+    /// Copies the console flags that were given into `properties`. Fields from `--console-hide` are added to any hidden
+    /// fields that `properties` already lists.
+    pub(crate) fn apply(&self, properties: &mut Properties) -> Result<(), Failure> {
+        let read_secret = |path: &PathBuf| match std::fs::read_to_string(path) {
+            Ok(secret) => Ok(secret.trim().to_owned()),
+            Err(error) => Err(Failure::msg(format_args!("--console-oidc-secret {}: {error}", path.display()))),
+        };
+        let configured = config::list_items(properties.get("thalweg.console.hide").unwrap_or_default());
+        let hidden: Vec<&str> = configured.chain(self.console_hide.iter().map(String::as_str)).collect();
+        for (name, value) in [
+            ("read.only", self.console_read_only.then(|| "true".to_owned())),
+            ("hide", (!hidden.is_empty()).then(|| hidden.join(","))),
+            ("oidc.issuer", self.console_oidc.clone()),
+            ("oidc.client.id", self.console_oidc_client.clone()),
+            ("oidc.client.secret", self.console_oidc_secret.as_ref().map(read_secret).transpose()?),
+            ("oidc.scope", self.console_oidc_scope.clone()),
+            ("oidc.ca.file", self.console_oidc_ca.clone()),
+            ("url", self.console_url.clone()),
+        ] {
+            if let Some(value) = value {
+                properties.set(format!("thalweg.console.{name}"), value);
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Reads and validates the console's settings. `config` looks up a config by its name.
+pub(crate) fn read_console_settings<'c>(
+    config: &dyn Fn(&str) -> Option<&'c str>,
+    access: &ClusterAccess,
+) -> Result<Settings, Failure> {
+    let value = |name: &str| config(&format!("thalweg.console.{name}")).filter(|value| !value.is_empty());
+    let mut masks = MaskingRules::default();
+    let added = config::list_items(value("hide").unwrap_or_default()).try_for_each(|rule| masks.add(rule));
+    added.map_err(|error| Failure::msg(format!("thalweg.console.hide: {error}")))?;
+    let oidc = match (value("oidc.issuer"), value("oidc.client.id")) {
+        (None, None) => None,
+        (Some(issuer), Some(client)) => {
+            require_oauth(access)?;
+            Some(Arc::new(OidcConfig {
+                issuer: issuer.to_owned(),
+                client: client.to_owned(),
+                client_secret: Secret::new(value("oidc.client.secret").unwrap_or_default()),
+                scope: value("oidc.scope").unwrap_or_default().to_owned(),
+                tls: Arc::new(oauth_provider_tls(value("oidc.ca.file"))?),
+            }))
+        }
+        _ => return Err(Failure::msg("set both thalweg.console.oidc.issuer and thalweg.console.oidc.client.id")),
+    };
+    Ok(Settings {
+        is_read_only: value("read.only").is_some_and(|value| value.eq_ignore_ascii_case("true")),
+        masks,
+        audit_log_path: config("thalweg.audit.log").filter(|path| !path.is_empty()).map(PathBuf::from),
+        sql: None,
+        oidc,
+        url: value("url").map(str::to_owned),
+    })
+}
+
+fn require_oauth(access: &ClusterAccess) -> Result<(), Failure> {
+    let mut mechanisms = access.logins.iter().flat_map(|logins| &logins.mechanisms);
+    if mechanisms.any(|name| name == Mechanism::OauthBearer.name()) {
+        return Ok(());
+    }
+    Err(Failure::msg(
+        "--console-oidc: the brokers would not accept the provider's tokens. Configure a listener with \
+         sasl.enabled.mechanisms=OAUTHBEARER, and pass `thalweg console` a --command-config with \
+         sasl.mechanism=OAUTHBEARER",
+    ))
+}
+
+fn oauth_provider_tls(ca_file: Option<&str>) -> Result<TlsClient, Failure> {
+    let trust_store = |name: &str| match name {
+        "ssl.truststore.type" => ca_file.map(|_| "PEM".to_owned()),
+        "ssl.truststore.location" => ca_file.map(str::to_owned),
+        _ => None,
+    };
+    let tls = TlsSettings::from_configs(&trust_store).and_then(TlsClient::new);
+    tls.map_err(|error| {
+        Failure::msg(error.to_string().replace("ssl.truststore.location", "thalweg.console.oidc.ca.file"))
+    })
+}

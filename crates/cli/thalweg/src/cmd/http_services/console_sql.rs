@@ -1,0 +1,141 @@
+//! Runs the console's SQL statements, each in its own `thalweg-sql` process.
+
+use auth::Credentials;
+use cli_common::sql::{ConsoleCredentials, ConsoleStatement};
+use console::{MaskingRules, SqlExecutor, SqlRequest, StatementFuture};
+use http_server::BodySender;
+use serde_json::Value;
+use std::path::PathBuf;
+use std::process::Stdio;
+use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::{fmt, io};
+use supervisor::ClusterAccess;
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
+use tokio::process::{ChildStdout, Command};
+
+/// The maximum number of statements that run concurrently.
+const MAX_CONCURRENT_STATEMENTS: usize = 16;
+/// The maximum number of concurrent statements per user, or per address if unauthenticated.
+const MAX_STATEMENTS_PER_USER: usize = 4;
+/// The memory limit of one statement.
+const MEMORY_BYTES_MAX: usize = 512 << 20;
+/// The maximum size of one result row.
+const ROW_BYTES_MAX: u64 = 1 << 20;
+
+pub(super) struct SqlProcessRunner {
+    executable: PathBuf,
+    access: ClusterAccess,
+    /// One entry for each running statement, holding the user name or address that the statement counts against.
+    running_statement_owners: Mutex<Vec<Weak<String>>>,
+}
+
+impl SqlProcessRunner {
+    pub(super) fn new(executable: PathBuf, access: ClusterAccess) -> SqlProcessRunner {
+        SqlProcessRunner { executable, access, running_statement_owners: Mutex::default() }
+    }
+
+    /// Reserves one of the concurrent statement slots for `owner`. The slot is released when the returned `Arc` is
+    /// dropped.
+    fn acquire_slot(&self, owner: String) -> io::Result<Arc<String>> {
+        let mut running = self.running_statement_owners.lock().unwrap_or_else(PoisonError::into_inner);
+        running.retain(|slot| slot.strong_count() > 0);
+        if running.iter().filter_map(Weak::upgrade).filter(|other| **other == owner).count() >= MAX_STATEMENTS_PER_USER
+        {
+            return Err(io::Error::other(format!(
+                "you are already running {MAX_STATEMENTS_PER_USER} statements; stop one first"
+            )));
+        }
+        if running.len() >= MAX_CONCURRENT_STATEMENTS {
+            return Err(io::Error::other(format!(
+                "{MAX_CONCURRENT_STATEMENTS} statements are already running; retry later"
+            )));
+        }
+        let slot = Arc::new(owner);
+        running.push(Arc::downgrade(&slot));
+        Ok(slot)
+    }
+}
+
+impl fmt::Debug for SqlProcessRunner {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("SqlProcesses").field("program", &self.executable).finish_non_exhaustive()
+    }
+}
+
+impl SqlExecutor for SqlProcessRunner {
+    fn execute(
+        &self,
+        SqlRequest { principal, credentials, host, statement, masks }: SqlRequest,
+        lines: BodySender,
+    ) -> StatementFuture {
+        let slot = self.acquire_slot(if credentials.is_some() { principal } else { host.to_string() });
+        let credentials = credentials.map(|credentials| match credentials {
+            Credentials::Password { user, password, .. } => {
+                ConsoleCredentials { user: Some(user), secret: password.expose_secret().to_owned() }
+            }
+            Credentials::Bearer(token) => ConsoleCredentials { user: None, secret: token.expose_secret().to_owned() },
+        });
+        let access = self.access.clone();
+        let request = ConsoleStatement { access, credentials, host, statement, memory_bytes_max: MEMORY_BYTES_MAX };
+        let mut command = Command::new(&self.executable);
+        command.arg("console-statement").stdin(Stdio::piped()).stdout(Stdio::piped()).kill_on_drop(true);
+        Box::pin(async move {
+            let _slot = slot?;
+            let mut child = command.spawn()?;
+            let (mut input, output) = child.stdin.take().zip(child.stdout.take()).expect("stdin and stdout are piped");
+            input.write_all(&serde_json::to_vec(&request)?).await?;
+            drop(input);
+            forward_results(output, &masks, &lines).await?;
+            match child.wait().await? {
+                status if status.success() => Ok(()),
+                status => Err(io::Error::other(format!(
+                    "the statement failed ({status}); note that each statement is limited to {} MiB of memory",
+                    MEMORY_BYTES_MAX >> 20
+                ))),
+            }
+        })
+    }
+}
+
+/// Passes result lines on to the browser, unless the statement reads a topic with hidden fields.
+async fn forward_results(output: ChildStdout, masks: &MaskingRules, lines: &BodySender) -> io::Result<()> {
+    let mut output = BufReader::new(output);
+    loop {
+        let mut line = Vec::new();
+        let length = (&mut output).take(ROW_BYTES_MAX).read_until(b'\n', &mut line).await?;
+        if !line.ends_with(b"\n") {
+            let too_large =
+                || io::Error::other("a row is larger than 1 MiB; select fewer columns, or use `thalweg sql`");
+            return if length as u64 == ROW_BYTES_MAX { Err(too_large()) } else { Ok(()) };
+        }
+        let control: Value = if line.starts_with(b"{\"row\"") { Value::Null } else { serde_json::from_slice(&line)? };
+        if let Some(message) = control["error"].as_str() {
+            return Err(io::Error::other(message));
+        }
+        let Some(topics) = control["topics"].as_array() else {
+            lines.send(line.into()).await.map_err(io::Error::other)?;
+            continue;
+        };
+        if let Some(topic) = topics.iter().filter_map(Value::as_str).find(|topic| masks.applies_to(topic)) {
+            return Err(io::Error::other(format!(
+                "topic {topic} has masked fields, so it cannot be queried from this console"
+            )));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn one_user_cannot_take_every_concurrent_statement_slot() {
+        let processes = SqlProcessRunner::new(PathBuf::new(), ClusterAccess::default());
+        let take = |owner: &str| processes.acquire_slot(owner.to_owned());
+        let mut slots: Vec<_> = std::iter::from_fn(|| take("alice").ok()).collect();
+        assert_eq!(slots.len(), MAX_STATEMENTS_PER_USER);
+        assert!(take("bob").is_ok());
+        slots.pop();
+        assert!(take("alice").is_ok());
+    }
+}

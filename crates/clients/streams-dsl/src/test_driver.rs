@@ -1,0 +1,343 @@
+//! Test driver: runs a topology without a broker.
+//!
+//! The driver runs the same tasks as a real application. It passes records to the tasks one at a time, and commits
+//! after each record.
+
+use crate::datum::{Datum, DeserializationError, Value};
+use crate::error::TaskError;
+use crate::murmur3::hash128;
+use crate::partition_group::PartitionGroup;
+use crate::record::Headers;
+use crate::runtime::source::InputRecord;
+use crate::store::{MemoryStore, StateStore};
+use crate::task::{GlobalStores, Task};
+use crate::topology::Topology;
+use crate::window::{Windowed, split_windowed_key};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+use types::{Offset, PartitionId, Timestamp};
+
+/// A serialized record.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct TestRecord {
+    /// The key.
+    pub key: Option<Vec<u8>>,
+    /// The value.
+    pub value: Option<Vec<u8>>,
+    /// The record's timestamp, or [`Timestamp::NONE`] if the topology leaves it to the producer to assign one.
+    pub timestamp: Timestamp,
+    /// The headers.
+    pub headers: Headers,
+}
+
+/// A topic index and a partition.
+type TopicIndexAndPartition = (usize, PartitionId);
+
+/// Runs a topology on records supplied by a test.
+///
+/// # Examples
+///
+/// Check that state is restored after a restart:
+///
+/// ```
+/// use thalweg_streams_dsl::{TestDriver, Topology};
+///
+/// let topology = Topology::build("click-count", |builder| {
+///     builder.stream::<String, String>("clicks").group_by_key().count("counts").to_stream().to("totals");
+/// })?;
+/// let mut driver = TestDriver::new(&topology);
+/// driver.pipe_input::<String, String>("clicks", "alice", "/home", 0);
+/// driver.restart()?;
+/// driver.pipe_input::<String, String>("clicks", "alice", "/cart", 1);
+/// assert_eq!(driver.read::<String, i64>("totals"), [("alice".to_owned(), 1), ("alice".to_owned(), 2)]);
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+pub struct TestDriver {
+    topology: Arc<Topology>,
+    partitions: i32,
+    tasks: BTreeMap<(usize, PartitionId), Task>,
+    /// The subtopology that reads each topic.
+    subtopology_by_topic: BTreeMap<usize, usize>,
+    global_stores: GlobalStores,
+    pending_records: PartitionGroup<TopicIndexAndPartition, (Offset, TestRecord)>,
+    end_offsets: BTreeMap<TopicIndexAndPartition, Offset>,
+    /// Output records not yet read by the test, in order.
+    unread_output: BTreeMap<usize, Vec<TestRecord>>,
+    /// All records written to the changelogs.
+    changelogs: BTreeMap<TopicIndexAndPartition, Vec<TestRecord>>,
+    now: Timestamp,
+    should_abort_first_attempt: bool,
+    cache_enabled: bool,
+}
+
+impl TestDriver {
+    /// Creates a driver with one partition per topic. Its wall clock starts at 0 and advances only on request.
+    #[must_use]
+    pub fn new(topology: &Arc<Topology>) -> TestDriver {
+        TestDriver::with_partitions(topology, 1)
+    }
+
+    /// Creates a driver with `partitions` partitions per topic.
+    ///
+    /// # Panics
+    ///
+    /// Panics if `partitions` is not positive.
+    #[must_use]
+    pub fn with_partitions(topology: &Arc<Topology>, partitions: i32) -> TestDriver {
+        assert!(partitions > 0, "a topic needs at least one partition, got {partitions}");
+        let open = |_: &str| Box::new(MemoryStore::default()) as Box<dyn StateStore>;
+        let global_stores = GlobalStores::new(topology, open);
+        let (mut tasks, mut subtopology_by_topic) = (BTreeMap::new(), BTreeMap::new());
+        for (id, subtopology) in topology.subtopologies().iter().enumerate() {
+            subtopology_by_topic.extend(subtopology.sources.iter().map(|&topic| (topic, id)));
+            for partition in (0..partitions).map(PartitionId).filter(|_| !subtopology.is_global) {
+                tasks.insert((id, partition), Task::new(topology, id, partition, &[], open));
+            }
+        }
+        let mut driver = TestDriver {
+            topology: topology.clone(),
+            partitions,
+            tasks,
+            subtopology_by_topic,
+            global_stores,
+            pending_records: PartitionGroup::default(),
+            end_offsets: BTreeMap::new(),
+            unread_output: BTreeMap::new(),
+            changelogs: BTreeMap::new(),
+            now: Timestamp(0),
+            should_abort_first_attempt: false,
+            cache_enabled: false,
+        };
+        driver.advance_wall_clock(Duration::ZERO).expect("no punctuation should be due before the clock advances");
+        driver
+    }
+
+    /// Enables the record cache, which holds back changed table rows until the next commit. Because the driver commits
+    /// after every input record, each changed row is then emitted once per input record.
+    pub fn enable_record_cache(&mut self) {
+        self.tasks.values_mut().for_each(Task::enable_record_cache);
+        self.cache_enabled = true;
+    }
+
+    /// Simulates failed transactions by processing each record twice and aborting the first attempt. Use this to detect
+    /// processors that keep state outside their stores: their output changes, while that of correct processors does
+    /// not.
+    pub fn abort_first_attempts(&mut self) {
+        self.should_abort_first_attempt = true;
+    }
+
+    /// Re-creates all tasks with empty stores and restores them from their changelogs, as after a move to another
+    /// machine.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a changelog cannot be decoded.
+    pub fn restart(&mut self) -> Result<(), TaskError> {
+        for (&(subtopology, partition), task) in &mut self.tasks {
+            let open = |_: &str| Box::new(MemoryStore::default()) as Box<dyn StateStore>;
+            let mut restored = Task::new(&self.topology, subtopology, partition, task.committed_clocks(), open);
+            for (changelog, _) in task.changelog_offsets() {
+                let records = self.changelogs.get(&(changelog, partition)).into_iter().flatten();
+                for (offset, TestRecord { key, value, timestamp, headers }) in (0..).map(Offset).zip(records) {
+                    let (key, value, timestamp) = (key.as_deref(), value.as_deref(), *timestamp);
+                    restored.restore(changelog, InputRecord { offset, timestamp, key, value, headers })?;
+                }
+            }
+            restored.advance_wall_clock(&self.global_stores, self.now)?;
+            if self.cache_enabled {
+                restored.enable_record_cache();
+            }
+            *task = restored;
+        }
+        self.tasks.keys().copied().collect::<Vec<_>>().into_iter().for_each(|task| self.commit_task(task));
+        Ok(())
+    }
+
+    /// Writes a record to an input topic and processes it to completion.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the topology does not read the topic or cannot decode the record.
+    pub fn pipe_input<K: Value, V: Value>(&mut self, topic: &str, key: impl Into<K>, value: impl Into<V>, millis: i64) {
+        let (key, value) = (encode_nullable(&key.into()), encode_nullable(&value.into()));
+        let record = TestRecord { key, value, timestamp: Timestamp(millis), headers: Headers::default() };
+        if let Err(error) = self.pipe_record(topic, record) {
+            panic!("{topic}: {error}");
+        }
+    }
+
+    /// Writes a serialized record to an input topic and processes it to completion.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the topology cannot decode the record.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the topology does not read the topic.
+    pub fn pipe_record(&mut self, topic: &str, record: TestRecord) -> Result<(), TaskError> {
+        let id = self.topology.topics().iter().position(|name| **name == *topic);
+        let id = id.filter(|id| self.subtopology_by_topic.contains_key(id));
+        self.append_to_topic(
+            id.unwrap_or_else(|| panic!("the topology does not read the topic {topic}")),
+            None,
+            record,
+        )?;
+        self.process_pending()
+    }
+
+    /// Advances the wall clock and runs the punctuations that are due.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a processor fails.
+    pub fn advance_wall_clock(&mut self, by: Duration) -> Result<(), TaskError> {
+        self.now = self.now.plus_millis(crate::window::to_clamped_millis(by));
+        for task in self.tasks.keys().copied().collect::<Vec<_>>() {
+            let running = self.tasks.get_mut(&task).expect("tasks are never removed");
+            running.advance_wall_clock(&self.global_stores, self.now)?;
+            self.commit(task)?;
+        }
+        self.process_pending()
+    }
+
+    /// Returns the keys and values written to a topic since it was last read.
+    ///
+    /// # Panics
+    ///
+    /// Panics if they cannot be decoded as `K` and `V`.
+    pub fn read<K: Value, V: Value>(&mut self, topic: &str) -> Vec<(K, V)> {
+        let records = self.read_records(topic).into_iter();
+        records
+            .map(|record| {
+                (decode_or_panic(topic, record.key.as_deref()), decode_or_panic(topic, record.value.as_deref()))
+            })
+            .collect()
+    }
+
+    /// Returns the keys and values written to a topic since it was last read, decoding the keys as windowed keys.
+    /// `size` is the size of the tumbling, hopping or sliding windows.
+    ///
+    /// # Panics
+    ///
+    /// Panics if they cannot be decoded as `K` and `V`.
+    pub fn read_windowed<K: Datum, V: Value>(&mut self, topic: &str, size: Duration) -> Vec<(Windowed<K>, V)> {
+        let windowed = |record: TestRecord| {
+            let (key, [start]) = split_windowed_key(record.key.as_deref().unwrap_or_default())
+                .unwrap_or_else(|reason| panic!("{topic}: {reason}"));
+            let (key, start) = (decode_or_panic(topic, Some(key)), Timestamp(start));
+            let end = start.plus_millis(crate::window::to_clamped_millis(size));
+            (Windowed { key, start, end }, decode_or_panic(topic, record.value.as_deref()))
+        };
+        self.read_records(topic).into_iter().map(windowed).collect()
+    }
+
+    /// Returns the records written to a topic since it was last read. Also works for changelogs and other internal
+    /// topics.
+    pub fn read_records(&mut self, topic: &str) -> Vec<TestRecord> {
+        let id = self.topology.topics().iter().position(|name| **name == *topic);
+        id.and_then(|id| self.unread_output.remove(&id)).unwrap_or_default()
+    }
+
+    /// Returns the sorted names of the topics that have unread records.
+    #[must_use]
+    pub fn topics_with_output(&self) -> Vec<Arc<str>> {
+        let mut topics: Vec<Arc<str>> =
+            self.unread_output.keys().map(|&topic| self.topology.topics()[topic].clone()).collect();
+        topics.sort();
+        topics
+    }
+
+    /// Returns the number of records dropped because they were late or lacked a required key.
+    #[must_use]
+    pub fn dropped_records(&self) -> u64 {
+        self.tasks.values().map(Task::dropped_records).sum::<u64>() + self.global_stores.dropped_records()
+    }
+
+    fn append_to_topic(
+        &mut self,
+        topic: usize,
+        partition: Option<PartitionId>,
+        record: TestRecord,
+    ) -> Result<(), TaskError> {
+        let partition = partition.unwrap_or_else(|| self.partition_for_key(record.key.as_deref()));
+        let end = self.end_offsets.entry((topic, partition)).or_default();
+        let offset = *end;
+        *end = offset.plus(1);
+        if self.topology.stores.iter().any(|store| store.changelog == topic) {
+            self.changelogs.entry((topic, partition)).or_default().push(record);
+        } else if self.subtopology_by_topic.contains_key(&topic) {
+            let TestRecord { key, value, timestamp, headers } = &record;
+            let (key, value, timestamp) = (key.as_deref(), value.as_deref(), *timestamp);
+            if !self.global_stores.process(topic, InputRecord { offset, timestamp, key, value, headers }) {
+                let time = self.topology.extract_timestamp(topic, value, timestamp).map_err(TaskError::Record)?;
+                self.pending_records.add((topic, partition), time, (offset, record));
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the partition for a key. The mapping does not have to match Kafka's partitioner, because the driver is
+    /// the only producer.
+    fn partition_for_key(&self, key: Option<&[u8]>) -> PartitionId {
+        let hash = hash128(key.unwrap_or_default());
+        PartitionId(i32::from(hash[0]) % self.partitions)
+    }
+
+    fn process_pending(&mut self) -> Result<(), TaskError> {
+        while let Some(((topic, partition), timestamp, (offset, record))) = self.pending_records.take_next() {
+            let id = (self.subtopology_by_topic[&topic], partition);
+            let task = self.tasks.get_mut(&id).expect("each partition should have a task");
+            let (key, value, headers) = (record.key.as_deref(), record.value.as_deref(), &record.headers);
+            let incoming = InputRecord { offset, timestamp, key, value, headers };
+            if self.should_abort_first_attempt {
+                task.process(&self.global_stores, topic, incoming, self.now)?;
+                task.abort();
+            }
+            task.process(&self.global_stores, topic, incoming, self.now)?;
+            self.commit(id)?;
+        }
+        Ok(())
+    }
+
+    /// Collects a task's output and commits its state.
+    fn commit(&mut self, id: (usize, PartitionId)) -> Result<(), TaskError> {
+        let task = self.tasks.get_mut(&id).expect("tasks are never removed");
+        task.flush(&self.global_stores, self.now)?;
+        let owned = |bytes: Option<&[u8]>| bytes.map(<[u8]>::to_vec);
+        let produced = task.output().records().map(|record| {
+            let (key, value, headers) = (owned(record.key), owned(record.value), record.headers.clone());
+            (record.topic, record.partition, TestRecord { key, value, timestamp: record.timestamp, headers })
+        });
+        let produced: Vec<_> = produced.collect();
+        task.output().clear();
+        for (topic, partition, record) in produced {
+            self.unread_output.entry(topic).or_default().push(record.clone());
+            self.append_to_topic(topic, partition, record)?;
+        }
+        self.commit_task(id);
+        Ok(())
+    }
+
+    fn commit_task(&mut self, id: (usize, PartitionId)) {
+        let (ends, partition) = (&self.end_offsets, id.1);
+        let task = self.tasks.get_mut(&id).expect("tasks are never removed");
+        task.commit(|changelog| ends.get(&(changelog, partition)).copied().unwrap_or_default());
+    }
+}
+
+fn encode_nullable(value: &impl Value) -> Option<Vec<u8>> {
+    value.as_non_null().map(|value| {
+        let mut bytes = Vec::new();
+        value.encode(&mut bytes);
+        bytes
+    })
+}
+
+fn decode_or_panic<V: Value>(topic: &str, bytes: Option<&[u8]>) -> V {
+    let value = bytes.map(V::NonNull::decode).transpose();
+    let value = value
+        .and_then(|value| V::from_nullable(value).ok_or_else(|| DeserializationError("unexpected null".to_owned())));
+    value.unwrap_or_else(|reason| panic!("{topic}: {reason}"))
+}

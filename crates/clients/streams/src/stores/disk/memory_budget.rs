@@ -1,0 +1,47 @@
+//! The memory budget for rows, shared by all stores in a database. A busy store may use any part of the budget that the
+//! other stores are not using.
+
+use super::store::DiskStore;
+use crate::stores::shared_store::WeakSharedStore;
+use parking_lot::Mutex;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+pub(super) struct StoreMemoryBudget {
+    bytes_max: usize,
+    bytes: AtomicUsize,
+    stores: Mutex<Vec<WeakSharedStore<DiskStore>>>,
+}
+
+impl StoreMemoryBudget {
+    pub(super) fn new(bytes_max: usize) -> StoreMemoryBudget {
+        StoreMemoryBudget { bytes_max, bytes: AtomicUsize::new(0), stores: Mutex::default() }
+    }
+
+    /// Registers a store with the budget, and unregisters any stores that have been closed.
+    pub(super) fn register_store(&self, store: WeakSharedStore<DiskStore>) {
+        let mut stores = self.stores.lock();
+        stores.retain(WeakSharedStore::is_open);
+        stores.push(store);
+    }
+
+    /// Records that a store's memory use changed from `before` to `now` bytes.
+    pub(super) fn record_usage(&self, before: usize, now: usize) {
+        self.bytes.fetch_add(now, Ordering::Relaxed);
+        self.bytes.fetch_sub(before, Ordering::Relaxed);
+    }
+
+    pub(super) fn used_bytes(&self) -> usize {
+        self.bytes.load(Ordering::Relaxed)
+    }
+
+    /// Shrinks the largest stores until the total fits the budget. The caller must not hold any store's lock.
+    pub(super) fn enforce(&self) {
+        while self.used_bytes() > self.bytes_max {
+            let open: Vec<_> = self.stores.lock().iter().filter_map(WeakSharedStore::upgrade).collect();
+            let largest = open.iter().max_by_key(|store| store.read().memory_bytes());
+            if !largest.is_some_and(|store| store.write().free_memory()) {
+                return;
+            }
+        }
+    }
+}

@@ -1,0 +1,147 @@
+//! Skips records whose processing fails, unless the error policy is to stop.
+//!
+//! A failing record may already have changed stores and written results. The thread therefore rolls back to its last
+//! commit and reprocesses the records, leaving out the one that failed. Some failures, such as an oversized result,
+//! appear only at commit time. In that case the thread repeatedly halves the number of records per commit until it has
+//! found the record responsible.
+
+use super::ActiveTasks;
+use crate::active_task::{FailedRecords, RecordPosition};
+use crate::dead_letters::ErrorPolicy;
+use crate::error::Error;
+use crate::task_id::TaskId;
+use std::collections::BTreeMap;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+
+/// The maximum number of consecutive records that may fail before the application stops. So many failures suggest a
+/// cause other than the records themselves. For example, if a closing window cannot write its result, every record that
+/// advances stream time fails.
+const MAX_CONSECUTIVE_FAILURES: usize = 100;
+
+/// State of the search for a failing record.
+pub(super) struct FailureTracker {
+    stop_on_failure: bool,
+    pub(super) records_to_skip: FailedRecords,
+    /// The number of records processed since the last commit. Any of them may be the cause of a failure.
+    uncommitted_record_count: usize,
+    last_uncommitted_record: Option<RecordPosition>,
+    /// The maximum number of records to process between two commits.
+    max_records_per_commit: usize,
+    /// Whether a wall-clock punctuation has produced results since the last commit. A failure then cannot be attributed
+    /// to a record.
+    pub(super) has_clock_results: bool,
+    /// For each partition, the offset of the last skipped record and how many records in a row have been skipped.
+    rows: BTreeMap<(usize, i32), (i64, usize)>,
+}
+
+impl FailureTracker {
+    pub(super) fn new(policy: &ErrorPolicy) -> FailureTracker {
+        FailureTracker {
+            stop_on_failure: *policy == ErrorPolicy::Stop,
+            records_to_skip: FailedRecords::new(),
+            uncommitted_record_count: 0,
+            last_uncommitted_record: None,
+            max_records_per_commit: usize::MAX,
+            has_clock_results: false,
+            rows: BTreeMap::new(),
+        }
+    }
+
+    /// Runs a task's operators, converting a panic into an error unless the policy is to stop.
+    pub(super) fn catch_panic<T>(&self, task: TaskId, run: impl FnOnce() -> Result<T, Error>) -> Result<T, Error> {
+        if self.stop_on_failure {
+            return run();
+        }
+        // Any state that the operators left inconsistent is dropped with the task.
+        catch_unwind(AssertUnwindSafe(run)).unwrap_or_else(|panic| {
+            let text = panic.downcast_ref::<String>().map(String::as_str).or_else(|| panic.downcast_ref().copied());
+            Err(Error::Panic { task, message: text.unwrap_or("no panic message").to_owned() })
+        })
+    }
+
+    /// Returns how many more records may be processed before the next commit.
+    pub(super) fn records_left_before_commit(&self) -> usize {
+        self.max_records_per_commit.saturating_sub(self.uncommitted_record_count)
+    }
+
+    /// Records the outcome of a task's processing and the last record that it took.
+    pub(super) fn record_outcome(&mut self, outcome: &Result<usize, Error>, last: Option<RecordPosition>) {
+        match outcome {
+            Ok(0) => {}
+            Ok(count) => {
+                (self.uncommitted_record_count, self.last_uncommitted_record) =
+                    (self.uncommitted_record_count + count, last)
+            }
+            Err(_) => (self.uncommitted_record_count, self.last_uncommitted_record) = (1, last),
+        }
+    }
+
+    /// Updates the tracker after a successful commit. Removes from the skip list the records that their tasks have
+    /// already passed.
+    pub(super) fn on_commit(&mut self, tasks: &ActiveTasks) {
+        (self.uncommitted_record_count, self.max_records_per_commit) =
+            (0, self.max_records_per_commit.saturating_mul(2));
+        self.has_clock_results = false;
+        self.records_to_skip.retain(|position, _| tasks.values().any(|task| task.is_record_unprocessed(*position)));
+    }
+
+    /// Returns whether the thread can resume from its last commit after this error.
+    pub(super) fn can_recover_from(&mut self, error: &Error) -> bool {
+        let last = self.last_uncommitted_record.filter(|_| !self.has_clock_results);
+        self.has_clock_results = false;
+        match (std::mem::take(&mut self.uncommitted_record_count), last) {
+            _ if error.is_recoverable() => true,
+            _ if self.stop_on_failure || !error.is_record_error() => false,
+            (1, Some(last)) => self.skip_record(last, error),
+            (suspects, _) => {
+                self.max_records_per_commit = (suspects / 2).max(1);
+                suspects > 1
+            }
+        }
+    }
+
+    /// Marks a record to be skipped. Returns `false` if too many consecutive records have been skipped. Also returns
+    /// `false` if the record was already marked, because a second failure means that its dead-letter record could not
+    /// be written.
+    fn skip_record(&mut self, position: RecordPosition, error: &Error) -> bool {
+        let (topic, partition, offset) = position;
+        let (before, count) = self.rows.entry((topic, partition)).or_insert((offset, 0));
+        // Offsets that differ by 2 also count as consecutive, because a transaction marker may lie between the two
+        // records.
+        (*before, *count) = (offset, if offset - *before <= 2 { *count + 1 } else { 1 });
+        *count <= MAX_CONSECUTIVE_FAILURES && self.records_to_skip.insert(position, error.to_string()).is_none()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Error, ErrorPolicy, FailureTracker, MAX_CONSECUTIVE_FAILURES, TaskId};
+
+    fn panic_error() -> Error {
+        Error::Panic { task: TaskId { subtopology: 0, partition: 0 }, message: "as planned".to_owned() }
+    }
+
+    fn recovers_after_failure(failures: &mut FailureTracker, offset: i64) -> bool {
+        failures.record_outcome(&Err(panic_error()), Some((0, 0, offset)));
+        failures.can_recover_from(&panic_error())
+    }
+
+    #[test]
+    fn application_stops_if_every_record_fails() {
+        let (mut every, mut some) = (FailureTracker::new(&ErrorPolicy::Skip), FailureTracker::new(&ErrorPolicy::Skip));
+        assert_eq!(
+            (0..1_000).take_while(|offset| recovers_after_failure(&mut every, *offset)).count(),
+            MAX_CONSECUTIVE_FAILURES
+        );
+        assert!((0..1_000).all(|number| recovers_after_failure(&mut some, number * 10)));
+        assert!(!recovers_after_failure(&mut FailureTracker::new(&ErrorPolicy::Stop), 0));
+    }
+
+    #[test]
+    fn punctuation_failure_is_not_blamed_on_a_record() {
+        let mut failures = FailureTracker::new(&ErrorPolicy::Skip);
+        failures.record_outcome(&Ok(1), Some((0, 0, 7)));
+        failures.has_clock_results = true;
+        assert!(!failures.can_recover_from(&panic_error()) && failures.records_to_skip.is_empty());
+    }
+}

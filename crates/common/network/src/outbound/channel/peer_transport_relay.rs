@@ -1,0 +1,44 @@
+//! A channel that sends through [`PeerTransport`] instead of a socket, so that a client can run in the simulator.
+
+use super::task::{CompletionSender, ConnectionState, SIZE_BYTES, SendCommand};
+use crate::outbound::channel::EncodedBody;
+use crate::outbound::peers::{PeerAddress, PeerError, PeerRequest, PeerTransport};
+use protocol::wire::{Reader, Writer};
+use protocol::{ApiKey, frame};
+use std::sync::Arc;
+use tokio::sync::mpsc;
+use tokio::time::Duration;
+
+/// Relays requests until the last clone of the channel is dropped.
+pub(super) async fn relay_requests(
+    mut commands: mpsc::Receiver<SendCommand>,
+    peers: Arc<dyn PeerTransport>,
+    to: PeerAddress,
+    state: Arc<ConnectionState>,
+    timeout: Duration,
+) {
+    while let Some(SendCommand { frame, correlation_id, completion }) = commands.recv().await {
+        let mut reader = Reader::new(&frame[SIZE_BYTES..]);
+        let header =
+            frame::decode_request_header(&mut reader).expect("a channel always writes complete request headers");
+        let key = ApiKey::from_code(header.key).expect("a channel only sends known API keys");
+        let body = frame[frame.len() - reader.remaining()..].to_vec();
+        let version = header.version;
+        let state = Arc::clone(&state);
+        let on_response = move |response: Result<crate::ResponseBody, PeerError>| match (response, completion) {
+            (Ok(body), CompletionSender::OnResponse(reply)) => {
+                let mut writer = Writer::default();
+                let written = frame::encode_response(correlation_id, key, version, &EncodedBody(&body), &mut writer);
+                written.expect("a received response fits in a frame");
+                // Ignore a send error, because the caller may have timed out and dropped the receiver.
+                let _ = reply.send(writer.buf);
+            }
+            (Ok(_), CompletionSender::OnWrite(written)) => drop(written.send(())),
+            (Err(error), _) => {
+                // Ignore the error if a close reason is already set, so that the first reason is kept.
+                let _ = state.close_reason.set(Arc::from(error.to_string()));
+            }
+        };
+        peers.send(&to, PeerRequest { key, version, body, timeout }, Box::new(on_response));
+    }
+}

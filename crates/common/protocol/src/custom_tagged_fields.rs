@@ -1,0 +1,29 @@
+//! Tagged fields that Thalweg adds to Kafka's messages (KIP-482). Kafka and its clients skip them, as they do any
+//! unknown tag.
+
+/// The tag for a group's rebalance history. To ask for the history, set the tag with an empty value in a DescribeGroups
+/// or ConsumerGroupDescribe request. Each group in the response then has the tag with a JSON list of its recent
+/// rebalances, oldest first. If the tag is missing from the response, the broker does not keep a history.
+pub const REBALANCE_HISTORY_TAG: u32 = 10_000;
+
+/// The tag that marks a partition in a DescribeLogDirs response as uncleanable: its log is corrupt and will not be
+/// compacted until the next restart. The value is empty.
+pub const UNCLEANABLE_PARTITION_TAG: u32 = 10_001;
+
+/// The tag for group lag reports. docs/internals/groups.md describes the JSON fields. The meaning depends on the
+/// message:
+///
+/// - In a describe request for any group type, the tag asks for a report, and its value holds the options.
+/// - In a ListGroups request, the tag asks for a report, and its value is empty.
+/// - On a group in the response to either request, the value is the JSON report.
+/// - On a partition in a ListOffsets request, the value is a group coordinator's query to the partition leader. In the
+///   response, the value is the result.
+pub const GROUP_LAG: u32 = 10_002;
+
+/// The ApiVersions tag for the identity that a connection's requests are authorized as. The value has the form
+/// `HOST TYPE:NAME`.
+///
+/// A request with an empty value queries the identity, and a request with any other value changes it. The response
+/// contains the current identity. Changing the identity requires CLUSTER_ACTION and ALTER on the cluster. This does not
+/// escalate privileges, because a principal with ALTER can already create any ACL.
+pub const IDENTITY_TAG: u32 = 10_003;

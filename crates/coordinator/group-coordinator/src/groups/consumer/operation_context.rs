@@ -1,0 +1,128 @@
+//! The configuration for consumer group operations, and helpers that they share, such as bumping the group epoch.
+
+use super::{ConsumerGroup, ConsumerRuntimeState, State, records};
+use crate::Settings;
+use metadata::MetadataImage;
+use std::collections::BTreeMap;
+
+/// The config resource types for brokers and groups, as stored in the cluster metadata.
+const BROKER_RESOURCE: i8 = 4;
+const GROUP_RESOURCE: i8 = 32;
+
+/// A group's timeout and interval overrides, in ms.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct ConfigOverrides {
+    session_timeout_ms: Option<i32>,
+    heartbeat_interval_ms: Option<i32>,
+    assignment_interval_ms: Option<i32>,
+}
+
+/// Per-group config overrides and the broker-level defaults. Every heartbeat reads these values, so they are extracted
+/// from the cluster metadata once per metadata change.
+#[derive(Debug, Default)]
+pub(crate) struct GroupConfigOverrides {
+    by_group: BTreeMap<Box<str>, ConfigOverrides>,
+    /// Broker-level overrides. Only the assignment interval is dynamic.
+    defaults: ConfigOverrides,
+}
+
+impl GroupConfigOverrides {
+    pub(crate) fn from_image(image: &MetadataImage, node_id: i32) -> Self {
+        let interval = |broker: &str| {
+            let mut set = image.configs(BROKER_RESOURCE, broker);
+            let (_, value) = set.find(|(name, _)| *name == "group.consumer.assignment.interval.ms")?;
+            value.trim().parse().ok()
+        };
+        // A per-broker config takes precedence over the cluster-wide default.
+        let assignment_interval_ms = interval(&node_id.to_string()).or_else(|| interval(""));
+        let defaults = ConfigOverrides { assignment_interval_ms, ..ConfigOverrides::default() };
+        let by_group = image.config_resources(GROUP_RESOURCE).map(|group| {
+            let mut overrides = defaults;
+            for (name, value) in image.configs(GROUP_RESOURCE, group) {
+                match name {
+                    "consumer.session.timeout.ms" => overrides.session_timeout_ms = value.parse().ok(),
+                    "consumer.heartbeat.interval.ms" => overrides.heartbeat_interval_ms = value.parse().ok(),
+                    "consumer.assignment.interval.ms" => overrides.assignment_interval_ms = value.parse().ok(),
+                    _ => {}
+                }
+            }
+            (group.into(), overrides)
+        });
+        Self { by_group: by_group.collect(), defaults }
+    }
+
+    pub(crate) fn for_group(&self, group: &str) -> ConfigOverrides {
+        self.by_group.get(group).copied().unwrap_or(self.defaults)
+    }
+}
+
+/// The settings of one consumer group.
+#[derive(Clone, Copy)]
+pub(crate) struct ConsumerGroupConfig<'a> {
+    pub(crate) settings: &'a Settings,
+    pub(crate) overrides: ConfigOverrides,
+    /// The metadata offset at which a topic was last created.
+    pub(crate) last_new_topic_offset: i64,
+}
+
+/// The context for an operation on a consumer group.
+pub(crate) type OperationContext<'a> = crate::groups::operation_context::OperationContext<'a, ConsumerGroupConfig<'a>>;
+
+impl OperationContext<'_> {
+    pub(super) fn session_timeout_ms(&self) -> i32 {
+        self.config.settings.consumer.session_timeout.effective_value(self.config.overrides.session_timeout_ms)
+    }
+
+    pub(super) fn heartbeat_interval_ms(&self) -> i32 {
+        self.config.settings.consumer.heartbeat_interval.effective_value(self.config.overrides.heartbeat_interval_ms)
+    }
+
+    pub(super) fn assignment_interval_ms(&self) -> i32 {
+        self.config.settings.consumer.assignment_interval.effective_value(self.config.overrides.assignment_interval_ms)
+    }
+
+    pub(super) fn metadata_hash(&mut self, group: &ConsumerGroup) -> i64 {
+        self.topic_hashes.combined_hash(self.image, &group.subscribed_topics())
+    }
+
+    /// Bumps the group epoch.
+    pub(super) fn bump_consumer_epoch(&mut self, group: &mut ConsumerGroup, metadata_hash: i64) {
+        let epoch = group.epoch().saturating_add(1);
+        let record = records::epoch_record(&self.id, epoch, metadata_hash);
+        self.apply_and_append(group, record);
+        self.event_counters.consumer_rebalances += 1;
+    }
+
+    /// Recomputes the metadata hash. Bumps the group epoch if the hash changed, or unconditionally if the caller passes
+    /// `must`.
+    pub(super) fn refresh_metadata(
+        &mut self,
+        group: &mut ConsumerGroup,
+        sessions: &mut ConsumerRuntimeState,
+        must: bool,
+    ) {
+        let hash = self.metadata_hash(group);
+        let has_changed = hash != group.metadata_hash;
+        if has_changed && !must {
+            self.record_rebalance_event("the subscribed topics changed".to_owned());
+        }
+        if has_changed || must {
+            self.bump_consumer_epoch(group, hash);
+        }
+        sessions.is_hash_current = true;
+        if group.has_partition_metadata {
+            // Kafka before 4.1 stored topic metadata in a partition metadata record. Delete that record, because the
+            // metadata hash replaces it.
+            let record = records::partition_metadata_tombstone(&self.id);
+            self.apply_and_append(group, record);
+        }
+    }
+
+    /// Closes the current rebalance history entry once the group is stable or empty.
+    pub(super) fn finish_rebalance_if_stable(&mut self, group: &ConsumerGroup) {
+        if self.rebalance_history.is_rebalancing(&self.id) && matches!(group.state(), State::Stable | State::Empty) {
+            self.rebalance_history.record_assignment(&self.id, group.partition_owners(self.image));
+            self.rebalance_history.finish_rebalance(&self.id, self.now, group.epoch(), group.members().len());
+        }
+    }
+}

@@ -1,0 +1,159 @@
+//! A streams group's in-memory state: sessions, the topology's topic requirements and members' reported task offsets. A
+//! new coordinator rebuilds it from heartbeats.
+
+use super::tasks::Task;
+use super::topology::{self, ConfiguredTopology};
+use super::{MemberState, OperationContext, StreamsGroup, leave, target};
+use crate::group_id::GroupId;
+use crate::groups::GroupShardState;
+use coordinator_core::{CurrentTime, Effects};
+use metadata::MetadataImage;
+use protocol::messages::streams_group_topology_description_update_request::TopologyDescription;
+use protocol::messages::streams_group_topology_value::StreamsGroupTopologyValue;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use types::{ApiError, MonotonicTime};
+
+/// The in-memory state of one member.
+#[derive(Clone, Debug, Default)]
+pub(super) struct MemberSession {
+    /// Deadline for the next heartbeat.
+    heartbeat_deadline: Option<MonotonicTime>,
+    /// Deadline for revoking tasks, and the member epoch to which it applies.
+    revoke_deadline: Option<(MonotonicTime, i32)>,
+    /// The changelog offsets of the member's local state, by task.
+    pub(super) offsets: BTreeMap<Task, i64>,
+    /// The changelog end offsets, by task.
+    pub(super) end_offsets: BTreeMap<Task, i64>,
+}
+
+/// A streams group's state that is not persisted in records.
+#[derive(Debug, Default)]
+pub struct StreamsRuntimeState {
+    pub(super) members: BTreeMap<String, MemberSession>,
+    /// The resolved topology. `None` if the topics or the topology have changed since it was computed.
+    pub(super) configured_topology: Option<Arc<ConfiguredTopology>>,
+    /// The end of the initial rebalance delay, during which the first assignment waits for more members.
+    pub(super) initial_delay_end: Option<MonotonicTime>,
+    /// The member that requested a shutdown of the entire application.
+    pub(super) shutdown_requested_by: Option<String>,
+    /// Incremented when the interactive query endpoint information changes.
+    pub(super) endpoint_epoch: i32,
+    /// The topology epoch, and the description of that topology that the application sent (KIP-1331).
+    pub(super) description: Option<(i32, Arc<TopologyDescription<'static>>)>,
+    /// When the pending request for the description expires and another member may be asked.
+    pub(super) description_deadline: Option<MonotonicTime>,
+}
+
+impl StreamsRuntimeState {
+    /// Renews a member's session.
+    pub(super) fn extend_session(&mut self, step: &mut OperationContext<'_>, id: &str) {
+        let at = step.deadline_in_ms(step.config.session_timeout_ms);
+        let session = match self.members.get_mut(id) {
+            Some(session) => session,
+            None => self.members.entry(id.to_owned()).or_default(),
+        };
+        // Extending a session deadline needs no new timer. When the timer for the old deadline fires, the group
+        // rechecks its deadlines and schedules the next timer.
+        let is_set = session.heartbeat_deadline.replace(at).is_some_and(|known| known <= at);
+        if !is_set {
+            step.set_timer(at);
+        }
+    }
+
+    /// Starts the member's rebalance timeout if the member has tasks to revoke, and clears the timeout otherwise. The
+    /// timeout no longer applies once the member's epoch changes.
+    pub(super) fn update_revoke_deadline(&mut self, step: &mut OperationContext<'_>, group: &StreamsGroup, id: &str) {
+        let member = &group.members[id];
+        let must = member.state == MemberState::UnrevokedTasks;
+        let revoke = must.then(|| (step.deadline_in_ms(member.metadata.rebalance_timeout_ms), member.epoch));
+        self.members.entry(id.to_owned()).or_default().revoke_deadline = revoke;
+        if let Some((at, _)) = revoke {
+            step.set_timer(at);
+        }
+    }
+
+    /// Invalidates the resolved topology, because its topics or the assignment settings may have changed.
+    pub(crate) fn invalidate_topology(&mut self) {
+        self.configured_topology = None;
+    }
+
+    /// Returns the cached resolved topology, or computes it.
+    ///
+    /// # Errors
+    ///
+    /// See [`topology::configure_topology`].
+    pub(super) fn configured_topology(
+        &self,
+        topology: &StreamsGroupTopologyValue<'_>,
+        image: &MetadataImage,
+    ) -> Result<Arc<ConfiguredTopology>, ApiError> {
+        match &self.configured_topology {
+            Some(known) => Ok(Arc::clone(known)),
+            None => topology::configure_topology(topology, image).map(Arc::new),
+        }
+    }
+
+    /// Returns the members whose session has expired, and those that missed their revocation deadline.
+    fn expired_members(&self, group: &StreamsGroup, now: MonotonicTime) -> (BTreeSet<String>, BTreeSet<String>) {
+        let (mut timed_out, mut late) = (BTreeSet::new(), BTreeSet::new());
+        for (id, session) in &self.members {
+            let Some(member) = group.members().get(id) else { continue };
+            if session.heartbeat_deadline.is_some_and(|at| at <= now) {
+                timed_out.insert(id.clone());
+            } else if session.revoke_deadline.is_some_and(|(at, epoch)| at <= now && member.epoch == epoch) {
+                late.insert(id.clone());
+            }
+        }
+        (timed_out, late)
+    }
+
+    fn next_deadline(&self) -> Option<MonotonicTime> {
+        let deadlines =
+            |session: &MemberSession| [session.heartbeat_deadline, session.revoke_deadline.map(|(at, _)| at)];
+        self.members.values().flat_map(deadlines).flatten().chain(self.initial_delay_end).min()
+    }
+}
+
+/// Restarts member timers after the group is loaded.
+pub(crate) fn on_loaded(group: &StreamsGroup, live: &mut StreamsRuntimeState, step: &mut OperationContext<'_>) {
+    for id in group.members().keys() {
+        live.extend_session(step, id);
+        live.update_revoke_deadline(step, group, id);
+    }
+    if !group.is_empty() {
+        step.rebalance_history.record_assignment(&step.id, group.active_task_owners());
+    }
+}
+
+/// Processes expired deadlines and schedules the next timer.
+pub(crate) fn on_timer(
+    groups: &mut GroupShardState,
+    id: &GroupId,
+    now: CurrentTime,
+    effects: &mut Effects<GroupShardState>,
+) {
+    let Some((group, live, mut step)) = groups.streams_context(id, now, effects) else { return };
+    let (timed_out, late) = live.expired_members(group, now.monotonic);
+    let names = |ids: &BTreeSet<String>| ids.iter().map(String::as_str).collect::<Vec<_>>().join(", ");
+    leave::remove_members(group, live, &mut step, &timed_out, || {
+        format!("removed members whose sessions timed out: {}", names(&timed_out))
+    });
+    leave::remove_members(group, live, &mut step, &late, || {
+        format!("removed members that did not revoke their tasks within the rebalance timeout: {}", names(&late))
+    });
+    if live.initial_delay_end.is_some_and(|at| at <= now.monotonic) {
+        live.initial_delay_end = None;
+        // A metadata change discards the resolved topology, so the set of tasks is unknown. In that case, skip the
+        // assignment here: the next heartbeat resolves the topology and assigns the tasks.
+        if !group.is_empty() && live.configured_topology.is_some() {
+            target::update_target_assignment(group, live, &mut step);
+        }
+    }
+    for session in live.members.values_mut() {
+        session.revoke_deadline = session.revoke_deadline.filter(|(at, _)| *at > now.monotonic);
+    }
+    if let Some(at) = live.next_deadline() {
+        step.set_timer(at);
+    }
+}

@@ -1,0 +1,245 @@
+//! Acquires records in per-key order. While a member holds a record with some key, no other member gets a record with
+//! that key, and no record is delivered before an earlier one with the same key.
+
+use super::{
+    AcquireRequest, AcquiredRange, AcquisitionLock, DeliveryState, InFlightRange, RangeState, SharePartition,
+    SharePartitionConfig,
+};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use types::MonotonicTime;
+
+/// A log record's offset and key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct KeyedRecord {
+    /// The record's offset.
+    pub offset: i64,
+    /// A hash of the key, or `None` for a record without a key, which has no ordering constraint.
+    pub key: Option<u64>,
+}
+
+/// The status of a record from the requesting member's point of view.
+enum RecordAvailability {
+    Complete,
+    Available(i16),
+    HeldByMember,
+    HeldByOther,
+}
+
+impl SharePartition {
+    /// Returns the offset range to read for key-ordered acquisition. It includes all in-flight records, because they
+    /// determine what can be acquired. Returns `None` if the in-flight limit is reached and no released record is
+    /// available.
+    #[must_use]
+    pub fn key_ordered_fetch_range(&self, limits: &SharePartitionConfig, records_max: i64) -> Option<(i64, i64)> {
+        let capacity = limits.max_record_locks - self.in_flight_count();
+        let is_free = self.available_ranges().next().is_some();
+        (capacity > 0 || is_free).then(|| (self.start, self.next + records_max.min(capacity.max(0)) - 1))
+    }
+
+    /// Like [`SharePartition::acquire`], but preserves per-key order. `records` must hold all log records from the
+    /// start offset through `end`; offsets missing from it are treated as having no record.
+    pub fn acquire_in_key_order(
+        &mut self,
+        now: MonotonicTime,
+        limits: &SharePartitionConfig,
+        request: &AcquireRequest,
+        records: &[KeyedRecord],
+        end: i64,
+    ) -> Vec<AcquiredRange> {
+        let expires_at = now.plus_millis(i64::from(limits.lock_ms));
+        let lock = AcquisitionLock { member: Arc::clone(&request.member), expires_at };
+        let last = end.min(self.start + limits.max_record_locks - 1).max(self.next - 1).min(end);
+        let (mut acquired, mut left): (Vec<AcquiredRange>, i64) = (Vec::new(), request.records_max);
+        let mut closed: BTreeSet<u64> = BTreeSet::new();
+        let (start, mut at, mut is_full) = (self.start, self.start, false);
+        for record in records.iter().filter(|record| (start..=last).contains(&record.offset)) {
+            self.archive_gap(at, record.offset - 1);
+            at = record.offset + 1;
+            let is_closed = record.key.is_some_and(|key| closed.contains(&key));
+            match self.availability(record.offset, &request.member) {
+                RecordAvailability::Complete | RecordAvailability::HeldByMember => {}
+                RecordAvailability::Available(count) if !is_closed && left > 0 => {
+                    left -= 1;
+                    self.set_record_state(record.offset, count.saturating_add(1), RangeState::Acquired(lock.clone()));
+                    match acquired.last_mut() {
+                        Some(before)
+                            if before.last_offset + 1 == record.offset && before.count == count.saturating_add(1) =>
+                        {
+                            before.last_offset = record.offset;
+                        }
+                        _ => acquired.push(AcquiredRange {
+                            first_offset: record.offset,
+                            last_offset: record.offset,
+                            count: count.saturating_add(1),
+                        }),
+                    }
+                }
+                availability => {
+                    // Once the requested number of records has been acquired, stop at the first record that is not in
+                    // flight yet, so that no additional records are tracked.
+                    if left <= 0 && record.offset >= self.next {
+                        is_full = true;
+                        break;
+                    }
+                    if let RecordAvailability::Available(count) = availability {
+                        self.set_record_state(record.offset, count, RangeState::Is(DeliveryState::Available));
+                    }
+                    closed.extend(record.key);
+                }
+            }
+        }
+        if !is_full {
+            self.archive_gap(at, last);
+        }
+        if !acquired.is_empty() {
+            self.next_lock_expiry = Some(self.next_lock_expiry.map_or(expires_at, |known| known.min(expires_at)));
+        }
+        self.advance_start_offset();
+        acquired
+    }
+
+    /// Archives offsets that have no record.
+    fn archive_gap(&mut self, first: i64, last: i64) {
+        for offset in first..=last {
+            if let RecordAvailability::Available(count) = self.availability(offset, "") {
+                self.set_record_state(offset, count, RangeState::Is(DeliveryState::Archived));
+            }
+        }
+    }
+
+    fn availability(&self, offset: i64, member: &str) -> RecordAvailability {
+        let run =
+            self.ranges.range(..=offset).next_back().filter(|(_, run)| run.last_offset >= offset).map(|(_, run)| run);
+        match run {
+            None if offset < self.start => RecordAvailability::Complete,
+            None => RecordAvailability::Available(0),
+            Some(run) => match &run.state {
+                RangeState::Is(DeliveryState::Available) => RecordAvailability::Available(run.count),
+                RangeState::Is(_) => RecordAvailability::Complete,
+                RangeState::Acquired(lock) if *lock.member == *member => RecordAvailability::HeldByMember,
+                // A record with a pending acknowledgement still counts as held, because the write that persists the
+                // acknowledgement can fail.
+                RangeState::Acquired(_) | RangeState::PendingWrite(..) => RecordAvailability::HeldByOther,
+            },
+        }
+    }
+
+    fn set_record_state(&mut self, offset: i64, count: i16, state: RangeState) {
+        self.split_range_at(offset);
+        self.split_range_at(offset + 1);
+        self.ranges
+            .insert(offset, InFlightRange { last_offset: offset, count, state, original_range: (offset, offset) });
+        self.next = self.next.max(offset + 1);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::{Acknowledgement, AcquireMode};
+    use super::*;
+
+    const LIMITS: SharePartitionConfig = SharePartitionConfig {
+        lock_ms: 1_000,
+        max_record_locks: 8,
+        max_deliveries: 5,
+        renew_enabled: true,
+        has_dlq: false,
+    };
+
+    /// Builds a log from a space-separated list of record keys. For example, `a b a` is three records. `-` stands for a
+    /// record without a key, and `.` for an offset without a record.
+    fn keyed_records(keys: &str) -> Vec<KeyedRecord> {
+        let keys = keys.split(' ').enumerate().filter(|(_, key)| *key != ".");
+        let keyed = |(at, key): (usize, &str)| KeyedRecord {
+            offset: i64::try_from(at).expect("the index should fit in an i64"),
+            key: (key != "-").then(|| u64::from(key.as_bytes()[0])),
+        };
+        keys.map(keyed).collect()
+    }
+
+    fn acquire(
+        partition: &mut SharePartition,
+        member: &str,
+        records_max: i64,
+        log: &[KeyedRecord],
+    ) -> Vec<(i64, i64, i16)> {
+        let request = AcquireRequest {
+            member: member.into(),
+            mode: AcquireMode::RecordLimit,
+            records_max,
+            batch_size: records_max,
+        };
+        let end = log.last().map_or(-1, |last| last.offset);
+        let acquired = partition.acquire_in_key_order(MonotonicTime(0), &LIMITS, &request, log, end);
+        acquired.into_iter().map(|acquired| (acquired.first_offset, acquired.last_offset, acquired.count)).collect()
+    }
+
+    fn acknowledge(partition: &mut SharePartition, member: &str, offset: i64, ack: i8) {
+        let ack = [Acknowledgement { first_offset: offset, last_offset: offset, ack_types: vec![ack] }];
+        let write = partition
+            .acknowledge(MonotonicTime(0), &LIMITS, &member.into(), &ack)
+            .expect("the member should hold the record");
+        partition.complete_write(
+            MonotonicTime(0),
+            &LIMITS,
+            &write.expect("the acknowledgement should produce a write"),
+            true,
+        );
+    }
+
+    #[test]
+    fn records_with_same_key_go_to_only_one_member_until_acknowledged() {
+        let log = keyed_records("a b a c b - a");
+        let mut partition = SharePartition::new(0, &[]).unwrap();
+        assert_eq!(acquire(&mut partition, "one", 1, &log), [(0, 0, 1)]);
+        // Another member holds key `a`. Records without a key can go to any member.
+        assert_eq!(acquire(&mut partition, "other", 9, &log), [(1, 1, 1), (3, 5, 1)]);
+        assert_eq!(acquire(&mut partition, "third", 9, &log), []);
+        assert_eq!(acquire(&mut partition, "one", 1, &log), [(2, 2, 1)]);
+        acknowledge(&mut partition, "one", 0, 1);
+        assert_eq!(
+            acquire(&mut partition, "third", 9, &log),
+            [],
+            "nothing should be acquired while member `one` still holds key `a`"
+        );
+        // The released record is redelivered before later records with its key.
+        acknowledge(&mut partition, "one", 2, 2);
+        assert_eq!(acquire(&mut partition, "third", 1, &log), [(2, 2, 2)]);
+        assert_eq!(acquire(&mut partition, "one", 9, &log), []);
+        acknowledge(&mut partition, "third", 2, 1);
+        assert_eq!(acquire(&mut partition, "one", 9, &log), [(6, 6, 1)]);
+    }
+
+    #[test]
+    fn offsets_without_records_are_skipped() {
+        let log = keyed_records(". a . . b");
+        let mut partition = SharePartition::new(0, &[]).unwrap();
+        assert_eq!(acquire(&mut partition, "one", 9, &log), [(1, 1, 1), (4, 4, 1)]);
+        acknowledge(&mut partition, "one", 1, 1);
+        assert_eq!(partition.start_offset(), 4);
+        acknowledge(&mut partition, "one", 4, 1);
+        assert_eq!(partition.start_offset(), 5);
+    }
+
+    #[test]
+    fn in_flight_limit_is_enforced() {
+        let log = keyed_records("a a a a a a a a a a a a");
+        let mut partition = SharePartition::new(0, &[]).unwrap();
+        assert_eq!(acquire(&mut partition, "one", 99, &log), [(0, 7, 1)]);
+        assert_eq!(partition.key_ordered_fetch_range(&LIMITS, 99), None);
+        acknowledge(&mut partition, "one", 0, 1);
+        assert_eq!(acquire(&mut partition, "one", 99, &log), [(8, 8, 1)]);
+    }
+
+    #[test]
+    fn new_leader_redelivers_unacknowledged_records_even_at_in_flight_limit() {
+        // Offsets 0 to 6 were acquired under the previous leader. Acquisitions are not persisted, so the new leader has
+        // no state for those offsets.
+        let acknowledged =
+            crate::StateBatch { first_offset: 7, last_offset: 7, state: DeliveryState::Acknowledged.code(), count: 1 };
+        let mut partition = SharePartition::new(0, &[acknowledged]).unwrap();
+        assert_eq!(partition.key_ordered_fetch_range(&LIMITS, 99), Some((0, 7)));
+        assert_eq!(acquire(&mut partition, "one", 99, &keyed_records("a a a a a a a a a a")), [(0, 6, 1)]);
+    }
+}

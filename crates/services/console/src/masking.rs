@@ -1,0 +1,190 @@
+//! Masks record fields for all users, regardless of their ACLs.
+//!
+//! This module does no I/O. Records are masked before any other processing, including searches, so that a user cannot
+//! discover masked values by searching for guesses. If a rule names a field but the key or value is not JSON, the whole
+//! key or value is masked.
+
+use crate::json::{self, PathStep};
+use std::borrow::Cow;
+use types::ConfigError;
+
+/// The placeholder for masked data, which is also valid JSON.
+const MASK_PLACEHOLDER: &[u8] = b"\"(hidden)\"";
+
+/// The part of a record that a rule masks.
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum MaskedRecordPart {
+    Key(Vec<PathStep>),
+    Value(Vec<PathStep>),
+    Header(String),
+}
+
+/// All masking rules.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct MaskingRules(Vec<(String, MaskedRecordPart)>);
+
+/// The masking rules for one topic.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct TopicMasks {
+    key: Vec<Vec<PathStep>>,
+    value: Vec<Vec<PathStep>>,
+    headers: Vec<String>,
+}
+
+impl MaskingRules {
+    /// Adds a rule, such as `customers:value.email`, `orders-*:key` or `orders:header.user`.
+    ///
+    /// # Errors
+    /// Returns an error with the expected syntax if the rule is malformed.
+    pub fn add(&mut self, rule: &str) -> Result<(), ConfigError> {
+        let invalid = || {
+            format!(
+                "invalid rule `{rule}`: expected TOPIC:value.FIELD, TOPIC:key or TOPIC:header.NAME; TOPIC may end in *"
+            )
+        };
+        let (topic, target) = rule.rsplit_once(':').filter(|(topic, _)| !topic.is_empty()).ok_or_else(invalid)?;
+        let (part, path) = target.split_once('.').unwrap_or((target, ""));
+        let has_gap = target.split('.').any(str::is_empty);
+        let steps = || path.split('.').filter(|name| !name.is_empty()).map(|name| PathStep::Field(name.to_owned()));
+        let part = match part {
+            _ if has_gap => return Err(invalid().into()),
+            "key" => MaskedRecordPart::Key(steps().collect()),
+            "value" => MaskedRecordPart::Value(steps().collect()),
+            "header" if !path.is_empty() => MaskedRecordPart::Header(path.to_owned()),
+            _ => return Err(invalid().into()),
+        };
+        self.0.push((topic.to_owned(), part));
+        Ok(())
+    }
+
+    /// Returns whether any rule applies to the topic.
+    #[must_use]
+    pub fn applies_to(&self, topic: &str) -> bool {
+        !self.for_topic(topic).is_empty()
+    }
+
+    pub(crate) fn for_topic(&self, topic: &str) -> TopicMasks {
+        let mut topic_masks = TopicMasks::default();
+        let matches_topic = |pattern: &str| match pattern.strip_suffix('*') {
+            Some(prefix) => topic.starts_with(prefix),
+            None => topic == pattern,
+        };
+        for (_, part) in self.0.iter().filter(|(pattern, _)| matches_topic(pattern)) {
+            match part {
+                MaskedRecordPart::Key(path) => topic_masks.key.push(path.clone()),
+                MaskedRecordPart::Value(path) => topic_masks.value.push(path.clone()),
+                MaskedRecordPart::Header(name) => topic_masks.headers.push(name.clone()),
+            }
+        }
+        topic_masks
+    }
+}
+
+impl TopicMasks {
+    pub(crate) fn is_empty(&self) -> bool {
+        *self == TopicMasks::default()
+    }
+
+    pub(crate) fn masks_key(&self) -> bool {
+        !self.key.is_empty()
+    }
+
+    pub(crate) fn masks_value(&self) -> bool {
+        !self.value.is_empty()
+    }
+
+    pub(crate) fn mask_key<'a>(&self, bytes: Cow<'a, [u8]>) -> Cow<'a, [u8]> {
+        mask_paths(&self.key, bytes)
+    }
+
+    pub(crate) fn mask_value<'a>(&self, bytes: Cow<'a, [u8]>) -> Cow<'a, [u8]> {
+        mask_paths(&self.value, bytes)
+    }
+
+    pub(crate) fn mask_header<'a>(&self, name: &str, bytes: &'a [u8]) -> Cow<'a, [u8]> {
+        let is_hidden = self.headers.iter().any(|hidden| hidden == name);
+        Cow::Borrowed(if is_hidden { MASK_PLACEHOLDER } else { bytes })
+    }
+}
+
+fn mask_paths<'a>(paths: &[Vec<PathStep>], bytes: Cow<'a, [u8]>) -> Cow<'a, [u8]> {
+    if paths.is_empty() {
+        return bytes;
+    }
+    let masks_all = paths.iter().any(Vec::is_empty);
+    if masks_all || serde_json::from_slice::<serde_json::Value>(&bytes).is_err() {
+        return Cow::Borrowed(MASK_PLACEHOLDER);
+    }
+    let mut ranges = Vec::new();
+    for path in paths {
+        json::visit_at_path(&bytes, path, &mut |found| {
+            let start = found.as_ptr() as usize - bytes.as_ptr() as usize;
+            ranges.push((start, start + found.len()));
+        });
+    }
+    if ranges.is_empty() {
+        return bytes;
+    }
+    ranges.sort_unstable();
+    let (mut masked, mut at) = (Vec::with_capacity(bytes.len()), 0);
+    for (start, end) in ranges {
+        // A field nested in a masked field is already masked.
+        if start >= at {
+            masked.extend_from_slice(&bytes[at..start]);
+            masked.extend_from_slice(MASK_PLACEHOLDER);
+            at = end;
+        }
+    }
+    masked.extend_from_slice(&bytes[at..]);
+    Cow::Owned(masked)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::MaskingRules;
+    use std::borrow::Cow;
+
+    fn masks(rules: &[&str]) -> MaskingRules {
+        let mut masks = MaskingRules::default();
+        rules.iter().for_each(|rule| masks.add(rule).expect(rule));
+        masks
+    }
+
+    #[test]
+    fn masking_rule_hides_every_occurrence_of_a_field() {
+        let topic_masks =
+            masks(&["customers:value.card", "cust*:value.who.email", "customers:header.user"]).for_topic("customers");
+        let hidden = |json: &str| {
+            let masked = topic_masks.mask_value(Cow::Owned(json.as_bytes().to_vec()));
+            String::from_utf8(masked.into_owned()).expect("text")
+        };
+        assert_eq!(hidden(r#"{"a":1.10,"card":4242}"#), r#"{"a":1.10,"card":"(hidden)"}"#);
+        assert_eq!(hidden(r#"{"card":1,"c\u0061rd":2}"#), r#"{"card":"(hidden)","c\u0061rd":"(hidden)"}"#);
+        assert_eq!(
+            hidden(r#"[{"card":1},{"who":{"email":"x"}}]"#),
+            r#"[{"card":"(hidden)"},{"who":{"email":"(hidden)"}}]"#
+        );
+        assert_eq!(hidden(r#"{"card":1} {"card":2}"#), r#""(hidden)""#, "the value is not valid JSON");
+        assert_eq!(hidden("card=4242"), r#""(hidden)""#);
+        assert_eq!(&*topic_masks.mask_header("user", b"me"), br#""(hidden)""#);
+        assert_eq!(
+            (&*topic_masks.mask_header("trace", b"1"), &*topic_masks.mask_key(Cow::Borrowed(b"k"))),
+            (&b"1"[..], &b"k"[..])
+        );
+        assert!(masks(&["customers:value.card"]).for_topic("other").is_empty());
+    }
+
+    #[test]
+    fn masking_a_value_also_masks_its_fields() {
+        let topic_masks = masks(&["t:value", "t:value.a", "t:key.a.b", "t:key.a"]).for_topic("t");
+        assert_eq!(&*topic_masks.mask_value(Cow::Borrowed(br#"{"a":1}"#)), br#""(hidden)""#);
+        assert_eq!(&*topic_masks.mask_key(Cow::Borrowed(br#"{"a":{"b":1}}"#)), br#"{"a":"(hidden)"}"#);
+    }
+
+    #[test]
+    fn malformed_rule_is_rejected() {
+        for rule in ["", "value.a", ":value", "t:", "t:values.a", "t:header", "t:value.", "t:value..a"] {
+            assert!(MaskingRules::default().add(rule).is_err(), "{rule}");
+        }
+    }
+}

@@ -1,0 +1,220 @@
+//! Executes Postgres-dialect queries over in-memory tables: the system catalogs, and the rows that the caller has read
+//! for a query.
+//!
+//! A query is compiled once, resolving names and types before any row is seen. The result is a tree of closures over an
+//! [`EvalContext`], which holds the current row and the rows of enclosing queries.
+
+mod expr;
+mod functions;
+mod limits;
+mod names;
+mod row_sources;
+mod scalar;
+mod select;
+
+use crate::catalog::{Catalog, RelationScan};
+use crate::datum::Datum;
+use crate::types::PgType;
+use limits::WorkBudget;
+use select::Compiler;
+use sqlparser::ast::{SetExpr, Statement};
+use sqlparser::dialect::PostgreSqlDialect;
+use sqlparser::parser::Parser;
+use sqlparser::tokenizer::Tokenizer;
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+
+/// A query error.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{message}")]
+pub struct PgError {
+    /// The SQLSTATE code.
+    pub code: &'static str,
+    /// The error message.
+    pub message: String,
+}
+
+pub(crate) type Result<T> = std::result::Result<T, PgError>;
+
+pub(crate) fn query_error<T>(code: &'static str, message: impl Into<String>) -> Result<T> {
+    Err(PgError { code, message: message.into() })
+}
+
+/// Returns the error for a Postgres feature that is not supported.
+pub(crate) fn unsupported_error<T>(feature: impl Into<String>) -> Result<T> {
+    query_error("0A000", feature)
+}
+
+/// The data for one execution of a query, including the rows that the caller read for each of the query's scans.
+pub(crate) struct ExecutionData<'a> {
+    pub(crate) catalog: &'a Catalog,
+    pub(crate) scanned_rows: Vec<Rows>,
+    /// The rows that each recursive query produced in its last iteration.
+    pub(crate) working_tables: RefCell<Vec<Rows>>,
+    pub(crate) budget: WorkBudget,
+}
+
+pub(crate) type Row = Vec<Datum>;
+pub(crate) type Rows = Rc<Vec<Row>>;
+
+/// The evaluation context: the current row and the rows of enclosing queries.
+pub(crate) struct EvalContext<'a> {
+    pub(crate) data: &'a ExecutionData<'a>,
+    pub(crate) row: &'a [Datum],
+    /// The rows of the current group.
+    pub(crate) group: Option<&'a [Row]>,
+    /// The window function values for the current row.
+    pub(crate) window_values: &'a [i64],
+    pub(crate) outer: Option<&'a EvalContext<'a>>,
+}
+
+impl EvalContext<'_> {
+    /// Returns a context at the same query level with a different row.
+    pub(crate) fn with_row<'b>(&'b self, row: &'b [Datum]) -> EvalContext<'b> {
+        EvalContext { data: self.data, row, group: None, window_values: &[], outer: self.outer }
+    }
+
+    /// Returns the context for a subquery, with this row as its outer row.
+    pub(crate) fn subquery_context<'b>(&'b self) -> EvalContext<'b> {
+        EvalContext { data: self.data, row: &[], group: None, window_values: &[], outer: Some(self) }
+    }
+}
+
+pub(crate) type EvalFn = Rc<dyn Fn(&EvalContext<'_>) -> Result<Datum>>;
+
+/// A compiled expression.
+#[derive(Clone)]
+pub(crate) struct CompiledExpr {
+    pub(crate) ty: PgType,
+    /// The value, if it is constant across rows.
+    pub(crate) constant: Option<Datum>,
+    /// Whether the expression is set-returning: it yields an array whose elements become rows.
+    pub(crate) is_set: bool,
+    /// For a parameter, the cell that receives its inferred type.
+    pub(crate) inferred_parameter_type: Option<Rc<Cell<PgType>>>,
+    pub(crate) eval_fn: EvalFn,
+}
+
+impl CompiledExpr {
+    pub(crate) fn new(ty: PgType, run: impl Fn(&EvalContext<'_>) -> Result<Datum> + 'static) -> CompiledExpr {
+        CompiledExpr { ty, constant: None, is_set: false, inferred_parameter_type: None, eval_fn: Rc::new(run) }
+    }
+
+    pub(crate) fn constant(ty: PgType, value: Datum) -> CompiledExpr {
+        let known = value.clone();
+        CompiledExpr { constant: Some(value), ..CompiledExpr::new(ty, move |_| Ok(known.clone())) }
+    }
+
+    pub(crate) fn evaluate(&self, env: &EvalContext<'_>) -> Result<Datum> {
+        let value = (self.eval_fn)(env)?;
+        env.data.budget.charge_value(&value)?;
+        Ok(value)
+    }
+
+    pub(crate) fn is_true(&self, env: &EvalContext<'_>) -> Result<bool> {
+        Ok(self.evaluate(env)? == Datum::Bool(true))
+    }
+}
+
+/// A column that expressions can refer to.
+#[derive(Clone, Debug)]
+pub(crate) struct ScopeColumn {
+    pub(crate) table: String,
+    pub(crate) name: String,
+    pub(crate) ty: PgType,
+}
+
+/// A plan node that produces rows.
+pub(crate) struct PlanNode {
+    pub(crate) columns: Vec<ScopeColumn>,
+    pub(crate) rows_fn: RowsFn,
+}
+
+pub(crate) type RowsFn = Rc<dyn Fn(&EvalContext<'_>) -> Result<Rows>>;
+
+/// A query that is ready to run.
+pub struct Query {
+    node: PlanNode,
+    scans: Vec<RelationScan>,
+}
+
+/// Parses Postgres-dialect SQL. Returns `None` if it is valid but not a single query.
+fn parse(text: &str) -> Result<Option<sqlparser::ast::Query>> {
+    let tokens = Tokenizer::new(&PostgreSqlDialect {}, text).tokenize_with_location();
+    let tokens = tokens.or_else(|error| query_error("42601", error.to_string()))?;
+    limits::check_tokens(&tokens)?;
+    let statements = Parser::new(&PostgreSqlDialect {}).with_tokens_with_locations(tokens).parse_statements();
+    let statements = statements.or_else(|error| query_error("42601", error.to_string()))?;
+    match <[Statement; 1]>::try_from(statements) {
+        Ok([Statement::Query(query)]) if !matches!(*query.body, SetExpr::Insert(_) | SetExpr::Update(_)) => {
+            Ok(Some(*query))
+        }
+        _ => Ok(None),
+    }
+}
+
+impl Query {
+    /// Compiles a query.
+    ///
+    /// # Errors
+    /// Returns an error if the text is not a valid query or refers to something that does not exist.
+    pub fn new(text: &str, catalog: &Catalog) -> std::result::Result<Query, PgError> {
+        let Some(query) = parse(text)? else { return query_error("0A000", "only SELECT is supported here") };
+        let mut compiler = Compiler::new(catalog);
+        let node = compiler.compile_query(&query, None)?;
+        Ok(Query { node, scans: compiler.scans })
+    }
+
+    /// Infers the types of a query's parameters. Nonzero entries in `declared` are already known.
+    ///
+    /// # Errors
+    /// See [`Query::new`].
+    pub fn infer_parameter_types(
+        text: &str,
+        declared: &[PgType],
+        catalog: &Catalog,
+    ) -> std::result::Result<Vec<PgType>, PgError> {
+        let Some(query) = parse(text)? else { return query_error("0A000", "only SELECT is supported here") };
+        let mut compiler = Compiler::new(catalog);
+        let slot = |ty: &PgType| Rc::new(Cell::new(if ty.0 == 0 { PgType::UNKNOWN } else { *ty }));
+        compiler.parameter_types = declared.iter().map(slot).collect();
+        compiler.compile_query(&query, None)?;
+        let known = |ty: PgType| if ty == PgType::UNKNOWN { PgType::TEXT } else { ty };
+        Ok(compiler.parameter_types.iter().map(|ty| known(ty.get())).collect())
+    }
+
+    /// Returns the scans of user relations that the query needs.
+    #[must_use]
+    pub fn scans(&self) -> &[RelationScan] {
+        &self.scans
+    }
+
+    /// Returns the result columns.
+    #[must_use]
+    pub fn columns(&self) -> Vec<(String, PgType)> {
+        let known = |ty: PgType| if ty == PgType::UNKNOWN { PgType::TEXT } else { ty };
+        self.node.columns.iter().map(|column| (column.name.clone(), known(column.ty))).collect()
+    }
+
+    /// Runs the query. `scanned_rows` holds the rows read from the user relations, with one entry per scan in the order
+    /// of [`Query::scans`].
+    ///
+    /// # Errors
+    /// Returns an error if evaluation fails, for example on an invalid cast.
+    pub fn run(
+        &self,
+        catalog: &Catalog,
+        scanned_rows: Vec<Vec<Vec<Datum>>>,
+    ) -> std::result::Result<Vec<Vec<Datum>>, PgError> {
+        let scanned_rows = scanned_rows.into_iter().map(Rc::new).collect();
+        let data =
+            ExecutionData { catalog, scanned_rows, working_tables: RefCell::default(), budget: WorkBudget::default() };
+        let env = EvalContext { data: &data, row: &[], group: None, window_values: &[], outer: None };
+        let rows = (self.node.rows_fn)(&env)?;
+        // Charge the full size of every result value, because the caller serializes the rows and thereby copies values
+        // that are shared in memory.
+        rows.iter().flatten().try_for_each(|value| data.budget.charge(value.memory_bytes()))?;
+        drop(data);
+        Ok(Rc::try_unwrap(rows).unwrap_or_else(|rows| rows.to_vec()))
+    }
+}

@@ -1,0 +1,183 @@
+//! Limits on what one query can use: stack depth, compiled size, and memory and time at run time.
+
+use super::select::Compiler;
+use super::{Result, query_error};
+use crate::datum::Datum;
+use sqlparser::keywords::Keyword;
+use sqlparser::tokenizer::{Token, TokenWithSpan};
+use std::cell::Cell;
+use std::sync::Arc;
+
+/// Maximum number of tokens in a query.
+const TOKENS_MAX: usize = 100_000;
+/// The limit on [`syntax_depth`].
+const MAX_SYNTAX_DEPTH: usize = 400;
+/// The limit on nested expressions, queries and joins, after `WITH` queries are expanded.
+const MAX_COMPILED_DEPTH: usize = 200;
+/// Maximum total number of expressions, queries and catalog rows in a compiled query. Expanding `WITH` queries can make
+/// this number grow exponentially with the length of the SQL text.
+const MAX_COMPILED_NODES: usize = 500_000;
+/// The limit on one computed value, in bytes. An array of a million numbers fits.
+const VALUE_BYTES_MAX: usize = 64 << 20;
+/// Maximum nesting depth of arrays and records, as in Postgres.
+const MAX_VALUE_DEPTH: usize = 6;
+/// Maximum units of work per query. Each evaluated expression and each allocated byte costs one unit.
+const MAX_WORK_UNITS: usize = 2 << 30;
+
+fn too_deep_error<T>() -> Result<T> {
+    query_error("54001", "the query is nested too deeply; split it, or use IN (..) instead of many OR conditions")
+}
+
+/// Rejects a query whose syntax tree would be too large or too deep. The parser's recursion limit is not enough,
+/// because the parser builds chains such as `a OR b OR c` in a loop, and such a chain still produces a deep tree.
+pub(super) fn check_tokens(tokens: &[TokenWithSpan]) -> Result<()> {
+    let significant = || tokens.iter().map(|token| &token.token).filter(|one| !matches!(one, Token::Whitespace(_)));
+    if significant().count() > TOKENS_MAX {
+        return query_error("54000", format!("the query has more than {TOKENS_MAX} tokens"));
+    }
+    if syntax_depth(significant()) > MAX_SYNTAX_DEPTH { too_deep_error() } else { Ok(()) }
+}
+
+/// The tokens between one pair of brackets.
+#[derive(Default)]
+struct NestingLevel {
+    /// The number of set operators such as `UNION` at this level. They are counted separately because a comma does not
+    /// end a chain of set operators.
+    set_operator_count: usize,
+    /// Operators in the current comma-separated item.
+    operator_count: usize,
+    /// The greatest depth of any bracketed part of the current comma-separated item.
+    inner: usize,
+    /// The greatest depth among the previous comma-separated items.
+    max_item_depth: usize,
+}
+
+impl NestingLevel {
+    fn item_depth(&self) -> usize {
+        self.max_item_depth.max(self.operator_count + self.inner)
+    }
+
+    fn depth(&self) -> usize {
+        1 + self.set_operator_count + self.item_depth()
+    }
+}
+
+/// Returns an upper bound on the depth of the syntax tree. Every token that could be an operator counts as one.
+fn syntax_depth<'t>(tokens: impl Iterator<Item = &'t Token>) -> usize {
+    use Keyword as K;
+    let (mut level, mut outer) = (NestingLevel::default(), Vec::<NestingLevel>::new());
+    for token in tokens {
+        match token {
+            Token::LParen | Token::LBracket | Token::LBrace => outer.push(std::mem::take(&mut level)),
+            Token::RParen | Token::RBracket | Token::RBrace => {
+                let depth = level.depth();
+                level = outer.pop().unwrap_or_default();
+                (level.operator_count, level.inner) = (level.operator_count + 1, level.inner.max(depth));
+            }
+            Token::Comma => (level.max_item_depth, level.operator_count, level.inner) = (level.item_depth(), 0, 0),
+            Token::Number(..) | Token::SingleQuotedString(_) | Token::Placeholder(_) | Token::Period => {}
+            Token::Word(word) => match word.keyword {
+                K::UNION | K::EXCEPT | K::INTERSECT | K::MINUS => level.set_operator_count += 1,
+                K::NoKeyword
+                | K::CASE
+                | K::WHEN
+                | K::THEN
+                | K::ELSE
+                | K::END
+                | K::AS
+                | K::NULL
+                | K::TRUE
+                | K::FALSE => {}
+                _ => level.operator_count += 1,
+            },
+            _ => level.operator_count += 1,
+        }
+    }
+    outer.iter().chain([&level]).map(NestingLevel::depth).sum()
+}
+
+impl Compiler<'_> {
+    /// Compiles a nested part of a query, counting it as `levels` more levels toward the nesting depth limit.
+    pub(super) fn compile_nested<T>(
+        &mut self,
+        levels: usize,
+        compile: impl FnOnce(&mut Self) -> Result<T>,
+    ) -> Result<T> {
+        self.add_compiled_size(levels)?;
+        if self.depth + levels > MAX_COMPILED_DEPTH {
+            return too_deep_error();
+        }
+        self.depth += levels;
+        let compiled = compile(self);
+        self.depth -= levels;
+        compiled
+    }
+
+    /// Adds `size` to the size of the compiled query, and fails if the total exceeds `MAX_COMPILED_SIZE`.
+    pub(super) fn add_compiled_size(&mut self, size: usize) -> Result<()> {
+        self.size += size;
+        if self.size > MAX_COMPILED_NODES { query_error("54001", "the query is too complex; split it") } else { Ok(()) }
+    }
+}
+
+/// Counts the units of work that a running query has done, to enforce `MAX_WORK_UNITS`.
+#[derive(Default)]
+pub(crate) struct WorkBudget(Cell<usize>);
+
+impl WorkBudget {
+    pub(crate) fn charge(&self, work: usize) -> Result<()> {
+        self.0.set(self.0.get().saturating_add(work));
+        if self.0.get() > MAX_WORK_UNITS {
+            return query_error("54000", "the query needs too much memory or time; add a condition or LIMIT");
+        }
+        Ok(())
+    }
+
+    /// Charges for `count` new rows of `width` values.
+    pub(crate) fn charge_rows(&self, count: usize, width: usize) -> Result<()> {
+        self.charge(count.saturating_mul((width + 1) * size_of::<Datum>()))
+    }
+
+    /// Charges the size of an expression's result to the budget. A value that is shared with a row or a constant has
+    /// already been charged and is not counted again.
+    pub(crate) fn charge_value(&self, value: &Datum) -> Result<()> {
+        let is_new = match value {
+            Datum::Text(text) => Arc::strong_count(text) == 1,
+            Datum::Bytes(bytes) => Arc::strong_count(bytes) == 1,
+            Datum::Array(items) => Arc::strong_count(items) == 1,
+            Datum::Record(fields) => Arc::strong_count(fields) == 1,
+            _ => false,
+        };
+        let mut bytes = 0;
+        if is_new {
+            add_value_size(value, 0, &mut bytes)?;
+        }
+        self.charge(size_of::<Datum>() / 4 + bytes)
+    }
+}
+
+/// Adds the size of `value` to `bytes`. Returns an error as soon as the size or nesting depth limit is exceeded.
+fn add_value_size(value: &Datum, depth: usize, bytes: &mut usize) -> Result<()> {
+    *bytes += size_of::<Datum>() + value.byte_len();
+    check_size(*bytes)?;
+    match value {
+        Datum::Array(_) | Datum::Record(_) if depth == MAX_VALUE_DEPTH => {
+            query_error("54000", format!("a value has more than {MAX_VALUE_DEPTH} levels of arrays and records"))
+        }
+        Datum::Array(items) => items.iter().try_for_each(|item| add_value_size(item, depth + 1, bytes)),
+        Datum::Record(fields) => fields.iter().try_for_each(|(_, field)| add_value_size(field, depth + 1, bytes)),
+        _ => Ok(()),
+    }
+}
+
+/// Returns an error if a value of `bytes` bytes would exceed the size limit. SQL functions whose result can be much
+/// larger than their input call this before allocating the result.
+pub(super) fn check_size(bytes: usize) -> Result<()> {
+    if bytes > VALUE_BYTES_MAX { query_error("54000", "a computed value is larger than 64 MiB") } else { Ok(()) }
+}
+
+/// Returns an error if the combined size of `values` exceeds the size limit for a single value.
+pub(super) fn check_total(values: &[Datum]) -> Result<()> {
+    let mut bytes = 0;
+    values.iter().try_for_each(|value| add_value_size(value, 0, &mut bytes))
+}

@@ -1,0 +1,301 @@
+//! Feeds a transient query with the records of its topics.
+//!
+//! A query over several topics receives records in timestamp order, so a record is held back while another partition
+//! may still deliver an earlier one. This applies up to the end offsets that the topics had when the query started.
+//! Later records are processed as they arrive.
+
+use crate::error::Error;
+use client::{Client, Consumer, ConsumerOptions, Isolation, PartitionRecords, Start, TopicMetadata};
+use record::RecordView;
+use sql_planner::{Headers, LocalQueryRunner, ReadFilter, ResultUpdate, SourceRecord, TransientQuery, Value};
+use std::collections::BTreeMap;
+use std::ops::ControlFlow;
+use std::sync::Arc;
+use streams_dsl::PartitionGroup;
+use tokio::time::{Duration, timeout};
+use types::Timestamp;
+
+/// Number of recent records per partition that are sampled to infer a topic's columns.
+const SAMPLES_PER_PARTITION: i64 = 50;
+
+/// Receives the rows of a transient query.
+pub trait RowSink {
+    /// Accepts a row.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the sink cannot accept more rows, which ends the query.
+    fn push(&mut self, row: &[Value]) -> Result<(), Error>;
+
+    /// Delivers all buffered rows.
+    ///
+    /// # Errors
+    ///
+    /// Fails in the same cases as [`RowSink::push`].
+    fn flush(&mut self) -> impl Future<Output = Result<(), Error>>;
+
+    /// Returns the number of rows accepted so far.
+    fn row_count(&self) -> usize;
+}
+
+/// Timeouts for a transient query that is waiting for records.
+#[derive(Clone, Copy, Debug)]
+pub struct QueryTimeouts {
+    /// The query fails if a topic has unread records but delivers none for this long.
+    pub stall_timeout: Duration,
+    /// A push query ends after being idle for this long. `None` means no limit.
+    pub push_idle_timeout: Option<Duration>,
+}
+
+/// Read state of one partition.
+struct PartitionReadState {
+    /// The topic's index in the query.
+    topic: usize,
+    partition: i32,
+    /// The end offset when the query started, or the query's upper offset bound.
+    end: i64,
+    is_at_end: bool,
+    buffered_count: usize,
+}
+
+/// A record buffered for the timestamp-ordered merge.
+struct BufferedRecord {
+    offset: i64,
+    key: Option<Vec<u8>>,
+    value: Option<Vec<u8>>,
+    headers: Headers,
+}
+
+pub(crate) struct TransientQueryFeed<'a> {
+    query: &'a Arc<TransientQuery>,
+    consumer: Consumer,
+    local: LocalQueryRunner,
+    partition_indexes: BTreeMap<(Arc<str>, i32), usize>,
+    partitions: Vec<PartitionReadState>,
+    group: PartitionGroup<usize, BufferedRecord>,
+    merges_by_timestamp: bool,
+    results: Vec<ResultUpdate>,
+}
+
+fn headers_of(record: &RecordView<'_>) -> Headers {
+    Headers(record.headers().map(|(name, value)| (name.into_owned(), value.map(<[u8]>::to_vec))).collect())
+}
+
+/// Returns the keys and values of a topic's most recent records.
+pub(crate) async fn sample_latest_records(
+    client: &Client,
+    topic: &TopicMetadata,
+    fetch_timeout: Duration,
+) -> Result<Vec<(Option<Vec<u8>>, Option<Vec<u8>>)>, Error> {
+    let options = ConsumerOptions { partition_bytes: 128 * 1024, ..ConsumerOptions::default() };
+    let mut consumer = Consumer::new(client.clone(), options);
+    let mut ends = BTreeMap::new();
+    for partition in &topic.partitions {
+        let (start, end) = client.offset_range(&topic.name, partition.partition, Isolation::ReadUncommitted).await?;
+        if start < end {
+            consumer
+                .assign(&topic.name, partition.partition, Start::Offset(start.max(end - SAMPLES_PER_PARTITION)))
+                .await?;
+            ends.insert(partition.partition, end);
+        }
+    }
+    let mut samples = Vec::new();
+    while !ends.is_empty() {
+        let polled = timeout(fetch_timeout, consumer.poll())
+            .await
+            .map_err(|_| Error::other("timed out waiting for records"))??;
+        for records in polled {
+            records.for_each(&mut |record| {
+                samples.push((record.key.map(<[u8]>::to_vec), record.value.map(<[u8]>::to_vec)));
+                ControlFlow::Continue(())
+            })?;
+            if ends.get(&records.partition).is_some_and(|end| records.next_offset() >= *end) {
+                ends.remove(&records.partition);
+                consumer.unassign(&topic.name, records.partition);
+            }
+        }
+    }
+    Ok(samples)
+}
+
+impl<'a> TransientQueryFeed<'a> {
+    /// Looks up the start and end offsets of the query's topics and assigns their partitions.
+    pub(crate) async fn new(
+        client: &Client,
+        query: &'a Arc<TransientQuery>,
+        starts_late: bool,
+    ) -> Result<TransientQueryFeed<'a>, Error> {
+        let local = LocalQueryRunner::new(query).map_err(Error::other)?;
+        // Read only committed records, because persistent queries write their results in transactions that may be
+        // aborted.
+        let isolation = Isolation::ReadCommitted;
+        let options = ConsumerOptions { isolation, ..ConsumerOptions::default() };
+        let mut consumer = Consumer::new(client.clone(), options);
+        let (mut partition_indexes, mut partitions) = (BTreeMap::new(), Vec::new());
+        let (topics, needs) = (query.topics(), query.read_filters());
+        let needed = needs.first().filter(|_| needs.len() == 1 && !query.is_push);
+        for name in &topics {
+            let Some(topic) = local.topic_index(name) else { continue };
+            for partition in client.refresh_topic(name, false).await?.partitions {
+                let partition = partition.partition;
+                let (start, end) = match needed {
+                    Some(needed) => offset_range(client, name, partition, needed).await?,
+                    None => client.offset_range(name, partition, isolation).await?,
+                };
+                let start = if starts_late && !query.is_lookup_only(name) { end } else { start };
+                if start < end || query.is_push {
+                    consumer.assign(name, partition, Start::Offset(start)).await?;
+                    partition_indexes.insert((Arc::from(name.as_str()), partition), partitions.len());
+                    partitions.push(PartitionReadState {
+                        topic,
+                        partition,
+                        end,
+                        is_at_end: start >= end,
+                        buffered_count: 0,
+                    });
+                }
+            }
+        }
+        let (group, merges_by_timestamp) = (PartitionGroup::default(), topics.len() > 1);
+        Ok(TransientQueryFeed {
+            query,
+            consumer,
+            local,
+            partition_indexes,
+            partitions,
+            group,
+            merges_by_timestamp,
+            results: Vec::new(),
+        })
+    }
+
+    /// Reads to the end offsets, or indefinitely for a push query, and passes the results to `rows`.
+    pub(crate) async fn run(mut self, rows: &mut impl RowSink, timeouts: QueryTimeouts) -> Result<(), Error> {
+        let limit = self.query.limit().unwrap_or(usize::MAX);
+        let is_immediate = self.query.can_stream_results();
+        while !(self.consumer.is_idle() || is_immediate && rows.row_count() >= limit) {
+            let silence_max =
+                if self.query.is_push { timeouts.push_idle_timeout } else { Some(timeouts.stall_timeout) };
+            let polled = match silence_max {
+                Some(max) => match timeout(max, self.consumer.poll()).await {
+                    Ok(polled) => polled?,
+                    Err(_) if self.query.is_push => break,
+                    Err(_) => {
+                        return Err(Error::other(format!("timed out: no records received for {} s", max.as_secs())));
+                    }
+                },
+                None => self.consumer.poll().await?,
+            };
+            for records in &polled {
+                self.process_records(records)?;
+            }
+            self.process_in_time_order()?;
+            if is_immediate {
+                emit_results(&mut self.results, rows, limit)?;
+                // Deliver rows as soon as they arrive.
+                rows.flush().await?;
+            }
+        }
+        let found = &mut self.results;
+        self.local.flush(&mut |result| found.push(result)).map_err(Error::other)?;
+        if is_immediate {
+            return emit_results(&mut self.results, rows, limit);
+        }
+        self.query.final_rows(self.results).iter().try_for_each(|row| rows.push(row))
+    }
+
+    fn process_records(&mut self, records: &PartitionRecords) -> Result<(), Error> {
+        let Some(&number) = self.partition_indexes.get(&(records.topic.clone(), records.partition)) else {
+            return Ok(());
+        };
+        let TransientQueryFeed { local, partitions, group, results, merges_by_timestamp, query, .. } = self;
+        let state = &mut partitions[number];
+        let (mut next, mut failed) = (records.next_offset(), None);
+        let (no_headers, mut headers) = (Headers::default(), Headers::default());
+        records.for_each(&mut |record| {
+            if !query.is_push && record.offset.0 >= state.end {
+                next = record.offset.0;
+                return ControlFlow::Break(());
+            }
+            if *merges_by_timestamp {
+                state.buffered_count += 1;
+                let (key, value) = (record.key.map(<[u8]>::to_vec), record.value.map(<[u8]>::to_vec));
+                group.add(
+                    number,
+                    record.timestamp,
+                    BufferedRecord { offset: record.offset.0, key, value, headers: headers_of(record) },
+                );
+                return ControlFlow::Continue(());
+            }
+            let headers = if record.headers().next().is_some() {
+                headers = headers_of(record);
+                &headers
+            } else {
+                &no_headers
+            };
+            let event = SourceRecord {
+                partition: state.partition,
+                offset: record.offset.0,
+                timestamp: record.timestamp.0,
+                key: record.key,
+                value: record.value,
+                headers,
+            };
+            match local.process_event(state.topic, &event, &mut |result| results.push(result)) {
+                Ok(()) => ControlFlow::Continue(()),
+                Err(error) => {
+                    failed = Some(error);
+                    ControlFlow::Break(())
+                }
+            }
+        })?;
+        state.is_at_end |= next >= state.end;
+        if state.is_at_end && !query.is_push {
+            self.consumer.unassign(&records.topic, records.partition);
+        }
+        failed.map_or(Ok(()), |error| Err(Error::other(error)))
+    }
+
+    /// Processes buffered records in timestamp order. Stops when a partition may still deliver a record with an earlier
+    /// timestamp than the next buffered one.
+    fn process_in_time_order(&mut self) -> Result<(), Error> {
+        while self.partitions.iter().all(|state| state.buffered_count > 0 || state.is_at_end) {
+            let Some((number, Timestamp(timestamp), record)) = self.group.take_next() else { break };
+            let state = &mut self.partitions[number];
+            state.buffered_count -= 1;
+            let BufferedRecord { offset, key, value, headers } = &record;
+            let (partition, key, value) = (state.partition, key.as_deref(), value.as_deref());
+            let event = SourceRecord { partition, offset: *offset, timestamp, key, value, headers };
+            let found = &mut self.results;
+            self.local.process_event(state.topic, &event, &mut |result| found.push(result)).map_err(Error::other)?;
+        }
+        Ok(())
+    }
+}
+
+/// Returns the offset range of a partition that a query needs.
+async fn offset_range(client: &Client, topic: &str, partition: i32, needed: &ReadFilter) -> Result<(i64, i64), Error> {
+    if needed.partition.is_some_and(|required| required != partition) {
+        return Ok((0, 0));
+    }
+    let (mut start, end) = client.offset_range(topic, partition, Isolation::ReadCommitted).await?;
+    if let Some(since) = needed.min_timestamp_ms {
+        start = match client.list_offset(topic, partition, since, Isolation::ReadCommitted).await?.0 {
+            // The partition has no record at or after the requested timestamp, so there is nothing to read.
+            -1 => end,
+            first => start.max(first),
+        };
+    }
+    Ok((start.max(needed.offsets.start), end.min(needed.offsets.end)))
+}
+
+fn emit_results(found: &mut Vec<ResultUpdate>, rows: &mut impl RowSink, limit: usize) -> Result<(), Error> {
+    for result in found.drain(..) {
+        if let Some(row) = result.row
+            && rows.row_count() < limit
+        {
+            rows.push(&row.0)?;
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,82 @@
+//! The state that the threads of an engine share, and the requests to change it.
+
+use crate::error::Error;
+use crate::materialized::MaterializedTables;
+use crate::permissions::{Authorizer, Permissions, User};
+use crate::query_runner::QueryState;
+use crate::registry::BuiltInRegistry;
+use crate::stored_state::{StoredQuery, StoredState};
+use parking_lot::Mutex;
+use schema_registry::ClusterConnectionConfig;
+use sql_planner::{Catalog, SchemaLookup};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use tokio::sync::{oneshot, watch};
+
+/// A statement submitted to the engine, with the channel for its response.
+pub(crate) struct EngineRequest {
+    pub(crate) statement: String,
+    /// The submitting session's catalog, which supplies its settings.
+    pub(crate) session: Catalog,
+    pub(crate) permissions: Option<Permissions>,
+    pub(crate) reply: oneshot::Sender<Result<CommandResult, Error>>,
+}
+
+/// The result of a statement that changed the cluster's SQL state.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct CommandResult {
+    /// The command ID in ksqlDB's format, such as `stream/RIDES/create`.
+    pub command: String,
+    /// A status message for the user.
+    pub message: String,
+    /// The ID of the query that was started, if any.
+    pub query: Option<String>,
+    /// The command sequence number, which increases with each change.
+    pub sequence_number: i64,
+}
+
+/// Engine state shared by all threads.
+pub(crate) struct SharedEngineState {
+    pub(crate) cluster: ClusterConnectionConfig,
+    pub(crate) materialized_tables: MaterializedTables,
+    pub(crate) registry: Arc<BuiltInRegistry>,
+    pub(crate) authorizer: Option<Arc<dyn Authorizer>>,
+    /// The SQL state built by replaying the command topic. `None` until the topic has been loaded.
+    pub(crate) stored_state: watch::Sender<Option<Arc<StoredState>>>,
+    pub(crate) states: Mutex<BTreeMap<String, watch::Receiver<QueryState>>>,
+}
+
+impl SharedEngineState {
+    pub(crate) fn schemas(&self) -> Arc<dyn SchemaLookup> {
+        Arc::clone(&self.registry) as Arc<dyn SchemaLookup>
+    }
+
+    /// Returns the permissions of `user`, or `None` if the cluster has no authorizer.
+    pub(crate) fn permissions(&self, user: User) -> Option<Permissions> {
+        Some(Permissions { user, authorizer: self.authorizer.clone()?, schemas: Arc::clone(&self.registry) })
+    }
+
+    pub(crate) fn publish_state(&self, stored: &StoredState) {
+        self.materialized_tables
+            .retain(|declaration| stored.catalog.sources().any(|source| source.to_create_statement() == declaration));
+        self.stored_state.send_replace(Some(Arc::new(stored.clone())));
+    }
+
+    /// Returns the SQL state built from the command topic, waiting until the topic has been loaded.
+    pub(crate) async fn stored_state(&self) -> Arc<StoredState> {
+        let mut stored = self.stored_state.subscribe();
+        let read = stored.wait_for(Option::is_some).await.map(|stored| stored.clone());
+        read.ok().flatten().expect("the sender is alive and the awaited value is set")
+    }
+
+    /// Returns the persistent queries, each with its state in this process.
+    pub(crate) async fn queries(&self) -> Vec<(Arc<StoredQuery>, QueryState)> {
+        let stored = self.stored_state().await;
+        let states = self.states.lock();
+        let state_of = |query: &Arc<StoredQuery>| {
+            let initial_state = if query.is_paused { QueryState::Paused } else { QueryState::Running };
+            states.get(&query.id).map_or(initial_state, |state_of| state_of.borrow().clone())
+        };
+        stored.queries.values().map(|query| (Arc::clone(query), state_of(query))).collect()
+    }
+}

@@ -1,0 +1,25 @@
+//! Checks that the simulator detects a negative control (a deliberately injected bug).
+
+use crate::negative_controls::{InjectedBug, STREAMS_INJECTED_BUGS, TIERED_STORAGE_INJECTED_BUGS};
+use crate::options::Options;
+use crate::world::{RunOutcome, run};
+use std::ops::Range;
+
+/// Returns the first of `seeds` whose run detects `control`, with that run's outcome.
+#[must_use]
+pub fn find_detecting_seed(control: InjectedBug, mut seeds: Range<u64>, steps: u64) -> Option<(u64, RunOutcome)> {
+    seeds.find_map(|seed| {
+        let options = match control.required_node_count() {
+            _ if TIERED_STORAGE_INJECTED_BUGS.contains(&control) => Options::for_tiered_storage(seed, steps, 1),
+            _ if STREAMS_INJECTED_BUGS.contains(&control) => Options::for_streams_app(seed, steps, 1),
+            1 => Options::new(seed, steps),
+            nodes => Options::for_cluster(seed, steps, nodes),
+        };
+        let mut options = Options { control: Some(control), ..options };
+        // Inject disk errors only for `FailedFsyncRetried`, because that injected bug has no effect until a sync fails.
+        options.faults.disk_errors = control == InjectedBug::FailedFsyncRetried;
+        options.faults.bit_flips = false;
+        let outcome = run(&options);
+        outcome.violation.is_some().then_some((seed, outcome))
+    })
+}
