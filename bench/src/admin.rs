@@ -11,7 +11,7 @@ use std::time::Duration;
 
 /// The timeout for a topic to become ready. A broker may still be opening thousands of partitions.
 const READY_DEADLINE: Duration = Duration::from_secs(300);
-/// The number of partitions per probe request.
+/// The number of partitions per Produce request when checking whether a new topic's partitions are ready.
 const PARTITIONS_PER_READINESS_PROBE: i32 = 1_000;
 /// The REQUEST_TIMED_OUT error code. It is retried, because Kafka can take longer than the Produce timeout to start the
 /// followers of 10,000 new partitions.

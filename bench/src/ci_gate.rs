@@ -25,8 +25,8 @@ use std::time::Duration;
 /// The fraction by which a measured count may exceed its baseline before the CI performance gate fails. A count that is
 /// below its baseline by more than this fraction is reported as an improvement.
 const TOLERANCE: f64 = 0.10;
-/// The maximum allowed increase in system calls per request. Without this cap, the relative tolerance would let a
-/// request that makes ten system calls make an eleventh unnoticed.
+/// The maximum allowed increase in system calls per request. The relative tolerance alone would not detect a regression
+/// from ten system calls to eleven.
 const MAX_EXTRA_SYSCALLS: f64 = 0.5;
 const BASELINE_PATH: &str = "bench/baseline.json";
 const TOPIC: &str = "gate";
@@ -34,10 +34,10 @@ const TOPIC: &str = "gate";
 /// strace or callgrind.
 const REQUEST_PAUSE: Duration = Duration::from_millis(2);
 /// The pause before a request with acks=all. With a shorter pause, the node would treat its log directory as busy on
-/// fast machines but not on slow ones. A busy directory commits through a different code path, so the counts would
-/// depend on the machine.
+/// fast machines but not on slow ones. A busy log directory is synced to disk through a different code path, so the
+/// measured counts would depend on the machine.
 const ACKS_ALL_PAUSE: Duration = Duration::from_millis(8);
-/// The number of batches in the log, which are fetched repeatedly.
+/// The number of batches written to the log in advance. The Fetch benchmark reads them repeatedly.
 const LOG_BATCHES: usize = 16;
 
 /// The expected counts per request, keyed by the name of the tool and the name of the measured code path.
@@ -45,11 +45,11 @@ const LOG_BATCHES: usize = 16;
 struct Baseline {
     /// The CPU architecture, on which instruction counts depend.
     architecture: String,
-    /// The counts, rounded to hundredths.
+    /// The expected system call and instruction counts per request, rounded to two decimal places.
     counts: BTreeMap<String, f64>,
 }
 
-/// A code path through the node.
+/// A code path whose cost is measured, defined by a kind of request and the node settings to use.
 #[derive(Clone, Copy)]
 struct ProfiledCodePath {
     name: &'static str,
@@ -73,7 +73,8 @@ const PROFILED_CODE_PATHS: &[ProfiledCodePath] = &[
     ProfiledCodePath { name: "produce, on disk", settings: &[], request_kind: RequestKind::Produce(-1) },
 ];
 
-/// Measures the counts, and compares them with the baseline or records them as the new one.
+/// Measures the system calls and instructions per request, and compares them with the baseline. If `record` is set,
+/// saves them as the new baseline instead.
 pub fn run(record: bool) -> Result<(), TestError> {
     let rig = Harness::new()?;
     let context = rig.scenario_context("gate")?;
@@ -130,8 +131,8 @@ fn measure_once(
 fn generate_load(address: &str, work: RequestKind, requests: usize) -> Result<(), TestError> {
     admin::create_topic(address, TOPIC, 1, &[])?;
     let mut connection = Connection::open(address)?;
-    // Write the records for the Fetch requests in the idle run too, so that the cost of writing them cancels out when
-    // the two runs are subtracted.
+    // Write the records for the Fetch requests even in the run that sends no measured requests. The cost of writing
+    // them then cancels out when one run's counts are subtracted from the other's.
     let mut large = requests::produce_request(TOPIC, -1, 0..1, &batch::batch_of_size(64 << 10, 100));
     for _ in 0..LOG_BATCHES {
         produce_and_check(&mut connection, &mut large)?;
@@ -202,7 +203,7 @@ fn check_against_baseline(baseline: &Baseline, found: &BTreeMap<String, f64>, ci
     ensure(risen.is_empty(), || format!("above the baseline:\n  {}", risen.join("\n  ")))
 }
 
-/// Returns how far a count may be from its baseline.
+/// Returns how much a measured count may differ from its baseline value `before`.
 fn tolerance(name: &str, before: f64) -> f64 {
     let part = before * TOLERANCE;
     if name.starts_with(Profiler::Strace.unit()) { part.min(MAX_EXTRA_SYSCALLS) } else { part }

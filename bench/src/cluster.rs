@@ -48,7 +48,7 @@ impl Cluster {
         let launch_configs: BTreeMap<i32, LaunchConfig> =
             NODE_IDS.into_iter().zip(LaunchConfig::static_cluster(launch_configs)).collect();
         launch_configs.values().try_for_each(|plan| plan.format_storage(context, &[]))?;
-        // No node becomes ready until a second one is running.
+        // Launch all nodes before waiting for any of them, because no node becomes ready until a second one is running.
         let running = launch_configs.iter().map(|(id, plan)| Ok((*id, plan.launch(context)?)));
         let running: BTreeMap<i32, ChildProcess> = running.collect::<Result<_, TestError>>()?;
         launch_configs.iter().try_for_each(|(id, plan)| plan.await_ready(&running[id]).map(drop))?;

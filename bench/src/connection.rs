@@ -10,7 +10,7 @@ use std::net::{TcpStream, ToSocketAddrs};
 
 /// The maximum response size. No request sent here has a larger response.
 const MAX_RESPONSE_BYTES: usize = 64 << 20;
-/// A congestion control algorithm without pacing that every Linux kernel has.
+/// A TCP congestion control algorithm that does not pace packets and is available in every Linux kernel.
 pub const UNPACED_CONGESTION_CONTROL: &str = "reno";
 /// The initial read buffer size, sufficient for small responses.
 const INITIAL_BUFFER_BYTES: usize = 64 << 10;
@@ -140,7 +140,7 @@ impl Connection {
         self.read_response()
     }
 
-    /// Ensures that the buffer has room for `needed` bytes starting at `from`.
+    /// Ensures that the read buffer has room for `needed` bytes, counted from the first unread byte.
     fn reserve(&mut self, needed: usize) {
         if self.buffer_start == self.buffer_end {
             (self.buffer_start, self.buffer_end) = (0, 0);

@@ -27,8 +27,8 @@ use std::process::Command;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// The contestant name of the [ceiling](crate::reference_broker), the minimal reference broker. This constant and the names
-/// below it are declared in the order in which reports list them.
+/// The name used in reports for the [minimal reference broker](crate::reference_broker). The broker name constants in
+/// this module are declared in the order in which reports list them.
 pub const REFERENCE_BROKER: &str = "ceiling";
 /// Thalweg with default settings: records acknowledged with acks=all are on disk.
 pub const THALWEG: &str = "thalweg";
@@ -50,7 +50,7 @@ pub const FSYNC_CONFIGS: &[(&str, &str)] = &[("flush.messages", "1")];
 /// The duration of each kind of warm-up load that a JVM gets before it is measured.
 const JVM_WARM_UP_DURATION: Duration = Duration::from_secs(4);
 
-/// Which nodes a workload compares.
+/// Selects the Thalweg configurations that a workload is run against.
 #[derive(Clone, Copy)]
 pub enum DurabilityModes {
     /// Thalweg with default settings.
@@ -186,7 +186,7 @@ pub fn await_partition_dirs(log_dir: &Path, topic: &str, is_enough: impl Fn(usiz
 
 /// State that all workloads share.
 pub struct BenchContext<'a> {
-    /// The working directory for files.
+    /// The test harness context, which provides the working directory for files.
     pub scenario_context: &'a ScenarioContext<'a>,
     /// The command line's options.
     pub options: &'a Options,
@@ -211,8 +211,8 @@ impl<'a> BenchContext<'a> {
         Ok(found)
     }
 
-    /// Returns the same brokers as [`BenchContext::brokers_with_reference`], except for the ceiling (the minimal reference
-    /// broker). Used by workloads that the ceiling cannot run.
+    /// Like [`BenchContext::brokers_with_reference`], but omits the minimal reference broker. Used by workloads that
+    /// the reference broker does not support.
     pub fn brokers_under_test(&self, ours: DurabilityModes) -> Result<Vec<Rc<BrokerUnderTest>>, TestError> {
         let node = |name| match (ours, name) {
             (DurabilityModes::Tls, KAFKA) => self.shared_tls_node(name, "kafka tls"),
@@ -236,7 +236,8 @@ impl<'a> BenchContext<'a> {
         self.broker_names(ours).into_iter().map(cluster).collect()
     }
 
-    /// Starts clusters for one case, with each node in its own network namespace. All other clusters are stopped.
+    /// Stops all running clusters, and starts new ones in which each node has its own network namespace. The new
+    /// clusters are meant for a single benchmark case.
     pub fn clusters_in_namespaces(&self) -> Result<Vec<Rc<Cluster>>, TestError> {
         self.clusters.borrow_mut().clear();
         self.broker_names(DurabilityModes::Default)
@@ -252,7 +253,7 @@ impl<'a> BenchContext<'a> {
             .context(format!("starting a three-node {name} cluster"))
     }
 
-    /// Returns the names of the participating nodes.
+    /// Returns the names of the brokers that take part in a benchmark with the given Thalweg configurations.
     pub fn broker_names(&self, ours: DurabilityModes) -> Vec<&'static str> {
         let ours = match ours {
             DurabilityModes::Default | DurabilityModes::Tls => &[THALWEG][..],
@@ -282,7 +283,7 @@ impl<'a> BenchContext<'a> {
         })
     }
 
-    /// Returns the launch plan for a node with this name.
+    /// Returns the configuration for launching the broker called `name`.
     pub fn launch_config(&self, name: &str) -> Result<conformance::node::LaunchConfig, TestError> {
         let kind = if name == KAFKA { BrokerKind::Kafka } else { BrokerKind::Thalweg };
         let mut plan = self.scenario_context.launch_config_for(kind)?.with_config_file().with_benchmark_flags();

@@ -1,5 +1,5 @@
-//! The load generators. They are cheap, encode their requests before timing starts, and check every response. There is
-//! one file per kind of load, and none knows which broker it is talking to.
+//! The load generators, with one file per kind of load. They use little CPU, encode their requests before timing
+//! starts, and check every response. They behave the same regardless of which broker they connect to.
 
 pub mod background_clients;
 pub mod consume;

@@ -1,8 +1,8 @@
-//! Benchmarks Thalweg against Apache Kafka 4.4.0 and the ceiling (a minimal broker that does only the unavoidable
-//! kernel work) under the same loads, alternating round by round. See `bench/README.md`.
+//! Benchmarks Thalweg against Apache Kafka 4.4.0 and against a minimal reference broker that does only the unavoidable
+//! kernel work. The brokers take turns running the same load, one round at a time. See `bench/README.md`.
 //!
 //! The reliable metrics are each broker's CPU time per GB or per request, and the ratios between brokers. Wall-clock
-//! time on a shared machine means little.
+//! times are unreliable on a shared machine.
 
 mod admin;
 mod ci_gate;
@@ -73,7 +73,7 @@ fn run_benchmarks(options: &Options) -> Result<(), TestError> {
     for (number, entry) in chosen.iter().enumerate() {
         println!("{}/{} {} (after {} s)", number + 1, chosen.len(), entry.case_name, (now() - started).as_secs());
         run_case(entry, &lab, &mut report);
-        // Write after each case, so that an interrupted run keeps its results.
+        // Write the report after each benchmark case, so that the results so far are kept if the run is interrupted.
         report.conditions.took_seconds = (now() - started).as_secs();
         report.write(&options.output_dir)?;
     }

@@ -3,7 +3,7 @@
 
 use serde::{Deserialize, Serialize};
 
-/// The direction in which a metric is better.
+/// Whether higher or lower values of a metric are better.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum BetterDirection {
@@ -101,7 +101,8 @@ pub const FRANZ_GO_FETCH_COUNT: BenchMetric = lower_is_better("franz-go fetches"
 pub const CPU_STEAL: BenchMetric = lower_is_better("CPU steal", "%");
 /// The read throughput for a log evicted from the page cache.
 pub const COLD_READ_RATE: BenchMetric = higher_is_better("cold read", "MB/s");
-/// The time until a new replica is in sync, with as much data in tiered storage as on disk.
+/// The time until a new replica is in sync, when the partition has the same amount of data in tiered storage as on
+/// local disk.
 pub const REPLICA_SYNC_TIME_1X_REMOTE: BenchMetric = lower_is_better("new replica, 1 x remote", "ms");
 /// The time until a new replica is in sync, with five times as much data in tiered storage as on disk.
 pub const REPLICA_SYNC_TIME_5X_REMOTE: BenchMetric = lower_is_better("new replica, 5 x remote", "ms");
@@ -114,13 +115,13 @@ pub const COMPACTION_TIME: BenchMetric = lower_is_better("compaction time", "s")
 pub const COMPACTION_CPU: BenchMetric = lower_is_better("compaction CPU", "s");
 /// The p99 latency of a background producer while the broker runs the operation being benchmarked.
 pub const P99_UNDER_LOAD: BenchMetric = lower_is_better("p99 during operation", "us");
-/// The baseline p99 latency while a simulated follower runs instead of a real one. The simulation only receives the
-/// same number of bytes and writes them to the same disk.
+/// The p99 latency while a simulated follower catches up, as a baseline for comparison with a real follower. The
+/// simulated follower only receives the same number of bytes and writes them to the same disk.
 pub const P99_WITH_SIMULATED_FOLLOWER: BenchMetric = lower_is_better("p99 with a bare follower", "us");
-/// The baseline p99 latency while a simple relay runs instead of the broker's operation. The relay only reads the same
-/// number of bytes and sends them over loopback.
+/// A baseline for the p99 latency during a broker operation. It is measured while the benchmark itself reads the same
+/// number of bytes and sends them over loopback, without involving the broker.
 pub const P99_WITH_LOOPBACK_COPY: BenchMetric = lower_is_better("p99 with a bare relay", "us");
-/// The baseline throughput of a relay that only reads bytes and sends them over loopback, without a broker.
+/// The throughput of just reading bytes and sending them over loopback, without a broker. Used as a baseline.
 pub const LOOPBACK_COPY_RATE: BenchMetric = higher_is_better("rate of a bare relay", "MB/s");
 /// The rate of three threads that replicate batches over loopback and sync them, without a broker.
 pub const SIMULATED_REPLICATION_RATE: BenchMetric = higher_is_better("rate of bare replicas", "MB/s");
@@ -144,14 +145,12 @@ pub const RDKAFKA_PRODUCE_QUOTA_DELTA: BenchMetric = lower_is_better("librdkafka
 pub const JAVA_FETCH_QUOTA_DELTA: BenchMetric = lower_is_better("Java fetch deviation", "%");
 /// The deviation of the Java client's produce rate from its quota over one minute.
 pub const JAVA_PRODUCE_QUOTA_DELTA: BenchMetric = lower_is_better("Java produce deviation", "%");
-/// The size of the retained records, including the active segment.
+/// The size of the records that remain in the log after compaction, including the active segment.
 pub const RETAINED_SIZE: BenchMetric = lower_is_better("retained", "MB");
 
-/// The longest time for which a partition acknowledged no records, among the partitions whose leader was the failed
-/// node.
+/// The longest interval without a produce acknowledgement on any partition that the failed node was leading.
 pub const ACK_GAP_ON_LEADER_FAILURE: BenchMetric = lower_is_better("gap as leader", "ms");
-/// The longest time for which a partition acknowledged no records, among the partitions whose leader was not the failed
-/// node.
+/// The longest interval without a produce acknowledgement on any partition that the failed node was not leading.
 pub const ACK_GAP_ON_FOLLOWER_FAILURE: BenchMetric = lower_is_better("gap as follower", "ms");
 /// The number of records that the producer reported to the application as failed.
 pub const FAILED_RECORDS: BenchMetric = lower_is_better("errors", "records");
@@ -178,7 +177,7 @@ impl RoundMetrics {
     }
 }
 
-/// One metric over all rounds.
+/// The values of one metric in all rounds of a benchmark case.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct MetricSeries {
     /// The metric's name, copied from [`BenchMetric::name`].

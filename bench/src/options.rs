@@ -52,7 +52,7 @@ pub struct Options {
     pub include_kafka: bool,
     /// The path of another Thalweg build to compare with.
     pub comparison_build: Option<PathBuf>,
-    /// Whether idle cores poll instead of sleeping.
+    /// Whether to keep idle CPU cores polling instead of letting them sleep.
     pub keep_cores_awake: bool,
     /// The number of rounds, excluding the warm-up.
     pub rounds: usize,

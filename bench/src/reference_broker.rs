@@ -1,9 +1,12 @@
-//! The ceiling: a minimal broker that does only the kernel work that any broker must do, giving an upper bound on
-//! performance. It runs in its own process, so its CPU time is measured like the other brokers'.
+//! A minimal reference broker, called "ceiling" in reports. It does only the kernel work that any broker must do, so it
+//! gives an upper bound on performance. It runs in its own process, so that its CPU time can be measured in the same
+//! way as that of the other brokers.
 //!
-//! It handles the same requests from the same load generators. For a produce it receives, checksums, appends,
-//! optionally syncs (directly or through a write-ahead file) and responds. For a fetch it sends a header and uses
-//! sendfile. It has no record validation, index files, recovery or limits, and one log file per partition. It is a
+//! It serves the same requests from the same load generators as the other brokers. For a Produce request, it receives
+//! the batch, verifies the checksum, appends the batch, optionally syncs it (directly or through a write-ahead file)
+//! and responds. For a Fetch request, it sends a header and then the records with sendfile.
+//!
+//! It keeps one log file per partition, and has no record validation, index files, recovery or limits. It is a
 //! measuring tool and must only be used with this benchmark's load generators.
 
 mod events;
@@ -24,7 +27,7 @@ use std::process::Command;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long to wait for the ceiling (the minimal reference broker) to start. It only has to open a socket.
+/// How long to wait for the minimal reference broker to start. It only has to open a socket.
 const START_DEADLINE: Duration = Duration::from_secs(20);
 /// The subcommand that runs this binary as the minimal reference broker.
 pub const SERVE_SUBCOMMAND: &str = "serve-ceiling";
@@ -34,13 +37,14 @@ pub const SERVE_SUBCOMMAND: &str = "serve-ceiling";
 pub enum IoModel {
     /// One blocking thread per connection: cheapest for a few streams.
     Threads,
-    /// One event loop: cheapest for many connections, and for passing records from a producer to a waiting consumer.
+    /// One event loop for all connections. This is the cheapest model for many connections, and for passing records
+    /// from a producer to a waiting consumer.
     Events,
     /// Like [`IoModel::Threads`], with TLS from rustls.
     Tls,
 }
 
-/// How the ceiling (the minimal reference broker) stores each produced batch.
+/// How the minimal reference broker stores each produced batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DiskMode {
     /// Counts each batch and then discards it.
@@ -80,8 +84,8 @@ pub struct ReferenceBroker {
 }
 
 impl ReferenceBroker {
-    /// Starts this binary in a child process that runs the ceiling (the minimal reference broker) and stores its files
-    /// under `data`. `pem` is the certificate file, which is used only with TLS.
+    /// Starts the minimal reference broker by running this binary in a child process. The broker stores its files under
+    /// `data`. `pem` is the certificate file, which is used only with TLS.
     pub fn start(
         work: ReferenceBrokerConfig,
         data: &Path,

@@ -1,4 +1,5 @@
-//! A run's output: `results.json` with every round, and a page with plots generated from that file alone.
+//! The output of a benchmark run: `results.json`, which holds the results of every round, and a results page with
+//! plots. The page is generated only from that file.
 
 mod build_comparison;
 pub mod environment;

@@ -9,7 +9,8 @@ use std::rc::Rc;
 use std::time::Duration;
 use types::SeededRng;
 
-/// The time that each broker may spend on a benchmark case, as a multiple of the configured length of all rounds.
+/// Limits the time that each broker may spend on a benchmark case. The limit is this factor times the configured total
+/// duration of the rounds.
 const TIME_BUDGET_FACTOR: f64 = 3.0;
 /// The additional time budget per round for setup and teardown.
 const ROUND_OVERHEAD: Duration = Duration::from_secs(1);
@@ -20,7 +21,7 @@ pub trait SystemUnderTest {
     fn name(&self) -> &'static str;
 }
 
-/// The description of a case.
+/// The name and description of a benchmark case, as shown in reports.
 pub struct CaseDescription {
     /// The workload name that selects the case on the command line.
     pub workload: &'static str,
@@ -28,21 +29,21 @@ pub struct CaseDescription {
     pub name: String,
     /// A description of the load.
     pub load: String,
-    /// A description of the guarantee that each broker gives when it responds.
+    /// A description of the durability guarantee that each broker gives when it responds.
     pub durability_description: &'static str,
 }
 
 /// Identifies a round of a case.
 #[derive(Clone, Copy)]
 pub struct Round {
-    /// The round number. Round 0 is the warm-up, which is not counted.
+    /// The round number. Round 0 is the warm-up, whose results are discarded.
     pub number: usize,
-    /// Whether the written records are verified after this round. True for the first counted round.
+    /// Whether the written records are verified after this round. True for the first round after the warm-up.
     pub should_verify: bool,
 }
 
-/// Runs a warm-up round and then the measured rounds, each against every broker in turn. A broker that takes several
-/// times longer than requested runs fewer rounds, but always at least one.
+/// Runs a warm-up round and then the measured rounds, each against every broker in turn. If a broker's rounds take
+/// several times longer than configured, it runs fewer rounds, but always at least one.
 pub fn run_timed_rounds<C: SystemUnderTest>(
     options: &Options,
     case: CaseDescription,
@@ -114,7 +115,7 @@ pub fn run_untimed_rounds<C: SystemUnderTest>(
 }
 
 impl CaseDescription {
-    /// Combines the case with its results.
+    /// Builds the results of this benchmark case from the results of each broker.
     pub fn into_case_results(self, contests: Vec<BrokerResults>) -> CaseResults {
         CaseResults {
             workload: self.workload.to_owned(),

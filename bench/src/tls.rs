@@ -1,5 +1,5 @@
-//! TLS support for the load generators and the ceiling (the minimal reference broker). A load generator uses TLS if the
-//! broker address starts with `tls://`, so every load can run with or without TLS.
+//! TLS support for the load generators and the minimal reference broker. A load generator uses TLS if the broker
+//! address starts with `tls://`, so every load can run with or without TLS.
 //! The load generator does not verify certificates, because it started the broker itself and verification would only
 //! add time.
 

@@ -29,7 +29,7 @@ use crate::resource_usage;
 use conformance::error::TestError;
 use conformance::process::now;
 
-/// One case of a workload.
+/// A benchmark case: one variant of a workload.
 pub struct WorkloadCase {
     /// The workload name, which selects all of its cases.
     pub workload: &'static str,

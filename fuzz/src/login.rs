@@ -47,7 +47,7 @@ static PROVIDER: LazyLock<IdentityProvider> = LazyLock::new(|| {
     IdentityProvider { key, keys: KeySet::parse(set.as_bytes()).expect("the key set should parse"), validator: rules }
 });
 
-/// A credential store in which every user exists and has a password that no fuzz input contains.
+/// A credential store in which every user exists, with a password that the fuzzer cannot know.
 struct AnyUserCredentials;
 
 impl CredentialStore for AnyUserCredentials {

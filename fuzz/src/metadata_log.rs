@@ -64,7 +64,8 @@ pub fn fuzz_snapshot(data: &[u8]) {
         let length = i32::from_be_bytes([bytes[at + 8], bytes[at + 9], bytes[at + 10], bytes[at + 11]]);
         at += fix_length_and_crc(&mut bytes[at..], usize::try_from(length).unwrap_or(0).saturating_add(12)).max(1);
     }
-    // A compressed snapshot is decompressed batch by batch, each up to this size.
+    // A compressed snapshot is decompressed one batch at a time. The 256 MiB allowance is the maximum size of one
+    // decompressed batch.
     let read = with_heap_limit(data.len(), 256 << 20, || SnapshotReader::read(&bytes));
     for frame in read.map(|read| read.frames).unwrap_or_default() {
         drop(MetadataRecord::decode_frame(&frame));

@@ -6,7 +6,8 @@ use types::SeededRng;
 
 /// The maximum input size in bytes. Longer inputs exercise nothing new.
 const MAX_INPUT_BYTES: usize = 16 * 1024;
-/// The number of mutation levels. Each level doubles the number of mutations applied to a seed: 1, 2, 4, 8 or 16.
+/// The number of different mutation counts. Each count is double the previous one, so a seed gets 1, 2, 4, 8 or 16
+/// mutations.
 const MUTATION_LEVELS: u64 = 5;
 /// Boundary values for lengths, counts and offsets.
 const BOUNDARY_VALUES: [i64; 9] = [0, 1, -1, 127, 128, 32_767, i32::MAX as i64, i64::MAX, i64::MIN];

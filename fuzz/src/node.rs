@@ -23,7 +23,8 @@ use types::{Clock, MonotonicTime, NodeId, Timestamp, Uuid};
 
 /// The maximum number of requests per input.
 const FRAMES_MAX: usize = 24;
-/// The node iterations to run after each request. A metadata change takes several.
+/// The number of iterations of the node's background work to run after each request. A metadata change takes several
+/// iterations.
 const STEPS_PER_REQUEST: usize = 4;
 /// The memory allowance for one input, mostly for topics and their partitions (up to 10,000 per request).
 const NODE_HEAP_ALLOWANCE_BYTES: usize = 512 << 20;
@@ -69,8 +70,8 @@ impl Clock for InputClock {
     }
 }
 
-/// Fuzzes a node with request frames. Each frame is preceded by a one-byte delay, in units of 128 ms, and a two-byte
-/// length that replaces its size prefix.
+/// Fuzzes a node with a sequence of requests. In the input, each request consists of a one-byte delay (in units of 128
+/// ms), a two-byte length, and the request frame without its usual size prefix.
 pub fn fuzz_node(data: &[u8]) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
     let runtime = runtime.expect("the runtime should build");

@@ -19,7 +19,7 @@ const RECORDS_MAX: usize = 256 << 10;
 const CRC_DATA_START: usize = 21;
 
 thread_local! {
-    /// Scratch buffers, reused across inputs as on a node's thread.
+    /// Scratch buffers for compression. They are reused across fuzz inputs, just as a node's thread reuses its buffers.
     static SCRATCH_BUFFERS: RefCell<CompressionScratch> = RefCell::default();
 }
 
@@ -54,8 +54,8 @@ fn policy_from_byte(byte: u8) -> BatchValidationConfig {
     }
 }
 
-/// Fuzzes consecutive batches, as found in a log or Produce request. The first two bytes select a validation policy and
-/// whether the first batch's length and CRC are fixed.
+/// Fuzzes consecutive batches, as found in a log or Produce request. The first input byte selects a validation policy.
+/// The second selects whether the first batch's length and CRC are recomputed.
 pub fn fuzz_batch(data: &[u8]) {
     let mut take = FuzzInput(data);
     let (choice, fix_crc) = (take.read_u8(), take.read_u8());
@@ -193,8 +193,9 @@ fn check_valid_batch_is_readable(bytes: &[u8], policy: &BatchValidationConfig) {
     });
 }
 
-/// Fuzzes a codec. One byte selects the codec and one the size limit. Output must not exceed the limit by more than a
-/// chunk, and compression must round-trip.
+/// Fuzzes a compression codec. The first input byte selects the codec, and the second the limit on the decompressed
+/// size. The output must not exceed that limit by more than one chunk, and compressed data must decompress to the
+/// original.
 pub fn fuzz_compression(data: &[u8]) {
     let mut take = FuzzInput(data);
     let (codec, bound) = (codec_from_byte(take.read_u8()), usize::from(take.read_u8()) << 10);

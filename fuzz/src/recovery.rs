@@ -21,7 +21,7 @@ const MAX_EDITS: usize = 12;
 const MAX_INSERTED_BYTES: usize = 300;
 /// The partition directory.
 const PARTITION_DIR: &str = "/d/t-0";
-/// The partitions, and the index interval that each was written with.
+/// The names of the partitions that Kafka wrote as test data, each with the index interval that it was written with.
 pub(crate) const PARTITIONS: [(&str, u64); 6] = [
     ("codecs-0", 100),
     ("compacted-0", 100),
@@ -89,8 +89,8 @@ fn open_log(disk: &FaultyMemDisk, options: &LogOptions) -> Result<(Log, Recovery
     Log::open(as_dyn_disk(disk), options.clone())
 }
 
-/// Checks the recovered log by reading it from start to end. The number of reads is limited to the maximum number of
-/// batches that the log could contain.
+/// Checks the recovered log by reading it from start to end. To guarantee termination, the number of reads is capped at
+/// the maximum number of batches that the log could contain.
 fn check_recovered_log(
     disk: &FaultyMemDisk,
     log: &mut Log,
@@ -130,8 +130,8 @@ fn check_recovered_log(
             None,
             "the segments contain a batch at or after offset {at} that no read returned"
         );
-        // Reads may stop before the log end offset in a compacted log: compaction may have removed the last records of
-        // the second-to-last segment, and truncation may have removed the records of the last segment.
+        // In a compacted log, reading may end before the log end offset. This happens if compaction removed the last
+        // records of the second-to-last segment and truncation removed the records of the last segment.
         let was_compacted = options.config.is_compacted || log.log_end() <= options.first_dirty_offset;
         let is_gap = was_compacted || at == log.log_start();
         assert!(at >= log.log_end() || is_gap, "reads stop at offset {at}, but the log ends at {}", log.log_end());
@@ -143,7 +143,7 @@ fn check_recovered_log(
     drop(log.aborted_transactions(log.log_start(), log.log_end()));
 }
 
-/// Returns the last offset of a batch in the segment files that ends at or after `at`, if any.
+/// Searches the segment files for a batch that ends at or after offset `at`, and returns that batch's last offset.
 fn find_offset_at_or_after(disk: &FaultyMemDisk, at: Offset) -> Option<Offset> {
     let names = disk.list_names(Path::new(PARTITION_DIR)).expect("the in-memory disk should not fail");
     let logs = names.iter().filter(|(name, _)| matches!(parse_file_name(name), Some((_, "log"))));

@@ -56,8 +56,8 @@ const API_SEQUENCES: [&str; 9] = [
 ];
 
 /// Fuzzes a node with generated requests. The first four bytes of the input are the random seed for the node, and each
-/// further four bytes are the seed for one request. If the first byte is even, each request's seed also depends on the
-/// whole input, so that any mutation changes all requests.
+/// following group of four bytes is the random seed for one request. If the first byte is even, a hash of the whole
+/// input is mixed into every seed, so that mutating any byte changes all requests.
 pub fn fuzz_requests(data: &[u8]) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
     let runtime = runtime.expect("the runtime should build");

@@ -32,8 +32,8 @@ pub fn fuzz_schema(data: &[u8]) {
     drop(schema.normalized_text());
 }
 
-/// The memory allowance for values that take no bytes when encoded, such as nulls. An encoded array of nulls takes only
-/// a few bytes regardless of its length, and up to 65,536 such values are accepted in each form.
+/// The memory allowance for decoded values that take no bytes when encoded, such as nulls. An encoded array of nulls
+/// takes only a few bytes regardless of its length, and the decoder accepts up to 65,536 such values.
 const EMPTY_VALUES: usize = 16 << 20;
 
 /// Schemas that cover every type, including a recursive one.

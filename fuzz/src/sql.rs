@@ -12,8 +12,8 @@ const POSTGRES_QUERY: usize = 4 << 30;
 /// The stack size of a service thread in production. The SQL nesting limits are chosen to fit this stack.
 const STACK_BYTES: usize = 8 << 20;
 
-/// Fuzzes a script in the streaming SQL dialect. Also checks that each source created by the script has a declaration
-/// that can be parsed again, because the catalog is restored from these declarations.
+/// Fuzzes a script in the streaming SQL dialect. Also checks that the `CREATE` statement generated for each source in
+/// the script can be parsed again, because the catalog is restored from those statements.
 pub fn fuzz_sql(data: &[u8]) {
     let Ok(script) = std::str::from_utf8(data) else { return };
     let mut catalog = sql_planner::Catalog::new(|| 0);

@@ -16,8 +16,8 @@ pub fn fuzz_frame(data: &[u8]) {
     check_round_trip(codec.expect("every API should have a request codec"), header.version, reader.rest());
 }
 
-/// Fuzzes any message in any version. Two bytes select the message, one its version, and one a version to re-encode it
-/// in.
+/// Fuzzes any message in any version. The first two input bytes select the message type, the third selects the version
+/// to decode, and the fourth selects a version to re-encode the message in.
 pub fn fuzz_message(data: &[u8]) {
     let mut take = FuzzInput(data);
     let codec = &CODECS[take.read_u16() % CODECS.len()];
@@ -32,8 +32,8 @@ pub fn fuzz_message(data: &[u8]) {
     }
 }
 
-/// Checks that every decoded body can be encoded, and that re-encoding is stable. The codec's own round trip also
-/// asserts that the computed size matches the bytes written.
+/// Checks that a body that decodes can also be encoded, and that decoding and encoding the result again gives the same
+/// bytes. `codec.round_trip` also asserts that the computed size matches the number of bytes written.
 fn check_round_trip(codec: &Codec, version: i16, body: &[u8]) {
     let Ok(written) = with_heap_limit(body.len(), 0, || (codec.round_trip)(body, version)) else { return };
     let again = (codec.round_trip)(&written, version);

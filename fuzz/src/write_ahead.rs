@@ -17,17 +17,19 @@ use std::sync::{Arc, OnceLock};
 use types::{LeaderEpoch, Offset, SeededRng, Timestamp, Uuid};
 
 const LOG_DIR: &str = "/d";
-/// The number of partition logs. It is high enough that a group commit uses the write-ahead file instead of syncing
-/// each log individually.
+/// The number of partition logs. With this many logs, a group commit (one sync for all pending writes) goes through the
+/// write-ahead file instead of syncing each log individually.
 const LOG_COUNT: usize = 4;
-/// The number of group commits written to the write-ahead file. The file has two regions that are written alternately.
-/// Their space is reclaimed twice during these commits, so both contain blocks from several generations.
+/// The number of group commits (batched syncs) written to the write-ahead file. The file has two regions that are
+/// written alternately. This many commits make the file reuse its space twice, so both regions contain old blocks as
+/// well as new ones.
 const GROUP_COMMIT_COUNT: usize = 9;
 const WAL_REGION_BYTES: u64 = 128 << 10;
 const MAX_EDITS: usize = 8;
 /// The maximum number of bytes that an edit overwrites.
 const MAX_OVERWRITTEN_BYTES: usize = 64;
-/// The alignment of blocks and control slots, in bytes.
+/// The alignment, in bytes, of the write-ahead file's data blocks and of its control slots (the headers that identify
+/// the valid blocks).
 const ALIGNMENT_BYTES: usize = 4_096;
 
 type Files = BTreeMap<PathBuf, Vec<u8>>;
@@ -180,7 +182,7 @@ fn assert_only_written_bytes(path: &Path, bytes: &[u8], found: &Files) {
     }
 }
 
-/// Applies one edit. Returns whether it fixed a checksum.
+/// Applies one edit from the fuzz input to `files`. Returns whether a checksum was recomputed to hide the edit.
 fn apply_edit(files: &mut Files, take: &mut FuzzInput<'_>) -> bool {
     let (op, which, at) = (take.read_u8(), usize::from(take.read_u8()), take.read_u16());
     if op % 8 < 3 {
@@ -202,7 +204,8 @@ fn apply_edit(files: &mut Files, take: &mut FuzzInput<'_>) -> bool {
         return false;
     }
     let Some(bytes) = files.get_mut(&wal_path()) else { return false };
-    // Most of the write-ahead file is zeros, so aim the edit near the start of a block or control slot.
+    // Most of the write-ahead file is zeros, so place the edit near an aligned position, where a data block or a
+    // control slot (file header) starts.
     let start = which % (bytes.len() / ALIGNMENT_BYTES).max(1) * ALIGNMENT_BYTES;
     let at = (start + at % ALIGNMENT_BYTES).min(bytes.len());
     match op % 8 {

@@ -30,8 +30,8 @@ const SLOW_TARGETS: [(&str, usize); 10] = [
 const INPUT_COUNT_ENV: &str = "THALWEG_FUZZ_INPUTS";
 /// The flag that runs a single target. It is followed by the target name and the path of the progress file.
 const RUN_FLAG: &str = "--run";
-/// The stack size in KiB. It is a tenth of a node thread's stack, so that recursion whose depth depends on the input
-/// overflows the stack in this test.
+/// The stack size in KiB, a tenth of a node thread's stack. The small stack makes this test overflow if any code
+/// recurses to a depth that the input controls.
 const STACK_KIB: u32 = 1024;
 /// The CPU time limit in seconds. It is many times what a target needs, so it catches infinite loops without failing on
 /// a busy machine.
@@ -103,7 +103,8 @@ fn run_in_subprocess(name: &str) -> Result<(), String> {
     Err(format!("{}\n{stderr}\ninput: {input}", output.status))
 }
 
-/// Runs a target. Writes the current input number to `progress`, so that the parent can report it after a crash.
+/// Runs a fuzz target. Writes the number of the current input to the file `progress`, so that the parent process can
+/// report which input caused a crash.
 fn run_target(name: &str, progress: &Path) {
     let target = find_target(name).expect("the target should exist");
     let seeds = read_seeds(name);

@@ -29,15 +29,15 @@ pub(crate) fn run(root: &Path, args: &[String]) -> Result<(), String> {
     process::run(root, &args.collect::<Vec<_>>())
 }
 
-/// Runs the performance regression check, which compares the CPU instructions per request with the recorded baseline.
-/// Call after [`test_suite::build`].
+/// Runs the performance regression check, which compares the number of CPU instructions per request with the recorded
+/// baseline. The binaries must have been built with [`test_suite::build`] first.
 pub(crate) fn check_regressions(steps: &StepRunner<'_>) {
     let command = load_generator_command(steps.root, TEST_PROFILE, TEST_PROFILE);
     steps.run_tests("gate", &command.iter().map(String::as_str).chain(["--gate"]).collect::<Vec<_>>());
 }
 
-/// Returns the command that runs the load generator built with `load_profile` against the node built with
-/// `node_profile`. An environment variable can override the node binary.
+/// Returns the command that runs the load generator against a node. `load_profile` and `node_profile` are the Cargo
+/// profiles that the two binaries were built with. An environment variable can override the node binary.
 fn load_generator_command(root: &Path, load_profile: &str, node_profile: &str) -> [String; 3] {
     let node = std::env::var("THALWEG_CONFORMANCE_BINARY")
         .unwrap_or_else(|_| binary_path(root, node_profile, "thalweg").display().to_string());

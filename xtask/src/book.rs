@@ -24,15 +24,15 @@ pub(crate) fn run(root: &Path) -> Result<(), String> {
     Ok(())
 }
 
-/// Builds the guide. Fails if a link points to a page, image or heading that the result does not contain.
+/// Builds the guide. Fails if a link points to a page, image or heading that does not exist in the built guide.
 pub(crate) fn build(steps: &StepRunner<'_>) -> Result<(), String> {
     steps.run("guide", &[&ensure_mdbook(steps)?, "build", "docs"])?;
     let broken = links::find_broken(&steps.root.join(OUT_DIR))?;
     if broken.is_empty() { Ok(()) } else { Err(format!("broken links in the guide:\n{}", broken.join("\n"))) }
 }
 
-/// Returns the path of mdBook. Installs it if needed: from conda-forge if micromamba is available (seconds), or else
-/// from source (minutes).
+/// Returns the path of mdBook, installing it if needed. It is installed from conda-forge if micromamba is available,
+/// which takes seconds, or else from source, which takes minutes.
 fn ensure_mdbook(steps: &StepRunner<'_>) -> Result<String, String> {
     let dir = steps.root.join(MDBOOK_DIR).display().to_string();
     let binary = format!("{dir}/bin/mdbook");

@@ -59,7 +59,8 @@ pub(crate) fn run(root: &Path, check: bool) -> Result<(), String> {
     Err(format!("generated files are stale, run `cargo xtask codegen`: {}", stale.join(", ")))
 }
 
-/// Removes files in the generated directory that no schema produces. With `check`, returns them instead.
+/// Removes files in the generated directory that no schema produces. If `check` is set, returns their paths instead of
+/// removing them.
 fn remove_stale_files(
     root: &Path,
     dir: &Path,

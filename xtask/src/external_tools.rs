@@ -4,8 +4,8 @@
 use conformance::error::TestError;
 use conformance::external_tools;
 
-/// The name of one Node client script. Requesting any script installs the Node packages, so it does not matter which
-/// one this is.
+/// The name of an arbitrary Node.js client script. Requesting any such script installs the npm packages that all of
+/// them need.
 const NODEJS_CLIENT_SCRIPT: &str = "peer.mjs";
 
 /// A package manager's name and the function that downloads its packages.

@@ -17,8 +17,8 @@ const PARALLEL_TARGETS: usize = 2;
 const FUZZ_DIR: &str = "target/fuzz";
 /// The maximum input size in bytes. Longer inputs exercise nothing new.
 const MAX_INPUT_BYTES: u32 = 16 * 1024;
-/// The stack size in KiB. It is a tenth of a node thread's stack, so that recursion whose depth depends on the input
-/// overflows the stack during fuzzing.
+/// The stack size in KiB, a tenth of a node thread's stack. The small stack makes fuzzing overflow it if any code
+/// recurses to a depth that the input controls.
 const STACK_KIB: u32 = 1024;
 
 /// The rustc flags that cargo-fuzz would use without a sanitizer. They instrument the code to count control flow edges

@@ -26,10 +26,20 @@ const REPO_PATH_IN_GUIDE: &str = "../thalweg/";
 
 /// Builds the API documentation with warnings denied, packages the libraries, and compiles the starter project.
 pub(crate) fn check(steps: &StepRunner<'_>) -> Result<(), String> {
-    let doc = ["env", "RUSTDOCFLAGS=-D warnings", "cargo", "doc", "--quiet", "--workspace", "--no-deps", "--lib"];
+    let doc = [
+        "env",
+        "RUSTDOCFLAGS=-D warnings",
+        "cargo",
+        "doc",
+        "--quiet",
+        "--workspace",
+        "--no-deps",
+        "--lib",
+        "--document-private-items",
+    ];
     steps.run_low_priority("API documentation", &doc)?;
-    // Pass `--no-verify`, because verifying the packages would compile the same sources that the starter project
-    // compiles anyway.
+    // Pass `--no-verify` to skip compiling the packages. Building the guide's starter project compiles the same sources
+    // anyway.
     let mut package = vec!["cargo", "package", "--quiet", "--allow-dirty", "--no-verify"];
     package.extend(["--target-dir", "target/libraries"]);
     package.extend(PUBLISHED_CRATES.iter().flat_map(|name| ["--package", name]));

@@ -16,7 +16,7 @@ use std::time::Instant;
 /// A shell script that runs a command and then prints the CPU times of itself and its children.
 const TIMING_SCRIPT: &str = "\"$@\"; status=$?; times; exit $status";
 
-/// All steps of one `cargo xtask` invocation.
+/// Runs the named commands (steps) of one `cargo xtask` invocation, and collects their timings and test results.
 pub(crate) struct StepRunner<'a> {
     /// The working directory of the commands.
     pub(crate) root: &'a Path,

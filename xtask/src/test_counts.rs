@@ -3,8 +3,8 @@
 //! Each skipped test is listed with its reason. In CI a skip is a failure, so a green run means that everything ran.
 //! Failures are repeated before the summary, because a CI service may keep only the end of the output.
 
-/// The maximum number of output lines per failed test that are printed again before the summary. [`MAX_FAILURE_LINES`]
-/// limits the total for all failures.
+/// The output of each failed test is repeated before the final summary, up to this many lines per test.
+/// [`MAX_FAILURE_LINES`] limits the total for all failed tests.
 const LINES_PER_FAILURE: usize = 12;
 const MAX_FAILURE_LINES: usize = 120;
 
@@ -42,8 +42,8 @@ impl TestCounts {
         }
     }
 
-    /// Captures the output lines that explain a test failure. The black-box harnesses print them right after `FAILED`;
-    /// Cargo prints them later, starting with the test thread's panic message.
+    /// Captures the output lines that explain a test failure. The conformance and crash test harnesses print these
+    /// lines right after `FAILED`. Cargo prints them later, starting with the test thread's panic message.
     fn capture_failure(&mut self, line: &str) {
         if line.contains(" ... FAILED") || (line.starts_with("thread '") && line.contains(" panicked at ")) {
             self.failure_lines_left = LINES_PER_FAILURE;

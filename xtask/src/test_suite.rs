@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 /// Plain `cargo test` tries different cases each time.
 const PROPTEST_SEED_ENV: &str = "PROPTEST_RNG_SEED=44";
 
-/// The profile that optimizes the hot code of the node and the simulator.
+/// The Cargo profile for tests, which optimizes the performance-critical code of the node and the simulator.
 pub(crate) const TEST_PROFILE: &str = "testing";
 /// The fully optimized profile, for long simulator runs and timed workloads.
 pub(crate) const RELEASE_PROFILE: &str = "release";
@@ -31,8 +31,8 @@ const OPTIMIZED_BUILD_PACKAGES: [&str; 7] = [
 const EXECUTABLES: [&str; 5] =
     ["--bin=thalweg", "--bin=thalweg-sql", "--bin=conformance", "--bin=crash", "--bin=bench"];
 
-/// The conformance scenario that must run last. It runs one of the workspace's tests through Cargo, and would time out
-/// waiting for the compiler if those tests were not built yet.
+/// The conformance scenario that must run last. It uses Cargo to run one of the workspace's tests. If it started before
+/// those tests were built, it would time out waiting for the compiler.
 const SCENARIO_TO_RUN_LAST: &str = "every_api_and_version_responds_as_kafka_does";
 
 /// Runs the tests named in `args`, or all by default: `workspace`, or one of `sim`, `fuzz`, `conformance` and `crash`
@@ -97,7 +97,7 @@ fn fetch_external_tools(steps: &StepRunner<'_>) -> Result<(), String> {
     steps.run("peers", &[&this.display().to_string(), "peers"])
 }
 
-/// Runs the tests of all crates except those of [`run_optimized_tests`].
+/// Runs the tests of all crates except the simulator and fuzz crates, which [`run_optimized_tests`] covers.
 fn run_workspace_tests(steps: &StepRunner<'_>) {
     cargo_test(
         steps,

@@ -1,8 +1,8 @@
-//! Repository checks that the compiler does not perform: layers, import cycles, lengths, test conventions, paths in the
-//! docs, and hard-coded hosts.
+//! Repository checks that the compiler does not perform: crate layering, import cycles, file and function lengths, test
+//! conventions, paths in the docs, and hard-coded hosts.
 //!
 //! Each rule is a pure function from text to [`Finding`]s, with tests for what it must catch and what it must allow.
-//! Tidy only uses git to list files, and never changes them.
+//! The checks only use git to list files, and never change any file.
 
 mod conventions;
 mod crate_layers;

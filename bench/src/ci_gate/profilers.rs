@@ -1,5 +1,5 @@
-//! The counting tools: strace for system calls and callgrind for instructions. Each wraps a node from startup to clean
-//! shutdown.
+//! The profilers used by the CI performance gate: strace counts system calls, and callgrind counts instructions. A
+//! profiler observes a node from startup to clean shutdown.
 
 use conformance::error::{ErrorContext, TestError, ensure, fail};
 use conformance::external_tools;
@@ -13,7 +13,7 @@ use std::time::Duration;
 /// The startup and shutdown timeout. A node runs fifty times slower under callgrind.
 const START_STOP_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// A counting tool.
+/// A tool that counts a node's system calls or instructions.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Profiler {
     /// Counts system calls.
@@ -22,7 +22,8 @@ pub enum Profiler {
     Callgrind,
 }
 
-/// The counts of one run, broken down by name if the tool reports names.
+/// The number of system calls or instructions in one run of a node, with a breakdown by name if the profiler reports
+/// one.
 #[derive(Default)]
 pub struct ProfileCounts {
     total: u64,
@@ -122,7 +123,8 @@ impl ProfiledNode {
     }
 }
 
-/// Waits for the counts, because strace writes its table after the node has exited.
+/// Waits for the profiler's output file and parses it. The wait is needed because strace writes its table only after
+/// the node has exited.
 fn await_counts(tool: Profiler, path: &Path) -> Result<ProfileCounts, TestError> {
     let until = now() + START_STOP_TIMEOUT;
     loop {
@@ -164,7 +166,8 @@ fn parse_callgrind(text: &str) -> Option<ProfileCounts> {
 }
 
 impl ProfileCounts {
-    /// Returns the cost of each of `requests` requests, relative to the `idle` run.
+    /// Returns the average cost per request: subtracts the counts of the `idle` run, in which no requests were sent,
+    /// and divides by `requests`.
     pub fn per_request(&self, idle: &ProfileCounts, requests: usize) -> PerRequestCost {
         let each = |busy: u64, idle: u64| (busy as f64 - idle as f64) / requests as f64;
         let by_name = self

@@ -64,8 +64,8 @@ pub fn consume_repeatedly(
     Ok(counts)
 }
 
-/// The expected contents of a partition: one probe record, followed by copies of one batch. The probe record is written
-/// to check that the new topic is ready.
+/// The expected contents of a partition: the single record that was written to check that the new topic is ready,
+/// followed by copies of one batch.
 pub struct ExpectedLog {
     /// The checksum shared by all copies of the repeated batch, or `None` if a client library built the batches.
     pub crc: Option<u32>,

@@ -1,7 +1,8 @@
-//! End-to-end latency from a producer to a waiting consumer, one record at a time or on a fixed schedule.
+//! Measures end-to-end latency from a producer to a waiting consumer. Records are sent either one at a time or on a
+//! fixed schedule.
 //!
-//! On a schedule, a record's latency is measured from its *intended* send time. A broker that stalls is therefore
-//! charged for every record delayed by the stall, not only for the one that it stalled on.
+//! With a fixed schedule, a record's latency is measured from its *intended* send time. If the broker stalls, the stall
+//! therefore shows in the latency of every record that it delays, not only in that of the record in flight.
 
 use super::consume::parse_fetch_response;
 use super::stats::LoadStats;

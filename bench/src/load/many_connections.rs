@@ -14,9 +14,10 @@ use std::time::Instant;
 
 /// The maximum number of events per epoll call.
 const MAX_EPOLL_EVENTS: usize = 1024;
-/// The maximum size of a response to the smallest request.
+/// The maximum size in bytes of a response to the small request that this load sends.
 const MAX_RESPONSE_BYTES: usize = 4096;
-/// The number of connections opened before waiting for the broker, whose accept backlog is short.
+/// The number of connections to open before waiting for the broker to accept them. Waiting is needed because the
+/// broker's accept backlog is short.
 const CONNECT_BATCH_SIZE: usize = 32;
 /// The run fails after this many seconds without any response.
 const RESPONSE_TIMEOUT_SECS: i64 = 30;
@@ -125,7 +126,8 @@ impl Client {
     }
 }
 
-/// Checks a Metadata v4 response for no topics: it must list one broker and no topic.
+/// Checks the response to a Metadata v4 request with an empty topic list. The response must list one broker and no
+/// topics.
 fn check_metadata(reply: &[u8]) -> Result<(), TestError> {
     let mut reply = Reader::new(reply);
     reply.i32()?;

@@ -82,7 +82,7 @@ impl GroupLoadStats {
     }
 }
 
-/// Waits until the group has a coordinator that serves it.
+/// Repeats FindCoordinator until a coordinator is available for the group.
 pub fn await_coordinator(connection: &mut Connection, group: &str) -> Result<(), TestError> {
     let until = now() + STABLE_DEADLINE;
     loop {
@@ -202,7 +202,8 @@ impl<'a> Member<'a> {
         ensure(error_code == 0, || format!("LeaveGroup returned error {error_code}"))
     }
 
-    /// Rejoins the group until the leader's assignment shows that all members have joined.
+    /// Rejoins the group until it has `members` members. The group leader reports the current size in each member's
+    /// assignment.
     fn join_until_complete(
         &mut self,
         connection: &mut Connection,
@@ -212,7 +213,7 @@ impl<'a> Member<'a> {
         loop {
             ensure(now() < until, || "timed out waiting for all members to join".to_owned())?;
             let Some(others) = self.join(connection)? else { continue };
-            // The leader sends the group size to every member.
+            // If this member is the group leader, it sends the group size to every member as that member's assignment.
             let size = (others.len() as u32).to_be_bytes().to_vec();
             let assignments: Vec<_> = others.into_iter().map(|member| (member, size.clone())).collect();
             let request = &mut requests::sync_group(&self.group, self.generation, &self.id, &assignments);

@@ -9,7 +9,7 @@ use conformance::process::now;
 use std::collections::VecDeque;
 use std::ops::Range;
 
-/// One connection's load.
+/// The parameters of the Produce load on one connection.
 pub struct ProduceLoadPlan<'a> {
     /// The topic to produce to.
     pub topic: &'a str,
@@ -62,7 +62,8 @@ pub fn run_connection_per_partition(
     })
 }
 
-/// Repeatedly sends one request that writes a batch to every partition. Each such request counts once.
+/// Repeatedly sends a Produce request that contains one batch for every partition. The statistics count it as one
+/// request, regardless of the number of partitions.
 pub fn produce_to_all_partitions(
     address: &str,
     plan: &ProduceLoadPlan<'_>,

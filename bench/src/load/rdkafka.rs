@@ -1,4 +1,5 @@
-//! A load generator that uses librdkafka, the basis of most other clients, in its own process.
+//! A load generator that runs in a separate process and uses librdkafka, the library on which most other Kafka clients
+//! are based.
 
 use conformance::error::{ErrorContext, TestError, ensure};
 use conformance::external_tools;

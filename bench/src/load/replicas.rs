@@ -33,7 +33,7 @@ pub fn create_topic_on_nodes(
     with_admin(address, async |admin| admin.create_topic(&new, false).await.map(drop))
 }
 
-/// Creates a topic with replication factor 3, placed by the controller.
+/// Creates a topic with replication factor 3, and lets the controller choose the replica assignment.
 pub fn create_replicated_topic(
     address: &str,
     topic: &str,

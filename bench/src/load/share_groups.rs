@@ -124,8 +124,8 @@ async fn poll_until_records(member: &mut ShareConsumer) -> Result<Vec<ShareRecor
     }
 }
 
-/// Measures the time from one member releasing a record until a waiting member receives it. The first handoff is not
-/// measured, because the other member is joining the group.
+/// Measures the time from when one member releases a record until a waiting member receives it. The first redelivery is
+/// not measured, because the waiting member is still joining the group.
 pub fn measure_redelivery_latency(address: &str, topic: &str, time: Duration) -> Result<LoadStats, TestError> {
     block_on(async {
         let client = connect(address, topic).await?;

@@ -1,4 +1,4 @@
-//! Counts the work of a load and decides when it ends.
+//! The statistics that a load generator collects, and the condition that stops it.
 
 use conformance::error::TestError;
 use conformance::process::now;
@@ -17,7 +17,7 @@ impl StopCondition {
         StopCondition { deadline: now() + time, bytes }
     }
 
-    /// Returns whether the load is over at `time`, having moved `bytes` bytes.
+    /// Returns whether the load should stop, given the current `time` and the number of `bytes` transferred so far.
     pub fn is_reached(&self, time: Instant, bytes: u64) -> bool {
         time >= self.deadline || bytes >= self.bytes
     }
@@ -63,7 +63,7 @@ impl LoadStats {
     }
 }
 
-/// Runs `work` concurrently for each index below `connections`, one thread each, and sums the counts.
+/// Calls `work` with each index in `0..connections`, each on its own thread, and merges the resulting statistics.
 pub fn run_parallel(
     connections: i32,
     work: impl Fn(i32) -> Result<LoadStats, TestError> + Sync,

@@ -38,7 +38,7 @@ pub(super) fn block_on<T>(job: impl Future<Output = Result<T, Error>>) -> Result
 pub struct TransactionStats {
     /// The time from the first record to the commit response.
     pub transactions: LoadStats,
-    /// The time of the commit alone, when the records are already on disk.
+    /// The latency of just the transaction commit, measured when the transaction's records are already on disk.
     pub commit_stats: LoadStats,
 }
 

@@ -1,4 +1,4 @@
-//! The event loop variant of the ceiling (the minimal reference broker): one thread serves all connections.
+//! The event loop variant of the minimal reference broker, in which one thread serves all connections.
 
 use super::log::Broker;
 use super::session::{Fetch, RequestOutcome, Session};

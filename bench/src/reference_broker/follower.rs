@@ -14,7 +14,8 @@ use std::time::Duration;
 /// which a follower replicates.
 const CHUNK_BYTES: usize = 256 << 10;
 
-/// Copies `bytes` at `rate` MB/s to a file in `dir`, syncs it, and removes it.
+/// Simulates a follower catching up: receives `bytes` bytes over loopback at `rate` MB/s and writes them to a file in
+/// `dir`. Then syncs and removes the file.
 pub fn simulate_catch_up(dir: &Path, bytes: u64, rate: f64) -> Result<(), TestError> {
     let (source, copy) = (dir.join("bare-leader"), dir.join("bare-follower"));
     let (mut slice, slices) = (vec![1; CHUNK_BYTES], bytes / CHUNK_BYTES as u64);

@@ -1,7 +1,7 @@
 //! Topic storage for the minimal reference broker: one file per partition, with batch positions kept in memory.
 //!
-//! A partition has one producer at a time, so reserved ranges are written in order by the connection that reserved
-//! them.
+//! A connection first reserves a file range for each batch and writes the batch later. These ranges are written in
+//! order, because a partition has only one producer at a time.
 
 use super::DiskMode;
 use crate::wire::batch;
@@ -18,7 +18,7 @@ use std::time::Duration;
 /// The maximum number of bytes appended in one write. In a VM, larger writes to the page cache cost several times as
 /// much.
 const APPEND_BYTES_MAX: usize = 64 << 10;
-/// IOV_MAX.
+/// The maximum number of buffers in one vectored write (`IOV_MAX`).
 const MAX_IO_SLICES: usize = 1024;
 /// The size at which the write-ahead file wraps around.
 const MAX_WAL_BYTES: u64 = 256 << 20;
@@ -60,7 +60,7 @@ struct PartitionState {
     batches: Vec<(i64, u64)>,
 }
 
-/// A batch in a connection's buffer that has been assigned a file position.
+/// A received batch that has been assigned a position in the log file but is still in the connection's buffer.
 pub struct PendingBatch {
     partition: Arc<Partition>,
     position: u64,
@@ -131,7 +131,8 @@ impl Broker {
         if self.disk == DiskMode::Discard { Ok(()) } else { append_batches(buffer, batches) }
     }
 
-    /// Syncs the written batches and makes them visible to consumers. This is the second half of a commit.
+    /// Syncs the written batches, if syncing is enabled, and makes them visible to consumers. Call this after the
+    /// batches have been written.
     pub fn sync_and_publish(&self, batches: &mut Vec<PendingBatch>) -> Result<(), TestError> {
         if self.disk == DiskMode::Sync {
             sync_partitions(batches)?;

@@ -1,8 +1,9 @@
-//! A minimal three-way replication with fsync, without a broker: no protocol and no indexes.
+//! Simulates the minimum work needed to replicate to three replicas with fsync. It uses no broker, no Kafka protocol
+//! and no indexes.
 //!
-//! A producer sends a round of batches over loopback. The leader validates and writes them, forwards them to two
+//! A producer sends several batches at a time over loopback. The leader validates and writes them, forwards them to two
 //! followers and syncs. Each follower verifies the checksums, then writes and syncs too. The producer gets its response
-//! when all three have synced. Any broker that implements the Kafka protocol has to do at least this.
+//! when all three replicas have synced. Any broker that implements the Kafka protocol has to do at least this much.
 
 use crate::connection::{UNPACED_CONGESTION_CONTROL, connect};
 use crate::load::stats::{LoadStats, StopCondition};
@@ -29,8 +30,8 @@ const PRODUCE_POLICY: BatchValidationConfig = BatchValidationConfig {
     now: Timestamp(0),
 };
 
-/// Replicates `batch` repeatedly until the stop condition is met. Each round sends `depth` copies of the batch and
-/// counts as one request. `paths` are the three replica files, which are removed afterward.
+/// Replicates `batch` repeatedly until the stop condition is met. The producer sends `depth` copies of the batch at a
+/// time, and these count as one request. `paths` are the three replica files, which are removed afterward.
 pub fn replicate(
     paths: &[PathBuf; 3],
     batch: &[u8],

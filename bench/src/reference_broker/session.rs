@@ -20,9 +20,9 @@ const FRAME_BYTES_MAX: usize = 64 << 20;
 const SUPPORTED_APIS: [(i16, i16, i16); 8] =
     [(0, 3, 7), (1, 4, 11), (2, 1, 2), (3, 0, 4), (18, 0, 2), (19, 4, 4), (20, 3, 3), (22, 0, 1)];
 
-/// The result of handling a frame, in addition to the bytes in [`Session::output`].
+/// What remains to be done for a request, besides sending the response bytes in [`Session::output`].
 pub enum RequestOutcome {
-    /// The response needs no bytes other than those in the session's output buffer.
+    /// The response is complete in the session's output buffer.
     Done,
     /// A range of a log file that must be sent after the bytes in the session's `output` buffer.
     FileRange {
@@ -120,8 +120,8 @@ impl Session {
         self.broker.commit_batches(&self.buffer, &mut self.pending_batches)
     }
 
-    /// Writes like [`Session::commit_pending_batches`], but leaves the sync to the caller. Returns the responses and the batches that
-    /// they acknowledge.
+    /// Writes the received batches like [`Session::commit_pending_batches`], but does not sync them. Returns the
+    /// encoded responses and the batches, which the caller must sync before sending the responses.
     pub fn write_without_sync(&mut self) -> Result<(Vec<u8>, Vec<PendingBatch>), TestError> {
         self.broker.write_batches(&self.buffer, &self.pending_batches)?;
         Ok((std::mem::take(&mut self.output), std::mem::take(&mut self.pending_batches)))
@@ -202,7 +202,7 @@ impl Session {
         }
     }
 
-    /// Responds to a fetch if there is data. If `anyhow` is set, responds even if there is none.
+    /// Responds to a Fetch request if records are available. If `anyhow` is set, responds even if there are no records.
     pub fn try_fetch(&mut self, fetch: &Fetch, anyhow: bool) -> Option<RequestOutcome> {
         let (visible, from, available) = fetch.partition.locate_offset(fetch.offset);
         if available == 0 && !anyhow {

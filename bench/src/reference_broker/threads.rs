@@ -1,4 +1,4 @@
-//! The threaded variant of the ceiling (the minimal reference broker): each connection has its own blocking thread.
+//! The threaded variant of the minimal reference broker, in which each connection has its own blocking thread.
 
 use super::DiskMode;
 use super::log::{Broker, PendingBatch};

@@ -40,7 +40,7 @@ pub struct RunEnvironment {
 }
 
 impl RunEnvironment {
-    /// Returns placeholder conditions for results that were not measured.
+    /// Returns a placeholder environment for use in tests.
     #[cfg(test)]
     pub fn unknown() -> RunEnvironment {
         let unknown = String::new;
@@ -101,8 +101,8 @@ fn command_output(command: &mut Command) -> String {
     run(command, COMMAND_TIMEOUT).map_or_else(|_| "unknown".to_owned(), |output| output.stdout_text().trim().to_owned())
 }
 
-/// Returns the system's default TCP congestion control algorithm. An algorithm that paces packets, such as BBR, makes
-/// sending several times as expensive for a broker that keeps the default.
+/// Returns the system's default TCP congestion control algorithm. It affects the results of any broker that uses the
+/// default, because an algorithm that paces packets, such as BBR, makes sending several times as expensive.
 fn congestion_control() -> String {
     let output = std::fs::read_to_string("/proc/sys/net/ipv4/tcp_congestion_control");
     output.map_or_else(|_| "unknown".to_owned(), |name| name.trim().to_owned())

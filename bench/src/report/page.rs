@@ -1,5 +1,5 @@
-//! The results page: conditions, a summary of all cases, the targets, plots, and every case with its median, best and
-//! range.
+//! Renders the benchmark results page. It shows the run's environment, a summary of all benchmark cases, the
+//! performance targets, the plots, and each case's median, best value and range.
 
 use super::plot::Plot;
 use super::targets::{self, PerformanceTarget, TargetBound};

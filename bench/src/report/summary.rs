@@ -1,5 +1,5 @@
-//! The summary table. For each benchmark case, it shows the main metric and a cost metric, as ratios to the ceiling
-//! (the minimal reference broker) and to Kafka.
+//! The summary table of the results page. For each benchmark case, it shows the main metric and a cost metric, as
+//! ratios to the results of the minimal reference broker and of Kafka.
 
 use super::Report;
 use super::text::format_number;

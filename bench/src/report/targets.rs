@@ -385,7 +385,7 @@ mod tests {
 
     #[test]
     fn every_performance_target_refers_to_an_existing_benchmark_case() {
-        // With every case and every metric present, every target must be evaluated.
+        // Check that every performance target can be evaluated when the report has all benchmark cases and all metrics.
         use crate::metrics::*;
         let transfers = [
             CPU_BYTES,

@@ -1,4 +1,5 @@
-//! Record batches (v2): encoded once before timing starts, and iterated when they are fetched.
+//! Encodes and parses record batches (format v2). The load generators encode their batches once, before timing starts,
+//! and iterate over the batches that they fetch.
 
 use super::{read_i32_at, read_i64_at};
 use conformance::error::{TestError, ensure};
@@ -6,7 +7,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 /// The size of a batch header.
 pub const BATCH_HEADER_BYTES: usize = 61;
-/// The position from which the checksum is computed.
+/// The position in a batch at which the data covered by the checksum starts.
 const CRC_DATA_START: usize = 21;
 
 fn write_varint(out: &mut Vec<u8>, value: i64) {

@@ -5,7 +5,8 @@ use super::Writer;
 /// The load generator's client ID.
 const CLIENT_ID: &str = "bench";
 
-/// An API key and the version to send: non-flexible, and supported by both Kafka 4.4 and Thalweg.
+/// An API key and the request version that the benchmark uses for it. The version is non-flexible, and both Kafka 4.4
+/// and Thalweg support it.
 struct ApiKeyAndVersion(i16, i16);
 
 const PRODUCE: ApiKeyAndVersion = ApiKeyAndVersion(0, 7);

@@ -1,5 +1,5 @@
-//! The cost of an authorization check with ten ACLs and with ten thousand. It is measured in-process, because a full
-//! request takes ten times as long and its variance would hide the difference.
+//! Measures the cost of an authorization check with 10 ACLs and with 10,000 ACLs. The authorizer is called in-process,
+//! because a full request takes ten times as long as the check and its variance would hide the difference.
 
 use super::WorkloadCase;
 use crate::context::{BenchContext, THALWEG};

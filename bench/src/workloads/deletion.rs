@@ -23,7 +23,8 @@ use std::time::Duration;
 
 /// A second topic, which is kept while the topic under test is deleted.
 const SURVIVING_TOPIC: &str = "beside-deletion";
-/// The paused consumer's fetch size. It exceeds the socket buffer, so the node is stuck in the middle of the response.
+/// The fetch size of the consumer that stops reading its response. The size exceeds the socket buffer, so the node is
+/// left with a partly sent response.
 const PAUSED_FETCH_BYTES: i32 = 32 << 20;
 /// A consumer's fetches are counted for this long after the deletion.
 const FETCH_COUNT_WINDOW: Duration = Duration::from_secs(3);

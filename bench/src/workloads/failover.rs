@@ -20,10 +20,11 @@ use conformance::process::{CLIENT_DEADLINE, now, poll_until};
 use std::collections::BTreeMap;
 
 const PARTITIONS: i32 = 6;
-/// The factor by which the requested number of rounds is multiplied when Thalweg nodes are killed. It does not apply to
-/// Kafka, for which one failover round takes 30 seconds.
+/// The multiplier for the requested number of rounds in the benchmark that kills Thalweg nodes. It is not applied to
+/// Kafka, because one failover round takes 30 seconds there.
 const KILLS_PER_ROUND: usize = 6;
-/// The timeout for a request in flight to an unresponsive host. librdkafka's default is a minute.
+/// The librdkafka setting that makes requests to an unresponsive host time out quickly. The default timeout is one
+/// minute.
 const SHORT_SOCKET_TIMEOUT: &str = "socket.timeout.ms=1000";
 
 /// The fault injected into a node.

@@ -26,7 +26,7 @@ const FILL_CHUNK_BYTES: u64 = 4 << 20;
 const BATCH_BYTES: usize = 64 << 10;
 const TOPIC: &str = "tail";
 const COLD_TOPIC: &str = "cold";
-/// The TLS 1.3 variant of `tail-fetch-1m-1`.
+/// The name of the benchmark case that runs the same load as `tail-fetch-1m-1`, but over TLS 1.3.
 const TLS_FETCH: &str = "tls-fetch-1m-1";
 /// The report text that describes the guarantee in read-only cases, where durability does not apply.
 const READ_ONLY_GUARANTEE_TEXT: &str = "every broker serves only committed records";
@@ -81,9 +81,10 @@ fn run_cached_fetch(
 }
 
 /// Fills a log on each broker with known data, and verifies the data before any measurement.
+///
 /// The logs are filled in alternating chunks so that no broker is at a disadvantage. The kernel allocates its most
-/// fragmented memory first, and a log cached in that memory is sent about 5% slower in every round. When the logs were
-/// filled one after another, a build measured slower than a copy of itself.
+/// fragmented memory first, and a log cached in that memory is sent about 5% slower in every round. Filling the logs
+/// one after another therefore made identical builds show different results.
 fn fill_logs(contestants: &[Rc<BrokerUnderTest>], topic: &str) -> Result<(), TestError> {
     contestants.iter().try_for_each(|on| admin::create_topic(&on.address, topic, 1, &[]))?;
     let batch = batch::batch_of_size(BATCH_BYTES, 100);

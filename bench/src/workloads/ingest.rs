@@ -16,12 +16,13 @@ use conformance::process::now;
 use std::path::Path;
 use std::time::Duration;
 
-/// How long fdatasync latency is sampled in each round of the minimal reference broker.
+/// How long the benchmark measures the disk's fdatasync latency. This is done in each round that runs against the
+/// minimal reference broker.
 const FDATASYNC_SAMPLE_TIME: Duration = Duration::from_millis(200);
-/// The maximum number of partitions verified, starting with the first.
+/// The maximum number of partitions whose contents are verified. Verification starts with the first partition.
 const MAX_VERIFIED_PARTITIONS: i32 = 16;
 
-/// How batches reach the partitions.
+/// How the produced batches are distributed over connections and requests.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum BatchDistribution {
     /// One connection per partition.
@@ -42,7 +43,7 @@ struct IngestCase {
     acks: i16,
     reference_broker_config: ReferenceBrokerConfig,
     durability_modes: DurabilityModes,
-    /// The number of rounds in addition to those requested.
+    /// The number of rounds to run in addition to the number requested on the command line.
     extra_rounds: usize,
 }
 

@@ -22,10 +22,10 @@ use std::rc::Rc;
 
 /// The partition count of the topic.
 const PARTITIONS: i32 = 10_000;
-/// The numbers of partitions over which batches are sent round-robin.
+/// The partition counts to benchmark. For each count, batches are sent round-robin to that many partitions.
 const PARTITION_COUNTS: [i32; 5] = [1, 100, 1_000, 5_000, PARTITIONS];
 const TOPIC: &str = "crowd";
-/// The number of Kafka startups with ten thousand partitions, which take about 15 seconds each.
+/// How many times Kafka is restarted with 10,000 partitions. Each such startup takes about 15 seconds.
 const KAFKA_RESTART_ROUNDS: usize = 1;
 
 /// A node that hosts the 10,000-partition topic, together with the launch plan needed to restart the node.
@@ -35,7 +35,7 @@ struct RestartableNode {
     running: Option<Rc<BrokerUnderTest>>,
 }
 
-/// The nodes, created by the first case that needs them and shared by all.
+/// The nodes shared by all benchmark cases in this module. They are created by the first case that needs them.
 type SharedNodes = Rc<RefCell<Vec<RestartableNode>>>;
 
 pub(super) fn workload_cases() -> Vec<WorkloadCase> {
@@ -87,8 +87,8 @@ fn run_round_robin_produce_case(
 ) -> Result<CaseResults, TestError> {
     ensure_nodes(lab, crowd)?;
     let ceiling = lab.start_reference_broker(reference_broker::THREADED_APPEND_CONFIG)?;
-    // Create only the partitions that will be written to. The minimal reference broker measures work that every broker
-    // must do, and the overhead of idle partitions is specific to each broker.
+    // On the minimal reference broker, create only the partitions that will be written to. That broker should do only
+    // the work that every broker must do, and the overhead of idle partitions differs between brokers.
     admin::create_topic(&ceiling.address, TOPIC, spread, &[])?;
     let mut contestants = vec![Rc::new(ceiling)];
     contestants.extend(running_nodes(&crowd.borrow()));
@@ -171,7 +171,7 @@ fn measure_restart(
     );
     let row = new_case(name, &load).into_case_results(contests);
     if kill {
-        // This is the last case that needs the nodes.
+        // Stop the shared nodes, because no later benchmark case needs them.
         for resident in residents.drain(..) {
             resident.running.and_then(Rc::into_inner).map_or(Ok(()), BrokerUnderTest::stop)?;
         }

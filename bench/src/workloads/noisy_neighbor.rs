@@ -28,8 +28,8 @@ const GROUP: &str = "bystanders";
 const HEARTBEAT_GROUP: &str = "bystanders-member";
 /// The metrics for the requests of [`background_requests`], in the same order.
 const MAX_LATENCY_METRICS: [BenchMetric; 4] = [SLOWEST_PRODUCE, SLOWEST_COMMIT, SLOWEST_DESCRIBE, SLOWEST_HEARTBEAT];
-/// A command prefix that adds 5 ms to every sync of a process. With `-D` the process keeps its ID, and with
-/// `--seccomp-bpf` its other system calls run at full speed.
+/// A command prefix that simulates a slow disk by using strace to delay each of a process's sync calls by 5 ms. `-D`
+/// preserves the process ID, and `--seccomp-bpf` lets all other system calls run at full speed.
 const SLOW_DISK_COMMAND_PREFIX: &str = "strace -D -f --seccomp-bpf -o /dev/null -e trace=fsync,fdatasync,syncfs \
     -e inject=fsync,fdatasync,syncfs:delay_exit=5ms";
 
@@ -68,7 +68,8 @@ fn run_slow_disk_case(lab: &BenchContext<'_>) -> Result<CaseResults, TestError> 
     run_case(lab, "bystander-slow-disk", ". strace adds 5 ms to every sync", &[Rc::new(node)])
 }
 
-/// Runs the case. `disk` is appended to the load description.
+/// Runs the benchmark case against the given brokers. `disk` is text about the disk, which is appended to the load
+/// description in the report.
 fn run_case(
     lab: &BenchContext<'_>,
     name: &str,

@@ -28,7 +28,8 @@ pub(super) fn workload_cases() -> Vec<WorkloadCase> {
     vec![WorkloadCase::new("offsets", "offsets", run_offset_loading_case)]
 }
 
-/// Runs the case on dedicated nodes, so that all groups can share one coordinator partition.
+/// Runs the benchmark case on dedicated nodes. Their offsets topic has a single partition, so all groups are loaded
+/// from the same partition.
 fn run_offset_loading_case(lab: &BenchContext<'_>) -> Result<CaseResults, TestError> {
     let names: &[&'static str] = if lab.options.include_kafka { &[THALWEG, KAFKA] } else { &[THALWEG] };
     let mut nodes = Vec::new();

@@ -1,5 +1,5 @@
-//! Byte-rate quotas over one minute, as observed by librdkafka and the Java client, on which most other clients are
-//! based.
+//! Measures how closely byte-rate quotas are enforced over one minute. Uses librdkafka and the Java client, because
+//! most other clients are based on one of them.
 
 use super::WorkloadCase;
 use crate::admin;

@@ -29,7 +29,7 @@ const REPLICATION_GUARANTEE_TEXT: &str = "three replicas, min.insync.replicas=2,
     batch on disk; `thalweg pagecache` and Kafka when all three have it in memory. CPU and \
     memory are totals for the three nodes";
 const PARTITIONS: i32 = 10_000;
-/// The target catch-up rate of a follower, as a fraction of one node's ingest rate.
+/// The catch-up rate that a follower should reach, as a fraction of the produce throughput of a single node.
 const CATCH_UP_RATE_FRACTION: f64 = 0.6;
 /// How long a cluster is given to finish its background work before its idle CPU usage is measured. The measurement
 /// lasts equally long.
@@ -123,7 +123,7 @@ impl ReplicatedProduceCase {
         Ok(LoadResult { stats, seconds, cpu_seconds, memory_mib }.transfer_metrics())
     }
 
-    /// Returns the throughput of three replicas without a broker, in MB/s.
+    /// Returns the throughput in MB/s of simulated replication to three replicas, which runs without a broker.
     fn simulated_replication_rate(self, lab: &BenchContext<'_>) -> Result<f64, TestError> {
         let paths = NODE_IDS.map(|id| lab.scenario_context.path(&format!("replica-{id}")));
         let until = StopCondition::new(lab.options.time, lab.options.bytes_max() / 3);

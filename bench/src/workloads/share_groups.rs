@@ -1,4 +1,5 @@
-//! Share groups: the cost of delivering records individually, and how soon a released record is redelivered.
+//! Share group benchmarks. They measure the cost of delivering records individually, and how soon a released record is
+//! redelivered.
 
 use super::WorkloadCase;
 use crate::admin;
@@ -11,8 +12,8 @@ use conformance::error::TestError;
 use conformance::process::now;
 
 const PARTITIONS: i32 = 10;
-/// The number of records written in advance for each second of a round. It is more than the share group can consume in
-/// that time.
+/// The number of records to write in advance, per second of benchmark round length. It exceeds the rate at which the
+/// share group can consume, so the backlog never runs out.
 const BACKLOG_RECORDS_PER_SEC: f64 = 2e6;
 
 pub(super) fn workload_cases() -> Vec<WorkloadCase> {

@@ -20,7 +20,7 @@ pub(super) fn workload_cases() -> Vec<WorkloadCase> {
 
 fn run_case(lab: &BenchContext<'_>, connections: usize) -> Result<CaseResults, TestError> {
     let contestants = lab.brokers_with_reference(REFERENCE_BROKER_CONFIG, DurabilityModes::Default)?;
-    // Connections are open to only one broker at a time.
+    // Each round opens its own connections, so connections are open to only one broker at a time.
     let case = CaseDescription {
         workload: "rpc",
         name: format!("rpc-{connections}"),

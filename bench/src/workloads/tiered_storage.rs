@@ -262,7 +262,7 @@ fn run_new_replica_case(lab: &BenchContext<'_>) -> Result<CaseResults, TestError
         plan.await_ready(node)?;
     }
     let address = plans[0].address();
-    // The amount of data kept on the local disk: one twentieth of a round's data.
+    // The amount of data kept on the local disk: one twentieth of the data that one benchmark round may write.
     let unit = (lab.options.bytes_max() / 20).max(SEGMENT_BYTES / 8);
     let (segment, local) = ((unit / 8).max(1 << 20).to_string(), unit.to_string());
     let configs = [("remote.storage.enable", "true"), ("local.retention.bytes", &*local), ("segment.bytes", &*segment)];

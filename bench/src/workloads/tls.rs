@@ -40,7 +40,8 @@ fn run_idle_connections_case(lab: &BenchContext<'_>) -> Result<CaseResults, Test
         ),
         durability_description: "none: nothing is written",
     };
-    // Measure before any round, because an allocator may retain the memory of a round's connections.
+    // Measure the baseline memory before the first round, because the allocator may retain the memory of a round's
+    // connections after they are closed.
     let before = contestants.iter().map(|on| Ok((on.name, resource_usage::memory_mib(on.pid())?)));
     let before: BTreeMap<&str, f64> = before.collect::<Result<_, TestError>>()?;
     let options = Options { rounds: 1, ..lab.options.clone() };
@@ -84,7 +85,7 @@ fn run_handshakes_case(lab: &BenchContext<'_>) -> Result<CaseResults, TestError>
     })
 }
 
-/// Opens connections on a schedule and returns the achieved rate per second.
+/// Opens TLS connections at a fixed rate for `time`, and returns the number of handshakes per second that was achieved.
 fn generate_handshakes(on: &BrokerUnderTest, time: Duration) -> Result<f64, TestError> {
     let (started, gap) = (now(), Duration::from_secs(1) * HANDSHAKE_THREADS / HANDSHAKES_PER_SEC);
     let each = |_| {

@@ -178,8 +178,8 @@ fn add_metadata_seeds(seeds: &mut Seeds, vectors: &[TestVector]) {
     let mut frames = Vec::new();
     for vector in vectors {
         let Some(name) = vector.message.strip_suffix("Record") else { continue };
-        // The test vectors do not include a metadata record's API key, so try each key until one decodes to a record
-        // with the vector's name.
+        // The test vectors do not include the API key of a metadata record. Try each key until the bytes decode to a
+        // record type with the same name as the test vector.
         let framed = (0..=127_u8).map(|key| [&[1, key, vector.versions.1 as u8][..], &vector.bytes].concat());
         let found = framed.into_iter().find(|frame| {
             MetadataRecord::decode_frame(frame)

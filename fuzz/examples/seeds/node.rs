@@ -162,8 +162,8 @@ fn offset_fetch_request(group: &'static str) -> Vec<u8> {
     encode_fuzz_input(ApiKey::OffsetFetch, 8, &OffsetFetchRequest { groups: vec![group], ..Default::default() })
 }
 
-/// Returns the request sequences that seed the `node` fuzz target. Each of `frames` also becomes a seed on its own, so
-/// it refers to topics and groups that do not exist on the node.
+/// Returns the request sequences that seed the `node` fuzz target. Each frame in `frames` also becomes a single-request
+/// seed. Such a seed has no setup requests, so the topics and groups that it names do not exist on the node.
 pub(crate) fn request_sequences(frames: &[Vec<u8>]) -> Vec<Vec<u8>> {
     let producer = encode_fuzz_input(
         ApiKey::InitProducerId,

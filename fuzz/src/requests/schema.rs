@@ -1,4 +1,5 @@
-//! Kafka's messages as `wire-protocol/rpc.txt` describes them. `wire-protocol/README.md` has the notation.
+//! Schemas of Kafka's messages, parsed from `wire-protocol/rpc.txt`. The file's notation is described in
+//! `wire-protocol/README.md`.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;

@@ -48,7 +48,8 @@ pub(super) struct LearnedValues {
     sequences: BTreeMap<(i64, i64, String, i64), i32>,
     /// The epoch of the next request in the share session.
     share_session_epoch: i64,
-    /// A counter that makes the setup requests cycle through the possible values in order instead of picking at random.
+    /// A counter used when generating the requests that set up the node's state. It makes them cycle through the
+    /// possible field values in order instead of picking at random.
     setup_cycle_counter: usize,
 }
 
@@ -174,7 +175,7 @@ impl FieldValueGenerator<'_> {
         }
     }
 
-    /// Occasionally returns one of Thalweg's own tagged fields.
+    /// Occasionally returns the tag and random contents of a Thalweg-specific tagged field to add to the request.
     pub(super) fn maybe_thalweg_tagged_field(&mut self) -> Option<(u32, Vec<u8>)> {
         let length = self.pick(&[0, 0, 0, 1, 17, 40]);
         let tag = protocol::custom_tagged_fields::REBALANCE_HISTORY_TAG + self.rng.below(3) as u32;

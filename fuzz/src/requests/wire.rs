@@ -1,4 +1,4 @@
-//! Writes requests and reads responses by their schema.
+//! Encodes requests and decodes responses, driven by the message schemas.
 
 use super::schema::{Field, Message};
 use super::values::{FieldValueGenerator, Value};
@@ -112,8 +112,8 @@ impl MessageFormat {
         }
     }
 
-    /// Reads a structure and appends its values to `read`. Returns `false` if it has to stop at record batches, which
-    /// are sent from files and are not in the input buffer.
+    /// Decodes a structure and appends its field values to `read`. Returns `false` if decoding had to stop at a field
+    /// with record batches. The node sends batches directly from files, so they are not in the buffer being decoded.
     pub(super) fn read(
         self,
         take: &mut FuzzInput<'_>,

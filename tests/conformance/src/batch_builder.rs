@@ -19,7 +19,7 @@ pub struct HandcraftedBatch {
     pub base_timestamp: i64,
     /// The largest timestamp, in milliseconds.
     pub max_timestamp: i64,
-    /// Producer id, epoch and sequence; -1 for none.
+    /// The producer ID, producer epoch and base sequence. Each is -1 if absent.
     pub producer: (i64, i16, i32),
     /// The record count.
     pub count: i32,

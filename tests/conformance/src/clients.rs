@@ -84,9 +84,10 @@ impl Client {
         run(command.arg(file), CLIENT_DEADLINE).map(|_| ())
     }
 
-    /// Returns whether this client can read what `producer` compresses with `codec`. The Node client can only read raw
-    /// Snappy blocks, which it and librdkafka write. It cannot read the framed Snappy format that the Java client and
-    /// kafka-python write, even when the broker is Apache Kafka.
+    /// Returns whether this client can read batches that the client named `producer` compressed with `codec`.
+    ///
+    /// The Node.js client can only read raw Snappy blocks, the format written by itself and by librdkafka. It cannot
+    /// read the framed Snappy format of the Java client and kafka-python, even when the broker is Apache Kafka.
     pub(crate) fn can_read(&self, codec: &str, producer: &str) -> bool {
         !(matches!(self, Client::Node(_)) && codec == "snappy" && matches!(producer, "java-console" | "kafka-python"))
     }

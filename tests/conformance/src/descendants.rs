@@ -22,13 +22,13 @@ struct Process {
     is_zombie: bool,
 }
 
-/// Makes this process the parent of descendants whose own parent has ended.
+/// Makes this process adopt any descendant process whose parent exits.
 pub fn adopt_orphans() -> Result<(), TestError> {
     set_child_subreaper(Some(rustix::process::getpid())).context("becoming the child subreaper")
 }
 
-/// Waits up to `grace` for all descendant processes except `spared` to exit, then kills and returns those that are
-/// still running. No other thread may be waiting for these processes.
+/// Waits up to `grace` for all descendant processes to exit, except the one with PID `spared`. Then kills those that
+/// are still running, and returns their descriptions. No other thread may be waiting for these processes.
 pub fn terminate_all(spared: Option<u32>, grace: Duration) -> Result<Vec<String>, TestError> {
     let (start, mut killed) = (now(), BTreeMap::new());
     let poll = || {

@@ -1,7 +1,8 @@
-//! Third-party clients and tools, called peers. They are downloaded once through their package managers and cached.
-//! Peers are stored in `$THALWEG_PEERS` or `target/peers`. Each peer has a manifest in `tests/conformance/peers`. A
-//! copy of the manifest is kept next to the installed files, to detect when they are out of date. If a peer is
-//! unavailable, the test is skipped with an explanation.
+//! Downloads third-party clients and tools through their package managers, and caches them.
+//!
+//! The cache is in `$THALWEG_PEERS` or `target/peers`. Each tool has a manifest in `tests/conformance/peers`. A copy of
+//! the manifest is kept next to the installed files, to detect when they are out of date. If a tool is unavailable, the
+//! test is skipped with an explanation.
 
 use crate::error::{ErrorContext, TestError, fail};
 use crate::process::{last_lines, run};
@@ -90,7 +91,7 @@ pub fn kafka_jars() -> Result<PathBuf, TestError> {
     })
 }
 
-/// Returns the directory with the compiled `Peer.java` and its helper classes.
+/// Returns the directory with the compiled classes of the Java test program (`Peer.java`) and its helpers.
 pub fn java_peer(jars: &Path) -> Result<PathBuf, TestError> {
     let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("java");
     let classes = ["Peer", "Bystanders", "Command", "Members", "GroupScript", "TablePeer", "SharePeer"];
@@ -163,7 +164,8 @@ pub fn azurite_script() -> Result<PathBuf, TestError> {
     Ok(dir.join("node_modules/azurite/dist/src/blob/main.js"))
 }
 
-/// Returns the script for Confluent's Node Schema Registry client, which has a hundred dependencies of its own.
+/// Returns the path of the test script that uses Confluent's Schema Registry client for Node.js. That client has a
+/// hundred dependencies of its own.
 pub fn node_schemas() -> Result<PathBuf, TestError> {
     require_binary("node", &["--version"])?;
     let source = manifests_dir().join("schemas");
@@ -196,7 +198,8 @@ pub fn browser_script(name: &str) -> Result<PathBuf, TestError> {
     Ok(dir.join(name))
 }
 
-/// Returns the command prefix that runs Apache Flink's serializer, which bundles Confluent's Java client.
+/// Returns the command prefix that runs a Java test program built on Apache Flink's Schema Registry serializer. That
+/// serializer bundles Confluent's Java client.
 pub fn java_schemas() -> Result<Vec<PathBuf>, TestError> {
     require_binary("java", &["-version"])?;
     let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("java/Schemas.java");
@@ -272,7 +275,8 @@ pub fn go_binary(name: &str) -> Result<PathBuf, TestError> {
     Ok(dir.join(name))
 }
 
-/// Returns the cache directory `name`. Calls `fill` to populate it unless it already matches `manifests`.
+/// Returns the cache directory `name`. Calls `fill` to populate the directory, unless it was already populated from
+/// identical `manifests`.
 fn get_or_fill_cache_dir(
     name: &str,
     manifests: &[PathBuf],

@@ -9,7 +9,8 @@ use crate::harness::workspace_root;
 pub struct CodeBlock {
     /// The block's location, as the page name and the line number of its first line of code, such as `start.md:3`.
     pub location: String,
-    /// The info string: a language and, for `sh`, the environment in which the commands run.
+    /// The text after the opening code fence. It names the language and, for `sh` blocks, the environment in which the
+    /// commands run.
     pub info_string: String,
     /// The block's content.
     pub text: String,
@@ -47,8 +48,8 @@ pub enum NumberMatching {
     Any,
 }
 
-/// Checks that every line of `shown` occurs in `actual`, in order. The amount of whitespace does not matter, and `...`
-/// matches any text.
+/// Checks that every line of `shown`, the output shown in the guide, occurs in the `actual` output in the same order.
+/// The amount of whitespace does not matter, and `...` matches any text.
 pub fn check_output(shown: &str, actual: &str, numbers: NumberMatching) -> Result<(), TestError> {
     let mut actual_lines = actual.lines().map(|line| normalize(line, numbers));
     for line in shown.lines().filter(|line| !matches!(line.trim(), "" | "...")) {

@@ -44,12 +44,12 @@ fn create_unique_dir(parent: &Path) -> Result<PathBuf, TestError> {
 
 /// State that all scenarios of a run share.
 pub struct Harness {
-    /// The broker under test. `THALWEG_CONFORMANCE_TARGET=kafka` selects Apache Kafka, to validate the scenarios
-    /// themselves.
+    /// The broker under test. `THALWEG_CONFORMANCE_TARGET=kafka` selects Apache Kafka, to check that the test scenarios
+    /// themselves are correct.
     pub target: BrokerKind,
     run_dir: PathBuf,
     java: RefCell<Option<JvmProcess>>,
-    /// The threads of this process that belong to no scenario.
+    /// The IDs of this process's threads that were not started by a test scenario.
     threads: BTreeSet<u32>,
 }
 
@@ -147,7 +147,7 @@ pub struct ScenarioContext<'a> {
     pub name: &'static str,
     /// The scenario's directory, which is kept if it fails.
     pub dir: PathBuf,
-    /// The skipped parts, each with a reason.
+    /// The parts of this test scenario that were skipped, each with a reason.
     pub skipped_parts: RefCell<Vec<(String, String)>>,
     nodes: Cell<u32>,
     ports: RefCell<Vec<ReservedPort>>,
@@ -178,7 +178,8 @@ impl ScenarioContext<'_> {
         self.dir.join(name)
     }
 
-    /// Runs `work` with the shared JVM, which is started on first use and restarted after a tool has hung in it.
+    /// Runs `work` with the JVM that all test scenarios share. The JVM is started on first use, and restarted if a tool
+    /// has hung in it.
     pub fn with_shared_jvm<T>(
         &self,
         work: impl FnOnce(&mut JvmProcess) -> Result<T, TestError>,
@@ -208,8 +209,8 @@ impl ScenarioContext<'_> {
         println!("figure {}: {measurement}", self.name);
     }
 
-    /// Unwraps the result of looking up a third-party client or tool. If the tool is unavailable, records `part` of the
-    /// scenario as skipped and returns `None`.
+    /// Unwraps `peer`, the result of looking up a third-party client or tool. If the tool is unavailable, returns
+    /// `None` and records that the part of the scenario named `part` was skipped.
     pub fn tool_or_skip<T>(&self, part: &str, peer: Result<T, TestError>) -> Result<Option<T>, TestError> {
         match peer {
             Ok(peer) => Ok(Some(peer)),

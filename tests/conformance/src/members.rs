@@ -1,7 +1,9 @@
 //! A common interface to consumer group members from all client libraries, and a checker for their event logs.
-//! A member runs as a thread in the shared JVM or as a separate process. It prints one line for each assignment, read
-//! and commit, in the order in which they happen (see `java/Members.java`). The checker does not need a clock shared
-//! between members, because offsets alone determine which records a group may read twice.
+//!
+//! A member runs either as a thread in the JVM that all tests share or as a separate process. It prints one line for
+//! each assignment, read and commit, in the order in which they happen (see `java/Members.java`). The checker does not
+//! need to compare times between members, because the offsets in the logs are enough to decide which records a group
+//! may read twice.
 
 use conformance::error::{ErrorContext, TestError, ensure, fail};
 use conformance::external_tools;
@@ -22,7 +24,7 @@ pub(crate) type PartitionEndOffsets = BTreeMap<u32, u64>;
 /// How a member is run.
 #[derive(Clone)]
 enum MemberLauncher {
-    /// In the shared JVM.
+    /// Runs the member as a thread in the JVM that all tests share.
     Java,
     /// confluent-kafka or kafka-python.
     Python { interpreter: PathBuf, client: &'static str },
@@ -151,7 +153,7 @@ impl Member {
         Ok(self.lines.borrow().len())
     }
 
-    /// Waits until `pick` returns a value for the lines printed so far.
+    /// Waits until `pick` returns `Some` for the lines that the member has printed so far, and returns that value.
     pub(crate) fn wait_until<T>(
         &self,
         context: &ScenarioContext<'_>,
@@ -313,9 +315,12 @@ pub(crate) struct GroupCheckResult {
     pub(crate) reread_count: u64,
 }
 
-/// Checks that the group read every record up to `ends`, and that no member started reading below an offset that an
-/// earlier owner of the partition had committed. Together, these checks ensure that committed offsets never go
-/// backward, and that a record is only reread if its previous reader left without committing it.
+/// Checks two things about a consumer group's event logs:
+/// - The group read every record up to the end offsets in `ends`.
+/// - No member started reading below an offset that an earlier owner of the partition had committed.
+///
+/// Together, these checks ensure that committed offsets never go backward, and that a record is only reread if its
+/// previous reader left without committing it.
 pub(crate) fn check_group(
     group: &str,
     lines: &[(String, Vec<String>)],
@@ -391,8 +396,8 @@ fn check_partition(
     end: u64,
     commits_its_own: bool,
 ) -> Result<(u64, u64), TestError> {
-    // If two ownership periods start at the same offset, the period without a commit must have come first, because a
-    // commit would have moved the next owner's start offset.
+    // If two members started reading the partition at the same offset, the one that committed nothing must have owned
+    // the partition first. Had the first owner committed, the second would have started at a later offset.
     sessions.sort_by_key(|session| (session.start_offset, session.committed.unwrap_or(session.start_offset)));
     let all = || sessions.iter().map(OwnershipPeriod::describe).collect::<Vec<_>>().join("; ");
     let (mut covered, mut committed, mut again) = (0, 0, 0);

@@ -33,7 +33,8 @@ impl NetworkPartitionDirection {
     }
 }
 
-/// A network of machines numbered 1 to `len`, which the test harness can also reach.
+/// A test network of simulated machines (network namespaces), numbered 1 to `len`. The test harness can reach all of
+/// them.
 pub struct Network {
     /// The name prefix of the bridge, links and namespaces.
     name: String,

@@ -13,8 +13,9 @@ use std::time::Duration;
 /// Disables time-based retention. Test records have fixed timestamps from years ago, so with the default of one week
 /// they would be deleted 30 seconds after startup, before a slow machine has read them.
 const NO_RETENTION_LIMIT_CONFIG: (&str, &str) = ("log.retention.ms", "-1");
-/// Disables consumer lag history. The broker creates the history topic when the wall clock reaches a multiple of ten
-/// minutes, so a test would see an extra topic in some runs but not in others.
+/// A config that disables Thalweg's consumer lag history. The broker creates the history topic when the wall clock
+/// reaches a multiple of ten minutes, so with the feature enabled, a test would see an extra topic in some runs but not
+/// in others.
 const NO_LAG_HISTORY_CONFIG: (&str, &str) = ("thalweg.group.lag.history", "false");
 
 /// A broker implementation.
@@ -38,7 +39,8 @@ pub struct LaunchConfig {
     pub host: String,
     /// A Thalweg binary to use instead of the default one.
     pub binary: Option<PathBuf>,
-    /// A command prefix: a wrapper that traces the broker or starts it on another machine.
+    /// A command to prepend to the broker's command line, for example to trace the broker or to start it on another
+    /// machine.
     wrapper_command: Vec<String>,
     /// The client listener port.
     pub port: u16,
@@ -99,7 +101,7 @@ impl LaunchConfig {
         }
     }
 
-    /// Configures `plans` as the nodes of one cluster with a static quorum, with node IDs starting at 1.
+    /// Turns the launch configurations in `plans` into those of one cluster with a static quorum. Node IDs start at 1.
     #[must_use]
     pub fn static_cluster(plans: Vec<LaunchConfig>) -> Vec<LaunchConfig> {
         let voter = |(id, plan): (usize, &LaunchConfig)| format!("{id}@{}:{}", plan.host, plan.controller_port);
@@ -120,8 +122,8 @@ impl LaunchConfig {
         Ok((plans, running))
     }
 
-    /// Configures `plans` as the nodes of one cluster with a dynamic quorum. Whether a node starts as a voter is
-    /// decided when it is formatted.
+    /// Turns the launch configurations in `plans` into those of one cluster with a dynamic quorum. Whether a node
+    /// starts as a voter is decided when its storage is formatted.
     #[must_use]
     pub fn dynamic_cluster(plans: Vec<LaunchConfig>) -> Vec<LaunchConfig> {
         let server = |plan: &LaunchConfig| format!("{}:{}", plan.host, plan.controller_port);
@@ -137,7 +139,8 @@ impl LaunchConfig {
         (1..).zip(plans).map(member).collect()
     }
 
-    /// Runs the broker on another machine, using `through` as the command prefix.
+    /// Configures the broker to run on the machine with address `host`. `through` is the command prefix that starts a
+    /// process there.
     #[must_use]
     pub fn on_machine(mut self, host: &str, through: &[String]) -> LaunchConfig {
         host.clone_into(&mut self.host);

@@ -14,16 +14,16 @@ use std::sync::mpsc::{RecvTimeoutError, sync_channel};
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-/// The timeout for client and node operations that take a few seconds on an idle machine. It is long so that only a
-/// real hang times out, even on a machine that is busy compiling.
+/// The timeout for client and node operations. They take a few seconds on an idle machine, but the timeout is much
+/// longer so that only a real hang exceeds it, even on a machine that is busy compiling.
 pub const CLIENT_DEADLINE: Duration = Duration::from_secs(300);
 /// How long to wait for the output of a killed process. One of its children may still hold the pipes open.
 const OUTPUT_DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 /// The maximum number of output lines kept in memory, for error messages and for scenarios that wait for a line. A busy
 /// group member prints 75 lines per second.
 const MAX_BUFFERED_LINES: usize = 200_000;
-/// The marker that replaces all output after the first [`MAX_BUFFERED_LINES`] lines. If a scenario fails while waiting
-/// for a line that was dropped, the marker shows why.
+/// The line that is kept in place of all process output after the first [`MAX_BUFFERED_LINES`] lines. If a test fails
+/// while waiting for a line that was dropped, this marker explains the failure.
 const LINES_DROPPED_MARKER: &str = "failed to keep more lines of this process: see its log file";
 
 /// Returns the current time from the real clock, because the harness times and waits for real processes.
@@ -237,8 +237,8 @@ impl ChildProcess {
         }
     }
 
-    /// Returns the lines from index `from` on, waiting for at least one. Returns none if the process has exited or the
-    /// deadline passes.
+    /// Returns the output lines from index `from` on, waiting until there is at least one. Returns an empty list if the
+    /// process exits or the deadline passes first.
     pub fn lines_from(&self, from: usize, deadline: Duration) -> Vec<String> {
         let until = now() + deadline;
         let (mutex, changed) = &*self.output;

@@ -27,7 +27,7 @@ const API_VERSIONS: i16 = 18;
 /// The fault that the proxy injects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ProxyFault {
-    /// No fault: the control case.
+    /// Injects no fault. Serves as a baseline for the other tests.
     NoFault,
     /// Fetched batches have invalid CRCs.
     WrongCrc,
@@ -43,15 +43,15 @@ pub enum ProxyFault {
     DroppedHeaders,
     /// Every fetch returns the records of the first fetch.
     ReplayedRecords,
-    /// All of a group's commits after the first are acknowledged but discarded.
+    /// The proxy acknowledges but discards every offset commit of a group except the first.
     LostCommit,
-    /// The proxy drops the first Produce response for each batch and closes the connection, which forces a retry. An
-    /// idempotent producer must pass this case without duplicates.
+    /// The proxy drops the first Produce response for each batch and closes the connection, which forces a retry. With
+    /// an idempotent producer, the retries must not cause duplicates.
     LostResponses,
     /// Produce responses are dropped, and producer IDs are stripped, so that retries are not deduplicated.
     StrippedProducerIds,
-    /// The proxy rewrites the generation ID of an OffsetCommit from an older generation to the current one, so that the
-    /// broker accepts the stale commit. Supports JoinGroup up to version 5 and OffsetCommit up to version 7.
+    /// When an OffsetCommit request carries an old generation ID, the proxy replaces it with the current one, so that
+    /// the broker accepts the stale commit. Supports JoinGroup up to version 5 and OffsetCommit up to version 7.
     StaleGeneration,
 }
 
@@ -86,8 +86,8 @@ enum ResponseAction {
     Disconnect,
     /// Send this response instead.
     Replace(Vec<u8>),
-    /// Save the response under this group ID. The proxy discards the group's later commits and answers them with the
-    /// saved response.
+    /// Save this OffsetCommit response under the given group ID. The proxy does not forward the group's later commits,
+    /// and answers them with the saved response instead.
     SaveForReplay(Vec<u8>),
 }
 
@@ -302,7 +302,8 @@ impl ConnectionState {
         }
     }
 
-    /// Returns the batches of the first Fetch response, with their base offsets changed to those of `batches`.
+    /// Returns the batches of the first Fetch response that the proxy saw, as a replacement for `batches`. Their
+    /// offsets are shifted to start where `batches` starts.
     fn replay_first_fetch(&self, batches: Vec<Batch>) -> Vec<Batch> {
         let mut first = self.global_state.first_fetched_batches.lock().unwrap_or_else(PoisonError::into_inner);
         let base_offset = batches.first().map_or(0, Batch::base_offset);
@@ -315,8 +316,8 @@ impl ConnectionState {
 /// Returns the group ID of an OffsetCommit, which is the first field of its body.
 fn offset_commit_group_id(frame: &[u8], version: i16) -> Vec<u8> {
     let body = 8 + 2 + usize::try_from(read_i16(frame, 8)).unwrap_or(0);
-    // From version 8, the header ends with tagged fields, and a string's length plus one is an unsigned varint. Group
-    // IDs are short, so it takes one byte.
+    // From version 8, the header ends with tagged fields, and a string is prefixed with an unsigned varint that holds
+    // its length plus one. Group IDs are short, so that varint is a single byte.
     let (at, len) = match version {
         8.. => (body + 2, frame.get(body + 1).map_or(0, |len| usize::from(len.saturating_sub(1)))),
         _ => (body + 2, usize::try_from(read_i16(frame, body)).unwrap_or(0)),
@@ -382,7 +383,8 @@ fn map_batches(frame: &[u8], flexible: bool, mut change: impl FnMut(Vec<Batch>) 
     out
 }
 
-/// If a run of complete batches starts at `at`, returns the size of its length prefix and its length.
+/// Checks whether a sequence of complete record batches starts at position `at` of `frame`. If so, returns the size of
+/// the length prefix before the batches and the total size of the batches.
 fn find_batches_at(frame: &[u8], at: usize, flexible: bool) -> Option<(usize, usize)> {
     // The magic byte is a cheap check that rules out almost every position.
     if frame.get(at + 16) != Some(&2) {
@@ -427,8 +429,8 @@ mod tests {
     use super::{ProxyFault, corrupt_batches, decode_uvarint, encode_uvarint, map_batches, offset_commit_group_id};
     use crate::batches::{Batch, example_batch, split_batches};
 
-    /// Builds a frame with `batches` between other fields. The field before the length looks like the start of a
-    /// varint.
+    /// Builds a test frame with `batches` between other fields. The field just before the batches' length prefix is
+    /// chosen so that it could be mistaken for the start of a varint.
     fn frame_with_batches(flexible: bool, batches: &[Batch]) -> Vec<u8> {
         let run: Vec<u8> = batches.iter().flat_map(|batch| batch.0.clone()).collect();
         let len = u32::try_from(run.len()).expect("small");

@@ -33,7 +33,8 @@ pub fn select_scenarios<S: Copy>(all: &[(&'static str, S)], words: &[String]) ->
     all.iter().filter(|(name, _)| is_chosen(name)).copied().collect()
 }
 
-/// A directory in which parallel test processes claim scenarios.
+/// A directory through which parallel test processes divide the scenarios among themselves. A process claims a scenario
+/// there before running it.
 pub struct ScenarioClaimDir(PathBuf);
 
 impl ScenarioClaimDir {

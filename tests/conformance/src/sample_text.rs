@@ -13,7 +13,7 @@ const SOURCE_PATHS: &[&str] =
 /// The maximum size of the repeated text, in bytes.
 const MAX_CORPUS_BYTES: usize = 16 << 20;
 
-/// Returns the non-empty lines of one repetition, without line breaks.
+/// Returns the non-empty lines of the repository text that is repeated to build the sample, without line breaks.
 pub(crate) fn corpus_lines() -> Result<Vec<String>, TestError> {
     let mut lines = Vec::new();
     let mut bytes = 0;

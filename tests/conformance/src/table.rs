@@ -27,16 +27,16 @@ use std::fmt::Display;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// How long a `>?` step is retried until its output matches the expectation.
+/// How long a command marked `>?` in a test case is retried while its output differs from the expected output.
 const STEP_RETRY_TIMEOUT: Duration = Duration::from_secs(60);
-/// How many times in a row a retried (`>?`) step must give the same output before it is recorded as the expected
-/// output.
+/// How many consecutive times a retried command (marked `>?`) must give the same output before that output is recorded
+/// as the expected one.
 const STABLE_OUTPUT_COUNT: usize = 20;
-/// The lowest timestamp that counts as generated during the current run. The timestamps that table rows set explicitly
-/// are lower, in November 2023.
+/// Timestamps at or above this value are assumed to have been generated during the current test run. The timestamps
+/// that test cases set explicitly are lower, in November 2023.
 const CURRENT_RUN_MIN_TIMESTAMP_MS: u64 = 1_701_000_000_000;
 
-/// The table files, in execution order.
+/// The files in `tests/conformance/table` that contain the test cases, in execution order.
 pub(crate) const TABLE_FILES: &[&str] =
     &["topics.txt", "produce.txt", "consume.txt", "groups.txt", "transactions.txt", "shares.txt"];
 
@@ -65,15 +65,16 @@ pub(crate) struct ScenarioRow {
     pub(crate) name: String,
     pub(crate) required_api_key: Option<i16>,
     pub(crate) is_cross_client: bool,
-    /// Additional clients that run this row.
+    /// The clients that run this test case in addition to the standard ones.
     pub(crate) extra_clients: Vec<String>,
-    /// Clients (or `reader<writer` pairs) that do not support this row, each with a reason.
+    /// The clients that do not support this test case, each with a reason. An entry of the form `reader<writer` means
+    /// that one client cannot read what the other wrote.
     pub(crate) limits: Vec<(String, String)>,
     pub(crate) steps: Vec<Step>,
 }
 
-/// The nodes that rows run on. Rows are written for a single node; in a cluster, each topic has a replica on every
-/// node.
+/// The nodes that the test cases run against. Test cases are written for a single node; in a cluster, each topic gets a
+/// replica on every node.
 #[derive(Clone, Debug)]
 pub(crate) struct TargetNodes {
     /// The log directory of one of the nodes.
@@ -90,8 +91,8 @@ impl TargetNodes {
     /// Sets the replication factor of a `create` command in a multi-node cluster, so that the topic has a replica on
     /// every node.
     ///
-    /// If the command already has a replica count, it is testing a count that is too large, so the count is changed to
-    /// the number of nodes plus one.
+    /// A command only specifies its own replication factor to test that a value that is too large is rejected. Such a
+    /// value is replaced with the number of nodes plus one, so that it is still too large.
     fn with_replication_factor(&self, command: String) -> String {
         let nodes = 1 + self.other_addresses.len();
         match command.split_once(" replicas=") {
@@ -101,8 +102,8 @@ impl TargetNodes {
         }
     }
 
-    /// Rewrites an output line as a single node would produce it: a fully replicated partition appears with one
-    /// replica.
+    /// Rewrites an output line from a cluster to match the expected output for a single node: a fully replicated
+    /// partition is shown with one replica.
     fn normalize_line(&self, line: String) -> String {
         let fully_replicated = format!(" replicas={0} isr={0}", 1 + self.other_addresses.len());
         match line.split_once(" leader=") {
@@ -116,7 +117,7 @@ impl TargetNodes {
     }
 }
 
-/// Parses the rows of a table file.
+/// Parses the test cases in one file from `tests/conformance/table`.
 pub(crate) fn parse(text: &str) -> Result<Vec<ScenarioRow>, TestError> {
     let mut rows: Vec<ScenarioRow> = Vec::new();
     for line in text.lines().filter(|line| !line.is_empty()) {
@@ -157,7 +158,7 @@ pub(crate) fn parse(text: &str) -> Result<Vec<ScenarioRow>, TestError> {
     Ok(rows)
 }
 
-/// Serializes rows to the table format, for recording.
+/// Serializes test cases to their file format, so that newly recorded expected output can be saved.
 pub(crate) fn serialize_rows(rows: &[ScenarioRow]) -> String {
     let mut out = String::new();
     for row in rows {
@@ -183,17 +184,18 @@ pub(crate) fn serialize_rows(rows: &[ScenarioRow]) -> String {
 }
 
 impl ScenarioRow {
-    /// Returns whether the given client library runs this row.
+    /// Returns whether the given client library runs this test case.
     pub(crate) fn applies_to(&self, family: &str) -> bool {
         CLIENT_LIBRARIES.contains(&family) || self.extra_clients.iter().any(|also| also == family)
     }
 
-    /// Returns why this client, or this `reader<writer` pair, skips the row.
+    /// Returns why `client` skips this test case, if it does. `client` is a client library name or a `reader<writer`
+    /// pair of names.
     pub(crate) fn skip_reason(&self, client: &str) -> Option<&str> {
         self.limits.iter().find(|(limited, _)| limited == client).map(|(_, reason)| reason.as_str())
     }
 
-    /// Returns the topic name that `$t` expands to.
+    /// Returns the name of this test case's topic for the given client library. The name replaces `$t` in the commands.
     fn topic(&self, family: &str) -> String {
         format!("{family}-{}", self.name)
     }
@@ -227,8 +229,8 @@ impl ScenarioRow {
         Ok(())
     }
 
-    /// For a row marked `shared`, checks that another client can read the topic that `writer` wrote and computes the
-    /// expected digests.
+    /// Checks that the client `reader` can read the topic that the client `writer` wrote in this test case, by
+    /// comparing digests of the records with the expected ones. Used for test cases marked `shared`.
     pub(crate) fn check_readable_by_other_client(
         &self,
         reader: &mut TablePeer,
@@ -300,7 +302,8 @@ fn describe_mismatch(step: &Step, actual: &[String]) -> String {
 /// sent first.
 const FENCING_ERRORS: [&str; 3] = ["error PRODUCER_FENCED", "error INVALID_PRODUCER_EPOCH", "error INVALID_TXN_STATE"];
 
-/// Normalizes timestamps from the current run and the equivalent fencing errors.
+/// Normalizes the parts of an output line that vary between runs. A timestamp from the current run becomes `now`, and
+/// the equivalent producer fencing errors are all mapped to one of them.
 fn normalize_timestamps(line: &str) -> String {
     if FENCING_ERRORS.contains(&line) {
         return FENCING_ERRORS[0].to_owned();

@@ -1,7 +1,8 @@
-//! Runs the client programs (peers) that execute the scenario table. There is one program per client library, and each
-//! responds to commands with output lines in a common format.
-//! A command is one line of words. A response is any number of lines, followed by a line with a single dot. The README
-//! in this directory describes the commands.
+//! Runs the client programs that execute the test cases in `tests/conformance/table`. There is one program per client
+//! library, and all of them respond to commands with output lines in a common format.
+//!
+//! A command is one line of words. A response is any number of lines, followed by a line with a single dot.
+//! `tests/conformance/README.md` describes the commands.
 
 use crate::error::{ErrorContext, TestError, fail};
 use crate::external_tools;
@@ -20,10 +21,10 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(100);
 /// The maximum number of buffered response lines.
 const MAX_BUFFERED_LINES: usize = 1_024;
 
-/// The client libraries that run the scenario table, under the names that table rows use to mark a client as
-/// unsupported.
+/// The client libraries that run the test cases in `tests/conformance/table`. A test case uses these names to mark a
+/// library as unsupported.
 pub const CLIENT_LIBRARIES: &[&str] = &["java", "librdkafka", "go", "node", "kafka-python", "kcat"];
-/// Additional client libraries. Each only runs the table rows that list it in an `also` line.
+/// Additional client libraries. Each only runs the test cases that name it in an `also` line.
 pub const EXTRA_CLIENT_LIBRARIES: &[&str] = &["sarama", "kafkajs"];
 
 /// A running client program that executes commands from the scenario table.

@@ -13,7 +13,7 @@ const POST_KILL_TIMEOUT: Duration = CLIENT_DEADLINE.saturating_mul(3);
 
 /// Monitors one scenario at a time from a separate thread.
 pub struct Watchdog {
-    /// Carries the name when a scenario starts, and `None` when it ends.
+    /// Sends the watchdog thread a scenario's name when the scenario starts, and `None` when it ends.
     events: SyncSender<Option<&'static str>>,
 }
 

@@ -30,7 +30,7 @@ pub enum NodeFault {
     Isolate(NetworkPartitionDirection),
     /// A power loss.
     PowerLoss(volume::PowerLossMode),
-    /// The file system fails every call, and the process keeps running until the node is recovered.
+    /// A disk failure: every file system call fails. The node's process keeps running until the test recovers the node.
     DiskFailure,
     /// A simultaneous power loss on all nodes.
     ClusterPowerLoss(volume::PowerLossMode),
@@ -311,7 +311,7 @@ pub struct ReadCommittedConsumer {
     pub keys: Vec<String>,
     /// The number of aborted records skipped.
     pub aborted: usize,
-    /// Whether to also return aborted records, as a negative control.
+    /// Whether to also return aborted records. This simulates a bug, to check that the test would detect it.
     pub ignores_aborts: bool,
 }
 
@@ -330,7 +330,7 @@ impl ReadCommittedConsumer {
         }
     }
 
-    /// Drops the connection to a leader that may never respond.
+    /// Drops the connection to the partition leader, which may have become unresponsive.
     pub fn disconnect(&mut self) {
         self.leader = None;
     }

@@ -1,7 +1,10 @@
 //! Injects a series of faults into one node under load, and checks the surviving data after each fault.
+//!
 //! The series is split into rounds, each with several faults on the same data. At the end of a round, the harness waits
 //! until all batches are acknowledged, shuts the node down cleanly, verifies all data, and starts the node once more.
-//! This module only injects the faults; the history checker validates the result.
+//!
+//! This module only injects the faults. A separate checker validates the recorded history of client requests and
+//! responses.
 
 use crate::load::{LoadGenerator, LoadProfile, NodeState, read_log};
 use crate::node::{LaunchConfig, Node};
@@ -13,9 +16,11 @@ use history_checker::{CheckReport, Event, OperationInterval, check_single_node_h
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// The number of faults per round. More would only give a longer history to check.
+/// The number of faults injected into the same data before the test starts over with an empty node. A higher number
+/// would only make the recorded request history longer to check.
 const FAULTS_PER_ROUND: u32 = 6;
-/// The maximum number of file ranges written back before a power loss.
+/// The maximum number of file ranges that the test flushes from the page cache to disk just before a power loss, to
+/// simulate the kernel's background write-back.
 const MAX_WRITEBACK_RANGES: u64 = 12;
 
 /// A fault injected into the node.
@@ -87,7 +92,7 @@ pub struct FaultStats {
     pub slowest_start: Duration,
     /// The total duration.
     pub elapsed: Duration,
-    /// The anomalies, each with the seed of its round.
+    /// The consistency violations that were found, each with the random seed of the round in which it occurred.
     pub anomalies: Vec<String>,
 }
 
@@ -121,7 +126,7 @@ impl FaultStats {
 }
 
 impl FaultSeries<'_> {
-    /// Runs until all faults have been injected or a round has an anomaly.
+    /// Runs until all faults have been injected, or until a consistency violation is found.
     pub fn run(&self) -> Result<FaultStats, TestError> {
         let started = now();
         let mut stats = FaultStats::default();
@@ -136,7 +141,7 @@ impl FaultSeries<'_> {
     }
 }
 
-/// One round: a node's data from its creation to its last clean shutdown.
+/// One round of the fault test. It starts with an empty node, injects several faults, and ends with a clean shutdown.
 struct FaultRound {
     seed: u64,
     rng: Rng,
@@ -152,8 +157,8 @@ struct FaultRound {
 impl FaultRound {
     fn new(storm: &FaultSeries<'_>, seed: u64) -> Result<FaultRound, TestError> {
         let mut rng = Rng::new(seed);
-        // Sometimes mount ext4 in writeback mode, in which a file can be extended over blocks that were never written
-        // before a power loss.
+        // Sometimes mount ext4 with `data=writeback`. In that mode, a power loss can leave a file with its new size but
+        // with blocks that were never written.
         let options = if rng.one_in(3) { ",data=writeback,nodelalloc" } else { "" };
         let volume = match Volume::ext4(storm.dir, "volume", 1024, options) {
             // A kill preserves the page cache, so any file system will do.
@@ -176,8 +181,8 @@ impl FaultRound {
         let node = if storm.wrapper_command.is_empty() {
             node
         } else {
-            // Stop the node cleanly once, so that the newly formatted log directory is on disk. The faults are meant to
-            // hit records, not the formatting.
+            // Stop the node cleanly once, so that the newly formatted log directory is synced to disk. The faults are
+            // meant to test the durability of records, not of the formatting.
             node.stop()?;
             plan.wrapper_command.clone_from(&storm.wrapper_command);
             plan.start()?

@@ -1,7 +1,8 @@
-//! Load generators that keep running through every crash: producers of each kind, consumers, offset committers, and a
-//! client that creates and deletes topics.
-//! Each client runs on its own thread and blocks at a shared gate while the node is down. The clients only record a
-//! history of their requests and responses; they do not check it.
+//! Load generators that keep running through every crash: producers of each kind, consumers, clients that commit
+//! offsets, and a client that creates and deletes topics.
+//!
+//! Each client runs on its own thread and is paused while the node is down. The clients only record a history of their
+//! requests and responses; they do not check it.
 
 mod committer;
 mod gate;
@@ -48,7 +49,7 @@ pub struct LoadProfile {
     pub non_idempotent_producers: u32,
     /// The number of consumers.
     pub consumer_count: u32,
-    /// The number of groups, each with one committer.
+    /// The number of consumer groups. Each has one client that commits offsets.
     pub groups: u32,
     /// Whether topics are created and deleted.
     pub topics: bool,
@@ -130,7 +131,8 @@ impl SharedState {
 
 /// A load-generating client.
 trait Client: Send {
-    /// Sends requests until the gate closes or the connection breaks. Returns `Ok` if the gate closed.
+    /// Sends requests until the test pauses the clients or the connection breaks. Returns `Ok` if the clients were
+    /// paused.
     fn run(
         &mut self,
         connection: &mut Connection,
@@ -152,7 +154,7 @@ pub struct LoadGenerator {
 }
 
 impl LoadGenerator {
-    /// Starts the client threads. They wait until [`Load::open_gate`] is called.
+    /// Starts the client threads. They stay paused until [`LoadGenerator::resume_clients`] is called.
     pub fn start(cast: LoadProfile, seed: u64) -> Result<LoadGenerator, TestError> {
         let mut clients: Vec<Box<dyn Client>> = Vec::new();
         let mut number = 0;
@@ -222,8 +224,8 @@ impl LoadGenerator {
         self.shared.gate.set_blocked(false);
     }
 
-    /// Waits until `more` further records have been acknowledged. The error lists each client's state and any rejected
-    /// requests.
+    /// Waits until `more` additional records have been acknowledged. On timeout, the error lists each client's state
+    /// and any rejected requests.
     pub fn await_acks(&self, more: u64, deadline: Duration) -> Result<(), TestError> {
         let gate = &self.shared.gate;
         let before = gate.acked_count();
@@ -237,8 +239,8 @@ impl LoadGenerator {
         })
     }
 
-    /// Pauses the clients and waits until all of them are idle. This only succeeds if the node is responding or is
-    /// down.
+    /// Pauses the clients and waits until all of them are idle. The node must be either responsive or down, because
+    /// clients waiting for a hung node do not become idle.
     pub fn pause_clients(&mut self) -> Result<(), TestError> {
         let rested = self.shared.gate.close(CLIENT_DEADLINE);
         self.collect_events();
@@ -286,7 +288,8 @@ impl Drop for LoadGenerator {
     }
 }
 
-/// Runs a client's main loop: wait at the gate, connect, work and record the events.
+/// Runs a client's main loop: wait until the clients are resumed, connect, send requests, and add the results to the
+/// history.
 fn run_client(number: usize, mut client: Box<dyn Client>, world: &SharedState) {
     let mut last = 0;
     while let Some((generation, address)) = world.gate.wait_until_reopened(number, last) {

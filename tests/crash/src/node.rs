@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-/// A node that has not dumped its state within this time counts as hung.
+/// How long to wait for the node to log its state after SIGQUIT. A node that takes longer is considered hung.
 const STATE_DEADLINE: Duration = Duration::from_secs(10);
 
 /// The launch configuration of a node.
@@ -107,7 +107,8 @@ impl Node {
         ensure(status.success(), || format!("the node exited with {status} after SIGTERM"))
     }
 
-    /// Returns the end of the node's log, including its SIGQUIT state dump, for a stall report.
+    /// Sends SIGQUIT to make the node log its state, and returns the end of its log. Used to diagnose a test whose
+    /// clients have stopped making progress.
     pub fn stall_report(&self) -> String {
         let is_last = |line: &str| line.contains("threads: ").then_some(());
         match self.process.send_signal(Signal::QUIT).and_then(|()| self.process.await_line(STATE_DEADLINE, is_last)) {

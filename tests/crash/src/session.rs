@@ -1,5 +1,5 @@
-//! A single scripted client, for scenarios with fixed steps instead of random load. It records the same kind of
-//! history.
+//! A single scripted client, for tests that send a fixed sequence of requests instead of random load. It records its
+//! requests and responses in the same history format as the load generators.
 
 use crate::load::{LoadGenerator, LoadProfile, NodeState, TOPIC, read_log};
 use crate::node::Node;
@@ -14,10 +14,10 @@ const MAX_PADDING_BYTES: u64 = 60;
 
 /// A scripted idempotent producer and the history of its requests. It appears in the history as producer 0.
 pub struct RecordingProducer {
-    /// A load without clients, used only to store the history.
+    /// A `LoadGenerator` without clients, used only to store the history of requests and responses.
     pub load: LoadGenerator,
     id: Option<(i64, i16)>,
-    /// The next value of each partition.
+    /// For each partition, the counter value that identifies the next record to send.
     next: Vec<u64>,
 }
 

@@ -25,8 +25,8 @@ pub fn find_thread_ids(pid: u32, name: &str) -> Result<Vec<u32>, TestError> {
     Ok(found)
 }
 
-/// Makes the `nth` upcoming invocation of the system call `call` in a thread fail with `error`. All write and sync
-/// calls are logged to `trace`.
+/// Makes the system call `call` fail with `error` the `nth` time that the given thread invokes it, counting from now.
+/// All write and sync calls are logged to the file `trace`.
 pub fn inject_syscall_error(
     thread: u32,
     call: &str,

@@ -33,7 +33,8 @@ impl Volume {
         Volume::from_image(disk_image_path(dir, name), dir, name, mib, options)
     }
 
-    /// Like [`Volume::ext4`], with an image that may be larger than its backing storage.
+    /// Like [`Volume::ext4`], but creates the disk image at the path `image`. The image may be larger than the file
+    /// system that stores it.
     pub fn from_image(image: PathBuf, dir: &Path, name: &str, mib: u64, options: &str) -> Result<Volume, TestError> {
         require_root()?;
         let file = std::fs::File::create(&image).context(image.display())?;
@@ -128,8 +129,10 @@ impl Drop for Volume {
 }
 
 /// Returns the path for a disk image. Uses `/dev/shm` if available, so that the test neither waits for the machine's
-/// disk nor wears it out. This does not weaken the test, because a simulated power loss discards data in the page cache
-/// and journal of the mounted file system, not in the image.
+/// disk nor wears it out.
+///
+/// Keeping the image in memory does not weaken the test. A simulated power loss leaves the image alone, and discards
+/// data in the page cache and journal of the file system that is mounted from it.
 fn disk_image_path(dir: &Path, name: &str) -> PathBuf {
     let memory = Path::new("/dev/shm");
     if memory.is_dir() {

@@ -5,7 +5,8 @@ use crate::tidy::resolve_relative;
 use std::collections::BTreeMap;
 use std::path::Path;
 
-/// Every file of the site by relative path. The value is the text of an HTML page, and empty for other files.
+/// Maps the relative path of each file in the built guide to its content. The content is only kept for HTML pages, and
+/// is empty for other files.
 type SiteContentsByPath = BTreeMap<String, String>;
 
 /// Returns one line for each broken link in the site at `dir`.

@@ -224,8 +224,9 @@ fn emit_default_impl(out: &mut String, s: &Struct, message: &Message) {
     let _ = writeln!(out, "}}\n}}\n}}\n");
 }
 
-/// Returns the Rust source for a condition that tests whether `version` is in `versions`, or `None` if no test is
-/// needed. `known` is the range that `version` is already known to be in, so no test is needed if `versions` covers it.
+/// Generates a Rust condition that tests whether the variable `version` is in `versions`. `known` is the range that
+/// `version` is already known to be in. Returns `None` if `versions` covers all of `known`, because the condition would
+/// always be true.
 pub(super) fn version_condition(versions: Versions, known: Versions) -> Option<String> {
     let versions = versions.intersect(known);
     if versions.covers(known) {
@@ -465,8 +466,8 @@ fn emit_encode_impl(out: &mut String, message: &Message, s: &Struct) {
     );
 }
 
-/// Returns the encoding code for message versions that do not have the field. An ignorable field is silently omitted.
-/// For any other field, the code returns an error unless the field has its default value.
+/// Generates the code that handles a field when encoding a message version that lacks it. An ignorable field is
+/// silently omitted. For any other field, the generated code returns an error unless the field has its default value.
 fn emit_unsupported_field_check(message: &Message, s: &Struct, field: &Field, known: Versions, path: &str) -> String {
     if field.ignorable || version_condition(field.versions, known).is_none() {
         return String::new();
@@ -521,8 +522,9 @@ fn encode_tags(message: &Message, s: &Struct, known: Versions) -> String {
     let served = known.intersect(message.flexible);
     let mut passed = 0;
     for (tag, field, versions) in &fields {
-        // Tagged fields must be written in ascending tag order (KIP-482). In a version that does not define some lower
-        // tag, that tag may be stored in `unknown_tags`, and must be written before this field.
+        // Tagged fields must be written in ascending tag order (KIP-482). If the version being encoded does not define
+        // one of the lower tags, `unknown_tags` may hold a value for that tag. Such a value must be written before this
+        // field.
         let is_known = |lower: u32| {
             fields.iter().any(|(field_name, _, also)| {
                 *field_name == lower && also.intersect(served).covers(versions.intersect(served))

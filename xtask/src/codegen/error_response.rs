@@ -94,7 +94,8 @@ pub(super) fn emit_error_response_method(request: &Message, response: &Message) 
     )
 }
 
-/// Returns the fields of a struct that carry the error, with their values.
+/// Returns the name and value expression of each field that an error response sets in the struct `s`, such as the error
+/// code and error message.
 fn error_field_values(s: &Struct, known: Versions) -> Vec<(String, String)> {
     let known = known.intersect(s.versions);
     let code = s.fields.iter().filter(|field| is_code(field));
@@ -125,8 +126,9 @@ struct ErrorResponseEmitter<'m> {
 }
 
 impl ErrorResponseEmitter<'_> {
-    /// Generates the array fields of the response struct `s` whose elements contain an error code. Returns each field's
-    /// name and the code for its value: one element per resource named in the request struct `requested`.
+    /// Generates the values of the array fields in the response struct `s` whose elements contain an error code. Each
+    /// generated array has one element per resource (such as a topic or partition) named in the request struct
+    /// `requested`. Returns each field's name together with its generated code.
     fn error_array_assignments(&self, s: &Struct, requested: &Struct, path: &str) -> Vec<(String, String)> {
         let arrays = s.fields.iter().filter_map(|field| {
             let element = inner_struct_name(&field.kind).filter(|_| matches!(field.kind, Type::Array(_)))?;
@@ -140,8 +142,9 @@ impl ErrorResponseEmitter<'_> {
         arrays.collect()
     }
 
-    /// Returns the code that builds a response array, with one `element` struct per resource named in the request
-    /// struct `requested`. Returns `None` if `requested` names no matching resources.
+    /// Generates the code that builds an array of `element` structs for an error response. The array has one element
+    /// per resource (such as a topic or partition) named in the request struct `requested`. Returns `None` if
+    /// `requested` names no resources of that kind.
     fn array_expr(&self, element: &Struct, requested: &Struct, path: &str) -> Option<String> {
         let arrays = || requested.fields.iter().filter(|field| field.name != FORGOTTEN_TOPICS_FIELD);
         let mut sources: Vec<_> = arrays().filter_map(|source| self.items_iter_expr(element, source, path)).collect();
@@ -155,8 +158,9 @@ impl ErrorResponseEmitter<'_> {
         Some(format!("{first}{more}.collect()"))
     }
 
-    /// Returns the code for an iterator that maps each element of the request array `source` to a response `element`.
-    /// Returns `None` if the two refer to different kinds of resources.
+    /// Generates an iterator expression that turns each element of the request array `source` into an `element` struct
+    /// of the response. Returns `None` if `source` and `element` describe different kinds of resources, such as topics
+    /// and partitions.
     fn items_iter_expr(&self, element: &Struct, source: &Field, path: &str) -> Option<String> {
         let Type::Array(kind) = &source.kind else { return None };
         let value = match &**kind {
@@ -185,8 +189,8 @@ impl ErrorResponseEmitter<'_> {
         Some(format!("{}.flat_map(|asked| {below})", iter_expr(source, path)))
     }
 
-    /// Returns the code that builds a response `element` from the request element `requested`, or `None` if the two
-    /// refer to different kinds of resources.
+    /// Generates the code that builds the response struct `element` from the request struct `requested`. Returns `None`
+    /// if the two structs describe different kinds of resources, such as topics and partitions.
     fn element_expr(&self, element: &Struct, requested: &Struct) -> Option<String> {
         let names_of = |field: &&Field| !is_code(field) && field.name != "ErrorMessage";
         let is_plain = |field: &&Field| !matches!(field.kind, Type::Array(_) | Type::Struct(_));
@@ -230,8 +234,8 @@ impl ErrorResponseEmitter<'_> {
         arrays.collect()
     }
 
-    /// Returns the code for a literal of struct `s`. It sets the given `fields` and, if the struct has error fields,
-    /// the error. All other fields get their defaults.
+    /// Generates a struct literal for `s`. The literal sets the given `fields`, and also the error fields if the struct
+    /// has any. All other fields get their defaults.
     fn struct_literal(&self, s: &Struct, mut fields: Vec<(String, String)>) -> String {
         fields.extend(error_field_values(s, self.response.versions));
         let all = s.fields.len() + usize::from(!self.response.flexible.is_empty());

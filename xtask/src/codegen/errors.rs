@@ -4,8 +4,8 @@ use super::model::{Field, Message, MessageKind, Struct, Type};
 use super::names;
 use std::fmt::Write;
 
-/// Generates the error code check for a struct in a response: the `Response` implementation for the top-level struct,
-/// or a helper method for a nested struct.
+/// Generates the code that inspects the error codes in one struct of a response. The top-level struct gets a `Response`
+/// implementation, and a nested struct gets a helper method.
 pub(super) fn emit_response_impl(out: &mut String, message: &Message, s: &Struct) {
     if message.kind != MessageKind::Response {
         return;

@@ -96,7 +96,7 @@ pub(super) struct Message {
     pub(super) served_by_controller: bool,
     pub(super) forwardable: bool,
     pub(super) cluster_action: bool,
-    /// The message itself first, then the structures that it uses.
+    /// The structs of this message. The first is the message itself, followed by the structs that it uses.
     pub(super) structs: Vec<Struct>,
 }
 

@@ -8,7 +8,8 @@ use crate::process;
 use conformance::guide_code_blocks::{CodeBlock, code_blocks};
 use std::path::{Path, PathBuf};
 
-/// The Debian release that the container runs. [`BASE_PACKAGES_FLAG`] lists the packages that are added to its minimal system.
+/// The Debian release that the container runs. The container has a minimal installation of this release, plus the
+/// packages in [`BASE_PACKAGES_FLAG`].
 const DEBIAN_SUITE: &str = "bookworm";
 const BASE_PACKAGES_FLAG: &str = "--include=systemd,systemd-sysv,dbus,curl";
 /// The container's directory, relative to the workspace root.
@@ -25,8 +26,8 @@ const REBOOT_EXIT_CODE: i32 = 133;
 /// The guide page in which a new user produces their first record. The test measures how long its commands take.
 const QUICKSTART_PAGE: &str = "quickstart.md";
 
-/// The systemd unit that runs the test script each time the container boots. The script has two parts, and runs one per
-/// boot before it reboots or powers off the container.
+/// The systemd unit that runs the test script each time the container boots. On the first boot, the script runs its
+/// first part and reboots the container. On the second boot, it runs its second part and powers the container off.
 const SYSTEMD_UNIT: &str = "[Unit]\nAfter=multi-user.target thalweg.service\n[Service]\nType=oneshot\nStandardOutput=append:/root/output\n\
                     StandardError=append:/root/output\nExecStart=/bin/bash /root/try.sh\n[Install]\nWantedBy=default.target\n";
 
@@ -80,7 +81,8 @@ pub(super) fn run(root: &Path, out: &Path, release: &Release) -> Result<(), Stri
     std::fs::remove_dir_all(&machine).map_err(path_error(&machine))
 }
 
-/// Sets up a clean Debian system. The base is created once and then copied.
+/// Sets up a clean Debian system in the directory `machine`. A base system is bootstrapped once, and each run gets a
+/// fresh copy of it.
 fn bootstrap_debian(root: &Path, work_dir: &Path, machine: &Path) -> Result<(), String> {
     let base = work_dir.join("base");
     std::fs::create_dir_all(work_dir).map_err(path_error(work_dir))?;

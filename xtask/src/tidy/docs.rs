@@ -49,7 +49,8 @@ fn referenced_paths(text: &str, tops: &BTreeSet<&str>) -> Vec<(usize, PathRefere
     named
 }
 
-/// Returns the path in a code span, without `:line`, if it unambiguously refers to this repository.
+/// Returns the repository path that the Markdown code span `word` refers to, without any `:line` suffix. Returns `None`
+/// unless `word` is clearly a path in this repository.
 fn repository_path(word: &str, tops: &BTreeSet<&str>) -> Option<String> {
     let path = word.trim_end_matches('/');
     let path = path.split("::").next().unwrap_or(path);

@@ -8,7 +8,8 @@ use super::{Finding, SourceFile, rust_scanner};
 const MAX_FILE_LINES: usize = 1_000;
 const SOFT_MAX_FILE_LINES: usize = 600;
 const MAX_FUNCTION_LINES: usize = 70;
-/// The number of leading lines searched for the markers of generated files and tables.
+/// How many lines at the start of a file are searched for a marker that exempts it from the length limits. Such markers
+/// identify generated files and data tables.
 const EXEMPTION_MARKER_SEARCH_LINES: usize = 30;
 
 /// Returns whether a file is generated.

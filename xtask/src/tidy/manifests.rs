@@ -1,8 +1,8 @@
-//! Manifests: every dependency needs a comment that explains it, and versions are declared only in the workspace root,
-//! without default features.
+//! Checks Cargo manifests. Every dependency needs a comment that explains why it is needed. Dependency versions may
+//! only be declared in the workspace root, and must have default features disabled.
 //!
-//! This parses lines, not TOML: a dependency is one line, and its reason is a comment at the end of that line or
-//! directly above it.
+//! The check reads lines instead of parsing TOML. It expects each dependency on one line, with its comment at the end
+//! of that line or directly above it.
 
 use super::{Finding, SourceFile, rust_scanner};
 

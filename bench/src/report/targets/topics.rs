@@ -1,4 +1,4 @@
-//! The targets for creating and deleting topics. They are judged by the worst round.
+//! Performance targets for creating and deleting topics. Each target is compared with the worst benchmark round.
 
 use super::TargetBound::AtMost;
 use super::{PerformanceTarget, new_target, thalweg_series};

@@ -9,7 +9,7 @@ use protocol::wire::{Encode, Response};
 use std::sync::Arc;
 
 /// The maximum number of topics or partitions in one request. The limit bounds memory use, because each item adds a few
-/// hundred bytes to the response. No real client lists this many (S08).
+/// hundred bytes to the response. No real client lists this many. See attack S08 in `docs/internals/attacks.md`.
 pub(crate) const MAX_REQUEST_ITEMS: usize = 200_000;
 
 /// Checks that a request lists at most [`MAX_REQUEST_ITEMS`] topics or partitions.

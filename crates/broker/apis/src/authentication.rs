@@ -1,7 +1,7 @@
-//! Authentication: the credentials that each listener requires from its clients, and the users that it knows.
+//! Client authentication: which credentials each listener requires, and which users can authenticate on it.
 //!
 //! All configuration errors are detected at startup. The SASL exchanges themselves are implemented in `security`;
-//! per-connection state is in [`login`].
+//! per-connection state is in [`sasl`].
 
 pub(crate) mod sasl;
 mod tokens;
@@ -29,7 +29,7 @@ use types::ConfigError;
 pub struct Authentication {
     /// The settings per listener name. They are updated by dynamic config changes.
     listeners: ArcSwap<AuthByListener>,
-    /// The TLS server of each listener, shared with its sockets.
+    /// The TLS server configuration of each listener, by listener name. It is shared with the listener's connections.
     tls: BTreeMap<String, Arc<TlsServer>>,
     config: Arc<NodeConfig>,
     dynamic_config: Mutex<DynamicSecurityConfig>,
@@ -144,7 +144,7 @@ impl Authentication {
             .then_some("failed to apply the dynamically updated TLS and authentication settings; see the node's log")
     }
 
-    /// Checks that changed configs for this broker could be applied.
+    /// Checks that the changed security configs for this broker are valid, without applying them.
     ///
     /// # Errors
     /// Returns an error that names the invalid config and the problem.
@@ -294,7 +294,7 @@ pub fn dynamic_configs(config: &NodeConfig, image: &MetadataImage) -> BTreeMap<S
     set.map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
 }
 
-/// Returns whether [`Authentication`] applies this config.
+/// Returns whether `name` is a TLS, SASL or per-listener config. Such configs are applied by [`Authentication`].
 pub(crate) fn is_security_config(name: &str) -> bool {
     name.starts_with("ssl.") || name.starts_with("sasl.") || config::is_of_listener(name)
 }
@@ -349,7 +349,7 @@ fn load_mechanism_config(
         }
         passwords = module.users().map(|(user, password)| (user.to_owned(), Secret::new(password))).collect();
         // Reject the reserved user names "", "*" and "ANONYMOUS", because such a user would be indistinguishable from
-        // the wildcard or from unauthenticated clients (S37).
+        // the wildcard or from unauthenticated clients (attack S37 in `docs/internals/attacks.md`).
         if let Some(odd) = passwords.keys().find(|user| ["", "*", "ANONYMOUS"].contains(&user.as_str())) {
             return Err(format!("sasl.jaas.config defines user `{odd}`, which is a reserved name").into());
         }
@@ -404,7 +404,7 @@ struct KnownUsers<'b> {
 }
 
 impl Authentication {
-    /// Returns a secret that only this node knows.
+    /// Returns the secret from which fake SCRAM salts are derived for users that do not exist. Only this node knows it.
     pub(crate) fn fake_salt_secret(&self) -> &[u8] {
         self.fake_salt_secret.as_bytes()
     }
@@ -431,7 +431,7 @@ impl CredentialStore for KnownUsers<'_> {
     fn is_password(&self, user: &str, password: &Secret) -> bool {
         let known = self.mechanism_config().passwords.get(user);
         // Compare the password even if the user does not exist, so that the response time does not reveal which users
-        // exist (S26).
+        // exist (attack S26 in `docs/internals/attacks.md`).
         let dummy_secret = Secret::new(&*self.authentication.fake_salt_secret);
         let is_same = known.unwrap_or(&dummy_secret) == password;
         is_same && known.is_some()

@@ -1,6 +1,6 @@
 //! The Kafka APIs of a node: dispatch, authentication, authorization, quotas, and one module for each API.
-//! Handlers only perform I/O. The decisions about what may be appended, read or changed are made by lower-level crates
-//! that do no I/O. Each handler takes only the subsystem that it needs (see `node-context`), and few need the whole
+//! Handlers only perform I/O. The logic that decides what may be appended, read or changed is in lower-level crates
+//! that do no I/O. Each handler receives only the subsystem that it needs (see `node-context`), and few need the whole
 //! [`Broker`].
 
 pub mod api;
@@ -43,7 +43,7 @@ pub struct Broker {
     pub authorization: Arc<Authorization>,
     /// Enforces client quotas.
     pub throttle: Arc<ClientQuotaManager>,
-    /// Limits the memory of requests that are still arriving.
+    /// Limits the memory used by partially received requests.
     pub request_memory: Arc<RequestMemory>,
     /// The incremental fetch sessions (KIP-227).
     pub sessions: Mutex<FetchSessions>,
@@ -51,7 +51,7 @@ pub struct Broker {
     pub delayed_follower_fetches: DelayedFollowerFetches,
     /// The metrics that clients push (KIP-714).
     pub client_telemetry: ClientTelemetryStore,
-    /// The liveness probes that metadata requests are waiting for.
+    /// The Metadata requests that are waiting for this node to check that the other brokers are alive.
     pub liveness_probes: LivenessProbes,
     /// The recently fenced brokers.
     pub recently_fenced_brokers: Arc<RecentlyFencedBrokers>,

@@ -1,11 +1,12 @@
-//! The coordinator runtime: hosts one [`Shard`](coordinator_core::Shard) for each internal topic partition that this
-//! node leads.
+//! The coordinator runtime. It runs one [`Shard`](coordinator_core::Shard), an instance of a coordinator's state
+//! machine, for each internal topic partition that this node leads.
 //!
 //! A request locks its shard, runs the state machine, appends the resulting records and returns. The reply is delivered
 //! through a channel once the partition's high watermark has passed those records. Only the coordinator thread, which
 //! loads shards and fires timers, waits for disk I/O.
 //!
-//! Always lock the shard before the partition. A partition holds no lock while it notifies its observer.
+//! Always lock the shard before the partition. This order is safe because a partition holds no lock while it notifies
+//! the shard.
 
 mod action_queue;
 mod groups;
@@ -70,13 +71,15 @@ pub trait CoordinatorStateMachine:
     fn flush_metrics(&mut self, metrics: &Metrics);
 }
 
-/// A reply that is delivered once the records it depends on are committed.
+/// The receiver for a coordinator's reply. The reply is delivered once the high watermark has passed the records that
+/// it depends on.
 pub type ReplyReceiver<M> = oneshot::Receiver<Result<<M as StateMachine>::Reply, ApiError>>;
 
 /// Creates the state machine for a shard.
 type StateMachineFactory<M> = Box<dyn Fn(&MetadataImage) -> M + Send + Sync>;
 
-/// All shards of one type of state machine on this node.
+/// The group, transaction or share coordinator of this node. Holds one shard for each partition of the coordinator's
+/// internal topic that this node leads.
 pub struct Coordinator<M: CoordinatorStateMachine> {
     clock: Arc<dyn Clock>,
     partitions: Arc<PartitionRegistry>,
@@ -104,12 +107,13 @@ impl<M: CoordinatorStateMachine> Coordinator<M> {
         })
     }
 
-    /// Takes the post-commit actions that the shards have queued since the last call.
+    /// Takes the actions that became ready to run since the last call. A shard queues an action once the records that
+    /// the action depends on are committed to its log.
     pub(crate) fn take_actions(&self) -> Vec<QueuedAction<M>> {
         self.action_queue.take_all()
     }
 
-    /// Returns the shard for `key`, using Java's string hash as Kafka does.
+    /// Returns the index of the internal topic partition that `key` maps to, using Java's string hash as Kafka does.
     ///
     /// # Errors
     /// Returns NOT_COORDINATOR if the internal topic does not exist yet.
@@ -139,9 +143,9 @@ impl<M: CoordinatorStateMachine> Coordinator<M> {
         )
     }
 
-    /// Like [`Coordinator::submit`], but first runs `check` on the shard's partition and submits the request only if
-    /// the check passes. When `check` runs, the partition's log already reflects all of the shard's earlier decisions
-    /// about transactions. `signal` is notified when the reply is ready.
+    /// Like [`Coordinator::submit`], but first calls `check` with the shard's partition, and submits the request only
+    /// if the check passes. When `check` runs, the transaction state in the partition's log is up to date with all of
+    /// the shard's earlier operations. `signal` is notified when the reply is ready.
     ///
     /// # Errors
     /// Returns the errors of `submit` and those of `check`.
@@ -161,7 +165,8 @@ impl<M: CoordinatorStateMachine> Coordinator<M> {
         Ok(reply)
     }
 
-    /// Runs an operation that has no reply on a shard. Does nothing if this node no longer hosts the shard.
+    /// Runs an operation on coordinator shard `index` without producing a reply. Does nothing if this node no longer
+    /// hosts the shard.
     pub fn run_operation(&self, index: i32, decide: impl FnOnce(&mut M, CurrentTime, &mut Effects<M>)) {
         let host = self.shards.read().get(&index).cloned();
         if let Some(host) = host {
@@ -170,12 +175,13 @@ impl<M: CoordinatorStateMachine> Coordinator<M> {
         }
     }
 
-    /// Returns the indexes of the shards on this node.
+    /// Returns the indexes of the internal topic partitions for which this node is the coordinator.
     pub fn shard_indexes(&self) -> Vec<i32> {
         self.shards.read().keys().copied().collect()
     }
 
-    /// Applies a metadata change. Call this after the partitions have applied it.
+    /// Applies a metadata change to the coordinator. Call this after the change has been applied to this node's
+    /// partitions.
     pub fn on_metadata_update(&self, image: &MetadataImage, changes: &MetadataChanges) {
         if affects_shards(changes) {
             self.shards.read().values().for_each(|host| host.queue_metadata(image, changes.topics.iter().copied()));
@@ -217,7 +223,8 @@ impl<M: CoordinatorStateMachine> Coordinator<M> {
         );
         partition
             .set_listener(Arc::downgrade(&host) as std::sync::Weak<dyn partition::partition::HighWatermarkListener>);
-        // A new partition has nothing to load, so its groups are served immediately.
+        // Load the shard right away if its partition is empty. There is nothing to replay, so requests can be served
+        // immediately.
         if partition.is_empty() {
             host.load(&self.factory, self.now());
         }

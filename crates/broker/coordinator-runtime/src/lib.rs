@@ -68,7 +68,7 @@ pub struct Coordinators {
 }
 
 impl Coordinators {
-    /// Runs one iteration of the coordinators' thread, and returns when the next one is due.
+    /// Runs one iteration of the coordinator thread, and returns the time at which the next iteration is due.
     pub fn run_once(self: &Arc<Self>) -> Option<MonotonicTime> {
         let next = [self.groups.run_once(), self.transactions.run_once(), self.share_states.run_once()];
         let next = next

@@ -36,7 +36,7 @@ pub struct SharePartitionManager {
 }
 
 impl SharePartitionManager {
-    /// Creates the state of a node without share partitions.
+    /// Creates a manager with no share partitions.
     pub fn new(config: &Arc<NodeConfig>) -> Arc<Self> {
         let sessions_max = usize::try_from(config.get_i64("group.share.max.share.sessions")).unwrap_or(usize::MAX);
         Arc::new(Self {
@@ -157,7 +157,7 @@ impl SharePartitionManager {
     }
 
     /// Applies a metadata change, evicting the share partitions that this node no longer leads. Call this after the
-    /// partitions have applied the change.
+    /// change has been applied to this node's topic partitions.
     pub fn on_metadata_update(&self, image: &MetadataImage, changes: &MetadataChanges) {
         for (_, group) in changes.configs.iter().filter(|(kind, _)| *kind == settings::GROUP_CONFIGS) {
             if let Some(target) = self.settings(image, group).dead_letter_target
@@ -180,7 +180,7 @@ impl SharePartitionManager {
         }
     }
 
-    /// Releases expired acquisition locks. Returns when the coordinator thread should call this again.
+    /// Releases expired acquisition locks. Returns the time at which the coordinator thread should call this again.
     pub fn run_once(&self, coordinators: &Arc<Coordinators>) -> Option<MonotonicTime> {
         let now = coordinators.context.clock.monotonic();
         let due: Vec<Arc<HostedSharePartition>> = {

@@ -1,4 +1,4 @@
-//! Where brokers, controllers and partition leaders can be reached.
+//! Looks up the network addresses of brokers, controllers and partition leaders.
 
 use crate::NodeContext;
 use metadata::MetadataImage;
@@ -66,12 +66,11 @@ impl NodeContext {
         all.into_iter().filter(|endpoint| leaders.contains(&endpoint.node.0)).collect()
     }
 
-    /// Returns the endpoints of all known controllers: every registered controller, whether or not it is a voter, and
-    /// every voter.
+    /// Returns the endpoints of all known controllers. These are the registered controllers plus the quorum voters.
     pub fn controller_endpoints(&self) -> Vec<NodeEndpoint> {
         let named = self.config.value("controller.listener.names").unwrap_or_default();
         let Some(listener) = config::list_items(named).next().map(str::to_uppercase) else {
-            // A single node with only one port has no controller listener.
+            // No controller listener is configured, as on a single node that uses only one port.
             return self.controllers.clone();
         };
         let endpoint = |node: NodeId, host: String, port: u16| {

@@ -7,7 +7,7 @@
 
 use std::sync::OnceLock;
 
-/// The reason the node must exit, once there is one.
+/// Holds the reason why the node must exit. It is empty until the node halts.
 #[derive(Default)]
 pub struct HaltReason(OnceLock<String>);
 
@@ -19,7 +19,7 @@ pub struct HaltOnPanic<'h> {
 }
 
 impl HaltReason {
-    /// Halts the node. The first reason is kept.
+    /// Halts the node. If this is called more than once, only the first reason is kept.
     pub fn set(&self, reason: String) {
         self.0.get_or_init(|| reason);
     }

@@ -49,7 +49,7 @@ pub struct NodeContext {
     pub cluster_id: String,
     /// The node's static configuration.
     pub config: Arc<NodeConfig>,
-    /// The real clock, or the simulator's.
+    /// The node's clock: the system clock in production, or a simulated clock in simulation tests.
     pub clock: Arc<dyn Clock>,
     /// The node's metrics.
     pub metrics: Arc<Metrics>,
@@ -71,7 +71,7 @@ pub struct NodeContext {
     pub lifecycle_stage: AtomicU8,
     /// Whether clients are served.
     pub ready: AtomicBool,
-    /// The reason why the node must exit, once there is one.
+    /// The reason why the node must exit. It is empty until the node halts.
     pub halt: HaltReason,
     /// Returns unused heap memory to the operating system. If `all` is false, returns only memory that has been unused
     /// for a while.

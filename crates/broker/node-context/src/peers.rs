@@ -33,7 +33,7 @@ pub struct PeerConnections {
 }
 
 impl PeerConnections {
-    /// Sends every kind of request through the same `peers`.
+    /// Creates connections that use the single transport `peers` for every kind of request.
     pub fn from_single_transport(peers: &Arc<dyn PeerTransport>) -> PeerConnections {
         let transport = || Arc::clone(peers);
         PeerConnections {

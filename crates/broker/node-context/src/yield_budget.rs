@@ -1,5 +1,6 @@
 //! Time slicing for long-running requests. A request may list a thousand partitions, each with a batch that takes 100
-//! ms to scan. The handler yields between partitions so that it does not block the other tasks on its event loop (S16).
+//! ms to scan. The handler yields between partitions so that it does not block the other tasks on its event loop
+//! (attack S16 in `docs/internals/attacks.md`).
 
 use std::sync::Arc;
 use types::{Clock, MonotonicTime};

@@ -1,6 +1,6 @@
-//! Tracks the assignments of replicas to log directories that the controller has not recorded yet (KIP-858). Each
-//! assignment is resent until it is recorded, because a replica cannot become leader while the metadata lists the wrong
-//! directory for it.
+//! Tracks the replica-to-directory assignments that the controller has not recorded yet (KIP-858). Each assignment is
+//! resent until it is recorded, because a replica cannot become leader while the metadata lists the wrong log directory
+//! for it.
 
 use parking_lot::Mutex;
 use protocol::messages::assign_replicas_to_dirs_request::{

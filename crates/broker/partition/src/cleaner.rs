@@ -96,8 +96,8 @@ fn execute_plan(
 ) -> Result<CleaningStats, ReadError> {
     let (started, handle) = (manager.context.clock.monotonic(), &manager.log_dirs[at]);
     let throttle = CleanerThrottle::new(manager, thread);
-    // Sync the segments that have records in the write-ahead file, and release those records, before compacting.
-    // Otherwise crash recovery would replay them into the compacted segments.
+    // Before compacting, sync the segments whose records are still in the write-ahead file, and discard those records
+    // from that file. Otherwise crash recovery would replay them into the compacted segments.
     handle.wal.sync_and_retire_region()?;
     let limits = KeyMapConfig { map_bytes_max: map_bytes_max(manager), hash_seed: manager.context.random_secret() };
     let mut cleaning = CompactionRun::start(Arc::clone(handle.dir.disk()), plan.clone(), limits, &throttle)?;

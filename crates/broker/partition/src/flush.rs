@@ -13,7 +13,7 @@ use std::sync::Arc;
 use telemetry::Metrics;
 use types::{Clock, Offset, TopicPartition};
 
-/// Makes one group commit of a log directory durable.
+/// Performs one group commit for a log directory: syncs the pending writes in `tickets` to disk together.
 pub fn sync_group_commit(
     handle: &LogDirHandle,
     metrics: &Metrics,
@@ -58,8 +58,8 @@ fn try_flush(manager: &ReplicaManager, at: usize, handle: &LogDirHandle, tasks: 
             manager.partitions.in_dir(at).into_iter().filter(|log| log.has_segment_awaiting_flush()).collect();
         waiting.chunks(FLUSH_BATCH_SIZE).try_for_each(|group| flush_group(manager, at, group, false))?;
     }
-    // Reclaiming the write-ahead file requires syncing the segments that it covers. That is cheap here, because the
-    // flush above has already synced most of them.
+    // Space in the write-ahead file can be reused only after the segments that hold the same records are synced.
+    // Syncing them is cheap here, because the flush above has already synced most of them.
     if tasks.reclaim_wal {
         handle.wal.sync_and_retire_region()?;
     }
@@ -77,8 +77,8 @@ fn advance_recovery_points(manager: &ReplicaManager, at: usize, handle: &LogDirH
     Ok(())
 }
 
-/// The maximum number of logs that are flushed as one group, which needs only two syncs in total. The limit bounds
-/// memory use: a pending flush holds only file names and no open files, but 10,000 pending flushes still take
+/// The maximum number of logs that are flushed together. Each such group needs only two syncs in total. The limit
+/// bounds memory use: a pending flush holds only file names and no open files, but 10,000 pending flushes still take
 /// megabytes.
 const FLUSH_BATCH_SIZE: usize = 1_024;
 
@@ -103,8 +103,8 @@ fn flush_group(manager: &ReplicaManager, at: usize, group: &[Arc<Partition>], cl
     let flushed = partitions.iter().zip(&tickets);
     flushed.clone().try_for_each(|(partition, ticket)| partition.rename_flushed_files(ticket))?;
     partition_log::flush_names(disk, root, &tickets)?;
-    // Check whether a concurrent group commit failed. An I/O error is reported to only one sync, so the syncs above may
-    // have succeeded although data was lost.
+    // Check whether a concurrent sync by the log directory's disk sync thread has failed. The OS reports an I/O error
+    // to only one sync call, so the syncs above may have succeeded although data was lost.
     handle.wal.await_commit_and_check_failure()?;
     flushed.clone().try_for_each(|(partition, ticket)| partition.on_flushed(ticket))
 }
@@ -112,8 +112,8 @@ fn flush_group(manager: &ReplicaManager, at: usize, group: &[Arc<Partition>], cl
 /// Writes one of the offset checkpoints of a log dir.
 pub fn write_offset_checkpoint(manager: &ReplicaManager, at: usize, name: &str) -> Result<(), DiskError> {
     let handle = &manager.log_dirs[at];
-    // Read this before taking the checkpoint lock: the metadata publisher holds the quorum's lock and may be waiting
-    // for the checkpoint lock.
+    // Read the metadata log's recovery point before taking the checkpoint lock, to avoid a deadlock. The read needs the
+    // quorum's lock, and the metadata publisher may hold that lock while it waits for the checkpoint lock.
     let is_metadata_dir = handle.dir.path() == manager.context.config.metadata_log_dir;
     let metadata = (name == checkpoint_name::RECOVERY_POINT_CHECKPOINT_FILE && is_metadata_dir)
         .then(|| manager.context.quorum.recovery_point());
@@ -143,7 +143,8 @@ fn partitions_checkpoint(
 ) -> OffsetCheckpoint {
     let mut offsets: BTreeMap<TopicPartition, Offset> = BTreeMap::new();
     let open = partitions.iter().map(|partition| (partition.tp.clone(), partition.checkpoints()));
-    // A partition whose log is being opened is in both lists; the open log takes precedence.
+    // A partition whose log is being opened is listed as both unopened and open. The offsets of the open log come last,
+    // so they take precedence.
     for (tp, checkpoints) in manager.partitions.unopened_partitions_in(at).into_iter().chain(open) {
         let offset = match name {
             checkpoint_name::RECOVERY_POINT_CHECKPOINT_FILE => checkpoints.recovery_point,

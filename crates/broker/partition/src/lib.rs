@@ -50,9 +50,9 @@ pub struct ReplicaManager {
 /// Safety checks that a test can disable, to prove that the test detects the failure that the check prevents.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct DisabledSafetyChecks {
-    /// The checks disabled in logs.
+    /// The safety checks that are disabled in the partition logs.
     pub logs: partition_log::DisabledSafetyChecks,
-    /// The checks disabled in replicas.
+    /// The safety checks that are disabled in the replication state machine.
     pub replicas: replication::DisabledSafetyChecks,
     /// Allows a replica whose log directory is missing to be re-created empty, even though the partition still depends
     /// on that replica's data.
@@ -88,7 +88,7 @@ pub struct PartitionRegistry {
     incarnation: OnceLock<Uuid>,
     /// Whether the metadata contains a broker registration with this process's incarnation ID.
     is_broker_registered: AtomicBool,
-    /// The safety checks that logs and replicas skip in negative-control tests.
+    /// The safety checks that a test has disabled, to prove that it detects the failures that those checks prevent.
     disabled_checks: DisabledSafetyChecks,
     dirs: Arc<Vec<LogDirHandle>>,
     /// One handle per log directory, shared by its partitions.
@@ -120,7 +120,7 @@ pub struct PartitionRegistry {
     may_need_schema_validation: AtomicBool,
     /// Whether any topic has been compacted since startup.
     may_have_compacted_topics: AtomicBool,
-    /// Logs that were preloaded before their partitions were assigned.
+    /// Opens logs ahead of time at startup, and holds them until their partitions are brought online.
     preloader: Preloader,
     /// Partition directories whose logs failed to open, with their topic ID and checkpointed offsets. They are not
     /// touched again.
@@ -130,7 +130,7 @@ pub struct PartitionRegistry {
 }
 
 impl PartitionRegistry {
-    /// Creates an empty set. Partitions are opened when the metadata assigns them to this node.
+    /// Creates an empty registry. Partitions are opened when the metadata assigns them to this node.
     pub fn new(
         config: &NodeConfig,
         dirs: Arc<Vec<LogDirHandle>>,
@@ -241,8 +241,8 @@ impl PartitionRegistry {
         all
     }
 
-    /// Returns whether a partition whose log failed to open must stay offline. Re-creating such a partition would lose
-    /// its data.
+    /// Returns whether a partition must stay offline because its log failed to open or is in a missing log directory.
+    /// Re-creating such a partition would lose its data.
     fn must_stay_unopened(&self, tp: &TopicPartition, registration: &PartitionRegistration) -> bool {
         let mut missing = self.partitions_in_missing_dirs.lock();
         if missing.contains_key(tp) && self.can_recreate_replica(registration) {
@@ -259,8 +259,8 @@ impl PartitionRegistry {
     }
 
     /// Returns the metadata changes that partitions and replica fetchers must apply.
-    /// When this process's registration first appears in the metadata, all topics are reported as changed. Until then,
-    /// the node has deferred both becoming leader and re-creating lost replicas.
+    /// When this process's broker registration first appears in the metadata, all topics are reported as changed. This
+    /// is needed because the node does not become leader or re-create lost replicas until it is registered.
     pub fn changes_to_apply<'c>(
         &self,
         image: &MetadataImage,
@@ -390,7 +390,8 @@ fn resolve_config(config: &NodeConfig, image: &MetadataImage, topic: &str) -> (T
     let (topic_overrides, manager, all) = (set(2, topic), set(4, &config.node_id.to_string()), set(4, ""));
     let node = |name: &str| manager.get(name).or_else(|| all.get(name)).or_else(|| config.set.get(name)).cloned();
     let mut resolved = TopicConfig::resolve(&node, &topic_overrides).unwrap_or_else(|reason| {
-        // Values are validated before they are accepted, so this can only be a value written by another Kafka version.
+        // Fall back to the defaults. Config values are validated when they are set, so an invalid value can only have
+        // been written by another Kafka version.
         tracing::error!(topic, %reason, "failed to parse the topic configs; using the defaults");
         TopicConfig::resolve(&|_| None, &BTreeMap::new()).expect("the default configs should be valid")
     });

@@ -6,7 +6,9 @@
 //!    renamed to the partition's name, and the old directory is renamed for deletion.
 //!
 //! Records are acknowledged from only one directory at a time. A crash during step 3 may leave two complete directories
-//! with the partition's name. A move marker identifies this case, and the metadata decides which directory is used.
+//! with the partition's name. A marker written during the move identifies this situation, and the directory that the
+//! metadata names is then used.
+//!
 //! If a partition has a `-future` directory but no regular one, its current log must be in a missing log directory.
 //! Such a partition is re-created only if it can replicate its data from another node.
 
@@ -28,9 +30,9 @@ use std::sync::Arc;
 use std::time::Duration;
 use types::{MonotonicTime, Offset, TopicPartition, Uuid};
 
-/// The number of bytes copied per step.
+/// The number of bytes copied to a future log at a time.
 const CHUNK_BYTES: usize = 1 << 20;
-/// The poll interval of a future log that has caught up.
+/// How often (ms) a move checks for new records once its future log has caught up.
 const POLL_INTERVAL_MS: i64 = 20;
 /// How long (ms) to wait for a new log directory assignment to appear in the metadata before resending it to the
 /// controller.
@@ -44,7 +46,7 @@ const NAME_BYTES_MAX: usize = 255;
 
 type PartitionKey = (Uuid, i32);
 
-/// A future log directory left by a previous run of the node, or by Kafka.
+/// The directory of a future log that was left on disk by a previous run of this node, or by Kafka.
 #[derive(Clone, Debug)]
 pub struct LeftoverFutureLog {
     /// The topic and partition.
@@ -55,7 +57,7 @@ pub struct LeftoverFutureLog {
     pub path: PathBuf,
 }
 
-/// A requested move.
+/// A requested move of a replica to another log directory.
 struct LogDirMove {
     tp: TopicPartition,
     target_dir: usize,
@@ -80,7 +82,7 @@ pub struct FutureLogInfo {
 #[derive(Default)]
 pub(super) struct LogDirMoves {
     pending: Mutex<BTreeMap<PartitionKey, LogDirMove>>,
-    /// The move that ran last. Moves are served round-robin.
+    /// The partition whose move was advanced most recently. Used to advance the moves in round-robin order.
     last_stepped_partition: Mutex<PartitionKey>,
     /// The recent combined copy rate of all moves.
     copy_rate: Mutex<Rate>,
@@ -119,7 +121,8 @@ impl LogDirMoves {
             .is_zero()
     }
 
-    /// Returns the next move that is due, and takes its future log.
+    /// Returns the next replica move that is due, in round-robin order, and transfers ownership of its future log to
+    /// the caller.
     fn take_next_due_move(
         &self,
         now: MonotonicTime,
@@ -213,8 +216,8 @@ impl PartitionRegistry {
         futures.collect()
     }
 
-    /// Copies one chunk for one of the moves, or completes that move. Returns false if there is currently nothing to
-    /// do.
+    /// Advances one of the pending replica moves, by copying one chunk of its log or by completing the move. Returns
+    /// false if there is currently nothing to do.
     pub fn run_move_step(&self, manager: &ReplicaManager) -> bool {
         self.restart_interrupted_moves(manager);
         let now = manager.context.clock.monotonic();
@@ -314,8 +317,8 @@ struct LogDirMoveStep<'a> {
     assignment_sent_at: Option<MonotonicTime>,
 }
 
-/// The state of an unfinished move: the future log, the pause in milliseconds, and when the assignment was sent to the
-/// controller.
+/// The state of an unfinished replica move: the future log, the delay in milliseconds before the move continues, and
+/// the time at which the new directory assignment was sent to the controller.
 type UnfinishedMove = (Log, i64, Option<MonotonicTime>);
 
 impl LogDirMoveStep<'_> {
@@ -323,7 +326,7 @@ impl LogDirMoveStep<'_> {
         let (wall, now) = (self.manager.context.clock.wall_time(), self.manager.context.clock.monotonic());
         let from = copy.as_ref().map(Log::log_end);
         let Ok(chunk) = self.partition.read_for_future_log(from, CHUNK_BYTES) else {
-            // The log was truncated or deleted. The next step restarts or ends the move.
+            // The source log was truncated or deleted. The next iteration restarts the move or ends it.
             let fresh_log = self.create_future_log(self.partition.log_start_offset())?;
             copy.into_iter().for_each(discard_future_log);
             return Ok(Some((fresh_log, POLL_INTERVAL_MS, None)));
@@ -401,7 +404,8 @@ impl LogDirMoveStep<'_> {
         self.partitions.assignments.add(self.key, directory);
     }
 
-    /// Replaces the current log with the future log, if that is still possible.
+    /// Replaces the partition's current log with the future log `copy`. If the swap cannot be done yet, returns the
+    /// state with which the move continues.
     fn finish(&self, mut copy: Log) -> Result<Option<UnfinishedMove>, LogError> {
         let (tp, to, handle) = (&self.partition.tp, self.target_dir, self.target_dir_handle());
         copy.flush()?;

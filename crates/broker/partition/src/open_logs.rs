@@ -1,6 +1,6 @@
 //! Opens or creates partition logs and brings the partitions online.
-//! New logs are created in groups on the metadata publisher thread, which syncs once per group. This keeps their syncs
-//! out of other topics' commits, and limits how much the file system has to write back at once.
+//! The metadata publisher thread creates new logs in groups and syncs each group to disk itself. Writes to other topics
+//! therefore do not wait for these syncs, and the amount that the file system has to write back at once is limited.
 
 use super::PartitionRegistry;
 use super::partition::Partition;
@@ -20,7 +20,7 @@ use types::{Offset, TopicPartition};
 /// file system writeback.
 const OPEN_BATCH_SIZE: usize = 512;
 
-/// A partition's log, before it is served.
+/// A log that has been opened or created, but whose partition is not online yet.
 struct OpenedLog {
     dir: usize,
     log: Log,
@@ -41,7 +41,8 @@ struct NewPartitionsInDir {
 }
 
 impl NewPartitionsInDir {
-    /// Checks that the log directory exists, once for the whole group.
+    /// Starts a group of new partitions in a log directory. Checks once for the whole group that the directory still
+    /// exists.
     fn check_dir(handle: &LogDirHandle) -> NewPartitionsInDir {
         let missing_dir_error =
             if handle.is_offline() { None } else { handle.mark_offline_on_disk_error(handle.dir.check_exists()).err() };
@@ -50,7 +51,7 @@ impl NewPartitionsInDir {
 }
 
 impl PartitionRegistry {
-    /// Opens or creates the partitions' logs and serves those that succeed.
+    /// Opens or creates the logs of the given partitions, and brings each partition online if that succeeds.
     pub(super) fn open_all(&self, missing: Vec<UnopenedPartition<'_>>) {
         if missing.is_empty() {
             return;
@@ -101,7 +102,7 @@ impl PartitionRegistry {
                 true if written[*dir] => {
                     self.dirs[*dir].mark_offline_on_disk_error(log.name_topic_id().and_then(|()| log.prepare_sync()))
                 }
-                // The failure was logged once for the whole directory.
+                // Do not log the failure for this partition, because it was already logged for the whole log directory.
                 true => return false,
             };
             named
@@ -110,15 +111,15 @@ impl PartitionRegistry {
                 .is_ok()
         });
         let named = self.sync_each_dir(dirs, |handle, new| {
-            // Sync on this thread instead of in the log directory's group commit, so that commits of other partitions
-            // do not wait for this sync.
+            // Sync on this thread instead of on the log directory's disk sync thread, so that writes to other
+            // partitions do not wait for this sync.
             partition_log::commit_pending_syncs(handle.dir.disk().as_ref(), handle.dir.path(), None, &new.names)?;
             handle.wal.await_commit_and_check_failure()
         });
         self.run_creation_step(opened, |_, log| !log.is_new || named[log.dir]);
     }
 
-    /// Runs one creation step on every partition and removes those for which it fails.
+    /// Calls `step` for each partition in `opened`, and removes the partitions for which it returns false.
     fn run_creation_step(
         &self,
         opened: &mut Vec<(UnopenedPartition<'_>, OpenedLog)>,
@@ -240,7 +241,7 @@ impl PartitionRegistry {
         }
         self.by_id.write().insert((id, index), Arc::clone(&partition));
         if !is_new {
-            // Data that a crash left in the log may not be on disk yet.
+            // Request a sync, because records that were written before a crash may not be on disk yet.
             handle.committer.enqueue(Arc::clone(&partition) as Arc<dyn GroupCommitMember>);
         }
         self.apply_partition_state(&partition, registration);

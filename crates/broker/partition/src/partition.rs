@@ -56,13 +56,13 @@ pub struct Partition {
     state: Mutex<LockedPartitionState>,
 }
 
-/// The log dir that a partition is in.
+/// The resources of a log directory that are shared by all partitions in it.
 pub struct LogDirContext {
     /// The index of the log directory on this node.
     pub dir: usize,
-    /// The log directory's group commit.
+    /// The log directory's queue of partitions that are waiting to be synced to disk together (group commit).
     pub committer: Arc<Committer>,
-    /// The log directory's flusher.
+    /// The log directory's pending flush requests, which a background thread executes.
     pub flusher: Arc<Flusher>,
     /// The disk space available to producers.
     pub disk_space: Arc<DiskSpaceBudget>,
@@ -101,13 +101,13 @@ pub trait HighWatermarkListener: Send + Sync {
     fn on_log_failed(&self);
 }
 
-/// A partition's status in its committer's queue.
+/// A partition's status in its log directory's queue of partitions that are waiting to be synced to disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum CommitQueueStatus {
     NotQueued,
-    /// No request is waiting, so the commit can be deferred for a bounded time.
+    /// No request is waiting for the records, so syncing them can be deferred for a bounded time.
     Deferred,
-    /// To be committed in the next group commit.
+    /// The partition must be synced to disk in the next group commit (one sync shared by all queued partitions).
     Immediate,
 }
 
@@ -146,17 +146,18 @@ struct LockedPartitionState {
     deleted: bool,
     /// Requests that wait for records to be committed.
     commit_waiters: Vec<(AwaitedOffset, Arc<WakeupSignal>)>,
-    /// The commit batching state. Created once several requests have waited concurrently.
+    /// Decides whether to delay a disk sync so that it covers more requests. Created once several requests have waited
+    /// concurrently.
     commit_batching: Option<Box<CommitBatchingPolicy>>,
     /// The waiters for each kind of event.
     event_waiters: Vec<(Arc<WakeupSignal>, PartitionEvent)>,
-    /// The coordinator shard that writes to this partition, if any.
+    /// The coordinator that stores its state in this partition and must be notified of high watermark changes, if any.
     listener: Option<Weak<dyn HighWatermarkListener>>,
 }
 
 impl LockedPartitionState {
-    /// Fails if the topic was deleted. A request may still hold such a partition, but its directory has been renamed
-    /// and a re-created topic may have taken its place.
+    /// Fails if the topic was deleted. A request may still hold a reference to a deleted partition. The partition's
+    /// directory has then been renamed, and a re-created topic may be using the old path.
     fn check_exists(&self) -> Result<(), ApiError> {
         if self.deleted {
             return Err(ApiError::new(ErrorCode::UnknownTopicOrPartition, "the topic was deleted"));
@@ -164,11 +165,11 @@ impl LockedPartitionState {
         Ok(())
     }
 
-    /// Raises the partition's commit queue status to `status`. Returns the status that the caller must use to add the
-    /// partition to the committer's queue.
+    /// Raises the urgency with which the partition must be synced to disk to `status`. Returns the status with which
+    /// the caller must add the partition to the log directory's sync queue.
     ///
     /// Returns `NotQueued` if there is no need to add it: all records are synced, the partition is already queued with
-    /// the same or a higher priority, or the commit is being delayed for batching.
+    /// the same or a higher priority, or the sync is being delayed for batching.
     fn raise_commit_urgency(&mut self, status: CommitQueueStatus) -> CommitQueueStatus {
         if !self.replica.has_unsynced_records() || self.commit_queue_status >= status || self.is_delaying_commit() {
             return CommitQueueStatus::NotQueued;
@@ -185,8 +186,8 @@ impl LockedPartitionState {
             .collect()
     }
 
-    /// Removes and returns the followers' signals: those of delayed fetches and of fetch sessions in which the
-    /// partition is idle.
+    /// Removes and returns the wake-up signals of followers. These belong to delayed fetches, and to fetch sessions in
+    /// which this partition is marked as idle.
     fn take_follower_waiters(&mut self) -> Vec<Arc<WakeupSignal>> {
         let is_follower = |(_, event): &mut (Arc<WakeupSignal>, PartitionEvent)| {
             matches!(event, PartitionEvent::Appended | PartitionEvent::ChangedWhileIdle(_))
@@ -207,8 +208,8 @@ impl LockedPartitionState {
             }
             waits
         });
-        // Wake the commit waiters newest first. A connection waits only for its oldest request, so waking that request
-        // last lets the connection send all of its responses together.
+        // Wake the requests that wait for the high watermark, newest first. A connection waits only for its oldest
+        // request, so waking that request last lets the connection send all of its responses together.
         woken[readers..].reverse();
         woken
     }
@@ -409,8 +410,8 @@ impl Partition {
             }
             moved.waiters.extend(state.take_all_waiters());
         }
-        // A newly elected leader must request the commit of the last records that it replicated, because its replica
-        // fetcher no longer does so.
+        // A newly elected leader must request a disk sync for the last records that it replicated as a follower,
+        // because its replica fetcher no longer does so.
         let enqueue = if is_elected {
             state.raise_commit_urgency(CommitQueueStatus::Immediate)
         } else {
@@ -532,8 +533,8 @@ impl Partition {
         self.lock().log.size_bytes()
     }
 
-    /// Returns the partition's entry for each checkpoint file. The log start offset is the requested one, which takes
-    /// effect once it is checkpointed.
+    /// Returns the offsets to write to the checkpoint files for this partition. For the log start offset, returns the
+    /// requested value, because a new log start offset takes effect only once it is checkpointed.
     pub fn checkpoints(&self) -> CheckpointOffsets {
         let state = self.lock();
         CheckpointOffsets {
@@ -560,13 +561,13 @@ impl Partition {
         if closes { state.log.start_close() } else { state.log.start_flush() }
     }
 
-    /// Renames the flushed files of `ticket`. Call this after those files have been synced.
+    /// Gives the files written by the flush `ticket` their final names. Call this after those files have been synced.
     pub(crate) fn rename_flushed_files(&self, ticket: &PendingLogFlush) -> Result<(), DiskError> {
         let mut state = self.lock();
         if state.deleted { Ok(()) } else { state.log.rename_flushed_files(ticket) }
     }
 
-    /// Records that everything in `ticket` is on disk.
+    /// Records that the flush described by `ticket` has completed, so all of its data is on disk.
     pub(crate) fn on_flushed(&self, ticket: &PendingLogFlush) -> Result<(), DiskError> {
         let mut state = self.lock();
         if state.deleted { Ok(()) } else { state.log.on_flushed(ticket) }
@@ -592,7 +593,8 @@ impl Partition {
 pub(crate) fn log_config(config: &TopicConfig, producer_id_expiration_ms: i64) -> LogConfig {
     LogConfig {
         segment_bytes: config.segment_bytes,
-        // Roll early enough that no record exceeds the maximum compaction lag.
+        // For a compacted topic, roll segments early enough that no record stays uncompacted for longer than
+        // `max.compaction.lag.ms`.
         segment_ms: if config.is_compacted {
             config.segment_ms.min(config.max_compaction_lag_ms)
         } else {

@@ -52,7 +52,7 @@ impl FoundPartitionDirs {
     }
 }
 
-/// The ID of the log directory that a partition is assigned to, when that directory is missing from this node.
+/// The ID of a partition's assigned log directory, for a directory that is missing from this node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct OfflineLogDirId(Uuid);
 
@@ -79,12 +79,12 @@ impl PartitionRegistry {
         self.has_missing_dirs.store(is_missing || has_failed, Ordering::Relaxed);
     }
 
-    /// Ranks how well a directory matches topic `id`. Lower is better.
+    /// Ranks a partition directory by how likely it is to belong to the topic with ID `id`. Lower is better.
     fn rank_dir(&self, tp: &TopicPartition, found: &FoundPartitionDir, id: Uuid) -> u8 {
         let dir = &self.dirs[found.dir].dir;
         match read_dir_owner(dir.disk().as_ref(), &dir.partition_dir(tp).path(), id) {
             Ok(PartitionDirOwner::Expected) => 0,
-            // The error is reported when the log is opened.
+            // Ignore the read error here. It is reported later, when the log is opened.
             Err(_) => 1,
             Ok(PartitionDirOwner::Unassigned) => 2,
             Ok(PartitionDirOwner::OtherTopic(_)) => 3,
@@ -169,9 +169,9 @@ impl PartitionRegistry {
             // directory.
             _ if self.has_future(&missing.tp, missing.id) => Err(OfflineLogDirId(Uuid::LOST_DIR)),
             Uuid::LOST_DIR => Err(OfflineLogDirId(assigned)),
-            // A log directory from the previous run is missing and may contain the partition. The metadata cannot
-            // exclude that possibility, because it names either no directory or one that may stem from an unfinished or
-            // canceled move.
+            // A log directory from the previous run is missing, and the partition may be in it. The metadata cannot
+            // rule this out: either it assigns no directory, or its assignment may come from an unfinished or canceled
+            // move.
             id if (id.is_reserved_dir() || may_have_changed_log_dir(missing.registration))
                 && self.has_missing_dirs.load(Ordering::Relaxed) =>
             {
@@ -216,8 +216,8 @@ impl PartitionRegistry {
 }
 
 impl LogDirAssigner for PartitionRegistry {
-    /// Assigns new replicas to the log directories with the fewest partitions. If a directory fails before a replica is
-    /// created, the replica waits for that directory.
+    /// Assigns new replicas to the log directories with the fewest partitions. If the assigned directory fails before
+    /// the replica is created, the replica is not created until that directory is available again.
     fn assign_log_dirs(&self, image: &MetadataImage, records: &mut [VersionedRecord]) {
         let mut counts = None;
         controller::assign_replica_dirs(records, self.node, || {

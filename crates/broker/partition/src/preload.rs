@@ -15,7 +15,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use telemetry::Metrics;
 use types::{TopicPartition, Uuid};
 
-/// Runs a small set of tasks that the node waits for.
+/// Runs a small number of tasks, possibly in parallel, and blocks until all of them are done.
 pub trait ParallelRunner: std::fmt::Debug + Send + Sync {
     /// Calls `work` once for each number below `count`, concurrently or sequentially, and returns when all calls have
     /// returned.
@@ -91,7 +91,7 @@ impl PartitionRegistry {
         }
     }
 
-    /// Returns the logs to open per log directory, those that need recovery first.
+    /// Returns the logs to open, grouped by log directory. Within each directory, logs that need recovery come first.
     fn logs_to_preload(&self, config: &NodeConfig, image: &MetadataImage) -> Vec<Vec<LogToOpen>> {
         let mut queues: Vec<Vec<LogToOpen>> = self.dirs.iter().map(|_| Vec::new()).collect();
         let mut settings: BTreeMap<Uuid, Arc<LogConfig>> = BTreeMap::new();

@@ -45,8 +45,8 @@ impl PartitionRegistry {
             self.rename_for_deletion(&tp, found.dir, ReleasedFiles::default(), delay_ms, renamed);
         }
         self.traffic_stats_by_topic.lock().remove(&id);
-        // Forget the topic's partitions in missing log directories. When such a log directory returns, their
-        // directories are renamed as strays.
+        // Stop tracking any of the topic's partitions that are in missing log directories. If such a log directory
+        // returns, the partition directories in it are renamed as stray directories.
         self.partitions_in_missing_dirs.lock().retain(|_, topic_id| *topic_id != id);
     }
 

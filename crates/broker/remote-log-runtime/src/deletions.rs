@@ -20,14 +20,15 @@ use types::{Timestamp, Uuid};
 
 const TOPIC_RESOURCE_TYPE: i8 = 2;
 /// The interval between scans of the entire store for objects left by deleted segments. Each scan lists all objects,
-/// which costs one request per thousand.
+/// which takes one request per thousand objects.
 const ORPHAN_SCAN_INTERVAL: Duration = Duration::from_hours(6);
-/// The delay before the first scan. It is short because a killed node may have left orphans behind.
+/// The delay before the first scan for orphaned objects. It is short because a killed node may have left such objects
+/// behind.
 const FIRST_ORPHAN_SCAN_DELAY: Duration = Duration::from_mins(10);
 
 impl TieringWorker {
-    /// Deletes a remote segment, complete or partial. The deletion is recorded both before and after its objects are
-    /// removed.
+    /// Deletes a remote segment, whether or not its upload completed. The deletion is recorded in the remote log
+    /// metadata both before and after the segment's objects are removed.
     pub(super) async fn delete_segment(&self, tp: &TopicIdPartition, id: Uuid) -> Result<(), TieringError> {
         let segment = {
             let known = self.remote_logs.metadata_cache.lock();
@@ -51,8 +52,8 @@ impl TieringWorker {
     ) -> Result<(), TieringError> {
         let (id, broker, event_time) =
             (segment.id, self.replica_manager.context.node_id, self.replica_manager.context.clock.wall_time());
-        // Repeat the custom metadata in every update. It holds the location of the segment's objects, and Kafka forgets
-        // it if an update omits it.
+        // Include the custom metadata, which holds the location of the segment's objects, in every update. Kafka
+        // discards the stored custom metadata if an update omits it.
         let custom_metadata = segment.custom_metadata.clone();
         self.write_events(
             tp,
@@ -146,7 +147,8 @@ impl TieringWorker {
         deleted.map(|(key, (_, log))| (*key, log.topic_deleted_at())).collect()
     }
 
-    /// Periodically scans the store for objects left by deleted segments. One node does this for the cluster.
+    /// Periodically scans the store for objects left by deleted segments. Only one node in the cluster runs the scans:
+    /// the leader of partition 0 of `__remote_log_metadata`.
     pub(super) async fn run_orphan_scans(self: Rc<Self>) {
         let mut pause = FIRST_ORPHAN_SCAN_DELAY;
         loop {

@@ -1,6 +1,7 @@
 //! The error types of this crate.
 
 types::message_error! {
-    /// An upload, a deletion or a metadata write failed. It is logged and retried.
+    /// The error for a failed upload, deletion or metadata write in tiered storage. The failure is logged and the
+    /// operation is retried.
     pub(crate) struct TieringError
 }

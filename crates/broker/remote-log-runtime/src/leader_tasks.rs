@@ -40,7 +40,7 @@ pub struct LocalClusterAccess {
     pub bootstrap: String,
     /// The TLS and SASL settings for that listener.
     pub security: Option<Arc<ClientSecurity>>,
-    /// In-memory transport used by the simulator. `None` in production.
+    /// The in-memory transport used in simulation tests. `None` in production.
     pub transport: Option<Arc<dyn PeerTransport>>,
 }
 
@@ -58,7 +58,8 @@ pub(super) struct TieringWorker {
     pub(super) backoffs: RefCell<BTreeMap<PartitionKey, TieringBackoff>>,
 }
 
-/// Runs the tiering tasks until dropped. Must run where local tasks can be spawned.
+/// Runs the tiering tasks until the future is dropped. Must be called in a runtime context that can spawn local
+/// (non-`Send`) tasks.
 pub async fn run(
     replica_manager: Arc<ReplicaManager>,
     remote_logs: Arc<RemoteLogManager>,
@@ -121,7 +122,8 @@ async fn connect_to_metadata_topic(manager: &ReplicaManager, cluster: &LocalClus
 }
 
 impl TieringWorker {
-    /// Processes every due partition once. Returns whether any has more work to do immediately.
+    /// Runs the tiering work once for every partition that is due. Returns whether any partition has more work to do
+    /// immediately.
     async fn process_due_partitions(self: &Rc<Self>) -> bool {
         let all = self.replica_manager.partitions.all_with_keys().into_iter();
         let due = all.filter(|(key, partition)| {
@@ -153,7 +155,8 @@ impl TieringWorker {
         self.backoffs.borrow().get(&key).is_none_or(|paused| paused.retry_at <= Instant::now())
     }
 
-    /// Runs one step for a partition, and backs off after a failure.
+    /// Runs a partition's tiering work once, and returns whether more work remains. After a failure, the partition is
+    /// not processed again until a backoff has passed.
     async fn step_with_backoff(&self, key: PartitionKey, partition: &Arc<Partition>) -> bool {
         match self.process_partition(key, partition).await {
             Ok(has_more) => {
@@ -250,7 +253,8 @@ impl TieringWorker {
     ) -> Result<bool, TieringError> {
         if plan.log_start > local.log_start {
             partition.request_log_start(plan.log_start);
-            // Persist the log start offset first: after a crash, the log must not start at records that are gone.
+            // Checkpoint the new log start offset first. Otherwise, after a crash, the log start offset could point to
+            // records that have been deleted.
             let checkpointed =
                 self.replica_manager.log_dirs[partition.log_dir_index()].flusher.request_log_start_checkpoint().await;
             if checkpointed != Ok(true) || partition.log_start_offset() < plan.log_start {
@@ -301,7 +305,7 @@ impl TieringWorker {
             self.config_u64("remote.log.manager.copy.max.bytes.per.second") / MAX_CONCURRENT_PARTITIONS as u64;
         let put = self.remote_logs.store.upload_segment((tp, &copy), &LogFile(files.log), &indexes, rate_limit).await;
         if let Err(e) = put {
-            // The partial upload's objects are deleted now or in a later pass.
+            // Clean up the objects of the incomplete upload. If deleting them fails now, a later pass deletes them.
             return Err(match self.delete_segment(tp, copy.id).await {
                 Ok(()) => e.to_string().into(),
                 Err(also) => format!("{e}; deleting the segment's objects also failed: {also}").into(),

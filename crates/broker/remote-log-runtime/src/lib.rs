@@ -45,7 +45,7 @@ pub struct RemoteLogManager {
     read_runtime: OnceLock<Handle>,
     /// `remote.log.reader.max.pending.tasks`.
     read_permits: Arc<Semaphore>,
-    /// Limits the threads that send remote records concurrently to one per core.
+    /// Limits the number of threads that concurrently send remote records to clients. There is one permit per CPU core.
     send_permits: Arc<Semaphore>,
     /// The token bucket that enforces `remote.log.manager.fetch.max.bytes.per.second`.
     read_quota: Mutex<TokenBucket>,
@@ -55,8 +55,8 @@ pub struct RemoteLogManager {
 #[derive(Default)]
 struct RemoteMetadataCache {
     logs: BTreeMap<PartitionKey, (Arc<TopicIdPartition>, RemoteLog)>,
-    /// The [`RemoteLog::deleted_end`] of each partition. It is kept even after the partition's entry in `logs` has been
-    /// removed.
+    /// The offset up to which each partition's remote segments have been deleted ([`RemoteLog::deleted_end`]). It is
+    /// kept even after the partition's entry in `logs` has been removed.
     deleted_end_offsets: BTreeMap<PartitionKey, Offset>,
     /// The topic definitions (partition count, replication factor and configs) read from the metadata records, as JSON.
     /// They are used to restore deleted topics.
@@ -69,8 +69,8 @@ struct RemoteMetadataCache {
 }
 
 impl RemoteMetadataCache {
-    /// Returns whether all metadata records that existed for the partition when this node started reading have been
-    /// loaded.
+    /// Returns whether the partition's remote log metadata is fully loaded, that is, up to the end offset at the time
+    /// this node started reading it.
     fn is_complete(&self, key: PartitionKey) -> bool {
         self.partitions > 0 && self.complete.contains(&remote_log::metadata_partition(key.0, key.1, self.partitions))
     }
@@ -141,7 +141,8 @@ impl RemoteLogManager {
         all.collect()
     }
 
-    /// Passes a partition its remote segments, if they are known.
+    /// Tells a partition which remote segments it has. Does nothing if its remote log metadata has not been fully
+    /// loaded yet.
     fn update_partition(&self, key: PartitionKey, partition: &Partition) {
         let known = self.metadata_cache.lock();
         if partition.is_tiered() && known.is_complete(key) {
@@ -151,7 +152,8 @@ impl RemoteLogManager {
         }
     }
 
-    /// Updates all partitions on this node that map to `metadata_partition`.
+    /// Tells the partitions on this node which remote segments they have. Covers the partitions whose remote log
+    /// metadata is stored in `metadata_partition`.
     fn update_partitions(&self, manager: &ReplicaManager, metadata_partition: i32) {
         let count = self.metadata_cache.lock().partitions;
         for (key, partition) in manager.partitions.all_with_keys() {

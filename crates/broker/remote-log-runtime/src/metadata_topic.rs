@@ -62,8 +62,9 @@ impl MetadataTopic {
         self.partitions
     }
 
-    /// Writes a partition's events and returns once this node has read them back, so later steps can rely on them. If
-    /// `definition` is given, each record carries that topic definition.
+    /// Writes a partition's events to the metadata topic, and returns once this node has read them back, so that the
+    /// caller can act on them. If `definition` is given, each record also carries that topic definition (partition
+    /// count, replication factor and configs).
     pub(super) async fn write_events(
         &self,
         remote_logs: &RemoteLogManager,

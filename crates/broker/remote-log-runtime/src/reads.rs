@@ -20,8 +20,8 @@ const METADATA_LOAD_TIMEOUT: Duration = Duration::from_secs(10);
 /// a tight loop.
 const MAX_ERROR_DELAY: Duration = Duration::from_secs(1);
 const READ_LIMIT: &str = "remote.log.manager.fetch.max.bytes.per.second";
-/// The burst size of the remote read rate limiter. While idle, the limiter accumulates at most this much time's worth
-/// of quota.
+/// The burst size of the remote read rate limiter, expressed as a duration. An idle limiter accumulates quota for at
+/// most this long.
 const QUOTA_BURST_WINDOW: Duration = Duration::from_millis(50);
 
 /// A consumer's request for records that exist only in tiered storage.
@@ -34,7 +34,7 @@ pub struct RemoteReadRequest {
     pub bytes_max: usize,
     /// Whether the first batch is returned in full even if it exceeds the limit (KIP-74).
     pub min_one_batch: bool,
-    /// The offset that bounds the read: log end, high watermark or last stable offset.
+    /// Selects the upper bound of the read: the log end offset, the high watermark or the last stable offset.
     pub isolation: Isolation,
 }
 
@@ -80,8 +80,9 @@ fn storage_error(error: &RemoteStorageError) -> ApiError {
 /// Starts a remote read. The read continues even if the request stops waiting for it, and its result then stays in the
 /// cache for the next fetch.
 ///
-/// Reads are limited by `remote.log.manager.fetch.max.bytes.per.second` (KIP-956). If throttling would use up most of
-/// [`wait_max`], the read returns no records, so that the quota is not spent on a response that would arrive too late.
+/// Reads are limited by `remote.log.manager.fetch.max.bytes.per.second` (KIP-956). If the throttle delay would take up
+/// most of [`wait_max`], the read returns no records. This avoids spending quota on a response that would arrive too
+/// late.
 pub fn start_read(
     manager: &ReplicaManager,
     remote_logs: Option<&Arc<RemoteLogManager>>,
@@ -168,7 +169,8 @@ impl RemoteLogManager {
     /// Waits until a partition's remote segments are known.
     pub(super) async fn wait_for_metadata(&self, key: PartitionKey) -> Result<(), ApiError> {
         let mut read_to = self.consumed_offsets.subscribe();
-        // This channel is also notified whenever a metadata partition has been read to its end.
+        // Waiting on the consumed offsets channel is enough, because it is also notified whenever a metadata partition
+        // has been fully loaded.
         let known = async { while !self.metadata_cache.lock().is_complete(key) && read_to.changed().await.is_ok() {} };
         let waited = tokio::time::timeout(METADATA_LOAD_TIMEOUT, known).await;
         waited.map_err(|_| busy_error("the partition's remote log metadata has not been loaded yet"))

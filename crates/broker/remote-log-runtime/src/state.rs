@@ -48,7 +48,8 @@ impl RemoteLogManager {
         found
     }
 
-    /// Reads the state at the end of a remote segment on the remote read thread.
+    /// Reads the leader epochs and producer state as of the end of a remote segment. The read runs on the tiered
+    /// storage read thread.
     pub async fn fetch_state(self: &Arc<Self>, copied: RemoteSegmentRef) -> Result<RemoteLogAuxState, ApiError> {
         let remote_logs = Arc::clone(self);
         let reading = self.spawn_read_task(async move {

@@ -81,7 +81,8 @@ impl TieringWorker {
         }
     }
 
-    /// Returns the topic's definition if the metadata records do not contain it yet.
+    /// Returns the topic's current definition (partition count, replication factor and configs) as JSON. Returns `None`
+    /// if the remote log metadata already contains that definition.
     pub(super) fn topic_definition_if_changed(&self, tp: &TopicIdPartition) -> Option<String> {
         let image = self.replica_manager.context.quorum.borrow_image();
         let topic = image.topics().by_id(tp.topic_id)?;
@@ -100,15 +101,16 @@ impl TieringWorker {
         recorded.is_none_or(|recorded| **recorded != *now).then_some(now)
     }
 
-    /// Records the topic's definition once it has a remote segment, and whenever the definition changes.
+    /// Saves the topic's definition (partition count, replication factor and configs) in the remote log metadata. This
+    /// happens when the topic first has a remote segment, and again whenever the definition changes.
     pub(super) async fn record_topic_definition(&self, tp: &TopicIdPartition) -> Result<(), TieringError> {
         let newest = {
             let known = self.remote_logs.metadata_cache.lock();
             known.logs.get(&(tp.topic_id, tp.partition)).and_then(|(_, log)| log.latest_segment().cloned())
         };
         let Some((newest, definition)) = newest.zip(self.topic_definition_if_changed(tp)) else { return Ok(()) };
-        // Attach the definition to an update that repeats the newest segment's current state. Kafka treats such an
-        // update as a harmless retry.
+        // Store the topic definition by attaching it to a metadata update for the newest segment. The update does not
+        // change the segment's state, so Kafka treats it as a harmless retry.
         let RemoteSegment { id, broker, updated_at: event_time, custom_metadata, state, .. } = newest;
         self.write_events(
             tp,

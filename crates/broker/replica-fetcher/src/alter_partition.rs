@@ -15,7 +15,7 @@ use tokio::sync::Notify;
 use tokio::time::Duration;
 use types::{ErrorCode, MonotonicTime};
 
-/// The version that includes each replica's broker epoch (KIP-903).
+/// The AlterPartition version to send. This version includes each replica's broker epoch (KIP-903).
 const ALTER_PARTITION_VERSION: i16 = 3;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// The backoff after a failed request.
@@ -47,7 +47,8 @@ impl AlterPartitionQueue {
         }
     }
 
-    /// Queues proposals for the next request, unless newer ones exist.
+    /// Queues ISR changes for the next AlterPartition request. A change is dropped unless it has a newer partition
+    /// epoch than the one already queued for its partition.
     fn enqueue(&self, proposals: impl IntoIterator<Item = (PartitionKey, (Arc<Partition>, IsrProposal))>) {
         let mut waiting = self.proposals.lock();
         for (key, proposal) in proposals {
@@ -58,7 +59,7 @@ impl AlterPartitionQueue {
     }
 }
 
-/// Sends queued ISR changes until dropped.
+/// Sends queued ISR changes to the controller. Runs until the future is dropped.
 pub(super) async fn run(deps: Arc<ReplicationContext>) {
     let _panic_guard = deps.context.halt.panic_guard("the ISR change sender");
     let in_sync = &deps.replicas.alter_partition_queue;
@@ -76,7 +77,7 @@ pub(super) async fn run(deps: Arc<ReplicationContext>) {
         {
             Ok(response) if response.error_code == ErrorCode::None.code() => handle_response(&proposals, &response),
             Ok(_) | Err(_) => {
-                // It is unknown whether the change was applied. A retry gets the answer from the controller.
+                // It is unknown whether the controller applied these ISR changes. Send them again to find out.
                 in_sync.enqueue(proposals);
                 tokio::time::sleep(RETRY_BACKOFF).await;
             }

@@ -1,8 +1,9 @@
-//! How replica fetchers wait for their records to reach the disk.
+//! How replica fetchers wait for their records to be synced to disk.
+//!
 //! A fetcher has nothing else to do while it waits, so it normally performs the sync itself and saves two thread
-//! switches. However, all fetchers share one thread, which the sync blocks. A fetcher therefore leaves the sync to the
-//! committer if other fetchers are busy. It also does so if the node has several log directories, so that one hanging
-//! disk cannot block replication to the others.
+//! switches. However, all fetchers share one thread, and the sync blocks that thread. A fetcher therefore leaves the
+//! sync to the log directory's disk sync thread (`Committer`) if other fetchers are busy. It also does so if the node
+//! has several log directories, so that one hanging disk cannot block replication to the others.
 
 use crate::ReplicationContext;
 use log_dirs::Committer;
@@ -14,28 +15,29 @@ use std::sync::Arc;
 use tokio::time::Duration;
 use types::NodeId;
 
-/// How long the fetcher waits for a commit before checking again whether the disk has failed.
+/// How long the fetcher waits for a disk sync before checking again whether the disk has failed.
 const COMMIT_WAIT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The number of bytes that a catching-up follower may append before it must wait for them to be synced. The limit is
 /// high because the network is idle during each wait.
 const MAX_UNSYNCED_BYTES: usize = 12 << 20;
-/// The limit that applies instead of `MAX_UNSYNCED_BYTES` while requests on this node are waiting for a commit. It is
-/// lower because those requests cannot be committed until the follower's sync has finished.
+/// The limit that applies instead of `MAX_UNSYNCED_BYTES` while requests on this node are waiting for a disk sync. It
+/// is lower because those requests cannot complete until the follower's records have been synced too.
 const MAX_UNSYNCED_BYTES_UNDER_LOAD: usize = 3 << 20;
 
 /// Which threads may sync replicated records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FollowerSyncMode {
-    /// The replica fetcher thread as well as the committers.
+    /// The replica fetcher thread may sync records itself, in addition to the log directories' disk sync threads.
     FetcherOrCommitters,
-    /// Only the committers may sync. This lets the simulator run each group commit step by step.
+    /// Only the log directories' disk sync threads may sync. This lets the simulator run each phase of a sync
+    /// separately.
     CommittersOnly,
 }
 
-/// The commit state shared by a node's replica fetchers.
+/// The state that a node's replica fetchers share to decide which thread syncs their records to disk.
 pub(super) struct FetcherCommitState {
     sync_mode: FollowerSyncMode,
-    /// The leader whose records were committed last.
+    /// The leader from which the most recently synced records were fetched.
     last_leader: Cell<NodeId>,
 }
 
@@ -44,8 +46,8 @@ impl FetcherCommitState {
         Self { sync_mode, last_leader: Cell::new(NodeId::NONE) }
     }
 
-    /// Waits until the partitions replicated from `leader` have nothing left to sync, using one group commit per log
-    /// directory.
+    /// Waits until all records of the partitions replicated from `leader` are on disk. Partitions in the same log
+    /// directory share one sync.
     pub(super) async fn wait_until_synced(
         &self,
         deps: &ReplicationContext,

@@ -1,9 +1,12 @@
 //! Replica fetcher: replicates partitions from one leader, one Fetch at a time, using an incremental fetch session.
+//!
 //! With fsync durability, a follower fetches from the end of what is on its disk, so the leader can treat the fetch
-//! offset as an acknowledgement. Each iteration therefore ends by committing everything that it fetched.
-//! A follower that is catching up commits in the background instead, and waits for the disk only when
-//! [`disk_sync::exceeds_unsynced_limit`] requires it. Without that limit, the log directory's group commits would keep
-//! growing whenever the network is faster than the disk.
+//! offset as an acknowledgement. Each iteration therefore ends by syncing the fetched records to disk.
+//!
+//! A follower that is catching up syncs in the background instead, and waits for the disk only when
+//! [`disk_sync::exceeds_unsynced_limit`] requires it. Without that limit, each sync of the log directory would be
+//! larger than the last whenever the network is faster than the disk.
+//!
 //! A fetch may wait at the leader for up to `replica.fetch.wait.max.ms`. If another partition needs fetching in the
 //! meantime, the fetcher sends an empty Fetch, called a nudge, which makes the leader respond immediately. See
 //! `crates/broker/apis/src/api/records/fetch/followers.rs`.
@@ -49,7 +52,7 @@ pub(super) struct FetcherMailbox {
 }
 
 impl FetcherMailbox {
-    /// Adds a partition, or makes the fetcher re-evaluate it.
+    /// Tells the fetcher to start fetching a partition, or to re-evaluate the partition if it is already being fetched.
     pub(super) fn add(&self, key: PartitionKey, partition: Arc<Partition>) {
         self.changes.lock().insert(key, Some(partition));
         self.change_notify.notify_one();
@@ -60,7 +63,7 @@ impl FetcherMailbox {
         self.change_notify.notify_one();
     }
 
-    /// Waits for a change, or until `until`.
+    /// Waits until a partition is added or removed, or until the deadline `until` passes.
     async fn wait(&self, until: Option<Instant>) {
         let changed = async {
             while self.changes.lock().is_empty() {
@@ -119,7 +122,7 @@ pub(super) struct Fetcher {
     /// The partitions that are still in the session but are no longer fetched.
     forgotten_partitions: BTreeSet<PartitionKey>,
     session: (i32, i32),
-    /// The bytes appended since the fetcher last waited for background commits.
+    /// The bytes appended since the fetcher last waited for its records to be synced to disk.
     unsynced_bytes: usize,
 }
 
@@ -212,7 +215,8 @@ impl Fetcher {
         }
     }
 
-    /// Returns when the earliest partition pause ends. A paused partition stays in the changed set.
+    /// Returns the earliest time at which a paused partition may be fetched again. Only `changed_partitions` is
+    /// searched, because a paused partition stays in that set.
     fn next_resume_time(&self) -> Option<Instant> {
         self.changed_partitions.iter().filter_map(|key| self.partitions.get(key)?.paused_until).min()
     }
@@ -247,7 +251,8 @@ impl Fetcher {
         to_fetch
     }
 
-    /// Makes the next fetch a full one. It carries the old session ID, so that the leader closes that session.
+    /// Makes the next fetch a full fetch. That request still carries the old session ID, so that the leader closes the
+    /// old session.
     fn reset_session(&mut self) {
         self.session.1 = 0;
         self.forgotten_partitions.clear();

@@ -47,7 +47,7 @@ pub struct ReplicaFetcherManager {
     leader_by_partition: Mutex<BTreeMap<PartitionKey, NodeId>>,
     /// The partition changes for each leader's fetcher.
     mailboxes: Mutex<BTreeMap<NodeId, Arc<FetcherMailbox>>>,
-    /// Notified when a leader is added.
+    /// Notified when this node starts following a leader that has no fetcher yet.
     has_new: Notify,
     /// The ISR changes to propose to the controller.
     pub alter_partition_queue: AlterPartitionQueue,
@@ -65,7 +65,7 @@ impl ReplicaFetcherManager {
         Arc::new(Self { node, leader_by_partition, mailboxes, has_new, alter_partition_queue, peers, throttle })
     }
 
-    /// Applies a metadata change. Call this after the partitions have applied it.
+    /// Updates replication after a metadata change. Call this after the node's partitions have applied the change.
     pub fn on_metadata_change(
         &self,
         image: &MetadataImage,
@@ -125,8 +125,8 @@ impl ReplicaFetcherManager {
         Arc::clone(line)
     }
 
-    /// Runs the replica fetchers and the AlterPartition sender until dropped. Must run where local tasks can be
-    /// spawned.
+    /// Runs the replica fetchers and the AlterPartition sender until the future is dropped. The caller must provide a
+    /// context in which thread-local tasks can be spawned.
     pub async fn run(
         self: Arc<Self>,
         replica_manager: Arc<ReplicaManager>,

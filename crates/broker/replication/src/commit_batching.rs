@@ -29,27 +29,29 @@ const DEEP_PIPELINE_RATIO: usize = 12;
 /// batching is paused. The countdown restarts whenever the producer reaches its previous number of in-flight requests
 /// again.
 const DEEP_PIPELINE_GRACE_ROUNDS: u8 = 3;
-/// The maximum delay, however long a round takes.
+/// The upper limit on the batching delay, regardless of how long replication takes.
 const MAX_DELAY: Duration = Duration::from_millis(5);
-/// The factor by which the pause in batching grows after a delay expires without enough requests (a miss). A successful
-/// delay halves the pause, so batching continues as long as three out of four delays succeed.
+/// The factor by which the pause in batching grows when a batching delay expires before enough requests have arrived. A
+/// delay that does collect enough requests halves the pause. Batching therefore continues as long as three out of four
+/// delays succeed.
 const BACKOFF_MULTIPLIER: u32 = 8;
-/// The longest pause, in rounds.
+/// The longest time for which batching is paused, measured in replication rounds (one fetch by each follower).
 const MAX_BACKOFF_ROUNDS: u32 = 2_048;
 
 /// Decides whether a leader delays syncing and replicating its newest records in order to batch them.
 #[derive(Clone, Debug)]
 pub struct CommitBatchingPolicy {
-    /// When the current round started.
+    /// When the current replication round (one fetch by each follower) started.
     round_start: MonotonicTime,
     delay: Option<ActiveBatchingDelay>,
-    /// The number of rounds left until batching resumes.
+    /// The number of replication rounds (one fetch by each follower) left until batching resumes.
     backoff_rounds_left: u32,
     next_backoff_rounds: u32,
-    /// The number of in-flight requests when a producer was last found to have a deep pipeline.
+    /// The number of in-flight requests at the last time a producer was found to have a deep pipeline, meaning too many
+    /// requests in flight for the normal batching delay.
     pipeline_depth: Option<usize>,
-    /// How many of the [`DEEP_PIPELINE_GRACE_ROUNDS`] remain. The producer's pipeline counts as deep while this is
-    /// greater than zero.
+    /// How many of the [`DEEP_PIPELINE_GRACE_ROUNDS`] remain. While this is greater than zero, the producer is assumed
+    /// to have many requests in flight and gets the longer batching delay.
     grace_rounds_left: u8,
 }
 
@@ -60,7 +62,7 @@ struct ActiveBatchingDelay {
 }
 
 impl CommitBatchingPolicy {
-    /// Creates the state with a round starting at `now`.
+    /// Creates the policy. The first replication round starts at `now`.
     #[must_use]
     pub fn new(now: MonotonicTime) -> Self {
         Self {
@@ -88,8 +90,8 @@ impl CommitBatchingPolicy {
         }
         let round = now.since(std::mem::replace(&mut self.round_start, now));
         if self.pipeline_depth == Some(waited) {
-            // The number of waiting requests matches the last known pipeline depth. After the grace rounds have run
-            // out, one match may be a coincidence, so batching resumes only on the second match.
+            // As many requests are waiting as the producer was last known to keep in flight. If `grace_rounds_left` has
+            // reached zero, a single match may be a coincidence, so batching resumes only on the second match.
             if self.grace_rounds_left > 0 {
                 (self.backoff_rounds_left, self.next_backoff_rounds) = (0, 1);
             }
@@ -119,8 +121,8 @@ impl CommitBatchingPolicy {
             self.next_backoff_rounds = (self.next_backoff_rounds / 2).max(1);
         } else {
             self.backoff_rounds_left = self.next_backoff_rounds;
-            // Lengthen the next pause only if the failed delay held back a request. If no request arrived, the delay
-            // cost nothing.
+            // The batching delay expired, so batching is paused. Make the next pause longer only if the delay held back
+            // a request. If no request arrived, the delay cost nothing.
             self.next_backoff_rounds =
                 MAX_BACKOFF_ROUNDS.min(self.next_backoff_rounds * if waiting == 0 { 1 } else { BACKOFF_MULTIPLIER });
         }

@@ -117,7 +117,8 @@ struct Session {
     uses_topic_ids: bool,
     partitions: Vec<CachedPartition>,
     index: BTreeMap<PartitionKey, usize>,
-    /// The position at which the next response starts, so that busy partitions do not starve others.
+    /// The index of the partition that the next response starts with. It rotates so that busy partitions do not starve
+    /// others.
     start: usize,
     /// The partitions that are not idle and must be read by each fetch. `None` means that no partition is idle, which
     /// is always the case in consumer sessions.
@@ -180,7 +181,7 @@ pub struct FetchSessions {
 }
 
 impl FetchSessions {
-    /// Creates an empty cache for up to `max_sessions` sessions with [`SESSION_PARTITIONS_MAX`] partitions in total.
+    /// Creates an empty cache for up to `max_sessions` sessions with `SESSION_PARTITIONS_MAX` partitions in total.
     #[must_use]
     pub fn new(max_sessions: usize, rng: SeededRng) -> Self {
         Self {
@@ -285,9 +286,9 @@ impl FetchSessions {
         Some(id)
     }
 
-    /// Marks partitions as idle, so that the session's fetches skip them until they are woken or listed in a request.
-    /// An idle partition also becomes active again on its own after one to two times `period`. Only the first call for
-    /// a session sets `period`.
+    /// Marks partitions as idle. The session's fetches skip an idle partition until it is woken or listed in a request,
+    /// or at the latest until one to two times `period` has passed. A session keeps the `period` from the first call
+    /// and ignores later values.
     pub fn mark_idle<'k>(
         &mut self,
         id: i32,
@@ -309,7 +310,8 @@ impl FetchSessions {
         }
     }
 
-    /// Takes the partitions woken since the session's fetch started or since the last call.
+    /// Returns and clears the list of idle partitions that were reactivated since the session's current fetch started,
+    /// or since the last call.
     pub fn take_woken(&mut self, id: i32) -> Vec<(PartitionKey, PartitionRequest)> {
         let Some(Session { active: Some(active), partitions, .. }) = self.sessions.get_mut(&id) else {
             return Vec::new();

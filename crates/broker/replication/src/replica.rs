@@ -71,7 +71,8 @@ pub struct IsrProposal {
     pub partition_epoch: i32,
 }
 
-/// The safety checks that a replica skips. Only tests disable any, to prove that they detect the resulting data loss.
+/// The safety checks that a replica skips. Only tests disable checks, to prove that the tests detect the resulting data
+/// loss.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct DisabledSafetyChecks {
     /// Disables the rule that pending ISR additions count for the high watermark.
@@ -79,7 +80,7 @@ pub struct DisabledSafetyChecks {
     /// Disables the rule that a follower may join the ISR only after it has replicated all committed records and all
     /// records written before the current leader epoch.
     pub skip_catch_up_before_join: types::NegativeControl,
-    /// Disables the rule that only durable records count with fsync durability.
+    /// Disables the rule that, with fsync durability, only records that are on disk count toward the high watermark.
     pub skip_durable_high_watermark: types::NegativeControl,
 }
 
@@ -146,8 +147,8 @@ pub struct Replica {
 }
 
 impl Replica {
-    /// Creates a replica with no leader. `high_watermark` is the checkpointed value. Everything that recovery found is
-    /// treated as on disk.
+    /// Creates a replica with no leader. `high_watermark` is the checkpointed value. All records below `log_end` were
+    /// found by log recovery, so they are treated as synced to disk.
     #[must_use]
     pub fn new(node: NodeId, requires_fsync: bool, log_end: Offset, high_watermark: Offset) -> Self {
         Self {
@@ -339,8 +340,8 @@ impl Replica {
         usize::try_from(self.isr_min).unwrap_or(usize::MAX).min(replicas)
     }
 
-    /// Applies a new durability and `min.insync.replicas`. Returns true if the high watermark advanced. It never
-    /// decreases: visible records stay visible.
+    /// Applies new values of the durability setting and `min.insync.replicas`. Returns true if the high watermark
+    /// advanced. The high watermark never decreases, so records that are already visible stay visible.
     pub fn reconfigure(&mut self, fsync: bool, isr_min: i32) -> bool {
         (self.requires_fsync, self.isr_min) = (fsync, isr_min.unsigned_abs());
         self.advance_high_watermark()
@@ -407,8 +408,8 @@ impl Replica {
         std::mem::replace(&mut progress.log_start, log_start) != log_start
     }
 
-    /// Records this log's start offset. A follower cannot join the ISR until its own log start offset is at least as
-    /// high.
+    /// Records this replica's log start offset. While this replica is the leader, a follower cannot join the ISR until
+    /// the follower's log start offset has reached this value.
     pub fn on_log_start(&mut self, log_start: Offset) {
         if let Some(others) = &mut self.peers {
             others.log_start = log_start;

@@ -1,8 +1,9 @@
 //! The node: a broker and controller in one process. This crate assembles the subsystems, starts and stops them, and
 //! runs the background work.
+//!
 //! This crate performs I/O, but the decisions about what may be appended, read or changed are made by lower-level
 //! crates that do no I/O. The clock and disk are injected into a node. The node owns its threads: one event loop per
-//! core, one committer per log directory, and one thread for housekeeping.
+//! core, one disk sync thread per log directory, and one thread for housekeeping.
 
 mod node;
 

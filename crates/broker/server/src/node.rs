@@ -81,7 +81,7 @@ pub enum StartError {
     /// The log directories are inconsistent with each other or with the configuration.
     #[error("{0}")]
     Configuration(String),
-    /// The node has halted, so its logs are not marked as cleanly shut down.
+    /// The node has halted after a fatal error, so its logs are not marked as cleanly shut down.
     #[error("{0}")]
     Halted(String),
 }
@@ -113,7 +113,7 @@ pub struct Node {
     cold_read_threads: Vec<JoinHandle<()>>,
     /// The tiered storage threads, each with its shutdown signal.
     tiering_threads: Vec<(oneshot::Sender<()>, JoinHandle<()>)>,
-    /// The consumer lag sampler and its shutdown signal.
+    /// The thread that samples consumer group lag, with its shutdown signal.
     lag: Option<(oneshot::Sender<()>, Arc<OnDemandThread>)>,
     stop_signal: Arc<(Mutex<bool>, Condvar)>,
 }
@@ -170,7 +170,7 @@ impl Node {
         node.start_heartbeat(registration, listeners).map_err(StartError::Threads)?;
         node.start_coordinators().map_err(StartError::Threads)?;
         node.start_tiered_storage()?;
-        // Startup allocates a lot of memory that is not needed afterward.
+        // Return unused memory to the operating system, because startup allocates a lot that is not needed afterward.
         (environment.release_memory)(true);
         if !is_cluster {
             node.broker.context.ready.store(true, Ordering::Release);
@@ -204,13 +204,15 @@ impl Node {
         Ok((address, security.map_err(|error| StartError::Configuration(error.into()))?))
     }
 
-    /// Returns the handle through which the service supervisor accesses this node.
+    /// Returns a handle to this node for the supervisor of its child processes, which run services such as the schema
+    /// registry.
     #[must_use]
     pub fn service_host(&self) -> ServiceHost {
         ServiceHost { broker: Arc::clone(&self.broker), bound_addrs: self.bound_addrs.clone() }
     }
 
-    /// Adds a service process to this node's health report and metrics.
+    /// Adds the status of a child process, such as the one that runs the schema registry, to this node's health report
+    /// and metrics.
     pub fn report_service(&self, status: Box<dyn Fn() -> ServiceStatus + Send + Sync>) {
         self.monitored_node.services.lock().push(status);
     }
@@ -300,9 +302,12 @@ impl Node {
         }
     }
 
-    /// Stops the threads that do disk I/O, in dependency order. The flushers stop before the committers, because the
-    /// committers report flusher failures. The metadata publisher stops last, because it publishes the records that the
-    /// committers commit.
+    /// Stops the threads that do disk I/O, in dependency order:
+    ///
+    /// 1. The background flush threads (`Flusher`) stop first, because they rely on the disk sync threads to report
+    ///    their failures.
+    /// 2. The disk sync threads (`Committer`) stop next.
+    /// 3. The metadata publisher stops last, because it publishes the records that the disk sync threads have synced.
     fn stop_disk_threads(&mut self) {
         self.broker.replica_manager.log_dirs.iter().for_each(|handle| handle.flusher.close());
         self.flushers.drain(..).for_each(join_thread);
@@ -313,7 +318,8 @@ impl Node {
     }
 
     fn stop_threads(&mut self) {
-        // Stop the sampler first, so that it can write its last samples while partitions still accept records.
+        // Stop the consumer lag sampler first, so that it can write its last samples while partitions still accept
+        // records.
         if let Some((end, thread)) = self.lag.take() {
             drop(end);
             thread.join();
@@ -350,12 +356,13 @@ impl Node {
 }
 
 impl Drop for Node {
-    /// Stops the threads. A node dropped without [`Node::shutdown`] leaves its data as after a crash.
+    /// Stops the node's threads. If [`Node::shutdown`] was not called, the data on disk is left as it would be after a
+    /// crash.
     fn drop(&mut self) {
         self.stop_threads();
         self.stop_disk_threads();
-        // If startup failed partway, some committers never got a thread. Abandon them, so that nothing keeps waiting
-        // for their commits.
+        // If startup failed partway, the disk sync threads of some log directories never started. Drop their queued
+        // syncs and release the directories, so that nothing keeps waiting for those syncs.
         self.broker.replica_manager.log_dirs.iter().for_each(LogDirHandle::release_without_flush);
     }
 }

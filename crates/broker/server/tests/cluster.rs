@@ -1,6 +1,6 @@
 //! Cluster tests with three in-process nodes over real sockets. An acknowledged record survives the loss of any node.
 
-// The word count example imports the library under its public name.
+// The word count example imports the `streams` crate under its published name, `thalweg_streams`.
 extern crate streams as thalweg_streams;
 
 mod cluster {
@@ -151,9 +151,11 @@ async fn acknowledged_records_survive_loss_of_any_node() {
     assert_eq!(consume_values(&client, "t", 80).await, (0..80).collect::<Vec<_>>());
 }
 
-/// A node that restarts after a crash and cannot reach the other nodes receives no metadata, so it opens no logs. If it
-/// then shuts down cleanly, it must not mark those logs as clean. Otherwise the next start would trust a torn log, and
-/// would skip the divergence check for a log that has no leader epoch checkpoint.
+/// Checks that a clean shutdown does not mark logs as clean if they were never recovered. This happens when a node
+/// restarts after a crash and cannot reach the other nodes: it receives no metadata, so it opens no logs.
+///
+/// If the logs were marked as clean, the next start would trust a partially written log. It would also skip the
+/// divergence check for a log that has no leader epoch checkpoint.
 #[tokio::test]
 async fn clean_shutdown_does_not_mark_unrecovered_logs_as_clean() {
     let (mut cluster, client, producer) = setup_topic_and_producer(Cluster::start("unopened", 3), 1).await;

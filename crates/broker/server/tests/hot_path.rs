@@ -140,7 +140,7 @@ impl HotPathFixture {
         bench
     }
 
-    /// Processes one frame and returns its response, running commits as needed.
+    /// Processes one request frame and returns its response. Syncs the logs to disk if the response waits for that.
     fn process_frame(&mut self, frame: &[u8]) -> Option<OutgoingResponse> {
         match self.connection.send_frame(frame) {
             Reply::Ready(outgoing) => Some(outgoing),
@@ -252,8 +252,8 @@ async fn allocations_and_disk_calls_per_request_do_not_regress() {
         AutoAdvancingClock { step_nanos: 2_000_000, ..AutoAdvancingClock::default() },
     );
     check("produce 1 KiB acks=all, fsync", idle.cost_per_request(&produce(-1, 9)), 16.1, 2.1);
-    // Back-to-back requests cost two more disk calls, because each batch is read back and copied to the write-ahead
-    // log, which is cheaper to sync.
+    // Back-to-back produce requests cost two more disk calls each. Every batch is read back from its segment and copied
+    // to the write-ahead log, which is cheaper to sync than the segment.
     let mut busy = HotPathFixture::start("hot-path-busy", "fsync");
     check("produce 1 KiB acks=all, fsync, back to back", busy.cost_per_request(&produce(-1, 9)), 16.1, 4.1);
 }
@@ -280,7 +280,7 @@ async fn five_small_pipelined_batches_share_one_disk_write() {
     assert_eq!(bench.disk_calls.load(Ordering::Relaxed) - before, 1);
 }
 
-/// Limits how often an `acks=all` produce takes the partition lock, because the event loop and the committer thread
+/// Limits how often an `acks=all` produce takes the partition lock, because the event loop and the disk sync thread
 /// contend for that lock.
 #[cfg(debug_assertions)]
 #[tokio::test]

@@ -151,7 +151,8 @@ impl DiskWrapper for CountingDisk {
 }
 
 struct ManyPartitionsFixture {
-    /// A relative path, so that the directory's depth does not affect the per-partition memory measured.
+    /// The node's directory. The path is relative, so that the location of the directory does not affect the measured
+    /// memory per partition.
     dir: TempDir,
     disk_calls: Arc<DiskCallCounts>,
     environment: NodeEnvironment,
@@ -305,7 +306,7 @@ fn measure_create_stop_restart(dir: &str) -> [f64; 2] {
     let empty = counting_allocator::live_bytes();
     let (node, connection) = wide.start();
     let found = average_per_partition(counting_allocator::live_bytes() - empty);
-    // Of the bytes allowed per partition, 24 hold the tiered storage log start offset and upload progress.
+    // The limit includes 24 bytes per partition for the tiered storage log start offset and upload progress.
     check("bytes per partition after startup, including the node's own memory", found, 1_324.0);
     check("disk calls per partition at startup", average_per_partition((calls.total() - before.0) as i64), 7.2);
     assert_eq!(
@@ -339,8 +340,10 @@ fn check_open_files_are_bounded() {
     assert!(node.partitions().iter().all(|view| view.log_end.0 == 1), "all records should exist after a restart");
 }
 
-/// Checks that the committer keeps committing writes while a topic's partitions are waiting to be created or deleted by
-/// the metadata publisher. Also a regression test: deleting a topic synced the log directory once per partition.
+/// Checks that produced records are still synced and acknowledged while the metadata publisher has yet to create or
+/// delete another topic's partitions.
+///
+/// Also a regression test: deleting a topic synced the log directory once per partition.
 fn check_create_and_delete_do_not_block_commits() {
     let wide = ManyPartitionsFixture::new("wide-deleted", 1 << 20);
     let (mut node, mut connection) = wide.start();

@@ -205,7 +205,7 @@ fn create_topic_request(topic: &str, partitions: i32) -> CreateTopicsRequest<'st
     CreateTopicsRequest { topics: vec![topic], timeout_ms: 60_000, ..Default::default() }
 }
 
-/// A stepped node with one client connection.
+/// A `SteppedNode` (a node without threads, driven by the test) with one client connection.
 struct SteppedNodeFixture {
     node: SteppedNode,
     connection: SteppedConnection,
@@ -217,7 +217,8 @@ impl SteppedNodeFixture {
         Self::start_seeded(disk, dirs, 5)
     }
 
-    /// Starts a node with the given seed. A new seed yields topic IDs that no earlier start used.
+    /// Starts a node with the given random seed. Use a different seed for each start to avoid generating the same topic
+    /// IDs again.
     fn start_seeded(disk: Arc<dyn Disk>, dirs: &[&str], seed: u64) -> SteppedNodeFixture {
         Self::start_with(disk, node_config(dirs, &[]), seed)
     }
@@ -531,7 +532,8 @@ struct CountingExecutor(Mutex<Vec<usize>>);
 impl ParallelRunner for CountingExecutor {
     fn run(&self, count: usize, work: &(dyn Fn(usize) + Sync)) {
         self.0.lock().expect("the lock should not be poisoned").push(count);
-        // Run in reverse order. The first worker to reach a log directory does all the work in it.
+        // Run the workers one at a time, in reverse order. The first worker that reaches a log directory does all of
+        // that directory's work.
         (0..count).rev().for_each(work);
     }
 }
@@ -581,10 +583,11 @@ async fn readyz_and_metrics_report_recovery_progress() {
     format_storage(&disk, &["/d1"]);
     let mut fixture = SteppedNodeFixture::start(Arc::new(disk.clone()), &["/d1"]);
     fixture.create_topic("t", 4);
-    // Produce one partition at a time to bypass the write-ahead log, which is replayed before any log is opened.
+    // Produce to one partition at a time, so that the records bypass the write-ahead log. Records in that log would be
+    // replayed before recovery opens any partition.
     (0..4).for_each(|index| assert_eq!(fixture.produce_to("t", index..index + 1, -1), [0]));
     drop(fixture);
-    // Recovery blocks on the last log.
+    // Make recovery block when it opens the last log, `t-3`.
     let breakable = breakable_disk(&disk.crash(), "/t-3/");
     let port = ReservedPort::new();
     let free = port.address();

@@ -27,7 +27,8 @@ fn is_malloc_aligned(bytes: usize, alignment: usize) -> bool {
 // has the alignment of its layout.
 unsafe impl GlobalAlloc for MimallocAllocator {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-        // SAFETY: both functions accept any layout that this function may be called with.
+        // SAFETY: both mimalloc allocation functions accept every layout that a caller of `GlobalAlloc::alloc` may
+        // pass.
         unsafe {
             if is_malloc_aligned(layout.size(), layout.align()) {
                 mi_malloc(layout.size())

@@ -23,7 +23,7 @@ const DEFAULT_COMMAND_TIMEOUT: Duration = Duration::from_secs(30);
 /// The default address of a local node.
 const DEFAULT_BOOTSTRAP: &str = "127.0.0.1:9092";
 
-/// Options of standalone HTTP services.
+/// Command-line options of an HTTP service, such as the REST proxy, that runs on its own instead of as part of a node.
 #[derive(Args, Clone)]
 pub struct HttpOptions {
     /// A PEM file with this service's key and certificate, for --listen https://HOST:PORT
@@ -38,7 +38,8 @@ pub struct HttpOptions {
 }
 
 impl HttpOptions {
-    /// Returns the options for the listeners of a standalone service.
+    /// Returns the listener options for an HTTP service, such as the REST proxy, that runs on its own instead of as
+    /// part of a node.
     pub fn listener_options(&self, access: &ClusterAccess) -> Result<ListenerOptions, Failure> {
         let tls = access.tls_server();
         Ok(ListenerOptions {
@@ -53,7 +54,8 @@ impl HttpOptions {
         })
     }
 
-    /// Opens the listener of a standalone service.
+    /// Opens the listener of an HTTP service, such as the REST proxy, that runs on its own instead of as part of a
+    /// node.
     pub fn listen(&self, address: &str, access: &ClusterAccess) -> Result<Listener, Failure> {
         Ok(Listener::open(address, &self.listener_options(access)?)?)
     }
@@ -62,7 +64,7 @@ impl HttpOptions {
 /// Options of every command that connects to a cluster.
 #[derive(Args, Clone)]
 pub struct ConnectionArgs {
-    /// Bootstrap brokers, HOST:PORT[,HOST:PORT].. [default: 127.0.0.1:9092] [env: THALWEG_BOOTSTRAP]
+    /// Bootstrap brokers, as comma-separated HOST:PORT pairs [default: 127.0.0.1:9092] [env: THALWEG_BOOTSTRAP]
     #[arg(
         long,
         short = 'b',
@@ -133,8 +135,8 @@ impl ConnectionArgs {
         security.map_err(|reason| Failure::msg(format!("invalid client configuration: {reason}")))
     }
 
-    /// Returns the settings that a standalone service uses to connect to this cluster. If the cluster uses SASL, users
-    /// log in with their own credentials.
+    /// Returns the settings with which an HTTP service, such as the REST proxy, connects to this cluster when it does
+    /// not run as part of a node. If the cluster uses SASL, the service's users log in with their own credentials.
     pub fn service_access(&self, http: &HttpOptions) -> Result<ClusterAccess, Failure> {
         let settings = self.load_client_config()?;
         let protocol = settings.get("security.protocol").unwrap_or_default().to_ascii_uppercase();
@@ -165,7 +167,8 @@ impl ConnectionArgs {
         }
         let settings = self.load_client_config()?;
         let of_the_file = settings.get("bootstrap.servers").map(str::to_owned);
-        // A config file given on the command line takes precedence over the environment.
+        // The bootstrap addresses in a config file that was given on the command line take precedence over
+        // `THALWEG_BOOTSTRAP`.
         let (first, second) = match self.command_config {
             Some(_) => (of_the_file, non_empty_env_var("THALWEG_BOOTSTRAP")),
             None => (non_empty_env_var("THALWEG_BOOTSTRAP"), of_the_file),

@@ -96,7 +96,7 @@ pub fn print_table(headings: &[&str], rows: &[Vec<String>]) -> Result<(), Failur
     table.lines().try_for_each(|text| print_line(text.trim_end()))
 }
 
-/// The progress of a bulk command. It is shown only if standard error is a terminal.
+/// Shows the progress of a command that processes many records. It is shown only if standard error is a terminal.
 pub struct ProgressReporter {
     label: &'static str,
     bar: ProgressBar,
@@ -108,7 +108,7 @@ pub struct ProgressReporter {
 }
 
 impl ProgressReporter {
-    /// Starts counting. `label` is the verb of the message, such as `sent`.
+    /// Creates a reporter with all counts at zero. `label` is the verb used in the progress message, such as `sent`.
     #[must_use]
     pub fn new(label: &'static str, is_visible: bool) -> ProgressReporter {
         let bar = if is_visible { ProgressBar::new_spinner() } else { ProgressBar::hidden() };
@@ -159,7 +159,7 @@ pub fn format_ranges(partitions: &[i32]) -> String {
     ranges.map(range).collect::<Vec<_>>().join(",")
 }
 
-/// Formats a count with a regular English noun: `1 broker`, `3 brokers`.
+/// Formats a count followed by a noun, adding `s` for the plural: `1 broker`, `3 brokers`.
 #[must_use]
 pub fn format_count(count: impl std::fmt::Display, noun: &str) -> String {
     let count = count.to_string();

@@ -10,7 +10,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 use telemetry::LogFormat;
 
-/// Interval between health checks of service threads.
+/// The interval between checks of whether a service, such as the REST proxy, has failed.
 const HEALTH_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Runs `job` on a new single-threaded runtime.
@@ -24,7 +24,7 @@ pub fn block_on<T>(job: impl Future<Output = Result<T, Failure>>) -> Result<T, F
     block_on_boxed(Box::pin(job))
 }
 
-/// Runs a client command with the log level of its `-v` flags.
+/// Runs a command that connects to a cluster. `verbose` is the number of `-v` flags, which sets the log level.
 pub fn client_command(verbose: u8, command: impl Future<Output = Result<(), Failure>>) -> Result<(), Failure> {
     let level = ["warn", "debug", "trace"][usize::from(verbose.min(2))];
     telemetry::init_logs(LogFormat::Text, &level.parse().map_err(Failure::msg)?);
@@ -59,7 +59,7 @@ pub fn announce_ready(address: impl Display) -> Result<(), Failure> {
 pub fn exit_code(outcome: Result<(), Failure>) -> ExitCode {
     telemetry::flush_logs();
     match outcome {
-        // A reader that closes the output, as `head` does, is not a failure.
+        // It is not a failure if the program that reads the output closes it early, as `head` does.
         Ok(()) | Err(Failure::BrokenPipe) => ExitCode::SUCCESS,
         Err(Failure::Message(message)) => {
             eprintln!("thalweg: {message}");

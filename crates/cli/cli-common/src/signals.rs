@@ -1,4 +1,5 @@
-//! Shutdown signals, as in Kafka: SIGTERM, SIGINT, and SIGHUP from a closed terminal.
+//! Handles the signals that trigger a shutdown. As in Kafka, they are SIGTERM, SIGINT and SIGHUP (sent when the
+//! terminal is closed).
 
 use crate::output::Failure;
 use tokio::signal::unix::{Signal, SignalKind, signal};

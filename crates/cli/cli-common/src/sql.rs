@@ -51,7 +51,7 @@ pub struct ShellArgs {
 #[derive(Args)]
 #[command(after_help = examples!("thalweg sql-server --bootstrap-server 127.0.0.1:9092 --listen 127.0.0.1:8088"))]
 pub struct ServerArgs {
-    /// The address of ksqlDB's REST API, with https:// for TLS; port 0 picks a free port
+    /// The address on which to serve the ksqlDB-compatible REST API, with https:// for TLS; port 0 picks a free port
     #[arg(long, short, value_name = "HOST:PORT", default_value = "127.0.0.1:8088")]
     pub listen: String,
     /// Also serve PostgreSQL clients, such as psql, at this address
@@ -71,10 +71,10 @@ pub struct ServerArgs {
     pub log: LogOptions,
 }
 
-/// A statement from the console, sent to the standard input of `thalweg-sql console-statement`.
+/// A SQL statement from the web console, sent to the standard input of `thalweg-sql console-statement`.
 ///
-/// The process responds with JSON lines: `{"topics": [..]}` before it reads any record, then the lines of
-/// `console::Sql`, and `{"error": ".."}` if it fails.
+/// The process responds with JSON lines. It first writes `{"topics": [..]}`, before it reads any record. It then writes
+/// the result in the format described at `console::Sql`. If the statement fails, it writes `{"error": ".."}`.
 #[derive(Serialize, Deserialize)]
 pub struct ConsoleStatement {
     /// How to connect to the Kafka cluster that the console serves.

@@ -36,7 +36,8 @@ async fn run_statement(request: ConsoleStatement) -> Result<(), Failure> {
         Some(user) => Credentials::Password { user, password: Secret::new(secret), is_token: false },
         None => Credentials::Bearer(Secret::new(secret)),
     });
-    // Anonymous users need no check here. If the console's listener is public, the console has already rejected them.
+    // Anonymous users need no check here. If other machines can reach the web console, it has already rejected
+    // anonymous users before starting this process.
     let users = AuthenticatedUsers::new("thalweg-console", "Console", request.access.auth_config()?, false);
     let user = users.authenticate(credentials, request.host).await.map_err(|error| Failure::msg(error.message))?;
     let cluster = request.access.cluster()?;
@@ -105,7 +106,7 @@ fn write_table(columns: &[&str], rows: Vec<Vec<String>>) -> Result<(), Error> {
     rows.iter().try_for_each(|row| write_json_line(&json!({"row": row})))
 }
 
-/// Writes result rows, with each value as text.
+/// Writes the rows of a query result as JSON, with each value formatted as text.
 struct JsonRowWriter {
     types: Vec<Type>,
     count: usize,

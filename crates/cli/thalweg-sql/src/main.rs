@@ -1,7 +1,7 @@
 //! The `thalweg-sql` executable, which contains everything that runs SQL or a streams application.
 //!
-//! It is a separate executable so that the broker (`thalweg`) does not link, or wait for, the libraries that SQL and
-//! streams depend on. `thalweg sql`, `thalweg sql-server`, `thalweg server --sql` and the console all start this
+//! It is a separate executable so that the broker (`thalweg`) does not have to link or load the libraries that SQL and
+//! streams depend on. `thalweg sql`, `thalweg sql-server`, `thalweg server --sql` and the web console all start this
 //! executable.
 
 mod console_statement;

@@ -16,7 +16,7 @@ use std::sync::Arc;
 use supervisor::{AnonymousAccess, ClusterAccess, NodeApi, NodeConnection, ServicePort, SupervisedProcess};
 use telemetry::LogLevels;
 
-/// Runs as a child process of a node, which authorizes requests and stores user credentials.
+/// Runs the SQL server as a child process of a node. The parent node authorizes requests and stores user credentials.
 pub(crate) fn run_supervised(log: &LogOptions) -> Result<(), Failure> {
     log.init(LogLevels::default());
     let mut child = SupervisedProcess::attach_to_parent()?;
@@ -43,9 +43,9 @@ pub(crate) fn run_supervised(log: &LogOptions) -> Result<(), Failure> {
     })
 }
 
-/// Runs the SQL server against any Kafka cluster. The server does not authenticate its clients, so every client acts as
-/// the server's own Kafka user. The reason is that the Kafka protocol cannot check one user's ACLs over another user's
-/// connection.
+/// Runs the SQL server against any Kafka cluster. The Kafka protocol cannot check one user's ACLs over another user's
+/// connection. The server therefore does not authenticate its clients, and every client acts as the server's own Kafka
+/// user.
 pub(crate) fn run_standalone(args: &ServerArgs) -> Result<(), Failure> {
     args.log.init(LogLevels::default());
     restrict_umask();

@@ -27,7 +27,7 @@ struct Shell {
     session: Session,
     connection: ConnectionArgs,
     cluster: ClusterConnectionConfig,
-    /// Persistent queries. Created when the first one starts.
+    /// Runs the persistent queries. `None` until the first such query starts.
     queries: Option<QueryRunner>,
     /// Number of persistent queries started so far.
     started_query_count: usize,
@@ -109,7 +109,7 @@ impl Shell {
         for (at, statement) in sql_planner::split_statements(text) {
             let outcome = match self.session.execute(statement).await {
                 Err(sql_server::Error::InvalidStatement(mut error)) => {
-                    // Make the error position relative to the user's full input.
+                    // The error position is relative to this statement. Make it relative to the user's full input.
                     error.pos += at;
                     return Err(Failure::msg(error.with_statement_text(text)));
                 }
@@ -240,7 +240,8 @@ async fn query_streams_options(client: &Client, cluster: &ClusterConnectionConfi
     Ok(options)
 }
 
-/// Replaces characters that quoted identifiers allow but topic and directory names do not.
+/// Converts a name to one that is valid for a topic or directory, by replacing special characters with `-`. A quoted
+/// SQL identifier may contain such characters.
 fn to_file_name(name: &str) -> String {
     name.chars().map(|c| if c.is_ascii_alphanumeric() || c == '_' { c } else { '-' }).collect()
 }

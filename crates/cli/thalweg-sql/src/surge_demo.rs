@@ -42,7 +42,8 @@ pub(crate) struct SurgeDemoArgs {
     once: bool,
 }
 
-/// Runs until `thalweg demo` exits, or with `--once` until every ride has been counted.
+/// Runs the surge pricing demo until the parent `thalweg demo` process exits. With `--once`, runs only until every ride
+/// has been counted.
 pub(crate) async fn run(args: &SurgeDemoArgs) -> Result<(), Failure> {
     supervisor::exit_with_parent().map_err(Failure::msg)?;
     let (bootstrap, state_dir, in_sql, once) = (&*args.bootstrap, &*args.state_dir, args.sql, args.once);
@@ -99,7 +100,7 @@ async fn produce_event(producer: &Producer, event: Event, timestamp_ms: i64) -> 
     Ok(())
 }
 
-/// Produces the city's events in real time.
+/// Produces the simulated ride requests and driver locations in real time.
 async fn produce_events(client: &Client) -> Result<(), Failure> {
     let producer = Producer::new(client.clone(), ProducerOptions::default()).await?;
     let mut city = City::new(now_ms().unsigned_abs(), DRIVER_COUNT);
@@ -112,7 +113,8 @@ async fn produce_events(client: &Client) -> Result<(), Failure> {
     }
 }
 
-/// Produces a fixed number of events and waits until the prices count each ride exactly once.
+/// Produces a fixed number of events, and waits until the ride counts in the computed prices show that each ride was
+/// counted exactly once.
 async fn verify_ride_counts(client: &Client) -> Result<(), Failure> {
     let producer = Producer::new(client.clone(), ProducerOptions::default()).await?;
     let (mut city, mut rides) = (City::new(1, DRIVER_COUNT), 0);
@@ -166,7 +168,7 @@ async fn watch_prices(client: &Client) -> Result<(), Failure> {
     }
 }
 
-/// A local copy of the table of prices per grid cell that the surge pricing application writes.
+/// A local copy of the surge pricing application's output: the price in each cell of the city's map grid.
 struct PriceTable {
     consumer: Consumer,
     price_by_cell: BTreeMap<String, Price>,
@@ -210,7 +212,7 @@ impl PriceTable {
         self.price_by_cell.values().fold((0, 0), add)
     }
 
-    /// Formats the most expensive cells as table rows.
+    /// Formats the map grid cells with the highest prices as table rows.
     fn format_top_rows(&self) -> Vec<String> {
         let mut cells: Vec<(&String, &Price)> = self.price_by_cell.iter().collect();
         cells.sort_by(|(_, one), (_, other)| {

@@ -29,8 +29,9 @@ const GLOBAL_OPTIONS: [(&str, bool); 14] = [
 const OPTION_ALIASES: [(&str, [&str; 2]); 2] =
     [("--from-beginning", ["--from", "earliest"]), ("--json", ["--output", "json"])];
 
-/// Rewrites a command line so that clap accepts it. Global options are moved behind the subcommand. A name that other
-/// tools pass as an option (`--topic rides`) becomes a positional argument.
+/// Rewrites a command line so that clap accepts it. Global options are moved after the subcommand. If Kafka's tools
+/// take a name as an option (`--topic rides`) and this CLI takes it as a positional argument, the option is converted
+/// to that argument.
 pub(crate) fn normalize_args(root: &Command, mut words: Vec<OsString>) -> Vec<OsString> {
     let early = count_leading_options(&words);
     let (command, mut end) = leaf_subcommand(root, &words[1 + early..]);
@@ -60,8 +61,8 @@ pub(crate) fn normalize_args(root: &Command, mut words: Vec<OsString>) -> Vec<Os
     words.into_iter().chain(named).chain(moved).chain(others).collect()
 }
 
-/// Returns how many arguments come before the subcommand, provided that all of them are global client options or their
-/// values. Otherwise returns 0.
+/// Returns the number of arguments before the subcommand. Returns 0 if any of them is not a global client option or the
+/// value of one.
 fn count_leading_options(words: &[OsString]) -> usize {
     let mut at = 1;
     while let Some(word) = words.get(at).and_then(|word| word.to_str()).filter(|word| word.starts_with('-')) {
@@ -97,8 +98,8 @@ fn has_option(command: &Command, option: &str) -> bool {
     command.get_arguments().any(is_match)
 }
 
-/// Returns whether `option` (such as `--topic`) has the name of one of the command's positional arguments. Returns
-/// false if the command really has such an option.
+/// Returns whether `option` (such as `--topic`) is named after one of the command's positional arguments. Returns false
+/// if the command also defines an option with that name.
 fn is_positional_name(command: &Command, option: &str) -> bool {
     let name = match option {
         "-t" => "topic",

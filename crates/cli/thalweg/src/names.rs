@@ -5,7 +5,7 @@ use client::{Admin, ClusterDescription, TopicMetadata};
 use regex::Regex;
 use types::ErrorCode;
 
-/// Fails unless the cluster has all of these brokers, fenced or not.
+/// Fails if any of the `named` broker IDs is not in the cluster. Fenced brokers count as part of the cluster.
 pub(crate) fn check_brokers_exist(cluster: &ClusterDescription, named: &[i32]) -> Result<(), Failure> {
     let known: Vec<i32> = cluster.brokers.iter().map(|(node, _)| node.id).collect();
     let Some(unknown) = named.iter().find(|broker| !known.contains(broker)) else { return Ok(()) };

@@ -9,17 +9,18 @@ pub(crate) const POSITION_FORMATS: &str = "earliest, latest, an offset, -N for t
     duration ago such as 1h, or a time such as 2026-11-24T10:00Z or \
     @1795514400000";
 
-/// A position that applies to every partition of a topic.
+/// A position that the user specifies once and that is resolved to an offset in each partition of a topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum OffsetPosition {
     At(Start),
-    /// The position this many offsets before the end of the partition.
+    /// The position that is the given number of offsets before the end of the partition.
     BeforeEnd(i64),
-    /// The first record that is no older than this many milliseconds.
+    /// The first record whose age is at most the given number of milliseconds.
     MillisAgo(i64),
 }
 
-/// Parses one of the [`POSITION_FORMATS`], or its equivalent in other tools.
+/// Parses a position in one of the [`POSITION_FORMATS`]. Also accepts the equivalent syntax of other Kafka tools, such
+/// as kcat and rpk.
 pub(crate) fn parse_position(text: &str) -> Result<OffsetPosition, String> {
     match text {
         "earliest" | "beginning" | "start" | "oldest" => return Ok(OffsetPosition::At(Start::Earliest)),

@@ -129,7 +129,8 @@ struct ClientInner {
     /// Pools whose owning consumer or producer was dropped. The client closes their connections the next time it looks
     /// up a connection.
     released_pools: Mutex<Vec<PoolId>>,
-    /// Open connections. Locked while connecting, so that two users of a pool share one connection.
+    /// The open connections. The lock is held while a connection is being opened, so that concurrent callers do not
+    /// open duplicate connections.
     channels: tokio::sync::Mutex<BTreeMap<(PoolId, i32), Channel>>,
     /// The last time closed connections were removed.
     last_channel_cleanup_at: Mutex<Instant>,
@@ -255,9 +256,9 @@ impl Client {
         is_due
     }
 
-    /// Connects to a broker at its advertised address. If the client has never reached that address, it may be
-    /// misconfigured, so a warning is logged early. Otherwise the user would see nothing until the retries run out, and
-    /// they last long enough to cover a broker restart.
+    /// Connects to a broker at its advertised address. Logs a warning if the attempt is slow and the client has never
+    /// reached that address, because the address may be misconfigured. Without the warning, the user would see nothing
+    /// until all retries had failed, which takes a long time.
     fn connect_to_broker<'a>(
         &'a self,
         metadata: &'a ClusterMetadata,
@@ -304,8 +305,8 @@ impl Client {
         }
     }
 
-    /// Returns a connection to a broker that the user specified. An unknown broker fails immediately instead of being
-    /// retried.
+    /// Returns a connection to the broker with a user-supplied ID. If the cluster has no such broker, fails immediately
+    /// instead of retrying.
     ///
     /// # Errors
     /// Fails if there is no such broker or it cannot be reached.
@@ -465,8 +466,8 @@ impl Client {
         Ok(self.metadata())
     }
 
-    /// Refreshes the metadata of one topic, retrying while the topic has a retriable error. `create` allows
-    /// auto-creation. Partitions in the result may have no leader.
+    /// Refreshes the metadata of one topic, retrying while the topic has a retriable error. If `create` is true, the
+    /// broker may auto-create the topic. Partitions in the result may have no leader.
     ///
     /// # Errors
     /// Fails if the topic does not exist or is not available in time.

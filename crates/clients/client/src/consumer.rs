@@ -69,8 +69,8 @@ pub struct ConsumerOptions {
     pub offset_reset: OffsetResetPolicy,
     /// `fetch.max.wait.ms`.
     pub max_wait: Duration,
-    /// Whether to share one long poll with the client's other consumers while idle. Suited to many mostly idle
-    /// consumers.
+    /// Whether this consumer, when it has no records to read, shares one long-polling fetch with the other idle
+    /// consumers of the same client. Enable this if the client has many consumers that are mostly idle.
     pub shared_long_poll: bool,
     /// `fetch.min.bytes`.
     pub min_bytes: i32,
@@ -169,13 +169,13 @@ pub struct Consumer {
     assigned: BTreeMap<TopicPartitionKey, AssignedPartition>,
     in_flight_fetches: JoinSet<CompletedFetch>,
     nodes_with_pending_fetch: BTreeSet<i32>,
-    /// For each broker, how many of its fetch responses were large enough to have possibly hit the size limit. Each
-    /// such response rotates the partition order in later fetches by one step, so that no partition starves.
+    /// For each broker, the number of fetch responses that came close to the size limit. Later fetches rotate their
+    /// partition order by this count, so that a full response does not always leave out the same partitions.
     size_limited_response_counts: BTreeMap<i32, usize>,
     /// Brokers whose last response had no records.
     idle_nodes: BTreeSet<i32>,
-    /// This consumer's registrations in the client's shared long poll, by broker. Dropping a registration ends the
-    /// wait, and the consumer then fetches from that broker again.
+    /// For each broker, this consumer's registration in the long-polling fetch that the client's idle consumers share.
+    /// Once a registration is dropped, the consumer sends its own fetches to that broker again.
     long_poll_registrations: BTreeMap<i32, IdleWaitRegistration>,
     generation_counter: u64,
     /// Records that have been fetched but not yet returned.
@@ -289,7 +289,8 @@ impl Consumer {
         self.assigned.get(&(Arc::from(topic), partition)).map(|assigned| assigned.position)
     }
 
-    /// Returns the end offset for this isolation level as of the last fetch, or -1 before the first fetch.
+    /// Returns the partition's end offset as of the last fetch, or -1 before the first fetch. This is the last stable
+    /// offset under `read_committed`, and the high watermark otherwise.
     #[must_use]
     pub fn end(&self, topic: &str, partition: i32) -> Option<i64> {
         let assigned = self.assigned.get(&(Arc::from(topic), partition))?;
@@ -401,8 +402,9 @@ impl Consumer {
         });
     }
 
-    /// Registers this consumer in the client's shared long poll on a broker. Returns a future that completes when the
-    /// broker has new data, or `None` if the consumer must send its own fetch.
+    /// Tries to wait for data from a broker through the long-polling fetch that the client's idle consumers share.
+    /// Returns a future that completes when the broker has new data, or `None` if this consumer must send its own fetch
+    /// instead.
     fn join_shared_long_poll(
         &mut self,
         node: i32,
@@ -527,8 +529,8 @@ impl Consumer {
                 assigned.retry_at = Some(Instant::now() + INITIAL_BACKOFF);
             }
         }
-        // Withdraw from the shared long polls. Otherwise, if a partition has moved to a broker on which this consumer
-        // is only waiting, the consumer would not start fetching the partition from it.
+        // Stop waiting on the shared long-polling fetches. A partition may have moved to a broker that this consumer is
+        // waiting on, and the consumer would not fetch the partition from there until the wait ended.
         self.long_poll_registrations.clear();
     }
 }

@@ -1,4 +1,4 @@
-//! Client errors. Each displays as one sentence that a user can act on.
+//! Client errors. Each error message is a single sentence that tells the user what went wrong in actionable terms.
 
 use network::ChannelError;
 use types::ErrorCode;
@@ -57,7 +57,7 @@ pub enum Error {
     Invalid(String),
 }
 
-/// A broker's advertised address that is unreachable from this client.
+/// The error returned when this client cannot connect to the address that a broker advertises.
 #[derive(Clone, Debug, thiserror::Error)]
 #[error(
     "broker {broker} advertises {address} (according to {metadata_source}), which is unreachable from here \

@@ -1,8 +1,8 @@
 //! Group consumer: reads the partitions assigned by a consumer group and commits offsets.
 //!
-//! The only supported assignor is `range`, which is first in the Java client's default list. Heartbeats are sent from
-//! [`GroupConsumer::poll`], so you must call it at least once per session timeout. Otherwise the member loses its
-//! partitions, which the next poll reports.
+//! The only supported assignor is `range`, which the Java client also prefers by default. There is no background
+//! heartbeat: heartbeats are sent from [`GroupConsumer::poll`], so you must call it at least once per session timeout.
+//! Otherwise the member loses its partitions, and the next poll reports the loss.
 
 use crate::admin::{Admin, CommittedOffset, TopicPartition};
 use crate::client::Client;

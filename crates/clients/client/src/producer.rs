@@ -1,14 +1,14 @@
-//! Producer: batches records by partition, sends them to the leaders with several requests in flight, and retries in
-//! order.
+//! Producer: batches records by partition and sends them to the leaders, with several requests in flight at a time.
 //!
 //! The producer guarantees the following:
 //! - A partition's batches are appended in record order, even across retries.
 //! - Memory use is bounded.
 //! - An idempotent producer never appends a record twice.
 //!
-//! If a batch can be neither appended nor skipped, ordering can no longer be guaranteed. The producer then enters a
-//! fatal state in which every call returns that batch's error, and you must decide whether to create a new producer. If
-//! a leader has lost acknowledged records in an unclean election, a non-transactional producer logs a warning and
+//! If a batch fails and later batches cannot be sent without it, the producer enters a fatal state. Every call then
+//! returns that batch's error, and you must create a new producer to continue.
+//!
+//! If a leader has lost acknowledged records in an unclean election, a non-transactional producer logs a warning and
 //! continues.
 
 mod accumulator;
@@ -311,8 +311,8 @@ impl Producer {
                 self.shared.accumulator.lock().set_partitions(topic, count)?;
             } else {
                 self.shared.sender_wakeup.notify_one();
-                // Wait for buffer space. The `progress` notification was registered before the accumulator was locked,
-                // so a wake-up that happened since then is not missed.
+                // Wait for buffer space. No wake-up can be lost, because `progress` started listening for notifications
+                // before we checked the accumulator for space.
                 progress.await;
             }
         }

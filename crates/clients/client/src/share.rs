@@ -1,7 +1,8 @@
 //! Share consumer (KIP-932): acquires records as a member of a share group and acknowledges each one.
 //!
-//! Share session epochs allow only one in-flight request per broker. [`ShareConsumer::poll`] sends the heartbeats: if
-//! it is not called within the session timeout, the acquired records go to other members.
+//! At most one request per broker is in flight, because each request must carry the next share session epoch.
+//! Heartbeats are sent from [`ShareConsumer::poll`]. If it is not called within the session timeout, the acquired
+//! records are redelivered to other members.
 
 mod records;
 
@@ -561,9 +562,9 @@ mod tests {
     use std::collections::VecDeque;
     use types::ErrorCode;
 
-    /// The coordinator sends an assignment only once, unless it receives a full heartbeat. Regression test for a bug
-    /// found by the simulator: a member that lost the response containing its assignment never consumed any records
-    /// again.
+    /// Regression test: if the heartbeat response with a member's assignment was lost, the member never consumed any
+    /// records again. The coordinator resends an assignment only in response to a full heartbeat, so the member must
+    /// send one. The simulator found this bug.
     #[tokio::test]
     async fn sends_full_heartbeat_after_lost_response() {
         let faults = [

@@ -14,9 +14,9 @@ use std::time::Duration;
 use tokio::sync::watch;
 use types::ErrorCode;
 
-/// The broker config that supplies the replication factor of a new state topic. Writers use transactions, so the
-/// cluster needs at least that many brokers anyway. The number of live brokers would be a poor choice, because it is
-/// too low while the cluster is starting.
+/// The broker config whose value is used as the replication factor of a new state topic. This value is always
+/// achievable, because the topic's writers use transactions and so already need that many brokers. Using the number of
+/// live brokers instead would give too low a value while the cluster is starting.
 const REPLICATION_FACTOR: &str = "transaction.state.log.replication.factor";
 /// The replication factor to use if the client is not authorized to read broker configs. It is capped at the number of
 /// brokers.
@@ -25,8 +25,8 @@ const FALLBACK_REPLICATION_FACTOR: usize = 3;
 const RETRY_BACKOFF: Duration = Duration::from_millis(500);
 /// The ListOffsets timestamp for the end of a partition.
 const LATEST_TIMESTAMP: i64 = -1;
-/// How many offsets of recently applied records are remembered. A writer that lost a response uses them to check
-/// whether its record was committed.
+/// The number of recently applied records whose offsets are remembered. If a writer does not receive the response to
+/// its commit, it looks for its record's offset among them to learn whether the commit succeeded.
 const MAX_RECENT_OFFSETS: usize = 4096;
 
 /// State that is built by replaying the topic's records.

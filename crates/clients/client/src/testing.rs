@@ -301,7 +301,8 @@ impl MockPartition {
     }
 }
 
-/// The broker as a network service. A newtype is needed because `Rc` is a foreign type.
+/// Wraps the mock broker so that it can implement the network service trait. The orphan rule forbids implementing that
+/// trait directly for `Rc<MockBroker>`.
 struct BrokerService(Rc<MockBroker>);
 
 impl Service for BrokerService {

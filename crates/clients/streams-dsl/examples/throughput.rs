@@ -1,9 +1,10 @@
-//! `time cargo run --release --example throughput -p thalweg-streams-dsl -- count 1000000`: measures the per-record
-//! cost of the core.
+//! Measures the per-record cost of the streams operators, without any I/O.
 //!
-//! Feeds one task the given number of 100-byte records with 100,000 distinct keys, and commits every 10,000 records.
-//! The operation is `pass`, `count`, `window` (count by key in 10 s windows) or `join` (with a table that has all
-//! keys).
+//! Usage: `time cargo run --release --example throughput -p thalweg-streams-dsl -- count 1000000`
+//!
+//! The arguments are the operation and the number of records. The operation is `pass`, `count`, `window` (count by key
+//! in 10 s windows) or `join` (with a table that has all keys). One task processes 100-byte records with 100,000
+//! distinct keys, and commits every 10,000 records.
 
 use std::time::Duration;
 use thalweg_streams_dsl::{

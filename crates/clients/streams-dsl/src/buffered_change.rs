@@ -7,7 +7,7 @@ use crate::datum::DeserializationError;
 use crate::record::Headers;
 use types::{Offset, PartitionId, Timestamp};
 
-/// A buffered change.
+/// A change to a table row that an operator is holding back, together with the context of the record that caused it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct BufferedChange {
     pub(crate) timestamp: Timestamp,

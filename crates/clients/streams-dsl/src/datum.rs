@@ -1,8 +1,8 @@
 //! Serialization of keys and values for topics and stores.
 //!
-//! A [`Datum`] has exactly one encoding, so the compiler selects the serializer and a mismatch does not compile.
-//! Nullability is also part of the type: the value of a `KStream<K, Option<V>>` may be null, while that of a
-//! `KStream<K, V>` may not.
+//! Each type that implements [`Datum`] has exactly one encoding. The serializer is therefore chosen by type, and using
+//! the wrong one is a compile error. The type also says whether null is allowed: the value of a `KStream<K, Option<V>>`
+//! may be null, while that of a `KStream<K, V>` may not.
 
 use std::sync::Arc;
 
@@ -67,7 +67,8 @@ macro_rules! number {
 
 number!(i16 i32 i64 f32 f64);
 
-/// A [`Datum`] that may be null in Kafka: `T` is never null, and `Option<T>` is null when it is `None`.
+/// A type that can be used as a record value. For any [`Datum`] `T`, this is either `T`, which is never null, or
+/// `Option<T>`, where `None` represents a null value in Kafka.
 pub trait Value: Send + Sync + 'static {
     /// The non-null type.
     type NonNull: Datum;
@@ -128,7 +129,7 @@ pub(crate) trait KeyCodec<K>: Send + Sync {
     fn decode(&self, bytes: &[u8]) -> Result<K, DeserializationError>;
 }
 
-/// The key encoding that a stream or table passes downstream.
+/// A shared reference to a key codec. Each stream or table passes its codec on to the operators downstream of it.
 pub(crate) type SharedKeyCodec<K> = Arc<dyn KeyCodec<K>>;
 
 struct DefaultKeyCodec;

@@ -36,7 +36,7 @@ pub struct OutputRecord<'a> {
     pub key: Option<&'a [u8]>,
     /// The value, or `None` for a tombstone.
     pub value: Option<&'a [u8]>,
-    /// The timestamp. [`Timestamp::NONE`] leaves it to the producer.
+    /// The record's timestamp. If it is [`Timestamp::NONE`], the producer assigns one.
     pub timestamp: Timestamp,
     /// The headers.
     pub headers: &'a Headers,

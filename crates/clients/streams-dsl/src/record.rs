@@ -63,7 +63,8 @@ pub(crate) struct Change<'a, K, V> {
     /// The row's previous value, or `None` if it had none. It is also `None` if no downstream operator asked for old
     /// values. As in Kafka Streams, some operators behave differently when old values are not sent.
     pub(crate) old: Option<&'a V>,
-    /// False for an out-of-order update of a versioned table, which does not change the latest row.
+    /// Whether this change sets the key's current value. It is false only for an out-of-order update of a versioned
+    /// table, which adds an older version.
     pub(crate) is_latest: bool,
     pub(crate) timestamp: Timestamp,
     pub(crate) headers: &'a Headers,

@@ -1,8 +1,9 @@
-//! An in-memory map of changed rows, implemented as a hash table that points into a single byte buffer.
+//! An in-memory map of the key-value pairs (rows) that have changed in a state store. The rows are packed into a single
+//! byte buffer, and a hash table holds their positions.
 //!
-//! Most stores are only read by key. With this layout, accessing a row takes one hash computation, and rows need no
-//! individual allocations. A sorted index of the keys is built on the first range query and maintained afterwards. The
-//! hash table's iteration order is never exposed.
+//! This layout suits lookups by key, which are all that most stores need: a lookup takes one hash computation, and rows
+//! need no individual allocations. For range queries, a sorted index of the keys is built on first use and kept up to
+//! date afterwards. The hash table's iteration order is never exposed.
 
 use foldhash::fast::RandomState;
 use hashbrown::HashTable;
@@ -15,19 +16,20 @@ use std::sync::OnceLock;
 const HEADER_BYTES: usize = 12;
 /// The value length that marks a deleted row.
 const DELETED_LENGTH_MARKER: u32 = u32::MAX;
-/// A special value length that marks a stale copy of a row. The row outgrew its reserved space and was moved to a later
-/// position in the buffer.
+/// The value length that marks an obsolete entry in the buffer. An entry becomes obsolete when its new value does not
+/// fit in place, and the key and value are appended to the buffer instead.
 const MOVED_ROW_MARKER: u32 = u32::MAX - 1;
 /// Approximate memory use of one key in the sorted index.
 const INDEX_BYTES_PER_KEY: usize = 96;
 
-/// Updated rows by key. A value of `None` marks a deletion.
+/// A map from keys to their updated values, both as bytes. A value of `None` marks a deletion.
 #[derive(Debug, Default)]
 pub struct RowMap {
     buffer: Vec<u8>,
     /// The offset of each row in the buffer.
     row_offsets: HashTable<usize>,
-    /// The number of bytes in the buffer that are wasted on stale copies of rows that were moved.
+    /// The number of bytes in the buffer that obsolete entries occupy. An entry becomes obsolete when its value
+    /// outgrows its space and is appended to the buffer again.
     unused_bytes: usize,
     sorted_keys: OnceLock<BTreeSet<Bytes>>,
     hasher: RandomState,

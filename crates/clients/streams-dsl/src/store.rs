@@ -24,7 +24,8 @@ pub trait StateStore: Send {
     /// Iterates over the rows in key order, starting at `from`.
     fn scan<'a>(&'a self, from: Bound<&[u8]>) -> RowIter<'a>;
 
-    /// Applies `changes` atomically. `changelog` is the offset of the first changelog record not yet in the store.
+    /// Applies `changes` atomically and records `changelog` as the store's changelog offset. That is the offset of the
+    /// first changelog record that the store does not reflect yet.
     fn apply(&mut self, changes: StoreChanges, changelog: Offset);
 
     /// Returns the offset of the first changelog record not yet in this store.
@@ -34,7 +35,7 @@ pub trait StateStore: Send {
 /// Changes of a store.
 #[derive(Debug, Default)]
 pub struct StoreChanges {
-    /// All rows whose keys sort before this key are deleted, including any in `rows`.
+    /// A range deletion: every key that sorts before this key is deleted, even if `rows` has a new value for it.
     pub deleted_below: Vec<u8>,
     /// The new values; `None` deletes.
     pub rows: RowMap,
@@ -181,7 +182,7 @@ impl TransactionalStore {
         self.changes = StoreChanges::default();
     }
 
-    /// Returns the offset of the first changelog record not yet in the committed rows.
+    /// Returns the offset of the first changelog record that the store's committed state does not reflect yet.
     pub(crate) fn changelog_offset(&self) -> Offset {
         self.committed.changelog()
     }

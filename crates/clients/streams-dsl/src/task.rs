@@ -85,8 +85,10 @@ pub struct Task {
 }
 
 impl Task {
-    /// Creates the task for a subtopology and partition. `open` opens a store by name. `operator_clocks` is the value of
-    /// [`Task::committed_clocks`] at the last commit, or empty for a task that has never run.
+    /// Creates the task for a subtopology and partition. `open` opens a store by name.
+    ///
+    /// `operator_clocks` holds the timestamps, such as the stream time, that the operators had reached at the last
+    /// commit. Pass the saved result of [`Task::committed_clocks`], or an empty slice for a task that has never run.
     ///
     /// Bring the stores up to date with [`Task::restore`] before processing the first record.
     pub fn new(
@@ -199,8 +201,8 @@ impl Task {
         Ok(())
     }
 
-    /// Returns the node with the earliest due punctuation, if any, and schedules that node's next punctuation. Several
-    /// missed intervals result in a single call.
+    /// Returns the node whose punctuation is due first, or `None` if none is due, and schedules that node's next
+    /// punctuation. A node that has missed several intervals is punctuated only once.
     fn take_due_punctuation(&mut self, by: PunctuationType, now: Timestamp) -> Option<usize> {
         let topology = &self.topology;
         let mine = topology.schedules.iter().filter(|scheduled| {
@@ -254,13 +256,15 @@ impl Task {
         self.cache.get_or_insert_default();
     }
 
-    /// Returns the number of changed rows waiting for [`Task::flush`]. The application must bound this number.
+    /// Returns the number of changes that the record cache holds until the next [`Task::flush`]. The cache has no size
+    /// limit of its own, so the application must flush before this number grows too large.
     #[must_use]
     pub fn cached_change_count(&self) -> usize {
         self.cache.as_ref().map_or(0, RecordCache::len)
     }
 
-    /// Returns the memory used by uncommitted store changes, in bytes. The application bounds it by committing.
+    /// Returns the memory used by uncommitted store changes, in bytes. The application must commit before this grows
+    /// too large.
     #[must_use]
     pub fn uncommitted_bytes(&self) -> usize {
         self.stores.iter().flatten().map(TransactionalStore::uncommitted_bytes).sum()
@@ -284,7 +288,8 @@ impl Task {
         Ok(())
     }
 
-    /// Commits all store changes. `end` returns the end offset of a changelog, given its index in [`Topology::topics`].
+    /// Commits all store changes. For each store, calls `end` with the index of its changelog topic in
+    /// [`Topology::topics`] to get that changelog's end offset.
     pub fn commit(&mut self, end: impl Fn(usize) -> Offset) {
         for (spec, rows) in self.topology.stores.iter().zip(&mut self.stores) {
             if let Some(rows) = rows {
@@ -331,14 +336,15 @@ impl Task {
             .map_err(TaskError::Row)
     }
 
-    /// Returns the timestamps that the operators track, as of the last commit. The application stores them with its
-    /// committed offsets.
+    /// Returns the stream time and the other timestamps that the operators keep outside their stores, as of the last
+    /// commit. The application saves them with its committed offsets.
     #[must_use]
     pub fn committed_clocks(&self) -> &[i64] {
         &self.committed_clocks
     }
 
-    /// Returns the current timestamps that the operators track, to be committed with the offsets.
+    /// Returns the current stream time and the other timestamps that the operators keep outside their stores. The
+    /// application saves them when it commits its offsets.
     #[must_use]
     pub fn clocks(&self) -> &[i64] {
         &self.operator_clocks

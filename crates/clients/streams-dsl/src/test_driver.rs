@@ -120,9 +120,9 @@ impl TestDriver {
         self.cache_enabled = true;
     }
 
-    /// Simulates failed transactions by processing each record twice and aborting the first attempt. Use this to detect
-    /// processors that keep state outside their stores: their output changes, while that of correct processors does
-    /// not.
+    /// Simulates failed transactions by processing each record twice and aborting the first attempt. This does not
+    /// affect the output of a correct processor. It does affect a processor that keeps state outside its stores, so use
+    /// it to detect such bugs.
     pub fn abort_first_attempts(&mut self) {
         self.should_abort_first_attempt = true;
     }

@@ -158,14 +158,15 @@ impl Topology {
         self.source_patterns.iter().find(|(_, pattern)| pattern.is_match(topic)).map(|(index, _)| *index)
     }
 
-    /// Returns the index under which the source node for `topic` is registered. This is the index of the pattern that
-    /// matched the topic, or `topic` itself if the topology names it explicitly.
+    /// Returns the topic index under which the source node for `topic` is registered. If the topic is read through a
+    /// pattern subscription, this is the pattern's index. Otherwise it is `topic` itself.
     pub(crate) fn source_index(&self, topic: usize) -> usize {
         self.pattern_by_topic.get(&topic).copied().unwrap_or(topic)
     }
 
-    /// Returns the topic names by index. A pattern appears between slashes. [`Topology::subtopologies`] shows which
-    /// topics are read and written.
+    /// Returns the names of all topics in the topology. Other methods identify a topic by its index in this list. A
+    /// pattern subscription is listed as `/pattern/`. Use [`Topology::subtopologies`] to see which topics are read and
+    /// which are written.
     #[must_use]
     pub fn topics(&self) -> &[Arc<str>] {
         &self.topics
@@ -264,7 +265,8 @@ fn check_stores(graph: &OperatorGraph) -> Result<(), Invalid> {
     }
 }
 
-/// Groups nodes that are connected or share a store into subtopologies, numbered in the order of their first nodes.
+/// Returns the subtopology ID of each node. Nodes are in the same subtopology if they are connected or share a store.
+/// IDs are assigned in the order in which each subtopology's first node appears in `nodes`.
 fn group_into_subtopologies(nodes: &[ProcessorNode]) -> Vec<usize> {
     let mut groups: Vec<usize> = (0..nodes.len()).collect();
     let mut first_with_store = BTreeMap::new();

@@ -4,7 +4,7 @@ use crate::datum::{DeserializationError, KeyCodec, SharedKeyCodec};
 use std::time::Duration;
 use types::Timestamp;
 
-/// A key together with a window, the key of a windowed table.
+/// The key of a windowed table: a record key and a time window.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Windowed<K> {
     /// The key.
@@ -123,7 +123,8 @@ impl SessionWindows {
         SessionWindows { gap_ms: to_clamped_millis(gap), grace_ms: 0 }
     }
 
-    /// Sets the grace period: a session accepts records until stream time is `grace` past its end plus the gap.
+    /// Sets the grace period. A session accepts late records until stream time passes the session's end plus the
+    /// inactivity gap plus `grace`.
     #[must_use]
     pub fn grace(self, grace: Duration) -> SessionWindows {
         SessionWindows { grace_ms: to_clamped_millis(grace), ..self }
@@ -192,7 +193,8 @@ pub enum EmitStrategy {
     OnWindowClose,
 }
 
-/// Upper bound for durations in milliseconds, so that adding a few of them to [`TIMESTAMP_MAX`] cannot overflow.
+/// The longest allowed duration in milliseconds. It is small enough that adding several durations to [`TIMESTAMP_MAX`]
+/// cannot overflow.
 const DURATION_MAX: i64 = 1 << 59;
 
 /// The greatest timestamp that a record may have.

@@ -11,7 +11,8 @@ fn process_key(task: &mut Task, globals: &GlobalStores, topology: &Topology, key
     task.process(globals, events, incoming, Timestamp(1)).expect("the record should decode");
 }
 
-/// Returns the topic and count of each output record.
+/// Drains the task's output and returns the topic name and value of each record. The values are decoded as `i64`
+/// counts.
 fn output_topics_and_counts(task: &mut Task, topology: &Topology) -> Vec<(String, i64)> {
     let number = |value: Option<&[u8]>| value.and_then(|value| value.try_into().ok()).map_or(-1, i64::from_be_bytes);
     let records = task.output().records();

@@ -1,5 +1,5 @@
-//! Compares the engine with Kafka Streams 4.4.0, record by record. `testdata/README.md` explains where the expected
-//! results come from.
+//! Runs test cases through Thalweg's streams library and compares the output, record by record, with that of Kafka
+//! Streams 4.4.0. `testdata/README.md` explains where the expected results come from.
 
 #[path = "../examples/oracle/json_test_case.rs"]
 mod json_test_case;
@@ -36,7 +36,8 @@ fn parse_description_names(result: &Json) -> Vec<(String, BTreeSet<String>)> {
     parted.collect()
 }
 
-/// Checks every case against its expected result, and reports all differences together.
+/// Runs every JSON test case in `cases` and compares its output with the expected result. Reports all differences
+/// together.
 fn check_cases(cases: &str, expected_results: &str, fault: InjectedFault) -> usize {
     let mut differ = Vec::new();
     for (case, result) in cases.lines().zip(expected_results.lines()) {

@@ -7,7 +7,8 @@ use std::time::Duration;
 use thalweg_streams::dsl::{Datum, KStream, KTable, Key, Materialized, StreamsBuilder, TimeWindows, Windowed};
 use thalweg_streams::{App, Error, ProcessingGuarantee, StreamsOptions};
 
-/// Marks the end of a key's records. It is excluded from all results.
+/// The value that the system test's driver sends as the last record of each key. The application filters out these
+/// records.
 const END_MARKER_VALUE: i32 = i32::MAX;
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
@@ -25,7 +26,7 @@ fn write_windowed<V: Datum>(table: &KTable<Windowed<String>, V>, topic: &str) {
     results.select_key(move |windowed, _| key(windowed)).to(topic);
 }
 
-/// Writes windowed results with their plain keys.
+/// Writes the results of a windowed table to `topic`, keyed by the original record key without the window.
 fn write_unwindowed<V: Datum>(table: &KTable<Windowed<String>, V>, topic: &str) {
     let results = table.to_stream().select_key(|windowed, _| windowed.map(|windowed| windowed.key.clone()));
     results.filter(|key, _| is_result(key)).to(topic);

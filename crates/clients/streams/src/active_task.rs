@@ -21,7 +21,7 @@ pub(crate) type FailedRecords = BTreeMap<RecordPosition, String>;
 /// A fetched record waiting to be processed. Its key and value share one allocation.
 struct QueuedRecord {
     offset: i64,
-    /// The record's own timestamp. An extractor may assign a different event time.
+    /// The timestamp stored in the record. It may differ from the event time if the topic has a timestamp extractor.
     timestamp: Timestamp,
     bytes: Box<[u8]>,
     /// The key's length, or `None` for a null key.
@@ -253,7 +253,7 @@ impl ActiveTask {
         Error::Task { task: self.id, cause }
     }
 
-    /// Commits the local state after a successful commit on the cluster.
+    /// Commits the task's local state stores. Call this after the commit on the Kafka cluster has succeeded.
     pub(crate) fn commit_local_state(&mut self) {
         for (changelog, delivery) in std::mem::take(&mut self.last_changelog_deliveries) {
             // The broker returns no offset for a duplicate batch, so the store's changelog offset is not advanced in

@@ -114,8 +114,9 @@ impl App {
         self.run_with_restarts(&client, stop, run).await
     }
 
-    /// Runs the application by calling `run`, and restarts it whenever the set of topics that match the source patterns
-    /// changes. The second argument of `run` is a stop flag; `run` must keep going until the flag is set.
+    /// Runs the application by calling `run`. Whenever the set of topics matching the source patterns changes, stops
+    /// `run` and calls it again. `run` receives a stop flag as its second argument, and must keep running until that
+    /// flag is set.
     async fn run_with_restarts(
         &self,
         client: &Client,
@@ -126,7 +127,8 @@ impl App {
         let (patterns, state, mut stop) =
             (PatternResolver { application, topology, options, client }, self.open_state()?, pin!(stop));
         loop {
-            // Box the setup future, so that it does not add to the size of this long-lived and often idle future.
+            // Box the setup future. It is needed only briefly, but would otherwise enlarge this function's future for
+            // as long as the application runs.
             let shared = tokio::select! {
                 biased;
                 shared = Box::pin(self.prepare_shared_state(&patterns, &state)) => Arc::new(shared?),
@@ -146,8 +148,8 @@ impl App {
             if is_last {
                 return Ok(());
             }
-            // A `Handle` may keep the previous run's stores open for a short time, so flush them now to leave no
-            // pending writes.
+            // Flush the stores before restarting. They are normally flushed when they are closed, but a `Handle` may
+            // keep them open a little longer.
             state.stores.flush();
         }
     }

@@ -69,7 +69,8 @@ impl TaskAssignor {
             (0..partitions).map(move |partition| TaskId { subtopology, partition })
         };
         let mut tasks: Vec<TaskId> = self.source_topics.iter().flat_map(tasks_for).collect();
-        // Tasks of one subtopology have similar load, so interleave them to spread them across members.
+        // Sort by partition first, so that each subtopology's tasks are spread across the members. This balances the
+        // load, because tasks of the same subtopology do similar amounts of work.
         tasks.sort_by_key(|task| (task.partition, task.subtopology));
         tasks
     }
@@ -133,8 +134,9 @@ pub(crate) fn decode_standby_tasks(user_data: &[u8]) -> BTreeSet<TaskId> {
     decode_subscription_info(user_data).stored.into_keys().collect()
 }
 
-/// Distributes `tasks` evenly among `members`. Only members that still have capacity are considered for a task. Of
-/// those, the one with the most up-to-date state for the task gets it, or the least loaded one if none has any state.
+/// Distributes `tasks` evenly among `members`. Among the members that do not have their full share of tasks yet, each
+/// task goes to the one with the most up-to-date state for it. If none of them has any state for the task, it goes to
+/// the one with the fewest tasks.
 fn distribute_tasks<'m>(mut members: Vec<MemberAssignment<'m>>, tasks: &[TaskId]) -> Vec<MemberAssignment<'m>> {
     if members.is_empty() {
         return members;
@@ -193,7 +195,8 @@ fn encode_subscription_info(subscription: &SubscriptionInfo) -> Vec<u8> {
     bytes
 }
 
-/// Decodes user data. An unknown format is treated as a member without state.
+/// Decodes the user data of a member's subscription. If the format is unknown, the member is assumed to have no local
+/// state.
 fn decode_subscription_info(bytes: &[u8]) -> SubscriptionInfo {
     let Some((&SUBSCRIPTION_INFO_VERSION, rest)) = bytes.split_first() else { return SubscriptionInfo::default() };
     let Some((process, entries)) = rest.split_first_chunk::<16>() else { return SubscriptionInfo::default() };

@@ -11,8 +11,8 @@ use streams_dsl::Headers;
 /// The error policy for a record that cannot be decoded or processed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ErrorPolicy {
-    /// Send the record to this topic (`errors.dead.letter.queue.topic.name`), which is created on first use. `None`
-    /// means the application ID plus `-dead`.
+    /// Send the record to this dead-letter topic (`errors.dead.letter.queue.topic.name`), which is created on first
+    /// use. If `None`, the topic name is the application ID followed by `-dead`.
     DeadLetter(Option<String>),
     /// Log and skip the record.
     Skip,

@@ -1,4 +1,4 @@
-//! Application errors. Each displays as one sentence with the cause and the fix.
+//! Errors of a streams application. Each error message is a single sentence that gives the cause and the fix.
 
 use crate::task_id::TaskId;
 use streams_dsl::{Invalid, TaskError};

@@ -5,8 +5,8 @@ pub(crate) const DEFAULT_BYTES: usize = 128 * 1024 * 1024;
 /// The smallest allowed memory limit. A lower one would leave no room for a record batch.
 pub(crate) const BYTES_MIN: usize = 1024 * 1024;
 
-/// An application's memory limit, from which the individual budgets are derived. The budgets for stores are shared by
-/// all stores. All other budgets apply per thread.
+/// An application's total memory limit, which is divided into budgets for stores, caches and buffers. The store budgets
+/// are totals for all stores together, while the other budgets apply to each thread.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct MemoryBudget {
     pub(crate) bytes_max: usize,
@@ -20,7 +20,7 @@ impl Default for MemoryBudget {
 }
 
 impl MemoryBudget {
-    /// Returns the budget for committed rows that stores keep in memory.
+    /// Returns how many bytes of committed key-value data the stores may keep in memory.
     pub(crate) fn rows_bytes(self) -> usize {
         self.bytes_max / 2
     }

@@ -1,9 +1,9 @@
-//! Encodes the timestamps that a task's operators track (`Task::clocks`) as offset commit metadata, in the format of
-//! Kafka Streams' `TopicPartitionMetadata`.
+//! Saves a task's timestamps (`Task::clocks`), such as the stream time, in the metadata of its committed offsets. The
+//! format is that of Kafka Streams' `TopicPartitionMetadata`.
 //!
-//! The metadata is Base64 and contains a version, the stream time and a list of name-value entries. Kafka Streams uses
-//! the entries for per-operator values, and Thalweg uses them for its timestamps. Each implementation ignores entries
-//! that it does not know, so it can resume from a stream time committed by the other.
+//! The metadata is Base64 and contains a version, the stream time and a list of name-value entries. Kafka Streams and
+//! Thalweg store different per-operator values in these entries. Each ignores the entries that it does not know, so
+//! either one can resume from a stream time that the other committed.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -13,11 +13,11 @@ const METADATA_FORMAT_VERSION: u8 = 2;
 /// The prefix of the metadata entry names for a task's tracked timestamps. The timestamp's index is appended, as in
 /// `t1`.
 const CLOCK_ENTRY_PREFIX: &str = "t";
-/// The name of the metadata entry that holds the number of tracked timestamps. A mismatch shows that a different
-/// topology wrote the metadata.
+/// The name of the metadata entry that stores how many operator timestamps the task has. If the stored count is not the
+/// expected one, the metadata was written by a different topology.
 const CLOCK_COUNT_ENTRY_NAME: &str = "clocks";
 
-/// Encodes the clocks. The first one is the stream time.
+/// Encodes a task's operator timestamps as offset commit metadata. The first element of `clocks` is the stream time.
 pub(crate) fn encode_clocks(clocks: &[i64]) -> String {
     let set = clocks.iter().enumerate().skip(1).filter(|(_, clock)| **clock >= 0);
     let mut numbers: Vec<(String, i64)> =

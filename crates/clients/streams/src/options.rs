@@ -81,8 +81,9 @@ pub struct StreamsOptions {
     pub replication_factor: Option<i16>,
     /// `topic.*`: configs for the topics that the application creates.
     pub topic_configs: BTreeMap<String, String>,
-    /// `auto.offset.reset`: where to start reading, and where to resume if records were deleted before they were read.
-    /// If `None`, the application starts at the earliest record and treats deleted unread records as a fatal error.
+    /// `auto.offset.reset`: where to start reading, and where to resume if records were deleted before the application
+    /// read them. If `None`, the application starts at the earliest record, and fails if records are deleted before it
+    /// reads them.
     pub start: Option<Start>,
     /// `metadata.max.age.ms`: how often an application with a source pattern checks for matching topics.
     pub metadata_max_age: Duration,
@@ -91,8 +92,11 @@ pub struct StreamsOptions {
     /// `statestore.cache.max.entries`: the maximum number of changed rows that a task caches between commits. On
     /// commit, only the latest change of each row is emitted. 0 disables the cache, so every change is emitted.
     pub cache_entries_max: usize,
-    /// `memory.max.bytes`: the total memory for rows and records across all stores and threads, at least 1 MiB. State
-    /// in [`StateStorage::Memory`] is not included. The stores in a [`SharedStateDir`] share the default limit.
+    /// `memory.max.bytes`: the total memory for stored state and buffered records, across all stores and threads. Must
+    /// be at least 1 MiB.
+    ///
+    /// The limit does not apply to stores that use [`StateStorage::Memory`]. Nor does it apply to stores in a
+    /// [`SharedStateDir`], which together use one limit of the default size.
     pub memory_bytes_max: usize,
     /// The policy for a record that cannot be decoded (`deserialization.exception.handler`).
     pub on_decode_error: ErrorPolicy,
@@ -101,7 +105,8 @@ pub struct StreamsOptions {
     /// [`ProcessingGuarantee::AtLeastOnce`], output that was already sent since the last commit cannot be withdrawn, so
     /// it is duplicated, as it would be after a crash.
     pub failed: ErrorPolicy,
-    /// `store.queries.enable`: whether instances serve each other's [`crate::Handle::query`] queries.
+    /// `store.queries.enable`: whether an instance answers the state store queries that other instances send with
+    /// [`crate::Handle::query`].
     pub serve_remote_queries: bool,
     /// `num.standby.replicas`: how many other processes keep a replica of each task's state for immediate failover.
     pub standby_replicas: usize,
@@ -285,7 +290,8 @@ impl StreamsOptions {
     }
 }
 
-/// Returns the policy for a deserialization exception handler class, or a description of the accepted values.
+/// Converts the class name of a Kafka Streams deserialization exception handler to an `ErrorPolicy`. If the class is
+/// not supported, the error lists the supported ones.
 fn parse_deserialization_handler(class: &str) -> Result<ErrorPolicy, &'static str> {
     match class.rsplit('.').next() {
         Some("LogAndFailExceptionHandler") => Ok(ErrorPolicy::Stop),
@@ -294,7 +300,8 @@ fn parse_deserialization_handler(class: &str) -> Result<ErrorPolicy, &'static st
     }
 }
 
-/// Returns the policy for a processing exception handler class, or a description of the accepted values.
+/// Converts the class name of a Kafka Streams processing exception handler to an `ErrorPolicy`. If the class is not
+/// supported, the error lists the supported ones.
 fn parse_processing_handler(class: &str) -> Result<ErrorPolicy, &'static str> {
     match class.rsplit('.').next() {
         Some("LogAndFailProcessingExceptionHandler") => Ok(ErrorPolicy::Stop),

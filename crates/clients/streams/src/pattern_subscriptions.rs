@@ -33,7 +33,8 @@ impl PatternResolver<'_> {
         }
     }
 
-    /// Waits until the matching topics differ from those that `running` reads. Never returns if there is no pattern.
+    /// Waits until the set of topics that match the source patterns differs from the set that the topology `running`
+    /// reads. Never returns if the topology has no source pattern.
     pub(crate) async fn wait_for_change(&self, running: &Topology) {
         if self.topology.patterns().next().is_none() {
             return std::future::pending().await;

@@ -92,7 +92,8 @@ impl ResolvedTopology {
         has_stores && task.partition < self.tasks[task.subtopology]
     }
 
-    /// Rejects stateful tasks for partitions added since startup, because their state has no changelog partition.
+    /// Fails if `tasks` includes a stateful task for an input partition that was added after startup. The changelog
+    /// topics have no partition for such a task.
     pub(crate) fn check_added_partitions(&self, topology: &Topology, tasks: &BTreeSet<TaskId>) -> Result<(), Error> {
         let is_new = |task: &&TaskId| {
             task.partition >= self.tasks[task.subtopology] && !self.subtopologies[task.subtopology].stores.is_empty()
@@ -106,7 +107,8 @@ impl ResolvedTopology {
         )))
     }
 
-    /// Returns the subtopology that has the named key-value store, and its number of tasks.
+    /// Finds the key-value store with this name. Returns the ID of the subtopology that owns it, and that subtopology's
+    /// number of tasks.
     pub(crate) fn find_store(&self, name: &str) -> Option<(usize, usize)> {
         let has = |subtopology: &Subtopology| {
             let mut stores = subtopology.stores.iter();
@@ -207,7 +209,7 @@ impl PartitionCounts {
         Ok(())
     }
 
-    /// Returns the number of tasks, which is one per partition number.
+    /// Returns the number of tasks of a subtopology, which is the highest partition count among its source topics.
     fn task_count(&self, subtopology: &Subtopology) -> i32 {
         subtopology.sources.iter().map(|topic| self.0[topic]).max().unwrap_or(0)
     }

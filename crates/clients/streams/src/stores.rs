@@ -25,7 +25,7 @@ use std::sync::{Arc, OnceLock};
 use streams_dsl::{MemoryStore, StateStore};
 use types::{Offset, Uuid};
 
-/// The first disk error.
+/// A shared slot that holds the message of the first disk error, once one has occurred.
 type DiskErrorSlot = Arc<OnceLock<String>>;
 
 /// A task ID and a store name.
@@ -51,14 +51,15 @@ impl StoreManager {
         Ok(StoreManager::in_shared_database(StateDatabase::open(dir, memory)?, String::new()))
     }
 
-    /// Returns the stores with the given name prefix in a shared database.
+    /// Creates a store manager that keeps its stores in a database shared with other applications. All of its store
+    /// names start with `prefix`.
     pub(crate) fn in_shared_database(files: StateDatabase, prefix: String) -> StoreManager {
         let disk_error = DiskErrorSlot::default();
         StoreManager { backend: StoreBackend::Disk(DiskStores::new(files, prefix, &disk_error)), disk_error }
     }
 
-    /// Opens a task's store. Existing rows are kept only if they came from the changelog with this topic ID and the
-    /// store's offset does not exceed the changelog's end offset, `end`. Otherwise the store starts empty.
+    /// Opens a task's store. Discards the store's existing contents if they do not match the changelog, that is, if the
+    /// changelog's topic ID has changed or the store's offset is beyond the changelog's end offset `end`.
     pub(crate) fn open(
         &self,
         task: TaskId,
@@ -79,8 +80,9 @@ impl StoreManager {
         }
     }
 
-    /// Opens a global table's store. Existing rows are kept only if they came from the topic with this ID and the
-    /// store's offsets do not exceed the partitions' end offsets, `ends`. Otherwise the store starts empty.
+    /// Opens a global table's store. Discards the store's existing contents if they do not match the table's topic,
+    /// that is, if the topic ID has changed or one of the store's offsets is beyond its partition's end offset in
+    /// `ends`.
     pub(crate) fn open_global(&self, store: &str, topic: Uuid, ends: &[Offset]) -> Result<GlobalStore, Error> {
         Ok(GlobalStore(match &self.backend {
             StoreBackend::Disk(disk) => {
@@ -111,7 +113,7 @@ impl StoreManager {
         }
     }
 
-    /// Returns a committed row of a running task.
+    /// Returns the committed value of `key` in the named store of a running task.
     pub(crate) fn read_committed_row(&self, task: TaskId, store: &str, key: &[u8]) -> Option<Vec<u8>> {
         match &self.backend {
             StoreBackend::Disk(disk) => disk.read_committed_row(&format!("{task}/{store}"), key),
@@ -138,7 +140,8 @@ enum GlobalStoreBackend {
 }
 
 impl GlobalStore {
-    /// Returns the store for one partition's reader. It contains all rows and tracks that partition's offset.
+    /// Returns a handle for applying the records of one partition to this store. All handles share the same data, but
+    /// each tracks the offset of its own partition.
     pub(crate) fn for_partition(&self, partition: usize) -> Box<dyn StateStore> {
         match &self.0 {
             GlobalStoreBackend::Disk(store) => Box::new(store.for_partition(partition)),

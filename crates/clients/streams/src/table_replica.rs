@@ -1,7 +1,8 @@
-//! A continuously updated local replica of a topic that holds a table, used for lookups by key.
+//! A local copy of a topic that holds a table. The copy is updated continuously and supports lookups by key.
 //!
-//! The replica lags slightly behind the topic's committed records. It is rebuilt from scratch on every process start,
-//! because tombstones written while the process was down may already have been removed by compaction.
+//! The copy lags slightly behind the topic's committed records. It is rebuilt from scratch whenever the process starts.
+//! Resuming could miss deletions, because compaction may already have removed tombstones that were written while the
+//! process was down.
 
 use crate::error::Error;
 use crate::shared_state_dir::SharedStateDir;
@@ -62,8 +63,8 @@ impl TableReplica {
     ) -> Result<TableReplica, Error> {
         let described = client.refresh_topic(topic, false).await?;
         let stores = shared_dir.stores_for_application(name);
-        // Open the stores with a random ID in place of the topic ID. It matches no existing store, so rows from earlier
-        // runs are discarded.
+        // Pass a random ID instead of the real topic ID when opening the stores. A store discards its contents when the
+        // topic ID changes, so this clears any data from earlier runs.
         let run = Uuid::random(&mut SeededRng::new(crate::time::now().0.unsigned_abs()));
         let open = |partition| {
             let task = TaskId { subtopology: 0, partition };
@@ -112,7 +113,8 @@ impl TableReplica {
     /// Waits until the replica has all records that the topic had when replication started.
     pub async fn wait_until_caught_up(&self) {
         let mut is_read = self.is_read.subscribe();
-        // This fails only if the sender is dropped, and `self` owns it.
+        // Ignore the result. `wait_for` fails only if the watch channel's sender is dropped, which cannot happen
+        // because `self` owns it.
         let _ = is_read.wait_for(|is_read| *is_read).await;
     }
 
@@ -146,8 +148,8 @@ impl TableReplica {
         Ok(())
     }
 
-    /// Returns the rows for `key`. `more` is the length in bytes of the suffix that follows `key` in the stored keys,
-    /// such as a window's timestamps. If it is not 0, the rows with any such suffix are returned.
+    /// Returns the rows for `key`. If `more` is 0, the stored key must equal `key`. Otherwise this returns every row
+    /// whose stored key is `key` followed by exactly `more` bytes, such as a window's timestamps.
     #[must_use]
     pub fn rows(&self, key: &[u8], more: usize) -> Vec<TableRow> {
         let mut found = Vec::new();

@@ -13,8 +13,8 @@ use tokio::sync::{mpsc, watch};
 #[derive(Clone, Copy)]
 enum ThreadRole {
     Worker(usize),
-    /// The thread that updates global tables and serves remote queries. They share a thread because both are mostly
-    /// idle.
+    /// The thread that updates global tables and answers store queries from other instances. One thread does both jobs,
+    /// because both are mostly idle.
     Background,
 }
 

@@ -2,7 +2,7 @@
 //!
 //! The thread joins the group, opens its assigned tasks and restores their state. It then fetches, processes and
 //! commits until the next rebalance. After a recoverable error, it discards uncommitted work and rejoins. Startup,
-//! rebalances and error recovery therefore all go through [`Worker::open`], which reads the current state from the
+//! rebalances and error recovery therefore all go through [`Worker::open_assigned_tasks`], which reads the current state from the
 //! group and the changelogs.
 
 mod commit;
@@ -53,8 +53,8 @@ pub(crate) const RECOVERY_BACKOFF: Duration = Duration::from_millis(100);
 /// changelog's `delete.retention.ms` (one day). Otherwise compaction could remove a tombstone before the deletion was
 /// flushed, and a restart could not replay it.
 const STORE_FLUSH_INTERVAL: Duration = Duration::from_secs(600);
-/// How long to keep retrying a join that is blocked by members with a different group protocol. Even after those
-/// members have stopped, they stay in the group until their sessions expire, which takes 45 s by default.
+/// How long to keep trying to join while the group still has members that use a different group protocol. Even after
+/// those members have stopped, they stay in the group until their sessions expire, which takes 45 s by default.
 const PROTOCOL_SWITCH_TIMEOUT: Duration = Duration::from_secs(90);
 const PROTOCOL_SWITCH_BACKOFF: Duration = Duration::from_secs(1);
 /// How long members may take to revoke their tasks in a rebalance (`max.poll.interval.ms`).
@@ -145,8 +145,8 @@ impl Worker {
         thread_index: usize,
         client: Client,
     ) -> Result<Box<Worker>, Error> {
-        // Creating the producer aborts any transaction that a killed process left open under the same transactional ID.
-        // This must happen before anything is read.
+        // Create the producer before reading anything. Doing so aborts any transaction that a killed process left open
+        // under the same transactional ID.
         let producer = shared.new_producer(&client, shared.thread_id(thread_index)).await?;
         let global_stores = shared.global_tables.wait_until_restored(&shared.topology).await;
         let offset_reset = match shared.options.start {
@@ -354,7 +354,8 @@ impl Worker {
         Ok(count)
     }
 
-    /// Marks the inputs that have been fetched to their end.
+    /// Updates `is_fully_fetched` for each input partition, by comparing the consumer's position with the partition's
+    /// end offset.
     fn mark_inputs_at_end(&mut self) {
         for task in self.tasks.values_mut() {
             let partition = task.id.partition;

@@ -28,7 +28,8 @@ pub enum ConfigSource {
     Group = 8,
 }
 
-/// A synonym of a config: one of the values that could apply to it, with that value's config name and source.
+/// One candidate value of a config, together with the name it is set under and its source. DescribeConfigs calls these
+/// synonyms.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Synonym {
     /// The name that it is set under.
@@ -109,8 +110,9 @@ fn topic_entry(
         synonyms.push(Synonym { name: row.name.into(), value: Some(value.clone()), source: ConfigSource::Topic });
     }
     let (first, fallbacks) = node_synonyms(row.name).split_first().map_or((None, &[][..]), |(f, rest)| (Some(f), rest));
-    // Kafka lists the default of the first synonym only. The default of a later synonym, such as `log.retention.hours`,
-    // can still be the effective value, so remember it in `hidden` without listing it.
+    // A topic config can fall back to several broker configs, but Kafka's response includes the default value of only
+    // the first one. The default of a later one, such as `log.retention.hours`, can still be the effective value. Keep
+    // that default in `hidden` without adding it to the response.
     let mut hidden = None;
     for name in first.into_iter().chain(fallbacks) {
         for (source, value) in node.values_by_source(name) {

@@ -19,8 +19,8 @@ pub(crate) fn check_unique_items(value: &str) -> Result<(), &'static str> {
 pub(crate) fn has_empty_item(value: &str) -> bool {
     !value.trim().is_empty() && value.split(',').any(|word| word.trim().is_empty())
 }
-/// Applies an APPEND operation to a comma-separated list if `appends` is true, and a SUBTRACT operation otherwise. `by`
-/// holds the items to add or remove. Items already in the list are not added again.
+/// Adds the items in `by` to a comma-separated list if `appends` is true, and removes them otherwise. These are the
+/// APPEND and SUBTRACT operations of IncrementalAlterConfigs. Items already in the list are not added again.
 #[must_use]
 pub fn append_or_subtract(list: &str, by: &str, appends: bool) -> String {
     let mut changed: Vec<&str> = list_items(list).collect();

@@ -1,8 +1,8 @@
-//! Per-listener configs, `listener.name.LISTENER.CONFIG`, and per-mechanism SASL configs,
-//! `listener.name.LISTENER.MECHANISM.CONFIG`. They take precedence over the same config without a prefix.
+//! Per-listener configs (`listener.name.LISTENER.CONFIG`) and per-mechanism SASL configs
+//! (`listener.name.LISTENER.MECHANISM.CONFIG`). They take precedence over the same config without a prefix.
 //!
-//! Only some configs can be set per listener. Kafka accepts a listener prefix on any other config too, and reports the
-//! value as effective even though it is ignored. Thalweg rejects such a config.
+//! Only some configs can be set per listener. If any other config has a listener prefix, Thalweg rejects it. Kafka
+//! silently ignores it instead, yet still reports its value as effective.
 
 use crate::list::list_items;
 use crate::listeners::Listener;
@@ -15,7 +15,8 @@ use types::ConfigError;
 
 const LISTENER_CONFIG_PREFIX: &str = "listener.name.";
 
-/// Per-listener configs, keyed by their lowercase prefix and name.
+/// Per-listener config values. A key consists of the listener name in lowercase, optionally a SASL mechanism name, and
+/// the config name, joined by dots.
 pub(crate) type ListenerConfigs = BTreeMap<String, String>;
 
 /// Returns whether `key` has the listener prefix.
@@ -71,7 +72,7 @@ pub fn check_listener_config(key: &str, value: &str, listeners: &[String]) -> Re
     validate_listener_config(key, value, listeners).map(drop)
 }
 
-/// Validates a listener-prefixed config and returns its lookup key.
+/// Validates a config that has a listener prefix, and returns the key under which it is stored in `ListenerConfigs`.
 fn validate_listener_config(key: &str, value: &str, listeners: &[String]) -> Result<String, ConfigError> {
     let rest = &key[LISTENER_CONFIG_PREFIX.len()..];
     let after = |listener: &String| {
@@ -98,7 +99,8 @@ fn validate_listener_config(key: &str, value: &str, listeners: &[String]) -> Res
     Ok(lookup_key(&key[LISTENER_CONFIG_PREFIX.len()..key.len() - name.len() - 1], name))
 }
 
-/// Returns the lookup key of a config under `prefix`, which is a listener name and optionally a mechanism name.
+/// Returns the key under which the config `name` is stored in `ListenerConfigs`. `prefix` is a listener name,
+/// optionally followed by a SASL mechanism name.
 pub(crate) fn lookup_key(prefix: &str, name: &str) -> String {
     format!("{}.{name}", prefix.to_ascii_lowercase())
 }
@@ -122,8 +124,8 @@ pub(crate) fn check_security_config(key: &str, row: &ConfigDef, value: &str) -> 
         .into())
 }
 
-/// The Kafka plugin classes that Thalweg implements natively. Each entry is a config name and the suffix of a class
-/// name that is accepted as that config's value.
+/// The Kafka plugin classes whose behavior is built into Thalweg. Each entry pairs a config name with the end of a
+/// Kafka class name that the config may be set to.
 pub(crate) const BUILT_IN_CLASSES: &[(&str, &str)] = &[
     ("sasl.client.callback.handler.class", ".SaslClientCallbackHandler"),
     ("sasl.login.callback.handler.class", ".OAuthBearerLoginCallbackHandler"),

@@ -140,7 +140,8 @@ pub const NODE_CONFIG_DEFS: &[ConfigDef] = &[
     ConfigDef { name: "log.dir", config_type: ConfigType::List, default: Some("/tmp/kafka-logs"), valid_values_rule: "", update: DynamicUpdateMode::ReadOnly, support: ConfigSupport::Implemented },
     ConfigDef { name: "log.dir.failure.timeout.ms", config_type: ConfigType::Long, default: Some("30000"), valid_values_rule: "[1,...]", update: DynamicUpdateMode::ReadOnly, support: ConfigSupport::Unimplemented },
     ConfigDef { name: "log.dirs", config_type: ConfigType::List, default: None, valid_values_rule: "", update: DynamicUpdateMode::ReadOnly, support: ConfigSupport::Implemented },
-    // Thalweg-specific: defines when a write counts as committed (docs/internals/seams.md).
+    // Thalweg-specific: the default `durability` of topics, which determines whether records are synced to disk before
+    // they are acknowledged (docs/internals/seams.md).
     ConfigDef { name: "log.durability", config_type: ConfigType::String, default: Some("fsync"), valid_values_rule: "[fsync, pagecache]", update: DynamicUpdateMode::ReadOnly, support: ConfigSupport::Implemented },
     ConfigDef { name: "log.flush.interval.messages", config_type: ConfigType::Long, default: Some("9223372036854775807"), valid_values_rule: "[1,...]", update: DynamicUpdateMode::ClusterWide, support: ConfigSupport::Unimplemented },
     ConfigDef { name: "log.flush.interval.ms", config_type: ConfigType::Long, default: None, valid_values_rule: "", update: DynamicUpdateMode::ClusterWide, support: ConfigSupport::Unimplemented },
@@ -347,7 +348,8 @@ pub const NODE_CONFIG_DEFS: &[ConfigDef] = &[
     ConfigDef { name: "ssl.truststore.type", config_type: ConfigType::String, default: Some("JKS"), valid_values_rule: "", update: DynamicUpdateMode::PerBroker, support: ConfigSupport::Implemented },
     ConfigDef { name: "super.users", config_type: ConfigType::String, default: Some(""), valid_values_rule: "", update: DynamicUpdateMode::ReadOnly, support: ConfigSupport::Implemented },
     ConfigDef { name: "telemetry.max.bytes", config_type: ConfigType::Int, default: Some("1048576"), valid_values_rule: "[1,...]", update: DynamicUpdateMode::ReadOnly, support: ConfigSupport::Implemented },
-    // Thalweg-specific: the audit log file, and which allowed operations it records.
+    // Thalweg-specific: the path of the audit log, and which successfully authorized operations it records. Denied
+    // operations are always recorded.
     ConfigDef { name: "thalweg.audit.log", config_type: ConfigType::String, default: Some(""), valid_values_rule: "", update: DynamicUpdateMode::ReadOnly, support: ConfigSupport::Implemented },
     ConfigDef { name: "thalweg.audit.log.allowed", config_type: ConfigType::String, default: Some("changes"), valid_values_rule: "[none, changes, all]", update: DynamicUpdateMode::ReadOnly, support: ConfigSupport::Implemented },
     ConfigDef { name: "thalweg.console.hide", config_type: ConfigType::List, default: Some(""), valid_values_rule: "", update: DynamicUpdateMode::ReadOnly, support: ConfigSupport::Implemented },
@@ -367,7 +369,7 @@ pub const NODE_CONFIG_DEFS: &[ConfigDef] = &[
     ConfigDef { name: "thalweg.insecure.listeners", config_type: ConfigType::Boolean, default: Some("false"), valid_values_rule: "", update: DynamicUpdateMode::ReadOnly, support: ConfigSupport::Implemented },
     // Thalweg-specific: HOST:PORT for /metrics, /healthz and /readyz. Empty disables them.
     ConfigDef { name: "thalweg.metrics.listen", config_type: ConfigType::String, default: Some(""), valid_values_rule: "", update: DynamicUpdateMode::ReadOnly, support: ConfigSupport::Implemented },
-    // Thalweg-specific: the maximum number of topic and group series in /metrics.
+    // Thalweg-specific: the maximum number of per-topic, per-partition and per-group time series that /metrics reports.
     ConfigDef { name: "thalweg.metrics.series.max", config_type: ConfigType::Int, default: Some("20000"), valid_values_rule: "[0,...]", update: DynamicUpdateMode::ReadOnly, support: ConfigSupport::Implemented },
     // Thalweg-specific: how long a deleted topic can still be restored from tiered storage. 0 disables restoring
     // deleted topics.

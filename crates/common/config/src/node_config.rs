@@ -119,7 +119,8 @@ impl NodeConfig {
         let tiering = tiered_storage::parse_tiered_storage_config(properties, &mut errors);
         match parse_node_config(&values, properties) {
             Ok(mut config) if errors.is_empty() => {
-                // The legacy `broker.id` mirrors `node.id`, so that both are reported.
+                // Fill in the legacy `broker.id` config from `node.id`, so that the node reports its ID under both
+                // names.
                 set.entry("broker.id".to_owned()).or_insert_with(|| config.node_id.to_string());
                 (config.set, config.tiered_storage) = (set, tiering);
                 Ok(ParsedConfig { config, warnings })
@@ -212,9 +213,9 @@ impl NodeConfig {
         mechanism_value.map(String::as_str).or_else(|| self.listener_value(listener, name))
     }
 
-    /// Returns a listener's TLS and SASL configs with the listener prefix removed, in the form that a client connecting
-    /// to that listener would use. If `mechanism` is given, values set for that mechanism take precedence. The result
-    /// may contain secrets.
+    /// Returns the TLS and SASL configs that a client needs to connect to the given listener, with the listener prefix
+    /// removed from their names. If `mechanism` is given, values set for that SASL mechanism take precedence. The
+    /// result may contain secrets.
     #[must_use]
     pub fn security_properties(&self, listener: &str, mechanism: Option<&str>) -> BTreeMap<String, String> {
         let is_security = |name: &&str| ["ssl.", "sasl.", "thalweg.ssl."].iter().any(|prefix| name.starts_with(prefix));
@@ -229,7 +230,8 @@ impl NodeConfig {
         all.filter_map(|(name, value)| Some((name.to_owned(), value?.to_owned()))).collect()
     }
 
-    /// Returns the name of the listener used to reach controllers. A broker-only node does not bind it.
+    /// Returns the name of the listener used to reach controllers. A broker-only node connects to this listener but
+    /// does not listen on it.
     #[must_use]
     pub fn controller_listener(&self) -> Option<String> {
         list_items(self.value("controller.listener.names")?).next().map(str::to_ascii_uppercase)
@@ -350,7 +352,7 @@ fn parse_node_config(values: &RawConfigValues<'_>, properties: &Properties) -> R
 fn request_memory_bytes(configured: usize, request_bytes_max: usize) -> Result<usize, ConfigError> {
     match configured {
         // Default to twice the maximum request size. Kafka's default is unlimited, which lets clients exhaust memory by
-        // sending incomplete requests (S03 in docs/internals/attacks.md).
+        // sending incomplete requests (see attack S03 in docs/internals/attacks.md).
         0 => Ok(2 * request_bytes_max),
         bytes if bytes >= request_bytes_max => Ok(bytes),
         bytes => Err(format!(

@@ -116,7 +116,8 @@ pub(crate) fn is_provider_config(key: &str) -> bool {
     key.strip_prefix(PROVIDERS_CONFIG).is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
 }
 
-/// Splits `text` at its first `${...}` into the text before, between and after the braces.
+/// Finds the first `${...}` placeholder in `text`. Returns the text before it, the text inside the braces, and the text
+/// after it.
 fn next_placeholder(text: &str) -> Option<(&str, &str, &str)> {
     let (before, rest) = text.split_once("${")?;
     let (inner, after) = rest.split_once('}')?;

@@ -129,7 +129,7 @@ impl ConfigDef {
         }
     }
 
-    /// Returns the allowed values if `valid_values` is an enumeration such as `[a, b]`.
+    /// Returns the allowed values if `valid_values_rule` is an enumeration such as `[a, b]`.
     fn enumerated_values(&self) -> Option<Vec<&'static str>> {
         let (_, list) = self.valid_values_rule.split_once('[')?;
         let list = list.strip_suffix(']')?;

@@ -118,8 +118,8 @@ fn errors_name_the_invalid_config() {
     }
 }
 
-/// Each of these settings conflicts with another one, so the node could not use the addresses or node ID that its
-/// config file specifies. Kafka also refuses to start in each case.
+/// Each case sets a listener or node ID config that contradicts another config, so the node must refuse to start. Kafka
+/// also refuses to start in each case.
 #[test]
 fn conflicting_listeners_and_ids_prevent_startup() {
     let map = "listener.security.protocol.map=PLAINTEXT:PLAINTEXT,B:PLAINTEXT,CONTROLLER:PLAINTEXT";
@@ -354,7 +354,7 @@ fn describe_configs_hides_secrets() {
     assert!(!crate::is_sensitive("log.retention.ms") && !crate::is_sensitive("listener.name.a.ssl.client.auth"));
 }
 
-/// The lookup is a binary search, so the rows must be sorted by name.
+/// Configs are looked up by binary search, so this test fails if the config definitions are not sorted by name.
 #[test]
 fn every_node_config_is_found_by_name() {
     assert!(crate::node_rows().iter().all(|row| crate::node_row(row.name).is_some_and(|found| found.name == row.name)));

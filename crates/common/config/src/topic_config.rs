@@ -8,7 +8,7 @@ use crate::{RestoreSource, topic_row};
 use std::collections::BTreeMap;
 use types::ConfigError;
 
-/// The durability guarantee of a commit.
+/// Whether a topic's records are synced to disk before they are acknowledged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Durability {
     /// Records are synced to disk before they are acknowledged or become visible to consumers.
@@ -83,7 +83,7 @@ pub struct TopicConfig {
     pub value_schema_validation: bool,
     /// The settings of tiered storage; `None` when the topic is not tiered.
     pub remote_log: Option<RemoteLogConfig>,
-    /// Whether any remaining remote segments are deleted. True if tiered storage is disabled for the topic and
+    /// Whether to delete the topic's remaining remote segments. True if tiered storage is disabled for the topic and
     /// `remote.log.delete.on.disable` is set.
     pub remote_delete_on_disable: bool,
 }
@@ -97,11 +97,11 @@ pub struct RemoteLogConfig {
     pub local_retention_bytes: i64,
     /// Whether segments are uploaded: the inverse of `remote.log.copy.disable`.
     pub copy_enabled: bool,
-    /// `remote.copy.lag.ms`, or the local retention time if that config is -1. If the result is -1, a segment's age
-    /// never triggers its upload.
+    /// `remote.copy.lag.ms`: how old a segment must be before it is uploaded. If that config is -1, this is the local
+    /// retention time instead. A value of -1 here means that age never triggers an upload.
     pub copy_lag_ms: i64,
-    /// `remote.copy.lag.bytes`, or the local retention size if that config is -1. If the result is -1, the log's size
-    /// never triggers an upload.
+    /// `remote.copy.lag.bytes`: the size threshold that triggers the upload of a segment. If that config is -1, this is
+    /// the local retention size instead. A value of -1 here means that size never triggers an upload.
     pub copy_lag_bytes: i64,
     /// `thalweg.remote.log.restore.source`: the deleted topic whose data in tiered storage is restored into this topic.
     pub restore_source: Option<RestoreSource>,

@@ -103,7 +103,8 @@ pub fn duration_ms(text: &str) -> Option<i64> {
     Some(total)
 }
 
-/// Returns whether `text` consists of numbers suffixed with `units`, in order. Only seconds may have a fraction.
+/// Returns whether `text` is a sequence of numbers that are each followed by a unit letter, such as `1H30M`. The
+/// letters must appear in the same order as in `units`. Only seconds may have a fraction.
 fn matches_duration_units(mut text: &str, units: &[char]) -> bool {
     for unit in units {
         if let Some((number, rest)) = text.split_once(*unit) {

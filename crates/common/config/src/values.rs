@@ -26,9 +26,9 @@ impl<'a> RawConfigValues<'a> {
         self.set.get(name).map(String::as_str).filter(|value| !value.is_empty())
     }
 
-    /// Returns whether neither a controller quorum nor a controller listener is configured. In that case a node with
-    /// both roles forms a single-node quorum that no other node can join, so it needs no controller socket. Kafka does
-    /// not allow this configuration.
+    /// Returns whether neither a controller quorum nor a controller listener is configured. A combined broker and
+    /// controller then runs as a single-node quorum that no other node can join, and opens no controller port. Kafka
+    /// does not allow this configuration.
     pub(crate) fn has_no_quorum_config(&self) -> bool {
         let names = ["controller.listener.names", "controller.quorum.bootstrap.servers", "controller.quorum.voters"];
         names.iter().all(|name| self.get_explicit(name).is_none())

@@ -12,7 +12,7 @@ pub(crate) const MAX_QUEUED_CHUNKS: usize = 4;
 
 /// A response body.
 pub enum Body {
-    /// A complete body. It is empty once sent.
+    /// A body that is fully buffered in memory. The buffer is left empty once it has been sent.
     Full(Bytes),
     /// A stream of chunks, which ends when the sender is dropped.
     Streamed(mpsc::Receiver<Bytes>),

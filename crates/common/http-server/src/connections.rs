@@ -1,9 +1,9 @@
 //! Connection limits and timeouts for HTTP and Postgres protocol listeners.
 //!
-//! A connection is *busy* while the server is handling a request or session on it, and *idle* otherwise. Only busy
-//! connections count against the limits. The number of open connections may exceed each limit by a small margin; beyond
-//! that margin, the oldest idle connection is closed. As a result, idle connections cannot lock other clients out, and
-//! a client that exceeds a limit gets an error response instead of a timeout.
+//! A connection is *busy* while the server is handling a request or session on it, and *idle* otherwise. The limits
+//! apply to busy connections only. A few more connections than the limit may be open, so that a client over the limit
+//! gets an error response instead of a timeout. If even more connections arrive, the oldest idle one is closed, so idle
+//! connections cannot lock other clients out.
 
 use crate::limit_error::LimitError;
 use crate::memory::MemoryBudget;
@@ -58,7 +58,7 @@ pub struct Connection(Rc<ConnectionState>);
 struct ConnectionState {
     address: IpAddr,
     listener: Weak<OpenConnections>,
-    /// The number of live [`BusyGuard`]s.
+    /// The number of requests or sessions in progress on this connection. Each holds a [`BusyGuard`].
     requests: Cell<usize>,
     /// Whether the server is waiting for the request body of an unauthenticated client.
     is_awaiting_body: Cell<bool>,
@@ -127,8 +127,9 @@ impl Connection {
     pub(crate) fn record_write(&self, is_blocked: bool) {
         match (is_blocked, self.0.write_blocked_since.get()) {
             (true, None) => self.0.write_blocked_since.set(Some(Instant::now())),
-            // A blocked write has made progress, so restart the idle timeout. The last bytes of a large response are
-            // written after its request has ended, when the connection already counts as idle.
+            // A blocked write has resumed, so restart the idle timeout. The connection may already count as idle while
+            // the end of a large response is being written, and it must not be closed while the client is still
+            // reading.
             (false, Some(_)) => {
                 self.0.write_blocked_since.set(None);
                 self.0.idle_deadline.set(Instant::now() + IDLE_TIMEOUT);
@@ -217,7 +218,7 @@ impl OpenConnections {
         Ok(())
     }
 
-    /// Closes connections that miss a deadline. Never returns.
+    /// Periodically closes the connections that have been idle or blocked on a write for too long. Never returns.
     pub(crate) async fn enforce_deadlines(self: Rc<Self>) {
         loop {
             tokio::time::sleep(DEADLINE_CHECK_INTERVAL).await;

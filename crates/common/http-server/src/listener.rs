@@ -116,7 +116,7 @@ impl Listener {
         Listener { allows_any_host: true, ..self }
     }
 
-    /// Returns the bound address, with its real port.
+    /// Returns the bound address. If port 0 was requested, this has the port that the operating system chose.
     #[must_use]
     pub fn address(&self) -> SocketAddr {
         self.address
@@ -134,8 +134,8 @@ impl Listener {
         self.tls.is_some()
     }
 
-    /// Runs `serve` in a task for each connection, and aborts the tasks that miss a deadline. Returns only if the
-    /// socket cannot be used. Must run inside a `LocalSet`.
+    /// Accepts connections and runs `serve` in a new task for each one. A task is aborted if its connection times out.
+    /// Returns only if the listening socket fails. Must run inside a `LocalSet`.
     pub async fn accept_loop<F>(self, serve: impl Fn(ConnectionStream) -> F) -> io::Error
     where
         F: Future<Output = io::Result<()>> + 'static,

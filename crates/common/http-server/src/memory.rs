@@ -13,7 +13,7 @@ use std::sync::Arc;
 /// The estimated size of one value in a parsed JSON tree, in bytes.
 const JSON_VALUE_BYTES: usize = 100;
 
-/// The client that memory is charged to.
+/// Identifies the client whose share of the memory budget a reservation counts against: a user, or an IP address.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum MemoryOwner {
     User(Arc<str>),
@@ -56,8 +56,9 @@ impl MemoryBudget {
             );
             return Err(LimitError::new(429, message));
         }
-        // A client can exceed its share, because a response that is already built is always charged in full. Count each
-        // client only up to its share, so that the excess does not cause other clients' requests to be rejected.
+        // A client can exceed its share of the budget, because the memory of a response that already exists cannot be
+        // refused. Leave such excess out of the total, so that it does not cause other clients' requests to be
+        // rejected.
         let within_shares = || usage.bytes_by_owner.values().map(|used| share.min(*used)).sum::<usize>();
         if usage.total + bytes > self.total_bytes && within_shares() + bytes > self.total_bytes {
             return Err(LimitError::new(503, "the server has no memory left for requests; retry later"));

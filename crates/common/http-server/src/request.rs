@@ -22,15 +22,15 @@ use tokio::time::Instant;
 const MAX_ANONYMOUS_BODY_BYTES: usize = 16 << 10;
 /// The maximum body size for an authenticated client.
 const BODY_BYTES_MAX: usize = 16 << 20;
-/// The fixed amount of memory charged to every authenticated request for its headers and its handler. As a side effect,
-/// this limits the number of concurrent requests per user, including requests that are still running after the client
-/// has disconnected.
+/// The fixed amount of memory reserved for each authenticated request, to cover its headers and its handler. Because
+/// each user's memory is limited, this also limits a user's concurrent requests, including those that are still running
+/// after the client has disconnected.
 pub(crate) const REQUEST_BYTES: usize = 256 << 10;
 /// The base timeout for receiving a request body. The time needed to transfer the body at [`MIN_BODY_BYTES_PER_SECOND`]
 /// is added to it.
 pub(crate) const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 const MIN_BODY_BYTES_PER_SECOND: u32 = 4096;
-/// How long a streamed body may pause between chunks.
+/// The maximum time to wait for the next chunk of a streamed request body.
 const STREAM_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// A request whose body has not been read yet.
@@ -144,9 +144,9 @@ impl Request {
         pairs.find(|(known, _)| *known == name).map(|(_, value)| value)
     }
 
-    /// Marks the request as coming from a client that is allowed to use the service, which raises the body size limit
-    /// from 16 KiB to 16 MiB. The request's memory is charged to `user`, or to the client's address if no login is
-    /// required.
+    /// Marks the request as authenticated, which raises the body size limit from 16 KiB to 16 MiB. The request's memory
+    /// then counts against `user`'s share of the memory budget. If the service requires no login, pass `None` to use
+    /// the share of the client's IP address.
     ///
     /// # Errors
     ///

@@ -32,7 +32,8 @@ const CLOSE_LINGER_TIMEOUT: Duration = Duration::from_secs(5);
 /// in the socket's send buffer.
 const MIN_BUDGETED_RESPONSE_BYTES: usize = 16 << 10;
 
-/// The fixed amount of memory charged to a streamed response, to cover the records that its handler has fetched.
+/// The fixed amount of memory reserved for a streamed response. It covers the Kafka records that the response's handler
+/// has fetched.
 const STREAM_BYTES: usize = 1 << 20;
 
 struct Server<H> {
@@ -121,7 +122,8 @@ impl<F: Future<Output: Into<ResponseWithHeaders>>, H: Fn(Request) -> F> Server<H
 /// A response body that is being sent. Its connection counts as in use until the body is dropped.
 struct InFlightBody {
     body: Body,
-    /// The memory of a streamed body. The stream is aborted if it outgrows the client's share.
+    /// The memory reserved for a streamed body. The stream is aborted if it needs more than the client's share of the
+    /// memory budget.
     stream_memory: Option<MemoryReservation>,
     _busy_guard: Option<BusyGuard>,
 }
@@ -135,8 +137,9 @@ impl hyper::body::Body for InFlightBody {
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, LimitError>>> {
         let Some(Ok(frame)) = ready!(Pin::new(&mut self.body).poll_frame(context)) else { return Poll::Ready(None) };
-        // Estimate the stream's memory from the size of this chunk. Besides the queued chunks, up to three more may
-        // exist: one in the handler, one in the handler's fetched records, and one in the write buffer.
+        // Estimate the stream's memory use by assuming that all chunks are as large as this one. In addition to the
+        // queued chunks, allow for three more: one held by the handler, one for the records it has fetched, and one in
+        // the write buffer.
         let bytes = STREAM_BYTES + (MAX_QUEUED_CHUNKS + 3) * frame.data_ref().map_or(0, Bytes::len);
         Poll::Ready(Some(self.stream_memory.as_mut().map_or(Ok(()), |memory| memory.grow_to(bytes)).map(|()| frame)))
     }

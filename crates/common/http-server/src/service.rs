@@ -6,8 +6,8 @@ use std::thread::JoinHandle;
 use tokio::sync::oneshot;
 use tokio::task::{LocalSet, spawn_local};
 
-/// The stack size of a service's thread. It equals the stack size of a main thread, because the nesting limits for SQL
-/// statements are tested with that size.
+/// The stack size of a service's thread. It matches that of a main thread, because that is the stack size with which
+/// the maximum nesting depth of SQL statements has been tested.
 const THREAD_STACK_BYTES: usize = 8 << 20;
 
 /// A running service. It stops when dropped.

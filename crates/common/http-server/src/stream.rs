@@ -30,7 +30,7 @@ impl ConnectionStream {
     /// Runs the TLS handshake, unless the stream already uses TLS.
     ///
     /// # Errors
-    /// Fails if the handshake does.
+    /// Fails if the handshake fails.
     pub async fn upgrade_to_tls(self, tls: &TlsServer) -> io::Result<ConnectionStream> {
         let Either::Left(socket) = self.transport else { return Ok(self) };
         tls.reload_if_changed();

@@ -24,8 +24,8 @@ pub(crate) trait ReadBufferSource {
     fn release(&self, buffer: Vec<u8>);
 }
 
-/// A pool that never retains buffers, used for client connections. Pooling would not help clients, which have few
-/// connections and return each whole buffer to the caller as a response.
+/// A buffer source that always allocates a new buffer, used for client connections. Pooling would not help clients,
+/// because they have few connections and hand each buffer to the caller as the response.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct NoPool;
 

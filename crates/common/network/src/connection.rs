@@ -32,7 +32,7 @@ use std::task::{Context, Poll};
 use tokio::net::TcpStream;
 use tokio::time::{Duration, Instant, Sleep};
 
-/// Number of read-and-send rounds after which a busy connection yields.
+/// The number of iterations of the read-and-send loop after which a busy connection's task yields to other tasks.
 const IO_ROUNDS_BEFORE_YIELD: usize = 8;
 /// How long a connection may process frames before it yields to other connections. Most frames take microseconds, but a
 /// single request can make the node scan gigabytes (S16 in docs/internals/attacks.md).
@@ -40,7 +40,8 @@ const FRAME_TIME_BEFORE_YIELD: Duration = Duration::from_millis(1);
 
 /// How long a connection closed by the node waits for the peer to read its last responses and close.
 const CLOSE_LINGER_TIMEOUT: Duration = Duration::from_millis(500);
-/// Size of the buffer for input that is discarded while lingering.
+/// The size of the buffer into which a closing connection reads and discards input while it waits for the peer to
+/// close.
 const DISCARD_BUFFER_BYTES: usize = 16 * 1024;
 
 /// The resources that all connections of a listener share.
@@ -62,7 +63,7 @@ impl<S: Service> ConnectionResources<S> {
 
 /// Why a connection ends.
 enum CloseReason {
-    /// Closed by the peer, the network or our own shutdown. Nothing is logged.
+    /// The connection was closed by the peer, by a network failure, or by this node's shutdown. Nothing is logged.
     Normal,
     /// Closed for a reason that is logged for the operator.
     Abnormal(String),
@@ -113,7 +114,7 @@ struct Connection<S: Service> {
     last_active_at: Instant,
     /// Set when the peer, the service or the node is closing the connection. No more frames are accepted.
     is_closing: bool,
-    /// The end of the current quota throttle, during which nothing is read.
+    /// A timer that fires when the current quota throttling ends. Nothing is read from the socket until then.
     throttle_timer: Option<Pin<Box<Sleep>>>,
 }
 
@@ -154,9 +155,9 @@ pub(crate) async fn run<S: Service>(transport: Transport, peer: ConnectionInfo, 
     let (mut is_registered, mut ending_seen) = (false, false);
     let mut idle = pin!(tokio::time::sleep(connection.resources.options.idle_max.unwrap_or(Duration::ZERO)));
     let end = std::future::poll_fn(|cx| {
-        // Poll the shutdown future once to register the waker, and not again until shutdown starts, because each poll
-        // takes a lock shared by all connections. The task's waker never changes. If Tokio's cooperative scheduling
-        // budget has run out, the poll does not register the waker and must be repeated.
+        // Each poll of the shutdown future takes a lock shared by all connections. So poll it only once to register the
+        // task's waker, which never changes, and then again when shutdown starts. If Tokio's cooperative scheduling
+        // budget has run out, the first poll does not register the waker and must be repeated.
         let may_end = !is_registered || connection.resources.shutdown.has_unobserved_start();
         is_registered = is_registered || tokio::task::coop::has_budget_remaining();
         if may_end && !ending_seen && ending.as_mut().poll(cx).is_ready() {
@@ -214,12 +215,13 @@ async fn linger_until_peer_closes(stream: &TcpStream) {
             }
         }
     };
-    // Stop waiting for a peer that keeps sending.
+    // The timeout ensures that a peer that keeps sending cannot keep the connection open.
     let _in_time = tokio::time::timeout(CLOSE_LINGER_TIMEOUT, drained).await;
 }
 
 impl<S: Service> Connection<S> {
-    /// Runs until all work is blocked or the connection should yield.
+    /// Reads requests and sends responses until no more progress is possible or the task should yield to other
+    /// connections.
     fn poll_connection(&mut self, cx: &mut Context<'_>) -> Poll<CloseReason> {
         self.time_budget = FrameTimeBudget::default();
         let mut should_yield = false;
@@ -300,7 +302,8 @@ impl<S: Service> Connection<S> {
         self.throttle_timer.is_some()
     }
 
-    /// Handles the buffered frames, and then reads once if more may be accepted. Returns whether it made progress.
+    /// Handles the frames that are already buffered, and then reads from the socket once if the connection can accept
+    /// more frames. Returns whether any progress was made.
     fn receive(&mut self, cx: &mut Context<'_>) -> Result<bool, CloseReason> {
         let mut moved = self.poll_blocking_reply(cx);
         moved |= self.handle_frames(cx)?;
@@ -395,8 +398,8 @@ impl<S: Service> Connection<S> {
             self.is_closing = true;
         }
         match slot {
-            // A ready response with nothing ahead of it goes straight to the output and counts against the byte limit
-            // immediately.
+            // If a response is ready and no earlier response is pending, move it straight to the send queue, where it
+            // immediately counts toward `max_response_bytes`.
             ResponseSlot::Ready(outgoing) if self.response_slots.is_empty() => {
                 self.output.push(outgoing, &*self.resources.service)
             }
@@ -453,8 +456,8 @@ impl<S: Service> Connection<S> {
                 self.resources.options.observer.slow_request_closed();
                 return Poll::Ready(CloseReason::Abnormal(reason.to_owned()));
             }
-            // Schedule another check even if no other connection needs this connection's memory now, because one may
-            // start waiting for it later.
+            // Schedule another slow-peer check even if no other connection is waiting for memory now, because one may
+            // start waiting later.
             let hold_deadline =
                 self.slow_peer_deadline().map(|hold_deadline| hold_deadline.max(now + CONTENDED_GRACE_PERIOD));
             let deadline = idle_max.map(|idle_max| self.idle_deadline(now, idle_max));

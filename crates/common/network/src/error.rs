@@ -1,6 +1,6 @@
 //! The error types of this crate.
 
 types::message_error! {
-    /// A connection cannot continue, because a frame is invalid or cannot be encoded.
+    /// An error that forces a connection to close, because a frame is invalid or cannot be encoded.
     pub struct ProtocolError
 }

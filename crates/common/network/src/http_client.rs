@@ -86,10 +86,11 @@ impl<B: Body<Data: Send, Error: Into<BoxError>> + Send + Unpin + 'static> HttpCl
     }
 }
 
-/// Sends one request on a new connection, and reads a response of at most `bytes_max` bytes within ten seconds.
+/// Sends one request on a new connection and returns the response. The response body may be at most `bytes_max` bytes,
+/// and the whole exchange must finish within ten seconds.
 ///
 /// # Errors
-/// Fails if no complete response arrives. Any status counts as a response.
+/// Fails if no complete response arrives. An HTTP error status is not treated as a failure.
 pub async fn fetch(
     tls: Option<Arc<TlsClient>>,
     request: Request<String>,

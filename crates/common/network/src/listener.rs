@@ -28,7 +28,7 @@ const ACCEPT_QUEUE_CAPACITY: usize = 256;
 /// Backoff after a failed accept (usually EMFILE), so that the acceptor does not spin.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
-/// The name prefix of the TCP congestion control algorithms (BBR) that use a kernel timer to space out, or pace,
+/// The name prefix of the BBR family of TCP congestion control algorithms. They use a kernel timer to pace (space out)
 /// outgoing segments.
 const BBR_CONGESTION_CONTROL_PREFIX: &[u8] = b"bbr";
 /// A TCP congestion control algorithm that does not pace outgoing segments and is available in every Linux kernel.
@@ -38,8 +38,8 @@ const UNPACED_CONGESTION_CONTROL: &[u8] = b"reno";
 pub struct Listener {
     socket: std::net::TcpListener,
     options: Arc<ListenerOptions>,
-    /// The system's default congestion control algorithm, which is restored on connections from other machines. See
-    /// [`disable_pacing`].
+    /// The system's default TCP congestion control algorithm, if [`disable_pacing`] replaced it on this socket. It is
+    /// restored on each accepted connection from another machine.
     congestion_control: Option<Arc<[u8]>>,
 }
 
@@ -91,7 +91,7 @@ impl Listener {
         }
     }
 
-    /// Returns a handle with which any thread can start listening.
+    /// Returns a handle that can be used from any thread to start listening on this socket.
     ///
     /// # Errors
     /// Returns the error of dup(2).
@@ -99,7 +99,7 @@ impl Listener {
         Ok(ReservedSocket { socket: self.socket.try_clone()?.into(), backlog: self.options.backlog.max(1) })
     }
 
-    /// Returns the bound address, with its real port.
+    /// Returns the bound address. If the socket was bound to port 0, the address has the port that the system assigned.
     ///
     /// # Errors
     ///
@@ -242,8 +242,8 @@ impl Acceptor {
         if let Some(name) = self.congestion_control.as_ref().filter(|_| !is_local(remote, local))
             && let Err(error) = socket.set_tcp_congestion(name)
         {
-            // Only log the failure. The connection still works with the unpaced algorithm, and a sandbox may not allow
-            // any other.
+            // Only log the failure, because a sandbox may forbid changing the congestion control algorithm. The
+            // connection still works with the algorithm that it inherited from the listening socket.
             self.warn_rate_limited(&format!(
                 "failed to set the system's congestion control on the connection from {remote}; continuing: {error}"
             ));
@@ -277,8 +277,9 @@ pub struct ConnectionLoop {
 }
 
 impl ConnectionLoop {
-    /// Runs connections until shutdown starts, and then until they have sent their responses or the deadline passes.
-    /// Must run inside a `LocalSet`. Listeners on the same loop may share one service `Rc`.
+    /// Runs the assigned connections until shutdown starts. Then waits until they have sent their remaining responses
+    /// or the shutdown deadline passes. Must run inside a `LocalSet`. Listeners on the same event loop may share one
+    /// `service`.
     pub async fn run<S: Service>(mut self, service: Rc<S>, mut shutdown: ShutdownSignal) {
         let pool = Rc::new(BufferPool::default());
         let mut tasks = JoinSet::new();

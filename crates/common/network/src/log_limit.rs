@@ -24,7 +24,8 @@ impl LogRateLimiter {
         Self(Mutex::new(RateLimitWindow { start: None, lines: 0, suppressed_lines: 0 }))
     }
 
-    /// Returns `None` if the line must be suppressed, or else the number of lines suppressed since the last one.
+    /// Decides whether a log line may be written now. Returns `None` if it must be suppressed. Otherwise, returns the
+    /// number of lines that were suppressed since the last line was written.
     pub(crate) fn admit(&self, now: Instant) -> Option<u64> {
         let mut window = self.0.lock();
         if window.start.is_none_or(|start| now.duration_since(start) >= RATE_LIMIT_WINDOW) {

@@ -1,7 +1,7 @@
 //! Connection quotas: limits on the number of connections in total and per address (KIP-402, `max.connections.per.ip`),
 //! and on the connection creation rate (KIP-612).
 //!
-//! Counts are exact: one lock is taken when a connection opens and again when it closes.
+//! The connection counts are exact, because they are updated under a single lock whenever a connection opens or closes.
 
 use parking_lot::Mutex;
 use quota::{QuotaTable, Rate, RateWindow};
@@ -13,7 +13,8 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 use types::MonotonicTime;
 
-/// Once connection creation rates are tracked for this many addresses, the entries of idle addresses are evicted.
+/// The number of IP addresses with a tracked connection creation rate at which the entries of idle addresses are
+/// evicted.
 const MAX_TRACKED_IPS: usize = 50_000;
 
 /// The connection limits of a node.
@@ -61,7 +62,8 @@ pub struct ConnectionQuotas {
 struct ConnectionCounts {
     total: usize,
     per_ip: BTreeMap<IpAddr, usize>,
-    /// The connection creation rate in total, and for each address that has a quota.
+    /// The node-wide connection creation rate. `creation_rates_by_ip` holds the rate of each IP address that has a
+    /// quota.
     rate: Rate,
     creation_rates_by_ip: BTreeMap<IpAddr, Rate>,
 }
@@ -86,8 +88,8 @@ impl ConnectionQuotas {
         self.counts.lock().total
     }
 
-    /// Admits a connection from `remote`, waiting while the node is at its limit. Returns `None` if the address exceeds
-    /// its own limit.
+    /// Returns a permit for a new connection from `remote`, waiting first if the node is at its connection limit.
+    /// Returns `None` if the connection would exceed a per-IP limit.
     pub(crate) async fn admit(self: &Arc<Self>, remote: SocketAddr) -> Option<ConnectionPermit> {
         let ip = remote.ip().to_canonical();
         loop {

@@ -1,7 +1,7 @@
 //! Memory for partially received requests, shared by all connections of a node (`queued.max.request.bytes`, S03 in
 //! docs/internals/attacks.md).
 //!
-//! Every connection may use [`BUFFER_BYTES`](crate::pool::BUFFER_BYTES) without a reservation, so small requests never
+//! Every connection may use [`BUFFER_BYTES`](crate::buffer_pool::BUFFER_BYTES) without a reservation, so small requests never
 //! wait for memory. Buffer capacity beyond that counts against this budget. When the budget is exhausted, a connection
 //! that needs more stops reading and waits. Released memory goes first to waiting connections whose frames are at most
 //! [`SMALL_FRAME_BYTES`], and otherwise in arrival order.
@@ -181,8 +181,8 @@ impl Drop for RequestReservation {
         if let (Some(memory), Some(position)) = (&self.memory, self.queue_position) {
             let state = &mut *memory.state.lock();
             state.waiters.remove(&position);
-            // The connection is no longer waiting, so count it as active again. The `shrink` call below then releases
-            // its memory and decrements the count.
+            // Count the connection as active again, since it has left the wait queue. This keeps `active` correct,
+            // because the `shrink` call below decrements it when it releases the memory.
             state.active += usize::from(self.bytes > 0);
             self.queue_position = None;
             memory.wake_first_waiter(state);

@@ -54,7 +54,7 @@ impl ResponseReservation {
         self.memory.is_exhausted()
     }
 
-    /// Sets this connection's usage to `bytes`.
+    /// Sets the number of bytes that this connection's unsent responses count against the shared budget.
     pub(crate) fn set_reserved_bytes(&mut self, bytes: usize) {
         if bytes > self.bytes {
             self.memory.used_bytes.fetch_add(bytes - self.bytes, Ordering::Relaxed);

@@ -22,7 +22,8 @@ pub type DeferredResponse = Pin<Box<dyn Future<Output = Option<OutgoingResponse>
 /// A future that resolves to the reply to a request. The connection handles no later requests until it resolves.
 pub type BlockingReply = Pin<Box<dyn Future<Output = Reply>>>;
 
-/// A future that completes when a file range is in memory. It is kept until the range has been sent.
+/// A future that completes when a file range has been loaded into memory. The connection holds on to the future until
+/// the range has been sent.
 pub type PrefetchFuture = Pin<Box<dyn Future<Output = ()>>>;
 
 /// A send that can be offloaded to another thread. See [`Service::offload_send`].
@@ -36,9 +37,11 @@ pub trait Service: 'static {
     /// Creates the session state for a newly accepted connection.
     fn create_session(&self, peer: &ConnectionInfo) -> Self::Session;
 
-    /// Handles one frame, without its size prefix. Called in frame order, one at a time per connection, and possibly
-    /// before earlier replies are ready. Anything that must happen in request order must happen here, not in a
-    /// [`Reply::Deferred`].
+    /// Handles one request frame, which excludes the size prefix.
+    ///
+    /// For each connection, this method is called for one frame at a time, in the order received, and possibly before
+    /// earlier replies are ready. Work that must be done in request order must therefore be done in this method rather
+    /// than in a [`Reply::Deferred`] future.
     fn call(&self, cx: &mut ConnectionContext<Self::Session>, frame: &[u8]) -> Reply;
 
     /// Returns the maximum request size currently allowed on this connection, if it is lower than the listener's limit.
@@ -55,9 +58,10 @@ pub trait Service: 'static {
         None
     }
 
-    /// Runs a large send of data from [`SendFile::bytes_in_memory`] on a thread with lower priority than the event
-    /// loops. The `send` closure never blocks and returns the number of bytes sent. If this method returns `None`, the
-    /// closure is not run, and the event loop sends the data itself in slices.
+    /// Offloads a large send to a thread with a lower priority than the event loops. This is used for data from
+    /// [`SendFile::bytes_in_memory`]. The `send` closure never blocks and returns the number of bytes sent.
+    ///
+    /// If this method returns `None`, the closure is not run, and the event loop sends the data itself in slices.
     fn offload_send(&self, send: OffloadedSend) -> Option<JoinHandle<usize>> {
         drop(send);
         None
@@ -79,7 +83,8 @@ pub struct ConnectionInfo {
     pub certificate: Option<Arc<[u8]>>,
 }
 
-/// The client software reported in ApiVersions (KIP-511). Empty until then.
+/// The client software name and version from the ApiVersions request (KIP-511). Both are empty until the client reports
+/// them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ClientSoftware {
     /// The software name, such as `apache-kafka-java`.
@@ -94,7 +99,7 @@ pub struct ClientSoftware {
 pub struct ConnectionThrottle(Rc<Cell<Option<Instant>>>);
 
 impl ConnectionThrottle {
-    /// Delays the connection's next frame by at least `wait` from now.
+    /// Throttles the connection so that its next frame is not handled until at least `wait` from now.
     pub fn extend(&self, wait: Duration) {
         let until = Instant::now().checked_add(wait.min(MAX_THROTTLE_TIME));
         self.0.set(self.0.get().max(until));
@@ -112,7 +117,7 @@ impl ConnectionThrottle {
     }
 }
 
-/// One connection as the service sees it.
+/// The per-connection state that is passed to the service with each request.
 #[derive(Debug)]
 pub struct ConnectionContext<S> {
     /// The connection's endpoints.
@@ -123,8 +128,8 @@ pub struct ConnectionContext<S> {
     pub session: S,
     /// The quota throttle.
     pub throttle: ConnectionThrottle,
-    /// Whether part of a later frame was already received along with the current frame. If so, a [`Reply::Deferred`]
-    /// for the current frame is polled again even if it has not woken the task.
+    /// Whether the receive buffer already holds at least part of the next frame. If it does, and the service returns a
+    /// [`Reply::Deferred`] for the current frame, the connection polls that future again without waiting for a wakeup.
     pub has_next_frame: bool,
 }
 
@@ -133,8 +138,8 @@ pub enum Reply {
     /// The response is ready.
     Ready(OutgoingResponse),
     /// The response will be ready later. The future is polled once immediately, and not again until all earlier
-    /// responses have been sent. Nothing outside this connection may therefore depend on its progress. The future is
-    /// dropped when the connection closes.
+    /// responses have been sent. Because it may go unpolled for a long time, nothing outside this connection may depend
+    /// on it making progress. The future is dropped when the connection closes.
     Deferred(DeferredResponse),
     /// The reply is not known yet, and later frames on the connection depend on it. No further frames are handled until
     /// the future resolves, so it must resolve quickly.
@@ -150,20 +155,23 @@ pub enum Reply {
 impl fmt::Debug for Reply {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Reply::Ready(outgoing) => f.debug_tuple("Now").field(outgoing).finish(),
-            Reply::Deferred(_) => f.write_str("Later"),
-            Reply::Blocking(_) => f.write_str("Undecided"),
-            Reply::NoResponse => f.write_str("Nothing"),
-            Reply::RespondAndClose(outgoing, reason) => f.debug_tuple("Last").field(outgoing).field(reason).finish(),
+            Reply::Ready(outgoing) => f.debug_tuple("Ready").field(outgoing).finish(),
+            Reply::Deferred(_) => f.write_str("Deferred"),
+            Reply::Blocking(_) => f.write_str("Blocking"),
+            Reply::NoResponse => f.write_str("NoResponse"),
+            Reply::RespondAndClose(outgoing, reason) => {
+                f.debug_tuple("RespondAndClose").field(outgoing).field(reason).finish()
+            }
             Reply::Close(reason) => f.debug_tuple("Close").field(reason).finish(),
         }
     }
 }
 
-/// A complete response frame: bytes, with file ranges inserted between them.
+/// A complete response frame. It consists of in-memory bytes and of file ranges that are inserted between those bytes
+/// when the frame is sent.
 #[derive(Debug, Default)]
 pub struct OutgoingResponse {
-    /// The bytes that are not in files, starting with the size prefix.
+    /// The in-memory part of the response, starting with the size prefix.
     pub bytes: Vec<u8>,
     /// File ranges, in ascending order of [`FileSplice::insert_at`].
     pub files: Vec<FileSplice>,
@@ -227,21 +235,23 @@ pub struct FileSplice {
     pub len: usize,
 }
 
-/// A file whose contents can be sent to a socket. The file may be deleted between two method calls. Reads then fail,
-/// and a connection that has already sent part of the file is closed.
+/// A file whose contents can be sent to a socket.
+///
+/// The file may be deleted at any time between method calls, after which reads fail. If a connection has already sent
+/// part of the file by then, the connection is closed.
 pub trait SendFile: fmt::Debug + Send + Sync {
-    /// Calls `send` with the file's descriptor and returns the number of bytes sent. Returning `None` without calling
-    /// it makes the connection copy the data with [`SendFile::read_at`].
+    /// Calls `send` with the file's descriptor and returns the number of bytes sent. An implementation may instead
+    /// return `None` without calling `send`. The connection then copies the data with [`SendFile::read_at`].
     fn with_fd(&self, send: &mut dyn FnMut(BorrowedFd<'_>) -> io::Result<usize>) -> Option<io::Result<usize>>;
 
-    /// Returns the contiguous bytes from `position` on that this process holds in memory, which can be sent directly.
-    /// Returns `None` for an OS file.
+    /// If the file's data is held in this process's memory, returns the contiguous bytes that start at `position`, so
+    /// that they can be sent directly. Returns `None` for a file in the operating system's file system.
     fn bytes_in_memory(&self, position: u64) -> Option<&[u8]> {
         let _ = position;
         None
     }
 
-    /// Returns whether a range can be sent without waiting for a device.
+    /// Returns whether the given range is already in memory, so that sending it does not have to wait for the disk.
     fn is_in_memory(&self, position: u64, len: usize) -> bool {
         let _ = (position, len);
         true
@@ -281,7 +291,8 @@ pub trait ConnectionObserver: Send + Sync {
     }
     /// Called when a connection stops reading to wait for request memory.
     fn request_memory_blocked(&self) {}
-    /// Called when a connection is closed for sending or reading too slowly while holding memory that others need.
+    /// Called when a connection is closed because its peer sent or read data too slowly while the connection held
+    /// memory that other connections need.
     fn slow_request_closed(&self) {}
     /// Called when bytes have been received.
     fn bytes_received(&self, bytes: usize) {

@@ -1,9 +1,11 @@
-//! Reusable timers of one event loop, for requests that wait for an event or a timeout.
+//! A per-event-loop pool of reusable timers, for requests that wait for an event with a timeout.
 //!
-//! Nearly every wait ends long before its timeout. If each wait created a timer, that timer would be the earliest on
-//! its loop, so Tokio would have to wake its driver, at a cost of one write and one epoll_wait per request. Instead, a
-//! timer keeps running after its wait ends, and the next wait reuses it without resetting it. If the timer then fires
-//! before the new wait's deadline, it is reset to that deadline.
+//! Nearly every wait ends long before its timeout. If each wait created a new timer, that timer would be the next to
+//! expire on its event loop. Tokio would then have to wake its driver, which costs one write and one epoll_wait per
+//! request.
+//!
+//! To avoid this, a timer keeps running after its wait ends, and the next wait reuses the timer without resetting it.
+//! If the timer then fires before the new wait's deadline, it is reset to that deadline.
 
 use std::cell::RefCell;
 use std::future::poll_fn;
@@ -11,8 +13,8 @@ use std::pin::{Pin, pin};
 use std::task::{Context, Poll};
 use tokio::time::{Duration, Instant, Sleep};
 
-/// The maximum number of unused timers kept running for reuse. More timers than this are in use at once only when
-/// requests wait a long time, in which case reuse saves little.
+/// The maximum number of unused timers that are kept running for reuse. Keeping more would save little, because more
+/// timers are needed at once only when requests wait for a long time.
 const MAX_IDLE_TIMERS: usize = 64;
 
 /// The reusable timers of one event loop. All futures that use them must be polled on the same runtime.

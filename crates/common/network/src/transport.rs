@@ -70,8 +70,8 @@ impl Transport {
         }
     }
 
-    /// Sends as much as can be accepted immediately. With TLS, records that the socket does not accept are buffered,
-    /// and no more data is accepted until they are sent.
+    /// Writes as much of `slices` as possible without blocking. With TLS, encrypted records that do not fit in the
+    /// socket are buffered, and further writes are not accepted until those records have been sent.
     pub(crate) fn poll_write(&mut self, cx: &mut Context<'_>, slices: &[IoSlice<'_>]) -> Poll<io::Result<usize>> {
         if let Transport::Tls(stream) = self {
             let mut stream = Pin::new(&mut **stream);

@@ -12,7 +12,8 @@ use crate::messages::consumer_protocol_subscription::ConsumerProtocolSubscriptio
 use crate::wire::{Decode, DecodeError, Encode, EncodeError, Message, Reader, Writer};
 use std::collections::BTreeSet;
 
-/// Returns the version prefix of a subscription or assignment. Members are sent data in the version that they use.
+/// Returns the version prefix of an encoded subscription or assignment. The coordinator uses it to encode a member's
+/// assignment in the same version as that member's subscription.
 ///
 /// # Errors
 ///
@@ -21,7 +22,7 @@ pub fn version(bytes: &[u8]) -> Result<i16, DecodeError> {
     Reader::new(bytes).i16().and_then(check_version)
 }
 
-/// Decodes a subscription with all fields of its version.
+/// Decodes a subscription, including every field that its version defines.
 ///
 /// # Errors
 ///

@@ -10,20 +10,21 @@ pub const REBALANCE_HISTORY_TAG: u32 = 10_000;
 /// compacted until the next restart. The value is empty.
 pub const UNCLEANABLE_PARTITION_TAG: u32 = 10_001;
 
-/// The tag for group lag reports. docs/internals/groups.md describes the JSON fields. The meaning depends on the
-/// message:
+/// The tag used to request and return group lag reports. The JSON fields are described in docs/internals/groups.md. The
+/// tag's meaning depends on where it appears:
 ///
-/// - In a describe request for any group type, the tag asks for a report, and its value holds the options.
-/// - In a ListGroups request, the tag asks for a report, and its value is empty.
-/// - On a group in the response to either request, the value is the JSON report.
-/// - On a partition in a ListOffsets request, the value is a group coordinator's query to the partition leader. In the
-///   response, the value is the result.
+/// - In a describe request for any group type, it asks for a lag report, and its value holds the report options.
+/// - In a ListGroups request, it asks for a lag report, and its value is empty.
+/// - On a group in the response to either request, its value is the JSON report.
+/// - On a partition in a ListOffsets request, its value is a query from a group coordinator to the partition leader. In
+///   the
+///   ListOffsets response, its value is the result of that query.
 pub const GROUP_LAG: u32 = 10_002;
 
-/// The ApiVersions tag for the identity that a connection's requests are authorized as. The value has the form
-/// `HOST TYPE:NAME`.
+/// The tag of an ApiVersions field that queries or changes the identity (host and principal) used to authorize a
+/// connection's requests. The value has the form `HOST TYPE:NAME`.
 ///
 /// A request with an empty value queries the identity, and a request with any other value changes it. The response
-/// contains the current identity. Changing the identity requires CLUSTER_ACTION and ALTER on the cluster. This does not
-/// escalate privileges, because a principal with ALTER can already create any ACL.
+/// contains the current identity. Changing the identity requires CLUSTER_ACTION and ALTER on the cluster. It does not
+/// allow privilege escalation, because a principal with ALTER can already create any ACL.
 pub const IDENTITY_TAG: u32 = 10_003;

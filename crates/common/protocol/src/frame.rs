@@ -75,7 +75,8 @@ pub fn decode_request_header<'a>(reader: &mut Reader<'a>) -> Result<RequestHeade
     if !api.stable_versions().is_some_and(|versions| versions.contains(&version)) {
         return Err(HeaderError::UnsupportedVersion { key, version, correlation_id });
     }
-    // The client ID is never compact, even in header version 2, so that a broker can read it in any version (KIP-482).
+    // The client ID is never encoded as a compact string, even in header version 2, so that a broker can read it
+    // regardless of the header version (KIP-482).
     let client_id = reader.nullable_string(false)?;
     if api.request_header_version(version) >= 2 {
         reader.tagged(&mut UnknownTags::default(), |_, _| Ok(false))?;

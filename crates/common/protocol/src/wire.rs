@@ -76,7 +76,7 @@ pub trait Message {
 pub trait Request: Message {
     /// The API key.
     const KEY: crate::ApiKey;
-    /// The response, decoded from a frame of lifetime `'r`.
+    /// The response type, which may borrow from the frame that it is decoded from for the lifetime `'r`.
     type Response<'r>: Decode<'r>;
 
     /// Builds a response in `version` that rejects the entire request. The error is set in the top-level error field if

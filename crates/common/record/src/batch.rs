@@ -54,14 +54,16 @@ impl<'a> BatchView<'a> {
         if computed == stored { Ok(()) } else { Err(BatchError::ChecksumMismatch { stored, computed }) }
     }
 
-    /// Returns an iterator over the records. Compressed records are first decompressed into `scratch` and borrow from
-    /// it. To read many batches, keep a [`CompressionScratch`] and use [`BatchView::records_with_scratch`]. To avoid holding a whole batch
-    /// in memory, use [`BatchView::for_each_record`].
+    /// Returns an iterator over the records. If the batch is compressed, it is first decompressed into `scratch`, and
+    /// the records borrow from that buffer.
+    ///
+    /// To read many batches, keep a [`CompressionScratch`] and use [`BatchView::records_with_scratch`]. To avoid
+    /// holding a whole batch in memory, use [`BatchView::for_each_record`].
     ///
     /// # Errors
     ///
-    /// Fails if the records cannot be decompressed or exceed `bytes_max` bytes when decompressed. The iterator reports
-    /// malformed records.
+    /// Fails if the records cannot be decompressed or exceed `bytes_max` bytes when decompressed. Malformed records are
+    /// reported by the iterator.
     pub fn records<'s>(&self, scratch: &'s mut Vec<u8>, bytes_max: usize) -> Result<RecordIter<'s>, BatchError>
     where
         'a: 's,
@@ -124,9 +126,9 @@ impl<'a> BatchView<'a> {
         done
     }
 
-    /// Calls `visit` with each record's timestamp and offset in order, until `visit` returns `Break`. Records of a
-    /// compressed batch are never buffered in full, but a record larger than `record_bytes_max` bytes is still an
-    /// error.
+    /// Calls `visit` with each record's timestamp and offset in order, until `visit` returns `Break`. This method never
+    /// holds a whole decompressed record in memory, but it still fails if a record in a compressed batch is larger than
+    /// `record_bytes_max` bytes.
     ///
     /// # Errors
     ///
@@ -150,8 +152,9 @@ impl<'a> BatchView<'a> {
         done
     }
 
-    /// Returns the offset of the first record with the batch's maximum timestamp. Returns `None` if there is no such
-    /// record, which only corruption or a bug in another broker can cause.
+    /// Returns the offset of the first record whose timestamp equals the batch's maximum timestamp. Returns `None` if
+    /// there is no such record. That can happen only if the batch is corrupt or was written by another broker with a
+    /// bug.
     ///
     /// # Errors
     ///

@@ -116,8 +116,8 @@ impl BatchBuilder {
         delta
     }
 
-    /// Adds a record, or returns `None` if the uncompressed batch would then exceed `bytes_max` bytes. The first record
-    /// always fits, so an oversized record gets its own batch.
+    /// Adds a record and returns its offset delta, or returns `None` if the uncompressed batch would then exceed
+    /// `bytes_max` bytes. The first record is always accepted, so an oversized record gets its own batch.
     ///
     /// # Panics
     ///

@@ -53,7 +53,7 @@ impl ControlType {
     }
 }
 
-/// A control record value is truncated, too long or of an unknown version.
+/// The error for a control record whose value is truncated, is too long, or has an unknown version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the value of a {0:?} control record is malformed")]
 pub struct MalformedControlRecord(pub ControlType);
@@ -487,7 +487,8 @@ impl<'a> FlexibleDecoder<'a> {
         }
         None
     }
-    /// Reads an array length. Each element takes at least one byte, so a length beyond the remaining input is invalid.
+    /// Reads the length of a compact array. Each element takes at least one byte, so a length greater than the number
+    /// of remaining bytes is invalid.
     fn read_compact_len(&mut self) -> Option<usize> {
         self.uvarint()?.checked_sub(1).filter(|&count| count <= self.0.len())
     }

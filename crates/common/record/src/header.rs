@@ -96,7 +96,7 @@ pub struct BatchHeader {
     pub producer_epoch: ProducerEpoch,
     /// Sequence number of the first record, -1 when not idempotent.
     pub base_sequence: i32,
-    /// Number of records. After compaction, this can be smaller than the offset range.
+    /// The number of records. After compaction, this can be less than the number of offsets that the batch spans.
     pub record_count: i32,
 }
 

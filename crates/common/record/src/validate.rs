@@ -34,9 +34,9 @@ pub struct BatchValidationConfig {
     pub batch_bytes_max: usize,
     /// `max.decompressed.message.bytes`: maximum decompressed size of one record in a compressed batch.
     pub max_decompressed_record_bytes: usize,
-    /// The maximum decompressed size of the entire batch. This is [`MAX_DECOMPRESSED_BATCH_BYTES`] minus the
-    /// decompressed size of earlier batches in the same request, so a request with many batches cannot cause more
-    /// decompression work than one maximum-size batch.
+    /// The maximum decompressed size of the entire batch. It is [`MAX_DECOMPRESSED_BATCH_BYTES`] minus the decompressed
+    /// size of the earlier batches in the same request. This ensures that a request with many batches cannot cause more
+    /// decompression work than a single batch of the maximum size.
     pub max_decompressed_batch_bytes: usize,
     /// `message.timestamp.type`.
     pub timestamp_type: TimestampType,
@@ -79,7 +79,7 @@ impl From<BatchError> for BatchRejection {
             BatchError::ChecksumMismatch { .. } | BatchError::InvalidLength(_) => ErrorCode::CorruptMessage,
             // An unknown magic value indicates corruption; 0 and 1 come from clients older than Kafka 0.11.
             BatchError::UnsupportedMagic(magic) if magic > 1 => ErrorCode::CorruptMessage,
-            // Kafka treats a truncated batch as a missing batch.
+            // Kafka treats a truncated batch as if no batch had been sent, and returns INVALID_RECORD for it.
             BatchError::UnsupportedMagic(_) | BatchError::Truncated { .. } | BatchError::Record { .. } => {
                 ErrorCode::InvalidRecord
             }
@@ -136,7 +136,8 @@ impl ValidBatch<'_> {
         self.header.codec().expect("the codec was checked during validation")
     }
 
-    /// Returns the header bytes with the base offset and leader epoch set. The checksum covers neither.
+    /// Returns the encoded header with the given base offset and leader epoch filled in. The checksum stays valid,
+    /// because it does not cover these two fields.
     #[must_use]
     pub fn stamped_header(&self, base_offset: Offset, leader_epoch: LeaderEpoch) -> StampedHeader {
         BatchHeader { base_offset, leader_epoch, ..self.header }.to_bytes()
@@ -162,7 +163,8 @@ impl ValidBatch<'_> {
         ValidBatch { header: self.header, payload: Cow::Owned(self.payload.into_owned()) }
     }
 
-    /// Accepts a batch built by this node: a control batch or records of an internal log.
+    /// Wraps a batch that this node built itself, such as a control batch or a batch for an internal log. Only the
+    /// header and checksum are checked, not the records.
     ///
     /// # Errors
     ///
@@ -263,8 +265,8 @@ fn scan_records(
 ) -> Result<RecordScanSummary, BatchRejection> {
     let mut checks = RecordValidator::new(policy);
     let base = batch.header.base_timestamp.0;
-    // Start with a maximum timestamp of -1 (no timestamp), so that lower timestamps are ignored, as in Kafka. A local
-    // variable is used rather than a struct field so that the value stays in a register.
+    // Start the maximum timestamp at -1 ("no timestamp"), so that timestamps below -1 are ignored, as in Kafka. The
+    // maximum is a local variable rather than a struct field so that it stays in a CPU register.
     let mut largest = Timestamp::NONE.0;
     let (needs_key, timestamps) = (policy.is_compacted_topic, checks.timestamp_min..=checks.timestamp_max);
     let mut check = |record: ScannedRecord| {
@@ -307,7 +309,8 @@ fn scan_error_to_rejection((index, scan_error): (i32, RecordScanError)) -> Batch
     }
 }
 
-/// Checks each record against the policy. The timestamp bounds are computed once.
+/// Checks each record of a batch against the `BatchValidationConfig`. The range of valid timestamps is computed once
+/// for the whole batch.
 struct RecordValidator<'p> {
     config: &'p BatchValidationConfig,
     timestamp_min: i64,
@@ -393,7 +396,8 @@ fn build_valid_batch<'a>(
     Ok(ValidBatch { header, payload })
 }
 
-/// Recompresses the records through a fixed-size window. Fails as soon as the batch would be too large to append.
+/// Converts a batch's records from codec `from` to compression `to`, streaming them through a fixed-size buffer. Fails
+/// as soon as the output would make the batch too large to append.
 fn recompress(
     payload: &[u8],
     from: Codec,

@@ -1,7 +1,7 @@
 //! Zigzag variable-length integers, as used inside records.
 //!
-//! As in Kafka, a 32-bit varint has at most 5 bytes. Accepting a longer encoding of the same number would break Java
-//! consumers later.
+//! As in Kafka, a 32-bit varint has at most 5 bytes. A longer encoding of the same number is rejected, because Java
+//! consumers would fail to read it once it was stored.
 
 /// Appends a zigzag varint.
 pub(crate) fn put_i64(out: &mut Vec<u8>, value: i64) {

@@ -1,11 +1,11 @@
-//! Metrics under the names that existing Kafka dashboards and alerts use: the names from `kafka_exporter`, and the
-//! names that the JMX exporter produces with Strimzi's rules.
+//! Exports metrics under the names that existing Kafka dashboards and alerts use. These are the names from
+//! `kafka_exporter`, and the names that the JMX exporter produces with Strimzi's rules.
 //!
-//! Each series is reported by only one node, so a sum over all nodes counts nothing twice. The leader reports a
-//! partition, the coordinator reports a group, and the active controller reports cluster-wide values.
+//! Each series is reported by only one node, so summing over all nodes counts nothing twice. A partition's metrics are
+//! reported by its leader, a group's metrics by its coordinator, and cluster-wide metrics by the active controller.
 //!
-//! Clients can increase the number of series by creating topics and groups. The number is therefore capped, and omitted
-//! series are counted.
+//! Because clients can increase the number of series by creating topics and groups, the number of series is capped.
+//! Series beyond the cap are omitted and counted.
 
 use crate::format::{MetricKind, write_metric_header};
 use std::collections::BTreeMap;
@@ -24,7 +24,7 @@ pub struct ExportedMetric {
     pub help: &'static str,
 }
 
-/// The state of a child process that runs services for a node.
+/// The status of a child process that a node runs to host its embedded services.
 #[derive(Clone, Debug)]
 pub struct ServiceStatus {
     /// The name of the child process: `services` or `sql`.
@@ -60,7 +60,8 @@ const GROUP_LABELS: &[&str] = &["group", "topic"];
 
 macro_rules! exported {
     ($($name:literal $kind:ident $labels:expr, $help:literal;)*) => {
-        /// All exporter-compatible metrics. If there are too many series, earlier entries take priority.
+        /// All metrics that are published under another Kafka exporter's names. When the limit on the number of series
+        /// is reached, metrics earlier in this list take priority.
         pub const EXPORTED: &[ExportedMetric] =
             &[$(ExportedMetric { name: $name, kind: MetricKind::$kind, labels: $labels, help: $help },)*];
     };
@@ -133,9 +134,9 @@ impl PrometheusWriter {
         Self { text: String::new(), last_metric: "", remaining_series: series_max, omitted_series: 0 }
     }
 
-    /// Writes one series of the metric `name` for each item in `series`. Each item consists of label values and a
-    /// sample value. The label values must either cover all of the metric's labels or be empty. All series of a metric
-    /// must be written consecutively.
+    /// Writes one series of the metric `name` for each item in `series`. An item is a pair of label values and a sample
+    /// value. It must provide either a value for every label of the metric, or no label values at all. All series of a
+    /// metric must be written consecutively.
     ///
     /// # Panics
     ///
@@ -159,7 +160,8 @@ impl PrometheusWriter {
         }
     }
 
-    /// Writes a metric pushed by clients (KIP-714). These metrics have their own name prefix.
+    /// Writes the series of a metric that clients pushed to the broker (KIP-714). The names of these metrics start with
+    /// `kafka_client_`.
     pub fn write_client_metric(&mut self, metric: &ClientMetricName, series: &BTreeMap<ClientMetricLabels, f64>) {
         if self.remaining_series > 0 {
             write_metric_header(
@@ -207,8 +209,8 @@ impl PrometheusWriter {
     }
 }
 
-/// The Prometheus name of a metric pushed by a client. Two client metrics may map to the same name, but a client metric
-/// never gets the name of one of the node's own metrics.
+/// The Prometheus name of a metric pushed by a client. Two different client metrics may map to the same name, but the
+/// name never collides with one of the node's own metrics.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ClientMetricName(String);
 
@@ -222,17 +224,18 @@ impl ClientMetricName {
     }
 }
 
-/// Labels of a client-pushed metric. Names are unique, because a duplicate makes Prometheus reject the node's entire
-/// scrape.
+/// The labels of a metric pushed by a client. Label names are kept unique, because a duplicate label name would make
+/// Prometheus reject the node's entire scrape.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ClientMetricLabels(BTreeMap<String, String>);
 
 impl ClientMetricLabels {
-    /// Sanitizes and collects labels. Later labels override earlier ones, so pass the client's labels before the
-    /// broker's.
+    /// Creates a label set, sanitizing the label names. If a name occurs more than once, the last value wins. Pass the
+    /// client's labels before the broker's, so that the broker's take precedence.
     #[must_use]
     pub fn new<'l>(labels: impl Iterator<Item = (&'l str, &'l str)>) -> Self {
-        // Names that start with an underscore have a special meaning in Prometheus.
+        // Prefix a label name with `x` unless it starts with a letter, because names that start with an underscore have
+        // a special meaning in Prometheus.
         let name = |name: &str| {
             if name.starts_with(|c: char| c.is_ascii_alphabetic()) {
                 sanitize_name(name)
@@ -248,7 +251,8 @@ fn sanitize_name(name: &str) -> String {
     name.chars().map(|c| if c.is_ascii_alphanumeric() { c } else { '_' }).collect()
 }
 
-/// Escapes a label value. Group names may contain any character.
+/// Displays a Prometheus label value with special characters escaped. This is needed because values such as group names
+/// may contain any character.
 struct EscapedLabelValue<'a>(&'a dyn Display);
 
 impl Display for EscapedLabelValue<'_> {
@@ -286,7 +290,8 @@ mod tests {
         assert_eq!(left_out, 0);
     }
 
-    /// Prometheus drops the entire scrape if a label name is duplicated or reserved.
+    /// Label names pushed by a client must be sanitized, because Prometheus drops the entire scrape if a label name is
+    /// duplicated or reserved.
     #[test]
     fn client_pushed_metrics_cannot_break_the_scrape() {
         let labels = ClientMetricLabels::new([("a.b", "1"), ("a_b", "2"), ("__name__", "x\"")].into_iter());

@@ -11,7 +11,8 @@ pub enum MetricKind {
     Gauge,
     /// Counts of observations in buckets.
     Histogram,
-    /// No declared type. Used where Prometheus reserves the name's suffix for another type.
+    /// A metric with no declared type. Used when the metric's name ends in a suffix, such as `_sum`, that Prometheus
+    /// reserves for another metric type.
     Untyped,
 }
 

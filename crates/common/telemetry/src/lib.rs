@@ -1,8 +1,8 @@
 //! Metrics and logging.
 //!
-//! One catalog defines every metric. A node's registry holds plain atomics that are resolved once, so an update costs
-//! one relaxed add and no lookup. No Prometheus client library is used: the text format is simple, and a label lookup
-//! per request would be expensive.
+//! All metrics are defined in one catalog. Their values are plain atomics that callers access directly, so an update
+//! costs one relaxed atomic add and no lookup by name or label. No Prometheus client library is used, because the text
+//! format is simple and a label lookup on every request would be expensive.
 
 mod catalog;
 mod exporter_compat;

@@ -38,7 +38,7 @@ const LOGGERS: &[&str] = &[
     "thalweg_supervisor",
     "thalweg_telemetry",
 ];
-/// Kafka's name for the root logger, whose level applies to all loggers without their own.
+/// Kafka's name for the root logger. Its level applies to every logger that has no level of its own.
 pub const ROOT_LOGGER: &str = "root";
 /// Log target for explicitly requested output, such as the state dump after SIGQUIT. It is written regardless of the
 /// log levels.
@@ -90,7 +90,7 @@ impl LogLevels {
     pub fn set(&mut self, logger: &str, level: &str) -> Result<(), ConfigError> {
         check_logger(logger)?;
         let parsed = match level.trim().to_ascii_lowercase().as_str() {
-            // There is no level above error, so "fatal" disables logging.
+            // `tracing` has no level more severe than error, so "fatal" disables logging.
             "off" | "fatal" => LevelFilter::OFF,
             "error" => LevelFilter::ERROR,
             "warn" => LevelFilter::WARN,

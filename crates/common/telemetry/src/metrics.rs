@@ -24,7 +24,7 @@ use std::time::Duration;
 
 /// Number of slots for per-API metrics, indexed by API key.
 const API_KEY_SLOTS: usize = 128;
-/// The slot for requests with an unknown API key.
+/// The index in the per-API metric arrays at which requests with an unknown API key are counted.
 const UNKNOWN_API_SLOT: usize = API_KEY_SLOTS - 1;
 
 /// Upper bounds of a histogram's buckets, in microseconds.
@@ -70,12 +70,13 @@ impl Gauge {
     }
 }
 
-/// A gauge with one value per label value. The values are set when metrics are scraped.
+/// A gauge with one label, which holds a separate number for each value of that label. The numbers are set when metrics
+/// are scraped.
 #[derive(Debug, Default)]
 pub struct LabeledGauge(Mutex<BTreeMap<&'static str, i64>>);
 
 impl LabeledGauge {
-    /// Sets the value for the label `name`.
+    /// Sets the gauge to `value` for the series whose label value is `name`.
     pub fn set(&self, name: &'static str, value: u64) {
         let mut values = self.0.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
         values.insert(name, i64::try_from(value).unwrap_or(i64::MAX));
@@ -160,7 +161,8 @@ pub struct TopicTraffic {
     pub produced_records: Counter,
     /// Bytes appended for producers.
     pub produced_bytes: Counter,
-    /// Consumer fetches, counted once per partition.
+    /// The number of consumer fetches. A request that fetches several of the topic's partitions counts once for each
+    /// partition.
     pub fetches: Counter,
     /// Bytes sent to consumers.
     pub fetched_bytes: Counter,
@@ -202,9 +204,9 @@ pub struct Metrics {
     pub produced_records: Counter,
     /// Bytes of batches sent to consumers.
     pub fetched_bytes: Counter,
-    /// Group commits (batched disk syncs) performed.
+    /// The number of group commits performed. A group commit is one disk sync that is shared by a batch of writes.
     pub disk_sync_batches: Counter,
-    /// Duration of a group commit (a batched disk sync).
+    /// The duration of a group commit, which is one disk sync that is shared by a batch of writes.
     pub commit_seconds: Histogram,
     /// Partitions on this node.
     pub partitions: Gauge,
@@ -279,8 +281,8 @@ impl Default for Metrics {
 impl Metrics {
     /// Records a request with the given API key. `api` is `None` for an unknown API.
     ///
-    /// All unknown APIs share one series. This prevents clients from creating new series, or duplicate series, which
-    /// Prometheus rejects.
+    /// All unknown APIs are counted in a single series. Otherwise, clients could create new series by sending arbitrary
+    /// API keys, or cause duplicate series, which Prometheus rejects.
     pub fn record_request(&self, api: Option<i16>, elapsed: Duration, failed: bool) {
         let at = api
             .and_then(|key| usize::try_from(key).ok())

@@ -34,7 +34,7 @@ pub fn enable_nonblocking_logging() {
 
 /// Writes the queued lines. Call it before the process exits.
 pub fn flush_logs() {
-    // There is no other place to report that standard error is broken.
+    // Ignore a write error, because there is nowhere to report that standard error is broken.
     let _unreportable = write_queued(&mut io::stderr().lock());
 }
 

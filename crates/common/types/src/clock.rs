@@ -1,10 +1,10 @@
-//! Time types. State machines take a [`Timestamp`] or [`MonotonicTime`] as an argument; only the node's I/O layer holds a
-//! [`Clock`].
+//! Time types. State machines never read a clock. Instead, they receive the current time as a [`Timestamp`] or
+//! [`MonotonicTime`] argument. Only the node's I/O layer holds a [`Clock`].
 
 use std::time::Duration;
 
-/// Wall-clock time in milliseconds since the Unix epoch, as in Kafka's record and log timestamps. It can jump in either
-/// direction, so no safety decision depends on it. -1 means "no timestamp", as on the wire.
+/// Wall-clock time in milliseconds since the Unix epoch, as in Kafka's record and log timestamps. The value -1 means
+/// "no timestamp", as on the wire. The wall clock can jump forward or backward, so correctness must never depend on it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Default)]
 pub struct Timestamp(pub i64);
 
@@ -31,7 +31,7 @@ impl Timestamp {
 pub struct MonotonicTime(pub u64);
 
 impl MonotonicTime {
-    /// Adds `by`, saturating. A saturated deadline is never reached.
+    /// Returns this time plus `by`, saturating at the maximum value. A deadline at the maximum value never expires.
     #[must_use]
     pub fn plus(self, by: Duration) -> MonotonicTime {
         MonotonicTime(self.0.saturating_add(u64::try_from(by.as_nanos()).unwrap_or(u64::MAX)))

@@ -20,7 +20,8 @@ macro_rules! number {
 }
 
 number! {
-    /// A position in a partition's log: 0 or more for a record, -1 for "none" where the wire allows it.
+    /// An offset in a partition's log. A record's offset is 0 or greater. In protocol fields that allow it, -1 means
+    /// "no offset".
     Offset(i64)
 }
 number! {
@@ -123,9 +124,9 @@ pub struct TopicIdPartition {
     pub partition: PartitionId,
 }
 
-/// The log position that must be reached before a response is sent, given as an end offset and the epoch of the leader
-/// that wrote the records. The epoch is included because the same offsets may hold different records after a leader
-/// change.
+/// The position that a log must reach before a response may be sent. It consists of an end offset and the epoch of the
+/// leader that wrote the records. The epoch is needed because the same offsets may hold different records after a
+/// leader change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AwaitedOffset {
     /// The offset after the last record.

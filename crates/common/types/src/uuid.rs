@@ -21,7 +21,8 @@ impl Uuid {
     pub const MIGRATING_DIR: Uuid = Uuid(0);
     /// Directory ID of a replica that its broker has not yet assigned to a log directory (`DirectoryId.UNASSIGNED`).
     pub const UNASSIGNED_DIR: Uuid = Uuid(1);
-    /// Directory ID of a replica in an unidentified offline log directory (`DirectoryId.LOST`).
+    /// The directory ID of a replica whose log directory is offline and whose actual directory ID is unknown
+    /// (`DirectoryId.LOST`).
     pub const LOST_DIR: Uuid = Uuid(2);
 
     /// Returns whether this is one of the 100 reserved directory IDs, which never identify a real directory (KIP-858).
@@ -30,7 +31,8 @@ impl Uuid {
         self.0 < 100
     }
 
-    /// Returns whether the replica's directory is still unassigned, so that its broker may choose one.
+    /// Returns whether this directory ID means that no log directory has been assigned to the replica yet, so that its
+    /// broker may choose one.
     #[must_use]
     pub const fn is_open_dir(self) -> bool {
         self.0 == Self::MIGRATING_DIR.0 || self.0 == Self::UNASSIGNED_DIR.0

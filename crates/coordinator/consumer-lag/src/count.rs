@@ -19,8 +19,8 @@ pub struct LogOffsets {
 pub enum CommittedOffsetStatus {
     /// An offset is committed.
     Committed,
-    /// No offset is committed. Lag is counted from the log start offset, because the position where a consumer would
-    /// start depends on that consumer's own configuration.
+    /// No offset is committed. The lag is then counted from the log start offset, because the coordinator cannot know
+    /// where a consumer would start: that depends on the consumer's own configuration.
     NoCommittedOffset,
     /// A negative offset is committed. The KafkaJS client commits negative offsets to make consumers start at the
     /// beginning or end of the log.
@@ -52,12 +52,13 @@ pub struct PartitionLag {
     pub state: CommittedOffsetStatus,
     /// Unread records that a `read_committed` consumer would receive. `None` if the partition is unreachable.
     pub records: Option<u64>,
-    /// Whether `records` is only an upper bound. This happens if there were too many batches to scan, because the
-    /// unscanned offsets may include transaction markers and records removed by compaction.
+    /// Whether `records` is only an upper bound. This happens if there were too many batches to scan them all. Each
+    /// unscanned offset is then counted as a record, although it may be a transaction marker or a record that
+    /// compaction removed.
     pub is_upper_bound: bool,
     /// Offsets that were deleted before the group read them.
     pub deleted_unread_offsets: u64,
-    /// Offsets after the start of the first open transaction, which cannot be read yet.
+    /// The number of offsets that cannot be read yet because they follow the start of the first open transaction.
     pub unstable_offsets: u64,
     /// The timestamp of the first unread record, if known.
     pub oldest_timestamp: Option<Timestamp>,
@@ -74,8 +75,9 @@ impl PartitionLag {
         oldest_timestamp: None,
     };
 
-    /// Returns the time lag in ms: the age of the first unread record. Returns 0 if nothing is unread or the producer's
-    /// clock is ahead of ours, and `None` if the lag is unknown.
+    /// Returns the time lag, which is the age of the first unread record in milliseconds. Returns 0 if there are no
+    /// unread records, or if the record's timestamp is in the future because the producer's clock is ahead. Returns
+    /// `None` if the lag is unknown.
     #[must_use]
     pub fn time_lag_ms(&self, now: Timestamp) -> Option<u64> {
         match (self.records?, self.oldest_timestamp) {
@@ -99,9 +101,10 @@ pub fn next_read_offset(committed: Option<i64>, log: &LogOffsets) -> i64 {
 
 /// Computes a group's lag in one partition.
 ///
-/// `readable` is the result of a [`crate::ReadableRecordScanner`] starting at [`next_read_offset`]. If it is `None`, the number of
-/// offsets up to the last stable offset is used as an upper bound. For a share group, `done` is the number of records
-/// after the group's start offset that are already completed.
+/// `readable` is the result of running a [`crate::ReadableRecordScanner`] from [`next_read_offset`]. If it is `None`,
+/// every offset up to the last stable offset is counted as a record, which gives an upper bound. For a share group,
+/// `done` is the number of records after the group's start offset whose delivery is already complete. It is subtracted
+/// from the lag.
 #[must_use]
 pub fn compute_partition_lag(
     committed: Option<i64>,
@@ -147,8 +150,8 @@ mod tests {
         ReadableRecords { records, is_upper_bound: false, oldest_timestamp: Some(Timestamp(5)) }
     }
 
-    /// Returns the number of unread records, of offsets deleted before they were read, and of offsets past the last
-    /// stable offset.
+    /// Returns a tuple of three counts: the unread records, the offsets that were deleted before they were read, and
+    /// the offsets past the last stable offset.
     fn lag_counts(count: PartitionLag) -> (Option<u64>, u64, u64) {
         (count.records, count.deleted_unread_offsets, count.unstable_offsets)
     }

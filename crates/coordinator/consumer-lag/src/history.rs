@@ -4,13 +4,14 @@
 //! - Per-minute samples for each partition, for one hour.
 //! - Hourly samples for each topic and partition, for one month.
 //!
-//! The history is stored in a compacted topic. Each record holds a [`LagHistoryChunk`]: a few minutes or hours of
-//! samples for all topics of a group. The record key identifies one of a fixed number of slots, and a slot is reused
-//! once its chunk is too old to retain. Compaction therefore bounds the log size, and nothing needs to be deleted.
+//! The history is stored in a compacted topic. Each record holds a [`LagHistoryChunk`], which contains the samples of
+//! all of a group's topics for one time period. Each group cycles through a fixed set of record keys, like a ring
+//! buffer, and reuses a key once its chunk is too old to retain. Compaction therefore bounds the log size, and nothing
+//! needs to be deleted.
 //!
 //! Chunks for the same period are merged by taking the maximum of each sample, so rewriting a chunk only adds samples.
 //! It is therefore safe for both the old and the new coordinator to write during a coordinator change, or for a
-//! coordinator to restart in the middle of a chunk.
+//! coordinator to restart before a chunk's period has ended.
 
 mod chunk;
 mod view;
@@ -27,7 +28,8 @@ use types::Timestamp;
 
 /// Milliseconds per minute.
 pub const MINUTE_MS: i64 = 60_000;
-/// Number of recent minutes for which the group's total lag is kept unrounded.
+/// The number of recent minutes for which the group's exact total lag is kept in memory. Samples stored in the log are
+/// rounded.
 pub const MAX_RECENT_MINUTES: usize = 60;
 /// Maximum number of partitions for which a group keeps per-partition history. Larger groups keep only per-topic
 /// history.
@@ -93,8 +95,8 @@ pub struct GroupLagSample {
     pub topics: BTreeMap<Arc<str>, TotalLag>,
 }
 
-/// The part of a group's lag history that the group's coordinator keeps in memory: the chunks that are still being
-/// filled, and the last hour of total lag. Older history is stored only in the lag history topic.
+/// The part of a group's lag history that its coordinator keeps in memory: the `LagHistoryChunk`s for the current time
+/// periods, and the group's total lag over the last hour. Older history is stored only in the lag history topic.
 #[derive(Clone, Debug, Default)]
 pub struct GroupLagHistory {
     open: Vec<LagHistoryChunk>,
@@ -126,13 +128,14 @@ impl GroupLagHistory {
         LagTrend::from_samples(self.recent_totals.iter().copied())
     }
 
-    /// Returns the chunks that are still being filled.
+    /// Returns the history chunks whose time period has not ended yet, and to which samples are still being added.
     #[must_use]
     pub fn open_chunks(&self) -> &[LagHistoryChunk] {
         &self.open
     }
 
-    /// Records a sample, given as each topic's lag by partition index. Returns the chunks that are due to be written.
+    /// Records a lag sample. `topics` maps each topic to the lags of its partitions, indexed by partition. Returns the
+    /// history chunks that must now be written to the lag history topic.
     pub fn record_sample(
         &mut self,
         now: Timestamp,
@@ -160,9 +163,9 @@ impl GroupLagHistory {
         due
     }
 
-    /// Replaces each chunk whose period has ended with an empty one, and returns the chunks to write to the log. The
-    /// two chunks with per-minute samples are written every ten minutes, when the shortest period ends. The chunk with
-    /// hourly samples is written once an hour.
+    /// Replaces each history chunk whose time period has ended with an empty one, and returns the chunks that must now
+    /// be written to the log. The two chunks that hold per-minute samples are returned every ten minutes, which is the
+    /// shortest chunk period. The chunk that holds hourly samples is returned once an hour.
     fn roll_chunks(&mut self, minute: i64) -> Vec<LagHistoryChunk> {
         if self.open.is_empty() {
             self.open = ChunkKind::ALL.iter().map(|kind| LagHistoryChunk::for_minute(*kind, minute)).collect();
@@ -186,9 +189,9 @@ impl GroupLagHistory {
         self.recent_totals.push_back((minute, measure));
     }
 
-    /// Restores the in-memory history from chunks that a previous coordinator wrote to the log. Chunks for the current
-    /// period are merged into the chunks being filled. Older chunks are used only to restore the past hour of total
-    /// lag.
+    /// Restores the in-memory history from the `LagHistoryChunk`s that a previous coordinator wrote to the log. Chunks
+    /// for the current time period are merged into the in-memory chunks for that period. Older chunks are used only to
+    /// restore the group's total lag over the past hour.
     pub fn restore_from_chunks(&mut self, chunks: &[LagHistoryChunk], now: Timestamp) {
         let minute = Self::epoch_minute(now);
         if self.open.is_empty() {

@@ -18,7 +18,7 @@ pub const OFFSETS_MAX: usize = 100;
 pub struct LagRequest {
     /// Whether the first record's timestamp must be exact, which may require decompressing its batch.
     pub needs_exact_timestamp: bool,
-    /// The offsets to count unread records from. Each is the next offset that some group will read.
+    /// The offsets from which to count unread records. Each one is a consumer group's next offset to read.
     pub offsets: Vec<i64>,
 }
 

@@ -1,8 +1,9 @@
-//! Rounds numbers to one of a few thousand quantization levels, so that the difference between two samples takes only
-//! one or two bytes to encode.
+//! Quantizes lag samples: each number is rounded to one of a few thousand values, called levels, so that the difference
+//! between two samples takes only one or two bytes to encode.
 //!
-//! Numbers below 64 are exact. Above that, the range between two consecutive powers of two is divided into 64 levels,
-//! which gives an error of less than 1%. Levels preserve order. Level 0 means "no value".
+//! Numbers below 64 are represented exactly. Above that, the range between two consecutive powers of two is divided
+//! into 64 levels, which gives an error of less than 1%. A larger number never maps to a lower level. Level 0 means "no
+//! value".
 
 /// Number of quantization levels between one power of two and the next.
 const STEPS_PER_POWER_OF_TWO: u64 = 64;
@@ -20,7 +21,8 @@ pub(crate) fn quantize(number: Option<u64>) -> u16 {
     u16::try_from(level + 1).expect("64 steps for each of 59 powers of two should fit in a u16")
 }
 
-/// Returns the midpoint of a level's range, or `None` for level 0.
+/// Converts a quantization level back to a number: the midpoint of the range of numbers that map to that level. Returns
+/// `None` for level 0.
 pub(crate) fn dequantize(level: u16) -> Option<u64> {
     let level = u64::from(level).checked_sub(1)?;
     if level < STEPS_PER_POWER_OF_TWO {
@@ -31,7 +33,8 @@ pub(crate) fn dequantize(level: u16) -> Option<u64> {
     Some(floor + step / 2)
 }
 
-/// Encodes levels as deltas, with run-length encoding for repeated levels.
+/// Encodes quantized samples as the differences between consecutive values, with run-length encoding for repeated
+/// values.
 pub(crate) fn encode_levels(levels: impl Iterator<Item = u16>, out: &mut Vec<u8>) {
     let (mut before, mut equal) = (0_i32, 0_u64);
     for level in levels.map(i32::from) {
@@ -54,7 +57,7 @@ fn write_run_length(count: &mut u64, out: &mut Vec<u8>) {
     }
 }
 
-/// Decodes enough levels to fill `levels`. Returns `None` if the input is malformed.
+/// Decodes quantized samples from `bytes` until `levels` is full. Returns `None` if the input is malformed.
 pub(crate) fn decode_levels(bytes: &mut &[u8], levels: &mut [u16]) -> Option<()> {
     let (mut before, mut at) = (0_i32, 0);
     while at < levels.len() {

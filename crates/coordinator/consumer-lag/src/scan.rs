@@ -1,7 +1,8 @@
-//! Counts readable records by scanning batch headers.
+//! Counts the records that a consumer can read, by scanning batch headers.
 //!
-//! Markers and aborted or compacted records occupy offsets but cannot be read. A header holds the batch's record count,
-//! so a batch that is truncated after its header is still counted.
+//! Subtracting offsets is not enough, because transaction markers, aborted records and records removed by compaction
+//! occupy offsets but cannot be read. The record count is in the batch header, so a batch can be counted even if only
+//! its header is available.
 
 use record::{BATCH_OVERHEAD, BatchHeader, BatchView, CompressionScratch, TimestampType};
 use std::collections::BTreeSet;
@@ -35,7 +36,8 @@ pub struct ReadableRecordScanner {
     aborted: BTreeSet<(i64, i64)>,
     /// Producers with an aborted transaction whose marker the scan has not reached yet.
     aborted_producers: BTreeSet<i64>,
-    /// Whether some scanned offsets held no readable record, so the unscanned range may have gaps too.
+    /// Whether any scanned offset had no readable record. If so, the part of the log that was not scanned may contain
+    /// such offsets too.
     has_gaps: bool,
 }
 
@@ -70,15 +72,15 @@ impl ReadableRecordScanner {
 
     /// Adds aborted transactions as (producer ID, first offset) pairs.
     pub fn add_aborted(&mut self, aborted: impl IntoIterator<Item = (i64, i64)>) {
-        // Add to the existing entries instead of replacing them. An aborted transaction that was reported with earlier
-        // batches may extend into the current ones.
+        // Add to the known aborted transactions instead of replacing them, because a transaction that was reported with
+        // earlier batches may continue in the batches scanned next.
         self.aborted.extend(aborted.into_iter().map(|(producer, first)| (first, producer)));
     }
 
     /// Scans the batches in `bytes`. The first batch must contain the next offset to scan.
     ///
-    /// Returns the total size of the scanned batches in the log. That size exceeds `bytes.len()` if the last batch is
-    /// truncated after its header, and is 0 if `bytes` holds no complete header.
+    /// Returns the number of bytes that the scanned batches occupy in the log. This is more than `bytes.len()` if
+    /// `bytes` ends partway through the last batch, and 0 if `bytes` does not contain a complete header.
     pub fn scan_batches(&mut self, bytes: &[u8]) -> usize {
         let mut at = 0;
         while at < bytes.len() && !self.is_done() {
@@ -114,8 +116,8 @@ impl ReadableRecordScanner {
         let read_before = (self.start_offset - header.base_offset.0).max(0);
         let partial_count = (read_before > 0).then(|| count_records_from(bytes, self.start_offset)).flatten();
         let (records, oldest) = partial_count.unwrap_or_else(|| {
-            // If only part of a compacted batch was read, its exact number of unread records is unknown, so compute an
-            // upper bound.
+            // If the group has consumed only part of a compacted batch, the header does not reveal how many of its
+            // records are unread, so compute an upper bound.
             let left = (last - self.start_offset.max(header.base_offset.0) + 1).min(count).max(0);
             (if is_dense { count - read_before } else { left }, Some(estimate_timestamp(header, read_before)))
         });
@@ -123,8 +125,9 @@ impl ReadableRecordScanner {
         self.oldest_timestamp = self.oldest_timestamp.or(oldest.filter(|_| records > 0));
     }
 
-    /// Returns the result. If the scan did not reach the end, each remaining offset is counted as a record.
-    /// `may_have_gaps` indicates that the log can have offsets without a readable record.
+    /// Returns the number of readable records. If the scan stopped before the end, each remaining offset is counted as
+    /// one record. Set `may_have_gaps` if the log can contain offsets without a readable record, in which case that
+    /// count is reported as an upper bound.
     #[must_use]
     pub fn finish(self, may_have_gaps: bool) -> ReadableRecords {
         let unseen = u64::try_from(self.end.saturating_sub(self.next_offset)).unwrap_or(0);
@@ -152,7 +155,8 @@ fn count_records_from(bytes: &[u8], from: i64) -> Option<(i64, Option<Timestamp>
     Some((count, oldest))
 }
 
-/// Estimates a record's timestamp by interpolation, given the number of offsets before it in its batch.
+/// Estimates a record's timestamp by interpolating between the timestamps in the batch header. `before` is the record's
+/// offset relative to the start of the batch.
 fn estimate_timestamp(header: &BatchHeader, before: i64) -> Timestamp {
     let max = header.max_timestamp;
     if header.timestamp_type() == TimestampType::LogAppendTime || header.has_delete_horizon() {

@@ -4,8 +4,8 @@
 const WINDOW_MINUTES: usize = 10;
 /// Minimum number of samples needed to report a trend.
 const MIN_SAMPLES: usize = 3;
-/// A group counts as keeping up if its oldest unread record is younger than this (ms). Allows for batching and commit
-/// delay.
+/// A group counts as keeping up if its oldest unread record is less than this many milliseconds old. The threshold
+/// allows for the delays caused by batching and by committing offsets.
 const KEEPING_UP_MAX_LAG_MS: u64 = 10_000;
 /// A group counts as stalled if its time lag grows by at least this many seconds per second of elapsed time.
 const STALLED_MIN_LAG_GROWTH_RATE: f64 = 0.95;

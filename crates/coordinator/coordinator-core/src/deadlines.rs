@@ -1,5 +1,7 @@
-//! Per-key deadlines. If several deadlines are set for a key, only the earliest is kept. Extending a deadline therefore
-//! needs no update here: when the old deadline fires, the caller checks its own state and schedules a new one.
+//! A set of deadlines indexed by key. If several deadlines are set for a key, only the earliest is kept.
+//!
+//! To postpone a deadline, the caller does not update this set. Instead, when the old deadline fires, the caller checks
+//! its own state and schedules the new deadline.
 
 use std::collections::{BTreeMap, BTreeSet};
 use types::MonotonicTime;

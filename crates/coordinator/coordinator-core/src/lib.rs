@@ -18,7 +18,7 @@
 //! - A response is not sent until all the state it was computed from is committed, so clients never see anything that a
 //!   crash could undo.
 //! - An operation's records are written in one batch, so loading never finds half of an operation. An operation can opt
-//!   out by dividing its records into atomic parts ([`Effects::end_atomic_part`]).
+//!   out by dividing its records into atomic parts ([`Effects::allow_batch_split`]).
 //! - A failed append closes the shard, because the state machine is then ahead of the log. The shard is reloaded.
 //! - Every waiting request gets exactly one response, at the latest when the shard closes.
 //!
@@ -36,7 +36,8 @@ pub use shard::{BatchKind, ReadyResponse, Shard, StagedBatch};
 use std::fmt;
 use types::{ApiError, MonotonicTime, Offset, ProducerEpoch, ProducerId, Timestamp};
 
-/// Identifies a request that is waiting for its response. Assigned by the runtime and unique within a shard.
+/// Identifies a request that is waiting for its response. The coordinator runtime assigns the ID, which is unique
+/// within one partition's `Shard`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct PendingRequestId(pub u64);
 
@@ -60,7 +61,7 @@ pub enum RecordOrigin {
         /// The transaction that the record belongs to, if any.
         transaction: Option<ProducerIdAndEpoch>,
     },
-    /// The record was read from the log while loading the shard.
+    /// The record was read from the log while loading the coordinator partition.
     Replayed {
         /// The record's offset.
         offset: Offset,
@@ -134,12 +135,12 @@ pub trait StateMachine {
     fn record_bytes(record: &Self::Record) -> usize;
 }
 
-/// The records, responses, timers and post-commit actions that one operation on a state machine produced. The shard
-/// executes them after the operation returns.
+/// The output of one state machine operation: records, responses, timers, and actions to run after the records are
+/// committed. The `Shard` processes this output after the operation returns.
 pub struct Effects<M: StateMachine + ?Sized> {
     pub(crate) log_changes: Vec<LogChange<M::Record>>,
-    /// The end index of each atomic part within the list of changes. An atomic part is a run of changes that must be
-    /// written in the same batch. See `allow_batch_split`.
+    /// The indexes in `log_changes` at which a new batch may begin. The changes between two such indexes must be
+    /// written atomically, in the same batch. See `allow_batch_split`.
     pub(crate) batch_split_points: Vec<usize>,
     pub(crate) replies: Vec<ReadyResponse<M::Reply>>,
     pub(crate) timers: Vec<(M::Timer, MonotonicTime)>,
@@ -174,13 +175,13 @@ impl<M: StateMachine + ?Sized> Default for Effects<M> {
 }
 
 impl<M: StateMachine + ?Sized> Effects<M> {
-    /// Appends a record. The shard applies the record to the state machine as soon as the current operation returns.
+    /// Appends a record. It is applied to the state machine as soon as the current operation returns.
     pub fn append(&mut self, record: M::Record) {
         self.log_changes.push(LogChange::Record { record, is_applied: false, transaction: None });
     }
 
-    /// Appends a record that takes effect when `transaction` commits. Transactional records must not share an atomic
-    /// part (see `allow_batch_split`) with other kinds of records.
+    /// Appends a record that takes effect when `transaction` commits. If the operation also appends other kinds of
+    /// records, it must separate them from the transactional ones by calling `allow_batch_split`.
     pub fn append_in_transaction(&mut self, record: M::Record, transaction: ProducerIdAndEpoch) {
         self.log_changes.push(LogChange::Record { record, is_applied: false, transaction: Some(transaction) });
     }
@@ -196,25 +197,25 @@ impl<M: StateMachine + ?Sized> Effects<M> {
         self.log_changes.push(LogChange::Record { record, is_applied: true, transaction: None });
     }
 
-    /// Ends an atomic part: a run of records that must be written in the same batch. Records appended after this call
+    /// Allows the operation's records to be split into separate batches at this point. Records appended after this call
     /// may go into a later batch, so a crash can lose them while keeping the earlier records. Without this call, all
-    /// records of an operation go into one batch, however large.
+    /// records of an operation are written atomically in one batch, however large.
     pub fn allow_batch_split(&mut self) {
         self.batch_split_points.push(self.log_changes.len());
     }
 
-    /// Schedules `action` to run once everything staged or appended so far is committed.
+    /// Schedules `action` to run once all records produced so far have been written to the log and committed.
     pub fn after_commit(&mut self, action: M::PostCommitAction) {
         self.post_commit_actions.push(action);
     }
 
-    /// Responds to a request once everything staged or appended so far is committed.
+    /// Responds to a request once all records produced so far have been written to the log and committed.
     pub fn reply(&mut self, request_id: PendingRequestId, reply: Result<M::Reply, ApiError>) {
         self.replies.push(ReadyResponse { request_id, reply });
     }
 
-    /// Schedules [`StateMachine::on_timer`] for `at` at the latest. If a timer is set several times, the earliest deadline
-    /// wins.
+    /// Ensures that [`StateMachine::on_timer`] is called for `timer` no later than `at`. If the same timer is scheduled
+    /// several times, the earliest deadline is used.
     pub fn schedule_timer(&mut self, timer: M::Timer, at: MonotonicTime) {
         self.timers.push((timer, at));
     }

@@ -44,8 +44,8 @@ pub struct StagedBatch<R> {
 /// The condition under which a deferred response can be sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum ReleaseCondition {
-    /// The response is released once the shard has appended this many records since it opened, and those records are
-    /// committed.
+    /// The response can be sent once this many records, counted from when the `Shard` was created, have been appended
+    /// to the log and committed.
     CommittedChangeCount(u64),
     /// This offset must be committed.
     Committed(Offset),
@@ -56,31 +56,34 @@ struct StagedChange<R> {
     /// `None` for a transaction marker.
     record: Option<R>,
     kind: BatchKind,
-    /// Whether this change completes an atomic part, so that a batch may end after it.
+    /// Whether a batch may end after this change, because it is the last of a group of changes that must be written
+    /// atomically.
     allows_split_after: bool,
 }
 
-/// A response or action that waits for a commit.
+/// A response or action that is held back until the records that it depends on are committed.
 enum DeferredEvent<M: StateMachine> {
     Reply(ReadyResponse<M::Reply>),
     Action(M::PostCommitAction),
 }
 
-/// A state machine with its staged records, held responses and timers.
+/// The coordinator for one partition: a state machine, along with its records that have not been appended yet, its
+/// responses that wait for records to be committed, and its timers.
 pub struct Shard<M: StateMachine> {
     state_machine: M,
     timers: Deadlines<M::Timer>,
     staged_changes: VecDeque<StagedChange<M::Record>>,
-    /// Number of changes staged since the shard opened. The next field counts how many of them have been appended to
-    /// the log.
+    /// The total number of changes that have been queued for appending since this `Shard` was created. `appended_count`
+    /// is the number of those changes that have been appended to the log.
     staged_count: u64,
     appended_count: u64,
-    /// Staged changes may be appended without waiting for the previous batch to commit, until `appended_count` reaches
-    /// this value.
+    /// While `appended_count` is below this value, queued changes are appended immediately, without waiting for the
+    /// previous batch to be committed.
     immediate_append_limit: u64,
-    /// Number of changes in the batch that was taken but not yet reported as appended.
+    /// The number of changes in the batch that `take_batch` has returned but that has not yet been reported to
+    /// `on_appended`.
     in_flight_change_count: u64,
-    /// Held responses and actions, ordered by the position they wait for.
+    /// The responses and actions that wait for records to be committed, ordered by the log position that they wait for.
     deferred_events: VecDeque<(ReleaseCondition, DeferredEvent<M>)>,
     ready: Vec<ReadyResponse<M::Reply>>,
     ready_actions: Vec<M::PostCommitAction>,
@@ -154,9 +157,9 @@ impl<M: StateMachine> Shard<M> {
                 allows_split_after: batch_split_points.peek() == Some(&(at + 1)),
             });
             self.staged_count += 1;
-            // A transaction's state is looked up in the partition's log rather than in this shard, so transactional
-            // changes must reach the log promptly. Allow all changes staged so far to be appended without waiting for
-            // the previous batch to commit.
+            // Transactional changes must reach the log promptly, because a transaction's state is looked up in the
+            // partition's log rather than in the coordinator's memory. Allow all changes queued so far to be appended
+            // without waiting for the previous batch to be committed.
             if kind != BatchKind::NonTransactional {
                 self.immediate_append_limit = self.staged_count;
             }
@@ -220,9 +223,12 @@ impl<M: StateMachine> Shard<M> {
 
     /// Returns the next batch to append, if any.
     ///
-    /// While an earlier batch is uncommitted, only full batches are returned. Under load, one batch therefore carries
-    /// the records of many requests, while an idle shard adds no delay. Transactional records are never held back. A
-    /// batch never ends inside an atomic part of an operation, because only a whole batch is written atomically.
+    /// While an earlier batch is still uncommitted, a new batch is returned only if it is full. As a result, under load
+    /// each batch carries the records of many requests, while an idle coordinator appends without delay. Transactional
+    /// records are always returned immediately.
+    ///
+    /// Records that must be written atomically are never split across batches, because only a single batch is written
+    /// atomically.
     pub fn take_batch(&mut self) -> Option<StagedBatch<M::Record>> {
         if self.in_flight_change_count > 0 {
             return None;
@@ -235,8 +241,9 @@ impl<M: StateMachine> Shard<M> {
                 break;
             }
             bytes += staged.record.as_ref().map_or(0, M::record_bytes);
-            // End the batch before the atomic part that would exceed the size limit. A part that exceeds the limit by
-            // itself gets a batch of its own.
+            // Records that must be written atomically cannot be split, so end the batch before the group of such
+            // records that would exceed the size limit. A group that exceeds the limit by itself gets a batch of its
+            // own.
             if bytes > BATCH_BYTES_MAX && count > 0 {
                 break;
             }
@@ -299,7 +306,7 @@ impl<M: StateMachine> Shard<M> {
         self.staged_changes.len() + usize::try_from(self.in_flight_change_count).unwrap_or(usize::MAX)
     }
 
-    /// Returns the number of responses and actions that wait for a commit.
+    /// Returns the number of responses and actions that are waiting for records to be committed.
     pub fn deferred_event_count(&self) -> usize {
         self.deferred_events.len()
     }

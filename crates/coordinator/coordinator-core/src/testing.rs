@@ -19,7 +19,7 @@ pub trait TestDriver {
     /// Creates a machine with empty state.
     fn new_machine(&mut self) -> Self::Machine;
 
-    /// Makes a random request, whose response must be addressed to the request ID `ticket`.
+    /// Runs a randomly chosen request against `machine`. The response must use `ticket` as its request ID.
     fn send_random_request(
         &mut self,
         rng: &mut SeededRng,
@@ -39,7 +39,8 @@ pub trait TestDriver {
     /// Receives a post-commit action. All records produced before the action was requested are committed by now.
     fn on_action(&mut self, action: <Self::Machine as StateMachine>::PostCommitAction);
 
-    /// Called after the shard is reloaded from its log. Waiting requests have failed and sessions start over.
+    /// Called after a simulated restart, once the state machine has been reloaded from its log. By then, all waiting
+    /// requests have failed and all sessions have been reset.
     fn on_restart(&mut self);
 
     /// Checks that a machine replayed from the log has the same state as the live one.
@@ -66,11 +67,11 @@ impl<R> InMemoryLog<R> {
     }
 }
 
-/// Runs `steps` random steps with the given seed.
+/// Runs the randomized test with the given seed for `steps` iterations, each of which performs one random action.
 ///
 /// # Panics
 ///
-/// Panics if a check fails. The message includes the seed and the step.
+/// Panics if a check fails. The message includes the seed and the iteration number.
 pub fn run_random_steps<S: TestDriver>(script: &mut S, seed: u64, steps: usize) {
     let mut rng = SeededRng::new(seed);
     let mut log = InMemoryLog { entries: Vec::new(), committed: 0 };

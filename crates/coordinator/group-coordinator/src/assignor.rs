@@ -40,8 +40,8 @@ pub struct GroupSpec<'a> {
     pub members: BTreeMap<&'a str, MemberSpec<'a>>,
     /// The partition count of each subscribed topic.
     pub partition_counts: BTreeMap<Uuid, i32>,
-    /// Whether all members have the same subscription. As in Kafka, this compares the topic names and regular
-    /// expressions that members sent, including nonexistent topics, rather than the topics that they match.
+    /// Whether all members have the same subscription. As in Kafka, subscriptions are compared by the topic names and
+    /// regular expressions that the members sent, not by the existing topics that these resolve to.
     pub is_homogeneous: bool,
 }
 

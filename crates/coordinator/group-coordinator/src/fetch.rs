@@ -73,8 +73,8 @@ impl GroupShardState {
     }
 
     /// Returns the group's committed offsets for all topics. With `require_stable`, the result also lists partitions
-    /// whose first offset commit is still in an open transaction. If those partitions were omitted, a consumer would
-    /// assume that nothing is committed and restart from the beginning.
+    /// whose only offset commit is part of a transaction that is still open. If those partitions were omitted, a
+    /// consumer would assume that nothing is committed and restart from the beginning.
     fn fetch_all_offsets(&self, group: &str, require_stable: bool) -> Vec<OffsetFetchResponseTopics<'static>> {
         let mut topics: Vec<OffsetFetchResponseTopics<'static>> = Vec::new();
         for (topic, partition) in self.offsets.group_partitions(group) {

@@ -1,4 +1,5 @@
-//! All groups of a shard. Routes each request and record to its group by ID and group type.
+//! All groups that belong to one partition of `__consumer_offsets`. Routes each request and record to its group by ID
+//! and group type.
 
 pub mod classic;
 pub mod consumer;
@@ -84,21 +85,21 @@ pub enum Reply {
     OffsetFetch(m::offset_fetch_response::OffsetFetchResponseGroup<'static>),
     /// The OffsetDelete response.
     OffsetDelete(m::offset_delete_response::OffsetDeleteResponse<'static>),
-    /// This shard's part of the ListGroups response.
+    /// The part of a ListGroups response that covers the groups in this `__consumer_offsets` partition.
     List(Vec<m::list_groups_response::ListedGroup<'static>>),
-    /// This shard's part of the DescribeGroups response.
+    /// The part of a DescribeGroups response that covers the groups in this `__consumer_offsets` partition.
     Describe(Vec<m::describe_groups_response::DescribedGroup<'static>>),
     /// The ConsumerGroupHeartbeat response.
     ConsumerHeartbeat(m::consumer_group_heartbeat_response::ConsumerGroupHeartbeatResponse<'static>),
-    /// This shard's part of the ConsumerGroupDescribe response.
+    /// The part of a ConsumerGroupDescribe response that covers the groups in this `__consumer_offsets` partition.
     ConsumerDescribe(Vec<m::consumer_group_describe_response::DescribedGroup<'static>>),
     /// The StreamsGroupHeartbeat response.
     StreamsHeartbeat(Box<streams::StreamsHeartbeatResult>),
-    /// This shard's part of the StreamsGroupDescribe response.
+    /// The part of a StreamsGroupDescribe response that covers the groups in this `__consumer_offsets` partition.
     StreamsDescribe(Vec<m::streams_group_describe_response::DescribedGroup<'static>>),
     /// The ShareGroupHeartbeat response.
     ShareHeartbeat(Box<share::HeartbeatOutcome>),
-    /// This shard's part of the ShareGroupDescribe response.
+    /// The part of a ShareGroupDescribe response that covers the groups in this `__consumer_offsets` partition.
     ShareDescribe(Vec<m::share_group_describe_response::DescribedGroup<'static>>),
     /// The partitions for which a share group has state.
     SharePartitions(share::PartitionsByTopicId),
@@ -110,7 +111,7 @@ pub enum Reply {
     ShareDeleted(share::ShareStateDeletion),
     /// The share groups being deleted, each with the partitions whose state the share coordinator must delete.
     DeletingShareGroups(Vec<(String, share::PartitionsByTopicId)>),
-    /// This shard's part of the DeleteGroups response.
+    /// The part of a DeleteGroups response that covers the groups in this `__consumer_offsets` partition.
     Delete(Vec<m::delete_groups_response::DeletableGroupResult<'static>>),
     /// An empty response, used for transaction markers and topology description updates.
     Done,
@@ -139,7 +140,8 @@ pub struct GroupShardState {
     config_overrides: GroupConfigOverrides,
     streams_configs: streams::StreamsGroupConfigs,
     share_configs: share::ShareGroupConfigs,
-    /// The metadata offset at which a topic was last created.
+    /// The metadata log offset of the most recent topic creation. Regex subscriptions that were resolved before this
+    /// offset must be resolved again.
     last_new_topic_offset: i64,
     /// During log replay, the ID of the group that the last offset record belonged to. That group is known to exist, so
     /// the remaining records of the same offset commit can skip the group lookup.
@@ -351,17 +353,17 @@ impl GroupShardState {
         self.rebalance_history.remove_group(id);
     }
 
-    /// Applies a record of a group of type `G`. A tombstone never creates a group, and records in an unexpected order
-    /// are tolerated.
+    /// Applies a record to its group, whose type is `G`. If the group does not exist, it is created, unless the record
+    /// is a tombstone. Records may arrive in an unexpected order.
     fn apply_group_record<G: ReplayableGroup>(&mut self, record: &Record) {
         let id = record.group();
         match self.groups.get_mut(id).and_then(G::downcast_mut) {
             Some(_) if G::is_removed_by(record) => self.remove(id),
             Some(group) => group.apply(record),
             None if record.is_tombstone() => {}
-            // No group of type `G` has this ID, so create one. It may replace a group of another type with the same ID.
-            // That is either a classic group that exists only to hold offsets, or an older group from earlier in the
-            // log.
+            // No group of type `G` has this ID, so create one. The new group may replace a group of another type with
+            // the same ID: either a classic group that exists only to hold offsets, or an older group from earlier in
+            // the log.
             None => {
                 let mut group = G::default();
                 group.apply(record);
@@ -383,8 +385,8 @@ impl GroupShardState {
     }
 }
 
-/// Returns a group and its reference-counted ID with a single map lookup. This matters because one lookup accounts for
-/// half the cost of a heartbeat.
+/// Returns a group and its reference-counted ID using a single map lookup. Avoiding a second lookup matters because a
+/// lookup accounts for half the cost of handling a heartbeat.
 fn get_id_and_group_mut<'a>(groups: &'a mut BTreeMap<GroupId, Group>, id: &str) -> Option<(GroupId, &'a mut Group)> {
     let (known, group) = groups.range_mut::<str, _>((Bound::Included(id), Bound::Unbounded)).next()?;
     (**known == *id).then(|| (Arc::clone(known), group))

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use types::Uuid;
 
-/// The view of a group used for lag computation.
+/// A group's state, topics and committed offsets, as needed to compute its lag.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupLagView {
     /// `classic`, `consumer`, `streams` or `share`.

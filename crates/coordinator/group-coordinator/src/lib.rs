@@ -103,8 +103,8 @@ impl GroupShardState {
         consumer::heartbeat(self, cx, request, effects);
     }
 
-    /// Restricts a group's regex subscriptions to the topics that the sender of a heartbeat is authorized to describe,
-    /// as Kafka does.
+    /// Restricts the topics that the group's regex subscriptions can match. As in Kafka, a topic matches only if the
+    /// client that sent the heartbeat is authorized to describe it.
     pub fn set_topic_filter(&mut self, group: &str, filter: TopicAuthorizer) {
         if let Some(Group::Consumer(_, sessions)) = self.groups.get_mut(group) {
             sessions.set_topic_filter(filter);

@@ -1,4 +1,4 @@
-//! ListGroups, DescribeGroups and DeleteGroups, for the groups of one shard.
+//! Handles ListGroups, DescribeGroups and DeleteGroups for the groups of one `__consumer_offsets` partition.
 
 use crate::groups::classic::{CONSUMER_PROTOCOL_TYPE, State};
 use crate::groups::offsets::Offsets;
@@ -28,7 +28,7 @@ pub struct ListGroupsFilter {
 }
 
 impl GroupShardState {
-    /// Handles this shard's part of a ListGroups request.
+    /// Handles a ListGroups request for the groups of this `__consumer_offsets` partition.
     pub fn list(&mut self, cx: RequestContext<'_>, filter: &ListGroupsFilter, effects: &mut Effects<GroupShardState>) {
         let listed = self.groups.iter().map(|(id, group)| match group {
             Group::Classic(group) => ListedGroup {
@@ -68,8 +68,9 @@ impl GroupShardState {
         effects.reply(cx.request_id, Ok(Reply::List(listed)));
     }
 
-    /// Handles this shard's part of a DescribeGroups request. `with_history` adds each group's recent rebalances in a
-    /// Thalweg-specific tagged field. A group listed more than once is described only once, to bound the response size.
+    /// Handles a DescribeGroups request for the groups of this `__consumer_offsets` partition. `with_history` adds each
+    /// group's recent rebalances in a Thalweg-specific tagged field. A group listed more than once is described only
+    /// once, to bound the response size.
     pub fn describe(
         &mut self,
         cx: RequestContext<'_>,
@@ -109,7 +110,7 @@ impl GroupShardState {
         effects.reply(cx.request_id, Ok(Reply::Describe(described)));
     }
 
-    /// Handles this shard's part of a DeleteGroups request.
+    /// Handles a DeleteGroups request for the groups of this `__consumer_offsets` partition.
     pub fn delete(&mut self, cx: RequestContext<'_>, ids: &[&str], effects: &mut Effects<GroupShardState>) {
         let results = ids.iter().map(|id| {
             let deleted = self.try_delete_group(id, effects);

@@ -24,7 +24,8 @@ pub const MAX_PARTITION_MOVES: usize = 256;
 /// partitions, the history lists no partition moves.
 pub const OWNED_MAX: usize = 10_000;
 
-/// Approximate memory limit for a shard's history, in bytes. The oldest rebalances across all groups are evicted first.
+/// Approximate memory limit, in bytes, for the rebalance histories of all groups in one `__consumer_offsets` partition.
+/// The oldest rebalances are evicted first, whichever group they belong to.
 pub const SHARD_BYTES_MAX: usize = 1 << 20;
 /// Estimated memory use in bytes of a rebalance entry, an event and a partition move, not counting the text that they
 /// hold.
@@ -70,7 +71,7 @@ pub struct Rebalance {
     /// Whether members had to rejoin or change partitions. False if this entry only records that a static member
     /// returned without causing a rebalance.
     pub is_rebalance: bool,
-    /// The resulting generation or epoch.
+    /// The group's generation (classic group) or epoch (other groups) after the rebalance.
     pub generation: i32,
     /// The number of members in the group when the rebalance ended.
     pub members: usize,
@@ -83,8 +84,8 @@ pub struct Rebalance {
     /// Number of moves dropped beyond [`MAX_PARTITION_MOVES`].
     pub moves_dropped: usize,
     started_at_monotonic: types::MonotonicTime,
-    /// The position of this entry among the history entries of all groups in the shard. Entries with the lowest numbers
-    /// are evicted first.
+    /// A sequence number that orders the history entries of all groups in the `__consumer_offsets` partition. Entries
+    /// with the lowest numbers are evicted first.
     sequence: u64,
     bytes: usize,
 }
@@ -131,12 +132,12 @@ impl Rebalance {
     }
 }
 
-/// The rebalance histories of all groups of a shard.
+/// The rebalance histories of all groups in one `__consumer_offsets` partition.
 #[derive(Debug, Default)]
 pub struct RebalanceHistories {
     groups: BTreeMap<GroupId, GroupRebalanceHistory>,
-    /// Maps the sequence number of each retained rebalance to its group, so that the oldest rebalance in the shard can
-    /// be found.
+    /// Maps the sequence number of each retained rebalance to its group, so that the oldest rebalance across all groups
+    /// can be found.
     groups_by_sequence: BTreeMap<u64, GroupId>,
     next_sequence: u64,
     bytes: usize,
@@ -189,7 +190,7 @@ impl RebalanceHistories {
         }
     }
 
-    /// Evicts the oldest rebalances until the shard is within its memory limit.
+    /// Evicts the oldest rebalances until the histories of all groups together fit within the memory limit.
     fn evict_to_limit(&mut self) {
         while self.bytes > SHARD_BYTES_MAX && self.groups_by_sequence.len() > 1 {
             let Some(group) = self.groups_by_sequence.first_entry().map(|oldest| GroupId::clone(oldest.get())) else {
@@ -233,7 +234,7 @@ impl RebalanceHistories {
         last.is_some_and(|last| last.ended_at.is_none())
     }
 
-    /// Updates the tracked owners after a member's ID changed.
+    /// Transfers the tracked partition ownership from member ID `old` to `new`, after a member's ID has changed.
     pub(crate) fn replace_member_id(&mut self, group: &GroupId, old: &str, new: &str) {
         let Some(history) = self.groups.get_mut(group) else { return };
         let new: Arc<str> = new.into();
@@ -265,7 +266,7 @@ impl RebalanceHistories {
         self.groups.get(group).into_iter().flat_map(|history| &history.rebalances)
     }
 
-    /// Returns a group's recent rebalances as JSON, in the format of [`protocol::extension::REBALANCE_HISTORY_TAG`].
+    /// Returns a group's recent rebalances as JSON, in the format of [`protocol::custom_tagged_fields::REBALANCE_HISTORY_TAG`].
     #[must_use]
     pub fn rebalances_json(&self, group: &str) -> Vec<u8> {
         let rebalances: Vec<serde_json::Value> = self.rebalances(group).map(rebalance_json).collect();

@@ -8,8 +8,8 @@ use protocol::messages as m;
 use protocol::wire::{Decode, DecodeError, Encode, Message, Reader, Writer};
 use std::fmt;
 
-/// Maximum record size in bytes. A request that would need a larger record is rejected, so that the log can always be
-/// loaded again. Kafka has a lower limit: the `max.message.bytes` of `__consumer_offsets`.
+/// Maximum record size in bytes. A request that would need a larger record is rejected, so that every record written to
+/// the log can be read back. Kafka's limit is smaller: it is the `max.message.bytes` of `__consumer_offsets`.
 pub const RECORD_BYTES_MAX: usize = 16 << 20;
 
 /// Generates functions that build a record key from its string fields.
@@ -242,13 +242,13 @@ records! {
     /// A share group member's current assignment.
     14 ShareCurrent: m::share_group_current_member_assignment_key::ShareGroupCurrentMemberAssignmentKey<'static>,
         m::share_group_current_member_assignment_value::ShareGroupCurrentMemberAssignmentValue, share_current_key, decode_message, |_value| 0, group_id;
-    /// The partitions that have state in the share coordinator.
+    /// Lists the partitions for which a share group has state in the share coordinator.
     15 ShareStates: m::share_group_state_partition_metadata_key::ShareGroupStatePartitionMetadataKey<'static>,
         m::share_group_state_partition_metadata_value::ShareGroupStatePartitionMetadataValue<'static>, share_states_key, share_states_value, |_value| 0, group_id;
     /// The topics that a regular expression matches.
     16 ConsumerRegex: m::consumer_group_regular_expression_key::ConsumerGroupRegularExpressionKey<'static>,
         m::consumer_group_regular_expression_value::ConsumerGroupRegularExpressionValue<'static>, consumer_regex_key, consumer_regex_value, |_value| 0, group_id;
-    /// A streams group's epoch, and the group's metadata as of the start of that epoch.
+    /// A streams group's epoch, and the metadata that the group had when that epoch began.
     17 Streams: m::streams_group_metadata_key::StreamsGroupMetadataKey<'static>, m::streams_group_metadata_value::StreamsGroupMetadataValue<'static>, streams_key, streams_value, |_value| 0, group_id;
     /// A streams group member's metadata.
     19 StreamsMember: m::streams_group_member_metadata_key::StreamsGroupMemberMetadataKey<'static>,

@@ -48,7 +48,8 @@ impl BoundedConfig {
     }
 }
 
-/// The directions in which a non-empty group may change its protocol (KIP-848, `group.consumer.migration.policy`).
+/// `group.consumer.migration.policy` (KIP-848): whether a group with members may be upgraded to the consumer protocol
+/// or downgraded to the classic protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MigrationPolicy {
     /// No online migration.
@@ -138,8 +139,8 @@ pub struct ShareSettings {
     pub assignment_interval: BoundedConfig,
     /// group.share.max.size.
     pub size_max: usize,
-    /// Time in ms after which the group coordinator repeats its request to the share coordinator to initialize
-    /// partition state, if the earlier request has not completed.
+    /// How long, in ms, the group coordinator waits for the share coordinator to initialize a partition's state before
+    /// it retries the request.
     pub initialize_retry_ms: i64,
 }
 

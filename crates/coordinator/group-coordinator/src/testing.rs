@@ -1,5 +1,5 @@
-//! Test fixture: a shard with an in-memory log that commits immediately, and helpers that send requests and return the
-//! responses.
+//! Test fixture: a group coordinator for one `__consumer_offsets` partition, with an in-memory log that commits records
+//! immediately. Includes helpers that send requests and return the responses.
 
 use crate::{GroupShardState, Record, Reply, RequestContext, Settings};
 use coordinator_core::{CurrentTime, Effects, PendingRequestId, RecordOrigin, Shard};
@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use types::{ApiError, ErrorCode, MonotonicTime, Offset, SeededRng, Timestamp, Uuid};
 
-/// A shard under test.
+/// A group coordinator under test, for one `__consumer_offsets` partition with an in-memory log.
 pub(crate) struct Harness {
     pub(crate) shard: Shard<GroupShardState>,
     pub(crate) now: CurrentTime,
@@ -100,7 +100,8 @@ impl Harness {
         Self { shard, now, log: Vec::new(), replies: BTreeMap::new(), next_request_id: 1, settings, image }
     }
 
-    /// Publishes a metadata change that creates, changes or deletes `topics`.
+    /// Applies `change` to the metadata image and publishes the result to the coordinator. `topics` lists the topics
+    /// that were created, changed or deleted.
     pub(crate) fn publish_metadata(&mut self, change: impl FnOnce(&mut MetadataImage), topics: &[Uuid]) {
         change(&mut self.image);
         let offset = Offset(self.image.provenance().offset.0 + 1);
@@ -149,7 +150,7 @@ impl Harness {
         }
     }
 
-    /// Sends a request to the shard and returns its request ID, which [`Harness::take_reply`] uses to look up the
+    /// Sends a request to the coordinator and returns the request ID. Pass the ID to [`Harness::take_reply`] to get the
     /// response.
     pub(crate) fn send_request(
         &mut self,
@@ -209,7 +210,7 @@ impl Harness {
         !self.replies.contains_key(&ticket)
     }
 
-    /// Replaces the shard with a new one loaded from the log.
+    /// Replaces the coordinator with a new one that loads its state from the log.
     pub(crate) fn reload(&mut self) {
         let groups = GroupShardState::new(Arc::clone(&self.settings), self.image.clone(), SeededRng::new(8));
         let mut shard = Shard::new(groups);
@@ -246,7 +247,7 @@ impl Harness {
         self.send_request(joining.version, |groups, cx, effects| groups.join(cx, &request, effects))
     }
 
-    /// Takes a JoinGroup response. Panics if there is none.
+    /// Removes and returns the JoinGroup response to the request with ID `ticket`. Panics if there is none.
     pub(crate) fn join_response(&mut self, ticket: u64) -> m::join_group_response::JoinGroupResponse<'static> {
         match self.take_reply(ticket) {
             Some(Ok(Reply::Join(response))) => response,
@@ -295,7 +296,8 @@ impl Harness {
         self.send_request(5, |groups, cx, effects| groups.sync(cx, &request, effects))
     }
 
-    /// Takes a SyncGroup response as an error code and assignment. Panics if there is none.
+    /// Removes the SyncGroup response to the request with ID `ticket`, and returns its error code and assignment.
+    /// Panics if there is no response.
     pub(crate) fn sync_response(&mut self, ticket: u64) -> (ErrorCode, Vec<u8>) {
         match self.take_reply(ticket) {
             Some(Ok(Reply::Sync(response))) => (to_error_code(response.error_code), response.assignment.to_vec()),

@@ -22,8 +22,7 @@ use types::{ApiError, ErrorCode, Uuid};
 /// The placeholder start offset of a share-partition whose start offset is not set yet. The partition leader then
 /// determines where to start.
 pub const UNINITIALIZED_START_OFFSET: i64 = -1;
-/// The placeholder for the number of complete (acknowledged or archived) records while a share-partition has no start
-/// offset.
+/// The placeholder for the count of acknowledged or archived records, used while a share-partition has no start offset.
 const UNINITIALIZED_COMPLETE_COUNT: i32 = -1;
 
 /// The settings of a coordinator.
@@ -52,13 +51,13 @@ pub struct InitialState {
 /// A state update from a partition leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StateUpdate {
-    /// The state epoch that the leader read.
+    /// The state epoch that the partition leader received when it read the share-partition's state.
     pub state_epoch: i32,
     /// The leader's epoch.
     pub leader_epoch: i32,
     /// The share-partition's start offset. All records before it are complete, meaning acknowledged or archived.
     pub start: i64,
-    /// The number of complete records at or after the start offset.
+    /// The number of acknowledged or archived records at or after the start offset.
     pub complete_count: i32,
     /// The record ranges whose state has changed.
     pub batches: Vec<StateBatch>,
@@ -71,9 +70,10 @@ pub struct ShareStateSummary {
     pub state_epoch: i32,
     /// The epoch of the leader that last read or wrote the state.
     pub leader_epoch: i32,
-    /// The first offset that is not complete, or [`UNINITIALIZED_START_OFFSET`] if there is no start offset yet.
+    /// The first offset that is neither acknowledged nor archived, or [`UNINITIALIZED_START_OFFSET`] if there is no
+    /// start offset yet.
     pub start: i64,
-    /// The number of complete records after the start offset, or -1 if there is no start offset.
+    /// The number of acknowledged or archived records after the start offset, or -1 if there is no start offset.
     pub complete_count: i32,
 }
 
@@ -86,7 +86,7 @@ pub enum Reply {
     Read {
         /// The state epoch.
         state_epoch: i32,
-        /// The first offset that is not complete.
+        /// The start offset: the first offset that is neither acknowledged nor archived.
         start: i64,
         /// The persisted record states from the start offset on, in offset order.
         batches: Vec<StateBatch>,
@@ -100,7 +100,7 @@ pub enum Reply {
 struct SharePartitionState {
     snapshot_epoch: i32,
     summary: ShareStateSummary,
-    /// The highest leader epoch seen. It is retained across resets.
+    /// The highest leader epoch seen. It is kept when the share-partition's state is reset.
     highest_leader_epoch: i32,
     batches: Vec<StateBatch>,
     /// Updates since the last snapshot.

@@ -98,8 +98,9 @@ impl DeliveryState {
 enum RangeState {
     Is(DeliveryState),
     Acquired(AcquisitionLock),
-    /// The member that holds the records has acknowledged them, but the write that persists the acknowledgement has not
-    /// completed. The fields are the resulting state, the member's lock and the ID of the write.
+    /// The member that holds the records has acknowledged them, but the acknowledgement is not persisted yet. The
+    /// fields are the state that the records will have once it is persisted, the member's lock, and the ID of the
+    /// pending write.
     PendingWrite(DeliveryState, AcquisitionLock, u64),
 }
 
@@ -110,7 +111,8 @@ struct InFlightRange {
     /// The delivery count.
     count: i16,
     state: RangeState,
-    /// The first and last offsets of the range in which these records were first acquired, before that range was split.
+    /// The first and last offsets of the original range in which these records were first acquired. The current range
+    /// may be only a part of it, because ranges can be split.
     original_range: (i64, i64),
 }
 
@@ -143,13 +145,13 @@ pub struct DeadLetterRange {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StateWrite {
     write_id: u64,
-    /// The first offset that is not complete.
+    /// The start offset: the first offset that is neither acknowledged nor archived.
     pub start: i64,
-    /// The number of complete records after the start offset.
+    /// The number of acknowledged or archived records after the start offset.
     pub complete_count: i32,
     /// The record ranges whose state has changed.
     pub batches: Vec<StateBatch>,
-    /// The changed records that go to the dead-letter topic once this write is persisted.
+    /// The record ranges to send to the dead-letter topic once this state change is persisted.
     pub dead_letters: Vec<DeadLetterRange>,
 }
 
@@ -160,7 +162,7 @@ pub struct SharePartition {
     next: i64,
     ranges: BTreeMap<i64, InFlightRange>,
     write_count: u64,
-    /// A lower bound on the earliest lock expiry.
+    /// No acquisition lock expires before this time. The earliest actual expiry may be later.
     next_lock_expiry: Option<MonotonicTime>,
 }
 
@@ -196,13 +198,13 @@ impl SharePartition {
         Ok(partition)
     }
 
-    /// Returns the start offset: the first offset that is not complete.
+    /// Returns the start offset: the first offset that is neither acknowledged nor archived.
     #[must_use]
     pub fn start_offset(&self) -> i64 {
         self.start
     }
 
-    /// Returns the records that are not yet known to have reached the dead-letter topic.
+    /// Returns the record ranges whose write to the dead-letter topic has not been confirmed yet.
     #[must_use]
     pub fn pending_dead_letters(&self, limits: &SharePartitionConfig) -> Vec<DeadLetterRange> {
         let dying = self.ranges.iter().filter(|(_, run)| run.state == RangeState::Is(DeliveryState::Archiving));
@@ -215,7 +217,7 @@ impl SharePartition {
         dead_letters.collect()
     }
 
-    /// Returns a lower bound on the earliest lock expiry.
+    /// Returns the time at which to check for expired acquisition locks. No lock expires before this time.
     #[must_use]
     pub fn next_deadline(&self) -> Option<MonotonicTime> {
         self.next_lock_expiry
@@ -227,8 +229,8 @@ impl SharePartition {
         if self.ranges.is_empty() { 0 } else { self.next - self.start }
     }
 
-    /// Advances the share-partition's start offset to a new log start offset. Records before that offset count as
-    /// complete, even if a member has acquired them.
+    /// Advances the share-partition's start offset to a new log start offset. Records before that offset are no longer
+    /// tracked or delivered, even if a member has acquired them.
     pub fn advance_to_log_start(&mut self, log_start: i64) {
         if log_start <= self.start {
             return;
@@ -258,7 +260,7 @@ impl SharePartition {
         self.ranges.range_mut(first..=last).map(|(first, run)| (*first, run))
     }
 
-    /// Advances the start offset past complete records.
+    /// Advances the start offset past records that are acknowledged or archived.
     fn advance_start_offset(&mut self) {
         while let Some(entry) = self.ranges.first_entry() {
             let is_final = matches!(entry.get().state, RangeState::Is(outcome) if outcome.is_final());
@@ -269,7 +271,7 @@ impl SharePartition {
         }
     }
 
-    /// Returns the number of complete records at or after the start offset.
+    /// Returns the number of acknowledged or archived records at or after the start offset.
     fn complete_count(&self) -> i32 {
         let done =
             self.ranges.iter().filter(|(_, run)| run.is_complete()).map(|(first, run)| run.last_offset - first + 1);

@@ -73,8 +73,8 @@ impl TransactionShardState {
         TxnReply::Producer(producer)
     }
 
-    /// Returns the response to a retried EndTxn. If the producer was fenced when its epoch was already exhausted, it is
-    /// given a new producer ID so that it can continue.
+    /// Returns the response to a retried EndTxn. If fencing the producer used up the last epoch of its producer ID, the
+    /// response carries a new producer ID, so that the producer can continue.
     fn respond_to_retry(&mut self, end: &EndTxnParams, effects: &mut Effects<TransactionShardState>) -> TxnReply {
         let entry = &self.entries[&end.id];
         if entry.producer.1 < ProducerEpoch(i16::MAX) || entry.next_id != ProducerId::NONE {
@@ -209,7 +209,8 @@ fn producer_fenced_error(entry: &TransactionMetadata, (id, epoch): ProducerIdAnd
     ApiError::new(ErrorCode::ProducerFenced, reason)
 }
 
-/// Validates an EndTxn from a client whose epoch is bumped with each transaction.
+/// Validates an EndTxn from a client that uses the KIP-890 protocol, in which the end of each transaction bumps the
+/// producer epoch.
 fn check_end_with_epoch_bump(
     entry: &TransactionMetadata,
     producer: ProducerIdAndEpoch,

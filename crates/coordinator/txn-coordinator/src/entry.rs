@@ -8,8 +8,8 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use types::{MonotonicTime, ProducerEpoch, ProducerId, Timestamp};
 
-/// The highest epoch that a producer may write with. A producer that reaches it gets a new producer ID for its next
-/// transaction, so that one higher epoch always remains for fencing.
+/// The highest epoch that a producer may write with. It is one below the maximum, because the maximum epoch is reserved
+/// for fencing. A producer that reaches this epoch gets a new producer ID for its next transaction.
 const MAX_USABLE_EPOCH: ProducerEpoch = ProducerEpoch(i16::MAX - 1);
 
 /// The transaction state of a transactional ID.
@@ -88,8 +88,8 @@ pub struct TransactionMetadata {
     pub producer: ProducerIdAndEpoch,
     /// The producer ID of the last transaction.
     pub previous_id: ProducerId,
-    /// The producer ID to switch to once the transaction that is now ending has completed. Set only if the epochs of
-    /// the current producer ID are exhausted.
+    /// The producer ID to use after the current transaction has completed. Set only while a transaction is ending and
+    /// the current producer ID has run out of epochs.
     pub next_id: ProducerId,
     /// The transaction timeout in ms.
     pub timeout_ms: i32,
@@ -162,8 +162,8 @@ impl TransactionMetadata {
         Some(entry)
     }
 
-    /// Returns the producer epoch from before the bump that ended the last transaction, or `NONE` if ending that
-    /// transaction did not bump the epoch. Uses only persisted state.
+    /// Returns the epoch that the producer had during its last transaction, if ending that transaction bumped the
+    /// epoch. Returns `NONE` otherwise. The result is derived only from persisted fields.
     fn epoch_before_end(&self) -> ProducerEpoch {
         let (id, epoch) = self.producer;
         match self.state.outcome() {
@@ -173,8 +173,8 @@ impl TransactionMetadata {
         }
     }
 
-    /// Returns the log record value in the format `version`. Version 0 has no tagged fields, so those fields are left
-    /// at their defaults.
+    /// Encodes this metadata as a log record value of the given `version`. Version 0 has no tagged fields, so they are
+    /// left at their defaults.
     pub(crate) fn to_record(&self, version: i16) -> TransactionLogValue<'static> {
         let partitions = self.partitions.iter().map(|(topic, partitions)| PartitionsSchema {
             topic: Cow::Owned(topic.to_string()),
@@ -202,7 +202,7 @@ impl TransactionMetadata {
         }
     }
 
-    /// Returns whether every transaction end bumps the epoch (KIP-890).
+    /// Returns whether the producer epoch is bumped at the end of every transaction (KIP-890).
     pub(crate) fn bumps_epoch_on_end(&self) -> bool {
         self.client_version >= 2
     }

@@ -1,4 +1,5 @@
-//! Handles InitProducerId, which determines the producer that may use a transactional ID (KIP-98, KIP-360).
+//! Handles InitProducerId, which assigns a transactional ID to a producer and fences the previous one (KIP-98,
+//! KIP-360).
 
 use crate::entry::{State, TransactionMetadata, is_epoch_exhausted};
 use crate::waiting_requests::{InitProducerIdParams, Request};
@@ -6,7 +7,7 @@ use crate::{TransactionShardState, TransactionalId, TxnReply};
 use coordinator_core::{CurrentTime, Effects, PendingRequestId, ProducerIdAndEpoch};
 use types::{ApiError, ErrorCode, ProducerEpoch, Timestamp};
 
-/// The producer ID and epoch that InitProducerId returns.
+/// How InitProducerId chooses the producer ID and epoch that it returns.
 enum ProducerIdAction {
     /// Return the current producer ID and epoch unchanged, because the client missed the previous response and is
     /// retrying.
@@ -83,7 +84,8 @@ impl TransactionShardState {
     ) -> TxnReply {
         let entry = &self.entries[&init.id];
         let (id, epoch) = entry.producer;
-        // A client that sends no producer ID and epoch cannot be identified on a retry, so no previous epoch is kept.
+        // The previous epoch is kept only to recognize a retry of this request. If the client sent no producer ID and
+        // epoch, a retry cannot be recognized, so do not keep it.
         let last_epoch = if init.current_producer.is_some() { epoch } else { ProducerEpoch::NONE };
         let (producer, last_epoch) = match (next, init.new_producer_id) {
             (ProducerIdAction::KeepCurrent, _) => (entry.producer, entry.last_epoch),

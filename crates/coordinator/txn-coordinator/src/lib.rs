@@ -82,8 +82,8 @@ pub enum TxnReply {
 /// Identifies a timer.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Timer {
-    /// A deadline of the given transactional ID: its transaction timeout, a marker retry or the timeout of a waiting
-    /// request.
+    /// The timer of one transactional ID. It fires when the transaction times out, when a failed marker write is due
+    /// for a retry, or when a request has waited too long for markers to be written.
     Id(TransactionalId),
     /// The periodic check for expired transactional IDs.
     Expiry,
@@ -165,9 +165,9 @@ impl TransactionShardState {
         effects: &mut Effects<TransactionShardState>,
     ) -> ProducerIdAndEpoch {
         let producer = entry.producer;
-        // Keep writing record version 1 for a transaction that uses the KIP-890 protocol, even after
-        // `transaction.version` is downgraded. Record version 0 can store neither the next producer ID nor the fact
-        // that the epoch was bumped.
+        // Use record version 1 for a transaction that uses the KIP-890 protocol, even if `transaction.version` has
+        // since been downgraded. Record version 0 cannot store the next producer ID, and cannot indicate that the epoch
+        // was bumped.
         let version = i16::from(self.version >= 1 || entry.bumps_epoch_on_end() || entry.next_id != ProducerId::NONE);
         let record = Record { id: TransactionalId::clone(id), value: Some(entry.to_record(version)), version };
         self.entries.insert(TransactionalId::clone(id), entry);
@@ -183,7 +183,8 @@ impl TransactionShardState {
         effects: &mut Effects<TransactionShardState>,
     ) {
         let Some(entry) = self.entries.get_mut(id) else { return };
-        // The start time is in the future if the clock was set back or the previous coordinator's clock was ahead.
+        // Cap the start time at the current time. It can be in the future if the clock was set back or if the previous
+        // coordinator's clock was ahead.
         entry.started_at = entry.started_at.min(now.wall);
         if let Some(at) = entry.times_out_at() {
             let left = at.millis_since(now.wall).max(0);
@@ -224,8 +225,8 @@ impl StateMachine for TransactionShardState {
 
     fn apply(&mut self, record: &Record, _: RecordOrigin) {
         match &record.value {
-            // If the record has a transaction state that this version does not know, the entry cannot be used. The
-            // transactional ID is then treated as new.
+            // If the record holds an unrecognized transaction state, it cannot be used, and the transactional ID is
+            // treated as new.
             Some(value) => match TransactionMetadata::from_record(value) {
                 Some(entry) => drop(self.entries.insert(TransactionalId::clone(&record.id), entry)),
                 None => drop(self.entries.remove(&record.id)),

@@ -35,7 +35,7 @@ impl TransactionShardState {
         effects.reply(ticket, Ok(TxnReply::Described(entry.map(Box::new))));
     }
 
-    /// Lists this shard's transactional ids.
+    /// Handles ListTransactions for the transactional IDs of this `__transaction_state` partition.
     pub fn list(
         &self,
         now: CurrentTime,

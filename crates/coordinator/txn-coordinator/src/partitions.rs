@@ -45,7 +45,8 @@ impl TransactionShardState {
         let has = |(topic, partition): &(Box<str>, i32)| is_open && entry.contains_partition(topic, *partition);
         let known: Vec<bool> = add.partitions.iter().map(has).collect();
         let codes = if add.verify_only {
-            // TRANSACTION_ABORTABLE makes the client abort the transaction and start a new one.
+            // For a partition that is not in the transaction, return TRANSACTION_ABORTABLE, which makes the client
+            // abort the transaction and start a new one.
             let code = |known: &bool| if *known { ErrorCode::None } else { ErrorCode::TransactionAbortable };
             known.iter().map(code).collect()
         } else {

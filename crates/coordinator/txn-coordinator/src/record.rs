@@ -18,7 +18,7 @@ pub struct Record {
     pub id: TransactionalId,
     /// The producer and transaction metadata, or `None` for a tombstone.
     pub value: Option<TransactionLogValue<'static>>,
-    /// The version of the value: 0, or 1 since `transaction.version` 1.
+    /// The version of the record value: 1 if `transaction.version` is at least 1, and normally 0 otherwise.
     pub version: i16,
 }
 

@@ -18,8 +18,8 @@ pub(super) fn producer(id: i64, epoch: i16) -> ProducerIdAndEpoch {
     (ProducerId(id), ProducerEpoch(epoch))
 }
 
-/// Test fixture: a shard with an in-memory log that commits immediately. Transaction markers stay pending until the
-/// test explicitly acknowledges them.
+/// Test fixture: a transaction coordinator for one `__transaction_state` partition, with an in-memory log that commits
+/// records immediately. Transaction markers stay pending until the test acknowledges them.
 pub(super) struct TxnFixture {
     pub(super) shard: Shard<TransactionShardState>,
     pub(super) now: CurrentTime,
@@ -183,7 +183,7 @@ impl TxnFixture {
         self.shard.state_machine().entries().find(|(id, _)| ***id == *"tx").expect("known").1.state
     }
 
-    /// Simulates a coordinator move by loading a new shard from the log.
+    /// Simulates a coordinator failover by loading a new coordinator from the log.
     pub(super) fn reload(&mut self) {
         let mut shard = Shard::new(TransactionShardState::new(Settings::default(), self.version));
         for (at, record) in self.log.iter().enumerate() {
@@ -299,8 +299,9 @@ fn requests_wait_until_markers_of_previous_transaction_are_written() {
     assert_eq!(world.error_codes(early), Err(ErrorCode::ConcurrentTransactions), "the wait should time out");
 }
 
-/// If a client aborts a transaction before sending anything in it, the coordinator receives an EndTxn for a transaction
-/// that it has never seen.
+/// A client can abort an empty transaction while the markers of its previous, committed transaction are still being
+/// written. The coordinator has never seen the empty transaction, and must make the EndTxn wait until the commit
+/// completes.
 #[test]
 fn abort_waits_for_previous_commit_to_complete() {
     for used_up in [false, true] {

@@ -14,7 +14,7 @@ const TRANSACTIONAL_ID_COUNT: i64 = 100_000;
 const BYTES_MAX: i64 = 1_024;
 const NOW: CurrentTime = CurrentTime { monotonic: MonotonicTime(1), wall: Timestamp(1_000_000) };
 
-/// A shard whose log commits immediately and discards its records.
+/// A transaction coordinator whose log commits records immediately and then discards them.
 struct AutoCommitShard {
     shard: Shard<TransactionShardState>,
     end: i64,

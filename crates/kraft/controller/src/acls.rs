@@ -96,7 +96,8 @@ impl Controller {
     }
 }
 
-/// Returns the error for the first field whose value is not valid in an ACL, such as the filter-only ANY or MATCH.
+/// Returns the error for the first field of an ACL that has an invalid value. For example, ANY and MATCH are valid only
+/// in ACL filters.
 fn invalid_field_error([kind, pattern, operation, permission]: [i8; 4]) -> ApiError {
     let words = [
         (ResourceType::from_code(kind).is_none(), "resourceType", kind),

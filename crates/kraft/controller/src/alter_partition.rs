@@ -13,8 +13,8 @@ use protocol::messages::partition_change_record::PartitionChangeRecord;
 use types::{ApiError, BrokerEpoch, ErrorCode, NodeId};
 
 impl Controller {
-    /// Handles AlterPartition, each partition independently. The response holds the resulting state, whose ISR may be
-    /// smaller than requested.
+    /// Handles AlterPartition. Each partition succeeds or fails independently. The response holds each partition's
+    /// resulting state, in which the ISR may be smaller than requested.
     ///
     /// # Errors
     ///
@@ -80,8 +80,8 @@ impl Controller {
         if partition.leader != leader || !has_leader || !followers.iter().all(is_replica) {
             return Err(ErrorCode::InvalidRequest);
         }
-        // A re-created replica may join the ISR only after the metadata records its log directory, because its broker
-        // relies on that directory assignment at startup.
+        // A replica that its broker has re-created may join the ISR only after its log directory is recorded in the
+        // metadata, because the broker relies on that directory assignment at startup.
         let is_eligible = |node: NodeId| partition.isr.contains(&node) || self.can_lead(partition, node);
         if !followers.iter().all(|(node, epoch)| self.image.is_isr_eligible(*node, *epoch) && is_eligible(*node)) {
             return Err(ErrorCode::IneligibleReplica);

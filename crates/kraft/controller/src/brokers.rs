@@ -33,12 +33,12 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use types::{ApiError, BrokerEpoch, ErrorCode, MonotonicTime, NodeId, Offset, Uuid};
 
-/// Number of consecutive heartbeats that a broker may miss before its session expires, regardless of its heartbeat
-/// interval. Apache Kafka brokers need this allowance: they send a heartbeat only every 2 s, and Thalweg's session
-/// timeout is shorter than Kafka's.
+/// A broker's session always lasts long enough for the broker to miss this many consecutive heartbeats. Apache Kafka
+/// brokers need this allowance, because they send a heartbeat only every 2 s and Thalweg's session timeout is shorter
+/// than Kafka's.
 const MAX_MISSED_HEARTBEATS: i64 = 4;
-/// Upper bound on a broker's estimated heartbeat interval, equal to Kafka's default interval. A longer gap between two
-/// heartbeats is not taken as the broker's regular interval.
+/// The controller estimates each broker's heartbeat interval from the gaps between its heartbeats. The estimate is
+/// capped at this value, which is Kafka's default interval.
 const HEARTBEAT_INTERVAL_MAX_MS: i64 = 2_000;
 
 /// Returns the response to a routine heartbeat: one from an unfenced broker that has nothing to report, so that no
@@ -152,8 +152,8 @@ impl Controller {
         if self.is_only_broker(node) {
             return Vec::new();
         }
-        // Treat a broker ID without a previous registration as having had an unclean shutdown. The ID may still be
-        // listed as an eligible leader replica, but the contents of the new broker's disk are unknown.
+        // If this broker ID has no previous registration, assume an unclean shutdown. The ID may still be listed as an
+        // eligible leader replica, but the new broker's disk might not hold that replica's data.
         let Some(known) = self.image.broker(node) else { return self.handle_offline_brokers(&[node], &[node]) };
         let lossy = if known.epoch().0 == request.previous_broker_epoch { vec![] } else { vec![node] };
         if known.is_fenced() && lossy.is_empty() {
@@ -281,8 +281,9 @@ impl Controller {
             return true;
         }
         let is_leaving = self.image.broker(node).is_some_and(BrokerRegistration::is_shutting_down);
-        // If the active controller changed during the controlled shutdown, the new controller does not know the offset
-        // of the leader changes. It uses offset 0, which lets the broker shut down.
+        // If the active controller changed during the controlled shutdown, the new controller does not know at which
+        // metadata offset the broker's partitions got new leaders. Use offset 0 in that case, so that the broker can
+        // still shut down.
         let shutdown_offset = self.shutdown_offsets.get(&node).copied().unwrap_or(Offset::ZERO);
         let has_read = |other: &BrokerRegistration| {
             self.metadata_offsets.get(&other.node()).is_some_and(|offset| *offset >= shutdown_offset.0)
@@ -290,8 +291,8 @@ impl Controller {
         is_leaving && others.all(has_read)
     }
 
-    /// Returns the records that start a controlled shutdown and move the broker's leaderships, or none if it has
-    /// already started.
+    /// Returns the records that start a broker's controlled shutdown and move leadership of its partitions to other
+    /// brokers. Returns no records if the shutdown has already started.
     fn start_controlled_shutdown(&mut self, node: NodeId, epoch: BrokerEpoch, log_end: Offset) -> Vec<VersionedRecord> {
         if self.image.broker(node).is_none_or(BrokerRegistration::is_shutting_down) {
             return Vec::new();
@@ -367,13 +368,13 @@ impl Controller {
         records
     }
 
-    /// Starts the broker sessions when this controller becomes active. The controller has received no heartbeats yet,
-    /// so each broker gets a full session timeout. `local_node`, the broker that runs in this process, gets no session,
-    /// because its previous incarnation must have ended.
+    /// Starts the broker sessions when this controller becomes active. No heartbeats have arrived yet, so each broker
+    /// gets a full session timeout. The broker in this process, `local_node`, gets no session, because its previous
+    /// incarnation must have ended.
     ///
     /// `predecessor` holds the node ID of the previous active controller and the time when the quorum last heard from
-    /// that node. If the node also runs a broker, that broker's session starts at the time of last contact. Otherwise,
-    /// an unresponsive node would be detected only after the controller election plus a full session timeout.
+    /// it. If that node also runs a broker, the broker's session is counted from that time. Without this, fencing the
+    /// broker of an unresponsive node would take a controller election plus a full session timeout.
     pub fn start_sessions(
         &mut self,
         now: MonotonicTime,
@@ -410,8 +411,8 @@ impl Controller {
         }
         let nodes: Vec<NodeId> = offline.iter().map(|broker| broker.node()).collect();
         let fencing = offline.into_iter().map(|broker| self.fencing_record(broker.node(), broker.epoch(), 1));
-        // Remove all of these brokers from the ISRs in one step. If they were handled one at a time, the change for
-        // each broker would still list the remaining ones as in sync.
+        // Remove all fenced brokers from the ISRs together. If they were handled one at a time, the partition change
+        // for each broker would still list the other fenced brokers as in sync.
         fencing.chain(self.handle_offline_brokers(&nodes, &[])).collect()
     }
 

@@ -43,7 +43,8 @@ const STARTUP_ONLY_CONFIGS: [&str; 4] =
     ["config.providers", "listeners", "listener.security.protocol.map", "principal.builder.class"];
 
 impl Controller {
-    /// Handles IncrementalAlterConfigs. `author` is the client that sent the request.
+    /// Handles IncrementalAlterConfigs. `author` identifies the requesting user, who is recorded if the request changes
+    /// a group's dead-letter configs.
     #[must_use]
     pub fn incremental_alter_configs(
         &self,
@@ -231,7 +232,7 @@ impl Controller {
         }
     }
 
-    /// Validates a topic's tiered storage configs and the change from its current ones.
+    /// Validates a topic's new tiered storage configs, including whether the change from `before` is allowed.
     pub(crate) fn check_tiered_storage(&self, before: &ConfigValues, topic: &ConfigValues) -> Result<(), ConfigError> {
         let of_all = |name: &str| {
             self.image
@@ -269,8 +270,8 @@ impl Controller {
         set.or_else(|| node_row(name).and_then(|row| row.default))
     }
 
-    /// Checks that the effective session timeout exceeds the effective heartbeat interval, whether set on the group or
-    /// the broker.
+    /// Checks that a group's session timeout exceeds its heartbeat interval. Each value is taken from the group's
+    /// configs if set there, and from the broker's configs otherwise.
     fn check_group_sessions(&self, values: &ConfigValues) -> Result<(), ConfigError> {
         for kind in ["consumer", "share", "streams"] {
             let (session, heartbeat) = (format!("{kind}.session.timeout.ms"), format!("{kind}.heartbeat.interval.ms"));
@@ -288,8 +289,8 @@ impl Controller {
         Ok(())
     }
 
-    /// Checks the group configs that a broker config restricts in some way other than a minimum and a maximum. For
-    /// example, `streams.assignor.name` must be listed in `group.streams.assignors`.
+    /// Checks group configs against the broker's restrictions other than numeric bounds. For example,
+    /// `streams.assignor.name` must be listed in `group.streams.assignors`.
     fn check_group_config_constraints(&self, key: &str, value: &str) -> Result<(), ConfigError> {
         let node = |name: &str| self.node_config(name).unwrap_or_default();
         match key {
@@ -356,8 +357,8 @@ impl Controller {
 
     /// Returns the record that clears the eligible leader replicas when `min.insync.replicas` changes (KIP-966).
     ///
-    /// An eligible leader replica has all committed records because it left the ISR when the ISR was below
-    /// `min.insync.replicas`, so nothing was committed afterward. That guarantee no longer holds once
+    /// An eligible leader replica left the ISR while the ISR was smaller than `min.insync.replicas`. No records can be
+    /// committed in that state, so the replica still has all committed records. This reasoning no longer holds once
     /// `min.insync.replicas` changes.
     fn clear_elr_record(&self, kind: i8, name: &str, key: &str) -> Option<VersionedRecord> {
         let is_bound =
@@ -447,7 +448,8 @@ fn check_client_metrics(name: &str, values: &ConfigValues) -> Result<(), ApiErro
     Ok(())
 }
 
-/// Returns the resources that appear exactly once in a request. Every occurrence of a duplicate is rejected.
+/// Returns the resources that appear exactly once in a request. The caller rejects every occurrence of any other
+/// resource as a duplicate.
 fn unique_resources<'a>(named: impl Iterator<Item = (i8, &'a str)>) -> BTreeSet<(i8, &'a str)> {
     let mut counts: BTreeMap<(i8, &str), usize> = BTreeMap::new();
     named.for_each(|resource| *counts.entry(resource).or_default() += 1);

@@ -13,8 +13,8 @@ use std::borrow::Cow;
 use types::{ApiError, ErrorCode, NodeId};
 
 impl Controller {
-    /// Handles ControllerRegistration. Remembers the registration and writes any registration records missing from the
-    /// log, if the `metadata.version` supports them.
+    /// Handles ControllerRegistration. Stores the registration in memory. If the `metadata.version` supports controller
+    /// registration, also returns a record for each stored registration that is not in the log yet.
     pub fn register_controller(
         &mut self,
         request: &ControllerRegistrationRequest<'_>,

@@ -1,8 +1,8 @@
 //! Records which user configured the dead-letter topic of a share group (KIP-1191).
 //!
-//! Brokers write dead letters long after the request that configured the topic, and they authorize each write as the
-//! recorded user. Without that check, a user could make the broker write to any dead-letter topic and copy the records
-//! of any topic into it.
+//! Brokers write to the dead-letter topic long after the request that configured it. They authorize each write against
+//! the ACLs of the recorded user. Without that check, a user could make a broker copy the records of any topic into any
+//! dead-letter topic.
 
 use crate::{Controller, ControllerRequestContext};
 use metadata::MetadataImage;
@@ -43,7 +43,8 @@ impl DeadLetterAuthor {
 }
 
 impl Controller {
-    /// Sets or removes the author in a group's configs, after a request has changed its dead-letter configs.
+    /// Updates the group config that records which user last changed the group's dead-letter configs, or removes it.
+    /// Called after a request has changed those configs.
     pub(crate) fn set_dead_letter_author(
         &self,
         configs: &mut BTreeMap<String, String>,

@@ -14,7 +14,7 @@ const TOPIC_CONFIGS: i8 = 2;
 const BROKER_CONFIGS: i8 = 4;
 const PREFERRED_ELECTION: i8 = 0;
 const UNCLEAN_ELECTION: i8 = 1;
-/// Maximum number of automatic leader elections per pass.
+/// Maximum number of leaders that one periodic run of automatic leader elections may elect.
 const MAX_ELECTIONS_PER_PASS: usize = 1_000;
 
 impl Controller {
@@ -105,8 +105,8 @@ impl Controller {
         }
     }
 
-    /// Returns the election type for a topic that needs a leader. `unclean.leader.election.enable` allows an
-    /// out-of-sync replica to lead if no other can.
+    /// Returns the type of election to use when a partition of `topic` needs a leader: `Unclean` if
+    /// `unclean.leader.election.enable` is true for the topic, and `Online` otherwise.
     pub(crate) fn election_type_for(&self, topic: &TopicImage) -> LeaderElectionType {
         let is_enabled = self.effective_topic_config(topic, "unclean.leader.election.enable");
         if is_enabled.is_some_and(|value| value.trim().eq_ignore_ascii_case("true")) {
@@ -177,7 +177,7 @@ impl Controller {
                     return records;
                 }
                 if let Some(elect) = select(topic, partition) {
-                    // An election that fails now is retried in a later pass.
+                    // Ignore a failed election. It is retried the next time that automatic elections run.
                     drop(self.elect_partition(Some(topic), index, elect, &mut records));
                 }
             }

@@ -125,8 +125,8 @@ impl Controller {
         Ok(())
     }
 
-    /// Rejects a feature level that a registered node does not support, or that the metadata log cannot represent at
-    /// `metadata.version` `next_version`.
+    /// Rejects a feature level if a registered node does not support it, or if it requires a later `metadata.version`
+    /// than `next_version`.
     fn check_cluster_supports(
         &self,
         update: &FeatureUpdateKey<'_>,

@@ -12,8 +12,7 @@ type Configs = BTreeMap<String, String>;
 const COMPACTED_CONFIGS: &[(&str, &str)] = &[("cleanup.policy", "compact")];
 const RETAIN_FOREVER_CONFIGS: &[(&str, &str)] =
     &[("cleanup.policy", "delete"), ("retention.ms", "-1"), ("retention.bytes", "-1")];
-/// Configs that have only one permitted value on an internal topic. The topic may leave such a config unset, but if it
-/// sets the config, it must use the listed value.
+/// Configs that an internal topic must either leave unset or set to the listed value.
 const SINGLE_VALUE_CONFIGS: [(&str, &str); 5] = [
     ("durability", "fsync"),
     ("remote.storage.enable", "false"),
@@ -35,9 +34,10 @@ pub(crate) struct InternalTopic {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum InternalTopicOwner {
-    /// The brokers own the topic and spread keys over its partitions.
+    /// The topic belongs to the brokers, which distribute its keys over its partitions.
     Brokers,
-    /// A service owns the topic and needs exactly one partition. Deleting the topic resets the service.
+    /// The topic belongs to a service and must have exactly one partition. Deleting the topic resets the service's
+    /// state.
     Service,
 }
 
@@ -99,7 +99,7 @@ impl InternalTopic {
         (self.owner == InternalTopicOwner::Service).then_some(1)
     }
 
-    /// Returns the error for a request that would give the topic another partition count.
+    /// Returns the error for a request that would set a partition count that this internal topic does not allow.
     pub(crate) fn partition_count_error(&self) -> ApiError {
         let reason = match self.owner {
             InternalTopicOwner::Brokers => {

@@ -53,7 +53,7 @@ use types::{ApiError, BrokerEpoch, MonotonicTime, NodeId, Offset, SeededRng, Uui
 /// Number of producer IDs allocated to a broker at a time.
 pub const PRODUCER_ID_BLOCK: i32 = 1_000;
 
-/// A record with the version to write it in.
+/// A metadata record and the version in which to encode it.
 pub type VersionedRecord = (MetadataRecord<'static>, i16);
 
 /// The result of handling a request: records to append atomically, and the response to send once they are committed.
@@ -107,7 +107,8 @@ pub struct Controller {
     heartbeat_times: BTreeMap<NodeId, [MonotonicTime; 2]>,
     /// The metadata offset that each broker reported in its last heartbeat.
     metadata_offsets: BTreeMap<NodeId, i64>,
-    /// For each broker in controlled shutdown, the offset of the last record that hands over its partitions.
+    /// For each broker in controlled shutdown, the offset of the last metadata record that moves leadership of its
+    /// partitions to other brokers.
     shutdown_offsets: BTreeMap<NodeId, Offset>,
     rng: SeededRng,
 }

@@ -64,8 +64,8 @@ pub(crate) fn compute_partition_change(
     let mut next = partition.clone();
     if let Some(isr) = &spec.isr {
         next.isr.clone_from(isr);
-        // A leader that requests an ISR change must have finished recovering from any unclean election, so reset the
-        // leader recovery state (KIP-704).
+        // Mark the leader as recovered (KIP-704). A leader requests an ISR change only after it has finished recovering
+        // from any unclean election.
         next.leader_recovery_state = 0;
     }
     let reached: Vec<NodeId> = next.isr.iter().copied().filter(|node| !spec.offline.contains(node)).collect();
@@ -98,7 +98,7 @@ pub(crate) fn compute_partition_change(
     Some((next, record))
 }
 
-/// Value of a change record's leader field that keeps both the leader and the leader epoch.
+/// The value of `PartitionChangeRecord`'s leader field that means that the leader and the leader epoch are unchanged.
 const NO_LEADER_CHANGE: i32 = -2;
 
 /// Completes a reassignment once all replicas being added are in sync, and drops the replicas being removed. As in
@@ -168,7 +168,7 @@ fn elect(next: &mut PartitionRegistration, election: LeaderElectionType, can_lea
         next.last_known_elr.clear();
         return;
     }
-    // No replica that can lead is known to have all committed records. If both the ISR and the ELR are empty, prefer
+    // None of the online replicas is known to have all committed records. If both the ISR and the ELR are empty, prefer
     // the last known leader, which probably has the most records.
     let has_none = next.isr.is_empty() && next.elr.is_empty();
     let last = next.last_known_elr.first().copied().filter(|node| has_none && can_lead(*node));

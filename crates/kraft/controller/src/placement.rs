@@ -30,7 +30,7 @@ pub(crate) fn assign_replicas(
     layouts.iter().cycle().skip(start).take(partitions).cloned().collect()
 }
 
-/// Returns the brokers with their rack indexes, interleaved by rack.
+/// Orders the brokers by taking one from each rack in turn. Each broker is returned with the index of its rack.
 fn interleave_by_rack(usable: &[UsableBroker]) -> Vec<(usize, &UsableBroker)> {
     let mut racks: BTreeMap<Option<&str>, Vec<&UsableBroker>> = BTreeMap::new();
     for broker in usable {
@@ -41,8 +41,9 @@ fn interleave_by_rack(usable: &[UsableBroker]) -> Vec<(usize, &UsableBroker)> {
     (0..usable.len()).flat_map(layer).collect()
 }
 
-/// Chooses the replicas of one partition from `ring`, the circular list of brokers. The broker at index `leader` comes
-/// first. Each follower is the next broker in the ring whose rack has the fewest replicas so far.
+/// Chooses the replicas of one partition from `ring`, a list of brokers that wraps around. The first replica is the
+/// broker at index `leader`. Each further replica is the next broker in the list among those whose rack has the fewest
+/// replicas so far.
 fn choose_replicas(ring: &[(usize, &UsableBroker)], leader: usize, factor: usize) -> Vec<NodeId> {
     let mut left = [&ring[leader..], &ring[..leader]].concat();
     let mut in_rack = vec![0; ring.len()];
@@ -61,7 +62,8 @@ mod tests {
     use std::collections::BTreeSet;
     use types::{NodeId, SeededRng};
 
-    /// Builds brokers 0, 1, ... with one letter per broker for its rack. An uppercase letter marks an inactive broker.
+    /// Builds one broker for each letter of `racks`, with IDs starting at 0. The letter names the broker's rack. An
+    /// uppercase letter marks a broker that is fenced or shutting down.
     fn brokers_from_racks(racks: &str) -> Vec<UsableBroker> {
         let broker = |(rack, id): (char, i32)| UsableBroker {
             node: NodeId(id),

@@ -16,9 +16,9 @@ pub struct ControllerRequestContext<'a> {
     pub log_end: Offset,
     /// The `kraft.version` level, which is not stored in any metadata record.
     pub kraft_version: i16,
-    /// The requesting principal, such as `User:alice`. Empty for a request from a node.
+    /// The requesting principal, such as `User:alice`. Empty if a cluster node, not a client, made the request.
     pub principal: &'a str,
-    /// The address of the client; `None` for a request from a node.
+    /// The address of the client. `None` if a cluster node, not a client, made the request.
     pub host: Option<IpAddr>,
     /// Charges the controller mutation quota.
     pub charge_quota: ChargeMutationQuota<'a>,

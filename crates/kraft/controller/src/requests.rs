@@ -30,7 +30,7 @@ use protocol::messages::update_features_request::UpdateFeaturesRequest;
 use protocol::wire::Request;
 use types::ApiError;
 
-/// The unlimited quota used for requests from nodes.
+/// A mutation quota that never throttles, used for the requests that cluster nodes make themselves.
 pub const UNLIMITED_QUOTA: ChargeMutationQuota<'static> = &|_| Ok(());
 
 /// A request that the active controller handles.

@@ -106,8 +106,8 @@ fn check_user_and_mechanism(user: &str, mechanism: i8) -> Result<ScramHash, ApiE
     if user.is_empty() {
         return Err(ApiError::new(ErrorCode::UnacceptableCredential, "Username must not be empty"));
     }
-    // Reject these user names, because such a user would be mistaken for the wildcard or anonymous principal (S37 in
-    // `docs/internals/attacks.md`). Kafka, in contrast, allows creating these users.
+    // Reject the user names `*` and `ANONYMOUS`, which would be mistaken for the wildcard and anonymous principals
+    // (attack S37 in `docs/internals/attacks.md`). Kafka allows creating such users.
     if ["*", "ANONYMOUS"].contains(&user) {
         let reason = format!("{user} is a reserved name and cannot be used to log in: choose another name");
         return Err(ApiError::new(ErrorCode::UnacceptableCredential, reason));

@@ -526,7 +526,7 @@ fn replica_log_dirs_are_recorded_as_in_kafka() {
     assert_eq!((partition.leader, partition.leader_epoch), (leader, leader_epoch));
     assert!(rig.controller.image().offline_replicas(&partition).is_empty());
     assert!(assign(&rig, 2, 50).0.records.is_empty(), "an unchanged assignment should write no records");
-    // The broker restarts without the log directory.
+    // The broker restarts without the log directory that holds the replica.
     request.log_dirs = vec![Uuid(6_001)];
     request.incarnation_id = Uuid(2);
     let decision = rig.controller.register_broker(MonotonicTime(i64::MAX as u64), &request, Offset(60)).unwrap();

@@ -15,14 +15,14 @@ use std::borrow::Cow;
 use types::{ApiError, ErrorCode, Timestamp};
 
 /// Maximum number of delegation tokens per requester. The limit is needed because any user can create tokens and every
-/// node keeps all tokens in memory (S47 in `docs/internals/attacks.md`).
+/// node keeps all tokens in memory (attack S47 in `docs/internals/attacks.md`).
 const TOKENS_MAX: usize = 10_000;
 /// Maximum combined size in bytes of the owner's name and the renewers' names in one token.
 const PRINCIPAL_BYTES_MAX: usize = 2_048;
 
 /// The only principal type that can authenticate.
 const USER_PRINCIPAL_TYPE: &str = "User";
-/// First version in which the response includes the token's requester.
+/// First CreateDelegationToken version whose response includes the token's requester.
 const REQUESTER_MIN_VERSION: i16 = 3;
 
 /// The configs of delegation tokens.
@@ -86,9 +86,9 @@ impl Controller {
         if !self.metadata_version().has_delegation_tokens() {
             return Err(ErrorCode::UnsupportedVersion);
         }
-        // The owner must be an ordinary `User`. Kafka accepts other principal types, with the result that a token for
-        // `Group:admin` authenticates as `User:admin`. The names below are rejected because they would be mistaken for
-        // the wildcard or anonymous principal (S37 in `docs/internals/attacks.md`).
+        // The owner must be a principal of type `User`. Kafka accepts other types, so that there a token for
+        // `Group:admin` authenticates as `User:admin`. The names below are also rejected, because they would be
+        // mistaken for the wildcard or anonymous principal (attack S37 in `docs/internals/attacks.md`).
         let is_special_user = ["", "*", "ANONYMOUS"].contains(&owner.name);
         if owner.principal_type != USER_PRINCIPAL_TYPE
             || is_special_user
@@ -178,7 +178,8 @@ impl Controller {
         self.image.delegation_tokens().filter(|token| is_expired(token, now)).map(removal_record).collect()
     }
 
-    /// Finds the token with the given HMAC. Every token is compared, to avoid a timing side channel.
+    /// Finds the token with the given HMAC. The search does not stop at the first match, to avoid a timing side
+    /// channel.
     fn find_token(&self, secret: &[u8]) -> Result<(&DelegationTokenConfig, &DelegationTokenRecord<'static>), ApiError> {
         let disabled =
             || api_error(ErrorCode::DelegationTokenAuthDisabled, "delegation tokens are not enabled on this cluster");

@@ -227,8 +227,8 @@ impl Controller {
                 };
                 (record.into(), 0)
             }));
-            // A topic restored from a backup contains batches with the original topic's leader epochs, so its
-            // partitions start at the leader epoch given in the restore config instead of 0.
+            // A topic that is restored from a backup contains batches that carry the original topic's leader epochs.
+            // Its partitions therefore start at the leader epoch from the topic's restore config, rather than at 0.
             let origin =
                 plan.configs.get(RestoreSource::CONFIG_NAME).and_then(|text| text.parse::<RestoreSource>().ok());
             let epoch = origin.map_or(LeaderEpoch(0), |origin| origin.leader_epoch);
@@ -273,7 +273,8 @@ impl Controller {
         (partition_record(topic_id, index, &partition, version).into(), version.partition_version())
     }
 
-    /// Returns a broker's log directory if it has only one. With several, the broker chooses later (KIP-858).
+    /// Returns the log directory to record for a new replica on `node`. If the broker has only one log directory, that
+    /// one is used. If it has several, the replica stays unassigned and the broker chooses later (KIP-858).
     pub(crate) fn default_directory(&self, node: NodeId) -> Uuid {
         match self.image.broker(node).map(|broker| broker.record.log_dirs.as_slice()) {
             Some([only]) => *only,

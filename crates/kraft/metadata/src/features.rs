@@ -1,5 +1,5 @@
-//! Feature levels (KIP-584, KIP-778): the levels that this version supports, and the record versions that each
-//! `metadata.version` writes.
+//! Feature levels (KIP-584, KIP-778): the levels that this Thalweg release supports, and the record versions to write
+//! at each `metadata.version`.
 
 /// The feature that gates record and request versions.
 pub const METADATA_VERSION: &str = "metadata.version";
@@ -7,7 +7,7 @@ pub const METADATA_VERSION: &str = "metadata.version";
 /// in Raft control records, not in feature level records.
 pub const KRAFT_VERSION: &str = "kraft.version";
 
-/// A feature and the range of levels that this version supports.
+/// A feature and the range of its levels that this Thalweg release supports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Feature {
     /// The feature name.
@@ -32,7 +32,7 @@ pub const TRANSACTION_VERSION: &str = "transaction.version";
 /// (KIP-966).
 pub const ELIGIBLE_REPLICAS: &str = "eligible.leader.replicas.version";
 
-/// The features that this version supports. A feature is listed only if all of its levels are implemented.
+/// The features that this Thalweg release supports. A feature is listed only if all of its levels are implemented.
 pub const SUPPORTED_FEATURES: &[Feature] = &[
     Feature { name: ELIGIBLE_REPLICAS, min: 0, max: 1 },
     Feature { name: GROUP_VERSION, min: 0, max: 1 },
@@ -90,7 +90,7 @@ pub struct MetadataVersion(i16);
 impl MetadataVersion {
     /// The oldest level, 3.3-IV3.
     pub const MINIMUM: MetadataVersion = MetadataVersion(7);
-    /// The level of a new cluster, 4.4-IV2.
+    /// The latest supported level, 4.4-IV2. New clusters use it.
     pub const LATEST: MetadataVersion = MetadataVersion(33);
 
     /// Returns the version with this numeric level, if it is supported.
@@ -99,7 +99,8 @@ impl MetadataVersion {
         (Self::MINIMUM.0..=Self::LATEST.0).contains(&level).then_some(MetadataVersion(level))
     }
 
-    /// Parses a level name (`4.1-IV1`) or a release (`4.1`), which stands for the release's last level.
+    /// Parses a level name such as `4.1-IV1`. Also accepts a Kafka release such as `4.1`, which means the last level of
+    /// that release.
     #[must_use]
     pub fn from_name(name: &str) -> Option<MetadataVersion> {
         let release = |full: &str| full.split('-').next().unwrap_or(full).to_owned();
@@ -136,8 +137,8 @@ impl MetadataVersion {
         METADATA_CHANGING_LEVELS.iter().any(|level| (older.0 + 1..=self.0).contains(level))
     }
 
-    /// Returns the features other than `metadata.version` that a new cluster at this version starts with, each with its
-    /// level.
+    /// Returns the initial feature levels of a new cluster at this `metadata.version`, as (name, level) pairs.
+    /// `metadata.version` itself is not included.
     pub fn initial_features(self) -> impl Iterator<Item = (&'static str, i16)> {
         let since = [
             (26, ELIGIBLE_REPLICAS, 1),

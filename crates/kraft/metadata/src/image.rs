@@ -132,9 +132,9 @@ impl Default for MetadataImage {
     }
 }
 
-/// Returns whether a replica's log directory is among its broker's `online` directories (KIP-858). A replica without an
-/// assigned directory counts as online. So does every replica of a broker that registered before `metadata.version`
-/// 3.7-IV2 and reported no directories.
+/// Returns whether a replica's log directory is among its broker's `online` directories (KIP-858). Also returns true if
+/// the replica has no assigned directory, or if the broker reported no directories because it registered before
+/// `metadata.version` 3.7-IV2.
 #[must_use]
 pub fn is_online_dir(directory: Uuid, online: &[Uuid]) -> bool {
     directory != Uuid::LOST_DIR && (directory.is_reserved_dir() || online.is_empty() || online.contains(&directory))

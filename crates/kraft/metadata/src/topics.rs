@@ -124,7 +124,8 @@ impl Topics {
 
     pub(crate) fn add(&mut self, name: &str, id: Uuid) {
         let name: Arc<str> = name.into();
-        // Keep the mapping between names and IDs one-to-one, regardless of what the log contains.
+        // Remove any existing topic with the same ID or name, so that names and IDs map one-to-one even if the log is
+        // inconsistent.
         if let Some(renamed) = self.by_id.get(&id) {
             self.by_name.remove(&renamed.name);
         }
@@ -141,7 +142,7 @@ impl Topics {
         Some(Arc::clone(&topic.name))
     }
 
-    /// Returns a mutable partition. Clones it only if another image shares it.
+    /// Returns a mutable reference to a partition. The partition is cloned first only if another image shares it.
     pub(crate) fn partition_mut(&mut self, id: Uuid, index: i32) -> Option<&mut PartitionRegistration> {
         Arc::make_mut(self.by_id.get_mut(&id)?).partitions.get_mut(&index).map(Arc::make_mut)
     }

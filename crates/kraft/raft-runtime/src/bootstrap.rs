@@ -17,7 +17,7 @@ pub fn feature_level(name: &str, feature_level: i16) -> VersionedRecord {
     (FeatureLevelRecord { name, feature_level, ..FeatureLevelRecord::default() }.into(), 0)
 }
 
-/// Returns the records that set the initial feature levels for a new cluster of this release.
+/// Returns the records that set the initial feature levels of a new cluster whose `metadata.version` is `release`.
 #[must_use]
 pub fn initial_feature_records(release: MetadataVersion) -> Vec<VersionedRecord> {
     let metadata_version = std::iter::once((METADATA_VERSION, release.level()));

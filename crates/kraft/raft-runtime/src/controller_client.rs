@@ -36,7 +36,7 @@ pub struct RequestCaller<'a> {
     pub charge_quota: ChargeMutationQuota<'a>,
 }
 
-/// The caller for a node's own requests.
+/// The caller that is used when the node itself, not a client, makes the request.
 const INTERNAL_CALLER: RequestCaller<'static> =
     RequestCaller { principal: "", host: None, charge_quota: UNLIMITED_QUOTA };
 
@@ -128,8 +128,8 @@ impl ControllerClient {
         }
     }
 
-    /// Sends this broker's heartbeat to every other voter and ignores the responses. Keeps the session alive while this
-    /// node is unsure which controller is active.
+    /// Sends this broker's heartbeat to every other voter and ignores the responses. This keeps the broker's session
+    /// alive while the node does not know which controller is active.
     pub fn broadcast_heartbeat(&self, version: i16, request: &BrokerHeartbeatRequest, timeout: Duration) {
         let outbound = PeerRequest::new(request, version, timeout).expect("a heartbeat should encode in its version");
         let status = self.quorum.status.load();
@@ -148,7 +148,8 @@ impl ControllerClient {
         let image = self.quorum.committed_image();
         image.broker(NodeId(request.broker_id)).filter(|broker| broker.epoch().0 == request.broker_epoch)?;
         let response = controller::no_op_heartbeat_response(&image, request).filter(|_| self.is_local());
-        // Record the heartbeat here unless the local controller is about to handle the request, which also records it.
+        // Record the heartbeat's arrival now, unless the local controller can handle the request right away. In that
+        // case the controller renews the session itself.
         if response.is_some() || !self.is_local() || self.quorum.is_lock_held() {
             self.quorum.sessions.record_heartbeat(self.clock.monotonic(), request);
         }
@@ -187,8 +188,9 @@ impl ControllerClient {
         }
     }
 
-    /// Waits until a controller other than `target` is active, and returns its ID. Callers then abort their request to
-    /// the unresponsive `target`, because the new controller is already counting down broker session timeouts.
+    /// Waits until a controller other than `target` is active, and returns its ID. The caller then abandons its request
+    /// to the unresponsive `target` and must contact the new controller promptly, because broker sessions are already
+    /// running there.
     async fn wait_for_new_controller(&self, target: NodeId) -> NodeId {
         loop {
             let changed = self.quorum.leader_changed.notified();
@@ -276,8 +278,8 @@ impl ControllerClient {
         })
     }
 
-    /// Like [`ControllerClient::submit_and_sync`], but does not sync the metadata log. The records become durable when
-    /// a later request syncs the log, and the response is valid only after that later request has returned.
+    /// Like [`ControllerClient::submit_and_sync`], but does not sync the metadata log. The caller must not rely on the
+    /// response until a later request has synced the log, because the records are not durable until then.
     ///
     /// # Errors
     /// See [`ControllerClient::submit_local`].

@@ -1,7 +1,8 @@
-//! Event loop of the Raft core: processes events one at a time and executes the resulting actions.
+//! The event loop that drives the Raft state machine. It passes events to the state machine one at a time and executes
+//! the resulting actions.
 //!
-//! Requests and responses from other nodes are queued for the quorum's own thread, because a vote must be synced to
-//! disk before it is sent and network event loops must not block on that.
+//! Requests and responses from other nodes are queued for a dedicated quorum thread. A vote must be synced to disk
+//! before it is sent, and network event loops must not block on that sync.
 
 use super::{LockedQuorumState, MetadataLogEntry, MetadataQuorum};
 use crate::publisher::CommittedEntries;
@@ -34,7 +35,7 @@ pub(crate) type ResponseCallback = Box<dyn FnOnce(Response) + Send>;
 pub(crate) enum QuorumEvent {
     /// An input that is passed unchanged to the Raft core.
     Input(RaftInput),
-    /// A node reported a leader's address.
+    /// Another node has reported the address of the quorum leader.
     LeaderDiscovered { node: NodeId, address: PeerAddress },
     /// A request from another node.
     Request { from: NodeId, request: Request, respond: ResponseCallback },
@@ -54,7 +55,7 @@ pub(crate) struct EventQueue {
 #[derive(Default)]
 struct EventQueueState {
     events: VecDeque<QuorumEvent>,
-    /// Whether the controller has appended records that are not written yet.
+    /// Whether the controller has appended records in memory that still have to be written to the log file.
     has_deferred_writes: bool,
     is_closing: bool,
 }
@@ -69,7 +70,8 @@ impl EventQueue {
         self.wakeup.notify_one();
     }
 
-    /// Wakes the quorum's thread to write deferred records.
+    /// Wakes the quorum thread, so that it writes the records that the controller has appended in memory to the log
+    /// file.
     pub(crate) fn wake(&self) {
         self.state.lock().has_deferred_writes = true;
         self.wakeup.notify_one();
@@ -163,7 +165,8 @@ impl MetadataQuorum {
         }
     }
 
-    /// Steps the Raft core and executes its outputs. Activates the controller if this node has won an election.
+    /// Passes `input` to the Raft state machine and executes the resulting actions. Activates the controller if this
+    /// node has won an election.
     pub(crate) fn step_raft(&self, inner: &mut LockedQuorumState, input: RaftInput) -> Result<(), DiskError> {
         self.execute_deferred_outputs(inner)?;
         let (now, wall) = (self.deps.clock.monotonic(), self.deps.clock.wall_time());
@@ -211,8 +214,8 @@ impl MetadataQuorum {
         let mut out = out.into_iter().peekable();
         while let Some(output) = out.next() {
             match output {
-                // When two writes of the election state are consecutive, skip the first, because no message that
-                // depends on it is sent in between. This happens when a sole voter goes directly from candidate to
+                // If the next action also writes the election state, skip this write, because no message that depends
+                // on it is sent in between. This happens when the quorum's only voter goes directly from candidate to
                 // leader.
                 RaftOutput::PersistElectionState(_)
                     if matches!(out.peek(), Some(RaftOutput::PersistElectionState(_))) => {}
@@ -260,7 +263,8 @@ impl MetadataQuorum {
         Ok(())
     }
 
-    /// Appends batches to the log. Only followers decode them; a leader already has its own records.
+    /// Appends batches to the log. A follower also decodes their metadata records. The leader does not need to, because
+    /// it generated them.
     fn append_batches(&self, inner: &mut LockedQuorumState, bytes: &[u8]) -> Result<(), DiskError> {
         let now = self.deps.clock.wall_time();
         inner.bytes_since_snapshot += bytes.len() as u64;
@@ -311,8 +315,8 @@ impl MetadataQuorum {
                     RaftInput::Response { from: to, response }
                 }
                 Err(PeerError::PeerExited) => RaftInput::PeerExited(to),
-                // Do not report a failed voter change request to the Raft core. The node retries the change anyway, and
-                // the failure must not affect the node's fetches.
+                // Do not report a failed voter change request to the Raft state machine. The node retries the change in
+                // any case, and reporting the failure would affect the node's fetches.
                 Ok(None) | Err(_) if is_voter_change => return,
                 Ok(None) | Err(PeerError::Disconnected(_) | PeerError::TimedOut) => RaftInput::RequestFailed(to),
             };

@@ -28,7 +28,8 @@ pub type ResponseFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 /// Maximum number of snapshot bytes in one response.
 const MAX_SNAPSHOT_CHUNK_BYTES: usize = 1 << 20;
 
-/// Builds a log end position. A log that ends at offset 0 has no epoch, regardless of the value in the message.
+/// Builds an `EpochEnd` from the last epoch and log end offset in a request. If the log ends at offset 0, it is empty,
+/// so the request's epoch is ignored.
 fn log_end(epoch: i32, end: i64) -> EpochEnd {
     let epoch = if end <= 0 { LeaderEpoch::NONE } else { LeaderEpoch(epoch) };
     EpochEnd { epoch, end: Offset(end.max(0)) }
@@ -38,7 +39,8 @@ fn ready_response<T: Send + 'static>(response: T) -> ResponseFuture<T> {
     Box::pin(std::future::ready(response))
 }
 
-/// Returns the error code for a request whose epoch differs from this node's.
+/// Compares a request's epoch with this node's. Returns FENCED_LEADER_EPOCH if it is older, UNKNOWN_LEADER_EPOCH if it
+/// is newer, and NONE if they are equal.
 fn epoch_mismatch_error(requested: i32, now: LeaderEpoch) -> ErrorCode {
     match requested.cmp(&now.0) {
         std::cmp::Ordering::Less => ErrorCode::FencedLeaderEpoch,
@@ -57,7 +59,7 @@ impl MetadataQuorum {
     /// first.
     pub(crate) fn enqueue_request(&self, from: NodeId, request: Request) -> oneshot::Receiver<Response> {
         let (respond, response) = oneshot::channel();
-        // The receiver is gone if the connection has closed.
+        // Ignore a send error. It means that the connection has closed and nobody is waiting for the response.
         let respond = Box::new(|response| drop(respond.send(response)));
         self.event_queue.push(QuorumEvent::Request { from, request, respond });
         response

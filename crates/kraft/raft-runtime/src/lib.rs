@@ -1,13 +1,13 @@
-//! I/O layer of the metadata quorum. Holds the `__cluster_metadata-0` log and files, the Raft core and the controller
-//! behind one lock, and handles messages between quorum nodes.
+//! The I/O layer of the metadata quorum. It holds the `__cluster_metadata-0` log and files, the Raft state machine and
+//! the controller behind one lock, and handles messages between quorum nodes.
 //!
-//! For each metadata change, the controller generates records, which are appended to the log, applied to the
-//! controller's state, synced and committed. The publisher then applies the records to the published image and lets the
-//! response be sent. The append is the only work under the lock that grows with the size of the change. A disk error is
-//! fatal, because a controller must not run without its metadata log.
+//! For each metadata change, the controller generates records. They are appended to the log, applied to the
+//! controller's state, synced to disk and committed by the quorum. The publisher then applies them to the published
+//! image, after which the response is sent. Of the work done under the lock, only the append grows with the size of the
+//! change. A disk error is fatal, because a controller must not run without its metadata log.
 //!
-//! Generating the records does no disk I/O. They are written by the quorum thread or by the log directory's committer,
-//! whichever runs first.
+//! Generating the records does no disk I/O. They are written to disk later, by the quorum thread or by the log
+//! directory's disk sync thread, whichever runs first.
 //!
 //! Every node has the log, but only the active controller generates records. The other nodes apply committed records. A
 //! newly elected controller starts from the committed records plus the uncommitted tail of its log.
@@ -80,9 +80,10 @@ struct LockedQuorumState {
     controller: Controller,
     /// Records that are appended but not yet committed.
     pending: VecDeque<MetadataLogEntry>,
-    /// Raft core outputs from [`MetadataQuorum::append`] that have not been executed yet.
+    /// Actions that the Raft state machine requested during [`MetadataQuorum::append`] and that have not been executed
+    /// yet.
     deferred_outputs: Vec<RaftOutput>,
-    /// Whether the metadata log is already queued for the next group commit.
+    /// Whether the metadata log is already queued for the log directory's next group commit (one shared fsync).
     is_commit_queued: bool,
     /// Whether records were appended since the last sync was started.
     has_unsynced_records: bool,
@@ -102,10 +103,12 @@ struct LockedQuorumState {
 
 /// External dependencies of the quorum.
 pub struct QuorumDependencies {
-    /// The group commit queue of the log directory that holds the metadata log.
+    /// The queue of logs that wait to be synced to disk together (group commit), for the log directory that holds the
+    /// metadata log.
     pub committer: Arc<Committer>,
-    /// The write-ahead log of the metadata directory. The metadata log does not write to it, but must check it for
-    /// errors: a sync of the metadata log can be trusted only if no sync of the write-ahead log has failed.
+    /// The write-ahead log of the metadata directory. Metadata records are not written to it, but it must still be
+    /// checked for errors: if a sync of the write-ahead log has failed, a successful sync of the metadata log cannot be
+    /// trusted.
     pub wal: Arc<WriteAheadLog>,
     /// The node's clock.
     pub clock: Arc<dyn Clock>,
@@ -117,13 +120,13 @@ pub struct QuorumDependencies {
 
 /// This node's handle to the metadata quorum.
 pub struct MetadataQuorum {
-    /// Self-reference for the committer and for deferred responses.
+    /// A weak reference to this quorum, to hand to the disk sync thread and to callbacks that send responses later.
     weak_self: Weak<MetadataQuorum>,
     inner: StateLock<LockedQuorumState>,
     sessions: SessionEvents,
     event_queue: EventQueue,
     publisher: MetadataPublisher,
-    /// The state of the Raft core after its last step.
+    /// A copy of the Raft state, as of the last event that the Raft state machine processed.
     status: ArcSwap<QuorumStatus>,
     /// Notified when the leader in `status` changes or becomes unknown.
     leader_changed: Notify,
@@ -236,8 +239,8 @@ impl MetadataQuorum {
     pub fn start_as_sole_voter(&self) -> Result<(), DiskError> {
         self.start()?;
         let mut inner = self.inner.lock();
-        // The metadata loaded from the snapshot is already committed, but it is not published until the first commit
-        // after startup. Sync now to trigger that commit.
+        // The metadata loaded from the snapshot is already committed, but it is not published until the quorum commits
+        // its first record after startup. Sync the log now, so that this happens immediately.
         self.sync(&mut inner)?;
         drop(inner);
         self.publisher.publish();
@@ -261,8 +264,8 @@ impl MetadataQuorum {
         self.inner.is_locked()
     }
 
-    /// Acquires the quorum lock for a controller decision. Fails if this node is not the active controller or the log
-    /// has failed.
+    /// Acquires the quorum lock so that the controller can handle an operation. Fails if this node is not the active
+    /// controller or the metadata log has failed.
     async fn lock_active_controller(&self) -> Result<StateGuard<'_, LockedQuorumState>, ApiError> {
         self.check_active_controller(self.is_active())?;
         Ok(self.inner.lock_async().await)
@@ -283,7 +286,8 @@ impl MetadataQuorum {
         Ok((reply, awaited))
     }
 
-    /// Releases the lock, wakes the quorum thread to write the appended records, and queues the log for a group commit.
+    /// Releases the lock, wakes the quorum thread to write the appended records, and queues the log to be synced to
+    /// disk in the next group commit (one shared fsync).
     fn request_commit(&self, mut inner: StateGuard<'_, LockedQuorumState>) {
         let enqueue = inner.has_unsynced_records && !std::mem::replace(&mut inner.is_commit_queued, true);
         let has_deferred = !inner.deferred_outputs.is_empty();
@@ -296,9 +300,10 @@ impl MetadataQuorum {
         }
     }
 
-    /// Appends the records that `decide` returns, if this node is the active controller. For periodic controller tasks.
+    /// If this node is the active controller, appends the records that `decide` returns. Used by periodic controller
+    /// tasks.
     ///
-    /// Never waits for the disk. Returns false if the quorum is busy, and the caller should try again.
+    /// Never waits for the disk. Returns false if the quorum is busy, in which case the caller should try again.
     ///
     /// # Errors
     /// Returns KAFKA_STORAGE_ERROR if the metadata log has failed.
@@ -406,7 +411,8 @@ impl MetadataQuorum {
         self.publisher.close();
     }
 
-    /// Applies `records` to the controller and adds their encoded `frames` to the Raft log. The write is deferred.
+    /// Applies `records` to the controller and passes their encoded form, `frames`, to the Raft state machine. They are
+    /// written to the log file later.
     fn append(&self, inner: &mut LockedQuorumState, records: &[VersionedRecord], frames: &[Vec<u8>]) {
         if records.is_empty() {
             return;
@@ -422,10 +428,10 @@ impl MetadataQuorum {
         }
     }
 
-    /// Executes the outputs that [`MetadataQuorum::append`] deferred.
+    /// Executes the Raft actions that [`MetadataQuorum::append`] deferred.
     ///
-    /// Must be called before anything that can end leadership. Otherwise the former leader would treat its own records
-    /// as fetched records and apply them twice.
+    /// Must be called before anything that can end this node's leadership. Otherwise the former leader would treat its
+    /// own records as fetched from another leader and apply them twice.
     fn execute_deferred_outputs(&self, inner: &mut LockedQuorumState) -> Result<(), DiskError> {
         let deferred = std::mem::take(&mut inner.deferred_outputs);
         if deferred.is_empty() { Ok(()) } else { self.execute_outputs(inner, deferred) }
@@ -475,9 +481,9 @@ impl MetadataQuorum {
 
     /// Returns the offset up to which the metadata log is on disk.
     ///
-    /// Unless this node is the sole voter, a new leader could truncate the log before the recovery point checkpoint is
-    /// written. The checkpoint must not exceed the log end offset, so the result is capped at an offset that truncation
-    /// cannot remove.
+    /// The caller writes this offset to the recovery point checkpoint, which must never exceed the log end offset. A
+    /// new leader could make this node truncate its log before the checkpoint is written. Therefore, unless this node
+    /// is the only voter, the result is capped at an offset that truncation cannot remove.
     pub fn recovery_point(&self) -> Offset {
         let inner = self.inner.lock();
         match inner.quorum.is_sole_voter() {
@@ -491,8 +497,8 @@ impl MetadataQuorum {
         self.failed.get().cloned()
     }
 
-    /// Advances the recovery point to the log end offset. Syncs outside the lock, which the event loops and the
-    /// committer also take.
+    /// Syncs the log and advances the recovery point to the log end offset. The quorum lock is released while syncing,
+    /// because the event loops and the disk sync thread need it too.
     ///
     /// # Errors
     /// Returns the first disk error. A failed sync must never be retried.
@@ -502,8 +508,8 @@ impl MetadataQuorum {
         partition_log::flush_files(disk, &self.dir, tickets)?;
         self.inner.lock().log.rename_flushed_files(&ticket)?;
         partition_log::flush_names(disk, &self.dir, tickets)?;
-        // The OS may report an I/O error to only one sync. A concurrent group commit could have received the error
-        // instead of the syncs above, so wait for that commit and check its result.
+        // The OS may report an I/O error to only one of several concurrent syncs. The log directory's group commit (one
+        // shared fsync) could have received the error instead of the syncs above, so wait for it and check its result.
         self.deps.wal.await_commit_and_check_failure()?;
         self.inner.lock().log.on_flushed(&ticket)
     }

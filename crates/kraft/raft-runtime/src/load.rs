@@ -53,8 +53,8 @@ pub struct LoadedMetadata {
     pub nodes: NodeAddressBook,
     /// The snapshot's image.
     pub image: MetadataImage,
-    /// The records that follow the snapshot. They count as committed only once a record of the next leader's epoch is
-    /// committed.
+    /// The records that follow the snapshot. They are not known to be committed until the next leader commits a record
+    /// of its own epoch.
     pub uncommitted_records: Vec<(MetadataProvenance, MetadataRecord<'static>)>,
     /// Log bytes since the last snapshot.
     pub bytes_since_snapshot: u64,
@@ -98,7 +98,7 @@ fn read_bootstrap_records(disk: &dyn Disk, root: &Path, dir: &Path) -> Result<Bo
     Ok(found)
 }
 
-/// Returns the latest snapshot taken from the log.
+/// Returns the ID and path of the latest snapshot, not counting the bootstrap snapshot.
 fn newest_snapshot(disk: &dyn Disk, dir: &Path) -> Result<Option<(SnapshotId, PathBuf)>, LogError> {
     Ok(super::snapshot::list_snapshot_ids(disk, dir)?.last().map(|id| (*id, dir.join(id.file_name()))))
 }
@@ -116,7 +116,7 @@ pub struct MetadataDirState {
     pub was_clean_shutdown: bool,
 }
 
-/// The newest snapshot, or an empty image.
+/// The contents of the newest snapshot. If there is no snapshot, `id` is `None` and the image is empty.
 struct Snapshot {
     id: Option<SnapshotId>,
     image: MetadataImage,
@@ -346,8 +346,8 @@ fn log_epochs(log: &Log, floor: EpochEnd) -> LogEpochs {
     LogEpochs::new(floor, log.epochs().entries().iter().map(|entry| (entry.epoch, entry.start)), log.log_end())
 }
 
-/// Returns the epoch and end offset just before the log start. The epoch comes from the file name of the snapshot that
-/// precedes the log.
+/// Returns the log start offset, paired with the epoch of the record just before it. That record is no longer in the
+/// log, so its epoch is taken from the file name of the snapshot that precedes the log.
 fn epoch_before_log_start(
     disk: &dyn Disk,
     dir: &Path,
@@ -359,8 +359,8 @@ fn epoch_before_log_start(
         return Ok(EpochEnd::EMPTY);
     }
     let older = super::snapshot::list_snapshot_ids(disk, dir)?.into_iter().rev().find(|id| id.end_offset <= start);
-    // If no snapshot ends at the log start offset, use the log's first epoch, which began at or before the log start.
-    // Using a newer snapshot's epoch would hide the epochs of the log records that precede that snapshot.
+    // If no snapshot precedes the log, use the log's first epoch, which began at or before the log start offset. Do not
+    // use the epoch of a later snapshot, because the epochs of the log records before that snapshot would be lost.
     let first = log.epochs().entries().first().map(|entry| entry.epoch);
     let epoch = older.map(|id| id.epoch).or(first).or(newest.map(|id| id.epoch)).unwrap_or(LeaderEpoch::NONE);
     Ok(EpochEnd { epoch, end: start })
@@ -378,7 +378,8 @@ fn bootstrap_servers(config: &NodeConfig) -> Vec<PeerAddress> {
     configured.chain(voters.map(|endpoint| PeerAddress { host: endpoint.host.clone(), port: endpoint.port })).collect()
 }
 
-/// Builds the Raft settings. The initial voters come from `format`, or else from `controller.quorum.voters`.
+/// Builds the Raft settings. The initial voters are those chosen when the log directory was formatted, or else those in
+/// `controller.quorum.voters`.
 fn raft_settings(
     config: &NodeConfig,
     directory_id: Uuid,
@@ -500,8 +501,9 @@ mod tests {
         log
     }
 
-    /// Found by the simulator: a follower lost power after writing its leader's snapshot. It treated the uncommitted
-    /// records of its old log as following the snapshot, and halted when told to truncate them.
+    /// Regression test for a bug found by the simulator. A follower lost power after it had written a snapshot fetched
+    /// from its leader. After the restart, it treated the uncommitted records of its old log as a continuation of the
+    /// snapshot, and halted when the leader told it to truncate them.
     #[test]
     fn log_missing_last_snapshot_record_is_fully_truncated() {
         let snapshot = SnapshotId { end_offset: Offset(3), epoch: LeaderEpoch(4) };
@@ -521,9 +523,9 @@ mod tests {
         }
     }
 
-    /// Regression test for a bug found by the simulator. A leader used its latest snapshot's epoch as the epoch
-    /// preceding its log start offset. As a result, the leader lost the start offsets of all epochs up to the
-    /// snapshot's epoch, and told a follower to truncate committed records.
+    /// Regression test for a bug found by the simulator. A leader assumed that the record before its log start offset
+    /// had the epoch of its latest snapshot. As a result, it lost the start offsets of all epochs up to that one, and
+    /// told a follower to truncate committed records.
     #[test]
     fn log_start_epoch_is_not_taken_from_a_later_snapshot() {
         let (disk, dir) = (FaultyMemDisk::new(1), Path::new(DIR));

@@ -9,7 +9,8 @@ use types::{NodeId, Uuid};
 /// Maximum number of cached leader addresses.
 const MAX_DISCOVERED_LEADERS: usize = 64;
 
-/// The identifiers and addresses that quorum messages need in addition to the Raft core's fields.
+/// The cluster ID, directory IDs and addresses needed to turn the Raft state machine's messages into Kafka requests and
+/// send them.
 #[derive(Clone, Debug)]
 pub struct NodeAddressBook {
     /// The cluster's id.
@@ -31,7 +32,8 @@ pub struct NodeAddressBook {
 }
 
 impl NodeAddressBook {
-    /// Returns the pseudo node ID that the Raft core uses for a bootstrap server.
+    /// Returns the negative placeholder node ID by which the Raft state machine refers to the bootstrap server at index
+    /// `at`.
     pub(crate) fn bootstrap_server_id(at: usize) -> NodeId {
         NodeId(-2 - i32::try_from(at).unwrap_or(i32::MAX - 2))
     }

@@ -1,8 +1,8 @@
-//! Metadata publisher: applies committed records to the image, notifies the node's metadata listener, and then lets the
-//! responses that were waiting for those records be sent.
+//! The metadata publisher. It applies committed records to the image, notifies the node's metadata listener, and then
+//! lets the responses that were waiting for those records be sent.
 //!
 //! The listener opens logs and creates directories, so it takes time proportional to the size of the change. The
-//! publisher therefore runs on its own thread, where it blocks neither the quorum nor a log directory's commits.
+//! publisher therefore runs on its own thread, where it blocks neither the quorum nor the syncing of a log directory.
 //!
 //! After startup, the listener is not notified until the node has caught up with everything that was committed when it
 //! started. With partial metadata, the node could consider itself the leader of partitions that other brokers lead.
@@ -30,9 +30,9 @@ pub(crate) struct CommittedEntries {
     pub(crate) entries: Vec<MetadataLogEntry>,
     /// The high watermark at which these entries were committed, and the leader epoch at that time.
     pub(crate) commit_position: AwaitedOffset,
-    /// If set, an image of exactly the committed state, to use instead of the image built by replaying records. It
-    /// comes from a snapshot or from the controller. Reusing the controller's image lets the controller and the
-    /// publisher share each partition's registration in memory.
+    /// If set, the metadata image as of `commit_position`. The publisher uses it instead of building an image by
+    /// replaying the records. It comes from a snapshot or from the controller. Reusing the controller's image saves
+    /// memory, because the controller and the publisher then share each partition's registration.
     pub(crate) image: Option<MetadataImage>,
     /// Whether `image` was loaded from a snapshot, in which case this node never saw the individual records.
     pub(crate) is_snapshot: bool,
@@ -47,8 +47,8 @@ struct UnpublishedImage {
 
 #[derive(Default)]
 struct PublishQueue {
-    /// Committed records that have not been published yet. The queue stays bounded because each controller operation
-    /// that adds to it has a request waiting for the result.
+    /// Committed records that have not been published yet. The queue cannot grow without bound, because each entry
+    /// comes from a controller request that is still waiting for its response.
     committed: Vec<CommittedEntries>,
     /// Whether unpublished records have arrived.
     is_new: bool,
@@ -95,7 +95,8 @@ pub(crate) struct MetadataPublisher {
 }
 
 impl MetadataPublisher {
-    /// Creates a publisher from a snapshot's image. The subscriber receives it with the first change.
+    /// Creates a publisher that starts from a snapshot's image. `subscriber` is not notified of that image until the
+    /// first change is published.
     pub(crate) fn new(image: MetadataImage, subscriber: MetadataListener) -> Self {
         let none = AwaitedOffset { end: Offset::ZERO, epoch: LeaderEpoch::NONE };
         Self {
@@ -228,7 +229,7 @@ impl MetadataPublisher {
     pub(crate) async fn wait_for_commit(&self, awaited: AwaitedOffset) -> Result<(), ApiError> {
         let mut released = self.published_position.subscribe();
         let settled = released.wait_for(|released| released.commit_result(awaited).is_some()).await;
-        // Waiting on the channel cannot fail, because its sender lives as long as `self`.
+        // `settled` is never an error, because the channel's sender lives as long as `self`.
         settled.ok().and_then(|released| released.commit_result(awaited)).unwrap_or(Ok(()))
     }
 }
@@ -250,9 +251,10 @@ mod tests {
         };
         assert_eq!(settles(awaited_offset(7, 2), awaited_offset(8, 2)), None);
         assert_eq!(settles(awaited_offset(8, 2), awaited_offset(8, 2)), Some(Ok(())));
-        // Commits by an earlier controller do not confirm this controller's records.
+        // The published position is from an earlier controller's epoch, so it does not confirm the awaited records.
         assert_eq!(settles(awaited_offset(7, 1), awaited_offset(8, 2)), None);
-        // The offset is reached, but another controller may have written different records there.
+        // The awaited offset is committed, but in a later epoch, so a new controller may have written different records
+        // there.
         assert_eq!(settles(awaited_offset(9, 3), awaited_offset(8, 2)), Some(Err(ErrorCode::NotController)));
     }
 }

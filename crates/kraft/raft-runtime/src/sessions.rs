@@ -1,7 +1,8 @@
 //! Broker sessions: records heartbeats and process exits without taking the quorum lock, and fences brokers.
 //!
-//! The controller applies these events before each decision. A heartbeat therefore counts from its arrival, even if a
-//! slow disk delays the controller or this node only becomes the active controller later.
+//! The controller applies the recorded events before it handles each operation. A heartbeat therefore extends the
+//! session from the time it arrived, even if a slow disk delays the controller or this node becomes the active
+//! controller only later.
 
 use crate::MetadataQuorum;
 use controller::Controller;
@@ -32,7 +33,8 @@ impl SessionEvents {
 }
 
 impl MetadataQuorum {
-    /// Fences a broker whose process has exited: immediately, or in a later [`MetadataQuorum::fence_brokers`].
+    /// Fences a broker whose process has exited. If that cannot be done immediately, a later call to
+    /// [`MetadataQuorum::fence_brokers`] does it.
     ///
     /// # Errors
     /// Returns KAFKA_STORAGE_ERROR if the metadata log has failed.

@@ -89,7 +89,8 @@ impl MetadataQuorum {
         let path = self.dir.join(id.file_name());
         self.disk.replace_atomically(&path, &writer.finish()).map_err(DiskError::context("write", &path))?;
         let mut inner = self.inner.lock();
-        // Records appended in the meantime count toward the next snapshot.
+        // Subtract rather than reset, so that records appended while the snapshot was being written count toward the
+        // next one.
         inner.bytes_since_snapshot -= covered_bytes;
         inner.last_snapshot_at = now;
         inner.quorum.on_snapshot_created(id, None);
@@ -97,9 +98,9 @@ impl MetadataQuorum {
         self.apply_retention(now, policy)
     }
 
-    /// While the size or time limit is exceeded, deletes the oldest snapshot and the log segments that the
-    /// second-oldest snapshot covers. The latest snapshot and the log after it are always retained, so the node can
-    /// restart after a crash at any step.
+    /// Applies retention. As long as the size or time limit is exceeded, deletes the oldest snapshot, along with the
+    /// log segments that lie entirely before the next snapshot. The latest snapshot and the log after it are always
+    /// kept, so the node can restart after a crash at any point.
     fn apply_retention(&self, now: Timestamp, policy: &SnapshotConfig) -> Result<(), LogError> {
         let mut retained = self.snapshots()?;
         retained.reverse();

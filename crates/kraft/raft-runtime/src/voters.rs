@@ -1,7 +1,8 @@
-//! Voter changes requested by an operator or by a node for itself (KIP-853, KIP-1186).
+//! Changes to the voter set, requested by an operator or by a node that adds or updates itself (KIP-853, KIP-1186).
 //!
-//! The Raft core decides on the change. This module first connects to a new voter at its advertised address, so that an
-//! unreachable voter is never added, and retries changes that are temporarily blocked.
+//! The Raft state machine decides whether a change is allowed. Before that, this module connects to a new voter at its
+//! advertised address, so that an unreachable voter is never added. It also retries changes that are temporarily
+//! blocked.
 
 use crate::MetadataQuorum;
 use metadata::KRAFT_VERSION;
@@ -97,7 +98,8 @@ impl MetadataQuorum {
     /// Converts a static quorum to a dynamic one by upgrading kraft.version to 1.
     ///
     /// # Errors
-    /// Returns an error if a voter has not reported its details yet, or the change is not committed in time.
+    /// Returns an error if a voter has not yet reported its directory ID and its support for kraft.version 1, or if the
+    /// change is not committed in time.
     pub async fn upgrade_to_dynamic_quorum(&self) -> Result<(), ApiError> {
         self.change_voters(&VoterChange::Upgrade, CHANGE_MAX).await
     }
@@ -180,7 +182,8 @@ impl MetadataQuorum {
     }
 }
 
-/// Returns the voter that a change applies to, or none for a quorum-wide change.
+/// Returns the node ID and directory ID of the voter that a change applies to. For a kraft.version upgrade, which
+/// affects the whole quorum, returns `NodeId::NONE` and `Uuid::ZERO`.
 fn affected_voter(change: &VoterChange) -> (NodeId, Uuid) {
     match change {
         VoterChange::Add { voter, .. } | VoterChange::Update { voter, .. } => (voter.node, voter.directory_id),

@@ -35,8 +35,8 @@ const FETCH_VERSION: i16 = 18;
 const SNAPSHOT_VERSION: i16 = 1;
 const ADD_VERSION: i16 = 1;
 
-/// How long the leader may spend on a voter change that this node requests. This node retries the request before the
-/// timeout expires.
+/// The timeout that this node sets in its voter change requests to the leader. The node retries such a request before
+/// the timeout expires.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Maximum time that a leader may delay a fetch response, in ms.
@@ -87,7 +87,7 @@ fn cluster_id(nodes: &NodeAddressBook) -> Option<Cow<'_, str>> {
     Some(Cow::Borrowed(&nodes.cluster_id))
 }
 
-/// Encodes a node's request to change its own voter entry.
+/// Encodes the voter change request that this node sends about itself, for example to be added as a voter.
 fn voter_change(nodes: &NodeAddressBook, change: &VoterChange) -> (PeerRequest, ResponseKind) {
     match change {
         VoterChange::Add { voter, ack_when_committed } => {
@@ -246,7 +246,8 @@ fn with_leader_address(
 }
 
 impl ResponseKind {
-    /// Returns the top-level error of a Vote or Fetch response. These are the two requests used for leader discovery.
+    /// Returns the top-level error code of a Vote or Fetch response. Only these two APIs are checked, because they are
+    /// the ones used to discover the leader.
     pub(crate) fn top_level_error(self, body: &[u8]) -> Option<ErrorCode> {
         let mut reader = Reader::new(body);
         let code = match self {
@@ -335,8 +336,8 @@ fn to_raft_fetch_response(correlation: u64, one: PartitionData<'_>) -> raft::Fet
     }
 }
 
-/// Converts the error code of a voter change response to a Raft response. Every error becomes `ChangePending`, so the
-/// Raft core keeps retrying until the voter set contains the requested change.
+/// Converts the error code of a voter change response to a `Response` for the Raft state machine. Every error becomes
+/// `ChangePending`, so that the node keeps retrying until the voter set contains the requested change.
 fn voter_change_response(code: i16) -> Option<(Response, Option<LeaderAddress>)> {
     let outcome = if code == NO_ERROR { VoterChangeOutcome::Done } else { VoterChangeOutcome::ChangePending };
     Some((Response::ChangeVoters(outcome), None))

@@ -2,8 +2,8 @@
 //!
 //! Invariants:
 //! - A vote is on disk before it is sent.
-//! - The high watermark is the offset that a majority of voters has on disk. It advances only once that includes a
-//!   record of the leader's own epoch.
+//! - The high watermark is the offset up to which a majority of voters has the log on disk. It advances only after a
+//!   majority has a record of the leader's own epoch.
 //! - The epoch never decreases.
 //!
 //! The state machine handles batches and offsets, and does not interpret the records.

@@ -31,8 +31,8 @@ pub struct LogEpochs {
 }
 
 impl LogEpochs {
-    /// Creates the epoch history of a log that starts at `epoch_before_start` and ends at `end`. `starts` gives the start offset of
-    /// each epoch.
+    /// Creates the epoch history of a log. `epoch_before_start` holds the log start offset and the epoch of the record
+    /// before it. `starts` gives the start offset of each epoch, and `end` is the log end offset.
     ///
     /// # Panics
     /// Panics if the epochs or offsets are not ascending, which means that the log is corrupt or was misread.
@@ -49,7 +49,7 @@ impl LogEpochs {
         epochs
     }
 
-    /// Returns the epoch and end offset just before the log start.
+    /// Returns the log start offset, paired with the epoch of the record just before it.
     #[must_use]
     pub fn epoch_before_start(&self) -> EpochEnd {
         self.epoch_before_start
@@ -79,8 +79,9 @@ impl LogEpochs {
             .then_some(self.epoch_before_start.end))
     }
 
-    /// Returns the largest epoch that is at most `epoch`, with its end offset, like OffsetForLeaderEpoch. If all
-    /// records have a later epoch, returns the epoch of [`LogEpochs::epoch_before_start`] and the log start offset.
+    /// Returns the largest epoch in the log that is at most `epoch`, with its end offset, as OffsetForLeaderEpoch does.
+    /// If every record has a later epoch, returns [`LogEpochs::epoch_before_start`]: the log start offset and the epoch
+    /// of the record before it.
     #[must_use]
     pub fn epoch_end(&self, epoch: LeaderEpoch) -> EpochEnd {
         let after = self.epoch_starts.partition_point(|(known, _)| *known <= epoch);
@@ -91,7 +92,8 @@ impl LogEpochs {
         }
     }
 
-    /// Records the append of a batch of `epoch` that ends at `end`.
+    /// Updates the history after a batch was appended. `epoch` is the batch's leader epoch, and `end` is the new log
+    /// end offset.
     pub(crate) fn append(&mut self, epoch: LeaderEpoch, end: Offset) {
         assert!(
             end > self.end,

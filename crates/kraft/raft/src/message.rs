@@ -39,7 +39,7 @@ pub enum Response {
     Vote(VoteResponse),
     /// The response to BeginQuorumEpoch or EndQuorumEpoch, whether accepted or stale.
     Epoch(EpochResponse),
-    /// The leader's records, or the reason that there are none.
+    /// The response to a fetch: the leader's records, or the reason why none are returned.
     Fetch(FetchResponse),
     /// The result of a voter change.
     ChangeVoters(VoterChangeOutcome),
@@ -104,8 +104,8 @@ pub struct VoteRequest {
     pub epoch: LeaderEpoch,
     /// The candidate's metadata directory.
     pub directory_id: Uuid,
-    /// The directory ID that the candidate expects the recipient to have. A recipient with a different directory ID
-    /// must not act as that voter, because its disk was replaced and it may have lost the record of its earlier vote.
+    /// The directory ID that the candidate expects the recipient to have. If the recipient's directory ID differs, its
+    /// disk was replaced and it may have forgotten an earlier vote, so it must not grant the vote.
     pub voter_directory_id: Uuid,
     /// The last epoch and end offset of the candidate's log.
     pub log_end: EpochEnd,
@@ -135,8 +135,8 @@ pub struct EpochResponse {
     pub leader: Option<NodeId>,
 }
 
-/// A replica's request for the records after its log end offset. It is sent only once the replica's whole log is on
-/// disk, so the leader can count the offset toward the high watermark.
+/// A replica's request for the records after its log end offset. The replica sends it only after syncing its whole log
+/// to disk, so the leader can use that log end offset to advance the high watermark.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FetchRequest {
     /// Correlation ID, echoed in the response so that the replica can ignore late and duplicate responses.
@@ -163,9 +163,9 @@ pub struct FetchResponse {
     /// The leader's high watermark; all records below it are committed. [`Offset::NONE`] until the leader has committed
     /// a record of its own epoch.
     pub high_watermark: Offset,
-    /// Set if the replica's log has diverged from the leader's. Holds the newest epoch that both logs may share, and
-    /// that epoch's end offset in the leader's log. The replica truncates its log to the last offset at which the logs
-    /// agree, and fetches again (KIP-595).
+    /// Set if the replica's log has diverged from the leader's. Holds the latest epoch that the two logs might have in
+    /// common, and the offset at which that epoch ends in the leader's log. The replica truncates its log to the last
+    /// offset at which the logs agree, and fetches again (KIP-595).
     pub diverging: Option<EpochEnd>,
     /// The snapshot that the replica must load first. Set if the replica's log ends before the leader's log start
     /// offset (KIP-630).

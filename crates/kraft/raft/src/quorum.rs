@@ -27,11 +27,13 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use types::{LeaderEpoch, MonotonicTime, NodeId, Offset, SeededRng, Timestamp, Uuid};
 
-/// The highest epoch that a peer's request can make this node jump to. The epoch is persisted and never decreases, so
-/// accepting a value near `i32::MAX` would leave no epochs for later elections.
+/// The highest epoch that this node adopts from another node's request, unless the epoch is just one above its own. The
+/// epoch is persisted and never decreases, so accepting a value near `i32::MAX` would leave no epochs for later
+/// elections.
 const REQUEST_EPOCH_MAX: i32 = i32::MAX / 2;
-/// The highest epoch that a peer's response can make this node jump to. It is higher than [`REQUEST_EPOCH_MAX`] so that
-/// a new node can still join a quorum whose epoch has grown past that limit.
+/// The highest epoch that this node adopts from another node's response, unless the epoch is just one above its own.
+/// The limit is higher than [`REQUEST_EPOCH_MAX`] so that a new node can still join a quorum whose epoch has grown past
+/// that value.
 const RESPONSE_EPOCH_MAX: i32 = i32::MAX / 4 * 3;
 
 /// Maximum number of delayed fetches on a leader, one per replica. Further fetches get an immediate response.
@@ -52,13 +54,13 @@ pub struct QuorumTimeouts {
     pub fetch_wait: Duration,
     /// Backoff after an unusable response, before the next request.
     pub retry_backoff: Duration,
-    /// The delay between the elections that successive voters start after losing the leader. It makes it unlikely that
-    /// two voters become candidates at the same time.
+    /// After the leader is lost, the voters start their elections one after another, this far apart. This makes it
+    /// unlikely that two voters become candidates at the same time.
     pub election_stagger: Duration,
 }
 
 impl QuorumTimeouts {
-    /// Returns how long after its last fetch the leader considers a voter alive.
+    /// Returns how long a voter may go without fetching before the leader considers it dead.
     fn voter_liveness_timeout(&self) -> Duration {
         self.fetch_timeout * 3 / 2
     }
@@ -80,17 +82,18 @@ impl Default for QuorumTimeouts {
 /// The configuration of a node of the quorum.
 #[derive(Clone, Debug)]
 pub struct Settings {
-    /// This node's ID, directory ID and endpoints, whether or not it is a voter. If no endpoints are given, the node's
-    /// endpoints in the voters record are left unchanged.
+    /// This node's ID, directory ID and endpoints. It is set even if the node is only an observer. If it has no
+    /// endpoints, the node does not try to update its endpoints in the voters record.
     pub local_replica: Voter,
-    /// The initial voters, from the configuration or from `format`. The log may override them.
+    /// The initial voters, which come from the configuration or were chosen when the log directory was formatted. A
+    /// voters record in the log overrides them.
     pub voters: VoterSet,
-    /// Pseudo node IDs for the addresses in `controller.quorum.bootstrap.servers`. An observer that knows no voter uses
-    /// them to discover the leader.
+    /// Placeholder node IDs that stand for the addresses in `controller.quorum.bootstrap.servers`. An observer that
+    /// knows no voter uses them to discover the leader.
     pub bootstrap: Vec<NodeId>,
     /// Whether this node asks to become a voter once it has caught up as an observer
-    /// (`controller.quorum.auto.join.enable`, KIP-1186). False if the node has already been a voter with its current
-    /// disk.
+    /// (`controller.quorum.auto.join.enable`, KIP-1186). False if the node has been a voter before and its disk has not
+    /// been replaced since.
     pub auto_join: bool,
     /// The timeouts.
     pub timeouts: QuorumTimeouts,
@@ -135,8 +138,8 @@ pub enum RaftOutput {
     PersistElectionState(ElectionState),
     /// Append these batches to the log. Their offsets and epochs are set.
     Append(Vec<u8>),
-    /// Truncate the log to this offset and sync it before the next action. If a sync started before the truncation, do
-    /// not report its completion as [`RaftInput::LogDurableUpTo`].
+    /// Truncate the log to this offset and sync it before the next action. A sync that started before the truncation
+    /// must not be reported with [`RaftInput::LogDurableUpTo`] when it completes.
     Truncate(Offset),
     /// Send a request. Its response comes back as [`RaftInput::Response`].
     SendRequest {
@@ -161,8 +164,8 @@ pub enum RaftOutput {
         /// The response, with no records yet.
         response: FetchResponse,
     },
-    /// Fetch this snapshot from the leader, reset the log to start at its end offset, and report [`RaftInput::SnapshotLoaded`].
-    /// Report [`RaftInput::SnapshotFailed`] on failure.
+    /// Fetch this snapshot from the leader, and replace the log with an empty one that starts at the snapshot's end
+    /// offset. Then report [`RaftInput::SnapshotLoaded`], or [`RaftInput::SnapshotFailed`] on failure.
     Load {
         /// The leader.
         from: NodeId,
@@ -173,7 +176,7 @@ pub enum RaftOutput {
     HighWatermark(Offset),
 }
 
-/// An event that the server reports.
+/// An event that the server passes to the Raft state machine.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RaftInput {
     /// [`Quorum::next_deadline`] has been reached. An early tick is harmless.
@@ -247,8 +250,8 @@ pub struct Quorum {
     high_watermark: Offset,
     /// The high watermark in the leader's last response. The local log may still end below it.
     leader_high_watermark: Offset,
-    /// The offset of the first record of the epoch that this node leads. Records from earlier epochs count as committed
-    /// only once the record at this offset is committed.
+    /// The offset of the first record that this node wrote as leader of the current epoch. Records from earlier epochs
+    /// count as committed only once that record is committed.
     epoch_start: Offset,
     rng: SeededRng,
     now: MonotonicTime,
@@ -258,9 +261,9 @@ pub struct Quorum {
     discovery_attempts: usize,
     /// Whether this node must run for election although it considers itself an observer.
     ///
-    /// A candidate's log may contain a voters record that lists this node before this node has fetched that record. If
-    /// the candidate's log is also behind this node's log, this node must deny its vote, so only this node can win the
-    /// election.
+    /// This can happen if a candidate has a voters record that adds this node, and this node has not fetched that
+    /// record yet. The candidate then asks this node for its vote. If the candidate's log is behind this node's log,
+    /// the vote must be denied, and the election can complete only if this node runs itself.
     must_start_election: bool,
     /// The last leader that responded to this node, and the time of the last message from it.
     last_leader: Option<(NodeId, MonotonicTime)>,
@@ -365,8 +368,8 @@ impl Quorum {
         }
     }
 
-    /// Returns whether this node may adopt a peer's epoch. An epoch above `limit` is accepted only if it is at most one
-    /// higher than this node's epoch.
+    /// Returns whether this node may adopt an epoch reported by another node. An epoch above `limit` is accepted only
+    /// if it is at most one higher than this node's epoch.
     fn is_acceptable_epoch(&self, epoch: LeaderEpoch, limit: i32) -> bool {
         epoch.0 <= limit.max(self.state.epoch.0.saturating_add(1))
     }
@@ -418,8 +421,8 @@ impl Quorum {
         self.state.epoch
     }
 
-    /// Returns the leader of the current epoch, if known. A former leader that has resigned or restarted does not
-    /// return itself.
+    /// Returns the leader of the current epoch, if known. Returns `None` if this node was that leader but has since
+    /// resigned or restarted.
     #[must_use]
     pub fn leader(&self) -> Option<NodeId> {
         self.state.leader.filter(|leader| *leader != self.local_id() || self.is_leader())
@@ -467,8 +470,8 @@ impl Quorum {
         &self.log
     }
 
-    /// Records that `newest` is the latest snapshot. If `floor` is set, the log now starts at the end offset of the
-    /// `floor` snapshot.
+    /// Records that `newest` is the latest snapshot. If `floor` is set, it is the snapshot up to which the log has been
+    /// deleted, and its end offset becomes the log start offset.
     pub fn on_snapshot_created(&mut self, newest: SnapshotId, floor: Option<SnapshotId>) {
         self.snapshot = self.snapshot.max(Some(newest));
         // A snapshot contains only committed records.
@@ -508,7 +511,7 @@ impl Quorum {
         self.voter_states.iter().map(|(node, state)| (*node, *state))
     }
 
-    /// Becomes a candidate in a new epoch, skipping the pre-vote. A sole voter does this in its first step.
+    /// Becomes a candidate in a new epoch, skipping the pre-vote. A quorum's only voter does this as soon as it starts.
     pub fn start_election(&mut self, now: Timestamp, out: &mut Vec<RaftOutput>) {
         self.wall_time = now;
         self.become_candidate(out);

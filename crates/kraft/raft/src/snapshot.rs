@@ -6,7 +6,7 @@ use record::control::{ControlType, KRaftVersion, MalformedControlRecord, Snapsho
 use record::{BatchBuilder, BatchError, BatchOptions, Batches, NewRecord};
 use types::{LeaderEpoch, Offset, Timestamp};
 
-/// Size in bytes at which a batch is closed.
+/// Size in bytes at which the snapshot writer finishes the current batch and starts a new one.
 const BATCH_BYTES: usize = 1 << 20;
 /// Maximum decompressed size of a batch, in bytes.
 const MAX_DECOMPRESSED_BYTES: usize = 64 << 20;
@@ -21,7 +21,7 @@ pub struct SnapshotId {
 }
 
 impl SnapshotId {
-    /// The snapshot that `storage format` writes, with the bootstrap records. It is never replicated.
+    /// The ID of the bootstrap snapshot, which the `storage format` command writes. That snapshot is never replicated.
     pub const BOOTSTRAP: SnapshotId = SnapshotId { end_offset: Offset(0), epoch: LeaderEpoch(0) };
 
     /// Returns the snapshot's file name.
@@ -111,7 +111,7 @@ impl SnapshotWriter {
         self.bytes.extend(batch.build());
     }
 
-    /// Adds a metadata record, encoded with its frame (type and version).
+    /// Adds a metadata record. `frame` is the encoded record, preceded by its type and version.
     pub fn append(&mut self, frame: &[u8]) {
         let mut batch = self.open.take().unwrap_or_else(|| self.batch_builder(false));
         batch.append(&NewRecord { timestamp: self.now, key: None, value: Some(frame), headers: &[] });
@@ -142,7 +142,7 @@ pub struct SnapshotReader {
     pub kraft_version: i16,
     /// The voters of a dynamic quorum; `None` for a static one.
     pub voters: Option<Voters>,
-    /// The metadata records, each encoded with its frame.
+    /// The encoded metadata records, each preceded by its type and version.
     pub frames: Vec<Vec<u8>>,
 }
 

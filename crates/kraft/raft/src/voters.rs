@@ -38,7 +38,7 @@ impl VoterSet {
     }
 }
 
-/// The voters at each offset of the log.
+/// The history of the voter set, which tells who the voters were at any offset of the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct VoterHistory {
     /// Each voter set, with the offset of the record that defined it. The first set comes from a snapshot or the
@@ -48,8 +48,9 @@ pub struct VoterHistory {
 }
 
 impl VoterHistory {
-    /// Creates a history from the voters of a snapshot that covers offsets up to `last`. Pass [`Offset::NONE`] for
-    /// voters that are not in any log yet, such as those from the configuration or `storage format`.
+    /// Creates a history whose initial voter set is `first`. If that set comes from a snapshot, `last` is the last
+    /// offset that the snapshot covers. If it comes from the configuration or the `storage format` command, pass
+    /// [`Offset::NONE`].
     #[must_use]
     pub fn new(last: Offset, first: VoterSet) -> VoterHistory {
         VoterHistory { voter_sets: vec![(last, first)] }
@@ -66,7 +67,8 @@ impl VoterHistory {
         &self.latest_entry().1
     }
 
-    /// Returns the offset of the current voters record, or [`Offset::NONE`] if it is not in any log.
+    /// Returns the offset of the record that defined the current voters, or [`Offset::NONE`] if they have not been
+    /// written to the log yet.
     pub(crate) fn latest_offset(&self) -> Offset {
         self.latest_entry().0
     }
@@ -118,14 +120,14 @@ impl VoterHistory {
         self.voter_sets.push((offset, set));
     }
 
-    /// Rolls back the voter sets removed by a truncation to `end`.
+    /// Drops the voter sets whose records were removed when the log was truncated to `end`.
     pub(crate) fn truncate(&mut self, end: Offset) {
         let retained = self.voter_sets.partition_point(|(offset, _)| *offset < end);
         self.voter_sets.truncate(retained.max(1));
     }
 
-    /// Drops the voter sets that a later set replaced before offset `end`. They are no longer needed for rollback,
-    /// because the log cannot be truncated below `end`.
+    /// Drops the voter sets that were already superseded before offset `end`. The log can no longer be truncated below
+    /// `end`, so those sets can never become current again.
     pub(crate) fn prune_before(&mut self, end: Offset) {
         let replaced = self.voter_sets.partition_point(|(offset, _)| *offset < end).saturating_sub(1);
         self.voter_sets.drain(..replaced);

@@ -27,7 +27,7 @@ impl TokenKey {
         hmac::sign(&self.0, token_id.as_bytes()).as_ref().to_vec()
     }
 
-    /// Returns whether `secret` is the token's HMAC. Runs in constant time to prevent timing attacks (S36 in
+    /// Returns whether `secret` is the token's HMAC. Runs in constant time to prevent timing attacks (attack S36 in
     /// `docs/internals/attacks.md`).
     #[must_use]
     pub fn verify_hmac(&self, token_id: &str, secret: &[u8]) -> bool {
@@ -38,8 +38,8 @@ impl TokenKey {
     #[must_use]
     pub fn credential(&self, hash: ScramHash, token_id: &str) -> ScramCredential {
         let password = STANDARD.encode(self.token_hmac(token_id));
-        // The salt only needs to be unique per token. No token ID starts with `salt:`, so the salt never equals the
-        // HMAC of a real token.
+        // Derive the salt from the token ID, because it only needs to be unique per token. The `salt:` prefix keeps it
+        // from revealing a token's HMAC: no real token ID starts with that prefix.
         let mut salt = self.token_hmac(&format!("salt:{token_id}"));
         salt.truncate(SALT_BYTES);
         let rounds =
@@ -65,7 +65,8 @@ mod tests {
         assert_eq!(STANDARD.encode(key.token_hmac(id)), secret);
     }
 
-    /// Covers attack S36 of `docs/internals/attacks.md`.
+    /// An HMAC is valid only for the token ID and the secret key that it was derived from. Covers attack S36 of
+    /// `docs/internals/attacks.md`.
     #[test]
     fn token_hmac_is_rejected_for_another_token_id_or_secret_key() {
         let key = TokenKey::new(&Secret::new("key"));

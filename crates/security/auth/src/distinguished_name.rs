@@ -26,7 +26,8 @@ pub fn certificate_subject(certificate: &[u8]) -> Option<String> {
     format_name(parse_certificate(certificate)?.subject())
 }
 
-/// Returns whether the subject of `issuer` is the issuer of `certificate`. Signatures are checked by rustls.
+/// Returns whether the issuer name in `certificate` equals the subject name of the certificate `issuer`. Signatures are
+/// not checked here; rustls does that.
 pub(crate) fn is_issuer_of(issuer: &[u8], certificate: &[u8]) -> bool {
     parse_certificate(issuer)
         .zip(parse_certificate(certificate))

@@ -81,8 +81,8 @@ fn parse_rule(text: &str) -> Result<(Rule, &str), ConfigError> {
         Some(b'U') => (CaseConversion::Upper, &rest[1..]),
         _ => (CaseConversion::Preserve, rest),
     };
-    // This regex engine runs in linear time. Java's engine supports more syntax, such as lookahead, but a crafted name
-    // can make it run for an unbounded time (S35 in `docs/internals/attacks.md`).
+    // The `regex` crate matches in linear time. Java's regex engine supports more syntax, such as lookahead, but a
+    // crafted name can make it run for an unbounded time (attack S35 in `docs/internals/attacks.md`).
     let compiled = Regex::new(&format!("^(?:{pattern})$"));
     let pattern = compiled.map_err(|error| format!("invalid pattern `{pattern}`: {error}"))?;
     Ok((Rule::Replace { pattern, replacement: replacement.to_owned(), case }, rest))
@@ -162,7 +162,8 @@ mod tests {
     fn crafted_name_cannot_cause_partial_match_or_regex_backtracking() {
         assert_eq!(map_name("RULE:CN=admin/admin/", "CN=admin,OU=guests"), None);
         assert_eq!(map_name("RULE:CN=admin/admin/", "O=x,CN=admin"), None);
-        // A comma inside a value is escaped, so it does not end the value.
+        // A comma inside an attribute value is escaped, so an attacker cannot use it to fake the end of the CN
+        // attribute.
         assert_eq!(map_name("RULE:^CN=([^,\\\\]+),OU=.*$/$1/", r"CN=admin\,OU=x,OU=y"), None);
         let long = format!("CN={}!", "a".repeat(50_000));
         assert_eq!(map_name("RULE:^CN=(a+)+$/$1/", &long), None);

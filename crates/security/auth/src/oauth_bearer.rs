@@ -18,8 +18,8 @@ pub(crate) const INVALID_TOKEN_RESPONSE: &str = "{\"status\":\"invalid_token\"}"
 pub(crate) const ERROR_ACK: &[u8] = &[1];
 /// The separator between the parts of a client message.
 const KEY_VALUE_PAIR_SEPARATOR: char = '\u{1}';
-/// Maximum number of keys in a key set. The limit is needed because a token without a key ID is checked against every
-/// key, and it is well above what identity providers use.
+/// Maximum number of keys in a key set. A limit is needed because a token without a key ID is checked against every
+/// key. Identity providers use far fewer keys than this.
 const KEYS_MAX: usize = 64;
 
 /// Builds the client's initial response.
@@ -28,7 +28,8 @@ pub(crate) fn initial_response(token: &str) -> Vec<u8> {
         .into_bytes()
 }
 
-/// A parsed client message. SASL extensions are meant for custom callback handlers and are ignored.
+/// A parsed client message. Any SASL extensions in it are ignored, because only custom callback handlers would use
+/// them.
 pub(crate) struct ClientMessage<'m> {
     pub(crate) authorization_id: &'m str,
     pub(crate) token: &'m str,

@@ -29,7 +29,8 @@ pub trait CredentialStore {
     /// Returns a fresh nonce of printable characters without commas.
     fn new_nonce(&self) -> String;
 
-    /// Returns the node's secret, from which fake SCRAM salts are derived so that unknown users look like real ones.
+    /// Returns the node's secret for deriving fake SCRAM salts. Unknown users get such a salt, so that a client cannot
+    /// tell them from existing users.
     fn fake_salt_secret(&self) -> &[u8];
 }
 
@@ -216,8 +217,8 @@ impl SaslServer {
 }
 
 impl AuthenticationFailure {
-    /// Returns `self` if `message` is the one-byte reply with which a client acknowledges an OAUTHBEARER error.
-    /// Otherwise returns a generic "invalid credentials" failure.
+    /// Chooses the failure to report after the server has sent an OAUTHBEARER error. Returns `self` if the client's
+    /// `message` is the expected one-byte acknowledgement, and a generic "invalid credentials" failure otherwise.
     fn check_error_ack(self, message: &[u8], mechanism: Mechanism) -> AuthenticationFailure {
         if message == oauth_bearer::ERROR_ACK {
             self
@@ -230,8 +231,8 @@ impl AuthenticationFailure {
 fn authenticate_plain(message: &[u8], accounts: &dyn CredentialStore) -> Result<SaslStepResult, AuthenticationFailure> {
     let plain::ClientMessage { authorization_id, user, password } =
         plain::parse_client_message(message).map_err(AuthenticationFailure::with_message)?;
-    // An unknown user and a wrong password produce the same failure, so a client cannot learn which users exist (S26 in
-    // `docs/internals/attacks.md`).
+    // An unknown user and a wrong password produce the same failure, so a client cannot learn which users exist (attack
+    // S26 in `docs/internals/attacks.md`).
     if !accounts.is_password(user, &Secret::new(password)) {
         return Err(AuthenticationFailure::with_message("Authentication failed: Invalid username or password"));
     }

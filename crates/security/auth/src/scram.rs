@@ -1,7 +1,7 @@
 //! SCRAM (RFC 5802, RFC 7677) as implemented by Kafka: both sides prove that they know the password without sending it.
 //!
-//! The server stores only a [`ScramCredential`], in the metadata log. Like Kafka, this does not apply SASLprep to
-//! usernames and passwords.
+//! The server stores only a [`ScramCredential`], in the metadata log. Like Kafka, this module does not normalize
+//! usernames and passwords with SASLprep.
 
 use crate::error::AuthError;
 use base64::Engine;
@@ -116,7 +116,8 @@ impl ScramCredential {
     }
 
     /// Returns a fake credential for an unknown user. No password matches it. The same username always gets the same
-    /// salt, so an attacker cannot tell the fake credential from a real one (S29 in `docs/internals/attacks.md`).
+    /// salt, so an attacker cannot tell the fake credential from a real one (attack S29 in
+    /// `docs/internals/attacks.md`).
     pub(crate) fn for_unknown_user(hash: ScramHash, user: &str, secret: &[u8]) -> Self {
         let derive = |label: &str| hash.compute_hmac(secret, format!("{label}:{user}").as_bytes());
         let mut salt = derive("salt");

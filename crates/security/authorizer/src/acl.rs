@@ -62,7 +62,7 @@ words! {
         TransactionalId = 5, "TRANSACTIONAL_ID";
         /// A delegation token, by its id.
         DelegationToken = 6, "DELEGATION_TOKEN";
-        /// A user, on whose behalf others can create delegation tokens.
+        /// A user. ACLs on this resource type let other principals create delegation tokens on that user's behalf.
         User = 7, "USER";
     }
 }
@@ -195,7 +195,7 @@ impl fmt::Display for Resource<'_> {
 /// A borrowed principal, such as `User:alice`, split into type and name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Principal<'a> {
-    /// The principal type: `User`, except for custom types.
+    /// The principal type, which is `User` unless the cluster uses custom types.
     pub principal_type: &'a str,
     /// The user's name.
     pub name: &'a str,

@@ -135,8 +135,8 @@ impl Authorizer {
         operation: Operation,
         resource_type: ResourceType,
     ) -> bool {
-        // As in Kafka, first authorize a placeholder name that is unlikely to have an ACL of its own. This tests
-        // whether the operation is allowed by default.
+        // As in Kafka, first check whether the operation is allowed by default. To do so, authorize it on a made-up
+        // resource name that is unlikely to have an ACL of its own.
         let nameless = Action { principal, host, operation, resource: Resource { resource_type, name: "hardcode" } };
         self.authorize(&nameless).is_allowed || self.index_by_type[&resource_type].allows_any_resource(&nameless)
     }
@@ -152,7 +152,8 @@ impl Authorizer {
     }
 }
 
-/// Returns whether a rule that matches the action's principal and resource also matches its host and operation.
+/// Returns whether the rule's host and operation match the action. The caller has already matched the principal and the
+/// resource.
 fn rule_matches(rule: &AclRule, action: &Action<'_>) -> bool {
     let acl = &rule.acl;
     let is_implied = acl.permission == Permission::Allow && operation_implies(acl.operation, action.operation);
@@ -160,8 +161,8 @@ fn rule_matches(rule: &AclRule, action: &Action<'_>) -> bool {
         && rule.host.matches(action.host)
 }
 
-/// Returns whether an ALLOW ACL for `granted` also allows `requested`, as READ allows DESCRIBE. Such implications do
-/// not apply to DENY ACLs.
+/// Returns whether an ALLOW ACL for `granted` also allows `requested`. For example, READ implies DESCRIBE. Such
+/// implications do not apply to DENY ACLs.
 fn operation_implies(granted: Operation, requested: Operation) -> bool {
     match requested {
         Operation::Describe => {
@@ -173,7 +174,7 @@ fn operation_implies(granted: Operation, requested: Operation) -> bool {
 }
 
 impl AclIndex {
-    /// Returns whether at least one ALLOW ACL covers a resource name that no DENY ACL covers.
+    /// Returns whether there is any resource name for which an ALLOW ACL permits the action and no DENY ACL forbids it.
     fn allows_any_resource(&self, action: &Action<'_>) -> bool {
         let rules = self
             .all_rules

@@ -7,7 +7,7 @@ use crate::acl::{Acl, Operation, PatternType, Permission, ResourceType};
 pub enum PatternFilter {
     /// ACLs of any pattern type with exactly this name.
     Any,
-    /// ACLs that apply to a resource with this name.
+    /// Selects the ACLs that apply to a resource with the filter's name, including wildcard and prefixed ACLs.
     Match,
     /// ACLs of this pattern type with exactly this name.
     Exact(PatternType),

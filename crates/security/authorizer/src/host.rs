@@ -33,7 +33,8 @@ impl AclHost {
             return parse_cidr_range(address, bits).unwrap_or(AclHost::Unmatchable);
         }
         match text.parse::<IpAddr>() {
-            // As in Java, a client with an IPv4-mapped IPv6 address is identified by its IPv4 address.
+            // An ACL for an IPv4-mapped IPv6 address never matches. As in Java, a client that connects from such an
+            // address is identified by its IPv4 address.
             Ok(address) if address.to_canonical() == address => AclHost::Address(address),
             _ => AclHost::Unmatchable,
         }

@@ -44,8 +44,8 @@ impl RulesByPrincipal {
 #[derive(Clone, Debug)]
 struct PrefixRules {
     prefix: Box<str>,
-    /// The index of this entry's parent: the entry with the longest prefix that this entry's prefix starts with. For
-    /// example, `orders-` can be the parent of `orders-eu-`.
+    /// The index of the entry whose prefix is the longest proper prefix of this entry's prefix. For example, the parent
+    /// of `orders-eu-` could be `orders-`.
     parent_prefix_index: Option<usize>,
     rules: RulesByPrincipal,
 }
@@ -56,7 +56,7 @@ pub(crate) struct AclIndex {
     /// All rules, regardless of pattern.
     pub(crate) all_rules: RulesByPrincipal,
     literal_rules: HashMap<Box<str>, RulesByPrincipal>,
-    /// The rules of the resource `*`.
+    /// The rules whose resource name is the wildcard `*`.
     wildcard_rules: Option<RulesByPrincipal>,
     /// The prefixed rules, sorted by prefix.
     prefixed_rules: Vec<PrefixRules>,
@@ -84,9 +84,9 @@ impl AclIndex {
 
     /// Returns the rules of every pattern that matches `name`.
     pub(crate) fn matching_rules<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a RulesByPrincipal> {
-        // Find the last prefix that sorts at or before `name`. The longest matching prefix is either that entry or a
-        // prefix of that entry, because every string that sorts between a prefix of `name` and `name` itself also
-        // starts with that prefix.
+        // Find the last entry that sorts at or before `name`. Any entry that is a prefix of `name` must also be a
+        // prefix of that entry (or equal to it), because all strings that sort between a prefix and `name` start with
+        // that prefix. Following the parent links from there therefore finds the longest match.
         let last = self.prefixed_rules.partition_point(|known| *known.prefix <= *name).checked_sub(1);
         let mut at = longest_prefix(&self.prefixed_rules, last, name);
         let prefixed = std::iter::from_fn(move || {

@@ -45,7 +45,8 @@ fn is_allowed(authorizer: &Authorizer, principal: &str, operation: Operation, to
     authorizer.authorize(&Action { principal, host: HOST, operation, resource: Resource::topic(topic) }).is_allowed
 }
 
-/// Covers attack S38 of `docs/internals/attacks.md`.
+/// A DENY ACL must override an ALLOW ACL, whatever their pattern types. Covers attack S38 of
+/// `docs/internals/attacks.md`.
 #[test]
 fn deny_acl_overrides_allow_acl_for_every_pattern_type() {
     let patterns = ["orders", "ord*", "*"];
@@ -92,7 +93,8 @@ fn star_is_a_wildcard_only_in_literal_patterns() {
     );
 }
 
-/// Covers attack S40 of `docs/internals/attacks.md`.
+/// Access to a resource without ACLs is allowed only if `allow.everyone.if.no.acl.found` is true. Covers attack S40 of
+/// `docs/internals/attacks.md`.
 #[test]
 fn allow_everyone_config_applies_only_to_resources_without_acls() {
     let acls = [acl("allow User:bob READ topic orders-*")];
@@ -113,7 +115,8 @@ fn allow_everyone_config_does_not_apply_once_any_user_has_an_acl_on_the_topic() 
     );
 }
 
-/// Covers attack S42 of `docs/internals/attacks.md`.
+/// A principal that only resembles an entry in `super.users` must not be treated as a super user. Covers attack S42 of
+/// `docs/internals/attacks.md`.
 #[test]
 fn super_user_principal_must_match_exactly() {
     let authorizer = authorizer_with(&[]);

@@ -4,16 +4,17 @@
 //! client that sends at full speed repeatedly gets ten seconds of quota at once and then nothing for ten seconds. This
 //! module instead spreads the quota evenly over every second.
 //!
-//! A single request that exceeds one second of quota may still use a ten-second burst, as in Kafka, but only if the
-//! client was idle before. The burst is a loan: one sixth of each later refill goes toward repaying it.
+//! As in Kafka, a single request that is larger than one second of quota may use up to ten seconds of quota without
+//! being throttled. Here this is allowed only if the client was idle before, and the extra amount is borrowed: one
+//! sixth of each later refill goes toward repaying it.
 
 use std::time::Duration;
 use types::MonotonicTime;
 
-/// The cap on a client's balance, expressed as time: a client can save up at most one second of its quota.
+/// The maximum unused quota that a client can accumulate, in seconds' worth of its quota.
 const MAX_SAVED_QUOTA_DURATION: Duration = Duration::from_secs(1);
-/// The fraction of each refill that repays borrowed burst credit. At this rate, a burst of ten seconds of quota is
-/// repaid within a minute.
+/// When a large request has borrowed quota, this fraction of each later refill is used to repay it. At this rate, ten
+/// seconds' worth of quota is repaid within a minute.
 const BURST_REPAYMENT_FRACTION: f64 = 1.0 / 6.0;
 
 /// A client's budget, in the unit of its quota.
@@ -21,10 +22,10 @@ const BURST_REPAYMENT_FRACTION: f64 = 1.0 / 6.0;
 pub struct QuotaBudget {
     /// The available balance. The client is throttled while it is negative.
     balance: f64,
-    /// The amount that the client may borrow, without being throttled, for a request that exceeds the maximum balance.
-    /// Once used, this credit is restored only while the client is idle.
+    /// The extra quota that the client may borrow so that a single request larger than the maximum balance is not
+    /// throttled. Once used, the credit is restored only while the client is idle.
     burst_credit: f64,
-    /// The amount borrowed and not yet repaid.
+    /// The quota that large requests have borrowed and that later refills have not yet repaid.
     borrowed_credit: f64,
     last_refill: MonotonicTime,
     /// The estimated time at which the budget is full again.
@@ -32,15 +33,15 @@ pub struct QuotaBudget {
 }
 
 impl QuotaBudget {
-    /// Creates a full budget for a new client. Its balance and burst credit add up to the amount that `quota` allows in
-    /// `span`.
+    /// Creates a full budget for a new client. `quota` is the allowed rate per second. The initial balance plus the
+    /// burst credit equals `quota` multiplied by `span`.
     #[must_use]
     pub fn new_full(now: MonotonicTime, span: Duration, quota: f64) -> Self {
         let (most, burst_credit) = max_balance_and_credit(span, quota);
         Self { balance: most, burst_credit, borrowed_credit: 0.0, last_refill: now, full_at: now }
     }
 
-    /// Spends an amount of any size and returns the throttle time.
+    /// Deducts `amount` quota units, even if that exceeds the balance, and returns the throttle time.
     pub fn spend(&mut self, now: MonotonicTime, span: Duration, quota: f64, amount: f64) -> Duration {
         let (most, credit_max) = max_balance_and_credit(span, quota);
         self.refill(quota * now.since(self.last_refill).as_secs_f64(), most, credit_max);
@@ -76,8 +77,7 @@ impl QuotaBudget {
     }
 }
 
-/// Returns the maximum balance and the maximum burst credit. Together they equal the amount that `quota` allows in
-/// `span`.
+/// Returns the maximum balance and the maximum burst credit. Their sum is the per-second `quota` multiplied by `span`.
 fn max_balance_and_credit(span: Duration, quota: f64) -> (f64, f64) {
     let at_hand = MAX_SAVED_QUOTA_DURATION.min(span);
     (quota * at_hand.as_secs_f64(), quota * (span - at_hand).as_secs_f64())
@@ -101,8 +101,8 @@ mod tests {
         MonotonicTime(0).plus_millis(ms)
     }
 
-    /// Returns the bytes sent in each second by a client that sends `amount` whenever it is not throttled. The client
-    /// idles for `idle_ms` starting at `idle_at`.
+    /// Simulates a client that sends a request of `amount` bytes whenever it is not throttled, and returns the bytes
+    /// sent in each second. The client pauses for `idle_ms`, starting at time `idle_at`.
     fn bytes_sent_per_second(amount: f64, idle_at: i64, idle_ms: i64) -> Vec<f64> {
         let (mut budget, mut now_ms, mut sums) =
             (QuotaBudget::new_full(at_ms(0), WINDOW_DURATION, QUOTA_PER_SECOND), 0, vec![0.0; 400]);

@@ -8,8 +8,8 @@ use std::collections::HashMap;
 use std::time::Duration;
 use types::MonotonicTime;
 
-/// Maximum number of meters. Clients beyond this limit share a single meter, so an attacker cannot evade quotas by
-/// using many client IDs (S47 in `docs/internals/attacks.md`).
+/// Maximum number of usage meters. Once it is reached, all further clients share a single meter, so an attacker cannot
+/// evade quotas by using many client IDs (attack S47 in `docs/internals/attacks.md`).
 const MAX_METERS: usize = 50_000;
 
 /// The key of the overflow meter, shared by all clients beyond the limit.
@@ -59,14 +59,15 @@ impl QuotaMeters {
             self.budgets.retain(|_, budget| !budget.is_full(now));
         }
         let is_full = self.budgets.len() >= MAX_METERS && !self.budgets.contains_key(&key);
-        // As in Kafka, the allowed burst covers the quota window minus the sample that is still in progress.
+        // As in Kafka, a client may use at most one quota window's worth of quota in a burst, not counting the sample
+        // that is still in progress.
         let span = self.window.duration().saturating_sub(self.window.sample_duration());
         let budget = self.budgets.entry(if is_full { (quota, OVERFLOW_SCOPE) } else { key });
         let budget = budget.or_insert_with(|| QuotaBudget::new_full(now, span, limit.quota));
         let wait = budget.spend(now, span, limit.quota, amount);
-        // For request time quotas, cap the throttle time at the window length, because measured request time is only an
-        // estimate on a busy machine. Kafka caps it at the length of one sample, which is too short to enforce the
-        // quota on a client whose requests take half a second each.
+        // For request time quotas, cap the throttle time at the window length, because on a busy machine the measured
+        // request time is only an estimate. Kafka's cap is one sample, which is too short: it cannot enforce the quota
+        // on a client whose requests take half a second each.
         if quota == QuotaType::RequestPercentage { wait.min(self.window.duration()) } else { wait }
     }
 
@@ -128,7 +129,7 @@ mod tests {
         meters
     }
 
-    /// Covers attack S47 of `docs/internals/attacks.md`.
+    /// A user cannot evade its quota by using many client IDs. Covers attack S47 of `docs/internals/attacks.md`.
     #[test]
     fn all_client_ids_of_a_user_share_the_user_quota() {
         let mut meters = meters_with_quota(&[(EntityKind::User, Some("ann"))]);
@@ -148,7 +149,8 @@ mod tests {
         assert_eq!(wait.as_millis(), 90_122);
     }
 
-    /// Covers attack S47 of `docs/internals/attacks.md`.
+    /// The number of usage meters is bounded, and the clients beyond the limit are still throttled. Covers attack S47
+    /// of `docs/internals/attacks.md`.
     #[test]
     fn clients_beyond_meter_limit_are_throttled_through_one_shared_meter() {
         let mut meters = meters_with_quota(&[(EntityKind::ClientId, None)]);

@@ -4,7 +4,8 @@ use std::collections::VecDeque;
 use std::time::Duration;
 use types::MonotonicTime;
 
-/// The window of a rate: a number of fixed-length samples, the last of which is in progress.
+/// The sliding window over which a rate is measured. It consists of a number of fixed-length samples, the last of which
+/// is still in progress.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RateWindow {
     /// `quota.window.num`.
@@ -75,9 +76,8 @@ fn age_ms(now: MonotonicTime, started_at: MonotonicTime) -> i64 {
     i64::try_from(now.since(started_at).as_millis()).unwrap_or(i64::MAX)
 }
 
-/// Returns the duration in ms by which the recorded total is divided to get the rate. The duration is at least the
-/// window length minus one sample. Otherwise a client's first request would be divided by a very short time and look
-/// like a spike.
+/// Returns the time span, in ms, over which the rate is computed. It is at least the window length minus one sample.
+/// Otherwise, a client's first request would be averaged over a very short time and look like a spike.
 fn effective_window_ms(elapsed_ms: i64, window: RateWindow) -> i64 {
     let sample_ms = i64::from(window.sample_ms).max(1);
     let missing = (i64::from(window.num_samples) - 1 - elapsed_ms / sample_ms).max(0);

@@ -123,7 +123,8 @@ impl QuotaTable {
         self.0.contains_key(&quota)
     }
 
-    /// Returns the quota for a client. The most specific user match wins, then the most specific client ID match.
+    /// Returns the quota that applies to a client. Quotas are ranked first by how specifically they match the user, and
+    /// then by how specifically they match the client ID.
     #[must_use]
     pub fn client_quota(&self, quota: QuotaType, user: &str, client_id: &str) -> Option<EffectiveQuota> {
         let all = self.0.get(&quota)?;

@@ -15,7 +15,8 @@ pub struct TokenBucket {
 }
 
 impl TokenBucket {
-    /// Creates a full bucket, which holds as many tokens as `quota` adds during `span`.
+    /// Creates a full bucket. `quota` is the refill rate in tokens per second, and the bucket holds `span`'s worth of
+    /// tokens.
     #[must_use]
     pub fn new_full(now: MonotonicTime, span: Duration, quota: f64) -> Self {
         Self { tokens: quota * span.as_secs_f64(), last_refill: now, full_at: now }

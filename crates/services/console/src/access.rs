@@ -32,7 +32,7 @@ pub(crate) async fn get_access(service: &ConsoleService, ctx: &UserContext) -> H
     })))
 }
 
-/// Returns the authorization result that a broker would reach, with its reason.
+/// Returns whether a broker would allow the operation described in `query`, and why.
 pub(crate) async fn explain_authorization(ctx: &UserContext, query: &Query) -> HandlerResult {
     let needed = |name: &'static str| {
         query.get(name).ok_or_else(|| HttpError::bad_request(format!("required query parameter `{name}` is missing")))

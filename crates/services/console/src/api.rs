@@ -129,7 +129,8 @@ fn check_request(service: &ConsoleService, path: &[&str], request: &Request) -> 
     Ok(())
 }
 
-/// Returns the credentials of the request's session, or else those in its headers.
+/// Returns the credentials of the request's browser session. If there is no session, returns the credentials from the
+/// `Authorization` header.
 async fn credentials(service: &ConsoleService, request: &Request) -> Result<Option<Credentials>, HttpError> {
     let named = match request.cookie(SESSION_COOKIE) {
         Some(name) => {
@@ -224,7 +225,7 @@ async fn log_in(service: &ConsoleService, request: &mut Request) -> HandlerResul
     let (Some(user), Some(password)) = (text("user"), text("password").map(Secret::new)) else {
         return Err(HttpError::bad_request("`user` and `password` are required"));
     };
-    // The parsed body is not charged to any memory budget, so drop it before waiting for the brokers.
+    // Drop the parsed request body before waiting for the brokers, because its memory does not count against any limit.
     drop(body);
     if !service.accepts_passwords {
         return Err(HttpError::new(422, "this cluster has no listener that supports password authentication"));

@@ -1,5 +1,6 @@
-//! Static assets, served exactly as written, with no build step or external fetches. Any path that is not an asset
-//! returns the application page, whose script does the routing.
+//! The console's static files, such as HTML and scripts. They are served exactly as written, with no build step, and
+//! load nothing from other hosts. A request for any other path gets the main HTML page, whose script then does the
+//! routing.
 
 use http_server::{Body, Request, Response, ResponseWithHeaders};
 

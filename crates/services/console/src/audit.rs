@@ -20,8 +20,8 @@ pub(crate) async fn get_audit_log(service: &ConsoleService, ctx: &UserContext, q
             "no audit log is configured: set `thalweg.audit.log` on a node and open that node's console",
         )
     })?;
-    // Require DESCRIBE on the cluster, as listing ACLs does, because the audit log reveals as much about other users as
-    // the ACLs do.
+    // Reading the audit log requires DESCRIBE on the cluster. Listing ACLs requires the same permission, and the audit
+    // log reveals as much about other users as the ACLs do.
     if !ctx.admin.cluster_authorized_operations().await?.allow(Operation::Describe) {
         return Err(HttpError::new(403, format!("{} is not authorized to DESCRIBE the cluster", ctx.user)));
     }
@@ -45,7 +45,8 @@ fn read_end(path: &Path, bytes_max: u64) -> io::Result<String> {
     Ok(String::from_utf8_lossy(&bytes[start..]).into_owned())
 }
 
-/// Returns the newest lines that contain `text`, which must be lowercase. Skips a partially written line.
+/// Returns up to `limit` of the newest lines that contain `text`, ignoring case. `text` must be lowercase. A partially
+/// written line is skipped.
 fn newest_matching_lines(lines: &str, text: &str, limit: usize) -> Vec<Value> {
     let found = lines.lines().rev().filter(|line| text.is_empty() || line.to_lowercase().contains(text));
     found.filter_map(|line| serde_json::from_str(line).ok()).take(limit).collect()
@@ -65,8 +66,8 @@ mod tests {
             newest_matching_lines(&read_end(&path, bytes_max).expect("the file should be readable"), "", 10)
         };
         assert_eq!(read(1_000), [json!({"n": 3}), json!({"n": 2}), json!({"n": 1})]);
-        // Reading 12 bytes covers exactly the 4-byte partial line and one complete 8-byte line. Also try one byte fewer
-        // and one byte more.
+        // The last 12 bytes of the file hold exactly one complete 8-byte line and a partially written 4-byte line.
+        // Check that limit, and also one byte fewer and one byte more.
         assert_eq!([11, 12, 13].map(|bytes_max| read(bytes_max).len()), [0, 1, 1]);
         assert_eq!(
             newest_matching_lines("{\"user\":\"Alice\"}\n{\"user\":\"Bo\"}\n", "alice", 10),

@@ -37,7 +37,8 @@ pub(crate) async fn get_cluster(ctx: &UserContext) -> HandlerResult {
     })))
 }
 
-/// Returns a reassignment plan that either drains the broker `drain` or balances replicas evenly.
+/// Returns a partition reassignment plan. If the `drain` query parameter names a broker, the plan moves all replicas
+/// off that broker. Otherwise it balances the replicas evenly.
 pub(crate) async fn plan_reassignment(ctx: &UserContext, query: &Query) -> HandlerResult {
     let (assignments, brokers) = ctx.admin.replica_assignments().await?;
     let moves = match query.get_parsed::<i32>("drain")? {
@@ -54,7 +55,8 @@ pub(crate) async fn plan_reassignment(ctx: &UserContext, query: &Query) -> Handl
     Ok(ok_json_response(&json!({"moves": moves.iter().map(one).collect::<Vec<_>>()})))
 }
 
-/// Reassigns partitions to the replicas in `to`. A null `to` cancels a reassignment in progress.
+/// Starts the partition reassignments listed in the request body. Each entry's `to` field lists the target replicas, or
+/// is null to cancel a reassignment in progress.
 pub(crate) async fn execute_reassignment(ctx: &UserContext, body: &Value) -> HandlerResult {
     let invalid =
         || HttpError::bad_request("`moves` must be a list of {\"topic\": .., \"partition\": .., \"to\": [..]}");
@@ -107,8 +109,9 @@ fn log_dir(dir: &LogDirDescription) -> Value {
 }
 
 fn quorum_json(found: &QuorumDescription) -> Value {
-    // Use the newest last-caught-up timestamp among the voters as the leader's current time. This works because the
-    // leader always reports itself as caught up at the time of its response.
+    // The response does not include the leader's current time, so use the latest last-caught-up timestamp of any voter.
+    // That is the leader's own timestamp, because the leader always reports itself as caught up at the time of its
+    // response.
     let newest = found.voters.iter().map(|voter| voter.last_caught_up_ms).max().unwrap_or(-1);
     let replica = |replica: &QuorumReplica| {
         let known = replica.last_caught_up_ms > 0 && newest > 0;

@@ -1,5 +1,5 @@
-//! Topic config endpoints. Each config is shown with its value, the source of the value, and the value that would apply
-//! if that source did not set it.
+//! HTTP endpoints for topic configs. For each config, they show its value, where the value is set, and the value that
+//! would apply if that setting were removed.
 
 use crate::UserContext;
 use crate::response::{HandlerResult, HttpError, ok_json_response};

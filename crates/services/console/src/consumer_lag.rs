@@ -26,7 +26,7 @@ fn compute_lag(committed: i64, start: i64, end: i64) -> Lag {
 /// Lag summaries by group ID.
 pub(crate) type LagsByGroup = BTreeMap<String, Value>;
 
-/// How long the offset-based lag summaries are cached.
+/// How long to cache the lag summaries that the console computes from committed offsets and log end offsets.
 const CACHE_TTL: Duration = Duration::from_secs(15);
 
 /// Returns all groups with their lag. Uses the lag that the coordinator reports if there is one, and otherwise computes
@@ -51,7 +51,8 @@ pub(crate) async fn list_groups_with_lag(ctx: &UserContext) -> Result<Vec<(Liste
     groups.into_iter().map(with_lag).collect()
 }
 
-/// Returns a group's lag: the coordinator's JSON in `counted` if present, or else the offset-based summary.
+/// Returns a group's lag. Uses `counted`, the JSON that the group coordinator reported, if it is present. Otherwise
+/// uses `by_offsets`, the summary that the console computed from offsets.
 fn lag_summary(counted: Option<&str>, by_offsets: Option<&Value>) -> Result<Option<Value>, HttpError> {
     match counted {
         Some(json) => crate::consumer_lag::parse_coordinator_json(json).map(Some),

@@ -14,8 +14,8 @@ struct DeadLetterHeaderNames {
     topic: &'static str,
     partition: &'static str,
     offset: &'static str,
-    /// The name of the header that holds the original record's timestamp. `None` if the framework keeps that timestamp
-    /// on the dead-letter record itself.
+    /// The name of the header that holds the original record's timestamp. `None` if the framework instead reuses the
+    /// original timestamp as the dead-letter record's own timestamp.
     timestamp: Option<&'static str>,
     reason: &'static str,
 }
@@ -68,8 +68,8 @@ pub(crate) struct DeadLetterOrigin {
     pub(crate) topic: String,
     pub(crate) partition: Option<i32>,
     pub(crate) offset: Option<i64>,
-    /// The timestamp of the original record. Set only if the framework stamps dead-letter records with the time of the
-    /// failure instead of keeping the original timestamp.
+    /// The timestamp of the original record. Set only if it is not the dead-letter record's own timestamp, because the
+    /// framework uses the time of the failure for that.
     pub(crate) timestamp: Option<i64>,
     /// The error message from the framework.
     pub(crate) reason: Option<String>,

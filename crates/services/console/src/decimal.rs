@@ -28,7 +28,8 @@ impl<'a> Decimal<'a> {
         is_number.then_some(Decimal { is_negative, integer_part, fraction, exponent: i64::from(exponent) })
     }
 
-    /// Returns the power of ten of the first nonzero digit, and the digits from there on. Returns `None` for zero.
+    /// Returns the number in scientific notation: the exponent of its first nonzero digit, and its digits starting from
+    /// that one. Returns `None` for zero.
     fn significant_digits(&self) -> Option<(i64, impl Iterator<Item = u8>)> {
         let digits = || self.integer_part.iter().chain(self.fraction).copied();
         let zeros = digits().position(|digit| digit != b'0')?;
@@ -55,7 +56,8 @@ impl<'a> Decimal<'a> {
     }
 }
 
-/// Compares two aligned digit sequences, padding the shorter one with zeros.
+/// Compares two digit sequences whose first digits have the same place value. The shorter one is padded with trailing
+/// zeros.
 fn compare_digits(mut ours: impl Iterator<Item = u8>, mut theirs: impl Iterator<Item = u8>) -> Ordering {
     loop {
         let (our, their) = (ours.next(), theirs.next());

@@ -5,11 +5,12 @@ use schema_formats::data::SchemaRecordDecoder;
 use schema_formats::{Schema, ValidationError, wire_format};
 use serde_json::Value;
 
-/// JSON for an editor.
+/// A record's key or value, converted to JSON so that a user can edit it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct EditableJson {
     pub(crate) text: String,
-    /// Whether the JSON is lossless. Protobuf JSON omits fields that are not in the schema.
+    /// Whether the JSON represents all of the original data. For Protobuf, fields that are not in the schema are
+    /// missing from the JSON.
     pub(crate) is_lossless: bool,
 }
 
@@ -34,7 +35,7 @@ pub(crate) fn to_editable_json(
     Some(EditableJson { text: plain.unwrap_or(exact).to_string(), is_lossless })
 }
 
-/// Encodes edited JSON with the schema that the original bytes `like` reference.
+/// Encodes edited JSON text as a record key or value. `like` holds the original key or value, whose schema is reused.
 ///
 /// # Errors
 /// Returns the reason that the text does not match the schema.
@@ -48,7 +49,7 @@ pub(crate) fn encode_edited_json(
     let (schema, data) = named.ok_or("the original record does not reference a registered schema")?;
     let json: Value = serde_json::from_str(text).map_err(|error| format!("invalid JSON: {error}"))?;
     let encoded = match &*schema {
-        // Store the text itself, so that its numbers keep every digit.
+        // For JSON Schema, use the edited text unchanged instead of reserializing it, so that numbers keep every digit.
         Schema::Json(schema) => schema.validate(&json).map(|()| text.as_bytes().to_vec()),
         _ => encode_with_schema(&schema, &data, &json),
     };
@@ -64,7 +65,7 @@ pub(crate) fn encode_edited_json(
     }
 }
 
-/// Encodes `json` with `schema`. For Protobuf, uses the same message type as `like`.
+/// Encodes `json` with `schema`. For Protobuf, uses the same message type as `like`, the original encoded data.
 fn encode_with_schema(schema: &Schema, like: &[u8], json: &Value) -> Result<Vec<u8>, ValidationError> {
     match schema {
         Schema::Protobuf(schema) => {
@@ -79,7 +80,8 @@ fn encode_with_schema(schema: &Schema, like: &[u8], json: &Value) -> Result<Vec<
 /// Returns whether two encodings hold the same data, ignoring the order of map entries.
 fn is_same_data(schema: &Schema, one: &[u8], other: &[u8]) -> bool {
     let exact = |data| schema.decode(data, JsonForm::Avro);
-    // Unknown fields do not appear in JSON, but they change the encoded length.
+    // Protobuf fields that are not in the schema do not appear in the JSON form, so detect them by comparing the
+    // encoded lengths.
     let has_unknown = matches!(schema, Schema::Protobuf(_)) && one.len() != other.len();
     one == other || (!has_unknown && exact(one).is_ok_and(|one| exact(other) == Ok(one)))
 }

@@ -18,7 +18,7 @@ pub(crate) use parse::SyntaxError;
 /// Record headers in order. Names may repeat.
 pub(crate) type Headers = Vec<(String, Option<Vec<u8>>)>;
 
-/// A record after decoding and masking.
+/// A record whose key and value have been decoded, and whose sensitive fields have been masked.
 pub(crate) struct DecodedRecord<'a> {
     pub(crate) partition: i32,
     pub(crate) offset: i64,
@@ -123,7 +123,8 @@ impl RecordFilter {
 #[derive(Debug)]
 pub(crate) struct SubstringPrefilter {
     finder: Finder<'static>,
-    /// Whether JSON might contain the substring in escaped form.
+    /// Whether a matching record might contain the substring only in JSON-escaped form. If so, bytes that contain a
+    /// backslash cannot be ruled out.
     may_be_escaped: bool,
 }
 
@@ -188,7 +189,7 @@ fn matches_at_path(bytes: Option<&[u8]>, path: &[PathStep], test: &Predicate) ->
     let Some(bytes) = bytes else { return test.matches_if_missing() };
     if path.is_empty() {
         return match test {
-            // A binary integer is compared by its numeric value.
+            // Convert the bytes to text first, so that an integer in binary encoding is compared by its numeric value.
             Predicate::Compare(..) => test.matches(to_plain_text(bytes).as_bytes()),
             _ => test.matches(bytes),
         };
@@ -236,7 +237,8 @@ impl Predicate {
             Predicate::Contains(finder) => {
                 Some(SubstringPrefilter { finder: (**finder).clone(), may_be_escaped: false })
             }
-            // Numbers get no prefilter, because an equal number can be written in several ways or stored in binary.
+            // A comparison with a number cannot be reduced to a substring search, because the same number can be
+            // written in several ways or stored in binary.
             Predicate::Compare(CompareOp::Equal, with) if !with.text.is_empty() && !with.is_number => {
                 Some(SubstringPrefilter { finder: Finder::new(&with.text).into_owned(), may_be_escaped: true })
             }

@@ -1,7 +1,7 @@
 //! Finds values in JSON text by path, without parsing the whole document.
 //!
-//! Numbers keep every digit, and searching gigabytes allocates nothing. The text need not be validated first: the scan
-//! stops at the first invalid JSON.
+//! Numbers are returned as text, so they lose no precision. The search does not allocate, however large the input is.
+//! The text need not be validated first, because the scan stops at the first syntax error.
 
 use memchr::memchr2;
 use std::borrow::Cow;
@@ -209,7 +209,8 @@ mod tests {
         assert_eq!(find_field(br#"{"c\u0061rd":7}"#, "card"), Some(&b"7"[..]));
     }
 
-    /// Masking relies on this scan, so it must find every field that a JSON parser finds.
+    /// The console uses this scan to find the sensitive fields that it masks, so the scan must find every field that a
+    /// full JSON parser finds.
     #[test]
     fn json_scan_finds_every_field_that_a_full_parser_finds() {
         fn collect_paths(

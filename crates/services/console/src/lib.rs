@@ -79,7 +79,7 @@ const SECURITY_HEADERS: [(&str, &str); 6] = [
 pub struct Settings {
     /// Whether to reject all changes, even those that a user's ACLs allow.
     pub is_read_only: bool,
-    /// Fields that are masked for all users.
+    /// Rules that select the record fields whose values are hidden from all users.
     pub masks: MaskingRules,
     /// The audit log of the console's own node.
     pub audit_log_path: Option<PathBuf>,
@@ -148,7 +148,8 @@ pub(crate) struct UserContext {
 }
 
 impl ConsoleService {
-    /// Returns the console's own client, which has the permissions of users who are not logged in.
+    /// Returns the console's own Kafka client, which is used for users who are not logged in and determines their
+    /// permissions.
     async fn service_client(&self) -> Result<&Client, HttpError> {
         let connect = async || {
             let security = self.cluster.security.clone();
@@ -162,7 +163,7 @@ impl ConsoleService {
         self.service_client.get_or_try_init(connect).await.map_err(HttpError::from)
     }
 
-    /// Returns the user's connection and cached state, which last as long as the login.
+    /// Returns the user's Kafka client and cached state. Both are kept for as long as the user is logged in.
     pub(crate) async fn user_context(&self, user: Rc<User>) -> Result<Rc<UserContext>, HttpError> {
         let name = user.login_key().to_owned();
         let known = self.user_contexts.borrow().get(&name).filter(|ctx| Rc::ptr_eq(&ctx.user, &user)).map(Rc::clone);

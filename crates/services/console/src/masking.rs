@@ -128,7 +128,8 @@ fn mask_paths<'a>(paths: &[Vec<PathStep>], bytes: Cow<'a, [u8]>) -> Cow<'a, [u8]
     ranges.sort_unstable();
     let (mut masked, mut at) = (Vec::with_capacity(bytes.len()), 0);
     for (start, end) in ranges {
-        // A field nested in a masked field is already masked.
+        // Skip a field that lies inside the previously masked field, because masking the outer field has already hidden
+        // it.
         if start >= at {
             masked.extend_from_slice(&bytes[at..start]);
             masked.extend_from_slice(MASK_PLACEHOLDER);

@@ -18,7 +18,7 @@ enum OffsetResetTarget {
     Offset(i64),
     /// The first record at or after this time, in ms since the Unix epoch.
     Time(i64),
-    /// A shift by this many offsets; negative values move backward.
+    /// Moves the committed offset by this many offsets. A negative value moves it backward.
     Shift(i64),
     /// Another group's committed offsets.
     Group(String),
@@ -66,7 +66,7 @@ impl OffsetResetTarget {
             OffsetResetTarget::Earliest => at.start,
             OffsetResetTarget::Latest => at.end,
             OffsetResetTarget::Offset(offset) => *offset,
-            // A partition with no record at or after that time resets to its end.
+            // If the partition has no record at or after the target time, reset to the log end offset.
             OffsetResetTarget::Time(_) => at.target_offset.filter(|offset| *offset >= 0).unwrap_or(at.end),
             OffsetResetTarget::Shift(by) => at.committed?.saturating_add(*by),
             OffsetResetTarget::Group(_) => at.target_offset?,
@@ -143,7 +143,8 @@ async fn committed_offsets(
     Ok(offsets.map(|(tp, one)| (tp, one.offset)).collect())
 }
 
-/// Returns all partitions of `topics`, or of the topics for which the group has committed offsets.
+/// Returns all partitions of the topics listed in `topics`. If no list is given, uses the topics for which the group
+/// has committed offsets.
 async fn selected_partitions(
     ctx: &UserContext,
     topics: &Value,

@@ -116,7 +116,7 @@ pub(crate) struct PendingLogins {
 }
 
 impl PendingLogins {
-    /// Starts a login. Returns its state and the provider's authorization URL.
+    /// Starts an OIDC login. Returns the login's `state` parameter and the provider's authorization URL.
     pub(crate) async fn start(&self, oidc: &OidcConfig, back: &str, then: &str) -> Result<(String, String), HttpError> {
         let endpoints = self.endpoints(oidc).await?;
         let (state, nonce, code_verifier) = (random_hex(), random_hex(), random_hex() + &random_hex());
@@ -244,7 +244,8 @@ fn token_from_response(response: &Value, before: Option<&Secret>) -> Result<Oidc
     Ok(OidcTokens { token: Secret::new(token), refresh })
 }
 
-/// Returns `then` if it is a local path, and `/` otherwise, to prevent open redirects.
+/// Returns the redirect target `then` if it is a path on this server, and `/` otherwise. This prevents open redirects
+/// to other sites.
 fn local_path_or_root(then: &str) -> &str {
     let is_own = then.starts_with('/')
         && !then.starts_with("//")

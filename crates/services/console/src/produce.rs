@@ -1,5 +1,5 @@
-//! Produces records from the console: new records, edited copies of existing records, and dead-letter records that are
-//! redriven (sent back to their source topic).
+//! Produces records from the console. A record can be new, an edited copy of an existing record, or a dead-letter
+//! record that is sent back to its source topic (redriven).
 //!
 //! When a user edits a copy, the unedited parts keep their exact bytes, because this module rereads the original record
 //! from the broker instead of taking it from the browser.
@@ -17,7 +17,7 @@ use schema_formats::wire_format;
 use serde_json::{Map, Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Maximum number of dead-letter records in one redrive request.
+/// Maximum number of dead-letter records that one request can send back to their source topics.
 const MAX_REDRIVE_RECORDS: usize = 5_000;
 const REQUEST_FIELD_NAMES: [&str; 6] = ["like", "partition", "timestamp", "key", "value", "headers"];
 
@@ -74,11 +74,11 @@ pub(crate) async fn produce_record(
     Ok(ok_json_response(&json!({"partition": written.partition, "offset": response::json_integer(written.offset)})))
 }
 
-/// Returns the bytes of the key or value to produce. If the request omits it, the bytes are copied from the original
-/// record.
+/// Returns the bytes of the key or value to produce. `like` holds the existing record that is being copied, if any. If
+/// the request omits the key or value, the bytes are copied from that record.
 ///
-/// Input of the form `{"json": ".."}` is encoded with the original record's schema. `schema` is the name of the record
-/// header that may identify that schema.
+/// Input of the form `{"json": ".."}` is encoded with the schema of the copied record. `schema` is the name of the
+/// record header that may identify that schema.
 fn key_or_value_bytes(
     service: &ConsoleService,
     name: &str,
@@ -120,7 +120,8 @@ async fn send_record(
     Ok(ctx.producer().await?.send(topic, &record).await?.wait().await?)
 }
 
-/// Reads the original record that `like` identifies as `{topic, partition, offset}`.
+/// Reads the existing record that a produce request wants to copy. `like` identifies the record as
+/// `{topic, partition, offset}`.
 async fn read_original_record(
     service: &ConsoleService,
     ctx: &UserContext,
@@ -163,7 +164,8 @@ fn parse_headers(input: &Value) -> Result<Headers, HttpError> {
     input.as_array().ok_or_else(invalid)?.iter().map(header).collect()
 }
 
-/// Redrives dead-letter records to their source topics. Without `execute`, only reports the destinations.
+/// Sends dead-letter records back to their source topics. Unless the request sets `execute`, nothing is produced and
+/// the response only reports where each record would go.
 pub(crate) async fn redrive_dead_letters(
     service: &ConsoleService,
     ctx: &UserContext,
@@ -202,7 +204,8 @@ pub(crate) async fn redrive_dead_letters(
     Ok(ok_json_response(&json!({"records": results, "sent": sent})))
 }
 
-/// Redrives one record. Returns the destination topic and partition, and the new offset if it was produced.
+/// Sends one dead-letter record back to its source topic. Returns the destination topic and partition, and the record's
+/// new offset if it was produced.
 async fn redrive_dead_letter(
     service: &ConsoleService,
     ctx: &UserContext,
@@ -218,7 +221,7 @@ async fn redrive_dead_letter(
         return Err(HttpError::new(403, reason));
     }
     let partitions = ctx.admin.describe_topic(&origin.topic).await?.partitions.len();
-    // If the source partition no longer exists, partition by key.
+    // If the record's original partition no longer exists, choose a partition based on the record's key.
     let exists = |partition: &i32| usize::try_from(*partition).is_ok_and(|number| number < partitions);
     let partition = origin.partition.filter(exists);
     let record = restore_original_record(ctx, dead_letter, &origin).await?;

@@ -107,7 +107,7 @@ async fn visit_records(
     Ok(())
 }
 
-/// Responds with a record's position, its full bytes, and their decoded form.
+/// Responds with one record: its partition and offset, and its contents as both raw bytes and decoded data.
 pub(crate) async fn get_record(
     service: &ConsoleService,
     ctx: &UserContext,

@@ -59,7 +59,8 @@ impl<'a> DecodedField<'a> {
         json!({"format": format, "text": text, "bytes": self.bytes.len(), "is_truncated": self.bytes.len() > bytes_max})
     }
 
-    /// Returns the full view, including the `raw` bytes in base64 if they are given.
+    /// Returns the JSON that shows this key, value or header in the record detail view. If `raw` is given and within
+    /// the size limit, the JSON also includes those bytes in base64.
     pub(crate) fn full_view(&self, raw: Option<&[u8]>) -> Value {
         let mut view = self.truncated_view(MAX_FULL_VIEW_BYTES);
         if let Some(raw) = raw.filter(|raw| raw.len() <= MAX_FULL_VIEW_BYTES) {
@@ -206,7 +207,8 @@ impl RecordRenderer<'_> {
     ) -> T {
         let is_framed = |part: Option<&[u8]>| part.and_then(wire_format::split_schema_id).is_some();
         let may_name_schema = is_framed(record.key) || is_framed(record.value) || record.headers().next().is_some();
-        // Fast path: most records need no decoding, and a search scans millions per second.
+        // Skip decoding if the record cannot reference a schema and no masks apply. This is the common case, and it
+        // must be fast because a search scans millions of records per second.
         let (key, value) = match may_name_schema || !self.masks.is_empty() {
             true => (self.key(record).map(|part| part.bytes), self.value(record).map(|part| part.bytes)),
             false => (record.key.map(Cow::Borrowed), record.value.map(Cow::Borrowed)),
@@ -215,7 +217,7 @@ impl RecordRenderer<'_> {
         visit(&DecodedRecord { partition, offset, timestamp, size, key, value, headers: &|| self.headers(record) })
     }
 
-    /// Formats a record as a list row.
+    /// Formats a record as JSON for one row of the console's record list.
     pub(crate) fn to_list_row(&self, partition: i32, record: &RecordView<'_>) -> Value {
         let (key, value) = (self.key(record), self.value(record));
         json!({

@@ -8,26 +8,28 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 
-/// Target size of a window, in bytes.
+/// Target size in bytes of a window, which is a range of offsets that a search reads in one pass.
 const WINDOW_BYTES: u64 = 64 << 20;
-/// Maximum growth factor from one window to the next.
+/// Maximum factor by which one window (a range of offsets that a search reads in one pass) can be larger than the
+/// previous one.
 const MAX_WINDOW_GROWTH_FACTOR: i64 = 8;
 
 /// The offsets of a partition that are still to be read.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct PartitionScan {
     remaining: Range<i64>,
-    /// The number of offsets in the next window.
+    /// The number of offsets in the next range to be read.
     window: i64,
 }
 
 impl PartitionScan {
-    /// Creates a scan from the newest offset backward, starting with a window of `first` offsets.
+    /// Creates a scan that moves backward from the newest offset, one offset range at a time. The first range contains
+    /// `first` offsets.
     pub(crate) fn new_backward(offsets: Range<i64>, first: i64) -> PartitionScan {
         PartitionScan { remaining: offsets, window: first.max(1) }
     }
 
-    /// Returns the next window, to be read in ascending order.
+    /// Returns the next range of offsets to scan. The records within the range are read in ascending order.
     pub(crate) fn next_window(&mut self) -> Option<Range<i64>> {
         if self.remaining.is_empty() {
             return None;
@@ -38,8 +40,8 @@ impl PartitionScan {
         Some(window)
     }
 
-    /// Records that `window` contained `bytes` bytes, and adjusts the size of the next window to approach
-    /// `WINDOW_BYTES`.
+    /// Records that the offset range `window` contained `bytes` bytes, and resizes the next range so that it contains
+    /// closer to `WINDOW_BYTES` bytes.
     pub(crate) fn has_read(&mut self, window: &Range<i64>, bytes: u64) {
         let offsets = u64::try_from(window.end - window.start).unwrap_or(0).max(1);
         let fitting = WINDOW_BYTES.saturating_mul(offsets) / bytes.max(1);

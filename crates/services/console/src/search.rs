@@ -40,7 +40,7 @@ const FETCH_BYTES: i32 = 512 << 10;
 struct PartitionSearchState {
     scan: PartitionScan,
     window: Range<i64>,
-    /// Bytes read from the current window so far.
+    /// Bytes read so far from the offset range that is currently being scanned.
     bytes: u64,
     /// The earliest timestamp seen in the partition.
     earliest_timestamp: i64,
@@ -165,7 +165,8 @@ async fn search(
         newest_matches: NewestMatches::new(criteria.limit),
         buffered_results: BTreeMap::new(),
     };
-    // Most producers partition by key hash, so search that partition first.
+    // When searching for a key, scan the partition that the key hashes to first, because most producers partition by
+    // key hash.
     let likely = criteria.partition_for_key(ranges.len());
     let (first, others): (Vec<_>, Vec<_>) = ranges.into_iter().partition(|(one, _)| Some(*one) == likely);
     search.scan_partitions(first).await?;
@@ -266,7 +267,8 @@ fn try_skip_batches(bytes: &[u8], needle: &SubstringPrefilter) -> Option<i64> {
 }
 
 impl PartitionSearchState {
-    /// Returns the matching records in the current window, and any decoding error.
+    /// Returns the records that match the search and lie in the offset range being scanned, along with any decoding
+    /// error.
     fn scan_records(
         &mut self,
         records: &PartitionRecords,
@@ -291,7 +293,8 @@ impl PartitionSearchState {
         (found, read.err().map(|error| error.to_string()))
     }
 
-    /// Returns the start of the next window, or `None` if the partition can yield no more results.
+    /// Advances to the next, older range of offsets and returns its first offset. Returns `None` if the partition can
+    /// yield no more results.
     fn next_window_start(&mut self, newest: &NewestMatches) -> Option<i64> {
         self.scan.has_read(&self.window, self.bytes);
         if !newest.accepts_older_than(self.earliest_timestamp) {
@@ -325,7 +328,8 @@ async fn tail(
     send_line(lines, &json!({"following": partitions.len()})).await?;
     loop {
         let Ok(polled) = timeout(KEEPALIVE_INTERVAL, consumer.poll()).await else {
-            // Query the cluster, so that the client can tell whether the topic is idle or the brokers are unreachable.
+            // No records have arrived for a while. Describe the topic, so that the client can be told whether the topic
+            // is idle or the brokers are unreachable.
             match ctx.admin.describe_topic(topic).await {
                 Ok(_) => send_line(lines, &json!({"following": partitions.len()})).await?,
                 Err(error) => send_line(lines, &json!({"error_message": error.to_string()})).await?,

@@ -47,8 +47,8 @@ impl Sessions {
         Some(session.credentials.clone())
     }
 
-    /// Removes and returns the session's refresh token if a refresh is due. Only one of several concurrent requests
-    /// gets the refresh token; the other requests keep using the current access token.
+    /// Removes and returns the session's refresh token if a refresh is due. When several requests run concurrently,
+    /// only one gets the refresh token, and the others keep using the current access token.
     pub(crate) fn take_due_refresh(&mut self, now: Instant, name: &str) -> Option<TokenRefresh> {
         self.0.get_mut(name)?.refresh.take_if(|renewal| renewal.is_due(now))
     }

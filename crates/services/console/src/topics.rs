@@ -7,7 +7,7 @@ use client::{Isolation, NewTopic, TopicMetadata};
 use serde_json::{Map, Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Maximum number of topics in one request for offset totals.
+/// Maximum number of topics for which one request can ask for the sums of their partitions' start and end offsets.
 const MAX_TOPICS_PER_REQUEST: usize = 500;
 
 /// Lists all topics. To keep the response small for clusters with thousands of topics, each topic is a JSON array

@@ -7,7 +7,7 @@ pub(crate) const V2_CONTENT_TYPE: &str = "application/vnd.kafka.v2+json";
 const JSON_CONTENT_TYPE: &str = "application/json";
 const V2_JSON: &[&str] = &[V2_CONTENT_TYPE];
 const V3_JSON: &[&str] = &[JSON_CONTENT_TYPE];
-/// Content types for the v2 embedded formats, in which keys and values share one format.
+/// Content types of the v2 API. Each selects the format in which both keys and values are embedded in the JSON body.
 const EMBEDDED_CONTENT_TYPES: &[&str] = &[
     "application/vnd.kafka.binary.v2+json",
     "application/vnd.kafka.json.v2+json",

@@ -30,7 +30,8 @@ const DEFAULT_POLL_TIMEOUT: Duration = Duration::from_secs(1);
 const WAIT_MAX: Duration = Duration::from_secs(300);
 /// Maximum record bytes in one response.
 const BYTES_MAX: usize = 64 * 1024 * 1024;
-/// Maximum record bytes in one fetch. They are buffered until the client requests them.
+/// Maximum bytes of records in one fetch from the brokers. Fetched records are buffered until the HTTP client requests
+/// them.
 const FETCH_BYTES_MAX: i32 = 4 * 1024 * 1024;
 /// The accepted consumer settings.
 const CONSUMER_SETTING_NAMES: [&str; 7] = [
@@ -224,7 +225,8 @@ struct ConsumerInstance {
     read: BTreeMap<TopicPartition, i64>,
 }
 
-/// A buffered record. Its key and value are each paired with the header that may identify their schema.
+/// A record that was fetched but not yet returned to the client. `key` and `value` each hold the data and the record
+/// header that may identify the data's schema.
 struct BufferedRecord {
     topic_partition: TopicPartition,
     offset: i64,
@@ -497,14 +499,14 @@ impl ConsumerInstance {
         Ok(json!({"topic": topic, "key": key, "value": value, "partition": partition, "offset": record.offset}))
     }
 
-    /// Commits the returned records if auto-commit is enabled.
+    /// If auto-commit is enabled, commits the offsets of the records returned to the client so far.
     async fn maybe_auto_commit(&mut self, proxy: &UserProxy) -> Result<(), ProxyError> {
         if self.settings.auto_commit { self.commit(proxy, &Value::Null).await.map(drop) } else { Ok(()) }
     }
 
-    /// Commits offsets for the group. If `body` is null, commits the position after the records returned to the client
-    /// so far. Otherwise `body` gives the offset of the last consumed record in each partition, and the next offset is
-    /// committed.
+    /// Commits offsets for the consumer's group. If `body` is null, commits the offsets that follow the records
+    /// returned to the client so far. Otherwise, `body` gives the offset of the last consumed record in each partition,
+    /// and that offset plus one is committed.
     async fn commit(&mut self, proxy: &UserProxy, body: &Value) -> Result<Reply, ProxyError> {
         let read = match body {
             Value::Null => self.read.clone(),

@@ -19,8 +19,8 @@ use tokio::time::Instant;
 /// The error code for a record that cannot be decoded in the format that the consumer instance was created with.
 pub(crate) const UNREADABLE_RECORD_CODE: u32 = 50002;
 
-/// Minimum interval between schema reloads caused by an unknown schema ID. Data without a schema can look as if it had
-/// an ID, and would otherwise cause a reload for every record.
+/// Minimum interval between schema reloads caused by an unknown schema ID. The first bytes of schemaless data can
+/// resemble a schema ID, so without this limit every such record would cause a reload.
 const MIN_SCHEMA_RELOAD_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How record data is embedded in JSON.
@@ -56,7 +56,8 @@ impl Format {
         }
     }
 
-    /// Encodes data in a schemaless format. JSON `null` yields no bytes.
+    /// Encodes JSON `data` as key or value bytes in this format, which must be one that needs no schema. Returns `None`
+    /// for JSON `null`.
     pub(crate) fn encode(self, data: &Value) -> Result<Option<Vec<u8>>, ProxyError> {
         let invalid =
             |description: &str| ProxyError::new(400, format!("Bad Request: data={data} is not {description}."));
@@ -121,7 +122,8 @@ fn lookup_schema(state: &RegistryState, subject: &str, which: VersionSelector) -
 }
 
 impl UserProxy {
-    /// Looks up or registers a schema. Defaults to the subject's latest version.
+    /// Returns the schema that `selector` identifies, registering it if necessary. If the selector does not identify a
+    /// schema, returns the subject's latest version.
     pub(crate) async fn resolve_schema(
         &self,
         from: IpAddr,
@@ -209,8 +211,8 @@ impl UserProxy {
 
     /// Detects the format of a key or value and decodes it to the JSON form that the v3 produce API accepts.
     ///
-    /// Reloads the schemas if the bytes reference an unknown one. `newest` holds the time of the last reload and is
-    /// used to limit how often that happens.
+    /// If the bytes reference an unknown schema, the cached schemas are reloaded. `newest` holds the time of the last
+    /// reload, which is used to rate-limit reloads.
     pub(crate) async fn detect_format_and_decode(
         &self,
         bytes: Option<&[u8]>,

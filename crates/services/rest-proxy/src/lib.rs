@@ -26,7 +26,7 @@ use std::rc::Rc;
 use std::time::Duration;
 use tokio::sync::{Mutex, OnceCell};
 
-/// Serves until the listener fails. Must run inside a `LocalSet`.
+/// Runs the REST proxy on `listener` until the listener fails. Must run inside a `LocalSet`.
 pub async fn serve(listener: Listener, cluster: ClusterConnectionConfig, auth_config: AuthConfig) -> std::io::Error {
     const SERVICE_NAME: &str = "thalweg-rest-proxy";
     let address = listener.address().to_string();
@@ -116,7 +116,8 @@ impl UserProxy {
     }
 }
 
-/// Handles a request to completion, even if its client disconnects; see [`consumers`].
+/// Handles a request in its own task, so that it runs to completion even if the HTTP client disconnects. See
+/// [`consumers`] for why this is needed.
 async fn handle_request(service: Rc<RestProxyService>, mut request: Request) -> Response {
     let user = match schema_registry::authenticate_request(&service.users, &mut request).await {
         Ok(user) => user,

@@ -1,5 +1,5 @@
-//! v3 streaming produce: the request is a stream of JSON objects, and each gets a response object once its record is
-//! appended.
+//! The streaming produce endpoint of the v3 API. The request body is a stream of JSON objects, one per record. The
+//! proxy writes one JSON object to the response for each record, once the record has been appended.
 //!
 //! The HTTP status is always 200. Each record's outcome is in its own response object.
 
@@ -47,7 +47,7 @@ struct ProduceStream<'a> {
     proxy: &'a UserProxy,
     client_ip: IpAddr,
     topic: &'a str,
-    /// Resolved schemas, keyed by the request fields that identify them.
+    /// Cache of the schemas resolved so far, keyed by the request fields that selected each schema.
     schemas: BTreeMap<String, ResolvedSchema>,
     pending: Vec<PendingProduce>,
     responses: BodySender,
@@ -144,7 +144,7 @@ impl ProduceStream<'_> {
         Ok(PendingProduce { delivery: delivery.map_err(unknown), response })
     }
 
-    /// Encodes the key or value, and adds its description to the response.
+    /// Encodes a record's key or value, as selected by `part`, and adds the fields that describe it to `response`.
     async fn encode(
         &mut self,
         object: &Value,
@@ -227,8 +227,8 @@ impl ProduceStream<'_> {
     }
 }
 
-/// Parses the complete objects at the start of `buffer`. Returns them, the bytes consumed, and any syntax error. An
-/// incomplete last object is not an error unless `is_end` is set or it is too large.
+/// Parses the complete JSON objects at the start of `buffer`. Returns the objects, the number of bytes consumed, and
+/// any syntax error. An incomplete object at the end is an error only if `is_end` is set or the object is too large.
 fn parse_complete_objects(buffer: &[u8], is_end: bool) -> (Vec<Value>, usize, Option<String>) {
     let mut objects = serde_json::Deserializer::from_slice(buffer).into_iter::<Value>();
     let (mut read, mut consumed) = (Vec::new(), 0);

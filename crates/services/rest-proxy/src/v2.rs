@@ -11,7 +11,7 @@ use schema_formats::SchemaType;
 use serde_json::{Map, Value, json};
 use std::net::IpAddr;
 
-/// The content types for records, each with the embedded format that it selects.
+/// The content types that a body containing records can have, each with the key and value format that it selects.
 const EMBEDDED_FORMATS: [(&str, Format); 5] = [
     ("application/vnd.kafka.binary.v2+json", Format::Binary),
     ("application/vnd.kafka.json.v2+json", Format::Json),
@@ -34,7 +34,7 @@ struct V2Request<'a> {
     client_ip: IpAddr,
     method: String,
     query: String,
-    /// The embedded format of the request body.
+    /// The format of the keys and values in the request body.
     body_format: Option<Format>,
     /// The content type and record format that the client requested in its `Accept` header.
     accepted_format: Option<(&'static str, Format)>,

@@ -24,7 +24,7 @@ pub use value::{JsonForm, Value};
 /// small input could overflow the stack.
 const MAX_DEPTH: usize = 100;
 
-/// An Avro schema, with its own named types and those of its references.
+/// A parsed Avro schema, including the named types that it defines and those that it imports from referenced schemas.
 #[derive(Clone, Debug)]
 pub struct Schema {
     names: Vec<NamedType>,
@@ -33,7 +33,7 @@ pub struct Schema {
     root: TypeNode,
 }
 
-/// One occurrence of a type in a schema, with the custom attributes given there.
+/// A type as it appears at one place in a schema, together with the custom attributes specified at that place.
 #[derive(Clone, Debug)]
 struct TypeNode {
     kind: TypeKind,
@@ -53,7 +53,7 @@ enum TypeKind {
     Array(Box<TypeNode>),
     Map(Box<TypeNode>),
     Union(Vec<TypeNode>),
-    /// An index into [`Schema::names`], which allows recursive types.
+    /// A reference to a named type, as an index into [`Schema::names`]. The indirection allows types to be recursive.
     Named(usize),
 }
 
@@ -79,7 +79,7 @@ struct Field {
     doc: Option<String>,
     node: TypeNode,
     default: Option<Json>,
-    /// `descending` or `ignore`; ascending is the default.
+    /// The field's sort order: `descending` or `ignore`. `None` means the default, ascending.
     order: Option<String>,
     aliases: Vec<String>,
     attributes: Map<String, Json>,
@@ -157,7 +157,8 @@ impl Schema {
         resolve::resolve(self, writer, value)
     }
 
-    /// Encodes JSON as Avro. In every form, a union value may be bare or tagged with its type.
+    /// Encodes a JSON value in Avro's binary encoding. Regardless of `form`, a union value may be given bare, as in
+    /// `"x"`, or tagged with its type, as in `{"string": "x"}`.
     ///
     /// # Errors
     /// Returns an error if the JSON does not match the schema.
@@ -171,7 +172,8 @@ impl Schema {
         value::to_json(self, &self.root, value, form)
     }
 
-    /// Returns whether the whole schema is `bytes`. Such records hold the bytes without a length prefix.
+    /// Returns whether the schema is just the primitive type `bytes`. Records with this schema contain the bytes
+    /// without Avro's length prefix.
     #[must_use]
     pub fn is_plain_bytes(&self) -> bool {
         matches!(self.root.kind, TypeKind::Bytes)

@@ -13,7 +13,8 @@ use std::sync::Arc;
 const MAX_CACHED_SCHEMAS: usize = 1000;
 
 impl Schema {
-    /// Decodes data that has no schema ID prefix. Protobuf data starts with its message indexes.
+    /// Decodes a key or value whose schema ID prefix has been removed. For Protobuf, `data` must start with the indexes
+    /// that identify its message type.
     ///
     /// # Errors
     /// Returns an error if the data was not written with this schema.
@@ -33,7 +34,7 @@ impl Schema {
         }
     }
 
-    /// Encodes JSON with this schema. Protobuf uses the first message type.
+    /// Encodes JSON with this schema. For Protobuf, the data is encoded as the schema's first message type.
     ///
     /// # Errors
     /// Returns an error if the JSON does not match the schema.
@@ -74,7 +75,7 @@ pub struct SchemaRecordDecoder {
 }
 
 impl SchemaRecordDecoder {
-    /// Creates a reader over a registry's state.
+    /// Creates a decoder that looks up schemas in the given registry state.
     #[must_use]
     pub fn new(state: RegistryState) -> SchemaRecordDecoder {
         SchemaRecordDecoder { state, cache: BTreeMap::new() }

@@ -28,7 +28,7 @@ pub fn schema_id_validator(state: RegistryState, topic: &str, (keys, values): (b
     })
 }
 
-/// Validation state for either keys or values.
+/// The state for validating the schema IDs of either the keys or the values of one topic.
 struct SubjectValidator {
     key_or_value: &'static str,
     header: &'static str,

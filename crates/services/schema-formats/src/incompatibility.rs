@@ -17,7 +17,7 @@ impl ReaderWriterLabels {
     pub const FORWARD: ReaderWriterLabels = ReaderWriterLabels { reader: "old", writer: "new" };
 }
 
-/// One reason why a reader's schema cannot read all that a writer's schema allows.
+/// One reason why the reader schema cannot read some data that is valid under the writer schema.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Incompatibility {
     /// The error type used by Confluent Schema Registry, such as `TYPE_MISMATCH`.
@@ -26,11 +26,12 @@ pub struct Incompatibility {
     pub path: String,
     /// A human-readable description that includes the path.
     pub description: String,
-    /// The mismatched values, where useful.
+    /// The values that do not match, if including them makes the message clearer.
     pub detail: Option<String>,
 }
 
-/// Uses Confluent Schema Registry's format, because some tools search this text for the error type.
+/// Formats the incompatibility as Confluent Schema Registry does, because some tools search this text for the error
+/// type.
 impl std::fmt::Display for Incompatibility {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match &self.detail {

@@ -1,8 +1,8 @@
 //! JSON Schema: parsing, references, and compatibility between versions.
 //!
-//! The compatibility check is custom, because no library provides one. It follows the rules that Confluent documents
-//! for its registry, including this one: adding a property to an object with an open content model is incompatible,
-//! since old data may have any value under that name.
+//! The compatibility check is implemented here because no library provides one. It follows the rules that Confluent
+//! documents for its registry. For example, adding a property to an object that allows undeclared properties (an open
+//! content model) is incompatible, because old data may already have a value of any type under that name.
 
 mod compatibility;
 mod shape;
@@ -22,13 +22,13 @@ pub struct Schema {
 
 #[derive(Clone, Debug)]
 struct Document {
-    /// The name that references use.
+    /// The name by which `$ref` refers to this document.
     name: String,
     json: Json,
 }
 
 impl Schema {
-    /// Parses a schema. `$ref` resolves the documents in `imports` by name.
+    /// Parses a JSON Schema. A `$ref` in the schema can refer to a document in `imports` by its name.
     ///
     /// # Errors
     /// Returns an error if the text is not a valid JSON Schema or refers to a missing document.

@@ -1,5 +1,5 @@
-//! Describes a REST API as a table of endpoints. The table drives both the OpenAPI document and routing, so the two
-//! cannot diverge.
+//! Describes a REST API as a table of endpoints. The same table is used to generate the OpenAPI document and to route
+//! requests, so the documentation always matches the implementation.
 
 use serde_json::{Map, Value as Json, json};
 
@@ -60,7 +60,7 @@ impl Endpoint {
         is_same && parts.next().is_none()
     }
 
-    fn to_operation_json(&self) -> Json {
+    fn to_operation_json(self) -> Json {
         let parameter = |name: &str, location: &str, kind: &str| json!({"name": name, "in": location, "required": location == "path", "schema": {"type": kind}});
         let in_query = self.query.iter().map(|word| {
             let (name, kind) = word.split_once(':').unwrap_or((word, "string"));

@@ -17,7 +17,7 @@ use prost_reflect::{DescriptorPool, DynamicMessage, FileDescriptor, MessageDescr
 use prost_types::FileDescriptorProto;
 use serde_json::Value as Json;
 
-/// The file name of the schema itself in the descriptor pool.
+/// The file name under which the top-level schema, as opposed to its imports, is added to the descriptor pool.
 const ROOT_FILE_NAME: &str = "default";
 
 /// A Protobuf schema, together with the files that it imports.
@@ -70,12 +70,14 @@ impl Schema {
         STANDARD.encode(described.encode_to_vec())
     }
 
-    /// Returns the message at `indexes`: the index of a top-level message, followed by those of nested messages.
+    /// Returns the message type at the path `indexes`. The first index selects a top-level message, and each further
+    /// index selects a message nested in the previous one.
     #[must_use]
     pub fn find_message(&self, indexes: &[usize]) -> Option<MessageDescriptor> {
         let (first, rest) = indexes.split_first()?;
         let top = self.root_file.messages().nth(*first)?;
-        // Skip map entry messages, which exist in the descriptor but not in the text.
+        // Do not count the messages that Protobuf generates for map entries, because they exist in the descriptor but
+        // not in the schema text.
         rest.iter().try_fold(top, |message, index| message.child_messages().filter(|m| !m.is_map_entry()).nth(*index))
     }
 
@@ -145,8 +147,8 @@ fn error_position(error: &protox_parse::ParseError, source: &str) -> String {
     format!(" at {line}:{column}")
 }
 
-/// Adds a file to the descriptor pool. The file may use types from all files added earlier, regardless of which names
-/// it imports.
+/// Adds a file to the descriptor pool. The file may use types from any file that was added earlier, even a file that it
+/// does not import.
 fn add_file_to_pool(
     pool: &mut DescriptorPool,
     mut file: FileDescriptorProto,

@@ -1,8 +1,9 @@
-//! Schema registry state, built by replaying Confluent's `_schemas` topic, and the changes that requests make to it.
+//! The schema registry state, which is built by replaying Confluent's `_schemas` topic, and the changes that requests
+//! make to that state.
 //!
-//! [`RegistryState::apply`] is the only mutation. [`RegistryState::plan_change`] returns the records that implement a change, and the
-//! response to send once they are written. Both are pure, so every node that has read the topic reaches the same
-//! decision.
+//! Only [`RegistryState::apply`] modifies the state. [`RegistryState::plan_change`] returns the records that implement
+//! a change, and the response to send once they are written. Both functions are deterministic and do no I/O, so every
+//! node that has read the topic reaches the same decision.
 
 mod associations;
 mod compatibility;
@@ -64,10 +65,11 @@ pub enum RegistryChange {
     SetConfig {
         /// The subject or context; `None` for the global level.
         subject: Option<String>,
-        /// The configs as the REST API names them.
+        /// The configs to set, keyed by their names in the REST API.
         config: Map<String, Json>,
     },
-    /// Deletes the configs set at one level, so that they are inherited from the context or global level.
+    /// Deletes the configs of a subject or context, or the global configs. A subject or context then inherits its
+    /// configs from the enclosing context or the global level.
     DeleteConfig {
         /// The subject or context; `None` for the global level.
         subject: Option<String>,
@@ -81,7 +83,8 @@ pub enum RegistryChange {
         /// Whether to allow IMPORT mode even if schemas exist.
         force: bool,
     },
-    /// Deletes the mode set at one level, so that it is inherited from the context or global level.
+    /// Deletes the mode of a subject or context, or the global mode. A subject or context then inherits its mode from
+    /// the enclosing context or the global level.
     DeleteMode {
         /// The subject or context; `None` for the global level.
         subject: Option<String>,

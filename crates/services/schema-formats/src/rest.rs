@@ -1,7 +1,8 @@
-//! The Confluent Schema Registry REST API. A request yields either a response or a change that must be written first.
+//! The Confluent Schema Registry REST API. Routing a request returns either a response, or a change that must be
+//! written to the `_schemas` topic before the response can be sent.
 //!
-//! This module does no I/O, so all nodes that have read the topic respond alike. A path under `/contexts/.team/..` is
-//! the same endpoint applied to that context's subjects.
+//! This module does no I/O, so all nodes that have read the topic give the same response. Prefixing an endpoint's path
+//! with `/contexts/.team` applies that endpoint to the subjects of the context `.team`.
 
 mod api;
 mod permissions;
@@ -24,7 +25,8 @@ use std::sync::Arc;
 pub enum RouteOutcome {
     /// The response is ready.
     Respond(Response),
-    /// The request makes a change. Once it is written, pass the result to [`PendingResponse::finish`].
+    /// The request modifies the registry. The caller must write the change and pass the result to
+    /// [`PendingResponse::finish`].
     Change(RegistryChange, PendingResponse),
 }
 
@@ -91,7 +93,7 @@ pub fn route_request(state: &RegistryState, cluster: &str, request: &Request<'_>
     }
 }
 
-/// Splits a path into the context that it names and the rest.
+/// Splits a leading `/contexts/{context}` off a path. Returns the context, if any, and the rest of the path.
 fn split_context<'a>(path: &'a [&'a str]) -> (Option<&'a str>, &'a [&'a str]) {
     match path {
         ["contexts", context, rest @ ..] if !rest.is_empty() => (Some(*context), rest),
@@ -130,7 +132,7 @@ struct Router<'a> {
     state: &'a RegistryState,
     cluster: &'a str,
     request: &'a ParsedRequest<'a>,
-    /// The context that the path names.
+    /// The context given by the path's `/contexts/{context}` prefix, if any.
     context: Option<&'a str>,
 }
 

@@ -67,8 +67,8 @@ impl Schema {
         }
     }
 
-    /// Returns the text that the registry stores. It is independent of whitespace and, for Avro and Protobuf, of
-    /// attribute order.
+    /// Returns the schema text that the registry stores. Whitespace in the original text does not affect the result.
+    /// For Avro and Protobuf, neither does the order of attributes.
     #[must_use]
     pub fn text(&self) -> String {
         match self {
@@ -78,7 +78,8 @@ impl Schema {
         }
     }
 
-    /// Returns the text for `normalize=true`, which also sorts everything whose order is insignificant.
+    /// Returns the schema text used for requests with `normalize=true`, in which all elements whose order does not
+    /// matter are sorted.
     #[must_use]
     pub fn normalized_text(&self) -> String {
         match self {
@@ -88,8 +89,8 @@ impl Schema {
         }
     }
 
-    /// Returns the reasons that this schema cannot read everything that `writer` allows; empty if it can. Returns
-    /// `None` if the schema types differ.
+    /// Returns the reasons why this schema cannot read all data that is valid under `writer`. The list is empty if the
+    /// schemas are compatible. Returns `None` if they have different schema types.
     #[must_use]
     pub fn find_incompatibilities(&self, writer: &Schema, roles: ReaderWriterLabels) -> Option<Vec<Incompatibility>> {
         match (self, writer) {

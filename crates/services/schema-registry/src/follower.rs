@@ -24,7 +24,8 @@ pub struct SchemaCache {
 
 struct CacheWorker {
     state: Arc<Mutex<RegistryState>>,
-    /// The request queue. Dropping it stops the thread.
+    /// Queue of requests asking the cache thread to catch up with the `_schemas` topic. Dropping this sender stops the
+    /// thread.
     requests: mpsc::Sender<CatchUpSender>,
 }
 
@@ -44,7 +45,7 @@ impl SchemaCache {
                 .name("schemas".to_owned())
                 .spawn(|| run_cache_thread(cluster, copy, request_rx));
             if let Err(error) = started {
-                // Without the thread, every request to this cache fails with an error.
+                // Only log the failure. Without the thread, every later request to this cache returns an error.
                 tracing::error!(%error, "failed to spawn the schema reader thread");
             }
             CacheWorker { state, requests }

@@ -63,7 +63,7 @@ impl SchemaStore {
         Ok(self.0.state())
     }
 
-    /// Applies a change in the same way as a registry.
+    /// Validates a change and writes it to the `_schemas` topic, in the same way as the schema registry service does.
     ///
     /// # Errors
     /// Returns an error if the change is rejected or cannot be written.
@@ -86,7 +86,7 @@ impl SchemaStore {
     }
 }
 
-/// Serves until the listener fails. Must run inside a `LocalSet`.
+/// Runs the schema registry on `listener` until the listener fails. Must run inside a `LocalSet`.
 pub async fn serve(listener: Listener, cluster: ClusterConnectionConfig, auth_config: AuthConfig) -> std::io::Error {
     const SERVICE_NAME: &str = "thalweg-schema-registry";
     let users =
@@ -130,8 +130,8 @@ async fn handle_request(topic: Rc<SchemasTopic>, users: Rc<AuthenticatedUsers>, 
         Ok(user) => user,
         Err(response) => return response,
     };
-    // Use the response cache only for users who have the service's own permissions, meaning users without their own
-    // Kafka client. Other users must be authorized on every request.
+    // Use the response cache only if the user has no Kafka client of their own, which means that they have the same
+    // permissions as the registry service. Other users must be authorized on every request.
     let key = ResponseCache::key(&request).filter(|_| user.client().is_none());
     if let Some(known) = key.as_deref().and_then(|key| topic.response_cache.find(key)) {
         return known;
@@ -155,8 +155,8 @@ async fn handle_request(topic: Rc<SchemasTopic>, users: Rc<AuthenticatedUsers>, 
     let body = http_server::Body::from(response.body);
     let response = Response { status: response.status, content_type: response.content_type.map(str::to_owned), body };
     if let Some(key) = key {
-        // The response is safe to cache. There is no `.await` between computing it and this line, so the schemas cannot
-        // have changed.
+        // The response cannot be stale yet, so it is safe to cache. The schemas can only change at an `.await`, and
+        // there has been none since the response was computed.
         topic.response_cache.insert(key, &response);
     }
     response

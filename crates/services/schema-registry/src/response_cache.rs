@@ -11,8 +11,8 @@ const ID_LOOKUP_PREFIX: &str = "/schemas/ids/";
 /// Maximum size of cached keys and responses, in bytes. The cache is cleared when it is exceeded.
 const BYTES_MAX: usize = 16 << 20;
 
-/// The response cache. Used only for requests with the service's own permissions; other users are authorized on every
-/// request.
+/// A cache of responses to schema lookups by ID. It is used only for users who have the same permissions as the
+/// registry service, because other users must be authorized on every request.
 #[derive(Default)]
 pub(crate) struct ResponseCache(RefCell<CacheEntries>);
 

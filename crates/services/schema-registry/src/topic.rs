@@ -14,7 +14,8 @@ use std::rc::Rc;
 use tokio::sync::{mpsc, oneshot, watch};
 use types::Timestamp;
 
-/// The topic name that Confluent uses, so that either registry can continue from the other's data.
+/// The name of the schemas topic. It is the same as in Confluent Schema Registry, so that either registry can take over
+/// the other's data.
 pub(crate) const SCHEMAS_TOPIC: &str = "_schemas";
 /// Maximum number of changes waiting to be written.
 const MAX_QUEUED_CHANGES: usize = 1024;
@@ -92,7 +93,7 @@ impl SchemasTopic {
         self.log.watch_position()
     }
 
-    /// Returns whether the record at this offset was committed.
+    /// Returns whether the record at this offset belongs to a committed transaction.
     pub(crate) fn is_offset_committed(&self, offset: i64) -> bool {
         self.log.has(offset)
     }
@@ -113,7 +114,8 @@ impl SchemasTopic {
         self.log.wait_until_applied(end, REQUEST_TIMEOUT).await.then_some(()).ok_or_else(late)
     }
 
-    /// Waits until everything that any registry has written is applied.
+    /// Waits until this instance has applied every record that any registry instance has written to the `_schemas`
+    /// topic so far.
     pub(crate) async fn catch_up(&self) -> Result<(), RegistryError> {
         let end = self.log.end().await;
         let end = end.map_err(|error| RegistryError::new(50003, format!("failed to read {SCHEMAS_TOPIC}: {error}")))?;

@@ -26,7 +26,8 @@ const PERMISSIONS_TTL: Duration = Duration::from_secs(5);
 /// Maximum number of cached users.
 const USERS_MAX: usize = 1_000;
 const MAX_CACHED_PERMISSIONS: usize = 10_000;
-/// The number of trailing token characters used to distinguish tokens.
+/// The number of characters from the end of a bearer token that are included in the login key, to tell different tokens
+/// apart.
 const TOKEN_SUFFIX_LEN: usize = 16;
 
 /// How a service authenticates its users, and how it connects to the cluster for them.
@@ -36,15 +37,16 @@ pub struct AuthConfig {
     pub anonymous_policy: AnonymousPolicy,
     /// How credentials are verified. If `None`, they are ignored.
     pub login_config: Option<LoginConfig>,
-    /// If a node started this service, the settings for connecting to the cluster as that node. With them, host-based
-    /// ACLs are checked against the user's real IP address. Without them, the brokers see the service's IP address.
+    /// If this service was started by a Kafka node, the settings for connecting to the cluster with that node's
+    /// identity. If they are set, host-based ACLs are checked against the user's real IP address. Otherwise, the
+    /// brokers see the service's IP address.
     pub node: Option<ClusterConnectionConfig>,
     /// Callback for each authorization decision.
     pub audit_callback: Option<AuditCallback>,
 }
 
 impl AuthConfig {
-    /// Creates a configuration without logins.
+    /// Creates a configuration in which users cannot log in, so every request is anonymous.
     #[must_use]
     pub fn without_login(anonymous_policy: AnonymousPolicy) -> AuthConfig {
         AuthConfig { anonymous_policy, login_config: None, node: None, audit_callback: None }
@@ -135,7 +137,7 @@ pub struct AuthenticatedUsers {
     service: &'static str,
     api: &'static str,
     auth_config: AuthConfig,
-    /// Cached users, keyed by [`User::key`].
+    /// Cached users, keyed by [`User::login_key`].
     cache: RefCell<BTreeMap<String, CachedUser>>,
 }
 
@@ -147,7 +149,8 @@ struct CachedUser {
 
 impl AuthenticatedUsers {
     /// Creates the user cache of a service. `service` is the service's Kafka client ID, and `api` is its name in the
-    /// audit log. If `is_public` is true and logins are configured, anonymous requests are rejected.
+    /// audit log. `is_public` says whether the service is reachable from other machines. If it is, and logins are
+    /// configured, anonymous requests are rejected.
     #[must_use]
     pub fn new(
         service: &'static str,
@@ -209,7 +212,8 @@ impl AuthenticatedUsers {
                     |(logins, user_credentials)| logins.claimed_username(user_credentials),
                 );
                 let user = self.connect(cluster, &name, host, key.clone()).await?;
-                // If a concurrent request for the same login has already cached a user, reuse that user.
+                // Check the cache again, because a concurrent request with the same credentials may have cached a user
+                // while this request was connecting.
                 remembered(false).unwrap_or_else(|| Rc::new(user))
             }
         };
@@ -227,8 +231,8 @@ impl AuthenticatedUsers {
         ChannelOptions { client_id: self.service.to_owned(), security, ..ChannelOptions::default() }
     }
 
-    /// Creates a user with a Kafka client that is authorized as `user_credentials`. If `user_credentials` is `None`,
-    /// the user gets no client and has the service's own permissions.
+    /// Creates a user whose Kafka client connects with `user_credentials`. If `user_credentials` is `None`, the user
+    /// has no Kafka client and gets the same permissions as the service itself.
     async fn connect(
         &self,
         user_credentials: Option<ClusterConnectionConfig>,
@@ -316,7 +320,7 @@ pub struct User {
     /// The account to which the memory used by this user's requests is charged. `None` for an anonymous user.
     memory_account: Option<Arc<str>>,
     key: String,
-    /// The user's client; `None` if the user has the service's permissions.
+    /// The user's own Kafka client. `None` if the user has the same permissions as the service itself.
     client: Option<Client>,
     permissions: RefCell<BTreeMap<AclResource, (AuthorizedOperations, Instant)>>,
     api: &'static str,

@@ -1,4 +1,5 @@
-//! How a service reaches its cluster and authenticates its users, as data that can be sent to another process.
+//! Serializable settings that tell a service how to connect to its cluster and authenticate its users. They can be sent
+//! to another process.
 
 use auth::Mechanism;
 use network::{ClientSecurity, TlsServer, TlsSettings, UserLoginConfig};
@@ -23,7 +24,7 @@ pub enum AnonymousAccess {
     Rejected,
     /// The permissions of an unauthenticated client of the plaintext listener at this address.
     Listener(String),
-    /// Everything that the service itself may do.
+    /// All permissions that the service itself has.
     #[default]
     Trusted,
 }
@@ -63,7 +64,7 @@ fn to_access_error(error: impl ToString) -> AccessError {
 }
 
 impl ClusterAccess {
-    /// Describes a cluster without TLS, authentication or ACLs.
+    /// Returns the access settings for a cluster that has no TLS, authentication or ACLs.
     #[must_use]
     pub fn unsecured(bootstrap: &str) -> ClusterAccess {
         let service = KafkaEndpoint { bootstrap: bootstrap.to_owned(), ..KafkaEndpoint::default() };

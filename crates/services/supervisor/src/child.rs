@@ -1,4 +1,5 @@
-//! The child process side: receives its configuration and sockets, and makes calls to the node.
+//! Code that runs in a supervised child process. It receives the process's configuration and listening sockets from the
+//! parent node, and makes calls to that node.
 
 use crate::access::AccessError;
 use crate::limits::{exit_with_parent, limit_memory};
@@ -18,13 +19,13 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::net::UnixStream;
 use std::sync::Arc;
 
-/// The reason why a process could not attach to its node.
+/// The reason why a child process could not connect to its parent node.
 #[derive(Debug, thiserror::Error)]
 pub enum AttachError {
     /// Standard input is not the node's socket, or the node has exited.
     #[error("failed to connect to the node (this process must be started by a node): {0}")]
     NodeConnection(#[from] io::Error),
-    /// The two executables are from different releases.
+    /// The parent node and this executable are from different releases. Holds the node's version.
     #[error("the node runs version {0} and this executable is version {RELEASE_VERSION}: restart the node")]
     Version(String),
     /// The certificate could not be loaded.
@@ -117,7 +118,8 @@ impl NodeConnection {
         self.call(&NodeCall::Ready)
     }
 
-    /// Calls the node. Exits the process if the node is gone, because no authorization decision is safe without it.
+    /// Sends a call to the parent node and returns the response. Exits this process if the node cannot be reached,
+    /// because requests cannot be authorized safely without the node.
     fn call<T: DeserializeOwned>(&self, call: &NodeCall) -> T {
         let mut socket = self.0.lock();
         send(socket.get_ref(), call).and_then(|()| receive(&mut socket)).unwrap_or_else(|_| std::process::exit(1))
@@ -149,8 +151,9 @@ impl NodeApi for NodeConnection {
     }
 }
 
-/// Maximum length in bytes of a name in a call to the node, equal to the longest string in Kafka's protocol. Names come
-/// from users, so without this limit a long name could make a call exceed the maximum call size.
+/// Maximum length in bytes of a name in a call to the parent node. It equals the maximum string length in Kafka's
+/// protocol. Names are supplied by users, so without this limit a long name could make a call exceed the maximum call
+/// size.
 const NAME_BYTES_MAX: usize = i16::MAX as usize;
 
 fn is_name_within_limit(name: &str) -> bool {

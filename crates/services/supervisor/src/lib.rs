@@ -1,12 +1,12 @@
 //! Runs services in child processes of a node, so that nothing a user defines can crash the broker.
 //!
 //! ```text
-//! node                                          child
+//! node                                              child
 //!   binds the service's ports
-//!   Supervisor::start ── sockets, Launch ──►    Child::attach
-//!                     ◄── Call::Ready ──────    starts its services
-//!   NodeApi           ◄── Call::Authorize ..    NodeConnection
-//!   restarts it with back-off when it exits     exits when it exceeds its memory limit, or when the node does
+//!   Supervisor::start ── sockets, LaunchConfig ──►  SupervisedProcess::attach_to_parent
+//!                     ◄── NodeCall::Ready ────────  starts its services
+//!   NodeApi           ◄── NodeCall::Authorize ..    NodeConnection
+//!   restarts the child with back-off if it exits    exits if it exceeds its memory limit or the node exits
 //! ```
 //!
 //! The two processes exchange JSON lines over a Unix socket, which is the child's standard input. Secrets therefore

@@ -6,10 +6,12 @@ use std::time::Duration;
 
 /// The exit status of a process that has exceeded its memory limit.
 pub(crate) const OUT_OF_MEMORY_STATUS: i32 = 3;
-/// How often memory is checked. A process can overshoot its limit by the memory that it touches in this time.
+/// How often memory usage is checked. A process can exceed its limit by however much memory it starts using between two
+/// checks.
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Makes the kernel kill this process when the thread that spawned it ends, even by `kill -9`.
+/// Makes the kernel kill this process when the parent thread that spawned it ends, even if the parent is killed with
+/// `kill -9`.
 ///
 /// # Errors
 /// Fails if a sandbox forbids prctl(2).

@@ -10,10 +10,10 @@ use std::net::IpAddr;
 
 /// The release of this executable.
 pub(crate) const RELEASE_VERSION: &str = env!("CARGO_PKG_VERSION");
-/// The maximum size of a call from a child.
+/// The maximum size in bytes of a message that a child process sends to its parent node.
 pub(crate) const MAX_NODE_CALL_BYTES: usize = 1 << 20;
 
-/// A port that a child serves.
+/// Identifies a listening port of a child process by the service that it provides.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ServicePort {
     /// The schema registry's REST API.
@@ -37,12 +37,14 @@ pub struct LaunchConfig {
     pub settings: BTreeMap<String, String>,
     /// The child's limit on anonymous resident memory, in bytes. The child exits if it exceeds the limit.
     pub memory_bytes_max: usize,
-    /// The maximum number of busy connections from one address to one port.
+    /// The maximum number of connections from one IP address to one port that can have a request or session in progress
+    /// at the same time.
     pub connections_per_address: usize,
     /// Whether the node keeps an audit log.
     pub is_audited: bool,
-    /// The seed for the fake SCRAM salts of unknown users. It stays the same when the child restarts. Otherwise fake
-    /// salts would change while real ones did not, which would reveal which users exist.
+    /// The seed from which fake SCRAM salts are derived for users who do not exist. The seed is kept across restarts of
+    /// the child process. Otherwise, a restart would change the fake salts but not the real ones, which would reveal
+    /// which users exist.
     pub salt_seed: String,
 }
 
@@ -74,7 +76,7 @@ pub trait NodeApi: Send + Sync {
     fn scram_credential(&self, hash: ScramHash, user: &str) -> Option<ScramCredential>;
 }
 
-/// A call from a child. Each gets one response.
+/// A request from a child process to its parent node. The node sends exactly one response to each request.
 #[derive(Serialize, Deserialize)]
 pub(crate) enum NodeCall {
     /// The child is serving its ports. The response is `null`.

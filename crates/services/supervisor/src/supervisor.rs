@@ -1,4 +1,5 @@
-//! The node's side: one thread for each child process.
+//! The supervisor that runs in the parent node. It uses one thread for each child process, which moves through these
+//! states:
 //!
 //! | state | event | next state |
 //! |---|---|---|
@@ -44,7 +45,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 pub struct ProcessSpec {
     /// The process name in logs and metrics.
     pub name: &'static str,
-    /// The executable, which must call [`crate::Child::attach_to_parent`].
+    /// The executable, which must call [`crate::SupervisedProcess::attach_to_parent`].
     pub program: PathBuf,
     /// The command-line arguments.
     pub args: Vec<OsString>,
@@ -70,7 +71,8 @@ struct SupervisorShared {
 
 #[derive(Default)]
 struct ChildProcessState {
-    /// The child process, kept until it is reaped so that its PID cannot be reused while it may still be signaled.
+    /// The child process. The handle is kept until the process is reaped, so that a signal is never sent to a PID that
+    /// another process has reused.
     child: Option<Child>,
     is_up: bool,
     is_stopping: bool,
@@ -169,8 +171,8 @@ impl SupervisorShared {
         socket.set_write_timeout(Some(STOP_TIMEOUT))?;
         let mut command = Command::new(&spec.program);
         command.args(&spec.args).stdin(OwnedFd::from(childs_socket)).stdout(Stdio::null());
-        // Keep Ctrl-C and systemd from interacting with the child directly. The node must stop its children itself,
-        // while it can still serve their requests.
+        // Put the child in its own process group and hide systemd's notification socket, so that Ctrl-C and systemd
+        // affect only the node. The node must stop its children itself, while it can still serve their requests.
         command.process_group(0).env_remove("NOTIFY_SOCKET");
         {
             let mut state = self.state.lock();

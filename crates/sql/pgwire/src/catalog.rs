@@ -1,4 +1,4 @@
-//! Postgres system catalogs, to the extent that client tools read them.
+//! Emulates the parts of the Postgres system catalogs that client tools read.
 // tidy: table, because each system table's columns are listed here once
 
 use crate::datum::Datum;
@@ -205,15 +205,15 @@ pub fn setting_value(name: &str) -> Option<&'static str> {
     SESSION_SETTINGS.iter().find(|(known, _)| *known == name).map(|(_, value)| *value)
 }
 
-/// OIDs of the schemas, the only user and the only database.
+/// OIDs of the built-in Postgres schemas, and of the single user and single database that this server reports.
 pub(crate) const PG_CATALOG_OID: i64 = 11;
 pub(crate) const PUBLIC_SCHEMA_OID: i64 = 2200;
 const INFORMATION_SCHEMA: i64 = 13_000;
 const OWNER_OID: i64 = 10;
 const DATABASE_OID: i64 = 16_383;
-/// The first OID of user objects.
+/// The first OID that is assigned to user-defined objects, such as tables.
 const FIRST_USER_OID: i64 = 16_384;
-/// The name of the only user.
+/// The name of the single user that the system catalogs list.
 pub(crate) const USER_NAME: &str = "thalweg";
 
 /// A user table or view.
@@ -394,7 +394,7 @@ impl Catalog {
                     if ty == PgType::REGTYPE { PgType(u32::try_from(oid).ok()?).name() } else { row[name].to_text() };
                 Some(Datum::NamedOid(oid, name.into()))
             }
-            // An unknown OID is displayed as a number.
+            // An OID that matches no object is displayed as its number, except that 0 is displayed as `-`.
             (None, Datum::Int(0)) => Some(Datum::NamedOid(0, "-".into())),
             (None, Datum::Int(number)) => Some(Datum::NamedOid(*number, number.to_string().into())),
             (None, _) => None,
@@ -720,7 +720,7 @@ impl SystemTableBuilder<'_> {
     }
 }
 
-/// The rows of a user relation that a query needs.
+/// Describes which rows a query needs to read from a user-defined table or view.
 #[derive(Clone, Debug, PartialEq)]
 pub struct RelationScan {
     /// The relation's index in the catalog.

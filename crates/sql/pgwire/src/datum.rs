@@ -78,7 +78,7 @@ impl Datum {
         }
     }
 
-    /// Returns the value's memory use in bytes, assuming that nothing is shared.
+    /// Returns the value's memory usage in bytes. Data that is shared with other values is counted in full.
     pub(crate) fn memory_bytes(&self) -> usize {
         size_of::<Datum>()
             + match self {
@@ -332,7 +332,7 @@ fn read_date(text: &str) -> Option<i32> {
     if !(1..=12).contains(&month) || !(1..=31).contains(&day) || !(-4712..=9999).contains(&year) {
         return None;
     }
-    // Howard Hinnant's `days_from_civil`.
+    // Convert the date to days since the Unix epoch, using Howard Hinnant's `days_from_civil` algorithm.
     let year = if month <= 2 { year - 1 } else { year };
     let (era, of_era) = (year.div_euclid(400), year.rem_euclid(400));
     let of_year = (153 * ((month + 9) % 12) + 2) / 5 + day - 1;

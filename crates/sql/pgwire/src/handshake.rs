@@ -37,12 +37,12 @@ struct Login<'a> {
 pub enum HandshakeStep<'a> {
     /// More input is needed.
     Pending(Handshake<'a>),
-    /// Send the output, then continue over TLS.
+    /// The client requested TLS. The caller must send the pending output and then continue the handshake over TLS.
     StartTls(Handshake<'a>),
     /// The client asks to cancel the statement running on another connection, identified by this key. The caller must
     /// close the connection that sent the request.
     Cancel(CancelKey),
-    /// Authentication failed. Send the output and close the connection.
+    /// Authentication failed. The caller must send the pending output and close the connection.
     Rejected,
     /// The handshake is complete, and the client can run statements. The connection's buffers may already hold input to
     /// process and output to send.

@@ -1,7 +1,7 @@
 //! The server side of the Postgres wire protocol, version 3, for read-only clients.
 //!
 //! A [`Handshake`] authenticates a client and creates its [`Connection`], which decodes the client's bytes into a
-//! [`FrontendRequest`]. The caller runs the query, passes columns and rows back, and sends [`Connection::output`].
+//! [`FrontendRequest`]. The caller runs the query, passes columns and rows back, and sends `Connection::output`.
 
 mod catalog;
 mod datum;
@@ -55,8 +55,8 @@ pub enum FrontendRequest {
     /// [`Connection::buffer_row`] and [`Connection::send_command_complete`]. If a statement fails, call
     /// [`Connection::send_error`] and skip the rest. Finish with [`Connection::send_ready_for_query`].
     SimpleQuery(String),
-    /// Report a statement's parameter types with [`Connection::describe_parameters`]. The types whose OID is not 0 are
-    /// already known.
+    /// The caller must report the statement's parameter types with [`Connection::describe_parameters`]. The list holds
+    /// the types known so far, with OID 0 for each unknown type.
     DescribeParameters(String, Vec<PgType>),
     /// Report a statement's columns with [`Connection::send_row_description`], or call [`Connection::send_no_data`] if
     /// it returns no rows.
@@ -74,7 +74,7 @@ enum ConnectionPhase {
 
 struct PreparedStatement {
     text: String,
-    /// The parameter type OIDs, as far as they are known.
+    /// The type OID of each parameter, or 0 if the type is not known yet.
     parameter_type_oids: Vec<u32>,
 }
 
@@ -120,7 +120,7 @@ pub struct Connection {
     output: Vec<u8>,
     statements: BTreeMap<String, PreparedStatement>,
     portals: BTreeMap<String, Portal>,
-    /// The running portal and its row limit; `None` for a simple query.
+    /// The name of the portal being executed and the maximum number of rows to return. `None` for a simple query.
     running_portal: Option<(String, usize)>,
     /// The statement whose parameters are being described.
     described: Option<String>,
@@ -147,7 +147,7 @@ impl Connection {
         }
     }
 
-    /// Returns the authenticated user, or `None` if the server has no accounts.
+    /// Returns the name of the authenticated user, or `None` if the server does not require authentication.
     #[must_use]
     pub fn user(&self) -> Option<&str> {
         self.user.as_deref()

@@ -83,9 +83,9 @@ impl Connection {
         Ok(Some(demand))
     }
 
-    /// Sends the parameter types of a prepared statement, and returns the SQL text whose result columns must be
-    /// described next. The text has placeholder values for the parameters, because the result columns do not depend on
-    /// the actual values.
+    /// Sends the parameter types of a prepared statement. Returns the statement's SQL text, which the caller uses to
+    /// describe the result columns next. In that text, the parameters are replaced by placeholder values, because the
+    /// result columns do not depend on the actual values.
     pub fn describe_parameters(&mut self, kinds: &[PgType]) -> String {
         Writer::write_message(&mut self.output, b't', |to| {
             to.write_i16(kinds.len() as i16);

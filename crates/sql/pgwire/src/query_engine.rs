@@ -49,7 +49,7 @@ pub(crate) fn unsupported_error<T>(feature: impl Into<String>) -> Result<T> {
 pub(crate) struct ExecutionData<'a> {
     pub(crate) catalog: &'a Catalog,
     pub(crate) scanned_rows: Vec<Rows>,
-    /// The rows that each recursive query produced in its last iteration.
+    /// For each recursive `WITH` query, the rows that it produced in its most recent iteration.
     pub(crate) working_tables: RefCell<Vec<Rows>>,
     pub(crate) budget: WorkBudget,
 }
@@ -61,7 +61,7 @@ pub(crate) type Rows = Rc<Vec<Row>>;
 pub(crate) struct EvalContext<'a> {
     pub(crate) data: &'a ExecutionData<'a>,
     pub(crate) row: &'a [Datum],
-    /// The rows of the current group.
+    /// When evaluating an aggregate, the rows of the current `GROUP BY` group.
     pub(crate) group: Option<&'a [Row]>,
     /// The window function values for the current row.
     pub(crate) window_values: &'a [i64],
@@ -90,7 +90,7 @@ pub(crate) struct CompiledExpr {
     pub(crate) constant: Option<Datum>,
     /// Whether the expression is set-returning: it yields an array whose elements become rows.
     pub(crate) is_set: bool,
-    /// For a parameter, the cell that receives its inferred type.
+    /// If the expression is a query parameter such as `$1`, the cell in which the parameter's inferred type is stored.
     pub(crate) inferred_parameter_type: Option<Rc<Cell<PgType>>>,
     pub(crate) eval_fn: EvalFn,
 }
@@ -211,8 +211,8 @@ impl Query {
             ExecutionData { catalog, scanned_rows, working_tables: RefCell::default(), budget: WorkBudget::default() };
         let env = EvalContext { data: &data, row: &[], group: None, window_values: &[], outer: None };
         let rows = (self.node.rows_fn)(&env)?;
-        // Charge the full size of every result value, because the caller serializes the rows and thereby copies values
-        // that are shared in memory.
+        // Count the full size of every result value against the query's work budget. Values that share memory here
+        // become separate copies when the caller serializes the rows.
         rows.iter().flatten().try_for_each(|value| data.budget.charge(value.memory_bytes()))?;
         drop(data);
         Ok(Rc::try_unwrap(rows).unwrap_or_else(|rows| rows.to_vec()))

@@ -43,7 +43,7 @@ impl Connection {
         length
     }
 
-    /// Sends all rows as `COPY .. TO STDOUT` does, and completes the statement.
+    /// Sends all rows as the output of a `COPY .. TO STDOUT` statement, and then reports the statement as complete.
     pub fn send_copy_out(&mut self, columns: &[Column], rows: &[Vec<Datum>], format: CopyFormat) {
         let is_binary = format == CopyFormat::Binary;
         Writer::write_message(&mut self.output, b'H', |to| {

@@ -119,7 +119,7 @@ impl PgType {
             "decimal" => "numeric",
             "string" => "text",
             "regprocedure" => "regproc",
-            // Domains of the information schema.
+            // These are the domain types that Postgres defines in `information_schema`.
             "sql_identifier" | "cardinal_number" | "character_data" | "yes_or_no" | "time_stamp" => {
                 return Some(if name == "cardinal_number" { PgType::INT4 } else { PgType::NAME });
             }

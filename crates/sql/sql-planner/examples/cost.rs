@@ -45,7 +45,7 @@ fn main() {
     let value = if operation == "json" { format!("{{\"v\":\"{}\"}}", "x".repeat(92)) } else { "x".repeat(100) };
     let mut written = 0;
     for number in 0..records {
-        // This odd multiplier visits all keys in a scrambled order.
+        // Multiplying by this odd constant makes the records cycle through all keys in a scrambled order.
         let key = format!("key-{:06}", number * 77_773 % KEY_COUNT);
         let timestamp = Timestamp(i64::try_from(number / 100).expect("the timestamp should fit in i64"));
         let (key, value, headers) = (Some(key.as_bytes()), Some(value.as_bytes()), Headers::NONE);

@@ -26,7 +26,8 @@ struct Case<'a> {
     sql: Vec<String>,
     #[serde(borrow, default, rename = "in")]
     records: Vec<JsonInputRecord<'a>>,
-    /// Formats and schemas of topics: `key`, `key_schema`, `key_schema_id`, and the same for `value`.
+    /// The formats and schemas of each topic. Each entry can have the fields `key`, `key_schema` and `key_schema_id`,
+    /// and the corresponding fields for `value`.
     #[serde(default)]
     topics: BTreeMap<String, serde_json::Value>,
 }
@@ -87,7 +88,8 @@ struct CaseResult {
 #[derive(Default)]
 struct RecordsByTopic(HashMap<String, Vec<(usize, TestRecord)>>);
 
-/// Creates a registry with the schemas that the case's topics have before its first statement.
+/// Creates a schema registry that contains the schemas that the test case's topics have before its first statement
+/// runs.
 fn registry_for_case(case: &Case<'_>) -> std::result::Result<TestRegistry, schema_formats::ValidationError> {
     let (registry, statements) = (TestRegistry::default(), case.sql.concat().to_uppercase());
     for ((topic, facts), side) in case.topics.iter().flat_map(|topic| [(topic, "key"), (topic, "value")]) {
@@ -184,7 +186,7 @@ fn run_case(case: &Case<'_>) -> CaseResult {
         let is_same = |(_, other): &&(usize, Arc<PersistentQuery>)| {
             makes(query) && makes(other) && other.into.name == query.into.name
         };
-        // A replacement query resumes where the replaced one stopped.
+        // A query that replaces an earlier query reads only the input records that arrive after the replacement.
         let start = queries[..index].iter().find(is_same).map_or(0, |_| *at);
         let end = queries[index + 1..].iter().find(is_same).map_or(usize::MAX, |(at, _)| *at);
         topics.feed_query(query, start..end);
@@ -242,7 +244,7 @@ impl RecordsByTopic {
         all
     }
 
-    /// Compares the topics with the expected records in order, and returns the mismatches.
+    /// Compares the records in the topics with the expected records, in order, and returns the mismatches.
     fn find_mismatches(&self, expected: &[(usize, InsertedRecord)]) -> Vec<(String, usize, Option<TestRecord>)> {
         let mut next: HashMap<&str, usize> = HashMap::new();
         let mut mismatches = Vec::new();

@@ -495,7 +495,8 @@ fn update_power_sums<T, const N: usize>(
     *state = to_double_array(&changed.collect::<Vec<_>>());
 }
 
-/// Adjusts a value's count, and removes the value when the count reaches zero.
+/// Adds `times` to the count of `value` in `state`, a map from values to counts. Removes the entry if its count reaches
+/// zero.
 fn adjust_value_count(state: &mut Value, value: Value, times: i64) {
     let Value::Map(pairs) = &*state else { return };
     let mut pairs = pairs.to_vec();

@@ -127,11 +127,11 @@ pub(crate) enum SelectItem {
 
 #[derive(Clone, Debug)]
 pub(crate) struct FromClause {
-    /// The source name; empty for a `SELECT` without `FROM`.
+    /// The name of the stream or table. Empty for a `SELECT` without `FROM`.
     pub(crate) name: Identifier,
     pub(crate) alias: Option<Identifier>,
-    /// The subqueries that provide the rows, whose results are concatenated. Empty if `name` refers to a stream or
-    /// table.
+    /// The subqueries in the `FROM` clause. Their results are concatenated to form the input rows. Empty if the clause
+    /// names a stream or table.
     pub(crate) queries: Vec<Select>,
     /// Whether to keep only the latest window of each key.
     pub(crate) latest_window_only: bool,

@@ -24,7 +24,8 @@ pub(crate) enum ColumnRole {
     Header,
     /// A pseudocolumn provided by the engine. `SELECT *` does not include it.
     Pseudo,
-    /// A pseudocolumn that holds a time, and can be compared with a string.
+    /// A pseudocolumn that holds a timestamp in milliseconds. It can be compared with a string literal, which is parsed
+    /// as a timestamp.
     Time,
 }
 
@@ -114,8 +115,8 @@ impl<'a> Compiler<'a> {
 
     pub(crate) fn compile(&mut self, written: &Expression) -> Result<Expr> {
         self.add_to_operator_count(written.pos, 1)?;
-        // Handle binary operators here instead of in `compile_non_binary_expr`. Long operator chains cause the deepest
-        // recursion, and that function has a large stack frame.
+        // Handle binary operators here instead of in `compile_non_binary_expr`, which has a large stack frame. This
+        // saves stack space on long operator chains, which cause the deepest recursion.
         let compiled = match (self.compile_via_call_resolver(written)?, &written.kind) {
             (Some(call), _) => Ok(call),
             (None, Written::Binary(operator, a, b)) => self.compile_binary(written.pos, *operator, a, b),
@@ -311,7 +312,8 @@ impl<'a> Compiler<'a> {
         }
     }
 
-    /// Compiles a string literal that is compared with `value`.
+    /// Compiles the string literal `text` as the other operand of a comparison with `value`, converting it to a type
+    /// that can be compared with `value`.
     fn coerce_string_operand(&self, at: usize, value: &Expr, text: &str) -> Result<Expr> {
         if let ExprKind::Column(column) = value.kind
             && self.columns.get(column).is_some_and(|column| column.role == ColumnRole::Time)
@@ -363,14 +365,15 @@ impl<'a> Compiler<'a> {
         if let [Expression { kind: Written::SubqueryResult(values, ty), pos }] = list {
             return compile_in_subquery(*pos, found, values, ty);
         }
-        // Group the list's items by the type to which both sides are converted for the comparison.
+        // Group the items of the `IN` list by their comparison type, which is the type that both the item and the
+        // tested value are converted to.
         let mut groups = vec![(found.ty.clone(), Vec::new())];
         for item in list.iter().filter(|item| !matches!(item.kind, Written::Null)) {
             let other = match &item.kind {
                 Written::Text(text) => self.coerce_string_operand(item.pos, &found, text)?,
                 _ => self.compile_with_type_hint(item, &found.ty)?,
             };
-            // Values that are compared with a string are cast to strings.
+            // If the tested value is a string, cast the non-string items of the `IN` list to strings.
             let other = match found.ty == Type::String && other.ty != Type::String {
                 true => Expr { kind: ExprKind::Cast(Box::new(other)), ty: Type::String },
                 false => other,
@@ -484,12 +487,13 @@ impl<'a> Compiler<'a> {
             );
         }
         let (written, mut arguments) = (arguments, Vec::new());
-        // String literals take the type of the other arguments.
+        // If the function's arguments must all have the same type, convert string literals to the type of the other
+        // arguments.
         if function.overload_signatures.starts_with("T, T") {
             arguments = self.compile_to_common_type(written)?.0;
         }
         for (index, argument) in written.iter().enumerate().skip(arguments.len()) {
-            // Units of time are written without quotes.
+            // A time unit argument is written without quotes, so the parser has read it as a column name.
             arguments.push(match &argument.kind {
                 Written::Column { table: None, name: unit }
                     if index == 0 && function.overload_signatures.starts_with("UNIT") =>
@@ -570,7 +574,7 @@ pub(crate) fn cast_to(value: Expr, to: &Type) -> Expr {
     if value.ty == *to { value } else { Expr { kind: ExprKind::Cast(Box::new(value)), ty: to.clone() } }
 }
 
-/// Returns the type in which values of two types are compared.
+/// Returns the type to which values of types `a` and `b` are converted in order to compare them.
 fn comparison_type(a: &Type, b: &Type) -> Option<Type> {
     match (a, b) {
         (Type::Date, Type::Timestamp) | (Type::Timestamp, Type::Date) => Some(Type::Timestamp),
@@ -578,7 +582,7 @@ fn comparison_type(a: &Type, b: &Type) -> Option<Type> {
     }
 }
 
-/// Casts both expressions to a common type, or returns their types if there is none.
+/// Casts both expressions to a common type. If there is no common type, returns their two types as the error.
 fn cast_to_common_type(a: Expr, b: Expr) -> std::result::Result<(Expr, Expr), (Type, Type)> {
     match comparison_type(&a.ty, &b.ty) {
         Some(common) => Ok((cast_to(a, &common), cast_to(b, &common))),
@@ -620,7 +624,8 @@ fn arithmetic_result_type(operator: ArithmeticOp, a: &Type, b: &Type) -> Option<
     Some(decimal(precision.min(MAX_PRECISION), scale))
 }
 
-/// Returns a hint for an unknown name: the closest match, or else all known names.
+/// Returns a hint to append to the error for an unknown name. The hint suggests the closest known name, or lists all
+/// known names if none is close.
 fn unknown_name_hint(name: &str, known: &[&str]) -> String {
     match suggest_name(name, known) {
         near if !near.is_empty() => near,

@@ -78,7 +78,7 @@ impl Decimal {
         (number.precision() <= MAX_PRECISION && number.scale <= MAX_PRECISION).then_some(number)
     }
 
-    /// Returns the precision, which is at least the scale.
+    /// Returns the number's precision: its number of digits, or its scale if that is larger.
     pub(crate) fn precision(&self) -> u32 {
         let digits = self.unscaled.unsigned_abs().checked_ilog10().map_or(1, |log| log + 1);
         digits.max(self.scale)
@@ -128,8 +128,8 @@ impl Decimal {
         if by.unscaled == 0 {
             return None;
         }
-        // Use long division, one digit at a time, to avoid overflow. Intermediate values then stay close to the size of
-        // the divisor.
+        // Use long division, one digit at a time. This keeps intermediate values close to the size of the divisor,
+        // which avoids overflow.
         let (mut rest, divisor) = (self.unscaled.unsigned_abs(), by.unscaled.unsigned_abs());
         let mut quotient = i128::try_from(rest / divisor).ok()?;
         rest %= divisor;

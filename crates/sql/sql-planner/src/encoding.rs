@@ -26,7 +26,8 @@ pub(crate) fn encode_hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// Decodes hexadecimal digits. Also accepts `X'..'`, and a `0x` prefix with an optional leading zero.
+/// Decodes hexadecimal digits. The digits may also be written as `X'..'` or with a `0x` prefix. With the `0x` prefix,
+/// an odd number of digits is allowed and is padded with a leading zero.
 pub(crate) fn decode_hex(text: &str) -> Option<Vec<u8>> {
     let inner = text.strip_prefix("X'").or_else(|| text.strip_prefix("x'")).and_then(|text| text.strip_suffix('\''));
     let digits = match text.strip_prefix("0x") {

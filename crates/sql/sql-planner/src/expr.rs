@@ -81,7 +81,7 @@ pub(crate) enum ExprKind {
     Negate(Box<Expr>),
     Concat(Box<Expr>, Box<Expr>),
     In(Box<Expr>, Vec<Expr>),
-    /// Whether the value is in this sorted list.
+    /// Tests whether the expression's value is in the given sorted list.
     InSortedList(Box<Expr>, Arc<[Value]>),
     Like(Box<Expr>, Box<Expr>, Option<char>),
     Case(Vec<(Expr, Expr)>, Option<Box<Expr>>),
@@ -187,7 +187,8 @@ impl Expr {
         self.eval_within_budget(row).unwrap_or_default()
     }
 
-    /// Returns the value of an expression that reads no column. `at` is the position for the error.
+    /// Evaluates an expression that does not refer to any column. `at` is the position in the statement to report if
+    /// evaluation fails.
     pub(crate) fn eval_constant(&self, at: usize) -> Result<Value> {
         let too_large = || error_at(at, format!("this value is too large; the limit is {} MiB", VALUE_BYTES_MAX >> 20));
         self.eval_within_budget(&[]).map_or_else(too_large, Ok)
@@ -295,8 +296,8 @@ impl Expr {
         match &self.kind {
             ExprKind::Concat(a, b) => concat(&a.eval(scope), &b.eval(scope)),
             ExprKind::Cast(a) => match a.eval(scope) {
-                // Charge the budget before casting, because the result can be much larger than the input: a cast can
-                // add fields to every struct in an array.
+                // Check the result's size against the evaluation budget before casting. The result can be much larger
+                // than the input, because a cast can add fields to every struct in an array.
                 value if scope.budget.try_allocate(value_size_bytes(&value, &self.ty, VALUE_BYTES_MAX)) => {
                     cast(&value, &a.ty, &self.ty).unwrap_or_default()
                 }

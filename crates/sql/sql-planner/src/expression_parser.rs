@@ -84,7 +84,7 @@ impl Parser {
         Ok(left)
     }
 
-    /// Records that the expression parsed so far is nested one level deeper, and checks the height limit.
+    /// Adds one level to the height of the expression tree being parsed, and fails if the height limit is exceeded.
     fn increment_height(&mut self) -> Result<()> {
         self.expr_tree_height += 1;
         match self.expr_tree_height > MAX_EXPR_TREE_HEIGHT {

@@ -53,8 +53,8 @@ pub(crate) fn infer_source(
     }
 }
 
-/// Infers the layout of a topic's keys. A key is a single column, except that each field of a Protobuf key becomes its
-/// own column, as in a declared stream.
+/// Infers the format and columns of a topic's keys. A Protobuf key gets one column per field, as it would in
+/// `CREATE STREAM`. Any other key becomes a single column.
 fn infer_key_layout(registered: Option<(Format, Type)>, keys: &[&[u8]], value: &SerdeLayout) -> SerdeLayout {
     let name = if value.columns.iter().any(|(name, _)| name == "KEY") { "ROWKEY" } else { "KEY" };
     match registered.unwrap_or_else(|| (Format::Kafka, key_type(keys))) {
@@ -75,7 +75,8 @@ fn infer_value_layout(registered: Option<(Format, Type)>, values: &[&[u8]]) -> S
     }
 }
 
-/// Returns the format and common type of the samples, or `None` unless each refers to a registered schema.
+/// Infers the format and SQL type of sample keys or values from their registered schemas. Returns `None` if any sample
+/// does not refer to a registered schema.
 fn infer_from_schemas(registry: &Registry, samples: &[&[u8]]) -> Option<(Format, Type)> {
     let read: Vec<_> = samples.iter().map(|sample| registry.decode_to_json(sample)).collect::<Option<_>>()?;
     let format = read.first()?.0.format_name();
@@ -92,8 +93,8 @@ fn infer_string_or_bytes(samples: &[&[u8]]) -> Type {
     if samples.iter().all(|sample| std::str::from_utf8(sample).is_ok()) { Type::String } else { Type::Bytes }
 }
 
-/// Infers the key type from sample keys. Tries, in order: a string if the keys are printable, a number as written by
-/// Kafka's serializers, and bytes.
+/// Infers the key type from sample keys. The type is a string if the keys are printable, a number if they look like the
+/// output of Kafka's numeric serializers, and bytes otherwise.
 fn key_type(keys: &[&[u8]]) -> Type {
     let is_text = |key: &&[u8]| std::str::from_utf8(key).is_ok_and(|key| !key.contains(|ch: char| ch.is_control()));
     match () {
@@ -104,7 +105,8 @@ fn key_type(keys: &[&[u8]]) -> Type {
     }
 }
 
-/// Returns the merged fields of all samples, or `None` unless they are JSON objects with fields.
+/// Infers columns by merging the fields of all sample JSON objects. Returns `None` if the samples are not JSON objects
+/// or have no fields.
 fn infer_fields(samples: &[&[u8]]) -> Option<Vec<(String, Type)>> {
     let mut ty = Type::Null;
     for sample in samples {

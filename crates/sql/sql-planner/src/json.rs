@@ -210,7 +210,8 @@ impl<'a> Reader<'a> {
         })
     }
 
-    /// Reads a map encoded as an array of objects with `key` and `value`, as Kafka Connect and ksqlDB write it in Avro.
+    /// Reads a map that is encoded as an array of objects with `key` and `value` fields. Kafka Connect and ksqlDB
+    /// encode maps this way in Avro.
     fn read_map_entries(&mut self, entry: &Type) -> Result<Value> {
         let mut pairs = Vec::new();
         self.for_each_element(|reader| match reader.read_value(entry)? {

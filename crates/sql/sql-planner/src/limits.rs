@@ -1,7 +1,7 @@
 //! Limits on the size of the types, expressions and values that a SQL statement can create.
 //!
-//! A short statement can describe a huge type, expression or value, because each level of nesting can include the level
-//! below it twice, which doubles the size.
+//! The limits are needed because a short statement can describe a huge type, expression or value. If each level of
+//! nesting uses the inner level twice, the size doubles with every level.
 
 use crate::error::{Result, error_at};
 use crate::types::Type;
@@ -20,8 +20,7 @@ pub(crate) const MAX_SUBSTITUTED_BYTES: usize = 1 << 20;
 pub(crate) const VALUE_BYTES_MAX: usize = 64 << 20;
 /// Maximum total size in bytes of the values that one evaluation creates. Bounds the running time of nested lambdas.
 const MAX_TOTAL_ALLOCATED_BYTES: u64 = 4 << 30;
-/// Fixed cost that each created value adds to the evaluation's work total, on top of the value's size in bytes. The
-/// total is limited by `MAX_TOTAL_ALLOCATED_BYTES`.
+/// Number of bytes added to the size of each created value when it is counted toward `MAX_TOTAL_ALLOCATED_BYTES`.
 const VALUE_OVERHEAD_BYTES: u64 = 256;
 
 /// Checks the depth and size of a type. `at` is the position for the error.
@@ -85,7 +84,7 @@ impl EvalBudget {
         value
     }
 
-    /// Runs `work`, then returns the memory that `work` used to the budget.
+    /// Runs `work`, and then resets the budget's memory usage to what it was before `work` ran.
     pub(crate) fn with_scoped_memory<T>(&self, work: impl FnOnce() -> T) -> T {
         let before = self.memory.get();
         let done = work();

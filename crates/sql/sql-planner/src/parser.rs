@@ -67,9 +67,10 @@ pub(crate) struct Parser {
     tokens: Vec<Token>,
     next: usize,
     pub(crate) depth: u32,
-    /// Tree height of the subexpressions of the current expression.
+    /// The height of the tallest subexpression parsed so far within the current expression.
     pub(crate) expr_tree_height: u32,
-    /// The common table expressions (`WITH name AS (..)`), each with the number of queries it contains.
+    /// The common table expressions (`WITH name AS (..)`) parsed so far. Each entry holds the name, the query, and the
+    /// number of `SELECT`s in that query, including nested ones.
     pub(crate) ctes: Vec<(String, Select, usize)>,
     /// Number of queries parsed so far.
     pub(crate) queries: usize,
@@ -480,7 +481,7 @@ impl Parser {
                 }
                 Ok(TypeName::Struct(fields))
             }
-            // A length is accepted for compatibility with other databases, but ignored.
+            // Accept and ignore a length, as in `VARCHAR(20)`, for compatibility with other databases.
             "VARCHAR" | "STRING"
                 if self.next_is_symbol("(")
                     && (self.nth_is_word(1, "STRING") || matches!(self.peek_nth(1), TokenType::Integer(_))) =>

@@ -20,7 +20,7 @@ use std::sync::Arc;
 /// rows instead.
 const KEYS_MAX: usize = 1000;
 
-/// The records that a query needs from one source.
+/// Specifies which records a query needs to read from one stream or table.
 #[derive(Clone, Debug)]
 pub struct ReadFilter {
     /// The stream or table.
@@ -66,7 +66,8 @@ impl ReadFilter {
 }
 
 impl TransientQuery {
-    /// Returns the records that the query needs from each of its sources.
+    /// Returns one filter for each of the query's sources, which specifies the records that the query needs to read
+    /// from that source.
     #[must_use]
     pub fn read_filters(&self) -> Vec<ReadFilter> {
         let relation = &self.plan.relation;
@@ -78,8 +79,8 @@ impl TransientQuery {
         let mut needed = ReadFilter::unfiltered(source);
         let mut tests = Vec::new();
         self.plan.filter.iter().for_each(|test| collect_conjuncts(test, &mut tests));
-        // If the query selects the latest window of each key, ignore bounds on pseudo columns, because finding the
-        // latest window requires reading the whole log.
+        // Do not narrow the read by conditions on pseudo columns such as `ROWTIME` if the query selects the latest
+        // window of each key. Finding the latest window requires reading the whole log.
         let declared_count = if relation.window == source.window { source.columns.len() } else { usize::MAX };
         for (column, comparison, value) in tests.iter().filter_map(|test| as_column_comparison(test)) {
             if let Some(value) = value.as_i64().filter(|_| column >= declared_count) {
@@ -92,8 +93,8 @@ impl TransientQuery {
 }
 
 impl Plan {
-    /// Returns the key to look up if the plan reads a single table and its conditions specify one value for every key
-    /// column, so that at most one row can match.
+    /// If the plan is a lookup of a single row, returns the key to look up. That is the case when the plan reads one
+    /// table and its conditions specify exactly one value for every key column.
     pub(crate) fn point_lookup_key(&self) -> Option<Vec<u8>> {
         let RelationNode::Source(source, _) = &self.relation.node else { return None };
         let mut tests = Vec::new();
@@ -114,7 +115,8 @@ fn collect_conjuncts<'e>(test: &'e Expr, found: &mut Vec<&'e Expr>) {
     }
 }
 
-/// Returns the serialized keys that the conditions allow, or `None` if all rows must be read.
+/// Returns the serialized keys of all rows that can satisfy the conditions in `tests`. Returns `None` if all rows must
+/// be read.
 fn allowed_keys(source: &Source, tests: &[&Expr]) -> Option<Vec<Vec<u8>>> {
     let mut rows: Vec<Vec<Value>> = vec![Vec::new()];
     if source.key_column_count() == 0 {
@@ -134,7 +136,8 @@ fn allowed_keys(source: &Source, tests: &[&Expr]) -> Option<Vec<Vec<u8>>> {
     Some(rows.iter().filter_map(|row| key_layout.encode_without_schema(row)).collect())
 }
 
-/// Returns the values that a condition allows for column `target_column`.
+/// Returns the values that column `target_column` can have in a row that satisfies the condition `test`, if they can be
+/// listed.
 fn allowed_values(test: &Expr, target_column: usize) -> Option<Vec<Value>> {
     if let ExprKind::InSortedList(value, all) = &test.kind {
         return (value.as_column() == Some(target_column) && has_canonical_encoding(&value.ty)).then(|| all.to_vec());
@@ -175,7 +178,8 @@ fn as_column_comparison(test: &Expr) -> Option<(usize, ComparisonOp, Value)> {
     is_exact.then_some((column, comparison, converted))
 }
 
-/// Returns the column that an expression refers to, looking through a widening cast.
+/// Returns the index and type of the column that an expression refers to. The expression must be a column reference,
+/// optionally wrapped in a widening cast.
 fn referenced_column(expression: &Expr) -> Option<(usize, &Type)> {
     match &expression.kind {
         ExprKind::Column(at) => Some((*at, &expression.ty)),

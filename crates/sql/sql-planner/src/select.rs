@@ -8,7 +8,7 @@ use crate::parser::Parser;
 
 /// Maximum number of queries in one statement.
 const QUERIES_MAX: usize = 1000;
-/// Maximum number of joins in a query. Each join adds a level of nesting.
+/// Maximum number of joins in a query. The limit is needed because each join adds a level of nesting to the plan.
 const MAX_JOINS: usize = 50;
 
 /// Returns a query that selects everything from the union of `queries`.

@@ -75,7 +75,7 @@ pub struct Source {
 }
 
 impl Source {
-    /// Formats the columns as `` `NAME` TYPE KEY, .. ``.
+    /// Formats the columns as a comma-separated list of definitions, such as `` `NAME` TYPE KEY ``.
     #[must_use]
     pub fn format_columns(&self) -> String {
         let mut text = String::new();
@@ -113,7 +113,8 @@ impl Source {
         (self.key.format.name(), self.value.format.name())
     }
 
-    /// Returns a statement that recreates this stream or table, independent of session settings.
+    /// Returns a `CREATE` statement that recreates this stream or table. The statement has the same effect regardless
+    /// of the session's settings.
     #[must_use]
     pub fn to_create_statement(&self) -> String {
         let column = |DeclaredColumn { name, data_type, role }: &DeclaredColumn| {
@@ -247,7 +248,8 @@ impl Source {
     }
 }
 
-/// Returns the schema options for keys or values, with `None` for those that are unset.
+/// Returns the `WITH` options that configure the key or value schema, with `None` as the value of each option that is
+/// not set.
 fn schema_options(side: KeyOrValue, layout: &SerdeLayout) -> impl Iterator<Item = (&'static str, Option<String>)> {
     let options = layout.schemas.as_ref().map(|schemas| schemas.options.clone()).unwrap_or_default();
     let nulls = options.uses_wrapper_types.then(|| "WRAPPER".to_owned());
@@ -365,7 +367,8 @@ impl WithClauseOptions {
         }
     }
 
-    /// Parses `WRAP_SINGLE_VALUE`, rejecting it where it does not apply.
+    /// Parses the `WRAP_SINGLE_VALUE` option. Fails if the option is not valid for the format or the number of value
+    /// columns.
     pub(crate) fn parse_wrap_single_value(&self, format: Format, columns: usize) -> Result<Option<bool>> {
         let Some((at, value)) = self.entries.get("WRAP_SINGLE_VALUE") else { return Ok(None) };
         if columns != 1 {
@@ -464,7 +467,8 @@ pub(crate) struct FormatDefaults {
 }
 
 impl FormatDefaults {
-    /// Returns a topic's key and value layouts. Fails if the formats cannot represent the columns.
+    /// Returns the serialization layouts (`SerdeLayout`) of a topic's keys and values. Fails if the formats cannot
+    /// represent the columns.
     pub(crate) fn key_and_value_layouts(
         &self,
         options: &WithClauseOptions,
@@ -544,7 +548,8 @@ pub(crate) fn columns_with_role(columns: &[DeclaredColumn], role: &DeclaredColum
         .collect()
 }
 
-/// Builds the source for `CREATE STREAM` or `CREATE TABLE` over an existing or new topic.
+/// Builds the `Source` that a `CREATE STREAM` or `CREATE TABLE` statement declares. Its topic may already exist or may
+/// be new.
 pub(crate) fn build_declared_source(
     create: &CreateHeader,
     columns: &[ColumnDefinition],

@@ -387,8 +387,9 @@ fn read_field(ch: char, count: usize, is_fixed: bool, rest: &mut &str, fields: &
     Some(())
 }
 
-/// Consumes one of `names` from the start of `rest` and returns its index. `count` is the number of pattern letters: up
-/// to three, as in `MMM`, match a three-letter abbreviation, and more match the full name.
+/// Consumes one of `names` from the start of `rest` and returns its index. `count` is the number of letters in the
+/// pattern field. If it is at most three, as in `MMM`, the three-letter abbreviation of the name is expected.
+/// Otherwise, the full name is expected.
 fn read_name(names: &[&str], count: usize, rest: &mut &str) -> Option<usize> {
     names.iter().position(|name| {
         let length = if count > 3 { name.len() } else { 3 };

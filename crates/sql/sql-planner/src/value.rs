@@ -5,7 +5,7 @@ use std::cmp::Ordering;
 use std::sync::Arc;
 use streams_dsl::{Datum, DeserializationError};
 
-/// A SQL value. Clones share strings, bytes and nested values.
+/// A SQL value. Cloning is cheap, because strings, bytes and nested values are reference-counted.
 #[derive(Clone, Debug, Default)]
 pub enum Value {
     /// SQL `NULL`.

@@ -1,15 +1,16 @@
-//! Runs the test cases in `testdata`, each with statements, input records and expected output.
+//! Runs the test cases in `testdata`. Each test case has SQL statements, input records and expected output.
 //!
-//! A case starts with `# name`, followed by its statements. Other lines have these meanings:
+//! A test case starts with `# name`, followed by its statements. Other lines have these meanings:
 //!
 //! - `< topic key value` is an input record.
 //! - `> topic key value` is a record that a query must write.
-//! - `? row` is an expected row of the preceding `SELECT`, in order.
-//! - `! text` must appear in the error of the preceding statement.
-//! - `= subject AVRO text` registers a schema, which can also be `JSON` or `PROTOBUF`. IDs start at 1.
+//! - `? row` is the next expected result row of the preceding `SELECT`.
+//! - `! text` means that the preceding statement must fail with an error that contains `text`.
+//! - `= subject AVRO text` registers a schema. The type can also be `JSON` or `PROTOBUF`. Schema IDs start at 1.
 //! - `: name columns` asserts the columns of a stream or table.
 //!
-//! Keys and values are JSON, and a key contains no spaces. A trailing `@1000` is the record timestamp.
+//! Keys and values are written as JSON, and a key must not contain spaces. A trailing `@1000` sets the record
+//! timestamp.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -56,7 +57,7 @@ fn register_schema(registry: &TestRegistry, line: &str) {
 }
 
 impl Case {
-    /// Runs one case. `text` excludes the name line.
+    /// Runs one test case. `text` is the body of the test case, without its `# name` line.
     fn run(name: &str, text: &str) {
         let registry = Arc::new(TestRegistry::default());
         let mut catalog = Catalog::new(|| 0).with_schema_lookup(registry.clone());

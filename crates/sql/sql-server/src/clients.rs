@@ -3,8 +3,8 @@
 //! Access is read-only. If the cluster has users, a client authenticates as one of them and sees only what that user
 //! may read. If the cluster has no users, the port should be reachable only from the local machine.
 //!
-//! Two kinds of queries are evaluated in the Postgres dialect instead of Thalweg's SQL: catalog queries about tables
-//! and types, and queries that Thalweg's SQL does not support.
+//! Most queries run in Thalweg's SQL engine. Two kinds of queries run in a separate evaluator for the Postgres dialect:
+//! queries on the system catalogs, and queries that Thalweg's SQL does not support.
 
 mod login;
 mod query_execution;
@@ -33,13 +33,14 @@ use tokio::sync::Notify;
 /// Maximum number of concurrent sessions. Matches the default of PostgreSQL's `max_connections`.
 const SESSIONS_MAX: usize = 100;
 
-/// Maximum size of the buffered results of a query message that contains several statements. Once the limit is
-/// exceeded, the client gets an error and the remaining statements are not run.
+/// Maximum total size of the buffered results when a client sends several statements in one Query message. If the limit
+/// is exceeded, the client gets an error and the remaining statements are not run.
 const MAX_SCRIPT_OUTPUT_BYTES: usize = 64 << 20;
 /// Maximum number of bytes of pipelined client messages that are buffered while a statement runs.
 const MAX_PIPELINED_BYTES: usize = 1 << 20;
 
-/// Returns the limits for a Postgres listener. One address can use at most half of the sessions.
+/// Derives the connection limits of a Postgres listener from the HTTP limits. One IP address can use at most half of
+/// the allowed sessions.
 #[must_use]
 pub fn postgres_limits(http: &ListenerLimits) -> ListenerLimits {
     let max_connections_per_address = http.max_connections_per_address.min(SESSIONS_MAX / 2);
@@ -62,8 +63,8 @@ struct OpenSession {
     cancel: Weak<Notify>,
 }
 
-/// Serves Postgres clients. With `credentials` they must authenticate, and with `tls` they can request TLS. Returns only
-/// if the listener cannot be used. Must run inside a `LocalSet`.
+/// Serves Postgres clients until the listener fails. If `credentials` is given, clients must authenticate. If `tls` is
+/// given, clients can request TLS. Must run inside a `LocalSet`.
 pub async fn serve_postgres(
     listener: Listener,
     session: Session,
@@ -132,7 +133,7 @@ impl PostgresServer {
 /// A connected Postgres client.
 struct PostgresClient {
     session: Session,
-    /// The cached Postgres catalog, with the declarations it was built from.
+    /// The cached Postgres catalog, with the version of the stream and table declarations from which it was built.
     catalog: Option<(CatalogVersion, Rc<Catalog>)>,
     /// The session's `statement_timeout` setting.
     timeout: Option<Duration>,
@@ -236,8 +237,8 @@ impl PostgresClient {
     /// Runs a statement and sends its result. Returns false if it failed.
     async fn run_and_respond(&mut self, text: &str, mut with_columns: bool, connection: &mut Connection) -> bool {
         if with_columns && StatementWords::new(text).parse_sleep().is_some() {
-            // For `pg_sleep`, send the row description before sleeping, so that a client that cancels the statement has
-            // already received it.
+            // For `pg_sleep`, send the row description before starting to sleep. If the client then cancels the
+            // statement, it will already have received the description.
             connection.send_row_description(&[Column { name: "pg_sleep".to_owned(), ty: PgType::VOID }]);
             with_columns = false;
         }

@@ -45,8 +45,9 @@ pub struct SessionFactory {
 }
 
 impl Engine {
-    /// Starts running a cluster's persistent queries. The cluster need not be up yet. `dir` stores state that is
-    /// reused after a restart. Without an `authorizer`, every user has the permissions of the `cluster` connection.
+    /// Starts the engine, which runs the cluster's persistent queries. The cluster does not have to be available yet.
+    /// Local state is stored in `dir` and reused after a restart. If there is no `authorizer`, every user has the same
+    /// permissions as the engine's own connection, `cluster`.
     ///
     /// # Errors
     ///
@@ -178,7 +179,8 @@ async fn reconcile_queries(
                 tracing::warn!(%error, "failed to pause or resume query {id}");
             }
         } else {
-            // Stop the replaced query without purging it, because the new version resumes from its offsets and state.
+            // Stop the query that is being replaced, but do not delete its offsets or state, because the new version of
+            // the query resumes from them.
             queries.stop(id).await;
             match query.plan(&shared.schemas()) {
                 Ok(plan) => {

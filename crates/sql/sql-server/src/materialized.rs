@@ -20,7 +20,7 @@ const RETRY_BACKOFF: Duration = Duration::from_secs(1);
 
 type MaterializeResult = Option<Result<Arc<TableReplica>, Error>>;
 
-/// The materialized tables of this process, keyed by table declaration.
+/// The local copies of tables that this process keeps for key lookups, keyed by the statement that declares each table.
 pub(crate) struct MaterializedTables {
     state_dir: SharedStateDir,
     spawner: JobSpawner,
@@ -34,7 +34,8 @@ pub(crate) struct MaterializedTables {
 const TABLE_COPIES_SUBDIR: &str = "copies";
 
 impl MaterializedTables {
-    /// Creates an empty set and deletes any copies left by an earlier process.
+    /// Creates an empty set of materialized tables, and deletes any local table copies left on disk by an earlier
+    /// process.
     pub(crate) fn new(
         state_dir: SharedStateDir,
         spawner: JobSpawner,
@@ -44,8 +45,9 @@ impl MaterializedTables {
         Ok(MaterializedTables { state_dir, spawner, tables: Mutex::default(), stopped })
     }
 
-    /// Returns the local copy of a table, creating the copy on the first lookup. Waits until the copy has loaded all
-    /// rows that existed at that first lookup. Returns `None` if the table must be read from its topic instead.
+    /// Returns the local copy of a table, creating the copy if this is the first lookup in the table. Waits until the
+    /// copy contains all rows that existed when it was created. Returns `None` if the table must be read from its topic
+    /// instead.
     pub(crate) async fn get_or_materialize(&self, table: &Arc<Source>) -> Result<Option<Arc<TableReplica>>, Error> {
         let name = table.to_create_statement();
         let (ready, new_sender) = {
@@ -80,7 +82,7 @@ impl MaterializedTables {
         }
     }
 
-    /// Stops the copies of tables that no longer exist.
+    /// Stops maintaining the local copies of tables for which `exists` returns false.
     pub(crate) fn retain(&self, exists: impl Fn(&str) -> bool) {
         self.tables.lock().retain(|declaration, _| exists(declaration));
     }

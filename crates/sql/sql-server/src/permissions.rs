@@ -70,7 +70,7 @@ impl Permissions {
         topics.iter().try_for_each(|topic| self.require(Operation::Read, Resource::topic(topic)))
     }
 
-    /// Requires READ on the query's sources and WRITE on its result topic.
+    /// Checks that the user has READ permission on the query's source topics and WRITE permission on its result topic.
     pub(crate) fn require_to_run(&self, query: &PersistentQuery) -> Result<(), Error> {
         self.require_read(&query.topics())?;
         self.require(Operation::Write, Resource::topic(&query.into.topic))
@@ -93,8 +93,9 @@ impl Permissions {
         self.require_any(&choices.collect::<Vec<_>>())
     }
 
-    /// Limits `catalog` to the schemas that the user may read, and to the streams and tables whose topics the user may
-    /// describe. Returns the names of the removed streams and tables.
+    /// Restricts `catalog` to what the user may see. Schema lookups are limited to the schemas that the user may read,
+    /// and streams and tables are removed if the user may not describe their topics. Returns the names of the removed
+    /// streams and tables.
     pub(crate) fn restrict_catalog(&self, catalog: &mut Catalog) -> BTreeSet<String> {
         let schemas = UserSchemas { permissions: self.clone(), read_checks_by_id: Mutex::default() };
         *catalog = catalog.clone().with_schema_lookup(Arc::new(schemas));

@@ -52,13 +52,14 @@ struct PartitionReadState {
     /// The topic's index in the query.
     topic: usize,
     partition: i32,
-    /// The end offset when the query started, or the query's upper offset bound.
+    /// The offset at which reading stops: the partition's end offset when the query started, or the upper offset bound
+    /// given by the query's conditions.
     end: i64,
     is_at_end: bool,
     buffered_count: usize,
 }
 
-/// A record buffered for the timestamp-ordered merge.
+/// A record that is buffered until it can be processed in timestamp order with the records of other partitions.
 struct BufferedRecord {
     offset: i64,
     key: Option<Vec<u8>>,
@@ -169,7 +170,8 @@ impl<'a> TransientQueryFeed<'a> {
         })
     }
 
-    /// Reads to the end offsets, or indefinitely for a push query, and passes the results to `rows`.
+    /// Runs the query and passes its results to `rows`. A push query runs indefinitely. Any other query stops when it
+    /// reaches the end offsets of its partitions.
     pub(crate) async fn run(mut self, rows: &mut impl RowSink, timeouts: QueryTimeouts) -> Result<(), Error> {
         let limit = self.query.limit().unwrap_or(usize::MAX);
         let is_immediate = self.query.can_stream_results();
@@ -256,8 +258,8 @@ impl<'a> TransientQueryFeed<'a> {
         failed.map_or(Ok(()), |error| Err(Error::other(error)))
     }
 
-    /// Processes buffered records in timestamp order. Stops when a partition may still deliver a record with an earlier
-    /// timestamp than the next buffered one.
+    /// Processes buffered records in timestamp order. Stops early if some partition could still deliver a record that
+    /// is older than the next buffered record.
     fn process_in_time_order(&mut self) -> Result<(), Error> {
         while self.partitions.iter().all(|state| state.buffered_count > 0 || state.is_at_end) {
             let Some((number, Timestamp(timestamp), record)) = self.group.take_next() else { break };

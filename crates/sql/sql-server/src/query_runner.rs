@@ -77,7 +77,7 @@ struct RunningQuery {
     query: Arc<PersistentQuery>,
     application: String,
     desired_state: watch::Sender<DesiredQueryState>,
-    /// The query's state. The channel closes once the query has been asked to stop and has stopped.
+    /// Watches the query's state. The channel is closed when the query has finished stopping after a stop request.
     state: watch::Receiver<QueryState>,
 }
 
@@ -94,13 +94,14 @@ pub struct QueryRunner {
     /// Whether failed queries are restarted automatically.
     auto_restart: bool,
     spawner: JobSpawner,
-    /// The worker threads, unless an engine owns them. Dropped last, because the queries run on them.
+    /// The worker threads, if this runner owns them. `None` if they belong to an `Engine`. This field is dropped last,
+    /// because the queries run on these threads.
     _threads: Option<QueryThreadPool>,
 }
 
 impl QueryRunner {
-    /// Creates a query runner for a process without an engine. A failed query is passed to `on_failure` and stays stopped
-    /// until it is resumed.
+    /// Creates a query runner for a process that does not run an `Engine`. When a query fails, `on_failure` is called,
+    /// and the query stays stopped until it is resumed.
     ///
     /// # Errors
     ///
@@ -116,7 +117,8 @@ impl QueryRunner {
         Ok(QueryRunner { running, start_failures, options, report: on_failure, auto_restart, spawner, _threads })
     }
 
-    /// Creates a query runner for an engine. Failed queries are restarted until they are terminated.
+    /// Creates the query runner used by an `Engine`. A failed query is restarted automatically, unless it has been
+    /// terminated.
     pub(crate) fn for_engine(spawner: JobSpawner, options: StreamsOptions) -> QueryRunner {
         let on_failure = |id: &str, error: &Error| tracing::warn!(%error, "query {id} failed; will retry");
         let (running, start_failures) = (BTreeMap::new(), BTreeMap::new());
@@ -137,7 +139,8 @@ impl QueryRunner {
         self.start_as_user(None, id, application, query, is_paused).await;
     }
 
-    /// Starts a query that runs only while its `creator_permissions` has the permissions for it.
+    /// Starts a query on behalf of the user who created it. The query runs only as long as `creator_permissions`
+    /// includes all permissions that it needs.
     pub(crate) async fn start_as_user(
         &mut self,
         creator_permissions: Option<Permissions>,
@@ -218,7 +221,8 @@ impl QueryRunner {
         }
     }
 
-    /// Stops a query that will be resumed or replaced, and waits until it has committed.
+    /// Stops a query without deleting its state, so that it can be resumed or replaced. Waits until the query has
+    /// committed its offsets.
     pub(crate) async fn stop(&mut self, id: &str) {
         self.start_failures.remove(id);
         if let Some(mut running) = self.running.remove(id) {
@@ -262,8 +266,8 @@ impl QueryRunner {
         let retries = self.auto_restart;
         async move {
             for mut state in states {
-                // `wait_for` fails when the state channel closes, which means that the query has stopped, so the error
-                // can be ignored.
+                // Ignore the error. `wait_for` fails only if the state channel is closed, which means that the query
+                // has stopped.
                 let _ = state.wait_for(|state| !retries && matches!(state, QueryState::Failed(_))).await;
             }
         }
@@ -322,7 +326,8 @@ impl PersistentQueryTask {
             }
             tokio::select! {
                 () = tokio::time::sleep(pause), if self.auto_restart => {}
-                // The user may resume the query before the backoff ends.
+                // Also wake up if the desired state changes, for example because the user resumes the query before the
+                // backoff ends.
                 wished = desired.changed() => if wished.is_err() { break },
             }
             if desired.borrow_and_update().is_terminal() {
@@ -399,8 +404,8 @@ impl PersistentQueryTask {
 
 /// Deletes the offsets, internal topics and local state of an application.
 async fn purge_application(client: Client, application: &str, options: &StreamsOptions) {
-    // The reset can fail while other processes are still running the query. In that case, the last process to stop
-    // deletes the offsets and topics.
+    // Deleting the application's offsets and internal topics can fail while other processes are still running the
+    // query. In that case, the last process to stop deletes them.
     if let Err(error) = Admin::new(client).reset_streams_application(application).await {
         tracing::debug!(%error, "could not delete the internal topics of {application}; another process may still be running the query");
     }

@@ -17,8 +17,8 @@ use tokio::time::Instant;
 
 /// Time after which an unknown schema ID is looked up again.
 const UNKNOWN_ID_TTL: Duration = Duration::from_secs(1);
-/// Maximum number of unknown schema IDs that are looked up in the registry per `UNKNOWN_ID_TTL`. Limits the registry
-/// requests caused by records whose first bytes merely resemble a schema ID.
+/// Maximum number of unknown schema IDs that are looked up in the registry per `UNKNOWN_ID_TTL`. This limits the
+/// registry requests caused by schemaless records whose first bytes happen to look like a schema ID.
 const UNKNOWN_MAX: usize = 100;
 /// Capacity of the parsed schema cache. The cache is cleared when full.
 const MAX_PARSED_SCHEMAS: usize = 1000;
@@ -36,8 +36,8 @@ struct ParsedSchemaCache {
 }
 
 impl ParsedSchemaCache {
-    /// Returns a cached schema, or calls `fetch` to query the registry. Failures are not cached, so they are never
-    /// mistaken for unknown IDs.
+    /// Returns the schema with this ID from the cache, or calls `fetch` to get it from the registry. A failed fetch is
+    /// not cached, so a registry error is never mistaken for an unknown ID.
     fn get(
         &mut self,
         id: i32,
@@ -68,9 +68,9 @@ struct MissingSchemaIds {
 }
 
 impl MissingSchemaIds {
-    /// Returns whether to query the registry for the unknown schema `id`. Each ID is throttled separately. If all IDs
-    /// shared one throttle and two schemas were registered in quick succession, the second would not be looked up in
-    /// time and its records would be skipped.
+    /// Returns whether the registry should be queried for the unknown schema `id`. Lookups are throttled separately for
+    /// each ID. With a single throttle for all IDs, a schema registered right after another one would not be looked up
+    /// in time, and its records would be skipped.
     fn should_look_up(&mut self, id: i32, now: Instant) -> bool {
         if self.last_cleared_at.is_none_or(|since| now - since >= UNKNOWN_ID_TTL) {
             *self = MissingSchemaIds { ids: BTreeSet::new(), last_cleared_at: Some(now) };
@@ -92,7 +92,7 @@ fn registration_change(schema: &SchemaToRegister) -> RegistryChange {
     RegistryChange::Register { subject: schema.subject.clone(), schema: new, normalize: false }
 }
 
-/// The schema registry in which the schemas used to write records are registered.
+/// The schema registry in which the SQL engine registers the schemas of the records that it writes.
 #[derive(Clone, Copy)]
 pub(crate) enum SchemaRegistrar<'a> {
     /// The built-in registry, accessed with this client's permissions.
@@ -132,7 +132,7 @@ impl SchemaRegistrar<'_> {
 }
 
 fn latest_id(state: &RegistryState, subject: &str) -> Option<i32> {
-    // The only possible error is that the subject has no version.
+    // Convert the error to `None`, because it can only mean that the subject has no versions.
     state.find_version(subject, VersionSelector::Latest, false).ok().map(|version| version.id)
 }
 

@@ -299,7 +299,8 @@ impl SqlRestServer {
     }
 }
 
-/// Runs one statement for `/ksql`. Returns `None` if it has no response entity.
+/// Runs one statement of a `/ksql` request and returns its entry in the JSON response, which ksqlDB calls an entity.
+/// Returns `None` if the statement has no entry.
 async fn run_statement(session: &mut Session, statement: &str) -> Result<Option<Json>, Error> {
     if sql_planner::is_change(statement) {
         return Ok(Some(entities::command_entity(&session.submit_command(statement).await?, statement)));

@@ -26,7 +26,8 @@ use tokio::time::Instant;
 /// Timeout for fetching the sample records from which a topic's columns are inferred.
 const INFERENCE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// One user's declarations and settings. A session must be used on the async runtime that its Kafka `client` runs on.
+/// A SQL session, which holds one user's streams, tables, types and settings. It must be used on the same async runtime
+/// as its Kafka `client`.
 #[derive(Clone)]
 pub struct Session {
     /// The session's declarations and `SET` properties.
@@ -36,8 +37,8 @@ pub struct Session {
     /// Timeouts for transient queries.
     pub timeouts: QueryTimeouts,
     engine: Option<EngineHandle>,
-    /// The user's permissions, which the session checks itself. `None` if the user is restricted only by what the
-    /// brokers allow `client` to do.
+    /// The user's permissions, if the session must enforce them itself. `None` if the only restrictions are the ACLs
+    /// that the brokers apply to `client`.
     permissions: Option<Permissions>,
     /// The remote schema registry, or `None` to use the cluster's built-in one.
     registry: Option<Arc<RemoteRegistry>>,
@@ -51,9 +52,10 @@ const INNER_ROWS_MAX: usize = 1_000_000;
 pub(crate) struct EngineHandle {
     pub(crate) shared: Arc<SharedEngineState>,
     pub(crate) request_tx: mpsc::Sender<EngineRequest>,
-    /// The state that the session's catalog was built from, and when it was built.
+    /// The snapshot of the cluster's SQL state from which the session's catalog was last built, and the time of that
+    /// build.
     pub(crate) cached_state: Option<(Arc<StoredState>, Instant)>,
-    /// Incremented whenever the session's declarations are refreshed.
+    /// A counter that is incremented whenever the session's catalog of streams, tables and types is refreshed.
     pub(crate) version: u64,
 }
 
@@ -96,7 +98,8 @@ impl Session {
         queries
     }
 
-    /// Plans a statement. If it refers to an undeclared source that is a topic, the topic's columns are inferred.
+    /// Plans a statement. If the statement reads from a name that is not a declared stream or table but is the name of
+    /// a topic, the columns are inferred from the topic's records.
     ///
     /// # Errors
     ///
@@ -131,7 +134,7 @@ impl Session {
         engine.version += 1;
     }
 
-    /// Returns the version of the session's declarations, or `None` without an engine.
+    /// Returns the version number of the session's catalog, or `None` if the session is not connected to an `Engine`.
     pub(crate) fn catalog_version(&self) -> Option<u64> {
         self.engine.as_ref().map(|engine| engine.version)
     }
@@ -219,7 +222,8 @@ impl Session {
         Ok(copies.get_or_materialize(table).await?.map(|copy| (copy, needed.clone())))
     }
 
-    /// Plans `PRINT` as a push query over a topic, and returns it with the session to run it in.
+    /// Plans a `PRINT` statement as a push query over a topic. Returns the query and the session in which the query
+    /// must be run.
     ///
     /// # Errors
     ///

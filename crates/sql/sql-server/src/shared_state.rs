@@ -16,7 +16,7 @@ use tokio::sync::{oneshot, watch};
 /// A statement submitted to the engine, with the channel for its response.
 pub(crate) struct EngineRequest {
     pub(crate) statement: String,
-    /// The submitting session's catalog, which supplies its settings.
+    /// The catalog of the session that submitted the statement. It supplies the session's settings.
     pub(crate) session: Catalog,
     pub(crate) permissions: Option<Permissions>,
     pub(crate) reply: oneshot::Sender<Result<CommandResult, Error>>,

@@ -1,8 +1,9 @@
-//! Reads the command topic and writes the changes that statements make.
+//! Reads the command topic, which stores the cluster's SQL definitions, and writes the changes that statements make to
+//! those definitions.
 //!
-//! All engines replay the same topic, and there is no leader. Before writing, an engine takes over a shared
-//! transactional ID, which fences all other writers, and reads the topic to its end. Each statement is therefore
-//! validated against all earlier ones, as in the schema registry.
+//! All SQL engines of a cluster replay the same topic, and there is no leader. Before writing, an engine takes over a
+//! shared transactional ID, which fences all other writers, and reads the topic to its end. Each statement is therefore
+//! validated against all earlier ones. The schema registry uses the same approach.
 
 mod plan_change;
 
@@ -82,7 +83,8 @@ impl CommandTopic {
         self.log.wait_until_applied(end, STATEMENT_TIMEOUT).await.then_some(()).ok_or_else(late)
     }
 
-    /// Applies a statement, retrying until the timeout if it is interrupted.
+    /// Validates a statement and writes its changes to the command topic. Retries until the timeout if this engine is
+    /// fenced or the cluster is unavailable.
     pub(crate) async fn apply_statement(&self, request: &EngineRequest) -> Result<CommandResult, Error> {
         let deadline = Instant::now() + STATEMENT_TIMEOUT;
         let mut unsure = None;
@@ -101,8 +103,8 @@ impl CommandTopic {
 
     /// Makes one attempt to apply a statement.
     ///
-    /// If an earlier attempt wrote records but its commit was not acknowledged, `unsure` holds the offset and the
-    /// response of that attempt. They are used to avoid applying the statement twice.
+    /// If an earlier attempt wrote records but its transaction commit was not acknowledged, `unsure` holds that
+    /// attempt's last offset and response. This function uses them to avoid applying the statement twice.
     async fn try_apply(
         &self,
         request: &EngineRequest,

@@ -1,12 +1,12 @@
 //! The cluster's SQL state, built by replaying the command topic. The topic has these keys:
 //!
-//! - `source/NAME`: a stream or table, as the statement that declares it.
-//! - `type/NAME`: a type, as the statement that declares it.
+//! - `source/NAME`: the statement that declares a stream or table.
+//! - `type/NAME`: the statement that declares a type.
 //! - `query/ID`: a persistent query, with everything needed to rebuild its plan.
-//! - `owner/KEY`: the principal that created the source or type under `KEY`.
+//! - `owner/KEY`: the principal that created the stream, table or type stored under `KEY`.
 //!
-//! Each record is self-contained, so the topic can be compacted, and no later statement or version changes the state
-//! layout of a running query.
+//! No record depends on another record. The topic can therefore be compacted, and neither a later statement nor a later
+//! version can change how a running query stores its state.
 
 use crate::error::Error;
 use crate::permissions::User;
@@ -50,7 +50,7 @@ pub struct StoredQuery {
     /// Declarations of the sources and types that the query uses, as they were when the query started.
     declarations: Vec<String>,
     settings: BTreeMap<String, String>,
-    /// The state layout; see [`PersistentQuery::state_layout`].
+    /// A description of the query's topology and state stores. See [`PersistentQuery::describe_state_layout`].
     layout: String,
 }
 
@@ -98,7 +98,8 @@ impl StoredQuery {
     ///
     /// # Errors
     ///
-    /// Fails if this engine version cannot plan the statement or would use a different state layout.
+    /// Fails if this version of the engine cannot plan the statement, or if the new plan would store its state
+    /// differently than the original did.
     pub(crate) fn plan(&self, schemas: &Arc<dyn SchemaLookup>) -> Result<Arc<PersistentQuery>, Error> {
         let mut catalog = Catalog::new(now_millis).with_schema_lookup(Arc::clone(schemas));
         for declaration in &self.declarations {
@@ -185,7 +186,8 @@ impl StoredState {
     ///
     /// # Errors
     ///
-    /// Returns an error if a record is too large to store, or could not be loaded after being stored.
+    /// Returns an error if a record is too large for the command topic, or if it would fail to load when the topic is
+    /// replayed.
     pub(crate) fn with_records(&self, records: &[CommandRecord]) -> Result<StoredState, Error> {
         let mut next = self.clone();
         for (key, value) in records {
@@ -279,9 +281,9 @@ mod tests {
     const CREATE_RIDES_STREAM: &str =
         "CREATE STREAM rides (city STRING KEY, at p, n INT) WITH (KAFKA_TOPIC = 'r', FORMAT = 'JSON')";
 
-    /// A stored query must rebuild the same plan after its source is altered and a type it uses is dropped. The test
-    /// also replays the records in reverse, because compaction means that no order between different keys can be
-    /// assumed.
+    /// A stored query must rebuild the same plan after its source is altered and a type that it uses is dropped. The
+    /// test also replays the command topic records in reverse order, because after compaction, records with different
+    /// keys can appear in any order.
     #[test]
     fn stored_query_keeps_its_plan_after_source_is_altered_and_type_is_dropped() {
         let schemas: Arc<dyn SchemaLookup> = Arc::new(TestRegistry::default());

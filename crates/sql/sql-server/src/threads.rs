@@ -11,7 +11,7 @@ use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 use tokio::task::{JoinSet, LocalSet};
 
-/// Maximum number of jobs queued while a thread's client is still connecting.
+/// Maximum number of jobs that can be queued for a worker thread while its Kafka client is still connecting.
 const MAX_QUEUED_JOBS: usize = 1_000;
 const IDLE_MAX: Duration = Duration::from_secs(10);
 /// Maximum time for jobs to finish at shutdown.
@@ -37,7 +37,8 @@ impl JobSpawner {
         let _ = jobs.send(job).await;
     }
 
-    /// Spawns a job without waiting for queue space. Intended for the first job of a new pool.
+    /// Spawns a job without waiting for space in the worker thread's queue. Intended for the first job of a new pool,
+    /// when the queue is still empty.
     pub(crate) fn try_spawn<F: Future<Output = ()> + 'static>(&self, job: impl FnOnce(Client) -> F + Send + 'static) {
         let (jobs, job) = self.prepare_job(job);
         if jobs.try_send(job).is_err() {

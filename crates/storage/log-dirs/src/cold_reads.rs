@@ -1,5 +1,5 @@
-//! Cold reads: dedicated threads load a file range into the page cache before a connection sends it, so that no event
-//! loop blocks on the disk (KAFKA-7504).
+//! Handles cold reads, which are reads of log data that is not in the page cache. Dedicated threads load a file range
+//! into the page cache before a connection sends it, so that no event loop blocks on the disk (KAFKA-7504).
 //!
 //! Prefetched ranges are later evicted from the page cache, oldest first. This keeps a consumer of old data from
 //! pushing out the recent records that other consumers read. A range is never evicted before it has been sent.
@@ -25,8 +25,8 @@ struct PrefetchRange {
     file: Arc<dyn SendFile>,
     position: u64,
     len: usize,
-    /// Signals that the range has been read from disk. The waiting connection holds a reference to this `Notify` until
-    /// it has sent the range, which prevents the range from being evicted.
+    /// Signals that the file range has been read from disk. The waiting connection holds a reference to this `Notify`
+    /// until it has sent the range. While that reference exists, the range is not evicted from the page cache.
     read_completed: Arc<Notify>,
 }
 
@@ -112,7 +112,8 @@ impl ColdReadPrefetcher {
         behind.iter().for_each(PrefetchRange::evict_from_page_cache);
     }
 
-    /// Evicts every range that is not waiting to be sent, which releases the files that those ranges keep open.
+    /// Evicts from the page cache every prefetched range that is not waiting to be sent. This also releases the file
+    /// handles that those ranges hold.
     pub fn evict_unused(&self) {
         let mut prefetched = self.prefetched.lock();
         let all = prefetched.ranges.len();
@@ -152,9 +153,9 @@ impl PrefetchRange {
 }
 
 impl PrefetchedRanges {
-    /// Removes and returns the oldest ranges, until the remaining ranges total at most `bytes_max` bytes and at least
-    /// `least` ranges have been examined. A range that is waiting to be sent is not removed; it moves to the back of
-    /// the queue.
+    /// Removes and returns the oldest prefetched ranges. Stops once the remaining ranges total at most `bytes_max`
+    /// bytes and at least `least` ranges have been examined. A range that is still waiting to be sent is moved to the
+    /// back of the queue instead of being removed.
     fn remove_oldest(&mut self, bytes_max: usize, least: usize) -> Vec<PrefetchRange> {
         let mut removed = Vec::new();
         for examined in 0..self.ranges.len() {

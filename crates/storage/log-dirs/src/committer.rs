@@ -1,14 +1,15 @@
-//! Group commit: each log directory has one committer, which works in rounds. A round syncs everything written so far
-//! and then completes the requests that were waiting for that data.
+//! Group commit: syncs the writes of many partitions to disk together. Each log directory has one [`Committer`], which
+//! runs one group commit at a time. A group commit syncs everything written so far, and then completes the requests
+//! that were waiting for that data.
 //!
-//! A partition is committed immediately if a request is waiting for it. Work for the next round accumulates while the
-//! current round syncs, so the batch size adapts to the speed of the disk.
+//! If a request is waiting for a partition's data, the partition is synced immediately. Work for the next group commit
+//! accumulates while the current one is syncing, so the batch size adapts to the speed of the disk.
 //!
-//! Data that no request is waiting for is committed within [`LAG_MS_MAX`]. As a result, `acks=1` traffic costs only an
-//! occasional sync and does not enlarge the rounds that other requests wait for.
+//! Data that no request is waiting for is synced within [`LAG_MS_MAX`]. As a result, `acks=1` traffic costs only an
+//! occasional sync and does not enlarge the group commits that other requests wait for.
 //!
-//! A partition is queued at most twice, so the queue is bounded by the number of partitions. The committer knows
-//! nothing about logs; it works through the [`GroupCommitMember`] trait, whose implementors are called members.
+//! A partition is queued at most twice, so the queue is bounded by the number of partitions. The `Committer` does not
+//! access logs directly. It works through the [`GroupCommitMember`] trait, whose implementors are called members.
 
 use parking_lot::{Condvar, Mutex, MutexGuard};
 use partition_log::{DiskError, PendingLogSync};
@@ -16,28 +17,30 @@ use std::sync::Arc;
 use std::time::Duration;
 use types::{Clock, MonotonicTime};
 
-/// Maximum delay in milliseconds between an append that no request waits for and the start of its commit. With a longer
-/// delay, an `acks=all` commit could have to wait for tens of megabytes of `acks=1` data to be synced.
+/// Maximum delay in milliseconds before appended data starts to be synced to disk when no request is waiting for it.
+/// With a longer delay, an `acks=all` request could have to wait for tens of megabytes of `acks=1` data to be synced.
 pub const LAG_MS_MAX: i64 = 10;
 
-/// [`Committer::commit_inline`] commits on the calling thread only if the previous commit round took at most this long.
-/// Committing inline saves two context switches, which is negligible when syncs are slower than this.
+/// [`Committer::commit_inline`] syncs on the calling thread only if the previous group commit (shared disk sync) took
+/// at most this long. Syncing on the calling thread saves two context switches, but the saving is negligible when syncs
+/// are slower than this.
 const INLINE_COMMIT_THRESHOLD: Duration = Duration::from_millis(2);
 
-/// A participant in group commit, such as a partition with unsynced data in this log directory.
+/// A participant in group commit (a disk sync shared by many partitions), such as a partition with unsynced data in
+/// this log directory.
 ///
-/// A partition may move to another log directory while it is queued. Methods therefore receive the calling committer,
-/// so that the partition can ignore the committer of its previous directory.
+/// A partition may move to another log directory while it is queued. Methods therefore receive the calling `Committer`,
+/// so that the partition can ignore calls from the `Committer` of its previous directory.
 pub trait GroupCommitMember: Send + Sync {
     /// Returns the data that this partition needs synced, or `None` if there is none. Also clears the flag that marks
     /// the partition as queued, so that it can be queued again.
     fn take_pending_sync(&self, committer: &Committer) -> Result<Option<PendingLogSync>, DiskError>;
-    /// Called when everything up to the end of `ticket` is durable.
+    /// Called when the log has been synced to disk up to the end of the data that `ticket` covers.
     fn on_sync_complete(self: Arc<Self>, ticket: &PendingLogSync);
     /// Called when the disk has failed. The replica must be treated as having lost everything since the last successful
     /// sync.
     fn on_disk_failure(&self, committer: &Committer, error: &DiskError);
-    /// Called when the time `at` that was passed to [`Committer::set_timer`] is reached.
+    /// Called when a timer set with [`Committer::set_timer`] expires. `at` is the time for which the timer was set.
     fn on_timer(self: Arc<Self>, at: MonotonicTime) {
         let _ = at;
     }
@@ -46,19 +49,20 @@ pub trait GroupCommitMember: Send + Sync {
 #[derive(Default)]
 struct CommitQueue {
     dirty_members: Vec<Arc<dyn GroupCommitMember>>,
-    /// Whether a request is waiting for the next commit round. See [`Committer::has_waiters`].
+    /// Whether a request is waiting for the next group commit (shared disk sync). See [`Committer::has_waiters`].
     has_waiters: bool,
-    /// Queued partitions with unsynced data that no request is waiting for. They are committed at `deferred_deadline`.
+    /// Queued partitions with unsynced data that no request is waiting for. They are synced to disk at
+    /// `deferred_deadline`.
     deferred_members: Vec<Arc<dyn GroupCommitMember>>,
     deferred_deadline: Option<MonotonicTime>,
     /// Pending timers, each with its deadline and the partition to notify. Deadlines are only a few milliseconds away.
     /// See [`Committer::set_timer`].
     timers: Vec<(MonotonicTime, Arc<dyn GroupCommitMember>)>,
-    /// Whether a commit round is in progress. While the committer thread waits for that round to end,
+    /// Whether a group commit (shared disk sync) is in progress. If the disk sync thread is waiting for it to finish,
     /// `is_thread_waiting` is also set.
     is_committing: bool,
     is_thread_waiting: bool,
-    /// Duration of the last round.
+    /// How long the most recent group commit (shared disk sync) took.
     last_commit_duration: Duration,
     is_closing: bool,
     /// The first disk error of the log directory. `is_failure_reported` is set once it has been reported.
@@ -66,7 +70,8 @@ struct CommitQueue {
     is_failure_reported: bool,
 }
 
-/// One group commit. Its steps are separate so that the simulator can interleave other events.
+/// One group commit, which syncs the pending data of several partitions to disk together. Its steps are separate
+/// methods, so that simulation tests can run other events between them.
 pub struct GroupCommit {
     members: Vec<Arc<dyn GroupCommitMember>>,
     /// For each entry of `pending_syncs`, the index in `members` of the partition that the entry belongs to.
@@ -78,7 +83,7 @@ pub struct GroupCommit {
 }
 
 impl GroupCommit {
-    /// Collects the pending syncs of all members.
+    /// Starts a group commit by asking each partition in `members` for the data that it needs synced to disk.
     fn collect_pending_syncs(
         committer: &Committer,
         members: Vec<Arc<dyn GroupCommitMember>>,
@@ -112,20 +117,21 @@ impl GroupCommit {
 }
 
 impl CommitQueue {
-    /// Returns whether there are queued partitions to commit or a disk failure to report.
+    /// Returns whether there are queued partitions to sync to disk or a disk failure to report.
     fn has_work(&self, now: MonotonicTime) -> bool {
         !self.dirty_members.is_empty()
             || (self.failure.is_some() && !self.is_failure_reported)
             || self.is_deferred_due(now)
     }
 
-    /// Returns whether the partitions in `deferred_members` must be committed now, because their deadline has passed,
-    /// the committer is closing or the log directory has failed.
+    /// Returns whether the partitions in `deferred_members` must be synced to disk now. This is the case if their
+    /// deadline has passed, the `Committer` is closing, or the log directory has failed.
     fn is_deferred_due(&self, now: MonotonicTime) -> bool {
         self.deferred_deadline.is_some_and(|due| due <= now || self.is_closing || self.failure.is_some())
     }
 
-    /// Returns the earliest deadline of a timer or deferred commit.
+    /// Returns the earliest time at which a timer expires or the partitions in `deferred_members` must be synced to
+    /// disk.
     fn next_deadline(&self) -> Option<MonotonicTime> {
         self.timers.iter().map(|(at, _)| *at).chain(self.deferred_deadline).min()
     }
@@ -141,7 +147,8 @@ impl CommitQueue {
     }
 }
 
-/// The group commit queue of one log directory, and the loop that drains it. Appends add their partition to the queue.
+/// Syncs the partitions of one log directory to disk in batches (group commit). An append adds its partition to a
+/// queue, and a dedicated thread drains the queue.
 pub struct Committer {
     queue: Mutex<CommitQueue>,
     wakeup: Condvar,
@@ -149,13 +156,14 @@ pub struct Committer {
 }
 
 impl Committer {
-    /// Creates an idle committer. The caller must run it on a thread.
+    /// Creates a `Committer` with an empty queue. The caller must call [`Committer::run`] on a thread to process the
+    /// queue.
     pub fn new(clock: Arc<dyn Clock>) -> Self {
         Self { queue: Mutex::default(), wakeup: Condvar::new(), clock }
     }
 
-    /// Queues `member` to be synced within [`LAG_MS_MAX`]. Use this for data that no request is waiting for. As with
-    /// [`Committer::enqueue`], the caller must track whether the member is already queued.
+    /// Queues `member` (a partition) to be synced to disk within [`LAG_MS_MAX`]. Use this for data that no request is
+    /// waiting for. As with [`Committer::enqueue`], the caller must track whether the member is already queued.
     pub fn enqueue_deferred(&self, member: Arc<dyn GroupCommitMember>) {
         let mut queue = self.queue.lock();
         queue.deferred_members.push(member);
@@ -169,25 +177,25 @@ impl Committer {
         }
     }
 
-    /// Queues `member` for the next commit round. The caller must track whether the member is already queued, so that
-    /// it is not queued twice.
+    /// Queues `member` (a partition) to be synced to disk by the next group commit. The caller must track whether the
+    /// member is already queued, so that it is not queued twice.
     pub fn enqueue(&self, member: Arc<dyn GroupCommitMember>) {
         self.enqueue_all(vec![member]);
     }
 
-    /// Queues several members for the same round. See [`Committer::enqueue`].
+    /// Queues several partitions to be synced to disk by the same group commit. See [`Committer::enqueue`].
     pub fn enqueue_all(&self, members: Vec<Arc<dyn GroupCommitMember>>) {
         self.push_members(members, true);
     }
 
-    /// Like [`Committer::enqueue`], but for a commit that no request is waiting for, such as a commit for a follower
-    /// that is catching up.
+    /// Like [`Committer::enqueue`], but for a disk sync that no request is waiting for, such as a sync of the records
+    /// that a follower fetched while catching up.
     pub fn enqueue_background(&self, member: Arc<dyn GroupCommitMember>) {
         self.push_members(vec![member], false);
     }
 
-    /// Returns whether a request is waiting for the next round. If so, background work should let the current round
-    /// finish soon.
+    /// Returns whether a request is waiting for the next group commit (one shared disk sync). If so, background work
+    /// should let the current group commit finish soon.
     pub fn has_waiters(&self) -> bool {
         self.queue.lock().has_waiters
     }
@@ -207,7 +215,7 @@ impl Committer {
         }
     }
 
-    /// Commits `members` on the calling thread if no commit round is in progress and the previous round was fast.
+    /// Syncs `members` to disk on the calling thread, if no group commit is in progress and the previous one was fast.
     /// Otherwise queues them like [`Committer::enqueue_all`].
     ///
     /// As in [`Committer::run`], the `sync` callback performs the sync, and the `lost` callback is called with the
@@ -228,9 +236,9 @@ impl Committer {
         self.run_commit_round(sync, lost);
     }
 
-    /// Schedules a call to [`GroupCommitMember::on_timer`] at time `at`. If a commit round is running at that time, the call is
-    /// made after the round. Any previous timer of `member` is canceled, so that it does not wake the committer
-    /// needlessly.
+    /// Schedules a call to [`GroupCommitMember::on_timer`] at time `at`. If a group commit is running at that time, the
+    /// call is made after it ends. Any previous timer of `member` is canceled, so that it does not wake the disk sync
+    /// thread needlessly.
     pub fn set_timer(&self, at: MonotonicTime, member: Arc<dyn GroupCommitMember>) {
         let mut queue = self.queue.lock();
         let is_first = queue.next_deadline().is_none_or(|due| at < due);
@@ -247,8 +255,8 @@ impl Committer {
         self.clock.monotonic()
     }
 
-    /// Reports a log directory failure that was detected outside the committer, such as a failed write. Nothing in the
-    /// directory is committed afterward.
+    /// Reports a log directory failure that was detected outside a group commit, such as a failed write. Every later
+    /// group commit in the directory fails.
     pub fn report_failure(&self, error: &DiskError) {
         self.queue.lock().failure.get_or_insert_with(|| error.clone());
         self.wakeup.notify_one();
@@ -260,8 +268,8 @@ impl Committer {
         self.wakeup.notify_one();
     }
 
-    /// Drops all queued members without committing them. This breaks the reference cycle between the members and the
-    /// committer.
+    /// Drops all queued partitions without syncing them to disk. This breaks the reference cycle between the partitions
+    /// and this `Committer`.
     pub fn drop_queued_members(&self) {
         let mut queue = self.queue.lock();
         let waiting = (std::mem::take(&mut queue.dirty_members), std::mem::take(&mut queue.deferred_members));
@@ -271,10 +279,10 @@ impl Committer {
         drop((waiting, reminders));
     }
 
-    /// Runs commit rounds until [`Committer::close`] is called. This is the main loop of the committer thread.
+    /// Runs group commits until [`Committer::close`] is called. This is the main loop of the disk sync thread.
     ///
-    /// The first disk error is reported to `lost`, and all later commits fail. A failed sync is never retried, because
-    /// the kernel would report success for the retry even though the data is lost.
+    /// The first disk error is passed to the `lost` callback, and all later group commits fail. A failed sync is never
+    /// retried, because the kernel would report success for the retry even though the data is lost.
     pub fn run(&self, sync: &dyn Fn(&[PendingLogSync]) -> Result<(), DiskError>, lost: &dyn Fn(&DiskError)) {
         while self.wait_for_work() {
             self.run_commit_round(sync, lost);
@@ -288,7 +296,8 @@ impl Committer {
         }
     }
 
-    /// Waits for work. Returns false once the committer is closed and its queue is empty.
+    /// Blocks until there is work for the disk sync thread. Returns false once [`Committer::close`] has been called and
+    /// the queue is empty.
     fn wait_for_work(&self) -> bool {
         let mut queue = self.queue.lock();
         loop {
@@ -308,7 +317,8 @@ impl Committer {
         }
     }
 
-    /// Starts the next round. Returns `None` if there is nothing to commit or another round is in progress.
+    /// Starts the next group commit (one shared disk sync). Returns `None` if there is nothing to sync or another group
+    /// commit is in progress.
     pub fn start_commit(&self) -> Option<GroupCommit> {
         let (mut queue, now) = (self.queue.lock(), self.now());
         let is_closing = queue.is_closing;
@@ -325,7 +335,7 @@ impl Committer {
         Some(GroupCommit::collect_pending_syncs(self, members, broken, now))
     }
 
-    /// Ends a round and notifies its members of success or failure.
+    /// Ends a group commit and tells each partition in it whether the disk sync succeeded.
     pub fn finish_commit(&self, round: GroupCommit, lost: &dyn Fn(&DiskError)) {
         let (broken, was_reported) = {
             let mut queue = self.queue.lock();
@@ -339,8 +349,8 @@ impl Committer {
             let is_broken = queue.failure.is_some();
             (queue.failure.clone(), std::mem::replace(&mut queue.is_failure_reported, is_broken))
         };
-        // The round succeeds only if the log directory has had no disk error, even one outside this round. After any
-        // error, a successful sync no longer proves that the data is durable.
+        // The group commit succeeds only if the log directory has never had a disk error, whether in this sync or
+        // elsewhere. After any error, a successful sync no longer proves that the data is durable.
         let Some(error) = broken else {
             let synced = round.member_index_per_sync.iter().zip(&round.pending_syncs);
             synced.for_each(|(at, ticket)| Arc::clone(&round.members[*at]).on_sync_complete(ticket));

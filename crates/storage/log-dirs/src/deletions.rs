@@ -45,8 +45,8 @@ impl PendingDeletions {
         let is_due =
             |(due, deletion): &mut (MonotonicTime, DelayedDeletion)| *due <= now || (!has_space && !deletion.is_read());
         let due: Vec<_> = self.pending.lock().extract_if(.., is_due).collect();
-        // The removals are not synced here. The next commit of a partition makes the completed removals durable, and
-        // the next startup repeats any that a crash undoes.
+        // The removals are not synced to disk here. The next sync of a partition makes the completed removals durable.
+        // If a crash undoes a removal, the next startup removes the files again.
         for (_, deletion) in due {
             if !should_continue() {
                 return;

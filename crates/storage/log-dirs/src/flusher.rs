@@ -1,7 +1,8 @@
-//! Background flush requests, with one flusher per log directory running concurrently with commits.
+//! Requests for background flushes. Each log directory has one `Flusher`, which runs concurrently with the directory's
+//! group commits (the disk syncs that requests wait for).
 //!
-//! The flusher has no timer and no queue: other threads set flags, so repeated requests coalesce. The node's flusher
-//! thread performs the work.
+//! A `Flusher` has no timer and no queue. Other threads request work by setting flags, so repeated requests are merged
+//! into one. The node's flusher thread performs the work.
 
 use parking_lot::{Condvar, Mutex};
 use tokio::sync::oneshot;
@@ -90,8 +91,8 @@ impl Flusher {
     }
 
     fn run_tasks(&self, tasks: FlushTasks, carry_out: &impl Fn(FlushTasks) -> bool) {
-        // Take the waiters before `carry_out` reads the log start offsets, so that the checkpoint includes each
-        // waiter's change. Waiters that arrive later are notified by the next iteration.
+        // Take the waiting requests before `carry_out` reads the log start offsets, so that the checkpoint includes the
+        // offset that each of them changed. Requests that arrive later are notified by the next iteration.
         let waiting = std::mem::take(&mut *self.checkpoint_waiters.lock());
         let done = carry_out(tasks);
         for waiter in waiting {

@@ -1,8 +1,9 @@
-//! A node's log directories and their per-disk background work: group commit, flushing, free space tracking, removal of
-//! deleted logs, cold reads and recovery progress.
+//! A node's log directories and the background work for each disk: group commit (one fsync shared by many writes),
+//! flushing, free space tracking, removal of deleted logs, reads of data that is not in the page cache, and recovery
+//! progress.
 //!
-//! This crate deals with log directories and log files, not with topics or requests. A partition takes part through the
-//! [`GroupCommitMember`] trait.
+//! This crate deals with log directories and log files, not with topics or requests. A partition takes part in group
+//! commit through the [`GroupCommitMember`] trait.
 
 mod cold_reads;
 mod committer;

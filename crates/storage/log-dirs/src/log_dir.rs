@@ -1,4 +1,5 @@
-//! A log directory together with its committer, flusher, write-ahead file and free space tracker.
+//! A log directory together with its disk sync queue (`Committer`), background flusher, write-ahead file and free space
+//! tracker.
 
 use crate::{Committer, DiskSpaceBudget, Flusher, PendingDeletions};
 use parking_lot::Mutex;
@@ -17,7 +18,7 @@ type OfflineCallback = Box<dyn Fn(&DiskError) + Send + Sync>;
 pub struct LogDirHandle {
     /// The locked directory.
     pub dir: LogDir,
-    /// The group committer, which makes acknowledged records durable.
+    /// Makes acknowledged records durable by group commit (one fsync shared by many writes).
     pub committer: Arc<Committer>,
     /// The write-ahead file, which makes small appends durable before their segments are synced.
     pub wal: Arc<WriteAheadLog>,
@@ -64,8 +65,8 @@ impl LogDirHandle {
         }
     }
 
-    /// Drops queued commits and releases the directory lock, so that another node can open the directory and find it as
-    /// it would after a crash.
+    /// Drops the queued disk syncs and releases the directory lock, so that another node can open the directory and
+    /// find it in the state that a crash would leave.
     ///
     /// Call this once no thread reads or writes the directory anymore. Dropping the handle is not enough, because an
     /// in-flight request to another node may still hold a reference to it.
@@ -122,7 +123,7 @@ impl LogDirHandle {
         self.wal.record_truncation(&WriteAheadKey { dir_name: tp.to_string().into(), topic_id }, Offset::ZERO, 0)
     }
 
-    /// Builds a checkpoint of the current partitions with `build` and writes it.
+    /// Calls `build` to collect the offsets of the current partitions, and writes them to the checkpoint file `name`.
     pub fn store_checkpoint(
         &self,
         name: &str,
@@ -157,8 +158,8 @@ impl LogDirHandle {
         self.on_offline.get_or_init(|| Box::new(callback));
     }
 
-    /// Reports a failure to persist data in this directory. Nothing in it is committed afterward, and the committer
-    /// takes it offline.
+    /// Reports a failure to persist data in this directory. Every later group commit (shared disk sync) in the
+    /// directory fails, and the disk sync thread takes the directory offline.
     pub fn report_failure(&self, error: &DiskError) {
         self.wal.mark_failed(error);
         self.committer.report_failure(error);

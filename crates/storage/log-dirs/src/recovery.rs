@@ -19,8 +19,8 @@ const PROGRESS_CHECK_INTERVAL_BYTES: u64 = 4 << 20;
 pub struct RecoveryProgress {
     clock: Arc<dyn Clock>,
     metrics: Arc<Metrics>,
-    /// Total number of logs that need recovery. `recovered_log_count` is the number of logs whose recovery has finished
-    /// or failed.
+    /// `logs` is the total number of logs that need recovery. `recovered_log_count` is the number of logs whose
+    /// recovery has finished or failed.
     logs: AtomicU64,
     recovered_log_count: AtomicU64,
     scanned_bytes: AtomicU64,

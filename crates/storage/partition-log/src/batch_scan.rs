@@ -5,7 +5,7 @@ use crate::error::DiskError;
 use record::{BATCH_OVERHEAD, BatchHeader, BatchView};
 use std::path::Path;
 
-/// Read size in bytes, unless a batch is larger.
+/// Number of bytes that the recovery scan reads from the file at a time. More is read if a single batch is larger.
 const WINDOW_BYTES: usize = 256 << 10;
 
 /// The reason why no valid batch could be read.

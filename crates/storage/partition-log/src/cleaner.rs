@@ -34,7 +34,7 @@ use std::sync::Arc;
 use transactions::CleanerTxnState;
 use types::{Offset, ProducerEpoch, ProducerId, Timestamp};
 
-/// Read size in bytes.
+/// Number of bytes that the cleaner reads from a segment file at a time.
 const READ_BUFFER_BYTES: usize = 1 << 20;
 
 /// Parameters of the cleaner's key map.
@@ -66,7 +66,7 @@ pub(crate) struct SourceSegment {
     pub(crate) index_bytes: u64,
 }
 
-/// The last batch written by a producer whose state the broker still holds. `records_end` is `None` if that batch was a
+/// Describes the last batch of a producer that the broker still tracks. `records_end` is `None` if that batch was a
 /// transaction marker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct LastProducerWrite {
@@ -327,7 +327,7 @@ impl<'a> CompactionRun<'a> {
 struct LatestRecordFilter<'a> {
     keys: &'a KeyMap,
     latest_offsets: Option<&'a LatestOffsetBitmap>,
-    /// Offset from which records are not deduplicated, because the key map does not cover them.
+    /// The first offset that the key map does not cover. Records at or above this offset are not deduplicated.
     key_map_end: Offset,
     now: Timestamp,
     header: &'a BatchHeader,
@@ -335,7 +335,7 @@ struct LatestRecordFilter<'a> {
     /// transaction marker that is no longer needed.
     discards_batch: bool,
     is_retained_by_record: Vec<bool>,
-    /// Records that need a key map lookup, each with its index in `retained`.
+    /// Records that still need a key map lookup, each with its index in `is_retained_by_record`.
     pending_lookups: Vec<(usize, KeyLookup)>,
 }
 
@@ -345,8 +345,8 @@ impl RecordFilter for LatestRecordFilter<'_> {
             !self.discards_batch && (self.header.is_control() || !is_expired_tombstone(self.header, record, self.now));
         let is_known = should_retain && !self.header.is_control() && record.offset < self.key_map_end;
         let Some(key) = record.key.filter(|_| is_known) else {
-            // This record needs no lookup in the key map. A record without a key is discarded if it lies in the range
-            // that the key map covers. Such records were written before compaction was enabled for the topic.
+            // This record needs no lookup in the key map. Records without a key, which were written before compaction
+            // was enabled for the topic, are discarded if they lie in the offset range that the key map covers.
             return self.is_retained_by_record.push(should_retain && !is_known);
         };
         let is_newest = self.latest_offsets.and_then(|newest| newest.is_latest(record.offset));

@@ -1,6 +1,6 @@
 //! Makes the logs in one log directory durable, in two ways:
 //!
-//! - Group commit syncs the recent writes of all logs together, in one round.
+//! - A group commit syncs the recent writes of all logs to disk together.
 //! - A flush syncs a whole log, so that recovery can skip that log.
 
 use crate::disk::{Disk, DiskFile, OpenMode};
@@ -9,24 +9,26 @@ use crate::pending_sync::{PendingLogFlush, PendingLogSync};
 use crate::write_ahead::{WriteAheadLog, write_back_chunk_end};
 use std::path::{Path, PathBuf};
 
-/// If a commit round has at most this many dirty files, they are synced directly instead of through the write-ahead
-/// file. Rounds that contain few bytes are an exception; see `MAX_SMALL_COMMIT_BYTES`. For measurements, see
-/// docs/rfcs/0002-write-ahead.md.
+/// If a group commit (one shared disk sync) covers at most this many files, they are synced directly instead of through
+/// the write-ahead file. Group commits with few bytes are an exception; see `MAX_SMALL_COMMIT_BYTES`. For measurements,
+/// see docs/rfcs/0002-write-ahead.md.
 const FILES_MAX: usize = 2;
-/// In a busy log directory, a commit round of up to this many bytes uses the write-ahead file even if only one segment
-/// is dirty. Syncing the segment directly would cost more, because it must also persist the new file length.
+/// When a log directory is being synced frequently, a group commit (one shared disk sync) of up to this many bytes uses
+/// the write-ahead file even if only one segment has new data. Syncing the segment directly would cost more, because
+/// that must also persist the segment's new file length.
 const MAX_SMALL_COMMIT_BYTES: u64 = 128 << 10;
 /// Maximum number of files or directories synced individually when the write-ahead file cannot be used. Beyond this,
 /// the whole file system is synced.
 const MAX_INDIVIDUAL_SYNCS: usize = 8;
-/// A commit round uses the write-ahead file only if it has at most this many bytes per segment on average. Larger
-/// rounds are limited by device throughput, so writing their data twice would cost more than syncing the segments.
+/// A group commit (one shared disk sync) uses the write-ahead file only if it has at most this many bytes per segment
+/// on average. With more data, device throughput is the bottleneck, so writing the data twice would cost more than
+/// syncing the segments.
 const MAX_WAL_BYTES_PER_FILE: u64 = 256 << 10;
-/// Limit on the newly appended bytes that `write_back_growing` writes in addition to the range it was given. Without a
-/// limit, continuous appends could keep the commit round from finishing.
+/// Maximum number of newly appended bytes that `write_back_growing_file` writes beyond the range that it was given.
+/// Without a limit, continuous appends could keep the disk sync from ever finishing.
 const MAX_WRITE_BACK_GROWTH_BYTES: u64 = 16 << 20;
 
-/// How a round was made durable.
+/// The method that a group commit (one shared disk sync) used to make its data durable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SyncMethod {
     /// There was nothing to sync.
@@ -39,12 +41,12 @@ pub enum SyncMethod {
     FileSystemSynced,
 }
 
-/// Makes all pending syncs in `tickets` durable. `root` is their log directory.
+/// Makes the writes listed in `tickets` durable. `root` is their log directory.
 ///
 /// # Errors
 ///
-/// Returns the first disk error of the log directory, whether it occurred in this round or was reported to
-/// `write_ahead` from elsewhere. Do not retry: the next sync would succeed even though pages were lost.
+/// Returns the first disk error of the log directory, whether it occurred in this call or was reported to `write_ahead`
+/// from elsewhere. Do not retry: the next sync would succeed even though pages were lost.
 pub fn commit_pending_syncs(
     disk: &dyn Disk,
     root: &Path,
@@ -129,7 +131,7 @@ fn sync_individually<'a>(
     Ok(())
 }
 
-/// Writes a file range to the device in slices, like [`write_back`]. To keep the device busy, each slice is started
+/// Writes a file range to the device in slices, like [`write_back`](crate::write_ahead::write_back). To keep the device busy, each slice is started
 /// before the previous one has finished.
 ///
 /// Data appended to the file in the meantime is written too. Otherwise, the sync that follows would have to write all
@@ -167,8 +169,8 @@ pub fn flush_files(disk: &dyn Disk, root: &Path, tickets: &[PendingLogFlush]) ->
     sync_paths(disk, root, &files)
 }
 
-/// Makes the contents and lengths of files in the log directory `root` durable. Many files are covered by one file
-/// system sync.
+/// Makes the contents and lengths of `files` durable. If there are many, syncs the whole file system of the log
+/// directory `root` once instead of syncing each file.
 ///
 /// # Errors
 ///

@@ -25,12 +25,13 @@ pub struct DelayedDeletion {
 }
 
 impl DelayedDeletion {
-    /// Creates the deletion of segment files.
+    /// Creates a delayed deletion for the segment files at `paths`.
     pub(crate) fn for_files(paths: Vec<PathBuf>, files: ReleasedFiles, delay_ms: i64) -> DelayedDeletion {
         DelayedDeletion { paths, delay_ms, is_dir: false, files }
     }
 
-    /// Creates the deletion of a partition directory and its contents. `files` are the files that its log had open.
+    /// Creates a delayed deletion for a partition directory and its contents. `files` are the files that its log had
+    /// open.
     #[must_use]
     pub fn for_dir(path: PathBuf, files: ReleasedFiles, delay_ms: i64) -> DelayedDeletion {
         DelayedDeletion { paths: vec![path], delay_ms, is_dir: true, files }

@@ -25,7 +25,7 @@ pub struct MetaProperties {
 }
 
 impl MetaProperties {
-    /// Returns the contents of the file.
+    /// Returns the text of the `meta.properties` file.
     #[must_use]
     pub fn to_text(&self) -> String {
         let mut text = format!("#\nversion=1\ncluster.id={}\nnode.id={}\n", self.cluster_id, self.node_id);
@@ -35,7 +35,7 @@ impl MetaProperties {
         text
     }
 
-    /// Parses the contents of the file.
+    /// Parses the text of a `meta.properties` file.
     ///
     /// # Errors
     ///
@@ -61,7 +61,7 @@ impl MetaProperties {
         Ok(MetaProperties { cluster_id: value("cluster.id").ok_or("cluster.id is missing")?, node_id, directory_id })
     }
 
-    /// Reads the file from a log directory. Returns `None` if the directory is not formatted.
+    /// Reads `meta.properties` from a log directory. Returns `None` if the directory is not formatted.
     ///
     /// # Errors
     ///
@@ -73,7 +73,7 @@ impl MetaProperties {
         parsed.map(Some).map_err(|reason| LogError::Malformed { path, reason })
     }
 
-    /// Writes the file to a log directory.
+    /// Writes `meta.properties` to a log directory.
     ///
     /// # Errors
     ///
@@ -100,7 +100,7 @@ pub enum PartitionDir {
     Deleted(TopicPartition),
     /// A future replica that is being moved between log directories (KIP-113).
     Future(TopicPartition),
-    /// A stray replica, which according to the metadata does not belong here (KIP-858).
+    /// A stray replica: one that the cluster metadata does not assign to this location (KIP-858).
     Stray(TopicPartition),
 }
 
@@ -225,8 +225,8 @@ impl LogDir {
         LogDir { disk, path: Arc::from(path), meta, lock: Mutex::default() }
     }
 
-    /// Releases the directory lock for another process, or another node in this process. The directory must not be
-    /// accessed afterward.
+    /// Releases the directory lock, so that another process, or another node in this process, can open the directory.
+    /// The directory must not be accessed afterward.
     pub fn release_lock(&self) {
         self.lock.lock().unwrap_or_else(PoisonError::into_inner).take();
     }

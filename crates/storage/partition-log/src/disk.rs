@@ -126,8 +126,8 @@ pub trait DiskFile: Send + Sync + Debug {
         Ok(())
     }
     /// Asks the kernel to drop a range from the page cache. Use this for data that will not be read again soon, so that
-    /// it does not displace other pages. Up to 2 MiB before the range may also be dropped. Has no effect on systems
-    /// without `posix_fadvise`.
+    /// it does not displace other pages. Up to 2 MiB of data just before the range may be dropped as well. Has no
+    /// effect on systems without `posix_fadvise`.
     fn evict_from_cache(&self, position: u64, len: usize) {
         let _ = (position, len);
     }
@@ -153,8 +153,8 @@ pub trait Disk: Send + Sync + Debug {
     ///
     /// Returns any I/O error.
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>>;
-    /// Opens a segment file. A disk that limits the number of open segments may close it once the returned reader is
-    /// dropped.
+    /// Opens a segment file. A `Disk` implementation that limits the number of open segment files may close the file
+    /// once the returned reader is dropped.
     ///
     /// # Errors
     ///

@@ -100,8 +100,8 @@ pub enum AppendError {
     /// The batch failed producer validation, for example because its producer epoch is stale (KIP-98).
     #[error(transparent)]
     Producer(#[from] crate::ProducerStateError),
-    /// The batch cannot be validated, because the producer's earlier batches had to be read from the log and are
-    /// corrupt.
+    /// The batch cannot be validated. Validating it requires reading the producer's earlier batches from the log, and
+    /// those batches are corrupt.
     #[error("the producer's earlier batches in the log are corrupt: {0}")]
     CorruptLog(record::BatchError),
     /// A replicated batch does not start at the log end offset.

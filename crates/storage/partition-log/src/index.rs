@@ -353,7 +353,7 @@ impl<E: IndexEntry> SparseIndex<E> {
         Ok(found.checked_sub(1).map(|at| entries[at]))
     }
 
-    /// Returns the last entry before `key` and its successor, if both are in memory.
+    /// Returns the last entry whose key is below `key` and the entry that follows it, if both are in memory.
     pub(crate) fn cached_neighbors(&self, key: i64) -> Option<(E, E)> {
         let page = self.page.as_deref().map_or(&[][..], |page| &page.entries);
         [self.buffered_entries.as_slice(), page].into_iter().find_map(|entries| {

@@ -88,8 +88,8 @@ pub struct Log {
     segments: Vec<Segment>,
     /// The local log start offset.
     log_start: Offset,
-    /// The log start offset when the oldest records exist only in tiered storage, and `None` otherwise. If set, it is
-    /// below `log_start`, the local log start offset.
+    /// The log start offset, if the oldest records exist only in tiered storage. It is then lower than the `log_start`
+    /// field, which holds the local log start offset. `None` if all records are on local disk.
     tiered_start: Option<Offset>,
     /// The offset up to which the log has been uploaded to tiered storage. See the `tiered` module.
     remote_end_offset: Offset,
@@ -102,8 +102,8 @@ pub struct Log {
     /// Index and producer snapshot files that the next flush must sync, each identified by base offset and suffix. They
     /// must be durable because recovery does not rebuild such files below the recovery point.
     unsynced_files: Vec<(Offset, &'static str)>,
-    /// Whether the partition directory needs a sync, because it has new entries for segment files or for
-    /// `partition.metadata`.
+    /// Whether the partition directory must be synced, because segment files or `partition.metadata` have been created
+    /// in it.
     dir_entries_dirty: bool,
     /// Whether the partition directory was created but its entry in the log directory is not synced yet.
     dir_is_new: bool,
@@ -114,9 +114,9 @@ pub struct Log {
     epoch_pending: bool,
     /// Whether anything was written since the log was opened or last flushed.
     has_unflushed_writes: bool,
-    /// Whether the log was flushed but not closed since it was last written to. A flush skips some data that closing
-    /// the log writes, such as the final time index entry. If this is set, closing must write that data even if nothing
-    /// was appended after the flush.
+    /// Whether the log has been flushed, but not closed, since its last write. Closing writes some data that a flush
+    /// skips, such as the final time index entry. If this flag is set, closing must write that data even if nothing was
+    /// appended after the flush.
     needs_write_on_close: bool,
     /// Offset of the producer snapshot written by the last flush. The next flush replaces it.
     flushed_snapshot_offset: Option<Offset>,
@@ -231,7 +231,7 @@ impl Log {
     /// Appends like [`Log::append`], but may buffer the batch in memory so that many small batches need only one write.
     /// The buffer is written when the log is read or [`Log::prepare_sync`] is called.
     ///
-    /// Do not acknowledge the batch until it has been committed to disk or [`Log::write_buffered`] has been called.
+    /// Do not acknowledge the batch until it has been synced to disk or [`Log::write_buffered`] has been called.
     ///
     /// # Errors
     ///
@@ -359,7 +359,8 @@ impl Log {
         self.update_producer_state(header, bytes, now)
     }
 
-    /// Applies a written batch to the producer state, and adds an abort to the transaction index.
+    /// Applies a written batch to the producer state. If the batch is an abort marker, also adds the aborted
+    /// transaction to the transaction index.
     fn update_producer_state(
         &mut self,
         header: &BatchHeader,
@@ -506,8 +507,8 @@ impl Log {
         self.segments.iter_mut().for_each(Segment::release_resources);
     }
 
-    /// Records that `epoch` starts at the log end offset. The entry is not persisted until a record is appended in that
-    /// epoch, because an epoch without records carries no information.
+    /// Records that `epoch` starts at the log end offset. The entry is not written to the leader epoch checkpoint until
+    /// a record is appended in that epoch, because an epoch without records carries no information.
     pub fn start_epoch(&mut self, epoch: LeaderEpoch) {
         self.epoch_pending |= self.epochs.assign(epoch, self.log_end);
     }
@@ -536,7 +537,7 @@ fn append_time(header: &BatchHeader, newest: Timestamp) -> Timestamp {
     }
 }
 
-/// Returns a transaction marker's coordinator epoch and whether it is a commit.
+/// Parses a transaction marker batch. Returns its coordinator epoch and whether it is a commit marker.
 fn read_marker(header: &BatchHeader, bytes: &[&[u8]]) -> Option<(i32, bool)> {
     let joined: Vec<u8> = bytes.concat();
     assert!(joined.len() >= BATCH_OVERHEAD);

@@ -31,13 +31,12 @@ pub struct LogConfig {
     pub delete_retention_ms: i64,
     /// `file.delete.delay.ms`.
     pub file_delete_delay_ms: i64,
-    /// `producer.id.expiration.ms`, enforced by [`ProducerStates::expire_idle_producers`].
+    /// `producer.id.expiration.ms`, enforced by [`crate::ProducerStates::expire_idle_producers`].
     pub producer_id_expiration_ms: i64,
     /// `max.decompressed.message.bytes`: the maximum size of one record of a compressed batch during a timestamp
     /// lookup.
     pub max_decompressed_bytes: usize,
-    /// Safety checks to disable. Only tests set this, to prove that they fail when a check is missing (a negative
-    /// control).
+    /// Safety checks to disable. Only tests set this, to prove that they fail when a check is missing.
     pub disabled_checks: DisabledSafetyChecks,
 }
 
@@ -72,7 +71,7 @@ impl Default for LogConfig {
 pub struct DisabledSafetyChecks {
     /// Trust the indexes above the recovery point instead of rebuilding them.
     pub skip_index_rebuild: types::NegativeControl,
-    /// Leave a torn tail in place.
+    /// Do not truncate a partially written batch at the end of the log during recovery.
     pub skip_torn_tail_truncation: types::NegativeControl,
     /// Use the last producer snapshot without replaying later batches.
     pub skip_producer_replay: types::NegativeControl,

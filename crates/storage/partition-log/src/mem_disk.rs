@@ -19,7 +19,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use types::{SeededRng, Timestamp};
 
-/// Free space of a disk without a limit, in bytes.
+/// The free space in bytes that the disk reports when no limit has been set.
 const DEFAULT_FREE_BYTES: u64 = 1 << 39;
 
 /// An in-memory file system with fault injection.
@@ -31,7 +31,8 @@ pub struct FaultyMemDisk {
 /// A fault that affects one operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DiskFault {
-    /// A sync fails as on ext4: its dirty pages are marked clean, and the next sync succeeds (fsyncgate).
+    /// A sync fails in the way that it does on ext4: the dirty pages are marked clean without being written, so the
+    /// next sync succeeds (the "fsyncgate" problem).
     Sync,
     /// A write fails with nothing written.
     Write,
@@ -49,7 +50,8 @@ struct DiskState {
     locked_paths: BTreeSet<PathBuf>,
     /// Number of operations left before every write and sync fails. `None` means never.
     ops_until_failure: Option<u64>,
-    /// Pending faults, each with the number of matching operations to allow before it triggers.
+    /// Faults that have not triggered yet. Each is paired with the number of operations of its kind that must still
+    /// succeed before it triggers.
     faults: Vec<(DiskFault, u64)>,
     /// Number of faults triggered so far.
     faults_triggered: u64,
@@ -217,7 +219,7 @@ impl FaultyMemDisk {
         lock_unpoisoned(&self.shared).ops_until_failure = operations;
     }
 
-    /// Injects `fault` once, after `operations` more matching operations.
+    /// Makes one operation fail with `fault`, after letting `operations` more operations of that kind succeed.
     pub fn inject_fault(&self, fault: DiskFault, operations: u64) {
         lock_unpoisoned(&self.shared).faults.push((fault, operations));
     }
@@ -424,9 +426,9 @@ impl Disk for FaultyMemDisk {
         let fails = shared.take_triggered_fault(&[DiskFault::Sync]).is_some();
         let DiskState { files, rng, names, .. } = &mut *shared;
         if fails {
-            // Discard unsynced data only in the files under `path`. For a file in another directory, a real kernel
-            // would report the lost write on that file's next sync. This simulated disk reports each error only once,
-            // so such a loss would go unnoticed.
+            // Discard unsynced data only in the files under `path`. If a file in another directory lost data, a real
+            // kernel would report that on the file's next sync. This simulated disk reports each error only once, so
+            // the loss would go unnoticed.
             names.files_below(path)?.into_iter().for_each(|number| files[number].fail_sync(rng));
             return Err(io_error("syncfs"));
         }

@@ -53,8 +53,8 @@ impl PartitionDirPath {
     }
 }
 
-/// Creates a partition directory path with its own copy of the log directory path. Use this where sharing saves
-/// nothing: for a log that exists only once per node, and in tools and tests.
+/// Creates a partition directory path with its own copy of the log directory path. Use this where sharing the log
+/// directory path would save no memory: for a log of which a node has only one, and in tools and tests.
 impl From<&Path> for PartitionDirPath {
     fn from(path: &Path) -> PartitionDirPath {
         let name = path.file_name().unwrap_or_default().to_string_lossy();

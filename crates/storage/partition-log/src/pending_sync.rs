@@ -1,5 +1,5 @@
-//! Pending syncs and flushes, also called tickets: descriptions of what must be synced, which a log passes to its log
-//! directory's commit or flush.
+//! Descriptions of the files and byte ranges that a log needs synced, also called tickets. A log passes them to its log
+//! directory, which syncs them in a group commit (one disk sync shared by many logs) or in a flush.
 
 use crate::disk::{Disk, DiskFile, OpenFile, OpenMode};
 use crate::error::DiskError;
@@ -21,8 +21,8 @@ pub struct WriteAheadKey {
 /// A byte range of a segment that is written but not yet durable.
 #[derive(Clone, Debug)]
 pub struct UnsyncedWrite {
-    /// The segment's `.log` file. If it is closed before the commit runs, the commit reopens it. If
-    /// [`PendingLogSync::key`] is `None`, the file is kept open instead.
+    /// The segment's `.log` file. The file may be closed before it is synced, in which case it is reopened for the
+    /// sync. If [`PendingLogSync::key`] is `None`, the file is kept open instead.
     pub file: Arc<OpenFile>,
     /// The segment's base offset.
     pub base: Offset,
@@ -68,17 +68,17 @@ pub struct PendingLogSync {
     /// The total number of truncations of all logs in the log directory when this pending sync was created. If the
     /// count has changed since, the data is not written to the write-ahead file, because it may have been truncated.
     pub log_dir_truncation_count: u64,
-    /// The key under which the data may go into the write-ahead file. `None` for a log whose segments are always synced
-    /// directly.
+    /// The key that identifies the log in the write-ahead file, if its data may be written there. `None` for a log
+    /// whose segments are always synced directly.
     pub key: Option<WriteAheadKey>,
-    /// Whether the commit has low priority, because no request is waiting for it and it may be large. Syncs of other
+    /// Whether this sync has low priority, because no request is waiting for it and it may be large. Syncs of other
     /// logs on the same device take precedence over it.
     pub is_low_priority: bool,
 }
 
 impl PendingLogSync {
-    /// Advises the kernel to drop the synced data from the page cache. Applies only to low-priority commits, which can
-    /// write gigabytes of old records that would otherwise displace the recent records of other partitions.
+    /// Advises the kernel to drop the synced data from the page cache. Applies only to low-priority syncs, which can
+    /// cover gigabytes of old records that would otherwise displace the recent records of other partitions.
     pub fn evict_from_cache(&self) {
         for write in self.writes.iter().filter(|_| self.is_low_priority) {
             if let Some(file) = write.file.file_if_open() {

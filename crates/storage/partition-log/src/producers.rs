@@ -50,7 +50,7 @@ impl ProducerBatch {
 pub struct ProducerEntry {
     /// The producer epoch.
     pub epoch: ProducerEpoch,
-    /// The producer's last five batches at most, oldest first.
+    /// Up to five of the producer's most recent batches, oldest first.
     pub batches: VecDeque<ProducerBatch>,
     /// Timestamp of the producer's last write, by the producer's clock.
     pub last_timestamp: Timestamp,
@@ -61,8 +61,8 @@ pub struct ProducerEntry {
     /// First offset of the producer's open transaction.
     pub txn_first_offset: Option<Offset>,
     last_marker_offset: transactions::LastTxnMarkerOffset,
-    /// Start of the idle period: the time of the first expiration check after the producer's last activity. `None`
-    /// until that check.
+    /// The time from which the producer counts as idle, which is the first expiration check after its last activity.
+    /// `None` until that check has run.
     idle_since: Option<MonotonicTime>,
     /// Whether `batches` may be missing some of the producer's last five batches. This happens when the entry was
     /// loaded from a snapshot, which stores only the last batch; the others can be read from the log.
@@ -281,7 +281,7 @@ impl ProducerStates {
         }
     }
 
-    /// Records a duplicate batch as producer activity.
+    /// Updates a producer's last activity time after it has sent a duplicate batch.
     pub(crate) fn on_duplicate(&mut self, id: ProducerId, now: Timestamp) {
         if let Some(entry) = self.producers.get_mut(&id) {
             entry.last_active = now;

@@ -67,8 +67,8 @@ pub(crate) struct Segment {
     pub(crate) offsets: SparseIndex<OffsetEntry>,
     pub(crate) time_index: SparseIndex<TimeEntry>,
     bytes_since_index_entry: u64,
-    /// The largest timestamp and the last offset of its batch. `None` until computed, for a segment loaded from a
-    /// directory listing.
+    /// The segment's largest timestamp, and the last offset of the batch that contains it. For a segment that was
+    /// loaded from disk, this is `None` until it has been computed.
     max_timestamp: Option<(Timestamp, Offset)>,
     /// Max timestamp of the first batch, from which the segment's age is measured.
     first_timestamp: Option<Timestamp>,
@@ -78,7 +78,7 @@ pub(crate) struct Segment {
     file: Option<Arc<OpenFile>>,
     /// Position of the first batch appended since the segment was opened, or `u64::MAX` if there is none.
     first_append_position: u64,
-    /// Position of the first byte not yet covered by a pending sync.
+    /// Position of the first written byte that has not yet been included in a `PendingLogSync`.
     first_dirty_position: Option<u64>,
     /// Whether bytes were written since the last flush.
     pub(crate) is_unflushed: bool,
@@ -138,8 +138,8 @@ impl Segment {
         self.get_or_open_file(disk, dir)
     }
 
-    /// Writes the buffered batches to the file. After a failure, every later call returns the same error, so a failure
-    /// during a read also fails the next commit and takes the log directory offline.
+    /// Writes the buffered batches to the file. After a failure, every later call returns the same error. A write that
+    /// fails during a read therefore also fails the next disk sync, which takes the log directory offline.
     pub(crate) fn write_buffered(&mut self, disk: &dyn Disk, dir: &PartitionDirPath) -> Result<(), DiskError> {
         let Some(unwritten) = &self.buffered else { return Ok(()) };
         if let Some(failure) = &unwritten.failure {
@@ -202,16 +202,16 @@ impl Segment {
         }
     }
 
-    /// Takes the file of a deleted segment and discards its buffered batches.
+    /// Detaches and returns the open file of a deleted segment, and discards the segment's buffered batches.
     pub(crate) fn take_file(&mut self) -> Option<Arc<OpenFile>> {
         self.buffered = None;
         self.file.take()
     }
 
-    /// Returns the byte range that no pending sync covers yet, and marks it as covered.
+    /// Returns the byte range that was written since the previous call and must be synced to disk.
     ///
-    /// The returned range normally does not keep the file open, because one group commit can cover 10,000 logs. Set
-    /// `keep_open` if the caller cannot reopen the file.
+    /// The returned value normally does not keep the file open, because one group commit (shared disk sync) can cover
+    /// 10,000 logs. Set `keep_open` if the caller cannot reopen the file.
     pub(crate) fn take_unsynced_range(
         &mut self,
         disk: &dyn Disk,
@@ -238,9 +238,9 @@ impl Segment {
         index_interval: u64,
     ) -> Result<(), DiskError> {
         self.load_max_timestamp(disk, dir)?;
-        // Write the first batch after a commit immediately. It is often the only batch before the next commit, so
-        // buffering it would only move the write to the committer thread, which would then have to write all partitions
-        // one after another.
+        // Do not buffer the first batch after a disk sync, because it is often the only batch before the next sync.
+        // Buffering it would only move the write to the disk sync thread, which would then have to write the batches of
+        // all partitions one after another.
         let may_wait = write == WriteMode::Buffered && self.first_dirty_position.is_some();
         let ends_buffer = write == WriteMode::Immediate && !self.buffered_bytes().is_empty();
         let is_buffered = (may_wait || ends_buffer) && header.size <= MAX_BUFFERED_BATCH_BYTES;
@@ -328,8 +328,8 @@ impl Segment {
         self.time_index.append(disk, || dir.segment_file_path(self.base, "timeindex"), entry)
     }
 
-    /// Writes the buffered batches and both indexes. `last` adds the final time index entry of a rolled or closed
-    /// segment.
+    /// Writes the buffered batches and the buffered entries of the offset and time indexes. If `last` is true, also
+    /// appends the final time index entry, which a segment needs when it is rolled or closed.
     pub(crate) fn flush_indexes(
         &mut self,
         disk: &dyn Disk,
@@ -621,7 +621,8 @@ impl Segment {
         let mut position = 0;
         if let Some(entry) = entry {
             let offset = Offset(self.base.0 + i64::from(entry.relative_offset));
-            // As with the offset index, verify that the batch matches the entry.
+            // Use the time index entry only if the batch that it points to has the entry's timestamp, because indexes
+            // have no checksum.
             if let Some(batch) = self.locate_by_offset(disk, dir, offset)?
                 && batch.header.max_timestamp == entry.timestamp
             {

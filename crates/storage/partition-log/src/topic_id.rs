@@ -10,7 +10,8 @@ use types::Uuid;
 
 /// Name of the file in a partition directory.
 pub(crate) const PARTITION_METADATA_FILE: &str = "partition.metadata";
-/// Maximum number of differing bytes for the file to count as corrupt rather than as another topic's.
+/// If `partition.metadata` differs from its expected contents in at most this many bytes, it is considered corrupt. If
+/// more bytes differ, it is considered to belong to another topic.
 const MAX_CORRUPT_BYTES: usize = 2;
 
 /// The topic that owns a partition directory.
@@ -24,7 +25,7 @@ pub enum PartitionDirOwner {
     OtherTopic(Uuid),
 }
 
-/// Returns the contents of the file for topic `id`.
+/// Returns the contents of the `partition.metadata` file for topic `id`.
 pub(crate) fn partition_metadata_text(id: Uuid) -> String {
     format!("version: 0\ntopic_id: {id}")
 }
@@ -73,7 +74,7 @@ pub fn read_dir_owner(disk: &dyn Disk, dir: &Path, id: Uuid) -> Result<Partition
     Err(LogError::Malformed { path: file, reason })
 }
 
-/// Returns whether the file differs from that of topic `id` in only a few bytes.
+/// Returns whether `bytes` differ from the `partition.metadata` contents of topic `id`, but only in a few bytes.
 pub(crate) fn is_corrupt(bytes: &[u8], id: Uuid) -> bool {
     let (found, expected) = (bytes.trim_ascii_end(), partition_metadata_text(id));
     let differ = || found.iter().zip(expected.as_bytes()).filter(|(found, expected)| found != expected).count();
@@ -125,7 +126,8 @@ mod tests {
                 let mut turned = intact.clone();
                 turned[at] ^= 1 << bit;
                 match owner_from_file_contents(&turned, id) {
-                    // The flip is in an ignored part of the file, or in the unused bits of the last digit.
+                    // The flipped bit is harmless: it is in an ignored part of the file, or among the unused bits of
+                    // the topic ID's last digit.
                     Ok(PartitionDirOwner::Expected) => {}
                     Err(LogError::Malformed { reason, .. }) => {
                         assert!(reason.contains(&format!("`topic_id: {id}`")), "{reason}")

@@ -53,31 +53,34 @@ pub const WRITE_AHEAD_FILE: &str = "thalweg.wal";
 /// Size in bytes of each of the write-ahead file's two regions, which are written alternately. After a crash, at most
 /// both regions must be replayed.
 pub const WAL_REGION_BYTES: u64 = 64 << 20;
-/// Alignment of blocks and control slots, so that no page with durable data is rewritten.
+/// Alignment in bytes of the blocks and control records in the write-ahead file. It ensures that writing one of them
+/// never rewrites a page that holds other durable data.
 const ALIGNMENT_BYTES: u64 = 4_096;
 /// Position of the first region.
 const FIRST_WAL_REGION_POSITION: u64 = 2 * ALIGNMENT_BYTES;
 /// The file is extended with zeros in steps of this many bytes, ahead of the blocks being written. Most writes then
 /// leave the file length unchanged, so syncing them needs no file system journal commit.
 const PREALLOCATION_STEP_BYTES: u64 = 1 << 20;
-/// Zeros used to pad writes. Keeping them in a static means that a commit's buffer does not have to include the
+/// Zeros used to pad writes. They are kept in a static so that the buffer of a block does not have to include the
 /// padding.
 static ZEROS: [u8; 32 << 10] = [0; 32 << 10];
-/// Bytes of each region reserved for truncation records.
+/// Number of bytes in each of the write-ahead file's two regions that are reserved for recording log truncations.
 const TRUNCATION_RESERVE_BYTES: u64 = 16 * ALIGNMENT_BYTES;
-/// The buffer used for a commit round is kept for the next round only if its capacity is at most this many bytes.
+/// The buffer of one group commit (shared disk sync) is reused for the next one only if its capacity is at most this
+/// many bytes.
 const MAX_REUSED_BUFFER_BYTES: usize = 4 << 20;
 /// Maximum number of segments that are synced one by one. If there are more, the whole file system is synced instead.
 const FILES_MAX: usize = 8;
-/// Number of consecutive rounds, each starting within [`MAX_BUSY_COMMIT_INTERVAL`] of the previous one, after which a log directory
-/// counts as busy.
+/// A log directory counts as busy after this many consecutive group commits (shared disk syncs) that each started
+/// within [`MAX_BUSY_COMMIT_INTERVAL`] of the previous one.
 const BUSY_THRESHOLD_COMMITS: u32 = 16;
-/// Maximum time between commit rounds for a log directory to count as busy. It is shorter than the interval at which
-/// `acks=1` records are committed, so such traffic alone does not make a directory busy.
+/// Maximum time between group commits (shared disk syncs) for a log directory to count as busy. It is shorter than the
+/// interval at which `acks=1` records are synced, so such traffic alone does not make a directory busy.
 const MAX_BUSY_COMMIT_INTERVAL: Duration = Duration::from_millis(8);
 
-/// The write-ahead file of a log directory. The committer appends one block per commit round. Space can be reclaimed
-/// ("retired") concurrently by syncing the segments.
+/// The write-ahead file of a log directory. Each group commit (shared disk sync) that uses the file appends one block
+/// to it. Once the segments have been synced, their blocks in this file are no longer needed, and the space is reused
+/// ("retired"). This can happen while other blocks are being appended.
 #[derive(Debug)]
 pub struct WriteAheadLog {
     disk: Arc<dyn Disk>,
@@ -87,7 +90,8 @@ pub struct WriteAheadLog {
     /// Held while the segments of a region are synced to free that region, so that only one thread frees space at a
     /// time.
     region_retirement_lock: Mutex<()>,
-    /// Held by a commit round from the start of its syncs until any resulting error has been recorded.
+    /// Held by a group commit (shared disk sync) from the start of its syncs until any resulting error has been
+    /// recorded.
     commit_lock: Mutex<()>,
     /// Number of truncations of any log in this directory. Changes only while `inner` is locked.
     truncation_count: AtomicU64,
@@ -100,10 +104,11 @@ struct WalState {
     allocated_bytes: u64,
     control: WalControlRecord,
     active: WalFileRegion,
-    /// The region whose segments are being synced.
+    /// The region of the file that is being freed, by syncing the segments that have data in it.
     retiring_region: Option<WalFileRegion>,
     buffer: Vec<u8>,
-    /// Start time of the last round, and the number of consecutive closely spaced rounds.
+    /// The start time of the last group commit (shared disk sync), and how many group commits in a row have started in
+    /// quick succession.
     last_commit_time_and_streak: (MonotonicTime, u32),
     /// The first error, after which nothing is appended or synced.
     failed: Option<DiskError>,
@@ -129,7 +134,7 @@ impl WalFileRegion {
         Self { index, generation, prev_region_block_count: 0, block_count: 0, end: 0, segments: BTreeSet::new() }
     }
 
-    /// Returns the initial state of the other region, which holds the next generation of blocks.
+    /// Returns the initial state of the file's other region, for when writing switches to that region.
     fn next(&self) -> Self {
         Self { prev_region_block_count: self.block_count, ..Self::new(1 - self.index, self.generation + 1) }
     }
@@ -150,7 +155,8 @@ impl WalFileRegion {
 
 impl WriteAheadLog {
     /// Creates the write-ahead file state for log directory `root`. Any existing file must already have been replayed.
-    /// The first generation number is drawn from `rng`, so that producers cannot craft bytes that look like a block.
+    /// The generation number in the block headers starts at a random value from `rng`, so that producers cannot craft
+    /// record bytes that look like a block.
     #[must_use]
     pub fn new(disk: Arc<dyn Disk>, root: &Path, rng: &mut SeededRng) -> Self {
         Self::with_region_bytes(disk, root, rng, WAL_REGION_BYTES)
@@ -181,8 +187,8 @@ impl WriteAheadLog {
         }
     }
 
-    /// Locks the state. Mutex poisoning is ignored, because the log directory's recorded error prevents any use of
-    /// state that a panicking thread left inconsistent.
+    /// Locks the state. Mutex poisoning is ignored: if a panicking thread left the state inconsistent, the error
+    /// recorded for the log directory prevents that state from being used.
     fn lock(&self) -> MutexGuard<'_, WalState> {
         self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -221,10 +227,11 @@ impl WriteAheadLog {
         self.lock().failed.clone().map_or(Ok(()), Err)
     }
 
-    /// Waits until the commit round in progress has recorded its result, and then runs [`WriteAheadLog::check_not_failed`].
+    /// Waits until the group commit (shared disk sync) in progress has recorded its result, and then runs
+    /// [`WriteAheadLog::check_not_failed`].
     ///
-    /// Call this after syncing a file concurrently with a commit round. The kernel may have reported a write error to
-    /// the round instead, so a successful sync can be trusted only if this check passes.
+    /// Call this after syncing a file concurrently with a group commit. The kernel may have reported a write error to
+    /// the group commit instead of to the caller, so the caller's sync can be trusted only if this check passes.
     ///
     /// # Errors
     ///
@@ -234,8 +241,8 @@ impl WriteAheadLog {
         self.check_not_failed()
     }
 
-    /// Runs `sync`, which performs the syncs of one commit round, and records any error that it returns. Does not run
-    /// `sync` if an earlier sync has failed. The round also fails if another thread records a failure while it runs.
+    /// Runs `sync`, which performs the disk syncs of one group commit, and records any error that it returns. Does not
+    /// run `sync` if an earlier sync has failed. Also fails if another thread records a failure while `sync` runs.
     ///
     /// # Errors
     ///
@@ -251,7 +258,8 @@ impl WriteAheadLog {
         done
     }
 
-    /// Records the start of a round in the log directory, whether or not it uses this file.
+    /// Records the start of a group commit (shared disk sync) in the log directory, whether or not it uses the
+    /// write-ahead file.
     pub fn on_commit_start(&self, now: MonotonicTime) {
         let mut inner = self.lock();
         let (last, in_a_row) = inner.last_commit_time_and_streak;
@@ -259,24 +267,24 @@ impl WriteAheadLog {
             (now, if now.since(last) <= MAX_BUSY_COMMIT_INTERVAL { in_a_row.saturating_add(1) } else { 1 });
     }
 
-    /// Returns whether commit rounds are starting in quick succession. When they are not, small commits sync their
-    /// segments directly. Using the write-ahead file would save little in that case, and bypassing it keeps all durable
-    /// data in the segments.
+    /// Returns whether group commits (shared disk syncs) are starting in quick succession. When they are not, small
+    /// group commits sync their segments directly. Using the write-ahead file would save little in that case, and
+    /// bypassing it keeps all durable data in the segments.
     pub(crate) fn is_busy(&self) -> bool {
         self.lock().last_commit_time_and_streak.1 >= BUSY_THRESHOLD_COMMITS
     }
 
-    /// Returns the maximum size in bytes of a commit round that may use the write-ahead file. A round of this size
-    /// always fits in an empty region of the file.
+    /// Returns the maximum number of bytes that one group commit (shared disk sync) may write to the write-ahead file.
+    /// This many bytes always fit in an empty region of the file.
     #[must_use]
     pub fn max_commit_bytes(&self) -> u64 {
         self.region_bytes / 4
     }
 
-    /// Writes the data of `tickets` to the write-ahead file and makes it durable with one sync. Tickets without a
-    /// write-ahead key are skipped.
+    /// Copies the segment data listed in `tickets` to the write-ahead file and makes it durable with one sync. Entries
+    /// of `tickets` whose `key` is `None` are skipped.
     ///
-    /// Returns false if the file has no space, or if a log was truncated after one of the tickets was created. The
+    /// Returns false if the file has no space, or if a log was truncated after one of the entries was created. The
     /// caller must then sync the segments instead.
     ///
     /// # Errors
@@ -380,7 +388,8 @@ impl WriteAheadLog {
     /// with base offset `base`.
     ///
     /// Call this both before and after truncating. The first call is needed because new segments may reuse the old file
-    /// names. The second is needed because a commit round may have copied the old bytes in the meantime.
+    /// names. The second is needed because a concurrent group commit (shared disk sync) may have copied the old bytes
+    /// to the write-ahead file in the meantime.
     ///
     /// # Errors
     ///
@@ -417,8 +426,9 @@ impl WriteAheadLog {
         self.truncation_count.load(Ordering::Acquire)
     }
 
-    /// Returns whether the active region of the write-ahead file is full enough to be
-    /// freed by syncing its segments. It is freed early so that commit rounds do not run out of space.
+    /// Returns whether the region of the write-ahead file that is being written is at least half full. Its segments
+    /// should then be synced, so that the region can be reused. This is done early so that writes to the file do not
+    /// run out of space.
     #[must_use]
     pub fn should_retire_active_region(&self) -> bool {
         self.lock().active.end >= self.region_bytes / 2
@@ -439,8 +449,8 @@ impl WriteAheadLog {
         inner.active.block_count == 0 && inner.retiring_region.is_none()
     }
 
-    /// Syncs the segments that have data in the active region and frees that region. Rounds continue in the other
-    /// region meanwhile. Returns false if there was nothing to retire.
+    /// Syncs the segments that have data in the write-ahead file's active region, so that the region can be reused.
+    /// Meanwhile, new blocks are written to the other region. Returns false if there was nothing to free.
     ///
     /// # Errors
     ///
@@ -462,8 +472,8 @@ impl WriteAheadLog {
         let synced = self.sync_segments(&segments).and_then(|()| self.await_commit_and_check_failure());
         self.run_unless_failed(|this, inner| {
             synced?;
-            // Check that the region is still being retired, because a truncation may have freed both regions while the
-            // segments were being synced.
+            // Check that the region still needs to be freed, because a truncation may have freed both regions of the
+            // file while the segments were being synced.
             if inner.retiring_region.as_ref().is_some_and(|area| area.generation == generation) {
                 this.write_control(inner, generation + 1)?;
                 inner.retiring_region = None;
@@ -500,8 +510,8 @@ impl WriteAheadLog {
         Ok(())
     }
 
-    /// Syncs one segment. Its unsynced data is first written to the device in slices, so that concurrent commit rounds
-    /// are not blocked behind one large write.
+    /// Syncs one segment. Its unsynced data is first written to the device in slices, so that concurrent syncs of other
+    /// data are not blocked behind one large write.
     fn sync_segment(&self, file: &dyn DiskFile) -> std::io::Result<()> {
         let len = file.len()?;
         write_back(file, len.saturating_sub(self.region_bytes), len)?;
@@ -570,7 +580,8 @@ pub(crate) fn write_back_chunk_end(from: u64, end: u64) -> u64 {
     (from + 1).next_multiple_of(WRITE_BACK_CHUNK_BYTES).min(end)
 }
 
-/// Slice size for writing back data that no request waits for. Smaller slices leave the device idle.
+/// Size in bytes of the slices in which data is written to the device when no request is waiting for it. Smaller slices
+/// would leave the device idle.
 pub(crate) const WRITE_BACK_CHUNK_BYTES: u64 = 256 << 10;
 
 #[cfg(test)]

@@ -13,7 +13,8 @@ use types::{LeaderEpoch, MonotonicTime, Offset, ProducerEpoch, ProducerId, Seede
 
 const KAFKA_CLEANER_OUTPUT: &str = include_str!("golden/cleaned-by-kafka.txt");
 const PARTITION_DIR: &str = "/d/t-0";
-/// Start time of the recording's clock. Each record advances it by one millisecond.
+/// Start time of the mock clock under which Kafka produced the golden file. Each appended record advances that clock by
+/// one millisecond.
 const START_TIME_MS: i64 = 1_767_225_600_000;
 const DAY_MS: i64 = 86_400_000;
 
@@ -178,7 +179,7 @@ fn run_cleaner(disk: &Arc<FaultyMemDisk>, log: &mut Log, now: Timestamp) -> bool
     true
 }
 
-/// Returns the number after `name=` in a step.
+/// Returns the number after `name=` in `step`, the golden file's description of one compaction.
 fn parse_step_param(step: &str, name: &str) -> i64 {
     let found = step.split(' ').find_map(|word| word.strip_prefix(name)?.strip_prefix('='));
     found.unwrap_or_else(|| panic!("{name} in {step}")).parse().expect("the value should be a number")
@@ -202,8 +203,8 @@ fn compaction_output_matches_kafka() {
             let uncleanable = Offset(parse_step_param(step, "uncleanable"));
             let has_new_records = stage > 0 && !step.ends_with("nothing");
             stage += 1;
-            // Skip this step if Kafka compacted records that were appended after the previous compaction. The golden
-            // file does not contain the records that Kafka removed, so the input of this step cannot be rebuilt.
+            // Skip this compaction if Kafka compacted records that were appended after the previous one. The golden
+            // file does not contain the records that Kafka removed, so the input of this compaction cannot be rebuilt.
             if has_new_records && log.log_end() != uncleanable {
                 continue;
             }
@@ -211,7 +212,7 @@ fn compaction_output_matches_kafka() {
                 append_new(&mut log, after);
             }
             log.set_cleaner_offset(Offset(parse_step_param(step, "dirty")));
-            // The log with the offset gap has only three records.
+            // In the `offset-gap` test case, the log has only three records, so its end offset is not its record count.
             let records = if case.name == "offset-gap" { 3 } else { log.log_end().0 };
             if waited >= DAY_MS {
                 [0, DAY_MS + 1].iter().for_each(|ms| log.expire_producers(MonotonicTime(0).plus_millis(*ms)));
@@ -335,7 +336,7 @@ fn expired_tombstone_is_removed_only_after_new_records_trigger_compaction() {
     assert!(run_cleaner(&disk, &mut log, much_later) && log.size_bytes() < before);
 }
 
-/// Returns a record with a separate key, used to fill segments.
+/// Returns a batch that is used only to fill segments. Its one record has a key that no other test record uses.
 fn filler_batch() -> Vec<u8> {
     let mut batch = BatchBuilder::new(BatchOptions::default());
     batch.append(&NewRecord { key: Some(b"filler"), value: Some(&[b'.'; 200]), ..NewRecord::default() });

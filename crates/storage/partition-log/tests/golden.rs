@@ -114,7 +114,7 @@ fn expected_partitions() -> BTreeMap<String, ExpectedPartition> {
     all
 }
 
-/// Returns the offset, timestamp, epoch, key and value of each data record from `from` onward.
+/// Returns the offset, timestamp, leader epoch, key and value of each non-control record, starting at offset `from`.
 fn read_records(log: &mut Log, from: i64) -> Vec<(i64, i64, i32, String)> {
     let (mut at, mut records) = (Offset(from), Vec::new());
     while at < log.log_end() {

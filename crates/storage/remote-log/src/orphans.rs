@@ -11,8 +11,8 @@ use crate::{RemoteLogMetadataEvent, SegmentState, TopicIdPartition};
 use std::collections::BTreeSet;
 use types::Uuid;
 
-/// Tracks every remote segment that the metadata has mentioned, in order to recognize objects of deleted segments. A
-/// segment that moves to a restored topic keeps its ID.
+/// Tracks every remote segment that has appeared in the remote log metadata, in order to recognize objects of deleted
+/// segments. When a deleted topic is restored, its segments keep their IDs under the new topic.
 #[derive(Clone, Debug, Default)]
 pub struct OrphanDetector {
     live_segments: BTreeSet<(Uuid, Uuid, i32)>,
@@ -73,7 +73,7 @@ mod tests {
         assert!(detector.is_orphan(&object(2)) && !detector.is_orphan(&object(1)));
         assert!(!detector.is_orphan(&object(9)), "another cluster's object is not an orphan");
         assert!(!detector.is_orphan("tiers/notes.txt") && !detector.is_orphan(""));
-        // The segment now belongs to a restored topic.
+        // Add the same segment to another topic, as happens when a deleted topic is restored.
         detector.apply(&tp(5), &RemoteLogMetadataEvent::SegmentAdded(segment(3, (0, 9), &[(0, 0)])));
         detector.apply(&tp(1), &state_change_event(3, SegmentState::DeleteFinished));
         assert!(!detector.is_orphan(&object(3)));

@@ -9,8 +9,9 @@ use crate::{LeaderEpochHistory, RemoteLog, RemoteSegment, SegmentState};
 use std::collections::BTreeSet;
 use types::{NodeId, Offset, Timestamp, Uuid};
 
-/// How long, in milliseconds, another node's unfinished upload is assumed to be still in progress. Deleting the segment
-/// sooner would lose no data, but the node might keep writing objects that no metadata record refers to.
+/// How long, in milliseconds, an unfinished upload by another node is assumed to be still in progress. Deleting the
+/// partially uploaded segment sooner would lose no data, but that node might keep writing objects that no metadata
+/// record refers to.
 const UPLOAD_ABANDON_TIMEOUT_MS: i64 = 600_000;
 
 /// A topic's retention and upload settings.

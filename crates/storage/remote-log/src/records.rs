@@ -9,7 +9,8 @@ use protocol::wire::{Decode, DecodeError, Encode, Reader, Writer};
 use std::borrow::Cow;
 use types::{LeaderEpoch, NodeId, Offset, Timestamp, Uuid};
 
-/// The only supported version of the record frame.
+/// The only supported frame version. The frame version is the first field of a record value, before the record's type
+/// and version.
 const FRAME_VERSION: u32 = 1;
 const SEGMENT_RECORD_API_KEY: u32 = 0;
 const SEGMENT_UPDATE_API_KEY: u32 = 1;

@@ -98,7 +98,7 @@ impl RemoteLog {
     }
 
     /// Returns the newest fully uploaded segment, comparing by leader epoch and then by last offset. If the local log
-    /// is lost, this segment shows how far the log had grown at least.
+    /// is lost, this segment gives a lower bound on the log's former end offset.
     #[must_use]
     pub fn latest_segment(&self) -> Option<&RemoteSegment> {
         let finished = self.segments().filter(|segment| segment.state == SegmentState::CopyFinished);

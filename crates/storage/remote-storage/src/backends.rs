@@ -54,8 +54,8 @@ fn open_s3(backend: &Backend, retry: RetryConfig) -> Result<Arc<dyn ObjectStore>
         builder = builder.with_region(region);
     }
     if let Some(endpoint) = endpoint {
-        // As Aiven's tiered storage plugin does, prepend the bucket name to the host unless path-style access is
-        // enabled.
+        // Prepend the bucket name to the host name unless path-style access is enabled, as Aiven's tiered storage
+        // plugin does.
         let endpoint = match endpoint.split_once("://") {
             Some((scheme, host)) if !path_style => format!("{scheme}://{bucket}.{host}"),
             _ => endpoint.clone(),

@@ -1,7 +1,8 @@
-//! A pool of reusable chunk buffers.
+//! A pool of reusable buffers for chunks of remote segments.
 //!
-//! A consumer of cold data needs a multi-megabyte buffer hundreds of times per second. A new buffer costs one page
-//! fault per 4 KiB, and without reuse the allocator retains three times as much memory as the cache holds.
+//! A consumer that reads from remote storage needs a multi-megabyte buffer hundreds of times per second. A new buffer
+//! costs one page fault per 4 KiB. In addition, without reuse, the allocator retains three times as much memory as the
+//! chunk cache holds.
 
 use bytes::Bytes;
 use parking_lot::Mutex;

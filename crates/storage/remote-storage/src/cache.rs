@@ -11,8 +11,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::sync::OnceCell;
 
-/// A cached value is considered stale, and is evicted first, once this many cache lookups have happened without it
-/// being used. For comparison, one fetch makes about four lookups per partition.
+/// A cached value becomes stale, and is evicted first, if none of this many consecutive cache lookups has used it. For
+/// comparison, one fetch makes about four lookups per partition.
 const STALE_AFTER_LOOKUPS: u64 = 512;
 
 /// A cache of recently used values.
@@ -40,7 +40,7 @@ struct CacheEntry<V> {
 /// Eviction priority of a value. The least needed values are evicted first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum EvictionPriority {
-    /// The last reader is done with the value.
+    /// The value's most recent reader has finished with it.
     Consumed,
     /// The most recent reader has reached the end of the value, but its next fetch may read the last part again.
     ReadToEnd,
@@ -96,8 +96,8 @@ impl<K: Ord + Clone, V> Cache<K, V> {
         }
     }
 
-    /// Makes room for `bytes` more bytes by evicting values that their readers have finished with. Eviction stops when
-    /// the cache would be at most one third full, because other readers may still need those values.
+    /// Makes room for `bytes` more bytes by evicting values that their readers have finished with. Other readers may
+    /// still need those values, so eviction stops once the cache, including the new bytes, is at most one third full.
     fn evict_consumed(&self, state: &mut State<K, V>, bytes: usize) {
         state.evict((self.bytes_max / 3).saturating_sub(bytes), |slot| slot.priority == EvictionPriority::Consumed);
     }
@@ -152,8 +152,8 @@ mod tests {
         assert_eq!(cache.size_bytes(), 1000, "a value larger than the cache should evict all others");
     }
 
-    /// Simulates interleaved readers that each read their chunks in four parts and prefetch two chunks. Returns the
-    /// average loads per chunk and the peak cache size.
+    /// Simulates `readers` interleaved readers. Each reads every chunk in four parts and prefetches the next two
+    /// chunks. Returns how many times a chunk was loaded on average, and the peak cache size.
     fn simulate_readers(readers: u8) -> (f64, usize) {
         const CHUNK_COUNT: u8 = 20;
         let cache: Cache<(u8, u8), ()> = Cache::new(120);

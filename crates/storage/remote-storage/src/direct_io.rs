@@ -1,7 +1,7 @@
-//! Reads from the file system backend. Large reads bypass the page cache (`O_DIRECT`).
+//! Reads objects from the file system backend. Large reads bypass the page cache (`O_DIRECT`).
 //!
-//! A read through the page cache costs a copy and a new page per 4 KiB, and evicts the records of tailing consumers.
-//! The remote reader has its own cache.
+//! A read through the page cache costs a copy and a new page per 4 KiB, and evicts the recent records that caught-up
+//! consumers are reading. The page cache is not needed, because `RemoteSegmentReader` has its own cache.
 
 use crate::buffers::{BufferPool, MIN_POOLED_BYTES};
 use bytes::Bytes;
@@ -11,7 +11,8 @@ use std::io;
 use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 
-/// Alignment of the position, length and buffer address of a direct read. Few disks have larger blocks.
+/// Required alignment of the position, length and buffer address of an `O_DIRECT` read. Few disks have a block size
+/// larger than this.
 const BLOCK_BYTES: usize = 4096;
 /// Maximum size of one direct read. A log sync on the same disk has to wait for reads that were issued before it, so
 /// larger reads would delay producers while barely improving throughput.

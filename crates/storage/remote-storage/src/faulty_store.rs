@@ -61,7 +61,7 @@ impl InjectedOutcome {
         Error::Generic { store: "memory", source: "injected failure".into() }
     }
 
-    /// Returns the response for a request that was executed.
+    /// Returns the result `done` of an executed request, or an error if its response is supposed to be lost.
     fn into_response<T>(self, done: Result<T>) -> Result<T> {
         if self == InjectedOutcome::Success { done } else { Err(InjectedOutcome::error()) }
     }

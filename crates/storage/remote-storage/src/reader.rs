@@ -117,7 +117,7 @@ impl RemoteSegmentReader {
         Arc::new(RemoteSegmentReader { store, manifests: Cache::new(MAX_CACHED_MANIFESTS), part_cache })
     }
 
-    /// Returns the size of the cache in bytes.
+    /// Returns the number of bytes that the cache currently holds.
     #[must_use]
     pub fn cached_bytes(&self) -> usize {
         self.part_cache.size_bytes()
@@ -177,7 +177,8 @@ impl RemoteSegmentReader {
             .map_err(|error| copied.corruption_error(error))
     }
 
-    /// Prefetches the chunks after `last`, up to the configured size and as far as the cache has room.
+    /// Prefetches the chunks that follow chunk number `last`, up to the configured prefetch size. Skips chunks for
+    /// which the cache has no room.
     fn read_ahead(self: &Arc<Self>, copied: &RemoteSegmentRef, manifest: &Arc<Manifest>, last: u64) {
         let prefetch_count = self.store.settings().read_ahead_bytes.div_ceil(manifest.chunks.chunk_bytes);
         for at in (last + 1..manifest.chunks.chunk_count()).take(usize::try_from(prefetch_count).unwrap_or(0)) {
@@ -217,8 +218,8 @@ impl RemoteSegmentReader {
         self.read_bytes_into(copied, manifest, position, len, &mut records).await.map(|()| records)
     }
 
-    /// Like [`Reader::read_bytes`], but appends the bytes to the given `RemoteRecords`. If a chunk cannot be read, the
-    /// bytes before that chunk have still been appended.
+    /// Like [`RemoteSegmentReader::read_bytes`], but appends the bytes to the given `RemoteRecords`. If a chunk cannot
+    /// be read, the bytes before that chunk have still been appended.
     async fn read_bytes_into(
         &self,
         copied: &RemoteSegmentRef,

@@ -140,8 +140,8 @@ impl StoreSettings {
         }
     }
 
-    /// Parses the object store configuration. `value` looks up a config by name. The names passed to it omit the prefix
-    /// that they have in the node's configuration file.
+    /// Parses the object store configuration. `value` looks up a config by its name, without the prefix that the name
+    /// has in the node's configuration file.
     ///
     /// # Errors
     ///

@@ -100,8 +100,8 @@ impl RemoteSegmentStore {
         &self.settings
     }
 
-    /// Uploads a segment, throttled to `bytes_per_second`. On success the whole segment is stored; on failure some of
-    /// its objects may be.
+    /// Uploads a segment, throttled to `bytes_per_second`. On success, the whole segment is stored. On failure, some of
+    /// its objects may be left in the store.
     ///
     /// # Errors
     ///

@@ -43,7 +43,7 @@ pub struct Codec {
     pub round_trip: fn(&[u8], i16) -> Result<Vec<u8>, DecodeError>,
     /// See [`transcode`].
     pub transcode: Transcode,
-    /// See [`describe`].
+    /// See [`decode_to_debug_string`].
     pub describe: fn(&[u8], i16) -> Result<String, DecodeError>,
 }
 

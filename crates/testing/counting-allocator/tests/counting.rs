@@ -41,7 +41,8 @@ fn allocator_tracks_per_thread_allocation_count_and_total_live_bytes() {
     drop(buffers);
 }
 
-/// Asserts the change in live bytes, with a tolerance for memory held by the test's own threads.
+/// Asserts that the allocated heap memory has grown by about `bytes` since it was `before`. The tolerance allows for
+/// memory held by the test's own threads.
 #[track_caller]
 fn assert_live_bytes_delta(before: i64, bytes: usize) {
     let delta = thalweg_counting_allocator::live_bytes() - before;

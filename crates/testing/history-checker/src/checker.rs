@@ -83,7 +83,7 @@ impl fmt::Display for Anomaly {
 /// The result of a check: the anomalies found, and statistics about the history.
 #[derive(Debug, Default)]
 pub struct CheckReport {
-    /// The anomalies found. At most [`MAX_ANOMALIES_PER_KIND`] of each kind are listed; any others are counted in
+    /// The anomalies found. At most `MAX_ANOMALIES_PER_KIND` of each kind are listed; any others are counted in
     /// `omitted_anomalies`.
     pub anomalies: Vec<Anomaly>,
     /// Total number of anomalies omitted from the list.
@@ -121,7 +121,7 @@ impl CheckReport {
     }
 }
 
-/// Checks the history of a single node.
+/// Checks a history of client operations that was recorded against a single node.
 pub fn check_single_node_history(history: &[Event]) -> CheckReport {
     check_history(history, false)
 }

@@ -3,7 +3,7 @@
 //! it receives the response. An operation without a response is not treated as rejected: it may or may not have taken
 //! effect.
 
-/// Identifies a record value by its producer and sequence.
+/// Identifies a record value by the test producer that sent it and by its position in that producer's send order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct RecordValueId {
     /// The index of the producer in the test harness. Not Kafka's producer ID.
@@ -15,8 +15,8 @@ pub struct RecordValueId {
 /// The producer index for values that no test producer wrote.
 pub const UNKNOWN_PRODUCER: u32 = u32::MAX;
 
-/// A run of records at consecutive offsets that come from one producer and have consecutive [`RecordValueId::counter`]
-/// values.
+/// A run of records at consecutive offsets that come from one producer and have consecutive
+/// [`RecordValueId::send_index`] values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RecordRun {
     /// The offset of the first record.
@@ -33,9 +33,9 @@ pub type Tick = u64;
 /// The interval in which an operation may have taken effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct OperationInterval {
-    /// The tick just before the request was sent.
+    /// The logical time just before the request was sent.
     pub invoked_at: Tick,
-    /// The tick just after the response was received, or `Tick::MAX` if there was no response.
+    /// The logical time just after the response was received, or `Tick::MAX` if there was no response.
     pub completed_at: Tick,
 }
 
@@ -114,7 +114,7 @@ pub enum Event {
         /// The returned offset.
         offset: i64,
     },
-    /// An offset commit. Each group has one committer, whose offsets increase.
+    /// An offset commit. Only one client commits offsets for each group, and its offsets increase.
     Commit {
         /// The interval of the request.
         span: OperationInterval,

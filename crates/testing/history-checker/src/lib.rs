@@ -1,7 +1,7 @@
 //! Checks a history of client requests and responses for lost, duplicated and misplaced records.
 //!
-//! Both the crash test harness and the simulator record histories. This crate depends on no product code, so a product
-//! bug cannot mask itself.
+//! Both the crash test harness and the simulator record histories. This crate shares no code with the broker, so a bug
+//! in the broker cannot also affect the checker and go unnoticed.
 
 mod checker;
 mod events;

@@ -29,8 +29,9 @@ use verifier::{COUNTS_TOPIC, STATE_STORE_NAME, WORDS_TOPIC, WordCountVerifier};
 
 const APPLICATION_NAME: &str = "counter";
 const INSTANCE_COUNT: usize = 2;
-/// The simulated machine number of the first application instance. It is higher than the machine number of any cluster
-/// node. The verifier runs on machine `FIRST_MACHINE - 1`.
+/// The number of the simulated machine that runs the first application instance. It is higher than the machine number
+/// of any cluster node. The process that verifies the application's output runs on machine
+/// `FIRST_APP_MACHINE_INDEX - 1`.
 const FIRST_APP_MACHINE_INDEX: usize = 20;
 /// The backoff between attempts to reach the cluster.
 const RETRY_BACKOFF: Duration = Duration::from_millis(200);
@@ -80,7 +81,8 @@ impl<T: 'static> SimProcess<T> {
         SimProcess { tasks, result, stop_signal, _liveness_guard: alive }
     }
 
-    /// Polls the process's tasks. Returns its result once, after it has finished.
+    /// Polls the process's tasks. The first call after the process has finished returns its result; all other calls
+    /// return `None`.
     fn poll(&mut self) -> Option<T> {
         let _all_done = Pin::new(&mut self.tasks).poll(&mut Context::from_waker(Waker::noop()));
         self.result.take()

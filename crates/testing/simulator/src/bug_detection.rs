@@ -1,11 +1,12 @@
-//! Checks that the simulator detects a negative control (a deliberately injected bug).
+//! Checks that the simulator detects a deliberately injected bug.
 
 use crate::negative_controls::{InjectedBug, STREAMS_INJECTED_BUGS, TIERED_STORAGE_INJECTED_BUGS};
 use crate::options::Options;
 use crate::world::{RunOutcome, run};
 use std::ops::Range;
 
-/// Returns the first of `seeds` whose run detects `control`, with that run's outcome.
+/// Runs the simulation with the injected bug `control` for each of `seeds`. Returns the first seed whose run detects
+/// the bug, with that run's outcome.
 #[must_use]
 pub fn find_detecting_seed(control: InjectedBug, mut seeds: Range<u64>, steps: u64) -> Option<(u64, RunOutcome)> {
     seeds.find_map(|seed| {

@@ -29,7 +29,7 @@ use types::{ErrorCode, MonotonicTime, SeededRng, Timestamp};
 /// Topics that exist for the whole run, for use with APIs that identify topics by name.
 pub(crate) const STATIC_TOPICS: [&str; 2] = ["alpha", "beta"];
 
-/// The indexes of the clients that use the transaction topic, which transactional producers write to.
+/// The indexes of the simulated clients that use the topic to which transactional producers write.
 pub(crate) const TXN_TOPIC_CLIENT_INDEXES: [usize; 3] = [9, 10, 11];
 
 /// The index of the admin client.
@@ -56,7 +56,7 @@ pub(crate) struct SimClientContext<'a> {
     /// Whether topics use tiered storage.
     pub(crate) is_tiered: bool,
     /// The bug that is deliberately injected in this run, if any, to check that the simulator detects it. Some of these
-    /// bugs are in the client: it requests a weaker guarantee than the one that the model checks.
+    /// bugs are in the client, which then requests a weaker guarantee than the simulator checks for.
     pub(crate) control: Option<InjectedBug>,
 }
 
@@ -70,7 +70,8 @@ pub(crate) trait Client {
     fn on_disconnect(&mut self, cx: &mut SimClientContext<'_>);
     /// Describes what the client is still waiting for, if anything. Called at the end of the run.
     fn pending_work(&self) -> Option<String>;
-    /// Returns whether the model stays valid if a request from this client arrives after its connection has closed.
+    /// Returns whether the simulator may deliver a request from this client after its connection has closed. Returns
+    /// false if such a request would make the expected state impossible to determine.
     fn tolerates_late_requests(&self) -> bool {
         true
     }
@@ -143,7 +144,7 @@ fn is_stale_metadata_error(cx: &SimClientContext<'_>, code: Option<ErrorCode>) -
     // If a log directory fails while a replica is being moved to it, the partition has no leader until the metadata
     // shows the replica back in its original directory.
     //
-    // To tell whether a disk has failed, check for offline partitions as well as `disk_faults`, because that counter is
+    // To tell whether a disk has failed, check the `offline` counter as well as `disk_faults`, because `disk_faults` is
     // updated only when a machine stops.
     let seen = &cx.model.event_counts;
     let was_moving = seen.dir_moves > 0 && (seen.disk_faults > 0 || seen.offline > 0);

@@ -5,20 +5,20 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use types::{Clock, MonotonicTime, Timestamp};
 
-/// 2026-01-01T00:00:00Z.
+/// The wall clock time at which every simulation starts: 2026-01-01T00:00:00Z.
 const START_TIME_MS: i64 = 1_767_225_600_000;
 
 /// The clock of a simulated machine, or of all clients.
 #[derive(Debug, Default)]
 pub(crate) struct SimClock {
-    /// The true time, which all clocks of a run share.
+    /// The simulated time without any skew, in nanoseconds. All clocks of a simulation run share it.
     nanos: Arc<AtomicU64>,
-    /// The wall clock's offset from true time, in milliseconds.
+    /// The wall clock's offset from the shared simulated time, in milliseconds.
     skew_ms: AtomicI64,
 }
 
 impl SimClock {
-    /// Returns a clock that shares this clock's true time but has its own skew.
+    /// Returns a clock that advances together with this one, but whose wall clock can be skewed independently.
     pub(crate) fn clone_with_independent_skew(&self) -> SimClock {
         SimClock { nanos: Arc::clone(&self.nanos), skew_ms: AtomicI64::new(0) }
     }
@@ -28,7 +28,7 @@ impl SimClock {
         self.nanos.fetch_add(millis * 1_000_000, Ordering::Relaxed);
     }
 
-    /// Sets the wall clock's offset from true time.
+    /// Sets the wall clock's offset from the shared simulated time, in milliseconds.
     pub(crate) fn set_skew(&self, millis: i64) {
         self.skew_ms.store(millis, Ordering::Relaxed);
     }

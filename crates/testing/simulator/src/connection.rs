@@ -38,7 +38,7 @@ enum ResponseSlot {
 /// A response being sent. Its file ranges are read one at a time.
 struct SendingResponse {
     bytes: Vec<u8>,
-    /// The number of bytes of `bytes` already copied to `out`.
+    /// The number of bytes of `bytes` already copied to `output_buffer`.
     copied_bytes: usize,
     files: VecDeque<FileSplice>,
     output_buffer: Vec<u8>,
@@ -187,7 +187,8 @@ impl SimConnection {
         self.response_queue.push_back(slot);
     }
 
-    /// Advances the first response in the queue. Reads one file range per call, so that other events can interleave.
+    /// Makes progress on sending the first response in the queue. Reads at most one file range per call, so that other
+    /// simulated events can happen in between.
     pub(crate) fn advance_response(&mut self, trace: &mut Trace) {
         self.woken.0.store(false, Ordering::Relaxed);
         if let Some(undecided) = self.blocking_reply.take() {

@@ -1,5 +1,5 @@
-//! A disk that reports syncs as successful without making the data durable. It is a deliberately injected bug (a
-//! negative control): a run on this disk must report a violation.
+//! A disk that reports syncs as successful without making the data durable. It is a deliberately injected bug that
+//! tests the simulator itself: a run on this disk must report an invariant violation.
 
 use partition_log::{Disk, DiskFile, DiskFileWrapper, DiskWrapper, OpenMode};
 use std::io;

@@ -21,7 +21,8 @@ const CLUSTER_ID: &str = "4L6g3nShT-eMCtK--X86sw";
 /// The size in bytes of each of the two regions of the write-ahead log file, in cluster runs. The size is small so that
 /// a region occasionally fills up.
 const WAL_REGION_BYTES: u64 = 1 << 20;
-/// The ports of the first machine. Each further machine's ports are [`PORTS_PER_MACHINE`] higher.
+/// The client and controller ports of the first simulated machine. The ports of each further machine are
+/// [`PORTS_PER_MACHINE`] higher than those of the previous one.
 pub(crate) const CLIENT_PORT: u16 = 9092;
 const CONTROLLER_PORT: u16 = 9093;
 const PORTS_PER_MACHINE: u16 = 10;
@@ -41,13 +42,13 @@ pub(crate) struct Machine {
     pub(crate) directory: Uuid,
     pub(crate) was_wiped: bool,
     pub(crate) node: Option<SteppedNode>,
-    /// The group commit stage of each log directory of the running node.
+    /// For each log directory of the running node, how far its current group commit (shared disk sync) has progressed.
     pub(crate) commit_stages: Vec<GroupCommitStage>,
     /// The number of disk faults that had occurred when the node started.
     pub(crate) disk_faults_at_start: u64,
     /// Whether the machine is powered off. It then sends nothing, not even a connection refusal.
     pub(crate) is_powered_off: bool,
-    /// The deadline for waiting on other nodes, if a controlled shutdown is in progress.
+    /// If a controlled shutdown is in progress, the time at which this node stops waiting for the other nodes.
     pub(crate) shutdown_deadline: Option<MonotonicTime>,
     pub(crate) clock: Arc<SimClock>,
     is_standalone: bool,
@@ -61,7 +62,8 @@ pub(crate) struct Machine {
     missing_dir_rng: SeededRng,
     /// The object store and connections for tiered storage.
     tiered_storage_deps: Option<TieredStorageDeps>,
-    /// A liveness token that is dropped when the process exits.
+    /// A token that is dropped when the node's simulated process exits, so that holders of a weak reference can detect
+    /// the exit.
     process: Arc<()>,
 }
 
@@ -176,8 +178,8 @@ impl Machine {
         self.disk.faults_triggered() > self.disk_faults_at_start
     }
 
-    /// Runs one of the three stages of a log directory's group commit. Returns the new stage, or `None` if there is
-    /// nothing to commit.
+    /// Advances a log directory's group commit (one disk sync shared by many writes) by one of its three stages.
+    /// Returns the new stage, or `None` if there is nothing to sync.
     pub(crate) fn advance_group_commit(&mut self, dir: usize) -> Option<GroupCommitStage> {
         let node = self.node.as_mut()?;
         let stage = &mut self.commit_stages[dir];

@@ -1,5 +1,6 @@
-//! `cargo xtask sim [--seed N] [--seeds K] [--first N] [--steps M] [--disk-errors] [--controls]`: runs seeds, shrinks
-//! the first that fails, and prints its last events.
+//! The simulator's command line: `cargo xtask sim [--seed N] [--seeds K] [--first N] [--steps M] [--disk-errors]
+//! [--controls]`. Runs one simulation per seed. If one fails, reduces it to a smaller run that still fails, and prints
+//! that run's last events.
 
 use std::process::ExitCode;
 use std::time::Instant;
@@ -27,14 +28,15 @@ struct Args {
     tiered_storage: bool,
     /// Run a streams application instead of the simulated clients.
     streams: bool,
-    /// If set, the name of the only injected bug (negative control) to run.
+    /// If set, only the deliberately injected bug with this name is tested.
     control: Option<String>,
     /// The partition whose logs are printed when a run fails.
     logs: Option<String>,
 }
 
 impl Args {
-    /// Returns the number of steps. The default matches the tests, so that a seed that failed there also fails here.
+    /// Returns the number of simulation steps per run. The default is the same as in the tests, so that a seed that
+    /// failed in a test also fails on the command line.
     fn step_count(&self) -> u64 {
         self.steps.unwrap_or(if self.is_cluster() { Options::DEFAULT_CLUSTER_STEPS } else { Options::DEFAULT_STEPS })
     }

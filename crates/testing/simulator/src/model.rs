@@ -38,7 +38,7 @@ pub(crate) type PartitionKey = (Uuid, i32);
 /// The expected state of the system, derived from all observations so far.
 #[derive(Debug, Default)]
 pub(crate) struct ExpectedStateModel {
-    /// The first violation.
+    /// The first invariant violation found in this run.
     violation: Option<String>,
     pub(crate) logs: BTreeMap<PartitionKey, LogModel>,
     pub(crate) topics: TopicsModel,
@@ -51,8 +51,8 @@ pub(crate) struct ExpectedStateModel {
     /// Detects which risky scenarios the run has covered. Only used in a cluster.
     pub(crate) scenario_detector: ScenarioDetector,
     next_value: u64,
-    /// Whether there is corruption that a single replica cannot repair. Requests may then fail, but responses must
-    /// never contain wrong data.
+    /// Whether data on disk has been corrupted in a way that a single replica cannot repair. Requests may then fail,
+    /// but responses must never contain wrong data.
     pub(crate) is_corrupt: bool,
     /// Whether there are several nodes.
     pub(crate) is_replicated: bool,
@@ -82,7 +82,7 @@ impl LowDiskPeriods {
         self.ended_count = self.started_count;
     }
 
-    /// Returns a marker of the current moment for [`LowDiskPeriods::occurred_since`].
+    /// Returns a value that identifies the current moment. Pass it to [`LowDiskPeriods::occurred_since`] later.
     pub(crate) fn current_marker(&self) -> u64 {
         self.ended_count
     }
@@ -145,10 +145,11 @@ pub struct EventCounts {
     pub voters_removed: u64,
     /// Machines whose disks were replaced by empty ones.
     pub disk_wipes: u64,
-    /// Runs that ended with a leaderless partition, because the only replica eligible to lead it had lost its disk.
+    /// Runs that ended with a leaderless partition, because the only replica that was eligible to lead the partition
+    /// had lost its disk.
     pub leaderless_runs: u64,
-    /// Partitions in which a record was appended twice: it was deleted, its producer retried it, and a replica that had
-    /// never stored it accepted the retry as a new record.
+    /// Partitions in which a record was appended twice. This happens if the record is deleted, its producer retries it,
+    /// and a replica that never stored it accepts the retry as a new record.
     pub reappended_record_partitions: u64,
     /// Wall clock jumps.
     pub clock_jumps: u64,
@@ -235,8 +236,8 @@ impl ExpectedStateModel {
         self.logs.values_mut().for_each(|log| log.is_corrupt = true);
     }
 
-    /// Records a violation if the log check result `found` is an error. Unlike [`ExpectedStateModel::record_if_violation`], this also applies
-    /// after disk corruption.
+    /// Records an invariant violation if `found`, the result of checking a log, is an error. Unlike
+    /// [`ExpectedStateModel::record_if_violation`], this does so even after disk corruption.
     pub(crate) fn check_log(&mut self, found: Result<(), String>) {
         if let Err(reason) = found {
             self.force_record_violation(reason);
@@ -265,14 +266,15 @@ impl ExpectedStateModel {
         self.logs.entry(key).or_insert_with(|| LogModel::new(is_damaged, is_replicated))
     }
 
-    /// Checks the node's internal partition state after a step.
+    /// Checks the offsets that a node holds internally for each partition. Called after a simulation step.
     pub(crate) fn check_node_state(&mut self, views: &[PartitionView]) {
         for view in views {
             if view.is_offline {
                 continue;
             }
             self.check_offset_order(view);
-            // A streams application purges its repartition topics without notifying the model.
+            // Skip internal topics and repartition topics. A streams application deletes records from its repartition
+            // topics without the simulator knowing.
             if metadata::is_internal_topic(&view.partition.topic) || view.partition.topic.ends_with("-repartition") {
                 continue;
             }
@@ -286,8 +288,8 @@ impl ExpectedStateModel {
         }
     }
 
-    /// Returns a partition's latest leader epoch, as fresh metadata would report it, or -1 with a single node. A stale
-    /// leader rejects requests with this epoch (KIP-320).
+    /// Returns a partition's latest leader epoch, as up-to-date metadata would report it, or -1 if the simulation has
+    /// only one node. A former leader rejects requests that carry this epoch (KIP-320).
     pub(crate) fn leader_epoch(&self, key: PartitionKey) -> i32 {
         self.replicas.leader_epoch(key)
     }
@@ -303,7 +305,8 @@ impl ExpectedStateModel {
         }
     }
 
-    /// Checks one cluster node's view of its replicas and of the quorum after a step.
+    /// Checks the state that one cluster node reports for its replicas and for the metadata quorum. Called after a
+    /// simulation step.
     pub(crate) fn check_replicas(&mut self, at: usize, views: &[PartitionView], quorum: &raft_runtime::QuorumStatus) {
         self.scenario_detector.observe_quorum(at, quorum);
         let found = self.replicas.check_quorum(at, quorum);
@@ -332,7 +335,8 @@ impl ExpectedStateModel {
         self.event_counts.scenario_counts = self.scenario_detector.counts;
     }
 
-    /// Checks the records that a node considers committed against all other nodes after a step.
+    /// Checks that the records that a node considers committed are the same as on all other nodes. Called after a
+    /// simulation step.
     pub(crate) fn check_committed(
         &mut self,
         node: NodeId,
@@ -354,7 +358,8 @@ impl ExpectedStateModel {
         }
     }
 
-    /// Checks a node's replicas against the newest metadata, after a step.
+    /// Checks a node's replicas against the ISR and the eligible leader replicas in the newest metadata. Called after a
+    /// simulation step.
     pub(crate) fn check_leader_candidate(
         &mut self,
         at: usize,

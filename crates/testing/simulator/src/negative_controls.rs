@@ -1,6 +1,8 @@
-//! Negative controls: safety measures that are disabled on purpose to test the simulator. If the simulator does not
-//! notice that a measure is missing, it would not notice a bug in that measure either.
-//! Controls are implemented outside the production code paths, in one of these ways:
+//! Bugs that are injected on purpose to test the simulator itself (negative controls). Each one disables a safety
+//! measure. If the simulator does not notice that a measure is missing, it would not notice a real bug in that measure
+//! either.
+//!
+//! The bugs are injected outside the production code paths, in one of these ways:
 //! - The disk fakes syncs.
 //! - The node gets an unsafe configuration.
 //! - A client requests a weaker guarantee than it relies on.
@@ -22,7 +24,7 @@ pub enum InjectedBug {
     FileSyncSkipped,
     /// Directories are never synced.
     DirectorySyncSkipped,
-    /// The high watermark follows the page cache instead of the disk.
+    /// The high watermark advances over records that are only in the page cache and not yet synced to disk.
     HighWatermarkFromPageCache,
     /// acks=all is acknowledged as soon as the batch is appended.
     AckBeforeCommit,

@@ -8,8 +8,8 @@ use types::SeededRng;
 
 /// The cluster layouts, each given as the number of broker-only, combined and controller-only nodes.
 ///
-/// The seed selects the layout. Other options depend on the seed modulo 2, 3, 4 or 8. Five shares no factor with those
-/// numbers, so each layout occurs with each of those options.
+/// The seed selects the layout, and other options depend on the seed modulo 2, 3, 4 or 8. There are five layouts
+/// because 5 is coprime to those numbers, so every layout occurs in combination with each of those options.
 const CLUSTER_LAYOUTS: [(usize, usize, usize); 5] = [(3, 0, 3), (3, 0, 1), (2, 1, 0), (2, 1, 2), (1, 2, 1)];
 
 /// The faults that may be injected in a run.
@@ -70,7 +70,7 @@ pub struct Options {
     pub tiered_storage: bool,
     /// Whether a streams application runs against the cluster.
     pub streams: bool,
-    /// The negative control: a safety measure to disable.
+    /// The bug to inject, if any, to check that the simulator detects it.
     pub control: Option<InjectedBug>,
     /// A partition, such as `alpha-0`, whose replica states and logs are printed at the end.
     pub logs: Option<String>,

@@ -1,4 +1,4 @@
-//! Minimizes a failing simulation run by removing steps, clients and faults, keeping each removal only if the run still
+//! Minimizes a failing simulation run by removing steps, clients and faults. A removal is kept only if the run still
 //! fails.
 
 use crate::options::{EnabledFaults, Options};

@@ -1,4 +1,4 @@
-//! The simulated world: machines, clients, the network, and the scheduler that picks each next event.
+//! The core of the simulation: machines, clients, the network, and the scheduler that picks the next event.
 
 mod actions;
 mod cluster;
@@ -86,7 +86,8 @@ struct Simulation {
     connections: Vec<ClientConnections>,
     /// For each client and partition, the latest leader epoch and leader that the client has seen.
     known_leaders: BTreeMap<(usize, PartitionKey), (LeaderEpoch, NodeId)>,
-    /// For each client that changes cluster metadata, the machine that it contacted last.
+    /// For each client that changes cluster metadata, the index of the machine that received the client's most recent
+    /// request.
     last_contacted_machines: BTreeMap<usize, usize>,
     /// Connections that a client has closed but whose requests may still arrive, each with the index of its destination
     /// node.
@@ -94,8 +95,8 @@ struct Simulation {
     /// Whether frames sent by clients are currently discarded.
     drops_client_frames: bool,
     is_final_phase: bool,
-    /// Whether the run cannot continue: corruption prevents the node from starting, or a partition depends on a wiped
-    /// disk.
+    /// Whether the run cannot continue, either because corruption prevents the node from starting or because a
+    /// partition needs data from a disk that was wiped.
     cannot_continue: bool,
 }
 
@@ -318,7 +319,8 @@ impl Simulation {
         }
     }
 
-    /// Checks one node. Cross-node checks only run if `is_due`.
+    /// Checks the invariants of node `at`. In a cluster, the checks that compare nodes with each other only run if
+    /// `is_due` is set.
     fn check_node(&mut self, at: usize, is_due: bool) {
         let machine = &self.machines[at];
         let Some((node, observation)) = machine.node.as_ref().zip(self.observations.for_machine(at)) else { return };

@@ -1,5 +1,5 @@
-//! Unit tests for parts of the simulator's model. The tested modules are included into this test binary, because unit
-//! tests inside the library would compile the whole library a second time.
+//! Unit tests for parts of the simulator's model, which tracks the expected cluster state. The modules under test are
+//! compiled into this test binary, because unit tests inside the library would compile the whole library a second time.
 
 #[path = "../src/model/clock_jumps.rs"]
 mod clock_jumps;
@@ -21,7 +21,7 @@ use log::LogModel;
 use raft_runtime::{QuorumStatus, ReplicaStatus};
 use types::{LeaderEpoch, NodeId, Offset, Timestamp, Uuid};
 
-/// A topic ID and partition index, as in the model.
+/// A topic ID and partition index. Mirrors the type of the same name in the simulator.
 type PartitionKey = (Uuid, i32);
 
 const SNAPSHOT_END: Offset = Offset(20);

@@ -1,5 +1,5 @@
-//! A bounded set of simulator runs: determinism checks, a few hundred seeds, and a negative control for each safety
-//! measure.
+//! Simulator runs for the regular test suite: determinism checks, a few hundred seeds, and runs that disable each
+//! safety measure to check that the simulator notices.
 
 use thalweg_simulator::{
     ALL_SCENARIOS, CLUSTER_INJECTED_BUGS, EventCounts, InjectedBug, Options, RiskyScenario, SINGLE_NODE_INJECTED_BUGS,
@@ -7,7 +7,8 @@ use thalweg_simulator::{
 };
 
 const STEPS: u64 = Options::DEFAULT_STEPS;
-/// Scenarios that occur only once in tens of cluster runs, so the coverage check does not require them.
+/// Risky situations that occur only once in tens of cluster runs. The test that checks which situations were exercised
+/// does not require them.
 const RARE_SCENARIOS: [RiskyScenario; 2] =
     [RiskyScenario::FollowerFullyTruncated, RiskyScenario::ActiveControllerRemoved];
 /// The number of cluster runs. Each takes more steps than a single-node run.
@@ -141,7 +142,8 @@ const REGRESSION_STEPS: u64 = 2_000;
 /// The bitmask of clients enabled for the regression seeds. These seeds were found before the transactional clients
 /// existed, so those clients are left out.
 const REGRESSION_CLIENT_MASK: u32 = 0x1ff;
-/// Seeds that once exposed a bug in the broker or the model. The flag says whether disk errors must be forced on.
+/// Seeds that once exposed a bug in the broker or in the simulator's checks. Each seed is paired with a flag that says
+/// whether the run must enable disk errors.
 ///
 /// The bugs involved:
 /// - A log directory that failed during partition creation, clean shutdown or startup.
@@ -171,9 +173,8 @@ fn simulator_detects_each_injected_single_node_bug() {
     }
 }
 
-/// Negative controls that are left out of the cluster test because detecting them takes tens or hundreds of seeds, and
-/// the exact number shifts with any broker change. To run them, use
-/// `cargo xtask sim --nodes 3 --controls --seeds 3000`.
+/// Injected bugs that the cluster test leaves out. Detecting them takes tens or hundreds of seeds, and the exact number
+/// varies with any change to the broker. To run them, use `cargo xtask sim --nodes 3 --controls --seeds 3000`.
 const SLOW_TO_DETECT_BUGS: [InjectedBug; 3] =
     [InjectedBug::IsrJoinedTooEarly, InjectedBug::VoteNotPersisted, InjectedBug::WipedReplicaLeads];
 

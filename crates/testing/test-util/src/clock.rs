@@ -5,7 +5,8 @@ use std::sync::mpsc::{SyncSender, sync_channel};
 /// A guard that keeps the clock paused until it is dropped.
 #[derive(Debug)]
 pub struct PausedClockGuard {
-    /// The blocking task runs until this sender is dropped.
+    /// Keeps alive the blocking task that stops tokio from auto-advancing the clock. The task exits when this sender is
+    /// dropped.
     _keep_paused_sender: SyncSender<()>,
 }
 

@@ -16,8 +16,8 @@ use std::process::Command;
 
 const PASSWORD: &str = "alice-secret";
 const TOKEN_KEY: &str = "key-of-the-tokens";
-/// The ways in which clients connect: `tls` is anonymous, and each other method authenticates as the user alice. `tls`
-/// and `mtls` each have their own listener; the SASL mechanisms share one.
+/// The ways in which clients connect. With `tls` the client is anonymous; with every other method it authenticates as
+/// the user alice. `tls` and `mtls` each have their own listener, and the SASL mechanisms share a third.
 const AUTH_METHODS: [&str; 6] = ["tls", "mtls", "PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512", "OAUTHBEARER"];
 /// The callback handler that makes Kafka verify token signatures.
 pub(super) const OAUTH_VALIDATOR_CLASS: &str =
@@ -118,7 +118,8 @@ fn with_auth_configs(plan: LaunchConfig, dir: &str) -> LaunchConfig {
         .with_config("group.initial.rebalance.delay.ms", "0")
 }
 
-/// S45: secrets appear in no log line at any level, in no core dump, and in no world-readable file.
+/// Checks that no secret appears in the log (at any log level), in a core dump or in a world-readable file. See S45 in
+/// docs/internals/attacks.md.
 fn secrets_are_not_leaked(node: &Node, setup: &SecureNodeSetup, data: &Path) -> Result<(), TestError> {
     let pem = std::fs::read_to_string(setup.dir.join("node-1.pem")).context("reading the node's key")?;
     let key = pem.lines().skip_while(|line| !line.contains("PRIVATE KEY")).nth(1).unwrap_or_default();
@@ -182,7 +183,8 @@ impl Client {
     /// - For a wrong password, the client reports Kafka's error message.
     /// - For a bad certificate or token, the client prints the same message as it does against Kafka.
     ///
-    /// kafka-python instead retries until it times out, so all attempts run concurrently to save time.
+    /// kafka-python does not fail right away but retries until it times out. To save time, all attempts therefore run
+    /// concurrently.
     fn check_bad_credentials(&self, setup: &SecureNodeSetup) -> Result<(), TestError> {
         let (known, forged) = (&setup.dir, &setup.forged_cert_dir);
         let bad_credentials = [
@@ -208,7 +210,7 @@ impl Client {
 }
 
 impl SecureNodeSetup {
-    /// Generates certificates and a token provider.
+    /// Generates valid and forged credentials for the tests: certificates, identity provider keys and tokens.
     fn new(context: &ScenarioContext<'_>) -> Result<SecureNodeSetup, TestError> {
         let (dir, forged_cert_dir) = (context.path("security"), context.path("forged"));
         for dir in [&dir, &forged_cert_dir] {
@@ -220,8 +222,8 @@ impl SecureNodeSetup {
         let dir = std::fs::canonicalize(&dir).context(dir.display())?;
         let (token, forged_token) =
             (create_key_and_token(&dir.join("keys.json"))?, create_key_and_token(&forged_cert_dir.join("keys.json"))?);
-        // Give the client with the forged certificate the real CA, so that it trusts the node and only the node's check
-        // of the client certificate fails.
+        // Give the real CA certificate to the client that has the forged certificate. That client then trusts the node,
+        // so the only check that fails is the node's check of the client certificate.
         std::fs::copy(dir.join("ca.pem"), forged_cert_dir.join("ca.pem")).context("copying the CA certificate")?;
         let [tls_address, mtls_address, sasl_address] = [const { String::new() }; 3];
         Ok(SecureNodeSetup { dir, forged_cert_dir, forged_token, tls_address, mtls_address, sasl_address, token })

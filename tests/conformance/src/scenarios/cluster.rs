@@ -12,8 +12,8 @@ use std::process::Command;
 
 const NODE_COUNT: usize = 3;
 const RECORD_COUNT: usize = 5_000;
-/// The number of records written to each partition. The group reads none of them, so this is also its lag per
-/// partition.
+/// The number of records written to each partition. The consumer group reads none of them, so its lag on each partition
+/// equals this number.
 const LAG_PER_PARTITION: usize = 100;
 
 /// A consumer with `client.rack` fetches from the replica in its rack, even if that is a follower (KIP-392).

@@ -10,11 +10,11 @@ use std::cell::RefCell;
 
 const RECORD_COUNT: usize = 600;
 const NODE_CONFIGS: [(&str, &str); 2] = [
-    // Disable lag history. Its topic would have a replica on every node, which would make it impossible to drain any
-    // node.
+    // Disable the consumer lag history. Its internal topic would have a replica on every node, so no node could be
+    // drained of its replicas.
     ("thalweg.group.lag.history", "false"),
-    // Use a long session timeout so that a busy machine does not get a broker fenced. Reassignment plans would skip a
-    // fenced broker.
+    // Use a long session timeout, so that no broker is fenced just because the test machine is busy. Reassignment plans
+    // would skip a fenced broker.
     ("broker.session.timeout.ms", "60000"),
 ];
 
@@ -63,7 +63,7 @@ fn stop_node(node: ChildProcess) -> Result<(), TestError> {
     ensure(status.success(), || format!("a node exited with {status} after SIGTERM"))
 }
 
-/// Creates a topic with records in all partitions, and returns their lines, sorted.
+/// Creates a topic and produces records to all its partitions. Returns the records as sorted lines of text.
 fn create_filled_topic(
     context: &ScenarioContext<'_>,
     all: &[Cli],
@@ -154,8 +154,9 @@ fn check_cancel_reassignment(running: &[Cli]) -> Result<(), TestError> {
     ensure_contains(&cli.run_for_stdout(&["cluster", "moves"])?, &["no reassignments in progress"])
 }
 
-/// Checks that node 3, which is out of sync, only becomes leader through an explicit unclean election. When this is
-/// called, node 2 must have been the last ISR member, and node 3 must have just restarted.
+/// Checks that node 3, which is out of sync, only becomes leader through an explicit unclean election.
+///
+/// Before calling this, arrange for node 2 to have been the last ISR member and for node 3 to have just restarted.
 fn check_unclean_election(cli: &Cli, lines: &[String]) -> Result<(), TestError> {
     let has_reason = |report: &Value, start: &str| {
         under_replicated_reason(report, "pair-0").is_some_and(|reason| reason.starts_with(start))

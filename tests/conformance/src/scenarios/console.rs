@@ -130,9 +130,9 @@ fn start_node_with_auth(
     Ok(node)
 }
 
-/// The headers of sample dead-letter records from the `orders` topic, with their values as JSON. There is one set for
-/// each format: Connect, Spring, Kafka Streams and share groups. Share group dead letters omit the original record's
-/// headers.
+/// The headers of sample dead-letter records that originate from the `orders` topic. Header values are given as JSON.
+/// There is one set of headers for each dead-letter format: Connect, Spring, Kafka Streams and share groups. The share
+/// group format omits the original record's headers.
 const DEAD_LETTER_HEADERS: [&[(&str, &str)]; 4] = [
     &[("trace", "\"7\""), ("__connect.errors.topic", "\"orders\""), ("__connect.errors.partition", "\"0\"")],
     &[

@@ -53,7 +53,7 @@ pub(super) fn kill_9_under_load(context: &ScenarioContext<'_>) -> Result<(), Tes
 }
 
 /// Waits for more acknowledgements, stops the producer, and checks that no send failed and that the log contains every
-/// record. To test the check itself, also confirms that it fails when given wrong record numbers.
+/// record. To test the check itself, also confirms that it fails when a fabricated acknowledgement is added.
 pub(super) fn end_load(context: &ScenarioContext<'_>, node: &Node) -> Result<String, TestError> {
     context.with_shared_jvm(|java| {
         java.run_java_client_command(&["load-await", "500", "240"])?;

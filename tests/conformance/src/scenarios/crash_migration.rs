@@ -1,9 +1,12 @@
 //! Tests migration between Thalweg and Kafka after a crash, on a broker with two log directories. The running broker is
 //! killed under load, and the other implementation starts from its files.
 //!
-//! With either broker, acknowledged records are at least in the page cache, so they survive the kill. The test verifies
-//! all records acknowledged to a producer, a compacted topic (with offset gaps left by Kafka), configs, committed
-//! offsets, and each partition's log directory (KIP-858).
+//! Both brokers write a record at least to the page cache before acknowledging it, so acknowledged records survive the
+//! kill. After each migration, the test verifies:
+//! - All records acknowledged to a producer.
+//! - A compacted topic, in which Kafka's compaction has left offset gaps.
+//! - Configs and committed offsets.
+//! - The log directory of each partition (KIP-858).
 
 use super::crash::end_load;
 use conformance::error::{ErrorContext, TestError, ensure};
@@ -38,7 +41,8 @@ const SETUP_COMMANDS: &[&str] = &[
     "reset watchers configured 0 7",
     "reset watchers configured 2 9",
 ];
-/// Queries for which every broker must return the same results.
+/// Queries of the cluster's state. Their results must not change when the data is migrated to the other broker
+/// implementation.
 const STATE_QUERIES: &[&str] = &[
     "configs configured retention.ms max.message.bytes cleanup.policy",
     "configs compacted retention.ms cleanup.policy min.cleanable.dirty.ratio",
@@ -176,8 +180,8 @@ fn query_state(java: &mut TablePeer) -> Result<Vec<String>, TestError> {
     Ok(results)
 }
 
-/// Makes the changes for one round: creates a topic, alters a config, resets a group offset, and writes new values for
-/// existing keys.
+/// Changes the cluster's state between two migrations: creates a topic, alters a config, resets a group offset, and
+/// writes new values for existing keys.
 fn apply_changes(java: &mut TablePeer, round: u32) -> Result<(), TestError> {
     let commands = [
         format!("create made-{round} 2 retention.ms={}", 999_999_999_990_u64 + u64::from(round)),

@@ -1,5 +1,6 @@
-//! Runs the steps of `crates/broker/server/tests/differential` against a broker process. When the target is Kafka, its
-//! responses must match the checked-in transcript. Setting `THALWEG_DIFFERENTIAL_RECORD` regenerates the transcript.
+//! Runs the differential test (`crates/broker/server/tests/differential`) against a broker process. If the broker under
+//! test is Kafka, its responses must match the checked-in transcript of Kafka's responses. Setting
+//! `THALWEG_DIFFERENTIAL_RECORD` regenerates the transcript.
 
 use conformance::error::{TestError, ensure};
 use conformance::harness::{ScenarioContext, workspace_root};
@@ -8,7 +9,7 @@ use conformance::process::run;
 use std::process::Command;
 use std::time::Duration;
 
-/// The name of the test that runs the steps.
+/// The name of the Cargo test that sends the differential test's requests.
 const DIFFERENTIAL_TEST_NAME: &str = "every_api_and_version_responds_as_kafka_does";
 /// The timeout for the whole test. It is long because the test waits for some requests that Kafka never responds to,
 /// and may need to be compiled first.
@@ -30,8 +31,8 @@ pub(super) fn all_apis_match_transcript(context: &ScenarioContext<'_>) -> Result
     node.stop()
 }
 
-/// Runs the differential test's requests against Thalweg and Kafka. Returns the requests section of the differences
-/// page, and an error if any difference is unexplained.
+/// Sends the differential test's requests to both Thalweg and Kafka. Returns the text of the section on requests in
+/// docs/book/differences.md, together with an error if any difference has no explanation.
 pub(crate) fn compare_brokers(context: &ScenarioContext<'_>) -> Result<(String, Result<(), TestError>), TestError> {
     let (kafka, ours) =
         (start_fresh_broker(context, BrokerKind::Kafka)?, start_fresh_broker(context, BrokerKind::Thalweg)?);
@@ -66,7 +67,8 @@ fn start_fresh_broker(context: &ScenarioContext<'_>, kind: BrokerKind) -> Result
         .with_config_file()
         .with_default_retention()
         .with_config("group.initial.rebalance.delay.ms", "0");
-    // The checked-in Kafka responses came from a cluster without ELR.
+    // Disable Eligible Leader Replicas (ELR), because the checked-in Kafka responses came from a cluster without that
+    // feature.
     plan.format_storage(context, &["--feature", "eligible.leader.replicas.version=0"])?;
     plan.start(context)
 }

@@ -69,7 +69,8 @@ pub(super) fn populate_log_dir(context: &ScenarioContext<'_>, plan: LaunchConfig
     Ok(plan)
 }
 
-/// Returns the sorted files that end with `suffix` in the partition directories that start with `dir_prefix`.
+/// Returns the sorted paths of the files whose names end with `suffix`, in all partition directories whose names start
+/// with `dir_prefix`.
 pub(super) fn find_partition_files(data: &Path, dir_prefix: &str, suffix: &str) -> Result<Vec<PathBuf>, TestError> {
     let mut found = Vec::new();
     for dir in std::fs::read_dir(data).context(data.display())? {
@@ -111,7 +112,8 @@ pub(super) fn kafka_dump_tool_reads_logs(context: &ScenarioContext<'_>) -> Resul
     check_bit_flip_detected(context, &plan.data.join("rich-none-1/00000000000000000000.log"))
 }
 
-/// Negative control: the same check must fail when one bit of a record value is flipped.
+/// Checks that DumpLogSegments reports an error when one bit of a record value is flipped. This proves that the test
+/// would notice a corrupt file.
 fn check_bit_flip_detected(context: &ScenarioContext<'_>, log: &Path) -> Result<(), TestError> {
     let mut bytes = std::fs::read(log).context(log.display())?;
     let middle = bytes.len() / 2;
@@ -124,7 +126,7 @@ fn check_bit_flip_detected(context: &ScenarioContext<'_>, log: &Path) -> Result<
     ensure(noticed, || "a segment with a flipped bit was accepted as valid".to_owned())
 }
 
-/// Runs DumpLogSegments on every kind of file of the `rich-` topics.
+/// Runs DumpLogSegments on every kind of file in the partitions of the topics whose names start with `rich-`.
 pub(super) fn dump_topic_files(context: &ScenarioContext<'_>, data: &Path) -> Result<(), TestError> {
     let logs = find_partition_files(data, "rich-", ".log")?;
     ensure(logs.len() > 5 * 2, || format!("only {} segments: none has rolled", logs.len()))?;

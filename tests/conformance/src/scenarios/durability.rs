@@ -14,8 +14,8 @@ use conformance::wire::connect;
 /// The number of sequential acks=all requests.
 const REQUEST_COUNT: u32 = 60;
 
-/// Sends acks=all requests to `topic` and returns the number of group commits (batched fsyncs) that they caused. The
-/// node's internal records also cause a few, which are included in the count.
+/// Sends acks=all requests to `topic`, and returns how many group commits (batched fsyncs) the node performed
+/// meanwhile. The count includes a few that were caused by the node's own internal records.
 fn count_group_commits(address: &str, metrics: &str, topic: &str) -> Result<f64, TestError> {
     let so_far = || Ok::<_, TestError>(sum_samples(&http_get(metrics, "/metrics")?.1, &["thalweg_commits_total"]));
     let before = so_far()?;
@@ -64,7 +64,7 @@ pub(super) fn durability_config_is_enforced(context: &ScenarioContext<'_>) -> Re
     }
     let free = reserve_address(context)?;
     let plan = context.launch_config()?.with_config("thalweg.metrics.listen", &free);
-    // The node's default is fsync.
+    // Start the node without setting `log.durability`, which defaults to `fsync`.
     let node = plan.start(context)?;
     let at = node.address.clone();
     context.with_shared_jvm(|java| {

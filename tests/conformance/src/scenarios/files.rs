@@ -28,8 +28,8 @@ const PENDING_GROUPS_REASON: &str =
 const EPOCH_FILE_DIFFERENCE_REASON: &str =
     "Kafka records an epoch when it becomes leader; Thalweg records it with the epoch's first batch";
 
-/// Intentional differences: a file name suffix, a line prefix (empty for the whole file), and the reason. Matching
-/// lines are ignored on both sides.
+/// The intentional differences between Thalweg's and Kafka's files. Each entry has a file name suffix, a line prefix
+/// (empty to match the whole file), and the reason. Matching lines are ignored in both brokers' files.
 const KNOWN_DIFFERENCES: &[(&str, &str, &str)] = &[
     ("cleaner-offset-checkpoint", "", "nothing has been compacted yet, so there is nothing to checkpoint"),
     (
@@ -154,7 +154,7 @@ fn run_workload(context: &ScenarioContext<'_>, kind: BrokerKind) -> Result<Decod
         }
     }
     drop(java);
-    // Read the snapshot before stopping, because shutdown changes the leaders.
+    // Read the metadata snapshot before stopping the broker, because shutdown changes the partition leaders.
     let snapshot = await_final_snapshot(context, &plan)?;
     node.stop()?;
     let mut files = read_decoded_files(context, &plan)?;
@@ -194,7 +194,8 @@ fn mask_timestamps(line: &mut String, time_range: &RangeInclusive<u64>) -> Resul
     Ok(())
 }
 
-/// Waits for a snapshot that covers the whole workload, whose last change deletes a topic.
+/// Waits for a metadata snapshot that covers the whole workload. The workload's last change is a topic deletion, so the
+/// snapshot must reflect that deletion.
 fn await_final_snapshot(context: &ScenarioContext<'_>, plan: &LaunchConfig) -> Result<Vec<String>, TestError> {
     let until = now() + CLIENT_DEADLINE;
     loop {
@@ -261,8 +262,8 @@ fn read_masked_text(path: &Path, name: &str) -> Result<Option<Vec<String>>, Test
     }
     let text = std::fs::read_to_string(path).context(path.display())?;
     let is_map = !name.contains('/');
-    // The log directory's checkpoints also list internal topics, whose end offsets depend on when the broker was
-    // stopped.
+    // Ignore internal topics in the log directory's checkpoint files, because their end offsets depend on when the
+    // broker was stopped.
     let internal = |line: &&str| is_map && line.starts_with("__");
     let mut lines: Vec<String> = text.lines().filter(|line| !internal(line)).map(mask_ids).collect();
     if is_map {

@@ -1,5 +1,5 @@
-//! Measures the cost of groups with hand-encoded requests: a rebalance of many members, and heartbeats of both
-//! protocols compared with ApiVersions.
+//! Benchmarks consumer groups with hand-encoded requests. Measures a rebalance of many members, and compares the CPU
+//! cost of classic and KIP-848 heartbeats with that of ApiVersions requests.
 
 mod consumer_protocol;
 mod many_groups;
@@ -94,8 +94,8 @@ fn send_for_all_members(
 
 fn join_group_request(member: &Member) -> Vec<u8> {
     let timeouts = [30_000_i32.to_be_bytes(), 60_000_i32.to_be_bytes()].concat();
-    // A subscription to topic `t`. Its user data changes in each generation, so that the first JoinGroup triggers a
-    // rebalance no matter which member sends it.
+    // Build a subscription to topic `t`. Its user data differs in each generation, so the first JoinGroup request to
+    // arrive triggers a rebalance, whichever member sent it.
     let user_data = encode_bytes(&member.generation.to_be_bytes());
     let subscription = [&[0, 0, 0, 0, 0, 1][..], &encode_string("t"), &user_data].concat();
     let protocol = [&1_i32.to_be_bytes()[..], &encode_string("range"), &encode_bytes(&subscription)].concat();
@@ -176,8 +176,9 @@ fn await_coordinator(node: &Node) -> Result<(), TestError> {
     }
 }
 
-/// Measures a group with many members. A rebalance must take only two requests per member, and a member must wait only
-/// for the other members. A heartbeat must cost about as much CPU time as ApiVersions, the cheapest request.
+/// Benchmarks a classic group with many members. A rebalance must take only two requests per member, with no delay
+/// other than waiting for the remaining members. A heartbeat must cost about as much CPU time as ApiVersions, the
+/// cheapest request.
 pub(super) fn benchmark_large_group(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     // Raise the listen backlog. With Kafka's default of 50, some SYN packets are dropped, and the affected members
     // connect a second late.

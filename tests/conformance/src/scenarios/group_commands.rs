@@ -112,7 +112,7 @@ fn check_offset_resets(context: &ScenarioContext<'_>, cli: &Cli, group: &str) ->
         &described,
         &[next, "\"next\":{\"offset\":100,\"timestamp_ms\":1700000002000}", "\"deleted_unread\":0"],
     )?;
-    // No time lag is reported for unread records that have already been deleted.
+    // Check that no time lag is reported if the group's unread records have already been deleted.
     let offsets_file = context.path("cut-group.json");
     let json = format!(r#"{{"partitions": [{{"topic": "{group}", "partition": 0, "offset": 250}}], "version": 1}}"#);
     std::fs::write(&offsets_file, json).context(offsets_file.display())?;

@@ -12,8 +12,8 @@ pub(super) fn ensure_contains(text: &str, parts: &[&str]) -> Result<(), TestErro
     parts.iter().try_for_each(|part| ensure(text.contains(part), || format!("no `{part}` in:\n{text}")))
 }
 
-/// Runs the same group script on both brokers. Kafka's decoder must print the same records, apart from timestamps, IDs
-/// and batching.
+/// Runs the same sequence of consumer group operations on Kafka and on Thalweg. Kafka's decoder must print the same
+/// `__consumer_offsets` records for both, apart from timestamps, IDs and batching.
 pub(super) fn offsets_records_match_kafka(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     let mut output = Vec::new();
     for kind in [BrokerKind::Kafka, context.harness.target] {
@@ -58,8 +58,8 @@ fn decode_offsets_topic(context: &ScenarioContext<'_>, plan: &LaunchConfig) -> R
         let dumped = context
             .with_shared_jvm(|java| java.run_tool("DumpLogSegments", &["--offsets-decoder", "--files", &log]))?;
         disk::ensure_no_dump_errors(&log, &dumped)?;
-        // Drop the sequence, which is the position in the batch. Kafka prints it even though these batches have no
-        // producer.
+        // Drop the `sequence` field, which here is just the record's position in its batch. Kafka prints it even though
+        // these batches have no producer ID.
         let lines = dumped.lines().filter_map(|line| line.strip_prefix("| offset: ")?.split_once(" headerKeys: "));
         records.extend(lines.map(|(head, record)| {
             let head = head.split_once(' ').map_or("", |(_offset, head)| head);
@@ -68,10 +68,11 @@ fn decode_offsets_topic(context: &ScenarioContext<'_>, plan: &LaunchConfig) -> R
     }
     records.retain(|line| !is_repeated_waiting_heartbeat(line));
     // Remove two timing-dependent effects from the comparison:
-    // - In the group that migrates between protocols, heartbeats can arrive in any order, so only compare the order of
-    //   records within each record type.
-    // - A member that is waiting for another member to release partitions only causes a record if it happens to
-    //   heartbeat during the wait, so drop those records.
+    // - In the group that migrates between protocols, heartbeats can arrive in any order. Only compare the order of
+    //   records
+    //   within each record type.
+    // - While a member waits for another member to release partitions, a record is only written if the waiting member
+    //   happens to heartbeat. Drop those records.
     let (mut migration, mut records): (Vec<String>, Vec<String>) =
         records.into_iter().partition(|line| line.contains(MIGRATING_GROUP_KEY_PATTERN));
     migration.retain(|line| !line.contains(UNRELEASED_PARTITIONS_JSON));
@@ -99,8 +100,8 @@ fn is_repeated_waiting_heartbeat(line: &str) -> bool {
     epoch.is_some_and(|epoch| line.contains(&format!("\"previousMemberEpoch\":{epoch},{UNRELEASED_PARTITIONS_JSON}")))
 }
 
-/// The record types that are written as a run of one record per member: subscription, target assignment and current
-/// assignment.
+/// The record types for which the coordinator writes one record per member, consecutively: subscription, target
+/// assignment and current assignment.
 const MEMBER_RECORD_TYPES: [&str; 3] = ["5", "7", "8"];
 
 /// Returns the record type from a decoded key.
@@ -149,8 +150,8 @@ fn split_json_array(text: &str) -> (Vec<&str>, &str) {
 
 /// Returns the position, length and replacement of the next timestamp or ID.
 fn find_timestamp_or_id(text: &str) -> Option<(usize, usize, &'static str)> {
-    // Include a leading minus sign in the match, because a hash may be negative and its sign varies between runs too. A
-    // timestamp of -1 (absent) has too few digits to match, so it stays unmasked.
+    // Include a leading minus sign in the match, because a hash may be negative in one run and positive in the next. An
+    // absent timestamp (-1) is still not masked, because it has too few digits to match.
     let number = |at: usize| {
         let sign = usize::from(text[at..].starts_with('-'));
         sign + text[at + sign..].bytes().take_while(u8::is_ascii_digit).count()
@@ -261,8 +262,8 @@ fn check_offset_resets(java: &mut JvmProcess, at: &str) -> Result<(), TestError>
     reset(java, &["--to-latest"], "500")?;
     reset(java, &["--shift-by", "-40"], "460")?;
     reset(java, &["--to-offset", "17"], "17")?;
-    // Record `i` of partition 0 is at offset `i / 2` and has timestamp `1700000000000 + 10 * i`. This is the time of
-    // record 200.
+    // Reset to the timestamp of record 200. Record `i` has timestamp `1700000000000 + 10 * i`, and the records in
+    // partition 0 are at offset `i / 2`.
     reset(java, &["--to-datetime", "2023-11-14T22:13:22.000+00:00"], "100")?;
     let deleted = run_groups_tool(java, at, &["--delete-offsets", "--group", "readers", "--topic", "t:1"])?;
     ensure_contains(&deleted, &["Successful"])?;
@@ -286,7 +287,7 @@ mod tests {
         let expected =
             r#"0 CreateTime: T key: {"group":"g"} payload: {"commitTimestamp":T,"expireTimestamp":-1,"topicId":"I"}"#;
         assert_eq!(normalize_dumped_record(line), expected);
-        // An ID may itself start with the placeholder letter.
+        // An ID must be masked in full even if it starts with `I`, the letter that replaces IDs.
         assert_eq!(normalize_dumped_record(r#"{"topicId":"I042W2uEToKgiPnbgu9xAA"}"#), r#"{"topicId":"I"}"#);
         let ids = "one-0b1f7f2e-1111-2222-3333-444455556666 two-0b1f7f2e-1111-2222-3333-444455556666";
         assert_eq!(normalize_dumped_record(ids), "one-I two-I");

@@ -92,8 +92,8 @@ impl Group {
         Ok(())
     }
 
-    /// Waits until member `index` has read from at least `partitions` partitions, counting only its output from line
-    /// `mark` on.
+    /// Waits until the member at `index` has read from at least `partitions` partitions. The member's output before
+    /// line number `mark` is ignored.
     fn await_reads(
         &self,
         context: &ScenarioContext<'_>,
@@ -243,11 +243,12 @@ fn groups_of_type(context: &ScenarioContext<'_>, address: &str, kind: &str) -> R
     context.with_shared_jvm(|java| java.run_tool(super::admin::GROUPS_TOOL, &args))
 }
 
-/// Switches the data directory to Kafka and back while KIP-848 members are running. Each broker recovers the
-/// assignments from the log, so the members must keep their partitions and continue reading.
+/// Replaces the broker with Kafka on the same data directory and then switches back, while KIP-848 members are running.
+/// Each broker recovers the assignments from the log, so the members must keep their partitions and continue reading.
 pub(super) fn brokers_change(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     let first = fast_rebalance_config(context)?;
-    // The first start formats the directory. After that, the node uses the ports that both brokers share.
+    // Start and stop the node once to format its directory. Later starts use the config file, so that Thalweg and Kafka
+    // listen on the same ports.
     first.start(context)?.stop()?;
     let first = first.with_config_file();
     let other = if first.kind == BrokerKind::Thalweg { BrokerKind::Kafka } else { BrokerKind::Thalweg };
@@ -308,8 +309,8 @@ pub(super) fn members_rejoin(context: &ScenarioContext<'_>) -> Result<(), TestEr
     check_static_member(context, &node)?;
     check_cooperative_member(context, &node)?;
     for flavour in client_variants(context, supports_consumer_protocol(&node)?)? {
-        // Record `i` has timestamp `1700000000000 + 10 * i` and is at offset `i / 6` of partition `i % 6`. This is the
-        // time of record 600.
+        // Seek to the timestamp of record 600. Record `i` has timestamp `1700000000000 + 10 * i` and is at offset
+        // `i / 6` of partition `i % 6`.
         let group = format!("{}-seeks", flavour.name);
         let at = (node.address.as_str(), group.as_str(), TOPIC);
         let member = Member::start(context, &flavour, at, 1, &["seek=1700000006000"])?;

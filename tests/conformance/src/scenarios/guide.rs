@@ -1,5 +1,5 @@
-//! Runs the guide as a reader would copy it: every command, and the sample programs in every language that has a client
-//! installed.
+//! Tests the user guide by running its code exactly as a reader would copy it. This covers every command, and the
+//! sample programs in every language for which a client is installed.
 
 mod cluster;
 mod queries;
@@ -41,7 +41,8 @@ const GUIDE_PAGES: [&str; 17] = [
 /// pages work.
 pub(super) const AUTHORIZER_CONFIGS: [&str; 2] =
     ["authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer", "super.users=User:ANONYMOUS"];
-/// The guide's security page. Its commands run against a separate node, which the page's `sh node` block starts.
+/// The guide's security page. Its commands run against a separate node, which is started by the page's code block of
+/// type `sh node`.
 const SECURITY_PAGE: &str = "security.md";
 /// The guide's cluster page, whose commands are written for three machines.
 const CLUSTER_PAGE: &str = "cluster.md";
@@ -60,7 +61,8 @@ struct GuideRunner<'s> {
     registry: String,
     proxy: String,
     sql: String,
-    /// The stdout and then the stderr of the latest shell command, for the `text output` block that follows it.
+    /// The output of the latest shell command (stdout, then stderr). It is compared with the guide's `text output` code
+    /// block that follows the command.
     last_output: RefCell<String>,
 }
 
@@ -202,7 +204,7 @@ impl GuideRunner<'_> {
                 Ok(command)
             }),
             "js" => self.run_sample_program(kind, external_tools::nodejs_client_script("zstd.mjs"), |zstd| {
-                // Write the script next to the packages, where Node looks for them.
+                // Write the script next to the installed npm packages, so that Node.js can find them.
                 let file = zstd.with_file_name(format!("guide-{}.mjs", std::process::id()));
                 std::fs::write(&file, &text).context(file.display())?;
                 let mut command = Command::new("node");
@@ -247,8 +249,8 @@ impl GuideRunner<'_> {
         ensure(status.success(), || format!("the node exited with {status}"))
     }
 
-    /// Runs one of the guide's sample programs. The program produces a record for a ride in Lagos and prints the
-    /// records that it consumes.
+    /// Runs one of the guide's sample programs. Each sample produces one example record (a ride in Lagos) and prints
+    /// the records that it consumes.
     fn run_sample_program(
         &self,
         language: &str,

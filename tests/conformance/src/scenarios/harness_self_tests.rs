@@ -10,8 +10,8 @@ use std::time::Duration;
 /// The number of producers that keep writing log output in the shared JVM, like clients that a failed scenario left
 /// behind.
 const NOISY_PRODUCER_COUNT: usize = 12;
-/// The number of commands to send while the producers are logging. When client logs could still leak into responses,
-/// 120 commands were enough to reproduce the bug.
+/// The number of commands sent to the JVM while producers in it are logging. An earlier bug let client logs leak into
+/// command responses, and 120 commands were enough to reproduce it.
 const COMMAND_COUNT: usize = 1_500;
 
 /// Starts a dozen producers in the shared JVM that log every failed attempt to reach a broker. Each command sent

@@ -14,8 +14,9 @@ use std::process::Command;
 /// The maximum number of polls, each of 100 ms. A member takes 500 ms to join its group.
 const MAX_POLLS: usize = 100;
 
-/// Checks two cases of state that outlives an HTTP request. A REST consumer must join its group even though each of its
-/// requests times out before the join completes. Producing must still work after the topic was deleted and re-created.
+/// Checks two cases in which the REST proxy keeps state across HTTP requests:
+/// - A REST consumer must join its group even though each of its requests times out before the join completes.
+/// - Producing must still work after the topic was deleted and re-created.
 pub(super) fn rest_state_outlives_requests(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     if context.harness.target == BrokerKind::Kafka {
         return Err(TestError::Skipped("Apache Kafka has no REST proxy".to_owned()));

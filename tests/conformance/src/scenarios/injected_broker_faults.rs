@@ -1,9 +1,9 @@
-//! Tests that the conformance tests detect broker bugs. Each test injects one specific fault, and checks that a row
-//! (test case) of the scenario table then fails for every client, at the expected step and for the expected reason.
+//! Checks that the conformance tests detect broker bugs. Each test here injects one specific fault. A test case from
+//! `tests/conformance/table` must then fail for every client, at the expected command and for the expected reason.
 //!
 //! A proxy injects the faults (`tests/conformance/src/proxy.rs`). The exception is the wrong partitioner hash, which
-//! uses clients configured with a different partitioner. As a control, all clients must pass the same rows through a
-//! proxy that injects no fault.
+//! uses clients configured with a different partitioner. As a baseline, all clients must pass the same test cases
+//! through a proxy that injects no fault.
 
 use super::table;
 use conformance::error::{ErrorContext, TestError, ensure, fail};
@@ -24,10 +24,10 @@ const HEADERS_SCENARIO_ROW: &str = "nulls_and_headers";
 const IDEMPOTENT_ROW: &str = "idempotent";
 const COMMIT_ROW: &str = "group_resumes_from_committed_offset";
 
-/// Each client's result for one row of the scenario table.
+/// Each client's result for one test case from `tests/conformance/table`.
 type ClientResults = Vec<(&'static str, Result<(), String>)>;
 
-/// A node that advertises the proxy in front of it.
+/// A node behind a fault-injecting proxy. The node advertises the proxy's address to clients.
 struct ProxiedNode {
     node: Node,
     proxy: Proxy,
@@ -60,12 +60,12 @@ impl ProxiedNode {
         Ok(peers)
     }
 
-    /// Runs a row of the scenario table with each test client and returns the results.
+    /// Runs the test case `name` from `tests/conformance/table` with each test client, and returns the results.
     fn run_scenario_row(&self, name: &str, peers: &mut [TablePeer]) -> Result<ClientResults, TestError> {
         let rows = table::load_rows()?;
         let row = rows.iter().find(|row| row.name == name);
         let row = row.ok_or_else(|| TestError::Failed(format!("the table has no row {name}")))?;
-        // Skip clients that do not support the row.
+        // Skip clients that do not support this test case.
         let peers = peers.iter_mut().filter(|peer| row.skip_reason(peer.client_library).is_none()).collect::<Vec<_>>();
         let count = peers.len();
         // Run concurrently, because the clients spend time waiting for the broker and retrying.
@@ -84,7 +84,7 @@ impl ProxiedNode {
         Ok(done.into_iter().map(|(family, result)| (family, describe(result))).collect())
     }
 
-    /// Checks that a row of the scenario table passes with every test client.
+    /// Checks that a test case from `tests/conformance/table` passes with every test client.
     fn expect_scenario_row_passes(&self, row: &str, peers: &mut [TablePeer]) -> Result<(), TestError> {
         for (family, result) in self.run_scenario_row(row, peers)? {
             result.map_err(TestError::Failed).context(format!("{row} by {family} through the proxy"))?;
@@ -92,8 +92,8 @@ impl ProxiedNode {
         Ok(())
     }
 
-    /// Checks that a scenario table row fails for every given client library, with a message that contains all strings
-    /// in `intended`.
+    /// Checks that a test case from `tests/conformance/table` fails for every given client library, with a message that
+    /// contains all strings in `intended`.
     fn expect_scenario_row_fails(
         &self,
         context: &ScenarioContext<'_>,
@@ -119,7 +119,7 @@ fn expect_scenario_row_fails(row: &str, ran: &ClientResults, intended: &[&str]) 
     Ok(())
 }
 
-/// The control case: the rows that the other tests expect to fail must pass when the proxy injects no fault.
+/// The baseline for the fault tests: the test cases that they expect to fail must pass when the proxy injects no fault.
 pub(super) fn passes_without_fault(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     let broken = ProxiedNode::start(context, ProxyFault::NoFault)?;
     let mut peers = broken.start_clients(context, CLIENT_LIBRARIES, &[])?;
@@ -137,8 +137,8 @@ pub(super) fn passes_without_fault(context: &ScenarioContext<'_>) -> Result<(), 
     broken.node.stop()
 }
 
-/// The control case for the test that strips producer IDs. The proxy drops Produce responses here too, but it keeps the
-/// producer IDs, so the broker deduplicates the retries and the row passes.
+/// The baseline for the test in which the proxy strips producer IDs. The proxy drops Produce responses here too, but it
+/// keeps the producer IDs. The broker therefore deduplicates the retries, and the test case passes.
 pub(super) fn tolerates_lost_responses(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     let broken = ProxiedNode::start(context, ProxyFault::LostResponses)?;
     let mut peers = broken.start_clients(context, CLIENT_LIBRARIES, &[])?;
@@ -171,8 +171,8 @@ pub(super) fn detects_dropped_headers(context: &ScenarioContext<'_>) -> Result<(
     broken.node.stop()
 }
 
-/// The proxy answers every fetch with the records of the first fetch, which come from partition 0. Reading partition 1
-/// must therefore fail the row.
+/// The proxy answers every fetch with the records of the first fetch, which come from partition 0. The test case must
+/// therefore fail when it reads partition 1.
 pub(super) fn detects_replayed_records(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     let broken = ProxiedNode::start(context, ProxyFault::ReplayedRecords)?;
     let intended = ["`read $t 1 ", "line 1: `record 1 0 key=~ value=a ", "where `record 1 0 key=~ value=b "];
@@ -226,9 +226,9 @@ pub(super) fn detects_offsets_off_by_one(context: &ScenarioContext<'_>) -> Resul
     broken.node.stop()
 }
 
-/// The murmur2 partitioning row must fail for clients that hash keys differently from the Java client. librdkafka's
-/// default partitioner uses CRC-32, and the Node client's default partitioner handles the sign of the murmur2 hash
-/// differently.
+/// The murmur2 partitioning test case must fail for clients that hash keys differently from the Java client.
+/// librdkafka's default partitioner uses CRC-32, and the Node.js client's default partitioner handles the sign of the
+/// murmur2 hash differently.
 pub(super) fn detects_wrong_partitioner_hash(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     let broken = ProxiedNode::start(context, ProxyFault::NoFault)?;
     let row = "keys_choose_partitions_as_murmur2_does";
@@ -264,8 +264,8 @@ fn check_stale_generation_rejected(broken: &ProxiedNode) -> Result<(), TestError
     ensure((first.0, second.0) == (1, 2), || {
         format!("expected generations 1 and 2, got {} and {}", first.0, second.0)
     })?;
-    // Group, generation and member ID. A commit adds the retention time, one topic with one partition, offset 5 and no
-    // metadata.
+    // Encode the group ID, generation and member ID, which start both Heartbeat and OffsetCommit. OffsetCommit
+    // continues with the retention time and one topic with one partition, with offset 5 and no metadata.
     let mut member = text("generations");
     member.extend(1_i32.to_be_bytes());
     member.extend(text(&first.1));
@@ -291,8 +291,8 @@ fn join_and_sync_group(stream: &mut TcpStream, member: &str) -> Result<(i32, Str
     let text = |text: &str| [&i16::try_from(text.len()).unwrap_or(0).to_be_bytes()[..], text.as_bytes()].concat();
     // FindCoordinator creates the offsets topic, which the group coordinator needs.
     while send_request(stream, 10, 0, &text("generations"))?.get(..2) != Some(&[0, 0]) {}
-    // Group, session and rebalance timeouts, member ID, protocol type, and one protocol. Its metadata differs each
-    // time, which triggers a rebalance.
+    // Encode the JoinGroup fields: group ID, session and rebalance timeouts, member ID, protocol type, and one
+    // protocol. The protocol metadata differs on each join, which triggers a rebalance.
     let mut body = text("generations");
     body.extend(10_000_i32.to_be_bytes());
     body.extend(10_000_i32.to_be_bytes());
@@ -306,7 +306,7 @@ fn join_and_sync_group(stream: &mut TcpStream, member: &str) -> Result<(i32, Str
     while response.get(4..6) == Some(&[0, 14]) || response.get(4..6) == Some(&[0, 16]) {
         response = send_request(stream, 11, 2, &body)?;
     }
-    // Throttle time, error code, generation, protocol, leader, member.
+    // The JoinGroup response fields are throttle time, error code, generation, protocol, leader and member ID.
     ensure(response.get(4..6) == Some(&[0, 0]), || format!("JoinGroup: {response:?}"))?;
     let int = |at: usize| i32::from_be_bytes([response[at], response[at + 1], response[at + 2], response[at + 3]]);
     let generation = int(6);

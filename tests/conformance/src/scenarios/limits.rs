@@ -116,8 +116,8 @@ pub(super) fn idle_connections(context: &ScenarioContext<'_>) -> Result<(), Test
     let pause = Duration::from_millis(300);
     idle.set_read_timeout(Some(pause)).context("read timeout")?;
     let (until, mut last_request_at) = (now() + CLIENT_DEADLINE, now());
-    // Each check for a close blocks until the idle connection's read timeout, which spaces out the requests on the
-    // active connection.
+    // Each `expect_close` call blocks until the idle connection is closed or its read times out. That wait also paces
+    // the requests on the active connection.
     while expect_close(&mut idle).is_err() {
         ensure(now() < until, || "the idle connection was not closed".to_owned())?;
         let before = std::mem::replace(&mut last_request_at, now());

@@ -159,8 +159,8 @@ pub(super) fn kafka_starts_on_auto_formatted_dir(context: &ScenarioContext<'_>) 
     if plan.kind == BrokerKind::Thalweg {
         await_metadata_segment_deleted(context, &plan)?;
     }
-    // From here on, the listener ports come from the config file, so this also checks that the node starts with
-    // different ports than before.
+    // From here on, the node takes its listener ports from the config file. The migration therefore also checks that
+    // the node can restart on different ports.
     migrate_and_roll_back(context, plan)
 }
 

@@ -124,10 +124,10 @@ pub(super) fn client_pushed_metrics(context: &ScenarioContext<'_>) -> Result<(),
     node.stop()
 }
 
-/// The metrics report a log directory with less free space than the reserve.
+/// Checks that the metrics report a log directory as full when its free space is below `thalweg.disk.reserve.bytes`.
 pub(super) fn full_log_dirs(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     skip_unless_thalweg(context)?;
-    // With an exbibyte reserved, every disk is nearly full. With nothing reserved, none is.
+    // With a reserve of one exbibyte, any disk counts as nearly full. With a reserve of zero, no disk does.
     for (reserve, full) in [((1_i64 << 60).to_string(), 1.0), ("0".to_owned(), 0.0)] {
         let free = reserve_address(context)?;
         let plan = context.launch_config()?.with_config("thalweg.disk.reserve.bytes", &reserve);

@@ -72,13 +72,13 @@ pub(super) fn wrong_cluster_id(context: &ScenarioContext<'_>) -> Result<(), Test
     )
 }
 
-/// Reformats the only controller while a broker is running. The broker's Raft thread panics rather than truncate
-/// committed metadata records, and the whole broker must then exit. Regression test: the broker used to keep running
-/// without that thread.
+/// Reformats the only controller while a broker is running. The broker's Raft thread panics, because it refuses to
+/// truncate committed metadata records. The whole broker must then exit. This is a regression test: the broker used to
+/// keep running without its Raft thread.
 pub(super) fn controller_reformatted(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     let pair = ControllerAndBroker::start(context)?;
-    // Create enough metadata records that the broker's metadata log stays longer than the reformatted controller's log,
-    // however late the broker fetches.
+    // Create many metadata records. The broker's metadata log must be longer than the reformatted controller's log,
+    // even if the broker only fetches after the controller has had time to write new records.
     pair.cli.run_for_stdout(&["topic", "create", "t", "--partitions", "200"])?;
     pair.controller.kill()?;
     std::fs::remove_dir_all(&pair.plan.data).context("removing the controller's data")?;

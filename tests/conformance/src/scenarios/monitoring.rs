@@ -22,7 +22,8 @@ pub(super) fn dashboard_and_alerts(context: &ScenarioContext<'_>) -> Result<(), 
     }
     let bin = external_tools::prometheus_dir()?;
     let metrics = reserve_address(context)?;
-    // Enable the Schema Registry, because the alert about service restarts only has data on a node that runs a service.
+    // Enable the Schema Registry. The alert about restarts of built-in services only has data if the node runs at least
+    // one such service.
     let plan = context.launch_config()?.with_config("thalweg.schema.registry.listen", &reserve_address(context)?);
     let node = plan.with_config("thalweg.metrics.listen", &metrics).start(context)?;
     let cli = Cli { binary: thalweg_binary(context)?, address: node.address.clone() };

@@ -42,7 +42,7 @@ pub(super) fn consume_follow_times_out(context: &ScenarioContext<'_>) -> Result<
     node.stop()
 }
 
-/// Regression test: the demo's hints named a binary that was not on the `PATH`.
+/// Regression test: the commands that the demo suggested used a binary name that was not on the `PATH`.
 pub(super) fn demo_hints_are_runnable(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     let exe = thalweg_binary(context)?;
     // Use a path with spaces, which a shell would split.
@@ -105,8 +105,9 @@ pub(super) fn warns_about_no_op_configs(context: &ScenarioContext<'_>) -> Result
     node.stop()
 }
 
-/// Regression test: a standalone node also listened on the next port number, for a controller listener that nothing
-/// used. Also checks that a data directory written by a node with that listener still starts without it.
+/// Regression test: a standalone node opened a second port (the client port plus one) for a controller listener that
+/// nothing used. Also checks that a data directory written by a node with a controller listener can still be used by a
+/// node without one.
 pub(super) fn single_node_opens_one_port(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     skip_unless_thalweg(context)?;
     let before = context.launch_config()?.with_config_file();

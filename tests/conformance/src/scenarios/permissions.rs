@@ -11,7 +11,8 @@ use std::process::Command;
 
 const ADMIN_CREDENTIALS: &str = "admin:a:dmin";
 const ALICE_CREDENTIALS: &str = "alice:ali";
-/// The address that requests come from. The node connects to itself from 127.0.0.1.
+/// The address that the test's requests come from. It differs from 127.0.0.1, which the node uses when it connects to
+/// itself.
 const CLIENT_HOST: &str = "127.0.0.2";
 const OTHER_HOST: &str = "127.0.0.3";
 
@@ -83,8 +84,8 @@ impl Node {
         )
     }
 
-    /// Stops the node and checks its audit log. For each list of words in `denials`, the log must have a denial entry
-    /// that contains all of those words.
+    /// Stops the node and checks its audit log. Each element of `denials` is a list of words that must all appear in
+    /// one log entry about a denied request.
     fn stop_and_check_audit_log(self, denials: &[&[&str]]) -> Result<(), TestError> {
         let status = self.process.terminate(CLIENT_DEADLINE)?;
         ensure(status.success(), || format!("the node exited with {status}"))?;

@@ -21,7 +21,7 @@ use std::time::Duration;
 /// The load in records per second. Five groups read all records.
 const RECORDS_PER_SECOND: &str = "50";
 const PARTITION_COUNT: &str = "4";
-/// The timeout in seconds for client work that takes one second on an idle machine.
+/// The timeout, in seconds, for client operations. On an idle machine they take about one second.
 const TIMEOUT_SECONDS: &str = "300";
 
 /// The nodes of the cluster, with IDs from 1.
@@ -78,8 +78,8 @@ impl<'s, 'r> Cluster<'s, 'r> {
         self.nodes[id - 1].take().ok_or_else(|| TestError::Failed(format!("node {id} is not running")))
     }
 
-    /// Runs `thalweg migrate` and switches each node that it names to the `kind` implementation, until `count` nodes
-    /// are done.
+    /// Runs `thalweg migrate`, which names the next node to migrate, and restarts that node as the broker
+    /// implementation `kind`. Repeats until `count` nodes have been switched.
     fn follow_migration_steps(
         &mut self,
         cli: &Cli,

@@ -30,7 +30,7 @@ pub(super) fn measure_schemas_and_http(context: &ScenarioContext<'_>) -> Result<
     command.args(["--schema-registry", &registry, "--rest-proxy", &proxy]);
     let node = ChildProcess::start(command.current_dir(&context.dir), &context.path("node.log"))?;
     let address = node.await_line(CLIENT_DEADLINE, |line| line.strip_prefix("ready ").map(str::to_owned))?;
-    // Runs a `thalweg` command and returns its own CPU time.
+    // Runs a `thalweg` command and returns the CPU time that the command's process used.
     let thalweg = |line: &str| {
         let line = format!("{} {line} && times", exe.display());
         let mut command = Command::new("bash");

@@ -26,8 +26,8 @@ pub(super) fn concurrent_registrations(context: &ScenarioContext<'_>) -> Result<
     let count =
         std::env::var(SCHEMA_COUNT_ENV).ok().and_then(|count| count.parse().ok()).unwrap_or(DEFAULT_SCHEMA_COUNT);
     let registries: Vec<String> = (0..NODE_COUNT).map(|_| format!("127.0.0.1:{}", context.reserve_port())).collect();
-    // Transaction state determines which registry may write schemas. Replicate it to all three nodes so that it
-    // survives the kill.
+    // The transaction state topic determines which registry may write schemas. Replicate that topic to all three nodes,
+    // so that it stays available when one node is killed.
     let plan = |registry: &String| {
         let plan = context.launch_config_for(BrokerKind::Thalweg)?.with_args(&["--schema-registry", registry]);
         Ok(plan.with_config("transaction.state.log.replication.factor", "3"))

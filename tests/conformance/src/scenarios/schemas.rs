@@ -207,7 +207,7 @@ pub(super) fn topic_schema_validation(context: &ScenarioContext<'_>) -> Result<(
         &address,
     ]);
     run(peer.args(["rides-avro", "other-avro"]), CLIENT_DEADLINE).context("producing with Python")?;
-    // A schema from another topic's subject is not valid for this topic.
+    // A record must be rejected if its schema is registered under another topic's subject.
     let ride = r#"{"city":"oslo","km":9}"#;
     well(&format!(
         "schema register strange-value - --type avro <<'END'\n{}\nEND",

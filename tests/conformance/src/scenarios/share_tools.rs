@@ -1,5 +1,5 @@
-//! Tests Kafka's console share consumer and `kafka-share-groups`. The expectations are those of Kafka 4.4.0: the
-//! scenario passes with `THALWEG_CONFORMANCE_TARGET=kafka`.
+//! Tests Kafka's console share consumer and `kafka-share-groups`. The expected output is that of Kafka 4.4.0, so the
+//! test also passes with `THALWEG_CONFORMANCE_TARGET=kafka`.
 
 use super::group_tools::{ensure_contains, split_words};
 use super::table;
@@ -10,7 +10,7 @@ use conformance::process::poll_until;
 use conformance::table_peer::TablePeer;
 use std::time::Duration;
 
-/// How long a tool is retried.
+/// How long to keep rerunning a command-line tool while waiting for the expected output.
 const DEADLINE: Duration = Duration::from_secs(60);
 const SHARE_GROUPS_TOOL: &str = "org.apache.kafka.tools.consumer.group.ShareGroupCommand";
 const CONSOLE_SHARE_CONSUMER: &str = "org.apache.kafka.tools.consumer.ConsoleShareConsumer";
@@ -33,8 +33,8 @@ pub(super) fn share_group_tools_work(context: &ScenarioContext<'_>) -> Result<()
         tools.await_output_row(&["--describe", "--group", "workers"], &["workers", "jobs", "0", "0", "3"])?;
         // A reset clears the delivery counts.
         tools.consume(&[], "Offset:0 Delivery:1 job Offset:1 Delivery:1 job Offset:2 Delivery:1 job")?;
-        // The tool still shows start offset 0, because the persisted start offset lags by one write. The consumer lag
-        // that it shows is already up to date.
+        // The tool still shows start offset 0, because the persisted start offset is one write behind the actual one.
+        // The consumer lag that the tool shows is already up to date.
         tools.await_output_row(&["--describe", "--group", "workers"], &["workers", "jobs", "0", "0", "0"])?;
         order("share one workers jobs", "joined")?;
         tools.await_output_row(&["--list", "--state"], &["workers", "Stable"])?;

@@ -1,5 +1,5 @@
-//! Runs the scenario table with every client library, concurrently on one node. Each client uses its own topics and
-//! groups for each row (test case).
+//! Runs the test cases in `tests/conformance/table` with every client library, concurrently on one node. Each client
+//! uses its own topics and groups for each test case.
 //!
 //! If the broker under test is Kafka and `THALWEG_CONFORMANCE_RECORD` is set, Kafka's responses to its Java client are
 //! recorded as the expected output.
@@ -13,19 +13,19 @@ use conformance::table_peer::{CLIENT_LIBRARIES, EXTRA_CLIENT_LIBRARIES, TablePee
 use conformance::wire;
 use std::path::PathBuf;
 
-/// The result of a row for one client.
+/// The result of running one test case with one client.
 pub(crate) enum ScenarioRowOutcome {
     /// The output matched the expectation.
     Matched,
-    /// The client does not support the row, for the given reason.
+    /// The client does not support the test case, for the given reason.
     UnsupportedByClient(String),
-    /// The broker does not support the API that the row needs.
+    /// The broker does not support the API that the test case needs.
     UnsupportedByBroker,
     /// The output differed from the expectation.
     Mismatched(String),
 }
 
-/// The outcome for each row and client.
+/// The outcome of each test case with each client.
 pub(crate) type ScenarioRowOutcomes = Vec<(String, &'static str, ScenarioRowOutcome)>;
 
 pub(super) fn run_scenario_table(context: &ScenarioContext<'_>) -> Result<(), TestError> {
@@ -52,8 +52,8 @@ pub(super) fn run_scenario_table(context: &ScenarioContext<'_>) -> Result<(), Te
     node.stop()
 }
 
-/// Runs the table on a cluster. Every topic, including the internal ones, has a replica on each node, and a majority
-/// must be in sync.
+/// Runs the test cases in `tests/conformance/table` on a cluster. Every topic, including the internal ones, has a
+/// replica on each node, and a majority of the replicas must be in sync.
 fn run_on_cluster(context: &ScenarioContext<'_>, nodes: usize) -> Result<(), TestError> {
     let replicated = |plan: LaunchConfig| {
         let topics = ["offsets.topic", "transaction.state.log", "share.coordinator.state.topic"];
@@ -92,7 +92,7 @@ fn check_outcomes(context: &ScenarioContext<'_>, outcomes: &ScenarioRowOutcomes)
     ensure(failed.is_empty(), || format!("{} rows differ:\n    {}", failed.len(), failed.join("\n    ")))
 }
 
-/// Adds the configuration that the rows expect.
+/// Adds the broker configs that the test cases in `tests/conformance/table` rely on.
 pub(crate) fn with_table_configs(plan: LaunchConfig) -> LaunchConfig {
     // Members of the consumer protocol learn of rebalances through heartbeats, so keep those frequent.
     plan.with_default_retention()
@@ -108,8 +108,8 @@ pub(crate) fn with_table_configs(plan: LaunchConfig) -> LaunchConfig {
         .with_config("share.coordinator.state.topic.num.partitions", "1")
 }
 
-/// Runs every row of the scenario table with every available client. Then, for rows marked `shared`, each client reads
-/// the topics that the other clients wrote.
+/// Runs every test case with every available client. Then, for the test cases marked `shared`, each client reads the
+/// topics that the other clients wrote.
 pub(crate) fn collect_outcomes(
     context: &ScenarioContext<'_>,
     kind: BrokerKind,
@@ -204,7 +204,7 @@ fn table_dir() -> PathBuf {
     workspace_root().join("tests/conformance/table")
 }
 
-/// Parses the rows of all table files.
+/// Parses all test cases in `tests/conformance/table`.
 pub(crate) fn load_rows() -> Result<Vec<ScenarioRow>, TestError> {
     let mut rows = Vec::new();
     for file in TABLE_FILES {

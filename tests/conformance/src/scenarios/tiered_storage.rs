@@ -18,8 +18,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 /// The number of 1 KB records: four segments, each uploaded in two parts.
 const RECORD_COUNT: usize = 24_000;
 const SEGMENT_BYTES: u64 = 6_000_000;
-/// A very long topic name. With a plugin that records object locations, Apache Kafka fails to upload the segments of a
-/// topic with such a long name. Thalweg must upload them.
+/// A very long topic name. Apache Kafka fails to upload this topic's segments if its remote storage plugin records
+/// object locations, because the name is too long. Thalweg must upload them.
 const TOPIC: &str = "rides-of-all-cities-and-of-all-the-companies-that-we-have-bought-since-2019";
 const BUCKET_NAME: &str = "thalweg-tiers";
 /// The number of bytes that the proxy forwards at a time when it fragments requests.

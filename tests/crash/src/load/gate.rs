@@ -1,5 +1,5 @@
-//! Pauses and resumes the load clients. Clients wait at this gate while the node is down, and the harness uses it to
-//! wait until the clients are idle.
+//! A gate that pauses and resumes the load-generating clients. While the node is down, the gate is closed and the
+//! clients wait. The test harness also uses the gate to wait until all clients are idle.
 
 use conformance::process::now;
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,12 +11,13 @@ const MAX_THROTTLE_WAIT: Duration = Duration::from_millis(50);
 
 #[derive(Default)]
 struct State {
-    /// The node's address, while clients may work.
+    /// The node's address, or `None` while the clients are paused.
     address: Option<String>,
-    /// The number of times that the gate has been opened.
+    /// The number of times that the clients have been resumed.
     generation: u64,
     is_shut_down: bool,
-    /// Whether clients are blocked from entering even though the gate is open.
+    /// Whether waiting clients must keep waiting even though the load is not paused. Clients that are already working
+    /// are not affected.
     is_blocked: bool,
     active_clients: usize,
     /// Idle clients that have no unacknowledged requests.
@@ -57,8 +58,9 @@ impl ClientPauseGate {
         true
     }
 
-    /// Waits until the gate is open and has been reopened since generation `last`. Returns the new generation and the
-    /// node's address, or `None` when the load is shut down.
+    /// Blocks until the clients are running and have been resumed again since generation `last`. The generation counts
+    /// how often they have been resumed. Returns the new generation and the node's address, or `None` when the load is
+    /// shut down.
     pub(super) fn wait_until_reopened(&self, client: usize, last: u64) -> Option<(u64, String)> {
         let mut state = self.lock();
         loop {

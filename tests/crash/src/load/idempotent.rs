@@ -1,5 +1,5 @@
 //! An idempotent acks=all producer that retries unacknowledged batches in order, like Kafka's client with default
-//! settings. It keeps many requests in flight, so that a crash finds its pipeline full.
+//! settings. It keeps many requests in flight, so that every crash interrupts some of them.
 
 use super::{Client, LoadProfile, RETRIABLE_ERRORS, STORAGE_ERROR, SharedState, TOPIC};
 use crate::rng::Rng;

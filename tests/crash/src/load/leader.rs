@@ -10,7 +10,8 @@ use std::time::Duration;
 /// still be processed later.
 const NODE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Queries the nodes in turn until one names a leader that accepts a connection. Fails when the gate closes.
+/// Asks the nodes in turn for the partition's leader, until one reports a leader that accepts a connection. Fails if
+/// the test pauses the clients first.
 pub(super) fn connect_to_leader(world: &SharedState, addresses: &str) -> Result<Connection, TestError> {
     let nodes: Vec<&str> = addresses.split(',').collect();
     while world.gate.is_open() {

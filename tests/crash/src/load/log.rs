@@ -13,7 +13,7 @@ const PARTITION_BYTES_MAX: i32 = 4 << 20;
 /// How long a node may take after startup to report a log's end offset. Until then it returns OFFSET_NOT_AVAILABLE.
 const END_DEADLINE: Duration = Duration::from_secs(15);
 
-/// The situation in which the node's logs are read. It determines which responses are acceptable.
+/// The state of the node when the test reads its logs. The state determines which responses are acceptable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NodeState {
     /// The node was just started, so its log end offsets are final.
@@ -25,7 +25,7 @@ pub enum NodeState {
     LogDirOffline,
 }
 
-/// Reads every log and adds it to `load`'s history.
+/// Reads every partition's log from the node, and adds the records to the history of events in `load`.
 pub fn read_log(load: &mut LoadGenerator, address: &str, at: NodeState) -> Result<(), TestError> {
     let world = std::sync::Arc::clone(&load.shared);
     let mut connection = Connection::open(address)?;
@@ -93,8 +93,9 @@ fn read_partition(
     }
 }
 
-/// Returns the partition's latest offset, or `None` if its log directory is offline. While the offset is below `due`,
-/// retries until the deadline, because records acknowledged with acks=1 may only become visible once they are on disk.
+/// Returns the partition's latest offset, or `None` if its log directory is offline. `due` is the offset that the log
+/// is expected to have reached. A lower result is retried until the deadline, because records acknowledged with acks=1
+/// may only become visible once they are on disk.
 fn latest_offset(connection: &mut Connection, partition: i32, due: i64) -> Result<Option<i64>, TestError> {
     let until = now() + END_DEADLINE;
     loop {

@@ -9,12 +9,12 @@ use conformance::error::TestError;
 use history_checker::{Acks, Event, OperationInterval, ProduceOutcome, RecordValueId, Tick};
 use std::collections::VecDeque;
 
-/// The maximum number of in-flight requests. With acks=0, Produce gets no response, so the producer waits for a
-/// ListOffsets response after this many requests instead.
+/// The maximum number of in-flight requests. With acks=0 there are no Produce responses to wait for, so after this many
+/// requests the producer sends ListOffsets and waits for that response instead.
 const MAX_IN_FLIGHT: usize = 16;
 
-/// How many records this producer may be ahead of the acks=all producers. It is throttled when its sent count exceeds
-/// their total acknowledged count by more than this.
+/// How far this producer may get ahead of the acks=all producers, in records. It is throttled once the number of
+/// records that it has sent exceeds their total number of acknowledged records by more than this limit.
 const MAX_RECORDS_AHEAD_OF_ACKS: u64 = 1_000;
 
 struct InFlightProduce {

@@ -43,8 +43,8 @@ impl TailingConsumer {
         let (span, body) =
             world.send_timed(connection, &messages::fetch_request(TOPIC, &requested, WAIT_MS, PARTITION_BYTES_MAX))?;
         for (partition, fetched) in messages::parse_fetch_response(&body)? {
-            // In a cluster, `OFFSET_OUT_OF_RANGE` can also mean that this node is a former leader that does not know it
-            // was replaced. It may lack records that were already read from the new leader.
+            // In a cluster, `OFFSET_OUT_OF_RANGE` can also come from a former leader that does not yet know that it was
+            // replaced. Such a node may lack records that this consumer has already read from the new leader.
             let is_elsewhere = fetched.error == OFFSET_OUT_OF_RANGE || RETRIABLE_ERRORS.contains(&fetched.error);
             ensure(!(world.is_cluster() && is_elsewhere), || format!("Fetch: {}", fetched.error))?;
             self.handle_fetched(span, partition, &fetched, events);

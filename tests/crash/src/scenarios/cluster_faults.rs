@@ -1,5 +1,5 @@
-//! Injects a series of faults into a three-node cluster while producers keep their pipelines full, and validates the
-//! result with the history checker.
+//! Injects a series of faults into a three-node cluster while producers keep many requests in flight, and checks the
+//! recorded history of requests and responses for consistency.
 //!
 //! The load continues while a node is down and while it recovers. After each fault, the replicas must be identical, and
 //! the whole log is read.
@@ -16,9 +16,11 @@ use conformance::process::{CLIENT_DEADLINE, now, poll_until};
 use history_checker::{CheckReport, check_cluster};
 use std::cell::RefCell;
 
-/// The number of faults per cluster. With more, its log would only take longer to read.
+/// The number of faults injected into one cluster before the test starts a new one. A higher number would only make the
+/// cluster's log take longer to read.
 const FAULTS_PER_CLUSTER: usize = 6;
-/// The number of records that must be acknowledged before the test continues, as `(minimum, maximum random addition)`.
+/// How many records must be acknowledged before the test continues. The test waits for the first number plus a random
+/// amount of up to the second.
 const ACKED_RECORDS_MIN_AND_JITTER: (u64, u64) = (200, 2_000);
 const NETWORK_FAULTS: [NodeFault; 4] = [
     NodeFault::Isolate(NetworkPartitionDirection::Both),
@@ -64,8 +66,9 @@ pub(super) fn survives_disk_failures(context: &ScenarioContext<'_>, options: &Op
     run_fault_series(context, options, NodeIsolation::Volume, &[NodeFault::DiskFailure], 2)
 }
 
-/// Negative control: in the Kafka-style durability mode, acks=all is acknowledged while records are only in the page
-/// cache. After all nodes lose power, the checker must therefore find lost records.
+/// Checks that the test can detect data loss. In the Kafka-style durability mode, acks=all is acknowledged while
+/// records are only in the page cache. After all nodes lose power, the history checker must therefore find lost
+/// records.
 pub(super) fn detects_page_cache_loss(context: &ScenarioContext<'_>, options: &Options) -> Result<(), TestError> {
     let mut cluster_run =
         ClusterRun::start_load(Cluster::start(context, NodeIsolation::Volume)?, "pagecache", options.seed)?;
@@ -74,7 +77,8 @@ pub(super) fn detects_page_cache_loss(context: &ScenarioContext<'_>, options: &O
     ensure(result.lost_records > 0, || "a full outage lost no records that were only in the page cache".to_owned())
 }
 
-/// Injects `faults` in turn, as many times as the options specify, or else `default_count` times.
+/// Injects faults by cycling through `faults`. The total number of faults is given by the `--kills` option, or by
+/// `default_count` if the option is not set.
 fn run_fault_series(
     context: &ScenarioContext<'_>,
     options: &Options,
@@ -122,9 +126,11 @@ impl<'a> ClusterRun<'a> {
         Ok(cluster_run)
     }
 
-    /// Injects `faults` in order and returns the number of acknowledged records. Every second fault targets the leader;
-    /// `parity` selects the even or the odd ones. Callers vary `parity` between clusters so that each kind of fault
-    /// hits a leader.
+    /// Injects `faults` in order and returns the number of acknowledged records.
+    ///
+    /// Every second fault targets the partition leader: those at even indexes if `parity` is 0, and those at odd
+    /// indexes if it is 1. Callers alternate `parity` from one cluster to the next, so that each kind of fault hits a
+    /// leader.
     fn run(mut self, faults: &[NodeFault], parity: i32) -> Result<u64, TestError> {
         for (index, fault) in (0..).zip(faults) {
             // Clean restarts never target the leader specifically, because they go through the nodes in rotation.
@@ -164,7 +170,7 @@ impl<'a> ClusterRun<'a> {
 
     /// Reads the whole log while the load is idle, and checks the history so far.
     fn read_and_check(&mut self) -> Result<CheckReport, TestError> {
-        // Until the logs match, a recovered node may still act as leader.
+        // Wait until all replicas are identical. Before that, a node that has just recovered may still act as leader.
         self.cluster.await_equal_logs(TOPIC, 0)?;
         // The leader may change during the read.
         let last_error = RefCell::new(None);

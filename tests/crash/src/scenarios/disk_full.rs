@@ -16,7 +16,7 @@ use std::path::PathBuf;
 use std::process::Command;
 
 const MIB: u64 = 1 << 20;
-/// The volume size in MiB. Producers cannot use the last [`RESERVED_DISK_SPACE_MIB`] of it. That reserve is large
+/// The size of the test file system in MiB. Producers cannot use the last [`RESERVED_DISK_SPACE_MIB`] MiB, which is
 /// enough for any further growth of the write-ahead file.
 const VOLUME_MIB: u64 = 512;
 const RESERVED_DISK_SPACE_MIB: u64 = 160;
@@ -73,7 +73,8 @@ pub(super) fn survives_nearly_full_disk(context: &ScenarioContext<'_>, _options:
         .process
         .await_line(CLIENT_DEADLINE, |line| line.contains("rejecting produce requests").then_some(()))?;
     let mut connection = Connection::open(&filling.node.address)?;
-    // No load client writes this value, so the history checker would notice the record if the node accepted it.
+    // Use a record value that no load-generating client writes. If the node wrongly accepted this record, the history
+    // checker would notice it.
     let batch = build_record_batch(RecordValueId { producer: 1_000, send_index: 0 }, 1, 0, 0, NON_IDEMPOTENT);
     let produced =
         messages::parse_produce_response(&connection.call(&messages::produce_request(TOPIC, -1, &[(0, batch)]))?)?;

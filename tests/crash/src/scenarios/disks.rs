@@ -18,12 +18,12 @@ use std::path::{Path, PathBuf};
 
 /// The number of records acknowledged before and after the fault.
 const RECORDS_PER_PHASE: u64 = 1_500;
-/// The sizes in MiB of a tmpfs and of the larger disk image stored on it. Writes to the image fail once the tmpfs is
-/// full.
+/// The size of a tmpfs and the size of a disk image stored on that tmpfs, both in MiB. The image is the larger of the
+/// two, so writes to it fail once the tmpfs is full.
 const TMPFS_AND_IMAGE_MIB: (u64, u64) = (48, 512);
 /// The log directory that no scenario deliberately fails.
 const HEALTHY_DIR: &str = "healthy";
-/// The thread that syncs the failing log directory.
+/// The name of the node's thread that syncs the failing log directory to disk.
 const FAILING_DIR_SYNC_THREAD: &str = "committer-1";
 
 /// A node with two log dirs, of which one will fail.
@@ -50,7 +50,7 @@ impl TwoLogDirNode {
             .with_config("metadata.log.dir", metadata.display())
             // Do not write no-op records to an idle metadata log.
             .with_config("metadata.max.idle.interval.ms", 0)
-            // The volumes are smaller than the default reserve.
+            // Reserve no disk space, because the test file systems are smaller than the default reserve.
             .with_config("thalweg.disk.reserve.bytes", 0);
         let node = plan.start()?;
         let load = LoadGenerator::start(cast, 1)?;
@@ -97,8 +97,8 @@ impl TwoLogDirNode {
                 format!("a fetch of partition {partition} returned error {error}, expected {due}")
             })?;
             if is_failed {
-                // No load client writes this value, so the history checker would notice the record if the node accepted
-                // it.
+                // Use a record value that no load-generating client writes. If the node wrongly accepted this record,
+                // the history checker would notice it.
                 let batch = build_record_batch(
                     RecordValueId { producer: 1_000, send_index: 0 },
                     1,
@@ -117,7 +117,8 @@ impl TwoLogDirNode {
         Ok(())
     }
 
-    /// Starts the load and makes one of a thread's next system calls fail. Returns the tracer, which writes to `trace`.
+    /// Starts the load, and uses strace to make an upcoming `call` system call in the named thread fail with `error`.
+    /// Returns the strace process, which logs to the file `trace`.
     fn fail_syscall_under_load(
         &self,
         thread: &str,
@@ -156,8 +157,9 @@ impl TwoLogDirNode {
         self.load.pause_clients()
     }
 
-    /// Restarts the node and checks that no records were lost, both right away and after the pending batches have been
-    /// acknowledged. Only the `failed` partitions may lose unsynced records as in a power loss.
+    /// Restarts the node and checks that no records were lost. The check runs twice: right after the restart, and after
+    /// the producers' pending batches have been acknowledged. The partitions in `failed` are an exception: they may
+    /// lose records that were not synced to disk, as in a power loss.
     fn check_recovery(mut self, failed: &[i32]) -> Result<(), TestError> {
         let node = self.plan.start()?;
         read_log(&mut self.load, &node.address, NodeState::Start)?;
@@ -187,7 +189,8 @@ fn check_history(history: &[Event], when: &str) -> Result<(), TestError> {
 }
 
 fn load_profile() -> LoadProfile {
-    // No groups or extra topics, because the test cannot control which directory their partitions are in.
+    // Use no consumer groups or extra topics, because the test cannot control which log directory their partitions are
+    // in.
     LoadProfile {
         idempotent: 2,
         non_idempotent_producers: 1,
@@ -214,20 +217,20 @@ pub(super) fn disk_loses_power(context: &ScenarioContext<'_>, _options: &Options
     pair.load.accept_responses();
     pair.check_only_one_dir_failed(&failed)?;
     pair.kill()?;
-    // Record the power loss as lasting until now. Until the node was killed, clients could still receive responses that
-    // it had sent before noticing the failure.
+    // In the history, let the power loss last from the disk failure until now. Until the node was killed, clients could
+    // still receive responses that it had sent before it noticed the failure.
     let span = OperationInterval { invoked_at, completed_at: pair.load.shared.next_logical_time() };
     pair.load.record_event(Event::PowerLoss(span));
     volume.remount()?;
     pair.check_recovery(&failed)
 }
 
-/// Causes a real fsync failure by using a disk image that is larger than the memory behind it. The test then frees
-/// space before the next sync, so a retried fsync would succeed even though the data is lost.
+/// Causes a real fsync failure by storing the disk image on a tmpfs that is too small for it. The test then frees space
+/// before the next sync, so a retried fsync would succeed even though the data is lost.
 ///
-/// The failed directory's content is not checked after the restart, because ext4 is unreliable on such a device. It was
-/// seen to lose blocks for which fdatasync had returned 0, without reporting any error for that file. Tracing showed
-/// that their extents were marked as unwritten again after the next mount.
+/// The failed directory's content is not checked after the restart, because ext4 is unreliable on such a device. In
+/// test runs, ext4 lost blocks for which fdatasync had returned 0, without reporting any error for that file. Tracing
+/// showed that the blocks' extents were marked as unwritten again after the next mount.
 pub(super) fn fsync_fails_on_overcommitted_disk(
     context: &ScenarioContext<'_>,
     _options: &Options,
@@ -261,7 +264,7 @@ pub(super) fn fsync_fails_on_overcommitted_disk(
     node.kill()
 }
 
-/// Returns whether an event concerns one of these partitions. Power losses always do.
+/// Returns whether `event` concerns one of `partitions`. A power loss concerns all partitions.
 fn affects_partitions(event: &Event, partitions: &[i32]) -> bool {
     match event {
         Event::Produced { partition, .. }
@@ -277,8 +280,9 @@ fn affects_partitions(event: &Event, partitions: &[i32]) -> bool {
 /// Makes one system call in one thread fail a single time. A retry would succeed, so this checks that the node takes
 /// the log directory offline instead of retrying.
 pub(super) fn syscall_fails_once(context: &ScenarioContext<'_>, _options: &Options) -> Result<(), TestError> {
-    // The last number is the partition count. With 4 partitions, the failing directory has two dirty segments, which
-    // are synced individually. With 12 it has six, which are synced through the write-ahead file.
+    // Each test case is a thread, a system call, an error and a partition count. With 4 partitions, the failing
+    // directory has two segments to sync, and the node syncs them individually. With 12 partitions it has six, and the
+    // node syncs the write-ahead file instead.
     let faults = [
         (FAILING_DIR_SYNC_THREAD, "fdatasync", "EIO", 4),
         (FAILING_DIR_SYNC_THREAD, "fdatasync", "ENOSPC", 12),
@@ -314,9 +318,9 @@ fn check_injected_failure(
     let failed = TwoLogDirNode::partitions_in(hit)?;
     pair.await_failure(&failed)?;
     pair.check_only_one_dir_failed(&failed)?;
-    // Nothing in the failed directory may be synced again, and a file whose write failed may not be written again.
-    // Writes to other files there may continue until the committer learns of the failure, but they are never synced and
-    // so never acknowledged.
+    // After the failure, the node must not sync anything in the failed directory, and must not write again to a file
+    // whose write failed. It may keep writing to other files in that directory until the disk sync thread learns of the
+    // failure. Those writes are never synced, so they are never acknowledged.
     let after = strace::lines_after_injection(&trace)?;
     let file = at.split_once('<').and_then(|(_, rest)| rest.split_once('>')).map_or("", |(file, _)| file);
     let location = if thread == FAILING_DIR_SYNC_THREAD { hit.display().to_string() } else { file.to_owned() };

@@ -26,13 +26,13 @@ use std::time::Duration;
 
 /// The default number of kills.
 const DEFAULT_KILL_COUNT: u32 = 3;
-/// The number of records sent per kill: a few dozen transactions.
+/// The number of input records sent for each kill. Processing them takes a few dozen transactions.
 const RECORDS_PER_KILL: u64 = 300;
 const PARTITION_COUNT: i32 = 3;
 /// The application's group ID and transactional ID.
 const APPLICATION_ID: &str = "mover";
-/// The number of consecutive times that the application may exit without writing anything. It exits when its client
-/// reports a possibly fatal error, and is restarted like a service.
+/// How many consecutive times the application may exit without having written a record. The application exits whenever
+/// its Kafka client reports a possibly fatal error, and the test restarts it, as a service manager would.
 const MAX_EXITS_WITHOUT_PROGRESS: u32 = 10;
 
 /// The process that a fault targets. A run cycles through these.
@@ -112,9 +112,9 @@ fn expect_anomaly(history: &TransactionHistory, kind: AnomalyKind) -> Result<(),
     ensure(result.has_anomaly(kind), || format!("the checker reports {:?} instead of {kind:?}", result.anomalies))
 }
 
-/// Negative control: if the application commits its offsets outside its transactions, the checker must find duplicates.
-/// The test then removes one record of a committed transaction from the history, and the checker must report a partial
-/// transaction.
+/// Checks that the history checker detects violations of exactly-once processing. If the application commits its
+/// offsets outside its transactions, the checker must find duplicates. The test then removes one record of a committed
+/// transaction from the history, and the checker must report a partial transaction.
 pub(super) fn detects_non_transactional_commits(
     context: &ScenarioContext<'_>,
     options: &Options,
@@ -132,7 +132,8 @@ pub(super) fn detects_non_transactional_commits(
     expect_anomaly(&history, AnomalyKind::PartialTransaction)
 }
 
-/// A consumer that ignores the aborted transactions of a Fetch response receives aborted records.
+/// Checks that the history checker detects reads of aborted records. To cause such reads, the consumer ignores the list
+/// of aborted transactions in Fetch responses.
 pub(super) fn detects_aborted_reads(context: &ScenarioContext<'_>, options: &Options) -> Result<(), TestError> {
     let (_, history) = run_with_faults(
         context,
@@ -204,8 +205,8 @@ struct ExactlyOnceRun<'a> {
     exits_since_last_write: u32,
     output_readers: Vec<ReadCommittedConsumer>,
     accounts_reader: ReadCommittedConsumer,
-    /// The amount that has been debited from one account but not yet credited to another, in the account changes read
-    /// so far.
+    /// The amount of money that has been debited from one account but not yet credited to another, according to the
+    /// records read so far. The application under test writes a debit and a credit for each transfer.
     uncredited_amount: i64,
     /// The number of account changes included in `uncredited_amount`.
     counted: usize,
@@ -295,9 +296,9 @@ impl<'a> ExactlyOnceRun<'a> {
         Ok(())
     }
 
-    /// Returns the ID of the node to inject the next fault into, or `None` if the victim is the application. Failed
-    /// nodes are only recovered when the next victim is a node, so the application is sometimes killed while a node is
-    /// down.
+    /// Returns the ID of the node to inject the next fault into, or `None` if `victim` is the application. Nodes that
+    /// are down are only recovered before a fault that targets a node. As a result, the application is sometimes killed
+    /// while a node is down.
     fn find_target_node(&mut self, victim: FaultTarget) -> Result<Option<i32>, TestError> {
         let coordinator = match victim {
             FaultTarget::Application => return Ok(None),
@@ -339,7 +340,7 @@ impl<'a> ExactlyOnceRun<'a> {
         for (topic, partition, seen) in outputs.chain([("accounts", 0, &self.accounts_reader)]) {
             let mut reader = ReadCommittedConsumer::new(topic, partition);
             reader.ignores_aborts = ignores_aborts;
-            // Each input record causes two account changes.
+            // For each input record, the application writes two account changes: a debit and a credit.
             reader.read_all(&self.cluster, if topic == "out" { seen.keys.len() } else { 2 * count })?;
             let is_stable =
                 ignores_aborts || reader.keys.starts_with(&seen.keys) && reader.values.starts_with(&seen.values);

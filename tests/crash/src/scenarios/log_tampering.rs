@@ -1,6 +1,6 @@
-//! Negative controls that edit a killed node's files to look as if a buggy node had written them. The checker must
-//! report the right anomaly for each simulated bug: keeping an incompletely written batch, losing producer state, or
-//! storing batches at wrong offsets.
+//! Tests that the history checker detects broker bugs. Each test edits a killed node's files to look as if a buggy node
+//! had written them. The checker must report the right anomaly for each simulated bug: keeping an incompletely written
+//! batch, losing producer state, or storing batches at wrong offsets.
 
 use crate::Options;
 use crate::load::TOPIC;
@@ -67,7 +67,8 @@ const CASES: &[TamperCase] = &[
     },
 ];
 
-/// Applies each edit to its own log, between a kill and a restart.
+/// Runs each test case on a separate log: kills the node, edits the log's files, restarts the node, and checks that the
+/// edit is detected.
 pub(super) fn tampering_is_detected(context: &ScenarioContext<'_>, _options: &Options) -> Result<(), TestError> {
     for (number, tampering) in CASES.iter().enumerate() {
         run_case(&context.path(&number.to_string()), tampering).context(tampering.name)?;

@@ -1,5 +1,5 @@
-//! SQL queries that run in the node. The node is killed while they work, and each must resume and count every record
-//! exactly once.
+//! Crash tests for SQL queries that run inside the node. The node is killed while the queries are running, and each
+//! query must resume and count every record exactly once.
 
 use crate::Options;
 use crate::cluster::{Cluster, NodeFault, NodeIsolation, ReadCommittedConsumer};
@@ -65,9 +65,9 @@ pub(super) fn queries_resume_after_kill(context: &ScenarioContext<'_>, options: 
     node.stop()
 }
 
-/// Runs an exactly-once `GROUP BY` query on three nodes while the leader of its input partition is alternately stopped
-/// and killed. The query must also finish counting while the first stopped node is still down, which requires every
-/// internal topic to be replicated.
+/// Runs an exactly-once `GROUP BY` query on three nodes, while the leader of its input partition is alternately shut
+/// down and killed. The query must also finish counting while the first node that was shut down is still down. This
+/// only works if every internal topic is replicated.
 pub(super) fn query_survives_leader_changes(context: &ScenarioContext<'_>, options: &Options) -> Result<(), TestError> {
     let (mut rng, ports) = (Rng::new(options.seed), RefCell::new(Vec::new()));
     let mut cluster = Cluster::start_with(context, NodeIsolation::Process, None, |plan| {

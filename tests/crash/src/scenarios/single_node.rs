@@ -1,4 +1,5 @@
-//! Power losses and kills under load, and a negative control that shows that a node without syncs would be detected.
+//! Tests a single node with power losses and kills under load. Also checks that these tests would detect a node that
+//! never syncs to disk.
 
 use crate::Options;
 use crate::fault_series::{FaultKind, FaultSeries, FaultStats};
@@ -9,10 +10,11 @@ use conformance::harness::ScenarioContext;
 
 /// The default number of kills.
 const DEFAULT_KILL_COUNT: u32 = 12;
-/// The number of power losses within which a node with no-op syncs must lose data. One is usually enough.
+/// The maximum number of power losses to inject into a node whose syncs are disabled. The node must have lost data by
+/// then. One power loss is usually enough.
 const POWER_LOSSES_WITHOUT_FSYNC: u32 = 6;
-/// The number of attempts for the negative control with no-op syncs. An attempt can fail early, because lost metadata
-/// may prevent the node from starting.
+/// The number of attempts to detect data loss on a node whose syncs are disabled. An attempt can end without a result,
+/// because lost metadata may prevent the node from starting.
 const MAX_ATTEMPTS_WITHOUT_FSYNC: u64 = 5;
 
 fn run_fault_series(
@@ -37,14 +39,16 @@ fn ensure_no_anomalies(stats: &FaultStats) -> Result<(), TestError> {
     ensure(stats.anomalies.is_empty(), || stats.anomalies.join("\n    "))
 }
 
-/// Power losses on ext4 (`EXT4_IOC_SHUTDOWN`), with the node running or suspended, the journal kept or lost, and with
-/// or without partial write-back.
+/// Tests power losses on ext4, simulated with `EXT4_IOC_SHUTDOWN`. The power losses vary in three ways: whether the
+/// node is suspended first, whether the current journal transaction survives, and whether some unsynced data is written
+/// back to disk.
 pub(super) fn survives_power_losses(context: &ScenarioContext<'_>, options: &Options) -> Result<(), TestError> {
     native_helpers::power_loss_binary()?;
     ensure_no_anomalies(&run_fault_series(context, options, FaultKind::PowerLosses, options.power_loss_count)?)
 }
 
-/// SIGKILL with full pipelines. The page cache survives, so acks=1 records must survive too.
+/// Kills the node with SIGKILL while many requests are in flight. The page cache survives, so records acknowledged with
+/// acks=1 must survive too.
 pub(super) fn survives_kills(context: &ScenarioContext<'_>, options: &Options) -> Result<(), TestError> {
     ensure_no_anomalies(&run_fault_series(
         context,
@@ -54,8 +58,8 @@ pub(super) fn survives_kills(context: &ScenarioContext<'_>, options: &Options) -
     )?)
 }
 
-/// Negative control: the same power losses with no-op syncs. The checker must find lost records, or else the simulated
-/// power losses have no effect.
+/// Injects power losses into a node whose syncs are turned into no-ops. The history checker must find lost records. If
+/// it finds none, the simulated power losses have no effect and the other tests prove nothing.
 pub(super) fn detects_missing_syncs(context: &ScenarioContext<'_>, options: &Options) -> Result<(), TestError> {
     native_helpers::power_loss_binary()?;
     let wrapper_command = vec![native_helpers::no_sync_wrapper()?];

@@ -42,7 +42,7 @@ pub(crate) fn is_enabled_on_listener(key: ApiKey, controller_listener: bool) -> 
     belongs && handler_for(key).is_some()
 }
 
-/// Returns the served versions of `key`: all of Kafka's stable ones.
+/// Returns the versions of API `key` that this node supports, which are all versions that Kafka marks as stable.
 pub(crate) fn supported_versions(key: ApiKey) -> Option<RangeInclusive<i16>> {
     key.stable_versions()
 }

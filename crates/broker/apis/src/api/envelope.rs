@@ -1,5 +1,6 @@
 //! Envelope (KIP-590): a broker forwards its client's request to the active controller, which executes it with that
-//! client's permissions. The broker itself needs CLUSTER_ACTION; otherwise anyone could impersonate a super user (S43).
+//! client's permissions. The forwarding broker needs CLUSTER_ACTION, because otherwise anyone could impersonate a super
+//! user. See attack S43 in `docs/internals/attacks.md`.
 
 use crate::Broker;
 use crate::api::dispatch;

@@ -53,7 +53,8 @@ pub(super) fn alter_reassignments(
     }
 }
 
-/// Returns one error result per requested user, without the user names.
+/// Builds a DescribeUserScramCredentials error response. It has one error result per requested user, and omits the user
+/// names.
 pub(super) fn describe_scram(
     request: &DescribeUserScramCredentialsRequest<'_>,
     error: &ApiError,

@@ -1,5 +1,5 @@
-//! The group coordinator APIs. Each handler runs its request on the coordinator shard that owns the group, and converts
-//! the result into a response.
+//! The group coordinator APIs. Each handler runs its request on the group's coordinator shard (the state of one
+//! `__consumer_offsets` partition), and converts the result into a response.
 
 pub(crate) mod consumer_group_describe;
 pub(crate) mod consumer_group_heartbeat;
@@ -96,7 +96,7 @@ fn group_indexes<K: Ord>(keys: impl Iterator<Item = K>) -> Vec<usize> {
     .collect()
 }
 
-/// Returns the error for a shard reply that does not match its request, which violates an invariant.
+/// Returns the internal error for a coordinator reply whose type does not match the request. This should never happen.
 pub(super) fn unexpected_reply_error() -> ApiError {
     ApiError::new(
         ErrorCode::UnknownServerError,
@@ -104,7 +104,8 @@ pub(super) fn unexpected_reply_error() -> ApiError {
     )
 }
 
-/// Runs an operation on the shard of `group` and replies with the response that `respond` builds from the result.
+/// Runs an operation on the coordinator shard that owns `group`. Passes the result to `respond`, which builds the
+/// response for the client.
 pub(super) fn run_on_group<R: Response>(
     coordinators: &Coordinators,
     caller: &Caller,
@@ -140,8 +141,9 @@ pub(super) fn run_on_group_detached<R: Response + 'static>(
     }
 }
 
-/// Submits an operation to the shard that owns `group`. Returns `Ok` if the result is available immediately. Otherwise
-/// returns `Err` with a receiver that yields the result once the operation is committed.
+/// Submits an operation to the coordinator shard that owns `group`. Returns `Ok` if the result is available
+/// immediately. Otherwise returns `Err` with a receiver that yields the result once the operation's records are
+/// committed to the log.
 fn run_or_defer(
     coordinators: &Coordinators,
     caller: &Caller,
@@ -179,7 +181,8 @@ async fn await_reply(pending: ReplyReceiver<GroupShardState>) -> ShardResult {
     pending.await.unwrap_or_else(|_| Err(not_coordinator_error()))
 }
 
-/// Waits for a shard's reply, or returns the error from submitting the request.
+/// Waits for the reply to a request that was submitted to a group coordinator shard. If submitting it failed, returns
+/// that error.
 pub(super) async fn await_submitted_reply(submitted: Result<ReplyReceiver<GroupShardState>, ApiError>) -> ShardResult {
     await_reply(submitted?).await
 }

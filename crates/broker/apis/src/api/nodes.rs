@@ -183,8 +183,8 @@ pub(crate) fn fetch_snapshot(context: &Arc<NodeContext>, caller: &Caller, reques
     }))
 }
 
-/// Returns a list that contains the quorum leader's endpoint, or an empty list if the endpoint is unknown. `build`
-/// converts the endpoint to the response's message type.
+/// Returns the quorum leader's endpoint as a one-element list, or an empty list if the endpoint is unknown. `build`
+/// converts the endpoint to the type that the response uses.
 fn quorum_leader_endpoints<T>(
     context: &NodeContext,
     build: impl FnOnce(i32, std::borrow::Cow<'static, str>, u16) -> T,

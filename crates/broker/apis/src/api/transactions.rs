@@ -17,7 +17,8 @@ use types::{ApiError, ErrorCode, ProducerId};
 /// version get INVALID_PRODUCER_EPOCH instead (KIP-588).
 const PRODUCER_FENCED_MIN_VERSION: i16 = 2;
 
-/// Maps an error to one that a client of this version understands.
+/// Replaces PRODUCER_FENCED with INVALID_PRODUCER_EPOCH if the request `version` is below `fenced_since`, because such
+/// clients do not understand it.
 fn error_for_version(code: ErrorCode, version: i16, fenced_since: i16) -> ErrorCode {
     match code {
         ErrorCode::ProducerFenced if version < fenced_since => ErrorCode::InvalidProducerEpoch,
@@ -25,7 +26,7 @@ fn error_for_version(code: ErrorCode, version: i16, fenced_since: i16) -> ErrorC
     }
 }
 
-/// Runs an operation on the shard of a transactional ID.
+/// Runs an operation on the transaction coordinator shard that owns a transactional ID.
 ///
 /// # Errors
 /// Returns the shard's error, or NOT_COORDINATOR or COORDINATOR_LOAD_IN_PROGRESS if the shard is unavailable.
@@ -40,7 +41,8 @@ async fn run_on_shard(
     coordinators.transactions.submit(index, decide)?.await.map_err(not_coordinator)?
 }
 
-/// Works like [`run_on_shard`], and retries with a new producer ID if the shard needs one.
+/// Like [`run_on_shard`], but if the coordinator replies that it needs a new producer ID, allocates one and runs the
+/// operation again.
 async fn run_with_producer_id(
     coordinators: &Coordinators,
     id: &str,
@@ -64,7 +66,7 @@ async fn run_with_producer_id(
     run_on_shard(coordinators, id, |all, now, ticket, effects| decide(all, Some(spare), now, ticket, effects)).await
 }
 
-/// Returns the error for a shard reply that does not match its request, which violates an invariant.
+/// Returns the internal error for a coordinator reply whose type does not match the request. This should never happen.
 fn unexpected_reply_error() -> ApiError {
     ApiError::new(
         ErrorCode::UnknownServerError,

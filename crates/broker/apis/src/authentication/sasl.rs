@@ -134,7 +134,7 @@ fn complete_authentication(
 ) -> Result<(), AuthenticationFailure> {
     if let Some(login) = cx.session.sasl() {
         // Re-authentication must not change the user, because requests still pending on the connection were sent by the
-        // previous user (S32).
+        // previous user (attack S32 in `docs/internals/attacks.md`).
         if login.user.as_ref().is_some_and(|before| *before != user) {
             let before = login.user.as_deref().unwrap_or_default();
             let message = format!("Cannot change principals during re-authentication from User.{before}: User.{user}");
@@ -147,8 +147,8 @@ fn complete_authentication(
     Ok(())
 }
 
-/// Closes the connection with `error_response` after a delay that slows down password guessing (KIP-306). Nothing else is read
-/// in the meantime.
+/// Waits for a delay that slows down password guessing (KIP-306), then sends `error_response` and closes the
+/// connection. No further requests are read during the delay.
 fn close_after_delay(
     broker: &Broker,
     caller: &Caller,

@@ -1,5 +1,5 @@
-//! A listener's OAuth identity provider: its token validation rules and its signing keys, which are reloaded when they
-//! change.
+//! Validates OAuth tokens for a listener. Holds the validation rules and the identity provider's signing keys, which
+//! are reloaded when they change.
 
 use auth::{BearerToken, BearerValidator, KeySet, Mechanism, parse_login_module};
 use config::NodeConfig;

@@ -49,7 +49,7 @@ struct AuditBuffer {
     recent_lines: HashMap<u64, RecentAuditLine>,
 }
 
-/// A line that was written, and the number of repeats since.
+/// An audit log line that was written recently, and how many times the same entry has occurred since then.
 struct RecentAuditLine {
     written_at: Timestamp,
     line: Value,
@@ -110,8 +110,8 @@ impl AuditLog {
         }
     }
 
-    /// Writes the buffered lines and the repeat counts of windows that have ended. If `stops` is set, the node is
-    /// shutting down and the counts of all windows are written.
+    /// Writes the buffered audit lines, and the repeat count of each entry whose deduplication window has ended. If
+    /// `stops` is set, the node is shutting down and all repeat counts are written.
     pub fn flush(&self, stops: bool) {
         if let Some(on) = &self.0 {
             on.flush(stops);
@@ -146,8 +146,8 @@ impl EnabledAuditLog {
         match operation {
             _ if !is_allowed => true,
             Operation::Read | Operation::Write | Operation::Describe | Operation::DescribeConfigs => self.logs_reads,
-            // Log CLUSTER_ACTION operations only if reads are logged, because they include routine traffic such as
-            // broker heartbeats.
+            // Treat CLUSTER_ACTION operations like reads when deciding whether to audit them, because they include
+            // routine traffic such as broker heartbeats.
             Operation::ClusterAction => self.logs_reads,
             _ => self.logs_changes,
         }

@@ -1,7 +1,8 @@
-//! Request authorization. Without `authorizer.class.name`, every operation is allowed and a check costs one field read.
+//! Request authorization. If `authorizer.class.name` is not set, every operation is allowed and an authorization check
+//! only reads one field.
 //!
-//! The cluster's ACLs arrive with the metadata. A request that changes them gets its response once this node has
-//! applied the change.
+//! ACLs are distributed with the cluster metadata. The response to a request that changes ACLs is sent only after this
+//! node has applied the change.
 
 use crate::request::audit::{AuditEvent, AuditLog};
 use crate::request::caller::{Caller, Identity};
@@ -102,7 +103,8 @@ impl Caller {
     /// Checks that the caller may perform `operation` on `resource`, and records the decision in the audit log.
     ///
     /// # Errors
-    /// Returns the authorization error for the resource type. It is the same whether or not the resource exists (S39).
+    /// Returns the authorization error for the resource type. The error is the same whether or not the resource exists
+    /// (attack S39 in `docs/internals/attacks.md`).
     pub fn check(&self, operation: Operation, resource: Resource<'_>) -> Result<(), ApiError> {
         let Some(state) = &self.authorization().authorizer else { return Ok(()) };
         let current = state.current.load();
@@ -111,8 +113,8 @@ impl Caller {
         if result.is_allowed { Ok(()) } else { Err(authorization_error(self, operation, resource)) }
     }
 
-    /// Checks like [`Caller::check`] for a topic identified by ID. An unknown ID passes, and is left for the handler to
-    /// report.
+    /// Like [`Caller::check`], but for a topic identified by ID. Succeeds if the ID is unknown, so that the handler can
+    /// report that error itself.
     pub(crate) fn check_topic_id(&self, operation: Operation, image: &MetadataImage, id: Uuid) -> Result<(), ApiError> {
         match image.topics().by_id(id) {
             Some(topic) if self.has_authorizer() => self.check(operation, Resource::topic(topic.name())),

@@ -17,15 +17,16 @@ use types::{ApiError, AwaitedOffset, ErrorCode, TopicPartition};
 /// timeouts, which are at least 10 seconds.
 pub(crate) const COMMIT_WAIT_MS_MAX: i64 = 5_000;
 
-/// The uncommitted records that a request waits for. Holds each partition together with the log end offset that it had
-/// when the request arrived.
+/// The records that a request waits for because they are not below the high watermark yet. Holds each partition
+/// together with the log end offset that it had when the request arrived.
 #[derive(Default)]
 pub(crate) struct AwaitedCommits {
     open: BTreeMap<TopicPartition, (Arc<Partition>, AwaitedOffset)>,
 }
 
 impl AwaitedCommits {
-    /// Makes the request also wait until all records written to `partition` so far are committed.
+    /// Makes the request also wait until the high watermark of `partition` reaches the partition's current log end
+    /// offset.
     pub fn add(&mut self, partition: Arc<Partition>) {
         if let Some(end) = partition.unsynced_end_offset() {
             self.open.insert(partition.tp.clone(), (partition, end));
@@ -37,8 +38,8 @@ impl AwaitedCommits {
         self.open.is_empty()
     }
 
-    /// Requests one group commit for all added partitions. Waits until each partition's commit has completed or become
-    /// impossible, or until the timeout expires.
+    /// Requests one group commit (a shared fsync) for all added partitions. Waits until each partition's high watermark
+    /// has passed the awaited records or can no longer do so, or until the timeout expires.
     pub(crate) async fn wait(&mut self, manager: &ReplicaManager, timers: &TimerPool) {
         let deadline = manager.context.clock.monotonic().plus_millis(COMMIT_WAIT_MS_MAX);
         let signal = Arc::new(WakeupSignal::default());
@@ -69,7 +70,7 @@ impl AwaitedCommits {
     /// Checks, after the wait, whether the request can be served for `partition`.
     ///
     /// # Errors
-    /// Returns REQUEST_TIMED_OUT if the partition's commit did not complete in time.
+    /// Returns REQUEST_TIMED_OUT if the partition's high watermark did not pass the awaited records in time.
     pub fn check_committed(&self, partition: &Partition) -> Result<(), ApiError> {
         if !self.open.contains_key(&partition.tp) {
             return Ok(());

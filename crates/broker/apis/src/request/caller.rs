@@ -1,7 +1,8 @@
-//! The caller of a request. Every handler receives one; ACLs, quotas, audit logging and forwarding are based on it.
+//! The client that sent a request. Every handler receives a `Caller`, which is used for ACLs, quotas, audit logging and
+//! forwarding.
 //!
-//! The identity comes from the connection. A request that another broker forwards in an Envelope (KIP-590) has the
-//! identity given in the envelope.
+//! The caller's identity normally comes from the connection. A request that another broker forwards in an Envelope
+//! (KIP-590) has the identity given in the envelope.
 
 use crate::request::authorization::Authorization;
 use crate::request::reply_to::ReplyTo;
@@ -105,14 +106,14 @@ impl Caller {
         Caller { has_next_request, ..self }
     }
 
-    /// See [`network::ConnectionContext::has_next_request`].
+    /// See [`network::ConnectionContext::has_next_frame`].
     pub fn has_next_request(&self) -> bool {
         self.has_next_request
     }
 
     /// Records that this request produces to `partition`, and predicts whether the next request will too. Returns true
-    /// if the event loop's previous Produce request also went to `partition` and the next request has started to
-    /// arrive.
+    /// if both of these hold: the previous Produce request on this event loop also went to `partition`, and the
+    /// connection's next request has started to arrive.
     pub(crate) fn expects_same_partition_next(&self, partition: &Arc<Partition>) -> bool {
         self.event_loop_state.record_produce_target(partition) && self.has_next_request
     }
@@ -123,7 +124,7 @@ impl Caller {
         Caller { is_node: true, ..self.clone() }
     }
 
-    /// Returns the caller for a request embedded in this one.
+    /// Returns the caller for a request that is embedded in this request, such as one forwarded in an Envelope.
     pub(crate) fn for_embedded_request(&self, identity: Identity, to: ReplyTo) -> Caller {
         Caller::new(Arc::new(identity), to, Rc::clone(&self.event_loop_state))
     }
@@ -170,7 +171,7 @@ impl Caller {
         self.reply_to.version
     }
 
-    /// Returns the request context for a group coordinator shard.
+    /// Returns the request context to pass to the group coordinator.
     pub(crate) fn group_request_context(&self, now: CurrentTime, request_id: PendingRequestId) -> RequestContext<'_> {
         let Identity { client_id, host, .. } = &*self.identity;
         RequestContext { now, request_id, version: self.version(), client_id, client_host: host }
@@ -181,14 +182,14 @@ impl Caller {
         self.reply_to.reply_now(response)
     }
 
-    /// Encodes the response to a delayed request. `None` closes the connection.
+    /// Encodes the response to a delayed request. A return value of `None` means that the connection must be closed.
     pub(crate) fn encode_delayed(&self, response: &impl Response) -> Option<OutgoingResponse> {
         let encoded = self.encode(response, Vec::new());
         encoded.inspect_err(|reason| tracing::error!(%reason, caller = %self, "failed to encode a response")).ok()
     }
 
-    /// Encodes `response`. Each record set marked as spliced is sent directly from the corresponding file range in
-    /// `files`, in order.
+    /// Encodes `response`. If a record set in the response holds only a length, its bytes are sent directly from a
+    /// file. `files` lists the file ranges for these record sets, in order.
     pub(crate) fn encode(
         &self,
         response: &impl Response,

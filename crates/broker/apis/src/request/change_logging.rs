@@ -9,8 +9,8 @@ use std::collections::BTreeMap;
 use telemetry::truncate_and_escape;
 use types::Uuid;
 
-/// The maximum number of changes logged per request. Further changes are only counted, so one request cannot flood the
-/// log.
+/// The maximum number of metadata changes logged per request. Further changes are only counted, so one request cannot
+/// flood the log.
 const MAX_LOGGED_CHANGES: usize = 20;
 
 /// Logs each change with the client that requested it.
@@ -66,7 +66,7 @@ fn describe_change(
         MetadataRecord::RemoveUserScramCredential(removed) => {
             Some(format!("deleted a SCRAM credential of user {}", truncate_and_escape(&removed.name)))
         }
-        // The token ID is not secret; the HMAC derived from it is.
+        // It is safe to log the token ID, because only the HMAC derived from it is secret.
         MetadataRecord::DelegationToken(token) => {
             let (owner, id) = (truncate_and_escape(&token.owner), truncate_and_escape(&token.token_id));
             Some(match before.delegation_token(&token.token_id) {

@@ -31,8 +31,8 @@ const REPLICA_REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 /// The backoff before querying unconfirmed replicas again.
 const RETRY_BACKOFF: Duration = Duration::from_millis(20);
 
-/// Checks that this node is still the leader for each partition and epoch in `claimed`, and returns the confirmed
-/// entries. An entry is confirmed if no newer leader was elected before this call. Entries that cannot be confirmed
+/// Checks that this node is still the leader of each partition in `claimed`, in the given leader epoch. Returns the
+/// entries for which it is certain that no newer leader was elected before this call. Entries that cannot be confirmed
 /// within [`CONFIRM_TIMEOUT`] are omitted.
 pub(crate) async fn confirm_leadership(
     manager: &ReplicaManager,
@@ -76,7 +76,8 @@ impl LeaderEpochSnapshot {
                 match self.query_replica(manager, node).await[..] {
                     [ErrorCode::NotLeaderOrFollower, ErrorCode::UnknownLeaderEpoch] => drop(confirmed.insert(node)),
                     [ErrorCode::FencedLeaderEpoch, _] => return false,
-                    // The replica is dead and about to leave the ISR, or has not learned of this epoch yet.
+                    // Retry later. The replica is either dead and about to leave the ISR, or has not learned of this
+                    // leader epoch yet.
                     _ => {}
                 }
             }

@@ -36,8 +36,9 @@ struct ProbeWaiters {
 }
 
 impl LivenessProbes {
-    /// Registers for the next round of liveness probes that starts after this call. Returns a receiver that fires when
-    /// the round ends, and `true` if the caller must start the round itself.
+    /// Registers a request to wait for the next round of liveness probes, meaning one that starts after this call.
+    /// Returns a receiver that fires when the round ends, and a flag that is `true` if the caller must start the round
+    /// itself.
     fn register_waiter(&self) -> (oneshot::Receiver<()>, bool) {
         let (tx, is_over) = oneshot::channel();
         let mut rounds = self.0.lock();
@@ -45,7 +46,7 @@ impl LivenessProbes {
         (is_over, !std::mem::replace(&mut rounds.is_running, true))
     }
 
-    /// Takes the waiters for the next round, or returns `None` if there are none.
+    /// Takes the requests that are waiting for the next round of liveness probes, or returns `None` if there are none.
     fn take_next_waiters(&self) -> Option<Vec<oneshot::Sender<()>>> {
         let mut rounds = self.0.lock();
         rounds.is_running = !rounds.waiters.is_empty();

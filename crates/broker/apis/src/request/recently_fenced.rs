@@ -16,12 +16,13 @@ use types::{Clock, MonotonicTime, NodeId};
 pub struct RecentlyFencedBrokers {
     clock: Arc<dyn Clock>,
     retention_ms: i64,
-    /// The time until which each broker stays listed; `None` while it is active.
+    /// For each broker, the time until which it is still listed in Metadata responses after being fenced. `None` if the
+    /// broker is active.
     brokers: Mutex<BTreeMap<NodeId, Option<MonotonicTime>>>,
 }
 
 impl RecentlyFencedBrokers {
-    /// Creates the list. A fenced broker stays in it for `retention_ms`.
+    /// Creates an empty tracker. A fenced broker stays listed in Metadata responses for `retention_ms`.
     pub fn new(clock: Arc<dyn Clock>, retention_ms: i64) -> Self {
         Self { clock, retention_ms, brokers: Mutex::default() }
     }
@@ -45,7 +46,7 @@ impl RecentlyFencedBrokers {
         *brokers = now;
     }
 
-    /// Returns whether a fenced broker is still listed.
+    /// Returns whether a fenced broker should still be listed in Metadata responses.
     pub(crate) fn is_listed(&self, node: NodeId) -> bool {
         let now = self.clock.monotonic();
         self.brokers.lock().get(&node).is_some_and(|until| until.is_none_or(|until| now < until))

@@ -5,7 +5,7 @@ use network::{FileRange, FileSplice, OutgoingResponse, ProtocolError, Reply};
 use protocol::wire::{Response, Writer};
 use protocol::{ApiKey, frame};
 
-/// The request that a response belongs to.
+/// The request header fields that are needed to encode the response.
 #[derive(Clone, Copy, Debug)]
 pub struct ReplyTo {
     /// The API of the request.
@@ -23,8 +23,8 @@ impl ReplyTo {
         }
     }
 
-    /// Encodes `response`. Each record set marked as spliced is sent directly from the corresponding file range in
-    /// `files`, in order.
+    /// Encodes `response`. If a record set in the response holds only a length, its bytes are sent directly from a
+    /// file. `files` lists the file ranges for these record sets, in order.
     pub(crate) fn encode(
         self,
         response: &impl Response,

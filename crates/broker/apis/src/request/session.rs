@@ -121,7 +121,8 @@ impl Session {
         (identity.principal, identity.auth_method) = (principal, auth_method);
     }
 
-    /// Authorizes all further requests as `principal` at `address`. Such a connection cannot create delegation tokens.
+    /// Makes all further requests on this connection be authorized as if they came from `principal` at `address`. The
+    /// connection can then no longer create delegation tokens.
     pub(crate) fn impersonate(&mut self, principal: Principal, address: IpAddr) {
         self.set_principal(principal, AuthenticationMethod::Token);
         let identity = Arc::make_mut(&mut self.identity);
@@ -165,8 +166,8 @@ impl Session {
         &self.identity
     }
 
-    /// Returns the caller for a request with this client ID. Clients send the same ID with every request, so it is
-    /// copied only when it changes.
+    /// Returns the caller for a request with this client ID. Clients normally send the same client ID with every
+    /// request, so the ID is copied only when it changes.
     pub(crate) fn caller_for_request(&mut self, client_id: Option<&str>, to: ReplyTo) -> Caller {
         let client_id = client_id.unwrap_or_default();
         if self.identity.client_id != client_id {

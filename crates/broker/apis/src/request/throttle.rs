@@ -1,8 +1,8 @@
 //! Client quota enforcement (KIP-219). A response is sent immediately with a throttle time, and the connection is then
 //! muted until that time has passed.
-//! A Fetch response is charged after it is built, so a consumer always receives at least its first batch. A request is
-//! charged for the time that it occupies its event loop, but not for time spent waiting. If no quotas are configured,
-//! enforcement costs only one flag check.
+//! A Fetch response counts against the quota only after it is built, so a consumer always receives at least its first
+//! batch. The request time quota counts the time for which a request occupies its event loop, but not time spent
+//! waiting. If no quotas are configured, enforcement costs only one flag check.
 
 use crate::Broker;
 use crate::request::caller::{Caller, Identity};
@@ -45,7 +45,7 @@ pub fn build_quota_table(image: &MetadataImage) -> QuotaTable {
 }
 
 impl ClientQuotaManager {
-    /// Creates a throttle with no quotas.
+    /// Creates a quota manager with no quotas.
     pub fn new(config: &NodeConfig) -> Self {
         let meters = QuotaMeters::new(quota_window(config, ""), quota_window(config, "controller."));
         Self { is_enabled: AtomicBool::new(false), meters: Mutex::new(meters) }
@@ -113,8 +113,9 @@ pub(crate) struct QuotaUsage {
 }
 
 impl QuotaUsage {
-    /// Charges the bytes of a Produce request as soon as it arrives. The response has to wait for the disk, so charging
-    /// at response time would let further requests on the connection exceed the quota in the meantime.
+    /// Counts the bytes of a Produce request against the client's quota as soon as the request arrives. The response
+    /// has to wait for the disk. If the bytes were counted only then, further requests on the connection could exceed
+    /// the quota in the meantime.
     pub(crate) fn charge_produced_bytes(&mut self, now: MonotonicTime, bytes: usize) {
         let (user, client_id) = (self.identity.principal.as_borrowed().name, self.identity.client_id.as_str());
         let meters = &self.broker.throttle.meters;
@@ -125,7 +126,8 @@ impl QuotaUsage {
         }
     }
 
-    /// Charges the request once its response is ready, and throttles the client accordingly.
+    /// Counts the request against the client's quotas once its response is ready, and throttles the client if a quota
+    /// is exceeded.
     pub(crate) fn apply_to(mut self, reply: Reply) -> Reply {
         match reply {
             Reply::Ready(mut outgoing) => {

@@ -1,11 +1,13 @@
-//! Queue of post-commit actions from shards, which the coordinator thread executes.
+//! The queue of actions that coordinator shards request once their records are committed to the log. The coordinator
+//! thread executes these actions.
 
 use super::{CoordinatorStateMachine, CoordinatorWaker};
 use parking_lot::Mutex;
 use std::sync::Arc;
 use types::LeaderEpoch;
 
-/// A post-commit action and the shard that it came from.
+/// An action that is ready to run because its records are committed to the log, and the coordinator shard that
+/// requested it.
 pub struct QueuedAction<M: CoordinatorStateMachine> {
     /// The shard's partition.
     pub index: i32,

@@ -1,4 +1,5 @@
-//! Hosts one shard on its partition: the lock, the pending requests, and appending batches to the log.
+//! Runs one coordinator shard on its internal topic partition. This module locks the shard, tracks its pending requests
+//! and appends its batches to the log.
 
 use super::{CoordinatorStateMachine, PostCommitQueue, ReplyReceiver, load};
 use coordinator_core::{BatchKind, CurrentTime, Effects, PendingRequestId, Shard, StagedBatch, StateMachine};
@@ -28,8 +29,8 @@ const MAX_LATENCY_TRACKED_BATCHES: usize = 64;
 /// second waits this long, and each further one waits twice as long, up to `MAX_RELOAD_BACKOFF_MS`.
 const RELOAD_BACKOFF_MS: i64 = 100;
 const MAX_RELOAD_BACKOFF_MS: i64 = 2_000;
-/// How often (ms) a shard rechecks the ISR size while its expired timers are deferred because the partition is under
-/// min ISR.
+/// How often (ms) a coordinator shard rechecks the ISR size while its partition is under min ISR. The shard does not
+/// fire expired timers during that time.
 const MIN_ISR_CHECK_MS: i64 = 250;
 
 /// The shard states reported in metrics.
@@ -49,7 +50,7 @@ struct ShardRuntimeInner<M: CoordinatorStateMachine> {
     next_request_id: u64,
     /// The end offset and append time of each uncommitted batch.
     uncommitted_batches: VecDeque<(Offset, MonotonicTime)>,
-    /// The delay before the next reload, ms. It is 0 unless the last append failed.
+    /// The delay in milliseconds before the shard is next reloaded from its log. It is 0 unless the last append failed.
     reload_backoff_ms: i64,
 }
 
@@ -85,7 +86,7 @@ pub(super) struct ShardRuntime<M: CoordinatorStateMachine> {
 
 fn send_replies<M: CoordinatorStateMachine>(released: ReadyReplies<M>) {
     for (waiter, reply) in released {
-        // A client that has disconnected needs no reply.
+        // Ignore a send error, which means that the client has disconnected and needs no reply.
         drop(waiter.sender.send(reply));
         waiter.signal.iter().for_each(|signal| signal.notify_one());
     }
@@ -159,8 +160,9 @@ impl<M: CoordinatorStateMachine> ShardRuntime<M> {
     }
 
     /// Applies the queued metadata changes to the state machine.
-    /// The coordinator thread normally calls this, but a request that arrives earlier calls it too. That request's
-    /// client may already have seen the change acknowledged, so it must not be served from older metadata.
+    /// The coordinator thread normally calls this. A request also calls it if the request arrives before that thread
+    /// has run. The request's client may already have seen the metadata change acknowledged, so it must not be served
+    /// from older metadata.
     pub(super) fn apply_metadata(&self, now: CurrentTime) {
         if !self.pending_metadata.lock().is_new {
             return;
@@ -233,7 +235,7 @@ impl<M: CoordinatorStateMachine> ShardRuntime<M> {
         Ok(receiver)
     }
 
-    /// Runs an operation that has no reply on the state machine.
+    /// Runs an operation on the state machine without producing a reply.
     pub(super) fn run_operation(&self, now: CurrentTime, decide: impl FnOnce(&mut M, CurrentTime, &mut Effects<M>)) {
         let mut inner = self.inner.lock();
         if let ShardState::Open(shard) = &mut inner.state {
@@ -262,7 +264,8 @@ impl<M: CoordinatorStateMachine> ShardRuntime<M> {
         }
     }
 
-    /// Appends the staged batches and collects the replies that can be sent.
+    /// Appends the batches that the state machine has produced to the log, and collects the replies that are ready to
+    /// be sent.
     fn append_and_collect_replies(&self, inner: &mut ShardRuntimeInner<M>, now: CurrentTime) -> ReadyReplies<M> {
         let ShardState::Open(shard) = &mut inner.state else { return Vec::new() };
         while let Some(batch) = shard.take_batch() {

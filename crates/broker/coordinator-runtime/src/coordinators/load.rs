@@ -1,4 +1,4 @@
-//! Replays a partition's log into a shard.
+//! Rebuilds a coordinator shard's state by replaying the log of its internal topic partition.
 
 use super::CoordinatorStateMachine;
 use crate::error::InternalTopicError;

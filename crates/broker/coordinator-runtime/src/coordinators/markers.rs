@@ -1,8 +1,9 @@
 //! Writes transaction markers to partitions on this node and on other nodes.
 //!
-//! A transaction coordinator shard requests markers for a transaction's partitions. The coordinator thread writes them
-//! to the partitions that this node leads, with one commit per iteration, and sends WriteTxnMarkers to the other
-//! leaders. The shard retries any partition whose marker could not be written.
+//! A transaction coordinator shard requests markers for a transaction's partitions. The coordinator thread writes the
+//! markers to the partitions that this node leads, and requests one shared disk sync for them per iteration. It sends
+//! WriteTxnMarkers to the leaders of the other partitions. The shard retries any partition whose marker could not be
+//! written.
 
 use super::QueuedAction;
 use crate::Coordinators;
@@ -42,7 +43,7 @@ pub struct TxnMarker {
     pub partition: i32,
 }
 
-/// A marker that is written but not yet committed.
+/// A transaction marker that has been appended to a log but is not below the high watermark yet.
 enum UncommittedMarker {
     Partition(Arc<Partition>, AwaitedOffset),
     /// A marker for `__consumer_offsets`, which is written through the group coordinator.
@@ -57,7 +58,8 @@ pub struct LocalMarkerWrites {
 }
 
 impl LocalMarkerWrites {
-    /// Writes `markers`. Use [`LocalMarkerWrites::poll_complete`] to wait for them to be committed.
+    /// Appends `markers` to their partitions. Use [`LocalMarkerWrites::poll_complete`] to wait until the high
+    /// watermarks have passed them.
     pub fn start(coordinators: &Coordinators, markers: &[TxnMarker], signal: &Arc<WakeupSignal>) -> LocalMarkerWrites {
         let mut writing = LocalMarkerWrites { open: Vec::new(), codes: vec![ErrorCode::None; markers.len()] };
         for (at, marker) in markers.iter().enumerate() {
@@ -127,7 +129,8 @@ fn write_marker(
     Ok(Some(UncommittedMarker::Groups(reply?)))
 }
 
-/// Identifies the transaction whose markers are being written, and the shard to report to.
+/// Identifies the transaction whose markers are being written, and the transaction coordinator shard that receives the
+/// results.
 #[derive(Clone)]
 struct MarkerTransaction {
     index: i32,
@@ -147,8 +150,8 @@ impl MarkerTransaction {
             tracing::debug!(id = %telemetry::truncate_and_escape(&self.id), %topic, partition, ?code, "transaction marker write finished");
             let list = match code {
                 ErrorCode::None => &mut written,
-                // The partition has already seen a newer epoch of this producer, so the transaction is no longer open
-                // there.
+                // Treat the marker as written. The partition has already seen a newer epoch of this producer, so the
+                // transaction is no longer open in that partition.
                 ErrorCode::InvalidProducerEpoch => {
                     tracing::warn!(id = %telemetry::truncate_and_escape(&self.id), %topic, partition, "the transaction had already ended in this partition before its marker arrived");
                     &mut written
@@ -163,7 +166,8 @@ impl MarkerTransaction {
     }
 }
 
-/// One transaction's uncommitted markers in this node's partitions.
+/// The markers of one transaction that have been appended to this node's partitions but are not below the high
+/// watermark yet.
 struct InFlightTxnMarkers {
     transaction: MarkerTransaction,
     partitions: Vec<(Box<str>, i32)>,
@@ -181,7 +185,8 @@ pub struct PendingTxnMarkers(Mutex<Vec<InFlightTxnMarkers>>);
 /// leader.
 type RemoteMarkersByLeader = BTreeMap<NodeId, Vec<(MarkerTransaction, WritableTxnMarker<'static>)>>;
 
-/// Runs one iteration: starts the marker writes that shards have requested and reports those that completed.
+/// Starts the marker writes that the transaction coordinator has requested, and reports completed writes back to it.
+/// Called once per iteration of the coordinator thread.
 pub fn run_once(coordinators: &Arc<Coordinators>) {
     let mut open = coordinators.pending_markers.0.lock();
     let mut elsewhere = RemoteMarkersByLeader::new();
@@ -223,7 +228,7 @@ fn dispatch_markers(
         let found = image.topics().by_name(&topic);
         for partition in partitions {
             match found.and_then(|found| found.partition(partition)).map(|partition| partition.leader) {
-                // The partition was deleted along with its data.
+                // Treat the marker as written, because the partition was deleted along with its data.
                 None if is_deleted(coordinators, &topic, partition) => {
                     settled.push((topic.clone(), partition, ErrorCode::None))
                 }
@@ -245,9 +250,9 @@ fn dispatch_markers(
 
 /// Returns whether a partition that is missing from the published metadata has been deleted.
 ///
-/// Such a partition may instead be so new that it has not been published yet, so this function checks the latest
-/// committed metadata. A single metadata change can both create the partition and move the coordinator shard to this
-/// node.
+/// The partition may instead be so new that it has not been published yet, so this function checks the latest committed
+/// metadata. That can happen when a single metadata change both creates the partition and makes this node the
+/// transaction coordinator.
 fn is_deleted(coordinators: &Coordinators, topic: &str, partition: i32) -> bool {
     coordinators
         .context

@@ -1,5 +1,5 @@
-//! Prunes the share coordinator's logs, which are not compacted. A shard periodically rewrites its entire state, and
-//! once that is committed, the earlier records are deleted.
+//! Prunes the share coordinator's logs, which are not compacted. Each coordinator shard periodically appends a full
+//! copy of its state to its log. Once that copy is committed, the records before it are deleted.
 
 use super::{CoordinatorStateMachine, ReplyReceiver};
 use crate::Coordinators;
@@ -17,7 +17,7 @@ const COMMIT_POLL_INTERVAL_MS: i64 = 1000;
 /// A shard that has rewritten its state and whose older records have not been deleted yet.
 struct PendingPrune {
     index: i32,
-    /// The offset at which the rewrite started.
+    /// The offset at which the rewritten copy of the state starts. The records before it can be deleted.
     end: Offset,
     write_result: ReplyReceiver<ShareStates>,
 }
@@ -63,7 +63,7 @@ impl ShareStatePruner {
     }
 }
 
-/// Makes a shard rewrite its state, if its log is long enough.
+/// Starts pruning a share coordinator log, if it is long enough, by making its shard append a full copy of its state.
 fn start_prune(coordinators: &Coordinators, index: i32) -> Option<PendingPrune> {
     let mut prune_offset = None;
     let submitted = coordinators.share_states.check_and_submit(

@@ -45,7 +45,7 @@ impl CoordinatorWaker {
         self.wakeup.notify_one();
     }
 
-    /// Calls `round` repeatedly until closed. `round` returns when it is next due.
+    /// Calls `round` repeatedly until the waker is closed. `round` returns the time at which it should next be called.
     pub fn run(&self, clock: &dyn Clock, mut round: impl FnMut() -> Option<MonotonicTime>) {
         loop {
             // From here to the end of the iteration, every new deadline triggers another iteration.

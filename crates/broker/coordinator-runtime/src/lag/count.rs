@@ -25,7 +25,7 @@ use types::{NodeId, Uuid};
 
 /// The timeout for a lag query to another node. It is well below Prometheus' default scrape timeout of 10 seconds.
 const LAG_QUERY_TIMEOUT: Duration = Duration::from_secs(2);
-/// A ListOffsets version that identifies topics by name.
+/// The ListOffsets version to send. It identifies topics by name.
 const LIST_OFFSETS_VERSION: i16 = 9;
 const CONSUMER_REPLICA_ID: i32 = -1;
 const READ_COMMITTED: i8 = 1;
@@ -160,7 +160,7 @@ async fn fetch_share_position(coordinators: &Arc<Coordinators>, entry: &mut Grou
     }
 }
 
-/// The lag entries to query a leader for, grouped by partition and then by committed offset.
+/// The lag entries that need a query to one leader, grouped by partition and then by committed offset.
 type LagQueriesByPartition<'p> = BTreeMap<(Arc<str>, i32), BTreeMap<i64, Vec<&'p mut GroupPartitionLag>>>;
 
 /// Queries all remote leaders concurrently, with one request per leader for all of its partitions. Sends further

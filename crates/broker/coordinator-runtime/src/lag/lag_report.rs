@@ -49,7 +49,8 @@ impl LagReportOptions {
     }
 }
 
-/// Returns a group's latest sample, limited to the topics the caller may describe, or `None` if there is no sample yet.
+/// Returns a group's latest lag sample as JSON, or `None` if there is no sample yet. Topics that the caller may not
+/// describe are omitted.
 pub fn encode_latest_sample(coordinators: &Coordinators, may_know: DescribeFilter<'_>, group: &str) -> Option<Vec<u8>> {
     let report =
         coordinators.lag_histories.with_history(group, |history| report::summary_report(history, &may_know)).flatten();
@@ -115,7 +116,7 @@ async fn build_lag_report(
     Some(report)
 }
 
-/// Reads a group's chunks from the history topic.
+/// Reads a group's stored lag history from the history topic.
 async fn read_stored_chunks(coordinators: &Coordinators, group: &str) -> Vec<LagHistoryChunk> {
     let image = coordinators.context.image();
     let Ok(shard) = GroupCoordinator::partition_for(&image, group) else { return Vec::new() };

@@ -5,14 +5,15 @@ use partition::partition::{Isolation, Partition, ReadRequest};
 use std::sync::Arc;
 use types::{ApiError, LeaderEpoch, Offset};
 
-/// The log scan budget for one group.
+/// Limits on how much of the log is read to compute one group's lag.
 #[derive(Clone, Copy, Debug)]
 struct LagScanBudget {
     /// The maximum number of file reads.
     max_reads: usize,
     /// The size of each read in bytes.
     bytes: usize,
-    /// The size in bytes of a read that follows a large batch. The next batch is likely to be large too.
+    /// The size in bytes of the next read after a large batch. A small read is enough, because the next batch is likely
+    /// to be large too and only its header is needed.
     bytes_after_large_batch: usize,
 }
 
@@ -27,13 +28,14 @@ const DESCRIBE_SCAN_BUDGET: LagScanBudget =
 /// Offset ranges up to this size are always scanned, even if the log appears to have no gaps. The log may still contain
 /// transaction markers from producers whose state has expired.
 const ALWAYS_SCAN_MAX_RANGE: i64 = 10_000;
-/// The maximum length in bytes of the log range that one read scans. Batches of which only the header is read count in
-/// full.
+/// The maximum length in bytes of the log range that one read covers. A batch counts with its full size even if only
+/// its header is read.
 const MAX_SCANNED_BYTES: usize = 64 << 20;
-/// The maximum offset range for which aborted transactions are looked up. The lookup time grows with the range.
+/// The maximum number of offsets in a lag scan for which aborted transactions are still looked up. The limit is needed
+/// because the lookup time grows with the offset range.
 const MAX_ABORTED_TXN_LOOKUP_RANGE: i64 = 100_000;
 
-/// Serves a lag query from the coordinator of groups that consume this partition.
+/// Handles a consumer lag query for this partition. The query is sent by a group coordinator.
 ///
 /// # Errors
 /// Fails if another node is the leader.
@@ -51,8 +53,8 @@ pub fn handle_lag_query(partition: &Arc<Partition>, question: &LagRequest) -> Re
     Ok(LagResponse { log, readable_records: readable.collect() })
 }
 
-/// Scans the batches from offset `from` to `end`, within `budget`, and counts their records. For any part of the range
-/// that cannot be read, each offset is counted as one record.
+/// Counts the records from offset `from` to `end` by scanning their batches. `budget` limits how much of the log is
+/// read. For any part of the range that cannot be read, each offset is counted as one record.
 fn scan_records(partition: &Arc<Partition>, from: i64, end: i64, budget: LagScanBudget) -> ReadableRecords {
     let mut walk = ReadableRecordScanner::new(from, end);
     // If the log has no gaps, the record count follows from the offsets. A single read is then enough, to get the first

@@ -1,8 +1,8 @@
 //! Samples the lag of each group that this node coordinates once a minute, and writes the samples to the lag history
 //! topic.
 //! Sample times are staggered across the minute, so that a thousand groups do not cause a load spike. A new history
-//! record overwrites the previous record with the same key, so a shard's stored history must be loaded before any of
-//! its groups is sampled.
+//! record overwrites the previous record with the same key. The stored history for a `__consumer_offsets` partition
+//! must therefore be loaded before any of that partition's groups is sampled.
 
 use super::count::GroupPartitionLag;
 use super::{count, log};
@@ -22,10 +22,11 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The maximum number of groups sampled per iteration. Any other groups that are due wait for the next iteration, one
 /// second later.
 const MAX_GROUPS_PER_ITERATION: usize = 500;
-/// The maximum number of failed attempts to read a shard's log. After that, its groups are sampled as if they had no
-/// history.
+/// The maximum number of failed attempts to load the stored lag history for a `__consumer_offsets` partition. After
+/// that, the partition's groups are sampled as if they had no history.
 const MAX_READ_ATTEMPTS: u32 = 60;
-/// The maximum number of records buffered for unavailable partitions. The oldest are dropped first.
+/// The maximum number of lag history records that are buffered while their partitions are unavailable. The oldest are
+/// dropped first.
 const MAX_BUFFERED_RECORDS: usize = 10_000;
 /// The time allowed for flushing buffered records on shutdown.
 const FLUSH_MAX: Duration = Duration::from_secs(2);
@@ -39,7 +40,7 @@ pub struct GroupLagHistories(Mutex<SamplerState>);
 
 #[derive(Default)]
 struct SamplerState {
-    /// The shards of `__consumer_offsets` on this node.
+    /// The lag histories, keyed by the index of each `__consumer_offsets` partition that this node leads.
     shards: BTreeMap<i32, ShardLagHistories>,
     /// The records waiting to be written, each with its partition.
     buffered_records: VecDeque<(i32, LagHistoryRecord)>,
@@ -48,7 +49,8 @@ struct SamplerState {
 #[derive(Default)]
 struct ShardLagHistories {
     groups: BTreeMap<Arc<str>, GroupLagHistory>,
-    /// Whether the shard's stored lag history has been loaded. Its groups are not sampled until then.
+    /// Whether the stored lag history for this `__consumer_offsets` partition has been loaded. Its groups are not
+    /// sampled until then.
     is_read: bool,
     /// The number of failed attempts to read the log.
     read_failures: u32,
@@ -69,7 +71,7 @@ impl GroupLagHistories {
     }
 }
 
-/// Samples until shutdown, then flushes the unwritten records.
+/// Samples group lag until shutdown, then writes any lag history records that are still buffered.
 pub async fn run(coordinators: Arc<Coordinators>, ended: oneshot::Receiver<()>) {
     let sampling = async {
         loop {
@@ -122,8 +124,8 @@ fn last_sample_time(id: &str, now: Timestamp) -> i64 {
 }
 
 impl SamplerState {
-    /// Returns the groups that are due for a lag sample, and the shards whose stored history must be loaded. Also stops
-    /// tracking the groups and shards that are no longer on this node.
+    /// Returns the groups that are due for a lag sample, and the `__consumer_offsets` partitions whose stored lag
+    /// history must be loaded. Also stops tracking the groups and partitions that this node no longer coordinates.
     fn find_due(&mut self, coordinators: &Coordinators, now: Timestamp) -> (Vec<GroupToSample>, Vec<i32>) {
         let (mut due, mut local_groups) = (Vec::new(), BTreeSet::new());
         coordinators.groups.for_each_shard(|index, groups| {
@@ -150,8 +152,8 @@ impl SamplerState {
         (due, unread.collect())
     }
 
-    /// Stops tracking the shards for which `is_over` returns true, and queues the unwritten history of their groups for
-    /// writing.
+    /// Stops tracking the `__consumer_offsets` partitions for which `is_over` returns true. Any lag history of their
+    /// groups that has not been written yet is queued for writing.
     fn close_shards(&mut self, is_over: impl Fn(i32) -> bool) {
         for (index, shard) in self.shards.extract_if(.., |index, _| is_over(*index)) {
             for (id, history) in shard.groups {
@@ -161,7 +163,7 @@ impl SamplerState {
     }
 
     fn sample(&mut self, due: &GroupToSample, now: Timestamp, topics: &BTreeMap<Arc<str>, Vec<PartitionLag>>) {
-        // Until the log has been read, a sample would overwrite the stored history.
+        // Skip the sample if the stored lag history has not been loaded yet, because the sample would overwrite it.
         let Some(shard) = self.shards.get_mut(&due.shard).filter(|shard| shard.is_read) else { return };
         let history = shard.groups.entry(Arc::clone(&due.id)).or_default();
         let chunks = history.record_sample(now, topics);
@@ -169,7 +171,7 @@ impl SamplerState {
     }
 }
 
-/// Loads the stored lag history of a shard's groups, so that new samples extend it.
+/// Loads the stored lag history of the groups in `__consumer_offsets` partition `index`, so that new samples extend it.
 async fn load_history(coordinators: &Coordinators, index: i32, now: Timestamp) {
     let mut records: BTreeMap<Vec<u8>, Option<Vec<u8>>> = BTreeMap::new();
     if log::topic_exists(&coordinators.context.quorum.committed_image()) {
@@ -196,20 +198,21 @@ async fn load_history(coordinators: &Coordinators, index: i32, now: Timestamp) {
     coordinators.groups.with_shard(index, |groups| known = Some(groups.group_ids().cloned().collect()));
     let mut state = coordinators.lag_histories.0.lock();
     let SamplerState { shards, buffered_records } = &mut *state;
-    // If the shard moved to another node while its history was being read, its list of groups is unavailable. Return
-    // early, so that the groups are not mistaken for deleted ones.
+    // If the coordinator moved to another node while the lag history was being read, the list of its groups is
+    // unavailable. Return early, so that the groups are not mistaken for deleted ones.
     let Some((shard, known)) = shards.get_mut(&index).zip(known) else { return };
     shard.is_read = true;
     for (id, chunks) in chunks {
         match known.get(id) {
             Some(id) => shard.groups.entry(Arc::clone(id)).or_default().restore_from_chunks(&chunks, now),
-            // The group was deleted while no node was sampling it.
+            // Delete the group's stored lag history, because the group was deleted while no node was sampling it.
             None => buffered_records.extend(history_tombstones(id).map(|record| (index, record))),
         }
     }
 }
 
-/// Writes the pending records. Those that a partition rejects are retried in the next iteration.
+/// Writes the buffered records to the lag history topic. Records that a partition rejects are retried in the next
+/// iteration.
 async fn write_buffered_records(coordinators: &Coordinators) {
     let unwritten = std::mem::take(&mut coordinators.lag_histories.0.lock().buffered_records);
     if unwritten.is_empty() {

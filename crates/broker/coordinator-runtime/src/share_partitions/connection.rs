@@ -14,7 +14,7 @@ pub struct ConnectionShareSessions {
 }
 
 impl ConnectionShareSessions {
-    /// Creates the state of a connection without share sessions.
+    /// Creates the state for a connection that has no share sessions yet.
     pub fn new(coordinators: &Arc<Coordinators>) -> Self {
         Self {
             coordinators: Arc::downgrade(coordinators),

@@ -183,7 +183,7 @@ impl PendingDeadLetter {
         Ok(())
     }
 
-    /// Returns the partition of the dead-letter topic and its leader.
+    /// Returns the index and leader of the dead-letter topic partition that the records must be written to.
     fn destination(&self, image: &MetadataImage, topic: &str) -> Option<(i32, NodeId)> {
         let topic = image.topics().by_name(topic)?;
         let index = self.share_partition.key.partition.checked_rem(i32::try_from(topic.partition_count()).ok()?)?;
@@ -343,7 +343,8 @@ impl PendingDeadLetter {
         self.complete(coordinators, false);
     }
 
-    /// Marks the records as finished for the group, whether or not they were written to the dead-letter topic.
+    /// Archives the source records in the share partition, whether or not they were successfully written to the
+    /// dead-letter topic.
     fn complete(self, coordinators: &Arc<Coordinators>, is_written: bool) {
         let metrics = &coordinators.context.metrics.share_groups;
         let count = if is_written { &metrics.dead_letters_written } else { &metrics.dead_letters_lost };
@@ -364,7 +365,7 @@ impl PendingDeadLetter {
 }
 
 /// Validates a batch and appends it to a partition that this broker leads. Returns the partition and, if the batch is
-/// not committed yet, the offset to wait for.
+/// still above the high watermark, the offset to wait for.
 fn append(
     coordinators: &Coordinators,
     topic: &str,

@@ -66,7 +66,7 @@ impl HostedSharePartition {
         Some(MonotonicTime(self.deadline.load(Ordering::Acquire))).filter(|at| at.0 != u64::MAX)
     }
 
-    /// Notifies `signal` once, when records are next released.
+    /// Registers `signal` to be notified once, the next time that acquired records are released.
     pub fn watch(&self, signal: &Arc<WakeupSignal>) {
         let mut state = self.state.lock();
         if !state.waiters.iter().any(|known| Arc::ptr_eq(known, signal)) {
@@ -74,7 +74,7 @@ impl HostedSharePartition {
         }
     }
 
-    /// Stops waking `signal`.
+    /// Unregisters `signal`, so that it is no longer notified when records are released.
     pub fn unwatch(&self, signal: &Arc<WakeupSignal>) {
         self.state.lock().waiters.retain(|known| !Arc::ptr_eq(known, signal));
     }

@@ -15,7 +15,7 @@ use types::{ApiError, ErrorCode, NodeId};
 
 /// The request timeout for a coordinator on another node.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long to keep retrying while the coordinator moves.
+/// How long to keep retrying while the share coordinator is moving to another node.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(10);
 /// The backoff between retries.
 const RETRY_BACKOFF: Duration = Duration::from_millis(50);
@@ -42,7 +42,7 @@ pub enum ShareStateRequest {
     Delete,
 }
 
-/// Sends a request to the share coordinator, retrying while it moves.
+/// Sends a request to the share coordinator, and retries while the coordinator is moving to another node.
 ///
 /// # Errors
 /// Returns the coordinator's error, or the reason there was no response.
@@ -86,7 +86,8 @@ pub fn not_coordinator_error() -> ApiError {
     ApiError::new(ErrorCode::NotCoordinator, "the share coordinator moved while the request was pending")
 }
 
-/// Returns the error for a response that does not match its request, which violates an invariant.
+/// Returns the internal error for a coordinator response whose type does not match the request. This should never
+/// happen.
 pub fn unexpected_reply_error() -> ApiError {
     ApiError::new(
         ErrorCode::UnknownServerError,
@@ -112,7 +113,7 @@ fn remote_coordinator_address(
     })
 }
 
-/// Submits a request to the local shard.
+/// Submits a request to the share coordinator shard on this node.
 ///
 /// # Errors
 /// Fails if the shard is not on this node or is still loading.
@@ -131,8 +132,8 @@ pub fn submit_local(
     })
 }
 
-/// Sends a state update to the share coordinator without waiting for the result. If the update is lost, one delivery
-/// attempt is missing from the record's delivery count.
+/// Sends a state update to the share coordinator without waiting for the result. If the update is lost, the record's
+/// stored delivery count is one too low.
 pub fn send_update_detached(coordinators: &Arc<Coordinators>, key: &SharePartitionKey, written: StateUpdate) {
     let lost = |reason: &dyn std::fmt::Display| tracing::debug!(share = %key, %reason, "failed to persist a share partition state update in the share coordinator");
     match remote_coordinator_address(coordinators, key) {

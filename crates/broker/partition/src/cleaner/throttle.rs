@@ -12,12 +12,13 @@ use std::cell::Cell;
 use std::time::Duration;
 use types::{Clock, MonotonicTime};
 
-/// The maximum time that the cleaner sleeps to limit its CPU usage. Longer sleeps are unnecessary, because a work phase
-/// that exceeds this duration has mostly been waiting for the disk.
+/// The maximum time that the cleaner sleeps to limit its CPU usage. The cleaner normally sleeps for as long as it has
+/// worked. If it worked for longer than this, most of that time was spent waiting for the disk, so a longer sleep is
+/// unnecessary.
 const MAX_CPU_THROTTLE_SLEEP: Duration = Duration::from_millis(20);
 /// The maximum single sleep of a rate-limited cleaner.
 const MAX_THROTTLE_SLEEP: Duration = Duration::from_secs(1);
-/// A compute phase that takes longer than this is assumed to have been starved of CPU.
+/// If one CPU-bound phase of the cleaner takes longer than this, the cleaner is assumed to have been starved of CPU.
 const STARVATION_THRESHOLD: Duration = Duration::from_millis(50);
 /// How many CPU-bound phases the cleaner runs at normal priority after it has been starved of CPU, before it returns to
 /// idle priority.
@@ -63,7 +64,8 @@ impl<'a> CleanerThrottle<'a> {
         }
     }
 
-    /// Throttles after `bytes` more were read or written.
+    /// Records that `bytes` more bytes were read or written, and sleeps as needed to stay within the cleaner's CPU and
+    /// I/O limits.
     fn throttle_io(&self, bytes: u64) {
         self.bytes.set(self.bytes.get() + bytes);
         let worked = self.clock.monotonic().since(self.last_sleep_end.get());
@@ -118,7 +120,8 @@ mod tests {
     use test_util::ManualClock;
     use types::Clock;
 
-    /// Returns the total sleep time when each work phase, given in milliseconds, processes 1,000 bytes.
+    /// Simulates a cleaner that processes 1,000 bytes in each work phase, and returns its total sleep time in
+    /// milliseconds. `work_ms` lists the duration of each phase.
     fn total_pause_ms(bytes_per_second: f64, work_ms: &[u64]) -> u128 {
         let (clock, waited) = (ManualClock::default(), Cell::new(Duration::ZERO));
         let pause = |time: Duration| {
@@ -150,7 +153,8 @@ mod tests {
 
     #[test]
     fn cleaner_respects_io_rate_limit() {
-        // 3,000 bytes at 250 a second take 12 s, of which 0.3 s are work.
+        // Processing 3,000 bytes at 250 bytes per second takes 12 s. The cleaner works for 0.3 s and sleeps for the
+        // rest.
         assert_eq!(total_pause_ms(250.0, &[100, 100, 100]), 11_700);
     }
 

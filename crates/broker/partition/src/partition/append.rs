@@ -1,4 +1,4 @@
-//! Appending to a partition: checking produced batches and requesting their commit.
+//! Appending to a partition: checks produced batches, writes them to the log and requests that they be synced to disk.
 
 use super::{CommitQueueStatus, LockedPartitionState, Partition, PartitionEvent, offline_error, wake_all};
 use config::CompressionType;
@@ -9,12 +9,12 @@ use record::{BatchValidationConfig, Codec, Compression, MAX_DECOMPRESSED_BATCH_B
 use std::sync::Arc;
 use types::{ApiError, AwaitedOffset, ErrorCode, LeaderEpoch, Offset, Timestamp};
 
-/// Specifies who requests the commit of records appended with acks=all.
+/// Specifies who requests the disk sync for records appended with acks=all.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum CommitRequester {
-    /// The append requests the commit itself.
+    /// The append operation requests the disk sync itself.
     Append,
-    /// The caller requests the commit after it has appended all of its batches. See [`super::CommitGroup`].
+    /// The caller requests the disk sync after it has appended all of its batches. See [`super::CommitGroup`].
     Caller,
     /// Like [`CommitRequester::Caller`], but records with acks=1 may also stay buffered until the caller calls
     /// [`Partition::write_buffered`].
@@ -26,10 +26,10 @@ pub(super) enum CommitRequester {
 pub struct AppendOutcome {
     /// The batch's position in the log.
     pub append_info: AppendInfo,
-    /// The records that must be committed before the batch can be acknowledged with acks=all. `None` if they are
-    /// already committed.
+    /// The offset that the high watermark must reach before the batch can be acknowledged with acks=all. `None` if it
+    /// has already been reached.
     pub required_offset: Option<AwaitedOffset>,
-    /// Whether earlier records are still uncommitted.
+    /// Whether records that were appended before this batch are still above the high watermark.
     pub has_earlier_uncommitted: bool,
     /// Whether the log's last batches are still buffered and not yet in its file.
     pub is_buffered: bool,
@@ -113,7 +113,8 @@ impl Partition {
         Ok(state.log.producers().verify_transaction(id, epoch, new)?)
     }
 
-    /// Returns whether a coordinator shard must write this marker; see [`Partition::append_marker`].
+    /// Returns whether this transaction marker still has to be written to the log. Used for partitions whose markers
+    /// are written by a coordinator; see [`Partition::append_marker`].
     ///
     /// # Errors
     /// Fails if the marker has a stale producer or coordinator epoch.
@@ -124,7 +125,7 @@ impl Partition {
     }
 
     /// Appends a producer's validated batch, unless the disk is nearly full.
-    /// With acks=all, the commit is not requested until the caller calls [`Partition::wait_committed`]. For the first
+    /// With acks=all, no disk sync is requested until the caller calls [`Partition::wait_committed`]. For the first
     /// batch of a transaction, `new` must be a guard that the transaction coordinator has verified.
     pub fn append_produced(
         self: &Arc<Self>,
@@ -136,7 +137,7 @@ impl Partition {
         self.append_for_producer(batch, acks, CommitRequester::Caller, new, now)
     }
 
-    /// Appends like [`Partition::append_produced`] with acks=all, and also requests the commit.
+    /// Like [`Partition::append_produced`] with acks=all, but also requests that the batch be synced to disk.
     pub fn append_and_commit(
         self: &Arc<Self>,
         batch: &ValidBatch<'_>,
@@ -192,11 +193,12 @@ impl Partition {
         self.append(batch, acks, requester, check, now)
     }
 
-    /// Appends a transaction marker, unless the log already has it. Returns the records that still have to be
-    /// committed, if any.
+    /// Appends a transaction marker, unless the log already has it. Returns the offset that the high watermark must
+    /// still reach, if any.
     ///
     /// # Errors
-    /// Fails like a produce with acks=all, and if the marker has a stale producer or coordinator epoch.
+    /// Returns the same errors as a produce with acks=all. Also fails if the marker has a stale producer or coordinator
+    /// epoch.
     pub fn append_marker(
         self: &Arc<Self>,
         end: TransactionEnd,
@@ -269,7 +271,8 @@ impl Partition {
             return Ok(AppendOutcome::new(appended, epoch, &state));
         }
         let end = state.log.log_end();
-        // The listener is not notified here: it reads the high watermark after each of its own appends.
+        // Do not notify the high watermark listener here, because it reads the high watermark itself after each of its
+        // appends.
         let mut woken = if state.replica.on_appended(end) { state.take_ready_waiters() } else { Vec::new() };
         if !state.is_delaying_commit() {
             woken.extend(state.take_follower_waiters());
@@ -291,8 +294,8 @@ impl Partition {
         Ok(written)
     }
 
-    /// Appends a batch that the node itself produced and returns the new log end offset. Fails like a produce with
-    /// acks=all.
+    /// Appends a batch that the node itself produced and returns the new log end offset. Returns the same errors as a
+    /// produce with acks=all.
     pub fn append_internal(self: &Arc<Self>, bytes: &[u8], now: Timestamp) -> Result<Offset, ApiError> {
         let written = self.append(&validate_internal_batch(bytes)?, -1, CommitRequester::Append, |_| Ok(()), now)?;
         Ok(written.append_info.last_offset.plus(1))

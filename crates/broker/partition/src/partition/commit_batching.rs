@@ -1,7 +1,8 @@
-//! Lets a leader delay a commit briefly so that it covers more requests. See [`CommitBatchingPolicy`].
-//! During the delay, the partition is not queued with the committer, and followers receive no records above the high
-//! watermark. The committer's timer normally ends the delay. If the committer is busy with a slow sync, the next
-//! follower fetch ends it instead.
+//! Lets a leader briefly delay syncing and replicating new records, so that one sync covers more requests. See
+//! [`CommitBatchingPolicy`].
+//! During the delay, the partition is not queued for the disk sync thread, and followers receive no records above the
+//! high watermark. A timer on the disk sync thread normally ends the delay. If that thread is busy with a slow sync,
+//! the next follower fetch ends the delay instead.
 
 use super::{CommitQueueStatus, LockedPartitionState, Partition, WakeupSignal, wake_all};
 use log_dirs::GroupCommitMember;
@@ -10,15 +11,16 @@ use std::sync::Arc;
 use types::MonotonicTime;
 
 impl LockedPartitionState {
-    /// Returns whether the commit of new records is currently being delayed for batching.
+    /// Returns whether syncing and replicating new records is currently being delayed, so that more requests can be
+    /// batched.
     pub(super) fn is_delaying_commit(&self) -> bool {
         self.commit_batching.as_ref().is_some_and(|batching| batching.is_delaying())
     }
 }
 
 impl Partition {
-    /// Records that a request has started waiting for a commit. Returns the followers to wake if this ends a batching
-    /// delay.
+    /// Records that a request has started waiting for the high watermark to pass its records. If this ends a batching
+    /// delay, returns the followers to wake.
     pub(super) fn on_commit_waiter_added(&self, state: &mut LockedPartitionState) -> Vec<Arc<WakeupSignal>> {
         let waiting = state.commit_waiters.len();
         let Some(batching) = &mut state.commit_batching else { return Vec::new() };
@@ -31,9 +33,9 @@ impl Partition {
         Vec::new()
     }
 
-    /// Delays the next commit if the batching policy calls for it, so that the commit covers more requests. `waited` is
-    /// the number of requests that were waiting before the previous commit. Does nothing if the previous commit
-    /// completed none of those requests.
+    /// Delays the next sync if the batching policy calls for it, so that the sync covers more requests. `waited` is the
+    /// number of requests that were waiting before the high watermark last advanced. Does nothing if none of those
+    /// requests has completed.
     pub(super) fn start_commit_delay(self: &Arc<Self>, state: &mut LockedPartitionState, waited: usize) {
         let any_completed = state.commit_waiters.len() < waited;
         if !any_completed || (state.commit_batching.is_none() && waited < 2) {
@@ -50,7 +52,7 @@ impl Partition {
         }
     }
 
-    /// Ends a batching delay that has expired by `at`.
+    /// Ends the delay of a batched sync if its deadline has passed at time `at`.
     pub(super) fn expire_commit_delay(self: &Arc<Self>, at: MonotonicTime) {
         let mut state = self.lock();
         let waiting = state.commit_waiters.len();

@@ -6,7 +6,8 @@ use std::sync::atomic::Ordering;
 use types::{Offset, Timestamp};
 
 impl LockedPartitionState {
-    /// Returns the offset below which the log is on disk. With `durability=pagecache` only flushes advance it.
+    /// Returns the offset below which the log is on disk. With `durability=pagecache`, this offset advances only when
+    /// the log is flushed.
     fn synced_end_offset(&self) -> Offset {
         self.replica.durable_end_offset().max(self.log.recovery_point())
     }
@@ -17,7 +18,8 @@ impl LockedPartitionState {
 }
 
 impl Partition {
-    /// Returns the offset below which segments may be compacted or uploaded: their records are stable and on disk.
+    /// Returns the offset below which segments may be compacted or uploaded. The records below it are on disk and are
+    /// not part of an open transaction.
     ///
     /// If a closed segment is not on disk yet, requests a flush so that a later call includes it.
     pub(super) fn cleanable_end_offset(&self, state: &LockedPartitionState) -> Offset {

@@ -76,11 +76,11 @@ impl Partition {
         state.replica.on_appended(end);
         let woken =
             if state.replica.on_fetch_response(high_watermark) { state.take_ready_waiters() } else { Vec::new() };
-        // Delete the records that the leader has deleted.
+        // Request the deletion of the records below the leader's log start offset.
         let start = log_start.min(state.replica.high_watermark());
         state.requested_log_start = state.requested_log_start.max(start);
-        // Normally the replica fetcher requests the commit. While the follower is catching up, request it here after
-        // every append instead, because small, frequent commits keep the disk available to other partitions.
+        // Normally the replica fetcher requests the disk sync. While the follower is catching up, request it here after
+        // every append instead, because small, frequent syncs keep the disk available to other partitions.
         let enqueues = state.replica.fetch_offset() == end
             && state.raise_commit_urgency(CommitQueueStatus::Immediate) == CommitQueueStatus::Immediate;
         drop(state);
@@ -93,8 +93,10 @@ impl Partition {
 
     /// Prepares to truncate the log at the point where it diverges from the leader's log, and returns the truncation
     /// offset. After an unclean election, that offset may be below the log start offset.
-    /// `shared` is the latest leader epoch that both logs may contain, and that epoch's end offset in the leader's log.
-    /// The caller must write the recovery point checkpoint before it calls [`Partition::truncate_to`].
+    ///
+    /// `shared.0` is the latest leader epoch that both logs may contain, and `shared.1` is the end offset of that epoch
+    /// in the leader's log. The caller must write the recovery point checkpoint before it calls
+    /// [`Partition::truncate_to`].
     ///
     /// # Errors
     /// Returns NOT_LEADER_OR_FOLLOWER if `epoch` is stale.
@@ -171,8 +173,9 @@ impl Partition {
 
 /// Appends batches copied from another log, preserving their offsets. The source is either the leader's log or a log
 /// that is moving to another log directory. A trailing partial batch is ignored.
-/// DeleteRecords may have put the source's log start offset in the middle of a batch. If `log` is empty, its first
-/// batch then begins before its log start offset.
+///
+/// If `log` is empty, the first batch may begin before the log start offset. This happens when DeleteRecords has put
+/// the source's log start offset in the middle of a batch.
 pub(super) fn append_batches(log: &mut Log, now: Timestamp, bytes: &[u8]) -> Result<(), AppendError> {
     let is_empty = log.log_start() >= log.log_end();
     let first = Batches::new(bytes).next().and_then(Result::ok).map(|batch| batch.header);
@@ -190,8 +193,8 @@ pub(super) fn complete_batches_len(bytes: &[u8]) -> usize {
 }
 
 impl super::LockedPartitionState {
-    /// Checks that this replica is a follower in `epoch`. A response from an earlier epoch does not apply to the
-    /// current one.
+    /// Checks that this replica is a follower in leader epoch `epoch`. This prevents a fetch response from an earlier
+    /// epoch from being applied.
     pub(super) fn check_is_follower(&self, epoch: LeaderEpoch) -> Result<(), ApiError> {
         self.check_exists()?;
         if let Some(error) = self.log.offline_error() {

@@ -48,7 +48,8 @@ impl Partition {
         (Arc::clone(state.log.shared_config()), state.log.log_start())
     }
 
-    /// Returns the producer state that a future log starting at `from` cannot rebuild from its own batches.
+    /// Returns the producer state from the records before offset `from`. A future log that starts at `from` needs it,
+    /// because that log cannot rebuild this state from its own batches.
     pub(crate) fn producer_states_before(&self, from: Offset) -> ProducerStates {
         self.lock().log.producers().producers_before(from)
     }
@@ -84,8 +85,11 @@ impl Partition {
 
     /// Replaces the partition's log with `copy`, the future log in log directory `to`. The remaining records are copied
     /// while the partition is locked.
-    /// `exchange` must durably rename the future log's directory to the partition's name, and move the old directory
-    /// away from that name. `log_start` is the log start offset stored in the checkpoint of `to`.
+    ///
+    /// The `exchange` callback must durably swap the directories on disk: the future log's directory gets the
+    /// partition's name, and the old directory is renamed to something else. `log_start` is the log start offset stored
+    /// in the checkpoint of `to`.
+    ///
     /// Returns the old log's open files, and the number of milliseconds to keep those files before releasing them.
     pub(crate) fn swap_in_future_log(
         self: &Arc<Self>,

@@ -18,7 +18,7 @@ pub struct ReadRequest {
     pub bytes_max: usize,
     /// Whether the first batch is returned in full even if it exceeds the limit (KIP-74).
     pub min_one_batch: bool,
-    /// The offset that bounds the read: log end, high watermark or last stable offset.
+    /// Selects the upper bound of the read: the log end offset, the high watermark or the last stable offset.
     pub isolation: Isolation,
     /// The leader epoch that the reader knows (KIP-320).
     pub current_leader_epoch: LeaderEpoch,
@@ -35,7 +35,7 @@ pub struct ReadRequest {
 pub struct ReadOutcome {
     /// The offset below which records are committed.
     pub high_watermark: Offset,
-    /// The offset below which all transactions are decided.
+    /// The offset below which all transactions have been committed or aborted.
     pub last_stable_offset: Offset,
     /// The log start offset.
     pub log_start: Offset,
@@ -104,7 +104,7 @@ impl LockedPartitionState {
     }
 
     /// Like [`LockedPartitionState::check_can_serve`], but also succeeds on a follower. Fails if the partition has no
-    /// leader, because this replica's records may not be in the next leader's log.
+    /// leader, because the next leader's log might not contain this replica's records.
     fn check_replica(&self, epoch: LeaderEpoch) -> Result<(), ApiError> {
         if self.replica.leader_and_epoch().0 == NodeId::NONE {
             return self.check_can_serve(epoch);
@@ -212,9 +212,9 @@ pub struct PartitionView {
     pub leader_epoch: LeaderEpoch,
     /// The latest partition epoch that this node knows. It increases with every leader or ISR change.
     pub partition_epoch: i32,
-    /// The offset up to which group commits have synced the log to disk.
+    /// The offset up to which the disk sync thread has synced the log.
     pub durable_end_offset: Offset,
-    /// See [`replication::Replica::maximal_isr`].
+    /// The ISR plus the replicas that are being added to it. See [`replication::Replica::maximal_isr`].
     pub maximal_isr: Vec<NodeId>,
 }
 
@@ -266,7 +266,7 @@ impl Partition {
         self.config.load().is_compacted || self.lock().log.producers().has_transactions()
     }
 
-    /// Reads the batches that a fetch may see.
+    /// Reads the batches that are visible to the fetcher at its isolation level.
     pub fn read(self: &Arc<Self>, request: &ReadRequest) -> Result<ReadOutcome, ApiError> {
         let mut state = self.lock();
         match request.leader_only {
@@ -370,7 +370,8 @@ impl Partition {
         Ok(FoundOffset { timestamp: Timestamp::NONE, offset: start.0, epoch })
     }
 
-    /// Returns the record with the largest timestamp, if it is visible.
+    /// Returns the offset of the record with the largest timestamp, if that record is visible at the caller's isolation
+    /// level.
     pub fn max_timestamp_offset(
         &self,
         epoch: LeaderEpoch,
@@ -382,7 +383,8 @@ impl Partition {
         filter_visible(&state, isolation, found)
     }
 
-    /// Returns the first record at or after `time`, if it is visible.
+    /// Returns the offset of the first record at or after `time`, if that record is visible at the caller's isolation
+    /// level.
     pub fn offset_for_timestamp(
         &self,
         time: Timestamp,

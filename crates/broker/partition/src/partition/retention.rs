@@ -40,7 +40,8 @@ impl Partition {
         Ok(reached)
     }
 
-    /// Returns whether this log's start offset has yet to advance to the leader's.
+    /// Returns whether a higher log start offset has been requested, such as the leader's, but has not taken effect
+    /// yet.
     pub fn has_pending_log_start(&self) -> bool {
         let state = self.lock();
         state.requested_log_start > state.log.log_start() && state.log.offline_error().is_none() && !state.deleted
@@ -54,7 +55,8 @@ impl Partition {
     ) -> Option<DelayedDeletion> {
         let start = checkpoint.0.get(&self.tp).copied()?;
         let mut state = self.lock();
-        // If the partition has moved to another log directory, that directory's checkpoint applies.
+        // Ignore this checkpoint if the partition has moved to another log directory, because the new directory's
+        // checkpoint applies instead.
         if state.log.offline_error().is_some() || state.deleted || self.log_dir_index() != dir {
             return None;
         }

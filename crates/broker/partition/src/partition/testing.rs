@@ -66,7 +66,7 @@ pub fn replace_log(partition: &Arc<Partition>) {
         .expect("the test fixture should be valid");
 }
 
-/// Runs the committer until its queue is empty. If a commit fails, marks all partitions as failed, as a real log
+/// Syncs all partitions that are queued in `committer`. If a sync fails, marks all partitions as offline, as a real log
 /// directory would.
 pub fn drain_commits(disk: &FaultyMemDisk, committer: &Committer, all: &[Arc<Partition>]) {
     committer.close();

@@ -123,7 +123,8 @@ fn deleted_records_remain_until_log_start_is_checkpointed() {
     assert_eq!(all[0].delete_records(Some(Offset(1))).unwrap_err().code, ErrorCode::OffsetOutOfRange);
     drain_commits(&disk, &committer, &all);
     assert_eq!(all[0].delete_records(Some(Offset(1))).unwrap(), Offset(1));
-    // A crash here would restore the old log start offset, so the new one is not visible yet.
+    // The new log start offset is not visible yet, because it has not been checkpointed and a crash would restore the
+    // old one.
     assert_eq!(all[0].log_start_offset(), Offset::ZERO);
     assert_eq!(all[0].checkpoints().log_start, Offset(1));
     let deletion =
@@ -132,8 +133,8 @@ fn deleted_records_remain_until_log_start_is_checkpointed() {
     assert_eq!(all[0].log_start_offset(), Offset(1));
 }
 
-/// Records with old timestamps can be copied into a topic that still retains them. If segments were rolled by comparing
-/// those timestamps with the wall clock, every maintenance pass would roll a segment.
+/// Segment rolling must not compare record timestamps with the wall clock. Records with old timestamps can be copied
+/// into a topic that still retains them, and every maintenance pass would then roll a segment.
 #[test]
 fn maintenance_does_not_roll_segment_for_old_timestamps() {
     let disk = FaultyMemDisk::new(1);
@@ -167,7 +168,7 @@ fn batch_larger_than_segment_is_rejected() {
     }
 }
 
-/// Runs one group commit, if one is pending.
+/// Syncs the partitions that are queued in `committer` once, if there are any.
 fn run_group_commit(disk: &FaultyMemDisk, committer: &Committer) -> bool {
     let Some(mut round) = committer.start_commit() else { return false };
     round.sync(&|tickets| commit_pending_syncs(disk, Path::new("/d"), None, tickets).map(drop));
@@ -199,8 +200,8 @@ fn acks_1_records_are_synced_on_demand_or_after_a_delay() {
     clock.advance(LAG_MS_MAX.unsigned_abs());
     assert!(run_group_commit(&disk, &committer));
     assert_eq!(partition.high_watermark(), Offset(1));
-    // Each of these triggers an immediate commit: a consumer that starts waiting after the append, a consumer that was
-    // already waiting, and a producer with acks=all.
+    // Each of these triggers an immediate disk sync: a consumer that starts waiting after the append, a consumer that
+    // was already waiting, and a producer with acks=all.
     append(0);
     partition.watch(&Arc::default(), PartitionEvent::RecordsVisible);
     assert!(run_group_commit(&disk, &committer));
@@ -214,7 +215,7 @@ fn acks_1_records_are_synced_on_demand_or_after_a_delay() {
     assert!(run_group_commit(&disk, &committer));
     assert_eq!(partition.high_watermark(), Offset(5));
     clock.advance(LAG_MS_MAX.unsigned_abs());
-    // The partition is still in the committer's deferred queue, but its records are already committed, so this commit
+    // The partition is still queued for a deferred sync, but its records have already been synced, so this group commit
     // must not touch the disk.
     let before = disk.operation_count();
     run_group_commit(&disk, &committer);
@@ -447,8 +448,8 @@ fn replica_accepts_first_batch_that_begins_before_its_log_start_offset() {
     assert_eq!((copy.log_start(), copy.log_end()), (start, Offset(9)));
 }
 
-/// A replica fetcher requests commits only while it replicates the partition. A follower that becomes leader must
-/// therefore commit its last replicated records itself.
+/// A replica fetcher requests disk syncs only while it replicates the partition. A follower that becomes leader must
+/// therefore request the sync of its last replicated records itself.
 #[test]
 fn elected_follower_commits_just_replicated_records() {
     let disk = FaultyMemDisk::new(1);
@@ -468,8 +469,8 @@ fn elected_follower_commits_just_replicated_records() {
     assert_eq!(partition.high_watermark(), Offset(1));
 }
 
-/// With a single replica and `pagecache` durability, the append itself advances the high watermark. This path used to
-/// keep the state of every completed transaction until a restart.
+/// Regression test: the state of every completed transaction used to be kept until a restart. This happened with a
+/// single replica and `pagecache` durability, where the append itself advances the high watermark.
 #[test]
 fn completed_transactions_are_released_on_single_replica_with_pagecache_durability() {
     let disk = FaultyMemDisk::new(1);

@@ -1,5 +1,5 @@
-//! A partition whose older records are in tiered storage: what its leader may upload and delete, and which part of the
-//! log is remote.
+//! Tiered storage support for a partition. Determines which segments the leader may upload or delete, and tracks which
+//! offsets are in remote storage.
 
 use super::{FoundOffset, LockedPartitionState, Partition};
 use config::RestoreSource;
@@ -31,7 +31,7 @@ impl Partition {
     }
 
     /// If this topic was created to restore a deleted topic, returns the deleted topic. The value is read from the
-    /// partition's own config, because the partition is served before its topic appears in the published metadata.
+    /// partition's own config, because the partition can be online before its topic appears in the published metadata.
     pub fn restore_source(&self) -> Option<RestoreSource> {
         self.config.load().remote_log?.restore_source
     }
@@ -86,10 +86,11 @@ impl Partition {
         if state.deleted { Ok(None) } else { state.log.segment_files(first) }
     }
 
-    /// Tells the log which offsets are stored in remote segments. Local retention deletes only those records.
+    /// Tells the log which offsets are stored in remote segments. Local retention may delete only records that are
+    /// stored there.
     ///
     /// The log start offset advances past every remote segment that the metadata records as deleted, even if a former
-    /// leader deleted it. It does not advance past records whose remote metadata is merely missing. Reading those
+    /// leader deleted it. It does not advance past records whose remote metadata is merely missing. Reading such
     /// records fails until the metadata is restored or the records are deleted.
     pub fn on_remote_log_update(&self, remote: &RemoteLog, deleted_end: Offset) {
         let mut state = self.lock();
@@ -126,7 +127,8 @@ impl Partition {
         (state.epoch_history(), state.log.local_start())
     }
 
-    /// Returns the aborted transactions whose markers are in the local log and that overlap the given remote offsets.
+    /// Returns the aborted transactions that overlap the remote offsets from `from` to `upper` and have their abort
+    /// marker in the local log.
     pub fn local_aborted(&self, from: Offset, upper: Offset) -> Result<Vec<TxnEntry>, DiskError> {
         self.lock().log.aborted_transactions(from, upper)
     }
@@ -161,7 +163,7 @@ impl Partition {
         Ok(found_offset_at(&state, state.log.remote_end_offset().max(state.log.log_start())))
     }
 
-    /// Returns whether there are remote records before `local_start`, which a lookup by timestamp must search first.
+    /// Returns whether some records exist only in tiered storage. If so, a lookup by timestamp must search there first.
     pub fn has_remote_only_records(&self) -> bool {
         let state = self.lock();
         state.log.log_start() < state.log.local_start()
@@ -202,7 +204,8 @@ impl Partition {
         self.lock().awaits_remote_state = false;
     }
 
-    /// Restarts the log like [`Partition::truncate_to_remote_log_end`], on a leader whose disk was replaced.
+    /// On a leader whose disk was replaced, restarts the empty log at the offset that follows the records in tiered
+    /// storage. Works like [`Partition::truncate_to_remote_log_end`].
     pub fn restore_from_remote(
         &self,
         offset: Offset,

@@ -1,5 +1,5 @@
-//! Requests waiting on partitions. A request that waits for several partitions is woken once, and its commits are
-//! requested together.
+//! Tracks the requests that are waiting on partitions. A request that waits for several partitions is woken only once,
+//! and the disk syncs for those partitions are requested together.
 
 use super::{CommitQueueStatus, Partition, PartitionEvent, wake_all};
 use log_dirs::{Committer, GroupCommitMember};
@@ -14,8 +14,8 @@ pub struct WakeupSignal {
     /// The number of notifications still required to wake the request. If the value is 0 or 1, the next notification
     /// wakes the request.
     remaining_notifications: AtomicUsize,
-    /// Whether a partition has sent a notification although the request's condition may not be satisfied. The request
-    /// must then check the condition itself.
+    /// Set when a partition sends a notification that does not guarantee that the awaited condition holds. The woken
+    /// request must then check the condition itself.
     needs_recheck: AtomicBool,
     notify: Notify,
     /// A callback invoked instead of waking a request.
@@ -45,7 +45,8 @@ impl WakeupSignal {
         }
     }
 
-    /// Records that an upcoming notification may not mean that the request's condition is satisfied.
+    /// Records that the next notification does not guarantee that the awaited condition holds, so the request must
+    /// check it again.
     pub fn mark_needs_recheck(&self) {
         self.needs_recheck.store(true, Ordering::Release);
     }
@@ -69,9 +70,9 @@ impl WakeupSignal {
 }
 
 impl Partition {
-    /// Returns whether the records are committed, like [`Partition::is_committed`]. If they are not, requests a commit
-    /// through `group`. `signal` is then notified when the records are committed, or when committing them may have
-    /// become impossible.
+    /// Returns whether the records are committed, like [`Partition::is_committed`]. If they are not, requests a disk
+    /// sync through `group`. `signal` is then notified when the high watermark passes the records, or when that may
+    /// have become impossible.
     pub fn wait_committed(
         self: &Arc<Self>,
         awaited: AwaitedOffset,
@@ -109,8 +110,8 @@ impl Partition {
         self.enqueue_commit(enqueue);
     }
 
-    /// Requests a commit through `group`, and notifies `signal` when more of the log has been synced to disk. Returns
-    /// false if the whole log is already on disk.
+    /// Requests a disk sync through `group`, and notifies `signal` when more of the log has been synced. Returns false
+    /// if the whole log is already on disk.
     pub fn watch_for_sync(self: &Arc<Self>, signal: &Arc<WakeupSignal>, group: &mut CommitGroup) -> bool {
         let mut state = self.lock();
         if !state.replica.has_unsynced_records() || state.deleted || state.log.offline_error().is_some() {
@@ -150,8 +151,8 @@ impl Partition {
     }
 }
 
-/// A set of partitions whose commits are requested together when the set is dropped. If they were requested one by one,
-/// the first partition would start a group commit alone, and the others would have to wait for it to finish.
+/// A set of partitions whose disk syncs are requested together when the set is dropped. If they were requested one by
+/// one, the first partition would start a sync alone, and the others would have to wait for it to finish.
 #[derive(Default)]
 pub struct CommitGroup {
     committer: Option<Arc<Committer>>,
@@ -159,7 +160,7 @@ pub struct CommitGroup {
 }
 
 impl CommitGroup {
-    /// Adds a partition that is already marked as queued.
+    /// Adds a partition to the set. The caller must already have marked the partition as queued for a disk sync.
     pub(super) fn add(&mut self, partition: &Arc<Partition>) {
         let dir_context = partition.dir_context.load();
         if self.committer.as_ref().is_none_or(|committer| !Arc::ptr_eq(committer, &dir_context.committer)) {
@@ -169,8 +170,8 @@ impl CommitGroup {
         self.members.push(Arc::clone(partition) as Arc<dyn GroupCommitMember>);
     }
 
-    /// Returns the partitions whose commit has not been requested yet, so that the caller can commit them itself. They
-    /// are all in the log directory of the partition that was added last.
+    /// Returns the partitions for which no disk sync has been requested yet, so that the caller can sync them itself.
+    /// They are all in the same log directory as the partition that was added last.
     pub fn into_partitions(mut self) -> Vec<Arc<dyn GroupCommitMember>> {
         self.committer = None;
         std::mem::take(&mut self.members)

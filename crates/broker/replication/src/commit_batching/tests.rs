@@ -114,8 +114,8 @@ fn batching_delay_returns_to_normal_length_after_expiring_twice() {
     assert_eq!([delay_after_miss(), delay_after_miss()], [800, 200]);
 }
 
-/// Simulates open-loop load: requests arrive at random times, `per_round` on average, regardless of responses. Returns
-/// the number of rounds and of delays.
+/// Simulates requests that arrive at random times, regardless of responses. `per_round` sets their average rate per
+/// replication round. Returns the number of rounds and the number of batching delays.
 fn open_load(per_round: u64) -> (u64, u64) {
     let (mut rng, mut policy) = (SeededRng::new(per_round), CommitBatchingPolicy::new(at_micros(0)));
     let mut arrivals = || usize::from(rng.next_u64() % 100 < per_round);

@@ -9,17 +9,18 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 use types::MonotonicTime;
 
-/// The active partitions, identified by their positions in the session.
+/// The partitions of a fetch session that are not idle and must be read by each fetch. They are identified by their
+/// indexes in the session.
 pub(super) struct ActivePartitions {
     positions: BTreeSet<usize>,
-    /// The positions of the partitions that have been woken but not yet picked up by a fetch.
+    /// The session indexes of idle partitions that have been reactivated but not yet read by a fetch.
     woken_positions: Vec<usize>,
     /// The number of partitions in the session.
     len: usize,
-    /// The target interval at which each idle partition is woken by the sweep. The actual interval can be up to twice
+    /// How often each idle partition is reactivated even if nothing has changed. The actual interval can be up to twice
     /// as long.
     period: Duration,
-    /// The sweep's next position, and when it last advanced.
+    /// The index of the next partition to reactivate periodically, and the time at which that index last advanced.
     sweep_cursor: (usize, MonotonicTime),
 }
 
@@ -33,7 +34,7 @@ impl ActivePartitions {
         self.positions.remove(&at);
     }
 
-    /// Activates position `at`, which may belong to a newly added partition.
+    /// Marks the partition at index `at` of the session as active. The partition may be new to the session.
     pub(super) fn wake(&mut self, at: usize) {
         self.len = self.len.max(at + 1);
         if self.positions.insert(at) {
@@ -41,7 +42,8 @@ impl ActivePartitions {
         }
     }
 
-    /// Returns the positions for a new fetch, starting at `start` and wrapping around.
+    /// Returns the indexes of the active partitions that a new fetch must read, starting at index `start` and wrapping
+    /// around.
     pub(super) fn start_fetch(&mut self, now: MonotonicTime, start: usize) -> impl Iterator<Item = usize> {
         let (next, moved) = self.sweep_cursor;
         let due = now.since(moved).as_nanos() * self.len as u128 / self.period.as_nanos().max(1);
@@ -55,7 +57,7 @@ impl ActivePartitions {
         self.positions.range(start..).chain(self.positions.range(..start)).copied()
     }
 
-    /// Takes the positions woken while a fetch was waiting.
+    /// Returns and clears the indexes of the partitions that became active while a fetch was waiting.
     pub(super) fn take_woken(&mut self) -> Vec<usize> {
         std::mem::take(&mut self.woken_positions)
     }

@@ -16,7 +16,7 @@ fn leader_and_isr(partition_epoch: i32, isr: &[i32]) -> LeaderAndIsr {
     }
 }
 
-/// Returns a sole replica that leads in epoch 3.
+/// Returns the only replica of a partition. It is the leader in epoch 3.
 fn sole_replica(fsync: bool) -> Replica {
     let mut replica = Replica::new(NodeId(1), fsync, Offset(10), Offset(0));
     let only = vec![NodeId(1)];

@@ -1,7 +1,8 @@
 //! The node's pending requests to the controller. The heartbeat thread polls them on every tick, so they need no thread
 //! or event loop of their own and also work in a simulated node.
-//! The node must not own these requests, because each holds a reference to the node. The resulting reference cycle
-//! would keep a stopped node's log directories locked.
+//!
+//! These requests must not be stored in the node, because each request holds a reference to the node. The resulting
+//! reference cycle would keep a stopped node's log directories locked.
 
 use std::pin::Pin;
 use std::task::{Context, Waker};

@@ -42,8 +42,8 @@ impl ExitDetector {
         Self { has_listened: AtomicBool::new(false), should_listen: AtomicBool::new(should_listen) }
     }
 
-    /// Returns whether a refused connection means that the broker's process has exited. `has_listened` is whether the
-    /// current liveness watch has ever connected to the broker.
+    /// Returns whether a refused connection means that the broker's process has exited. `has_listened` is true if the
+    /// controller has connected to the broker at least once since it started watching the broker.
     fn has_exited(&self, has_listened: bool) -> bool {
         let had_listened = self.has_listened.fetch_or(has_listened, Ordering::Relaxed);
         has_listened || had_listened || self.should_listen.swap(false, Ordering::Relaxed)
@@ -56,16 +56,17 @@ struct WatchedBroker {
     /// Decides whether a refused connection means that the broker has exited. It is kept while the broker is fenced,
     /// because a heartbeat that was in flight when the broker died may unfence the broker again.
     exit_detector: Arc<ExitDetector>,
-    /// The liveness connection. Present only while the broker is unfenced.
+    /// The connection that the controller keeps open to detect when the broker exits. Present only while the broker is
+    /// unfenced.
     watch: Option<ExitWatchGuard>,
 }
 
-/// The watched brokers. `None` unless this node is the active controller.
+/// The brokers that the controller monitors for process exit. `None` unless this node is the active controller.
 #[derive(Default)]
 pub(super) struct BrokerLivenessWatches(Option<BTreeMap<NodeId, WatchedBroker>>);
 
 impl BrokerLivenessWatches {
-    /// Updates the watches to cover the currently unfenced brokers, if this node is the active controller.
+    /// If this node is the active controller, makes it monitor exactly the currently unfenced brokers for process exit.
     pub(super) fn update(&mut self, broker: &Arc<Broker>) {
         if !broker.context.quorum.is_active() {
             self.0 = None;
@@ -93,8 +94,8 @@ impl BrokerLivenessWatches {
     }
 }
 
-/// Returns the inter-broker endpoint of `other`. A controller-only node knows the listener name only from its
-/// configuration.
+/// Returns the inter-broker endpoint of broker `other`. A controller-only node has no inter-broker listener of its own,
+/// so it knows that listener's name only if the name is configured.
 fn inter_broker_endpoint<'r>(broker: &Broker, other: &'r BrokerRegistration) -> Option<(&'r str, u16)> {
     let configured = || other.endpoint(&broker.context.config.configured_inter_broker_listener().to_ascii_uppercase());
     other.endpoint(&broker.context.inter_broker_listener).or_else(configured)

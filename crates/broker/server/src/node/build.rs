@@ -70,8 +70,8 @@ pub(super) fn build_node(
     let dirs = LockedLogDirs::open(&config, environment, &mut rng)?;
     let handles = Arc::clone(&dirs.handles);
     let built = assemble_node(&Arc::new(config), environment, progress, dirs, &mut rng);
-    // If assembly failed, abandon the log directories. Otherwise the metadata log could wait forever for a commit that
-    // will never run, and keep the directories locked.
+    // If the node could not be built, drop the queued syncs and release the log directories. Otherwise the metadata log
+    // could wait forever for a sync that will never run, and keep the directories locked.
     let built = built.inspect_err(|_| handles.iter().for_each(LogDirHandle::release_without_flush))?;
     progress.log_summary();
     Ok(built)
@@ -227,7 +227,8 @@ fn build_controller_link(
     ControllerClient::new(Arc::clone(quorum), Arc::clone(clock), Arc::clone(partitions) as _, controller_connections)
 }
 
-/// The coordinators, which share a thread.
+/// The group, transaction and share coordinators, before they are connected to the other subsystems. They all run on
+/// one thread.
 struct CoordinatorParts {
     waker: Arc<CoordinatorWaker>,
     groups: Arc<GroupCoordinator>,
@@ -300,8 +301,9 @@ fn quorum_dependencies(
 }
 
 /// Creates the connections to the other nodes.
-/// Replication, transaction markers and share group state use a different thread from heartbeats and the quorum,
-/// because handling their responses can block on a disk.
+///
+/// The connections for replication, transaction markers and share group state run on a separate thread, because
+/// handling their responses can block on a disk. This keeps them from delaying heartbeats and the metadata quorum.
 fn peer_connections(
     config: &NodeConfig,
     environment: &NodeEnvironment,
@@ -375,8 +377,8 @@ fn assign_directories(
     partitions: &PartitionRegistry,
     controller: &ControllerClient,
 ) -> Result<(), StartError> {
-    // If the broker is not in the metadata, it has no epoch to send the assignments with. They stay pending and are
-    // sent after it has registered.
+    // A broker that is not in the metadata yet has no broker epoch, which AssignReplicasToDirs requires. Its log
+    // directory assignments stay pending and are sent after it has registered.
     let Some(known) = quorum.image().broker(NodeId(config.node_id)).map(|broker| broker.epoch().0) else {
         return Ok(());
     };
@@ -520,7 +522,8 @@ fn build_registration(
     RegistrationRequests { broker, controller }
 }
 
-/// Registers the broker and controller of a sole voter and unfences the broker, all with one sync.
+/// Registers this node as a broker and as a controller, and unfences the broker, using a single disk sync. Used when
+/// the node is the quorum's only voter.
 fn register_sole_voter(
     controller: &ControllerClient,
     registration: &RegistrationRequests,

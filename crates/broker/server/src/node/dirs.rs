@@ -12,8 +12,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use types::{BrokerEpoch, Offset, SeededRng, TopicPartition, Uuid};
 
-/// The maximum number of errors logged per log directory for segments that could not be recovered from the write-ahead
-/// file.
+/// The maximum number of messages logged per log directory about segments that could not be restored from the
+/// write-ahead log.
 const MAX_SKIPPED_SEGMENT_WARNINGS: usize = 10;
 
 /// A node's locked log directories and their contents.
@@ -199,8 +199,8 @@ fn check_no_duplicate_partitions<'d>(dirs: impl Iterator<Item = &'d (LogDir, Log
         let mut seen: BTreeMap<Option<Uuid>, PathBuf> = BTreeMap::new();
         for dir in dirs {
             let path = dir.path().join(tp.to_string());
-            // A move marker means that the node crashed while moving the partition between the two directories. Both
-            // have all records, so this duplicate is not an error.
+            // A move marker file means that the node crashed while moving the partition between the two log
+            // directories. Both copies have all records, so this duplicate is not an error.
             if partition_log::has_move_marker(dir.disk().as_ref(), &path).unwrap_or(false) {
                 continue;
             }
@@ -279,7 +279,8 @@ fn prepare_log_dir(dir: &mut LogDir, state: &LogDirState, rng: &mut SeededRng) -
     replay_wal(dir, state.clean_shutdown.is_some())
 }
 
-/// Restores the records that exist only in a directory's write-ahead file to their segments.
+/// Replays a log directory's write-ahead log: records that are missing from their segments are written back to those
+/// segments.
 fn replay_wal(dir: &LogDir, clean: bool) -> Result<(), LogError> {
     let dir_path = dir.path().display();
     if clean {

@@ -27,10 +27,10 @@ pub struct NodeEnvironment {
     pub startup_runner: Arc<dyn ParallelRunner>,
     /// The seed for all of the node's randomness.
     pub seed: u64,
-    /// The size in bytes of each region of a log directory's write-ahead file. The two regions are written
-    /// alternately.
+    /// A log directory's write-ahead file has two regions that are written alternately. This is the size of each
+    /// region, in bytes.
     pub wal_half_bytes: u64,
-    /// The safety checks to skip. Only tests disable any, to prove that they detect the resulting failures.
+    /// The safety checks to skip. Only tests disable checks, to prove that the tests detect the resulting failures.
     pub disabled_checks: DisabledSafetyChecks,
     /// Returns the process's unused heap memory to the operating system. Called after work that temporarily uses a lot
     /// of memory.

@@ -17,7 +17,8 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 use types::{ApiError, ErrorCode, MonotonicTime, Timestamp};
 
-/// How often the controller checks for leaderless partitions whose topic now allows unclean elections, ms.
+/// The interval, in milliseconds, at which the controller looks for leaderless partitions whose topic now allows
+/// unclean leader election.
 const UNCLEAN_ELECTION_INTERVAL_MS: i64 = 2_000;
 /// The timeout of an AssignReplicasToDirs request.
 const ASSIGN_TIMEOUT: Duration = Duration::from_secs(10);

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use types::{MonotonicTime, Timestamp};
 
-/// The maximum time data stays in a write-ahead file, which bounds what crash recovery rereads.
+/// The maximum time that data stays in the write-ahead log. This limits how much data crash recovery has to read again.
 const WAL_RETIRE_INTERVAL_MS: i64 = 5_000;
 
 /// How often memory that has been unused for a while is returned to the operating system. This needs a timer, because
@@ -31,7 +31,7 @@ pub(crate) fn remove_deleted_files(broker: &Broker, should_continue: &dyn Fn() -
 /// The state of the housekeeping thread.
 pub(crate) struct HousekeepingState {
     broker: Arc<Broker>,
-    /// Whether the broker has yet to be unfenced.
+    /// True until the broker is unfenced for the first time.
     is_starting: bool,
     retention: IntervalTimer,
     hw_checkpoint_interval: IntervalTimer,
@@ -93,7 +93,7 @@ impl HousekeepingState {
     }
 
     /// Completes startup once the broker is unfenced: renames stray partition directories and marks the node as ready.
-    /// Strays can be identified only now, when the broker has caught up with the metadata.
+    /// Stray directories cannot be identified earlier, because the broker must first catch up with the metadata.
     fn finish_startup(&mut self) {
         self.is_starting = false;
         self.broker.replica_manager.partitions.rename_stray_dirs();

@@ -2,7 +2,7 @@
 
 use types::MonotonicTime;
 
-/// Work that is due once per interval. An interval of 0 or less disables it.
+/// A timer for a task that runs once per interval. An interval of 0 or less disables the task.
 pub(super) struct IntervalTimer {
     interval_ms: i64,
     next: MonotonicTime,

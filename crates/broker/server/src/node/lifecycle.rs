@@ -83,7 +83,8 @@ pub(crate) struct BrokerLifecycle {
 }
 
 impl BrokerLifecycle {
-    /// Creates the lifecycle. The broker counts as already registered if its epoch is known.
+    /// Creates the broker lifecycle state machine. If the broker already has an epoch, it starts in the registered
+    /// stage.
     pub(super) fn new(broker: Arc<Broker>, registration: RegistrationRequests, listeners: PendingListeners) -> Self {
         let is_known = broker.context.epoch.load(Ordering::Acquire) >= 0;
         Self {

@@ -1,13 +1,17 @@
-//! The optional metrics and health listener (`thalweg.metrics.listen`). All requests are read-only (S49).
+//! The optional metrics and health listener (`thalweg.metrics.listen`). All requests are read-only (see attack S49 in
+//! `docs/internals/attacks.md`).
 //!
-//! | path | 503 when |
+//! | path | returns 503 when |
 //! |---|---|
 //! | `/metrics` | never |
-//! | `/healthz` | a log directory is offline; a failed service is listed, but must not get the broker restarted |
+//! | `/healthz` | a log directory is offline |
 //! | `/healthz/services` | a service process is down |
 //! | `/readyz` | the node does not serve clients |
 //!
-//! It has its own thread and starts before the broker, because crash recovery can take a long time.
+//! `/healthz` lists a failed service process but does not return 503 for it, because that must not get the broker
+//! restarted.
+//!
+//! The listener has its own thread and starts before the broker, because crash recovery can take a long time.
 
 use super::{StartError, metrics_scrape};
 use apis::Broker;
@@ -47,8 +51,8 @@ pub(super) fn start_metrics_listener(
         max_connections_per_address: MAX_CONNECTIONS_PER_IP,
         ..ListenerLimits::default()
     };
-    // Skip the listener's own check for insecure ports, because config validation has already checked which ports are
-    // reachable from other machines.
+    // Allow unauthenticated connections from other machines. The listener does not need to check this itself, because
+    // config validation has already checked which ports other machines can reach.
     let options = ListenerOptions { allow_unauthenticated_remote: true, limits, ..ListenerOptions::default() };
     let listener = Listener::open(address, &options).map_err(|error| match error {
         ListenError::Bind(address, source) | ListenError::Address(address, source) => {

@@ -1,4 +1,6 @@
-//! Renders `/metrics` for a running node: Thalweg's own metrics, and those with the names that Kafka dashboards expect.
+//! Renders `/metrics` for a running node. The page has Thalweg's own metrics, as well as metrics under the names that
+//! Kafka dashboards expect.
+//!
 //! Only counters are maintained continuously; everything else is computed at scrape time.
 
 mod groups;

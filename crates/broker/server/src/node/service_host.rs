@@ -1,4 +1,5 @@
-//! The parts of a node that its service processes use: its listeners, its ACLs, its users and its audit log.
+//! Gives a node's child processes (such as the schema registry) access to the node's listeners, ACLs, users and audit
+//! log.
 
 use apis::Broker;
 use apis::authentication::{dynamic_configs, scram_credential};
@@ -9,7 +10,8 @@ use config::NodeConfig;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-/// A handle to a running node for the supervisor of its services.
+/// A handle to a running node, used by the supervisor of the child processes that run services such as the schema
+/// registry.
 #[derive(Clone)]
 pub struct ServiceHost {
     pub(super) broker: Arc<Broker>,
@@ -51,7 +53,8 @@ impl ServiceHost {
         )
     }
 
-    /// Records in the audit log that the service named `api` allowed or denied `action`.
+    /// Records in the audit log that a service, such as the REST proxy, allowed or denied `action`. `api` is the name
+    /// of the service.
     pub fn audit(&self, api: &str, action: &Action<'_>, is_allowed: bool) {
         let Action { principal, host, operation, resource } = *action;
         let (client_id, listener, decision_reason) = ("", "HTTP", &"decided by the ACLs on the topic or the cluster");

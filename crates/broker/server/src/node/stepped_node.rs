@@ -48,7 +48,7 @@ pub struct SteppedNode {
     tasks: Rc<BackgroundTasks>,
     heartbeat: HeartbeatThreadState,
     housekeeping: HousekeepingState,
-    /// The group commit in progress for each log directory.
+    /// For each log directory, the group commit (one fsync shared by several logs) that is in progress.
     pending_commits: Vec<Option<GroupCommit>>,
     connections: u64,
 }
@@ -162,7 +162,7 @@ impl SteppedNode {
         SteppedConnection { tasks: Rc::clone(&self.tasks), service: Rc::clone(&self.service), cx }
     }
 
-    /// Runs one iteration of the metadata quorum, which may have other nodes as voters.
+    /// Runs one iteration of the metadata quorum's event loop.
     pub fn step_quorum(&mut self) {
         let _next: Option<MonotonicTime> = self.broker.context.quorum.process_events();
     }
@@ -245,14 +245,14 @@ impl SteppedNode {
         }
     }
 
-    /// Returns the number of log directories. Each has its own committer.
+    /// Returns the number of log directories. Each directory is synced to disk independently.
     #[must_use]
     pub fn log_dirs(&self) -> usize {
         self.pending_commits.len()
     }
 
-    /// Runs step 1 of a group commit: collects the pending writes of the participating logs. Returns true if a commit
-    /// is in progress, including an unfinished earlier one.
+    /// Runs step 1 of a group commit (one fsync shared by several logs): collects the logs' pending writes. Returns
+    /// true if a group commit is now in progress, even if an earlier call started it.
     pub fn begin_commit(&mut self, dir: usize) -> bool {
         if self.pending_commits[dir].is_none() {
             self.pending_commits[dir] = self.broker.replica_manager.log_dirs[dir].committer.start_commit();
@@ -260,7 +260,7 @@ impl SteppedNode {
         self.pending_commits[dir].is_some()
     }
 
-    /// Runs step 2 of a group commit: makes the collected writes durable.
+    /// Runs step 2 of a group commit (one fsync shared by several logs): syncs the collected writes to disk.
     pub fn sync_commit(&mut self, dir: usize) {
         if let Some(round) = &mut self.pending_commits[dir] {
             let broker = &self.broker;
@@ -271,7 +271,7 @@ impl SteppedNode {
         }
     }
 
-    /// Runs step 3 of a group commit: notifies the participating logs.
+    /// Runs step 3 of a group commit (one fsync shared by several logs): tells the logs that the sync has finished.
     pub fn finish_commit(&mut self, dir: usize) {
         if let Some(round) = self.pending_commits[dir].take() {
             let handle = &self.broker.replica_manager.log_dirs[dir];
@@ -285,7 +285,8 @@ impl SteppedNode {
         self.broker.context.quorum.publish()
     }
 
-    /// Runs one tick of the heartbeat thread, housekeeping, the removal of deleted files and the flushers.
+    /// Runs one iteration of each periodic background task: heartbeats, housekeeping, the removal of deleted files, and
+    /// log flushing.
     pub fn run_housekeeping(&mut self) {
         self.heartbeat.tick(self.broker.context.clock.monotonic());
         self.housekeeping.tick(self.broker.context.clock.monotonic(), self.broker.context.clock.wall_time());
@@ -304,7 +305,7 @@ impl SteppedNode {
         )
     }
 
-    /// Advances one replica move between log directories. Returns false if there is none.
+    /// Runs the next step of one replica move between log directories. Returns false if there is nothing to do.
     pub fn move_replicas(&mut self) -> bool {
         self.broker.replica_manager.partitions.run_move_step(&self.broker.replica_manager)
     }
@@ -403,8 +404,8 @@ impl SteppedConnection {
         self.service.call(&mut self.cx, frame)
     }
 
-    /// Simulates a pipelining client: while `is_followed` is true, the node handles each frame as if the next frame had
-    /// already started to arrive.
+    /// Simulates a client that pipelines requests. While `is_followed` is true, the node handles each request as if the
+    /// next one had already started to arrive.
     pub fn set_pipelined(&mut self, is_followed: bool) {
         self.cx.has_next_frame = is_followed;
     }

@@ -60,8 +60,8 @@ fn enter_sched_idle() {
     let _ = set_sched_attr(SchedAttr { policy: libc::SCHED_IDLE as u32, ..SchedAttr::default() });
 }
 
-/// Returns whether a thread can leave `SCHED_IDLE` again, which needs privileges or a sufficient `RLIMIT_NICE`. Tested
-/// once on a throwaway thread.
+/// Returns whether a thread can return from `SCHED_IDLE` to normal scheduling, which needs privileges or a sufficient
+/// `RLIMIT_NICE`. The first call finds out by trying it on a temporary thread.
 #[expect(
     clippy::disallowed_methods,
     reason = "a short-lived probe thread, because its priority change may be irreversible"

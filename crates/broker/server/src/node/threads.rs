@@ -109,7 +109,8 @@ impl Node {
         Ok(())
     }
 
-    /// Starts a committer and a flusher for each log dir.
+    /// Starts two threads for each log directory: the disk sync thread (`Committer`) and the background flush thread
+    /// (`Flusher`).
     pub(super) fn start_committers(&mut self) -> std::io::Result<()> {
         for at in 0..self.broker.replica_manager.log_dirs.len() {
             self.committers.push(self.spawn_critical_thread(format!("committer-{at}"), move |broker| {
@@ -179,7 +180,7 @@ impl Node {
     }
 
     /// Prepares the thread that samples consumer group lag. The thread starts once `__consumer_offsets` exists. At
-    /// shutdown it is signaled and then exits on its own, because it must write the lag history first.
+    /// shutdown it is asked to exit instead of being canceled, because it must first save the lag history.
     pub(super) fn register_lag_sampler_thread(&mut self) {
         let config = &self.broker.context.config;
         if !config.roles.broker || config.value("thalweg.group.lag.history") != Some("true") {
@@ -205,7 +206,7 @@ impl Node {
         name: &str,
         work: impl AsyncFnOnce() + Send + 'static,
     ) -> Result<(), StartError> {
-        // File I/O runs on additional threads, which also get a lower priority.
+        // Tokio runs file I/O on additional threads. Lower the priority of those threads too.
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .on_thread_start(thread_priority::lower_priority)
@@ -316,8 +317,8 @@ impl Node {
                 cleaner::CleanerThreadControl { sleep: &pause, set_idle_priority: &thread_priority::set_idle_priority };
             if cleaner::clean_dirtiest_log(&broker.replica_manager, at, thread) { Duration::ZERO } else { backoff }
         });
-        // Until the cleaner thread has started, check for compacted topics only once per cleaner backoff interval. A
-        // running cleaner with no work checks at the same rate.
+        // Until the cleaner thread has started, check for compacted topics only once per cleaner backoff interval. That
+        // is as often as an idle cleaner thread would check.
         let mut next_check = self.broker.context.clock.monotonic();
         let has_compacted = move |broker: &Broker| {
             let now = broker.context.clock.monotonic();

@@ -24,8 +24,8 @@ async fn create_topic(client: &Client, name: &str) {
     Admin::new(client.clone()).create_topic(&topic, false).await.expect("the topic should be created");
 }
 
-/// Writes the given number of segments of records with ten keys and increasing sequence numbers. Returns the record
-/// count.
+/// Produces enough records to fill `segments` segments. The records cycle through ten keys, and each value starts with
+/// an increasing sequence number. Returns the number of records.
 async fn fill_segments(client: &Client, topic: &str, segments: u64) -> u64 {
     let producer =
         Producer::new(client.clone(), ProducerOptions::default()).await.expect("the producer should be created");
@@ -80,8 +80,8 @@ async fn compaction_shrinks_log_while_keeping_latest_value_per_key() {
     assert_eq!(latest_per_key(&client, "t").await, expected);
 }
 
-/// Regression test: the cleaner waited for the log to be synced before compacting it, but that sync happens only with
-/// `durability=fsync`.
+/// Regression test: the cleaner waited for a log to be synced to disk before compacting it. That sync happens only with
+/// `durability=fsync`, so other topics were never compacted.
 #[tokio::test]
 async fn a_topic_with_page_cache_durability_is_compacted() {
     let configs = [

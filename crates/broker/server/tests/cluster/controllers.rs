@@ -93,8 +93,8 @@ async fn voter_that_changed_its_port_can_be_removed_and_unregistered() {
         describe_quorum(&admin).await.controllers[&3][0].port == port
     })
     .await;
-    // The new port could have come from the controller's registration, so check the metadata log to confirm that
-    // UpdateRaftVoter was applied.
+    // DescribeQuorum could have taken the new port from the controller's registration. Check the voters record in the
+    // metadata log to confirm that UpdateRaftVoter was applied.
     let moved = describe_quorum(&admin).await;
     let record = voters_record(&moved, &[1, 2, 3]);
     wait_until("the voters record has the new port", async || has_record(&cluster, 2, &record)).await;
@@ -113,8 +113,8 @@ async fn voter_that_changed_its_port_can_be_removed_and_unregistered() {
     assert_eq!(unregister_controller(admin.client(), 3).await, ErrorCode::ControllerIdNotRegistered.code());
 }
 
-/// The leader is killed when only one of the other two nodes has the record that makes node 3 a voter. The election
-/// must still succeed, although a majority requires both nodes.
+/// Node 3 is added as a voter, and the leader is killed when only one of the two other nodes has replicated that
+/// change. The two nodes must still elect a leader, which requires both of their votes.
 #[tokio::test]
 async fn election_succeeds_when_one_voter_has_not_replicated_the_latest_voter_set() {
     for lagging_node in [2, 3] {

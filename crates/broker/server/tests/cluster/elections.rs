@@ -26,8 +26,9 @@ async fn wait_for_leader(admin: &Admin, leader: i32) {
     wait_until(&format!("the leader is {leader}"), leads).await;
 }
 
-/// A broker that shut down cleanly registers with its previous broker epoch, so its replica can be elected. A broker
-/// that was killed registers without one, so its replica must wait.
+/// Checks which replica can be elected when the ISR is empty. A broker that shut down cleanly reports its previous
+/// broker epoch when it registers, so its replica can be elected. A broker that was killed reports no previous epoch,
+/// so its replica cannot be elected right away.
 #[tokio::test]
 async fn replica_that_shut_down_cleanly_can_be_elected_when_the_isr_is_empty() {
     let (mut cluster, admin, _) = start_cluster_with_topic("clean-epoch", "2").await;

@@ -50,8 +50,8 @@ async fn new_replica_persists_log_start_offset_before_joining_isr() {
     assert_eq!(cluster.read_text(3, "log-start-offset-checkpoint"), "0\n1\nt 0 7\n");
 }
 
-/// A disk with slow write-back. Tracks the largest number of bytes that had been appended to a segment but not yet
-/// written back.
+/// A disk that is slow to flush appended data from the page cache. It tracks the largest number of unflushed bytes that
+/// any segment has had.
 #[derive(Debug, Default)]
 struct SlowWriteBackDisk {
     disk: RealDisk,
@@ -82,7 +82,7 @@ impl DiskFileWrapper for SlowFile {
         self.file.as_ref()
     }
 
-    /// Slows down write-back with real work: one sync per page.
+    /// Simulates a slow flush by syncing the file once for each page in the range.
     fn write_back(&self, position: u64, len: u64) -> io::Result<()> {
         (0..len / 4_096).try_for_each(|_| self.file.sync_data())?;
         self.max_unsynced_bytes.fetch_max(self.file.len()? - position, Ordering::Relaxed);

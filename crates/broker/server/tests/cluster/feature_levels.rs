@@ -124,8 +124,10 @@ async fn coordinators_work_at_older_feature_levels() {
     }
 }
 
-/// The test also checks that a new producer can abort a transaction that an earlier producer left open. Regression
-/// test: the record written for such an abort crashed the node at every start.
+/// Changes `transaction.version` while a transaction is open, and then has a new producer abort a transaction that an
+/// earlier producer left open.
+///
+/// Regression test: the record written for such an abort crashed the node at every start.
 #[tokio::test]
 async fn transaction_version_can_change_while_a_transaction_is_open() {
     for (from, to) in [(2, 0), (2, 1), (1, 0), (0, 2)] {

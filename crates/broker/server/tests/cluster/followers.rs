@@ -54,9 +54,11 @@ async fn follower_switches_to_new_leader_during_a_long_fetch_wait() {
     assert_eq!(consume_values(&client, "moves", 6).await, (0..6).collect::<Vec<_>>());
 }
 
-/// When a broker is killed in Apache Kafka 4.4.0, the controller waits for its session to expire. Every partition with
-/// that broker in its ISR stalls for 10 to 17 s, whether the broker was its leader or a follower. This test sets the
-/// session timeout to an hour, and checks that partitions stay available in both cases.
+/// Checks that partitions stay available when a broker is killed, whether it was their leader or a follower, even
+/// though the session timeout is one hour.
+///
+/// In Apache Kafka 4.4.0, the controller waits for the broker's session to expire, so every partition with that broker
+/// in its ISR stalls for 10 to 17 s.
 #[tokio::test]
 async fn killed_broker_is_fenced_before_its_session_times_out() {
     let configs = [LONG_FETCH_WAIT[0], LONG_FETCH_WAIT[1], LONG_SESSION_TIMEOUT_CONFIG];
@@ -76,8 +78,9 @@ async fn killed_broker_is_fenced_before_its_session_times_out() {
     }
 }
 
-/// Regression test: the controller starts watching a broker on its next tick. A broker that had died by then was
-/// mistaken for an Apache Kafka broker that was not listening yet, so its partitions waited for the session timeout.
+/// Regression test: the controller starts monitoring a newly started broker only on its next tick. If the broker had
+/// already died, the controller mistook the refused connection for an Apache Kafka broker that was not listening yet.
+/// The broker's partitions then had to wait for its session to time out.
 #[tokio::test]
 async fn broker_killed_right_after_startup_is_fenced_promptly() {
     let mut cluster = Cluster::start_with("dies-young", 3, 1, &[LONG_SESSION_TIMEOUT_CONFIG]);
@@ -153,8 +156,8 @@ async fn librdkafka_sees_new_leader_while_dead_broker_is_still_listed() {
     }
 }
 
-/// Produce responses before v10 have no current leader field. Regression test: a follower closed the connection instead
-/// of responding to those versions.
+/// Regression test: a follower closed the connection instead of responding to Produce requests before v10, whose
+/// responses have no field for the current leader.
 #[tokio::test]
 async fn follower_rejects_produce_with_a_leader_hint_only_from_v10() {
     let (_cluster, client, producer) = setup("refuses").await;

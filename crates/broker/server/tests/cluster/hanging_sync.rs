@@ -27,7 +27,8 @@ struct HangingSyncDisk {
 }
 
 impl HangingSyncDisk {
-    /// Makes a thread's next sync hang. The future completes once the sync is blocked.
+    /// Makes the next disk sync on the thread named `thread` hang. The returned future completes once that sync is
+    /// blocked.
     fn hang_next_sync(&self, thread: &'static str) -> impl Future<Output = BlockedSyncGuard> + use<> {
         let (test, hangs) = oneshot::channel();
         *self.pending_hang.lock() = Some((thread, test));
@@ -58,7 +59,8 @@ impl DiskWrapper for HangingSyncDisk {
     }
 }
 
-/// Blocks a sync of `thread` on the only controller, then creates a topic, produces to it and describes the quorum.
+/// Blocks a disk sync on the only controller's thread named `thread`. While it is blocked, checks that a client can
+/// still create a topic, produce to it and describe the quorum.
 async fn assert_progress_while_blocked(thread: &'static str) {
     let often =
         [("log.flush.offset.checkpoint.interval.ms", "100"), ("metadata.log.max.record.bytes.between.snapshots", "1")];
@@ -75,8 +77,8 @@ async fn assert_progress_while_blocked(thread: &'static str) {
     assert_eq!(Admin::new(client).describe_quorum().await.expect("DescribeQuorum should succeed").leader_id, 1);
 }
 
-/// Regression test: the flush held the quorum and committer locks, so every `acks=all` write in that log directory
-/// waited for its syncs.
+/// Regression test: flushing the metadata log held the locks of the quorum and of the disk sync thread. Every
+/// `acks=all` write in that log directory therefore waited for the flush.
 #[tokio::test]
 async fn metadata_log_flush_does_not_block_commits() {
     assert_progress_while_blocked("flusher-0").await;

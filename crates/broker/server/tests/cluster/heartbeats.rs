@@ -13,10 +13,10 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How long the disks hang: more than three broker sessions.
+/// How long the disks hang. This is longer than three broker session timeouts.
 const HANG_DURATION: Duration = Duration::from_secs(10);
 
-/// Blocks its callers while it is closed.
+/// A gate that a test can close to block every thread that tries to pass it.
 #[derive(Debug, Default)]
 struct Gate {
     is_closed: Mutex<bool>,
@@ -85,7 +85,8 @@ fn start_with_gated_disk(cluster: &mut Cluster, node: i32) -> Arc<GatedDisk> {
     disk
 }
 
-/// Returns the leader epochs of `t`. Each broker leads one partition, so fencing any of them raises an epoch.
+/// Returns the leader epoch of each partition of topic `t`. Each broker leads one partition, so fencing any broker
+/// increases one of the epochs.
 async fn leader_epochs(client: &Client) -> Vec<i32> {
     let topic = Admin::new(client.clone()).describe_topic("t").await.expect("the topic should be described");
     topic.partitions.iter().map(|partition| partition.leader_epoch).collect()

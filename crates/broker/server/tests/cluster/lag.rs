@@ -30,7 +30,7 @@ const SINGLE_NODE_CONFIGS: [(&str, &str); 9] = [
 /// The timestamp of the records in these tests.
 const RECORD_TIMESTAMP_MS: i64 = 1_790_000_000_000;
 
-/// A test cluster. Each scenario uses the same name for its topic and its group.
+/// A test cluster with clients connected to it. Each test scenario gives its topic and its group the same name.
 struct LagFixture {
     cluster: Cluster,
     client: Client,
@@ -114,7 +114,7 @@ async fn produce_records(producer: &Producer, topic: &str, partition: i32, recor
     producer.flush().await.expect("the flush should succeed");
 }
 
-/// Returns the counts of records that are unread, lost, and in open transactions.
+/// Returns three counts from a lag report: unread records, lost records, and records in open transactions.
 fn lag_counts(report: &Value) -> [Option<u64>; 3] {
     ["records", "lost", "in_transactions"].map(|name| report[name].as_u64())
 }
@@ -347,7 +347,7 @@ async fn lag_counts_only_readable_records() {
     .await;
 }
 
-/// Returns the peak lag in a history, and its first and last minute.
+/// Returns the peak lag in a report's lag history, and the first and last minute that the history covers.
 fn history_summary(report: &Value) -> (u64, i64, i64) {
     let series = &report["history"][0];
     let records = series["records"].as_array().cloned().unwrap_or_default();
@@ -419,7 +419,7 @@ async fn lag_history_survives_coordinator_changes() {
     }
 }
 
-/// Returns the CPU time used by the sampler thread in milliseconds.
+/// Returns the CPU time used by the thread that samples consumer lag, in milliseconds.
 fn sampler_cpu_ms() -> f64 {
     let threads = std::fs::read_dir("/proc/self/task").expect("threads").flatten();
     let is_sampler =
@@ -429,8 +429,9 @@ fn sampler_cpu_ms() -> f64 {
     spent.filter_map(|spent| spent.split(' ').next()?.parse::<f64>().ok()).sum::<f64>() / 1e6
 }
 
-/// `THALWEG_LAG_GROUPS=1000 cargo test --release -p thalweg-server --test cluster sampled -- --nocapture` prints the
-/// cost of sampling a thousand groups that each consume 100 partitions across 10 topics. Half of the groups have lag.
+/// Also serves as a benchmark. `THALWEG_LAG_GROUPS=1000 cargo test --release -p thalweg-server --test cluster sampled
+/// -- --nocapture` prints the cost of sampling the lag of a thousand groups. Each group consumes 100 partitions across
+/// 10 topics, and half of the groups have lag.
 #[tokio::test]
 async fn every_group_is_sampled_each_minute() {
     let count: usize = std::env::var("THALWEG_LAG_GROUPS")

@@ -270,7 +270,8 @@ async fn replication_and_leader_hints_use_the_correct_listener() {
     produce(&producer, "t", 0..5).await;
     assert_eq!(consume_values(&outside, "t", 5).await, (0..5).collect::<Vec<_>>());
 
-    // A follower serves consumers (KIP-392), and redirects one only if the consumer's leader epoch is stale.
+    // Move the leadership to node 2, so that the initial leader epoch becomes stale. A follower normally serves
+    // consumers itself (KIP-392), and redirects a consumer to the leader only if the consumer's leader epoch is stale.
     reassign(&admin, "t", &[2, 1, 3]).await;
     assert_eq!(elect_leader(&admin, "t", false).await, None);
     wait_for_leader_and_isr(&admin, "t", 2, &[1, 2, 3]).await;
@@ -326,7 +327,7 @@ async fn produce_to_node_3(client: &Client, topic_id: Uuid) -> LeaderHint {
     LeaderHint { code: partition.error_code, leader, endpoints: endpoints.collect() }
 }
 
-/// Fetches as a consumer that knows only the partition's first leader epoch.
+/// Sends a Fetch with the stale leader epoch 0 to node 3, and returns the leader hint from the response.
 async fn fetch_from_node_3(client: &Client, topic_id: Uuid, version: i16) -> LeaderHint {
     let partition = FetchPartition { current_leader_epoch: 0, partition_max_bytes: 1_000, ..Default::default() };
     let topic = FetchTopic { topic_id, partitions: vec![partition], ..Default::default() };

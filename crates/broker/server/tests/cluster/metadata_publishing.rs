@@ -12,15 +12,16 @@ use std::time::Duration;
 use thalweg_server::NodeEnvironment;
 
 const TRANSACTION_STATE_TOPIC: &str = "__transaction_state";
-/// A metadata change that opens this many partitions makes the node call its memory release hook just before publishing
-/// the change. The test uses that hook to block publishing.
+/// When one metadata change opens this many partitions, the node calls `release_memory` just before it publishes the
+/// change. The test replaces that function with one that blocks, to delay publishing.
 const MEMORY_RELEASE_MIN_PARTITIONS: i32 = 256;
 
 /// Blocks the metadata publisher until dropped.
 type BlockedPublisherGuard = mpsc::SyncSender<Infallible>;
 static PUBLISHER_GUARD_SENDER: OnceLock<tokio::sync::mpsc::Sender<BlockedPublisherGuard>> = OnceLock::new();
 
-/// Replaces the memory release hook: sends the test a guard and blocks until it is dropped.
+/// A replacement for the node's `release_memory` function that blocks the metadata publisher. It sends a guard to the
+/// test and returns when the test drops that guard.
 fn block_publisher(_: bool) {
     let Some(guard_tx) = PUBLISHER_GUARD_SENDER.get() else { return };
     let (guard, ended) = mpsc::sync_channel(0);
@@ -29,7 +30,7 @@ fn block_publisher(_: bool) {
     }
 }
 
-/// Creates a topic through the client's first node, whose publisher is not blocked.
+/// Creates a topic through the first node that the client connects to. Metadata publishing is not blocked on that node.
 async fn create_topic(client: &Client, name: &str, partitions: i32, replicas: &[i32]) {
     let assign = |partition_index| CreatableReplicaAssignment {
         partition_index,

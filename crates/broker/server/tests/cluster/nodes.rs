@@ -96,8 +96,8 @@ impl Cluster {
         Self::start_with(name, nodes, nodes, &[])
     }
 
-    /// Starts a cluster in which the nodes after the first `controllers` are broker-only. All nodes get the extra
-    /// `configs`.
+    /// Starts a cluster of `nodes` nodes. The first `controllers` nodes are also controllers, and the rest are
+    /// broker-only. `configs` is added to every node's configuration.
     pub(crate) fn start_with(
         name: &str,
         nodes: i32,

@@ -31,12 +31,13 @@ pub(crate) enum FetchDropFilter {
     Containing(Vec<u8>),
 }
 
-/// An API key and a channel. The next request for that API is handed to the test through the channel instead of being
-/// sent.
+/// Intercepts the next request with this API key. Instead of being sent, the request is handed to the test through the
+/// channel.
 type RequestInterceptor = (ApiKey, mpsc::Sender<ResponseCallback>);
 
-/// Starts a node whose connection pools are all intercepted. Returns the pool used for the metadata quorum. Faults set
-/// on that pool apply to all pools.
+/// Starts a node and intercepts all of its connections to other nodes. Returns the connection pool that the node uses
+/// for the metadata quorum. The pools share their fault settings, so a fault injected through the returned pool affects
+/// all of them.
 pub(crate) fn start_intercepted(cluster: &mut Cluster, node: i32) -> Arc<InterceptingPeerTransport> {
     let sockets = SocketPeerTransport::new_lazy(node.to_string(), None);
     let (lost, trap) = (Arc::default(), Arc::default());

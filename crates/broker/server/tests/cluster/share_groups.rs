@@ -1,5 +1,5 @@
-//! Share groups on three nodes. An accepted record stays acknowledged under every leader; any other record is
-//! redelivered.
+//! Share groups on three nodes. After a leader change, accepted records must stay acknowledged, and all other records
+//! must be redelivered.
 
 use super::nodes::Cluster;
 use crate::{WAIT_TIMEOUT, produce, setup_topic_and_producer};

@@ -1,4 +1,5 @@
-//! A node that serves clients but receives no updates must not present its stale state as current.
+//! Checks that a node which still serves clients, but receives no updates from other nodes, does not present its stale
+//! state as current.
 
 use super::nodes::{Cluster, wait_until};
 use super::peer_interception::{FetchDropFilter, InterceptingPeerTransport, start_intercepted};
@@ -60,8 +61,10 @@ async fn former_coordinator_does_not_serve_stale_offsets_with_require_stable() {
     reassign_unknown_to_node_3("deposed", &[3, 1, 2], &[1, 2]).await;
 }
 
-/// Node 3 has been replaced as coordinator without knowing it, and node 2's replica has been removed. Node 2 therefore
-/// responds that it is not the leader, exactly as it would if it were still following node 3. Node 3 must not take that
+/// Checks that a replaced coordinator does not return stale offsets as stable. The offsets partition moves away from
+/// node 3 (its leader) and node 2 (its follower), but node 3 does not learn of the move.
+///
+/// When node 3 asks, node 2 responds that it is not the leader, exactly as a follower would. Node 3 must not take that
 /// response as confirmation that it is still the coordinator.
 #[tokio::test]
 async fn former_coordinator_does_not_mistake_a_removed_replica_for_its_follower() {
@@ -77,7 +80,8 @@ async fn reassign_unknown_to_node_3(name: &str, before: &[i32], after: &[i32]) {
     assert_eq!(committed_offset_on(admin.client(), 3, true).await, Ok(5));
 
     peers.set_drop_filter(FetchDropFilter::All);
-    // A new replica cannot fetch from node 3, which does not know about it, so remove node 3 first.
+    // Remove node 3 in a separate reassignment first. Node 3 never learns of the new replica, so that replica could not
+    // fetch from it.
     for replicas in [&before[1..], after] {
         let errors = admin
             .reassign(&[(OFFSETS_TOPIC.to_owned(), 0, Some(replicas.to_vec()))])
@@ -254,7 +258,8 @@ async fn assign_replicas_to_dirs_is_retried_after_storage_error() {
     create_topic(&admin, "t", &[2, 3]).await;
     cluster.stop(3).await;
     cluster.replace_disk(3);
-    // With the controller stopped, node 3 cannot send the request before it is intercepted.
+    // Stop the controller while node 3 starts, so that node 3 cannot send AssignReplicasToDirs before the test is ready
+    // to intercept it.
     cluster.stop(1).await;
     let peers = start_intercepted(&mut cluster, 3);
     let mut caught = peers.intercept_next(ApiKey::AssignReplicasToDirs);
@@ -263,8 +268,8 @@ async fn assign_replicas_to_dirs_is_retried_after_storage_error() {
         AssignReplicasToDirsResponse { error_code: ErrorCode::KafkaStorageError.code(), ..Default::default() };
     let mut writer = Writer::default();
     error_response.encode(&mut writer, 0).expect("the response should encode");
-    // Fail three requests. The replica needs at most two assignments (one that marks it as lost and one for its new
-    // directory), so the third request must be a retry.
+    // Fail three AssignReplicasToDirs requests. Without retries the broker would send at most two (one to mark the
+    // replica as lost and one for its new directory), so the third request must be a retry.
     for is_last in [false, false, true] {
         let responder =
             tokio::time::timeout(crate::WAIT_TIMEOUT, caught.recv()).await.expect("the request should be retried");

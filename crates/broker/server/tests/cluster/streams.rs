@@ -61,7 +61,7 @@ async fn start_node_with_topics(name: &str, results: &str) -> (Cluster, Client) 
     start_with_rebalance_delay(name, results, "0").await
 }
 
-/// Starts a node like `setup`, with the given initial rebalance delay.
+/// Starts a node like `start_node_with_topics`, with the given initial rebalance delay.
 async fn start_with_rebalance_delay(name: &str, results: &str, delay_ms: &'static str) -> (Cluster, Client) {
     let delays =
         [("group.initial.rebalance.delay.ms", delay_ms), ("group.streams.initial.rebalance.delay.ms", delay_ms)];
@@ -156,7 +156,8 @@ async fn crash_and_lose_state(group_protocol: GroupProtocol) {
             .expect("the poll should not time out");
         assert!(matches!(&died, Err(Error::State(reason)) if reason.contains("panicked")), "{died:?}");
     }
-    // The second state directory simulates a machine with no local state.
+    // Run the application three times. The second run uses an empty state directory, to simulate a machine with no
+    // local state.
     for (times, dir) in [(100, &first), (150, &second), (200, &first)] {
         if times > 100 {
             produce_input_words(&client, 50).await;
@@ -367,7 +368,8 @@ async fn global_table_is_restored_only_once() {
     }
 }
 
-/// Regression test: the other threads kept running, and the application never reported the panic.
+/// Regression test: when one stream thread panicked, the other threads kept running, and the application never reported
+/// the panic.
 #[tokio::test]
 async fn panic_in_one_thread_stops_the_application() {
     let (cluster, client) = start_node_with_topics("streams-panic", "counts-of-words").await;
@@ -389,7 +391,8 @@ async fn has_assigned_members(client: &Client, kind: &str, members: usize) -> bo
     group.group_type == kind && at_work.count() == members
 }
 
-/// Runs one instance, then adds one with the default protocol, until both are processing in a group of type `kind`.
+/// Starts one application instance with the group protocol `first`, and then a second instance with the default
+/// protocol. Waits until both are processing records in a group of type `kind`.
 async fn run_two_instances(cluster: &Cluster, client: &Client, first: GroupProtocol, kind: &str, before: usize) {
     let dirs = [TempDir::new("streams-state"), TempDir::new("streams-state")];
     let start = |group_protocol, dir| {

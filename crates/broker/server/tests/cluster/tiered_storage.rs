@@ -113,10 +113,10 @@ async fn locally_deleted_records_are_read_from_tiered_storage() {
         assert_eq!(offset_for_timestamp(&first, FIRST_TIMESTAMP_MS + at).await, at);
     }
     // Delete records up to the middle of a segment that exists only in tiered storage. After such a deletion, Kafka 4.4
-    // reports an offset that it cannot serve.
+    // reports an offset from which it cannot serve records.
     let low_watermark = Admin::new(first.clone()).delete_records("t", 0, 1_500).await;
     assert_eq!(low_watermark.expect("the records should be deleted"), 1_500);
-    // Right after a restart, the node has not loaded any remote log metadata.
+    // Restart the node, so that the following requests reach it before it has loaded any remote log metadata.
     cluster.kill(1).await;
     cluster.start_node(1);
     cluster.wait_ready().await;
@@ -168,9 +168,9 @@ async fn missing_remote_log_metadata_does_not_move_the_log_start_offset() {
     assert_eq!(offset_for_timestamp(&second, EARLIEST_TIMESTAMP).await, 0);
 }
 
-/// A partition that loses its local log continues at the offset after its last remote segment (R46 in
-/// `docs/internals/invariants.md`). Apache Kafka 4.4 deletes all remote segments instead, because their leader epochs
-/// are older than that of the new, empty log.
+/// A partition that loses its local log continues at the offset after its last remote segment (see R46 in
+/// `docs/internals/invariants.md`). Apache Kafka 4.4 instead deletes all remote segments, because their leader epochs
+/// are older than the epoch of the new, empty log.
 #[tokio::test]
 async fn partition_that_lost_its_local_log_resumes_after_its_last_remote_segment() {
     let store = TempDir::new("tiers-lost");
@@ -229,7 +229,8 @@ async fn new_replica_does_not_fetch_records_that_are_only_in_tiered_storage() {
     .await;
 }
 
-/// The abort marker is two segments after the transaction's first records.
+/// Checks that aborted records are skipped even if the abort marker is two segments after the transaction's first
+/// records.
 #[tokio::test]
 async fn read_committed_skips_aborted_records_in_tiered_storage() {
     let store = TempDir::new("tiers-aborted");
@@ -364,7 +365,7 @@ async fn delete_and_restore_topic(nodes: i32) {
     wait_until("the remote store is empty", async || list_objects(&store).is_empty()).await;
 }
 
-/// A disk that blocks the creation of one directory until the sender of `release` is dropped.
+/// A disk that blocks the creation of `blocked_dir` until the sender paired with `unblock_rx` is dropped.
 #[derive(Debug)]
 struct BlockingMkdirDisk {
     disk: RealDisk,
@@ -385,8 +386,9 @@ impl DiskWrapper for BlockingMkdirDisk {
     }
 }
 
-/// A node starts serving a new topic's first partitions before its published metadata includes the topic. Regression
-/// test: such a partition looked up its restore source in the published metadata, found none, and started empty.
+/// Regression test for restoring a deleted topic. A node starts serving a new topic's first partitions before its
+/// published metadata includes the topic. Such a partition searched the published metadata for the deleted topic to
+/// restore from, found nothing, and started empty.
 #[tokio::test]
 async fn partition_is_restored_while_its_topic_is_still_being_created() {
     let store = TempDir::new("tiers-early");

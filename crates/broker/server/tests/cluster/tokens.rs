@@ -208,9 +208,10 @@ async fn visible_token_owners(client: &Client, owner_filter: Option<&'static str
     owners.into_iter().collect::<Vec<_>>().join(",")
 }
 
-/// Checks that delegation token requests need the same ACLs as in Apache Kafka 4.4.0 (S38). Covers the token rows of
-/// `tests/differential/authorization/kafka-4.4.0.tsv`. The differential tests cover the other rows, which need no
-/// authentication.
+/// Checks that delegation token requests need the same ACLs as in Apache Kafka 4.4.0. Kafka's responses are recorded in
+/// `tests/differential/authorization/kafka-4.4.0.tsv`. This test covers the token requests in that file. The
+/// differential tests cover the other requests, which need no authentication.
+///
 /// Covers attack S38 of `docs/internals/attacks.md`.
 #[tokio::test]
 async fn token_create_and_describe_require_same_acls_as_kafka() {

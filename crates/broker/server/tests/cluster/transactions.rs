@@ -19,7 +19,8 @@ pub(super) async fn transactional_producer(client: &Client) -> Producer {
     Producer::new(client.clone(), options).await.expect("the producer should be created")
 }
 
-/// Writes a value to every partition and commits the group's offset, in one transaction.
+/// Writes `value` to every partition and commits the group's offset, in one transaction. The transaction is committed
+/// only if `commits` is true.
 pub(super) async fn write_in_transaction(producer: &Producer, value: u32, commits: bool) {
     producer.begin_transaction().expect("no transaction should be open");
     let text = value.to_string();
@@ -79,7 +80,8 @@ async fn transactions_stay_atomic_when_any_node_dies() {
     assert_eq!(offsets.get(&("t".to_owned(), 0)).map(|committed| committed.offset), last);
 }
 
-/// The older producer can no longer write, whichever node is the coordinator.
+/// Checks that a new producer with the same transactional ID prevents the old producer from writing, whichever node is
+/// the coordinator.
 #[tokio::test]
 async fn new_producer_with_same_transactional_id_fences_the_old_one() {
     let cluster = Cluster::start("fenced", 3);
@@ -209,8 +211,8 @@ async fn consume_transform_produce_is_exactly_once_despite_crashes() {
     assert_eq!(found, (0..count).collect::<Vec<_>>());
 }
 
-/// Replica placement includes fenced brokers, as in Kafka. Apache's
-/// `testSendToPartitionWithFollowerShutdownShouldNotTimeout` (4.3.1) requires this.
+/// Replica placement includes fenced brokers, as in Kafka. The Apache Kafka 4.3.1 test
+/// `testSendToPartitionWithFollowerShutdownShouldNotTimeout` depends on this behavior.
 #[tokio::test]
 async fn topics_with_three_replicas_are_created_while_a_node_is_down() {
     let mut cluster = Cluster::start("one-down", 3);

@@ -91,8 +91,8 @@ async fn removed_leader_commits_its_removal_before_resigning() {
     .await;
 }
 
-/// To upgrade a static quorum, the leader must write a voters record. It can do so because each voter reports its own
-/// details to the leader.
+/// To upgrade a static quorum to a dynamic one, the leader must write a voters record that describes every voter. The
+/// upgrade can succeed once each voter has reported its own details to the leader.
 #[tokio::test]
 async fn static_quorum_upgrades_to_dynamic() {
     let (mut cluster, client, producer) = setup_topic_and_producer(Cluster::start("dynamic", 3), 1).await;
@@ -133,7 +133,8 @@ async fn static_quorum_upgrades_to_dynamic() {
     assert_eq!(consume_values(&client, "t", 30).await, (10..40).collect::<Vec<_>>());
 }
 
-/// The node's `controller.quorum.voters` still lists the two removed voters, which must not be treated as new ones.
+/// After two voters are removed, the remaining node's `controller.quorum.voters` config still lists them. When the node
+/// restarts, it must not treat them as newly added voters.
 #[tokio::test]
 async fn sole_remaining_voter_restarts_despite_outdated_static_voters_config() {
     let mut cluster = Cluster::start("last-voter", 3);

@@ -53,7 +53,7 @@ fn delete_acls_request(filters: &[DeleteAclsFilter<'static>]) -> DeleteAclsReque
     DeleteAclsRequest { filters: filters.to_vec(), ..DeleteAclsRequest::default() }
 }
 
-/// Runs the ACL steps, on either a broker or a controller listener.
+/// Sends the ACL test requests to either a broker or a controller listener, and records the responses.
 pub(crate) fn acl_steps(script: &mut RequestScript) {
     script.step_all_versions("everything", |_| describe_all_request());
     script.step_all_versions("one-topic", |_| DescribeAclsRequest {

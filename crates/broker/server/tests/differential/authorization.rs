@@ -1,15 +1,20 @@
-//! Authorization: every supported API under every kind of ACL, compared line by line with the responses of Apache Kafka
-//! 4.4.0 (S38).
+//! Tests every supported API under every kind of ACL, and compares the responses with those of Apache Kafka 4.4.0
+//! (attack S38 in `docs/internals/attacks.md`).
 //!
 //! `authorization/kafka-4.4.0.tsv` was recorded from four fresh nodes with StandardAuthorizer and metadata.version
 //! 4.4-IV2. It has one or two versions of each request under every ACL that affects the result.
-//! `authorization/every-version.tsv`, recorded from another node, has each request in all its versions: with no ACLs,
-//! with a wrong one, and with the required ones by name, by prefix, by wildcard, and denied.
+//! `authorization/every-version.tsv` was recorded from another node. It has every version of each request, sent with no
+//! ACLs, with a wrong ACL, with the required ACLs (by name, by prefix and by wildcard), and with deny ACLs.
 //!
-//! Each line gives the response to a request under each listed set of ACLs. Topics, groups and transactional IDs come
-//! in fours: `own` (the client is authorized), `own.missing` (authorized, but nonexistent), and `other` and
-//! `other.missing` (not authorized). The client and the admin are both anonymous; their ACLs distinguish them by source
-//! address.
+//! Each line of these files gives the response to a request under each listed set of ACLs. There are four variants of
+//! each topic, group and transactional ID:
+//!
+//! - `own` exists, and the client is authorized for it.
+//! - `own.missing` does not exist, and the client is authorized for it.
+//! - `other` exists, and the client is not authorized for it.
+//! - `other.missing` does not exist, and the client is not authorized for it.
+//!
+//! The client and the admin are both anonymous. Their ACLs distinguish them by source address.
 
 mod requests;
 mod response_notation;
@@ -33,7 +38,7 @@ pub(crate) const CLIENT_HOST: &str = "127.0.0.2";
 pub(crate) const ANONYMOUS: &str = "User:ANONYMOUS";
 pub(crate) const STANDARD_AUTHORIZER: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
 
-/// A line of the recorded authorization table.
+/// A test case from the `.tsv` files that record Kafka's response to each request under each set of ACLs.
 #[derive(Clone)]
 struct TableRow {
     /// Identifies the request to build, as (API, version, request name). The version matters because a few APIs need a
@@ -45,7 +50,8 @@ struct TableRow {
     kafka_response: String,
 }
 
-/// Parses a table, expanding each line once per version.
+/// Parses a `.tsv` file of recorded Kafka responses. A line that covers several API versions yields one test case per
+/// version.
 fn parse_table(table: &str) -> Vec<TableRow> {
     let of_line = |line: &str| {
         let [api, versions, request, acls, seen] = line.split('\t').collect::<Vec<_>>()[..] else { panic!("{line}") };
@@ -65,8 +71,9 @@ fn parse_table(table: &str) -> Vec<TableRow> {
     table.lines().skip(1).flat_map(of_line).collect()
 }
 
-/// Loads the rows of `kafka-4.4.0.tsv`, plus the rows of `every-version.tsv` for requests and versions that the first
-/// file does not cover. Each added row reuses the request of the closest version in `kafka-4.4.0.tsv`.
+/// Loads the test cases in `kafka-4.4.0.tsv`. Then adds those in `every-version.tsv` whose request and version the
+/// first file does not cover. An added test case builds its request in the same way as the closest version in
+/// `kafka-4.4.0.tsv`.
 fn load_recorded_table() -> Vec<TableRow> {
     let first = parse_table(include_str!("authorization/kafka-4.4.0.tsv"));
     let mut tested: BTreeMap<(&str, &str), BTreeSet<i16>> = BTreeMap::new();
@@ -90,8 +97,8 @@ fn load_recorded_table() -> Vec<TableRow> {
 /// One of the client's ACLs: `TYPE:OPERATION`, optionally preceded by `deny` and followed by `any` or `prefixed`.
 type AclSpec = String;
 
-/// Expands the ACL column of a table row into the ACL sets that it stands for. For example, `A:X + B:Y|Z any; C:V`
-/// yields three sets. A `None` entry stands for a super user.
+/// Expands the shorthand in the ACL column of a `.tsv` file into the sets of ACLs to test. For example,
+/// `A:X + B:Y|Z any; C:V` yields three sets. A `None` entry stands for a super user.
 fn expand_acl_sets(acls: &str) -> Vec<Option<BTreeSet<AclSpec>>> {
     let expand = |part: &str| -> Vec<AclSpec> {
         let (start, operations) = part.rsplit_once(':').expect("the ACL should have a resource type and operations");
@@ -212,7 +219,7 @@ fn delete_acls(admin: &mut RequestScript, name: Option<&str>) {
     assert_eq!(admin.send_unrecorded(3, &request, |response| response.filter_results[0].error_code), 0);
 }
 
-/// Returns the admin's ACLs as bootstrap metadata records.
+/// Returns the bootstrap metadata records that create the ACLs of the admin client.
 pub(crate) fn bootstrap_acls() -> Vec<controller::VersionedRecord> {
     let right = |kind: &ResourceType| AccessControlEntryRecord {
         id: types::Uuid(kind.code() as u128 + 1),

@@ -176,7 +176,8 @@ fn render_field(name: &str, value: &DebugValue) -> String {
     out
 }
 
-/// The lists in each API that Kafka shuffles or returns in hash map order. All other lists must match Kafka's order.
+/// For each API, the response lists whose order is ignored, because Kafka shuffles them or returns them in hash map
+/// order. All other lists must match Kafka's order.
 const UNORDERED_LISTS: &[(&str, &[&str])] = &[
     ("AddPartitionsToTxn", &["results_by_partition"]),
     ("AlterUserScramCredentials", &["results"]),
@@ -218,7 +219,8 @@ fn render_to_string(value: &DebugValue) -> String {
 
 fn render_list(values: &[DebugValue], out: &mut String) {
     let mut rendered: Vec<String> = values.iter().map(render_to_string).collect();
-    // Ignore Thalweg's extra topic and group configs. Steps that check individual broker configs name them explicitly.
+    // Ignore the topic and group configs that only Thalweg has. Broker configs need no such filter, because the test
+    // requests ask for them by name.
     let ours = [
         "durability",
         "confluent.key.schema.validation",

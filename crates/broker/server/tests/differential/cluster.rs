@@ -24,8 +24,8 @@ const RECORDED_APIS: &[i16] = &[
     46, 47, 55, 57, 60, 61, 64, 68, 69, 74, 75,
 ];
 
-/// Formats an ApiVersions response, keeping only `RECORDED_APIS` and the metadata and quorum features. Kafka's other
-/// entries are dropped because they describe what Thalweg does not implement yet.
+/// Formats an ApiVersions response, keeping only the APIs in `RECORDED_APIS` and the metadata and quorum features.
+/// Kafka's other APIs and features are dropped because Thalweg does not implement them yet.
 fn versions_line(version: i16, frame: &[u8]) -> String {
     let mut response = decode_response_body::<ApiVersionsRequest<'_>>(version, frame);
     response.api_keys.retain(|row| RECORDED_APIS.contains(&row.api_key));
@@ -35,7 +35,7 @@ fn versions_line(version: i16, frame: &[u8]) -> String {
     canonical_line(&format!("{response:?}"), version)
 }
 
-/// Runs steps against a cluster that has no topics yet.
+/// Sends the test requests that need a cluster with no topics.
 pub(crate) fn empty_cluster(script: &mut RequestScript) {
     script.step_all_versions("no-topics-yet", |v| MetadataRequest {
         topics: if v == 0 { Some(vec![]) } else { None },

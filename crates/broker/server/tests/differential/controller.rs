@@ -23,8 +23,8 @@ fn describe_quorum_request() -> DescribeQuorumRequest<'static> {
     DescribeQuorumRequest { topics: vec![topic], ..DescribeQuorumRequest::default() }
 }
 
-/// Runs the steps against the controller listener and records them in `script`. The controller's address is looked up
-/// through the broker that `script` is connected to.
+/// Sends the test requests to the controller listener and records the responses in `script`. The controller's address
+/// is looked up through the broker that `script` is connected to.
 pub(crate) fn controller_steps(script: &mut RequestScript) {
     let address = script.send_unrecorded(2, &describe_quorum_request(), |response| {
         let listener = &response.nodes[0].listeners[0];

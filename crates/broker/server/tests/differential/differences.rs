@@ -3,7 +3,8 @@
 //!
 //! An error message where Kafka has none does not count as a difference (`only_adds_error_message` in main.rs).
 
-/// A Kafka bug: an uncaught exception becomes UNKNOWN_SERVER_ERROR, or no response at all.
+/// The reason given for differences caused by a Kafka bug: Kafka throws an uncaught exception, and then returns
+/// UNKNOWN_SERVER_ERROR or no response at all.
 const KAFKA_UNCAUGHT_EXCEPTION: &str =
     "Kafka fails with an uncaught exception; Thalweg serves the request or returns a specific error";
 const STRICTER_VALIDATION: &str = "rejected: no client sends this, and the stored data would be incorrect";
@@ -26,7 +27,8 @@ const DUPLICATES_PROCESSED_REASON: &str =
 const KAFKA_RETRIES_FIRST_REASON: &str =
     "Kafka returns the same response, but only after exhausting its internal retries";
 
-/// Expected differences: a step label, or a prefix ending in `*`, and the reason.
+/// The test requests whose responses are expected to differ from Kafka's. Each entry has the request's label (or a
+/// label prefix ending in `*`) and the reason.
 pub(crate) const EXPECTED_DIFFERENCES: &[(&str, &str)] = &[
     ("AddPartitionsToTxn.frame.*", KAFKA_UNCAUGHT_EXCEPTION),
     (
@@ -94,7 +96,8 @@ pub(crate) const EXPECTED_DIFFERENCES: &[(&str, &str)] = &[
     ("StreamsGroupTopologyDescriptionUpdate.told*", TOPOLOGY_DESCRIPTION_BUILT_IN),
 ];
 
-/// Returns the index and reason of the expected difference for this step, if any.
+/// If the response to the test request with this label is expected to differ from Kafka's, returns the index in
+/// `EXPECTED_DIFFERENCES` and the reason.
 pub(crate) fn find_expected_difference(label: &str) -> Option<(usize, &'static str)> {
     let matches = |pattern: &str| match pattern.strip_suffix('*') {
         Some(prefix) => label.starts_with(prefix),
@@ -107,7 +110,7 @@ pub(crate) fn find_expected_difference(label: &str) -> Option<(usize, &'static s
         .map(|(at, (_, message))| (at, *message))
 }
 
-/// Steps for which Kafka delays its response and this node does not, with the reason.
+/// The test requests for which Kafka delays its response and Thalweg does not, each with the reason.
 pub(crate) const FASTER_THAN_KAFKA: &[(&str, &str)] = &[
     ("DescribeShareGroupOffsets.named", KAFKA_RETRIES_FIRST_REASON),
     ("DescribeShareGroupOffsets.reads-v1", KAFKA_RETRIES_FIRST_REASON),

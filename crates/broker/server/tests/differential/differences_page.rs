@@ -19,7 +19,7 @@ fn differences_page_path() -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../../docs/book/differences.md")
 }
 
-/// Checks the committed page, or rewrites it if `THALWEG_DIFFERENTIAL_UPDATE` is set.
+/// Checks that `docs/book/differences.md` is up to date, or rewrites it if `THALWEG_DIFFERENTIAL_UPDATE` is set.
 pub(crate) fn check_or_update_page(kafka: &BrokerResponses, ours: &BrokerResponses, we_serve: &AdvertisedApis) {
     let current = std::fs::read_to_string(differences_page_path()).expect("the page should exist");
     let expected =
@@ -42,7 +42,8 @@ fn regenerate(page: &str, kafka: &ResponseLines, ours: &ResponseLines, we_serve:
     )
 }
 
-/// Parses Kafka's supported APIs and versions from the non-empty table cells.
+/// Parses the APIs and versions that Kafka supports from the table in `docs/book/differences.md`. A non-empty cell
+/// means that Kafka supports that version.
 fn parse_kafka_apis(part: &str) -> AdvertisedApis {
     let mut served = AdvertisedApis::new();
     for line in part.lines().filter_map(|line| line.strip_prefix("| ")) {
@@ -74,7 +75,7 @@ fn first_difference(current: &str, expected: &str) -> Option<String> {
     None
 }
 
-/// Checks the staleness check itself: it must detect every kind of change to the differences page.
+/// Verifies that the check for an outdated `docs/book/differences.md` detects every kind of change to that page.
 #[test]
 fn stale_differences_page_is_detected() {
     let lines = |lines: &[(&str, i16, &str)]| -> ResponseLines {

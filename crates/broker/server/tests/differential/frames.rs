@@ -1,7 +1,8 @@
 //! Malformed request bodies, sent to every version of every API: empty, all zeros, negative and huge lengths, one byte
-//! short, one byte long, and nonexistent versions.
+//! too short, one byte too long, and nonexistent versions.
 //!
-//! The meaning of such a body varies by API and version. These steps check only that both brokers respond the same way.
+//! The meaning of such a body varies by API and version. The tests check only that Thalweg and Kafka respond the same
+//! way.
 
 use crate::canonicalize::canonical_line;
 use crate::connection::{RequestOutcome, build_request_frame};
@@ -44,7 +45,8 @@ fn malformed_bodies() -> Vec<(&'static str, Vec<u8>)> {
     ]
 }
 
-/// Returns a body with every field zero, null or empty, and variants that are one byte short and one byte long.
+/// Returns three request bodies: one in which every field is zero, null or empty, the same body one byte too short, and
+/// the same body one byte too long.
 fn zero_body_variants(key: ApiKey, version: i16) -> Vec<(&'static str, Vec<u8>)> {
     let Some(zeroes) = zero_body(key, version) else {
         assert!(APIS_WITHOUT_ZERO_BODY.contains(&key), "{} v{version} has no all-zero body", key.name());
@@ -92,7 +94,8 @@ fn is_skipped(key: ApiKey, version: i16, label: &str) -> bool {
         ApiKey::DescribeLogDirs | ApiKey::ListGroups | ApiKey::ElectLeaders => {
             ["negative-lengths", "zeroes", "trailing-byte"].contains(&label)
         }
-        // These list all supported APIs; `cluster.rs` compares those that both brokers support.
+        // These versions respond with the list of all supported APIs, which differs between Thalweg and Kafka.
+        // `cluster.rs` compares the APIs that both support.
         ApiKey::ApiVersions => version < 3,
         _ => false,
     }

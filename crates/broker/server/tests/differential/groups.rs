@@ -66,7 +66,8 @@ fn find_coordinator_request(v: i16, keys: &[&str], key_type: i8) -> FindCoordina
     }
 }
 
-/// Looks up transaction and share coordinators. These steps run late because Kafka creates a topic on the first lookup.
+/// Looks up transaction and share coordinators. These requests are sent late in the test, because the first lookup
+/// makes Kafka create an internal topic.
 pub(crate) fn txn_and_share_coordinator_steps(script: &mut RequestScript) {
     let not_yet = types::ErrorCode::CoordinatorNotAvailable.code();
     while script.send_unrecorded(3, &find_coordinator_request(3, &["some"], 1), |response| response.error_code)
@@ -193,8 +194,8 @@ fn sync_group_steps(script: &mut RequestScript, v: i16, group: &str, member: &st
         }],
         ..SyncGroupRequest::default()
     };
-    // Include the group name in the label. Otherwise, once `v` exceeds an API's highest version, several lifecycles
-    // would record the same label and version.
+    // Include the group name in each request's label to keep it unique. Once `v` exceeds an API's highest version,
+    // several calls send that API at the same version, so they would otherwise record the same label and version.
     let label = |name: &str| format!("{name}.{group}");
     script.step(&label("unknown-group"), v, &SyncGroupRequest { group_id: "absent".into(), ..sync(1, member) });
     script.step(&label("empty-group"), v, &SyncGroupRequest { group_id: "".into(), ..sync(1, member) });

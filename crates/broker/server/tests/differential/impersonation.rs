@@ -56,8 +56,9 @@ fn non_broker_cannot_fetch_as_replica() {
     );
 }
 
-/// Producer IDs and epochs are small numbers that an attacker can guess. A guessed ID must be useless without
-/// permission on the transactional ID that it belongs to (S25).
+/// Producer IDs and epochs are small numbers that an attacker can guess. A guessed producer ID must be useless without
+/// permission on the transactional ID that it belongs to.
+///
 /// Covers attack S25 of `docs/internals/attacks.md`.
 #[test]
 fn guessed_producer_id_cannot_be_used_without_access_to_its_transactional_id() {

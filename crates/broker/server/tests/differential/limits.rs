@@ -1,4 +1,5 @@
-//! ACLs and quotas on a single node: behavior observed in Apache Kafka 4.4.0 that goes beyond individual responses.
+//! Tests of ACLs and quotas on a single node. They check behavior that was observed in Apache Kafka 4.4.0 but cannot be
+//! verified by comparing individual responses.
 
 use crate::authorization::{ANONYMOUS, CLIENT_HOST, STANDARD_AUTHORIZER, bootstrap_acls, replace_acls};
 use crate::batches::build_batch;
@@ -189,9 +190,10 @@ fn clients_cannot_send_inter_node_requests() {
     assert!(matches!(client.send_and_receive(2, &VoteRequest::default()), RequestOutcome::Closed));
 }
 
-/// A user who is not authorized to describe a topic cannot tell from its name whether it exists (S39). A lookup by
-/// topic ID does fail with a distinct error, as in Kafka. That is safe because IDs cannot be guessed and the response
-/// does not reveal the name.
+/// A user who is not authorized to describe a topic cannot find out whether it exists by looking up its name. A lookup
+/// by topic ID does fail with a distinct error, as in Kafka. That is safe because IDs cannot be guessed and the
+/// response does not reveal the name.
+///
 /// Covers attack S39 of `docs/internals/attacks.md`.
 #[test]
 fn unauthorized_topic_looks_like_a_missing_topic() {

@@ -1,8 +1,9 @@
 //! Differential tests: sends valid and hostile requests for every stable version of every supported API, and compares
 //! the responses line by line with those of Apache Kafka 4.4.0.
 //!
-//! `kafka-4.4.0.txt` is Kafka's transcript. Expected differences are listed only in `differences.rs`. Thalweg's
-//! responses for those steps are pinned in `thalweg.txt`, so that each reason covers exactly one response.
+//! `kafka-4.4.0.txt` holds Kafka's recorded responses. Expected differences are listed only in `differences.rs`. For
+//! each of them, `thalweg.txt` holds the exact response that Thalweg must return, so that a listed difference cannot
+//! hide other changes.
 //!
 //! - To record Kafka again: `THALWEG_DIFFERENTIAL_RECORD=1 THALWEG_CONFORMANCE_TARGET=kafka cargo run -p conformance --
 //!   every_api`. Without the first variable, Kafka is compared with the recording.
@@ -125,8 +126,8 @@ fn run_script(address: &str) -> RequestScript {
     groups::txn_and_share_coordinator_steps(&mut script);
     transactions::transaction_steps(&mut script);
     telemetry::telemetry_steps(&mut script);
-    // Run the share group steps last, because they create a topic that would appear in Kafka's responses to any later
-    // steps.
+    // Send the share group requests last, because they create a topic that would appear in Kafka's responses to any
+    // later requests.
     share_groups::share_group_steps(&mut script);
     script
 }
@@ -182,8 +183,8 @@ fn compare_live_brokers(page: &str) {
     assert!(late.is_empty(), "these responses are delayed, but Kafka sends them immediately: {late:?}");
 }
 
-/// Asserts that there are no unexpected differences, and that every expected difference occurs and matches its pinned
-/// response.
+/// Asserts that Thalweg's responses differ from Kafka's only where expected. Also asserts that every expected
+/// difference occurs, with the response saved in `thalweg.txt`.
 fn assert_compatible(kafka: &BrokerResponses, ours: &BrokerResponses) {
     let ResponseComparison { unexpected, matched_difference_indexes, expected } =
         compare_responses(&kafka.lines, &ours.lines);
@@ -233,7 +234,7 @@ struct ResponseComparison {
     unexpected: Vec<String>,
     /// The indexes in `EXPECTED_DIFFERENCES` of the differences that actually occurred.
     matched_difference_indexes: BTreeSet<usize>,
-    /// Our responses for the expected differences.
+    /// Thalweg's responses to the requests for which a difference from Kafka is expected.
     expected: BTreeMap<(String, i16), String>,
 }
 

@@ -1,4 +1,4 @@
-//! An in-process Thalweg node with the same configuration as the recorded Kafka.
+//! An in-process Thalweg node, configured like the Kafka broker whose responses were recorded.
 
 use config::{NodeConfig, Properties};
 use controller::VersionedRecord;
@@ -61,8 +61,8 @@ impl ThalwegTestNode {
 
     fn start_node(&mut self) {
         let mut properties = node_properties(&self.dir);
-        // Disable lag history. If it were enabled, whether its topic exists (and appears in responses) would depend on
-        // the time of day.
+        // Disable consumer lag history. Its internal topic is created at a time that depends on the wall clock, so the
+        // topic would appear in the responses of some test runs but not others.
         properties.set("thalweg.group.lag.history", "false");
         self.settings.iter().for_each(|(name, value)| properties.set(*name, *value));
         let startup = NodeConfig::from_properties(&properties).expect("the configuration should be valid");
@@ -89,7 +89,8 @@ impl ThalwegTestNode {
     }
 }
 
-/// Returns the configuration that `tests/conformance/src/node.rs` uses for both implementations.
+/// Returns the node configuration. It matches the one that `tests/conformance/src/node.rs` uses for both Thalweg and
+/// Kafka.
 pub(crate) fn node_properties(dir: &Path) -> Properties {
     let mut properties = Properties::default();
     for (name, value) in [

@@ -1,8 +1,8 @@
 //! Checks Thalweg's responses that intentionally differ from Kafka's against the copies saved ("pinned") in
 //! `thalweg.txt`.
 //!
-//! An entry in `differences.rs` allows any difference for a step label. This module checks, for each version, that the
-//! actual difference is still the intended one.
+//! An entry in `differences.rs` allows the response to a test request to differ in any way. This module checks, for
+//! each API version, that the actual difference is still the intended one.
 
 use crate::report::ResponseLines;
 use crate::script::{format_transcript, parse_transcript};
@@ -17,7 +17,8 @@ fn pinned_file_path() -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests/differential/thalweg.txt")
 }
 
-/// Rewrites the pinned responses.
+/// Saves `actual` in `thalweg.txt` as the expected responses for the requests where Thalweg intentionally differs from
+/// Kafka.
 pub(crate) fn rewrite_pinned_responses(actual: &ResponseLines) {
     let lines: Vec<_> = actual.iter().map(|((label, version), line)| (label.clone(), *version, line.clone())).collect();
     std::fs::write(pinned_file_path(), PINNED_FILE_HEADER.to_owned() + &format_transcript(&lines))

@@ -46,7 +46,7 @@ fn produce_step(script: &mut RequestScript, label: &str, bytes: &dyn Fn() -> Vec
 }
 
 /// Sends records that Kafka accepts but Thalweg rejects. They go to a separate topic, so that the two brokers keep
-/// identical offsets in the topics that other steps use.
+/// identical offsets in the topics that other test requests use.
 fn stricter_than_kafka_step(script: &mut RequestScript, label: &str, bytes: &dyn Fn() -> Vec<u8>) {
     for v in PRODUCE_VERSIONS {
         let request = produce_request(script, v, &format!("odd-v{v}"), vec![(0, Some(bytes()))]);

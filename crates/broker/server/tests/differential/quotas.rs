@@ -1,4 +1,4 @@
-//! AlterClientQuotas and DescribeClientQuotas. The quotas are set on clients that no other step uses.
+//! AlterClientQuotas and DescribeClientQuotas. The quotas are set on clients that the rest of the test does not use.
 
 use crate::script::RequestScript;
 use protocol::messages::alter_client_quotas_request::{AlterClientQuotasRequest, EntityData, EntryData, OpData};

@@ -17,7 +17,7 @@ use types::Uuid;
 /// Disables retention. Kafka would otherwise delete the old test records half a minute after startup.
 pub(crate) const INFINITE_RETENTION: &[(&str, &str)] = &[("retention.ms", "-1")];
 
-/// Appends a batch without recording a step.
+/// Appends a batch as test setup. The response is not recorded for comparison with Kafka.
 pub(crate) fn append_unrecorded(script: &mut RequestScript, topic: &str, index: i32, bytes: Vec<u8>) {
     let partition =
         PartitionProduceData { index, records: Records::Bytes(bytes.into()), ..PartitionProduceData::default() };
@@ -204,8 +204,8 @@ fn fetch_limit_steps(script: &mut RequestScript, v: i16) {
     script.step_with("max-wait-negative", v, &request, format_fetched_records);
 }
 
-/// Tests when Fetch responses are sent. Fetches that must return immediately use a maximum wait longer than the
-/// script's timeout, so the step fails if the broker waits.
+/// Tests when Fetch responses are sent. A fetch that must return immediately uses a maximum wait longer than the test's
+/// response timeout, so the test fails if the broker waits.
 fn fetch_wait_steps(script: &mut RequestScript, v: i16) {
     const SHORT_WAIT_MS: i32 = 400;
     const INFINITE_WAIT_MS: i32 = i32::MAX;
@@ -423,7 +423,7 @@ pub(crate) fn list_offsets(script: &mut RequestScript) {
     });
 }
 
-/// Adds ListOffsets steps for special and ordinary timestamps, on a partition with records and on an empty one.
+/// Sends ListOffsets requests with special and ordinary timestamps, to a partition with records and to an empty one.
 fn list_offsets_by_timestamp(script: &mut RequestScript) {
     for timestamp in [
         -1,

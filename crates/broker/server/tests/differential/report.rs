@@ -7,7 +7,7 @@ use protocol::ApiKey;
 use protocol::messages::api_versions_request::ApiVersionsRequest;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Response lines by step label and version.
+/// Formatted responses, keyed by the test request's label and API version.
 pub(crate) type ResponseLines = BTreeMap<(String, i16), String>;
 
 /// The APIs that a broker advertises, with their version ranges.
@@ -27,7 +27,7 @@ pub(crate) fn query_advertised_apis(address: &str) -> AdvertisedApis {
     response.api_keys.iter().map(|row| (row.api_key, (row.min_version, row.max_version))).collect()
 }
 
-/// Renders the Requests section of the page.
+/// Renders the Requests section of `docs/book/differences.md`.
 pub(crate) fn render_requests_section(
     kafka: &ResponseLines,
     ours: &ResponseLines,

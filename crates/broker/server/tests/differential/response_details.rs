@@ -1,9 +1,9 @@
-//! Compares two things that the main transcript omits: response timing and the text of error messages.
+//! Compares two things that the main comparison with Kafka ignores: response timing and the text of error messages.
 //!
 //! `kafka-4.4.0-heard.txt` holds Kafka's results and must be recorded on an idle machine. If Kafka delays a response,
 //! Thalweg must delay it too. This check is reliable on a busy machine, because load can only make Thalweg's response
-//! later. Error messages that differ from Kafka's are listed on the differences page, so changing a message makes that
-//! page stale.
+//! later. Error messages that differ from Kafka's are listed in `docs/book/differences.md`, so that page must be
+//! regenerated when a message changes.
 
 use crate::canonicalize::{DebugValue, mask_version_suffix, parse_debug};
 use crate::differences::FASTER_THAN_KAFKA;
@@ -35,7 +35,7 @@ impl ResponseDetails {
     }
 }
 
-/// Response details by step label and version.
+/// The latency and error messages of each response, keyed by the test request's label and API version.
 pub(crate) type DetailsByStep = BTreeMap<(String, i16), ResponseDetails>;
 
 fn collect_error_messages(value: &DebugValue, found: &mut Vec<String>) {
@@ -60,8 +60,8 @@ fn collect_error_messages(value: &DebugValue, found: &mut Vec<String>) {
     }
 }
 
-/// Formats the responses that were delayed or have error messages, in the committed file format. Messages are separated
-/// by tabs.
+/// Formats the responses that were delayed or have error messages, in the format of `kafka-4.4.0-heard.txt`. Messages
+/// are separated by tabs.
 pub(crate) fn format_recording(all: &DetailsByStep) -> String {
     let has_text = |details: &ResponseDetails| details.error_messages.iter().any(|text| !text.is_empty());
     let notable = all.iter().filter(|(_, details)| details.latency > DELAYED_THRESHOLD || has_text(details));
@@ -82,21 +82,21 @@ pub(crate) fn parse_recording(text: &str) -> DetailsByStep {
     parse_transcript(text).into_iter().map(|(step, line)| (step, details(line))).collect()
 }
 
-/// Returns the steps whose response was delayed in the `slow` results but immediate in the `quick` results.
+/// Returns the labels of the test requests whose response was delayed in `slow` but immediate in `quick`.
 pub(crate) fn steps_delayed_only_by<'a>(slow: &'a DetailsByStep, quick: &DetailsByStep) -> BTreeSet<&'a str> {
     let is_quick = |step| quick.get(step).is_some_and(|details| details.latency < IMMEDIATE_THRESHOLD);
     let steps = slow.iter().filter(|(step, details)| details.latency > DELAYED_THRESHOLD && is_quick(step));
     steps.map(|((label, _), _)| label.as_str()).collect()
 }
 
-/// Returns the steps for which Kafka delays its response but Thalweg responds immediately, except those listed in
-/// `FASTER_THAN_KAFKA`.
+/// Returns the labels of the test requests for which Kafka delays its response but Thalweg responds immediately.
+/// Requests listed in `FASTER_THAN_KAFKA` are left out.
 pub(crate) fn unexpectedly_fast_steps<'a>(kafka: &'a DetailsByStep, ours: &DetailsByStep) -> Vec<&'a str> {
     let has_reason = |label: &&str| FASTER_THAN_KAFKA.iter().any(|(step, _)| step == label);
     steps_delayed_only_by(kafka, ours).into_iter().filter(|label| !has_reason(label)).collect()
 }
 
-/// Renders the page's sections on response timing and error messages.
+/// Renders the sections of `docs/book/differences.md` on response timing and error messages.
 pub(crate) fn render_detail_sections(kafka: &DetailsByStep, ours: &DetailsByStep) -> String {
     let mut out = "\n### Response timing\n\nIf Kafka delays a response by more than 300 ms, Thalweg does too, \
         except for these requests.\n\n| request | reason |\n|---|---|\n"

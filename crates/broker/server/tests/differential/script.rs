@@ -1,5 +1,5 @@
-//! Runs steps. A step sends a request in every version that can encode it, and records the responses as canonical
-//! lines.
+//! Sends the requests of the differential test. Each labeled request (a "step") is sent at every API version that can
+//! encode it, and each response is recorded as one normalized line of text.
 
 use crate::canonicalize::canonical_line;
 use crate::connection::{ReconnectingConnection, RequestOutcome, decode_response_body};
@@ -12,7 +12,8 @@ use std::ops::RangeInclusive;
 use std::time::Instant;
 use types::Uuid;
 
-/// The steps run so far, with the response line for each `(API.step, version)`.
+/// Sends test requests to a broker and records each response as a line of text, keyed by API name, request label and
+/// version.
 pub(crate) struct RequestScript {
     pub(crate) connection: ReconnectingConnection,
     pub(crate) lines: Vec<(String, i16, String)>,
@@ -30,7 +31,7 @@ impl RequestScript {
         }
     }
 
-    /// Runs a step in all stable versions.
+    /// Sends a test request at every stable API version, and records the responses under `label`.
     pub(crate) fn step_all_versions<R>(&mut self, label: &str, build_request: impl Fn(i16) -> R)
     where
         R: Request + Encode,
@@ -40,7 +41,7 @@ impl RequestScript {
         self.step_versions(label, versions, build_request);
     }
 
-    /// Runs a step in the given versions.
+    /// Sends a test request at each of the given API versions, and records the responses under `label`.
     pub(crate) fn step_versions<R>(
         &mut self,
         label: &str,
@@ -55,7 +56,7 @@ impl RequestScript {
         }
     }
 
-    /// Runs a step in one version.
+    /// Sends a test request at one API version, and records the response under `label`.
     pub(crate) fn step<R>(&mut self, label: &str, version: i16, request: &R)
     where
         R: Request + Encode,
@@ -64,7 +65,8 @@ impl RequestScript {
         self.step_with(label, version, request, |_| String::new());
     }
 
-    /// Runs a step in one version, and appends the text that `also` extracts from the response.
+    /// Sends a test request at one API version, and records the response under `label`. The text that `also` extracts
+    /// from the response is appended to the recorded line.
     #[expect(
         clippy::disallowed_methods,
         reason = "real time is used to detect early responses, which machine load cannot cause"
@@ -98,13 +100,13 @@ impl RequestScript {
         self.record_response_line::<R>(label, version, line);
     }
 
-    /// Records a line.
+    /// Records `line` as the response to the test request with this label and version.
     pub(crate) fn record_response_line<R: Request>(&mut self, label: &str, version: i16, line: String) {
         let name = R::KEY.name();
         self.lines.push((format!("{name}.{label}"), version, line));
     }
 
-    /// Creates a topic without recording a step, and returns its ID.
+    /// Creates a topic as test setup and returns its ID. The response is not recorded for comparison with Kafka.
     pub(crate) fn create_topic(&mut self, name: &str, partitions: i32, configs: &[(&str, &str)]) -> Uuid {
         let configs = configs.iter().map(|(name, value)| CreatableTopicConfig {
             name: (*name).into(),
@@ -133,7 +135,7 @@ impl RequestScript {
         self.ids.get(name).copied().unwrap_or(Uuid::ZERO)
     }
 
-    /// Sends a request without recording a step, and extracts a value from the response.
+    /// Sends a request and extracts a value from the response. The response is not recorded for comparison with Kafka.
     pub(crate) fn send_unrecorded<R, T>(
         &mut self,
         version: i16,
@@ -165,7 +167,8 @@ impl RequestScript {
     }
 }
 
-/// Formats lines as a transcript, in step order. Consecutive versions with the same response are merged.
+/// Formats the recorded responses as text, in the order in which the requests were sent. Consecutive API versions with
+/// the same response are merged into one line.
 pub(crate) fn format_transcript(lines: &[(String, i16, String)]) -> String {
     let mut steps: Vec<(&str, Vec<(i16, &str)>)> = Vec::new();
     let mut positions: BTreeMap<&str, usize> = BTreeMap::new();
@@ -187,7 +190,7 @@ pub(crate) fn format_transcript(lines: &[(String, i16, String)]) -> String {
     out
 }
 
-/// Parses a transcript into one line per version.
+/// Parses the output of `format_transcript` into one response for each request label and API version.
 pub(crate) fn parse_transcript(transcript: &str) -> BTreeMap<(String, i16), String> {
     let mut all = BTreeMap::new();
     for line in transcript.lines().filter(|line| !line.starts_with('#')) {

@@ -1,7 +1,7 @@
 //! Share groups (KIP-932): the lifecycle of a member that acquires and acknowledges records, group offsets, and share
 //! coordinator requests.
 //!
-//! Each group has one member. The steps wait for work that Kafka does asynchronously, such as initializing a
+//! Each group has one member. The test waits for work that Kafka does asynchronously, such as initializing a
 //! partition's state.
 
 use crate::batches::plain_batch;
@@ -132,7 +132,7 @@ fn join_group(script: &mut RequestScript, group: &str) -> i32 {
     epoch
 }
 
-/// Builds a non-waiting fetch.
+/// Builds a ShareFetch request that does not wait for records.
 fn share_fetch_request(script: &RequestScript, group: &str, share_session_epoch: i32) -> ShareFetchRequest<'static> {
     let partition = FetchPartition::default();
     let topic = FetchTopic { topic_id: script.topic_id(TOPIC), partitions: vec![partition], ..FetchTopic::default() };
@@ -402,7 +402,7 @@ fn delete_offsets_request(group: &str, topic: &str) -> DeleteShareGroupOffsetsRe
     }
 }
 
-/// Tests the share group offset APIs. By now `shares-v1` is empty and idle.
+/// Tests the share group offset APIs. When this runs, the group `shares-v1` has no members and is idle.
 fn share_offset_steps(script: &mut RequestScript) {
     let group = "shares-v1";
     script.step_all_versions("all", |_| describe_offsets_request(group, None));

@@ -6,7 +6,7 @@ use protocol::messages::describe_delegation_token_request::DescribeDelegationTok
 use protocol::messages::expire_delegation_token_request::ExpireDelegationTokenRequest;
 use protocol::messages::renew_delegation_token_request::RenewDelegationTokenRequest;
 
-/// Runs the delegation token steps.
+/// Sends the delegation token requests and records the responses.
 pub(crate) fn delegation_token_steps(script: &mut RequestScript) {
     let hmac = || b"secret"[..].into();
     script.step_all_versions("anonymous", |_| CreateDelegationTokenRequest::default());

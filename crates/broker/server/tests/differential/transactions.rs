@@ -1,5 +1,5 @@
-//! Transactions. Each uses its own transactional ID, because a broker that is still writing one transaction's markers
-//! temporarily rejects the next.
+//! Tests of the transaction APIs. Each transaction uses its own transactional ID, because a broker rejects a new
+//! transaction while it is still writing the markers of the previous one with that ID.
 
 use crate::batches::build_batch;
 use crate::script::RequestScript;
@@ -233,7 +233,7 @@ fn wait_for_markers(script: &mut RequestScript, id: &str) {
     }) {}
 }
 
-/// Aborts the transaction, so that later steps read a log with no open transaction.
+/// Aborts the transaction, so that later test requests read a log with no open transaction.
 fn abort_txn(script: &mut RequestScript, id: &str, producer: ProducerIdAndEpoch) {
     assert_eq!(script.send_unrecorded(5, &end_txn_request(id, producer, false), |response| response.error_code), 0);
     wait_for_markers(script, id);

@@ -47,7 +47,7 @@ fn describe_credentials_request(users: &[&'static str]) -> DescribeUserScramCred
     }
 }
 
-/// Runs the SASL and SCRAM steps.
+/// Sends the SASL and SCRAM requests and records the responses.
 pub(crate) fn sasl_and_scram_steps(script: &mut RequestScript) {
     let handshake = |mechanism: &'static str| SaslHandshakeRequest { mechanism: mechanism.into() };
     script.step_all_versions("plain", |_| handshake("PLAIN"));

@@ -1,6 +1,6 @@
 //! Tests every topic config, group config and dynamic broker config with values at and beyond each bound.
 //!
-//! All requests are validate-only, so they do not affect later steps.
+//! All requests are validate-only, so they do not affect the rest of the test.
 
 use crate::configs::{BROKER_RESOURCE, GROUP_RESOURCE, OP_SET, TOPIC_RESOURCE, incremental_alter_request};
 use crate::script::RequestScript;

@@ -42,14 +42,15 @@ impl FileTrackingDisk {
         Arc::new(FileTrackingDisk { inner, open_files: Mutex::default(), is_full: AtomicBool::new(false) })
     }
 
-    /// Returns the number of open files in the partition.
+    /// Returns the number of open files in the partition's directory.
     fn open_file_count(&self, partition: &str) -> usize {
         let dir = Path::new("/d1").join(partition);
         let opened = self.open_files.lock().expect("the lock should not be poisoned");
         opened.iter().filter(|(path, file)| path.starts_with(&dir) && file.strong_count() > 0).count()
     }
 
-    /// Returns the number of entries pending deletion in the log directory and the partition's directory.
+    /// Returns the number of files and directories that are marked for deletion, in the log directory and in the
+    /// partition's directory.
     fn pending_deletions(&self, partition: &str) -> usize {
         let names = |dir: &Path| self.inner.list_names(dir).unwrap_or_default();
         let all = names(Path::new("/d1")).into_iter().chain(names(&Path::new("/d1").join(partition)));

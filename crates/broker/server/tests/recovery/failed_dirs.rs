@@ -33,7 +33,7 @@ pub(super) fn stop_cleanly(fixture: SteppedNodeFixture) {
     node.stop().expect("the node should stop cleanly");
 }
 
-/// Returns the error code of each log directory.
+/// Returns the path and error code of each log directory, as reported by DescribeLogDirs.
 fn dir_codes(fixture: &mut SteppedNodeFixture) -> Vec<(String, i16)> {
     let request = DescribeLogDirsRequest { topics: None, ..DescribeLogDirsRequest::default() };
     fixture.send(4, &request, |response| {

@@ -1,6 +1,7 @@
-//! Checks that after a sync fails, the node never treats the affected bytes as durable because a later sync succeeded.
-//! This applies whether the later sync uses another file descriptor, another kind of sync or another thread. The test
-//! disk behaves like Linux: it reports an error once and then treats the affected pages as written.
+//! Checks that data whose sync has failed is never treated as durable, even if a later sync succeeds. The later sync
+//! may use another file descriptor, another kind of sync or another thread.
+//!
+//! The test disk behaves like Linux: it reports an error once and then treats the affected pages as written.
 
 use super::{EVENT_TIMEOUT, ManualClock, SteppedNodeFixture, format_storage, node_config, test_environment};
 use network::Reply;
@@ -34,8 +35,8 @@ fn log_end_after_power_loss(disk: &FaultyMemDisk) -> Option<i64> {
 
 #[tokio::test]
 async fn acknowledged_records_survive_a_failed_sync_during_a_flush() {
-    // Run with a long and a short flush interval, to test both with and without a flush before space in the write-ahead
-    // log is reclaimed.
+    // Test with a long and a short flush interval. With the short one, the logs are flushed before space in the
+    // write-ahead log is reclaimed. With the long one, they are not.
     for flush_interval in ["60000000", "5000"] {
         for seed in 0..20 {
             let disk = FaultyMemDisk::new(seed);
@@ -52,7 +53,7 @@ async fn acknowledged_records_survive_a_failed_sync_during_a_flush() {
             assert!(fixture.node.begin_commit(0));
             disk.inject_fault(DiskFault::Sync, 0);
             fixture.node.sync_commit(0);
-            // The flusher runs before the committer has reported the failure.
+            // Run the background flush before the disk sync thread has reported its failed sync.
             fixture.node.run_housekeeping();
             fixture.node.finish_commit(0);
             fixture.node.publish_metadata();
@@ -121,7 +122,7 @@ async fn node_restarts_after_a_failed_metadata_log_sync() {
     }
 }
 
-/// A disk on which the flusher's file system syncs block and then fail.
+/// A disk on which the file system syncs of the background flush thread block and then fail.
 #[derive(Debug)]
 struct SlowFlushDisk {
     inner: FaultyMemDisk,
@@ -238,8 +239,8 @@ fn shutdown_is_not_marked_clean_if_a_flush_fails() {
     slow_disk.wait_for(FlushState::Blocked);
     let stopped = std::thread::scope(|scope| {
         let stopping = scope.spawn(|| node.shutdown());
-        // The committer must stay alive until the flusher has finished. Otherwise no thread would be left to report a
-        // failed flush.
+        // The disk sync thread (`committer-0`) must stay alive until the background flush has finished. Otherwise no
+        // thread would be left to report a failed flush.
         let outlives = is_thread_alive_after("committer-0", Duration::from_secs(2));
         slow_disk.set_state(FlushState::Failing);
         (outlives, stopping.join().expect("the shutdown thread should not panic"))

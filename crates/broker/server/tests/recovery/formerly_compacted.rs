@@ -48,8 +48,9 @@ async fn empty_segment_is_accepted_only_in_the_compacted_part_of_the_log() {
     }
 }
 
-/// Compaction can explain a gap in a log only if that same topic was compacted. The cleaner checkpoint of a deleted
-/// topic with the same name must not hide corruption in the new topic.
+/// A gap in a log's offsets is valid only if that topic was compacted. A recreated topic must therefore not inherit the
+/// cleaner checkpoint of the deleted topic with the same name, or corruption in the new topic would look like
+/// compaction.
 #[tokio::test]
 async fn recreated_topic_does_not_inherit_cleaner_checkpoint() {
     let disk = disk_with_empty_segment();

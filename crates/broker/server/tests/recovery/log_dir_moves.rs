@@ -27,7 +27,8 @@ fn request_move(fixture: &mut SteppedNodeFixture, to: &'static str) -> i16 {
     fixture.send(2, &request, |response| response.results[0].partitions[0].error_code)
 }
 
-/// Returns the partition's directories, including those with suffixes.
+/// Returns the partition's directories in all log directories, including those whose name has a suffix such as
+/// `-delete`.
 fn partition_dirs(disk: &FaultyMemDisk) -> Vec<String> {
     let list_dir = |dir: &&str| {
         let names = disk
@@ -118,8 +119,8 @@ fn lose_power_at_operation(at: u64) -> bool {
             return false;
         }
         let codes = fixture.produce("t", 1, -1);
-        // Stop if the power was lost during this round. The last produce is not counted, because it may have been
-        // acknowledged after the simulated power loss.
+        // Stop if the simulated power loss happened during this iteration. The last record is not counted as
+        // acknowledged, because its response may have come after the power loss.
         if let Some(left) = disk.take_crashed_disk() {
             break left;
         }
@@ -158,7 +159,8 @@ fn lose_power_at_operation(at: u64) -> bool {
 
 #[tokio::test]
 async fn power_loss_at_any_point_of_a_move_loses_nothing() {
-    // Disable tokio's cooperative budget, which would stall responses during this one long poll.
+    // Disable tokio's cooperative scheduling budget. The whole loop runs within a single poll, so it would use up the
+    // budget and responses would then stall.
     let crash_points =
         tokio::task::unconstrained(async { (0..).take_while(|at| lose_power_at_operation(*at)).count() }).await;
     assert!(crash_points > 50, "a move should take more than {crash_points} disk operations");

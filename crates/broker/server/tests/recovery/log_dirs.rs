@@ -1,4 +1,5 @@
-//! Log directories that are added and removed, and same-named partition directories in several of them.
+//! Tests that add and remove log directories, and tests in which several log directories contain a partition directory
+//! with the same name.
 
 use super::{
     CLUSTER_ID, ManualClock, STORAGE_ERROR, SteppedNodeFixture, directory_id, format_storage, format_storage_with,
@@ -23,7 +24,8 @@ fn start_node(disk: &FaultyMemDisk, dirs: &[&str]) -> SteppedNodeFixture {
     start_seeded(disk, dirs, 5)
 }
 
-/// Starts a node with the given seed. A new seed yields topic IDs that no earlier start used.
+/// Starts a node with the given random seed. Use a different seed for each start to avoid generating the same topic IDs
+/// again.
 fn start_seeded(disk: &FaultyMemDisk, dirs: &[&str], seed: u64) -> SteppedNodeFixture {
     let clock = Arc::new(ManualClock::default());
     let environment = NodeEnvironment { seed, ..test_environment(Arc::new(disk.clone()), &clock) };
@@ -362,8 +364,9 @@ async fn partition_whose_creation_failed_is_created_when_its_log_dir_returns() {
     }
 }
 
-/// Regression test, found by the simulator: a clean shutdown bumps each partition's leader epoch. The node mistook that
-/// bump for a move, so a partition whose directory had not been created yet was treated as lost.
+/// Regression test, found by the simulator. A clean shutdown bumps each partition's leader epoch, and the node took the
+/// higher epoch as a sign that the partition had moved. As a result, it treated a partition as lost if the partition's
+/// directory had not been created yet.
 #[tokio::test]
 async fn partition_without_a_directory_is_not_marked_lost_after_a_leader_epoch_bump() {
     let disk = FaultyMemDisk::new(1);
@@ -371,7 +374,8 @@ async fn partition_without_a_directory_is_not_marked_lost_after_a_leader_epoch_b
     let mut fixture = start_node(&disk, &["/d1", "/d2"]);
     fixture.create_topic("t", 2);
     super::failed_dirs::stop_cleanly(fixture);
-    // Simulate a topic that was committed during shutdown, too late to create its directories.
+    // Remove the partition directories to simulate a topic that was created during shutdown, too late for the node to
+    // create them.
     let in_second = partitions_in_dir(&disk, "/d2", 2);
     for (index, is_second) in in_second.iter().enumerate() {
         let dir = format!("/d{}/t-{index}", 1 + usize::from(*is_second));

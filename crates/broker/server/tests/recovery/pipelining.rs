@@ -14,7 +14,7 @@ use std::task::{Context, Poll, Waker};
 
 const PRODUCE_VERSION: i16 = 11;
 
-/// Starts a node with one written but uncommitted batch in `t-0`.
+/// Starts a node with one batch in `t-0` that has been written but not yet synced to disk.
 fn start_with_uncommitted_batch(disk: &FaultyMemDisk) -> SteppedNodeFixture {
     format_storage(disk, &["/d1"]);
     let mut fixture = SteppedNodeFixture::start(Arc::new(disk.clone()), &["/d1"]);
@@ -78,8 +78,8 @@ async fn buffered_batch_is_written_before_it_is_acknowledged() {
 #[tokio::test]
 async fn failed_shared_write_acknowledges_none_of_its_batches() {
     for fault in [DiskFault::Write, DiskFault::ShortWrite] {
-        // The shared write is triggered by the last append if no further request follows it. Otherwise it is triggered
-        // by polling the first response. Test both cases.
+        // Pipelined batches share one disk write. If no further request follows the last batch, appending that batch
+        // triggers the write. Otherwise polling the first response triggers it. Test both cases.
         for is_last_followed in [false, true] {
             let disk = FaultyMemDisk::new(1);
             let mut fixture = start_with_uncommitted_batch(&disk);

@@ -1,4 +1,5 @@
-//! A voter that follows a scripted metadata quorum leader, and crashes.
+//! Tests of a metadata quorum voter that follows a fake leader controlled by the test, including tests in which the
+//! voter crashes.
 
 use super::{CLUSTER_ID, ManualClock, directory_id, test_environment};
 use config::{NodeConfig, Properties};
@@ -25,14 +26,14 @@ use types::{LeaderEpoch, Offset, Timestamp};
 
 const LEADER_ID: i32 = 2;
 
-/// A scripted metadata quorum leader. It acts as the leader of the newest epoch in its log.
+/// A fake metadata quorum leader whose log the test controls. It acts as the leader of the newest epoch in that log.
 #[derive(Debug, Default)]
 struct ScriptedLeader {
     log: Mutex<Vec<u8>>,
     high_watermark: AtomicI64,
     /// The epoch and offset of each fetch received.
     fetches: Mutex<Vec<(i32, i64)>>,
-    /// Whether each heartbeat requested shutdown.
+    /// For each heartbeat received, whether the broker asked to shut down.
     heartbeat_shutdown_flags: Mutex<Vec<bool>>,
 }
 
@@ -217,8 +218,8 @@ fn formatted_disk() -> FaultyMemDisk {
     disk
 }
 
-/// An Apache Kafka controller unfences a broker that sends another heartbeat after being fenced for shutdown. The
-/// broker's process would then exit, but the broker would stay unfenced until its session expired.
+/// A broker must stop sending heartbeats once it has been fenced for shutdown, because an Apache Kafka controller would
+/// unfence it again. The broker would then stay unfenced after its process had exited, until its session expired.
 #[tokio::test]
 async fn broker_stops_heartbeating_once_allowed_to_shut_down() {
     let (disk, leader, clock) =
@@ -244,9 +245,9 @@ async fn broker_stops_heartbeating_once_allowed_to_shut_down() {
     assert_eq!(heartbeats.last(), Some(&true));
 }
 
-/// A voter must remember the leader epochs of the records that it fetched after a truncation. If it lost them, the
-/// leader would tell it to truncate those records. If it became the leader itself, it would make the other voters
-/// truncate them.
+/// A voter must remember the leader epochs of the records that it fetched after a truncation. If it forgot those
+/// epochs, the leader would tell it to truncate the records. Or, if it became the leader, it would make the other
+/// voters truncate them.
 #[tokio::test]
 async fn voter_remembers_leader_epochs_of_records_fetched_after_truncation() {
     let disk = formatted_disk();
@@ -254,7 +255,7 @@ async fn voter_remembers_leader_epochs_of_records_fetched_after_truncation() {
     leader.replace_log(&[(1, 0, 4), (1, 4, 9)], 4);
     let mut node = start_follower(&disk, &leader, &clock);
     assert_eq!(run_until_fetch_at(&mut node, &leader, &clock, 9), 1);
-    // The checkpoint now marks the whole log as flushed.
+    // Let housekeeping write a checkpoint that marks the whole log as flushed.
     clock.advance(5_000);
     node.run_housekeeping();
     leader.replace_log(&[(1, 0, 4), (3, 4, 12)], 12);
@@ -279,8 +280,8 @@ async fn quorum_leader_writes_pending_records_before_resigning() {
     });
     assert!(is_elected);
     let before = node.quorum_status().log_end;
-    // The heartbeat step registers the broker, but the registration record is not written yet, because only the quorum
-    // thread writes it.
+    // Housekeeping sends the broker's registration. The registration record is not written to the log yet, because only
+    // the quorum thread writes records.
     node.run_housekeeping();
     assert_eq!(node.quorum_status().log_end, before);
     node.resign_quorum_leadership();

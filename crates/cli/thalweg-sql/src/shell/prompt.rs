@@ -116,7 +116,7 @@ impl Prompt {
         Ok(Prompt { editor, history_path })
     }
 
-    /// Reads statements up to a semicolon, completing names from `catalog`.
+    /// Reads input from the prompt until a semicolon ends the statement. Tab completion offers the names in `catalog`.
     pub(super) fn read(&mut self, catalog: &Catalog) -> Result<PromptInput, Failure> {
         self.editor.set_helper(Some(CompletionWords::from_catalog(catalog)));
         let text = match self.editor.readline("sql> ") {

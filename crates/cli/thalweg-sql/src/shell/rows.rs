@@ -104,8 +104,8 @@ fn output_error(error: io::Error) -> Error {
     }
 }
 
-/// Converts an error from a query that writes to [`RowPrinter`] into a command failure. A disconnected output is treated as a
-/// broken pipe.
+/// Converts the error of a query whose results go to [`RowPrinter`] into a command failure. `Error::Disconnected` means
+/// that the output was closed, so it becomes a broken pipe.
 pub(super) fn to_failure(error: Error) -> Failure {
     if matches!(error, Error::Disconnected) { Failure::BrokenPipe } else { error.into() }
 }

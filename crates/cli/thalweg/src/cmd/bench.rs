@@ -84,11 +84,11 @@ impl BenchCommand {
 /// The result of a measurement.
 struct BenchResult {
     records: u64,
-    /// Total size of keys and values.
+    /// The total size of the records' keys and values, in bytes.
     bytes: u64,
     elapsed: Duration,
     latencies: LatencyHistogram,
-    /// Label describing what the latencies measure.
+    /// The kind of latency that was measured, for the report, such as `fetch latency`.
     latency_label: &'static str,
 }
 

@@ -167,7 +167,7 @@ pub(crate) enum ClusterCommand {
     },
 }
 
-/// Parses a release or a `metadata.version` name.
+/// Parses a Kafka release number or a `metadata.version` name.
 fn parse_release(text: &str) -> Result<MetadataVersion, String> {
     MetadataVersion::from_name(text).ok_or_else(|| "expected a Kafka release from 3.3 to 4.4".to_owned())
 }

@@ -59,7 +59,7 @@ pub(crate) struct DemoArgs {
     /// Run the tiered storage demo: most events are stored in and read from a directory that stands in for S3
     #[arg(long, conflicts_with_all = ["surge", "nodes", "bootstrap"])]
     tiered: bool,
-    /// Exit after verification instead of staying up
+    /// Exit after verifying the events instead of keeping the cluster running
     #[arg(long)]
     once: bool,
     /// Run a single node that listens on this address; port 0 picks a free port [default: 127.0.0.1:9092, or a free
@@ -315,7 +315,7 @@ fn build_demo_plan(command: &DemoArgs, bootstrap: &str) -> DemoPlan {
     }
 }
 
-/// Creates the bar that counts sent events. It is drawn only if standard error is a terminal.
+/// Creates the progress bar for sent events. It is drawn only if standard error is a terminal.
 fn progress_bar(records: u64) -> ProgressBar {
     let style = ProgressStyle::with_template("{msg:<22} {wide_bar} {human_pos}/{human_len} rides  {elapsed}");
     let bar = ProgressBar::new(records).with_style(style.expect("the template should be valid"));

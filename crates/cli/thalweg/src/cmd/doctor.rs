@@ -13,7 +13,7 @@ use client::{Admin, Client};
 use serde_json::json;
 use std::path::PathBuf;
 
-/// A disk is reported if its free fraction is below this.
+/// A disk is reported as a problem if the fraction of its space that is free falls below this value.
 const MIN_FREE_DISK_RATIO: f64 = 0.1;
 /// Clock skew above this (ms) is reported.
 const MAX_CLOCK_SKEW_MS: i64 = 1_000;
@@ -69,7 +69,7 @@ pub(crate) async fn run(command: DoctorArgs) -> Result<(), Failure> {
     );
     match command.connection.connect().await {
         Ok(client) => findings.extend(check_cluster(&client, &bootstrap).await?),
-        // The unreachable addresses were already reported above.
+        // Do not report this error, because `findings` already lists the addresses that are unreachable.
         Err(Failure::Message(reason)) if findings.iter().any(|finding| finding.subject.starts_with("address ")) => {
             tracing::debug!(reason, "skipping the cluster checks");
         }
@@ -120,8 +120,8 @@ async fn check_clock_skew(admin: &Admin) -> Result<Option<Finding>, Failure> {
     }))
 }
 
-/// Returns how far ahead the remote clock is (ms), given that it was read between the local times `sent_ms` and
-/// `received_ms`.
+/// Returns how many milliseconds the remote clock is ahead of the local one. `theirs` is the remote time, which was
+/// read at some point between the local times `sent_ms` and `received_ms`.
 fn clock_skew_ms(sent_ms: i64, received_ms: i64, theirs: i64) -> i64 {
     theirs - theirs.clamp(sent_ms, received_ms.max(sent_ms))
 }

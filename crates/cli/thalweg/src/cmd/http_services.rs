@@ -102,7 +102,7 @@ impl ConsoleArgs {
     }
 }
 
-/// Serves the ports that the parent node has opened.
+/// Runs the HTTP services as a child process of a node, using the listening sockets that the node has opened.
 pub(crate) fn run_supervised(log: &LogOptions) -> Result<(), Failure> {
     log.init(LogLevels::default());
     let mut child = SupervisedProcess::attach_to_parent()?;
@@ -123,7 +123,7 @@ pub(crate) fn run_supervised(log: &LogOptions) -> Result<(), Failure> {
     })
 }
 
-/// Starts services, each on its own thread.
+/// Starts the HTTP services (schema registry, REST proxy and console), each on its own thread.
 struct ServiceLauncher {
     access: ClusterAccess,
     auth_config: AuthConfig,

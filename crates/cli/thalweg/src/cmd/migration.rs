@@ -30,8 +30,8 @@ pub(crate) struct MigrationArgs {
     /// Migrate back to Apache Kafka
     #[arg(long)]
     rollback: bool,
-    /// Proceed even if replacing a node will temporarily make the controllers, or topics with too few replicas,
-    /// unavailable
+    /// Proceed even if replacing a node will cause temporary downtime for the controllers or for topics with too few
+    /// replicas
     #[arg(long)]
     allow_downtime: bool,
     #[command(flatten)]

@@ -140,9 +140,10 @@ pub(crate) async fn run(command: ProduceArgs) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Runs the future `sending` in a transaction. Commits if it succeeds and aborts if it fails, because a transaction
-/// left open would block `read_committed` consumers until it times out. A shutdown signal interrupts sending, but once
-/// all records are sent, a signal does not prevent the commit.
+/// Runs the future `sending` in a transaction, and commits if it succeeds. If it fails, the transaction is aborted,
+/// because an open transaction would block `read_committed` consumers until it times out.
+///
+/// A shutdown signal interrupts `sending`. Once all records are sent, a signal no longer prevents the commit.
 async fn run_in_transaction(
     producer: &Producer,
     sending: impl Future<Output = Result<(), Failure>>,

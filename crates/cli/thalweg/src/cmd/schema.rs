@@ -55,7 +55,8 @@ pub(crate) enum SchemaCommand {
         #[command(flatten)]
         connection: ConnectionArgs,
     },
-    /// Check whether a file is compatible as a subject's next version; if not, explain why and exit with status 1
+    /// Check whether a schema file can be registered as a subject's next version; if it is incompatible, explain why
+    /// and exit with status 1
     #[command(alias = "test", after_help = examples!("thalweg schema check rides-value ride.avsc"))]
     Check {
         #[command(flatten)]
@@ -85,7 +86,8 @@ pub(crate) enum SchemaCommand {
     Compatibility {
         /// The subject
         subject: Option<String>,
-        /// NONE, BACKWARD, FORWARD or FULL, or one of the last three with _TRANSITIVE
+        /// The compatibility level: NONE, BACKWARD, BACKWARD_TRANSITIVE, FORWARD, FORWARD_TRANSITIVE, FULL or
+        /// FULL_TRANSITIVE
         level: Option<String>,
         #[command(flatten)]
         connection: ConnectionArgs,

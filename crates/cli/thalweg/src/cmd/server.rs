@@ -109,13 +109,14 @@ pub(crate) fn run(command: &ServerArgs) -> Result<(), Failure> {
     serve(node, || drop(children))
 }
 
-/// Returns the configuration of a standalone node. No other node joins it, so its controller has no listener.
+/// Returns the configuration of a single-node cluster. No other node will connect to its controller, so it has no
+/// controller listener.
 pub(crate) fn single_node_config() -> Properties {
     let mut properties = Properties::default();
     properties.set("process.roles", "broker,controller");
     properties.set("node.id", "1");
     properties.set("log.dirs", "thalweg-data");
-    // A single node can host only one replica.
+    // Set the replication factor of the internal topics to 1, because there is only one node.
     for name in ["offsets.topic", "transaction.state.log", "share.coordinator.state.topic"] {
         properties.set(format!("{name}.replication.factor"), "1");
     }
@@ -140,7 +141,8 @@ fn is_wildcard_address(host: &str) -> bool {
     matches!(host, "0.0.0.0" | "[::]")
 }
 
-/// Replaces the client listener. A node with a config file keeps its controller listeners.
+/// Replaces the client listener in `properties` with one at the address `listen`. Controller listeners from a config
+/// file are kept.
 pub(crate) fn set_listen(properties: &mut Properties, listen: &str) -> Result<(), Failure> {
     let parsed = listen.rsplit_once(':').and_then(|(host, port)| Some((host, port.parse::<u16>().ok()?)));
     let invalid = || Failure::msg(format!("`{}` is not HOST:PORT", listen.escape_debug()));
@@ -182,8 +184,8 @@ pub(crate) fn start_node(config: NodeConfig) -> Result<Node, Failure> {
         NodeEnvironment { release_memory: cli_common::allocator::release_memory, ..NodeEnvironment::real() };
     let node = Node::start(config, environment);
     let node = node.map_err(|error| Failure::msg(format!("the node failed to start: {error}")))?;
-    // Enable schema validation only if the node can authenticate to itself. A node that cannot do so has no schema
-    // registry to validate against.
+    // Enable schema validation only if the node can connect to itself as a client, which it must do to read the
+    // registered schemas.
     if let Ok((bootstrap, security)) = node.internal_client_config() {
         node.set_schema_source(Arc::new(RegisteredSchemas::new(ClusterConnectionConfig { bootstrap, security })));
     }
@@ -196,7 +198,8 @@ pub(crate) fn serve(node: Node, stop: impl FnOnce()) -> Result<(), Failure> {
     let bound: SocketAddr = node.bound_addr();
     let ended = wait_for_shutdown(&node, || announce_ready(bound));
     if let Some(reason) = node.failure_reason().filter(|_| node.has_halted()) {
-        // The node has halted. Leak `node` and `stop`, because dropping them would join threads that may never exit.
+        // The node has halted after a fatal error. Leak `node` and `stop`, because dropping them would join threads
+        // that may never exit.
         std::mem::forget((node, stop));
         return Err(Failure::msg(reason));
     }
@@ -254,8 +257,10 @@ pub(crate) fn log_state(node: &Node) {
     node.state_summary().iter().for_each(|line| tracing::info!(target: STATE_DUMP_LOG_TARGET, "{line}"));
 }
 
-/// Runs `job` and returns its result, or `None` if a shutdown signal arrives first. SIGQUIT calls `on_sigquit` to log the
-/// current state and does not interrupt the job. `job` starts after the signal handlers are installed.
+/// Runs `job` and returns its result, or `None` if a shutdown signal arrives first. `job` starts only after the signal
+/// handlers are installed.
+///
+/// SIGQUIT does not interrupt the job. On that signal, `on_sigquit` is called to log the current state.
 pub(crate) fn run_until_signal<T>(on_sigquit: impl Fn(), job: impl Future<Output = T>) -> Result<Option<T>, Failure> {
     let cannot = |error: std::io::Error| Failure::msg(format!("failed to install signal handlers: {error}"));
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(cannot)?;
@@ -278,7 +283,8 @@ pub(crate) fn run_until_signal<T>(on_sigquit: impl Fn(), job: impl Future<Output
 fn ignore_sigquit() -> Result<(), Failure> {
     let cannot = |error: std::io::Error| Failure::msg(format!("failed to install signal handlers: {error}"));
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(cannot)?;
-    // Tokio keeps a signal handler installed for the life of the process.
+    // The signal stream can be dropped immediately, because Tokio keeps the handler installed for the life of the
+    // process.
     runtime.block_on(async { signal(SignalKind::quit()).map(drop) }).map_err(cannot)
 }
 

@@ -67,7 +67,7 @@ pub(crate) enum TopicCommand {
         /// Include internal topics
         #[arg(long, short)]
         internal: bool,
-        /// List deleted topics that `thalweg topic undelete` can restore, and until when
+        /// List deleted topics that `thalweg topic undelete` can restore, and when each one expires
         #[arg(long, conflicts_with = "internal")]
         deleted: bool,
         #[command(flatten)]

@@ -23,7 +23,7 @@ pub(crate) async fn warn_if_unimplemented(
     Ok(())
 }
 
-/// Returns a warning if this config value has no effect yet.
+/// Returns a warning if Thalweg accepts this config value but does not implement it yet.
 fn no_effect_warning(resource: &ConfigResource, name: &str, value: &str) -> Option<String> {
     let row: &ConfigDef = match resource {
         ConfigResource::Topic(_) => config::topic_row(name)?,

@@ -144,8 +144,9 @@ impl Admin {
         self.client.with_retries(context, attempt).await
     }
 
-    /// Builds a local authorizer from the cluster's ACLs and one broker's configs. Also returns whether the broker
-    /// revealed its `super.users` config. If it did not, the authorizer treats nobody as a super user.
+    /// Builds an in-process copy of the cluster's authorizer from the cluster's ACLs and the configs of one broker. The
+    /// returned flag is false if that broker did not report its `super.users` config, in which case the authorizer has
+    /// no super users.
     ///
     /// # Errors
     /// Fails if the broker rejects the request or has no authorizer.

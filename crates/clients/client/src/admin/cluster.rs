@@ -228,7 +228,7 @@ impl Admin {
         self.client.with_retries("cannot describe the features", attempt).await
     }
 
-    /// Atomically sets the cluster's feature levels. Lowering a level requires `downgrade`.
+    /// Atomically sets the cluster's feature levels. A level can be lowered only if `downgrade` is true.
     ///
     /// # Errors
     /// Fails if the broker rejects the request.

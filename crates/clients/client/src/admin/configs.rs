@@ -95,8 +95,8 @@ impl ConfigSource {
     }
 }
 
-/// A config's value at one source, such as the topic, the broker or the built-in default. The synonym with the highest
-/// precedence determines the effective value.
+/// One candidate value of a config, together with where it is set: on the topic, on the broker or as the built-in
+/// default, for example. Of a config's synonyms, the one with the highest precedence takes effect.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConfigSynonym {
     /// The name under which the value is set.

@@ -34,8 +34,8 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use types::ErrorCode;
 
-/// First ListGroups version that can filter by state (KIP-518). The next constant is the equivalent for filtering by
-/// type (KIP-848).
+/// The first ListGroups version that can filter by group state (KIP-518). Filtering by group type (KIP-848) needs
+/// `TYPE_FILTER_MIN_VERSION`.
 const STATE_FILTER_MIN_VERSION: i16 = 4;
 const TYPE_FILTER_MIN_VERSION: i16 = 5;
 /// First ListGroups version with tagged fields.
@@ -89,10 +89,11 @@ fn check_partition_errors<'a>(
 }
 
 impl Admin {
-    /// Lists all groups, sorted by ID. Non-empty `states` and `types` filter the result.
+    /// Lists all groups, sorted by ID. If `states` or `types` is not empty, lists only the groups with one of those
+    /// states or types.
     ///
     /// # Errors
-    /// Fails if a broker does not respond or is too old for a filter.
+    /// Fails if a broker does not respond, or is too old to support a requested filter.
     pub async fn list_groups(&self, states: &[String], types: &[String]) -> Result<Vec<ListedGroup>, Error> {
         self.list_groups_with_lag(states, types, false).await
     }
@@ -101,7 +102,7 @@ impl Admin {
     /// report.
     ///
     /// # Errors
-    /// Fails if a broker does not respond or is too old for a filter.
+    /// Fails if a broker does not respond, or is too old to support a requested filter.
     pub async fn list_groups_with_lag(
         &self,
         states: &[String],
@@ -155,8 +156,8 @@ impl Admin {
 
     /// Returns a group's committed offsets, or an empty map if the group does not exist.
     ///
-    /// `ReadCommitted` waits for pending transactional commits, because resuming from an older offset would consume
-    /// records twice.
+    /// With `ReadCommitted` isolation, this waits for pending transactional offset commits to finish. Otherwise it
+    /// could return an outdated offset, and a consumer that resumed from there would read records twice.
     ///
     /// # Errors
     /// Fails if the coordinator rejects the request.

@@ -18,7 +18,7 @@ const LAG_MAX_MS: i64 = 3_000;
 pub struct HealthProblem {
     /// The affected entity, such as `broker 3` or `rides-0`.
     pub subject: String,
-    /// The cause, worded so that it forms a sentence after `subject`, such as "has no leader".
+    /// A description of the problem, such as "has no leader". Appending it to `subject` gives a complete sentence.
     pub reason: String,
     /// The suggested fix.
     pub fix: String,
@@ -144,8 +144,8 @@ fn diagnose_partition(topic: &str, partition: &PartitionMetadata, serving: &BTre
 }
 
 fn diagnose_leaderless(topic: &str, partition: &PartitionMetadata, serving: &BTreeSet<i32>) -> (String, String) {
-    // With eligible leader replicas (ELR, KIP-966), a leaderless partition has an empty ISR. Metadata responses do not
-    // include the ELR, so it is unknown which offline replica has all records.
+    // When eligible leader replicas (ELR, KIP-966) are enabled, a leaderless partition has an empty ISR. Metadata
+    // responses do not include the ELR, so we cannot tell which of the offline replicas has all records.
     let (reason, awaited) = if partition.isr.is_empty() {
         let offline = partition.replicas.iter().copied().filter(|replica| !serving.contains(replica));
         ("no online replica is known to have all records".to_owned(), offline.collect())

@@ -1,4 +1,5 @@
-//! Replica reassignment planning, based only on replica and leader counts and on racks.
+//! Plans partition reassignments. The planner considers only each broker's rack and how many replicas and leaders it
+//! has.
 
 use super::Admin;
 use crate::error::Error;
@@ -27,8 +28,8 @@ pub struct PlannedReassignment {
     pub target_replicas: Vec<i32>,
 }
 
-/// Plans the moves that take all replicas off `node`. Each replica goes to the broker with the fewest replicas,
-/// preferring a rack that the partition is not in yet.
+/// Plans reassignments that move all replicas off broker `node`. Each replica moves to the broker with the fewest
+/// replicas, preferably in a rack where the partition has no replica yet.
 ///
 /// # Errors
 /// Fails if a partition already has a replica on every other broker.

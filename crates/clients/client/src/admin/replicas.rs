@@ -10,12 +10,12 @@ use record::BatchView;
 use std::borrow::Cow;
 use types::{ErrorCode, Uuid};
 
-/// First Fetch version that lets consumers fetch from followers (KIP-392). The next constant is the last version that
-/// identifies topics by name.
+/// The first Fetch version that lets consumers fetch from followers (KIP-392). `TOPIC_NAMES_MAX_VERSION` is the last
+/// Fetch version that identifies topics by name.
 const FOLLOWER_FETCH_MIN_VERSION: i16 = 11;
 const TOPIC_NAMES_MAX_VERSION: i16 = 12;
-/// The maximum wait of a fetch, in milliseconds. The fetch has to wait because a follower exposes new records only
-/// after the leader's next fetch response has told it the new high watermark.
+/// The maximum wait time of a Fetch request, in milliseconds. Waiting is necessary because a follower's high watermark
+/// trails the leader's: the follower cannot serve new records until its next fetch from the leader returns.
 const WAIT_MS: i32 = 1_000;
 /// Bytes fetched at a time from each replica.
 const READ_BYTES: i32 = 4 << 20;
@@ -83,7 +83,8 @@ impl Admin {
         Ok(ReplicaComparison::Identical)
     }
 
-    /// Fetches from a replica at an offset and returns the fingerprints of the batches in the response.
+    /// Fetches from one replica, starting at the given offset, and returns the offsets and CRC of each batch in the
+    /// response.
     async fn fetch_fingerprints(
         &self,
         node: i32,

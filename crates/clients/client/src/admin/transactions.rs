@@ -58,7 +58,8 @@ pub struct HangingTransaction {
 }
 
 impl Admin {
-    /// Lists all transactional IDs in sorted order. A non-empty `states` filters the result.
+    /// Lists all transactional IDs in sorted order. If `states` is not empty, lists only those whose transaction is in
+    /// one of these states.
     ///
     /// # Errors
     /// Fails if a broker does not respond or is older than Kafka 3.0.
@@ -129,8 +130,9 @@ impl Admin {
         self.client.with_retries(&context, attempt).await
     }
 
-    /// Finds transactions that are open in these partitions, have written nothing since `before_ms` (milliseconds since
-    /// the Unix epoch), and are not open in any coordinator.
+    /// Finds hanging transactions in the given partitions. A transaction is hanging if it is still open in the
+    /// partition, no coordinator has it open, and its producer has written nothing since `before_ms` (milliseconds
+    /// since the Unix epoch).
     ///
     /// # Errors
     /// Fails if a leader or coordinator does not respond.

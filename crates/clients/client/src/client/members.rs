@@ -16,15 +16,16 @@ const MIN_HEARTBEAT_SPACING: Duration = Duration::from_millis(150);
 /// When a client has many group members, their heartbeats are sent in batches. This is the approximate number of
 /// batches per heartbeat interval.
 const HEARTBEAT_BATCHES_PER_INTERVAL: u32 = 8;
-/// The shortest and longest interval at which a group leader checks its topics for new partitions. The maximum matches
-/// the Java client's default `metadata.max.age.ms` of five minutes.
+/// The shortest interval at which a group leader checks its topics for new partitions. The longest interval,
+/// `MAX_METADATA_AGE`, matches the Java client's default `metadata.max.age.ms` of five minutes.
 const MIN_METADATA_AGE: Duration = Duration::from_secs(60);
 const MAX_METADATA_AGE: Duration = Duration::from_secs(300);
 
 #[derive(Default)]
 pub(crate) struct HeartbeatScheduler {
     count: AtomicUsize,
-    /// The reference time for aligning heartbeat batches.
+    /// The fixed point in time from which all members' heartbeats are scheduled, so that several members send theirs at
+    /// the same moment.
     schedule_origin: OnceLock<Instant>,
     rebalanced_at: Mutex<Option<Instant>>,
     rebalance_notify: Notify,
@@ -37,9 +38,10 @@ impl HeartbeatScheduler {
         min_heartbeat_interval(session).max(MIN_HEARTBEAT_SPACING.saturating_mul(count)).min(session / 3)
     }
 
-    /// Returns when a member should send its next heartbeat, given that it sent the previous one at `last`. With many
-    /// members, heartbeats are moved slightly earlier so that several coincide, because waking the thread costs more
-    /// than sending a heartbeat.
+    /// Returns when a member should send its next heartbeat, given that it sent the previous one at `last`.
+    ///
+    /// If the client has many members, the time is rounded down slightly so that several members send their heartbeats
+    /// together. This saves thread wake-ups, which cost more than the heartbeats themselves.
     pub(crate) fn schedule_next_heartbeat(&self, last: Instant, session: Duration) -> Instant {
         let interval = self.heartbeat_interval(session);
         let between_bunches = interval.saturating_sub(min_heartbeat_interval(session)) / HEARTBEAT_BATCHES_PER_INTERVAL;

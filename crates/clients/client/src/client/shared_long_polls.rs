@@ -10,12 +10,13 @@ use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use tokio::sync::watch;
 
-/// The state of an idle consumer that is waiting on the shared fetch.
+/// The progress of an idle consumer that is waiting for new data through the long-polling fetch that all idle consumers
+/// of a client share.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum LongPollStage {
-    /// The waiter's partitions will be in the next shared fetch.
+    /// The consumer has just started waiting. Its partitions will be included in the next shared fetch.
     New,
-    /// The waiter's partitions are in the shared fetch in flight.
+    /// The consumer's partitions are included in the shared fetch that is currently in flight.
     InFlight,
     /// New data is available.
     DataAvailable,

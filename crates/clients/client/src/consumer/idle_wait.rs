@@ -15,7 +15,8 @@ use tokio::sync::watch;
 use tokio::time::Duration;
 use types::Uuid;
 
-/// A consumer's registration in the shared wait on one broker. Dropping it unregisters the consumer.
+/// Registers an idle consumer with the long-polling fetch that a client's consumers share for one broker. Dropping this
+/// value unregisters the consumer.
 pub(crate) struct IdleWaitRegistration {
     pub(crate) client: Client,
     pub(crate) group: SharedFetchKey,
@@ -112,8 +113,8 @@ pub(crate) fn parse_end_offsets(
     Ok(ends)
 }
 
-/// The maximum wait time of the shared fetch. A consumer that registers while a shared fetch is in flight has to send
-/// its own fetches for up to this long.
+/// The maximum wait time of the fetch that idle consumers share. A consumer cannot be added to a fetch that is already
+/// in flight, so a newly idle consumer may have to keep sending its own fetches for this long.
 pub(crate) const MAX_FETCH_WAIT: Duration = Duration::from_secs(5);
 
 /// After each response, the next shared fetch is delayed by this duration multiplied by the number of partitions in the

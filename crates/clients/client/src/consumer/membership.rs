@@ -23,7 +23,7 @@ use tokio::time::{Duration, Instant};
 use types::ErrorCode;
 
 const PROTOCOL_TYPE: &str = "consumer";
-/// The version of the embedded subscription and assignment formats that every client can read.
+/// The consumer protocol version used to encode subscriptions and assignments. Every client can read version 0.
 const CONSUMER_PROTOCOL_VERSION: i16 = 0;
 /// First LeaveGroup version that takes a list of members (KIP-345).
 const BATCH_LEAVE_MIN_VERSION: i16 = 3;
@@ -74,7 +74,8 @@ pub struct Membership {
     /// The cached node ID of the coordinator. Cleared when a request to it fails.
     coordinator: Option<i32>,
     member: String,
-    /// Whether a JoinGroup was sent, so the coordinator may know this member.
+    /// Whether this member has sent a JoinGroup request. If so, the coordinator may have registered it even if no
+    /// response has arrived.
     has_sent_join: bool,
     generation: i32,
     /// When the next heartbeat is due.
@@ -214,8 +215,8 @@ impl Membership {
     ///
     /// Fails if the coordinator cannot be reached.
     pub async fn leave(mut self) -> Result<(), Error> {
-        // Skip LeaveGroup if the coordinator cannot know this member. A static member whose JoinGroup was canceled must
-        // still leave: it has no member ID yet, but the coordinator knows it by its instance ID.
+        // A member without a member ID has not joined, so it does not need to send LeaveGroup. The exception is a
+        // static member whose JoinGroup was canceled, because the coordinator knows it by its instance ID.
         if self.member.is_empty() && !(self.has_sent_join && self.options.instance.is_some()) {
             return Ok(());
         }

@@ -30,7 +30,7 @@ pub struct PartitionRecords {
     /// The high watermark.
     pub high_watermark: i64,
     frame: Arc<ResponseFrame<FetchRequest<'static>>>,
-    /// Byte range of the batches within the frame's body.
+    /// The position of the record batches within the body of the fetch response, as a byte range.
     range: Range<usize>,
     position: i64,
     next_offset: i64,
@@ -40,7 +40,8 @@ pub struct PartitionRecords {
 }
 
 impl PartitionRecords {
-    /// Finds the complete batches. The last batch in a response may be truncated.
+    /// Creates the records from one partition's part of a fetch response. Keeps only the complete batches, because the
+    /// last batch in a response may be truncated.
     pub(super) fn new(
         fetched: &FetchedPartition<'_, '_>,
         options: &ConsumerOptions,

@@ -66,7 +66,8 @@ pub struct StreamsMembership {
     options: StreamsMembershipOptions,
     /// The cached node ID of the coordinator. Cleared when a request to it fails.
     coordinator: Option<i32>,
-    /// Whether a heartbeat was sent, so the coordinator may know this member.
+    /// Whether this member has sent a heartbeat. If so, the coordinator may have registered it even if no response has
+    /// arrived.
     has_sent_heartbeat: bool,
     epoch: i32,
     /// The latest assignment from the coordinator. It may differ from `owned`, the tasks that the caller currently
@@ -128,8 +129,10 @@ impl StreamsMembership {
     }
 
     /// Joins the group or acknowledges a new assignment, and returns the member's tasks. The result is empty if none
-    /// are assigned yet. The caller must close all of its tasks first. `stored` maps each task that has local state to
-    /// the sum of its changelog offsets.
+    /// are assigned yet. The caller must close all of its tasks first.
+    ///
+    /// `stored` tells the coordinator how up to date the member's local state is. It maps each task with local state to
+    /// the sum of that task's changelog offsets.
     ///
     /// # Errors
     ///
@@ -299,8 +302,9 @@ impl StreamsMembership {
         self.apply_status(response.status.as_deref().unwrap_or_default())
     }
 
-    /// Handles the statuses in a heartbeat response. A status saying that the topology cannot run becomes an error only
-    /// after the API timeout, because the coordinator may not yet know about a newly created topic.
+    /// Handles the status codes in a heartbeat response. If the coordinator reports that the topology cannot run, this
+    /// returns an error only once that status has lasted longer than the API timeout. The status may be temporary,
+    /// because the coordinator may not know about a newly created topic yet.
     fn apply_status(&mut self, all: &[response::Status<'_>]) -> Result<(), Error> {
         self.is_assignment_delayed = all.iter().any(|status| status.status_code == STATUS_ASSIGNMENT_DELAYED);
         let shutdown = all.iter().find(|status| status.status_code == SHUTDOWN_APPLICATION);

@@ -149,9 +149,9 @@ async fn flipped_bit_is_reported_as_corruption() {
     .await;
 }
 
-/// A group member cancels polls in order to send heartbeats, so a poll can be canceled while it is processing a
-/// response. In this test, one partition's records have already arrived while another partition's offset is still being
-/// reset.
+/// Tests that no records are lost if a poll is canceled while it is processing a response. Group members cancel polls
+/// whenever a heartbeat is due. Here the poll is canceled after one partition's records have arrived, while another
+/// partition's offset is still being reset.
 #[tokio::test]
 async fn canceled_poll_loses_no_records() {
     let prepare =
@@ -272,7 +272,8 @@ async fn idle_consumers_share_one_fetch() {
                 consumer.assign(TOPIC, number % 2, Start::Earliest).await.expect("the partition should be assigned");
                 consumers.push(consumer);
             }
-            // Each consumer sends its own fetch at first and is then included in the next shared fetch.
+            // `rest` polls all consumers for the given time. Each consumer sends its own fetch at first, and then
+            // switches to the fetch that idle consumers share.
             let rest = async |consumers: &mut Vec<Consumer>, time| {
                 let mut polls: Vec<_> =
                     consumers.iter_mut().map(|consumer| Box::pin(poll_expecting_no_records(consumer))).collect();

@@ -64,7 +64,8 @@ impl ProducerBatch {
         self.builder.record_count()
     }
 
-    /// Returns the encoded batch. It is built on first use, so that compression runs outside any lock.
+    /// Returns the encoded batch, encoding and compressing it on the first call. This work is deferred until now so
+    /// that it does not run while a lock is held.
     pub(super) fn build(&mut self) -> Arc<Vec<u8>> {
         Arc::clone(self.bytes.get_or_insert_with(|| Arc::new(self.builder.build())))
     }
@@ -86,8 +87,8 @@ pub(super) struct PartitionQueue {
     open: Option<ProducerBatch>,
     ready: VecDeque<ProducerBatch>,
     next_sequence: i32,
-    /// Overrides the producer epoch for this partition. `None` until [`RecordAccumulator::bump_epoch_and_resequence`]
-    /// sets it.
+    /// The producer epoch of this partition, if it differs from the producer's.
+    /// [`RecordAccumulator::bump_epoch_and_resequence`] sets it when the partition's leader has lost records.
     epoch: Option<ProducerEpoch>,
     pub(super) in_flight_batches: usize,
     /// Set when one of the partition's batches must be retried. No further batch of the partition is sent until all of
@@ -373,8 +374,9 @@ impl RecordAccumulator {
         let missing = increment_sequence(first.sequence, -increment_sequence(known.last_sequence, 1));
         let is_missing_records = match known.producer_epoch.cmp(&epoch.into()) {
             Ordering::Less => true,
-            // Sequence numbers wrap around, so if the leader is actually ahead of `first`, `missing` is close to 2^31.
-            // Treat only values below 2^30 as lost records.
+            // `missing` is the number of records that the leader lacks, modulo 2^31. If the leader is actually ahead of
+            // `first`, the subtraction wraps around to almost 2^31, so only values below 2^30 mean that records were
+            // lost.
             Ordering::Equal => (1..i32::MAX / 2).contains(&missing),
             Ordering::Greater => false,
         };

@@ -109,12 +109,12 @@ impl Sender {
         }
     }
 
-    /// Recovers from an unclean leader election. After such an election the new leader lacks acknowledged records, so
-    /// it rejects all later batches as out of order.
+    /// Recovers from an unclean leader election. The new leader lacks some acknowledged records, so it rejects all
+    /// later batches as out of order until the producer epoch is bumped.
     ///
-    /// The Java producer simply bumps the producer epoch. This producer first checks the leader's producer state,
-    /// because a restarted Kafka broker also rejects the retry of an older batch that it has already appended. Bumping
-    /// the epoch in that case would duplicate the batch.
+    /// Unlike the Java producer, this method checks the leader's producer state before bumping the epoch. A restarted
+    /// Kafka broker returns the same error for a retried batch that it has already appended, and bumping the epoch
+    /// would then duplicate that batch.
     async fn recover_from_data_loss(&self, mut sent: PartitionBatch, rejection: &Error) {
         let recovered = match tokio::time::timeout(DESCRIBE_TIMEOUT, self.describe_producers(&sent)).await {
             Ok(Ok(known)) => {

@@ -56,9 +56,9 @@ async fn records_are_appended_once_and_in_order_despite_faults() {
     .await;
 }
 
-/// After a leader change, two batches of a partition can be in flight to different brokers, so the newer one may arrive
-/// first. An out-of-order error is expected in that case and must not be fatal. If no earlier batch is pending,
-/// reordering cannot explain the error.
+/// Tests when an out-of-order error can be explained by reordering. After a leader change, two batches of a partition
+/// can be in flight to different brokers, and the newer one may arrive first. The resulting error must not be fatal.
+/// This can happen only while an earlier batch is still pending.
 #[tokio::test]
 async fn batch_can_overtake_only_a_pending_earlier_batch() {
     let mut accumulator = RecordAccumulator::new(one_record_per_batch_options(), ProducerId(77), ProducerEpoch(0));
@@ -309,8 +309,8 @@ async fn producer_continues_after_unclean_election_loses_records() {
         };
         send(0, 3).await;
         let behind = broker.state.borrow().partitions[0].clone();
-        // Each iteration simulates an unclean election by restoring an old copy of the partition. The second election
-        // also loses all records written with the producer epoch that was bumped after the first.
+        // Each iteration simulates an unclean election by restoring an old copy of the partition. The first election
+        // makes the producer bump its epoch. The second election loses every record written with that new epoch.
         for lost in [100, 200] {
             send(lost, lost + 4).await;
             broker.state.borrow_mut().partitions[0] = behind.clone();

@@ -1,5 +1,5 @@
-//! Producer transactions: records in several partitions and group offsets that `read_committed` consumers see
-//! atomically.
+//! Producer transactions. A transaction writes records to several partitions and commits group offsets, and
+//! `read_committed` consumers see either all of it or none of it.
 //!
 //! There are two protocols. With a finalized `transaction.version` of 2 (KIP-890), a partition is added implicitly by
 //! the first record sent to it, and every EndTxn bumps the producer epoch. With older versions, each partition is first
@@ -60,7 +60,8 @@ struct TransactionState {
     /// Whether the coordinator may already consider the transaction ongoing. If so, the producer must send EndTxn to
     /// finish it.
     is_started: bool,
-    /// The partitions already added with AddPartitionsToTxn (older protocol only).
+    /// The partitions that were already added to the transaction with AddPartitionsToTxn. Not used with transaction
+    /// version 2 (KIP-890).
     partitions: BTreeSet<(Arc<str>, i32)>,
 }
 
@@ -152,7 +153,8 @@ impl TransactionManager {
         Ok(())
     }
 
-    /// Sends AddPartitionsToTxn for partitions not yet in the transaction (older protocol only).
+    /// Sends AddPartitionsToTxn for the partitions that are not in the transaction yet. Not needed with transaction
+    /// version 2 (KIP-890).
     pub(super) async fn add_partitions(&self, partitions: &[(Arc<str>, i32)]) -> Result<(), Error> {
         if self.is_transaction_v2 {
             return Ok(());

@@ -28,7 +28,7 @@ pub struct ShareRecords {
     pub(super) topic_id_partition: TopicIdPartition,
     pub(super) acquired: Vec<AcquiredRange>,
     frame: Arc<ResponseFrame<ShareFetchRequest<'static>>>,
-    /// Byte range of the batches within the frame's body.
+    /// The position of the record batches within the body of the ShareFetch response, as a byte range.
     range: Range<usize>,
     max_decompressed_bytes: usize,
 }

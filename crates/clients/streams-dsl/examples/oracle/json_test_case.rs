@@ -1,12 +1,14 @@
 //! Runs a test case that describes a topology and its input records as JSON.
 //!
-//! A case is `{"id", "topology": [step, ..], "in": [record, ..]}`. A step is
-//! `{"as": name, "op": operator, "from": name, ..}`. A record is `[topic, key, value, milliseconds]`, optionally
-//! followed by headers, `[[name, text], ..]`. `{"advance": milliseconds}` advances the wall clock. Keys and values are
-//! text; counts are numbers.
+//! The format is as follows:
+//! - A test case is `{"id", "topology": [step, ..], "in": [record, ..]}`.
+//! - A step adds one operator to the topology: `{"as": name, "op": operator, "from": name, ..}`.
+//! - An input record is `[topic, key, value, milliseconds]`, optionally followed by headers: `[[name, text], ..]`. Keys
+//!   and values are strings, and counts are numbers.
+//! - An input of the form `{"advance": milliseconds}` advances the wall clock.
 //!
-//! The result lists output records under `out` and records of internal topics in hex under `internal`, each with the
-//! index of the input that caused it. The topology description is under `topology`.
+//! In the result, `out` lists the output records and `internal` lists the records of internal topics in hex. Each
+//! record comes with the index of the input that caused it. `topology` holds the topology description.
 
 use crate::named_functions::{
     NullableString, append_to_aggregate, join_values, mapper_by_name, parse_number, predicate_by_name,
@@ -60,7 +62,7 @@ pub enum InjectedFault {
     RestartAfterEachRecord,
 }
 
-/// Runs a case and returns the engine's result.
+/// Runs a JSON test case through Thalweg's streams library and returns the result, or the error, as JSON.
 pub fn run_case(case: &Json, fault: InjectedFault) -> Json {
     let id = case["id"].clone();
     match try_run_case(case, fault) {
@@ -179,7 +181,8 @@ struct StepBuilder<'b> {
 type SinkTopicAndFormat = Option<(String, OutputFormat)>;
 
 impl StepBuilder<'_> {
-    /// Adds one step to the topology. Returns the topic that it writes to, if any.
+    /// Adds the operator that one JSON `step` of a test case describes to the topology. Returns the topic that the
+    /// operator writes to, if any.
     fn add_step(&mut self, step: &Json) -> Result<SinkTopicAndFormat, String> {
         let (op, name) = (str_field(step, "op"), step["as"].as_str().unwrap_or(str_field(step, "op")).to_owned());
         let Some(from) = step["from"].as_str() else {
@@ -240,7 +243,8 @@ impl StepBuilder<'_> {
             .map_or_else(OutputFormat::default, |(.., format)| format.clone())
     }
 
-    /// Returns the result of a named step. Windows and splits are moved out because they can be used only once.
+    /// Returns the stream, table or other DSL object that the test case defined under `name`. Windowed groupings and
+    /// splits can be used only once, so they are moved out instead of cloned.
     fn resolve_step_output(&mut self, name: &str) -> Result<StepOutput, String> {
         let found = self.outputs.iter_mut().rev().find(|(known, ..)| known == name);
         let (_, output, _) = found.ok_or_else(|| format!("no step named {name}"))?;

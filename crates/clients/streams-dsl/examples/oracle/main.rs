@@ -1,8 +1,10 @@
-//! `cargo run --release --example oracle -p thalweg-streams-dsl < cases.jsonl`: runs topologies and records given as
-//! JSON through the engine and prints the results.
+//! Reads test cases (topologies and input records) as JSON, runs them through Thalweg's streams library, and prints the
+//! results.
 //!
-//! The same input can be fed to the Kafka Streams test driver. `testdata/cases.jsonl` has sample cases, and
-//! `testdata/answers.jsonl` has the results from Kafka Streams. `case.rs` describes the format.
+//! Usage: `cargo run --release --example oracle -p thalweg-streams-dsl < cases.jsonl`
+//!
+//! The same input can be fed to the Kafka Streams test driver for comparison. `testdata/cases.jsonl` has sample test
+//! cases, and `testdata/answers.jsonl` has the results from Kafka Streams. `json_test_case.rs` describes the format.
 
 mod json_test_case;
 mod named_functions;

@@ -35,7 +35,9 @@ pub fn split_words(value: Option<&str>) -> Vec<NullableString> {
     words.into_iter().map(|word| Some(word.to_owned())).collect()
 }
 
-/// Returns the named predicate: `null`, `not_null`, `has:text`, `key:text` or `over:number`.
+/// Returns the filter predicate that a test case selects with `name`. The supported names are `null`, `not_null`,
+/// `has:TEXT` (the value contains the text), `key:TEXT` (the key equals the text) and `over:NUMBER` (the value is
+/// greater than the number).
 pub fn predicate_by_name(name: &str) -> impl Fn(Option<&String>, Option<&String>) -> bool + Send + Sync + 'static {
     let (name, argument) = name.split_once(':').unwrap_or((name, ""));
     let (name, argument) = (name.to_owned(), argument.to_owned());

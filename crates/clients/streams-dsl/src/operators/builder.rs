@@ -60,9 +60,10 @@ impl Materialized {
         Materialized::default()
     }
 
-    /// Uses a generated store name, as Kafka Streams does when it is passed a `Materialized` without a name. Generated
-    /// names are numbered sequentially. Unlike with [`Materialized::unnamed`], a `count` operator then uses up two
-    /// numbers instead of one, which changes the names of later operators.
+    /// Uses a generated store name, as Kafka Streams does when it is passed a `Materialized` without a name.
+    ///
+    /// This differs from [`Materialized::unnamed`] only for `count`. Generated names end in a sequence number, and here
+    /// `count` skips one number, which changes the generated names of its store and of all later operators.
     #[must_use]
     pub fn with_serdes() -> Materialized {
         Materialized { name: None, count_skips_name_index: true }
@@ -153,8 +154,9 @@ impl StreamsBuilder {
         self.read_table(topic, SourceTableStore::Rows(rows), store.is_named())
     }
 
-    /// Reads a topic as a table that retains past versions of its rows for `history`. A stream event is joined with the
-    /// version at its timestamp, and out-of-order updates do not replace newer rows.
+    /// Reads a topic as a versioned table, which keeps past versions of each row for the duration `history`. A join
+    /// matches each stream event with the version that was valid at the event's timestamp. Out-of-order updates do not
+    /// replace newer rows.
     #[must_use]
     pub fn versioned_table<K: Datum, V: Datum>(&self, topic: &str, store: &str, history: Duration) -> KTable<K, V> {
         let rows = VersionedState::new(

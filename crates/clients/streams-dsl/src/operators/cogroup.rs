@@ -97,7 +97,7 @@ impl<K: Key, A: Datum> CogroupedKStream<K, A> {
         self
     }
 
-    /// Aggregates by key. `start` returns the initial value.
+    /// Aggregates the values of all cogrouped streams by key. `start` returns the initial value of each aggregate.
     #[must_use]
     pub fn aggregate(
         self,
@@ -141,8 +141,8 @@ impl<K: Key, A: Datum> CogroupedKStream<K, A> {
         windows.downstream_table(&self.graph, operator, name.clone(), BTreeSet::from([name]))
     }
 
-    /// Adds an aggregation operator for each stream, and a merge operator that forwards the row changes from all of
-    /// them. Returns the merge operator's index and name. `R` is the key type of the result rows.
+    /// Adds one aggregation operator per stream, followed by a merge operator that combines their outputs into one
+    /// table. Returns the merge operator's index and name. `R` is the key type of that table.
     fn merge_aggregations<R: 'static>(
         &self,
         graph: &mut OperatorGraph,

@@ -116,8 +116,9 @@ impl<K: Key, A: Datum> KTable<K, A> {
         KTable::new(&self.graph, operator, names.result, sources, self.keys.clone(), table)
     }
 
-    /// Adds the sending half of a foreign-key join: the operators that write a subscription for each left row to the
-    /// subscription topic, and the source node that reads that topic.
+    /// Adds the first half of a foreign-key join. For each row of the left table, these operators write a record to the
+    /// subscription topic that asks for the matching row of the right table. Also adds the source node that reads that
+    /// topic.
     fn add_subscription_sender<F: Datum>(
         &self,
         graph: &mut OperatorGraph,
@@ -159,7 +160,8 @@ impl<K: Key, A: Datum> KTable<K, A> {
     }
 }
 
-/// The names of a join's nodes and topics, in the order in which Kafka Streams numbers them.
+/// The names of a foreign-key join's nodes and topics. They are listed in the order in which Kafka Streams generates
+/// them, because each generated name contains a sequence number.
 struct ForeignKeyJoinNames {
     registration: String,
     send: String,
@@ -216,7 +218,8 @@ enum SubscriptionInstruction {
     SubscribeAndRespondIfPresent = 3,
 }
 
-/// A subscription in the Kafka Streams format: version, instruction, and the left row's hash, key and partition.
+/// A message in which a row of the left table subscribes to the row of the right table that it references. The encoding
+/// matches Kafka Streams: a version, an instruction, and the left row's hash, key and partition.
 struct ForeignKeySubscription<'a> {
     instruction: SubscriptionInstruction,
     /// Hash of the left row, or `None` if it was deleted.
@@ -289,7 +292,8 @@ fn hash_row(row: &impl Datum) -> [u8; 16] {
     hash128(&bytes)
 }
 
-/// Subscribes a left row to its foreign key and unsubscribes it from the previous one.
+/// The operator that sends subscription messages when a row of the left table changes. It subscribes the row to its new
+/// foreign key and unsubscribes it from the old one.
 struct SubscriptionSender<K, A, F> {
     left_key_codec: SharedKeyCodec<K>,
     keys: SharedKeyCodec<F>,
@@ -339,7 +343,8 @@ impl<K: 'static, A: Datum, F: Datum> ChangeOperator<K, A> for SubscriptionSender
     }
 }
 
-/// The subscription store. Its keys consist of the foreign key's length, the foreign key and the left key.
+/// The store that records which rows of the left table reference each foreign key. A store key consists of the foreign
+/// key's length, the foreign key and the left row's key.
 struct SubscriptionStore<K, F> {
     rows: KeyValueState<Vec<u8>, Vec<u8>>,
     left_key_codec: SharedKeyCodec<K>,
@@ -437,7 +442,8 @@ fn add_subscription_responder<K: Key, F: Datum, B: Datum>(
     })
 }
 
-/// Adds the operator that notifies all subscribers when a right row changes.
+/// Adds the operator that, when a row of the right table changes, sends the new value to every row of the left table
+/// that references it.
 fn add_change_notifier<K: Key, F: Datum, B: Datum>(
     graph: &mut OperatorGraph,
     names: &ForeignKeyJoinNames,
@@ -477,7 +483,8 @@ fn add_change_notifier<K: Key, F: Datum, B: Datum>(
     })
 }
 
-/// Creates the sink that sends each response to the subscriber's partition, regardless of the left topic's partitioner.
+/// Creates the sink for the response topic. It writes each response to the partition recorded in the subscription, so
+/// the response reaches the left row however the left topic is partitioned.
 fn response_sink<K: 'static>(topic: usize, keys: SharedKeyCodec<K>) -> TypeErasedOperator {
     record_operator(
         move |context: &mut TaskContext<'_>, record: Record<'_, K, SubscriptionResponse>| -> ProcessResult {
@@ -490,7 +497,8 @@ fn response_sink<K: 'static>(topic: usize, keys: SharedKeyCodec<K>) -> TypeErase
     )
 }
 
-/// Adds the operator that joins a left row with its subscription response.
+/// Adds the last operator of a foreign-key join. It combines a row of the left table with the row of the right table
+/// that arrived on the response topic.
 fn add_response_resolver<K: Key, A: Datum, B: Datum, R: Datum>(
     graph: &mut OperatorGraph,
     above: usize,

@@ -387,8 +387,9 @@ impl<K: Datum, V: Datum> KGroupedTable<K, V> {
     }
 }
 
-/// Regroups the changes of a table by a new key. If a row's grouping key is unchanged, forwards a single change.
-/// Otherwise forwards a removal for the old grouping key, followed by an addition for the new one.
+/// Forwards a change to a table row under the row's grouping key, for `KTable::group_by`. If the grouping key is the
+/// same before and after, forwards a single change. Otherwise forwards a removal for the old grouping key, followed by
+/// an addition for the new one.
 fn forward_regrouped_change<K0: 'static, V0, K: Datum, V: Datum, R: Value<NonNull = K>>(
     context: &mut TaskContext<'_>,
     change: Change<'_, K0, V0>,
@@ -422,7 +423,8 @@ fn encode_datum(datum: &impl Datum) -> Vec<u8> {
     bytes
 }
 
-/// Adds the repartition topic for the new keys.
+/// Adds the sink and source nodes that repartition a table's changes by their grouping key. Returns the index of the
+/// new operator.
 fn add_repartition_topic<K: Datum, V: Datum>(
     graph: &mut OperatorGraph,
     above: usize,

@@ -99,7 +99,8 @@ impl<K: 'static, V: Send + Sync + 'static> KStream<K, V> {
         KStream { explicit_name: Some(name.to_owned()), ..self.clone() }
     }
 
-    /// Adds a single-node operator. `factory` instantiates it for each task.
+    /// Adds a downstream operator that consists of a single processor node. `factory` creates an instance of that node
+    /// for each task.
     pub(crate) fn add_operator<K2: 'static, V2: Send + Sync + 'static>(
         &self,
         prefix: &str,

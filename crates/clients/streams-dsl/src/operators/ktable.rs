@@ -18,8 +18,8 @@ use types::Timestamp;
 
 /// The interface through which an operator configures and reads its input table while the topology is being built.
 pub(crate) trait UpstreamTable<K, V> {
-    /// Asks the table to include the old value in each change that it emits. If the table has no store and `force` is
-    /// false, returns `false` instead of materializing the table.
+    /// Asks the table to include the old value in each change that it emits. This may require materializing the table
+    /// in a state store, which happens only if `force` is true. Returns `false` if old values could not be enabled.
     fn enable_old_values(&self, force: bool) -> bool;
 
     /// Returns a view of the rows for a join, materializing the table if necessary.
@@ -243,7 +243,8 @@ fn to_stream_operator<K: 'static, V: Datum>(next: &[usize]) -> TypeErasedOperato
     })
 }
 
-/// Duplicates a shared function, so that both a table's operator and its [`TableView`] can call it.
+/// Splits an `Arc` into two handles, so that a table's operator and its [`TableView`] can both call the same user
+/// function.
 trait IntoSharedPair: Sized {
     fn into_pair(self) -> (Self, Self);
 }
@@ -340,13 +341,14 @@ impl<K, V> Clone for OptionalTableStore<K, V> {
 }
 
 impl<K: Key, V: Datum> OptionalTableStore<K, V> {
-    /// Returns the stored row, or `None` if there is no store or old values are not needed.
+    /// Returns the value currently stored for `key`, or `Some(None)` if the key has none. Returns `None` if the table
+    /// has no store or does not emit old values.
     fn old_value(&self, context: &TaskContext<'_>, key: &K) -> Result<Option<Option<V>>, TaskError> {
         let Some(rows) = self.rows.as_ref().filter(|_| self.sends_old_values) else { return Ok(None) };
         Ok(Some(rows.get(context, key)?.map(|(value, _)| value)))
     }
 
-    /// Stores a change, if there is a store, and forwards it.
+    /// Writes a row change to the table's store if the table is materialized, and then forwards the change downstream.
     pub(crate) fn store_and_forward(
         &self,
         context: &mut TaskContext<'_>,

@@ -154,7 +154,8 @@ impl<K: Key, A: Value> KStream<K, A> {
     }
 }
 
-/// The names of a join's nodes and stores, in the order in which Kafka Streams numbers them.
+/// The names of a stream-stream join's nodes and stores. They are listed in the order in which Kafka Streams generates
+/// them, because each generated name contains a sequence number.
 struct StreamJoinNames {
     windowed_nodes: [String; 2],
     /// The auto-generated names of the two join nodes. The join's store names are derived from them, even if the user
@@ -261,19 +262,19 @@ fn add_window_store_node<K: Key, V: Value>(
     });
 }
 
-/// Holds the events of a left or outer join that have no match yet. Each store key consists of a timestamp, a join side
-/// (left or right) and a record key. Its value lists the unmatched events with that combination, in the Kafka Streams
-/// list format.
+/// The store for events of a left or outer join that have no match yet. A store key consists of a timestamp, a join
+/// side (left or right) and a record key. The stored value is the list of all unmatched events with that timestamp,
+/// side and record key, encoded as in Kafka Streams.
 #[derive(Clone, Copy)]
 struct OuterJoinStore {
     store: usize,
     changelog: usize,
-    /// Index into `TaskContext::operator_clocks` of the timestamp that determines when to scan the store for expired
-    /// events. No scan happens until an event with that timestamp would have expired. The value is
-    /// [`UNKNOWN_TIMESTAMP`] after a restart or if the store is empty.
+    /// Index of the entry in `TaskContext::operator_clocks` that holds the timestamp of the last event examined by the
+    /// previous scan for expired events. The next scan is skipped until that event's join window has closed. The entry
+    /// is [`UNKNOWN_TIMESTAMP`] after a restart or if the store is empty.
     ///
-    /// As in Kafka Streams, each scan records the timestamp of the last event it examined, so other events may be
-    /// emitted later than necessary.
+    /// That event is not always the oldest one in the store, so some events are emitted later than necessary. Kafka
+    /// Streams behaves the same way.
     oldest_timestamp_clock_index: usize,
 }
 
@@ -448,9 +449,9 @@ impl<K: Key, M: Value, O: Value, R: Send + Sync + 'static> JoinSide<K, M, O, R> 
             if at + wait_ms + grace_ms >= now {
                 is_open[usize::from(is_left)] = true;
                 if is_open == [true; 2] && unmatched_values(&list).nth(1).is_some() {
-                    // The scan has now found a still-open window for both streams, so it is done. Kafka Streams checks
-                    // this condition before each value, not each row, and would therefore stop at this row's second
-                    // value. Stop on this row too, so that the results match.
+                    // The scan ends once it has seen an unexpired event from each stream, which is now the case. Kafka
+                    // Streams checks this before every value in a store entry, so if this entry has a second value, it
+                    // stops here and not at the next entry. Do the same so that the results match.
                     break;
                 }
             } else {

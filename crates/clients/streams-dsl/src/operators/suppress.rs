@@ -58,8 +58,8 @@ impl Suppressed {
     }
 }
 
-/// Extracts from a key the timestamp by which its changes are ordered in the buffer. It is used instead of the record
-/// timestamp.
+/// A function that derives a timestamp from a record key. The suppression buffer orders changes by that timestamp
+/// instead of the record timestamp.
 type BufferTimeFn<K> = fn(&K) -> Timestamp;
 
 impl<K: Key, V: Datum> KTable<K, V> {
@@ -123,7 +123,8 @@ impl<K: Key, V: Datum> KTable<Windowed<K>, V> {
 #[derive(Clone, Copy)]
 struct SuppressionBuffer {
     store: usize,
-    /// Index of the entry in `TaskContext::clocks` that holds the highest timestamp of any change received.
+    /// Index of the entry in `TaskContext::operator_clocks` that holds the highest timestamp of any change that this
+    /// operator has received.
     stream_time_clock: usize,
 }
 
@@ -211,7 +212,8 @@ impl<K: 'static, V: Datum> ChangeOperator<K, V> for Suppressor<K, V> {
             })
         };
         let (new, old_value) = (encoded(change.new), encoded(change.old));
-        // A newer change replaces the buffered one without extending its deadline.
+        // If a change for this key is already buffered, replace its value but keep the time at which it is due to be
+        // emitted.
         let waiting = self.buffer.get(context, &key)?;
         let (order, last_emitted_value) = match &waiting {
             Some((time, buffered)) => (i64::decode(time).map_err(decode_error)?, buffered.last_emitted_value.clone()),
@@ -248,8 +250,8 @@ fn buffered_change_bytes(key: &[u8], buffered: &BufferedChange) -> i64 {
 }
 
 impl<K: 'static, V: Datum> Suppressor<K, V> {
-    /// Emits the buffered changes that are due by `until`. Then keeps emitting the oldest changes until the buffer is
-    /// within its size limits.
+    /// Emits the buffered changes whose buffer timestamp is at most `until`. If the buffer then still exceeds its size
+    /// limits, also emits the oldest remaining changes until it fits.
     fn emit_due(&self, context: &mut TaskContext<'_>, until: i64) -> ProcessResult {
         let store = self.buffer.store;
         while let Some((row, value)) =

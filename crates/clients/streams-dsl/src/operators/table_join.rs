@@ -205,9 +205,9 @@ impl<K: 'static, M, O, R: 'static> ChangeOperator<K, M> for JoinSide<K, M, O, R>
         }
         let row = self.other_table_view.get(context, change.key)?;
         let other = row.as_ref().map(|(value, _)| value);
-        // The other table has no matching row. Skip the change if the join requires one, or if the change has neither
-        // an old nor a new value. Any other change is forwarded, even if it only repeats a tombstone, as in Kafka
-        // Streams.
+        // If the other table has no row with this key, skip the change in two cases: the join needs such a row, or the
+        // change has neither an old nor a new value. Forward all other changes, even redundant tombstones, as Kafka
+        // Streams does.
         if other.is_none() && (self.requires_other_row || change.new.is_none() && change.old.is_none()) {
             return Ok(());
         }

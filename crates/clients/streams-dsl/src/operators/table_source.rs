@@ -24,8 +24,8 @@ impl<K, V> Clone for SourceTableStore<K, V> {
     }
 }
 
-/// A table read from a topic or stream, as represented while the topology is being built. It is materialized only if a
-/// downstream operator looks up its rows.
+/// The build-time representation of a table that is read from a topic or stream. The table gets a state store only if a
+/// downstream operator needs to look up its rows.
 pub(crate) struct SourceTable<K, V> {
     table_store: SourceTableStore<K, V>,
     is_stored: Cell<bool>,

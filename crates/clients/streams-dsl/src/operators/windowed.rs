@@ -344,10 +344,10 @@ pub(crate) struct WindowAggregateCommon<K, V, A> {
     pub(crate) keys: SharedKeyCodec<K>,
     pub(crate) functions: AggregateFunctions<K, V, A>,
     pub(crate) emit: EmitStrategy,
-    /// Index of the entry in `TaskContext::clocks` that holds the highest event timestamp seen.
+    /// Index of the entry in `TaskContext::operator_clocks` that holds the highest event timestamp seen.
     pub(crate) stream_time_clock: usize,
-    /// Index into `TaskContext::clocks` of the time up to which closed windows have been emitted. Used only with
-    /// `EmitStrategy::OnWindowClose`.
+    /// Index of the entry in `TaskContext::operator_clocks` that records how far in time the final window results have
+    /// been emitted. Used only with `EmitStrategy::OnWindowClose`.
     pub(crate) emitted_until_clock_index: usize,
     pub(crate) sends_old_values: bool,
 }
@@ -369,8 +369,8 @@ impl<K, V, A> Clone for WindowAggregateCommon<K, V, A> {
     }
 }
 
-/// The encoded sequence number 0. In Kafka Streams' key format, a sequence number follows the window start, and it is
-/// always 0 in stores that do not retain duplicates.
+/// The four zero bytes that end the store key of a window. In the Kafka Streams key format, the window start is
+/// followed by a sequence number, which is always 0 in stores that do not retain duplicates.
 pub(crate) const ZERO_SEQUENCE_SUFFIX: &[u8] = &[0; 4];
 
 /// A window being updated.
@@ -421,7 +421,8 @@ impl<K: Key, V: Value, A: Datum> WindowAggregateCommon<K, V, A> {
         self.put_cached(context, (key, start, ZERO_SEQUENCE_SUFFIX), value, at);
     }
 
-    /// Sets or deletes a row. `at` is the timestamp of the changelog record.
+    /// Writes a window's aggregate to the store, or deletes it if `value` is `None`. `at` is the timestamp of the
+    /// changelog record.
     pub(crate) fn put_cached(
         &self,
         context: &mut TaskContext<'_>,
@@ -479,7 +480,8 @@ impl<K: Key, V: Value, A: Datum> WindowAggregateCommon<K, V, A> {
 struct WindowView<K, A> {
     rows: SegmentedStore,
     keys: SharedKeyCodec<K>,
-    /// Whether the rows are sessions, which are indexed by end time and store no separate timestamp.
+    /// Whether the table holds session windows. Unlike other windows, sessions are indexed by their end time and are
+    /// stored without a separate timestamp.
     has_sessions: bool,
     values: PhantomData<fn() -> A>,
 }

@@ -39,7 +39,8 @@ struct PendingChange {
     /// Whether the row existed before its first cached change.
     existed_before: bool,
     sequence: u64,
-    /// The type-erased [`CachedChange`] for this row. It is `None` until the operator emits the change.
+    /// The pending [`CachedChange`] for this key, with its type erased. It is `None` between the time the operator
+    /// writes to the store and the time it emits the change.
     change: Option<Box<dyn TypeErasedCachedChange>>,
 }
 
@@ -89,8 +90,8 @@ impl RecordCache {
         self.stores.clear();
     }
 
-    /// Registers a row in the cache before it is changed. On the row's first change since the last flush, calls
-    /// `exists` to learn whether the row is already in the store.
+    /// Adds the store key `row` to the cache. Call this before changing the key's value. If this is the first change to
+    /// the key since the last flush, calls `exists` to find out whether the store already contains it.
     pub(crate) fn track_row(&mut self, store: usize, row: &[u8], exists: impl FnOnce() -> bool) {
         let StoreCache { indexes, pending } = self.stores.entry(store).or_default();
         if indexes.get(row).is_none() {
@@ -138,8 +139,9 @@ impl<K: Key, V: Datum> ChangeForwarder<K, V> {
         let previous = waiting.change.take().map(|before| before as Box<dyn Any>);
         let old = match previous.map(|before| before.downcast::<CachedChange<K, V>>()) {
             Some(Ok(before)) => before.old,
-            // This is the row's first cached change. If the row is new, report no old value, because downstream
-            // operators have seen neither the row nor its initial aggregate.
+            // This is the first change to this key since the last flush. If the key did not exist before, report no old
+            // value. Any old value in `change` is then just the aggregation's initial value, which downstream operators
+            // have never seen.
             _ => change.old.filter(|_| waiting.existed_before).cloned(),
         };
         let Change { key, new, timestamp, headers, .. } = change;

@@ -15,11 +15,12 @@ pub(crate) enum ChangelogFormat {
         observed_time_clock_index: usize,
     },
     Segments(SegmentedStore, WindowChangelogFormat),
-    /// The rows are a suppression buffer.
+    /// The changelog records are the entries of a suppression buffer.
     SuppressionBuffer,
 }
 
-/// The suffix of a windowed changelog key, and how the value is stored.
+/// The changelog formats of windowed stores. They differ in what follows the record key in the changelog key, and in
+/// how the value is stored.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum WindowChangelogFormat {
     /// The changelog key ends with the window start and a sequence number of 0. The stored value is prefixed with the
@@ -28,7 +29,7 @@ pub(crate) enum WindowChangelogFormat {
     /// The changelog key ends with the session's end time followed by its start time.
     Sessions,
     /// The changelog key ends with the event's timestamp and a sequence number. `sequence_clock` is the index of the
-    /// entry in `TaskContext::clocks` that holds the last sequence number used.
+    /// entry in `TaskContext::operator_clocks` that holds the last sequence number used.
     Events { sequence_clock: usize },
 }
 

@@ -58,7 +58,8 @@ impl TaskContext<'_> {
         self.stores[store].as_mut().expect("a task has the stores that its operators are connected to")
     }
 
-    /// Sets or deletes a row. The caller must then emit the change with [`ChangeForwarder::emit`].
+    /// Sets the value of the store key `row` to the concatenation of `parts`, or deletes the key if `parts` is `None`.
+    /// The caller must then emit the change with [`ChangeForwarder::emit`].
     pub(crate) fn set_row(&mut self, store: usize, row: &[u8], parts: Option<&[&[u8]]>) {
         let rows = self.stores[store].as_mut().expect("a task has the stores that its operators are connected to");
         if let Some(cache) = &mut self.cache {
@@ -86,7 +87,8 @@ impl TaskContext<'_> {
         outcome
     }
 
-    /// Raises the tracked timestamp at index `clock` to `to`, unless it is already higher. Returns the resulting value.
+    /// Advances `operator_clocks[clock]` to the timestamp `to`, unless it is already later. Returns the entry's new
+    /// value.
     pub(crate) fn advance_clock(&mut self, clock: usize, to: Timestamp) -> i64 {
         self.operator_clocks[clock] = self.operator_clocks[clock].max(to.0);
         self.operator_clocks[clock]

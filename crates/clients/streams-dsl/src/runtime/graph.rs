@@ -1,10 +1,12 @@
 //! The operator graph of a topology that is being built. Operator names and creation order match Kafka Streams.
 //!
-//! As in Kafka Streams, building takes two passes. The first pass consists of the user's DSL calls, which add operators
-//! and generate their numbered names. The second pass, [`OperatorGraph::write`], creates the nodes. It runs after all DSL
-//! calls, because only then is it known which tables need a store and which must emit old values. The order in which
-//! nodes are created determines the order in which an operator's children receive a record, and how subtopologies are
-//! numbered.
+//! As in Kafka Streams, building takes two passes:
+//! 1. The user's DSL calls add operators and generate their numbered names.
+//! 2. [`OperatorGraph::write_nodes`] creates the processor nodes. This must wait until all DSL calls are done, because
+//!    only then is it known which tables need a store and which must emit old values.
+//!
+//! The order in which nodes are created matters. It determines how subtopologies are numbered, and in which order an
+//! operator's children receive a record.
 
 use crate::runtime::changelog_format::ChangelogFormat;
 use crate::runtime::context::{Schedule, TypeErasedOperator};
@@ -33,11 +35,13 @@ type WriteNodesFn = Box<dyn FnOnce(&mut NodeWriter<'_>)>;
 /// Properties of an operator that other operators depend on.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct OperatorProperties {
-    /// The topic of a stream source. Sources of the same topic are merged.
+    /// The topic that this operator reads, if it is a stream source. Source operators that read the same topic are
+    /// later merged into one.
     pub(crate) source_topic: Option<String>,
     /// Set for a left or outer stream join, which must receive records with null keys.
     pub(crate) keeps_null_keys: bool,
-    /// Whether the rows come from a versioned store. `None` inherits this from the parents.
+    /// Whether this operator's output comes from a versioned store. If `None`, the answer is the same as for its parent
+    /// operators.
     pub(crate) is_versioned: Option<bool>,
     /// The window's grace period in milliseconds.
     pub(crate) grace_ms: Option<i64>,
@@ -48,7 +52,7 @@ pub(crate) struct OperatorProperties {
 pub(crate) struct StoreSpec {
     pub(crate) name: String,
     pub(crate) kind: StoreKind,
-    /// The changelog topic's index, from [`OperatorGraph::topic`].
+    /// The changelog topic's index, from [`OperatorGraph::register_topic`].
     pub(crate) changelog: usize,
     pub(crate) changelog_format: ChangelogFormat,
 }
@@ -87,13 +91,13 @@ pub(crate) struct OperatorGraph {
     pub(crate) operators: Vec<Operator>,
     pub(crate) stores: Vec<StoreSpec>,
     pub(crate) topics: Vec<TopologyTopic>,
-    /// The regular expressions of pattern subscriptions. Each is keyed by the index of its placeholder entry in
-    /// `topics`, which represents all matching topics.
+    /// The regular expressions of the topology's pattern subscriptions. Each pattern has a placeholder entry in
+    /// `topics` that stands for all matching topics, and this map is keyed by that entry's index.
     pub(crate) source_patterns: BTreeMap<usize, Regex>,
     /// Timestamp extractors by topic name or pattern, as the user gave it.
     pub(crate) timestamp_extractors: BTreeMap<String, TimestampExtractor>,
-    /// The length of `Context::clocks`, which holds the timestamps and counters that a task's operators keep outside
-    /// their stores.
+    /// The length of `TaskContext::operator_clocks`, which holds the timestamps and counters that a task's operators
+    /// keep outside their stores.
     pub(crate) clock_count: usize,
     /// Sets of source nodes whose topics must be co-partitioned.
     pub(crate) copartition_groups: Vec<BTreeSet<String>>,
@@ -231,7 +235,8 @@ impl OperatorGraph {
         }
     }
 
-    /// Returns whether there is a left or outer stream join anywhere downstream.
+    /// Returns whether the operator at index `above` must forward records with null keys. It must if there is a left or
+    /// outer stream join anywhere downstream of it.
     fn keeps_null_keys(&self, above: usize) -> bool {
         let mut todo = self.operators[above].children.clone();
         let mut seen = BTreeSet::new();
@@ -256,7 +261,8 @@ impl OperatorGraph {
         })
     }
 
-    /// Returns the grace period of the windows upstream of `id`, or `None` if it is not windowed.
+    /// Returns the grace period of the windowed operators upstream of operator `id`, in milliseconds. Returns `None` if
+    /// the operator's input is not windowed.
     pub(crate) fn grace_ms(&self, id: usize) -> Option<i64> {
         let operator = &self.operators[id];
         if operator.properties.grace_ms.is_some() {
@@ -318,7 +324,7 @@ pub(crate) enum NodeRole {
         topic: usize,
         factory: SourceFactory,
     },
-    /// Reads a global table, outside of all tasks.
+    /// A source node that reads the topic of a global table. It does not belong to any task.
     GlobalSource {
         topic: usize,
     },
@@ -335,7 +341,7 @@ pub(crate) enum NodeRole {
 pub(crate) struct PunctuatedNode {
     pub(crate) node: usize,
     pub(crate) schedule: Schedule,
-    /// Index of the entry in `TaskContext::clocks` that holds the time of the next punctuation.
+    /// Index of the entry in `TaskContext::operator_clocks` that holds the time of the next punctuation.
     pub(crate) next: usize,
 }
 
@@ -379,7 +385,7 @@ impl NodeWriter<'_> {
         self.add_node(name, &[], &[], NodeRole::Source { topic, factory });
     }
 
-    /// Writes the source and store nodes of a global table.
+    /// Adds the two nodes of a global table: the source that reads its topic, and the processor that updates its store.
     pub(crate) fn global_table(&mut self, source: &str, table: &str, topic: usize, store: usize) {
         self.check_source(topic);
         self.add_node(source, &[], &[], NodeRole::GlobalSource { topic });
@@ -409,8 +415,8 @@ impl NodeWriter<'_> {
         self.add_node(name, parents, stores, NodeRole::Processor(Box::new(factory)));
     }
 
-    /// Schedules punctuation for the most recently added node. `next` is the index of the `TaskContext::clocks` entry
-    /// reserved for this schedule's next punctuation time.
+    /// Schedules punctuation for the most recently added node. `next` is the index of the entry in
+    /// `TaskContext::operator_clocks` that will hold the time of the next punctuation.
     pub(crate) fn schedule_punctuation(&mut self, schedule: Schedule, next: usize) {
         self.schedules.push(PunctuatedNode { node: self.nodes.len() - 1, schedule, next });
     }

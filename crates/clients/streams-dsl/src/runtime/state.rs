@@ -142,8 +142,8 @@ pub(crate) struct SegmentedStore {
     changelog: usize,
     /// Index of the entry in `TaskContext::operator_clocks` that holds the highest timestamp of any row in this store.
     max_timestamp_clock: usize,
-    /// The retention period in milliseconds. Rows that are older than the store's highest timestamp by more than this
-    /// can no longer be read.
+    /// The retention period in milliseconds, measured back from the highest timestamp in the store. Older entries can
+    /// no longer be read.
     retention_ms: i64,
     interval_ms: i64,
 }
@@ -152,7 +152,7 @@ pub(crate) struct SegmentedStore {
 const ROW_KEY_PREFIX_BYTES: usize = 12;
 
 impl SegmentedStore {
-    /// Creates a store with this name. `windows` selects its changelog format.
+    /// Creates a segmented store and registers it in `graph` under `name`. `windows` selects its changelog format.
     pub(crate) fn new(
         graph: &mut OperatorGraph,
         name: &str,
@@ -282,8 +282,8 @@ impl SegmentedStore {
         rows
     }
 
-    /// Deletes the segments that are past retention, except those that may hold rows with timestamps at or after
-    /// `needed`.
+    /// Deletes the segments that are past retention. Keeps any segment that may contain a timestamp of `needed` or
+    /// later, even if it has expired.
     pub(crate) fn drop_expired_segments(self, context: &mut TaskContext<'_>, needed: i64) {
         let floor = self.segment_prefix(self.min_retained_time(context).min(needed));
         context.store_at_mut(self.store).delete_below(&floor);
@@ -304,7 +304,8 @@ pub(crate) fn version_row_key(key: &[u8], at: Timestamp) -> Vec<u8> {
     [&length[..], key, &at.0.to_be_bytes()].concat()
 }
 
-/// Encodes a version's value: empty for a tombstone, otherwise prefixed with a marker byte.
+/// Encodes the value of one version in a versioned store. A tombstone is encoded as no bytes, and any other value as a
+/// marker byte followed by the value.
 pub(crate) fn encode_version(value: Option<&[u8]>) -> Vec<u8> {
     value.map_or_else(Vec::new, |value| [&[1], value].concat())
 }
@@ -346,7 +347,8 @@ impl<K, V: Datum> VersionedState<K, V> {
         self.rows.store
     }
 
-    /// Builds the row key of a key's version at `at`. The length prefix keeps the versions of different keys apart.
+    /// Builds the store key for the version of `key` with timestamp `at`. It starts with the length of `key`, so that
+    /// versions of different keys never interleave in sort order.
     fn version_row_key(&self, key: &K, at: Timestamp) -> Vec<u8> {
         version_row_key(&self.rows.encode_key(key), at)
     }
@@ -367,7 +369,8 @@ impl<K, V: Datum> VersionedState<K, V> {
         Ok(value.map(|value| (value, Timestamp(i64::from_be_bytes(*time)))))
     }
 
-    /// Adds a version and returns whether it is the latest. Returns `None` if it is older than the history retention.
+    /// Stores `value` as the version of `key` with timestamp `at`, and returns whether it is now the key's latest
+    /// version. Returns `None` if `at` is older than the store's history retention.
     pub(crate) fn put(&self, context: &mut TaskContext<'_>, key: &K, value: Option<&V>, at: Timestamp) -> Option<bool> {
         let horizon = context.advance_clock(self.max_timestamp_clock, at) - self.history_ms;
         let logged = value.map(|value| {

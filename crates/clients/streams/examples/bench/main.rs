@@ -2,11 +2,12 @@
 //! application.
 //!
 //! - `bench app ..` runs the Thalweg application.
-//! - `bench measure ..` fills the topics and starts a command with the extra arguments BOOTSTRAP OPERATION APPLICATION
-//!   GUARANTEE. Once the command's group has consumed everything, it reads the process's CPU time and memory.
-//! - `bench restart ..` also kills the command, restarts it, and waits for its first result.
+//! - `bench measure ..` fills the input topics and starts the application under test, appending the arguments BOOTSTRAP
+//!   OPERATION APPLICATION GUARANTEE to its command line. Once the application has consumed all input, the benchmark
+//!   reads its CPU time and memory use.
+//! - `bench restart ..` also kills the application, restarts it, and waits for its first result.
 //!
-//! `bench/streams/run` runs the benchmarks for Thalweg and for Kafka Streams in turn.
+//! The script `bench/streams/run` runs the benchmarks for Thalweg and for Kafka Streams in turn.
 
 mod measure;
 mod process;
@@ -18,8 +19,8 @@ use thalweg_streams::{App, Error, ProcessingGuarantee, StreamsOptions};
 
 /// The input topic, the table topic for joins, and the output topic.
 const TOPICS: [&str; 3] = ["bench-in", "bench-table", "bench-out"];
-/// The prefix of the topic names used by the restart benchmark. When such a name is passed as the operation, the
-/// application counts that topic's records by key.
+/// The name prefix of the restart benchmark's input topics. If the OPERATION argument starts with this prefix, the
+/// application treats it as a topic name and counts that topic's records by key.
 const RESTART_BENCH_NAME_PREFIX: &str = "bench-rows-";
 
 fn build_topology(operation: &str, builder: &StreamsBuilder) {

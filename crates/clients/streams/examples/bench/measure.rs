@@ -1,4 +1,5 @@
-//! Fills the topics, starts a process, and waits until its group has consumed everything.
+//! Runs `bench measure`: fills the input topics, starts the application under test, and waits until it has consumed all
+//! input.
 
 use crate::TOPICS;
 use crate::process::{MeasuredProcess, new_group};
@@ -75,8 +76,8 @@ pub(crate) async fn produce_records(client: &Client, topic: &str, numbers: Range
         let key = format!("key-{:06}", number * 7_919 % keys);
         let value = format!("{number:090}");
         let (key, value) = (Some(key.as_bytes()), Some(value.as_bytes()));
-        // Give table rows slightly earlier timestamps than the stream records, so that every record finds its row in a
-        // join.
+        // Give the records of the table topic slightly earlier timestamps than those of the stream topic. The table is
+        // then updated first, so every stream record finds a match in the join.
         let age_ms = i64::from(topic == TOPICS[1]);
         let timestamp_ms = 1_790_000_000_000 + i64::try_from(number / 100).unwrap_or(0) - age_ms;
         producer.send(topic, &ProducerRecord { key, value, timestamp_ms, ..ProducerRecord::default() }).await?;

@@ -96,7 +96,7 @@ impl DiskStores {
         Ok(OpenStore { store, partition: 0, budget: budget.clone() })
     }
 
-    /// Returns a committed row of an open store.
+    /// Returns the committed value of `key` in the named store, if that store is open.
     pub(super) fn read_committed_row(&self, name: &str, key: &[u8]) -> Option<Vec<u8>> {
         let store = self.open.lock().get(&format!("{}{name}", self.prefix))?.upgrade()?;
         store.get(key).map(Cow::into_owned)
@@ -164,8 +164,9 @@ impl Drop for OpenStore {
     }
 }
 
-/// Returns the options for a store's keyspace. Filters and indexes are split into partitions, because an unpartitioned
-/// filter of a large file would be evicted from the block cache and reread on every lookup.
+/// Returns the fjall options for a store's keyspace. They split each file's Bloom filter and index into small blocks.
+/// Otherwise the filter of a large file would be one block, which would be evicted from the block cache and read again
+/// on every lookup.
 fn keyspace_options() -> KeyspaceCreateOptions {
     KeyspaceCreateOptions::default()
         .filter_block_partitioning_policy(PartitioningPolicy::all(true))

@@ -148,7 +148,8 @@ fn disk_store_accepts_empty_key_but_not_oversized_key() {
     assert!(error.contains("a key has 70000 bytes"), "{error}");
 }
 
-/// `StoreManager::task_offset_sums` reads offsets only from disk, so it shows what a restart after a kill would find.
+/// Tests that buffered changes reach the disk only after a flush. The test checks this with
+/// `StoreManager::task_offset_sums`, which reads only from disk and therefore sees what a restarted process would see.
 #[test]
 fn flush_writes_buffered_changes_to_disk() {
     let scratch = TempDir::new("write-out");

@@ -16,8 +16,8 @@ use record::Header;
 use std::collections::BTreeMap;
 use tokio::time::{Duration, Instant};
 
-/// `transaction.timeout.ms`, with the same value as in Kafka Streams. If a thread dies with a transaction open and
-/// never restarts, this bounds how long other clients are blocked by that transaction.
+/// The producer's `transaction.timeout.ms`, which has the same value as in Kafka Streams. If a thread dies in the
+/// middle of a transaction and never restarts, that transaction blocks other clients for at most this long.
 const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl SharedAppState {
@@ -184,10 +184,11 @@ impl Worker {
         offsets
     }
 
-    /// Periodically deletes the records below the committed offsets from repartition topics, in the background.
+    /// Periodically deletes processed records from the repartition topics, in the background.
     ///
-    /// It is not safe to delete up to the consumer's position instead. Transaction markers and aborted records advance
-    /// the position without triggering a commit, so it can be ahead of the committed offset.
+    /// Records are deleted only up to the committed offsets, because the application resumes there after a restart. The
+    /// consumer's position would not be a safe limit: skipping transaction markers and aborted records can move it past
+    /// the committed offset without triggering a commit.
     pub(super) fn purge_repartition_topics(&mut self) {
         if self.repartition_purged_at.elapsed() < self.shared.options.purge_interval {
             return;

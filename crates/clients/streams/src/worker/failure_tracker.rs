@@ -13,9 +13,9 @@ use crate::task_id::TaskId;
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-/// The maximum number of consecutive records that may fail before the application stops. So many failures suggest a
-/// cause other than the records themselves. For example, if a closing window cannot write its result, every record that
-/// advances stream time fails.
+/// The maximum number of consecutive records that may fail before the application stops. A long run of failures
+/// suggests that the records are not at fault. For example, if the result of a closing window cannot be written, every
+/// record that advances stream time fails.
 const MAX_CONSECUTIVE_FAILURES: usize = 100;
 
 /// State of the search for a failing record.
@@ -27,8 +27,8 @@ pub(super) struct FailureTracker {
     last_uncommitted_record: Option<RecordPosition>,
     /// The maximum number of records to process between two commits.
     max_records_per_commit: usize,
-    /// Whether a wall-clock punctuation has produced results since the last commit. A failure then cannot be attributed
-    /// to a record.
+    /// Whether a wall-clock punctuation has produced output since the last commit. If so, that output may be the cause
+    /// of a failure, so the failure is not blamed on an input record.
     pub(super) has_clock_results: bool,
     /// For each partition, the offset of the last skipped record and how many records in a row have been skipped.
     rows: BTreeMap<(usize, i32), (i64, usize)>,
@@ -64,7 +64,8 @@ impl FailureTracker {
         self.max_records_per_commit.saturating_sub(self.uncommitted_record_count)
     }
 
-    /// Records the outcome of a task's processing and the last record that it took.
+    /// Updates the tracker after a task has processed records. `outcome` is the number of records processed or the
+    /// error, and `last` identifies the last record that the task attempted.
     pub(super) fn record_outcome(&mut self, outcome: &Result<usize, Error>, last: Option<RecordPosition>) {
         match outcome {
             Ok(0) => {}
@@ -76,8 +77,8 @@ impl FailureTracker {
         }
     }
 
-    /// Updates the tracker after a successful commit. Removes from the skip list the records that their tasks have
-    /// already passed.
+    /// Updates the tracker after a successful commit. A record that was marked to be skipped is forgotten once its task
+    /// has moved past it.
     pub(super) fn on_commit(&mut self, tasks: &ActiveTasks) {
         (self.uncommitted_record_count, self.max_records_per_commit) =
             (0, self.max_records_per_commit.saturating_mul(2));

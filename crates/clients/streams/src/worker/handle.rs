@@ -11,7 +11,8 @@ use streams_dsl::Datum;
 use tokio::sync::{oneshot, watch};
 use tokio::time::{Duration, Instant};
 
-/// Retry interval for an unanswered query, whose task may have been moving to another instance.
+/// How long to wait before resending a store query that got no response. A query goes unanswered while the task that
+/// owns the key is moving to another instance.
 const QUERY_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A handle to a running application. Cheap to clone.
@@ -91,8 +92,8 @@ impl Handle {
         self.paused_tx.send_replace(false);
     }
 
-    /// Returns the number of changelog records that this process has restored for active and standby tasks, plus the
-    /// records of global tables.
+    /// Returns the number of records that this process has read to restore state. This includes the changelog records
+    /// of active and standby tasks, and the records of global tables.
     #[must_use]
     pub fn restored_records(&self) -> u64 {
         self.counters.restored.get()
@@ -124,9 +125,10 @@ impl Handle {
         decode_row(store, row)
     }
 
-    /// Looks up any key like [`Handle::get`], querying the owning instance through the cluster. All instances must
-    /// enable [`crate::StreamsOptions::serve_remote_queries`]. An instance that has lost a task returns stale rows until it
-    /// learns of the reassignment.
+    /// Looks up a key like [`Handle::get`], but also works if another instance owns the key. The query is then sent to
+    /// that instance through a Kafka topic. All instances must enable [`crate::StreamsOptions::serve_remote_queries`].
+    ///
+    /// The result can be stale if the task was just reassigned and its previous owner does not know that yet.
     ///
     /// # Errors
     ///
@@ -171,7 +173,7 @@ fn decode_row<V: Datum>(store: &str, row: Option<Vec<u8>>) -> Result<Option<V>, 
     value.map_err(|reason| Error::Invalid(format!("the row in store {store} has a different type: {reason}")))
 }
 
-/// Returns a committed row from the task that owns `key`.
+/// Returns the committed value of `key` in the named store, as held by the task that owns the key.
 pub(crate) fn read_committed_row(shared: &SharedAppState, store: &str, key: &[u8]) -> Result<Option<Vec<u8>>, Error> {
     let (subtopology, partitions) = shared
         .resolved_topology

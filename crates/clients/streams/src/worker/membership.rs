@@ -60,12 +60,14 @@ pub(super) struct ThreadMembership {
     /// The membership in a streams group, if the thread is in one. `membership` and `background_join` are then unused.
     pub(super) streams: Option<Box<StreamsMembership>>,
     membership: Membership,
-    /// The JoinGroup request in flight. It is set only while the thread, as the group's only member, is already
-    /// processing all tasks ahead of its first assignment.
+    /// The pending JoinGroup request, if the thread started processing without waiting for the response. A thread does
+    /// that when it is the group's only member, and then runs all tasks until its first assignment arrives.
     background_join: Option<BackgroundJoin>,
-    /// Whether the thread has not yet checked for other members.
+    /// Whether the thread has yet to check if it is the group's only member. A sole member starts processing all tasks
+    /// without waiting for its first assignment.
     pub(super) is_new: bool,
-    /// Whether the thread is the only member of a streams group and uses the producer with the shared transactional ID.
+    /// Whether the thread is running all tasks because it is the only member of a streams group. In that state its
+    /// producer uses the application-wide transactional ID from `sole_member_txn_id`.
     pub(super) is_sole_streams_member: bool,
     /// Whether the thread has chosen the classic protocol rather than a streams group.
     is_classic: bool,
@@ -94,7 +96,8 @@ impl SharedAppState {
         Ok(Membership::new(client.clone(), options, self.assignor()?))
     }
 
-    /// Returns a producer with the shared transactional ID if this thread is the group's only member.
+    /// Checks whether this thread is the group's only member. If so, returns a producer with which the thread can run
+    /// all tasks before its first assignment arrives. The producer uses the transactional ID from `sole_member_txn_id`.
     pub(super) async fn sole_member_producer(&self, client: &Client, number: usize) -> Option<Producer> {
         self.try_sole_member_producer(client, number).await.unwrap_or_else(|error| {
             tracing::debug!(%error, "thread {number} could not determine whether it is the group's only member; waiting for its assignment");
@@ -121,9 +124,9 @@ impl SharedAppState {
 
 impl ThreadMembership {
     pub(super) fn new(shared: &SharedAppState, client: &Client, number: usize) -> Result<ThreadMembership, Error> {
-        // Allow processing all tasks ahead of the first assignment only if exactly-once is enabled and the process has
-        // a single thread. With several threads, one of them must not take all tasks, because the threads share the
-        // same stores.
+        // A thread that is the group's only member may run all tasks before its first assignment arrives. Allow this
+        // only with exactly-once processing and a single thread. The threads of a process share its stores, so one of
+        // several threads must not take all tasks.
         let is_new = shared.options.guarantee == ProcessingGuarantee::ExactlyOnce && shared.options.threads <= 1;
         Ok(ThreadMembership {
             streams: None,
@@ -315,7 +318,8 @@ impl Worker {
     }
 }
 
-/// A member and the result of its join.
+/// The output of a background join: the `Membership`, which is handed back to the thread, and its assignment or the
+/// error.
 type JoinOutcome = (Membership, Result<Assignment, client::Error>);
 
 /// A JoinGroup in flight while the thread processes tasks.

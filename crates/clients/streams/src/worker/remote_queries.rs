@@ -22,7 +22,8 @@ pub(crate) const QUERY_TOPIC_SUFFIX: &str = client::STORE_QUERIES_SUFFIX;
 /// Configs of the query topic, whose records are needed only briefly.
 const TOPIC_CONFIGS: [(&str, &str); 3] =
     [("retention.ms", "60000"), ("segment.ms", "60000"), ("message.timestamp.type", "LogAppendTime")];
-/// Maximum number of unsent queries, and of queries awaiting a response. Further queries are retried later.
+/// The size limit of two queues: the queries that have not been sent yet, and those that are waiting for a response. A
+/// query that does not fit is retried later.
 const MAX_PENDING_QUERIES: usize = 1_024;
 /// Backoff after an error on the query topic.
 const RETRY_BACKOFF: Duration = Duration::from_secs(1);
@@ -121,7 +122,8 @@ async fn serve_until_error(
     }
 }
 
-/// Returns the queried row, which is empty if the key is absent. Returns `None` if another instance must respond.
+/// Looks up the key that a query from another instance asks for. Returns the stored value, or an empty vector if the
+/// key is absent. Returns `None` if this instance does not own the key and should not respond.
 fn respond_to_query(shared: &SharedAppState, id: &[u8]) -> Option<Vec<u8>> {
     let named = id.get(ID_BYTES..)?;
     let (store, key) = named.split_at(named.iter().position(|byte| *byte == 0)?);

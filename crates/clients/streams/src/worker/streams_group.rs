@@ -54,8 +54,9 @@ impl Worker {
             || Box::new(StreamsMembership::new(self.client.clone(), self.shared.membership_options(self.thread_index)));
         let member = self.membership.streams.get_or_insert_with(new);
         match member.join(&stored).await {
-            // The coordinator rejects a join if another member has a different topology. That member may be this
-            // process from before it was killed, so leave the group and try again.
+            // The coordinator rejects a join if another member has a different topology. The other member may be this
+            // process's own earlier run, which was killed and had the same member ID. Leave the group to remove that
+            // member, and try again.
             Err(error) if error.code() == Some(ErrorCode::InvalidRequest) => {
                 member.leave().await?;
                 Ok(member.join(&stored).await?)
@@ -116,8 +117,8 @@ impl SharedAppState {
     }
 }
 
-/// Describes a topology to the coordinator. Kafka rejects a member whose topology differs from the group's in any way,
-/// so the format and order match Kafka Streams.
+/// Converts a topology to the description that is sent to the group coordinator. The format and order match Kafka
+/// Streams exactly, because Kafka rejects a member whose description differs from the group's in any way.
 struct TopologyDescriber<'a> {
     topology: &'a Topology,
     resolved_topology: &'a ResolvedTopology,
@@ -183,7 +184,7 @@ impl TopologyDescriber<'_> {
     }
 }
 
-/// Returns the indexes in `topics` of the topics in `selected`.
+/// Returns the positions of those elements of `topics` that also occur in `selected`.
 fn indexes_of_selected(topics: &[usize], selected: &[usize]) -> Vec<i16> {
     (0..).zip(topics).filter(|(_, topic)| selected.contains(topic)).map(|(index, _)| index).collect()
 }

@@ -59,7 +59,8 @@ async fn with_server(test: impl AsyncFnOnce(TestServer)) {
 }
 
 impl TestServer {
-    /// Connects from 127.0.0.`host`.
+    /// Connects to the test server from the source address `127.0.0.<host>`, so that tests can act as different
+    /// clients.
     async fn connect(&self, host: u8) -> TcpStream {
         let socket = TcpSocket::new_v4().unwrap();
         socket.bind(([127, 0, 0, host], 0).into()).unwrap();
@@ -145,7 +146,8 @@ async fn idle_connections_do_not_block_new_connections() {
         let mut other = server.connect(2).await;
         let mut idle = Vec::new();
         for index in 0..3 * OVER_LIMIT_CONNECTION_SLACK {
-            // Clients that have not logged in count as idle while the server waits for their body.
+            // Open idle connections of two kinds: those that send nothing, and those that have not finished sending a
+            // request body. The latter also count as idle, because their clients are not authenticated.
             idle.push(if index % 2 == 0 { server.connect(1).await } else { server.send(1, "/", 100, b"x").await });
         }
         assert_eq!(server.request_status(1, "/", b"").await, 200);
@@ -241,8 +243,8 @@ async fn unread_stream_counts_against_user_memory_limit() {
     with_server(async |server| {
         let _unread = server.send(1, "/stream?alice", 0, b"").await;
         server.wait_for_memory(|used| used > MEMORY_BYTES_PER_CLIENT / 2).await;
-        // A second stream would exceed the user's share of the memory budget, so the server aborts it. Otherwise this
-        // read would never end.
+        // A second stream would exceed the user's share of the memory budget, so the server aborts it. If the server
+        // did not, `read_to_end` would never return.
         drop(server.send(1, "/stream?alice", 0, b"").await.read_to_end(&mut Vec::new()).await);
         assert!(server.memory.used_bytes() <= MEMORY_BYTES_PER_CLIENT);
         assert_eq!(server.request_status(1, "/stream?bob", b"").await, 200);

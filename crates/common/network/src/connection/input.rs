@@ -31,15 +31,15 @@ const READ_BYTES_MAX: usize = 256 * 1024;
 /// The minimum rate at which a frame must arrive if receiving it takes longer than the idle timeout (S03 in
 /// docs/internals/attacks.md).
 const MIN_BYTES_PER_SECOND: u64 = 1024;
-/// The minimum rate at which a peer must send, after a grace period, if its connection holds request memory that other
-/// connections are waiting for.
+/// The minimum rate at which a peer must send while its connection holds request memory that other connections are
+/// waiting for. It is enforced only after a grace period.
 const MIN_CONTENDED_BYTES_PER_SECOND: u64 = 256 * 1024;
 /// The time before `MIN_CONTENDED_BYTES_PER_SECOND` is enforced. It is also the longest that a peer may send nothing
 /// while its connection holds memory that other connections are waiting for.
 pub(crate) const CONTENDED_GRACE_PERIOD: Duration = Duration::from_secs(5);
 /// A buffer with more than this capacity is replaced by a smaller one when only a few unhandled bytes remain in it.
 const SHRINK_THRESHOLD_BYTES: usize = 1024 * 1024;
-/// A response's declared size is trusted, and allocated in advance, up to this many bytes.
+/// The maximum number of bytes that are allocated for a response based on its size prefix, before its data has arrived.
 const MAX_PREALLOCATED_BYTES: usize = 2 * 1024 * 1024;
 
 /// The result of a read.
@@ -61,8 +61,8 @@ pub(crate) struct ReceiveBuffer<P> {
     buffer: Vec<u8>,
     start: usize,
     frame_bytes_max: usize,
-    /// Size of the last frame, including its prefix. The next frame is likely to be the same size, so a read of this
-    /// size can usually fetch all of it.
+    /// The size of the previous frame, including its size prefix. It is used to size the next read, because the next
+    /// frame is likely to be the same size.
     last_frame_bytes: usize,
     /// Minimum size of the next read. It grows when recent reads filled the available space.
     read_bytes: usize,
@@ -72,7 +72,7 @@ pub(crate) struct ReceiveBuffer<P> {
     receive_progress: ReceiveProgress,
 }
 
-/// A connection's receive progress while it holds request memory.
+/// Tracks how fast a connection receives data while it holds request memory, in order to detect slow peers.
 #[derive(Clone, Copy, Debug)]
 struct ReceiveProgress {
     memory_held_since: Instant,
@@ -138,8 +138,8 @@ impl<P: ReadBufferSource> ReceiveBuffer<P> {
         Ok(Some(body_start..self.start))
     }
 
-    /// Returns a frame from [`ReceiveBuffer::next_frame`] as an owned buffer, including its size prefix. Hands over the
-    /// receive buffer itself if it holds only this frame and is at least half full.
+    /// Returns a frame from [`ReceiveBuffer::next_frame`] as an owned buffer, including its size prefix. If the receive
+    /// buffer holds only this frame and is at least half full, the buffer itself is returned to avoid a copy.
     pub(crate) fn take_frame(&mut self, frame: Range<usize>) -> Vec<u8> {
         let fills_buffer = frame.start == SIZE_BYTES && frame.end == self.buffer.len();
         if fills_buffer && frame.end >= self.buffer.capacity() / 2 {
@@ -203,7 +203,8 @@ impl<P: ReadBufferSource> ReceiveBuffer<P> {
         self.frame_bytes_max = frame_bytes_max;
     }
 
-    /// Reads once. Returns the buffer to the pool if no data is available and none is buffered.
+    /// Reads from the socket once. If no data is available and the receive buffer is empty, releases the buffer to the
+    /// pool.
     pub(crate) fn receive(&mut self, transport: &mut Transport, cx: &mut Context<'_>) -> io::Result<ReceiveOutcome> {
         // Checking socket readiness is enough only for plaintext. With TLS, data may also be buffered in the TLS layer,
         // which only a read reveals.
@@ -262,9 +263,12 @@ impl<P: ReadBufferSource> ReceiveBuffer<P> {
         }
     }
 
-    /// Reserves space for the next read and returns how much to read, or `None` if no memory is available. Regardless
-    /// of the frame's declared size, the buffer stays within twice the bytes received, or [`BUFFER_BYTES`] (attacks S01
-    /// and S03 in docs/internals/attacks.md). For responses, up to [`MAX_PREALLOCATED_BYTES`] are allocated in advance.
+    /// Reserves buffer space for the next read and returns the number of bytes to read, or `None` if no memory is
+    /// available.
+    ///
+    /// A large size prefix alone cannot cause a large allocation: the buffer grows to at most twice the bytes received
+    /// so far, or [`BUFFER_BYTES`] if that is more (attacks S01 and S03 in docs/internals/attacks.md). Responses are
+    /// the exception: up to [`MAX_PREALLOCATED_BYTES`] are allocated for them in advance.
     fn reserve_for_read(&mut self, cx: &Context<'_>) -> io::Result<Option<usize>> {
         if P::RETURNS_BUFFER_AS_FRAME {
             return self.reserve_for_one_frame().map(Some);
@@ -294,7 +298,8 @@ impl<P: ReadBufferSource> ReceiveBuffer<P> {
         let is_short = missing <= self.read_bytes;
         if is_short && spare < self.read_bytes || spare == 0 {
             let more = if is_short { self.read_bytes } else { missing.min(buffered.max(BUFFER_BYTES)) };
-            // Wait for memory only if the buffer is full. A frame that fits needs no more.
+            // Wait for memory only if the buffer is full. Otherwise, the rest of the frame may still fit in the
+            // existing capacity.
             let wait = (spare == 0).then_some(cx);
             self.grow(self.buffer.len() + more, frame, wait);
         }
@@ -318,7 +323,8 @@ impl<P: ReadBufferSource> ReceiveBuffer<P> {
         Ok((desired + 1).min(self.buffer.capacity()) - buffered)
     }
 
-    /// Takes a buffer from the pool, falling back to a small one if the memory budget does not allow it.
+    /// Takes a buffer from the pool. If the memory budget cannot cover that buffer's capacity, allocates a small buffer
+    /// instead.
     fn acquire_pooled_buffer(&mut self, desired: usize) {
         self.buffer = self.pool.acquire(desired);
         let capacity = self.buffer.capacity();
@@ -348,7 +354,8 @@ impl<P: ReadBufferSource> ReceiveBuffer<P> {
         let now = Instant::now();
         match grant {
             ReserveOutcome::Granted => {
-                // Extend the deadlines, since the connection could not receive while it waited.
+                // Extend the peer's deadlines by the time that this connection spent waiting for memory, because it
+                // could not receive anything during that time.
                 let starved =
                     self.receive_progress.memory_wait_since.take().map_or(Duration::ZERO, |since| now - since);
                 self.partial_frame_started_at = self.partial_frame_started_at.map(|partial| partial + starved);

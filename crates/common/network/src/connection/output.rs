@@ -1,6 +1,8 @@
-//! The sending half of a connection. Small responses are combined into one vectored send. File ranges are sent in
-//! slices with sendfile, and their headers with MSG_MORE. With TLS, all data passes through this process in chunks,
-//! unless the kernel encrypts.
+//! The sending half of a connection.
+//!
+//! Small responses are combined into one vectored send. File ranges are sent in slices with sendfile, and the bytes
+//! that precede them are sent with MSG_MORE. With TLS, file data is instead read into this process in chunks to be
+//! encrypted, unless kernel TLS is in use.
 
 use crate::service::{OutgoingResponse, PrefetchFuture, SendFile, Service};
 use crate::transport::Transport;
@@ -38,7 +40,8 @@ const MAX_TLS_CHUNK_BYTES: usize = 256 * 1024;
 /// glibc bug 30994. The plaintext is copied into a TLS record whose payload starts at the fifth byte of a page. If the
 /// source started at the first byte of a page, that copy would take fifteen times as long on AMD processors.
 const TLS_BUFFER_PAGE_OFFSET: usize = 2048;
-/// Replies with at most this many file bytes are copied into one send.
+/// If a response's file ranges total at most this many bytes, they are copied into the response's buffer so that the
+/// response takes only one send.
 const MAX_INLINE_FILE_BYTES: usize = 8 * 1024;
 
 thread_local! {
@@ -51,7 +54,8 @@ thread_local! {
 pub(crate) enum SendOutcome {
     /// Nothing was sent: the socket is full, a file range is not in memory, or the queue is empty.
     NoProgress,
-    /// Bytes were sent. `completes_file_slice` is set if they completed a file slice.
+    /// Some bytes were sent. Large file ranges are sent in slices, and `completes_file_slice` is `true` if this send
+    /// finished such a slice.
     Sent { bytes: usize, completes_file_slice: bool },
 }
 
@@ -72,11 +76,13 @@ pub(crate) struct SendQueue {
     /// How many file bytes, starting at the next byte to send, are known to be in memory and can be sent without a disk
     /// read.
     resident_file_bytes: usize,
-    /// The completed prefetch. The data that it loaded stays in memory as long as this is held.
+    /// The prefetch future that has finished loading file data into memory. It is kept because the data stays in memory
+    /// only until the future is dropped.
     completed_prefetch: Option<PrefetchFuture>,
-    /// How many file bytes to pass to TLS in the next chunk, in addition to [`COPY_BUFFER_BYTES`].
+    /// The number of bytes by which the next chunk of file data passed to TLS may exceed [`COPY_BUFFER_BYTES`].
     extra_tls_bytes: usize,
-    /// A send offloaded to another thread, which returns the bytes sent. Nothing else may be sent until it completes.
+    /// The handle of a send that is running on another thread. Its result is the number of bytes sent. Nothing else may
+    /// be sent until it completes.
     offloaded_send: Option<JoinHandle<usize>>,
 }
 
@@ -94,7 +100,8 @@ impl SendQueue {
         self.memory_bytes
     }
 
-    /// Queues a response. Small file ranges that are already in memory are copied now, so that it takes a single send.
+    /// Queues a response. If its file ranges are small and already in memory, they are copied into the response's
+    /// buffer so that the response takes only one send.
     pub(crate) fn push(&mut self, mut outgoing: OutgoingResponse, service: &impl Service) {
         outgoing.files.retain(|range| range.len > 0);
         let file_bytes: usize = outgoing.files.iter().map(|range| range.len).sum();
@@ -194,7 +201,8 @@ impl SendQueue {
         if len < MIN_OFFLOAD_BYTES {
             return None;
         }
-        // Duplicate the descriptor, because the connection may close meanwhile and its number be reused.
+        // Duplicate the socket's file descriptor, because the connection may close during the offloaded send and the
+        // descriptor number could then be reused.
         let (socket, file) = (stream.as_fd().try_clone_to_owned().ok()?, Arc::clone(&range.file));
         service.offload_send(Box::new(move || {
             send_until_full(
@@ -209,12 +217,12 @@ impl SendQueue {
         !self.is_empty() && self.is_at_file_range()
     }
 
-    /// Returns whether the front response has file ranges and all of them have been sent.
+    /// Returns whether the first queued response has file ranges and all of them have been sent.
     pub(crate) fn all_ranges_sent(&self) -> bool {
         self.ranges_sent > 0 && self.ranges_sent == self.queue[0].files.len()
     }
 
-    /// Returns whether the next byte of the front response is in a file.
+    /// Returns whether the next unsent byte of the first queued response comes from a file.
     fn is_at_file_range(&self) -> bool {
         let front = &self.queue[0];
         front.files.get(self.ranges_sent).is_some_and(|range| range.insert_at == self.bytes_sent)
@@ -286,7 +294,8 @@ impl SendQueue {
         Poll::Ready(sent.inspect(|sent| self.advance_file_bytes(*sent)))
     }
 
-    /// Collects buffers up to the next file range. Returns their number and whether a file range follows.
+    /// Fills `slices` with the queued in-memory buffers that precede the next file range. Returns the number of slices
+    /// filled and whether a file range follows them.
     fn gather_io_slices<'s>(&'s self, slices: &mut [IoSlice<'s>]) -> (usize, bool) {
         let mut count = 0;
         let mut more = false;
@@ -360,7 +369,8 @@ impl SendQueue {
             })
         });
         let sent = by_the_kernel.unwrap_or_else(|| {
-            // More bytes of this reply follow, so the kernel need not push a small segment yet.
+            // Set MSG_MORE if more bytes of this response follow, so that the kernel does not send a small TCP segment
+            // early.
             let more = |len: usize| {
                 if left > len || front.bytes.len() > self.bytes_sent { SendFlags::MORE } else { SendFlags::empty() }
             };

@@ -38,7 +38,8 @@ struct ScriptedService {
     /// The number of frames that were handled while a later frame was already buffered.
     pipelined_calls: Cell<usize>,
     gate: Rc<Gate>,
-    /// The file ranges of the response to an `f` frame. `header` holds the bytes between and around them.
+    /// The file ranges to include in the response to a frame that starts with `f`. The rest of that response's bytes
+    /// are in `header`.
     files: RefCell<Vec<PositionedFileRange>>,
     header: RefCell<Vec<u8>>,
     prefetch_count: Cell<usize>,
@@ -214,7 +215,8 @@ fn tcp_pacing_is_disabled_only_for_local_connections() {
         socket2::Socket::new(socket2::Domain::IPV4, socket2::Type::STREAM, None).expect("the socket should be created")
     };
     let name = |socket: &socket2::Socket| socket.tcp_congestion().expect("the congestion control should be readable");
-    // A system without BBR does not pace, so its algorithm is left unchanged.
+    // If the congestion control algorithm is not BBR, the socket does not pace its segments, so `disable_pacing` must
+    // leave it unchanged.
     let (plain, paced) = (socket(), socket());
     plain.set_tcp_congestion(UNPACED_CONGESTION_CONTROL).expect("every kernel should support this algorithm");
     assert_eq!(disable_pacing(&plain), None);

@@ -318,7 +318,8 @@ impl Channel {
         served.apis.iter().find(|(code, _)| *code == key.code()).map(|(_, range)| *range)
     }
 
-    /// Returns a feature's finalized level at the time of connecting, or 0 if it has none.
+    /// Returns the finalized level that the broker reported for a feature when this channel connected, or 0 if it
+    /// reported none.
     #[must_use]
     pub fn feature_level(&self, name: &str) -> i16 {
         let features = self.shared.supported_apis.get().map_or(&[][..], |served| &served.features);
@@ -418,8 +419,8 @@ impl Channel {
         Ok(RawInFlightRequest { channel: self.clone(), response, key, version, correlation_id, deadline, timeout })
     }
 
-    /// Sends a request that has no response (Produce with `acks=0`). Returns once the kernel has accepted its last
-    /// byte, because data still buffered here would be lost if the process exited.
+    /// Sends a request that has no response (Produce with `acks=0`). Waits until the whole request has been written to
+    /// the socket, because data that is still buffered in this process would be lost if the process exited.
     ///
     /// # Errors
     ///
@@ -541,7 +542,8 @@ pub struct InFlightRequest<R> {
 }
 
 impl<R> InFlightRequest<R> {
-    /// Converts to the same request type with a different lifetime. The response borrows nothing from the request.
+    /// Converts this handle to one whose request type differs only in its lifetime. This is possible because the
+    /// response borrows nothing from the request.
     #[must_use]
     pub fn rebind_lifetime<S: Request>(self) -> InFlightRequest<S>
     where

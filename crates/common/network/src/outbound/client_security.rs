@@ -23,8 +23,8 @@ use types::{ConfigError, ErrorCode};
 /// The fraction of a SASL session's lifetime after which the connection is replaced, so that the session does not
 /// expire during a request.
 const SESSION_SHARE: f64 = 0.85;
-/// How long a login waits for a new OAuth token before it falls back to the previous token, if that is still valid.
-/// This is much shorter than a broker's session timeout.
+/// How long a login waits for a new OAuth token before it falls back to the previous token, if that token is still
+/// valid. The timeout is much shorter than a broker's session timeout.
 const TOKEN_REFRESH_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The TLS and SASL settings of a client's connections.
@@ -60,7 +60,7 @@ struct TokenEndpoint {
     tls: Arc<TlsClient>,
     authorization: Secret,
     body: String,
-    /// The last token and when it expires.
+    /// The most recently fetched OAuth token and its expiration time.
     cached_token: Mutex<Option<(Secret, Instant)>>,
 }
 
@@ -91,12 +91,12 @@ impl TokenEndpoint {
 }
 
 impl ClientSecurity {
-    /// Reads a client's security configs. `get_config` returns a config's value, or `None` if it is not set. Returns `None`
-    /// for PLAINTEXT.
+    /// Reads a client's security configs through `get_config`, which looks up a config by name and returns `None` if it
+    /// is not set. The result is `None` if the security protocol is PLAINTEXT.
     ///
     /// # Errors
     ///
-    /// Fails if a config is invalid or missing. The message names it and the accepted values.
+    /// Fails if a config is invalid or missing. The error message names the config and its accepted values.
     pub fn read(get_config: &dyn Fn(&str) -> Option<String>) -> Result<Option<Arc<ClientSecurity>>, ConfigError> {
         ClientSecurity::from_properties_with_sasl(get_config, &|| SaslLogin::from_configs(get_config))
     }
@@ -137,7 +137,7 @@ impl ClientSecurity {
         self.0.load().tls.iter().for_each(TlsClient::reload_if_changed);
     }
 
-    /// Adopts the settings of `other` for new connections.
+    /// Replaces these security settings with those of `other`. The change affects only new connections.
     pub fn update_from(&self, other: &ClientSecurity) {
         self.0.store(other.0.load_full());
     }
@@ -162,8 +162,8 @@ impl ClientSecurity {
 /// Looks up a client config by name, returning `None` if it is not set.
 pub type ConfigValues = Arc<dyn Fn(&str) -> Option<String> + Send + Sync>;
 
-/// The settings with which a service logs in to a listener on behalf of its users. The credentials come from each user
-/// rather than from `sasl.jaas.config`.
+/// The settings that a service embedded in the node uses to log in to a broker listener on behalf of its users. The
+/// credentials come from each user rather than from `sasl.jaas.config`.
 #[derive(Clone)]
 pub struct UserLoginConfig {
     mechanism: Mechanism,
@@ -171,7 +171,8 @@ pub struct UserLoginConfig {
 }
 
 impl UserLoginConfig {
-    /// Creates settings that use `mechanism` and take the other connection settings from a client's configs.
+    /// Creates login settings for the SASL mechanism `mechanism`. All other connection settings are read from
+    /// `configs`.
     #[must_use]
     pub fn new(mechanism: Mechanism, configs: ConfigValues) -> UserLoginConfig {
         UserLoginConfig { mechanism, value: configs }

@@ -23,12 +23,13 @@ use tokio::time::{Duration, Instant};
 const MAX_QUEUED_REQUESTS: usize = 256;
 /// Timeout for connecting. It is short because the nodes of a cluster are close to each other.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// The minimum interval between log messages reporting that another node rejected this node's connection.
+/// The minimum interval between log messages about another node rejecting a connection from this node.
 const REJECTION_LOG_INTERVAL: Duration = Duration::from_secs(30);
 /// The backoff after a failed connection attempt to a node that is being monitored for process exit.
 const EXIT_WATCH_BACKOFF: Duration = Duration::from_millis(200);
-/// The maximum number of connection attempts per backoff period when monitoring a node for process exit. The limit
-/// prevents a busy loop when a proxy in front of a dead node accepts each connection and closes it immediately.
+/// The maximum number of connection attempts per backoff period when monitoring a node to detect that its process has
+/// exited. Without this limit, a proxy in front of a dead node could cause a busy loop by accepting each connection and
+/// closing it immediately.
 const MAX_EXIT_WATCH_ATTEMPTS: u32 = 8;
 
 /// The address at which a node listens for other nodes.
@@ -102,11 +103,12 @@ pub enum PeerError {
 /// Callback for a request's result. It is called once and must not block.
 pub type ResponseCallback = Box<dyn FnOnce(Result<ResponseBody, PeerError>) + Send>;
 
-/// A callback that is invoked repeatedly while connections to a monitored address are refused. The argument is `true`
-/// if the address has accepted a connection at least once since monitoring started.
+/// A callback that reports that no process is listening at a monitored address. It is called repeatedly for as long as
+/// connections are refused. The argument is `true` if the address has accepted at least one connection since monitoring
+/// started.
 pub type PeerExitCallback = Box<dyn Fn(bool) + Send + Sync>;
 
-/// A guard that stops watching a node when dropped.
+/// Keeps [`PeerTransport::watch_for_exit`] monitoring a node until this guard is dropped.
 pub type ExitWatchGuard = Box<dyn Send + Sync>;
 
 /// The transport to the other nodes.
@@ -118,8 +120,9 @@ pub trait PeerTransport: fmt::Debug + Send + Sync {
     /// there.
     fn watch_for_exit(&self, address: &PeerAddress, on_exit: PeerExitCallback) -> ExitWatchGuard;
 
-    /// Runs the connections on the caller's event loop, which saves two thread switches per request. Has no effect
-    /// after the first request, or if the transport has no sockets.
+    /// Makes the transport run its connections on the caller's event loop instead of a dedicated thread, which saves
+    /// two thread switches per request. Has no effect if a request has already been sent, or if the transport does not
+    /// use sockets.
     fn use_current_runtime(&self) {}
 }
 
@@ -189,7 +192,7 @@ struct QueuedPeerRequest {
     on_response: ResponseCallback,
 }
 
-/// The socket transport: one connection per node, all on one thread.
+/// A `PeerTransport` that uses sockets. It keeps one connection to each node and runs all connections on one thread.
 pub struct SocketPeerTransport {
     runtime: Arc<OnceLock<TransportRuntime>>,
     options: ChannelOptions,
@@ -229,8 +232,9 @@ impl SocketPeerTransport {
         Self::with_runtime(Arc::default(), client_id, security)
     }
 
-    /// Creates another set of connections on the same thread. A node responds to a connection's requests in order, so
-    /// requests that may block need separate connections.
+    /// Creates a transport that runs on the same thread as this one but opens its own connections. Use it for requests
+    /// that may block: a node responds to each connection's requests in order, so they would delay other requests on a
+    /// shared connection.
     #[must_use]
     pub fn with_separate_connections(&self, client_id: String, security: Option<Arc<ClientSecurity>>) -> Arc<Self> {
         Self::with_runtime(Arc::clone(&self.runtime), client_id, security)
@@ -303,7 +307,7 @@ impl Drop for WatchTaskGuard {
 /// The unsent requests to one node.
 struct RequestQueue {
     commands: mpsc::Receiver<QueuedPeerRequest>,
-    /// The oldest requests with their deadlines, at most [`MAX_QUEUED_REQUESTS`].
+    /// The oldest unsent requests, each with its deadline. Holds at most [`MAX_QUEUED_REQUESTS`] requests.
     queued: VecDeque<(Instant, QueuedPeerRequest)>,
 }
 
@@ -319,8 +323,9 @@ impl RequestQueue {
         true
     }
 
-    /// Awaits `connecting`, and meanwhile fails any queued requests whose timeouts expire. The kernel still accepts
-    /// connections for a frozen process, so the handshake may take far longer than the request timeouts.
+    /// Awaits `connecting`, and meanwhile fails any queued requests that time out. This is needed because the kernel
+    /// still accepts connections for a frozen process, so the connection handshake may hang for far longer than the
+    /// request timeouts.
     async fn expire_while_connecting<T>(&mut self, mut connecting: impl Future<Output = T> + Unpin) -> T {
         loop {
             let first = self.queued.iter().map(|(deadline, _)| *deadline).zip(0..).min();

@@ -27,7 +27,8 @@ async fn timeout_uses_new_deadline_when_timer_is_reused() {
     let timers = TimerPool::default();
     for time in [SECOND, 3 * SECOND, 30 * SECOND, SECOND / 2, SECOND, Duration::ZERO, SECOND] {
         assert_eq!(measure_timeout(&timers, time).await, time);
-        // Reuse a timer that is still running, with a deadline that is later or earlier than the wait's.
+        // Reuse a timer that is still running from an earlier wait. Its deadline may be later or earlier than that of
+        // the new wait.
         assert_eq!(timers.timeout(10 * SECOND, sleep_for(SECOND)).await, Some(()));
         assert_eq!(measure_timeout(&timers, time).await, time);
     }

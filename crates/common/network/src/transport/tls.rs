@@ -40,7 +40,8 @@ struct ReloadableTlsConfig<C> {
     settings: TlsSettings,
     build_config: fn(&TlsSettings) -> Result<C, ConfigError>,
     config: ArcSwap<C>,
-    /// The state of the files when they were last read.
+    /// The size and modification time of the keystore and truststore files when they were last read, used to detect
+    /// changes.
     file_states: Mutex<Vec<FileState>>,
 }
 
@@ -106,7 +107,8 @@ impl TlsServer {
     ///
     /// # Errors
     ///
-    /// Fails if a config or its file is invalid. The message names both and the reason.
+    /// Fails if a config or the file that it refers to is invalid. The error message includes the config, the file and
+    /// the reason.
     pub fn new(settings: TlsSettings) -> Result<Arc<Self>, ConfigError> {
         ReloadableTlsConfig::new(settings, settings::build_server_configs)
             .map(|current| Arc::new(Self(ArcSwap::from_pointee(current))))
@@ -117,7 +119,7 @@ impl TlsServer {
         self.0.load().reload_if_changed();
     }
 
-    /// Adopts the configuration of `other` for new connections.
+    /// Replaces this TLS configuration with that of `other`. The change affects only new connections.
     pub fn update_from(&self, other: &TlsServer) {
         self.0.store(other.0.load_full());
     }
@@ -175,7 +177,8 @@ impl TlsClient {
     ///
     /// # Errors
     ///
-    /// Fails if a config or its file is invalid. The message names both and the reason.
+    /// Fails if a config or the file that it refers to is invalid. The error message includes the config, the file and
+    /// the reason.
     pub fn new(settings: TlsSettings) -> Result<Self, ConfigError> {
         ReloadableTlsConfig::new(settings, settings::build_client_config).map(Self)
     }

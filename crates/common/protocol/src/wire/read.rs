@@ -11,17 +11,18 @@ pub const MAX_ARRAY_ELEMENTS: usize = 1_000_000;
 pub const MAX_TAGGED_FIELDS: u32 = 10_000;
 /// The maximum string length in bytes, compact or not, as in Kafka.
 const STRING_BYTES_MAX: usize = 0x7fff;
-/// How many bytes the decoder may allocate per byte received, for the first MiB of a frame. This is enough even for an
-/// array of three-character names, which takes much more space in memory than on the wire.
+/// The number of bytes that the decoder may allocate for each byte in the first MiB of a frame. Decoded values can be
+/// much larger than their encoding, and this factor is high enough even for an array of three-character names.
 const ALLOC_BUDGET_PER_BYTE: usize = 16;
 /// The number of bytes at the start of a frame (1 MiB) to which `ALLOC_BUDGET_PER_BYTE` applies. Later bytes get a
 /// lower allocation budget.
 const HIGH_ALLOC_BUDGET_PREFIX_LEN: usize = 1 << 20;
-/// How many bytes the decoder may allocate per byte received, beyond the first MiB of a frame. This is lower than for
-/// the first MiB, because no legitimate frame of that size consists only of very short names (S07 in
-/// docs/internals/attacks.md).
+/// The number of bytes that the decoder may allocate for each byte after the first MiB of a frame. It is lower than
+/// `ALLOC_BUDGET_PER_BYTE` because only very short names need the higher factor, and no legitimate frame this large
+/// consists only of such names (S07 in docs/internals/attacks.md).
 const ALLOC_BUDGET_PER_TAIL_BYTE: usize = 4;
-/// Additional fixed allocation budget, so that small messages never reach the limit.
+/// The number of bytes that the decoder may always allocate, in addition to the budget that depends on the frame's
+/// size. It ensures that small messages never reach the allocation limit.
 const BASE_ALLOC_BUDGET: usize = 64 * 1024;
 
 /// The reason why a message cannot be decoded.
@@ -92,9 +93,10 @@ pub struct Reader<'a> {
 macro_rules! fixed {
     ($($name:ident -> $type:ty;)*) => {$(
         #[doc = concat!("Reads a big-endian `", stringify!($type), "`.")]
+        /// Reads a big-endian number.
         ///
         /// # Errors
-        /// [`DecodeError::Truncated`].
+        /// Returns [`DecodeError::Truncated`] if too few bytes remain.
         #[inline]
         pub fn $name(&mut self) -> Result<$type, DecodeError> {
             Ok(<$type>::from_be_bytes(self.take_array()?))
@@ -103,7 +105,8 @@ macro_rules! fixed {
 }
 
 impl<'a> Reader<'a> {
-    /// Creates a reader over `bytes`, whose length determines the allocation budget.
+    /// Creates a reader over `bytes`. The amount of memory that decoding may allocate is limited based on the length of
+    /// `bytes`.
     #[must_use]
     pub fn new(bytes: &'a [u8]) -> Self {
         let dense = bytes.len().min(HIGH_ALLOC_BUDGET_PREFIX_LEN);
@@ -310,7 +313,7 @@ impl<'a> Reader<'a> {
         self.nullable_array(compact, element)?.ok_or(DecodeError::InvalidLength(-1))
     }
 
-    /// Charges `count` elements of `size` bytes to the budget.
+    /// Deducts the memory for `count` elements of `size` bytes each from the amount that decoding may still allocate.
     fn charge_allocation(&mut self, count: usize, size: usize) -> Result<(), DecodeError> {
         if count > MAX_ARRAY_ELEMENTS {
             return Err(DecodeError::TooManyElements(count));
@@ -338,8 +341,8 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Reads a non-empty tagged field section. Tags are rare, so this is a separate, non-generic function that is not
-    /// duplicated for every message.
+    /// Reads a tagged field section that has at least one field. Tagged fields are rare, so this is kept in a separate,
+    /// non-generic function to avoid compiling a copy of it for every message type.
     fn read_nonempty_tags(
         &mut self,
         count: u32,

@@ -3,7 +3,8 @@
 /// A tag and its value's bytes.
 type TaggedField = (u32, Vec<u8>);
 
-/// The unknown tagged fields of one structure, kept so that a message round-trips unchanged. Takes one word when empty.
+/// The unknown tagged fields of one structure. They are kept so that re-encoding a decoded message reproduces it
+/// unchanged. When there are none, this type occupies only one machine word.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[expect(
     clippy::box_collection,
@@ -12,8 +13,8 @@ type TaggedField = (u32, Vec<u8>);
 pub struct UnknownTags(Option<Box<Vec<TaggedField>>>);
 
 impl UnknownTags {
-    /// Creates a set with a single tagged field. Use it for a protocol extension: peers that know the tag read the
-    /// field, and all other peers skip it (KIP-482).
+    /// Creates a set that contains a single tagged field. Use it to extend the protocol: a receiver that knows the tag
+    /// reads the field, and any other receiver skips it (KIP-482).
     #[must_use]
     pub fn single(tag: u32, value: Vec<u8>) -> Self {
         let mut tags = Self::default();

@@ -48,8 +48,8 @@ impl std::error::Error for EncodeError {}
 pub trait Sink {
     /// Appends `bytes`.
     fn put(&mut self, bytes: &[u8]);
-    /// Notes that `len` bytes belong at the current position but will be sent from elsewhere, such as a file, instead
-    /// of being written to this sink.
+    /// Records that `len` bytes must be inserted at the current position when the message is sent. Those bytes come
+    /// from another source, such as a file, and are not written to this sink.
     fn mark_splice(&mut self, len: usize);
 
     /// Writes a boolean.
@@ -192,7 +192,7 @@ pub trait Sink {
         Ok(())
     }
 
-    /// Writes the unknown fields after the known ones.
+    /// Writes the unknown tagged fields in `tags`. Call this after writing the known tagged fields.
     ///
     /// # Errors
     /// [`EncodeError::TooLong`].
@@ -239,7 +239,8 @@ impl Sink for LengthSink {
     }
 }
 
-/// A position in a [`Writer`]'s buffer at which external bytes are inserted.
+/// Marks a position in a [`Writer`]'s buffer at which bytes from another source, such as a file, are inserted when the
+/// message is sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Splice {
     /// The offset in the buffer.

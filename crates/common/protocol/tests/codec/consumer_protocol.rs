@@ -16,7 +16,7 @@ struct Vector {
     is_subscription: bool,
     version: i16,
     bytes: Vec<u8>,
-    /// The values as Kafka decodes them.
+    /// The expected field values, in text form, that Kafka decodes from this test vector's bytes.
     values: String,
 }
 

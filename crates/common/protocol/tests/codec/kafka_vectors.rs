@@ -15,17 +15,18 @@ const VECTOR_FILES: &[&str] = &[
     include_str!("../../vectors/metadata.txt"),
     include_str!("../../vectors/log.txt"),
 ];
-/// The expected field values for the newest version of each message, as Kafka decodes them from the fully populated
-/// test vector.
+/// The expected field values for the newest version of each message. They are the values that Kafka decodes from the
+/// test vector in which every field is set.
 const EXPECTED_FIELD_VALUES: &str = include_str!("../../vectors/values.txt");
 
-/// The bytes that Kafka writes for one message, identical across a range of versions.
+/// A test vector: the bytes that Kafka writes for one message, along with the range of versions in which it writes
+/// those same bytes.
 pub(super) struct TestVector {
     pub(super) message: &'static str,
     /// The kind of test vector: `default`, `filled`, `nulls` or `older` (see `vectors/README.md`).
     pub(super) kind: &'static str,
     pub(super) versions: RangeInclusive<i16>,
-    /// The encoded message. Empty if these versions cannot represent it.
+    /// The encoded message, or empty if the message cannot be encoded in `versions`.
     pub(super) bytes: Vec<u8>,
     /// Whether Kafka refuses to write the message in these versions.
     pub(super) rejected_by_kafka: bool,
@@ -101,7 +102,8 @@ fn every_message_and_version_has_vectors() {
     }
 }
 
-/// Runs `check` on every encodable vector in each of its versions, and reports all differences together.
+/// Runs `check` on each version of every test vector, skipping vectors that Kafka refuses to encode. Panics at the end
+/// with a list of all failures.
 fn check_each_vector(mut check: impl FnMut(&TestVector, i16, &Codec) -> Result<(), String>) {
     let mut mismatches = Vec::new();
     for vector in load_vectors().0.into_iter().filter(|vector| !vector.rejected_by_kafka) {
@@ -130,9 +132,11 @@ fn kafka_vectors_round_trip() {
     });
 }
 
-/// Checks that each field has the same value as the field of the same name in Kafka's class, after decoding the same
-/// bytes. Round-trip tests would miss two kinds of bug that this test catches: two fields that are swapped in both the
-/// encoder and the decoder, and a wrong default for a field that a version lacks.
+/// Checks that Thalweg and Kafka decode the same bytes to the same field values, matching the fields by name. This
+/// catches two kinds of bug that round-trip tests would miss:
+///
+/// - Two fields are swapped in both the encoder and the decoder.
+/// - A field that does not exist in a version gets the wrong default.
 #[test]
 fn decoded_field_values_match_kafka() {
     check_each_vector(|vector, version, codec| {
@@ -178,8 +182,8 @@ fn fields_missing_from_older_version_are_handled_as_in_kafka() {
     assert!(rejected > 100, "only {rejected} vectors were rejected");
 }
 
-/// Compares the newest version of each message with the full text of Kafka's values rather than with a hash, so that a
-/// failure shows which field differs.
+/// Compares the decoded field values of each message's newest version with Kafka's. The comparison uses the full text
+/// of the values rather than a hash, so that a failure shows which field differs.
 #[test]
 fn newest_version_values_match_kafka() {
     let vectors = load_vectors().0;

@@ -24,7 +24,8 @@ enum CodecDeviation {
     StrictPresenceByte,
 }
 
-/// All known differences, verified by [`listed_deviations_of_kafka_protocol_crate_still_exist`].
+/// The known deviations of the `kafka-protocol` crate from Kafka, by message and version.
+/// [`listed_deviations_of_kafka_protocol_crate_still_exist`] verifies this list.
 const KNOWN_DEVIATIONS: &[(&str, i16, CodecDeviation)] = &[
     ("InitProducerIdRequest", 6, CodecDeviation::RejectsRequestVersion), // KIP-939: prepared transactions
     ("OffsetCommitRequest", 10, CodecDeviation::RejectsRequestVersion),  // topic IDs instead of names
@@ -40,7 +41,8 @@ fn known_deviation(message: &str, version: i16) -> Option<CodecDeviation> {
     KNOWN_DEVIATIONS.iter().find(|known| (known.0, known.1) == (message, version)).map(|known| known.2)
 }
 
-/// Returns the API key and whether the message is a request, if both codecs support this version.
+/// Returns the message's API key and whether it is a request. Returns `None` unless both Thalweg and the
+/// `kafka-protocol` crate support this version of the message.
 fn api_supported_by_both(message: &str, version: i16) -> Option<(TheirKey, bool)> {
     let (api, is_request) = match message.strip_suffix("Request") {
         Some(api) => (api, true),
@@ -63,7 +65,7 @@ fn other_codec_round_trip(api: (TheirKey, bool), bytes: &[u8], version: i16) -> 
     if read.is_empty() { Ok(written.to_vec()) } else { Err(format!("{} bytes left", read.len())) }
 }
 
-/// Runs `check` on the vectors of all messages and versions that both codecs support.
+/// Runs `check` on the test vectors of every message version that both Thalweg and the `kafka-protocol` crate support.
 fn check_shared_vectors(mut check: impl FnMut(&TestVector, i16, &Codec, (TheirKey, bool)) -> Result<(), String>) {
     let mut mismatches = Vec::new();
     let mut seen = BTreeSet::new();
@@ -115,8 +117,9 @@ fn encoding_of_mutated_messages_matches_kafka_protocol_crate() {
             }
             let ours = (codec.round_trip)(&bytes, version).unwrap();
             if known == Some(CodecDeviation::StrictPresenceByte) {
-                // Use Thalweg's re-encoded bytes as the input. Re-encoding normalizes the presence bytes of nullable
-                // structs to values that both codecs interpret the same way.
+                // The two codecs disagree on some values of the byte that marks a nullable struct as present. Avoid
+                // those values by using Thalweg's re-encoded bytes as the input, because re-encoding normalizes that
+                // byte.
                 bytes.clone_from(&ours);
             }
             let written =
@@ -146,9 +149,9 @@ fn listed_deviations_of_kafka_protocol_crate_still_exist() {
                 filled.any(|one| other_codec_round_trip(api, &one.bytes, version).is_ok())
             }
             CodecDeviation::StrictPresenceByte => !filled.any(|one| {
-                // Look for the presence byte of a nullable struct by changing each byte from 1 to 2 in turn. Changing a
-                // presence byte makes no difference to Thalweg's codec, but makes the `kafka-protocol` crate decode the
-                // message differently.
+                // Find the byte that marks a nullable struct as present, by changing each byte whose value is 1 to 2,
+                // one at a time. Changing that marker makes no difference to Thalweg's codec, but makes the
+                // `kafka-protocol` crate decode the message differently.
                 let changed = (0..one.bytes.len()).filter(|&at| one.bytes[at] == 1).map(|at| {
                     let mut bytes = one.bytes.clone();
                     bytes[at] = 2;

@@ -1,8 +1,10 @@
-//! Converts a decoded message's `Debug` text to the format in which the vector generator prints Kafka's objects:
-//! `{field=value,..}`, with lowercase names without underscores, `null` for absent values, and `tagN=[bytes]` for
-//! unknown tagged fields.
+//! Converts a decoded message's `Debug` output to the text format in which the test vector generator prints Kafka's
+//! objects, so that the two can be compared.
+//!
+//! The format is `{field=value,..}`. Field names are lowercase and have no underscores, absent values are `null`, and
+//! unknown tagged fields are written as `tagN=[bytes]`.
 
-/// Returns the canonical form of `debug`.
+/// Converts a message's `Debug` output to the text format that the test vector generator uses for field values.
 pub(super) fn canonicalize(debug: &str) -> String {
     let mut parser = Parser { rest: debug, out: String::new() };
     parser.parse_value();
@@ -10,7 +12,7 @@ pub(super) fn canonicalize(debug: &str) -> String {
     parser.out
 }
 
-/// Computes the 64-bit FNV-1a hash, as the generator does.
+/// Computes the 64-bit FNV-1a hash of `text`, in the same way as the test vector generator.
 pub(super) fn fnv1a(text: &str) -> u64 {
     let step = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
     text.bytes().fold(0xcbf2_9ce4_8422_2325, step)

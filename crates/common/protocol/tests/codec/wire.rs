@@ -10,7 +10,7 @@ use thalweg_protocol::wire::{
 };
 use types::{SeededRng, Uuid};
 
-/// Builds a request buffer: `head`, followed by `tail` bytes of `fill`.
+/// Returns `head` followed by `tail` copies of the byte `fill`.
 fn padded_request(head: &[u8], fill: u8, tail: usize) -> Vec<u8> {
     let mut bytes = head.to_vec();
     bytes.resize(head.len() + tail, fill);
@@ -33,8 +33,8 @@ fn lengths_beyond_frame_are_rejected_before_allocation() {
 fn allocation_budget_per_byte_drops_from_16_to_4_after_first_mib() {
     let element = |r: &mut Reader<'_>| r.i8().map(|_| [0_u8; 24]);
     let frame = |count: usize, further: usize| padded_request(&(count as i32).to_be_bytes(), 0, count + further);
-    // Each one-byte element allocates 24 bytes. That exceeds the allocation budget, unless the frame contains enough
-    // additional bytes to raise the budget.
+    // Each element takes one byte on the wire but 24 bytes in memory. Decoding therefore exceeds the allocation budget,
+    // unless the frame is padded with enough extra bytes to raise the budget.
     assert_eq!(Reader::new(&frame(900_000, 0)).array(false, element), Err(DecodeError::AllocationLimit));
     assert!(Reader::new(&frame(900_000, 2 << 20)).array(false, element).is_ok());
     assert_eq!(Reader::new(&frame(1_000_000, 1 << 20)).array(false, element), Err(DecodeError::AllocationLimit));
@@ -108,7 +108,8 @@ fn tagged_fields_with_invalid_count_order_or_size_are_rejected() {
 /// Covers attacks S07, S08 of `docs/internals/attacks.md`.
 #[test]
 fn array_of_many_tiny_elements_exceeds_allocation_budget() {
-    // A million empty topic names of one byte each would allocate 48 MB from 1 MB of input.
+    // An empty topic name takes one byte on the wire, so a million of them would make the decoder allocate 48 MB for 1
+    // MB of input.
     let bytes = padded_request(&[0xc0, 0x84, 0x3d], 1, 1 << 20);
     assert_eq!(MetadataRequest::decode(&mut Reader::new(&bytes), 9), Err(DecodeError::AllocationLimit));
 }

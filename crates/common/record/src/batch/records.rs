@@ -18,7 +18,7 @@ use types::{Offset, Timestamp};
 pub struct RecordView<'a> {
     /// The record's offset.
     pub offset: Offset,
-    /// The record's timestamp, or the batch's append time with LogAppendTime.
+    /// The record's timestamp. If the batch's timestamp type is LogAppendTime, this is the batch's append time.
     pub timestamp: Timestamp,
     /// The key, if any.
     pub key: Option<&'a [u8]>,

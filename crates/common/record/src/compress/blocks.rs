@@ -26,7 +26,7 @@ impl<'a> BlockSplitter<'a> {
 
     pub(super) fn write(&mut self, mut input: &[u8], mut each: impl FnMut(&[u8])) {
         while !input.is_empty() {
-            // Pass a full block through without copying it.
+            // If the input contains a whole block and nothing is buffered, pass the block to `each` without copying it.
             if self.pending.is_empty() && input.len() >= self.size {
                 let (block, rest) = input.split_at(self.size);
                 each(block);

@@ -7,12 +7,12 @@ use super::CompressError;
 use super::blocks::{BlockSplitter, copy_prefix};
 use twox_hash::XxHash32;
 
-/// Kafka's default level, which selects the fast compressor. All other levels use high compression, with search effort
-/// increasing up to level 12.
+/// Kafka's default LZ4 compression level, which selects the fast compressor. All other levels select the
+/// high-compression compressor, which searches harder for matches as the level increases, up to level 12.
 pub(super) const LEVEL_DEFAULT: i32 = 9;
 const MAGIC: [u8; 4] = [0x04, 0x22, 0x4d, 0x18];
-/// Frame header: magic, flags (version 1, independent blocks), block size (64 KiB), and the second byte of the xxHash32
-/// of the flags and block size.
+/// The LZ4 frame header. It consists of the magic number, the flags (version 1, independent blocks), the block size (64
+/// KiB) and a checksum. The checksum is the second byte of the xxHash32 of the flags and block size.
 const FRAME_HEADER: [u8; 7] = [0x04, 0x22, 0x4d, 0x18, 0x60, 0x40, 0x82];
 const BLOCK_BYTES: usize = 64 * 1024;
 const UNCOMPRESSED_BLOCK_FLAG: u32 = 0x8000_0000;

@@ -15,8 +15,8 @@ const MAX_RETAINED_ZSTD_BYTES: usize = 10 * 1024 * 1024;
 #[derive(Default)]
 pub struct CompressionScratch {
     pub(crate) contexts: CodecContexts,
-    /// The codec contexts used to compress the output during recompression. They are separate because the input is
-    /// being decompressed at the same time.
+    /// The codec contexts that compress the output when a batch is recompressed. The main contexts cannot be used for
+    /// this, because they are decompressing the input at the same time.
     pub(crate) target: CodecContexts,
     pub(crate) window: Vec<u8>,
     pub(crate) records: Vec<u8>,
@@ -31,8 +31,8 @@ impl fmt::Debug for CompressionScratch {
 }
 
 impl CompressionScratch {
-    /// Returns and resets the number of bytes that [`validate`](crate::validate()) has decompressed, including rejected
-    /// batches. This measures the cost of validation.
+    /// Returns the number of bytes that [`validate`](crate::validate()) has decompressed, and resets the count to zero.
+    /// The count includes batches that were rejected, and serves as a measure of the cost of validation.
     pub fn take_decompressed_byte_count(&mut self) -> usize {
         std::mem::take(&mut self.decompressed_byte_count)
     }
@@ -69,7 +69,8 @@ impl CompressionScratch {
         contexts + self.window.capacity() + self.records.capacity()
     }
 
-    /// Frees buffers and contexts that an unusually large batch has grown.
+    /// Frees any buffer or codec context that has grown too large to keep, which happens after an unusually large
+    /// batch.
     pub(crate) fn trim(&mut self) {
         self.contexts.trim();
         self.target.trim();
@@ -113,8 +114,9 @@ pub(crate) struct CodecContexts {
 }
 
 impl CodecContexts {
-    /// Returns a reader of the decompressed bytes of `input`. A block that declares more than `bytes_max` bytes is
-    /// rejected before allocating. The caller must bound the total size of the stream.
+    /// Returns a reader that decompresses `input`. If a single compressed block declares a decompressed size above
+    /// `bytes_max`, it is rejected before memory is allocated for it. The reader does not limit the total decompressed
+    /// size, so the caller must.
     pub(crate) fn reader<'a>(
         &'a mut self,
         codec: Codec,

@@ -122,7 +122,8 @@ fn gzip_header_with_all_optional_fields_is_accepted() {
     );
 }
 
-/// Builds a frame with one uncompressed block and the given flags and extra descriptor bytes.
+/// Builds an LZ4 frame with one uncompressed block. `flags`, `block` and `extra` form the frame descriptor.
+/// `after_block` is inserted before the end mark, and `end` is appended after it.
 fn lz4_frame(flags: u8, block: u8, extra: &[u8], after_block: &[u8], end: &[u8]) -> Vec<u8> {
     let mut descriptor = vec![flags, block];
     descriptor.extend_from_slice(extra);

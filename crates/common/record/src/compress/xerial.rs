@@ -9,8 +9,9 @@ const MAGIC: &[u8; 8] = b"\x82SNAPPY\0";
 const HEADER: &[u8; 16] = b"\x82SNAPPY\0\0\0\0\x01\0\0\0\x01";
 /// Uncompressed block size in bytes, matching the default of snappy-java and Kafka.
 const BLOCK_BYTES: usize = 32 * 1024;
-/// Maximum accepted compression ratio. Snappy cannot exceed about 21:1, so a larger declared size is invalid. This
-/// bounds memory use by the bytes received.
+/// The maximum accepted ratio of a block's declared uncompressed size to its compressed size. Snappy cannot compress
+/// better than about 21:1, so a block that exceeds this ratio is invalid. The limit keeps memory use proportional to
+/// the bytes received.
 const MAX_COMPRESSION_RATIO: usize = 32;
 const CORRUPT_SNAPPY_ERROR: CompressError = CompressError::Corrupt("snappy");
 

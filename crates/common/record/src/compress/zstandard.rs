@@ -5,7 +5,8 @@ use super::blocks::CHUNK_BYTES;
 use zstd::zstd_safe::{CCtx, CParameter, DCtx, DParameter, InBuffer, OutBuffer, ResetDirective, get_error_name};
 
 pub(super) const LEVEL_DEFAULT: i32 = zstd::DEFAULT_COMPRESSION_LEVEL;
-/// Maximum window size, as a power of two. Matches the limit of Kafka's decoder and the window of level 22.
+/// The base-2 logarithm of the maximum zstd window size. It equals the limit of Kafka's decoder, and is also the window
+/// size that compression level 22 uses.
 const WINDOW_LOG_MAX: u32 = 27;
 const CORRUPT_ZSTD_ERROR: CompressError = CompressError::Corrupt("zstd");
 

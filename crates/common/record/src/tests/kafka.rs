@@ -43,8 +43,8 @@ fn to_owned_record(record: &RecordView<'_>) -> OwnedRecord {
     (record.offset.0, record.timestamp.0, key, value, headers.collect())
 }
 
-/// Reads a batch's records with each of the three record-reading methods, asserts that the results agree, and returns
-/// the records.
+/// Reads a batch's records with each of `BatchView`'s three record-reading methods, asserts that the results agree, and
+/// returns the records.
 fn read_records_all_ways(name: &str, bytes: &[u8]) -> Vec<OwnedRecord> {
     let (batch, rest) = BatchView::parse(bytes).unwrap();
     batch.verify_crc().unwrap();

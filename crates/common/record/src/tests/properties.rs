@@ -95,7 +95,7 @@ fn read_streaming(bytes: &[u8], scratch: &mut CompressionScratch) -> Result<Vec<
     Ok(records)
 }
 
-/// Fixes up the length and checksum of `bytes`, so that only the records can be invalid.
+/// Updates the batch's length and checksum fields to match its bytes, so that only the records can be invalid.
 fn fix_length_and_crc(mut bytes: Vec<u8>) -> Vec<u8> {
     let mut header = BatchHeader::parse(&bytes).unwrap();
     header.size = bytes.len();
@@ -105,8 +105,8 @@ fn fix_length_and_crc(mut bytes: Vec<u8>) -> Vec<u8> {
     bytes
 }
 
-/// Checks that if validation accepts the batch, every reader can read it and finds the declared record count. Returns
-/// whether it was accepted.
+/// Runs validation on the batch and returns whether it was accepted. If it was, also checks that every record-reading
+/// method can read the batch and finds the number of records that its header declares.
 fn check_readable_if_accepted(bytes: &[u8], scratch: &mut CompressionScratch) -> Result<bool, TestCaseError> {
     let Ok(valid) = validate(bytes, &validation_config(None), scratch) else {
         return Ok(false);
@@ -184,8 +184,8 @@ proptest! {
             }
         }
         check_readable_if_accepted(&fix_length_and_crc(bytes), &mut scratch)?;
-        // Decoding an invalid batch must not leave the reusable codec contexts in a broken state, so a valid batch must
-        // still be accepted.
+        // The codec contexts are reused, and decoding an invalid batch must not leave them in a broken state. Check
+        // this by validating a valid batch afterward.
         prop_assert!(check_readable_if_accepted(&build_batch(compression, &records), &mut scratch)?);
     }
 
@@ -198,7 +198,8 @@ proptest! {
     }
 }
 
-/// The broker must not reject a header key that is not UTF-8. Consumers decode it lossily, as Java does.
+/// The broker must accept a header key that is not valid UTF-8. Consumers replace the invalid bytes when they decode
+/// the key, as Java does.
 #[test]
 fn batch_with_non_utf8_header_key_is_accepted_and_readable() {
     let record = OwnedRecord { timestamp: 1, key: None, value: None, headers: vec![("ab".into(), None)] };

@@ -10,7 +10,7 @@ pub(super) const WINDOW_BYTES: usize = 16 * 1024;
 /// Maximum length of a varint in bytes.
 const VARINT_MAX: usize = 10;
 
-/// The fields of a record that the scan reports.
+/// The fields of a record that the scanner extracts for validation.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct ScannedRecord {
     pub(super) index: i32,
@@ -46,7 +46,8 @@ const BAD_OFFSET_DELTA_MESSAGE: &str = "its offset delta is not consecutive";
 const TRAILING_DATA_MESSAGE: &str = "unexpected bytes after the last record";
 const NEGATIVE_LENGTH: &str = "a negative length";
 
-/// Scans `count` records that must fill `payload` exactly. An error includes the index of the invalid record.
+/// Scans `count` records in `payload` and calls `each` for every record. Fails if a record is invalid or if bytes
+/// remain after the last one. The error includes the index of the invalid record.
 pub(super) fn scan_slice(
     payload: &[u8],
     count: i32,
@@ -54,8 +55,9 @@ pub(super) fn scan_slice(
 ) -> Result<(), (i32, RecordScanError)> {
     let mut rest = payload;
     for index in 0..count {
-        // Call the `each` callback separately in the fast and slow branches, so that the fast path keeps the record's
-        // fields in registers. Passing the fields through memory would cost three times as much as reading the record.
+        // Call `each` separately in the fast-path and slow-path branches instead of once after them. This lets the fast
+        // path keep the record's fields in CPU registers. Passing the fields through memory would cost three times as
+        // much as parsing the record.
         if let Some((walk, after)) = read_record_fast(rest, index) {
             each(walk);
             rest = after;
@@ -69,11 +71,11 @@ pub(super) fn scan_slice(
     if rest.is_empty() { Ok(()) } else { Err((count, RecordScanError::Malformed(TRAILING_DATA_MESSAGE))) }
 }
 
-/// Fast path: reads the record at the start of `bytes` if it has no headers and no varint longer than 3 bytes, and also
-/// returns the remaining bytes. Returns `None` for any other record, whether valid or not; [`read_record_body`] handles
-/// those.
+/// Parses the record at the start of `bytes` on a fast path, and returns it along with the remaining bytes. The fast
+/// path handles only records that have no headers and no varint longer than 3 bytes. It returns `None` for any other
+/// record, valid or not, and [`read_record_body`] must then be used.
 ///
-/// Varints are read from fixed-size arrays to avoid bounds checks. Such an array may extend into the next record. That
+/// Varints are read from fixed-size arrays to avoid bounds checks. Such an array may extend into the next record. This
 /// is safe, because a field that extends past the end of this record fails the final check against the record's length.
 #[inline(always)]
 fn read_record_fast(bytes: &[u8], index: i32) -> Option<(ScannedRecord, &[u8])> {
@@ -102,7 +104,7 @@ fn decode_len(zigzag: u32) -> Option<usize> {
     (zigzag & 1 == 0).then_some(zigzag as usize >> 1)
 }
 
-/// Like [`decode_len`], but accepts -1 (null) as zero bytes.
+/// Like [`decode_len`], but also accepts a length of -1 (null), for which it returns 0.
 #[inline(always)]
 fn decode_nullable_len(zigzag: u32) -> Option<usize> {
     (zigzag & 1 == 0 || zigzag == ZIGZAG_NULL).then_some(zigzag as usize >> 1)
@@ -123,7 +125,8 @@ fn read_short_varint<const N: usize>(bytes: &[u8; N], at: usize) -> Option<(u32,
     (third < 0x80).then_some((first & 0x7f | (second & 0x7f) << 7 | third << 14, at + 3))
 }
 
-/// Slow path: reads any record at the start of `bytes`, and also returns the remaining bytes.
+/// Parses the record at the start of `bytes`, and returns it along with the remaining bytes. Unlike the fast path, this
+/// handles every kind of record.
 #[inline(never)]
 fn read_record_slow(bytes: &[u8], index: i32) -> Result<(ScannedRecord, &[u8]), &'static str> {
     let mut fields = FieldCursor(bytes);
@@ -147,15 +150,16 @@ fn read_record_body(body: &[u8], index: i32) -> Result<ScannedRecord, &'static s
     Ok(ScannedRecord { index, timestamp_delta, has_key })
 }
 
-/// Bounds on what a stream may decompress to, in bytes.
+/// Limits on the decompressed size, in bytes, of each record and of the whole stream.
 #[derive(Clone, Copy)]
 pub(super) struct DecompressionLimits {
     pub(super) record: usize,
     pub(super) total: usize,
 }
 
-/// Scans `count` records that must fill the decompressed stream exactly. Returns the number of bytes decompressed, even
-/// on error.
+/// Scans `count` records from a decompressed stream and calls `each` for every record. The stream must end after the
+/// last record. Returns the scan's result along with the number of bytes decompressed, which is reported even if the
+/// scan fails.
 pub(super) fn scan_stream(
     source: Reader<'_>,
     limits: DecompressionLimits,
@@ -214,7 +218,7 @@ impl StreamScanner<'_, '_> {
         if length > self.limits.record {
             return Err(RecordScanError::RecordTooLarge(length));
         }
-        // Most records fit entirely in the window and can be parsed as a slice.
+        // Most records fit entirely in the read buffer (`window`) and can be parsed directly from it.
         if let Some(body) = self.window[self.window_start..self.window_end].get(..length) {
             each(read_record_body(body, index)?);
             self.window_start += length;
@@ -295,14 +299,15 @@ impl StreamScanner<'_, '_> {
         }
     }
 
-    /// Fills the window until it holds a complete varint or the rest of the stream.
+    /// Reads from the stream until the buffer holds a complete varint or the stream ends.
     #[inline]
     fn fill_for_varint(&mut self) -> Result<(), RecordScanError> {
         while self.window_end - self.window_start < VARINT_MAX && self.fill()? {}
         Ok(())
     }
 
-    /// Reads more data after the bytes remaining in the window. Returns false at the end of the stream.
+    /// Reads more decompressed data into the buffer, after the bytes that are still unread. Returns `false` at the end
+    /// of the stream.
     fn fill(&mut self) -> Result<bool, RecordScanError> {
         self.window.copy_within(self.window_start..self.window_end, 0);
         (self.window_start, self.window_end) = (0, self.window_end - self.window_start);
@@ -329,7 +334,8 @@ mod tests {
     use crate::varint::put_i32;
     use proptest::prelude::*;
 
-    /// Encodes a record without headers, followed by unrelated bytes. A length of -1 means null.
+    /// Encodes a record without headers and appends the unrelated bytes in `following`. `lengths` holds the key length
+    /// and the value length, where -1 means null.
     fn encode_record(timestamp_delta: i32, index: i32, lengths: [i32; 2], following: &[u8]) -> Vec<u8> {
         let (mut body, mut bytes) = (vec![0], Vec::new());
         put_i32(&mut body, timestamp_delta);

@@ -155,7 +155,8 @@ fn compacted_topic_requires_keys() {
     assert_eq!(rejection.record_errors[0].0, 1);
 }
 
-/// Encodes a length-prefixed record from raw field values. `end` is appended after the value.
+/// Encodes a length-prefixed record from unchecked field values. `delta` is the offset delta, `key` is the key length,
+/// and the bytes in `end` are appended after the value.
 fn raw_record(delta: i64, key: i64, value: &[u8], value_len: i64, end: &[u8]) -> Vec<u8> {
     let mut body = vec![0, 0];
     put_i64(&mut body, delta);
@@ -178,8 +179,8 @@ fn raw_batch(codec: Codec, count: i32, payload: &[u8]) -> Vec<u8> {
     with_modified_header(&bytes, |h| (h.size, h.record_count, h.last_offset_delta) = (size, count, count - 1))
 }
 
-/// Covers every kind of malformed record, with values both smaller and larger than the buffer that is used to scan
-/// records.
+/// Checks that every kind of malformed record is rejected. Each kind is tested with record values both smaller and
+/// larger than the scanner's buffer.
 /// Covers attacks S17, S23 of `docs/internals/attacks.md`.
 #[test]
 fn malformed_records_are_rejected() {
@@ -438,7 +439,8 @@ fn batch_is_recompressed_to_the_topic_codec() {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(400))]
 
-    /// Any flipped bit outside the leader epoch is detected, and nothing panics.
+    /// Validation must reject a batch in which any single bit is flipped, without panicking. The exception is a bit in
+    /// the leader epoch, which the checksum does not cover.
     #[test]
     fn any_flipped_bit_is_detected(codec in 0_usize..5, at in any::<prop::sample::Index>(), bit in 0_u8..8) {
         let mut bytes = build_batch(BatchOptions { compression: Compression::new(Codec::ALL[codec]), ..BatchOptions::default() }, 5);

@@ -19,8 +19,8 @@ pub struct CoordinatorMetrics {
 }
 
 impl CoordinatorMetrics {
-    /// Renders the metric that `row` defines if it is a coordinator metric whose name starts with `prefix`. Returns
-    /// whether the metric was rendered.
+    /// Writes the metric defined by `row` to `out`, if its name is `prefix` followed by the name of one of this
+    /// struct's metrics. Returns whether the metric was written.
     pub(super) fn render_metric(&self, out: &mut String, row: &MetricDefinition, prefix: &str) -> bool {
         match row.name.strip_prefix(prefix) {
             Some("partitions") => self.partitions.render(out, row.name, row.label.unwrap_or_default()),

@@ -1,6 +1,7 @@
-//! Group coordinator metrics. The names follow Kafka's `group-coordinator-metrics`. Kafka's event queue metrics have no
-//! equivalent, because a request is handled on the thread that read it; that time is included in
-//! `thalweg_request_seconds`.
+//! Group coordinator metrics. The names follow Kafka's `group-coordinator-metrics`.
+//!
+//! Kafka's event queue metrics have no equivalent here, because each request is handled directly on the thread that
+//! read it. The time spent handling a request is included in `thalweg_request_seconds`.
 
 use super::coordinator::CoordinatorMetrics;
 use super::{Counter, Gauge, LabeledGauge, write_sample};
@@ -39,8 +40,8 @@ pub struct GroupMetrics {
 }
 
 impl GroupMetrics {
-    /// Renders the metric that `row` defines if it is a group coordinator metric. Returns whether the metric was
-    /// rendered.
+    /// Writes the metric defined by `row` to `out` if it is a group coordinator metric. Returns whether the metric was
+    /// written.
     pub(super) fn render_metric(&self, out: &mut String, row: &MetricDefinition) -> bool {
         let label = row.label.unwrap_or_default();
         match row.name {

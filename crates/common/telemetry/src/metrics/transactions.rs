@@ -20,8 +20,8 @@ pub struct TransactionMetrics {
 }
 
 impl TransactionMetrics {
-    /// Renders the metric that `row` defines if it is a transaction coordinator metric. Returns whether the metric was
-    /// rendered.
+    /// Writes the metric defined by `row` to `out` if it is a transaction coordinator metric. Returns whether the
+    /// metric was written.
     pub(super) fn render_metric(&self, out: &mut String, row: &MetricDefinition) -> bool {
         let label = row.label.unwrap_or_default();
         match row.name {

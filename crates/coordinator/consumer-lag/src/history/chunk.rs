@@ -1,9 +1,9 @@
-//! A few minutes or hours of a group's lag history, stored as one record.
+//! A chunk of a group's lag history: the samples for one time period, stored as one record.
 //!
-//! The key is `KIND/SLOT/GROUP`. The value holds a format version and the chunk's first minute or hour, followed by
-//! each topic's name and quantized samples. The samples are arranged in rows, one for the topic total or for each
-//! partition, and record lag precedes time lag. Runs of equal samples, such as those of fully consumed partitions, take
-//! almost no space.
+//! The record key is `KIND/SLOT/GROUP`. The value holds a format version and the chunk's start time (as a minute or
+//! hour), followed by each topic's name and quantized samples. A topic's samples are arranged in rows, and each row is
+//! the time series of either the topic total or one partition. Record lag is stored before time lag. Consecutive equal
+//! samples, such as those of fully consumed partitions, take almost no space.
 
 use super::{LagHistoryRecord, MINUTE_MS};
 use crate::level;
@@ -17,7 +17,7 @@ const FORMAT_VERSION: u8 = 0;
 /// Maximum number of samples that an encoded chunk may declare. The limit exists because chunks read from the log are
 /// untrusted input.
 const MAX_SAMPLES_PER_CHUNK: usize = 1 << 20;
-/// Resolution of time lag in ms, coarse enough for a sample to fit in two bytes.
+/// The unit in which time lag is stored, in milliseconds. It is coarse enough that a sample fits in two bytes.
 const TIME_LAG_UNIT_MS: u64 = 100;
 
 /// The resolution and period of a chunk.
@@ -27,7 +27,8 @@ pub enum ChunkKind {
     PerMinuteByPartition,
     /// One hour of per-minute samples by topic.
     PerMinuteByTopic,
-    /// One day of hourly samples by topic and by partition. Each hour holds the maximum of its minutes.
+    /// One day of hourly samples by topic and by partition. Each hourly sample is the maximum of that hour's per-minute
+    /// samples.
     Hourly,
 }
 
@@ -43,18 +44,18 @@ impl ChunkKind {
         }
     }
 
-    /// Returns the minutes per sample.
+    /// Returns the interval between two samples, in minutes.
     fn step_minutes(self) -> i64 {
         if self == ChunkKind::Hourly { 60 } else { 1 }
     }
 
-    /// Returns the milliseconds per sample.
+    /// Returns the interval between two samples, in milliseconds.
     #[must_use]
     pub fn step_ms(self) -> i64 {
         self.step_minutes() * MINUTE_MS
     }
 
-    /// Returns the number of samples per row of a chunk.
+    /// Returns the number of samples that a chunk of this kind holds for each partition or topic total.
     fn samples_per_row(self) -> usize {
         match self {
             ChunkKind::PerMinuteByPartition => 10,
@@ -63,8 +64,8 @@ impl ChunkKind {
         }
     }
 
-    /// Returns how many chunks of this kind the log retains. They cover the kind's retention period (an hour, a day or
-    /// 31 days), plus one more chunk that is still being filled.
+    /// Returns how many chunks of this kind the log retains per group: enough to cover the retention period (an hour, a
+    /// day or 31 days), plus one for the time period that is still in progress.
     pub(super) fn retained_chunks(self) -> i64 {
         match self {
             ChunkKind::PerMinuteByPartition => 7,
@@ -86,7 +87,8 @@ struct TopicSamples {
     time_lags: Vec<u16>,
 }
 
-/// A few minutes or hours of a group's lag.
+/// A group's lag samples for one time period (ten minutes, an hour or a day), stored as one record of the lag history
+/// topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LagHistoryChunk {
     kind: ChunkKind,
@@ -109,8 +111,8 @@ impl LagHistoryChunk {
         self.kind
     }
 
-    /// Returns the time of the chunk's first sample, as the number of sampling intervals (minutes or hours) since the
-    /// Unix epoch.
+    /// Returns the time of the chunk's first sample, measured from the Unix epoch in minutes or hours, depending on the
+    /// chunk's sampling interval.
     pub(super) fn first_sample_interval(&self) -> i64 {
         self.sequence * self.kind.samples_per_row() as i64
     }
@@ -199,8 +201,9 @@ impl LagHistoryChunk {
         })
     }
 
-    /// Returns each row of the chunk as a tuple of its topic, its partition (`None` for the topic total) and its
-    /// samples. Each sample is paired with its time, in sampling intervals since the Unix epoch.
+    /// Returns each time series in the chunk as a `(topic, partition, samples)` tuple. The partition is `None` for a
+    /// topic's total. Each sample is paired with its time, measured from the Unix epoch in minutes or hours, depending
+    /// on the chunk's sampling interval.
     pub(super) fn rows(
         &self,
     ) -> impl Iterator<Item = (&Arc<str>, Option<usize>, impl Iterator<Item = (i64, LagMeasurement)>)> {
@@ -232,8 +235,9 @@ impl LagHistoryChunk {
         }
     }
 
-    /// Decodes a record into its group and chunk. Returns `None` if the record is corrupt, has another version or is
-    /// not a chunk. The chunk is `None` for a tombstone.
+    /// Decodes a record of the lag history topic into a group ID and a chunk. For a tombstone, the returned chunk is
+    /// `None`. The whole result is `None` if the record is corrupt, has a different format version, or does not hold a
+    /// chunk.
     #[must_use]
     pub fn decode_record<'k>(key: &'k [u8], value: Option<&[u8]>) -> Option<(&'k str, Option<LagHistoryChunk>)> {
         let mut parts = std::str::from_utf8(key).ok()?.splitn(3, '/');

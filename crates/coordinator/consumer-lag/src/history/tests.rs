@@ -116,7 +116,7 @@ fn new_coordinator_continues_lag_history_of_previous_coordinator() {
     for minute in 0..34 {
         log.write(first.record_sample(Timestamp(at(minute)), &sample(minute)).iter().map(|chunk| chunk.to_record("g")));
     }
-    // A clean shutdown writes the open chunks.
+    // Simulate a clean shutdown, which writes the partially filled history chunks to the log.
     log.write(first.open_chunks().iter().map(|chunk| chunk.to_record("g")));
     let mut second = GroupLagHistory::default();
     second.restore_from_chunks(&log.chunks("g"), Timestamp(at(36)));
@@ -132,8 +132,8 @@ fn new_coordinator_continues_lag_history_of_previous_coordinator() {
     assert_eq!((found.len(), found[0].samples.len()), (1, 72));
     let missing: Vec<usize> = (0..72).filter(|at| found[0].samples[*at] == LagMeasurement::default()).collect();
     assert_eq!(missing, [34, 35], "only the minutes without a coordinator should be missing");
-    // If the second coordinator had not resumed from the log, its chunks would have overwritten those of the first
-    // coordinator.
+    // Check that the second coordinator restored the history from the log. If it had not, its chunks would have
+    // overwritten those of the first coordinator.
     let retained = log.chunks("g").into_iter().filter(|chunk| chunk.kind() == ChunkKind::PerMinuteByTopic);
     assert_eq!(retained.map(|chunk| chunk.topic_samples().count()).sum::<usize>(), 58 + 10);
 }
@@ -154,11 +154,11 @@ fn invalid_chunk_records_are_skipped() {
     assert_eq!(LagHistoryChunk::decode_record(&key, None), Some(("a/b", None)));
     assert_eq!(LagHistoryChunk::decode_record(b"other/1/g", None), None);
     for end in 0..value.len() {
-        // A truncated value can still be valid, with fewer topics.
+        // Decoding may succeed for some truncated values, because they are valid chunks with fewer topics.
         let found = LagHistoryChunk::decode_record(&key, Some(&value[..end]));
         assert!(found.is_none() || end < 6, "{end}");
     }
-    // This malformed value declares a hundred million rows.
+    // This malformed value claims to contain samples for a hundred million partitions.
     let huge = [&[0, 1, 1, b't'][..], &[0x80, 0xc2, 0xd7, 0x2f], &[0, 0xff, 0xff, 0x7f]].concat();
     assert_eq!(LagHistoryChunk::decode_record(&key, Some(&huge)), None);
 }

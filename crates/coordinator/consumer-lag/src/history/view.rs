@@ -28,9 +28,9 @@ pub struct LagSeries {
 /// A topic, or one of its partitions.
 type SeriesKey<'a> = (&'a Arc<str>, Option<usize>);
 
-/// Returns one lag series for each topic, and one for each partition of `topic`, covering the past `since_ms`
-/// milliseconds. Uses minute resolution if per-minute samples are retained for that long, and hour resolution
-/// otherwise.
+/// Returns a lag time series for the total of every topic, plus one for each partition of `topic`. The series cover the
+/// past `since_ms` milliseconds. They have one sample per minute if per-minute samples are retained for that long, and
+/// one per hour otherwise.
 #[must_use]
 pub fn build_series(chunks: &[LagHistoryChunk], now_ms: i64, since_ms: i64, topic: Option<&str>) -> Vec<LagSeries> {
     let since_ms = since_ms.clamp(0, MONTH_MS);
@@ -48,7 +48,8 @@ pub fn build_series(chunks: &[LagHistoryChunk], now_ms: i64, since_ms: i64, topi
                 measures.filter(|(step, measure)| range.contains(step) && *measure != LagMeasurement::default());
             for (step, measure) in known {
                 let (_, steps) = found.entry((row_topic, partition)).or_insert_with(|| (kind, BTreeMap::new()));
-                // A chunk can appear twice: once from the log and once from memory.
+                // The same sample may be seen twice, because `chunks` can contain both the copy of a chunk from the log
+                // and the copy from memory.
                 let before = steps.entry(step).or_default();
                 before.records = before.records.max(measure.records);
                 before.time_lag_ms = before.time_lag_ms.max(measure.time_lag_ms);

@@ -38,7 +38,8 @@ fn count_readable(bytes: &[u8], aborted: &[(i64, i64)], from: i64, end: i64) -> 
 
 #[test]
 fn markers_and_aborted_records_are_not_counted() {
-    // A group that has read all records has its offset at the transaction marker.
+    // When a group has consumed all records of a transaction, its committed offset points at the transaction marker,
+    // which must not count as lag.
     assert_eq!(count_readable(&abort_marker_batch(10, 7), &[], 10, 11), ReadableRecords::default());
     let log = [
         producer_batch(0, -1, 4),
@@ -88,8 +89,8 @@ fn scan_starting_inside_batch_reports_timestamp_of_first_unread_record() {
     );
 }
 
-/// The log spans 1,002 offsets, but compaction has left only two records. The record counts in the batch headers reveal
-/// this.
+/// The log spans 1,002 offsets, but compaction has left only two records. The scanner must find the true count from the
+/// batch headers.
 #[test]
 fn compacted_records_are_not_counted() {
     let mut left = producer_batch(0, -1, 1);

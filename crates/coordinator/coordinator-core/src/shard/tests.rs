@@ -128,8 +128,9 @@ fn full_batch_is_returned_without_waiting_for_previous_batch_to_commit() {
     assert_eq!(shard.take_batch().expect("an oversized record should get its own batch").records, [10_000_000]);
 }
 
-/// Regression test: the records of one operation were split across two batches, and a crash lost the second batch. The
-/// log then held a member's removal but not the epoch bump that reassigns the member's partitions.
+/// Regression test: the records of one operation used to be split across two batches, so a crash could lose only the
+/// second batch. For example, the log then contained a member's removal but not the epoch bump that reassigns the
+/// member's partitions.
 #[test]
 fn operation_is_written_in_one_batch() {
     let mut shard = open_shard();
@@ -286,7 +287,8 @@ fn correct_state_machine_passes_the_randomized_test_harness() {
     }
 }
 
-/// Negative control: the harness detects state changes that bypass the records.
+/// Checks that the test harness detects a deliberately buggy state machine that changes its state without writing a
+/// record.
 #[test]
 #[should_panic(expected = "the replayed state differs from the live state")]
 fn state_change_without_record_is_detected() {

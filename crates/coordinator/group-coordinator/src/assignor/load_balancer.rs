@@ -1,21 +1,28 @@
 //! Selects which of a topic's subscribers should next receive a partition, and which should next give one up.
 //!
-//! Subscribers are sorted once by load, which is their number of partitions. The least loaded members form the low
-//! range. In each round, every member of the low range receives one partition, and the range then grows to include the
-//! members whose load it has reached. The most loaded members form the high range, which gives up partitions in the
-//! same way. No step needs a search, and members are chosen in the same order as in Kafka.
+//! A member's load is its number of partitions. The subscribers are sorted by load once, and two ranges of the sorted
+//! list are tracked:
+//!
+//! - The low range holds the least loaded members. In each round, every member in it receives one partition. The range
+//!   then grows to include any other members that now have the same load.
+//! - The high range holds the most loaded members, which give up partitions in rounds in the same way.
+//!
+//! Selecting a member therefore never requires a search, and members are selected in the same order as in Kafka.
 
 /// The number of partitions of each member, by its index.
 pub(super) type MemberLoads = [usize];
 
 pub(super) struct MemberLoadBalancer {
-    /// Members sorted by load, then by index. Members within the high range may be swapped.
+    /// The member indexes, sorted by load (number of partitions) and then by index. The most loaded members may later
+    /// be reordered among themselves.
     sorted_members: Vec<usize>,
-    /// Number of members in the low range: the least loaded members, which receive partitions.
+    /// The number of members at the start of `sorted_members` that are the least loaded and take turns receiving
+    /// partitions.
     low_end: usize,
     /// Index in `sorted_members` of the next member to receive a partition.
     low_next: usize,
-    /// The number of partitions that each of the least loaded members (the low range) had before the current round.
+    /// The number of partitions that each of the least loaded members had before the current round, in which each of
+    /// them receives one more.
     low_level: i64,
     high_start: usize,
     /// Members from this index on have no partition to give up.
@@ -23,7 +30,8 @@ pub(super) struct MemberLoadBalancer {
     /// The index in `sorted_members` just after the next member to give up a partition. It decreases toward
     /// `high_start`.
     high_next: usize,
-    /// The number of partitions that each of the most loaded members (the high range) had before the current round.
+    /// The number of partitions that each of the most loaded members had before the current round, in which each of
+    /// them gives one up.
     high_level: i64,
 }
 
@@ -51,7 +59,8 @@ impl MemberLoadBalancer {
         self.high_level - self.low_level <= 1
     }
 
-    /// Returns the least loaded member and assumes that it receives one partition.
+    /// Returns the index of the member with the fewest partitions, which should receive the next one. The balancer then
+    /// counts the member as having one more partition.
     pub(super) fn next_low(&mut self, loads: &MemberLoads) -> usize {
         if self.low_next >= self.low_end {
             self.low_level += 1;
@@ -69,13 +78,14 @@ impl MemberLoadBalancer {
         member
     }
 
-    /// Returns the most loaded member that is not excluded and assumes that it gives up one partition.
+    /// Returns the index of the member with the most partitions, which should give up the next one. The balancer then
+    /// counts the member as having one partition fewer. Members excluded by `exclude_last_most_loaded` are skipped.
     pub(super) fn next_high(&mut self, loads: &MemberLoads) -> Option<usize> {
         if self.high_next <= self.high_start {
             let is_empty = self.high_end <= self.high_start;
             match self.high_start.checked_sub(1) {
-                // All of the most loaded members were excluded because they have no partition to give up. Continue with
-                // the next most loaded member, however much lower its load is.
+                // All of the most loaded members have been excluded, because none of them has a partition to give up.
+                // Continue with the next most loaded member, even if its load is much lower.
                 Some(below) if is_empty => self.high_level = load_to_i64(loads[self.sorted_members[below]]),
                 _ => self.high_level -= 1,
             }

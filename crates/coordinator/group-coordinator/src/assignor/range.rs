@@ -12,7 +12,7 @@ use types::Uuid;
 /// Assignment progress for one topic.
 struct TopicRangeState {
     min_quota: usize,
-    /// Number of members that still get one partition more than the minimum.
+    /// The number of remaining members that get one extra partition because the partitions do not divide evenly.
     extra_partitions_left: usize,
     next: i32,
 }

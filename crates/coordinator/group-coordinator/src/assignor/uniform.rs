@@ -28,9 +28,9 @@ pub(super) fn assign(group: &GroupSpec<'_>) -> GroupAssignment {
         let quota = least + usize::from(may_have_extra);
         let (retained, left) = retain_partitions(index, member.assigned, quota, &holders, &mut free);
         members.push(retained);
-        // If the partitions do not divide evenly, some members get one extra. A member that does not already own enough
-        // partitions to fill its quota passes the extra one on to a later member, provided that enough members remain
-        // to take all the extras.
+        // If the partitions do not divide evenly, some members get one extra partition. Prefer to give it to members
+        // that already own enough partitions to fill the larger quota. Any other member leaves the extra partition to a
+        // later member, provided that enough members remain to take all the extras.
         let skips_extra = left > 0 && may_have_extra && count - index > extra;
         let left = left - usize::from(skips_extra);
         extra -= usize::from(may_have_extra && !skips_extra);
@@ -68,8 +68,8 @@ fn current_owners(group: &GroupSpec<'_>) -> BTreeMap<Uuid, Vec<Option<usize>>> {
     holders
 }
 
-/// Returns the partitions that a member keeps (at most `quota`) and the unused part of the quota. Partitions that the
-/// member owns beyond the quota are added to `free`.
+/// Lets a member keep up to `quota` of its current partitions, and adds the rest to `free`. Returns the kept partitions
+/// and the number of additional partitions that the member needs to reach its quota.
 fn retain_partitions(
     index: usize,
     assigned: &TopicPartitions,

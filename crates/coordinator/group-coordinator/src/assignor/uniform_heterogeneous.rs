@@ -111,7 +111,7 @@ fn cmp_partitions_per_subscriber(a: &TopicAssignmentState, b: &TopicAssignmentSt
         .then(java_uuid_sort_key(a.id).cmp(&java_uuid_sort_key(b.id)))
 }
 
-/// Returns the sort key that matches Kafka, which compares IDs as two signed longs.
+/// Returns a sort key that orders topic IDs as Kafka does, by comparing them as two signed longs.
 fn java_uuid_sort_key(id: Uuid) -> (i64, i64) {
     let [high, low] = [id.0 >> 64, id.0].map(|half| (half as u64).cast_signed());
     (high, low)
@@ -154,9 +154,9 @@ fn balance_topic(topic: &mut TopicAssignmentState, loads: &mut [usize]) -> usize
     moved
 }
 
-/// Picks the next partition to move, and returns its owner's index and the partition. It picks the last movable
-/// partition of the most loaded subscriber that has one. A partition is movable only if it has not changed owner during
-/// this balancing pass, so no partition moves twice in one pass.
+/// Picks the next partition to move, and returns it along with the index of its owner. A partition may be moved only if
+/// it has not already changed owner during this balancing pass. The function finds the most loaded subscriber that has
+/// such a partition, and picks the last one that this subscriber owns.
 fn next_partition_to_move(
     levels: &mut MemberLoadBalancer,
     owned: &mut BTreeMap<usize, Vec<usize>>,

@@ -113,7 +113,8 @@ pub struct ClassicGroup {
     supported: ProtocolSupportCounts,
     /// Member ids by instance id.
     static_members: BTreeMap<String, String>,
-    /// Members that were assigned an ID and must rejoin with it, with their deadlines (KIP-394).
+    /// The member IDs that were handed out in a MEMBER_ID_REQUIRED response, each with the deadline by which the member
+    /// must rejoin using that ID (KIP-394).
     pending_joins: BTreeMap<String, MonotonicTime>,
     pending_syncs: BTreeSet<String>,
     join_deadline: Option<(MonotonicTime, JoinWait)>,
@@ -344,7 +345,7 @@ impl ClassicGroup {
         Record::Classic(GroupMetadataKey { group: Cow::Owned(id.to_owned()) }, Some(value))
     }
 
-    /// Returns whether the group's record is within the size limit.
+    /// Returns whether the group's metadata record is within the maximum record size.
     fn fits_in_record(&self, id: &str) -> bool {
         self.metadata_record(id).encoded_len() <= RECORD_BYTES_MAX
     }
@@ -417,7 +418,8 @@ impl ClassicGroup {
         self.subscribed.as_ref().map_or(self.uses_consumer_protocol(), |topics| topics.contains(topic))
     }
 
-    /// Returns the time from which an offset's retention is measured, or `None` if it cannot expire (KIP-211).
+    /// Returns the time at which the retention period starts for an offset committed at `commit_timestamp`. Returns
+    /// `None` if offsets cannot expire in the group's current state (KIP-211).
     #[must_use]
     pub fn offset_retention_start(&self, commit_timestamp: i64) -> Option<i64> {
         if self.protocol_type.is_none() {
@@ -461,7 +463,7 @@ impl ClassicGroup {
         }
     }
 
-    /// Checks that the committer is a member of the current generation.
+    /// Checks that the sender of an offset commit is a member of the current generation.
     ///
     /// # Errors
     ///

@@ -19,10 +19,10 @@
 //! - The target epoch never exceeds the group epoch.
 //! - A partition has one owner at a time, and is reassigned only when its owner stops reporting it or is removed.
 //!
-//! [`ConsumerGroup`] holds exactly the state in its records. Session timers are kept separately in [`ConsumerRuntimeState`] and
+//! [`ConsumerGroup`] holds exactly the state in its records. Session timers are kept separately in `ConsumerRuntimeState` and
 //! restart when a shard loads.
 //!
-//! A heartbeat is fully validated before anything changes ([`validate`]). After that, each record is applied as it is
+//! A heartbeat is fully validated before anything changes (`validate`). After that, each record is applied as it is
 //! created, so later steps see earlier changes.
 
 pub(crate) mod classic;
@@ -73,8 +73,8 @@ pub struct ConsumerGroup {
     /// Hash of the subscribed topics' metadata at the time when the current group epoch began (KIP-1101).
     metadata_hash: i64,
     target_epoch: i32,
-    /// When the target assignment was computed, in ms since the Unix epoch. 0 means that the next assignment need not
-    /// wait for the assignment interval.
+    /// When the target assignment was computed, in ms since the Unix epoch. If this is 0, the next assignment can be
+    /// computed without waiting for `group.consumer.assignment.interval.ms`.
     target_timestamp: i64,
     members: BTreeMap<String, Member>,
     target_assignments: BTreeMap<String, TopicPartitions>,
@@ -330,8 +330,8 @@ impl ConsumerGroup {
         Some(member)
     }
 
-    /// Releases a member's partitions by removing them from the map of owners. A partition that another member has
-    /// since acquired is left unchanged.
+    /// Removes a member's partitions from the map of partition owners. A partition's entry is kept if another member
+    /// has acquired that partition in the meantime.
     fn release_partitions(&mut self, member: &Member) {
         for topic_partition in member.all_partitions() {
             if self.owners.get(&topic_partition) == Some(&member.epoch) {

@@ -25,12 +25,13 @@ pub struct CommittedOffset {
     pub metadata: Box<str>,
     /// Commit time in ms since the Unix epoch.
     pub commit_timestamp: i64,
-    /// Expiry time in ms since the Unix epoch (used before KIP-211), or -1 to use the group's retention.
+    /// The explicit expiration time in ms since the Unix epoch, which commits could specify before KIP-211. If it is
+    /// -1, the offset expires according to the group's retention period.
     pub expire_timestamp: i64,
     /// The topic ID, or zero if the commit did not include it.
     pub topic_id: Uuid,
-    /// A sequence number that increases with each offset commit in the shard. Used to decide which of two commits is
-    /// later.
+    /// A sequence number that increases with each offset commit in this `__consumer_offsets` partition. Used to decide
+    /// which of two commits is later.
     sequence: u64,
 }
 
@@ -40,7 +41,7 @@ pub type TopicOffsets = BTreeMap<Box<str>, BTreeMap<i32, CommittedOffset>>;
 /// Group, topic and partition.
 type GroupTopicPartition = (Box<str>, Box<str>, i32);
 
-/// All offsets of a shard's groups.
+/// The offsets of all groups in one partition of `__consumer_offsets`.
 #[derive(Debug, Default)]
 pub struct Offsets {
     by_group: BTreeMap<Box<str>, TopicOffsets>,

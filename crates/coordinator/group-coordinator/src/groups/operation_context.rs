@@ -18,7 +18,7 @@ pub(crate) trait ReplayableGroup: Default {
     /// Returns whether the record deletes a group of this type.
     fn is_removed_by(record: &Record) -> bool;
 
-    /// Returns the group if it is of this type.
+    /// Returns the inner group if `group` is of this type, or `None` otherwise.
     fn downcast_mut(group: &mut Group) -> Option<&mut Self>;
 
     /// Wraps the group in a `Group` with empty in-memory member state.

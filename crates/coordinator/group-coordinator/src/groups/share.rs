@@ -54,13 +54,13 @@ pub struct ShareGroup {
     /// Hash of the subscribed topics' metadata at the time when the current group epoch began.
     metadata_hash: i64,
     target_epoch: i32,
-    /// When the target assignment was computed, in ms since the Unix epoch. 0 means that the next assignment need not
-    /// wait for the assignment interval.
+    /// When the target assignment was computed, in ms since the Unix epoch. If this is 0, the next assignment can be
+    /// computed without waiting for `group.share.assignment.interval.ms`.
     target_timestamp: i64,
     members: BTreeMap<String, Member>,
     target_assignments: BTreeMap<String, TopicPartitions>,
-    /// The partitions for which the share coordinator holds state, or `None` if the group has no state partition
-    /// metadata record yet.
+    /// Tracks the partitions for which the share coordinator holds state for this group. It is `None` until the first
+    /// record with this information is written.
     states: Option<StatePartitionMetadata>,
 }
 
@@ -134,7 +134,8 @@ impl ShareGroup {
         self.members.values().any(|member| member.topics.contains(topic))
     }
 
-    /// Returns the topics that are subscribed to or have state in the share coordinator.
+    /// Returns the topics that a member subscribes to, plus those for which the share coordinator holds state for this
+    /// group.
     pub(crate) fn subscribed_or_state_topics(&self) -> BTreeSet<&str> {
         let with_states =
             self.states.iter().flat_map(|states| states.initialized.values()).map(|(name, _)| name.as_str());

@@ -1,4 +1,5 @@
-//! Statistics for a shard's metrics: group and offset counts, and activity since the last poll.
+//! Statistics for the metrics of one group coordinator partition: the number of groups and offsets, and counts of the
+//! events since the statistics were last collected.
 
 use crate::groups::{Group, GroupShardState, classic, consumer, share, streams};
 use std::collections::BTreeMap;
@@ -19,7 +20,7 @@ pub struct EventCounters {
     pub offset_commits: u64,
     /// Offsets that expired.
     pub offset_expirations: u64,
-    /// Offsets that were deleted by OffsetDelete, or with their group.
+    /// The number of offsets that were deleted, either by OffsetDelete or because their group was deleted.
     pub offset_deletions: u64,
 }
 
@@ -57,7 +58,7 @@ impl GroupShardState {
         std::mem::take(&mut self.counters)
     }
 
-    /// Adds this shard's groups and offsets to `counts`. Scans every group.
+    /// Adds the groups and committed offsets of this `__consumer_offsets` partition to `counts`. Scans every group.
     pub fn add_to_counts(&self, counts: &mut GroupCounts) {
         for group in self.groups.values() {
             let in_state = match group {

@@ -16,7 +16,7 @@
 //! [`StreamsGroup`] holds exactly the state in its records. Session timers, the topology's topic requirements and
 //! members' reported task offsets are kept separately in [`StreamsRuntimeState`] and are rebuilt when a shard loads.
 //!
-//! A heartbeat is fully validated before anything changes ([`validate`]). After that, each record is applied as it is
+//! A heartbeat is fully validated before anything changes (`validate`). After that, each record is applied as it is
 //! created, so later steps see earlier changes.
 
 mod assignor;
@@ -64,8 +64,8 @@ pub(crate) const GROUP_TYPE: &str = "streams";
 /// A group of the streams protocol.
 #[derive(Clone, Debug, PartialEq)]
 pub struct StreamsGroup {
-    /// The group metadata record. It holds the group epoch, along with the topic metadata hash and the configs as they
-    /// were at the start of that epoch.
+    /// The group metadata record. It holds the group epoch, and the values that the topic metadata hash and the configs
+    /// had when that epoch began.
     metadata: StreamsGroupMetadataValue<'static>,
     target_epoch: i32,
     /// When the target assignment was computed, in ms since the Unix epoch. 0 means that the next assignment need not
@@ -188,7 +188,7 @@ impl StreamsGroup {
         readers.map(|subtopology| &*subtopology.subtopology_id)
     }
 
-    /// Returns whether a change to `topic` can affect the configured topology.
+    /// Returns whether the topology requires `topic`, so that a change to the topic can affect the group's tasks.
     pub(crate) fn topology_depends_on(&self, topic: &str) -> bool {
         self.topology.as_ref().is_some_and(|known| topology::required_topics(known).contains(topic))
     }

@@ -1,8 +1,9 @@
-//! Runs the randomized state machine test harness with consumer-protocol members. One variant mixes classic and
-//! consumer-protocol members in one group, which is upgraded and downgraded while in use. Runs include a static member,
-//! a regex subscriber, offset commits, topics that gain partitions, and coordinator moves.
+//! Randomized tests of the group coordinator with consumer-protocol members. One variant mixes classic and
+//! consumer-protocol members in one group, so that the group is upgraded and downgraded while in use. The tests cover a
+//! static member, a regex subscription, offset commits, partitions added to topics, and coordinator failover.
 //!
-//! Checks that no two members consume the same partition and that the log holds the group's full state.
+//! They check that no two members consume the same partition, and that replaying the log restores the group's full
+//! state.
 
 use coordinator_core::testing::{TestDriver, run_random_steps};
 use coordinator_core::{CurrentTime, Effects, PendingRequestId};
@@ -53,7 +54,7 @@ struct ConsumerDriver {
     image: MetadataImage,
     members_created: u32,
     machines_created: u64,
-    /// Whether classic-protocol members take part.
+    /// Whether some of the simulated clients use the classic protocol.
     has_classic_members: bool,
     /// Whether the group was a classic group when it last had members. Used to count how often the group's type
     /// changes.
@@ -106,7 +107,8 @@ fn set_topic_partitions(image: &mut MetadataImage, partitions: i32) {
 }
 
 impl ConsumerDriver {
-    /// Builds a client's heartbeat. All fields are set when it joins, and occasionally afterward.
+    /// Builds the next heartbeat of the client at index `at`. The heartbeat has all fields set when the client joins,
+    /// and only occasionally after that.
     fn build_heartbeat(
         &mut self,
         rng: &mut SeededRng,
@@ -459,8 +461,8 @@ impl TestDriver for ConsumerDriver {
                     let members: Vec<_> = members.map(|(id, member)| (id.clone(), member.assignment.clone())).collect();
                     (group.state().name(), group.generation(), members)
                 };
-                // Compare the running group with the replayed one only when no rebalance is in progress. During a
-                // rebalance, the log still holds the previous generation.
+                // Compare the in-memory group with the group rebuilt from the log only when no rebalance is in
+                // progress. During a rebalance, the log still holds the previous generation.
                 let is_settled = matches!(live.state(), classic::State::Stable | classic::State::Empty);
                 let is_same = !is_settled || summarize(live) == summarize(folded);
                 is_same.then_some(()).ok_or_else(|| {

@@ -1,4 +1,4 @@
-//! Runs the randomized state machine test harness with classic members that join, sync, heartbeat, commit, leave and
+//! Randomized tests of the group coordinator with classic members that join, sync, heartbeat, commit offsets, leave and
 //! time out.
 
 mod consumers;
@@ -173,8 +173,8 @@ impl TestDriver for ClassicDriver {
             },
             Ok(Reply::Sync(synced)) => {
                 one.must_sync = false;
-                // In this test, each member's assignment is its own member ID. The static member is exempt from the
-                // check, because it keeps the assignment of its old ID when it rejoins with a new one.
+                // Check that the member received its own assignment, which in this test is simply its member ID. Skip
+                // the static member, because it keeps the assignment of its old ID when it rejoins with a new ID.
                 let is_its = synced.assignment.is_empty()
                     || &*synced.assignment == id.as_bytes()
                     || client == STATIC_CLIENT_INDEX;
@@ -200,7 +200,8 @@ impl TestDriver for ClassicDriver {
             let (Some(Group::Classic(live)), Some(Group::Classic(folded))) = (live.group(id), folded.group(id)) else {
                 return Err(format!("{id} is not in the log"));
             };
-            // Skip the comparison during a rebalance, because the log still holds the previous generation.
+            // During a rebalance, the log still holds the previous generation, so do not compare the in-memory group
+            // with the group rebuilt from the log.
             if !matches!(live.state(), State::Stable | State::Empty) {
                 continue;
             }

@@ -1,8 +1,8 @@
-//! Runs the randomized state machine test harness with five Kafka Streams threads in three processes (two, two and
-//! one). Runs include standby tasks, a static member, topics that gain partitions, and coordinator moves.
+//! Randomized tests of the group coordinator with five Kafka Streams threads, spread over three processes. The tests
+//! cover standby tasks, a static member, partitions added to topics, and coordinator failover.
 //!
-//! Checks that no two members run the same active task, that no process holds a task twice, and that the log holds the
-//! group's full state.
+//! They check that no two members run the same active task, that no process holds a task twice, and that replaying the
+//! log restores the group's full state.
 
 use coordinator_core::testing::{TestDriver, run_random_steps};
 use coordinator_core::{CurrentTime, Effects, PendingRequestId};
@@ -16,7 +16,7 @@ use thalweg_group_coordinator::streams::State;
 use thalweg_group_coordinator::{Group, GroupShardState, Reply, RequestContext, Settings};
 use types::{ApiError, Offset, SeededRng, Uuid};
 
-/// Subtopology and partition.
+/// A set of tasks, each identified by its subtopology ID and partition.
 type Tasks = BTreeSet<(String, i32)>;
 
 /// A well-behaved stream thread that applies its assignments with a delay.

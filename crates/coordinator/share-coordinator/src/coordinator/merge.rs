@@ -3,7 +3,8 @@
 use crate::StateBatch;
 use std::collections::BTreeMap;
 
-/// Precedence of a record's state: the highest delivery count wins, then the most advanced state.
+/// The (delivery count, delivery state) pair that decides between conflicting states of a record. The higher delivery
+/// count wins. If the counts are equal, the more advanced state wins.
 type StatePrecedence = (i16, i8);
 
 /// Merges `known` and `changed` into sorted, non-overlapping batches that give the state of each record from offset
@@ -19,7 +20,8 @@ pub(super) fn merge_batches(known: &[StateBatch], changed: &[StateBatch], start:
         edges.push((batch.first_offset.max(start), true, rank));
         edges.push((batch.last_offset.saturating_add(1), false, rank));
     }
-    // At the same offset, range ends sort before range starts.
+    // Sort the range boundaries by offset. Where one range ends and another starts at the same offset, the end comes
+    // first.
     edges.sort_unstable();
     let (mut open, mut merged): (BTreeMap<StatePrecedence, usize>, Vec<StateBatch>) = Default::default();
     let mut from = i64::MIN;
@@ -70,7 +72,7 @@ mod tests {
         assert_eq!(merge_batches(&known, &changed, 30), []);
     }
 
-    /// Compares the merge with a per-record reference computation.
+    /// Checks `merge_batches` against a naive implementation that determines the state of each offset separately.
     #[test]
     fn merge_matches_per_record_reference() {
         let mut rng = SeededRng::new(3);

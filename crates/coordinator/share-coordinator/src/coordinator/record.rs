@@ -76,8 +76,8 @@ impl Record {
                     topic: key.topic_id,
                     partition: key.partition,
                 };
-                // Ignore a tombstone for an update record. Kafka never writes one, because the tombstone for the
-                // snapshot record deletes the whole state.
+                // Ignore a tombstone whose key is of the update record type. Kafka never writes one: it deletes a
+                // share-partition's whole state with a tombstone for the snapshot key.
                 let Some(value) = value else { return Ok(None) };
                 let mut reader = Reader::new(value);
                 let version = reader.i16()?;

@@ -1,4 +1,5 @@
-//! Acknowledges and releases records: on a member's request, when it leaves, or when its lock expires.
+//! Acknowledges and releases acquired records. This happens when a member requests it, when a member leaves, or when an
+//! acquisition lock expires.
 
 use super::{
     AcquisitionLock, DeadLetterRange, DeliveryState, InFlightRange, RangeState, SharePartition, SharePartitionConfig,
@@ -154,8 +155,8 @@ impl SharePartition {
             deciding.batches.push(StateBatch { first_offset, last_offset, state: outcome.code(), count });
             if outcome == DeliveryState::Archiving {
                 deciding.dead_letters.push(DeadLetterRange {
-                    first_offset: first_offset,
-                    last_offset: last_offset,
+                    first_offset,
+                    last_offset,
                     count,
                     is_rejected: ack_type == ack_type::ACK_TYPE_REJECT,
                 });
@@ -263,12 +264,7 @@ impl SharePartition {
             *state = RangeState::Is(outcome);
             batches.push(StateBatch { first_offset, last_offset, state: outcome.code(), count });
             if outcome == DeliveryState::Archiving {
-                dead.push(DeadLetterRange {
-                    first_offset: first_offset,
-                    last_offset: last_offset,
-                    count,
-                    is_rejected: false,
-                });
+                dead.push(DeadLetterRange { first_offset, last_offset, count, is_rejected: false });
             }
         }
         if batches.is_empty() {

@@ -5,8 +5,8 @@ use super::{AcquisitionLock, DeliveryState, InFlightRange, RangeState, SharePart
 use std::sync::Arc;
 use types::MonotonicTime;
 
-/// The lowest delivery count at which redelivery may be throttled, meaning that fewer records are redelivered at a
-/// time.
+/// Records that have been delivered many times are redelivered in smaller groups. This is the lowest delivery count at
+/// which that throttling can start.
 const REDELIVERY_THROTTLE_THRESHOLD: i16 = 2;
 
 /// Whether a member acquires entire batches (KIP-1206).
@@ -72,9 +72,9 @@ impl AcquisitionProgress<'_> {
 }
 
 impl SharePartition {
-    /// Returns the offset range to read in order to acquire up to `records_max` records: from the first available
-    /// offset to the last one that may be needed. Returns `None` if nothing can be acquired until records are
-    /// acknowledged.
+    /// Returns the range of offsets to read from the log in order to acquire up to `records_max` records. The range
+    /// starts at the first available offset. Returns `None` if no records can be acquired until some in-flight records
+    /// are acknowledged.
     #[must_use]
     pub fn fetch_range(&self, limits: &SharePartitionConfig, records_max: i64) -> Option<(i64, i64)> {
         let (mut from, mut left) = (None, records_max);
@@ -92,8 +92,8 @@ impl SharePartition {
         from.map(|from| (from, self.next - 1))
     }
 
-    /// Returns the in-flight offset ranges that can be acquired, in offset order. They consist of released records and
-    /// of gaps that were never delivered.
+    /// Returns the ranges of in-flight offsets that can be acquired, in offset order. These are the released records,
+    /// and any never-delivered offsets that lie between delivered ones.
     pub(super) fn available_ranges(&self) -> impl Iterator<Item = (i64, i64)> {
         let mut at = self.start;
         self.ranges.iter().flat_map(move |(first, run)| {
@@ -184,10 +184,11 @@ impl SharePartition {
         self.advance_start_offset();
     }
 
-    /// Acquires never-delivered records in this range. Returns the last offset covered.
+    /// Acquires never-delivered records from offset `first` up to at most `last`. Returns the last offset that was
+    /// processed.
     fn acquire_new(&mut self, acquisition: &mut AcquisitionProgress<'_>, first: i64, last: i64) -> i64 {
         let end = if acquisition.remaining_records < last - first + 1 {
-            // Extend to the end of the batch that contains the last requested record.
+            // Extend the range to the end of the batch that contains the last requested record.
             let target_last = first + acquisition.remaining_records - 1;
             let batch = acquisition.log.iter().rfind(|batch| batch.first_offset <= target_last);
             batch.map_or(target_last, |batch| batch.last_offset_in_batch.max(target_last)).min(last)

@@ -27,9 +27,9 @@ enum RecordAvailability {
 }
 
 impl SharePartition {
-    /// Returns the offset range to read for key-ordered acquisition. It includes all in-flight records, because they
-    /// determine what can be acquired. Returns `None` if the in-flight limit is reached and no released record is
-    /// available.
+    /// Returns the range of offsets to read from the log in order to acquire records in per-key order. The range
+    /// includes all in-flight records, because their keys determine which later records can be acquired. Returns `None`
+    /// if the in-flight limit is reached and no released record is available.
     #[must_use]
     pub fn key_ordered_fetch_range(&self, limits: &SharePartitionConfig, records_max: i64) -> Option<(i64, i64)> {
         let capacity = limits.max_record_locks - self.in_flight_count();
@@ -76,8 +76,8 @@ impl SharePartition {
                     }
                 }
                 availability => {
-                    // Once the requested number of records has been acquired, stop at the first record that is not in
-                    // flight yet, so that no additional records are tracked.
+                    // Once enough records have been acquired, stop at the first record that is not in flight yet. Going
+                    // further would needlessly add records to the in-flight state.
                     if left <= 0 && record.offset >= self.next {
                         is_full = true;
                         break;

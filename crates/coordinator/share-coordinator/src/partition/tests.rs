@@ -64,11 +64,7 @@ impl SharePartitionFixture {
             ["log", batches @ ..] => {
                 let batches = batches.iter().map(|batch| {
                     let (first_offset, last_offset) = parse_offset_range(batch.trim_end_matches('!'));
-                    LogBatch {
-                        first_offset: first_offset,
-                        last_offset_in_batch: last_offset,
-                        is_aborted: batch.ends_with('!'),
-                    }
+                    LogBatch { first_offset, last_offset_in_batch: last_offset, is_aborted: batch.ends_with('!') }
                 });
                 self.log = batches.collect();
                 String::new()
@@ -108,12 +104,7 @@ impl SharePartitionFixture {
             }
             ["dead-lettered", offsets] => {
                 let (first_offset, last_offset) = parse_offset_range(offsets);
-                let dead = DeadLetterRange {
-                    first_offset: first_offset,
-                    last_offset: last_offset,
-                    count: 0,
-                    is_rejected: false,
-                };
+                let dead = DeadLetterRange { first_offset, last_offset, count: 0, is_rejected: false };
                 format_write(self.partition.archive_dead_letters(&dead).as_ref())
             }
             [member, "leaves"] => format_write(self.partition.release_member_records(&self.limits, member).as_ref()),
@@ -129,8 +120,7 @@ impl SharePartitionFixture {
                 });
                 let ack_types = ack_types.map(|at| i8::try_from(at).expect("few")).collect();
                 let (first_offset, last_offset) = parse_offset_range(offsets);
-                let acknowledgement =
-                    Acknowledgement { first_offset: first_offset, last_offset: last_offset, ack_types };
+                let acknowledgement = Acknowledgement { first_offset, last_offset, ack_types };
                 self.acknowledge(member, &[acknowledgement], *verb == "acknowledges")
             }
             other => panic!("unknown event {other:?}"),
@@ -142,7 +132,8 @@ impl SharePartitionFixture {
         let Some((from, to)) = self.partition.fetch_range(&self.limits, records_max) else {
             return "lock limit reached".to_owned();
         };
-        // A read starts at the batch that contains `from`, or at the next existing batch.
+        // Simulate a log read, which starts at the batch that contains offset `from`, or at the next batch if none
+        // contains it.
         let after = self.log.iter().filter(|batch| batch.last_offset_in_batch >= from).enumerate();
         let log: Vec<LogBatch> =
             after.take_while(|(at, batch)| *at == 0 || batch.first_offset <= to).map(|(_, batch)| *batch).collect();

@@ -6,9 +6,9 @@ use coordinator_core::TransactionOutcome;
 use protocol::messages::transaction_log_value::TransactionLogValue;
 use types::Timestamp;
 
-/// The hex-encoded record key of transactional ID `tx`. `RECORD_VALUES_HEX` holds the record values that Kafka wrote
-/// for this key, in log order. They cover initialization, a committed transaction with two partitions, an aborted
-/// transaction, and an open transaction that the next InitProducerId aborts.
+/// The hex-encoded record key of transactional ID `tx`. `RECORD_VALUES_HEX` holds the values that Kafka wrote for this
+/// key, in log order, for these operations: InitProducerId, a committed transaction with two partitions, an aborted
+/// transaction, and an open transaction that is aborted by another InitProducerId.
 const RECORD_KEY_HEX: &str = "000000027478";
 const RECORD_VALUES_HEX: [&str; 11] = [
     "0001000000000000000200000000ea600000000001a28a538760ffffffffffffffff0100080000000000000002",

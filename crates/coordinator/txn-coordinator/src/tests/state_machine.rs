@@ -1,7 +1,7 @@
-//! Runs the randomized state machine test harness with producers that share two transactional IDs.
+//! Randomized tests of the transaction coordinator, with producers that compete for two transactional IDs.
 //!
-//! Also checks that each transaction has only one outcome, and that no markers of a transaction are written before the
-//! previous transaction has completed.
+//! They also check that each transaction has only one outcome, and that a transaction's markers are not written until
+//! the previous transaction has completed.
 
 use super::producer;
 use crate::{

@@ -95,7 +95,7 @@ fn alter_partition_applies_requested_isr() {
     assert_eq!(partition(&rig).partition_epoch, 1);
 }
 
-/// The error codes match those observed from Kafka.
+/// The expected error codes are those that Apache Kafka returned for the same requests.
 #[test]
 fn invalid_isr_changes_are_rejected() {
     let mut rig = fixture();
@@ -230,8 +230,8 @@ fn partition_cannot_be_created_if_its_only_replica_is_shutting_down() {
     );
 }
 
-/// Dropping a replica must bump the leader epoch. Otherwise, if the replica were added again, the leader could assume
-/// that it still has the records that its broker has deleted.
+/// Dropping a replica must bump the leader epoch. The dropped replica's broker deletes its log. If the replica were
+/// later added back within the same leader epoch, the leader could wrongly assume that it still has those records.
 #[test]
 fn dropping_a_replica_bumps_the_leader_epoch() {
     let mut rig = fixture();
@@ -331,8 +331,8 @@ fn reassign(rig: &mut ControllerFixture, replicas: Option<Vec<i32>>) -> ErrorCod
     ErrorCode::from_code(reply.responses[0].partitions[0].error_code).unwrap()
 }
 
-/// Regression test: when a second reassignment replaced an unfinished one, it dropped all replicas that the first had
-/// added, even those eligible to lead. Their brokers then deleted the data.
+/// Regression test: when a second reassignment replaced an unfinished one, the controller dropped all replicas that the
+/// first had added, even those that were eligible to lead. The brokers of those replicas then deleted the data.
 #[test]
 fn replacing_a_reassignment_keeps_replicas_that_are_eligible_to_lead() {
     for (mut rig, fenced) in [(fixture(), &[1][..]), (elr_fixture(), &[1]), (elr_fixture(), &[1, 2])] {
@@ -358,8 +358,8 @@ fn lowering_replication_factor_waits_until_target_replicas_are_in_sync() {
     assert_eq!(ids(&partition(&rig).replicas), [1, 3]);
 }
 
-/// Regression test: a single late heartbeat was taken as the broker's regular interval, which lengthened its next
-/// session to as much as 8 s.
+/// Regression test: after a single late heartbeat, the controller mistook the long gap for the broker's regular
+/// heartbeat interval, and lengthened the broker's next session to as much as 8 s.
 #[test]
 fn one_late_heartbeat_does_not_lengthen_the_session_timeout() {
     for (heartbeats_ms, session_ms) in [([0, 500, 2_500], 3_000), ([0, 2_000, 4_000], 8_000)] {

@@ -5,7 +5,8 @@ use metadata::PartitionRegistration;
 use protocol::messages::alter_partition_request::{AlterPartitionRequest, PartitionData, TopicData};
 use protocol::messages::partition_change_record::PartitionChangeRecord;
 
-/// Creates two brokers with two log directories each: 1000 and 1001, and 2000 and 2001.
+/// Creates two brokers with two log directories each. Broker 1's directories have the IDs 1000 and 1001, and broker 2's
+/// have 2000 and 2001.
 fn fixture() -> ControllerFixture {
     let mut rig = ControllerFixture::new(0);
     for id in 1..=2 {
@@ -101,7 +102,8 @@ fn offline_log_dir_affects_only_its_own_partitions() {
     assert_eq!(send_heartbeat(&mut rig, 1, 1, &[Uuid(1_001)]), 2);
     assert_eq!(rig.controller.image().broker(NodeId(1)).unwrap().record.log_dirs, [Uuid(1_000)]);
     assert_eq!(leader_isr_and_offline(&rig, "t", 0), (1, vec![1], vec![]));
-    // The last ISR member stays, because only it has all committed records.
+    // The last replica in the ISR stays in the ISR although it is offline, because no other replica has all committed
+    // records.
     assert_eq!(leader_isr_and_offline(&rig, "t", 1), (-1, vec![1], vec![1]));
     assert_eq!(leader_isr_and_offline(&rig, "t", 2), (1, vec![1], vec![]));
     assert_eq!(partition(&rig, "t", 1).leader_epoch, LeaderEpoch(epoch.0 + 1));

@@ -30,7 +30,8 @@ impl MetadataChanges {
         MetadataChanges { topics: all.chain(self.topics.iter().copied()).collect(), ..self.clone() }
     }
 
-    /// Computes the differences between two images, for example when a snapshot replaces the records between them.
+    /// Computes the differences between two images. Used when the records between them are not available, for example
+    /// after a snapshot was loaded.
     #[must_use]
     pub fn between(before: &MetadataImage, after: &MetadataImage) -> MetadataChanges {
         let mut changes = MetadataChanges {

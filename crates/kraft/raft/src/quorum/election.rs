@@ -35,7 +35,7 @@ const REPLICAS_MAX: usize = 1_000;
 /// The role of a node in its epoch.
 #[derive(Clone, Debug)]
 pub(super) enum Role {
-    /// Before the first step.
+    /// The initial role, until the state machine handles its first event.
     Starting,
     /// The node knows no leader, and may already have voted in this epoch. It starts an election at `deadline`.
     Unattached { deadline: MonotonicTime },
@@ -56,8 +56,8 @@ pub(super) enum Role {
         replicas: BTreeMap<NodeId, ReplicaState>,
         /// The pending voter change request and the offset of its uncommitted record.
         pending_voter_change: Option<(RequestId, Offset)>,
-        /// The details that the voters of a static quorum have reported about themselves. Written to the log when the
-        /// quorum becomes dynamic.
+        /// The directory IDs, endpoints and supported kraft.version ranges that the voters of a static quorum have
+        /// reported. They are written to the log when the quorum becomes dynamic.
         reported_voters: BTreeMap<NodeId, Voter>,
     },
     /// The node was the leader of this epoch and has resigned.
@@ -199,9 +199,9 @@ impl Quorum {
 
     /// Returns the time at which this follower starts an election if it hears nothing more from the leader.
     ///
-    /// Each voter adds a different delay, because followers receive responses at the same moment and would otherwise
-    /// time out together. Two simultaneous candidates would split the vote, and both would wait for the unresponsive
-    /// leader's vote.
+    /// Each voter adds a different delay to the fetch timeout. Followers receive the leader's responses at the same
+    /// moment, so they would otherwise time out together. Two simultaneous candidates would each vote for themselves,
+    /// and both would then wait for the unresponsive leader's vote.
     pub(super) fn fetch_deadline(&self) -> MonotonicTime {
         let rank = self.voter_states.keys().position(|node| *node == self.local_id()).unwrap_or(0);
         let timing = self.settings.timeouts;
@@ -235,8 +235,9 @@ impl Quorum {
     /// Adopts the epoch and leader reported by another node, and follows that leader. An epoch has only one leader, so
     /// a different leader for the same epoch is ignored.
     ///
-    /// An observer does not adopt an epoch that has no leader. The only voter that reached that epoch may be gone, and
-    /// because epochs never decrease, the observer could then never follow a leader of an earlier epoch.
+    /// An observer does not adopt an epoch that has no leader. Such an epoch may have been reached by a single voter
+    /// that then disappears, while the other voters elect a leader in a lower epoch. Epochs never decrease, so the
+    /// observer could never follow that leader.
     pub(super) fn adopt_epoch_and_leader(
         &mut self,
         epoch: LeaderEpoch,
@@ -281,7 +282,8 @@ impl Quorum {
         self.count_votes(out);
     }
 
-    /// Ends a lost pre-vote: follows the known leader, or backs off.
+    /// Gives up after losing a pre-vote. The node follows the known leader if there is one, and otherwise waits before
+    /// trying again.
     ///
     /// Also fetches from a bootstrap server, because all known voters may have been replaced while this node was
     /// offline.
@@ -312,9 +314,9 @@ impl Quorum {
         out.extend(unresponsive.map(|to| RaftOutput::SendRequest { to, request: Request::Vote(request(to)) }));
     }
 
-    /// Handles a vote request, even if this node's voter set does not include this node or the candidate. The record
-    /// that added them may exist only in the candidate's log, and the candidate may need this vote to reach a majority
-    /// (KIP-853).
+    /// Handles a vote request. The request is considered even if this node or the candidate is missing from this node's
+    /// voter set. The record that added the missing voter may exist only in the candidate's log, and the candidate may
+    /// need this vote to reach a majority (KIP-853).
     pub(super) fn on_vote(&mut self, from: NodeId, id: RequestId, request: VoteRequest, out: &mut Vec<RaftOutput>) {
         if request.epoch > self.state.epoch {
             self.become_unattached(request.epoch, out);
@@ -323,8 +325,8 @@ impl Quorum {
         let local_dir = self.settings.local_replica.directory_id;
         let is_for_self = [local_dir, Uuid::ZERO].contains(&request.voter_directory_id)
             || self.has_injected_bug(InjectedBug::VotesAfterDiskReplaced);
-        // If a candidate with an outdated log asks this observer for its vote, the observer must run for election
-        // itself. It has to deny the vote, so the election would otherwise never complete.
+        // This node is an observer, but the candidate considers it a voter. If the candidate's log is behind, this node
+        // must deny the vote. It must then run for election itself, or the election would never complete.
         self.must_start_election |= request.voter_directory_id == local_dir && !up_to_date && !self.is_voter();
         let granted = is_for_self
             && request.epoch == self.state.epoch
@@ -336,9 +338,9 @@ impl Quorum {
         let pre_vote = request.pre_vote;
         let response = VoteResponse { epoch: self.state.epoch, leader: self.leader(), granted, pre_vote };
         out.push(RaftOutput::Respond { request: id, response: Response::Vote(response) });
-        // The sender denied this node's pre-vote earlier because it still followed the leader. Now that the sender is
-        // requesting pre-votes itself, it must have lost the leader too. Its log is too far behind for it to win, so
-        // request its pre-vote again.
+        // Ask the sender for its pre-vote again. It denied the earlier request because it was still following the
+        // leader. Now that it is requesting pre-votes itself, it must have lost the leader too, and its log is too far
+        // behind for it to win.
         if let Role::Campaigning { pre_vote: true, votes, .. } = &mut self.role
             && (request.pre_vote && !up_to_date)
             && votes.denied_by.remove(&from)
@@ -381,8 +383,8 @@ impl Quorum {
     }
 
     pub(super) fn on_vote_response(&mut self, from: NodeId, response: VoteResponse, out: &mut Vec<RaftOutput>) {
-        // Ignore the leader named in a granted pre-vote. The voter granted it because the voter has also lost contact
-        // with that leader.
+        // If the voter granted a pre-vote, ignore the leader that its response names. Granting a pre-vote means that
+        // the voter has also lost contact with that leader.
         if !(response.pre_vote && response.granted) {
             self.adopt_epoch_and_leader(response.epoch, response.leader, out);
         }
@@ -414,8 +416,8 @@ impl Quorum {
         }
     }
 
-    /// Backs off briefly after a lost election or before the first one. If another candidate was faster, this node will
-    /// learn of it soon.
+    /// Waits for a short random time before starting an election. Used after a lost election and before the first
+    /// election. If another candidate has won, this node will learn of it during the wait.
     fn back_off_election(&mut self, out: &mut Vec<RaftOutput>) {
         let delay = self.settings.timeouts.election_stagger * 2
             + self.random_jitter(self.settings.timeouts.election_stagger * 4);

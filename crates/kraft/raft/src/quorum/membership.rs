@@ -18,7 +18,8 @@ use record::control::{ControlType, KRaftVersion, Voter};
 use types::{NodeId, Offset};
 
 impl Quorum {
-    /// Applies the current voter set to the per-voter state.
+    /// Updates the state tracked for each voter after the voter set has changed, adding new voters and dropping removed
+    /// ones.
     pub(super) fn on_voters_changed(&mut self) {
         let (me, durable_end_offset) = (self.local_id(), self.durable_end_offset);
         let state = |voter: &Voter| {
@@ -46,7 +47,8 @@ impl Quorum {
         self.is_voter() || self.must_start_election || was_voter()
     }
 
-    /// Returns this node's entry as it should appear in `voters`.
+    /// Returns the entry that `voters` should have for this node. If this node has no configured endpoints, the entry
+    /// keeps those already listed in `voters`.
     fn local_voter_entry(&self, voters: &VoterSet) -> Voter {
         let mut me = self.settings.local_replica.clone();
         if let Some(known) = voters.voters.get(&me.node).filter(|_| me.endpoints.is_empty()) {
@@ -162,9 +164,9 @@ impl Quorum {
         if is_settled { Ok(Some(voters)) } else { Err(VoterChangeOutcome::ChangePending) }
     }
 
-    /// Returns whether a majority of `voters` is alive, which is required to commit the record that makes them the
-    /// voter set. Kafka lacks this check, so a Kafka quorum of three with one dead voter is permanently lost if one of
-    /// the two live voters is removed.
+    /// Returns whether a majority of the proposed `voters` is alive. Otherwise the record that installs the new voter
+    /// set could not be committed. Kafka lacks this check: if one of three voters is dead and a live one is removed,
+    /// its quorum is permanently lost.
     fn has_live_majority(&self, voters: &VoterSet) -> bool {
         let Role::Leader { replicas, .. } = &self.role else { return false };
         let timeout = self.settings.timeouts.voter_liveness_timeout();
@@ -212,7 +214,8 @@ impl Quorum {
         ends
     }
 
-    /// Returns the change, if any, that brings this node's entry in the voters record up to date.
+    /// Returns the voter change that this node must request to bring its own entry in the voters record up to date, if
+    /// any.
     fn needed_voter_change(&self, is_acked: bool) -> Option<VoterChange> {
         let (voters, me) = (self.voters.latest(), &self.settings.local_replica);
         match voters.voters.get(&me.node) {

@@ -88,8 +88,8 @@ impl Quorum {
     }
 
     /// Returns the high watermark to report to followers, or [`Offset::NONE`] until a record of this leader's epoch is
-    /// committed. Before that, a new leader's high watermark can be lower than a follower's, and an Apache Kafka
-    /// follower exits if the high watermark decreases.
+    /// committed. Until then, a new leader's high watermark can be lower than a follower's, and an Apache Kafka
+    /// follower exits if it sees the high watermark decrease.
     fn reported_high_watermark(&self) -> Offset {
         if self.is_leader() && self.high_watermark <= self.epoch_start { Offset::NONE } else { self.high_watermark }
     }
@@ -122,9 +122,9 @@ impl Quorum {
         let known = self.log.epoch_end(request.log_end.epoch);
         let is_ignored = self.has_injected_bug(InjectedBug::DivergenceIgnored) && request.log_end.end <= self.log_end();
         if (known.epoch != request.log_end.epoch || known.end < request.log_end.end) && !is_ignored {
-            // If the follower's epoch is older than every epoch in this log, report the follower's own epoch as ending
-            // at the log start offset. Do not report -1, because Kafka followers treat a negative epoch as no
-            // divergence and would repeat the fetch forever.
+            // If the follower's last epoch is older than every epoch in this log, tell the follower that its epoch ends
+            // at this log's start offset. Do not report epoch -1: Kafka followers take a negative epoch to mean that
+            // the logs have not diverged, and would repeat the fetch forever.
             let epoch = if known.epoch == LeaderEpoch::NONE { request.log_end.epoch } else { known.epoch };
             response.diverging = Some(EpochEnd { epoch, ..known });
             return out.push(RaftOutput::Respond { request: id, response: Response::Fetch(response) });
@@ -196,9 +196,9 @@ impl Quorum {
         if !may_lead && is_leaders {
             following.deadline = deadline;
         } else if !may_lead && was_abandoned {
-            // The voter reported the same leader that this observer has already timed out on, and the voter may soon
-            // time out on that leader too. A broker must find the next leader within one session timeout, so wait only
-            // half the fetch timeout for the reported leader to respond.
+            // This observer has already timed out on the leader that the voter reported, and the voter may soon time
+            // out on it too. Wait only half the fetch timeout for that leader to respond, because a broker must find
+            // the next leader before its session expires.
             following.deadline = now.plus(timing.fetch_timeout / 2);
         }
         if following.leader != from || following.in_flight_fetch != Some(response.correlation) {
@@ -237,8 +237,8 @@ impl Quorum {
         self.send_voter_change(out);
     }
 
-    /// Truncates records that the leader does not have (KIP-595). The logs agree up to the smaller end offset of their
-    /// last common epoch.
+    /// Truncates records that the leader does not have (KIP-595). The last epoch that both logs have in common may end
+    /// at a different offset in each. The logs agree up to the smaller of those offsets.
     fn truncate_diverging_records(&mut self, diverging: EpochEnd, out: &mut Vec<RaftOutput>) {
         let mine = self.log.epoch_end(diverging.epoch);
         let end = if mine.epoch == diverging.epoch { mine.end.min(diverging.end) } else { mine.end };

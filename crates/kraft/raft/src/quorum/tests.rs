@@ -93,8 +93,9 @@ fn high_watermark_counts_only_synced_records_and_never_decreases() {
     assert_eq!(bases, [Offset(0), Offset(1)]);
 }
 
-/// Regression test for a bug seen with a Thalweg leader whose log was empty and an Apache Kafka voter that had briefly
-/// been leader. The leader must not report a diverging epoch of -1, because Kafka treats that as no divergence.
+/// The leader must not report a diverging epoch of -1, because Kafka takes that to mean that the logs have not
+/// diverged. Regression test for a bug that occurred when a Thalweg leader had an empty log and an Apache Kafka voter
+/// had briefly been leader before it.
 #[test]
 fn leader_never_reports_a_negative_diverging_epoch() {
     let (mut quorum, mut out) = elected_leader(1, false, 0);
@@ -139,8 +140,8 @@ fn new_leader_reports_no_high_watermark_before_its_first_commit() {
     assert_eq!(reported(&mut quorum, 11), Some(Offset(11)));
 }
 
-/// Sends a fetch response whose diverging epoch ends at offset `end` to a follower that has ten records, five of them
-/// committed. Returns the follower's log end offset afterward.
+/// Creates a follower with ten records, five of them committed, and sends it a fetch response that reports a diverging
+/// epoch ending at offset `end`. Returns the follower's log end offset afterward.
 fn log_end_after_divergence(end: i64) -> Offset {
     let (settings, epoch, from) = (settings(3, false), LeaderEpoch(1), NodeId(2));
     let first = VoterHistory::new(Offset::NONE, settings.voters.clone());
@@ -164,8 +165,8 @@ fn follower_halts_instead_of_truncating_committed_records() {
     assert!(halted.downcast_ref::<String>().is_some_and(|reason| reason.contains("below the high watermark 5")));
 }
 
-/// Returns how many ms an observer takes to discover the new leader, node 3, after its election. The previous leader,
-/// node 2, is unresponsive.
+/// Returns the time in ms from the election of a new leader, node 3, until an observer discovers it. The previous
+/// leader, node 2, is unresponsive.
 fn leader_discovery_ms(seed: u64, elected_at: i64) -> i64 {
     let mut settings = Settings { seed, ..settings(3, false) };
     settings.local_replica.node = NodeId(9);
@@ -189,7 +190,8 @@ fn leader_discovery_ms(seed: u64, elected_at: i64) -> i64 {
     (0..60_000).step_by(10).find(has_found).expect("the observer should find the leader within a minute") - elected_at
 }
 
-/// An observer must find a new leader quickly, because the new leader fences any broker that takes 3 s to reach it.
+/// An observer must find a new leader quickly, because the new leader fences any broker that does not reach it within
+/// the 3 s session timeout.
 #[test]
 fn observer_finds_new_leader_within_half_a_session_timeout() {
     for seed in 0..20 {
@@ -200,8 +202,8 @@ fn observer_finds_new_leader_within_half_a_session_timeout() {
     }
 }
 
-/// Regression test: a node used to persist a peer's epoch near `i32::MAX`. The next election then overflowed the epoch,
-/// and did so again after every restart.
+/// Regression test: a node used to persist an epoch near `i32::MAX` that another node had sent. The next election then
+/// overflowed the epoch, and did so again after every restart.
 #[test]
 fn peer_cannot_exhaust_the_epoch_range() {
     let log_end = EpochEnd::EMPTY;

@@ -45,9 +45,9 @@ pub(super) fn read_store(
     Ok(KeyStore { keys, certificates })
 }
 
-/// Reads each part of a PKCS #12 store with the first of `passwords` that decrypts it, without checking the store's
-/// MAC. This is needed because the PKCS #12 library uses one password for the whole store, while Java allows a separate
-/// key password.
+/// Reads a PKCS #12 store part by part, trying both `passwords` on each part. The store's MAC is not checked. This
+/// works around the PKCS #12 library, which uses one password for the whole store, while Java allows a separate key
+/// password.
 fn read_archive(bytes: &[u8], passwords: [&str; 2]) -> Result<Pkcs12Archive, Error> {
     let mut store = Pfx { mac_data: None, ..Pfx::from_der(bytes)? };
     let parts = Vec::<Any>::from_der(store.auth_safe.content.decode_as::<OctetString>()?.as_bytes())?;

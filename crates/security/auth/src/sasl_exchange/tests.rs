@@ -86,7 +86,8 @@ fn every_mechanism_authenticates_a_valid_user() {
     assert_eq!(login(Mechanism::Scram(ScramHash::Sha256), &token), alice(Some(7), true));
 }
 
-/// Postgres clients leave the username in SCRAM messages empty.
+/// Postgres clients send the username before the SASL exchange and leave it empty in their SCRAM messages, so the
+/// server must use the earlier one.
 #[test]
 fn scram_uses_username_sent_before_the_sasl_exchange() {
     let mechanism = Mechanism::Scram(ScramHash::Sha256);

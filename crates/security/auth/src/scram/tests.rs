@@ -71,7 +71,8 @@ fn scram_proof_cannot_be_replayed_or_modified() {
     assert!(challenge("one").verify_client_final(&last).is_some());
     assert!(challenge("two").verify_client_final(&last).is_none());
     let text = String::from_utf8(last).expect("the message should be UTF-8");
-    // `y,,` would mean that the client supports channel binding but believes that the server does not.
+    // Tamper with the GS2 header in the client-final message: replace `n,,` (`biws` in base64) with `y,,`, which claims
+    // that the client supports channel binding but believes that the server does not.
     let other_binding = text.replace("c=biws", &format!("c={}", STANDARD.encode("y,,")));
     assert!(challenge("one").verify_client_final(other_binding.as_bytes()).is_none());
 }

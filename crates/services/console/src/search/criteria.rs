@@ -104,7 +104,7 @@ impl SearchCriteria {
         let (first, last) = (at(self.time_range.0).await?, at(self.time_range.1).await?);
         let range = |tp: &(&str, i32)| {
             let (start, end) = (starts[tp], ends[tp]);
-            // If a partition has no record at or after that time, use its end offset.
+            // If a partition has no record at or after the requested timestamp, use its end offset.
             let of_time = |found: i64| if found < 0 { end } else { found };
             let from = first.as_ref().map_or(start, |first| of_time(first[tp]));
             let to = last.as_ref().map_or(end, |last| of_time(last[tp]));

@@ -1,4 +1,5 @@
-//! v3 ACL endpoints. An ACL has no ID, so its URL is a search that matches only that ACL.
+//! v3 ACL endpoints. An ACL has no ID, so the URL that identifies an ACL is a search URL whose filter matches only that
+//! ACL.
 
 use super::{HandlerResult, V3Request};
 use crate::reply::{ProxyError, Reply};

@@ -1,5 +1,6 @@
-//! Checks whether a reader schema can read all data written with a writer schema. The rules are those of "Schema
-//! Resolution" in the Avro specification, applied to the two schemas alone, as in Avro's Java library.
+//! Checks whether a reader schema can read all data written with a writer schema. The check follows the "Schema
+//! Resolution" rules of the Avro specification. As in Avro's Java library, it compares only the two schemas and does
+//! not look at any data.
 
 use super::{Field, MAX_DEPTH, Name, NamedType, NamedTypeBody, Schema, TypeKind, TypeNode};
 use crate::incompatibility::{Incompatibility, ReaderWriterLabels};
@@ -201,7 +202,8 @@ fn can_read(reader: &TypeKind, writer: &TypeKind) -> bool {
     }
 }
 
-/// Returns whether two types match by unqualified name or by a fully qualified alias.
+/// Returns whether two named types match: either their unqualified names are equal, or one of the reader's aliases
+/// equals the writer's full name.
 pub(super) fn names_match(reader: &NamedType, writer: &Name) -> bool {
     reader.name.name == writer.name || reader.aliases.contains(writer)
 }

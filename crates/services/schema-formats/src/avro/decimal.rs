@@ -56,7 +56,7 @@ pub(super) fn from_text(text: &str, scale: usize, precision: usize) -> Result<Ve
         }
     }
     let bytes = if text.starts_with('-') { negate(&bytes) } else { bytes };
-    // Strip leading bytes that only extend the sign.
+    // Strip redundant leading 0x00 or 0xff bytes, which are only sign extension.
     let is_spare = |pair: &&[u8]| pair[0] == if pair[1] & 0x80 == 0 { 0 } else { 0xff };
     let spare = bytes.windows(2).take_while(is_spare).count();
     Ok(bytes[spare..].to_vec())

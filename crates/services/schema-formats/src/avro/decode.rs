@@ -6,8 +6,8 @@
 use super::{MAX_DEPTH, NamedTypeBody, Schema, TypeKind, TypeNode, Value};
 use crate::parsing::ValidationError;
 
-/// The number of values that a decoder may read beyond one per input byte. Some values, such as nulls, take zero bytes,
-/// so without a limit a tiny input could declare any number of them.
+/// A decoder may read one value per input byte, plus this many additional values. The limit is needed because some
+/// values, such as nulls, take zero bytes, so a tiny input could declare any number of them.
 const EMPTY_VALUES_MAX: usize = 64 * 1024;
 
 pub(super) fn decode(schema: &Schema, bytes: &[u8]) -> Result<Value, ValidationError> {

@@ -105,7 +105,8 @@ impl Encoder<'_> {
                     return Err(ValidationError(format!("record {name} has no field \"{unknown}\"")));
                 }
                 for field in fields {
-                    // A default comes from the schema, so it is in Avro's own JSON form.
+                    // If the field is missing, use its default. Defaults are written in the schema, so they always use
+                    // Avro's JSON encoding, whatever form the input uses.
                     let default = || field.default.as_ref().map(|default| (default, JsonForm::Avro));
                     let value = object.get(&field.name).map(|value| (value, self.form)).or_else(default);
                     let (value, form) =

@@ -26,7 +26,7 @@ pub(super) enum LogicalType {
         precision: usize,
         size: Option<usize>,
     },
-    /// A UUID in 16 bytes. A string UUID is treated as a plain string.
+    /// A UUID stored as 16 bytes. A UUID stored as a string does not use this variant; it is treated as a plain string.
     Uuid,
 }
 
@@ -75,8 +75,8 @@ impl LogicalType {
         }
     }
 
-    /// Converts a time or decimal value to the unit or scale of `to`. Returns the value unchanged if either side has no
-    /// logical type.
+    /// Converts a time or decimal value from this logical type to the unit or scale of `to`. Returns the value
+    /// unchanged if the source or the target has no logical type.
     pub(super) fn convert(self, value: Value, to: LogicalType) -> Result<Value, ValidationError> {
         match (self, to, value) {
             (from, to, value) if from == to => Ok(value),
@@ -119,7 +119,8 @@ impl LogicalType {
             .ok_or_else(|| ValidationError(format!("{text} does not fit into {size} bytes")))
     }
 
-    /// Formats the value in human-readable form. Returns `None` if it has none, as for a date after the year 9999.
+    /// Formats the value in human-readable form. Returns `None` if the value has no such form, for example a date after
+    /// the year 9999.
     pub(super) fn to_human_readable(self, value: &Value) -> Option<String> {
         match (self, value) {
             (LogicalType::Decimal { scale, .. }, Value::Bytes(bytes)) => decimal::to_text(bytes, scale),

@@ -5,8 +5,8 @@ use crate::parsing::{ReferencedSchema, ValidationError};
 use serde_json::{Map, Value as Json};
 use std::collections::BTreeMap;
 
-/// Attribute names that Avro reserves on types. The parser drops such an attribute from a type on which it has no
-/// meaning.
+/// Attribute names that Avro reserves in type definitions. If one of them appears on a type to which it does not apply,
+/// the parser drops the attribute.
 const RESERVED_TYPE_ATTRIBUTES: [&str; 10] =
     ["doc", "fields", "items", "name", "namespace", "size", "symbols", "values", "type", "aliases"];
 const RESERVED_FIELD_ATTRIBUTES: [&str; 6] = ["default", "doc", "name", "order", "type", "aliases"];

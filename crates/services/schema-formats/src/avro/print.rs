@@ -31,7 +31,8 @@ pub(super) fn print(schema: &Schema, style: PrintStyle) -> String {
 struct Printer<'a> {
     schema: &'a Schema,
     sort_attributes: bool,
-    /// Which named types have been printed. Later uses print only the name.
+    /// For each named type, whether its definition has already been printed. Later uses of the type print only its
+    /// name.
     is_type_printed: Vec<bool>,
     /// The current nesting depth of named types.
     depth: usize,

@@ -19,8 +19,9 @@ fn from_hex(hex: &str) -> Vec<u8> {
     (0..hex.len()).step_by(2).map(|at| u8::from_str_radix(&hex[at..at + 2], 16).expect("hex")).collect()
 }
 
-/// Deliberate differences from the Java library: times and decimals are converted rather than silently reinterpreted,
-/// and a float keeps its shortest representation.
+/// Test cases whose results deliberately differ from Avro's Java library, with the results expected here. Times and
+/// decimals are converted to the reader's unit or scale instead of being silently reinterpreted, and a float keeps its
+/// shortest decimal representation.
 const KNOWN_DIFFERENCES: [(&str, &str); 5] = [
     ("new field, default: float 0.1", r#"{"a":1,"b":0.1}"#),
     ("timestamp-millis to timestamp-micros", r#"{"t":1767323045123000}"#),

@@ -104,8 +104,8 @@ pub(super) fn to_json(schema: &Schema, node: &TypeNode, value: &Value, form: Jso
     }
 }
 
-/// Converts a float to JSON. Infinity and NaN become strings, as in Avro's JSON encoding. A 32-bit float keeps its
-/// shortest representation.
+/// Converts a floating-point number to JSON. Infinity and NaN become strings, as in Avro's JSON encoding. For finite
+/// values, `short` supplies the number to write, so that a 32-bit float keeps its shortest decimal representation.
 fn float_to_json(value: f64, short: impl FnOnce() -> f64) -> Json {
     match value {
         value if value.is_nan() => Json::from("NaN"),

@@ -115,7 +115,8 @@ impl<'a> CompatibilityChecker<'a> {
         }
     }
 
-    /// Compares two `not` schemas with the sides swapped: the reader may exclude fewer values, but not more.
+    /// Compares the `not` subschemas of the reader and the writer. Their roles are swapped for this comparison, because
+    /// the reader may exclude fewer values than the writer, but not more.
     fn compare_negations(&mut self, new: Subschema<'a>, old: Subschema<'a>, path: &str) {
         let mut turned = CompatibilityChecker {
             reader: self.writer,
@@ -189,8 +190,8 @@ impl<'a> CompatibilityChecker<'a> {
         old: &[CombinationPart<'a>],
         path: &str,
     ) {
-        // A value that matches `oneOf` or `allOf` also matches `anyOf`. No other change of combinator is guaranteed to
-        // be safe.
+        // Changing `oneOf` or `allOf` to `anyOf` is safe, because any value that matched before still matches. No other
+        // change between these keywords is guaranteed to be safe.
         if reader != writer && reader != Combination::AnyOf {
             return self.add_incompatibility(
                 "COMBINED_TYPE_CHANGED",

@@ -13,7 +13,7 @@ pub(super) struct Subschema<'a> {
     pub(super) json: &'a Json,
 }
 
-/// The types that `type` can name.
+/// The values that JSON Schema's `type` keyword can have.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Type {
     Null,
@@ -47,8 +47,8 @@ pub(super) enum SchemaShape<'a> {
     Combined(Combination, Vec<CombinationPart<'a>>),
 }
 
-/// One member of a combination (`anyOf`, `oneOf` or `allOf`): either a subschema, or the constraint from one keyword of
-/// the enclosing schema.
+/// One member of an `anyOf`, `oneOf` or `allOf` combination. A member is either a subschema or a constraint derived
+/// from one keyword, such as `type`, of the enclosing schema.
 #[derive(Clone, Debug)]
 pub(super) enum CombinationPart<'a> {
     Schema(Subschema<'a>),
@@ -104,7 +104,8 @@ impl Schema {
         Subschema { document_index: 0, json: &self.documents[0].json }
     }
 
-    /// Returns the shape of a subschema. References were validated during parsing.
+    /// Reduces a subschema to the simplified form (`SchemaShape`) that compatibility checks use. Following `$ref`
+    /// cannot fail here, because references were validated during parsing.
     pub(super) fn shape<'a>(&'a self, subschema: Subschema<'a>) -> SchemaShape<'a> {
         let subschema = self.follow_refs(subschema).unwrap_or(subschema);
         let object = match subschema.json {
@@ -178,8 +179,8 @@ impl Schema {
             .ok_or_else(|| ValidationError(format!("cannot resolve $ref: {reference} does not exist")))
     }
 
-    /// Finds a document by matching its name against the end of a `$ref`. A suffix match is needed because resolving a
-    /// `$ref` against `$id` adds a base URI in front of the name.
+    /// Returns the index of the document whose name is a suffix of the `$ref` target `name`. An exact match is not
+    /// enough, because resolving a `$ref` against `$id` puts a base URI in front of the document name.
     fn find_document_by_suffix(&self, name: &str) -> Option<usize> {
         let is_match = |document: &super::Document| {
             !document.name.is_empty() && name.ends_with(&format!("/{}", document.name.trim_start_matches('/')))

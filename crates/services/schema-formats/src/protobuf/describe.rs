@@ -1,15 +1,15 @@
-//! Builds two variants of a schema's file descriptor: the one that Confluent's clients receive in binary form, and the
-//! canonically ordered one that is used for `normalize=true`.
+//! Builds two variants of a Protobuf schema's file descriptor. One is sent to Confluent's clients in binary form. The
+//! other is sorted into canonical order and is used for requests with `normalize=true`.
 
 use super::print::{is_in_oneof, is_map_entry, refers_to_nested_message};
 use prost_types::field_descriptor_proto::Label;
 use prost_types::{DescriptorProto, FieldDescriptorProto, FileDescriptorProto};
 
-/// Returns the file descriptor, byte for byte as Confluent Schema Registry returns it. Options are taken from
-/// `resolved`.
+/// Returns the file descriptor exactly as Confluent Schema Registry would return it. Options are copied from the
+/// `resolved` descriptor.
 ///
-/// It differs from a Protobuf compiler's output in three ways: oneof fields come first, only oneof fields have the
-/// `optional` label, and type names are spelled as in the schema text.
+/// The result differs from a Protobuf compiler's output in three ways: oneof fields come first, only oneof fields have
+/// the `optional` label, and type names are spelled as in the schema text.
 pub(super) fn to_confluent_descriptor(
     file: &FileDescriptorProto,
     resolved: &FileDescriptorProto,

@@ -13,7 +13,7 @@ use types::Timestamp;
 pub struct NewAssociation {
     /// The topic.
     pub name: String,
-    /// The topic's cluster, or `-`.
+    /// The namespace of the topic, which identifies its cluster. Defaults to `-`.
     pub namespace: String,
     /// The topic ID.
     pub id: String,

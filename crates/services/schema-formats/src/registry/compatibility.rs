@@ -108,8 +108,8 @@ impl RegistryState {
         })
     }
 
-    /// Checks a schema against the versions that the subject's compatibility level covers, and returns the conflict
-    /// with the newest incompatible version, if any.
+    /// Checks a new schema against the subject's existing versions, as required by the subject's compatibility level.
+    /// Returns the newest version that is incompatible, if any.
     pub(super) fn first_conflict(
         &self,
         subject: &str,
@@ -160,7 +160,7 @@ pub struct IncompatibleVersion {
     pub version: Arc<SchemaVersion>,
     /// The subject's compatibility level.
     pub level: CompatibilityLevel,
-    /// The incompatibilities; `None` if the two have different schema types.
+    /// The incompatibilities. `None` if the new schema and this version have different schema types.
     pub differences: Option<Vec<Incompatibility>>,
 }
 

@@ -68,8 +68,8 @@ impl RegistryState {
                     subject: name.clone(),
                     version: version.version,
                 };
-                // Delete versions from highest to lowest. If only some of the tombstones are written, the registry then
-                // still knows which version numbers are taken.
+                // Delete versions from highest to lowest, so that the registry still knows which version numbers are
+                // taken if only some of the tombstones are written.
                 let records = all.iter().rev().map(|version| key(version).tombstone()).collect();
                 Ok(ChangePlan { records, response: version_numbers(&all) })
             }
@@ -98,8 +98,8 @@ impl RegistryState {
         }
     }
 
-    /// Rejects the deletion of a schema that another schema references. A soft-deleted schema must stay readable, so
-    /// its references also block a permanent delete.
+    /// Rejects the deletion of a schema that another schema references. For a permanent delete, references from
+    /// soft-deleted schemas also count, because those schemas must remain readable.
     fn check_not_referenced(&self, version: &SchemaVersion, permanent: bool) -> Result<(), RegistryError> {
         if self.referencing_schema_ids(version, permanent).is_empty() {
             return Ok(());

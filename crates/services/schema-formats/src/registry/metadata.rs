@@ -65,7 +65,8 @@ impl SchemaMetadata {
         self
     }
 
-    /// Returns all strings in the order in which the GUID hashes them.
+    /// Returns all tags, properties and sensitive property names as strings, in the order in which they are hashed to
+    /// compute the schema's GUID.
     pub(super) fn strings_in_hash_order(&self) -> impl Iterator<Item = &str> {
         let tags = self.tags.iter().flat_map(|(path, tags)| std::iter::once(path).chain(tags));
         let properties = self.properties.iter().flat_map(|(name, value)| [name, value]);

@@ -82,7 +82,8 @@ impl RecordKey {
         Record { key: self.to_json_string(), value: None }
     }
 
-    /// Returns a config or mode record, whose value repeats the key's subject.
+    /// Returns a config or mode record with this key. The record's value contains `subject`, as the key does, followed
+    /// by `settings`.
     pub(super) fn settings_record(&self, subject: Option<&str>, settings: Map<String, Json>) -> Record {
         let subject = subject.map(|subject| ("subject".to_owned(), Json::from(subject)));
         self.to_record(&Json::Object(subject.into_iter().chain(settings).collect()))

@@ -12,7 +12,7 @@ use serde_json::{Value as Json, json};
 use std::sync::Arc;
 use types::Timestamp;
 
-/// The property that is added to a schema registered with an explicit version.
+/// The metadata property that records the version number when a registration request specifies the version explicitly.
 pub(super) const VERSION_PROPERTY: &str = "confluent:version";
 
 /// A schema in a request.
@@ -28,7 +28,7 @@ pub struct NewSchema {
     pub metadata: Option<SchemaMetadata>,
     /// The version number that the schema must be registered as, if the request specifies one.
     pub version: Option<i32>,
-    /// The schema's existing ID, for an import.
+    /// The ID that the schema already has in another registry, if the schema is being imported.
     pub id: Option<i32>,
 }
 
@@ -77,7 +77,7 @@ pub struct CanonicalSchema {
 }
 
 impl RegistryState {
-    /// Parses a request's schema into the form that the subject stores.
+    /// Parses the schema in a request and converts it to the form in which it would be stored under the subject `name`.
     fn canonicalize_schema(
         &self,
         name: &str,
@@ -262,8 +262,8 @@ impl RegistryState {
         Ok(json)
     }
 
-    /// Tests a schema's compatibility with version `which`, or with all versions that the subject's level covers.
-    /// Returns the first conflict.
+    /// Tests whether a schema is compatible with the version `which`. If `which` is `None`, tests against all versions
+    /// required by the subject's compatibility level. Returns the first incompatible version.
     ///
     /// # Errors
     /// Returns an error if the version does not exist or the schema is invalid.

@@ -51,7 +51,7 @@ impl Mode {
     }
 }
 
-/// The configs that are explicitly set at one level.
+/// The configs that are explicitly set for one subject, for one context, or globally.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Config(Map<String, Json>);
 
@@ -74,7 +74,8 @@ impl Config {
         self.string_field("compatibilityGroup")
     }
 
-    /// Formats the configs for an update response, where `compatibilityLevel` is named `compatibility`.
+    /// Formats the configs for the response to a config update. That response uses the name `compatibility` instead of
+    /// `compatibilityLevel`.
     fn to_update_response(&self) -> Json {
         let rename = |(name, value): (&String, &Json)| {
             (if name == COMPATIBILITY_LEVEL_CONFIG { "compatibility".to_owned() } else { name.clone() }, value.clone())
@@ -94,7 +95,8 @@ fn config_scopes(name: Option<&str>) -> Vec<String> {
 }
 
 impl RegistryState {
-    /// Returns the most specific value of a config, for a subject or globally.
+    /// Returns the value of a config that applies to the subject `name`, or the global value if `name` is `None`. A
+    /// subject's own value takes precedence over its context's value, which takes precedence over the global one.
     fn effective_config<T>(&self, name: Option<&str>, pick: impl Fn(&Config) -> Option<T>) -> Option<T> {
         config_scopes(name).iter().find_map(|level| self.configs.get(level.as_str()).and_then(|config| pick(config)))
     }

@@ -23,7 +23,7 @@ const MAX_IMPORTS: usize = 1000;
 /// A version of a subject.
 #[derive(Clone, Debug, PartialEq)]
 pub struct SchemaVersion {
-    /// The subject, qualified with its context unless that is the default.
+    /// The subject name. It has a context prefix unless the subject is in the default context.
     pub subject: String,
     /// The version number, starting at 1.
     pub version: i32,
@@ -282,7 +282,8 @@ impl RegistryState {
     pub fn resolve_imports(&self, references: &[Reference]) -> Result<Vec<ReferencedSchema>, RegistryError> {
         let mut found = Vec::new();
         let mut seen = BTreeSet::new();
-        // Each entry is visited twice: first to push its references, then to emit it.
+        // Each reference is popped from the stack twice. The first time, the references of its own schema are pushed.
+        // The second time, its schema is added to the result.
         let mut stack: Vec<(&Reference, bool)> = references.iter().rev().map(|reference| (reference, false)).collect();
         while let Some((reference, is_ready)) = stack.pop() {
             let version_key = (Arc::from(subject::canonical_name(&reference.subject)), reference.version);

@@ -12,8 +12,9 @@ pub fn context_of(subject: &str) -> &str {
     split_context_and_name(subject).0
 }
 
-/// Returns the topic that a subject belongs to: the subject name without its context and its `-key` or `-value` suffix.
-/// A subject with neither suffix, such as `common.proto`, is authorized as a topic of that name.
+/// Returns the topic that a subject belongs to, which is the subject name without its context prefix and its `-key` or
+/// `-value` suffix. For authorization, a subject with neither suffix, such as `common.proto`, is treated as belonging
+/// to a topic with the same name.
 #[must_use]
 pub fn topic_of(subject: &str) -> &str {
     let name = split_context_and_name(subject).1;
@@ -26,7 +27,8 @@ pub fn is_context(name: &str) -> bool {
     split_context_and_name(name).1.is_empty()
 }
 
-/// Qualifies a subject with a context, in stored form. `context` may be written as `.team` or `:.team:`.
+/// Adds a context prefix to a subject name and returns the name as the registry stores it. `context` may be written as
+/// `.team` or `:.team:`.
 #[must_use]
 pub fn qualify(context: &str, subject: &str) -> String {
     let context = context.trim_matches(':');
@@ -57,7 +59,7 @@ pub(super) fn context_config_key(context: &str) -> Option<String> {
     (context != DEFAULT_CONTEXT).then(|| format!(":{context}:"))
 }
 
-/// Formats a context as in Confluent's error messages, where the default context is empty.
+/// Formats a context name for Confluent-compatible error messages. The default context is formatted as an empty string.
 pub(super) fn display_context(context: &str) -> String {
     context_config_key(context).unwrap_or_default()
 }

@@ -37,8 +37,8 @@ fn set_level(state: &mut RegistryState, subject: &str, level: &str) {
     assert!(try_apply(state, &RegistryChange::SetConfig { subject: Some(subject.to_owned()), config }));
 }
 
-/// Registers the schemas that the cases in `testdata/matrix.jsonl` import. Each gets two versions, and the second
-/// version changes a type.
+/// Returns a registry with the schemas that the test cases in `testdata/matrix.jsonl` import. Each schema is registered
+/// in two versions, and the second version changes the type of a field.
 fn state_with_imports() -> RegistryState {
     let mut state = RegistryState::default();
     let avro = |kind: &str| json!({"type": "record", "name": "C", "fields": [{"name": "x", "type": kind}]}).to_string();
@@ -73,8 +73,8 @@ fn records_from_all_clients_decode_with_their_schema() {
         );
         assert!(register(&mut state, "rides-value", kind, text, &Json::Null));
         let (mut value, mut header) = (from_hex(&row["value"]), from_hex(&row["header"]));
-        // Replace the record's schema GUID or ID with the one that this registry assigned. The registries used for the
-        // recording assigned different IDs, and stored different attributes for some schemas.
+        // Replace the record's schema GUID or ID with the one that this registry assigned. The test data was captured
+        // with other registries, which assigned different IDs and stored different attributes for some schemas.
         if let Some(guid) = header.get_mut(1..17) {
             let version = state.schema_by_id(1, None).expect("the schema should be registered");
             guid.copy_from_slice(&version.guid.0.to_be_bytes());

@@ -21,7 +21,7 @@ pub enum SchemaTextFormat {
     Serialized,
 }
 
-/// A filter and page for listing versions or subjects.
+/// The filter and pagination parameters of a request that lists versions or subjects.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ListFilter {
     /// The subject prefix. `:.team:` selects one context, and `:*:` selects all.
@@ -61,8 +61,8 @@ impl ListFilter {
     }
 }
 
-/// A schema version in the form used in responses. It can be serialized directly to text, which is done for the most
-/// common request, lookup by ID.
+/// A schema version as it appears in responses. It can be serialized straight to JSON text, which is how lookups by ID,
+/// the most common request, are answered.
 struct VersionResponse<'a> {
     version: &'a SchemaVersion,
     text: &'a str,
@@ -239,8 +239,9 @@ impl RegistryState {
 
     /// Returns the schema with the given ID.
     ///
-    /// If a subject `name` is given, the ID is looked up in that subject's context, and a version of that subject is
-    /// preferred. If `name` has no context prefix, subjects with that name in other contexts are also searched.
+    /// If the subject `name` is given, the ID is looked up in that subject's context. If several versions use the ID, a
+    /// version of that subject is preferred. If `name` has no context prefix, subjects with the same name in other
+    /// contexts are also searched.
     ///
     /// # Errors
     /// Returns an error if there is no such schema.
@@ -266,7 +267,8 @@ impl RegistryState {
         versions.any(|version| !version.is_deleted && version.subject == subject)
     }
 
-    /// Returns the highest ID in the context of the subject `name`.
+    /// Returns the highest schema ID in the context that the subject `name` belongs to, or in the default context if
+    /// `name` is `None`.
     #[must_use]
     pub fn highest_id(&self, name: Option<&str>) -> i32 {
         self.max_ids.get(name.map_or(DEFAULT_CONTEXT, subject::context_of)).copied().unwrap_or(0)

@@ -26,7 +26,8 @@ const fn endpoint(method: &'static str, path: &'static str, summary: &'static st
     Endpoint::new(method, path, summary)
 }
 
-/// All endpoints. Every path except that of a context itself is also served under `/contexts/{context}`.
+/// All endpoints. Each one is also served with the path prefix `/contexts/{context}`, except for the endpoint that
+/// addresses a context itself.
 #[rustfmt::skip] // one endpoint per line
 pub(super) const ENDPOINTS: &[Endpoint] = &[
     endpoint("GET", "/", "Checks that the registry is running").with_response("Anything", MEDIA_TYPES),

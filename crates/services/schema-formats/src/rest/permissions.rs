@@ -24,7 +24,8 @@ pub enum AclResource {
     Cluster,
 }
 
-/// A permission that a request requires on at least one of several resources.
+/// A permission that a request requires: an operation that the user must be allowed to perform on at least one of the
+/// listed resources.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RequiredPermission {
     /// The operation.
@@ -49,8 +50,8 @@ impl RequiredPermission {
     /// Returns the permissions for an operation on the subject that `name` resolves to.
     #[must_use]
     pub fn for_subject(state: &RegistryState, operation: Operation, name: &str) -> Vec<RequiredPermission> {
-        // The subject that an alias points to can itself be an alias. Requests that tag or delete a version follow both
-        // aliases, so require the permission on both targets.
+        // An alias can point to a subject that is itself an alias, and requests that tag or delete a version follow
+        // both aliases. Require the permission on the targets of both.
         let target = state.resolve_alias(name);
         let subjects = BTreeSet::from([state.resolve_alias(&target), target]);
         subjects.iter().map(|subject| RequiredPermission::for_subject_topic(operation, subject)).collect()
@@ -80,7 +81,8 @@ impl RequiredPermission {
         permissions_for_route(state, request, |target, path| target.permissions_for_path(path))
     }
 
-    /// Returns the further permissions that the body requires. Parses its JSON, but not the schema in it.
+    /// Returns the additional permissions that the request body requires. Parses the body as JSON, but does not parse
+    /// the schema that it contains.
     #[must_use]
     pub fn for_body(state: &RegistryState, request: &Request<'_>) -> Vec<RequiredPermission> {
         permissions_for_route(state, request, |target, path| target.permissions_for_body(path))
@@ -94,8 +96,9 @@ struct AuthorizationTarget<'a> {
     context: Option<&'a str>,
 }
 
-/// Strips any `/contexts/{context}` prefix from the path and calls `needed` with the remainder. A request for an
-/// unknown endpoint needs no permission, because its only result is an error.
+/// Strips any `/contexts/{context}` prefix from the request path, and calls `needed` with the rest of the path to get
+/// the required permissions. A request for an unknown endpoint needs no permission, because it can only produce an
+/// error.
 fn permissions_for_route(
     state: &RegistryState,
     request: &Request<'_>,
@@ -157,7 +160,7 @@ impl AuthorizationTarget<'_> {
         self.request.query_param("subject").or(self.context.map(|_| "")).map(|subject| self.qualify(subject))
     }
 
-    /// Returns the versions whose text the response can contain.
+    /// Returns the schema versions whose text could appear in the response to this request.
     fn returned_versions(&self, path: &[&str]) -> Vec<&SchemaVersion> {
         let state = self.state;
         let found = match path {

@@ -101,8 +101,8 @@ fn metadata_contexts_and_associations_match_confluent_registry() {
     replay_session(include_str!("../../testdata/story-2.jsonl"), include_str!("../../testdata/topic-2.jsonl"));
 }
 
-/// Checks that every endpoint in the OpenAPI document has a route, that is, it does not respond as an unknown path
-/// would.
+/// Checks that every endpoint in the OpenAPI document is routed to a handler instead of getting the response for an
+/// unknown path.
 #[test]
 fn every_documented_endpoint_is_served() {
     for (method, path) in super::api::ENDPOINTS.iter().map(crate::openapi::Endpoint::method_and_path) {

@@ -1,5 +1,6 @@
-//! Writes changes in consecutive transactions. The first write takes over the transactional ID, which fences all other
-//! registries. A fenced registry takes the ID back, reads what it missed, and reevaluates its changes.
+//! Writes changes to the `_schemas` topic, one transaction at a time. All registry instances share one transactional
+//! ID, so the first write by an instance fences all the others. A fenced instance reacquires the ID, reads the records
+//! that it missed, and validates its changes again.
 
 use crate::topic::{SCHEMAS_TOPIC, SchemasTopic};
 use client::{Error, Producer, ProducerOptions, ProducerRecord, TransactionOptions};
@@ -17,8 +18,8 @@ pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
 const TRANSACTIONAL_ID: &str = "thalweg-schema-registry";
 /// Maximum number of changes in one transaction.
 const MAX_CHANGES_PER_TXN: usize = 100;
-/// Initial upper bound of the random backoff before a fenced registry takes over again, in ms. It doubles after each
-/// failed attempt, so that one of several competing writers makes progress.
+/// Initial upper bound, in ms, of the random backoff before a fenced registry instance reacquires the transactional ID.
+/// The bound doubles after each failed attempt, so that one of several competing instances eventually makes progress.
 const INITIAL_BACKOFF_MS: u64 = 100;
 /// Maximum backoff, in ms.
 const MAX_BACKOFF_MS: u64 = 1_600;
@@ -59,7 +60,7 @@ fn drain_batch<T>(first: T, queue: &mut mpsc::Receiver<T>) -> Vec<T> {
 
 struct Writer {
     topic: Rc<SchemasTopic>,
-    /// The transactional producer, kept until another registry fences it.
+    /// The transactional producer. It is reused until another registry instance fences it.
     producer: Option<Producer>,
     /// Set when the outcome of a transaction commit is unknown. Holds the transaction's last offset, and the responses
     /// to send if the transaction turns out to have committed.
@@ -140,7 +141,8 @@ impl Writer {
     }
 }
 
-/// Evaluates changes in order, each against the state left by the previous ones.
+/// Validates each change against the state that results from the previous changes. Returns the records to write and the
+/// response to each change.
 fn plan_changes(mut state: RegistryState, changes: &[RegistryChange]) -> (Vec<Record>, Vec<ChangeResult>) {
     let mut records = Vec::new();
     let mut replies = Vec::with_capacity(changes.len());

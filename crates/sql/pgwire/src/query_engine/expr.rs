@@ -195,7 +195,8 @@ impl Compiler<'_> {
                 }))
             }
             Expr::CompoundFieldAccess { root, access_chain } => {
-                // `i.indkey[0]` starts with a qualified column name.
+                // In an expression such as `i.indkey[0]`, the first two identifiers form a qualified column name, so
+                // resolve them together.
                 let (root, rest) = match (&**root, &access_chain[..]) {
                     (Expr::Identifier(table), [AccessExpr::Dot(Expr::Identifier(name)), rest @ ..]) => {
                         (self.resolve_column(Some(&normalize_ident(table)), &normalize_ident(name), scope)?, rest)
@@ -252,7 +253,8 @@ impl Compiler<'_> {
         }
     }
 
-    /// Compiles a parameter for type inference only. It has no value.
+    /// Compiles a parameter reference such as `$1`. This is used only to infer the parameter's type, so the expression
+    /// evaluates to `NULL`.
     fn compile_parameter(&self, name: &str) -> Result<CompiledExpr> {
         let number = name.trim_start_matches('$').parse::<usize>().ok().and_then(|number| number.checked_sub(1));
         let Some(ty) = number.and_then(|at| self.parameter_types.get(at)) else {

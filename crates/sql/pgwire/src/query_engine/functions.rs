@@ -51,7 +51,7 @@ pub(super) fn record_columns(name: &str) -> Option<&'static [(&'static str, PgTy
     })
 }
 
-/// Returns the type of a record field.
+/// Returns the type of the field `name` in a record returned by a built-in function.
 pub(super) fn record_field_type(name: &str) -> PgType {
     match name {
         "n" => PgType::INT4,
@@ -60,8 +60,8 @@ pub(super) fn record_field_type(name: &str) -> PgType {
     }
 }
 
-/// A function's name, result type and implementation. The implementation receives all required arguments, none of them
-/// `NULL`.
+/// A function's name, result type and implementation. The implementation is called only if all required arguments are
+/// present and none of them is `NULL`.
 type FunctionDef = (&'static str, PgType, fn(&[Datum], &ExecutionData<'_>) -> Option<Datum>);
 
 fn some_text_datum(text: impl Into<std::sync::Arc<str>>) -> Option<Datum> {
@@ -421,7 +421,8 @@ impl Compiler<'_> {
     }
 
     fn compile_aggregate(&mut self, name: &str, function: &Function, scope: &Scope<'_>) -> Result<CompiledExpr> {
-        // The arguments are evaluated for each row of the group.
+        // Compile the aggregate's arguments in an ungrouped scope, because they are evaluated for each row of the
+        // group.
         let rows = Scope::new(scope.columns, scope.outer);
         let arguments = self.compile_arguments_or_wildcard(&function.args, &rows)?;
         let (mut is_distinct, mut by) = (false, Vec::new());
@@ -565,7 +566,8 @@ pub(super) fn compile_scalar_call(name: &str, arguments: Vec<CompiledExpr>) -> R
     Ok(CompiledExpr { is_set, ..CompiledExpr::new(ty, run) })
 }
 
-/// Evaluates the arguments of a function that concatenates them.
+/// Evaluates the arguments of a function that concatenates its arguments. Fails if their combined size exceeds the
+/// limit for a single value.
 fn eval_arguments(arguments: &[CompiledExpr], env: &EvalContext<'_>) -> Result<Vec<Datum>> {
     let values = arguments.iter().map(|argument| argument.evaluate(env)).collect::<Result<Vec<Datum>>>()?;
     check_total(&values).map(|()| values)

@@ -10,9 +10,9 @@ use std::sync::Arc;
 
 /// Maximum number of tokens in a query.
 const TOKENS_MAX: usize = 100_000;
-/// The limit on [`syntax_depth`].
+/// Maximum depth of a query's syntax tree, as estimated by [`syntax_depth`].
 const MAX_SYNTAX_DEPTH: usize = 400;
-/// The limit on nested expressions, queries and joins, after `WITH` queries are expanded.
+/// Maximum nesting depth of expressions, queries and joins, measured after `WITH` queries are expanded.
 const MAX_COMPILED_DEPTH: usize = 200;
 /// Maximum total number of expressions, queries and catalog rows in a compiled query. Expanding `WITH` queries can make
 /// this number grow exponentially with the length of the SQL text.
@@ -38,15 +38,15 @@ pub(super) fn check_tokens(tokens: &[TokenWithSpan]) -> Result<()> {
     if syntax_depth(significant()) > MAX_SYNTAX_DEPTH { too_deep_error() } else { Ok(()) }
 }
 
-/// The tokens between one pair of brackets.
+/// Counters used to estimate the syntax tree depth of the tokens between one pair of brackets.
 #[derive(Default)]
 struct NestingLevel {
-    /// The number of set operators such as `UNION` at this level. They are counted separately because a comma does not
-    /// end a chain of set operators.
+    /// The number of set operators, such as `UNION`, between this pair of brackets. They are counted separately from
+    /// other operators, because a comma ends a chain of other operators but not a chain of set operators.
     set_operator_count: usize,
     /// Operators in the current comma-separated item.
     operator_count: usize,
-    /// The greatest depth of any bracketed part of the current comma-separated item.
+    /// The maximum depth of the bracketed subexpressions within the current item of a comma-separated list.
     inner: usize,
     /// The greatest depth among the previous comma-separated items.
     max_item_depth: usize,
@@ -62,7 +62,8 @@ impl NestingLevel {
     }
 }
 
-/// Returns an upper bound on the depth of the syntax tree. Every token that could be an operator counts as one.
+/// Returns an upper bound on the depth of the syntax tree that the tokens would parse to. Each token that could be an
+/// operator is assumed to add one level.
 fn syntax_depth<'t>(tokens: impl Iterator<Item = &'t Token>) -> usize {
     use Keyword as K;
     let (mut level, mut outer) = (NestingLevel::default(), Vec::<NestingLevel>::new());
@@ -113,7 +114,7 @@ impl Compiler<'_> {
         compiled
     }
 
-    /// Adds `size` to the size of the compiled query, and fails if the total exceeds `MAX_COMPILED_SIZE`.
+    /// Adds `size` to the size of the compiled query, and fails if the total exceeds `MAX_COMPILED_NODES`.
     pub(super) fn add_compiled_size(&mut self, size: usize) -> Result<()> {
         self.size += size;
         if self.size > MAX_COMPILED_NODES { query_error("54001", "the query is too complex; split it") } else { Ok(()) }
@@ -133,13 +134,13 @@ impl WorkBudget {
         Ok(())
     }
 
-    /// Charges for `count` new rows of `width` values.
+    /// Counts the cost of creating `count` rows of `width` values each against the query's work budget.
     pub(crate) fn charge_rows(&self, count: usize, width: usize) -> Result<()> {
         self.charge(count.saturating_mul((width + 1) * size_of::<Datum>()))
     }
 
-    /// Charges the size of an expression's result to the budget. A value that is shared with a row or a constant has
-    /// already been charged and is not counted again.
+    /// Counts the size of an expression's result against the query's work budget. If the result shares its memory with
+    /// a row or a constant, it was counted earlier and is not counted again.
     pub(crate) fn charge_value(&self, value: &Datum) -> Result<()> {
         let is_new = match value {
             Datum::Text(text) => Arc::strong_count(text) == 1,

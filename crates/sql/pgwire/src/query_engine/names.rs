@@ -78,7 +78,7 @@ pub(super) fn resolve_type(ty: &DataType) -> Option<PgType> {
     let text = ty.to_string().to_lowercase();
     let is_char = text == "\"char\"" || text.ends_with(".\"char\"");
     let text = text.rsplit('.').next().unwrap_or(&text).replace('"', "");
-    // Length modifiers are ignored.
+    // Remove any length modifier, such as the `(20)` in `varchar(20)`, because it is ignored.
     let text = match (text.find('('), text.find(')')) {
         (Some(from), Some(to)) => format!("{}{}", &text[..from], &text[to + 1..]),
         _ => text,

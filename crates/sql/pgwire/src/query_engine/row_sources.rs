@@ -22,7 +22,7 @@ use std::rc::Rc;
 /// Maximum number of iterations of a recursive query.
 const MAX_RECURSION_ITERATIONS: usize = 10_000;
 
-/// A row used as a set key.
+/// Wraps a row so that it can be stored in an ordered set to detect duplicates.
 #[derive(PartialEq)]
 struct RowSetKey<'r>(&'r Row);
 
@@ -41,7 +41,7 @@ impl Ord for RowSetKey<'_> {
     }
 }
 
-/// Returns, for each row, whether it is the first occurrence of its value.
+/// Returns one flag per row, which is true if no earlier row is equal to that row.
 pub(super) fn first_occurrence_flags<'r>(rows: impl Iterator<Item = &'r Row>) -> Vec<bool> {
     let mut seen = BTreeSet::new();
     rows.map(|row| seen.insert(RowSetKey(row))).collect()
@@ -66,8 +66,8 @@ impl Compiler<'_> {
         tests: &mut Vec<&Expr>,
         outer: Option<&Scope<'_>>,
     ) -> Result<PlanNode> {
-        // Count each table and join as one level of nesting, because at run time each join calls the row source to its
-        // left.
+        // Count each table and each join as one level of nesting, because at run time the evaluation of a join recurses
+        // into its left input.
         self.compile_nested(from.iter().map(|table| 1 + table.joins.len()).sum(), |this| {
             let mut all = PlanNode { columns: Vec::new(), rows_fn: Rc::new(|_| Ok(Rc::new(vec![Row::new()]))) };
             for table in from {
@@ -81,7 +81,8 @@ impl Compiler<'_> {
         })
     }
 
-    /// Applies the conditions that refer only to this node's columns.
+    /// Filters the rows of `node` by the conditions in `tests` that refer only to the node's columns, and removes those
+    /// conditions from `tests`.
     fn push_down_filters(&mut self, node: PlanNode, tests: &mut Vec<&Expr>) -> Result<PlanNode> {
         let mut ready = Vec::new();
         tests.retain(|test| {
@@ -426,7 +427,8 @@ fn lateral_eval_context<'e>(env: &'e EvalContext<'_>) -> &'e EvalContext<'e> {
     env.outer.unwrap_or(env)
 }
 
-/// Builds rows from several set-returning expressions, one column per expression. Row N holds element N of each set.
+/// Returns a plan node that combines several set-returning expressions into rows, with one column per expression. Row N
+/// holds the Nth element that each expression returns.
 fn set_rows(
     name: &str,
     sets: Vec<(PgType, CompiledExpr)>,

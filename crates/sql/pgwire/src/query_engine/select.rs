@@ -20,7 +20,8 @@ pub(super) const ROWS_MAX: usize = 5_000_000;
 /// Maximum number of columns in a result or a join, as in Postgres.
 pub(super) const COLUMNS_MAX: usize = 1664;
 
-/// How many levels of the nesting depth limit one nested query uses. A nested expression uses one.
+/// The number of levels that a nested query counts toward the nesting depth limit. By comparison, a nested expression
+/// counts as one level.
 const DEPTH_PER_NESTED_QUERY: usize = 4;
 
 /// The columns in scope, including those of enclosing queries.
@@ -52,7 +53,7 @@ pub(crate) struct Compiler<'c> {
     pub(crate) scans: Vec<RelationScan>,
     pub(super) ctes: Vec<(String, Vec<String>, CommonTableExpr)>,
     pub(super) recursive_cte_count: usize,
-    /// The parameter types, when they are being inferred.
+    /// The types of the query's parameters. Used only while the compiler is inferring them.
     pub(super) parameter_types: Vec<Rc<Cell<PgType>>>,
     /// The partition and order keys of the current `SELECT`'s window functions.
     pub(crate) windows: Vec<WindowSpec>,
@@ -460,7 +461,7 @@ impl SelectSteps {
         Ok(())
     }
 
-    /// Computes each window function's row number for every row.
+    /// For each window function, computes the row number of every row within its window partition.
     fn window_row_numbers(&self, env: &EvalContext<'_>, rows: &[Row]) -> Result<Vec<Vec<i64>>> {
         let mut all = Vec::new();
         for (parts, by) in &self.windows {

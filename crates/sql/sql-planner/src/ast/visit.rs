@@ -83,7 +83,8 @@ impl Expression {
         visit_parts!(&mut self.kind, visit);
     }
 
-    /// Returns the value and subquery of `value IN (SELECT ..)`, or only the subquery of `(SELECT ..)`.
+    /// If this expression is `value IN (SELECT ..)`, returns `value` and the subquery. If it is a bare `(SELECT ..)`,
+    /// returns only the subquery.
     pub(crate) fn as_subquery(&self) -> Option<(Option<&Expression>, &Select)> {
         match &self.kind {
             ExpressionKind::Query(select) => Some((None, select)),
@@ -95,8 +96,8 @@ impl Expression {
         }
     }
 
-    /// Returns the first subquery expression in this expression. If the left operand of an `IN (SELECT ..)` contains a
-    /// subquery, that subquery is returned before the `IN` expression itself.
+    /// Returns the first subquery expression within this expression. For `x IN (SELECT ..)`, a subquery inside `x`
+    /// comes before the `IN` expression itself.
     pub(crate) fn first_subquery(&mut self) -> Option<&mut Expression> {
         let is_first = self.as_subquery().is_some_and(|(value, _)| !value.is_some_and(Expression::has_subquery));
         if is_first {

@@ -59,7 +59,8 @@ impl Compiler<'_> {
         Ok(Expr { kind, ty })
     }
 
-    /// Compiles an expression, parsing string literals nested in arrays, maps and structs as the matching part of `ty`.
+    /// Compiles an expression that is expected to have type `ty`. A string literal inside an array, map or struct is
+    /// parsed as the corresponding element or field type of `ty`.
     pub(super) fn compile_with_type_hint(&mut self, written: &Expression, ty: &Type) -> Result<Expr> {
         let part = |parser: &mut Self, written: &Expression, ty: &Type| match &written.kind {
             Written::Text(text) if ty.is_number() || *ty == Type::Boolean => {
@@ -115,7 +116,7 @@ impl Compiler<'_> {
         let has_string = found.iter().zip(written).any(|(item, written)| item.ty == Type::String && !is_text(written));
         let mut ty = if has_string { Type::String } else { Type::Null };
         for (item, written) in found.iter_mut().zip(written).filter(|(_, written)| !is_text(written)) {
-            // A non-string literal next to string expressions is cast to a string.
+            // If the list contains string expressions, cast its non-string literals to strings.
             if has_string && matches!(item.kind, ExprKind::Literal(_)) && item.ty != Type::Null {
                 *item = cast_to(item.clone(), &Type::String);
             }

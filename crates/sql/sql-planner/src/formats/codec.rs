@@ -17,10 +17,10 @@ use schema_formats::{Schema, SchemaType, wire_format};
 use serde_json::Value as Json;
 use std::sync::Arc;
 
-/// A schema and, for Protobuf, one of its messages.
+/// Encodes and decodes data with one schema. For Protobuf, the codec also selects one message type of that schema.
 pub(crate) struct SchemaCodec {
     schema: Arc<Schema>,
-    /// The Protobuf message indexes.
+    /// For Protobuf, the path of indexes that identifies the message type within the schema.
     message: Vec<usize>,
     pub(crate) shape: SchemaShape,
 }
@@ -52,7 +52,8 @@ impl SchemaCodec {
         }
     }
 
-    /// Decodes unprefixed data to JSON. Returns `None` if it was not written with this schema.
+    /// Decodes a key or value, without its schema ID prefix, to JSON. Returns `None` if the data was not written with
+    /// this schema.
     pub(super) fn decode_to_json(&self, data: &[u8]) -> Option<String> {
         let decoded = match &*self.schema {
             // Return JSON Schema data unchanged, because parsing and reprinting it would round long decimals.
@@ -101,14 +102,15 @@ impl SchemaCodec {
         Some(())
     }
 
-    /// Encodes one value, without a prefix. The error describes what does not fit the schema.
+    /// Encodes one value, without the schema ID prefix. If the value does not match the schema, the error describes the
+    /// mismatch.
     pub(super) fn write_value(&self, value: &Value, ty: &Type) -> Result<Vec<u8>, FormatError> {
         let mut text = String::new();
         self.write_node(value, ty, &self.shape, &mut text)?;
         self.encode(text)
     }
 
-    /// Encodes columns as the fields of a record, without a prefix.
+    /// Encodes column values as the fields of a record, without the schema ID prefix.
     pub(super) fn write_columns(&self, columns: &[(String, Type)], values: &[Value]) -> Result<Vec<u8>, FormatError> {
         let mut text = String::with_capacity(16 * values.len());
         let cells: Vec<NamedValue<'_>> = columns.iter().zip(values).collect();
@@ -196,7 +198,8 @@ pub(crate) fn field_index(fields: &[Field], column: &str) -> Option<usize> {
     exact.or_else(|| fields.iter().position(|field| field.name.eq_ignore_ascii_case(column)))
 }
 
-/// Matches values to fields. A non-null value without a field is an error, because it would be lost.
+/// Matches column values to the schema fields that they are written to. Fails if a non-null value has no matching
+/// field, because the value would be lost.
 fn match_values_to_fields<'a>(
     cells: &[NamedValue<'a>],
     fields: &[Field],

@@ -27,7 +27,7 @@ pub use test_registry::TestRegistry;
 /// Serialization format of record keys or values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Format {
-    /// A JSON object, or a single value if [`SerdeLayout::wraps_single_value`] is false.
+    /// A JSON object, or a single value if `SerdeLayout::wraps_single_value` is false.
     Json,
     /// Values separated by the given character.
     Delimited(char),
@@ -138,7 +138,8 @@ impl Format {
 }
 
 impl SerdeLayout {
-    /// Creates a key layout, in which a single column is unwrapped if the format allows it.
+    /// Creates the serialization layout for record keys. A single key column is written as a bare value instead of an
+    /// object, if the format allows it.
     pub(crate) fn for_keys(format: Format, columns: Vec<(String, Type)>) -> SerdeLayout {
         SerdeLayout::new(format, columns, false)
     }
@@ -150,7 +151,7 @@ impl SerdeLayout {
         SerdeLayout { format, columns, wraps_single_value, schemas: None }
     }
 
-    /// Attaches the schemas of `subject` if the format is schema-based.
+    /// If the format is schema-based, configures this layout to read and write with the schemas of `subject`.
     pub(crate) fn with_schemas(
         self,
         registry: Option<&Registry>,
@@ -164,8 +165,8 @@ impl SerdeLayout {
         SerdeLayout { schemas: Some(Arc::new(schemas)), ..self }
     }
 
-    /// Returns a layout with the same format and options but different columns. The schema is looked up again on the
-    /// first write.
+    /// Returns a serialization layout with the same format and options but different columns. The new layout looks up
+    /// its schema again when it first writes a record.
     pub(crate) fn with_columns(&self, columns: Vec<(String, Type)>) -> SerdeLayout {
         let layout = SerdeLayout::new(self.format, columns, self.wraps_single_value);
         match self.schemas.as_deref() {
@@ -174,8 +175,8 @@ impl SerdeLayout {
         }
     }
 
-    /// Returns the layout in which the engine serializes keys to compare them. Schema-based formats are replaced by
-    /// JSON, because equal keys written with different schemas can have different bytes.
+    /// Returns the serialization layout that the engine uses internally to compare keys. It uses JSON in place of any
+    /// schema-based format, because equal keys written with different schemas can have different bytes.
     pub(crate) fn internal_key_layout(&self) -> SerdeLayout {
         match self.format {
             Format::SchemaBased(_) => SerdeLayout::for_keys(Format::Json, self.columns.clone()),
@@ -189,7 +190,8 @@ impl SerdeLayout {
         schemas.derived_schema.as_ref().filter(|_| schemas.options.id.is_none())
     }
 
-    /// Rejects columns from which no schema can be derived, unless the statement specifies a schema ID.
+    /// Checks that a schema is available for writing these columns. Fails if no schema can be derived from the columns
+    /// and the statement does not specify a schema ID.
     pub(crate) fn check_writable(&self, at: usize) -> Result<()> {
         let lacks_schema = |schemas: &TopicSchemas| schemas.derived_schema.is_none() && schemas.options.id.is_none();
         if self.columns.is_empty() || !self.schemas.as_deref().is_some_and(lacks_schema) {
@@ -262,7 +264,8 @@ impl SerdeLayout {
         registry.zip(bytes).map_or(Ok(()), |(registry, bytes)| registry.fetch_schema_for(bytes))
     }
 
-    /// Decodes the columns selected by `is_needed`. Returns `None` if the bytes do not match the layout.
+    /// Decodes the columns selected by `is_needed` from a key or value. Returns `None` if the bytes do not match the
+    /// expected format and columns.
     pub(crate) fn decode(
         &self,
         bytes: &[u8],
@@ -317,7 +320,8 @@ impl SerdeLayout {
         };
         let target = schemas.resolve_write_codec().map_err(|error| in_subject(error.into()))?;
         let data = match &self.columns[..] {
-            // Serializers encode an unwrapped `NULL` as a null key or value.
+            // If a single column is written as a bare value and is `NULL`, produce a null key or value, as Kafka's
+            // serializers do.
             [_] if !self.wraps_single_value && values[0].is_null() => return Ok(None),
             [(_, ty)] if !self.wraps_single_value => target.codec.write_value(&values[0], ty),
             columns => target.codec.write_columns(columns, values),
@@ -350,7 +354,8 @@ impl SerdeLayout {
         }
     }
 
-    /// Serializes a value given as JSON. For `DELIMITED`, a JSON string is used as the line itself.
+    /// Serializes a key or value that is given as JSON text. For the `DELIMITED` format, the contents of a JSON string
+    /// are used directly as the delimited line.
     pub(crate) fn json_to_bytes(&self, text: &str) -> Option<Vec<u8>> {
         let mut reader = Reader::new(text);
         match self.format {

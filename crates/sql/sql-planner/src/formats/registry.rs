@@ -50,7 +50,8 @@ impl Registry {
         Registry { schemas, codecs: Arc::default() }
     }
 
-    /// Looks up the schema that a key or value refers to. Fails if the registry cannot be queried.
+    /// Fetches the schema whose ID a key or value carries, so that the schema is cached. Fails if the registry cannot
+    /// be queried.
     pub(crate) fn fetch_schema_for(&self, bytes: &[u8]) -> Result<(), FormatError> {
         wire_format::split_schema_id(bytes).map_or(Ok(()), |(id, _)| self.schemas.schema_by_id(id).map(drop))
     }
@@ -67,8 +68,8 @@ impl Registry {
         Some((codec, json))
     }
 
-    /// Returns the codec for the schema ID in `options`, or else for the subject's latest schema. Returns `None` if the
-    /// subject has no schema.
+    /// Returns the codec for the schema ID in `options`. If `options` has no ID, returns the codec for the subject's
+    /// latest schema, or `None` if the subject has no schema.
     pub(crate) fn declared_codec(
         &self,
         subject: &str,
@@ -112,9 +113,10 @@ impl Registry {
 pub(crate) struct SchemaOptions {
     /// The schema ID given by `KEY_SCHEMA_ID` or `VALUE_SCHEMA_ID`.
     pub(crate) id: Option<i32>,
-    /// `.._SCHEMA_FULL_NAME`: the name of the Avro record or Protobuf message.
+    /// The name of the Avro record or Protobuf message, given by `KEY_SCHEMA_FULL_NAME` or `VALUE_SCHEMA_FULL_NAME`.
     pub(crate) full_name: Option<String>,
-    /// `.._PROTOBUF_NULLABLE_REPRESENTATION = 'WRAPPER'`: scalars use Google's wrapper messages instead of `optional`.
+    /// Whether `KEY_PROTOBUF_NULLABLE_REPRESENTATION` or `VALUE_PROTOBUF_NULLABLE_REPRESENTATION` is `'WRAPPER'`. If
+    /// so, scalar fields use Google's wrapper messages instead of `optional`.
     pub(crate) uses_wrapper_types: bool,
 }
 

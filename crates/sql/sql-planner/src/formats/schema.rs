@@ -87,7 +87,7 @@ fn avro_record(full_name: &str, fields: &[(String, Type)]) -> Option<String> {
     Some(format!("{{\"type\":\"record\",\"name\":\"{name}\",{namespace}\"fields\":[{fields}]}}"))
 }
 
-/// Returns the Avro schema for a type. `name` is used if the type is or contains a record.
+/// Returns the Avro schema for a SQL type. If the type is or contains a struct, `name` is used to name the Avro record.
 fn derive_avro_schema(ty: &Type, name: &str) -> Option<String> {
     let logical = |ty: &str, logical: &str| format!("{{\"type\":\"{ty}\",\"logicalType\":\"{logical}\"}}");
     Some(match ty {
@@ -157,7 +157,8 @@ impl ProtoFile {
         Some(format!("message {name} {{\n{body}}}\n"))
     }
 
-    /// Returns the Protobuf type name, or `None` for arrays and maps, which Protobuf cannot nest.
+    /// Returns the Protobuf type name for a SQL type. Returns `None` for arrays and maps, because Protobuf does not
+    /// allow them as the elements of another array or map.
     fn type_name(&mut self, ty: &Type, field: &str) -> Option<String> {
         Some(match ty {
             Type::Decimal(..) => self.import_type("confluent/type/decimal", "confluent.type.Decimal"),

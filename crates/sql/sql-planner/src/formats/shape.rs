@@ -23,10 +23,10 @@ pub(crate) enum SchemaShape {
     /// A scalar type.
     Scalar(Type),
     Array(Box<SchemaShape>),
-    /// A map, with its key type and value shape.
+    /// A map, with the type of its keys and the structure of its values.
     Map(Type, Box<SchemaShape>),
     Record(Vec<Field>),
-    /// A `STRING` column that contains the data as JSON.
+    /// Data that has no equivalent SQL type. It is read into a `STRING` column as JSON text.
     Json,
 }
 
@@ -50,7 +50,8 @@ pub(crate) enum NameCase {
 }
 
 impl SchemaShape {
-    /// Returns the shape of `schema`. `message` is the index path of a Protobuf message; other formats ignore it.
+    /// Describes the structure of `schema` in SQL types. `message` is the index path of a Protobuf message type, and is
+    /// ignored for other formats.
     pub(super) fn from_schema(schema: &Schema, message: &[usize]) -> Result<SchemaShape, FormatError> {
         let parsed = |text: String| serde_json::from_str(&text).map_err(|error| error.to_string());
         let mut walk = SchemaTraversal::default();
@@ -93,8 +94,8 @@ fn fields_to_columns(fields: &[Field], case: NameCase) -> Vec<(String, Type)> {
     fields.iter().map(column).collect()
 }
 
-/// Returns the shape of a decimal. A schema that allows more digits than SQL supports is accepted, but a value that
-/// actually has that many digits cannot be read.
+/// Returns the `SchemaShape` for a decimal field. The schema may declare a higher precision than SQL supports, but a
+/// value that actually exceeds SQL's precision cannot be read.
 fn decimal_shape(precision: Option<u32>, scale: u32) -> SchemaShape {
     if scale > MAX_PRECISION {
         return SchemaShape::Json;
@@ -117,7 +118,8 @@ struct SchemaTraversal {
 }
 
 impl SchemaTraversal {
-    /// Visits a node, unless it is recursive or exceeds a limit.
+    /// Calls `visit` to convert a nested type of the schema. Returns `SchemaShape::Json` instead if the type is
+    /// recursive or the depth or size limit has been reached.
     fn enter(&mut self, name: Option<&str>, visit: impl FnOnce(&mut SchemaTraversal) -> SchemaShape) -> SchemaShape {
         self.node_count += 1;
         let is_recursive = name.is_some() && self.ancestors.iter().any(|outer| outer.as_deref() == name);

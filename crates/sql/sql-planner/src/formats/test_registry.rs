@@ -24,8 +24,8 @@ impl TestRegistry {
     ///
     /// Fails if the schema cannot be parsed.
     pub fn register(&self, schema: &SchemaToRegister, id: Option<i32>) -> Result<i32, ValidationError> {
-        // Print the schema and parse it again, because a real registry stores its own form of the text, and that form
-        // must behave the same.
+        // Print the schema in canonical form and parse that text. A real registry stores the canonical text instead of
+        // the submitted text, so tests must work with the canonical text too.
         let canonical = Schema::parse(schema.kind, &schema.text, &[])?.text();
         let parsed = Schema::parse(schema.kind, &canonical, &[])?;
         let mut known = self.lock_state();
@@ -35,8 +35,8 @@ impl TestRegistry {
         Ok(id)
     }
 
-    /// Registers the schemas of a stream or table under subjects that have none yet, as the engine does when it creates
-    /// the topic.
+    /// Registers the key and value schemas of a stream or table, skipping any subject that already has a schema. The
+    /// engine does the same when it creates the topic.
     ///
     /// # Errors
     ///

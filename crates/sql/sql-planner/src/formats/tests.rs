@@ -23,7 +23,7 @@ fn execute_statement(catalog: &mut Catalog, statement: &str) -> StatementOutcome
 
 const FARE_SCHEMA: &str = r#"{"type": "record", "name": "R", "fields": [
     {"name": "fare", "type": {"type": "bytes", "logicalType": "decimal", "precision": 8, "scale": 2}}]}"#;
-/// Schema ID 1, followed by the two-byte unscaled value 1250.
+/// The Avro-encoded decimal 12.50: schema ID 1, followed by the unscaled value 1250 in two bytes.
 const ENCODED_FARE_12_50: [u8; 8] = [0, 0, 0, 0, 1, 4, 0x04, 0xe2];
 
 /// Regression test: the column's scale was used instead of the schema's, which turned 12.50 into 0.1250.
@@ -76,8 +76,8 @@ fn protobuf_decimals_and_times_use_kafka_connect_messages() {
         catalog.source("AGAIN").expect("declared").format_columns(),
         catalog.source("P").expect("declared").format_columns()
     );
-    // When a stream is inferred from an undeclared topic, each field of a Protobuf key must become its own key column,
-    // as in a declared stream. Otherwise the stream could not be stored as a `CREATE STREAM` statement.
+    // Infer a stream from a topic that has Protobuf keys. Each key field must become its own key column, as it would in
+    // `CREATE STREAM`. Otherwise, the inferred stream could not be stored as a `CREATE STREAM` statement.
     catalog
         .infer_stream("GUESSED", "p", &[(value.as_deref(), value.as_deref())])
         .expect("the registry lookup should succeed");
@@ -142,8 +142,9 @@ fn schema_based_keys_are_compared_by_value() {
     assert_eq!((last.key, last.value), (Some(vec![0, 0, 0, 0, 3, 14]), Some(br#"{"N":2}"#.to_vec())));
 }
 
-/// Regression test: the table stayed partitioned by the bytes of its Avro keys. With several partitions, a stream
-/// record could then be joined in a different partition than its table row, and found no match.
+/// Regression test: a table with Avro keys was not repartitioned for a join, so it stayed partitioned by the raw key
+/// bytes. A stream record could then end up in a different partition than its matching table row, and the join found no
+/// match.
 #[test]
 fn table_with_schema_based_keys_is_repartitioned_for_join() {
     let (mut catalog, _) = catalog_with_schemas(&[]);

@@ -193,8 +193,8 @@ fn estimate_cube_bytes(arguments: &[Value]) -> usize {
     size_of_val(items) << choices.min(13)
 }
 
-/// Returns every array that can be formed by replacing any subset of the input array's items with `NULL`. Items that
-/// are already `NULL` do not produce duplicates.
+/// Returns all combinations of the input array in which each item is either kept or replaced with `NULL`. An item that
+/// is already `NULL` does not cause duplicate combinations.
 fn cube_combinations(arguments: &[Value], _: &Type) -> Option<Value> {
     let items = as_array_items(&arguments[0])?;
     let mut rows = vec![Vec::new()];

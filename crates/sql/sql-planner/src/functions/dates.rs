@@ -52,7 +52,7 @@ pub(super) const DATE_FUNCTIONS: &[Function] = &[
         |a, _| format_with_pattern(i64_arg(a, 0)?, a, 1),
     ),
     Function::new("PARSE_DATE", "STRING, STRING -> DATE", "parses a date using a pattern", |a, _| {
-        // Trailing text after the date is ignored, as in other engines.
+        // Ignore any text after the date, as other SQL engines do.
         let (millis, _) = DateTimePattern::new(str_arg(a, 1)).ok()?.read_start(str_arg(a, 0), &TimeZone::UTC)?;
         Some(Value::Date(i32::try_from(millis.div_euclid(MS_PER_DAY)).ok()?))
     }),

@@ -24,8 +24,8 @@ pub(crate) struct Function {
     pub(crate) is_table_function: bool,
     /// The implementation. Takes the arguments and the result type, and returns `None` for `NULL`.
     pub(crate) eval: fn(&[Value], &Type) -> Option<Value>,
-    /// Estimates the size of the result in bytes before it is allocated. Returns 0 for functions whose result is at
-    /// most a small multiple of the size of one argument.
+    /// Estimates the size of the result in bytes before the result is allocated. Returns 0 if the function's result
+    /// cannot be much larger than one of its arguments.
     pub(crate) result_bytes: fn(&[Value]) -> usize,
 }
 
@@ -87,8 +87,8 @@ pub(crate) fn find(name: &str) -> Option<&'static Function> {
     FUNCTIONS_BY_CATEGORY.iter().flat_map(|group| group.iter()).find(|function| function.name == name)
 }
 
-/// Adjusts a call's result type where it depends on the number of arguments: `ROUND` or `TRUNC` of a decimal has scale
-/// 0 if the number of decimal places is omitted.
+/// Adjusts a call's result type based on its number of arguments. When `ROUND` or `TRUNC` is called on a decimal
+/// without the number of decimal places, the result has scale 0.
 pub(crate) fn result_type(name: &str, result: Type, arguments: usize) -> Type {
     match result {
         Type::Decimal(precision, scale) if arguments == 1 && matches!(name, "ROUND" | "TRUNC") => {

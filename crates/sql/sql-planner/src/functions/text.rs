@@ -206,8 +206,8 @@ fn bytes_arg(arguments: &[Value], at: usize) -> &[u8] {
     }
 }
 
-/// Returns the first argument in big-endian order, reversing it if the second is `LITTLE_ENDIAN`. Returns `None` unless
-/// it has exactly `N` bytes.
+/// Returns the bytes of the first argument in big-endian order. The bytes are reversed if the second argument is
+/// `LITTLE_ENDIAN`. Returns `None` unless the first argument has exactly `N` bytes.
 fn big_endian_bytes<const N: usize>(arguments: &[Value]) -> Option<[u8; N]> {
     let mut bytes: [u8; N] = bytes_arg(arguments, 0).try_into().ok()?;
     if str_arg(arguments, 1).eq_ignore_ascii_case("LITTLE_ENDIAN") {

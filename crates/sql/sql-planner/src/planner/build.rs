@@ -1,7 +1,8 @@
-//! Builds a topology from a plan.
+//! Builds a streams topology from a query plan.
 //!
-//! Records keep their serialized keys in the format of the source topic, so equal keys stay in the same partition and
-//! most keys are never deserialized. A row contains the columns of all sources, concatenated.
+//! Records keep their keys serialized in the format of the source topic, so equal keys stay in the same partition and
+//! most keys are never deserialized. Each record's value is a row that holds the columns of all the query's sources,
+//! one source after another.
 
 use crate::ast::{JoinKind, WindowKind};
 use crate::expr::Expr;
@@ -87,16 +88,17 @@ pub(crate) trait ResultSink {
     fn consume<K: MaybeWindowedKey>(self, results: &KStream<K, Option<Row>>);
 }
 
-/// Topology builder. Names state stores explicitly, so that they are found again after an engine upgrade.
+/// Builds the topology of a query plan. It gives state stores explicit names, so that existing stores can still be
+/// found after the SQL engine is upgraded.
 struct PlanTopologyBuilder<'a> {
     topology: &'a StreamsBuilder,
     stores: u32,
     skipped_record_count: Arc<AtomicU64>,
-    /// Whether the builder is currently building an input of a join, at any depth.
+    /// Whether the relation being built is a direct or indirect input of a join.
     is_inside_join: bool,
 }
 
-/// Adds a plan to the topology and passes its results to `end`.
+/// Adds the processors for a query plan to the topology, and passes the query's results to the sink `end`.
 pub(crate) fn add_plan_to_topology(topology: &StreamsBuilder, plan: &Plan, end: impl ResultSink) {
     match (PlanTopologyBuilder {
         topology,
@@ -221,9 +223,9 @@ impl PlanTopologyBuilder<'_> {
             }
             Ok(read)
         });
-        // The source topic is partitioned by key bytes that include a schema ID, but the other side of the join is
-        // partitioned by the JSON form of the key, so equal keys can be in different partitions. Selecting the key
-        // again makes the streams library repartition the records before the join.
+        // Repartition before the join. The source topic is partitioned by key bytes that include a schema ID, while the
+        // other side of the join is partitioned by the JSON form of the key, so equal keys can be in different
+        // partitions. Calling `select_key` makes the streams library repartition the records.
         if self.is_inside_join && source.key_column_count() > 0 && matches!(source.key.format, Format::SchemaBased(_)) {
             events = events.select_key(|key, _| key.cloned());
         }
@@ -248,8 +250,8 @@ impl PlanTopologyBuilder<'_> {
         let bare = move |key: Option<&SerializedKey>, row: &Option<Row>| {
             let key = key?;
             let (bare, _) = split_window_suffix(key, windowing)?;
-            // Represent a deletion as a row decoded from the key alone. Such a row has no timestamp, so the filter
-            // below removes it.
+            // Represent a deleted window as a row in which only the key columns are set. Its timestamp is `NULL`, so
+            // the filter below removes it.
             let row = row.clone().or_else(|| keys.decode_row(key).map(Row))?;
             Some((bare.to_vec(), row))
         };
@@ -259,8 +261,8 @@ impl PlanTopologyBuilder<'_> {
             _ => known,
         };
         let newest = by_key.group_by_key().aggregate(Row::default, newest, self.next_store_name("latest"));
-        // Drop deleted rows, whose timestamp is `NULL`. The filter also sees the aggregate's initial value, an empty
-        // row, on the first update of a key, so the timestamp column may be missing.
+        // Drop deleted rows, which have a `NULL` timestamp. The timestamp column can also be missing entirely, because
+        // on the first update of a key the filter sees the aggregate's initial value, which is an empty row.
         StreamOrTable::Rows(newest.filter(move |_, row| row.0.get(time).is_some_and(|time| !time.is_null())))
     }
 
@@ -314,8 +316,8 @@ impl PlanTopologyBuilder<'_> {
             Row(row)
         };
         let (also, kind) = (join.extra_condition.clone(), join.kind);
-        // In a left or right join, if two rows have equal keys but fail the additional `ON` conditions, emit the outer
-        // row as unmatched.
+        // In a left or right join, two rows can have equal keys but fail the other `ON` conditions. In that case, emit
+        // the row from the outer side as if it had no match.
         let both = move |left: Option<&Row>, right: Option<&Row>| {
             let row = both(left, right);
             match (&also, kind) {
@@ -419,8 +421,8 @@ impl PlanTopologyBuilder<'_> {
     }
 }
 
-/// A window's default grace period is this duration minus the window size. With `EMIT FINAL`, the default grace period
-/// is zero instead.
+/// The default grace period of a window is this duration minus the window size. For a query with `EMIT FINAL`, the
+/// default grace period is zero.
 const DEFAULT_SIZE_PLUS_GRACE: Duration = Duration::from_secs(24 * 3600);
 
 fn aggregate_windows(

@@ -36,7 +36,7 @@ pub struct Catalog {
     variables: BTreeMap<String, String>,
     clock: Clock,
     registry: Option<Registry>,
-    /// True during [`Catalog::restore`].
+    /// Whether [`Catalog::restore`] is currently replaying a statement that was accepted earlier.
     is_restoring: bool,
 }
 
@@ -64,7 +64,8 @@ pub enum ListingKind {
 pub enum StatementOutcome {
     /// No action is needed. Contains a status message.
     Done(String),
-    /// A stream or table was declared. Create its topic if it specifies a partition count and the topic does not exist.
+    /// A stream or table was declared. If the declaration specifies a partition count and the topic does not exist, the
+    /// caller must create the topic.
     SourceDeclared(Arc<Source>),
     /// Display a tabular listing, such as the output of `SHOW` or `DESCRIBE`.
     Table {
@@ -243,7 +244,8 @@ impl Catalog {
         &self.settings
     }
 
-    /// Returns a copy of this catalog with the properties and variables of `session`.
+    /// Returns a copy of this catalog whose `SET` properties and `DEFINE` variables are replaced by those of the
+    /// `session` catalog.
     #[must_use]
     pub fn with_session_settings(&self, session: &Catalog) -> Catalog {
         Catalog { settings: session.settings.clone(), variables: session.variables.clone(), ..self.clone() }
@@ -310,8 +312,8 @@ impl Catalog {
         }
     }
 
-    /// Executes a statement that was accepted earlier, such as a [`Source::to_create_statement`]. The schema registry is not
-    /// queried, so schemas registered after the original execution do not add columns.
+    /// Executes a statement that was accepted earlier, such as one returned by [`Source::to_create_statement`]. The
+    /// schema registry is not queried, so schemas registered since the original execution cannot add columns.
     ///
     /// # Errors
     ///
@@ -563,7 +565,7 @@ impl Catalog {
         }
     }
 
-    /// Plans a transient query that has no unresolved subqueries.
+    /// Plans a transient query whose subqueries, if any, have already been replaced by their results.
     pub(crate) fn plan_resolved_transient(&self, select: &Select) -> Result<TransientQuery> {
         let mut plan = self.plan(select, false)?;
         if let Some(one) = select.partition_by.first() {
@@ -636,7 +638,8 @@ impl SourceResolver for Catalog {
     }
 }
 
-/// Checks that `CREATE OR REPLACE` only appends value columns or changes the query.
+/// Checks that `CREATE OR REPLACE` is compatible with the existing stream or table. The only changes allowed are
+/// appending value columns and changing the query.
 fn check_replacement(at: usize, old: &Source, created: &Source) -> Result<()> {
     let name = &created.name;
     if old.is_read_only || created.is_read_only {

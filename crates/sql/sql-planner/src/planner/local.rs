@@ -25,8 +25,9 @@ pub struct SourceRecord<'a> {
     pub headers: &'a Headers,
 }
 
-/// Number of low bits of a packed offset that hold the record's real offset; the higher bits hold its partition.
-/// Packing is needed because one task reads all partitions of a topic as if they were a single partition.
+/// Number of low bits of a packed offset that hold the record's actual offset. The remaining high bits hold the
+/// record's partition. The two are packed together because a single task reads all partitions of a topic as if they
+/// were one partition.
 pub(crate) const PACKED_OFFSET_BITS: u32 = 47;
 
 /// A record in transit between two subtopologies.
@@ -66,8 +67,8 @@ impl LocalQueryRunner {
         for (id, part) in topology.subtopologies().iter().enumerate() {
             part.sources.iter().for_each(|topic| task_by_topic[*topic] = Some(id));
             let mut task = Task::new(&topology, id, PartitionId(0), &[], open);
-            // Enable the record cache unless this is a push query, because a caller that waits for the final result
-            // does not need every intermediate update.
+            // Enable the record cache, which suppresses intermediate updates, unless this is a push query. Other
+            // queries return only their final result.
             if !query.is_push {
                 task.enable_record_cache();
             }
@@ -122,7 +123,8 @@ impl LocalQueryRunner {
         Ok(())
     }
 
-    /// Drains a task's output: results go to `found`, and records for other tasks are queued.
+    /// Takes all output records of a task. Query results are passed to `found`, and records that are input to other
+    /// tasks are queued.
     fn drain_task_output(&mut self, id: usize, found: &mut impl FnMut(ResultUpdate)) {
         let output = self.tasks[id].output();
         if output.records().len() == 0 {
@@ -165,7 +167,7 @@ impl LocalQueryRunner {
     ///
     /// Fails if the query cannot continue.
     pub fn flush(&mut self, found: &mut impl FnMut(ResultUpdate)) -> Result<(), TaskError> {
-        // Flushing a task can feed records to another task, which can in turn feed the next.
+        // Flush the tasks in order, because flushing one task can produce input for a later task.
         for id in 0..self.tasks.len() {
             self.tasks[id].flush(&self.global_stores, Timestamp(0))?;
             self.drain_task_output(id, found);

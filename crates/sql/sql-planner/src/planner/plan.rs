@@ -30,12 +30,13 @@ pub(crate) struct Plan {
     /// The key expressions of `PARTITION BY`, if present.
     pub(crate) partition: Option<Vec<Expr>>,
     pub(crate) columns: Vec<ResultColumn>,
-    /// For each key column, the expressions that are known to have the same value as that column. They are evaluated
-    /// against the same input row as `columns`.
+    /// For each key column of the result, the expressions that are known to have the same value as that key column.
+    /// Like the expressions in `columns`, they are evaluated against the input row.
     pub(crate) keys: Vec<Vec<Expr>>,
     pub(crate) order_by: Vec<(Expr, bool)>,
     pub(crate) limit: Option<usize>,
-    /// The expressions evaluated for each result row, except those whose values are already in the record key.
+    /// The expressions that are evaluated to produce each result row. Columns whose values are already in the record
+    /// key are not included.
     pub(crate) output_exprs: Vec<Expr>,
     /// Number of records skipped because they are not in their topic's format.
     pub(crate) skipped_record_count: Arc<AtomicU64>,
@@ -70,7 +71,8 @@ impl Plan {
         self.group.is_some() || self.relation.is_table
     }
 
-    /// Returns a decoder that rebuilds a row's key columns from a serialized result key.
+    /// Returns a decoder that converts the serialized key of a result record to a row in which only the key columns are
+    /// set.
     pub(crate) fn result_keys(&self) -> KeyRowDecoder {
         let Some(group) = &self.group else { return KeyRowDecoder::new(&self.relation) };
         let keys = group.group_exprs.len();
@@ -83,7 +85,8 @@ impl Plan {
         }
     }
 
-    /// Returns the layout of result keys inside the topology, before they are written to a topic.
+    /// Returns the format and columns with which result keys are serialized inside the topology, before they are
+    /// written to a topic.
     pub(crate) fn result_key(&self) -> &SerdeLayout {
         match &self.group {
             Some(group) if !group.is_keyed_by_group => &group.key,
@@ -115,8 +118,8 @@ pub(crate) fn plan_query(sources: &dyn SourceResolver, select: &Select, is_persi
             is_persistent,
         );
     }
-    // In a continuous query, `PARTITION BY`, `ORDER BY`, `EMIT` and `LIMIT` apply to the output of `DISTINCT`, so move
-    // them to an outer query.
+    // In a continuously running query, `PARTITION BY`, `ORDER BY`, `EMIT` and `LIMIT` must be applied after `DISTINCT`,
+    // so move those clauses to an outer query.
     let mut inner = Select { distinct: false, ..select.clone() };
     let outer = Select {
         partition_by: std::mem::take(&mut inner.partition_by),
@@ -255,8 +258,8 @@ struct WildcardContext<'a> {
     is_persistent: bool,
 }
 
-/// A select list after `*` has been expanded, with the context needed to compile it. The last field holds the
-/// expressions that form the new key, if the query changes the key.
+/// A select list in which `*` has been expanded, along with the user-defined types and the clock needed to compile it.
+/// If the query changes the record key, the last field holds the expressions of the new key.
 struct SelectList(Vec<(usize, Option<String>, Expression)>, UserDefinedTypes, Clock, Vec<Expr>);
 
 impl WildcardContext<'_> {
@@ -302,13 +305,13 @@ impl WildcardContext<'_> {
         let is_join = matches!(self.relation.node, crate::planner::relation::RelationNode::Join(..));
         let is_match = |column: &&Column| {
             let is_table = table.is_none_or(|table| column.table == table);
-            // Transient queries also return the window bounds.
+            // In a transient query, `*` also includes the `WINDOWSTART` and `WINDOWEND` columns.
             let is_window = !self.is_persistent && PSEUDO_COLUMNS[3..].contains(&column.name.as_str());
             (matches!(column.role, ColumnRole::Key | ColumnRole::Value | ColumnRole::Header) || is_window) && is_table
         };
         let mut found: Vec<&Column> = columns.iter().filter(is_match).collect();
-        // Order the columns that `*` expands to. A join's synthetic key column comes first. If `PARTITION BY` replaces
-        // the key, the old key columns come last.
+        // Sort the columns that `*` expands to. A key column that was generated for a join comes first. If
+        // `PARTITION BY` replaces the key, the old key columns come last.
         let is_header = |column: &Column| column.role == ColumnRole::Header;
         let is_old_key = |column: &Column| !self.partition.is_empty() && column.role == ColumnRole::Key;
         let rank = |column: &Column| match column.role {
@@ -320,8 +323,8 @@ impl WildcardContext<'_> {
             found.sort_by_key(|column| (rank(column), is_header(column)));
         }
         found.sort_by_key(|column| (!column.table.is_empty(), is_old_key(column)));
-        // Add each `PARTITION BY` expression that is not a source column, because `*` would otherwise omit that part of
-        // the new key.
+        // Make `*` cover the whole new key, by adding each `PARTITION BY` expression that is not already a source
+        // column.
         for one in self.partition {
             let is_match = |name: &String| found.iter().any(|column| column.name == *name);
             if !matches!(&one.kind, Written::Null)
@@ -410,7 +413,8 @@ impl SelectList {
     }
 }
 
-/// Collects table function calls, whose results are appended after the row's own columns.
+/// Collects the calls to table functions in a select list. The result of each call becomes an extra column after the
+/// input row's columns.
 struct TableFunctionCalls {
     input_column_count: usize,
     calls: Vec<(usize, Expr)>,
@@ -432,7 +436,8 @@ impl CallResolver for TableFunctionCalls {
 }
 
 impl Plan {
-    /// Returns, for each key column, the index of the select list column that has the same value.
+    /// Finds the key columns in the select list. For each key column, returns the index of the selected column that has
+    /// the same value.
     pub(crate) fn selected_key_indexes(&self, at: usize) -> Result<Vec<usize>> {
         let mut found = Vec::new();
         for key_exprs in &self.keys {
@@ -486,8 +491,8 @@ impl Plan {
         }
     }
 
-    /// Marks the source columns that are read by the `evaluated` expressions or by an earlier step of the plan, such as
-    /// `WHERE`. Only marked columns are decoded.
+    /// Marks the source columns that the query reads, so that only those columns are decoded. A column is read if it is
+    /// used by the `evaluated` expressions or by an earlier step of the plan, such as `WHERE`.
     pub(crate) fn mark_used_columns(&mut self, evaluated: Vec<Expr>) {
         let width = self.relation.columns.len();
         let mut used = vec![false; width];

@@ -24,9 +24,9 @@ type StreamsTaskError = streams_dsl::TaskError;
 /// A persistent query, which continuously writes its results to a topic.
 #[derive(Debug)]
 pub struct PersistentQuery {
-    /// The query ID, which is stable across restarts. It consists of the name of the output stream or table and a hash
-    /// of the statement and its input types. The hash prevents a query from reusing state that a different statement
-    /// created.
+    /// The query ID, which is stable across restarts. It consists of the name of the output stream or table, followed
+    /// by a hash. The hash covers the statement and its input types, so that a query never reuses state created by a
+    /// different statement.
     pub id: String,
     /// The statement kind: `CSAS` creates a stream, `CTAS` creates a table, and `INSERTQUERY` inserts into a stream.
     pub kind: &'static str,
@@ -64,8 +64,9 @@ impl PersistentQuery {
         self.plan.relation.sources()
     }
 
-    /// Describes the query's state layout: its topology with store and topic names, and the contents of the stores. An
-    /// engine version that returns a different description cannot reuse the state.
+    /// Describes how the query's state is stored: the topology, including the names of its state stores and topics, and
+    /// what each store contains. If a different version of the engine returns a different description, that version
+    /// cannot reuse the state.
     ///
     /// # Errors
     ///
@@ -116,7 +117,7 @@ pub(crate) enum OutputKey {
     None,
     /// The key bytes are passed through unchanged.
     Unchanged,
-    /// The key is converted from the first layout to the second.
+    /// The key is decoded with the first `SerdeLayout` and encoded again with the second.
     Converted(SerdeLayout, SerdeLayout),
     /// The key is computed from these expressions.
     Computed(SerdeLayout, Vec<Expr>),
@@ -246,7 +247,7 @@ impl<K: MaybeWindowedKey> Processor<K, Option<Row>> for WriteRows {
 #[derive(Debug)]
 pub struct TransientQuery {
     pub(crate) plan: Plan,
-    /// Whether the query keeps running after the existing records (a push query).
+    /// Whether this is a push query, which keeps running and processes new records after it has read the existing ones.
     pub is_push: bool,
     /// The column names and types.
     pub columns: Vec<(String, Type)>,
@@ -291,8 +292,8 @@ impl TransientQuery {
         topics
     }
 
-    /// Returns whether a topic is used only for lookups, as the table side of a join or in a subquery. Such a topic
-    /// must be read from the beginning even if the query starts at the latest offset.
+    /// Returns whether the query uses a topic only for lookups, either as the table side of a join or in a subquery.
+    /// Such a topic must be read from the beginning, even if the query starts at the latest offset.
     #[must_use]
     pub fn is_lookup_only(&self, topic: &str) -> bool {
         !self.plan.relation.is_triggered_by_topic(topic)
@@ -338,8 +339,8 @@ impl TransientQuery {
         self.plan.skipped_record_count.load(Relaxed)
     }
 
-    /// Returns whether result rows can be shown as they arrive. This is possible if they will not be replaced or sorted
-    /// later.
+    /// Returns whether result rows can be sent to the client as soon as they are produced. This is possible only if no
+    /// row can be replaced by a later one and the rows need no sorting.
     #[must_use]
     pub fn can_stream_results(&self) -> bool {
         self.is_push || !self.is_table() && self.plan.order_by.is_empty()
@@ -392,7 +393,8 @@ impl TransientQuery {
         (topic == TransientQuery::OUTPUT_TOPIC).then(|| ResultUpdate { key: key.map(<[u8]>::to_vec), row, timestamp })
     }
 
-    /// Reduces all results, in arrival order, to the final rows, applying `ORDER BY` and `LIMIT`.
+    /// Computes the final result rows from all of the query's updates, which must be in arrival order. Applies
+    /// `ORDER BY` and `LIMIT`.
     #[must_use]
     pub fn final_rows(&self, results: Vec<ResultUpdate>) -> Vec<Vec<Value>> {
         let width = self.columns.len();
@@ -498,8 +500,9 @@ mod tests {
         catalog.execute(query).unwrap_or_else(|reason| panic!("{}", reason.with_statement_text(query)))
     }
 
-    /// A node refuses to resume a query whose state layout has changed. If this test fails, the change would break
-    /// users' running queries on upgrade.
+    /// Checks that the state stores and topics used for subqueries and unions have not changed. A node refuses to
+    /// resume a query if they change, so a failure of this test means that an upgrade would break users' running
+    /// queries.
     #[test]
     fn subquery_and_union_state_layouts_are_stable() {
         let layout = |query: &str| {

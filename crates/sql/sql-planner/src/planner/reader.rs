@@ -49,7 +49,8 @@ pub(crate) struct SourceReader {
     uses_any_column: bool,
     /// The position of the timestamp column in the decoded row.
     time: Option<usize>,
-    /// Whether keys are reserialized in canonical form, because equal keys may arrive as different bytes.
+    /// Whether keys are decoded and serialized again in a canonical form. This is needed if equal keys can have
+    /// different bytes in the topic.
     rewrites_key: bool,
     canonical_key_layout: SerdeLayout,
 }
@@ -132,7 +133,8 @@ impl SourceReader {
         }
         let pseudo = source.columns.len();
         row[pseudo] = Value::BigInt(timestamp.0);
-        // When one task processes all partitions, the partition is packed into the high bits of the offset.
+        // Recover the record's partition. When a single task processes all partitions of a topic, the real partition
+        // number is stored in the high bits of the offset.
         row[pseudo + 1] = Value::Int(raw.partition.0 + (raw.offset.0 >> PACKED_OFFSET_BITS) as i32);
         row[pseudo + 2] = Value::BigInt(raw.offset.0 & ((1 << PACKED_OFFSET_BITS) - 1));
         if let Some((start, end)) = window {
@@ -174,7 +176,7 @@ pub(crate) fn extract_timestamp(value: &Value, column: &TimeColumn) -> Option<i6
     }
 }
 
-/// Reconstructs rows from keys alone, leaving all other columns `NULL`.
+/// Builds a row from a record key alone. The key columns are decoded, and all other columns are `NULL`.
 #[derive(Clone, Debug)]
 pub(crate) struct KeyRowDecoder {
     pub(crate) key: SerdeLayout,

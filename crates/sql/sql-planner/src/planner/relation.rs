@@ -21,11 +21,11 @@ pub(crate) struct Relation {
     pub(crate) node: RelationNode,
     pub(crate) columns: Vec<Column>,
     pub(crate) is_table: bool,
-    /// Layout of the record keys.
+    /// The serialization format and columns of the record keys.
     pub(crate) key: SerdeLayout,
     pub(crate) window: Option<KeyWindowType>,
-    /// For each key column, the expressions that are known to have the same value as that column. The key column is
-    /// named after the first of these expressions that is a plain column reference.
+    /// For each key column, the expressions that are known to have the same value as that column. The first of these
+    /// expressions that is a plain column reference gives the key column its name.
     pub(crate) keys: Vec<Vec<Expr>>,
     /// The first source in the `FROM` clause. The query's output uses this source's serialization formats by default.
     pub(crate) first_source: Arc<Source>,
@@ -40,11 +40,12 @@ pub(crate) enum RelationNode {
     Queries(Vec<Plan>),
     /// The latest window of each key of a windowed table.
     LatestWindowPerKey(Box<Relation>),
-    /// The union of these tables, with a synthetic key as the last column.
+    /// The union of the tables that these queries produce. A generated key is appended to each row as the last column.
     KeyedUnion(Vec<Plan>),
-    /// The distinct rows. For a table, a synthetic key is added as the last column.
+    /// The input rows with duplicates removed. If the input is a table, a generated key is appended to each row as the
+    /// last column.
     Distinct(Box<Relation>),
-    /// Rows with the result of a subquery lookup as the last column.
+    /// The rows of an outer query, each with the result of a subquery appended as the last column.
     Subquery(Box<Subquery>),
 }
 
@@ -75,7 +76,8 @@ pub(crate) struct JoinedRelation {
     /// For each side, whether it must be rekeyed before the join.
     pub(crate) needs_rekey: [bool; 2],
     pub(crate) key: SerdeLayout,
-    /// Whether synthetic key columns are appended to the row, because no source column always holds the key.
+    /// Whether the join key is appended to the joined row as extra columns. This is needed if no column of either side
+    /// is guaranteed to hold the key.
     pub(crate) has_synthetic_key: bool,
 }
 
@@ -104,7 +106,7 @@ impl Relation {
         }
     }
 
-    /// Returns the latest window of each key, keyed without the window.
+    /// Converts a windowed table to a non-windowed table that contains only the latest window of each key.
     fn latest_window_per_key(self, at: usize) -> Result<Relation> {
         if !self.is_table || self.window.is_none() {
             let hint = "it selects the newest window of each key, so remove LATEST if the source has no windows";
@@ -166,8 +168,9 @@ impl Relation {
         if right.is_table {
             conditions.match_key_columns(&right.keys);
         } else {
-            // Sort the equality conditions into the order of the left side's key columns. Their order in `ON` has no
-            // meaning, but it determines the column order of the join key.
+            // Sort the equality conditions to match the order of the left side's key columns. The order in which they
+            // were written in `ON` does not matter, but their order in this list determines the column order of the
+            // join key.
             let key_index = |[one, _]: &[Expr; 2]| left.keys.iter().position(|equal| equal.contains(one));
             conditions.equi_pairs.sort_by_key(|pair| key_index(pair).unwrap_or(usize::MAX));
         }
@@ -252,9 +255,9 @@ impl Relation {
                         "a stream cannot be RIGHT or FULL joined with a table; use JOIN or LEFT JOIN",
                     ),
                     (false, _) => Ok(JoinStrategy::StreamTable),
-                    // A primary-key join requires both sides to have the same window type. If only the left side is
-                    // windowed, a foreign-key join is needed, because all windows of a key match the same right-side
-                    // row.
+                    // Use a primary-key join only if both sides have the same window type. If only the left side is
+                    // windowed, a foreign-key join is needed instead, because many left rows (one per window of a key)
+                    // match the same right row.
                     (true, _) if self.is_keyed_by(&on[0]) && self.window == right.window => {
                         Ok(JoinStrategy::TableTable)
                     }
@@ -344,7 +347,8 @@ impl Relation {
             RelationNode::Queries(_) | RelationNode::KeyedUnion(_) | RelationNode::Distinct(_) => {}
             RelationNode::Subquery(subquery) => subquery.mark_used_columns(needed),
             RelationNode::LatestWindowPerKey(windows) => {
-                // The pseudo columns are needed to find the latest window.
+                // Always decode the pseudo columns, such as `WINDOWSTART`, because they are needed to find each key's
+                // latest window.
                 let is_needed = |column: &Column| PSEUDO_COLUMNS.contains(&column.name.as_str());
                 let needed = needed.iter().zip(&windows.columns).map(|(needed, column)| *needed || is_needed(column));
                 let needed: Vec<bool> = needed.collect();
@@ -462,9 +466,9 @@ impl Relation {
     }
 }
 
-/// Rejects non-equality conditions in full joins and in stream-stream outer joins. A stream record is emitted as
-/// unmatched only when its join window closes, and by then the records to evaluate the condition against have been
-/// discarded.
+/// Rejects `ON` conditions other than equality in full joins and in stream-stream outer joins. Such joins cannot
+/// support them, because a stream record is reported as unmatched only when its join window closes. By then, the
+/// records that the condition would be evaluated against have been discarded.
 fn check_extra_condition(join: &Join, strategy: &JoinStrategy) -> Result<()> {
     match (strategy, join.kind) {
         (JoinStrategy::Streams(_), JoinKind::Left | JoinKind::Right) | (_, JoinKind::Full) => {

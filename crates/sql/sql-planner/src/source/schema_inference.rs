@@ -48,7 +48,8 @@ impl WithClauseOptions {
     }
 }
 
-/// The registry subject for a topic's keys or values, with the statement's options.
+/// Identifies the schema registry subject for a topic's keys or values, and holds the `WITH` options of the statement
+/// being planned.
 pub(crate) struct SchemaSubject<'a> {
     pub(crate) registry: &'a Registry,
     pub(crate) options: &'a WithClauseOptions,
@@ -83,8 +84,8 @@ impl SchemaSubject<'_> {
                         format!("column {name} of the key schema conflicts with an existing column; {fix}"),
                     );
                 }
-                // Skip a value field whose name is already taken. Values often contain a copy of the key, and that
-                // column is read from the key instead.
+                // Skip a field of the value schema if a column with that name already exists. Record values often
+                // repeat a key field, and in that case the column is read from the key.
                 (false, KeyOrValue::Value) => {}
             }
         }
@@ -167,7 +168,7 @@ impl SchemaSubject<'_> {
     }
 }
 
-/// Returns whether every value of type `ty` can be written in `shape`.
+/// Returns whether every value of the SQL type `ty` can be written with the schema that `shape` describes.
 fn is_writable_as(ty: &Type, shape: &SchemaShape) -> bool {
     match (ty, shape) {
         (_, SchemaShape::Json) => true,

@@ -1,5 +1,5 @@
-//! Runs a SQL query under the streams library's benchmark, for comparison with that benchmark's own applications. The
-//! query uses the same topics and is run in the same way as those applications.
+//! Runs a SQL query as an application in the streams library's benchmark. The query uses the same topics and is run in
+//! the same way as the benchmark's own applications, so that the results can be compared.
 
 use crate::node::message_error;
 use sql_planner::{Catalog, StatementOutcome};

@@ -44,7 +44,8 @@ pub(crate) async fn run(binary: &str, count: usize) -> Result<(), Error> {
     Ok(())
 }
 
-/// Returns a filter query if `number` is even, and a count query if it is odd.
+/// Returns the statement that creates benchmark query `number`: a filter query if `number` is even, and a count query
+/// if it is odd.
 fn create_query_statement(number: usize) -> String {
     match number % 2 {
         0 => format!("CREATE STREAM some_{number} AS SELECT * FROM sales WHERE n = {number};"),

@@ -7,7 +7,7 @@ use thalweg_sql_server::Error;
 use tokio::time::{Instant, interval};
 
 const KEY_COUNT: u64 = 10_000;
-/// Number of updates sent every 10 ms.
+/// Number of table updates that the benchmark sends every 10 ms.
 const UPDATES_PER_TICK: u64 = 100;
 const TICK_INTERVAL: Duration = Duration::from_millis(10);
 /// Warm-up time before the first lookup. Updates continue during the lookups.

@@ -1,10 +1,10 @@
-//! Benchmarks the cost of persistent queries. The engine runs in its own process, and `THALWEG` is the path of the
-//! broker binary.
+//! Benchmarks the cost of persistent queries. The SQL engine runs in its own process. In the commands below, `THALWEG`
+//! is the path of the broker binary.
 //!
 //! - `queries rest THALWEG COUNT` starts `COUNT` small queries and measures the idle engine's memory and CPU time.
 //! - `queries look-ups THALWEG` looks up table rows by key while the table receives 10,000 updates per second.
-//! - `queries app ..` runs a query under the streams library's `bench measure`, for comparison with that library's own
-//!   applications.
+//! - `queries app ..` runs a query as an application in the streams library's `bench measure` benchmark, for comparison
+//!   with that benchmark's own applications.
 
 mod app;
 mod engine;

@@ -7,7 +7,8 @@ use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use thalweg_sql_server::Error;
 
-/// Clock ticks per second in `/proc/PID/stat`. Linux always reports this value to user space.
+/// Clock ticks per second, the unit of the CPU times in `/proc/PID/stat`. On Linux, this value is the same on every
+/// system.
 const CLOCK_TICKS_PER_SEC: f64 = 100.0;
 
 /// A broker process and a SQL engine process.
@@ -28,7 +29,7 @@ pub(crate) fn error_with_context(context: &str, error: impl std::fmt::Display) -
     message_error(format!("{context}: {error}"))
 }
 
-/// Starts a process and returns it with the text that it prints after `ready`.
+/// Starts a process and waits until it prints `ready`. Returns the process and the text that follows `ready`.
 fn spawn_until_ready(command: &mut Command) -> Result<(Child, String), Error> {
     let mut process = command
         .stdout(Stdio::piped())

@@ -1,5 +1,5 @@
-//! Runs queries from Postgres clients: with Thalweg's SQL where possible, otherwise in the Postgres dialect over rows
-//! scanned from topics.
+//! Runs queries from Postgres clients. A query runs in Thalweg's SQL engine if possible. Otherwise, the rows that it
+//! needs are read from topics and the query is evaluated in the Postgres dialect.
 
 use super::{PostgresClient, StatementError};
 use crate::error::Error;
@@ -64,7 +64,7 @@ pub(super) fn to_datum(value: &Value, ty: &Type) -> Datum {
 /// Collects the rows of a query.
 struct RowCollector<'a> {
     types: &'a [(String, Type)],
-    /// The Postgres types to convert to. If `None`, the columns keep their own types.
+    /// The Postgres types to which the column values are converted. If `None`, the columns keep their own types.
     target_types: Option<Vec<PgType>>,
     rows: Vec<Vec<Datum>>,
     bytes: usize,
@@ -113,9 +113,10 @@ enum QueryExecution {
 /// catalog is stale.
 #[derive(PartialEq)]
 pub(super) enum CatalogVersion {
-    /// The version number of the engine's declarations.
+    /// The version number of the stream and table declarations that the session got from the SQL engine.
     Engine(u64),
-    /// The text of the session's declaration statements. Used as the version when the process has no engine.
+    /// The `CREATE` statements of the session's streams and tables. They serve as the version when this process does
+    /// not run a SQL engine.
     Local(Vec<String>),
 }
 
@@ -140,7 +141,8 @@ impl PostgresClient {
             Relation {
                 name: to_postgres_case(&source.name),
                 columns: fields.iter().map(|(name, ty, _)| (to_postgres_case(name), pg_type_of(ty))).collect(),
-                // A windowed table has no primary key, because the window is part of the key but not a column.
+                // Report no primary key for a windowed table, because its record key includes the window, which is not
+                // one of the table's columns.
                 keys: match source.is_table && source.windowing().is_none() {
                     true => fields.iter().filter(|(.., is_key)| *is_key).count(),
                     false => 0,
@@ -162,12 +164,14 @@ impl PostgresClient {
             Ok(query) if query.scans().is_empty() || text.contains('"') => {
                 return Ok(QueryExecution::Postgres(query, catalog));
             }
-            // Return Postgres errors immediately, except for syntax errors (42601) and unknown tables (42P01). Those
-            // queries may still succeed in Thalweg's SQL, which has a different grammar and can read undeclared topics.
+            // If the query failed to compile in the Postgres dialect, return the error, unless it is a syntax error
+            // (42601) or an unknown table (42P01). In those two cases the query may still succeed in Thalweg's SQL,
+            // which has a different grammar and can read undeclared topics.
             Err(err) if !matches!(err.code, "42601" | "42P01") => return Err(err.into()),
             other => other,
         };
-        // Use the column names and types that Postgres would return.
+        // If the query also compiles in the Postgres dialect, use the column names and types from that dialect, so that
+        // the client sees what Postgres would return.
         let theirs = query.as_ref().map(Query::columns).unwrap_or_default();
         let named = |columns: &[(String, Type)]| match theirs.len() == columns.len() {
             true => theirs.iter().map(|(name, kind)| Column { name: name.clone(), ty: *kind }).collect(),

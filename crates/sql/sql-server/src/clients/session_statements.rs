@@ -65,8 +65,8 @@ impl<'a> StatementWords<'a> {
             ("RESET", _) => "RESET",
             ("UNLISTEN", _) => "UNLISTEN",
             ("LISTEN", _) => "LISTEN",
-            // A `SET` with a quoted name sets one of Thalweg's own properties, so only unquoted names are handled as
-            // Postgres settings.
+            // Treat `SET` as a Postgres session statement only if the name is unquoted. A `SET` with a quoted name sets
+            // a property of Thalweg's SQL engine.
             ("SET", name) if !name.starts_with('\'') => "SET",
             _ => return None,
         })
@@ -101,7 +101,7 @@ impl<'a> StatementWords<'a> {
         Some((normalize_identifier(name), if is_all { usize::MAX } else { count }))
     }
 
-    /// Parses the cursor name of `CLOSE c`. The inner `None` means all cursors.
+    /// Parses a `CLOSE` statement and returns the cursor name. Returns `Some(None)` for `CLOSE ALL`.
     #[expect(clippy::option_option, reason = "the outer None is another statement; the inner None is all cursors")]
     pub(super) fn parse_close(&self) -> Option<Option<String>> {
         let name = self.text.split_whitespace().nth(1).filter(|_| self.word_at(0) == "CLOSE")?;
@@ -148,8 +148,8 @@ impl<'a> StatementWords<'a> {
         Duration::try_from_secs_f64(seconds).ok()
     }
 
-    /// Returns the setting's name and value for a statement such as `SHOW timezone`, or `None` for others such as
-    /// `SHOW STREAMS`.
+    /// If the statement shows a Postgres setting, as in `SHOW timezone`, returns the setting's name and value. Returns
+    /// `None` for other statements, such as `SHOW STREAMS`.
     pub(super) fn parse_show(&self) -> Option<(String, &'static str)> {
         if self.word_at(0) != "SHOW" {
             return None;

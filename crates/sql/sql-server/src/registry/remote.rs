@@ -192,7 +192,8 @@ mod tests {
     use std::io::{BufRead, BufReader, Write};
     use std::net::TcpListener;
 
-    /// Serves the given responses in order and returns the head of each request.
+    /// Acts as an HTTP server that sends the given responses in order. Returns the request line and headers of each
+    /// request that it received.
     fn serve_responses(listener: &TcpListener, responses: &[(u16, &str)]) -> Vec<String> {
         let one = |(status, body): &(u16, &str)| {
             let (mut stream, _) = listener.accept().expect("the client should connect");

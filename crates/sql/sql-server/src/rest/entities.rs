@@ -1,4 +1,4 @@
-//! Response entities of `/ksql` for each kind of statement.
+//! Builds the JSON objects, called entities in ksqlDB, that the `/ksql` endpoint returns for each kind of statement.
 
 use crate::error::Error;
 use crate::query_runner::{QueryState, query_not_found};
@@ -10,7 +10,7 @@ use serde_json::{Map, Value as Json, json};
 use sql_planner::{ListingKind, Source, StatementOutcome, Type};
 use std::sync::Arc;
 
-/// Returns the entity for a statement that changed the cluster's SQL state.
+/// Returns the JSON response object for a statement that changed the cluster's streams, tables, types or queries.
 pub(super) fn command_entity(changed: &CommandResult, statement: &str) -> Json {
     json!({
         "@type": "currentStatus",
@@ -22,7 +22,7 @@ pub(super) fn command_entity(changed: &CommandResult, statement: &str) -> Json {
     })
 }
 
-/// Returns the entity for a read-only statement.
+/// Returns the JSON response object for a read-only statement.
 pub(super) async fn read_only_statement_entity(
     session: &Session,
     outcome: StatementOutcome,

@@ -30,7 +30,8 @@ pub(super) struct RowResponseWriter {
     buffer: String,
     count: usize,
     sender: BodySender,
-    /// Receives `Ok` when the first rows are sent, or the error if the query fails before sending any.
+    /// Reports how the query started. `Ok` is sent when the first rows are written, and an error is sent if the query
+    /// fails before that.
     on_start: Option<QueryStartSender>,
 }
 
@@ -107,8 +108,9 @@ impl RowResponseWriter {
         self.flush().await
     }
 
-    /// Finishes the response with the query's outcome. If the query failed before anything was sent, the error goes to
-    /// `on_start` and replaces the whole response. A later error is appended to the body.
+    /// Finishes the response according to the query's result. If the query failed before any output was sent, the error
+    /// is passed to `on_start` so that the client gets an error response instead. If it failed later, the error is
+    /// appended to the response body.
     pub(super) async fn finish_with_result(
         &mut self,
         result: Result<(), Error>,
@@ -148,7 +150,8 @@ impl RowSink for RowResponseWriter {
 
     async fn flush(&mut self) -> Result<(), Error> {
         if let Some(on_start) = self.on_start.take() {
-            // Ignore the error if the client has disconnected, because sending the rows below detects the disconnect.
+            // Ignore a send error. It means that the client has disconnected, which is detected below when the rows are
+            // sent.
             drop(on_start.send(Ok(())));
         }
         let chunk = std::mem::take(&mut self.buffer);

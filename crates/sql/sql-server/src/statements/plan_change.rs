@@ -158,8 +158,8 @@ fn check_quota(before: &StoredState, after: &StoredState, permissions: &Permissi
     })
 }
 
-/// Returns the command topic records that store the owner of each new source or type, and delete the owner of each
-/// dropped one.
+/// Returns the command topic records that track ownership: one that stores the owner of each new stream, table or type,
+/// and a tombstone for the owner of each one that is dropped.
 fn ownership_records(
     stored: &StoredState,
     permissions: Option<&Permissions>,
@@ -216,8 +216,9 @@ fn plan_query_control(
     Ok(PlannedChange::new(matching.iter().map(record).collect(), number, command, message))
 }
 
-/// Completes the change for an `ALTER` or `DROP` statement, given the `records` that update the catalog. Dropping a
-/// stream or table also terminates the query that created it. Fails if other queries use the dropped stream or table.
+/// Plans the change for an `ALTER` or `DROP` statement. `records` are the command topic records that update the
+/// catalog. Dropping a stream or table also terminates the query that created it. Fails if other queries use the
+/// dropped stream or table.
 fn plan_alter_or_drop(
     stored: &StoredState,
     before: &Catalog,

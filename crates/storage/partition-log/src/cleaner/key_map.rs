@@ -12,7 +12,7 @@ use types::Offset;
 const SLOT_BYTES: usize = 16;
 /// Initial number of slots.
 const INITIAL_SLOTS: usize = 1 << 10;
-/// Number of keys that are inserted or looked up as one batch.
+/// Number of keys that are inserted into the map, or looked up in it, together.
 const KEYS_PER_BATCH: usize = 64;
 /// Maximum distance between an offset in the key map and the map's base offset. Offsets are stored relative to the base
 /// offset in 40 bits.
@@ -198,7 +198,7 @@ fn next_probe_index(at: usize, len: usize) -> usize {
     if at + 1 == len { 0 } else { at + 1 }
 }
 
-/// Returns the probe distance of the slot stored at `at`.
+/// Returns how far `slot`, which is stored at index `at`, is from the index at which probing for it starts.
 fn probe_distance(slot: Slot, at: usize, len: usize) -> usize {
     let ideal = first_probe_index(slot, len);
     if at >= ideal { at - ideal } else { at + len - ideal }
@@ -257,7 +257,8 @@ mod tests {
             assert_eq!(newest.is_latest(Offset(at)), Some(is_newest), "offset {at}");
         }
         assert_eq!((newest.is_latest(Offset(999)), newest.is_latest(Offset(end.0 + 64))), (None, None));
-        // If the bitmap does not fit, callers fall back to the map.
+        // If the bitmap of latest offsets does not fit in the memory limit, `None` is returned and callers use the key
+        // map instead.
         assert!(map.latest_offsets_before(Offset(1 << 39)).is_none());
     }
 

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use types::{Offset, Timestamp};
 
 /// Size of the write buffer in bytes. The disk writes each buffer as one operation, so a producer's sync may have to
-/// wait for one buffer. A 1 MiB buffer doubled the p99 sync latency.
+/// wait until one whole buffer is written. In measurements, a 1 MiB buffer doubled the p99 sync latency.
 const WRITE_BUFFER_BYTES: usize = 128 << 10;
 
 /// File suffixes of a segment, with the log file first.

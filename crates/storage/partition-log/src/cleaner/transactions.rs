@@ -13,8 +13,7 @@ pub(super) struct CleanerTxnState {
     /// Aborted transactions that have started, but not ended, at the current position of the scan. The flag is true if
     /// the scan has seen a batch of the transaction.
     aborted: BTreeMap<ProducerId, (TxnEntry, bool)>,
-    /// Producers that have written a transactional batch since their last transaction marker, excluding batches of
-    /// aborted transactions.
+    /// Producers that have written a batch of a non-aborted transaction since their last transaction marker.
     committed: BTreeSet<ProducerId>,
 }
 

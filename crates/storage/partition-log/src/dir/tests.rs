@@ -78,7 +78,8 @@ fn unsynced_data_is_synced_on_open_after_unclean_shutdown() {
         disk.open(segment, OpenMode::Write).unwrap().write_all_at(&[b"seen"], 0).unwrap();
         drop(LogDir::open(Arc::new(disk.clone()), Path::new("/d")).unwrap());
         let after = disk.crash().read(segment).unwrap();
-        // After a clean shutdown, no sync is needed and none is done.
+        // Opening the directory syncs it only after an unclean shutdown, so the unsynced data survives the crash only
+        // in that case.
         assert_eq!(after.as_deref(), (!is_clean).then_some(&b"seen"[..]));
     }
 }

@@ -20,18 +20,19 @@ use std::time::SystemTime;
 use types::Timestamp;
 
 /// Target size in bytes of one write system call. Larger writes are barely faster, and they make the page cache
-/// allocate large folios (contiguous groups of pages). In a virtual machine, the memory for a large folio must often be
-/// obtained from the host first, which costs ten times as much CPU.
+/// allocate large folios (contiguous groups of pages). A virtual machine must often request the memory for a large
+/// folio from its host first, which makes the write cost ten times as much CPU.
 const WRITE_SLICE_BYTES: usize = 256 * 1024;
 /// Size of the largest page cache folio on Linux with 4 KiB pages.
 const MAX_FOLIO_BYTES: u64 = 2 << 20;
 
-/// Distance in bytes between the positions that are probed to check whether a range is cached, when `cachestat` is
-/// unavailable. This spacing is fine enough because the kernel reads ahead and evicts in larger units. One probe takes
+/// When `cachestat` is unavailable, a range is checked for being in the page cache by probing one byte at intervals of
+/// this many bytes. That is close enough, because the kernel reads ahead and evicts in larger units. One probe takes
 /// 0.2 to 0.5 µs.
 const CACHE_PROBE_STRIDE_BYTES: usize = 32 * 1024;
 
-/// Maximum number of open segments, regardless of the descriptor limit. Each costs the kernel a few hundred bytes.
+/// Maximum number of open segment files, however high the file descriptor limit is. Each open file costs the kernel a
+/// few hundred bytes.
 const SEGMENTS_OPEN_MAX: u64 = 16_384;
 /// Lower bound on the number of segment files that may be open at once, so that a node keeps working even with a very
 /// low file descriptor limit.
@@ -133,9 +134,9 @@ impl DiskFile for RealFile {
         rustix::fs::fadvise(&self.0, 0, None, rustix::fs::Advice::DontNeed).map_err(io::Error::from)
     }
 
-    /// Checks the range with `cachestat` if available. Because `cachestat` also counts pages that are still being read
-    /// from disk, this then checks that the last byte can be read without blocking. Pages are read in order, so the
-    /// earlier bytes need no such check.
+    /// Checks whether the range is in the page cache, using `cachestat` if available. `cachestat` also counts pages
+    /// that are still being read from disk, so this method also checks that the last byte can be read without blocking.
+    /// Pages are read in order, so the earlier bytes need no such check.
     fn is_in_page_cache(&self, position: u64, len: usize) -> bool {
         let end = position + len as u64;
         match cachestat::is_cached(&self.0, position, len) {
@@ -171,8 +172,9 @@ impl DiskFile for RealFile {
     }
 
     fn evict_from_cache(&self, position: u64, len: usize) {
-        // Extend the range back to the previous folio boundary. The kernel evicts only whole folios, so a folio that
-        // spans this range and the preceding one is still cached, even if the preceding range was evicted.
+        // Extend the range back to the previous folio boundary (a folio is a contiguous group of pages). The kernel
+        // evicts a folio only if the range covers all of it, so a folio that straddles two consecutive ranges would
+        // otherwise never be evicted.
         let before = position % MAX_FOLIO_BYTES;
         let len = NonZeroU64::new(before + len as u64);
         // Ignore errors, because `fadvise` is only a hint. The kernel eventually evicts any pages that stay cached.

@@ -17,7 +17,7 @@ use types::Timestamp;
 pub trait DiskWrapper: Send + Sync + Debug {
     /// Returns the wrapped disk.
     fn inner_disk(&self) -> &dyn Disk;
-    /// Delegates to the target by default.
+    /// Delegates to the wrapped disk by default.
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
         self.inner_disk().open(path, mode)
     }
@@ -25,11 +25,11 @@ pub trait DiskWrapper: Send + Sync + Debug {
     fn open_segment(&self, path: &Path, mode: OpenMode) -> io::Result<SegmentReader> {
         DiskWrapper::open(self, path, mode).map(new_segment_reader)
     }
-    /// Delegates to the target by default.
+    /// Delegates to the wrapped disk by default.
     fn create_dir(&self, path: &Path) -> io::Result<()> {
         self.inner_disk().create_dir(path)
     }
-    /// Delegates to the target by default.
+    /// Delegates to the wrapped disk by default.
     fn list_entries(&self, path: &Path) -> io::Result<Vec<DirEntry>> {
         self.inner_disk().list_entries(path)
     }
@@ -41,39 +41,39 @@ pub trait DiskWrapper: Send + Sync + Debug {
     fn file_len(&self, path: &Path) -> io::Result<u64> {
         self.inner_disk().file_len(path)
     }
-    /// Delegates to the target by default.
+    /// Delegates to the wrapped disk by default.
     fn modified_time(&self, path: &Path) -> io::Result<Timestamp> {
         self.inner_disk().modified_time(path)
     }
-    /// Delegates to the target by default.
+    /// Delegates to the wrapped disk by default.
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         self.inner_disk().rename(from, to)
     }
-    /// Delegates to the target by default.
+    /// Delegates to the wrapped disk by default.
     fn remove_file(&self, path: &Path) -> io::Result<()> {
         self.inner_disk().remove_file(path)
     }
-    /// Delegates to the target by default.
+    /// Delegates to the wrapped disk by default.
     fn remove_dir_all(&self, path: &Path) -> io::Result<()> {
         self.inner_disk().remove_dir_all(path)
     }
-    /// Delegates to the target by default.
+    /// Delegates to the wrapped disk by default.
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
         self.inner_disk().sync_dir(path)
     }
-    /// Delegates to the target by default.
+    /// Delegates to the wrapped disk by default.
     fn sync_filesystem(&self, path: &Path) -> io::Result<()> {
         self.inner_disk().sync_filesystem(path)
     }
-    /// Delegates to the target by default.
+    /// Delegates to the wrapped disk by default.
     fn track_write_errors(&self, path: &Path) -> io::Result<()> {
         self.inner_disk().track_write_errors(path)
     }
-    /// Delegates to the target by default.
+    /// Delegates to the wrapped disk by default.
     fn disk_space(&self, path: &Path) -> io::Result<DiskSpace> {
         self.inner_disk().disk_space(path)
     }
-    /// Delegates to the target by default.
+    /// Delegates to the wrapped disk by default.
     fn lock(&self, path: &Path) -> io::Result<Option<Box<dyn DiskLock>>> {
         self.inner_disk().lock(path)
     }
@@ -132,51 +132,51 @@ impl<T: DiskWrapper> Disk for T {
 pub trait DiskFileWrapper: Send + Sync + Debug {
     /// Returns the wrapped file.
     fn inner_file(&self) -> &dyn DiskFile;
-    /// Delegates to the target by default.
+    /// Delegates to the wrapped file by default.
     fn read_at(&self, buf: &mut [u8], position: u64) -> io::Result<usize> {
         self.inner_file().read_at(buf, position)
     }
-    /// Delegates to the target by default.
+    /// Delegates to the wrapped file by default.
     fn write_all_at(&self, bufs: &[&[u8]], position: u64) -> io::Result<()> {
         self.inner_file().write_all_at(bufs, position)
     }
-    /// Delegates to the target by default.
+    /// Delegates to the wrapped file by default.
     fn sync_data(&self) -> io::Result<()> {
         self.inner_file().sync_data()
     }
-    /// Delegates to the target by default.
+    /// Delegates to the wrapped file by default.
     fn set_len(&self, len: u64) -> io::Result<()> {
         self.inner_file().set_len(len)
     }
-    /// Delegates to the target by default.
+    /// Delegates to the wrapped file by default.
     fn len(&self) -> io::Result<u64> {
         self.inner_file().len()
     }
-    /// Delegates to the target by default.
+    /// Delegates to the wrapped file by default.
     fn is_in_page_cache(&self, position: u64, len: usize) -> bool {
         self.inner_file().is_in_page_cache(position, len)
     }
-    /// Delegates to the target by default.
+    /// Delegates to the wrapped file by default.
     fn read_ahead(&self, position: u64, len: usize) -> io::Result<()> {
         self.inner_file().read_ahead(position, len)
     }
-    /// Delegates to the target by default.
+    /// Delegates to the wrapped file by default.
     fn write_back(&self, position: u64, len: u64) -> io::Result<()> {
         self.inner_file().write_back(position, len)
     }
-    /// Delegates to the target by default.
+    /// Delegates to the wrapped file by default.
     fn start_write_back(&self, position: u64, len: u64) -> io::Result<()> {
         self.inner_file().start_write_back(position, len)
     }
-    /// Delegates to the target by default.
+    /// Delegates to the wrapped file by default.
     fn evict_from_cache(&self, position: u64, len: usize) {
         self.inner_file().evict_from_cache(position, len);
     }
-    /// Delegates to the target by default.
+    /// Delegates to the wrapped file by default.
     fn drop_cache(&self) -> io::Result<()> {
         self.inner_file().drop_cache()
     }
-    /// Delegates to the target by default.
+    /// Delegates to the wrapped file by default.
     fn fd(&self) -> Option<BorrowedFd<'_>> {
         self.inner_file().fd()
     }

@@ -73,7 +73,8 @@ impl Log {
         Ok(self.segments.len() - 1)
     }
 
-    /// Measures the cleanable data below `bound`. Returns `None` if compaction is not due yet.
+    /// Returns the sizes of the compacted and not yet compacted data below offset `bound`. Returns `None` if compaction
+    /// is not due yet.
     ///
     /// # Errors
     ///

@@ -1,8 +1,9 @@
-//! Log durability: pending syncs ("tickets") for group commit, flushes that advance the recovery point, and closing.
+//! Makes a log durable: prepares its pending syncs for group commit (one disk sync shared by many logs), flushes it to
+//! advance the recovery point, and closes it.
 //!
-//! A commit makes only the records durable, either in their segment or in the log directory's write-ahead file.
-//! Indexes, producer snapshots and the leader epoch checkpoint are persisted only by a flush, which is rare. Until
-//! then, recovery rebuilds them from the batches.
+//! A group commit makes only the records durable, either in their segment or in the log directory's write-ahead file.
+//! Indexes, producer snapshots and the leader epoch checkpoint are persisted only by a flush, which is rare. If the
+//! node crashes before a flush, recovery rebuilds them from the batches.
 
 use super::{ActiveSegment, Log};
 use crate::commit::{flush_files, flush_names};
@@ -16,8 +17,8 @@ use std::sync::Arc;
 use types::{Offset, Uuid};
 
 impl Log {
-    /// Lets commits write this log's data to the log directory's write-ahead file, tagged with `topic_id`. The same ID
-    /// must be stored in the partition directory.
+    /// Allows this log's data to be made durable through the log directory's write-ahead file, where it is tagged with
+    /// `topic_id`. The same topic ID must be stored in the partition directory.
     pub fn attach_wal(&mut self, write_ahead: Arc<WriteAheadLog>, topic_id: Uuid) {
         self.wal = Some((write_ahead, topic_id));
     }
@@ -65,12 +66,12 @@ impl Log {
         }))
     }
 
-    /// Returns the offset up to which the log is durable once `ticket` is committed, or `None` if the log has since
-    /// been truncated or gone offline.
+    /// Returns the offset up to which the log is durable once the writes listed in `ticket` have been synced to disk.
+    /// Returns `None` if the log has been truncated or has gone offline since `ticket` was created.
     #[must_use]
     pub fn durable_end_offset(&self, ticket: &PendingLogSync) -> Option<Offset> {
-        // If the log is offline, its data may not be durable even though the commit succeeded. The kernel reports a
-        // write error only once, so the error may have gone to a sync made by the log itself instead of to the commit.
+        // If the log is offline, its data may not be durable even though the group commit's sync succeeded. The kernel
+        // reports a write error only once, and may have reported it to a separate sync that the log made itself.
         (ticket.truncation_count == self.truncation_count && self.offline.is_none()).then_some(ticket.end_offset)
     }
 
@@ -123,8 +124,8 @@ impl Log {
         if has_pending_rename {
             files.push(self.epochs.write_temp_file(disk.as_ref(), &self.partition_dir.path())?);
         }
-        // Do not clear the directory's dirty flags here. The flush has not synced the directory yet, so a concurrent
-        // commit must still sync the directory itself.
+        // Do not clear the flags that mark the directory as unsynced. This flush has not synced the directory yet, so a
+        // concurrent group commit (shared disk sync) must still do so.
         let mut dirs = vec![self.partition_dir.path()];
         if self.dir_is_new {
             dirs.push(self.partition_dir.log_dir().to_path_buf());
@@ -138,7 +139,8 @@ impl Log {
         }))
     }
 
-    /// Renames temporary files into place. Call this after the files of `ticket` are synced.
+    /// Renames the temporary files of a flush to their final names. Call this after the files listed in `ticket` are
+    /// synced.
     ///
     /// # Errors
     ///

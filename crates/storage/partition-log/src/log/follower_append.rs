@@ -54,7 +54,7 @@ impl Log {
         let written = self.check_online().and_then(|()| self.write_replicated(&bytes[unwritten]));
         if let Err(AppendError::Offline(error)) = &written {
             // The log end offset already includes batches that were not written to the file. Mark the segment as
-            // failed, so that no commit reports those batches as durable.
+            // failed, so that no later disk sync reports those batches as durable.
             self.active_segment().segment.mark_write_failed(error.clone());
         }
         written.and(appended)

@@ -10,9 +10,9 @@ use std::path::Path;
 use std::sync::Arc;
 use types::{Offset, Uuid};
 
-/// Marker file that stays in the destination directory of a replica move until the source directory has been renamed. A
-/// crash before that rename leaves two directories for the same partition, and the marker shows that the destination is
-/// a complete copy.
+/// Name of the file that marks the destination directory of a replica move as a complete copy. The file stays there
+/// until the source directory has been renamed. A crash before that rename leaves two directories for the same
+/// partition, and the marker then shows that the destination can be used.
 const MOVE_MARKER_FILE: &str = "thalweg.moved";
 
 /// Returns whether the directory is the destination of an unfinished move; see [`Log::write_move_marker`].
@@ -41,14 +41,15 @@ pub fn remove_move_marker(disk: &dyn Disk, dir: &Path) -> Result<(), DiskError> 
 
 impl Log {
     /// Initializes a future replica with the state of producers whose batches will not be copied to it; see
-    /// [`ProducerStates::before`]. The inherited state is written to every producer snapshot of this log, so it
-    /// survives recovery.
+    /// [`ProducerStates::producers_before`]. The inherited state is written to every producer snapshot of this log, so
+    /// it survives recovery.
     pub fn inherit_producers(&mut self, producers: ProducerStates) {
         self.has_unflushed_writes |= !producers.is_empty();
         self.producers = producers;
     }
 
-    /// Marks the copy as complete, before it is renamed to the source log's name.
+    /// Writes the marker file that shows that this future replica is a complete copy. Call this before its directory is
+    /// renamed to the name of the source log's directory.
     ///
     /// # Errors
     ///
@@ -86,8 +87,8 @@ impl Log {
         self.epochs.clone_from(&old.epochs);
         self.epoch_pending = old.epoch_pending;
         // Compact the new log from the beginning, because some records may have been copied before compaction removed
-        // them from the old log. If compaction is no longer enabled, keep the old log's `first_dirty_offset`. In that
-        // case, it is used only to tell that the log may have offset gaps.
+        // them from the old log. If compaction is no longer enabled, keep the old log's `first_dirty_offset`, whose
+        // only purpose is then to indicate that the log may have offset gaps.
         self.first_dirty_offset = if self.config.is_compacted { Offset::ZERO } else { old.first_dirty_offset };
         self.has_unflushed_writes = true;
     }
@@ -98,7 +99,7 @@ impl Log {
         &self.config
     }
 
-    /// Removes the directory of an abandoned copy.
+    /// Removes the directory of a future replica whose move was abandoned.
     ///
     /// # Errors
     ///

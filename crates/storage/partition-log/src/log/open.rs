@@ -46,7 +46,7 @@ impl Log {
             epochs_dirty: false,
             epoch_pending: false,
             // A new log has no file contents for a flush to write. Only its directory entries need syncing, and the
-            // first commit does that.
+            // log's first group commit (shared disk sync) does that.
             has_unflushed_writes: false,
             needs_write_on_close: false,
             unsynced_files: Vec::new(),
@@ -136,8 +136,8 @@ impl Log {
         Ok((log, tally.recovery))
     }
 
-    /// Opens a log whose directory has no segments. This is an error if the recovery point shows that records were
-    /// synced.
+    /// Opens a log whose directory has no segments. Fails if the recovery point shows that records had been synced to
+    /// disk, because those records are then missing.
     fn open_empty(
         disk: Arc<dyn Disk>,
         options: LogOptions,

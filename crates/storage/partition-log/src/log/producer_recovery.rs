@@ -12,8 +12,8 @@ impl Log {
     /// Loads the latest valid producer snapshot and replays the batches after it.
     ///
     /// `untrusted_from` is set only after a crash. Producer snapshots above that offset are rebuilt, and so are aborted
-    /// transaction index entries at or above it. Both may not have reached the disk, or may refer to batches that were
-    /// lost.
+    /// transaction index entries at or above it. Such snapshots and entries may not have reached the disk, or may refer
+    /// to batches that were lost.
     pub(super) fn load_producers(
         &mut self,
         files: &SegmentFileListing,
@@ -30,8 +30,8 @@ impl Log {
                 continue;
             }
             if *offset > self.log_end.min(untrusted_from.unwrap_or(self.log_end)) {
-                // Remove a snapshot beyond the trusted part of the log. It may describe truncated batches, whose
-                // offsets will be reused.
+                // Remove a snapshot whose offset is above the log end offset or above `untrusted_from`. It may describe
+                // truncated batches, whose offsets will be reused.
                 self.remove_file_if_exists(&file)?;
                 continue;
             }
@@ -80,8 +80,8 @@ impl Log {
         let dir = self.partition_dir.clone();
         let first = self.segments.partition_point(|segment| segment.base <= from).saturating_sub(1);
         for at in first..self.segments.len() {
-            // Rewrite the producer snapshot at this segment's base offset, which recovery removed as untrusted. The
-            // snapshot is needed once the earlier segments are deleted.
+            // Write the producer snapshot at this segment's base offset again, because recovery removed it as possibly
+            // invalid after the crash. The snapshot is needed once the earlier segments are deleted.
             if self.segments[at].base > untrusted_from {
                 self.store_producers(self.segments[at].base)?;
             }
@@ -100,7 +100,8 @@ impl Log {
                     file.read_at(&mut bytes, batch.position).map_err(DiskError::context("read", &log_path))?;
                 }
                 if header.has_producer_id() && written.is_none() {
-                    // Append times are not stored, so use the file's modification time as an upper bound.
+                    // The time at which a batch was appended is not stored, so use the segment file's modification time
+                    // as an upper bound.
                     written = Some(
                         disk.modified_time(&log_path)
                             .map_err(DiskError::context("read the modification time of", &log_path))?,

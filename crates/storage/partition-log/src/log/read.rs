@@ -24,8 +24,8 @@ pub struct SegmentSlice {
     pub position: u64,
     /// Length in bytes. 0 if there are no records below the upper bound.
     pub len: usize,
-    /// The file position from which the data was recently written by this process. Data from here on is assumed to be
-    /// in the page cache, which saves the system call that would check.
+    /// The file position at which data recently written by this process starts. Data from this position onward is
+    /// assumed to be in the page cache, so no system call is needed to check that.
     pub page_cache_start_position: u64,
 }
 
@@ -81,8 +81,8 @@ impl Log {
                 segment.end_position_before(disk.as_ref(), &self.partition_dir, upper)?
             };
             let available = usize::try_from(end - first.position).unwrap_or(usize::MAX);
-            // A partial first batch is useless to the client, so return nothing, as Kafka does. The client fetches
-            // again.
+            // If the first batch does not fit and `at_least_one` is false, return nothing, as Kafka does. A partial
+            // first batch would be useless to the client, which simply fetches again.
             let len = match first.header.size {
                 size if size <= bytes_max => available.min(bytes_max),
                 size if at_least_one => size,
@@ -159,7 +159,8 @@ impl Log {
         Ok(found)
     }
 
-    /// Calls `visit` with the timestamp and offset of each record in a batch, until it breaks.
+    /// Calls `visit` with the timestamp and offset of each record in a batch, until `visit` returns
+    /// `ControlFlow::Break`.
     pub(super) fn for_each_timestamp(
         &mut self,
         at: usize,

@@ -1,9 +1,10 @@
-//! Crash recovery: scans the batches above the recovery point, rebuilds the indexes and truncates a torn tail.
+//! Crash recovery: scans the batches above the recovery point, rebuilds the indexes and truncates a partially written
+//! end of the log.
 //!
-//! Everything below the recovery point was synced, including indexes and leader epochs. The scan therefore starts at
-//! the last indexed batch below it if the index, the epochs and that batch are consistent, and otherwise at the start
-//! of the segment. Either way, the result is byte-identical to that of a full scan. This module does not depend on the
-//! clock or on how many logs are recovered concurrently.
+//! Everything below the recovery point was synced, including indexes and leader epochs. The scan can therefore start at
+//! the last indexed batch below the recovery point. If that batch, the index and the leader epochs are inconsistent, it
+//! starts at the beginning of the segment instead. Either way, the result is byte-identical to that of a full scan.
+//! This module does not depend on the clock or on how many logs are recovered concurrently.
 
 use super::files::SegmentFileListing;
 use super::{Log, corruption_error};
@@ -21,9 +22,9 @@ use types::{Offset, Timestamp};
 pub struct RecoveryStats {
     /// Bytes scanned.
     pub scanned_bytes: u64,
-    /// Bytes truncated from a torn tail.
+    /// Number of bytes truncated from the end of the log because they were only partially written.
     pub truncated_bytes: u64,
-    /// Number of scanned segments, whose indexes were rebuilt above the recovery point.
+    /// Number of segments that were scanned to rebuild their index entries above the recovery point.
     pub rebuilt_segments: usize,
 }
 
@@ -45,7 +46,7 @@ impl RecoveryListener for () {
 pub(super) struct RecoveryTracker<'w> {
     pub(super) recovery: RecoveryStats,
     listener: &'w dyn RecoveryListener,
-    /// Segments reported to the listener but not scanned yet.
+    /// Number of segments that were reported to the listener as remaining and have not been scanned yet.
     remaining_segments: i64,
 }
 
@@ -215,7 +216,8 @@ impl Log {
         }
     }
 
-    /// Returns whether the last time index entry matches an existing batch and is not older than `header`.
+    /// Returns whether `time`, the last time index entry, matches an existing batch and has a timestamp at least as
+    /// large as the max timestamp in `header`.
     fn is_valid_time_entry(
         &self,
         segment: &mut Segment,
@@ -232,7 +234,7 @@ impl Log {
         }
     }
 
-    /// Rebuilds the untrusted indexes of a flushed segment.
+    /// Rebuilds the indexes of an already flushed segment, when its index files are missing or cannot be trusted.
     pub(super) fn rebuild_indexes(&mut self, at: usize, tally: &mut RecoveryTracker<'_>) -> Result<(), LogError> {
         let scan = self.start_scan(at);
         self.scan_segment(at, scan, true, tally).map(drop)
@@ -337,7 +339,8 @@ impl Log {
         Ok((offsets, times))
     }
 
-    /// Handles corruption found by a scan: truncates a torn tail, or fails if the data was synced.
+    /// Handles corruption found by a recovery scan. Truncates the log if the corruption can be a partially written end
+    /// of the log, and fails if the data had been synced.
     fn handle_corruption(
         &mut self,
         at: usize,

@@ -102,7 +102,8 @@ impl Log {
         self.delete_oldest_segments(deleted)
     }
 
-    /// Returns whether all records of a segment are deleted and removing it would free space.
+    /// Returns whether the segment at index `at` lies entirely below the log start offset and is worth removing. The
+    /// active segment is worth removing only if it has at least `MIN_BYTES_TO_ROLL_ON_DELETE` bytes.
     fn is_below_log_start(&self, at: usize) -> bool {
         match self.segments.get(at + 1) {
             Some(next) => next.base <= self.log_start,

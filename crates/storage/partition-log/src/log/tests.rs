@@ -355,8 +355,8 @@ fn leftover_temporary_files_are_removed() {
     assert!(disk.list_entries(Path::new(PARTITION_DIR)).unwrap().iter().all(|entry| !entry.name.ends_with("deleted")));
 }
 
-/// Runs appends, syncs and rolls, followed by a power loss. Returns the acknowledged offset, the log end offset and the
-/// recovered values.
+/// Runs appends, syncs and segment rolls, and then simulates a power loss. Returns the offset up to which records were
+/// acknowledged, the log end offset and the record values found after recovery.
 fn run_until_power_loss(
     seed: u64,
     steps: &[(u8, u8)],

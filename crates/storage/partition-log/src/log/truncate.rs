@@ -97,8 +97,9 @@ impl Log {
         self.recovery_point.min(self.segments[at].base)
     }
 
-    /// Lowers the recovery point for a truncation to `offset`. Call this before checkpointing the recovery point.
-    /// Invalidates any sync in progress; see [`Log::sync_after_truncation`].
+    /// Lowers the recovery point in preparation for a truncation to `offset`. Call this before writing the recovery
+    /// point checkpoint. The result of any disk sync that is already in progress is ignored; see
+    /// [`Log::sync_after_truncation`].
     pub fn prepare_truncation(&mut self, offset: Offset) {
         self.recovery_point = self.recovery_point_for_truncation(offset);
         self.truncation_count += 1;

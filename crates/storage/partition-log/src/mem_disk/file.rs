@@ -66,7 +66,7 @@ impl File {
         self.unsynced.clear();
     }
 
-    /// Drops the clean cached data, which discards the bytes lost by a failed sync.
+    /// Drops the cached data that is marked clean, so that bytes that a failed sync never wrote are no longer visible.
     pub(super) fn drop_cache(&mut self) {
         self.cached.clone_from(&self.durable);
         self.unsynced.iter().for_each(|change| apply_change(&mut self.cached, change));

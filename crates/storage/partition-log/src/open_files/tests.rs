@@ -115,7 +115,7 @@ fn many_logs_are_written_and_read_with_few_files_open() {
         assert_eq!(record::Batches::new(&log.read_slice(&slice).unwrap()).count(), 3);
     }
     assert!(many.open_file_count() <= FILES_MAX, "{} files are open", many.open_file_count());
-    // Negative control: with a high limit, each log keeps one file open.
+    // To show that the test is meaningful, check that each log keeps one file open when the limit is high.
     let mut many = ManyLogsFixture::new(10 * LOG_COUNT);
     many.append_to_each();
     assert_eq!(many.open_file_count(), LOG_COUNT);

@@ -192,8 +192,8 @@ fn batch_arriving_after_transaction_end_is_rejected() {
         "a transaction that has written to the log should need no verification"
     );
     assert_eq!(states.check_transaction(&transactional_header(0, 1, 1), None), Ok(()));
-    // If the producer epoch is not bumped between transactions, only the marker shows that the verified transaction has
-    // ended.
+    // If the producer epoch is not bumped between transactions, the transaction marker is the only sign that the
+    // transaction verified with the coordinator has ended.
     let guard = ProducerStates::default().new_transaction(producer, ProducerEpoch(0), false).unwrap();
     states.apply(&marker_header(0, 1), Some((3, false)), NOW);
     assert_eq!(

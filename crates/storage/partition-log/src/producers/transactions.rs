@@ -18,8 +18,9 @@ pub struct TxnVerificationGuard {
     pub has_epoch_per_txn: bool,
 }
 
-/// The offset of a producer's last transaction marker, kept in memory only to tell consecutive transactions apart. Any
-/// two `LastMarker`s compare equal, so that they are ignored when producer states are compared.
+/// The offset of a producer's last transaction marker. It is never persisted, and is used only to tell consecutive
+/// transactions apart. Any two values of this type compare equal, so that they are ignored when producer states are
+/// compared.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct LastTxnMarkerOffset(pub(super) Option<Offset>);
 
@@ -95,18 +96,18 @@ impl ProducerStates {
         new: Option<TxnVerificationGuard>,
     ) -> Result<(), ProducerStateError> {
         let Some(now) = self.new_transaction(id, epoch, false)? else { return Ok(()) };
-        // A marker written since the verification normally means that the verified transaction has ended.
+        // If a marker has been written since the transaction was verified, the transaction has normally ended.
         //
-        // The exception is a producer whose epoch is bumped for every transaction. If its transaction had ended, it
-        // would have been fenced above. The new marker must therefore belong to the previous transaction, which the
-        // coordinator completes before it admits the next one.
+        // The exception is a producer whose epoch is bumped for every transaction. If its transaction had ended, the
+        // epoch check above would have fenced the producer. The new marker must therefore belong to the previous
+        // transaction, which the coordinator completes before it admits the next one.
         let is_verified =
             new.is_some_and(|then| then.has_epoch_per_txn || then.last_marker_offset == now.last_marker_offset);
         if is_verified { Ok(()) } else { Err(ProducerStateError::NoTransaction { id }) }
     }
 
-    /// Validates a transaction marker and returns whether it must be written, which is false for a duplicate. `raised`
-    /// means that the marker's epoch was bumped above the transaction's.
+    /// Validates a transaction marker. Returns true if it must be written, and false if it is a duplicate. `raised` is
+    /// true if the marker's producer epoch was bumped above the epoch that the transaction used.
     ///
     /// # Errors
     ///

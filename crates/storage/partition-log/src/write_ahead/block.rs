@@ -1,4 +1,5 @@
-//! On-disk format of the write-ahead file: control slots, blocks and records.
+//! On-disk format of the write-ahead file: the two copies of its control record, its blocks, and the records in each
+//! block.
 
 use super::ALIGNMENT_BYTES;
 use crate::disk::DiskFile;
@@ -11,7 +12,8 @@ const BLOCK_MAGIC: &[u8; 8] = b"thalwal1";
 const CONTROL_MAGIC: &[u8; 8] = b"thalctl1";
 /// Size of a block header: magic, generation, block number, length and CRC.
 pub(super) const HEADER_BYTES: usize = 32;
-/// Size of a control slot: magic, sequence, first live generation, region size and CRC.
+/// Size in bytes of the write-ahead file's control record, which consists of a magic number, a sequence number, the
+/// oldest generation of blocks to replay, the region size and a CRC.
 const CONTROL_BYTES: usize = 36;
 const CRC_POSITION: usize = 28;
 
@@ -19,13 +21,14 @@ const KIND_DATA: u8 = 1;
 const KIND_TRUNCATION: u8 = 2;
 const KIND_PREV_BLOCK_COUNT: u8 = 3;
 
-/// Positions of the two control slots.
+/// File positions of the two copies (slots) of the control record.
 pub(super) const CONTROL_SLOT_POSITIONS: [u64; 2] = [0, ALIGNMENT_BYTES];
 
 /// The control record of the write-ahead file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct WalControlRecord {
-    /// Write counter. Of two valid slots, the one with the higher sequence wins.
+    /// Incremented on each write of the control record. If both copies of the record are valid, the one with the higher
+    /// sequence is used.
     pub(super) sequence: u64,
     /// The oldest generation of blocks that crash recovery must replay. The data of older generations is already synced
     /// in the segments.
@@ -34,7 +37,7 @@ pub(super) struct WalControlRecord {
 }
 
 impl WalControlRecord {
-    /// Serializes the record for a slot.
+    /// Serializes the control record.
     pub(super) fn encode(self) -> Vec<u8> {
         let mut bytes = CONTROL_MAGIC.to_vec();
         for number in [self.sequence, self.first_live_generation, self.wal_region_bytes] {
@@ -44,7 +47,7 @@ impl WalControlRecord {
         bytes
     }
 
-    /// Parses the latest valid slot from the start of the file.
+    /// Parses the two copies of the control record at the start of the file, and returns the latest valid one.
     pub(super) fn read(file: &[u8]) -> Option<WalControlRecord> {
         let slot = |at: usize| {
             let bytes = file.get(at..at + CONTROL_BYTES)?;
@@ -125,8 +128,8 @@ pub(super) fn put_truncation(buffer: &mut Vec<u8>, key: &WriteAheadKey, base: Of
     buffer.extend_from_slice(&0_u32.to_be_bytes());
 }
 
-/// Appends a record with the previous generation's block count. All those blocks were durable before this generation
-/// started.
+/// Appends a record that holds the number of blocks in the previous generation (the blocks written to the file's other
+/// region). All those blocks were durable before the current generation started.
 pub(super) fn put_prev_block_count(buffer: &mut Vec<u8>, blocks: u64) {
     let empty_key = WriteAheadKey { dir_name: "".into(), topic_id: Uuid(0) };
     put_record_header(buffer, KIND_PREV_BLOCK_COUNT, &empty_key, Offset::ZERO, blocks);

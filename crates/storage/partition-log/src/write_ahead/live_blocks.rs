@@ -1,13 +1,13 @@
-//! Finds the live blocks of the write-ahead file in write order, and distinguishes the effects of a power loss from
-//! corruption.
+//! Finds the live blocks of the write-ahead file (those that must be replayed) in write order, and distinguishes the
+//! effects of a power loss from corruption.
 //!
-//! A power loss can tear one of the two control slots, or the block that was being written, which is the last block and
-//! was not acknowledged yet. Corruption of that last block cannot be distinguished from a torn write. Anything else is
-//! corruption:
+//! A power loss can leave one of two things partially written: one copy of the control record, or the last block, which
+//! was not acknowledged yet. Corruption of the last block cannot be distinguished from a partial write. Anything else
+//! is corruption:
 //!
-//! - An intact block after one that is not intact, since it could not have been written yet.
-//! - A generation with fewer blocks than the next generation records.
-//! - Blocks without a valid control slot.
+//! - An intact block after a damaged one, since a block is written only after all earlier blocks are durable.
+//! - A generation (the blocks of one region) with fewer blocks than the next generation recorded for it.
+//! - Blocks in a file that has no valid copy of the control record.
 
 use super::block::{self, RecordOperation, WalControlRecord};
 use super::{ALIGNMENT_BYTES, FIRST_WAL_REGION_POSITION};
@@ -20,7 +20,7 @@ const MAX_WAL_REGION_BYTES: u64 = 1 << 30;
 /// The limit bounds recovery time, because verifying each checksum can require reading the rest of the region.
 const MAX_TORN_BLOCKS: usize = 16;
 
-/// The live blocks of a region.
+/// The blocks in one region of the write-ahead file that must be replayed.
 pub(super) struct LiveBlocks<'a> {
     generation: u64,
     /// Each block's position in the file, and its records.
@@ -30,7 +30,8 @@ pub(super) struct LiveBlocks<'a> {
 }
 
 impl LiveBlocks<'_> {
-    /// Returns the previous generation's block count, as recorded in the first block.
+    /// Returns how many blocks had been written to the file's other region, as recorded in the first block of this
+    /// region.
     fn prev_block_count(&self) -> Option<u64> {
         let (_, first) = self.blocks.first()?;
         let first = block::parse_records(first)?.into_iter().next()?;
@@ -120,8 +121,9 @@ fn check_no_later_block(
     Ok(())
 }
 
-/// Checks that the generation `before` contains as many blocks as the next generation recorded for it. All of those
-/// blocks were durable when the next generation started, so a missing block indicates corruption.
+/// Checks that no blocks are missing from `before`, the older of the two generations of blocks in the file. The newer
+/// generation records how many there should be. All of them were durable when the newer generation started, so a
+/// missing block indicates corruption.
 fn check_prev_generation_complete(
     file: &Path,
     run: &LiveBlocks<'_>,

@@ -81,7 +81,8 @@ pub(super) fn replay_with_optional_checks(
         disk.sync_filesystem(root).map_err(DiskError::context("sync the file system of", root))?;
     }
     if !replayed.skipped_segments.is_empty() {
-        // The file holds acknowledged records that were not replayed, so keep it under another name.
+        // The write-ahead file holds acknowledged records that were not replayed, so keep it under another name instead
+        // of removing it.
         let stale_path = root.join(STALE_WAL_FILE);
         disk.rename(&file, &stale_path).map_err(DiskError::context("rename", &file))?;
         disk.sync_dir(root).map_err(DiskError::context("sync", root))?;

@@ -1,8 +1,8 @@
 //! Restores data from the write-ahead file to a segment, unless the segment has since been changed by another program.
 //!
-//! After a Thalweg crash, the position of a durable write holds either that write or part of it. It never holds a
-//! different intact batch, because a truncation is recorded in the write-ahead file before new records replace the
-//! truncated ones.
+//! Each write in the write-ahead file belongs at a certain position in a segment. After a Thalweg crash, that position
+//! holds either the write or part of it. It never holds a different intact batch, because a truncation is recorded in
+//! the write-ahead file before new records replace the truncated ones.
 //!
 //! Another program, such as Apache Kafka, may have appended to the log without knowing about the write-ahead file. Any
 //! of the following shows that this happened:
@@ -113,7 +113,7 @@ impl<'d> RestoreTarget<'d> {
         self.write(position + present_len as u64, &data[present_len..]).map(RestoreOutcome::BytesWritten)
     }
 
-    /// Follows the batch headers up to `position`.
+    /// Walks the segment's batch headers to check whether `position` is a batch boundary.
     fn check_boundary(&mut self, position: u64) -> Result<BoundaryCheck, LogError> {
         let mut segment = Segment::from_dir_listing(self.base, self.len);
         if self.known_boundary.0 > position {
@@ -150,8 +150,8 @@ impl<'d> RestoreTarget<'d> {
         }
     }
 
-    /// Returns the last indexed batch before `position` if the index entry is valid, and otherwise the start of the
-    /// segment.
+    /// Returns the position and offset from which to scan toward `position`. This is the last batch before `position`
+    /// that has an offset index entry, or the start of the segment if that entry is missing or invalid.
     fn indexed_batch_before(&self, segment: &mut Segment, position: u64) -> Result<(u64, Offset), LogError> {
         let start = (0, self.base);
         let index = self.dir.segment_file_path(self.base, "index");

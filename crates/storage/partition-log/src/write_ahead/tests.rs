@@ -243,8 +243,9 @@ fn first_value_after_a_torn_block(verify: bool) -> i64 {
     let disk = FaultyMemDisk::new(1);
     let (write_ahead, mut logs) = create_logs_with_wal(&disk, 5);
     let path = Path::new("/d").join(WRITE_AHEAD_FILE);
-    // Use up the first generation of write-ahead blocks. Its first block lacks the `PrevBlockCount` record, so its
-    // layout differs from that of the first block in later generations.
+    // Fill and free the write-ahead file's first generation of blocks, so that the test uses later generations. The
+    // very first block lacks the `PrevBlockCount` record, so its layout differs from that of the first block in later
+    // generations.
     for _ in 0..2 {
         append_to_each_log(&mut logs[..4], 300);
         commit_logs(&disk, &write_ahead, &mut logs[..4]).unwrap();
@@ -263,8 +264,8 @@ fn first_value_after_a_torn_block(verify: bool) -> i64 {
     write_ahead.sync_and_retire_region().unwrap();
     append_to_each_log(&mut logs, 300);
     commit_logs(&disk, &write_ahead, &mut logs).unwrap();
-    // Simulate a power loss during the last, unacknowledged commit round: only the block's first sector was written,
-    // and the rest still holds the older block's bytes.
+    // Simulate a power loss while the last block was being written, before it was acknowledged. Only the block's first
+    // sector reached the disk, and the rest still holds the older block's bytes.
     let mut torn = read_wal_file(&disk);
     let from = FIRST_WAL_REGION_POSITION as usize + 512;
     torn[from..from + 4_096 - 512].copy_from_slice(&old[from..from + 4_096 - 512]);
@@ -314,8 +315,8 @@ fn write_ahead_space_is_not_freed_after_segment_sync_fails() {
         append_to_each_log(&mut logs[..1], 10);
         disk.inject_fault(DiskFault::Sync, 0);
         commit_logs(&disk, &write_ahead, &mut logs[..1]).unwrap_err();
-        // Retiring the region must fail too. It would reopen and sync the segments, and that sync would succeed even
-        // though the data was lost.
+        // Freeing the write-ahead file's region must fail too. Freeing it would reopen and sync the segments, and that
+        // sync would succeed even though the data was lost.
         write_ahead.sync_and_retire_region().unwrap_err();
         write_ahead.await_commit_and_check_failure().unwrap_err();
         drop(logs);
@@ -341,8 +342,8 @@ fn commit_fails_if_another_thread_reports_sync_failure_during_it() {
     assert!(commit_logs(&disk, &write_ahead, &mut logs).is_err(), "every later commit should fail too");
 }
 
-/// Commits one more record through the write-ahead file, simulates a power loss, and returns whether the first log is
-/// intact.
+/// Makes one more record durable through the write-ahead file, simulates a power loss, and returns whether the first
+/// log is intact.
 fn survives_power_loss(disk: &FaultyMemDisk, write_ahead: &WriteAheadLog, logs: &mut [Log]) -> bool {
     append_to_each_log(logs, 33);
     assert_eq!(commit_logs(disk, write_ahead, logs).unwrap(), SyncMethod::WalSynced);
@@ -352,8 +353,8 @@ fn survives_power_loss(disk: &FaultyMemDisk, write_ahead: &WriteAheadLog, logs: 
     is_complete && read_values(&mut log) == confirmed
 }
 
-/// After the log is truncated and appended to again, the byte range of the earlier pending sync falls in the middle of
-/// a new batch.
+/// A sync is prepared, and the log is then truncated and appended to again. The byte range of the prepared sync now
+/// falls in the middle of a new batch.
 #[test]
 fn committing_sync_prepared_before_truncation_does_not_lose_later_records() {
     for seed in 0..20 {

@@ -24,7 +24,7 @@ pub struct Manifest {
     pub is_compressed: bool,
     /// The encryption parameters, if the objects are encrypted.
     pub encryption: Option<Encryption>,
-    /// The segment's metadata entry. Informational only; no code reads it.
+    /// A copy of the segment's remote log metadata. Informational only; no code reads it.
     pub metadata: Value,
 }
 

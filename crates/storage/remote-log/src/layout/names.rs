@@ -67,8 +67,8 @@ pub fn object_key(prefix: &str, tp: &TopicIdPartition, segment: &RemoteSegment, 
     format!("{}{key}.{suffix}", custom_prefix.as_deref().unwrap_or(prefix))
 }
 
-/// Returns custom metadata that contains the object key of `segment`. If a segment of another topic is given this
-/// metadata, it is read from the same objects as `segment`.
+/// Returns custom metadata that contains the object key of `segment`. A segment of another topic that is given this
+/// metadata shares the objects of `segment`.
 #[must_use]
 pub fn custom_metadata_referencing(tp: &TopicIdPartition, segment: &RemoteSegment) -> Box<[u8]> {
     let named = ObjectKeyFields::from_segment(segment);
@@ -86,7 +86,8 @@ mod tests {
     use crate::remote_log::tests::segment;
     use types::Uuid;
 
-    /// Test vector from the plugin's `SegmentCustomMetadataSerdeTest`: eleven bytes for size 100 and key `foo`.
+    /// Uses a test vector from `SegmentCustomMetadataSerdeTest` in Aiven's tiered storage plugin. Its eleven bytes
+    /// encode a size of 100 and the key `foo`.
     #[test]
     fn custom_metadata_written_by_aiven_plugin_is_parsed() {
         let bytes = [2, 0, 2, 200, 1, 2, 4, 4, b'f', b'o', b'o'];

@@ -10,7 +10,7 @@ macro_rules! vector {
 
 const SEGMENT_CONTENTS: &[u8] = vector!("source/segment.log");
 
-/// Returns the segment that the test vectors contain.
+/// Returns the partition and metadata of the remote segment that is stored in the test data files.
 fn golden_segment() -> (TopicIdPartition, RemoteSegment) {
     let tp = TopicIdPartition {
         topic: "ledger".to_owned(),

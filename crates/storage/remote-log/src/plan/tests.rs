@@ -13,7 +13,8 @@ const RETAIN_ALL: TieringPolicy = TieringPolicy {
     copy_lag_bytes: -1,
 };
 
-/// Returns a log whose closed segments each have 100 bytes and ten records, with offsets as timestamps.
+/// Returns a log with one closed segment for each base offset in `firsts`. Each segment has 100 bytes and ten records,
+/// and its largest timestamp equals its last offset.
 fn local_log(log_start: i64, firsts: &[i64]) -> LocalLog {
     let segment_at = |first: &i64| LocalSegment {
         first_offset: Offset(*first),

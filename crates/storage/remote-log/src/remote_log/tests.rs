@@ -72,8 +72,8 @@ fn segments_with_divergent_epochs_are_not_read() {
     let now = epoch_history(&[(0, 0), (2, 50)]);
     assert_eq!(log.find_segment_for_offset(Offset(60), &now).map(|segment| segment.id.0), Some(2));
     assert_eq!(log.contiguous_end_offset(Offset(0), &now), Offset(80));
-    // If the start of the leader epoch history has been truncated, only the remaining epochs are compared. The segment
-    // from epoch 1 therefore matches.
+    // If the oldest entries of the leader epoch history have been removed, only the remaining epochs are compared. The
+    // segment that was uploaded in epoch 1 therefore matches the history.
     let truncated = epoch_history(&[(1, 60)]);
     assert_eq!(log.contiguous_end_offset(Offset(60), &truncated), Offset(100));
     assert_eq!(

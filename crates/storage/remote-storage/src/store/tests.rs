@@ -243,7 +243,8 @@ fn segments_written_by_aiven_plugin_are_readable() {
     });
 }
 
-/// Returns the key pair of the plugin's test vectors, under the given ID.
+/// Returns encryption settings that contain the key pair of the test data written by Aiven's tiered storage plugin. The
+/// key pair is given the ID `id`.
 fn encryption_settings(id: &str, active: Option<&str>) -> EncryptionSettings {
     let vectors = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../remote-log/testdata");
     let [public_key_path, private_key_path] =

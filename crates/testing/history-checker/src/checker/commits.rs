@@ -1,5 +1,6 @@
-//! Checks the committed offsets of consumer groups. Each group has a single committer, whose offsets only increase. A
-//! fetched offset must therefore lie between the last acknowledged commit and the last requested commit.
+//! Checks the committed offsets of consumer groups. Only one client commits offsets for each group, and its offsets
+//! only increase. A fetched offset must therefore lie between the last acknowledged commit and the last requested
+//! commit.
 
 use super::end_offsets::find_regressions;
 use super::{AnomalyKind, CheckReport};

@@ -1,5 +1,5 @@
-//! Checks log end offsets as clients observe them: an end offset that was observed, or implied by an acknowledgment,
-//! never decreases.
+//! Checks that log end offsets never decrease from the clients' point of view. Once a client has observed an end
+//! offset, or an acknowledgment has implied one, no later request may return a lower one.
 
 use super::{AnomalyKind, CheckReport, offset_after};
 use crate::events::{Acks, Event, OperationInterval, ProduceOutcome};

@@ -96,7 +96,7 @@ fn valid_history() -> Vec<Event> {
     ]
 }
 
-/// Returns a batch that was sent at tick 22 and acknowledged after a restart.
+/// Returns the event for a batch that was sent at logical time 22 and acknowledged after a restart.
 fn late_acked_batch() -> Event {
     let outcome = ProduceOutcome::Acked { base: 5 };
     Event::Produced {
@@ -109,7 +109,7 @@ fn late_acked_batch() -> Event {
     }
 }
 
-/// Returns the valid history with the event at index `at` replaced.
+/// Returns `valid_history()` with the event at index `at` replaced by `event`.
 fn history_with_event_replaced(at: usize, event: Event) -> Vec<Event> {
     let mut history = valid_history();
     history[at] = event;
@@ -386,7 +386,8 @@ fn any_corruption_of_valid_history_is_detected() {
     for at in 0..records.len() {
         let mut without = records.clone();
         without.remove(at);
-        // The last record was sent with `acks=0` and never seen, so it may be missing.
+        // The last record was sent with `acks=0` and no consumer read it, so it is the only record whose loss is not an
+        // anomaly.
         assert_eq!(spoilt(&without, end - 1).is_empty(), at == records.len() - 1, "record {at} removed");
         let mut twice = records.clone();
         twice.insert(at, records[at]);

@@ -34,7 +34,7 @@ pub struct VisibleRecord {
     pub value: String,
 }
 
-/// The transactions of a run, and the records that were readable after all of them had ended.
+/// The transactions of a test run, and the records that were readable after all of them had ended.
 #[derive(Clone, Debug, Default)]
 pub struct TransactionHistory {
     /// All transaction attempts, keyed by a unique ID.

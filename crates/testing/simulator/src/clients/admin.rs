@@ -30,8 +30,8 @@ const TIMEOUT_MS: i32 = 30_000;
 const SOURCE_TOPIC: i8 = 1;
 const RESOURCE_TOPIC: i8 = 2;
 const CONFIG_OPERATION_SET: i8 = 0;
-/// The topic config that the client changes as a barrier, to wait until all earlier changes have finished. This config
-/// is ignored when actual and expected configs are compared.
+/// The topic config that the client changes as a barrier: once that change succeeds, all earlier changes have finished.
+/// This config is ignored when actual and expected configs are compared.
 const BARRIER_CONFIG_NAME: &str = "file.delete.delay.ms";
 
 enum SentRequest {
@@ -43,7 +43,8 @@ enum SentRequest {
     /// A config change that serves only as a barrier: once it succeeds, all earlier changes have either completed or
     /// failed.
     BarrierConfigChange,
-    /// A request that checks whether the connected node's metadata already includes the latest barrier config change.
+    /// A request that checks whether the connected node has applied the latest `BarrierConfigChange`, and therefore all
+    /// earlier metadata changes.
     DescribeBarrierConfig,
     Topics,
     Configs(BTreeMap<String, Topic>),
@@ -53,12 +54,13 @@ enum SentRequest {
 pub(crate) struct Admin {
     rng: SeededRng,
     in_flight: InFlightRequests<SentRequest>,
-    /// Whether the outcome of a change is unknown.
+    /// Whether the client does not know if its last topic change was applied.
     is_outcome_unknown: bool,
     /// Whether the barrier config change has completed, which means that no earlier change can still alter the topic
     /// metadata.
     is_barrier_change_acked: bool,
-    /// Whether the connected node has applied the barrier. Only used in a cluster.
+    /// Whether the connected node has applied the latest `BarrierConfigChange`, and therefore all earlier metadata
+    /// changes. Only used in a cluster.
     is_barrier_applied_on_node: bool,
     barrier_count: u64,
     idle_until: MonotonicTime,
@@ -217,7 +219,7 @@ impl Admin {
         self.in_flight.send(cx, 2, &request, SentRequest::Delete { key, offset });
     }
 
-    /// Handles the response to a change. `code` is its error code.
+    /// Handles the response to a request that changes a topic. `code` is the response's error code.
     fn on_change_result(&mut self, cx: &mut SimClientContext<'_>, change: &TopicChange, code: i16, id: Option<Uuid>) {
         match ErrorCode::from_code(code) {
             Some(ErrorCode::None) => {
@@ -237,7 +239,7 @@ impl Admin {
                 | ErrorCode::TopicAlreadyExists
                 | ErrorCode::UnknownTopicOrPartition
                 | ErrorCode::InvalidPartitions
-                // Too few brokers are currently available.
+                // This error means that too few brokers are currently available.
                 | ErrorCode::InvalidReplicationFactor,
             ) if cx.is_cluster => self.mark_outcome_unknown(),
             other => cx.model.record_violation(format!("{change:?} failed with {other:?}")),
@@ -248,8 +250,8 @@ impl Admin {
         (self.is_outcome_unknown, self.is_barrier_change_acked, self.is_barrier_applied_on_node) = (true, false, false);
     }
 
-    /// Finds out whether a change with an unknown outcome was applied. Sends a barrier config change to wait for
-    /// pending changes, then lists all topics, then describes their configs.
+    /// Finds out whether a topic change with an unknown outcome was applied. First makes an unrelated config change,
+    /// whose success shows that no earlier change is still pending. Then lists all topics and describes their configs.
     fn resolve_unknown_outcome(&mut self, cx: &mut SimClientContext<'_>) {
         if self.is_barrier_change_acked && cx.is_cluster && !self.is_barrier_applied_on_node {
             let topics = BTreeMap::from([(STATIC_TOPICS[0].to_owned(), Topic::default())]);
@@ -267,7 +269,7 @@ impl Admin {
         );
     }
 
-    /// Returns the config value set by the latest barrier.
+    /// Returns the value that the latest `BarrierConfigChange` request set for `BARRIER_CONFIG_NAME`.
     fn barrier_config_value(&self) -> String {
         (60_000 + self.barrier_count).to_string()
     }
@@ -442,8 +444,8 @@ impl Client for Admin {
         if self.in_flight.drain().iter().any(|sent| matches!(sent, SentRequest::Change(_))) {
             self.mark_outcome_unknown();
         }
-        // Start the barrier over: its request may have been lost with the connection, and the next connection may go to
-        // a node that has not applied it.
+        // Repeat the config change that is used to wait for earlier changes (the barrier). Its request may have been
+        // lost with the connection, and the next connection may go to a node that has not applied it.
         (self.is_barrier_change_acked, self.is_barrier_applied_on_node) = (false, false);
         self.idle_until = cx.now.plus_millis(self.rng.below(300) as i64);
     }

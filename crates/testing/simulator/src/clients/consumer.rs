@@ -19,8 +19,8 @@ const EARLIEST_TIMESTAMP: i64 = -2;
 const RECORD_BYTES_MAX: usize = 1 << 20;
 
 enum SentRequest {
-    /// A Fetch request. For each partition in the fetch session, holds the fetch offset and the lowest high watermark
-    /// and log start offset that the response may report.
+    /// A Fetch request. For each partition in the fetch session, holds the fetch offset, and lower bounds for the high
+    /// watermark and log start offset in the response.
     Fetch(BTreeMap<PartitionKey, (i64, OffsetLowerBounds)>),
     Offsets {
         key: PartitionKey,
@@ -117,7 +117,7 @@ impl Consumer {
         self.in_flight.send(cx, self.version, &request, SentRequest::Fetch(floors));
     }
 
-    /// Fetches a single partition, because each may have a different leader.
+    /// Sends a Fetch request for only one partition, because the partitions may have different leaders.
     fn fetch_one_partition(&mut self, cx: &mut SimClientContext<'_>) {
         let all: Vec<(PartitionKey, i64)> = self.positions.iter().map(|(key, position)| (*key, *position)).collect();
         let Some((key, position)) = pick_random(&mut self.rng, &all).copied() else { return };

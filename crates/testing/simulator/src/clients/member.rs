@@ -88,7 +88,8 @@ fn is_retriable(code: Option<ErrorCode>) -> bool {
     )
 }
 
-/// Applies an OffsetCommit response to the model and returns its error code. Shared by all committing clients.
+/// Records the result of an OffsetCommit request in the simulator's expected state, and returns the response's error
+/// code. Used by all clients that commit offsets.
 fn apply_commit_response(
     cx: &mut SimClientContext<'_>,
     frame: &[u8],
@@ -121,7 +122,7 @@ fn apply_commit_response(
     code
 }
 
-/// Checks an OffsetFetch response against the model.
+/// Checks an OffsetFetch response against the offsets that clients have committed.
 pub(crate) fn on_offset_fetch(
     cx: &mut SimClientContext<'_>,
     frame: &[u8],

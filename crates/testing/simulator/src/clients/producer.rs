@@ -34,8 +34,8 @@ struct Batch {
     /// The number of times that a node process had exited when the batch was created. Used to tell whether a node has
     /// restarted since then.
     node_exits_at_creation: u64,
-    /// The value of `LowDiskPeriods::current_marker` when the batch was created. Used to tell whether disk space has
-    /// run low at any time since then.
+    /// The value of `LowDiskPeriods::current_marker` when the batch was created. Used to tell whether free disk space
+    /// has been low at any time since then.
     low_disk_marker: u64,
 }
 

@@ -18,7 +18,7 @@ const MAX_PAUSE_MS: u64 = 4_000;
 /// One in this many requests cancels a reassignment instead of starting one.
 const REQUESTS_PER_CANCELLATION: u64 = 6;
 
-/// The log directories of machines that have two.
+/// The log directory paths of a simulated machine that has two log directories.
 const LOG_DIRS: [&str; 2] = ["/d1", "/d2"];
 
 enum SentRequest {
@@ -67,7 +67,8 @@ impl SimReplicaMover {
         let code = response.results.first().and_then(|topic| topic.partitions.first()).map(|one| one.error_code);
         match code.and_then(ErrorCode::from_code) {
             Some(ErrorCode::None) => cx.model.event_counts.dir_moves += 1,
-            // The broker has only one log directory, a directory has failed, or the broker does not host the replica.
+            // These errors are expected if the broker has only one log directory, a directory has failed, or the broker
+            // does not host the replica.
             Some(
                 ErrorCode::LogDirNotFound
                 | ErrorCode::KafkaStorageError
@@ -168,8 +169,8 @@ impl Client for SimReplicaMover {
     }
 
     fn tolerates_late_requests(&self) -> bool {
-        // A request that arrives after its connection has closed could override a newer reassignment without the model
-        // knowing.
+        // A request that arrives after its connection has closed could override a newer reassignment, and the simulator
+        // would no longer know which replicas to expect.
         false
     }
 }

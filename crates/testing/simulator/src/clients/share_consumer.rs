@@ -51,7 +51,8 @@ pub(crate) struct SimShareConsumer {
     idle_until: MonotonicTime,
     /// The partitions that are fully consumed. Used at the end of the run.
     empty: Vec<PartitionKey>,
-    /// If the last empty fetch left a record undelivered, a description of that record.
+    /// Describes a record that should have been delivered but was still undelivered when the last fetch came back
+    /// empty. `None` if there is no such record.
     undelivered_record_description: Option<String>,
 }
 
@@ -294,7 +295,7 @@ impl SimShareConsumer {
                 cx.model.event_counts.accepted += 1;
                 cx.model.share_group.on_ack_confirmed(key, range, cx.step);
             }
-            // The acquisition lock has expired, or was lost with the leader.
+            // The acquisition lock has expired, or was lost when the partition leader failed.
             Some(
                 ErrorCode::InvalidRecordState | ErrorCode::ShareSessionNotFound | ErrorCode::InvalidShareSessionEpoch,
             ) => self.reset_session(cx),

@@ -16,8 +16,8 @@ use types::{ErrorCode, MonotonicTime, ProducerEpoch, ProducerId, SeededRng, Uuid
 
 /// The number of keys per producer. No two producers share a key.
 const KEYS_PER_PRODUCER: u8 = 6;
-/// The transaction timeout in milliseconds. For comparison, simulated time advances by up to two seconds in one step,
-/// and wall clocks can be skewed by minutes.
+/// The transaction timeout in milliseconds. For comparison, simulated time can advance by up to two seconds at once,
+/// and the simulated wall clocks can be skewed by minutes.
 const TIMEOUT_MS: i32 = 20_000;
 /// The name of the header that holds a record's unique number.
 pub(crate) const NUMBER_HEADER: &str = "number";

@@ -16,23 +16,24 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use types::MonotonicTime;
 
-/// Maximum number of closed connections whose in-flight frames are still delivered. A higher limit would only slow down
-/// the run.
+/// Maximum number of closed connections on which the simulator still delivers frames that were sent before the close. A
+/// higher limit would only slow down the simulation.
 const MAX_LINGERING_CONNECTIONS: usize = 16;
-/// The channel for client requests forwarded to the controller.
+/// Identifies the connections on which a node forwards client requests to the controller.
 const FORWARDING_CHANNEL_ID: usize = 2;
-/// The channel for replica fetches.
+/// Identifies the connections that a node uses for replica fetches.
 const REPLICATION_CHANNEL: usize = 3;
-/// The channel for the internal client that accesses remote log metadata. That client's Fetch requests use channel
-/// `REMOTE_METADATA_CHANNEL + 1`.
+/// Identifies the connections of the internal client that accesses remote log metadata. That client sends Fetch
+/// requests on separate connections, identified by `REMOTE_METADATA_CHANNEL + 1`.
 const REMOTE_METADATA_CHANNEL: usize = 8;
-/// The first channel number used by a client application. The application uses one channel per Kafka API, as if each
-/// API had its own connection.
+/// The first of the channel numbers that identify a client application's connections. The application uses one channel
+/// per Kafka API, as if each API had its own connection.
 const FIRST_APP_CHANNEL_ID: usize = 100;
-/// The interval between notifications that a watched node has exited, in milliseconds.
+/// The interval in milliseconds at which a node is notified again that another node, which it is monitoring, has
+/// exited.
 const EXIT_NOTIFY_INTERVAL_MS: i64 = 200;
 
-/// The network of a standalone node, in which no peer is reachable.
+/// The network of a standalone node, in which no other node is reachable.
 #[derive(Debug)]
 pub(crate) struct StandaloneNetwork;
 
@@ -91,7 +92,8 @@ struct LivenessWatch {
     next: MonotonicTime,
 }
 
-/// Requests and watches that nodes have submitted since the last poll.
+/// The requests, and the registrations for exit notifications (`LivenessWatch`), that nodes have submitted since the
+/// network was last polled.
 #[derive(Default)]
 struct PendingRequestsAndWatches {
     requests: Vec<SimPeerRequest>,
@@ -158,7 +160,7 @@ struct InFlightPeerRequest {
 
 struct SimPeerConnection {
     to_machine: usize,
-    /// `None` if the destination is powered off and therefore never responds.
+    /// The connection to the destination node. `None` if the destination is powered off and therefore never responds.
     connection: Option<SimConnection>,
     in_flight: VecDeque<InFlightPeerRequest>,
     correlation: i32,
@@ -171,7 +173,7 @@ impl SimPeerConnection {
     }
 }
 
-/// A step on one of the connections.
+/// An event that the scheduler can run next on one of the simulated connections.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum NetworkStep {
     /// The next request reaches its node.
@@ -185,7 +187,7 @@ pub(crate) enum NetworkStep {
 }
 
 impl NetworkStep {
-    /// Encodes the step for the trace.
+    /// Encodes this network event as four integers for the simulation's trace.
     pub(crate) fn trace_fields(self) -> [i64; 4] {
         let fields =
             |kind: i64, (from, channel, port): PeerConnectionKey| [kind, from as i64, channel as i64, i64::from(port)];
@@ -259,7 +261,7 @@ impl SimNetwork {
         }
     }
 
-    /// Returns the steps that are currently possible.
+    /// Returns the network events that the scheduler can run next.
     pub(crate) fn possible_steps(&self) -> impl Iterator<Item = NetworkStep> {
         let of_line = |(key, line): (&PeerConnectionKey, &SimPeerConnection)| {
             let (key, from, to) = (*key, key.0, line.to_machine);
@@ -330,7 +332,8 @@ impl SimNetwork {
     }
 
     /// Returns whether frames sent on this connection may still be delivered after it closes. This is not allowed for
-    /// forwarded metadata changes, because the model could then no longer determine the metadata state.
+    /// requests that are forwarded to the controller, because the simulator could then no longer tell which metadata
+    /// state to expect.
     fn allows_late_frames(&self, key: PeerConnectionKey) -> bool {
         key.1 != FORWARDING_CHANNEL_ID && self.lingering_connections.len() < MAX_LINGERING_CONNECTIONS
     }
@@ -341,7 +344,8 @@ impl SimNetwork {
         lines.any(|(_, line)| line.connection.as_ref().is_some_and(SimConnection::has_frame))
     }
 
-    /// Times out expired requests, notifies watchers, and sends newly submitted requests.
+    /// Times out expired requests, notifies nodes about the exit of nodes that they monitor, and sends newly submitted
+    /// requests.
     pub(crate) fn poll(&mut self, now: MonotonicTime, machines: &mut [Machine]) {
         let is_over = |line: &SimPeerConnection| line.in_flight.iter().any(|request| request.deadline <= now);
         let expired: Vec<PeerConnectionKey> =
@@ -397,8 +401,9 @@ impl SimNetwork {
         });
     }
 
-    /// Notifies each node that watches a peer whose process has exited, as a refused connection would. No notification
-    /// is sent if the peer's machine is powered off or partitioned, because it then does not respond at all.
+    /// Notifies each node that is monitoring another node whose process has exited. In a real network, a refused
+    /// connection would reveal the exit. No notification is sent if the exited node's machine is powered off or
+    /// partitioned, because it then does not respond at all.
     fn notify_watchers(&mut self, now: MonotonicTime, machines: &[Machine]) {
         let mut watched = std::mem::take(&mut lock_mailbox(&self.mailbox).watches);
         watched.retain(|watched| watched.registration_guard.strong_count() > 0);
@@ -407,8 +412,8 @@ impl SimNetwork {
             let is_partitioned = self.blocked_links.contains(&(from, to)) || self.blocked_links.contains(&(to, from));
             if machines[to].node.is_none() && !machines[to].is_powered_off && !is_partitioned {
                 one.next = now.plus_millis(EXIT_NOTIFY_INTERVAL_MS);
-                // The argument `true` means that the peer had been listening before it exited. That always holds here,
-                // because a simulated node starts listening before it registers.
+                // The argument `true` means that the exited node had been listening for connections. That always holds
+                // here, because a simulated node starts listening before it registers.
                 (one.on_exit)(true);
             }
         }
@@ -443,8 +448,8 @@ impl SimNetwork {
             Some(DelayedFetchResponses { machine, loses_leadership_at: Some(deposed_at), released_at });
     }
 
-    /// Handles the exit of a machine's process. Its peers see their connections close, unless the machine is powered
-    /// off.
+    /// Handles the exit of a machine's process. Other nodes see their connections to it close, unless the machine is
+    /// powered off.
     pub(crate) fn on_process_exit(&mut self, at: usize, is_dark: bool) {
         self.lingering_connections.retain(|(to, _)| *to != at);
         lock_mailbox(&self.mailbox).requests.retain(|question| question.from_machine != at);

@@ -19,9 +19,9 @@ const MIN_ISR: usize = 2;
 
 #[derive(Debug, Default)]
 pub(crate) struct ReplicationInvariants {
-    /// The first image that any node has published at each offset of the metadata log.
+    /// For each offset of the metadata log, the first metadata image that any node published at that offset.
     images: BTreeMap<Offset, Arc<MetadataImage>>,
-    /// The latest image of each machine.
+    /// The latest metadata image that each machine's node has published.
     latest_images: BTreeMap<usize, Arc<MetadataImage>>,
     /// The highest high watermark of the metadata log on any node.
     committed: Offset,
@@ -31,13 +31,14 @@ pub(crate) struct ReplicationInvariants {
 /// The acknowledged records of one partition.
 #[derive(Debug, Default)]
 struct AcknowledgedRecords {
-    /// The leader candidates in the newest image must have all records before this offset.
+    /// Every replica that may become leader (a member of the ISR or ELR in the newest metadata image) must have all
+    /// records before this offset.
     end: i64,
-    /// Acknowledged end offsets that leader candidates are not yet required to have. Each is paired with the metadata
-    /// log's high watermark at the time of the acknowledgement.
+    /// Acknowledged end offsets that the members of the ISR and ELR are not yet required to have reached. Each is
+    /// paired with the metadata log's high watermark at the time of the acknowledgement.
     ///
-    /// An offset becomes required once a metadata image reaches that high watermark. An older image may still list a
-    /// node that had already left the ISR.
+    /// The requirement starts to apply once a metadata image reaches that high watermark, because an older image may
+    /// still list a node that had already left the ISR.
     pending_end_offsets: VecDeque<(Offset, i64)>,
     /// The highest durable end offset that each machine has reached.
     durable_end_offsets: BTreeMap<usize, Offset>,
@@ -46,7 +47,8 @@ struct AcknowledgedRecords {
 }
 
 impl ReplicationInvariants {
-    /// Checks the image that a node has published. `committed` is the node's metadata high watermark.
+    /// Checks the metadata image that a node has published. `committed` is the high watermark of the node's metadata
+    /// log.
     pub(crate) fn check_metadata(
         &mut self,
         at: usize,
@@ -77,8 +79,8 @@ impl ReplicationInvariants {
         Ok(())
     }
 
-    /// Checks a replica's state. `new_disk` is the ID of its machine's first log directory, if the disk was replaced by
-    /// an empty one.
+    /// Checks a replica's state. If the disk of the replica's machine was replaced by an empty one, `new_disk` is the
+    /// ID of the first log directory on the new disk.
     pub(crate) fn check_replica(
         &mut self,
         at: usize,
@@ -93,7 +95,7 @@ impl ReplicationInvariants {
         let Some(newest) = image.topics().by_id(key.0).and_then(|topic| topic.partition(key.1)) else { return Ok(()) };
         let node = NodeId(at as i32 + 1);
         // The controller only learns that a disk was replaced when the broker next registers. Until then, the empty
-        // replica may still be listed as a leader candidate.
+        // replica may still be listed in the ISR or ELR.
         let is_loss_unknown =
             new_disk.is_some_and(|disk| image.broker(node).is_none_or(|known| !known.record.log_dirs.contains(&disk)));
         let mut candidates = newest.isr.iter().chain(&newest.elr);
@@ -116,8 +118,8 @@ impl ReplicationInvariants {
         Ok(())
     }
 
-    /// Checks the durability of a partition's records, which are acknowledged up to `end`. All nodes must have been
-    /// checked since the acknowledgement.
+    /// Checks that a partition's acknowledged records, which end at offset `end`, are on enough disks. The state of
+    /// every node must have been checked since the records were acknowledged.
     pub(crate) fn check_acked_durability(&mut self, key: PartitionKey, end: i64) -> Result<(), String> {
         let promised = self.partitions.entry(key).or_default();
         if end > promised.pending_end_offsets.back().map_or(promised.end, |(_, last)| *last) {
@@ -146,7 +148,8 @@ fn has_valid_elr(partition: &PartitionRegistration) -> bool {
     partition.elr.iter().all(|node| !has_enough && !partition.isr.contains(node))
 }
 
-/// Returns whether the leader and all candidates are replicas. A node deletes partitions for which it is not a replica.
+/// Returns whether the leader and all members of the ISR and ELR are in the partition's replica list. This is required
+/// because a node deletes partitions for which it is not a replica.
 fn leader_candidates_are_replicas(partition: &PartitionRegistration) -> bool {
     let leader = [partition.leader].into_iter().filter(|leader| *leader != NodeId::NONE);
     let candidates = partition.isr.iter().chain(&partition.elr).chain(&partition.last_known_elr);

@@ -16,9 +16,9 @@ impl ClockJumps {
         self.0.len()
     }
 
-    /// Returns the largest forward clock jump, in milliseconds, that a transaction can have experienced after the first
-    /// `count` jumps. This includes differences between the clocks of different nodes, because the transaction's
-    /// coordinator may move.
+    /// Returns the largest forward clock jump, in milliseconds, that a transaction may have experienced if it began
+    /// after the first `count` jumps. Differences between the clocks of different nodes count as jumps too, because the
+    /// transaction's coordinator may move to another node.
     pub(crate) fn max_forward_jump_ms(&self, count: usize) -> i64 {
         let (before, since) = self.0.split_at(count);
         let (mut lowest, mut most) = (i64::MAX, 0);

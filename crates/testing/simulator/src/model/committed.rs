@@ -69,8 +69,8 @@ impl CommittedRecords {
             return Err(format!("I9: the log of leader {node} ends at {log_end}, but {committed} was committed"));
         }
         if now.leader == node && high_watermark > committed {
-            // Accept a majority of either the old or the new voter set, because the voters may have changed in this
-            // step. At the first check of a run, the state of the other nodes is not known yet.
+            // Accept a majority of either the old or the new voter set, because the voters may have changed since the
+            // previous check. At the first check of a run, the state of the other nodes is not known yet.
             let is_backed = self.is_replicated_to_majority(&before, high_watermark)
                 || self.is_replicated_to_majority(&now, high_watermark);
             if high_watermark > before.high_watermark && !is_backed {
@@ -85,7 +85,8 @@ impl CommittedRecords {
         Ok(log_end < before.log_end)
     }
 
-    /// Forgets an exited node's status, because it must relearn the high watermark after a restart.
+    /// Forgets the quorum status of a node that has exited, because the node must learn the high watermark again after
+    /// a restart.
     pub(crate) fn on_node_exit(&mut self, node: NodeId) {
         self.quorum_statuses.remove(&node);
     }

@@ -1,5 +1,5 @@
-//! The model of consumer groups. Tracks the committed offset of each partition, and which member owns each partition in
-//! each generation.
+//! The expected state of consumer groups. Tracks the committed offset of each partition, and which member owns each
+//! partition in each generation.
 
 use std::collections::BTreeMap;
 
@@ -16,11 +16,11 @@ pub(crate) struct Commit {
 
 type CommitKey = (String, String, i32);
 
-/// All groups.
+/// The expected state of all consumer groups.
 #[derive(Debug, Default)]
 pub(crate) struct ConsumerGroupsModel {
     commits: BTreeMap<CommitKey, Vec<Commit>>,
-    /// The highest acknowledged offset commit of any group, by topic and partition.
+    /// For each topic and partition, the highest offset that any group has successfully committed.
     max_committed: BTreeMap<String, BTreeMap<i32, i64>>,
     owners: BTreeMap<(String, i32, i32), String>,
     next_tag: u64,
@@ -78,8 +78,8 @@ impl ConsumerGroupsModel {
         }
     }
 
-    /// Checks a committed offset returned for a request sent at step `sent_step`. It must come from the last acknowledged
-    /// commit, or from one that may have been applied later.
+    /// Checks the committed offset returned by an OffsetFetch request that was sent at simulation step `sent_step`. The
+    /// offset must come from the last acknowledged commit, or from a commit that may have been applied later.
     pub(crate) fn check_fetched_offset(
         &self,
         group: &str,

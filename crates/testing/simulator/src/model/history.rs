@@ -1,5 +1,5 @@
-//! Records the history of one replicated partition in the history checker's format. The model already checks each
-//! response as it arrives; the history checker provides an independent second check.
+//! Records the client operations on one replicated partition in the format of the `history-checker` crate. The
+//! simulator already checks each response as it arrives; the history checker provides an independent second check.
 
 use history_checker::{
     Acks, AnomalyKind, Event, OperationInterval, ProduceOutcome, RecordRun, RecordValueId, Tick, UNKNOWN_PRODUCER,
@@ -12,7 +12,7 @@ const PARTITION: i32 = 0;
 /// A source of records. Records from the same source must stay in order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum RecordSource {
-    /// An idempotent producer and its producer ID at the time.
+    /// An idempotent producer: its client index, and the producer ID that it had when it sent the record.
     Producer(usize, i64),
     /// A single record from a non-idempotent producer, which has no ordering guarantee.
     Record(u64),
@@ -28,7 +28,7 @@ pub(super) struct HistoryRecorder {
 }
 
 impl HistoryRecorder {
-    /// Returns a tick after all events so far and before the next one.
+    /// Returns a logical time that is after all events so far and before the next one.
     pub(super) fn now(&self) -> Tick {
         2 * self.events.len() as Tick
     }
@@ -79,7 +79,8 @@ impl HistoryRecorder {
             .collect()
     }
 
-    /// Ends the history with a read of the whole log. Returns the number of acknowledged records, or the first anomaly.
+    /// Adds a read of the whole log as the last event, and runs the history checker. Returns the number of acknowledged
+    /// records, or the first anomaly found.
     pub(super) fn check_history(mut self, start: i64, records: &[(i64, u64)]) -> Result<u64, String> {
         let (span, runs) = (self.span_since(self.now()), self.to_record_runs(records));
         let end = records.last().map_or(start, |(offset, _)| offset + 1);

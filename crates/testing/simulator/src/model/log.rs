@@ -1,4 +1,4 @@
-//! The model of one partition's log.
+//! The expected contents of one partition's log, derived from what the simulated clients have sent and observed.
 
 use super::history::{HistoryRecorder, RecordSource};
 use history_checker::Tick;
@@ -7,13 +7,15 @@ use std::collections::{BTreeMap, BTreeSet};
 /// A record that was sent.
 #[derive(Clone, Debug)]
 struct SentRecord {
-    /// The producer index and its producer ID at the time, and the record's position in that producer's send order.
+    /// Identifies the record's producer (by client index and by its producer ID when it sent the record), and gives the
+    /// record's position in that producer's send order.
     send_order: ((usize, i64), u64),
     /// Whether the producer was idempotent.
     idempotent: bool,
 }
 
-/// The log offsets known when a request was sent. A response with lower offsets is a violation.
+/// The high watermark and log start offset that were known when a request was sent. The response must not report lower
+/// ones.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct OffsetLowerBounds {
     high_watermark: i64,
@@ -99,7 +101,7 @@ impl LogModel {
         self.acks_all_records.last_key_value().map_or(0, |(offset, _)| offset + 1)
     }
 
-    /// Records the final offset of a value. Fails if it contradicts earlier observations.
+    /// Records that `value` is permanently stored at `offset`. Fails if this contradicts earlier observations.
     fn record_offset(&mut self, offset: i64, value: u64) -> Result<(), String> {
         if !self.sent_records.contains_key(&value) {
             return Err(format!("offset {offset} holds {value}, which was never produced to this partition"));
@@ -162,7 +164,8 @@ impl LogModel {
         if let Some(transcript) = &mut self.history {
             transcript.on_records_read(floor.sent_at, high_watermark, records);
         }
-        // A new leader's high watermark lags until it catches up.
+        // In a cluster, do not check the high watermark, because a new leader may report a lower one until it has
+        // caught up.
         self.check_bounds(floor, Some(high_watermark).filter(|_| !self.is_replicated), Some(log_start))?;
         for (expected, (offset, value)) in (position..).zip(records) {
             if *offset != expected && !self.is_corrupt {
@@ -229,7 +232,7 @@ impl LogModel {
         self.assumed_written_records.extend(values);
     }
 
-    /// Checks the node's own offsets.
+    /// Checks the log start offset and high watermark that the node holds internally against those observed earlier.
     pub(crate) fn check_node_offsets(&mut self, log_start: i64, high_watermark: i64) -> Result<(), String> {
         if high_watermark < self.inner_high_watermark {
             return Err(format!(
@@ -249,7 +252,7 @@ impl LogModel {
         Ok(())
     }
 
-    /// Records a power loss, in which uncommitted records may be lost.
+    /// Records a power loss, in which `acks=1` records at or above the high watermark may be lost.
     pub(crate) fn on_power_loss(&mut self) {
         let committed = self.inner_high_watermark;
         self.acks_leader_records.retain(|offset, _| *offset < committed);

@@ -14,7 +14,7 @@ use types::NodeId;
 pub(crate) struct ObservedLeaders {
     /// The active controller of each quorum epoch.
     controllers: BTreeMap<i32, NodeId>,
-    /// The epoch and machine of each partition's latest leader.
+    /// The leader epoch and machine index of each partition's latest leader.
     leaders: BTreeMap<PartitionKey, (i32, usize)>,
     election_count: u64,
     /// The target replicas of each partition's last acknowledged reassignment.

@@ -1,7 +1,8 @@
-//! Coverage of scenarios that have caused data loss in other systems. If a scenario never occurs, the simulation proves
-//! nothing about it.
+//! Counts how often a simulation run hits scenarios that have caused data loss in other systems. If a scenario never
+//! occurs, the simulation proves nothing about it.
 //!
-//! Scenarios are detected from the outside, from the partition and quorum state that nodes report after each step.
+//! Scenarios are detected without instrumenting the nodes, from the partition and quorum state that they report after
+//! each simulation step.
 
 use super::PartitionKey;
 use metadata::{MetadataImage, PartitionRegistration};
@@ -15,7 +16,7 @@ use types::{LeaderEpoch, NodeId, Offset, Uuid};
 pub enum RiskyScenario {
     /// A replica with a stale high watermark is elected leader.
     StaleHighWatermarkLeader,
-    /// A replica misses a leader epoch.
+    /// A replica's leader epoch increases by more than one, so the replica has skipped an epoch.
     ReplicaMissedLeaderEpoch,
     /// A leader is elected after an epoch in which nothing was written.
     EpochWithoutRecords,
@@ -124,7 +125,8 @@ struct ObservedController {
 /// The maximum number of quorum changes printed when a run fails.
 const MAX_QUORUM_LOG_LINES: usize = 80;
 
-/// Detects scenarios by comparing each node's state with its previous state.
+/// Detects risky situations ([`RiskyScenario`]), such as a zombie leader, by comparing each node's state with its
+/// previous state.
 #[derive(Debug, Default)]
 pub(crate) struct ScenarioDetector {
     pub(crate) counts: ScenarioCounts,
@@ -142,8 +144,8 @@ pub(crate) struct ScenarioDetector {
 }
 
 impl ScenarioDetector {
-    /// Returns whether a follower has fully truncated its log since the last check, to resume at the leader's log start
-    /// offset.
+    /// Returns whether a follower has discarded its whole log since the last check, in order to resume replication at
+    /// the leader's log start offset.
     pub(crate) fn was_fully_truncated(&self, at: usize, key: PartitionKey, view: &PartitionView) -> bool {
         let has_jumped = self.replicas.get(&(at, key)).is_some_and(|before| view.log_end > before.log_end);
         has_jumped && view.log_start == view.log_end && !view.is_local_leader

@@ -1,5 +1,6 @@
-//! The model of a share group's records (KIP-932). A record is acquired by one member at a time, is delivered a limited
-//! number of times, and is never redelivered after it is accepted or rejected. No record is skipped.
+//! Tracks the expected state of a share group's records (KIP-932). A record is acquired by one member at a time, is
+//! delivered a limited number of times, and is never redelivered after it is accepted or rejected. No record is
+//! skipped.
 
 use super::PartitionKey;
 use std::collections::BTreeMap;
@@ -11,7 +12,7 @@ pub(crate) const LOCK_MS: i64 = 1_000;
 /// The number of deliveries after which a record is archived (`group.share.delivery.count.limit`).
 const MAX_DELIVERIES: i16 = 5;
 
-/// What the model knew about a partition when a ShareFetch request was sent.
+/// What the simulator knew about a partition at the time a ShareFetch request was sent.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ShareFetchContext {
     pub(crate) step: u64,
@@ -33,7 +34,7 @@ struct RecordAcquisition {
 struct ShareRecordState {
     acquisition: Option<RecordAcquisition>,
     delivery_count: i16,
-    /// The step in which the broker confirmed that the record was accepted or rejected.
+    /// The simulation step in which the broker confirmed that the record was accepted or rejected.
     completed_step: Option<u64>,
     /// Whether a member has sent an accept or reject, possibly without getting a response.
     is_accept_or_reject_sent: bool,
@@ -45,8 +46,8 @@ pub(crate) struct ShareGroupModel {
     records: BTreeMap<(PartitionKey, i64), ShareRecordState>,
     /// The number of lost ShareFetch responses. Each may have used up a delivery attempt.
     lost_responses: i16,
-    /// The time by which every remaining record should be deliverable. Until then, an abandoned record may still be
-    /// locked, and a slow object store may delay deliveries.
+    /// The time by which the broker should be able to deliver every remaining record. Until then, a record that a
+    /// member acquired and then forgot may still be locked, and a slow object store may delay deliveries.
     all_records_deliverable_at: MonotonicTime,
 }
 
@@ -106,7 +107,8 @@ impl ShareGroupModel {
         }
     }
 
-    /// Records that a member has forgotten its acquired records. They become available when their locks expire.
+    /// Notes that a share group member has forgotten the records that it acquired. Those records become available again
+    /// when their acquisition locks expire.
     pub(crate) fn on_records_abandoned(&mut self, now: MonotonicTime) {
         self.allow_delivery_delays_until(now.plus_millis(LOCK_MS + 100));
     }

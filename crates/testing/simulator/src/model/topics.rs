@@ -1,5 +1,5 @@
-//! The model of topics and their configs. Only the admin client changes topics, so changes take effect in the order in
-//! which it sends them.
+//! Tracks the topics and topic configs that the simulated cluster is expected to have. Only the admin client changes
+//! topics, so changes take effect in the order in which that client sends them.
 
 use std::collections::BTreeMap;
 use types::Uuid;

@@ -1,6 +1,8 @@
-//! The model of the transaction topic, a compacted topic that only transactional producers write to.
-//! Each producer has its own keys, runs one transaction at a time, and retries until it learns each outcome. The final
-//! value of each key is therefore known, regardless of crashes and compaction.
+//! Tracks the expected contents of the compacted topic that the simulated transactional producers write to. No other
+//! client writes to that topic.
+//!
+//! Each producer has its own keys, runs one transaction at a time, and retries until it learns the outcome of each
+//! transaction. The final value of each key is therefore known, regardless of crashes and compaction.
 
 use std::collections::{BTreeMap, BTreeSet};
 use types::Uuid;
@@ -35,7 +37,7 @@ pub(crate) struct ConsumedTxnRecord {
     pub(crate) is_tombstone: bool,
 }
 
-/// The expected state of the transaction topic and of the transactions that write to it.
+/// The expected state of the simulated producers' transactions and of the topic that they write to.
 #[derive(Debug, Default)]
 pub(crate) struct TransactionModel {
     /// The topic ID and partition count, once the topic is created.
@@ -115,7 +117,8 @@ impl TransactionModel {
         Ok(())
     }
 
-    /// Checks a complete read of a partition after all transactions have ended (I13, I15).
+    /// Checks that each key in a partition holds its last committed value. `entries` must come from reading the whole
+    /// partition after all transactions have ended. See I13 and I15 in docs/internals/invariants.md.
     pub(crate) fn check_full_read(&self, partition: i32, entries: &[ConsumedTxnRecord]) -> Result<(), String> {
         let is_committed =
             |written: &SentRecord| self.txn_states.get(&written.transaction) == Some(&ModelTxnState::Committed);

@@ -40,7 +40,8 @@ pub(super) enum Action {
     Application,
 }
 
-/// A node thread that can be scheduled. Committer threads are scheduled separately, in three stages.
+/// A node thread that the simulator can schedule. The disk sync threads are not listed here, because each of their
+/// group commits (shared fsyncs) is scheduled as three separate stages.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum NodeTask {
     MetadataPublisher,
@@ -225,7 +226,8 @@ impl Simulation {
         }
     }
 
-    /// Runs one of the three stages of a log directory's group commit.
+    /// Runs the next stage (start, sync or finish) of a log directory's group commit, in which several writes share one
+    /// sync to disk.
     pub(super) fn advance_group_commit(&mut self, at: usize, dir: usize) {
         if let Some(stage) = self.machines[at].advance_group_commit(dir) {
             self.trace.record("commit", [dir as i64, stage as i64, at as i64, 0]);
@@ -293,8 +295,8 @@ impl Simulation {
     /// Breaks a client's connections. Frames that it has already sent may still arrive.
     pub(super) fn disconnect_client(&mut self, client: usize) {
         let routes = &self.connections[client];
-        // Disconnect a client with requests in flight only if the model can handle those requests arriving after the
-        // disconnect.
+        // If the client has requests in flight, they may reach the node after the disconnect. In that case, only
+        // disconnect if the simulator's checks for this client tolerate such late requests.
         if routes.is_open() && (self.clients[client].tolerates_late_requests() || routes.is_idle()) {
             self.abandon_connections(client);
         }

@@ -156,7 +156,8 @@ impl Simulation {
         usize::try_from(known.1.0 - 1).ok()
     }
 
-    /// Returns the machine for the next request of a client that changes metadata. `any` is the default choice.
+    /// Chooses the machine that receives the next request from a client that changes cluster metadata. `any` is the
+    /// default choice.
     fn route_metadata_change(&mut self, client: usize, any: usize) -> Option<usize> {
         let last = self.last_contacted_machines.get(&client).copied();
         // The admin client keeps using the node that it contacted last, because another node may have older metadata.
@@ -320,7 +321,7 @@ impl Simulation {
         self.unconverged_reason_except(&BTreeSet::new())
     }
 
-    /// Like [`Simulation::unconverged_reason`], but ignores the `spared` partitions.
+    /// Like [`Simulation::unconverged_reason`], but ignores the partitions listed in `spared`.
     pub(super) fn unconverged_reason_except(&self, spared: &BTreeSet<PartitionKey>) -> Option<String> {
         if !self.is_cluster() {
             return self.machines[0].node.is_none().then(|| "the node is not running".to_owned());

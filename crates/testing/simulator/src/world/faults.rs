@@ -73,7 +73,8 @@ impl Simulation {
         self.model.clock_jumps.record(lowest..=highest);
     }
 
-    /// Falsely reports to the peers monitoring node `at` that its process has exited. The node keeps running.
+    /// Injects a false alarm: tells the nodes that monitor node `at` that its process has exited, although it keeps
+    /// running.
     fn send_false_exit_notification(&mut self, at: usize) {
         self.trace.record("false exit report", [at as i64, 0, 0, 0]);
         self.model.event_counts.false_exit_notifications += self.peer_network.send_false_exit_notification(at);
@@ -161,8 +162,9 @@ impl Simulation {
         self.maybe_lose_page_cache(at);
     }
 
-    /// Tells the model that unsynced data may be lost if machine `at` has had a disk fault. After a disk fault, even a
-    /// clean shutdown can lose data in the page cache. Call this after the process has exited or failed to start.
+    /// If machine `at` has had a disk fault, tells the invariant checker that data not yet synced to disk may have been
+    /// lost. After a disk fault, even a clean shutdown can lose data in the page cache. Call this after the process has
+    /// exited or failed to start.
     fn maybe_lose_page_cache(&mut self, at: usize) {
         if self.machines[at].disk.faults_triggered() > 0 {
             self.model.on_power_loss();

@@ -15,8 +15,8 @@ impl Simulation {
             && let Some((version, mut end)) = end_txn(bytes)
         {
             let epoch = self.model.transactions.epochs[end.transactional_id.as_ref()];
-            // In runs with an even seed, hold the EndTxn back until its producer has started the next transaction.
-            // Random scheduling alone rarely produces that order.
+            // In runs with an even seed, delay the EndTxn request until its producer has started the next transaction.
+            // Random scheduling alone rarely delivers it that late.
             if epoch == end.producer_epoch && self.options.seed.is_multiple_of(2) && !self.is_final_phase {
                 return;
             }

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::path::Path;
 
-/// A log of state changes of the replicas selected in the options, one per line.
+/// A debug log with one line per replica state change, for the partitions that the run's `logs` option selects.
 #[derive(Default)]
 pub(super) struct ReplicaChangeLog {
     last_states: BTreeMap<(usize, String), String>,
@@ -16,7 +16,8 @@ pub(super) struct ReplicaChangeLog {
 }
 
 impl ReplicaChangeLog {
-    /// Records how a machine's replicas changed in a step. `named` is a prefix of the partition names to include.
+    /// Logs how the replicas on machine `at` changed in one simulation step. Only partitions whose names start with
+    /// `named` are included.
     pub(super) fn record_changes(&mut self, named: &str, step: u64, at: usize, views: &[PartitionView]) {
         for view in views {
             let name = view.partition.to_string();
@@ -40,7 +41,8 @@ impl ReplicaChangeLog {
 }
 
 impl Simulation {
-    /// Checks that all replicas of a partition have the same bytes for each batch that they have (I5).
+    /// Checks that each batch is byte-identical on all replicas of `partition` that store it (invariant I5 in
+    /// docs/internals/invariants.md).
     pub(super) fn match_logs(&self, partition: &str) -> Result<(), String> {
         let mut known = BTreeMap::new();
         for (at, machine) in self.machines.iter().enumerate() {

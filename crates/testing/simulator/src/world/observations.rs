@@ -1,6 +1,6 @@
-//! Caches the state of each node as of the last step. Most steps change no node's state, and comparing with the cache
-//! lets the simulator skip the cross-node checks for those steps. Without the cache, these checks took 80% of the run
-//! time.
+//! Caches each node's state from the previous simulation step. Most steps do not change any node's state. The simulator
+//! detects this by comparing with the cache, and then skips the checks that compare nodes with each other. Without the
+//! cache, those checks took 80% of the run time.
 
 use crate::machine::Machine;
 use metadata::MetadataImage;
@@ -9,11 +9,11 @@ use server::PartitionView;
 use std::sync::Arc;
 use types::Offset;
 
-/// How many times all nodes are checked after a change. One pass is not enough: what the model learns from one node can
-/// tighten the checks for a node that was already checked in that pass.
+/// How many times the invariants of all nodes are checked after a state change. One pass is not enough, because a fact
+/// learned from one node may reveal a violation on a node that was checked earlier in the same pass.
 const CHECK_PASSES_PER_CHANGE: u8 = 2;
 
-/// The state of one node that the model reads.
+/// The parts of a node's state that the invariant checks read.
 pub(super) struct NodeObservation {
     pub(super) partition_views: Vec<PartitionView>,
     pub(super) quorum: QuorumStatus,
@@ -37,7 +37,8 @@ impl NodeObservations {
         self.by_machine[at].as_ref()
     }
 
-    /// Schedules the cross-node checks after the model has learned something new, such as an acknowledged record.
+    /// Schedules the checks that compare nodes with each other. Call this when the expected state changes, for example
+    /// when a record is acknowledged.
     pub(super) fn schedule_checks(&mut self) {
         self.remaining_check_passes = CHECK_PASSES_PER_CHANGE;
     }
@@ -61,8 +62,8 @@ impl NodeObservation {
     fn from_machine(machine: &Machine, before: Option<&NodeObservation>) -> Option<NodeObservation> {
         let node = machine.node.as_ref()?;
         let (image, disk_operations) = (node.metadata(), machine.disk.operation_count());
-        // If the metadata image is the same object as before, the node has not restarted, so it still has the same disk
-        // and the disk operation counts are comparable.
+        // If the metadata image is the same object as before, the node has not restarted. It therefore still has the
+        // same disk, and its disk operation count can be compared with the previous count.
         let same =
             before.filter(|before| Arc::ptr_eq(&before.image, &image) && before.disk_operations == disk_operations);
         let snapshot_end = same.map_or_else(|| machine.snapshot_end(), |before| before.snapshot_end);
@@ -76,7 +77,8 @@ impl NodeObservation {
     }
 }
 
-/// Ignores timestamps, addresses and observers, because no check reads them.
+/// Compares two observations of a node. Timestamps, addresses and quorum observers are ignored, because no invariant
+/// check reads them.
 impl PartialEq for NodeObservation {
     fn eq(&self, other: &NodeObservation) -> bool {
         let summary = |status: &QuorumStatus| {

@@ -1,5 +1,6 @@
-//! The setup and final phases of a run. Setup creates the permanent topics. The final phase heals all faults; every
-//! client must then get its responses, and all acknowledged data must be present.
+//! The setup and final phases of a simulation run. Setup creates the topics that exist for the whole run. The final
+//! phase repairs all faults, and then checks that every client gets its responses and that all acknowledged data is
+//! present.
 
 use super::{Simulation, tiered_storage};
 use crate::application::SimStreamsApplication;
@@ -24,7 +25,8 @@ const MAX_DRAIN_STEPS: u64 = 40_000;
 /// The number of steps within which all clients of a cluster must finish once faults have stopped. It is higher than
 /// [`MAX_DRAIN_STEPS`], because a cluster needs more steps for the same amount of simulated time.
 const MAX_CLUSTER_DRAIN_STEPS: u64 = 400_000;
-/// The number of iterations within which a cluster must elect a controller and become ready.
+/// The maximum number of iterations of the nodes' background work that a cluster may take to elect a controller and
+/// become ready.
 const MAX_CONVERGE_ITERATIONS: u64 = 20_000;
 /// The number of iterations within which an otherwise idle node must respond to a request.
 const MAX_REQUEST_ITERATIONS: u64 = 5_000;
@@ -101,7 +103,8 @@ impl Simulation {
         false
     }
 
-    /// Sends a request while only the nodes' background work runs, and applies `take` to the response.
+    /// Sends a request, runs the nodes' background work until the response arrives, and passes the response to `take`.
+    /// The simulated clients do not run in the meantime.
     pub(super) async fn send_and_wait<R: Request + Encode, T>(
         &mut self,
         version: i16,
@@ -218,8 +221,9 @@ impl Simulation {
         }
     }
 
-    /// Ends a run in which the `stranded` partitions cannot elect a leader without an operator. Clients may be stuck
-    /// waiting for those partitions, but all other partitions must converge and contain all acknowledged records.
+    /// Ends a run in which the partitions in `stranded` cannot elect a leader without an operator's help. Clients may
+    /// be stuck waiting for those partitions, but all other partitions must converge and contain all acknowledged
+    /// records.
     async fn finish_leaderless_run(&mut self, stranded: &BTreeSet<PartitionKey>) {
         self.model.event_counts.leaderless_runs += 1;
         for _ in 0..MAX_CONVERGE_ITERATIONS {
@@ -333,8 +337,8 @@ impl Simulation {
                         self.run_background_once().await;
                     }
                 }
-                // Retention deleted the records at this offset in the meantime, so resume at the new log start offset.
-                // That offset is validated separately, after each step.
+                // Retention has meanwhile deleted the records at this offset, so resume at the new log start offset.
+                // The log start offset itself is validated separately, after each simulation step.
                 Ok(Some((code, ..))) if code == ErrorCode::OffsetOutOfRange.code() && self.max_log_start(key) > at => {
                     log_start = self.max_log_start(key);
                     at = log_start;

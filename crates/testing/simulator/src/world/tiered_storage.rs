@@ -13,17 +13,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use types::Clock;
 
-/// The size of each time jump in the simulated day, in milliseconds. In-flight requests fail on a jump, as after a
-/// machine resumes from sleep.
+/// How far the clock jumps at a time while one idle day is simulated, in milliseconds. Each jump makes in-flight
+/// requests fail, as when a machine resumes from sleep.
 const TIME_JUMP_MS: u64 = 300_000;
 const TIME_JUMPS_PER_DAY: u64 = 24 * 3_600_000 / TIME_JUMP_MS;
-/// The number of iterations after each jump. A segment upload takes tens of them.
+/// The number of iterations of the nodes' background work after each clock jump. One segment upload takes tens of
+/// iterations.
 const ITERATIONS_PER_TIME_JUMP: u64 = 60;
-/// The number of iterations in an extended period, which replaces [`ITERATIONS_PER_TIME_JUMP`] for two of every 32 time
-/// jumps.
+/// The number of iterations of the nodes' background work that run after two of every 32 clock jumps, instead of the
+/// usual [`ITERATIONS_PER_TIME_JUMP`].
 ///
-/// Each time jump aborts the uploads in progress, and the cleanup also takes iterations. Without extended periods, some
-/// partitions would never finish an upload.
+/// Each clock jump aborts the uploads in progress, and cleaning up after them also takes iterations. Without these
+/// longer periods, some partitions would never finish an upload.
 const ITERATIONS_TO_FINISH_UPLOADS: u64 = 400;
 const ITERATION_MS: u64 = 10;
 
@@ -32,8 +33,8 @@ pub(super) fn topic_configs(is_tiered: bool) -> BTreeMap<String, String> {
 }
 
 impl Simulation {
-    /// Stops delaying object store requests; failures are still injected. Once the delayed requests have finished, an
-    /// empty response tells a share group member that no records are left.
+    /// Stops delaying object store requests, but keeps injecting failures. Once the already delayed requests have
+    /// finished, a share group member can take an empty response to mean that no records are left.
     pub(super) fn stop_store_delays(&mut self) {
         let Some(store) = &self.store else { return };
         let faults = InjectedBug::store_faults(self.options.control);

@@ -1,4 +1,4 @@
-//! Attacks with slow connections (S03) and many connections (S13).
+//! Attacks with slow connections and with many connections (S03 and S13 in docs/internals/attacks.md).
 
 use super::monitor::{MAX_RSS_GROWTH_KIB, NodeUnderAttack, resident_kib};
 use super::requests::{ACKS_ALL, now_ms, produce};
@@ -12,7 +12,7 @@ use std::io::Write;
 use std::net::TcpStream;
 use std::time::Duration;
 
-/// The number of connections in S13.
+/// The number of idle connections that the many-connections attack (S13) opens.
 const IDLE_CONNECTION_COUNT: u64 = 10_000;
 /// The memory allowance per connection, in bytes.
 const CONNECTION_BYTES_MAX: u64 = 20 << 10;
@@ -23,7 +23,7 @@ const RESERVED_FDS: u64 = 500;
 const SLOW_CONNECTIONS: usize = 100;
 /// The number of bytes of a 100 MiB frame that a connection sends before it stalls.
 const BYTES_BEFORE_STALL: usize = 256 << 10;
-/// `connections.max.idle.ms` for S03.
+/// The value of `connections.max.idle.ms` in the slow-connections attack (S03).
 const IDLE_MS: &str = "2000";
 /// The pause between bytes on a connection that sends one byte at a time.
 const INTER_BYTE_DELAY: Duration = Duration::from_millis(50);
@@ -41,9 +41,9 @@ const BACKPRESSURE_TIMEOUT: Duration = Duration::from_millis(50);
 /// the shared request memory.
 const LARGE_RECORD_BYTES: usize = 900_000;
 
-/// Sends more partial frames than fit in memory. The node must stay within its stated bound
-/// (`queued.max.request.bytes`, plus one frame, plus 16 KiB per connection), and close stalled connections when another
-/// client needs the memory.
+/// Sends more partial frames than fit in the node's request memory. The node's memory use must stay within its
+/// documented bound: `queued.max.request.bytes`, plus one frame, plus 16 KiB per connection. The node must also close
+/// stalled connections when another client needs the memory.
 pub(in super::super) fn partial_large_frames(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     let plan = context.launch_config()?.with_config("queued.max.request.bytes", &MEMORY_BYTES.to_string());
     let target = NodeUnderAttack::start(context, plan)?;
@@ -81,8 +81,9 @@ pub(in super::super) fn partial_large_frames(context: &ScenarioContext<'_>) -> R
     target.finish(context, "half-sent giants", bound + MAX_RSS_GROWTH_KIB)
 }
 
-/// Tests half-open clients, clients that stall mid-frame, and clients that send one byte at a time. Memory use must
-/// follow the bytes sent, not the declared frame size. Each connection must be closed after its timeout.
+/// Tests half-open clients, clients that stall mid-frame, and clients that send one byte at a time. The node's memory
+/// use must depend on the bytes actually sent, not on the declared frame size. Each connection must be closed after its
+/// timeout.
 pub(in super::super) fn slow_clients(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     let target =
         NodeUnderAttack::start(context, context.launch_config()?.with_config("connections.max.idle.ms", IDLE_MS))?;
@@ -117,7 +118,8 @@ pub(in super::super) fn slow_clients(context: &ScenarioContext<'_>) -> Result<()
         stalled.retain_mut(|stream| !is_closed(stream, wait));
         target.await_canary_round_trip()?;
     }
-    // Allow for the bytes sent, doubled for buffer growth.
+    // The node may buffer the bytes that were sent. Allow twice that amount, because a growing buffer has spare
+    // capacity.
     let buffered_kib = (SLOW_CONNECTIONS * BYTES_BEFORE_STALL * 2) as u64 >> 10;
     target.finish(context, "slow and half-open clients", buffered_kib + MAX_RSS_GROWTH_KIB)
 }

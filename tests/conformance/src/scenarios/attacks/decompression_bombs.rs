@@ -1,4 +1,4 @@
-//! S16: hand-built decompression bombs for each codec.
+//! Attacks with hand-built decompression bombs for each codec (S16 in docs/internals/attacks.md).
 
 use super::monitor::{MAX_RSS_GROWTH_KIB, NodeUnderAttack, resident_kib};
 use super::requests::{
@@ -70,8 +70,8 @@ pub(in super::super) fn decompression_bombs(context: &ScenarioContext<'_>) -> Re
         ensure(bytes.len() < MIB, || format!("{description} is too large when compressed: {} bytes", bytes.len()))?;
         let (error, _) = produce(&mut stream, "bounded", ACKS_ALL, &bytes).context(description)?;
         ensure(error != 0, || format!("{description} got past max.decompressed.message.bytes"))?;
-        // With the default topic config, a decompressed record may be as large as a Java array, so the broker may
-        // accept the bomb. Reading an accepted bomb later must be harmless too.
+        // With the default topic config, a decompressed record may be as large as the largest Java array, so the broker
+        // may accept the decompression bomb. If it does, reading the batch later must be harmless too.
         let topic = format!("any{number}");
         create_topic(&mut stream, &topic, &[])?;
         let (error, _) = produce(&mut stream, &topic, ACKS_ALL, &bytes).context(description)?;
@@ -178,7 +178,8 @@ pub(in super::super) fn timestamp_lookups_on_bomb(context: &ScenarioContext<'_>)
     target.finish(context, "timestamp lookups in bombs", MAX_RSS_GROWTH_KIB)
 }
 
-/// Encodes a record up to its value of `zeros` zero bytes. The header count after the value is one more zero.
+/// Encodes the fields of a record that precede its value, for a value of `zeros` zero bytes. The caller must follow
+/// them with `zeros + 1` zero bytes: the value, and a header count of zero.
 fn record_prefix(zeros: usize) -> Vec<u8> {
     let mut body = vec![0, 0, 0, 1];
     write_varint(&mut body, zeros as i64);
@@ -214,7 +215,8 @@ fn lz4_bomb(blocks: usize) -> Vec<u8> {
     // The decompressed size of one block: one leading literal, the match, and the trailing literals. The match length
     // is 4 + 15 from the token, plus 255 for each extension byte except the final 0.
     let plain = 1 + 4 + 15 + 255 * MATCH_LENGTH_BYTES + LZ4_TRAILING_LITERAL_BYTES;
-    // The last zero is the header count.
+    // The value is one byte shorter than the decompressed blocks, because the last zero byte is the record's header
+    // count.
     let zeros = blocks * plain - 1;
     let mut out = vec![0x04, 0x22, 0x4d, 0x18, 0x60, 0x70, LZ4_HEADER_CHECKSUM_4_MIB];
     let stored = record_prefix(zeros);
@@ -236,7 +238,8 @@ fn lz4_bomb(blocks: usize) -> Vec<u8> {
 /// descriptor.
 const LZ4_HEADER_CHECKSUM_4_MIB: u8 = 0x73;
 
-/// Builds one Snappy block of 64-byte copies in xerial framing. `claim` overrides its declared size.
+/// Builds a Snappy decompression bomb in xerial framing: a single block that consists of 64-byte copy operations. If
+/// `claim` is set, the block declares that decompressed size instead of its real size.
 fn snappy_bomb(zeros: usize, claim: Option<u32>) -> Vec<u8> {
     let head = record_prefix(zeros);
     let copies = zeros.div_ceil(64);

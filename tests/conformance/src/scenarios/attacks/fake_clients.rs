@@ -19,7 +19,7 @@ use std::time::{Duration, Instant};
 const FAKE_REPLICA_IDS: [i32; 4] = [1, 2, 7, i32::MAX];
 const NOT_LEADER_OR_FOLLOWER: i16 = 6;
 
-/// The number of producer IDs, and of groups, in S47.
+/// The number of producer IDs that the resource exhaustion attack (S47) uses. It also creates this many groups.
 const PRODUCER_AND_GROUP_COUNT: usize = 100_000;
 /// The number of requests in flight.
 const MAX_IN_FLIGHT: usize = 200;
@@ -27,8 +27,8 @@ const MAX_IN_FLIGHT: usize = 200;
 /// group with one committed offset.
 const PRODUCER_BYTES_MAX: usize = 512;
 const GROUP_BYTES_MAX: usize = 3 << 10;
-/// The memory allowance in KiB for the records and commits themselves: buffers, indexes, and group records not yet on
-/// disk.
+/// The memory allowance in KiB for processing the produced records and offset commits, on top of the per-producer and
+/// per-group allowances. It covers buffers, indexes, and group records not yet on disk.
 const MAX_MEMORY_OVERHEAD_KIB: u64 = 32 << 10;
 /// The timeout for the whole scenario.
 const SCENARIO_TIMEOUT: Duration = Duration::from_secs(300);

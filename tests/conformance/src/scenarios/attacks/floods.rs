@@ -1,4 +1,4 @@
-//! Oversized requests and floods: S08, S12, S14, S48.
+//! Attacks with oversized requests and request floods (S08, S12, S14 and S48 in docs/internals/attacks.md).
 
 use super::monitor::{MAX_RSS_GROWTH_KIB, NodeUnderAttack};
 use super::requests::{
@@ -11,7 +11,7 @@ use std::io::{ErrorKind, Write};
 use std::net::TcpStream;
 use std::time::Duration;
 
-/// The number of topics or partitions in one S08 request.
+/// The number of topics or partitions that one request names in the oversized-request attack (S08).
 const ENTRIES_PER_REQUEST: usize = 1_000_000;
 /// The memory allowance in KiB for handling one request with a million entries, in addition to the request's own size
 /// of 6 to 40 MB. It covers receiving the request, decoding it and building the response.
@@ -19,7 +19,7 @@ const MAX_HUGE_REQUEST_MEMORY_KIB: u64 = 320 << 10;
 /// The number of topics that one Metadata request asks to auto-create.
 const AUTO_CREATED_TOPICS: usize = 20_000;
 
-/// The number of flooding connections in S12.
+/// The number of connections that send requests without reading the responses (attack S12).
 const FLOOD_CONNECTIONS: usize = 8;
 /// The bytes that each flooding connection tries to send.
 const FLOOD_BYTES: usize = 16 << 20;
@@ -28,8 +28,9 @@ const BACKPRESSURE_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// The partition count of a topic that makes a small Metadata request return a large response.
 const WIDE_TOPIC_PARTITIONS: i32 = 2_000;
-/// The number of Metadata requests that each connection sends. [`BLOCKED_CONNECTIONS`] connections send a long-polling
-/// Fetch first, which delays the responses; [`NON_READING_CONNECTIONS`] connections send only the Metadata requests.
+/// The number of Metadata requests that each connection sends. In one test, [`BLOCKED_CONNECTIONS`] connections first
+/// send a long-polling Fetch, which holds up the Metadata responses. In another, [`NON_READING_CONNECTIONS`]
+/// connections send only the Metadata requests.
 const REQUESTS_PER_CONNECTION: i32 = 250;
 const BLOCKED_CONNECTIONS: usize = 12;
 const NON_READING_CONNECTIONS: usize = 250;
@@ -39,7 +40,7 @@ const WAIT_MS: i32 = 3_000;
 const RESPONSE_BUDGET_MIB: u64 = 100;
 const MAX_RESPONSE_KIB: u64 = 60;
 
-/// The number of connections in S14.
+/// The number of connections that send non-Kafka traffic (attack S14).
 const NON_KAFKA_CONNECTIONS: usize = 2_000;
 
 /// The number of fetch sessions that attack S48 creates. Each session has [`SESSION_PARTITIONS`] partitions.
@@ -139,8 +140,8 @@ pub(in super::super) fn floods_without_reading(context: &ScenarioContext<'_>) ->
     target.finish(context, "floods with unread responses", MAX_RSS_GROWTH_KIB)
 }
 
-/// Queues large responses behind a delayed response on the same connection. The queued responses must count toward the
-/// connection's memory limit, and must arrive in order.
+/// Makes large responses queue up behind a delayed Fetch response on the same connection. The queued responses must
+/// count toward the connection's memory limit, and must arrive in order.
 pub(in super::super) fn responses_queued_behind_delayed_one(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     let target = NodeUnderAttack::start(context, context.launch_config()?)?;
     let mut stream = connect(&target.node.address)?;

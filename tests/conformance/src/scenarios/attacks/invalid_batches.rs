@@ -1,5 +1,5 @@
-//! S17 to S23: batches with inconsistent or invalid headers and records. Each must be rejected with the right error
-//! code, and nothing may be appended.
+//! Attacks with batches whose headers or records are inconsistent or invalid (S17 to S23 in docs/internals/attacks.md).
+//! Each batch must be rejected with the right error code, and nothing may be appended.
 
 use super::monitor::{MAX_RSS_GROWTH_KIB, NodeUnderAttack};
 use super::requests::{ACKS_ALL, create_topic, list_offset, now_ms, produce};

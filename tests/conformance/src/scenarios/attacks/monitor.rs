@@ -16,15 +16,16 @@ use std::time::Duration;
 
 /// The default limit on resident memory growth during an attack, in KiB, as stated in docs/internals/attacks.md.
 pub(super) const MAX_RSS_GROWTH_KIB: u64 = 64 << 10;
-/// The maximum number of log lines per second that the node may write during an attack. The check adds two seconds to
-/// the attack's duration, to allow for its start.
+/// The maximum number of log lines per second that the node may write during an attack. To allow for the lines logged
+/// as the attack begins, the check treats the attack as two seconds longer than it was.
 const MAX_LOG_LINES_PER_SECOND: u64 = 12;
 /// The most CPU time, in seconds, that the node may use while the well-behaved client waits for one produce-and-fetch
 /// round trip. The limit is on CPU time because, unlike wall time, it does not depend on machine load.
 const MAX_ROUND_TRIP_CPU_SECONDS: f64 = 20.0;
 /// The clock ticks per second in `/proc`, on every Linux system.
 const TICKS_PER_SECOND: f64 = 100.0;
-/// The topic of the well-behaved client.
+/// The topic used by the well-behaved client, which produces and fetches during the attack to check that the node still
+/// serves it.
 const CANARY_TOPIC: &str = "honest";
 
 /// A node under attack.
@@ -152,7 +153,8 @@ fn round_trip(stream: &mut TcpStream, number: u64) -> Result<(), TestError> {
     let (error, offset) = requests::produce(stream, CANARY_TOPIC, ACKS_ALL, &batch)?;
     ensure(error == 0, || format!("a valid record was rejected with error {error}"))?;
     let fetched = requests::fetch(stream, CANARY_TOPIC, offset)?;
-    // The value is at the end of the batch, followed only by the header count.
+    // Search the response for the produced value. It is the last field of the batch except for the record's header
+    // count.
     let was_fetched = fetched.windows(value.len()).any(|window| window == value.as_bytes());
     ensure(was_fetched, || format!("record {number} at offset {offset} was not fetched back"))
 }

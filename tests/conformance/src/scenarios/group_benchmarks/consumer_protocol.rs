@@ -20,9 +20,9 @@ const EXPANDED_PARTITIONS: i32 = 1_500;
 /// API key and version.
 const CREATE_TOPICS: (i16, i16) = (19, 2);
 const CREATE_PARTITIONS: (i16, i16) = (37, 0);
-/// The maximum number of heartbeat rounds that a rebalance may take, regardless of the order in which heartbeats
-/// arrive. The rounds cover these steps: a new member joins, an existing member is told to revoke partitions, it
-/// revokes them, and the new member acquires them.
+/// The maximum number of heartbeat rounds (one heartbeat from every member) that a rebalance may take, regardless of
+/// the order in which heartbeats arrive. In these rounds a new member joins, an existing member is told to revoke
+/// partitions, that member revokes them, and the new member acquires them.
 const MAX_HEARTBEAT_ROUNDS: usize = 5;
 
 /// Encodes an unsigned varint.
@@ -160,7 +160,8 @@ fn heartbeat_all(members: &mut [Member]) -> Result<(), TestError> {
     members.iter_mut().try_for_each(Member::read_response)
 }
 
-/// Returns whether all members are in the same epoch and own all partitions in equal, disjoint shares.
+/// Returns whether all members are in the same epoch, every partition has exactly one owner, and all members own the
+/// same number of partitions.
 fn has_converged(members: &[Member], partitions: i32) -> bool {
     let all: BTreeSet<i32> = members.iter().flat_map(|member| member.owned.1.iter().copied()).collect();
     let share = usize::try_from(partitions).unwrap_or(0) / members.len();
@@ -206,7 +207,8 @@ fn add_partitions(address: &str) -> Result<(), TestError> {
     send_admin_request(address, CREATE_PARTITIONS, &[&one[..], &topic, &timeout, &[0]].concat())
 }
 
-/// Heartbeats the first member until its epoch changes. Returns the latency of the heartbeat that changed it.
+/// Sends heartbeats for the first member until its member epoch changes. Returns the latency of the heartbeat whose
+/// response carried the new epoch.
 fn await_epoch_change(members: &mut [Member]) -> Result<Duration, TestError> {
     let (old, until) = (members[0].epoch, now() + conformance::process::CLIENT_DEADLINE);
     loop {
@@ -220,8 +222,8 @@ fn await_epoch_change(members: &mut [Member]) -> Result<Duration, TestError> {
     }
 }
 
-/// A KIP-848 group converges in one round trip per member if no partition is revoked, and in a few if partitions move
-/// between members.
+/// Checks how fast a large KIP-848 group reaches its target assignment. It must take one round trip per member if no
+/// partition is revoked, and only a few round trips if partitions move between members.
 pub(in super::super) fn benchmark_large_kip848_group(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     let plan = super::super::groups::fast_rebalance_config(context)?.with_config("socket.listen.backlog.size", "1024");
     // Use a session timeout that survives a slow machine, and compute target assignments without delay.

@@ -1,4 +1,5 @@
-//! Measures the cost of a heartbeat relative to the smallest request, with a thousand groups of each protocol.
+//! Compares the CPU cost of a heartbeat with that of the smallest request, with a thousand classic groups and a
+//! thousand KIP-848 groups.
 
 use super::super::attacks::connections;
 use super::consumer_protocol;
@@ -22,8 +23,8 @@ const MEMBERS_PER_GROUP: usize = 10;
 const HEARTBEATS_PER_MEMBER: usize = 20;
 /// The heartbeat interval: the Java consumer's default for the classic protocol.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(3);
-/// The number of connections that all members share, unless the test sends heartbeats in real time. Sharing connections
-/// does not change the coordinator's cost per heartbeat.
+/// The number of connections that all members share. Sharing does not change the coordinator's cost per heartbeat. If
+/// the test sends heartbeats in real time, each member has its own connection instead.
 const CONNECTIONS: usize = 100;
 /// The classic session timeout in milliseconds, longer than any phase of the scenario.
 const SESSION_MS: i32 = 1_000_000;
@@ -43,15 +44,16 @@ enum RequestSchedule {
 }
 
 impl RequestSchedule {
-    /// Returns the schedule for each request kind: real time for `THALWEG_CONFORMANCE_HEARTBEAT_SECONDS` if set, or
-    /// else a fixed number of rounds.
+    /// Returns the schedule on which each kind of request is sent. If `THALWEG_CONFORMANCE_HEARTBEAT_SECONDS` is set,
+    /// requests are sent in real time for that many seconds. Otherwise a fixed number of rounds is sent as fast as
+    /// possible.
     fn from_env() -> RequestSchedule {
         let seconds = std::env::var("THALWEG_CONFORMANCE_HEARTBEAT_SECONDS").ok();
         let seconds = seconds.and_then(|seconds| seconds.parse().ok()).map(Duration::from_secs);
         seconds.map_or(RequestSchedule::Rounds(HEARTBEATS_PER_MEMBER), RequestSchedule::RealTime)
     }
 
-    /// Returns the share of this schedule that runs in one of the [`MEASUREMENT_INTERVAL_COUNT`] slices of the measurement.
+    /// Divides this schedule into [`MEASUREMENT_INTERVAL_COUNT`] equal parts, and returns one part.
     fn per_measurement_interval(self) -> RequestSchedule {
         match self {
             RequestSchedule::Rounds(rounds) => RequestSchedule::Rounds(rounds / MEASUREMENT_INTERVAL_COUNT as usize),
@@ -148,7 +150,8 @@ struct CpuCost {
 }
 
 impl CpuCost {
-    /// Sends the requests of one kind for one slice of the measurement, and adds their CPU cost to the total.
+    /// Sends the requests of one kind for one measurement interval, and adds the CPU time that the node spent on them
+    /// to the total.
     fn measure_and_add(
         &mut self,
         pid: u32,
@@ -290,7 +293,7 @@ pub(in super::super) fn benchmark_many_groups(context: &ScenarioContext<'_>) -> 
         "CPU for {GROUP_COUNT} groups of {MEMBERS_PER_GROUP}, {mode}: {classics:.2} us per Heartbeat, {moderns:.2} us per \
          ConsumerGroupHeartbeat, {smallest:.2} us per ApiVersions"
     ));
-    // Allow a measurement error of one CPU clock tick for each slice of the measurement.
+    // CPU time is measured in clock ticks, so allow an error of one tick for each measurement interval.
     let grain = f64::from(MEASUREMENT_INTERVAL_COUNT) * CPU_TICK_MICROS
         / (HEARTBEATS_PER_MEMBER * GROUP_COUNT * MEMBERS_PER_GROUP) as f64;
     ensure(classics.max(moderns) <= 2.0 * smallest + grain || node.kind == node::BrokerKind::Kafka, || {

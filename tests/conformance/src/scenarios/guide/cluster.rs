@@ -92,7 +92,8 @@ impl LocalGuideCluster {
         self.format_and_start(reader, [format; 3], serve)
     }
 
-    /// Formats the first machine with the block's first line and the others with its second, then starts the nodes.
+    /// Starts a cluster with a dynamic quorum from a two-line code block. The first line formats the first machine's
+    /// storage, and the second line formats that of the other machines.
     fn start_dynamic_quorum(&mut self, reader: &GuideRunner<'_>, block: &CodeBlock) -> Result<(), TestError> {
         let [first, others] = expect_two_lines(block)?;
         self.format_and_start(reader, [first, others, others], "thalweg server --config server.properties")

@@ -6,8 +6,8 @@ use conformance::external_tools;
 use conformance::process::{CLIENT_DEADLINE, poll_until, run, run_unchecked};
 use std::process::Command;
 
-/// The command that runs the SQL query. Because it also serves Postgres clients, it prints a ready line that the test
-/// can wait for.
+/// The command that runs the SQL query. It also enables the Postgres listener, which makes it print a line when it is
+/// ready. The test waits for that line.
 const SQL_QUERY_COMMAND: &str = "env TMPDIR=. thalweg sql --postgres 0 -e 'CREATE TABLE sold AS SELECT shop, COUNT(*) AS n FROM sales GROUP BY shop'";
 const PRODUCE_SALES_COMMAND: &str = r#"seq 20 | sed 's/.*/{"shop":"Ulm"}/' | thalweg produce sales"#;
 

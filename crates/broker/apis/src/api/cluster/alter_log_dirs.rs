@@ -55,7 +55,8 @@ fn start_replica_move(manager: &ReplicaManager, path: &str, topic: &str, index: 
         return Err(ApiError::new(ErrorCode::KafkaStorageError, format!("log directory {path} is offline")));
     }
     let partition = manager.partition_by_name(topic, index).inspect_err(|error| {
-        // `kafka-reassign-partitions` specifies a replica's log directory before this node hosts the replica.
+        // Remember the requested log directory for later, because `kafka-reassign-partitions` sends this request before
+        // this node hosts the replica.
         if error.code == ErrorCode::NotLeaderOrFollower {
             manager.partitions.set_preferred_dir(tp.clone(), to);
         }

@@ -63,8 +63,9 @@ pub(crate) fn handle(
     }
 }
 
-/// Sets the host and principal that the connection is authorized as to `requested_identity`. An empty value leaves them
-/// unchanged. Returns the connection's resulting identity as a tagged field. See [`IDENTITY_TAG`].
+/// Makes the connection impersonate `requested_identity`, a host and principal that are then used to authorize its
+/// requests. An empty value leaves the identity unchanged. Returns the connection's resulting identity as a tagged
+/// field. See [`IDENTITY_TAG`].
 fn apply_requested_identity(
     caller: &Caller,
     session: &mut Session,
@@ -128,7 +129,8 @@ fn build_response(context: &NodeContext, caller: &Caller) -> ApiVersionsResponse
     });
     // Clients before version 4 treat a minimum of 0 as an error, so such features are omitted for them (KIP-584).
     let supported = metadata::SUPPORTED_FEATURES.iter().filter(|feature| caller.version() >= 4 || feature.min > 0);
-    // The `kraft.version` level is stored in control records, and level 0 is not listed (KIP-853).
+    // Get the `kraft.version` level from the quorum, because it is stored in Raft control records. Level 0 is not
+    // listed in the response (KIP-853).
     let kraft_version = Some((metadata::KRAFT_VERSION, context.quorum.kraft_version())).filter(|(_, level)| *level > 0);
     ApiVersionsResponse {
         api_keys: api_keys.collect(),

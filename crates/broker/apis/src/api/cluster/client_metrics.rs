@@ -146,7 +146,7 @@ fn merge_matching_subscriptions(
             "client_software_version" => &software.version,
             _ => caller.host(),
         };
-        // Values were validated before they were accepted.
+        // Parsing is not expected to fail, because the config value was validated when it was set.
         let patterns = config::parse_client_patterns(value("match").unwrap_or_default()).unwrap_or_default();
         if patterns.iter().all(|(key, regex)| regex.is_match(of_client(key))) {
             metrics.extend(config::list_items(value("metrics").unwrap_or_default()).map(str::to_owned));

@@ -18,7 +18,8 @@ pub(crate) fn handle(context: &NodeContext, caller: &Caller, request: &DescribeC
     if request.endpoint_type != endpoint_type {
         let (code, reason) = match request.endpoint_type {
             ENDPOINT_TYPE_BROKER | ENDPOINT_TYPE_CONTROLLER => (
-                // Version 0 has no endpoint type field, so a mismatch is reported as INVALID_REQUEST.
+                // Version 0 has no endpoint type field, so it reports the wrong endpoint type as INVALID_REQUEST
+                // instead of MISMATCHED_ENDPOINT_TYPE.
                 if caller.version() == 0 { ErrorCode::InvalidRequest } else { ErrorCode::MismatchedEndpointType },
                 "mismatched endpoint type: ask a broker to describe brokers, and a controller to describe controllers"
                     .to_owned(),

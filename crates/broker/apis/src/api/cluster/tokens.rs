@@ -1,7 +1,7 @@
 //! CreateDelegationToken, RenewDelegationToken, ExpireDelegationToken and DescribeDelegationToken (KIP-48, KIP-373).
 //!
-//! Only clients that authenticated with their own credentials may call these APIs: a token cannot create other tokens
-//! (S36).
+//! Only clients that authenticated with their own credentials may call these APIs, so a token cannot be used to create
+//! other tokens. See attack S36 in `docs/internals/attacks.md`.
 
 use crate::Broker;
 use crate::request::caller::{AuthenticationMethod, Caller};

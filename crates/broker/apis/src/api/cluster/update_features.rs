@@ -19,8 +19,8 @@ pub(crate) fn handle(context: &Arc<NodeContext>, caller: &Caller, request: Updat
     if !is_raised || request.validate_only || context.quorum.kraft_version() > 0 || !context.quorum.is_active() {
         return reply_via_controller(context, caller, TIMEOUT_MS, request);
     }
-    // The `kraft.version` level is not stored in a controller record. Instead, the quorum upgrades itself by writing
-    // its voter set to the log.
+    // Upgrade the quorum before sending the request to the controller. The `kraft.version` level is not stored in a
+    // controller record; instead, the quorum upgrades by writing its voter set to the metadata log.
     let (context, caller) = (Arc::clone(context), caller.clone());
     Reply::Deferred(Box::pin(async move {
         let outcome = match context.quorum.upgrade_to_dynamic_quorum().await {

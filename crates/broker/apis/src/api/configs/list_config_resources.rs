@@ -11,7 +11,7 @@ use types::{ApiError, ErrorCode};
 
 pub(crate) fn handle(context: &NodeContext, caller: &Caller, request: &ListConfigResourcesRequest) -> Reply {
     use resource::{BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP, TOPIC};
-    // Version 0 was ListClientMetricsResources and can list nothing else.
+    // Version 0 of this API was called ListClientMetricsResources, and can list only client metrics resources.
     let supported: &[i8] =
         if caller.version() == 0 { &[CLIENT_METRICS] } else { &[GROUP, CLIENT_METRICS, BROKER_LOGGER, BROKER, TOPIC] };
     let requested_types = if request.resource_types.is_empty() { supported } else { &request.resource_types };

@@ -38,8 +38,8 @@ pub(crate) fn handle(
     )
 }
 
-/// Checks that the member may read the group and describe each subscribed topic. Topics matched by a regular expression
-/// are checked when it is resolved.
+/// Checks that the member may read the group and describe each subscribed topic. Topics subscribed to by regular
+/// expression are authorized later, when the expression is resolved to topic names.
 fn authorize(caller: &Caller, request: &ConsumerGroupHeartbeatRequest<'_>) -> Result<(), ApiError> {
     caller.check(Operation::Read, Resource::group(&request.group_id))?;
     let mut topics = request.subscribed_topic_names.iter().flatten();

@@ -52,7 +52,7 @@ async fn delete_share_state(
         ids.iter().map(String::as_str),
         |groups, cx, ids, effects| groups.start_share_group_deletion(cx, ids, effects),
         |reply| if let group_coordinator::Reply::DeletingShareGroups(doomed) = reply { Some(doomed) } else { None },
-        // Ignore a shard error here. It is reported later, when the group itself is deleted.
+        // Ignore a group coordinator error here. It is reported later, when the group itself is deleted.
         |id, _| (id.to_owned(), PartitionsByTopicId::new()),
     );
     let mut errors = Vec::new();

@@ -1,5 +1,5 @@
-//! The logic shared by describing consumer, streams and share groups: authorization, shard lookup and authorized
-//! operations.
+//! Logic shared by the describe APIs for consumer, streams and share groups. It authorizes the request, finds each
+//! group's coordinator shard and fills in the authorized operations.
 
 use super::{run_on_shards, split_by_authorization};
 use crate::request::caller::Caller;
@@ -19,7 +19,7 @@ use types::ErrorCode;
 const UNAUTHORIZED_TOPICS_MESSAGE: &str =
     "The group has described topic(s) that the client is not authorized to describe.";
 
-/// A generated `DescribedGroup` message type.
+/// The entry for one group in a describe response. Implemented by the generated `DescribedGroup` message types.
 pub(crate) trait DescribedGroupEntry: Sized + 'static {
     /// Returns an error entry for a group.
     fn error_entry(id: &str, code: ErrorCode) -> Self;

@@ -26,7 +26,8 @@ pub(crate) fn handle(coordinators: &Coordinators, caller: &Caller, request: &Hea
         |outcome| match outcome {
             Ok(group_coordinator::Reply::Heartbeat(response)) => response,
             Ok(_) => HeartbeatResponse::from_error(&unexpected_reply_error()),
-            // While the group is loading, treat its members as alive so that they need not rejoin.
+            // While the coordinator is loading the group, respond with success so that the members do not have to
+            // rejoin.
             Err(error) if error.code == ErrorCode::CoordinatorLoadInProgress => HeartbeatResponse::default(),
             Err(error) => HeartbeatResponse::from_error(&error),
         },

@@ -1,4 +1,4 @@
-//! ListGroups (KIP-518, KIP-848): the groups of every shard of this node.
+//! ListGroups (KIP-518, KIP-848): lists all groups that this node coordinates.
 
 use super::await_submitted_reply;
 use crate::request::caller::Caller;
@@ -35,7 +35,7 @@ pub(crate) fn handle(coordinators: &Arc<Coordinators>, caller: &Caller, request:
             match await_submitted_reply(reply).await {
                 Ok(group_coordinator::Reply::List(groups)) => response.groups.extend(groups),
                 Ok(_) => response.error_code = ErrorCode::UnknownServerError.code(),
-                // This shard has moved to another broker, which now lists its groups.
+                // This `__consumer_offsets` partition has moved to another broker, which now lists its groups.
                 Err(error) if error.code == ErrorCode::NotCoordinator => {}
                 Err(error) => response.error_code = error.code.code(),
             }

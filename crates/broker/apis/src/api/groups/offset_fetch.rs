@@ -28,7 +28,7 @@ const TOPIC_IDS_MIN_VERSION: i16 = 10;
 /// The first version with a top-level error code.
 const TOP_LEVEL_ERROR_MIN_VERSION: i16 = 2;
 
-/// One requested group.
+/// The pending offset fetch for one of the groups in the request.
 struct PendingGroupFetch {
     group_id: String,
     /// The requested topics and partitions. If the response version has no top-level error code, an error for the group
@@ -73,7 +73,8 @@ pub(crate) fn handle(coordinators: &Arc<Coordinators>, caller: &Caller, request:
     }))
 }
 
-/// Returns the requested groups. Older versions request a single group in separate fields.
+/// Returns the requested groups. Older request versions name a single group in top-level fields, which are converted to
+/// a list with one entry.
 fn requested_groups(version: i16, request: OffsetFetchRequest<'_>) -> Vec<OffsetFetchRequestGroup<'_>> {
     if version >= BATCHED_MIN_VERSION {
         return request.groups;

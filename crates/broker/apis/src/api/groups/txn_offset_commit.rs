@@ -23,7 +23,8 @@ use types::{ApiError, ErrorCode, ProducerEpoch, ProducerId};
 
 /// The first version that identifies topics by ID.
 const TOPIC_IDS_MIN_VERSION: i16 = 6;
-/// The first version in which the coordinator adds the group's offsets partition to the transaction.
+/// The first version in which the client does not add the group's offsets partition to the transaction, because the
+/// coordinator adds it implicitly (KIP-890).
 const TRANSACTION_V2_MIN_VERSION: i16 = 5;
 /// The first version whose clients understand TRANSACTION_ABORTABLE.
 const ABORTABLE_ERROR_MIN_VERSION: i16 = 4;

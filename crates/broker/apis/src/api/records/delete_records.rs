@@ -48,8 +48,9 @@ pub(crate) fn handle(manager: &Arc<ReplicaManager>, caller: &Caller, request: De
     }))
 }
 
-/// Returns the partitions whose high watermark must advance before the deletion can proceed. A client must be able to
-/// delete any acknowledged record, but a record can be acknowledged before it is committed.
+/// Returns the partitions whose high watermark must advance before their records can be deleted. A client must be able
+/// to delete any acknowledged record, but a record produced with acks=1 can be acknowledged while it is still above the
+/// high watermark.
 fn collect_awaited_commits(manager: &ReplicaManager, request: &DeleteRecordsRequest<'_>) -> AwaitedCommits {
     let mut commits = AwaitedCommits::default();
     let all = request.topics.iter().flat_map(|topic| topic.partitions.iter().map(move |one| (&topic.name, one)));
@@ -77,7 +78,7 @@ fn request_start_offsets(
     let mut pending = Vec::new();
     for topic in request.topics.iter().filter(|topic| !topic.partitions.is_empty()) {
         let last = last_entry_positions(topic);
-        // If a partition is listed more than once, the last entry wins and gets the only result.
+        // If a partition is listed more than once, only its last entry is processed and gets a result.
         let counting = topic.partitions.iter().enumerate();
         let counting =
             counting.filter(|(at, requested_partition)| last.get(&requested_partition.partition_index) == Some(at));
@@ -148,8 +149,8 @@ async fn await_start_offsets(
     deleted
 }
 
-/// Waits until the new log start offsets are on this node's disks. If a partition moves to another log directory in the
-/// meantime, waits for that directory.
+/// Waits until the new log start offsets have been written to this node's disks. If a partition moves to another log
+/// directory in the meantime, waits until its offset has been written there.
 async fn flush_start_offsets(manager: &ReplicaManager, pending: &[PendingDeletion]) -> Vec<ErrorCode> {
     let mut codes = vec![ErrorCode::None; pending.len()];
     let mut open: Vec<(usize, usize)> = pending.iter().map(|one| one.partition.log_dir_index()).enumerate().collect();

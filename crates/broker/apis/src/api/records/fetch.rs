@@ -48,8 +48,8 @@ pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: &FetchReque
     let deadline = broker.context.clock.monotonic().plus_millis(i64::from(plan.max_wait_ms));
     let (broker, caller) = (Arc::clone(broker), caller.clone());
     let signal = Arc::new(WakeupSignal::default());
-    // Register the delayed fetch now, before the future is first polled, because the follower may immediately send an
-    // empty Fetch that asks to complete this one early. See `followers`.
+    // Register the delayed fetch now, before the future is first polled. The follower may immediately send a second,
+    // empty Fetch that asks this node to complete the delayed one early. See the `followers` module.
     let listed = followers::register_delayed_fetch(&broker, &plan, &signal);
     Reply::Deferred(Box::pin(async move {
         let _listed = listed;
@@ -92,10 +92,10 @@ impl FetchAttempt {
                     attempt.has_unsynced_records |= read.has_unsynced_records;
                     attempt.is_tiered |= read.is_tiered;
                 }
-                // As in Kafka, an unknown topic does not complete a consumer's fetch early. Consumers have no backoff
-                // other than the fetch wait, so they would poll a deleted topic in a tight loop.
+                // As in Kafka, an unknown topic does not complete a consumer's fetch early. The fetch wait time is a
+                // consumer's only backoff, so the consumer would otherwise poll a deleted topic in a tight loop.
                 //
-                // A follower's fetch does complete early, because followers have their own backoff. In that case, the
+                // A follower's fetch does complete early, because followers have their own backoff. For a follower, an
                 // unknown topic is usually a new one that has not reached this node's metadata yet.
                 Err(_) => attempt.must_respond_now |= !target.is_unknown() || plan.follower.is_some(),
             }
@@ -177,7 +177,8 @@ fn read_partition(
     Ok(read)
 }
 
-/// Returns the preferred read replica in the consumer's rack, or `None` if this replica is as close as any.
+/// Returns a replica in the consumer's rack that the consumer should read from instead. Returns `None` if this node is
+/// itself in that rack, or if there is no suitable follower there.
 fn preferred_read_replica(
     broker: &Broker,
     partition: &Partition,
@@ -220,7 +221,8 @@ async fn wait_for_bytes(
     }
 }
 
-/// A guard that unregisters the signal from the partitions however the wait ends, including when the connection closes.
+/// A guard that unregisters a delayed fetch's wake-up signal from its partitions when dropped. This also covers the
+/// case in which the connection closes during the wait.
 struct WatchGuard<'w> {
     plan: &'w mut FetchPlan,
     signal: &'w Arc<WakeupSignal>,

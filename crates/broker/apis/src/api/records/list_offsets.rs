@@ -1,5 +1,5 @@
-//! ListOffsets (KIP-79, KIP-734, KIP-1005, KIP-1023): looks up offsets by special timestamp, or the first record at or
-//! after a time.
+//! ListOffsets (KIP-79, KIP-734, KIP-1005, KIP-1023): looks up the offset of the first record at or after a timestamp,
+//! or a special position such as the earliest or latest offset.
 
 use crate::Broker;
 use crate::request::awaited_commits::AwaitedCommits;
@@ -64,9 +64,9 @@ fn build_response(mut topics: Vec<ListOffsetsTopicResponse<'_>>) -> ListOffsetsR
     ListOffsetsResponse { topics, ..ListOffsetsResponse::default() }
 }
 
-/// Returns the partitions whose pending writes must be committed before a consumer's ListOffsets request is answered.
-/// The latest offset and timestamp lookups must include every acknowledged record, but a record can be acknowledged
-/// before it is committed.
+/// Returns the partitions for which a consumer's ListOffsets request must wait until the high watermark covers the
+/// records written so far. Lookups of the latest offset or by timestamp must include every acknowledged record, but a
+/// record produced with acks=1 can be acknowledged while it is still above the high watermark.
 fn collect_awaited_commits(broker: &Broker, request: &ListOffsetsRequest<'_>) -> AwaitedCommits {
     let mut commits = AwaitedCommits::default();
     if request.replica_id != CONSUMER_REPLICA_ID {
@@ -103,7 +103,7 @@ fn needs_remote_search(broker: &Broker, request: &ListOffsetsRequest<'_>) -> boo
         })
 }
 
-/// Handles one partition at a time, yielding to other tasks in between.
+/// Looks up the offsets one partition at a time, and yields to other tasks between partitions.
 async fn handle_with_yielding<'a>(
     broker: &Broker,
     caller: &Caller,
@@ -125,18 +125,19 @@ async fn handle_with_yielding<'a>(
     build_response(topics)
 }
 
-/// The request state shared by all of its partitions.
+/// The state shared by the offset lookups for all partitions of one ListOffsets request.
 struct OffsetLookup<'a> {
     isolation: Isolation,
     awaited_commits: &'a AwaitedCommits,
     /// The partitions that the request lists more than once.
     duplicates: BTreeSet<(&'a str, i32)>,
     reported_duplicates: BTreeSet<(&'a str, i32)>,
-    /// The result of the tiered storage search for the next partition.
+    /// The result of the tiered storage search for the partition that is about to be processed.
     remote_result: Result<Option<FoundOffset>, ApiError>,
 }
 
-/// Looks up a record by timestamp in tiered storage, if the log starts there and the caller is authorized.
+/// Searches tiered storage for the first record at or after the requested timestamp. Searches only if the log's oldest
+/// records are in tiered storage and the caller is authorized.
 async fn find_remote_offset(
     broker: &Broker,
     caller: &Caller,

@@ -1,5 +1,5 @@
-//! OffsetForLeaderEpoch (KIP-101, KIP-320): the end offset of an epoch in this log, from which a client or follower
-//! finds where it diverged.
+//! OffsetForLeaderEpoch (KIP-101, KIP-320): returns the end offset of a leader epoch in this node's log. A client or
+//! follower uses it to find the offset at which it diverged from the leader.
 
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
@@ -13,7 +13,7 @@ use std::borrow::Cow;
 use types::{ApiError, LeaderEpoch, Offset};
 
 pub(crate) fn handle(manager: &ReplicaManager, caller: &Caller, request: &OffsetForLeaderEpochRequest<'_>) -> Reply {
-    // Followers use this API too, for any topic.
+    // Followers also use this API, so a caller with CLUSTER_ACTION may query any topic.
     let is_node = caller.is_authorized(Operation::ClusterAction, Resource::CLUSTER);
     let check = |topic: &str| match is_node {
         true => Ok(()),

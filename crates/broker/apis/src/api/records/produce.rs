@@ -1,11 +1,13 @@
 //! Produce (KIP-98, KIP-467, KIP-516).
 //!
-//! Each batch of a request goes through these steps once, carried by a [`ProduceTarget`]:
+//! Each batch in a request goes through the following steps once. A [`ProduceTarget`] holds the batch's state between
+//! steps.
 //!
-//! 1. Authorize its topic and find its partition.
-//! 2. If it starts a transaction in that partition, verify that with the coordinator (`transactions`).
-//! 3. If its topic requires schemas, check the schema IDs of its records (`schemas`).
-//! 4. Validate it while its bytes are in the CPU cache, and append it under the partition's lock.
+//! 1. Authorize the topic and find the partition.
+//! 2. If the batch is the first of its transaction in that partition, verify the transaction with its coordinator (see
+//!    `transactions`).
+//! 3. If the topic requires schemas, check the schema IDs of the records (see `schemas`).
+//! 4. Validate the batch while its bytes are in the CPU cache, and append it under the partition's lock.
 //!
 //! The response is sent when the batch is written (acks=1), or when the high watermark has passed it (acks=all).
 
@@ -53,7 +55,7 @@ const TRANSACTIONAL_FLAG_MASK: u8 = 0x10;
 /// A batch that has not been acknowledged yet.
 struct PendingAck {
     partition: Arc<Partition>,
-    /// The records that must be committed before the batch can be acknowledged.
+    /// The offset that the high watermark must reach before the batch can be acknowledged.
     required_offset: AwaitedOffset,
     /// Whether the partition still had uncommitted records from earlier batches when this batch was appended.
     has_earlier_uncommitted: bool,
@@ -127,7 +129,7 @@ fn resolve_targets<'r>(
     })
 }
 
-/// Appends each batch to its target, and responds.
+/// Appends each batch of the request to its partition, and returns the reply for the client.
 fn append_all(
     manager: &Arc<ReplicaManager>,
     caller: &Caller,
@@ -258,9 +260,9 @@ fn respond(
     }))
 }
 
-/// Requests a single group commit for the batches in `pending` that are not committed yet, and returns those batches.
-/// `signal` fires when all of them should be checked again. A batch that can no longer be committed is added to
-/// `failed` with its error.
+/// Requests one group commit (a shared fsync) for all batches in `pending` that are still above the high watermark, and
+/// returns those batches. `signal` fires when all of them should be checked again. A batch that can no longer be
+/// acknowledged is added to `failed` with its error.
 fn request_group_commit(
     pending: Vec<PendingAck>,
     signal: &Arc<WakeupSignal>,
@@ -290,8 +292,8 @@ async fn await_second_poll(caller: &Caller) {
         if !std::mem::take(&mut is_first) {
             return Poll::Ready(());
         }
-        // Wake the connection's task only if no further request is pipelined behind this one. Waking it earlier would
-        // keep it from yielding to other connections (S16).
+        // Wake the connection's task only if no further request is pipelined behind this one. Waking the task earlier
+        // would prevent it from yielding to other connections (attack S16 in `docs/internals/attacks.md`).
         if !caller.has_next_request() {
             cx.waker().wake_by_ref();
         }
@@ -321,8 +323,8 @@ async fn wait_for_acks(
     }
 }
 
-/// Returns the batch with a timeout error if it is still uncommitted. Returns `None` if this batch was committed and
-/// the request timed out only because of other batches.
+/// Handles one batch of a Produce request that has timed out. Returns the batch with its error if it is still above the
+/// high watermark. Returns `None` if this batch succeeded and the request timed out only because of other batches.
 fn timeout_error(ack: PendingAck, signal: &Arc<WakeupSignal>) -> Option<(PendingAck, ApiError)> {
     ack.partition.unwatch(signal);
     let error = match ack.partition.is_committed(ack.required_offset) {
@@ -368,7 +370,8 @@ fn check_acks(acks: i16) -> Result<(), ApiError> {
     Err(ApiError::new(ErrorCode::InvalidRequiredAcks, format!("invalid acks={acks}: must be -1 (all), 0 or 1")))
 }
 
-/// Checks the WRITE permission. This comes first, so that no other error reveals anything about the topic.
+/// Checks that the caller has WRITE permission on the topic. This check runs first, so that other errors cannot reveal
+/// anything about the topic to an unauthorized caller.
 fn authorize_topic(context: &NodeContext, caller: &Caller, topic: &TopicProduceData<'_>) -> Result<(), ApiError> {
     if caller.version() >= TOPIC_IDS_MIN_VERSION {
         caller.check_topic_id(Operation::Write, &context.quorum.borrow_image(), topic.topic_id)
@@ -483,8 +486,8 @@ fn is_leader_change(error: &ApiError) -> bool {
     matches!(error.code, ErrorCode::NotLeaderOrFollower | ErrorCode::FencedLeaderEpoch)
 }
 
-/// Converts a validation failure. As in Kafka, the log start offset is included for invalid records, but not for bytes
-/// that are not a valid batch.
+/// Converts a batch validation failure to a [`ProduceError`]. As in Kafka, the error includes the log start offset if
+/// the records are invalid, but not if the bytes do not form a valid batch.
 fn validation_error(rejection: record::BatchRejection, bytes: &[u8], partition: &Partition) -> ProduceError {
     let is_one_batch = record::BatchHeader::parse(bytes).is_ok_and(|header| header.size == bytes.len());
     let about_records =

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use tokio::sync::oneshot;
 use types::{ApiError, ErrorCode};
 
-/// The Reject acknowledge type. Only the type that renews a lock has a higher code.
+/// The code of the Reject acknowledge type. It is the highest valid code in versions that do not support lock renewal.
 const ACK_TYPE_REJECT: i8 = 3;
 const ACK_TYPE_RENEW: i8 = 4;
 /// The first version that supports lock renewal.
@@ -22,7 +22,7 @@ const RENEW_MIN_VERSION: i16 = 2;
 /// The outcome of the acknowledgements for each partition.
 pub(super) type AcknowledgeResults = BTreeMap<TopicIdPartition, Result<(), ApiError>>;
 
-/// Acknowledgements, some of which are still being persisted.
+/// The results of a request's share acknowledgements, together with the writes that are still persisting some of them.
 pub(super) struct PendingShareAcks {
     results: AcknowledgeResults,
     pending_writes: Vec<(TopicIdPartition, oneshot::Receiver<Result<(), ApiError>>)>,

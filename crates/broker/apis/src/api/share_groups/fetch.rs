@@ -35,7 +35,7 @@ struct ShareFetchTarget {
     share_partition: Result<Arc<HostedSharePartition>, ApiError>,
 }
 
-/// A ShareFetch whose session has been opened or continued.
+/// The state of a ShareFetch request after its share session has been opened or looked up.
 struct ShareFetchPlan {
     group: Arc<str>,
     settings: ShareGroupSettings,
@@ -259,8 +259,8 @@ async fn wait_for_records(broker: &Arc<Broker>, caller: &Caller, plan: &ShareFet
         }
         let is_over = broker.context.clock.monotonic() >= plan.deadline;
         let has_failed = remote_reads.iter().any(|remote_reads| remote_reads.read.is_err());
-        // The first read from tiered storage is always allowed. It may have to be repeated, because another member can
-        // acquire the records before the read completes. Stop repeating when the deadline passes, a read fails or
+        // The first read from tiered storage is always allowed. More reads may be needed, because another member can
+        // acquire the records before a read completes. Allow those until the deadline passes, a read fails or
         // `MAX_REMOTE_READS` is reached.
         let may_read_remote =
             remote_reads.is_empty() || (remote_reads.len() < MAX_REMOTE_READS && !is_over && !has_failed);
@@ -280,7 +280,7 @@ async fn wait_for_records(broker: &Arc<Broker>, caller: &Caller, plan: &ShareFet
     }
 }
 
-/// A guard that unregisters the signal from all waiter lists however the wait ends.
+/// A guard that removes the fetch's wake-up signal from all waiter lists when dropped.
 struct WatchGuard<'w> {
     targets: &'w [ShareFetchTarget],
     signal: &'w Arc<WakeupSignal>,

@@ -75,8 +75,8 @@ pub(super) async fn initialize_share_state(
     report_initialized(&broker, &group, &outcomes);
 }
 
-/// Reports the results of share state initialization to the group. `outcomes[0]` lists the partitions that failed, and
-/// `outcomes[1]` lists the partitions that were initialized.
+/// Tells the group coordinator which partitions now have share state. `outcomes[0]` lists the partitions whose
+/// initialization failed, and `outcomes[1]` lists those that were initialized.
 pub(super) fn report_initialized(broker: &Broker, group: &str, outcomes: &[BTreeMap<Uuid, BTreeSet<i32>>; 2]) {
     let Ok(index) = GroupCoordinator::partition_for(&broker.context.image(), group) else { return };
     for (topics, is_initialized) in outcomes.iter().zip([false, true]).filter(|(topics, _)| !topics.is_empty()) {

@@ -40,7 +40,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use types::{ApiError, ErrorCode, Uuid};
 
-/// Runs an operation on the group's shard.
+/// Runs an operation on the group coordinator shard that owns the group.
 async fn run_on_group(
     broker: &Broker,
     caller: &Caller,
@@ -314,8 +314,8 @@ async fn delete_offsets(
     Ok(DeleteShareGroupOffsetsResponse { responses, ..DeleteShareGroupOffsetsResponse::default() })
 }
 
-/// Deletes a group's states from the share coordinator and then removes them from the group. Returns the outcome for
-/// each topic.
+/// Deletes a share group's state for the given partitions from the share coordinator, and then removes those partitions
+/// from the group. Returns the outcome for each topic.
 pub(crate) async fn delete_group_state(
     broker: &Arc<Broker>,
     group: &Arc<str>,

@@ -1,5 +1,6 @@
 //! The share coordinator APIs used by partition leaders and group coordinators: Initialize, Read, Write and Delete
-//! ShareGroupState, and ReadShareGroupStateSummary. Each partition of a group maps to its shard independently.
+//! ShareGroupState, and ReadShareGroupStateSummary. Different partitions of the same group may belong to different
+//! share coordinator shards.
 
 use crate::request::caller::Caller;
 use coordinator_runtime::Coordinators;
@@ -20,7 +21,7 @@ use types::{ApiError, Uuid};
 
 /// The per-partition requests, grouped by topic.
 type RequestsByTopic = Vec<(Uuid, Vec<(i32, ShareStateRequest)>)>;
-/// The error code, the error message and the shard's reply.
+/// The result for one partition: the error code, the error message and the share coordinator's reply.
 type PartitionOutcome = (i16, Option<Cow<'static, str>>, Said);
 
 /// Submits each partition's request to its share coordinator shard, and responds once all shards have replied.

@@ -1,4 +1,4 @@
-//! CreatePartitions (KIP-195): increases a topic's partition count. It can never decrease.
+//! CreatePartitions (KIP-195): increases a topic's partition count. The count cannot be decreased.
 
 use crate::api::forward_accepted_items;
 use crate::request::caller::Caller;

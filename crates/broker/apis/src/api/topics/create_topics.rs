@@ -33,10 +33,10 @@ pub(crate) fn handle(context: &Arc<NodeContext>, caller: &Caller, request: Creat
     })
 }
 
-/// Checks that the caller may create this topic, or any topic.
+/// Checks that the caller has CREATE permission on this topic or on the cluster.
 ///
 /// # Errors
-/// TOPIC_AUTHORIZATION_FAILED.
+/// Returns TOPIC_AUTHORIZATION_FAILED if the caller has neither permission.
 pub(crate) fn authorize_create(caller: &Caller, topic: &str) -> Result<(), ApiError> {
     if caller.is_authorized(Operation::Create, Resource::CLUSTER) {
         return Ok(());

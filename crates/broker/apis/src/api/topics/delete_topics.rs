@@ -50,7 +50,7 @@ fn authorize_deletion(
         Some(name) => image.topics().by_name(name),
         None => image.topics().by_id(topic_id),
     };
-    // An unknown topic ID is reported by the controller.
+    // Skip the authorization of an unknown topic ID, and let the controller report the error.
     let Some(name) = name.or(topic.map(|topic| &**topic.name())) else { return Ok(()) };
     let denied = |error: ApiError, name: Option<&str>| {
         Box::new(DeletableTopicResult {

@@ -1,4 +1,5 @@
-//! DescribeTopicPartitions (KIP-966): topics and partitions page by page, in name order, with a cursor.
+//! DescribeTopicPartitions (KIP-966): describes topics and their partitions, ordered by topic name. The results are
+//! paginated with a cursor.
 
 use crate::Broker;
 use crate::request::caller::Caller;

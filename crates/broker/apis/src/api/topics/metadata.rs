@@ -1,5 +1,5 @@
-//! Metadata: the brokers, topics and partitions as seen by this listener's clients. Creates missing topics if both the
-//! node and the client allow it.
+//! Metadata: returns the brokers, topics and partitions, using the endpoints of the listener that the client connected
+//! to. Creates missing topics if both the node and the client allow it.
 
 use super::create_topics::AutoCreateResult;
 use crate::Broker;
@@ -156,8 +156,8 @@ fn remove_unauthorized(
     }
 }
 
-/// Rejects a lookup by topic ID in Metadata versions 10 and 11. These versions have a topic ID field, but no broker
-/// ever supported it there. The response contains only the topic errors.
+/// Builds the error response for a lookup by topic ID in Metadata version 10 or 11. These versions have a topic ID
+/// field, but no broker ever supported lookups by ID in them. The response contains only the topic errors.
 fn reject_topic_id_lookup(request: &MetadataRequest<'_>) -> MetadataResponse<'static> {
     let topics = request.topics.iter().flatten().map(|topic| MetadataResponseTopic {
         error_code: ErrorCode::InvalidRequest.code(),
@@ -304,7 +304,8 @@ fn describe_partition(
     let code = if !leader_alive {
         ErrorCode::LeaderNotAvailable
     } else if image.broker(partition.leader).is_none_or(|broker| broker.endpoint(listener).is_none()) {
-        // Since version 6, a missing listener has its own error, which helps diagnose the misconfiguration.
+        // From version 6 on, report LISTENER_NOT_FOUND if the leader lacks the client's listener, which helps diagnose
+        // the misconfiguration.
         if version >= 6 { ErrorCode::ListenerNotFound } else { ErrorCode::LeaderNotAvailable }
     } else if version == 0 && !offline.is_empty() {
         ErrorCode::ReplicaNotAvailable

@@ -40,7 +40,8 @@ pub(crate) struct TxnPartitionsToAdd<'a> {
     pub(crate) should_add: bool,
 }
 
-/// Sends the request to the coordinator, local or remote, and returns its result for each partition.
+/// Asks the transaction coordinator, on this node or another, to add or verify the partitions. Returns the result for
+/// each partition.
 pub(crate) async fn add_or_verify_partitions(
     coordinators: &Coordinators,
     joining: &TxnPartitionsToAdd<'_>,

@@ -77,7 +77,7 @@ fn to_transaction_state(caller: &Caller, id: String, entry: &TransactionMetadata
     }
 }
 
-/// Handles ListTransactions across all shards on this node.
+/// Handles ListTransactions by querying every transaction coordinator shard on this node.
 pub(crate) fn handle_list(
     coordinators: &Arc<Coordinators>,
     caller: &Caller,
@@ -127,7 +127,7 @@ pub(crate) fn handle_list(
                     response.transaction_states.extend(admitted.map(listed_state));
                 }
                 Ok(_) => response.error_code = unexpected_reply_error().code.code(),
-                // This shard has moved to another broker, which now lists its transactions.
+                // This `__transaction_state` partition has moved to another broker, which now lists its transactions.
                 Err(error) if error.code == ErrorCode::NotCoordinator => {}
                 Err(error) => response.error_code = error.code.code(),
             }

@@ -1,4 +1,4 @@
-//! Tests for a hosted shard: requests during loading, log read and write failures, and metrics.
+//! Tests for `ShardRuntime`: requests during loading, log read and write failures, and metrics.
 
 use super::ShardRuntime;
 use crate::coordinators::{CoordinatorWaker, PostCommitQueue, ReplyReceiver};

@@ -1,4 +1,4 @@
-//! Tests for commit batching on a leader whose producer has several requests in flight.
+//! Tests that a leader batches its disk syncs when a producer has several requests in flight.
 
 use super::*;
 use crate::partition::{Isolation, ReadOutcome, ReadRequest};
@@ -15,8 +15,8 @@ struct LeaderFollowerFixture {
 }
 
 impl LeaderFollowerFixture {
-    /// Returns a fixture whose leader has just completed two commits of three requests each, and will delay its next
-    /// commit by 2 ms.
+    /// Returns a fixture whose leader will delay its next disk sync by 2 ms, because each of its last two syncs covered
+    /// three requests.
     fn with_commit_delay() -> LeaderFollowerFixture {
         let (disk, clock) = (FaultyMemDisk::new(1), Arc::new(ManualClock::default()));
         disk.create_dir(Path::new("/d")).unwrap();
@@ -128,8 +128,8 @@ fn commit_delay_holds_back_replication_with_pagecache_durability() {
     assert!(pair.fetch_returns_records(9), "the committer should end the delay even with nothing to sync");
 }
 
-/// The committer normally ends a batching delay, but it may be stuck in a sync. A follower's fetch must then end the
-/// delay, so that the follower does not fall out of the ISR.
+/// The disk sync thread normally ends a batching delay, but it may be stuck in a slow sync. A follower's fetch must
+/// then end the delay, so that the follower does not fall out of the ISR.
 #[test]
 fn follower_fetch_ends_expired_batching_delay() {
     let pair = LeaderFollowerFixture::with_commit_delay();
@@ -151,8 +151,8 @@ fn fetch_beyond_log_end_does_not_advance_high_watermark() {
     assert_eq!(pair.partition.high_watermark(), Offset(6));
 }
 
-/// If the oldest request were notified first, it would wake its connection before the later responses are ready. Each
-/// commit would then cause three sends instead of one.
+/// If the oldest request were notified first, it would wake its connection before the later responses are ready. The
+/// three responses would then be sent separately instead of together.
 #[test]
 fn commit_notifies_waiting_requests_newest_first() {
     let (pair, notified) = (LeaderFollowerFixture::with_commit_delay(), Arc::new(parking_lot::Mutex::new(Vec::new())));

@@ -1,6 +1,8 @@
 //! A randomized test with three replicas, a controller and a network that delays messages. Nodes crash, lose unsynced
 //! records and restart. No acknowledged record may be lost.
-//! As a negative control, the test also checks that disabling any one safety check makes at least one run fail.
+//!
+//! To prove that it can detect bugs, the test also disables each safety check in turn and expects at least one run to
+//! fail.
 
 use super::super::{DisabledSafetyChecks, FollowerIdentity, IsrProposal, LeaderAndIsr, Replica};
 use std::collections::BTreeMap;
@@ -23,7 +25,7 @@ struct FollowerFetchId {
 /// A record: its leader epoch and a unique value.
 type Record = (i32, u64);
 
-/// A node's disk, and its replica while it runs.
+/// A simulated node: the contents of its disk and, while the node is running, its replica state.
 #[derive(Default)]
 struct Node {
     log: Vec<Record>,
@@ -404,7 +406,7 @@ impl Simulation {
     }
 }
 
-/// Runs many seeds and returns the first failure.
+/// Runs the simulation with many random seeds and returns the first failure.
 fn find_first_failing_seed(disabled_checks: DisabledSafetyChecks) -> Option<(u64, String)> {
     (0..SEED_COUNT).find_map(|seed| {
         let mut world = Simulation::new(seed, disabled_checks);

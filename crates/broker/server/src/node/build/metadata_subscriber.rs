@@ -22,7 +22,8 @@ use types::{Clock, ConfigError};
 /// afterward. Opening that many partitions uses a lot of temporary memory.
 const MEMORY_RELEASE_MIN_PARTITIONS: usize = 256;
 
-/// The client policies derived from the metadata: quotas, ACLs and which brokers are listed to clients.
+/// The components whose settings come from the cluster metadata, such as quotas, ACLs and the brokers listed to
+/// clients.
 #[derive(Clone)]
 pub(super) struct MetadataDerivedSettings {
     pub(super) quotas: Arc<ConnectionQuotas>,
@@ -75,8 +76,8 @@ impl MetadataDerivedSettings {
     }
 }
 
-/// Returns a subscriber that passes each new metadata image to policies, partitions and coordinators, in that order,
-/// before any request sees it.
+/// Returns a metadata subscriber that applies each new image before any request sees it. The image is applied first to
+/// settings such as quotas and ACLs, then to the partitions, and then to the coordinators.
 pub(super) fn new_metadata_subscriber(
     config: &Arc<NodeConfig>,
     environment: &NodeEnvironment,

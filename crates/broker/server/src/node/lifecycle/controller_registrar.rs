@@ -32,7 +32,8 @@ impl ControllerRegistrar {
         request: &ControllerRegistrationRequest<'static>,
         requests: &mut BackgroundRequests,
     ) {
-        // The first check is delayed too, since the node may not have read its own registration yet.
+        // Delay the first check by one interval, because the node may not have read its own registration from the
+        // metadata log yet.
         if now < *self.next.get_or_insert(now.plus_millis(CHECK_MS)) {
             return;
         }
@@ -66,8 +67,8 @@ pub(super) async fn register_controller(
 ) -> Result<(), ApiError> {
     let response = broker.context.controller.send_request(0, request, CONTROLLER_REQUEST_TIMEOUT).await?;
     match ErrorCode::from_code(response.error_code).unwrap_or(ErrorCode::UnknownServerError) {
-        // Before `metadata.version` 3.7-IV0, Kafka's controllers store no controller registrations, and the node serves
-        // without one.
+        // Treat UNSUPPORTED_VERSION as success. Before `metadata.version` 3.7-IV0, Kafka does not store controller
+        // registrations, so this node runs without one.
         ErrorCode::None | ErrorCode::UnsupportedVersion => Ok(()),
         code => Err(ApiError::new(code, response.error_message.unwrap_or_default())),
     }

@@ -1,5 +1,7 @@
-//! Consumer group lag metrics, under the names used by kafka_exporter and kminion and under Thalweg's own. Lag is the
-//! number of records that a `read_committed` consumer would still receive, not an offset difference.
+//! Consumer group lag metrics. They are exported under Thalweg's own names, and under the names that the kafka_exporter
+//! and kminion monitoring tools use.
+//!
+//! Lag is the number of records that a `read_committed` consumer would still receive, not an offset difference.
 
 use apis::Broker;
 use consumer_lag::history::TotalLag;
@@ -35,8 +37,8 @@ pub(super) async fn write_local_group_metrics(
     partitions
 }
 
-/// Writes the per-partition lag a second time, under the metric name that kminion uses. Call this after the original
-/// metrics have been written.
+/// Writes the per-partition lag again, under the metric name that the kminion monitoring tool uses. Call this after the
+/// other group metrics have been written.
 pub(super) fn write_kminion_lag(partitions: &[GroupPartitionLag], out: &mut PrometheusWriter) {
     let lags = partitions.iter().filter_map(|entry| Some((lag_label_values(entry), entry.count.records?)));
     out.write("kminion_kafka_consumer_group_topic_partition_lag", lags);

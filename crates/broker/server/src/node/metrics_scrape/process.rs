@@ -19,7 +19,7 @@ pub(super) fn write_process_metrics(out: &mut PrometheusWriter) {
     out.write("process_open_fds", open.map(|open| ([], open)));
 }
 
-/// Writes the state of the node's service processes.
+/// Writes metrics about the node's child processes, which run services such as the schema registry.
 pub(super) fn write_service_metrics(services: &[ServiceStatus], out: &mut PrometheusWriter) {
     out.write("thalweg_service_up", services.iter().map(|one| ([&one.name as _], u8::from(one.is_up))));
     out.write("thalweg_service_restarts_total", services.iter().map(|one| ([&one.name as _], one.restarts)));

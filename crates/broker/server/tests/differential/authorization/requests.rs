@@ -1,4 +1,4 @@
-//! The requests of the recorded table, and the topics, groups and transactions that they refer to.
+//! Builds the requests of the authorization test, and creates the topics, groups and transactions that they refer to.
 
 // tidy: table, because every API has its request here.
 
@@ -40,7 +40,7 @@ use std::collections::BTreeMap;
 use std::fmt::Debug;
 use types::{ProducerEpoch, ProducerId, Uuid};
 
-/// Sends a request and returns the response in the table's notation.
+/// A function that sends one request and formats its response for comparison with Kafka's recorded response.
 pub(super) type AuthorizationProbe = fn(&mut ReconnectingConnection, &TestResources) -> String;
 
 /// Supported APIs that are not tested here. Delegation tokens need authenticated users (`tests/cluster/tokens.rs`).
@@ -65,7 +65,7 @@ pub(super) struct TestResources {
     /// The producer ID of the transactional ID `own.ended`.
     ended_producer_id: i64,
     member: Uuid,
-    /// Overrides the version of every request.
+    /// If set, every request is sent at this API version instead of its usual one.
     pub(super) version: Option<i16>,
 }
 
@@ -130,8 +130,8 @@ impl TestResources {
         self.member.to_string()
     }
 
-    /// Sends a request and returns the response in the table's notation, or `Unencodable` if this version cannot encode
-    /// it.
+    /// Sends a request and formats its response for comparison with Kafka's recorded response. Returns `Unencodable` if
+    /// the request cannot be encoded at this version.
     pub(super) fn send<R>(&self, wire: &mut ReconnectingConnection, version: i16, request: &R) -> String
     where
         R: Request + Encode,
@@ -428,7 +428,7 @@ fn create_topics_request(names: [&'static str; 4]) -> create::CreateTopicsReques
     create::CreateTopicsRequest { topics: names.map(topic).into(), timeout_ms: 5_000, ..default() }
 }
 
-/// Returns the request for a table line, or `None` if the API is not supported yet.
+/// Returns the function that sends the request of a test case, or `None` if the API is not supported yet.
 #[rustfmt::skip] // One line per request is easier to read.
 pub(super) fn probe_for((api, version, request): &(String, i16, String)) -> Option<AuthorizationProbe> {
     let question: AuthorizationProbe = match (api.as_str(), version, request.as_str()) {

@@ -1,6 +1,10 @@
-//! Formats a response in the recorded table's notation: errors, names and authorized operations. `own=X` is an error on
-//! that resource, `own[X]` an error on its partitions, `#own` a resource identified by ID, and `own#` one with both
-//! name and ID.
+//! Formats a response in the notation of the `.tsv` files that hold Kafka's recorded responses. Only errors, names and
+//! authorized operations are kept. For a resource named `own`:
+//!
+//! - `own=X` is error X on the resource.
+//! - `own[X]` is error X on its partitions.
+//! - `#own` means that the response identifies it by ID.
+//! - `own#` means that the response identifies it by both name and ID.
 
 use super::requests::TestResources;
 use crate::canonicalize::DebugValue;
@@ -8,7 +12,7 @@ use authorizer::Operation;
 use std::collections::{BTreeMap, BTreeSet};
 use types::ErrorCode;
 
-/// Fields that identify a structure. The first non-empty one is used.
+/// The fields that can supply the name of a structure in a formatted response. The first non-empty one is used.
 const IDENTIFYING_FIELDS: [&str; 10] = [
     "group_id",
     "transactional_id",
@@ -58,7 +62,8 @@ pub(super) fn strip_successes_and_empties(text: &str) -> String {
     for name in TRANSIENT_RESOURCES {
         without = without.replace(&format!(",{name}"), "");
     }
-    // Ignore status 5, which a new streams group reports only briefly, while it waits for more members.
+    // Ignore streams heartbeat status code 5. A new streams group reports that code only briefly, while it waits for
+    // more members.
     without = without.replace("status:5", "");
     without.split_whitespace().collect::<Vec<_>>().join(" ")
 }

@@ -1,5 +1,8 @@
-//! The share group rows of the authorization table. `own.share` has a member subscribed to `own` and `other`,
-//! `own.share2` is used to acquire records, and `own.share3` has offsets but no members.
+//! The share group requests of the authorization test. They use three groups:
+//!
+//! - `own.share` has a member that subscribes to the topics `own` and `other`.
+//! - `own.share2` is used to acquire records.
+//! - `own.share3` has offsets but no members.
 
 use super::requests::{AuthorizationProbe, TestResources};
 use crate::script::RequestScript;
@@ -37,7 +40,7 @@ pub(super) fn create_groups(admin: &mut RequestScript) {
     reset_offsets(admin);
 }
 
-/// Resets `own.share3` to the start of both topics.
+/// Resets the offsets of the share group `own.share3` to the start of both test topics.
 pub(super) fn reset_offsets(admin: &mut RequestScript) {
     admin.send_unrecorded(0, &alter_offsets_request(&OWN_AND_OTHER), |response| {
         let partitions = response.responses.iter().flat_map(|topic| &topic.partitions);
@@ -99,8 +102,8 @@ fn describe_offsets_request(
     describe::DescribeShareGroupOffsetsRequestGroup { group_id: group.into(), topics, ..default() }
 }
 
-/// Returns the function that sends the request for a table row. A fetch from an unknown topic is skipped, because Kafka
-/// fails on that request.
+/// Returns the function that sends the request of a test case. The test case that fetches from an unknown topic is
+/// skipped, because Kafka fails on that request.
 #[rustfmt::skip] // One line per request is easier to read.
 pub(super) fn probe_for(api: &str, request: &str) -> Option<AuthorizationProbe> {
     let question: AuthorizationProbe = match (api, request) {

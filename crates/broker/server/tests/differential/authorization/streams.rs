@@ -1,5 +1,5 @@
-//! The streams group rows of the authorization table. `own.streams` has a member that reads `own` and `other`; the
-//! other groups get members only during their requests.
+//! The streams group requests of the authorization test. The group `own.streams` has a permanent member that reads the
+//! topics `own` and `other`. The other groups have members only while a test case uses them.
 
 use super::requests::AuthorizationProbe;
 use crate::script::RequestScript;
@@ -61,7 +61,7 @@ pub(super) fn remove_members(admin: &mut RequestScript, member: String) {
     }
 }
 
-/// Returns the request for a table line.
+/// Returns the function that sends the request of a test case.
 pub(super) fn probe_for(api: &str, request: &str) -> Option<AuthorizationProbe> {
     let question: AuthorizationProbe = match (api, request) {
         ("StreamsGroupHeartbeat", "join, changelog topic is there") => {

@@ -1,5 +1,5 @@
-//! A latency histogram with a fixed size of a few kilobytes. The width of each bucket is at most 1.6% of the latencies
-//! that it holds.
+//! A latency histogram with a fixed size of a few kilobytes. Buckets get wider as latencies grow: a bucket's width is
+//! at most 1.6% of the values in it.
 
 use tokio::time::Duration;
 

@@ -8,8 +8,8 @@ use std::collections::VecDeque;
 use tokio::time::Instant;
 use types::SeededRng;
 
-/// Record values are slices of one shared random text. This is the number of different positions at which a slice can
-/// start.
+/// The number of distinct start positions for record values. Each value is a slice of one shared random text, and
+/// starts at one of these positions.
 const RANDOM_TEXT_BYTES: usize = 64 * 1024;
 
 pub(super) struct ProduceWorkload<'a> {
@@ -21,7 +21,7 @@ pub(super) struct ProduceWorkload<'a> {
     pub(super) rate: Option<u64>,
 }
 
-/// The records of one batch, with the time each was handed to the producer.
+/// The send times of the records in one batch. A record's send time is when it was handed to the producer.
 struct SentBatch {
     last_delivery: Delivery,
     send_times: Vec<Instant>,
@@ -62,7 +62,7 @@ pub(super) async fn run(
         }
         bytes_since_yield += load.size;
         if bytes_since_yield >= yield_bytes {
-            // The producer runs on this thread, so yield to let it send.
+            // The producer's background task runs on this thread too, so yield to let it send the buffered records.
             tokio::task::yield_now().await;
             progress.add((bytes_since_yield / load.size.max(1)) as u64, bytes_since_yield as u64);
             bytes_since_yield = 0;

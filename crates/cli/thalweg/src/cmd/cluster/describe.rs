@@ -186,8 +186,8 @@ fn print_quorum(quorum: &QuorumDescription) -> Result<(), Failure> {
     ))
 }
 
-/// Returns the health problems that concern partitions, including partitions without a leader. They are recognized by
-/// their subject, which has the form `TOPIC-NUMBER`.
+/// Returns the cluster's health problems that concern a partition, including partitions without a leader. Such a
+/// problem is recognized by its `subject` field, which has the form `TOPIC-NUMBER`.
 fn partition_problems(health: &ClusterHealth) -> Vec<&HealthProblem> {
     let is_partition =
         |subject: &str| subject.rsplit_once('-').is_some_and(|(_, number)| number.parse::<u32>().is_ok());

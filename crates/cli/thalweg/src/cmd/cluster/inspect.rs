@@ -195,8 +195,8 @@ pub(super) async fn show_or_update_features(
     });
     let finalized =
         |name: &str| known.iter().find(|feature| feature.name == name).and_then(|feature| feature.finalized);
-    // Without `--downgrade`, `--release` only raises feature levels; with it, `--release` only lowers them. Skip the
-    // features that would not change in that direction.
+    // Skip the features whose level would not change in the requested direction. `--release` only lowers feature levels
+    // if `--downgrade` is given, and only raises them otherwise.
     let moves = |(name, level): &(String, i16)| match change.downgrade {
         true => finalized(name).unwrap_or(0) > *level,
         false => finalized(name).unwrap_or(0) < *level,

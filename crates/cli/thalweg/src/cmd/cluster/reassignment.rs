@@ -27,8 +27,8 @@ pub(super) async fn plan_reassignment(
 ) -> Result<(), Failure> {
     let (assignments, brokers) = admin.replica_assignments().await?;
     let named = match aim {
-        // Do not require the drained broker to be registered if it still has replicas, because a broker can be
-        // unregistered before its replicas are moved.
+        // Allow draining an unregistered broker if it still has replicas, because a broker can be unregistered before
+        // its replicas are moved.
         ReassignmentGoal::Drain(node) if assignments.iter().any(|assignment| assignment.replicas.contains(node)) => &[],
         ReassignmentGoal::Drain(node) => std::slice::from_ref(node),
         ReassignmentGoal::Balance => &[],

@@ -1,5 +1,5 @@
-//! The consume loop: selects partitions and their start and end offsets, then reads them standalone or as a group
-//! member.
+//! The main loop of `thalweg consume`. It selects the partitions and their start and end offsets, and then reads them,
+//! either without a consumer group or as a group member.
 
 use super::print::RecordPrinter;
 use super::{ConsumeArgs, OUTPUT_BUFFER_BYTES};
@@ -25,7 +25,7 @@ use types::ErrorCode;
 /// Offset commit interval, like `auto.commit.interval.ms`.
 const COMMIT_INTERVAL: Duration = Duration::from_secs(5);
 
-/// The consumer: standalone or a group member.
+/// The consumer, which either has manually assigned partitions or is a member of a consumer group.
 enum RecordSource {
     Standalone(Box<Consumer>),
     Member(Box<GroupConsumer>),
@@ -90,7 +90,7 @@ impl<'a> ConsumeLoop<'a> {
         Ok(reading)
     }
 
-    /// Assigns partitions to the standalone consumer.
+    /// Assigns partitions to the consumer manually. Used when it is not in a consumer group.
     async fn assign(&mut self, topics: &[client::TopicMetadata]) -> Result<(), Failure> {
         let (mut all, mut beyond) = (0, 0);
         for topic in topics {
@@ -118,7 +118,8 @@ impl<'a> ConsumeLoop<'a> {
         Ok(())
     }
 
-    /// Sets a partition to be read from `position` up to `end`, or indefinitely with `--follow`.
+    /// Marks a partition to be read from offset `position` up to offset `end`. With `--follow`, `end` is ignored and
+    /// the partition is read indefinitely.
     fn set_range(&mut self, tp: TopicPartition, position: i64, end: i64) {
         if self.command.follow {
             self.end_offsets.insert(tp, i64::MAX);
@@ -343,7 +344,7 @@ pub(super) async fn wait_until_stdout_closed() {
 }
 
 pub(super) fn flush_to_stdout(out: &mut Vec<u8>) -> io::Result<()> {
-    // `Stdout` scans all output for newlines; the underlying file does not.
+    // Flush after writing, because `Stdout` is line-buffered and the output may not end with a newline.
     let mut stdout = io::stdout().lock();
     stdout.write_all(out)?;
     stdout.flush()?;
@@ -351,9 +352,9 @@ pub(super) fn flush_to_stdout(out: &mut Vec<u8>) -> io::Result<()> {
     Ok(())
 }
 
-/// Returns what to do when the read position is out of range, for example because retention deleted the next record.
-/// The consumer continues at the earliest offset, unless the user asked for a specific offset without `--follow`, in
-/// which case it fails.
+/// Returns what the consumer does when its position is out of range, for example because retention deleted the next
+/// record. It fails if the user asked for a specific offset without `--follow`. Otherwise it continues at the earliest
+/// offset.
 fn offset_reset_policy(from: OffsetPosition, follow: bool) -> OffsetResetPolicy {
     match from {
         OffsetPosition::At(Start::Offset(_)) if !follow => OffsetResetPolicy::Fail,

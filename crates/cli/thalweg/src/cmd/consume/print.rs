@@ -61,8 +61,8 @@ impl RecordPrinter {
         let mut chars = format.chars();
         while let Some(c) = chars.next() {
             if c == '\\' {
-                // A backslash escape is two characters long. Pass it to `unescape`, so that escapes are interpreted in
-                // only one place.
+                // Pass the backslash and the character after it to `unescape`, so that escape sequences are interpreted
+                // in only one place.
                 literal.push_str(&crate::cmd::produce::unescape(&format!("\\{}", chars.next().unwrap_or('\\'))));
                 continue;
             }

@@ -30,12 +30,12 @@ pub(super) struct TransferReport {
     pub(super) aborted: u64,
     /// The number of times the `read_committed` consumer checked the sum of all account balances.
     pub(super) balance_check_count: u64,
-    /// The amount by which the final sum of all balances is off for a `read_uncommitted` consumer, which also sees
-    /// aborted debits.
+    /// The error in the final sum of all account balances, as computed by a `read_uncommitted` consumer. The sum is
+    /// wrong because that consumer also sees aborted debits.
     pub(super) read_uncommitted_sum_error: i64,
 }
 
-/// Returns the name of the accounts topic, derived from the rides topic.
+/// Returns the name of the topic for account transfers: the name of the demo's main topic followed by `-accounts`.
 fn accounts_topic(plan: &DemoPlan) -> String {
     format!("{}-accounts", plan.topic)
 }
@@ -75,7 +75,8 @@ async fn run_transfers(client: &Client, topic: &str) -> Result<u64, Failure> {
         producer.begin_transaction()?;
         send_balance_change(&producer, topic, from, -amount).await?;
         if number % ABORT_EVERY_NTH == 0 {
-            // Flush so that the abort has a written record to roll back.
+            // Flush so that the debit is in the log before the transaction is aborted. Otherwise the abort would have
+            // nothing to roll back.
             producer.flush().await?;
             producer.abort().await?;
             aborted += 1;
@@ -129,7 +130,7 @@ async fn verify_committed_balances(client: &Client, topic: &str, start: i64) -> 
     Ok(counts)
 }
 
-/// Returns the sum of all records, committed or not.
+/// Returns the sum of the amounts in all records, including those of aborted transactions.
 async fn sum_read_uncommitted(client: &Client, topic: &str, start: i64) -> Result<i64, Failure> {
     let end = client.offset_range(topic, 0, Isolation::ReadUncommitted).await?.1;
     let mut consumer = Consumer::new(client.clone(), ConsumerOptions::default());

@@ -1,4 +1,5 @@
-//! Consumer group demo: a group that has consumed half of the rides rebalances when a second consumer joins.
+//! Consumer group demo: a group that has consumed half of the demo's ride events rebalances when a second consumer
+//! joins.
 
 use super::rides::DemoPlan;
 use crate::cmd::storage::new_cluster_id as random_id;
@@ -56,7 +57,8 @@ pub(super) fn run(plan: &DemoPlan) -> Result<RebalanceReport, Failure> {
     })
 }
 
-/// Commits, for the group, the offset halfway through each partition. Returns the group's remaining lag in records.
+/// Commits the offset halfway through each partition as the group's position. Returns the group's remaining lag in
+/// records.
 async fn commit_midpoint_offsets(client: &Client, admin: &Admin, plan: &DemoPlan, group: &str) -> Result<i64, Failure> {
     let mut offsets: BTreeMap<TopicPartition, CommittedOffset> = BTreeMap::new();
     for partition in &client.refresh_topic(&plan.topic, false).await?.partitions {

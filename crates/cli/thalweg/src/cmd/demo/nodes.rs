@@ -22,7 +22,8 @@ use tokio::task::LocalSet;
 use tokio::time::{Duration, Instant};
 use types::Uuid;
 
-/// Topic used to measure unavailability. It has enough partitions for every node to lead some.
+/// The topic used to measure how long partitions are unavailable after a node is killed. It has enough partitions for
+/// every node to lead some.
 const PROBE_TOPIC: &str = "demo-pulse";
 const PROBE_PARTITIONS: i32 = 6;
 /// Interval between checks of whether half of the events have been sent.
@@ -191,7 +192,8 @@ impl NodeProcess {
     }
 }
 
-/// Returns unused addresses. If `default` is set, the first is the CLI's default address, provided it is free.
+/// Returns `count` unused local addresses. If `default` is true and `DEFAULT_ADDRESS` is free, that address comes
+/// first.
 fn free_addresses(count: i32, default: bool) -> Result<Vec<SocketAddr>, Failure> {
     let first = default.then(|| TcpListener::bind(DEFAULT_ADDRESS).ok()).flatten().map(Ok);
     let others = std::iter::repeat_with(|| TcpListener::bind((Ipv4Addr::LOCALHOST, 0)));
@@ -201,7 +203,7 @@ fn free_addresses(count: i32, default: bool) -> Result<Vec<SocketAddr>, Failure>
     addresses.map_err(|error| Failure::msg(format!("failed to find a free port: {error}")))
 }
 
-/// Tracks the longest gap between acknowledged records.
+/// Tracks the longest time between two consecutive produce acknowledgements.
 #[derive(Default)]
 struct AckGapTracker {
     is_finished: AtomicBool,

@@ -32,7 +32,7 @@ const CITIES: [&str; 12] = [
     "Sydney",
 ];
 const ZONE_COUNT: u64 = 40;
-/// Number of keys: one per zone of each city.
+/// The number of distinct record keys. There is one key for each zone of each simulated city.
 const KEY_COUNT: usize = CITIES.len() * ZONE_COUNT as usize;
 /// The time span that the event timestamps cover: the hour before the demo started. The timestamps must be recent,
 /// because retention would soon delete older records.
@@ -71,8 +71,8 @@ pub(super) struct RidesReport {
 }
 
 impl DemoPlan {
-    /// Returns the timestamp of the event with sequence number `number`, in milliseconds since the Unix epoch. Sequence
-    /// numbers count the events of one key.
+    /// Returns the timestamp of the event with sequence number `number`, in milliseconds since the Unix epoch. Each key
+    /// numbers its events separately.
     fn event_ms(&self, number: u64) -> u64 {
         let of_a_key = event_count_for_key(self.records, KEY_COUNT, 0).max(1);
         self.start_ms.saturating_sub(EVENTS_SPAN_MS) + number * EVENTS_SPAN_MS / of_a_key
@@ -191,7 +191,8 @@ async fn ensure_topic_with(
     }
 }
 
-/// Creates the topic if needed and returns each partition's end offset, where this run starts.
+/// Creates the topic if needed, and returns each partition's current end offset. The demo's events will start at these
+/// offsets.
 async fn prepare_topic(plan: &DemoPlan) -> Result<BTreeMap<i32, i64>, Failure> {
     let client = connect(plan).await?;
     ensure_topic_with(&client, &plan.topic, plan.partitions, plan.replicas, plan.configs).await?;
@@ -352,8 +353,8 @@ mod tests {
         }
     }
 
-    /// Regression test: timestamps once came from a fixed date, so retention deleted the events five minutes after the
-    /// demo.
+    /// Regression test: event timestamps used to be based on a fixed date in the past, so retention deleted the events
+    /// five minutes after the demo.
     #[test]
     fn event_timestamps_are_within_the_last_hour() {
         for records in [1, 480, 481, 1_000_000, 10_000_000_000] {

@@ -1,4 +1,4 @@
-//! `thalweg demo --tiered`: moves most of the rides to an object store, then reads all of them again.
+//! `thalweg demo --tiered`: moves most of the demo's ride events to an object store, then reads all events again.
 
 use super::rides::{self, DemoPlan, RidesReport};
 use cli_common::output::{Failure, format_bytes, format_thousands, print_line};
@@ -7,7 +7,8 @@ use config::Properties;
 use std::path::Path;
 use tokio::time::{Duration, Instant};
 
-/// Short task intervals, so that the demo does not have to wait.
+/// Configs that make the tiered storage background tasks run frequently, so that the demo does not have to wait for
+/// them.
 const SHORT_TASK_INTERVALS: [(&str, &str); 2] =
     [("remote.log.manager.task.interval.ms", "100"), ("log.retention.check.interval.ms", "100")];
 /// Topic configs that delete local segments as soon as they are uploaded.
@@ -27,7 +28,7 @@ pub(super) fn set_store(properties: &mut Properties, store: &Path) {
     SHORT_TASK_INTERVALS.iter().for_each(|(name, value)| properties.set(*name, *value));
 }
 
-/// Sends the rides, waits until most have been deleted from local disk, and reads all of them again.
+/// Produces the demo's ride events, waits until most have been deleted from local disk, and reads all of them again.
 pub(super) fn run(plan: &DemoPlan, store: &Path) -> Result<(), Failure> {
     let report = rides::run(plan)?;
     plan.progress.finish_and_clear();
@@ -37,7 +38,8 @@ pub(super) fn run(plan: &DemoPlan, store: &Path) -> Result<(), Failure> {
     print_results(&report, store, left, read, started.elapsed())
 }
 
-/// Waits until the topic's local size has dropped to the minimum, and returns it in bytes.
+/// Waits until the topic uses at most `MAX_LOCAL_BYTES` of local disk per partition. Returns the topic's total local
+/// size in bytes.
 async fn wait_for_offload(plan: &DemoPlan) -> Result<i64, Failure> {
     let client = Client::connect(&plan.bootstrap, ClientOptions::default()).await?;
     let admin = Admin::new(client.clone());

@@ -77,8 +77,8 @@ async fn share_rows(admin: &Admin, group: &GroupDescription) -> Result<Vec<Parti
     let mut rows = build_lag_rows(admin, group, started.collect()).await?;
     for row in &mut rows {
         row.records = offsets.get(&row.topic_partition).and_then(|offset| offset.lag).or(row.records);
-        // If no records are left to read, report no time lag. The start offset can still point at an acknowledged
-        // record, because it advances only with the next write.
+        // If no records are left to read, report a time lag of zero. The share-partition start offset may still point
+        // at an old record that was already acknowledged, because that offset advances only with the next write.
         if row.records == Some(0) {
             row.seconds = Some(0.0);
         }
@@ -128,8 +128,8 @@ async fn build_lag_rows(
     Ok(lags.into_iter().map(row).collect())
 }
 
-/// Updates `rows` from the coordinator's lag report. The report counts actual records, whereas the lag in `rows` is a
-/// difference between offsets.
+/// Replaces the lag in `rows` with the values that the group coordinator reports. The coordinator counts actual
+/// records, whereas `rows` initially holds differences between offsets.
 fn apply_lag_report(rows: &mut [PartitionLagRow], report: &Value) {
     let partitions = report["partitions"].as_array().into_iter().flatten();
     let counted: BTreeMap<TopicPartition, &Value> = partitions.map(|one| (lag::topic_partition(one), one)).collect();
@@ -140,9 +140,9 @@ fn apply_lag_report(rows: &mut [PartitionLagRow], report: &Value) {
         row.records = counted["records"].as_i64();
         row.is_upper_bound = counted["is_upper_bound"] == true;
         row.open_txn_offsets = counted["in_transactions"].as_i64().unwrap_or(0);
-        // Prefer the time lag computed from fetching the next record, because it is more precise. Use the coordinator's
-        // value if that time lag is unknown, or if no records are left to read (the fetched record may be a transaction
-        // marker).
+        // Keep the time lag that was computed by fetching the next record, because it is more precise than the
+        // coordinator's. Use the coordinator's value only in two cases: the computed time lag is unknown, or no records
+        // are left to read. In the second case, the fetched record may be a transaction marker.
         if row.seconds.is_none() || row.records == Some(0) {
             row.seconds = counted["seconds"].as_f64();
         }
@@ -224,7 +224,7 @@ fn offset_row(row: &PartitionLagRow) -> Vec<String> {
     ]
 }
 
-/// Returns an explanatory note for a row whose numbers alone could mislead.
+/// Returns a note that explains a partition's lag, if the numbers alone could mislead.
 fn row_note(row: &PartitionLagRow) -> Option<String> {
     let ((topic, partition), lag) = (&row.topic_partition, &row.lag);
     if lag.next == NextRecord::Unreachable {

@@ -48,7 +48,7 @@ pub(super) fn parse_lag_report(group: &GroupDescription) -> Result<Option<Value>
     }
 }
 
-/// Returns a note if the report omits topics that the user is not authorized to describe.
+/// Returns a note for the user if the group's lag report omits topics that the user is not authorized to describe.
 pub(super) fn hidden_topics_note(group: &GroupDescription) -> Result<Option<String>, Failure> {
     let count = parse_lag_report(group)?.and_then(|report| report["hidden_topics"].as_u64());
     Ok(count.map(|count| {
@@ -56,7 +56,7 @@ pub(super) fn hidden_topics_note(group: &GroupDescription) -> Result<Option<Stri
     }))
 }
 
-/// Returns the topic-partition of a report entry.
+/// Returns the topic and partition of an entry in the coordinator's JSON lag report.
 pub(super) fn topic_partition(part: &Value) -> TopicPartition {
     let partition = part["partition"].as_i64().and_then(|partition| i32::try_from(partition).ok());
     (part["topic"].as_str().unwrap_or_default().to_owned(), partition.unwrap_or(-1))

@@ -165,8 +165,8 @@ async fn require_empty_group(admin: &Admin, group: &str) -> Result<(), Failure> 
             found.state,
             output::format_count(found.members.len(), "member")
         ))),
-        // A group that does not exist yet is not an error. When it is first used, it starts at the offsets set by this
-        // command.
+        // It is not an error if the group does not exist yet. When the group is first used, it starts at the offsets
+        // set by this command.
         Err(error) if error.code() == Some(ErrorCode::GroupIdNotFound) => Ok(()),
         Err(error) => Err(error.into()),
     }

@@ -97,7 +97,8 @@ impl SqlExecutor for SqlProcessRunner {
     }
 }
 
-/// Passes result lines on to the browser, unless the statement reads a topic with hidden fields.
+/// Forwards the result lines of a SQL statement to the browser, unless the statement reads a topic in which the console
+/// is configured to hide fields.
 async fn forward_results(output: ChildStdout, masks: &MaskingRules, lines: &BodySender) -> io::Result<()> {
     let mut output = BufReader::new(output);
     loop {

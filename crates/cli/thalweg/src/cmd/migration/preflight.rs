@@ -18,8 +18,8 @@ impl PreflightFailure {
     }
 }
 
-/// Runs the preflight checks and returns those that fail. If `with_pauses` is true, skips the checks for problems whose
-/// only effect is that clients have to wait while a node restarts.
+/// Runs the preflight checks and returns those that fail. If `with_pauses` is true, the user accepts that clients have
+/// to wait while a node restarts, so the checks that only guard against such waits are skipped.
 pub(super) fn run_checks(
     inventory: &ClusterInventory,
     target: NodeImplementation,

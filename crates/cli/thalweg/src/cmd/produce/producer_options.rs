@@ -66,7 +66,7 @@ impl ProducerArgs {
     }
 }
 
-/// Validates the compression level against the range of the codec's topic config.
+/// Checks that the compression level is within the range allowed by the topic config `compression.CODEC.level`.
 fn check_level(compression: Compression) -> Result<(), Failure> {
     let Some(level) = compression.level else { return Ok(()) };
     let name = compression.codec.name();

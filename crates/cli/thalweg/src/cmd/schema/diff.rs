@@ -1,4 +1,5 @@
-//! Compares two schema versions: the changed lines, and whether each can read the other's data.
+//! Compares two schema versions. Shows the changed lines, and whether each version can read data written with the
+//! other.
 
 use super::{files, to_failure};
 use cli_common::output::{Failure, print_line};

@@ -52,8 +52,8 @@ impl DecodeArgs {
 }
 
 impl RecordDecoder {
-    /// Calls `print` with the record's key and value decoded to JSON where they have a schema. Undecodable bytes are
-    /// passed through with a warning.
+    /// Decodes the record's key and value to JSON if they have a schema, and calls `print` with the result. Bytes that
+    /// cannot be decoded are passed through with a warning.
     pub(crate) fn with_decoded(&self, tp: (&str, i32), record: &RecordView<'_>, print: impl FnOnce(&RecordView<'_>)) {
         let header = |name: &str| record.headers().find(|(key, _)| key == name).and_then(|(_, value)| value);
         let json = |label: &str, bytes: Option<&[u8]>, local_schema: &Option<Schema>, name: &str| {
@@ -85,8 +85,8 @@ impl RecordDecoder {
         };
         if let Some(schema) = local_schema {
             return match schema {
-                // Protobuf data without a schema ID also lacks the message indexes of the wire format, so decode it as
-                // the first message in the schema.
+                // The schema registry wire format says which Protobuf message type the data has. Data without a schema
+                // ID lacks that information too, so decode it as the first message type in the schema.
                 Schema::Protobuf(schema) => text(schema.decode(&[0], bytes)).map(Some),
                 schema => text(schema.decode(bytes, JsonForm::HumanReadable)).map(Some),
             };
@@ -137,7 +137,8 @@ impl EncodeArgs {
     }
 }
 
-/// Looks up a schema by subject. If `requested` is a file, registers it under `subject` first.
+/// Returns the ID and schema that `requested` names. If `requested` is a file, its schema is first registered under
+/// `subject`. Otherwise `requested` is looked up as `SUBJECT[:VERSION]`.
 async fn find_or_register_schema(
     client: &Client,
     requested: &str,

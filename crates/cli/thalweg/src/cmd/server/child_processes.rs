@@ -29,8 +29,9 @@ use telemetry::LogLevels;
 const BIND_ATTEMPTS: usize = 50;
 const BIND_BACKOFF: Duration = Duration::from_millis(20);
 
-/// The default directory for SQL state, relative to the metadata log directory. It is inside the metadata partition's
-/// directory because Kafka ignores subdirectories there, but rejects any top-level directory that is not a partition.
+/// The default directory for SQL state, relative to the metadata log directory. Kafka rejects a log directory that
+/// contains anything other than partition directories, but ignores their subdirectories. The state is therefore stored
+/// inside the metadata partition's directory.
 const DEFAULT_SQL_STATE_DIR: &str = "__cluster_metadata-0/sql";
 
 /// A kind of child process.
@@ -183,7 +184,8 @@ impl ChildProcessKind {
                 .is_some_and(|set| set.eq_ignore_ascii_case("true")),
             ..ListenerOptions::default()
         };
-        // The Postgres protocol negotiates TLS itself, and authenticates with SCRAM.
+        // The Postgres listener gets its own options, because that protocol negotiates TLS itself and authenticates
+        // with SCRAM.
         let has_authentication = access.anonymous != AnonymousAccess::Trusted;
         let postgres =
             ListenerOptions { has_authentication, protocol_protects_passwords: true, ..ListenerOptions::default() };
@@ -213,8 +215,8 @@ fn bind_with_retry(address: &str, options: &ListenerOptions) -> Result<Listener,
     Listener::open(address, options)
 }
 
-/// Returns the settings that the node's services use to connect to the node. The services connect as a broker for their
-/// own work, and use a client listener to log in users.
+/// Returns the settings that the node's services, such as the REST proxy, use to connect to the node. For their own
+/// requests, the services authenticate as a broker. To log in their users, they use a client listener.
 fn cluster_access(host: &ServiceHost) -> ClusterAccess {
     let config = host.config();
     let endpoint = |listener: &str, mechanism: Option<&str>| KafkaEndpoint {
@@ -226,7 +228,7 @@ fn cluster_access(host: &ServiceHost) -> ClusterAccess {
         let names = config.listener_value(&listener.name, "sasl.enabled.mechanisms").unwrap_or_default();
         config::list_items(names).filter_map(|name| Mechanism::parse(name).ok()).collect()
     };
-    // People log in with passwords, so a listener that accepts them is preferred.
+    // Prefer a SASL listener that accepts passwords, because that is how users log in to the services.
     let sasl = || listeners().filter(|listener| listener.protocol.has_sasl());
     let has_passwords = |listener: &&_| mechanisms(listener).iter().any(|one| *one != Mechanism::OauthBearer);
     let login = sasl().find(has_passwords).or_else(|| sasl().next());

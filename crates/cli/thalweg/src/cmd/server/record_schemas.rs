@@ -1,4 +1,5 @@
-//! The subjects and schema IDs that the broker checks records against (`confluent.value.schema.validation`).
+//! Provides the registered subjects and schema IDs that the broker validates records against when
+//! `confluent.value.schema.validation` is enabled.
 //!
 //! The broker only compares IDs. It never parses a schema or a record's payload.
 
@@ -10,7 +11,7 @@ use std::pin::Pin;
 pub(super) struct RegisteredSchemas(SchemaCache);
 
 impl RegisteredSchemas {
-    /// Creates the schema source. It does not read `_schemas` until a topic with schema validation enabled needs it.
+    /// Creates an empty schema cache. The `_schemas` topic is not read until a record has to be validated.
     pub(super) fn new(cluster: ClusterConnectionConfig) -> RegisteredSchemas {
         RegisteredSchemas(SchemaCache::new(cluster))
     }

@@ -225,7 +225,8 @@ impl RecordFormatter<'_> {
     }
 }
 
-/// Converts a record to JSON. An internal record that cannot be decoded is shown as bytes, with the error.
+/// Converts a record to JSON. If a record of an internal topic cannot be decoded, the JSON has its raw bytes and the
+/// error.
 fn record_to_json(record: &RecordView<'_>, decoded: Result<Option<(Value, Value)>, DecodeError>) -> Value {
     let (decoded, reason) = match decoded {
         Ok(decoded) => (decoded, None),

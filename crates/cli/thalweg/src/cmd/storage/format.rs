@@ -115,7 +115,7 @@ fn all_dirs(config: &NodeConfig) -> Vec<PathBuf> {
     dirs
 }
 
-/// The values written to each log directory.
+/// The values that formatting writes to each log directory.
 struct LogDirFormatSpec<'a> {
     config: &'a NodeConfig,
     cluster_id: Uuid,
@@ -247,8 +247,8 @@ fn standalone_voters(config: &NodeConfig, rng: &mut SeededRng) -> Result<Voters,
             };
             voter(config.node_id, id, &listener.name, host, listener.advertised_endpoint.port)
         }
-        // A voter must have an endpoint even if no other node connects to it. Use the controller endpoint from Kafka's
-        // default configuration.
+        // This node has no controller listener, but a voter must have an endpoint even if no other node connects to it.
+        // Use the controller endpoint from Kafka's default configuration.
         None => voter(config.node_id, id, "CONTROLLER", "localhost", 9093),
     };
     Ok(Voters { voters: vec![voter] })

@@ -14,8 +14,8 @@ struct LogDirInfo {
     meta_properties: Option<MetaProperties>,
     /// Partition sizes in bytes, by directory name.
     partitions: BTreeMap<String, u64>,
-    /// The number of partition directories whose name has a special suffix, which marks them for deletion, for a move
-    /// between log directories, or for manual inspection.
+    /// The number of partition directories that are waiting to be deleted, moved to another log directory, or inspected
+    /// manually. Such directories have a special suffix in their name.
     suffixed_dir_count: usize,
     clean_shutdown: bool,
 }

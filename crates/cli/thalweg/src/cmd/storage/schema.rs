@@ -74,7 +74,7 @@ struct MessageSchema {
     kind: &'static str,
     /// Kafka's name for the message.
     name: &'static str,
-    /// The record type ID that prefixes the message's records.
+    /// The type ID that identifies this message at the start of a record.
     id: Option<i16>,
     versions: VersionRange,
     flexible: VersionRange,
@@ -167,8 +167,8 @@ impl MessageDecoder<'_> {
         if field.tag(self.version).is_some() { Ok(reader.uvarint()? == 0) } else { Ok(reader.i8()? < 0) }
     }
 
-    /// Decodes the opaque bytes that a member of a classic group stores with the coordinator. If the bytes are a
-    /// consumer protocol message, returns its fields. Otherwise returns the bytes as hex.
+    /// Decodes a field of opaque bytes that the coordinator stores for a member of a classic group. Returns the decoded
+    /// fields if the bytes are a consumer protocol message, and the bytes as hex otherwise.
     fn decode_member_bytes(&self, field: &FieldSchema, bytes: &[u8]) -> Value {
         let name = match field.name.as_str() {
             "subscription" | "metadata" => "ConsumerProtocolSubscription",
@@ -265,8 +265,8 @@ impl MessageSchemas {
         )
     }
 
-    /// Decodes the key and value of a record in a coordinator's `topic` as `{"type", "name", "data"}` and
-    /// `{"version", "data"}`.
+    /// Decodes a record of the coordinator's internal topic `topic`. Returns the key as `{"type", "name", "data"}` and
+    /// the value as `{"version", "data"}`.
     pub(super) fn coordinator_record(
         &self,
         topic: RecordKind,
@@ -304,8 +304,8 @@ impl MessageSchemas {
         };
         let mut reader = Reader::new(value);
         let version = reader.i16()?;
-        // In a transaction marker, the version is a prefix before the message. In other control records it is the first
-        // field of the message, so rewind to decode it again.
+        // The version has already been read. In a transaction marker it precedes the message, but in other control
+        // records it is the message's first field. Rewind for those records, so that the whole message is decoded.
         if name != "EndTxnMarker" {
             reader = Reader::new(value);
         }

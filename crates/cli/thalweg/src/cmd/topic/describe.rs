@@ -48,7 +48,7 @@ impl StoragePrices {
     }
 }
 
-/// Statistics for all described partitions.
+/// The statistics of all partitions of the topics being described.
 #[derive(Default)]
 struct TopicStatistics<'t> {
     start_offsets: BTreeMap<TopicPartition<'t>, i64>,

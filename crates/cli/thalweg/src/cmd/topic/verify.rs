@@ -1,4 +1,5 @@
-//! `thalweg topic verify`: the equivalent of `kafka-replica-verification`, as a single complete pass.
+//! `thalweg topic verify`: the equivalent of `kafka-replica-verification`. It compares the replicas in full once and
+//! then exits.
 
 use super::resolve_topics;
 use cli_common::options::OutputFormat;

@@ -55,13 +55,14 @@ pub struct GroupDescription {
     pub coordinator: i32,
     /// The members, sorted by ID.
     pub members: Vec<GroupMember>,
-    /// Recent rebalances as JSON, oldest first, if requested and the coordinator keeps them.
+    /// The group's recent rebalances as JSON, oldest first. `None` if the history was not requested or the coordinator
+    /// does not keep one.
     pub rebalance_history: Option<String>,
     /// The group's lag as JSON, if requested and the coordinator measures it.
     pub lag: Option<String>,
 }
 
-/// Selects the Thalweg-only parts of a group description.
+/// Options for requesting extra details in a group description. Only Thalweg brokers provide these details.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DescribeGroupOptions {
     /// Whether to include the rebalance history.
@@ -143,9 +144,11 @@ impl DescribeGroupQuery<'_> {
         groups.pop().ok_or_else(|| Error::Invalid(format!("{}: empty response", self.error_context)))
     }
 
-    /// Interprets the error code in a describe response. Returns `true` if the group has the type that the API
-    /// describes, and `false` if the API of the next group type should be tried. INVALID_GROUP_ID also yields `false`,
-    /// because an empty group ID is still valid for a classic group, and such a group may have offsets.
+    /// Checks the error code that the describe API of one group type returned. Returns `true` if the group is of that
+    /// type, and `false` if the caller should try the next type's API.
+    ///
+    /// INVALID_GROUP_ID also yields `false`: the newer APIs reject an empty group ID, but a classic group can have that
+    /// ID and may have committed offsets.
     fn matches_group_type(&self, error_code: i16, message: Option<&str>) -> Result<bool, Error> {
         match ErrorCode::from_code(error_code) {
             Some(ErrorCode::GroupIdNotFound | ErrorCode::UnsupportedVersion | ErrorCode::InvalidGroupId) => Ok(false),

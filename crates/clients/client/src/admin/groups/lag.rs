@@ -70,7 +70,8 @@ impl GroupLag {
         Some((self.log_end - self.committed?.max(self.log_start)).max(0))
     }
 
-    /// Marks the next record as deleted if the committed offset is before `log_start`.
+    /// Applies a newly fetched log start offset. If the committed offset is below `log_start`, marks the next record as
+    /// deleted.
     fn with_log_start(self, log_start: i64) -> GroupLag {
         match self.committed {
             Some(offset) if offset < log_start => {
@@ -82,7 +83,8 @@ impl GroupLag {
 }
 
 impl Admin {
-    /// Returns the lag of a group with the given committed offsets. Pass `None` for a partition without a commit.
+    /// Returns a group's lag in each partition, given its committed offsets. In `committed`, use `None` for a partition
+    /// that has no committed offset.
     ///
     /// # Errors
     /// Fails if a partition cannot be read.
@@ -116,9 +118,9 @@ impl Admin {
             Err(Error::Deadline { context, millis: within.as_millis(), last_error: "no response".to_owned() })
         })?;
         for ((topic, partition), lag) in &mut lags {
-            // The fetch returned a later record than the committed offset. Either compaction removed the record at that
-            // offset, or it was deleted after the offsets were listed. Look up the log start offset again to tell
-            // which.
+            // The first fetched record has a higher offset than the committed offset, so the record at the committed
+            // offset is gone. Either compaction removed it, or the log start offset has just moved past it. Look up the
+            // log start offset again to tell which.
             if matches!(lag.next, NextRecord::Available { offset, .. } if Some(offset) != lag.committed) {
                 let log_start =
                     self.client.list_offset(topic, *partition, EARLIEST_TIMESTAMP, Isolation::ReadUncommitted).await?.0;

@@ -55,8 +55,8 @@ async fn transaction_v1_sends_add_partitions_to_txn_before_producing() {
         let producer = Producer::new(client, transactional_options()).await.expect("the producer should be created");
         run_three_transactions(&producer).await;
         let mut requests = broker.state.borrow().coordinator_requests.clone();
-        // The request that adds the group to the transaction races with the one that adds the partition, which first
-        // needs a leader lookup. Sort the requests, because they can arrive in any order.
+        // The group and the partition are added to the transaction concurrently, so their requests can arrive in any
+        // order. Sort the requests before comparing them.
         requests[1..4].sort_unstable();
         let expected = ["init", "add readers", "add t-0", "readers has in-3 up to 7", "commit", "add t-0", "abort"];
         assert_eq!(requests, expected);

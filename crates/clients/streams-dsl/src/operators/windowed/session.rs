@@ -75,7 +75,7 @@ impl<K: Key, V: Value, A: Datum> RecordOperator<K, V> for SessionWindowAggregate
 }
 
 impl<K: Key, V: Value, A: Datum> SessionWindowAggregate<K, V, A> {
-    /// Returns a key's sessions within the gap around `at`, ordered by end time.
+    /// Returns the sessions of `key` that are within the inactivity gap of timestamp `at`, ordered by end time.
     fn find_sessions(
         &self,
         context: &TaskContext<'_>,
@@ -111,7 +111,8 @@ impl<K: Key, V: Value, A: Datum> SessionWindowAggregate<K, V, A> {
         self.parts.emit_update(context, &self.next, (row, end, &start.to_be_bytes()), logged_at, change)
     }
 
-    /// Removes expired rows. If the emit strategy is `OnWindowClose`, first emits the sessions that have closed.
+    /// Removes the sessions that are past retention from the store. If the emit strategy is `OnWindowClose`, first
+    /// emits the final results of the sessions that have closed.
     fn close_sessions(&self, context: &mut TaskContext<'_>, closed: i64) -> ProcessResult {
         let WindowAggregateCommon { rows, emit, emitted_until_clock_index, .. } = &self.parts;
         if *emit == EmitStrategy::OnWindowUpdate {

@@ -49,8 +49,9 @@ impl<K: Key, V: Value, A: Datum> RecordOperator<K, V> for SlidingWindowAggregate
         }
         let event = Event { record, key, row: &self.parts.encode_key(key), close_time };
         if at < difference_ms {
-            // The event's timestamp is less than the window size. It needs special handling because windows cannot
-            // start before time 0. Such an early event cannot close any window.
+            // The event's timestamp is less than the window size, so a window that ended at the event would start
+            // before time 0. That is not allowed, so such early events are handled separately. They never close a
+            // window.
             return self.process_early_record(context, &event);
         }
         self.process_in_order(context, &event)?;

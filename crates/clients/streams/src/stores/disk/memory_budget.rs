@@ -1,5 +1,5 @@
-//! The memory budget for rows, shared by all stores in a database. A busy store may use any part of the budget that the
-//! other stores are not using.
+//! The memory budget for the key-value data that stores keep in memory. All stores in a database share it, so a busy
+//! store may use whatever the other stores are not using.
 
 use super::store::DiskStore;
 use crate::stores::shared_store::WeakSharedStore;

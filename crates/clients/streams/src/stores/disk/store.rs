@@ -1,8 +1,8 @@
-//! An on-disk state store that keeps its most recently changed rows in memory.
+//! An on-disk state store that keeps its most recently changed entries in memory.
 //!
-//! Changes are flushed as sorted files, which the fjall storage engine ingests atomically. This bypasses fjall's
-//! journal, which would otherwise have to be replayed at startup. Each flush also writes a special row with the
-//! changelog offsets that the flushed data corresponds to.
+//! A flush writes the changes to sorted files, which the fjall storage engine adds to the store atomically. This
+//! bypasses fjall's journal, so there is no journal to replay at startup. Each flush also writes a special entry that
+//! records the changelog offsets of the flushed data.
 
 use super::memory_budget::StoreMemoryBudget;
 use crate::stores::DiskErrorSlot;
@@ -13,13 +13,13 @@ use std::sync::Arc;
 use streams_dsl::{Bytes, RowIter, RowMap, StateStore, StoreChanges, overlay};
 use types::{Offset, Uuid};
 
-/// The store is flushed once this many changelog records, or `MAX_UNFLUSHED_BYTES` of changes, are unflushed. This
-/// keeps the changelog replay after a crash short.
+/// The store is flushed when its unflushed changes reach this many changelog records or `MAX_UNFLUSHED_BYTES` bytes.
+/// This limits how much of the changelog must be replayed after a crash.
 const MAX_UNFLUSHED_RECORDS: i64 = 300_000;
 const MAX_UNFLUSHED_BYTES: usize = 64 * 1024 * 1024;
-/// The number of level-0 files at which a flush runs a major compaction itself.
+/// If the LSM tree has at least this many level-0 files after a flush, the flush also runs a major compaction.
 const MAX_UNCOMPACTED_FILES: usize = 64;
-/// Prefix of every row key. Kafka allows empty keys, but fjall does not.
+/// A byte that is prepended to every record key on disk, because Kafka allows empty keys but fjall does not.
 const ROW_KEY_PREFIX: u8 = 0;
 /// The key of the [`ChangelogProgress`] row, which sorts after all other rows.
 const CHANGELOG_PROGRESS_KEY: &[u8] = &[1];
@@ -49,7 +49,8 @@ impl ChangelogProgress {
         self.topic.to_bytes().into_iter().chain(offsets).collect()
     }
 
-    /// Returns whether this progress belongs to `topic` and is not ahead of its end offsets.
+    /// Returns whether the stored offsets are still usable: they must refer to the topic with ID `topic`, and must not
+    /// exceed its end offsets `ends`.
     pub(super) fn is_valid_for(&self, topic: Uuid, ends: &[Offset]) -> bool {
         self.topic == topic
             && (0..).zip(&self.offsets).all(|(at, offset)| ends.get(at).is_some_and(|end| offset <= end))
@@ -190,7 +191,8 @@ impl DiskStore {
         self.budget.record_usage(std::mem::replace(&mut self.memory_bytes, now), now);
     }
 
-    /// Returns the value, or records the disk error and returns `None`.
+    /// Unwraps the result of a disk operation. If the operation failed, saves the error so that it is reported before
+    /// the next commit, and returns `None`.
     fn ok_or_record_error<T>(&self, outcome: fjall::Result<T>) -> Option<T> {
         let reason = match outcome {
             Ok(value) => return Some(value),

@@ -138,8 +138,8 @@ fn low_response_memory() -> (ListenerOptions, Arc<ResponseMemory>) {
     (ListenerOptions { response_memory, send_buffer_bytes: Some(4096), ..test_listener_options() }, memory)
 }
 
-/// The size of the test service's response to a `b` frame. The next two constants are the number of connections that
-/// never read, and the number of requests that each of them sends.
+/// The size of the test service's response to a frame that starts with `b`. `NON_READING_PEERS` is the number of
+/// connections that never read their responses, and each of them sends `REQUESTS_PER_PEER` requests.
 const LARGE_RESPONSE_BYTES: usize = 100_000;
 const NON_READING_PEERS: usize = 60;
 const REQUESTS_PER_PEER: usize = 20;
@@ -186,7 +186,8 @@ async fn unread_responses_are_bounded_across_connections() {
     .await;
 }
 
-/// A peer that reads nothing is closed soon once response memory is exhausted, but not before.
+/// A connection whose peer never reads is closed soon after the response memory is exhausted, but stays open until
+/// then.
 /// Covers attack S12 of `docs/internals/attacks.md`.
 #[tokio::test(start_paused = true)]
 async fn non_reading_peer_is_closed_when_response_memory_is_exhausted() {
@@ -223,8 +224,8 @@ async fn non_reading_peer_is_closed_when_response_memory_is_exhausted() {
     .await;
 }
 
-/// A client cannot read responses that are blocked behind an earlier one, so they do not cause its connection to be
-/// closed.
+/// A connection must not be closed for having unread responses if they are queued behind a response that is not ready
+/// yet, because the client cannot read them.
 /// Covers attack S12 of `docs/internals/attacks.md`.
 #[tokio::test(start_paused = true)]
 async fn peer_is_not_closed_while_its_responses_wait_behind_a_pending_one() {

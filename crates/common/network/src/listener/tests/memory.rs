@@ -23,7 +23,8 @@ impl ConnectionObserver for MemoryEventCounts {
     }
 }
 
-/// Returns options with frames of up to 1 MiB and request memory for one such frame.
+/// Returns listener options with a maximum frame size of 1 MiB and only enough request memory for one frame of that
+/// size.
 fn low_request_memory() -> (ListenerOptions, Arc<RequestMemory>, Arc<MemoryEventCounts>) {
     let (memory, counts) = (RequestMemory::new(MIB), Arc::new(MemoryEventCounts::default()));
     let request_memory = Arc::clone(&memory);
@@ -115,7 +116,8 @@ async fn slow_sender_is_closed_only_if_other_connections_wait_for_memory() {
     .await;
 }
 
-/// No client is slow, but the partial frames together exceed the memory limit.
+/// All frames must complete even if their partially received data together exceeds the memory limit, provided that no
+/// client is slow.
 /// Covers attack S03 of `docs/internals/attacks.md`.
 #[tokio::test]
 async fn concurrent_frames_complete_even_if_total_exceeds_memory_limit() {

@@ -48,7 +48,8 @@ impl TestCa {
     }
 }
 
-/// Returns settings that trust the CA and present the certificate `identity`, if given.
+/// Returns TLS settings that trust the test CA. If `identity` is given, it names the certificate to present to the
+/// peer.
 fn tls_settings(dir: &Path, identity: Option<&str>, further: &[(&str, &str)]) -> TlsSettings {
     let path = |name: &str| dir.join(name).display().to_string();
     let value = |name: &str| match name {
@@ -84,8 +85,8 @@ async fn read_frame(stream: &mut TlsStream<ReadAheadSocket>) -> io::Result<Vec<u
     Ok(body)
 }
 
-/// Regression test: a client that also offered P-384 was asked for a second ClientHello, which made the handshake ten
-/// times as expensive for the node.
+/// Regression test: the server used to request a second ClientHello from clients that offered P-384 among their curves,
+/// which made the handshake ten times as expensive for the server.
 #[tokio::test]
 async fn handshake_uses_x25519_without_hello_retry() {
     let dir = TempDir::new("tls-curve");
@@ -254,7 +255,8 @@ async fn invalid_certificates_are_rejected() {
     assert_eq!(service.call_count.get(), 2, "rejected clients should not reach the service");
 }
 
-/// Self-signed certificates without a CA: each side has the other's in its truststore, as in many Kafka clusters.
+/// Tests self-signed certificates without a CA. Each side has the other side's certificate in its truststore, as in
+/// many Kafka clusters.
 #[tokio::test]
 async fn self_signed_certificate_in_truststore_is_accepted() {
     let dir = TempDir::new("tls-pinned");

@@ -1,9 +1,12 @@
 //! Connections that a service embedded in a node opens to a broker on behalf of one of the service's users.
 //!
-//! If the service simply logged in with the user's credentials, host-based ACLs and the audit log would see the node's
-//! address instead of the user's. The service therefore first verifies the user's credentials with a separate login. It
-//! then connects as the node, and asks the broker to authorize the connection as that user at the user's address. See
-//! [`IDENTITY_TAG`].
+//! The connection comes from the node. If the service simply logged in with the user's credentials, host-based ACLs and
+//! the audit log would therefore see the node's address instead of the user's. To avoid this, the service:
+//!
+//! 1. Verifies the user's credentials with a separate login.
+//! 2. Connects with the node's own identity.
+//! 3. Asks the broker to authorize that connection's requests as if they came from the user, at the user's address. See
+//!    [`IDENTITY_TAG`].
 
 use super::{Channel, ChannelError, ChannelOptions};
 use crate::outbound::client_security::ClientSecurity;
@@ -13,7 +16,7 @@ use protocol::wire::UnknownTags;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// The user that a connection is opened for.
+/// The user on whose behalf a connection is opened.
 #[derive(Clone, Debug)]
 pub struct ImpersonatedUser {
     /// The listener (`host:port`) at which the user's credentials are verified each time a connection is opened.

@@ -17,7 +17,8 @@ use tokio::time::{Duration, Instant, Sleep};
 
 /// Length of the size prefix before every frame.
 pub(super) const SIZE_BYTES: usize = 4;
-/// Maximum unsent request bytes. No further requests are accepted beyond this.
+/// The maximum number of request bytes that may wait to be written to the socket. While this limit is reached, the task
+/// accepts no new requests.
 const MAX_UNSENT_BYTES: usize = 1024 * 1024;
 /// Maximum number of frames in one vectored send.
 const MAX_FRAMES_PER_WRITE: usize = 32;
@@ -29,7 +30,8 @@ pub(super) struct SendCommand {
     pub(super) completion: CompletionSender,
 }
 
-/// How the caller is notified: with the response, or once the request is written.
+/// Notifies the caller when its request completes, which is either when the response arrives or when the request has
+/// been written to the socket.
 pub(super) enum CompletionSender {
     /// Receives the response, including its size prefix.
     OnResponse(oneshot::Sender<Vec<u8>>),
@@ -43,7 +45,7 @@ struct QueuedFrame {
     on_write: Option<oneshot::Sender<()>>,
 }
 
-/// State shared by the connection's task and its handles.
+/// State shared between the task that owns the socket and the `Channel` handles.
 #[derive(Default)]
 pub(super) struct ConnectionState {
     pub(super) close_reason: OnceLock<Arc<str>>,
@@ -62,8 +64,8 @@ impl IdleTimer {
         IdleTimer { max, last_used_at: Instant::now(), timer: Box::pin(tokio::time::sleep(max)) }
     }
 
-    /// Returns whether the idle timeout has passed since the last request or response. To avoid resetting the timer on
-    /// every request, it is rescheduled only when it fires.
+    /// Returns whether the connection has been idle for longer than the idle timeout. The timer is not reset on every
+    /// request. Instead, when it fires, it is rescheduled based on the time of the last request or response.
     fn poll_expired(&mut self, cx: &mut Context<'_>) -> bool {
         while self.timer.as_mut().poll(cx).is_ready() {
             let end = self.last_used_at + self.max;
@@ -83,7 +85,7 @@ pub(super) struct ConnectionTask {
     max_in_flight: usize,
     input: ReceiveBuffer<NoPool>,
     send_queue: VecDeque<QueuedFrame>,
-    /// Bytes of the front frame that have been sent.
+    /// The number of bytes of the first queued frame that have already been sent.
     front_frame_sent_bytes: usize,
     unsent_bytes: usize,
     /// The requests awaiting responses. A broker responds in request order.
@@ -152,7 +154,7 @@ impl ConnectionTask {
                 if self.closing || !self.is_idle_expired(cx) {
                     return Poll::Pending;
                 }
-                // Requests that were already enqueued are still sent.
+                // Stop accepting new requests. Requests that are already in the queue are still sent.
                 self.commands.close();
             }
         }

@@ -184,7 +184,7 @@ async fn channel_closes_after_idle_timeout_with_no_request_in_flight() {
     let request = MetadataRequest::default();
     let respond = async {
         let (_, version, id) = read_request(&mut stream).await;
-        // An in-flight request keeps the channel open.
+        // The channel must not be closed as idle while a request is in flight.
         tokio::time::advance(Duration::from_secs(20)).await;
         stream
             .write_all(&encode_response(ApiKey::Metadata, version, id, &metadata_response("c")))

@@ -46,8 +46,8 @@ pub(super) async fn fetch_supported_apis(channel: &Channel) -> Result<SupportedA
     parse_response(channel, &decode_api_versions(frame.body(), version)?)
 }
 
-/// Decodes an ApiVersions response. The error code comes first in every version; with UNSUPPORTED_VERSION, the response
-/// uses version 0.
+/// Decodes an ApiVersions response. The error code is read first, which is possible because it is the first field in
+/// every version. If it is UNSUPPORTED_VERSION, the response is decoded as version 0.
 fn decode_api_versions(body: &[u8], version: i16) -> Result<ApiVersionsResponse<'_>, ChannelError> {
     let failed = |error| ChannelError::Decode { api: ApiKey::ApiVersions.name(), error };
     let error_code = Reader::new(body).i16().map_err(failed)?;

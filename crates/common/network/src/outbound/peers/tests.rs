@@ -75,7 +75,7 @@ async fn watch_reports_exited_peer() {
     drop((listener, stream));
     assert_eq!(exit_rx.recv().await, Some(true));
     drop(watch);
-    // Dropping the watch drops its callback, which closes the channel.
+    // Dropping `watch` drops the callback and the sender that it owns, so this loop ends.
     while exit_rx.recv().await.is_some() {}
     let (exit_tx, mut exit_rx) = mpsc::channel(64);
     let _watch = peers
@@ -83,7 +83,8 @@ async fn watch_reports_exited_peer() {
     assert_eq!(exit_rx.recv().await, Some(false), "the peer should be reported as never having listened");
 }
 
-/// The test measures time by also watching a closed port. That watch's callback fires once per backoff period.
+/// Checks that monitoring does not reconnect in a busy loop when the listener closes every connection. To measure time,
+/// the test also monitors a closed port, whose exit callback fires once per backoff period.
 #[tokio::test]
 async fn watch_does_not_spin_if_listener_closes_every_connection() {
     let (listener, closing) = listen().await;

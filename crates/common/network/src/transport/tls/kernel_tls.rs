@@ -13,13 +13,15 @@ use std::os::fd::AsRawFd;
 use std::sync::{Arc, Once};
 use tokio::net::TcpStream;
 
-/// Bytes that one key may encrypt: 2^24 full records of AES-GCM (RFC 8446, section 5.5).
+/// The maximum number of bytes that may be encrypted with one key. This is the AES-GCM limit of 2^24 full-size records
+/// (RFC 8446, section 5.5).
 const KEY_BYTES_MAX: u64 = 1 << 38;
 /// The number of extra bytes counted against the key's usage limit for each send, to cover the authentication tag and
 /// padding of the send's last TLS record.
 const SEND_OVERHEAD_BYTES: u64 = 32;
 
-/// The record type for alerts, and the `close_notify` alert (RFC 8446, sections 5.1 and 6.1).
+/// The TLS record type of an alert (RFC 8446, section 5.1). `CLOSE_NOTIFY_ALERT` is the content of a `close_notify`
+/// alert (section 6.1).
 const ALERT_RECORD_TYPE: u8 = 21;
 const CLOSE_NOTIFY_ALERT: [u8; 2] = [1, 0];
 
@@ -110,8 +112,8 @@ impl KernelTls {
     }
 }
 
-/// Encodes one direction's keys as a `tls12_crypto_info_*` struct from linux/tls.h. All fields but the first two are
-/// byte arrays.
+/// Encodes the keys for one direction (sending or receiving) as a `tls12_crypto_info_*` struct from linux/tls.h. The
+/// struct consists of the TLS version and the cipher type, followed only by byte arrays.
 fn encode_crypto_info(version: u16, sequence: u64, secrets: &ConnectionTrafficSecrets) -> io::Result<Vec<u8>> {
     let (cipher, key, nonce, salt_bytes) = match secrets {
         ConnectionTrafficSecrets::Aes128Gcm { key, iv } => (libc::TLS_CIPHER_AES_GCM_128, key, iv, 4),

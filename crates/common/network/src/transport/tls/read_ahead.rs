@@ -28,8 +28,8 @@ pub struct ReadAheadSocket {
     /// Read-ahead buffer. The bytes from the read position on have not been consumed yet.
     buffer: Vec<u8>,
     read_pos: usize,
-    /// The read position in the current TLS record. Set only during the handshake, and only if the connection may then
-    /// switch to kernel TLS.
+    /// The read position in the current TLS record, used to read one record at a time. It is `Some` only during the
+    /// handshake of a connection that may switch to kernel TLS.
     record: Option<RecordCursor>,
 }
 
@@ -44,7 +44,8 @@ struct RecordCursor {
 }
 
 impl RecordCursor {
-    /// Returns the bytes left in the header, or in the record once the header is complete.
+    /// Returns the number of unread bytes in the record's header or, once the header has been read, in the record's
+    /// body.
     fn remaining(&self) -> usize {
         let body = usize::from(u16::from_be_bytes([self.header[3], self.header[4]]));
         HEADER_BYTES + if self.read < HEADER_BYTES { 0 } else { body } - self.read
@@ -80,13 +81,14 @@ impl ReadAheadSocket {
         ReadAheadSocket { stream, buffer: Vec::new(), read_pos: 0, record: None }
     }
 
-    /// Creates a socket that reads one TLS record at a time. Requests that follow the handshake then stay in the
-    /// kernel's socket buffer, as the switch to kernel TLS requires.
+    /// Creates a socket that reads one TLS record at a time instead of reading ahead. This leaves any requests that
+    /// follow the handshake in the kernel's socket buffer, which is required for switching to kernel TLS.
     pub(crate) fn reading_one_record_at_a_time(stream: TcpStream) -> ReadAheadSocket {
         ReadAheadSocket { record: Some(RecordCursor::default()), ..ReadAheadSocket::new(stream) }
     }
 
-    /// Switches to reading ahead. Returns whether only complete records have been read so far.
+    /// Stops reading one TLS record at a time and starts reading ahead. Returns whether the bytes read so far end at a
+    /// record boundary.
     pub(crate) fn enable_read_ahead(&mut self) -> bool {
         self.record.take().is_some_and(|record| record.read == 0 || record.remaining() == 0)
     }

@@ -81,11 +81,12 @@ pub struct TlsSettings {
 }
 
 impl TlsSettings {
-    /// Reads the configs. `value` returns a config's value; `None` and an empty string both mean unset.
+    /// Reads the `ssl.*` configs through `value`, which looks up a config by name. Both `None` and an empty string mean
+    /// that the config is not set.
     ///
     /// # Errors
     ///
-    /// Fails if a config is invalid. The message names it and the accepted values.
+    /// Fails if a config is invalid. The error message names the config and its accepted values.
     pub fn from_configs(value: &dyn Fn(&str) -> Option<String>) -> Result<TlsSettings, ConfigError> {
         let value = |name: &str| value(name).filter(|value| !value.trim().is_empty());
         let client_auth = match value("ssl.client.auth").as_deref() {
@@ -250,9 +251,9 @@ fn parse_tls_versions(names: &[String]) -> Result<Vec<&'static SupportedProtocol
 
 /// A listener's two rustls server configs: one without the P-384 curve and one with only P-384.
 ///
-/// A rustls server that supports P-384 picks it for any client that offers it, regardless of preference order, and
-/// first asks for a second ClientHello. P-384 costs ten times as much as the other curves, so it is kept in a separate
-/// config for clients that need it.
+/// P-384 costs ten times as much as the other curves. If a rustls server supports it, the server picks it whenever the
+/// client offers it, regardless of preference order, and also requests a second ClientHello. P-384 is therefore kept in
+/// a separate config that is used only for clients that need it.
 #[derive(Debug)]
 pub(super) struct ServerConfigsByCurve {
     /// The config without P-384.
@@ -303,7 +304,8 @@ fn server_config_with_curves(
          them)",
     )?;
     let mut config = builder.with_single_cert(chain, key).map_err(|error| unusable_key_message(&error))?;
-    // Use the order of `ssl.cipher.suites`, as Java servers do.
+    // Choose the cipher suite by the order of `ssl.cipher.suites` rather than by the client's preference, as Java
+    // servers do.
     config.ignore_client_order = true;
     config.enable_secret_extraction = settings.kernel_tls_enabled;
     Ok(config)

@@ -16,7 +16,8 @@ use types::Timestamp;
 pub enum FilterResult {
     /// All records were retained, and the bytes are unchanged.
     Unchanged,
-    /// The batch was rewritten with this many records, because some were removed or a delete horizon was added.
+    /// The batch was rewritten, because records were removed or a delete horizon was added. Holds the number of records
+    /// in the new batch.
     Rewritten(i32),
     /// No record was retained, and nothing was written.
     Empty,
@@ -25,7 +26,8 @@ pub enum FilterResult {
 /// The delete horizon to set on a rewritten batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DeleteHorizon {
-    /// The time from which tombstones and markers may be removed. Applies only to a batch without a delete horizon.
+    /// The time after which tombstones and transaction markers may be removed. It is ignored if the batch already has a
+    /// delete horizon.
     pub timestamp: Timestamp,
     /// Whether to set the delete horizon even if the batch has no tombstones. Used for a transaction marker that is no
     /// longer needed, so that a later compaction can remove it.
@@ -42,8 +44,9 @@ pub trait RecordFilter {
 }
 
 impl BatchView<'_> {
-    /// Appends the batch to `out` with only the records that `filter` retains. For a compressed batch, memory holds the
-    /// output plus one record of at most `record_bytes_max` bytes at a time.
+    /// Appends a copy of the batch to `out` that contains only the records that `filter` retains. A compressed batch is
+    /// decompressed one record at a time, so the memory needed is the output plus one record of at most
+    /// `record_bytes_max` bytes.
     ///
     /// # Errors
     ///

@@ -8,7 +8,8 @@ use types::Uuid;
 
 const KAFKA_TEST_VECTORS: &str = include_str!("../../../testdata/kafka-assignors.txt");
 
-/// One step of a scenario: the current group and the assignment that Kafka computed.
+/// One step of a test scenario recorded from Kafka: the group's members and topics at that point, and the assignment
+/// that Kafka computed for them.
 struct ScenarioStep<'a> {
     location: String,
     kind: AssignorKind,
@@ -68,7 +69,9 @@ fn parse_scenarios() -> Vec<Vec<ScenarioStep<'static>>> {
     scenarios
 }
 
-/// Parses a member line of the form `id[<replaced] instance|- topic,.. = [topic:partitions ..]`.
+/// Parses a line of the test vectors that describes one member. The line has the form `id[<replaced] instance|-
+/// topic,.. = [topic:partitions ..]`. Its parts are the member ID, optionally the ID of the member that it replaces,
+/// the instance ID (`-` for none), the subscribed topics and the expected assignment.
 fn parse_member_line(step: &mut ScenarioStep<'static>, words: &[&'static str]) {
     let &[id, instance, topics, "=", ref expected @ ..] = words else { panic!("{}: {words:?}", step.location) };
     let (id, replaced) = id.split_once('<').map_or((id, None), |(id, old)| (id, Some(old)));

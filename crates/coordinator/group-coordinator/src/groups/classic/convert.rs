@@ -47,10 +47,10 @@ impl ClassicGroup {
     /// Builds a classic group from a consumer group's members, except those in `leaving`. All remaining members use the
     /// classic protocol.
     ///
-    /// Each member is assigned the partitions that it currently owns. Kafka records the member's target assignment
-    /// instead, which is unsafe: if the coordinator moves before the next rebalance completes, the first member to send
-    /// SyncGroup consumes partitions that another member still owns. Current and target assignments are identical once
-    /// all members have reached their target.
+    /// Each member is assigned the partitions that it currently owns, whereas Kafka uses the member's target
+    /// assignment. The two are identical once all members have reached their target. Before that, using the target is
+    /// unsafe: if the coordinator moves before the next rebalance completes, the first member to send SyncGroup would
+    /// consume partitions that another member still owns.
     ///
     /// # Errors
     ///

@@ -128,8 +128,9 @@ fn join_group(group: &mut ClassicGroup, step: &mut OperationContext<'_>, join: P
     if join.member_id.is_empty() { join_new(group, step, join) } else { join_existing_member(group, step, join) }
 }
 
-/// Returns whether the group has capacity for the member. During the join phase, only members that have already
-/// rejoined are counted. If the group size limit was lowered, the members that rejoin last are therefore rejected.
+/// Returns whether the group has room for the joining member under the maximum group size. During the join phase, only
+/// members that have already rejoined count toward the limit. If the limit was lowered, the members that rejoin last
+/// are therefore the ones rejected.
 fn has_capacity_for(group: &ClassicGroup, step: &OperationContext<'_>, member_id: &str) -> bool {
     let max_size = step.settings.classic_size_max;
     let member = group.members.get(member_id);
@@ -177,8 +178,8 @@ fn join_existing_member(group: &mut ClassicGroup, step: &mut OperationContext<'_
     let id = join.member_id;
     if group.pending_joins.contains_key(id) {
         if join.instance_id.is_some() {
-            // A request with an instance ID cannot own this pending member ID. Such IDs are issued only with
-            // MEMBER_ID_REQUIRED, which static members never receive.
+            // Reject a request that combines an instance ID with a pending member ID. Pending IDs are issued only in
+            // MEMBER_ID_REQUIRED responses, and static members never receive that error.
             return join.reject(step, ErrorCode::UnknownMemberId, id);
         }
         let id = id.to_owned();
@@ -313,8 +314,8 @@ fn respond_to_replaced_member(
             response.members = group.members_for_leader();
         }
     } else {
-        // Return the old leader ID, so that a returning leader acts as a follower and does not compute a new
-        // assignment.
+        // Older JoinGroup versions cannot tell the leader to skip the assignment. Return the old leader ID instead, so
+        // that a rejoining leader acts as a follower and does not compute a new assignment.
         response.leader = Cow::Owned(was_leader.to_owned());
     }
     if let Some(ticket) = group.members.get_mut(id).and_then(|member| member.awaiting_join.take()) {

@@ -85,7 +85,7 @@ fn leave_member(
     let message = member.reason.as_deref().filter(|reason| !reason.is_empty()).unwrap_or("no reason given");
     let instance = member.group_instance_id.as_deref();
     let id = if member.member_id.is_empty() {
-        // An operator removes a static member by its instance id.
+        // The member ID is empty when an operator removes a static member, so look the member up by its instance ID.
         match instance.and_then(|instance| group.static_members.get(instance)) {
             Some(id) => id.clone(),
             None => return ErrorCode::UnknownMemberId,

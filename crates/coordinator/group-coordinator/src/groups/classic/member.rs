@@ -30,8 +30,8 @@ pub struct Member {
     /// Whether the member is new: it has not received its first JoinGroup response yet, and therefore cannot send
     /// heartbeats.
     pub(super) is_new: bool,
-    /// When the session expires. `None` if the deadline passed while the member was waiting for a JoinGroup or
-    /// SyncGroup response, during which its session cannot expire.
+    /// The time at which the member's session expires. A session cannot expire while the member is waiting for a
+    /// JoinGroup or SyncGroup response, so this is set to `None` if the deadline passes during such a wait.
     pub(super) deadline: Option<MonotonicTime>,
 }
 
@@ -70,8 +70,8 @@ impl Member {
         self.protocols == protocols
     }
 
-    /// Returns whether a pending JoinGroup or SyncGroup request keeps the member's session alive without heartbeats.
-    /// Always false for a new member, so that a new member's first JoinGroup request can time out.
+    /// Returns whether the member has a pending JoinGroup or SyncGroup request, which keeps its session alive without
+    /// heartbeats. Always returns `false` for a new member, so that its first JoinGroup request can time out.
     pub(super) fn is_kept_alive_by_request(&self) -> bool {
         !self.is_new && (self.awaiting_join.is_some() || self.awaiting_sync.is_some())
     }

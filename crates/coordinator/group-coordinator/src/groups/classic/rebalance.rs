@@ -67,7 +67,8 @@ fn wait_for_joins(group: &mut ClassicGroup, step: &mut OperationContext<'_>, ms:
     step.schedule_timer(at);
 }
 
-/// Completes the join phase if all members have joined. A previously empty group waits for the initial delay instead.
+/// Completes the join phase if all members have joined. Does nothing if the group was empty before this rebalance,
+/// because such a group waits for the initial rebalance delay instead.
 pub(super) fn try_complete_join(group: &mut ClassicGroup, step: &mut OperationContext<'_>) {
     if group.state == State::PreparingRebalance && group.previous != State::Empty && group.has_all_joined() {
         complete_join(group, step);

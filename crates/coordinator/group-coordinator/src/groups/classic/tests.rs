@@ -63,7 +63,8 @@ fn unused_pending_member_id_expires() {
     let (ids, _) = create_stable_group(&mut world, 1);
     let first = world.join(&join_request(""));
     assert_eq!(to_error_code(world.join_response(first).error_code), ErrorCode::MemberIdRequired);
-    // The rebalance waits for the pending member, which has been given a member ID but has not rejoined with it.
+    // The rebalance must wait for the new member, which has been given a member ID but has not yet rejoined with that
+    // ID.
     let rejoin = world.join(&join_request(&ids[0]));
     assert!(world.is_pending(rejoin));
     world.advance_ms(10_000);
@@ -319,8 +320,8 @@ fn static_leader_rejoining_before_v9_is_treated_as_follower() {
     assert_eq!((&*again.leader, again.skip_assignment, again.members.len()), (id.as_str(), false, 0));
 }
 
-/// Regression test: a generated member ID was longer than the maximum string length of a log record, which made every
-/// later operation on the shard panic.
+/// Regression test: a generated member ID could exceed the maximum string length of a log record. Every later operation
+/// on the same coordinator partition then panicked.
 #[test]
 fn generated_member_id_fits_maximum_string_length() {
     let long: &'static str = "\u{e9}".repeat(0x3fff).leak();
@@ -409,8 +410,8 @@ fn zero_rebalance_timeout_does_not_cause_busy_loop() {
     assert_eq!(classic_group(&world).state(), State::Empty);
 }
 
-/// Regression test: when the timer fired late, the join phase was completed before earlier session deadlines were
-/// processed. The new generation then renewed sessions that had already expired.
+/// Regression test: when the group's timer fired late, the join phase was completed before session deadlines that had
+/// passed earlier were processed. Starting the new generation then renewed sessions that had already expired.
 #[test]
 fn overdue_deadlines_are_processed_in_order() {
     let mut world = Harness::new(no_delay_settings());
@@ -487,8 +488,8 @@ fn incompatible_joins_are_rejected() {
     assert_eq!(classic_group(&world).members().keys().collect::<Vec<_>>(), ids.iter().collect::<Vec<_>>());
 }
 
-/// Regression test: each protocol of a joining member was searched for in every other member's protocol list. With many
-/// protocols, the search took minutes and blocked all groups of the shard.
+/// Regression test: the coordinator used to search every other member's protocol list for each protocol of a joining
+/// member. With many protocols, this took minutes and blocked all groups in the same coordinator partition.
 #[test]
 fn members_with_many_protocols_join_quickly() {
     let names = |prefix: char| -> Vec<(&'static str, &'static [u8])> {
@@ -648,7 +649,8 @@ fn rebalance_history_records_static_member_rejoin() {
     let last = history.rebalances("g").last().expect("the rebalance should be recorded");
     assert_eq!((last.is_rebalance, last.generation, last.members), (false, generation, 1));
     assert!(last.events[0].description.contains(&format!("{old} is fenced")), "{last:?}");
-    // The partition does not move; only its owner's member ID changes.
+    // Replacing the static member changed only the member ID of the partition's owner, so the partition does not count
+    // as having moved.
     world.leave(&[(&new, Some("i"))]);
     let last = world
         .shard

@@ -56,7 +56,8 @@ struct ValidatedJoin<'a> {
     subscription: ConsumerProtocolSubscription<'a>,
     /// The ID of the static member being replaced, if any.
     replaced_member_id: Option<String>,
-    /// Whether only classic-protocol members remain after this join, so that the group is downgraded.
+    /// Whether this join leaves the group with only classic-protocol members, in which case it is downgraded to a
+    /// classic group.
     is_downgrade: bool,
 }
 
@@ -134,8 +135,9 @@ fn try_join(
     let generation = group.members()[member_id].epoch;
     sessions.mark_joined(&mut step, member_id, request.session_timeout_ms, request.rebalance_timeout_ms);
     if joining.is_downgrade {
-        // Kafka rebalances the downgraded group only if the target assignment is stale. Thalweg also rebalances if
-        // another member has not reached its target, because that member may still own partitions of the new member.
+        // Kafka rebalances the downgraded group only if the target assignment is stale. Thalweg also rebalances if any
+        // other member has not reached its target, because that member may still own partitions that are assigned to
+        // the joining member.
         let mut others = group.members().iter().filter(|(other, _)| *other != member_id);
         let is_rebalancing = others.any(|(_, other)| !other.is_reconciled_to(group.target_epoch()));
         let reason = (is_stale || is_rebalancing)
@@ -260,8 +262,9 @@ fn try_sync(
     {
         return Err(error_from_code(ErrorCode::InconsistentGroupProtocol));
     }
-    // A member that is behind the target epoch must rejoin. The exception is a member that is still revoking
-    // partitions: it has only just joined, and a later heartbeat response will tell it when to rejoin.
+    // If the member's epoch is behind the target assignment's epoch, tell the member to rejoin. The exception is a
+    // member that is still revoking partitions. Such a member has only just joined, and a later heartbeat response will
+    // tell it when to rejoin.
     if group.target_epoch() > member.epoch && member.state != MemberState::UnrevokedPartitions {
         sessions.set_join_deadline(&mut step, member_id, member.rebalance_timeout_ms);
         return Err(error_from_code(ErrorCode::RebalanceInProgress));
@@ -282,14 +285,17 @@ fn try_sync(
     })
 }
 
-/// Handles a classic Heartbeat request whose group ID does not belong to a classic group. The sender should be a
-/// classic-protocol member of a consumer group.
+/// Handles a classic-protocol Heartbeat request for a group that is not a classic group. This is expected when the
+/// sender is a classic-protocol member of a consumer group.
 ///
 /// # Errors
 ///
 /// Returns UNKNOWN_MEMBER_ID if there is no such consumer group. Returns REBALANCE_IN_PROGRESS if the member must
-/// rejoin because there is a new target assignment, because it must revoke partitions, or because the partitions it is
-/// waiting for were released.
+/// rejoin for one of these reasons:
+///
+/// - There is a new target assignment.
+/// - The member must revoke partitions.
+/// - The partitions that the member is waiting for have been released.
 pub(crate) fn heartbeat(
     groups: &mut GroupShardState,
     cx: RequestContext<'_>,

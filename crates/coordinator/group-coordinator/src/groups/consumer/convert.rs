@@ -117,7 +117,8 @@ fn from_classic_member(
     })
 }
 
-/// Builds the stored session timeout and protocols of a classic-protocol member.
+/// Builds the `ClassicMemberMetadata` that is stored for a classic-protocol member. It holds the member's session
+/// timeout and supported protocols.
 pub(super) fn classic_metadata<'a>(
     session_timeout_ms: i32,
     protocols: impl Iterator<Item = &'a (String, Vec<u8>)>,

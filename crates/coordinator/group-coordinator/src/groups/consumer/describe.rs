@@ -16,9 +16,9 @@ const MEMBER_TYPE_CLASSIC: i8 = 0;
 const MEMBER_TYPE_CONSUMER: i8 = 1;
 
 impl GroupShardState {
-    /// Handles this shard's part of a ConsumerGroupDescribe request. `with_history` adds each group's recent rebalances
-    /// in a Thalweg-specific tagged field. A group listed more than once is described only once, to bound the response
-    /// size.
+    /// Handles a ConsumerGroupDescribe request for the groups in this `__consumer_offsets` partition. If `with_history`
+    /// is set, each group's recent rebalances are added in a Thalweg-specific tagged field. A group listed more than
+    /// once is described only once, to bound the response size.
     pub fn describe_consumer_groups(
         &mut self,
         cx: RequestContext<'_>,

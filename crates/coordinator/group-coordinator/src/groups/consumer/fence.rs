@@ -31,8 +31,8 @@ pub struct ConsumerRuntimeState {
     pub(super) is_hash_current: bool,
     /// Whether regular expressions need to be resolved.
     pub(super) needs_regex_resolution: bool,
-    /// Restricts the group's regex subscriptions to topics that the sender of the latest heartbeat is authorized to
-    /// describe. `None` allows all topics.
+    /// The authorization filter of the member that sent the latest heartbeat. The group's regex subscriptions match
+    /// only topics that this member is authorized to describe. `None` allows all topics.
     pub(super) topic_filter: Option<TopicAuthorizer>,
 }
 
@@ -66,8 +66,8 @@ impl ConsumerRuntimeState {
         }
     }
 
-    /// Sets the revocation deadline from a (timeout in ms, member epoch) pair, or clears it for `None`. The deadline
-    /// applies only while the member stays at that epoch.
+    /// Sets the deadline by which a member must revoke partitions. `within` holds the timeout in ms and the member's
+    /// epoch, or is `None` to clear the deadline. The deadline applies only while the member stays at that epoch.
     pub(super) fn set_revoke_deadline(
         &mut self,
         step: &mut OperationContext<'_>,

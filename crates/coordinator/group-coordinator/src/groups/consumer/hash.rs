@@ -1,7 +1,9 @@
-//! The metadata hash of a group's subscribed topics (KIP-1101). When it changes, the assignment may need to change.
+//! The metadata hash of a group's subscribed topics (KIP-1101). A change in the hash means that the assignment may need
+//! to be recomputed.
 //!
-//! The encoding matches Kafka's, so that the hash is unchanged when a group moves between Kafka and Thalweg
-//! coordinators: XXH3 over little-endian numbers, with strings as UTF-16 code units followed by their count.
+//! The hash is computed exactly as in Kafka, so that it stays the same when a group moves between Kafka and Thalweg
+//! coordinators. The algorithm is XXH3. Numbers are encoded as little-endian, and each string as its UTF-16 code units
+//! followed by the number of code units.
 
 use metadata::MetadataImage;
 use std::collections::{BTreeMap, BTreeSet};
@@ -50,7 +52,7 @@ fn topic_hash(image: &MetadataImage, name: &str) -> Option<u64> {
     let id = topic.id().to_bytes();
     let (high, low) = id.split_at(8);
     let mut bytes = vec![HASH_MAGIC_BYTE];
-    // The topic ID as two longs, most significant first, each little-endian.
+    // Encode the topic ID as two little-endian longs, with the most significant long first.
     bytes.extend(high.iter().rev());
     bytes.extend(low.iter().rev());
     put_string(&mut bytes, topic.name());

@@ -37,7 +37,7 @@ pub(crate) fn heartbeat(
     effects.reply(cx.request_id, result.map(Reply::ConsumerHeartbeat));
 }
 
-/// The group that had this ID before the first consumer-protocol member joined.
+/// The group, if any, that already had the group ID when the first consumer-protocol member joined.
 enum PreviousGroup {
     Absent,
     /// An empty classic group. It is replaced, and its offsets are kept.
@@ -279,8 +279,9 @@ pub(super) fn update_subscription(
         has_changed = has_other_names || follows != regex::RegexUpdate::Unchanged;
         must_assign = has_other_names
             || follows == regex::RegexUpdate::Resolved
-            // If a classic-protocol member replaces a member that had a regex subscription, bump the epoch now. The new
-            // member has no regex, so no later regex resolution would bump it.
+            // If a classic-protocol member replaces a member that had a regex subscription, bump the group epoch now. A
+            // regex change normally bumps the epoch later, when the new regex is resolved, but a classic-protocol
+            // member has no regex to resolve.
             || (updated.classic.is_some() && follows != regex::RegexUpdate::Unchanged)
             || target::assignor_name(group, &step.config.settings.consumer) != assignor;
     }
@@ -291,7 +292,8 @@ pub(super) fn update_subscription(
     has_changed
 }
 
-/// Records a join or a member's change in the rebalance history.
+/// Adds an event to the rebalance history if the member is new, changed its subscription or requested a different
+/// assignor.
 fn record_member_event(step: &mut OperationContext<'_>, id: &str, known: Option<&Member>, updated: &Member) {
     let instance = updated.instance_id.as_deref().map(|instance| format!(" (instance {instance})")).unwrap_or_default();
     match known {
@@ -311,7 +313,7 @@ fn record_member_event(step: &mut OperationContext<'_>, id: &str, known: Option<
 ///
 /// # Errors
 ///
-/// See [`Reconciliation::step`].
+/// See [`Reconciliation::reconcile_once`].
 pub(super) fn reconcile(
     group: &mut ConsumerGroup,
     sessions: &mut ConsumerRuntimeState,

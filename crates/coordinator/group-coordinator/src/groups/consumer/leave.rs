@@ -16,7 +16,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use types::{ApiError, ErrorCode};
 
-/// Handles a heartbeat with a leave epoch.
+/// Handles a heartbeat whose member epoch signals that the member is leaving the group (-1), or is leaving temporarily
+/// (-2).
 pub(super) fn handle_leave_heartbeat(
     groups: &mut GroupShardState,
     cx: RequestContext<'_>,
@@ -54,8 +55,10 @@ pub(super) fn handle_leave_heartbeat(
 }
 
 /// Handles a static member that leaves temporarily. Its partitions stay reserved until its session expires, and offset
-/// commits with its old member ID are fenced. Each partition's assignment epoch is reset to 0, so that the member, once
-/// it returns, is treated as having always owned these partitions.
+/// commits with its old member ID are fenced.
+///
+/// The epoch at which each partition was assigned to the member is reset to 0. When the member returns, it is therefore
+/// treated as having always owned these partitions.
 fn leave_temporarily(group: &mut ConsumerGroup, step: &mut OperationContext<'_>, id: &str) {
     let member = group.members[id].clone();
     let since_0 = |owned: &OwnedPartitions| {

@@ -8,7 +8,8 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use types::Uuid;
 
-/// Maps each topic and partition to the epoch at which the member was assigned it.
+/// A member's partitions, by topic ID and partition index. The value is the epoch at which the partition was assigned
+/// to the member.
 pub type OwnedPartitions = BTreeMap<Uuid, BTreeMap<i32, i32>>;
 
 /// A member's reconciliation state.
@@ -21,7 +22,7 @@ pub enum MemberState {
     UnrevokedPartitions,
     /// The member is waiting for other members to release partitions.
     UnreleasedPartitions,
-    /// A state written by a newer version.
+    /// A state that this version does not recognize, because it was written to the log by a newer version.
     Unknown,
 }
 
@@ -68,7 +69,7 @@ pub struct Member {
     pub classic: Option<ClassicMemberMetadata<'static>>,
     /// The reconciliation state.
     pub state: MemberState,
-    /// The member epoch: the target epoch that the member has reached.
+    /// The member epoch, which is the epoch of the latest target assignment that the member has advanced to.
     pub epoch: i32,
     /// The previous member epoch.
     pub previous_epoch: i32,
@@ -179,9 +180,9 @@ impl Member {
     }
 }
 
-/// Converts the partitions in a current assignment record to `OwnedPartitions`. Records written by Kafka before 4.4
-/// have no per-partition assignment epoch. For those records, the member epoch is used instead, or 0 if the member is a
-/// static member that has left temporarily.
+/// Converts the partitions in a member's current assignment record to `OwnedPartitions`. Before version 4.4, Kafka did
+/// not record the epoch at which each partition was assigned. For such records, the member epoch is used instead, or 0
+/// for a static member that has left temporarily.
 fn owned_partitions_from_record(listed: &[current::TopicPartitions], epoch: i32) -> OwnedPartitions {
     let topics = listed.iter().map(|topic| {
         let epochs = topic.assignment_epochs.as_deref().filter(|epochs| epochs.len() == topic.partitions.len());

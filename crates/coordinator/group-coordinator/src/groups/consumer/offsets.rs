@@ -7,13 +7,13 @@ use types::{ApiError, ErrorCode, Uuid};
 /// First OffsetCommit version that carries a member epoch.
 const MEMBER_EPOCH_MIN_VERSION: i16 = 9;
 
-/// The result of validating the member of an offset commit.
+/// The partitions for which a member may commit offsets, as determined by validating its member ID and epoch.
 #[derive(Debug)]
 pub(crate) enum CommitCheck<'a> {
     /// All partitions may be committed.
     AllPartitions,
-    /// The commit's epoch is older than the member's current epoch. The member may commit offsets only for partitions
-    /// that it has owned since the commit's epoch.
+    /// The epoch in the commit request is older than the member's current epoch. The member may commit offsets only for
+    /// partitions that it has owned continuously since that older epoch.
     OwnedSinceEpoch { member: &'a Member, epoch: i32 },
 }
 

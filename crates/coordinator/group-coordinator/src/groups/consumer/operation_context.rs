@@ -22,7 +22,8 @@ pub(crate) struct ConfigOverrides {
 #[derive(Debug, Default)]
 pub(crate) struct GroupConfigOverrides {
     by_group: BTreeMap<Box<str>, ConfigOverrides>,
-    /// Broker-level overrides. Only the assignment interval is dynamic.
+    /// The broker-level defaults that are set through dynamic configs. Only the assignment interval can be set this
+    /// way.
     defaults: ConfigOverrides,
 }
 
@@ -61,7 +62,8 @@ impl GroupConfigOverrides {
 pub(crate) struct ConsumerGroupConfig<'a> {
     pub(crate) settings: &'a Settings,
     pub(crate) overrides: ConfigOverrides,
-    /// The metadata offset at which a topic was last created.
+    /// The metadata log offset of the most recent topic creation. Regex subscriptions that were resolved before this
+    /// offset must be resolved again.
     pub(crate) last_new_topic_offset: i64,
 }
 
@@ -93,8 +95,8 @@ impl OperationContext<'_> {
         self.event_counters.consumer_rebalances += 1;
     }
 
-    /// Recomputes the metadata hash. Bumps the group epoch if the hash changed, or unconditionally if the caller passes
-    /// `must`.
+    /// Recomputes the hash of the subscribed topics' metadata, and bumps the group epoch if the hash changed. If `must`
+    /// is `true`, the epoch is bumped even if the hash is unchanged.
     pub(super) fn refresh_metadata(
         &mut self,
         group: &mut ConsumerGroup,
@@ -118,7 +120,7 @@ impl OperationContext<'_> {
         }
     }
 
-    /// Closes the current rebalance history entry once the group is stable or empty.
+    /// Marks the current rebalance as finished in the rebalance history if the group is now stable or empty.
     pub(super) fn finish_rebalance_if_stable(&mut self, group: &ConsumerGroup) {
         if self.rebalance_history.is_rebalancing(&self.id) && matches!(group.state(), State::Stable | State::Empty) {
             self.rebalance_history.record_assignment(&self.id, group.partition_owners(self.image));

@@ -111,8 +111,8 @@ impl Reconciliation<'_> {
                 if assigned.get(&topic).is_some_and(|has| has.contains_key(partition)) {
                     continue;
                 }
-                // A partition that this same member is revoking can be assigned back to it immediately, because no
-                // other member can own that partition yet.
+                // If the member is still revoking a partition that is back in its target, it can keep that partition
+                // immediately, because no other member can have acquired it yet.
                 let is_its =
                     member.pending_revocation.get(&topic).is_some_and(|revoking| revoking.contains_key(partition));
                 if self.group.owner_epoch(topic, *partition) == -1 || is_its {

@@ -146,8 +146,8 @@ impl ReplayableGroup for ConsumerGroup {
                 });
                 self.set_regex(&key.regular_expression, resolved);
             }
-            // Ignore all other records. They either belong to another group type or are the tombstone for the whole
-            // group, which the caller handles.
+            // Ignore all other records. Such a record either belongs to another group type, or is the tombstone that
+            // deletes the whole group, which the caller handles.
             _ => {}
         }
     }

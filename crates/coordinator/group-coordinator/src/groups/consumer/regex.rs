@@ -29,7 +29,7 @@ pub struct ResolvedRegex {
     pub timestamp: i64,
 }
 
-/// The effect of an update to a member's regex subscription.
+/// Describes whether a change to a member's regex subscription requires matching the regex against the topics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum RegexUpdate {
     /// The regex is unchanged.
@@ -37,7 +37,7 @@ pub(super) enum RegexUpdate {
     /// No other member subscribes to the member's new regex, so it has not been matched against the topics yet. It will
     /// be resolved soon.
     NeedsResolution,
-    /// Another member subscribes to the new regex, but it is not resolved yet.
+    /// Another member already subscribes to the new regex, but the regex has not been matched against the topics yet.
     ResolutionPending,
     /// The topics that the member now subscribes to are already known, so no regex needs resolving. They may differ
     /// from the member's previous topics.
@@ -68,7 +68,8 @@ fn compile(regex: &str) -> Result<Regex, ApiError> {
 pub fn compile_anchored(regex: &str) -> Result<Regex, String> {
     let build = |regex: &str| {
         RegexBuilder::new(regex).size_limit(MAX_COMPILED_BYTES).build().map_err(|error| {
-            // The last line holds the message; the earlier lines show the position.
+            // Keep only the last line of the `regex` crate's error text, which holds the message. The earlier lines
+            // show the position of the error.
             let reason = error.to_string();
             reason.lines().last().map_or("", |line| line.trim_start_matches("error: ").trim_end_matches('.')).to_owned()
         })
@@ -81,8 +82,8 @@ pub fn compile_anchored(regex: &str) -> Result<Regex, String> {
     build(&format!("^(?:{translated})$"))
 }
 
-/// Handles a change of a member's regex, after the member's record has been applied. Deletes the old regex if it has no
-/// subscribers left.
+/// Updates the group after a member's regex subscription changed from `old` to `new`. Call this after the member's
+/// record has been applied. If no member subscribes to the old regex anymore, its record is deleted.
 pub(super) fn update_regex(
     group: &mut ConsumerGroup,
     step: &mut OperationContext<'_>,
@@ -106,10 +107,10 @@ pub(super) fn update_regex(
     }
 }
 
-/// Schedules the resolution of the group's regexes against the existing topics, if it is due.
+/// Schedules the group's regexes to be matched against the existing topics, if a refresh is due.
 ///
-/// The resolution runs later, in [`resolve_all`], for two reasons. Matching every topic against every regex is too
-/// expensive to do during a heartbeat, and deferring it produces the records in the same order as in Kafka.
+/// The matching itself runs later, in [`resolve_all`], for two reasons. It is too expensive to match every topic
+/// against every regex during a heartbeat. Deferring the work also produces the records in the same order as in Kafka.
 pub(super) fn schedule_refresh(
     group: &ConsumerGroup,
     sessions: &mut ConsumerRuntimeState,

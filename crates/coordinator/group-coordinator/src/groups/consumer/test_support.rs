@@ -58,7 +58,8 @@ pub(super) fn add_broker(image: &mut MetadataImage, id: i32, rack: Option<String
     assert!(image.broker(NodeId(id)).is_some());
 }
 
-/// Parses `topic:partition@epoch,..;topic:..`, or `-` for none. A missing epoch is 0.
+/// Parses a member's owned partitions from the test vector format `topic:partition@epoch,..;topic:..`. The text `-`
+/// means no partitions, and an omitted epoch defaults to 0.
 pub(super) fn parse_owned_partitions(text: &str) -> OwnedPartitions {
     let topics = text.split(';').filter(|topic| *topic != "-").map(|topic| {
         let (id, partitions) = topic.split_once(':').expect("the entry should be topic:partitions");

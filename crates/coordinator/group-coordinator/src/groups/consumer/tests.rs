@@ -55,7 +55,7 @@ fn heartbeat_ok(world: &mut Harness, heartbeat: &TestHeartbeat) -> ConsumerGroup
     world.consumer_heartbeat(heartbeat).unwrap_or_else(|error| panic!("{heartbeat:?}: {error}"))
 }
 
-/// Returns the short type names of the records written since `mark`.
+/// Returns abbreviated type names for the log records from index `mark` onward.
 fn record_types_since(world: &Harness, mark: usize) -> String {
     let kind = |record: &Record| match record {
         Record::Classic(_, value) => {
@@ -653,8 +653,8 @@ fn records_in_unexpected_order_can_be_loaded() {
     let mut tombstones: Vec<Record> = log.iter().filter(|record| record.is_tombstone()).cloned().collect();
     tombstones.push(super::records::group_epoch_tombstone("g"));
     tombstones.push(crate::ClassicGroup::tombstone("g"));
-    // Build a log in an unusual order. It has tombstones whose records were already compacted away, offsets that
-    // precede their group's records, and duplicate records.
+    // Build a log whose records are in an unusual order. It contains tombstones for records that were already compacted
+    // away, offset commits that precede their group's records, and duplicate records.
     world.log = tombstones.iter().cloned().chain(log.clone()).chain(log).collect();
     world.reload();
     assert_eq!(consumer_group(&world).members().keys().collect::<Vec<_>>(), ["a"]);
@@ -745,8 +745,8 @@ fn group_configs_apply_within_broker_bounds() {
     assert!(consumer_group(&world).is_empty());
 }
 
-/// A target assignment has a timestamp in the future if this node's clock was set back or the previous coordinator's
-/// clock was ahead.
+/// A target assignment whose timestamp is in the future must be recomputed without waiting for the assignment interval.
+/// Such a timestamp occurs if this node's clock was set back or the previous coordinator's clock was ahead.
 #[test]
 fn target_assignment_with_future_timestamp_is_recomputed_immediately() {
     let mut world = new_harness(Settings::default());

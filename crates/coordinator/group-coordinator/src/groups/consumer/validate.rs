@@ -149,8 +149,8 @@ fn validate_static_join(
     let Some((known, member)) = group.static_member(instance) else {
         return Ok(ValidatedHeartbeat { replaced_member_id: None });
     };
-    // The instance ID can be reused only if its current holder has left temporarily. A classic-protocol holder cannot
-    // signal a temporary leave, so it is fenced by the new member instead.
+    // An instance ID can be reused only if the member that currently has it has left temporarily. The exception is a
+    // classic-protocol member, which cannot signal a temporary leave and is simply fenced by the new member.
     if member.epoch != STATIC_LEAVE_EPOCH && member.classic.is_none() {
         return Err(unreleased_instance_error(member_id, instance, known));
     }

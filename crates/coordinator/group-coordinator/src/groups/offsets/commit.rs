@@ -129,7 +129,8 @@ impl GroupShardState {
         effects: &mut Effects<GroupShardState>,
     ) -> Result<(), ApiError> {
         if !self.groups.contains_key(id) {
-            // A commit without a generation comes from an admin client or a consumer with manually assigned partitions.
+            // Only a commit without a generation may create the group. Such a commit comes from an admin client or from
+            // a consumer with manually assigned partitions.
             if request.generation_id_or_member_epoch >= 0 {
                 let known = cx.version >= GROUP_ID_NOT_FOUND_MIN_VERSION;
                 return Err(error_from_code(if known {

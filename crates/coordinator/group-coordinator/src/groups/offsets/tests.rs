@@ -129,7 +129,8 @@ fn offsets_do_not_expire_if_subscription_cannot_be_parsed() {
 /// A consumer's subscription to topic `u`.
 const ENCODED_SUBSCRIPTION: &[u8] = b"\0\0\0\0\0\x01\0\x01u\xff\xff\xff\xff";
 
-/// Offsets of the unsubscribed topic `t` expire in a stable group, but not during a rebalance (KAFKA-13636).
+/// An offset for a topic that the group does not subscribe to (`t`) expires while the group is stable, but must not
+/// expire during a rebalance (KAFKA-13636).
 #[test]
 fn offsets_do_not_expire_during_rebalance() {
     let mut world = Harness::new(short_timeout_settings());

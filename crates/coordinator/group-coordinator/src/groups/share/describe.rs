@@ -11,9 +11,9 @@ use std::borrow::Cow;
 use std::collections::BTreeSet;
 
 impl GroupShardState {
-    /// Handles this shard's part of a ShareGroupDescribe request. `with_history` adds each group's recent rebalances in
-    /// a Thalweg-specific tagged field. A group listed more than once is described only once, to bound the response
-    /// size.
+    /// Handles a ShareGroupDescribe request for the groups in this `__consumer_offsets` partition. If `with_history` is
+    /// set, each group's recent rebalances are added in a Thalweg-specific tagged field. A group listed more than once
+    /// is described only once, to bound the response size.
     pub fn describe_share_groups(
         &mut self,
         cx: RequestContext<'_>,

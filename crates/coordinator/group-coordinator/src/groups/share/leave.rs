@@ -11,7 +11,7 @@ use std::borrow::Cow;
 use std::collections::BTreeSet;
 use types::ApiError;
 
-/// Handles a heartbeat with the leave epoch.
+/// Handles a heartbeat whose member epoch (-1) signals that the member is leaving the group.
 pub(super) fn handle_leave_heartbeat(
     groups: &mut GroupShardState,
     cx: RequestContext<'_>,

@@ -19,7 +19,7 @@ pub struct Member {
     pub client_host: String,
     /// The subscribed topics.
     pub topics: BTreeSet<String>,
-    /// The member epoch: the target epoch that the member has reached.
+    /// The member epoch, which is the epoch of the latest target assignment that the member has advanced to.
     pub epoch: i32,
     /// The previous member epoch.
     pub previous_epoch: i32,

@@ -23,7 +23,8 @@ use types::{ApiError, ErrorCode, Uuid};
 /// before the response is sent.
 #[derive(Clone, Debug, PartialEq)]
 pub struct AlterOffsetsResult {
-    /// The result to return for each partition if the share coordinator reinitializes its state successfully.
+    /// The per-partition results to return to the client, provided that the share coordinator succeeds in
+    /// reinitializing the partitions' state.
     pub topics: Vec<AlterShareGroupOffsetsResponseTopic<'static>>,
     /// The states to initialize.
     pub initialize: InitializeStateRequest,
@@ -175,7 +176,7 @@ impl GroupShardState {
         step.apply_and_append(group, record);
     }
 
-    /// Removes deleted topics from the state metadata of all share groups.
+    /// Removes deleted topics from each share group's list of partitions that have state in the share coordinator.
     pub(crate) fn remove_share_topics(&mut self, topics: &[Uuid], effects: &mut Effects<GroupShardState>) {
         for (id, group) in &self.groups {
             let Group::Share(ShareGroup { states: Some(states), .. }, _) = group else { continue };

@@ -15,7 +15,8 @@ pub struct ShareRuntimeState {
     /// Whether the group's metadata hash is up to date, meaning that no subscribed topic has changed since the hash was
     /// computed.
     pub(super) is_hash_current: bool,
-    /// When state initialization was last requested from the share coordinator, by topic.
+    /// For each topic, the time at which the share coordinator was last asked to initialize the topic's partition
+    /// state.
     pub(super) init_requested_at: BTreeMap<Uuid, MonotonicTime>,
 }
 

@@ -1,5 +1,6 @@
-//! Tracks which partitions have state in the share coordinator. The group coordinator requests initialization for each
-//! subscribed partition, and persists the status before and after the request.
+//! Tracks which of a share group's partitions have state in the share coordinator. The group coordinator asks the share
+//! coordinator to initialize the state of each subscribed partition. It records the partition in its own log as
+//! initializing before that request, and as initialized once the request succeeds.
 
 use super::{OperationContext, ShareGroup, records};
 use protocol::messages::share_group_state_partition_metadata_value::{
@@ -15,7 +16,8 @@ const UNINITIALIZED_START_OFFSET: i64 = -1;
 /// Topic names and partition sets, by topic ID.
 pub type PartitionsByTopicId = BTreeMap<Uuid, (String, BTreeSet<i32>)>;
 
-/// The status of a group's partitions in the share coordinator.
+/// Tracks which of a group's partitions have state in the share coordinator, and which have state that is being
+/// initialized or deleted.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StatePartitionMetadata {
     /// Partitions whose initialization has been requested.
@@ -31,7 +33,8 @@ pub struct StatePartitionMetadata {
 pub struct InitializeStateRequest {
     /// The state epoch, which is the group epoch.
     pub state_epoch: i32,
-    /// The start offset of each partition by topic, or -1 to let the leader determine it.
+    /// The start offset of each partition, by topic ID and partition index. An offset of -1 lets the partition leader
+    /// determine where to start.
     pub topics: BTreeMap<Uuid, BTreeMap<i32, i64>>,
 }
 
@@ -116,7 +119,8 @@ impl ShareGroup {
     }
 }
 
-/// Requests initialization of every subscribed partition that has no state. Recently requested partitions are skipped.
+/// Builds a request for the share coordinator to initialize every subscribed partition that has no state yet.
+/// Partitions whose initialization was requested recently are skipped.
 pub(super) fn request_state_initialization(
     group: &mut ShareGroup,
     requested_at: &mut BTreeMap<Uuid, MonotonicTime>,

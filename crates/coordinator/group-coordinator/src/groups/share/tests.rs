@@ -64,7 +64,7 @@ fn record_types_since(world: &Harness, mark: usize) -> String {
     world.log[mark..].iter().map(kind).collect::<Vec<_>>().join(" ")
 }
 
-/// The order of epochs and records matches the observed behavior of Kafka 4.4.0.
+/// The expected sequence of epochs and records in this test is the one observed with Kafka 4.4.0.
 #[test]
 fn partitions_are_assigned_only_after_state_is_initialized() {
     let mut world = new_harness();

@@ -1,4 +1,4 @@
-//! Tests that group events update the counters and that loading a log does not.
+//! Tests that group events update the counters, and that replaying the log leaves the counters unchanged.
 
 use super::{EventCounters, GroupCounts};
 use crate::Settings;

@@ -31,8 +31,8 @@ pub(super) struct Subtopology {
     pub(super) has_state: bool,
 }
 
-/// Per-member limits on the number of tasks. The limits are chosen so that every task can be assigned and members' task
-/// counts differ by at most one.
+/// Limits the number of tasks per member, so that every task can be assigned and the members' task counts differ by at
+/// most one.
 struct TaskQuota {
     min_tasks: usize,
     /// Number of members that may still have one task more than `min_tasks`.
@@ -44,7 +44,8 @@ impl TaskQuota {
         Self { min_tasks: tasks / members, members_with_extra_task: tasks % members }
     }
 
-    /// Claims a slot for a member that has `count` tasks. Returns false if none is available.
+    /// Returns whether a member that has `count` tasks may take one more. If that takes the member above `min_tasks`,
+    /// `members_with_extra_task` is decremented.
     fn try_claim(&mut self, count: usize) -> bool {
         let is_above = count == self.min_tasks && self.members_with_extra_task > 0;
         if is_above {
@@ -172,8 +173,8 @@ impl<'a> TaskAssignmentPlan<'a> {
     fn assign_standbys(&mut self, tasks: &[Task], replicas: usize, active: usize) {
         let mut quota = TaskQuota::new(active + tasks.len() * replicas, self.members.len());
         for count in &self.task_counts {
-            // Only `extra_slots` members may have more than `min_tasks` tasks. A member whose active tasks already
-            // exceed that minimum counts as one of them.
+            // Only a limited number of members may have more than `min_tasks` tasks. A member that already has more
+            // active tasks than that counts against the limit.
             if *count > quota.min_tasks {
                 quota.members_with_extra_task = quota.members_with_extra_task.saturating_sub(1);
             }

@@ -34,8 +34,8 @@ pub struct DescribeOptions {
 }
 
 impl GroupShardState {
-    /// Handles this shard's part of a StreamsGroupDescribe request. A group listed more than once is described only
-    /// once, to bound the response size.
+    /// Handles a StreamsGroupDescribe request for the groups of this `__consumer_offsets` partition. A group listed
+    /// more than once is described only once, to bound the response size.
     pub fn describe_streams(
         &mut self,
         cx: RequestContext<'_>,

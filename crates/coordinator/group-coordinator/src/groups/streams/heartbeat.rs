@@ -285,11 +285,12 @@ fn maybe_bump_epoch(group: &mut StreamsGroup, live: &StreamsRuntimeState, step: 
     }
 }
 
-/// Moves a member one step toward its target. Returns whether its assigned tasks changed.
+/// Advances the member's reconciliation toward its target assignment by one step. Returns whether the member's assigned
+/// tasks changed.
 ///
 /// # Errors
 ///
-/// See [`Reconciliation::step`].
+/// See [`Reconciliation::reconcile_once`].
 fn reconcile(
     group: &mut StreamsGroup,
     live: &mut StreamsRuntimeState,

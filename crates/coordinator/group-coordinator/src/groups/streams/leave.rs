@@ -16,7 +16,7 @@ use std::borrow::Cow;
 use std::collections::BTreeSet;
 use types::ApiError;
 
-/// Handles a heartbeat with a leave epoch.
+/// Handles a heartbeat whose member epoch is -1 (the member leaves) or -2 (a static member leaves temporarily).
 pub(super) fn handle_leave_heartbeat(
     groups: &mut GroupShardState,
     cx: RequestContext<'_>,

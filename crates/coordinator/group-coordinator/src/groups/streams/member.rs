@@ -17,7 +17,7 @@ pub enum MemberState {
     UnrevokedTasks,
     /// The member is waiting for other members to release tasks.
     UnreleasedTasks,
-    /// A state written by a newer version.
+    /// An unrecognized state, which a newer broker version wrote to the log.
     Unknown,
 }
 
@@ -75,7 +75,8 @@ impl Default for Member {
 }
 
 impl Member {
-    /// Returns whether the member has fully reconciled to the target of `epoch`.
+    /// Returns whether the member is stable at `epoch`, which means that it owns its whole target assignment for that
+    /// epoch.
     #[must_use]
     pub fn has_reconciled_to(&self, epoch: i32) -> bool {
         self.state == MemberState::Stable && self.epoch == epoch
@@ -86,7 +87,7 @@ impl Member {
         &self.metadata.process_id
     }
 
-    /// Returns whether the member owns the task in this role or has yet to revoke it.
+    /// Returns whether the task is assigned to the member in `role`, or is pending revocation in that role.
     pub(super) fn owns_task(&self, task: &Task, role: TaskRole) -> bool {
         self.assigned.in_role(role).contains(task) || self.tasks_pending_revocation.in_role(role).contains(task)
     }

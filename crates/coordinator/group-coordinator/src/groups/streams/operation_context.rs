@@ -10,7 +10,8 @@ use std::sync::Arc;
 pub(crate) type OperationContext<'a> = crate::groups::operation_context::OperationContext<'a, Arc<StreamsGroupConfig>>;
 
 impl OperationContext<'_> {
-    /// Bumps the group epoch and stores `head` as the metadata of the new epoch.
+    /// Bumps the group epoch and writes a group metadata record with the new epoch. The record's other fields are taken
+    /// from `head`.
     pub(super) fn bump_streams_epoch(&mut self, group: &mut StreamsGroup, head: StreamsGroupMetadataValue<'static>) {
         let head = StreamsGroupMetadataValue { epoch: group.epoch().saturating_add(1), ..head };
         let record = records::epoch_record(&self.id, head);

@@ -55,7 +55,7 @@ impl Reconciliation<'_> {
         !tasks.is_empty() && self.owned.is_none_or(|owned| owned.intersects(tasks))
     }
 
-    /// Returns whether another member prevents this one from taking the task in this role.
+    /// Returns whether the member cannot take `task` in `role` yet, because another member still holds the task.
     fn is_owned_by_other(&self, task: &Task, role: TaskRole, process: &str) -> bool {
         self.group.members().iter().filter(|(id, _)| *id != self.id).any(|(_, other)| {
             let is_same_process = other.process_id() == process;

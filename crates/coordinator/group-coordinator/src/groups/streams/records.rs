@@ -146,8 +146,8 @@ impl ReplayableGroup for StreamsGroup {
                     *member = Member { metadata, epoch: LEAVE_EPOCH, previous_epoch: LEAVE_EPOCH, ..Member::default() };
                 }
             }
-            // The caller handles the tombstone that deletes the whole group. Any other record that gets here belongs to
-            // another group type.
+            // Ignore all other records. They either belong to another group type or are the tombstone that deletes the
+            // whole group, which the caller handles.
             _ => {}
         }
     }

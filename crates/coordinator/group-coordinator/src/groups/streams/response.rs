@@ -16,13 +16,13 @@ use std::collections::{BTreeMap, BTreeSet};
 const TASK_OFFSET_INTERVAL_MS: i32 = 60_000;
 /// Maximum changelog lag, in records, at which a state replica counts as caught up.
 const ACCEPTABLE_RECOVERY_LAG: i64 = 10_000;
-/// First StreamsGroupHeartbeat version in which clients can send topology descriptions (KIP-1331) and understand the
-/// status code for missing client tags.
+/// First StreamsGroupHeartbeat version whose clients support topology descriptions (KIP-1331) and the
+/// MISSING_CLIENT_TAGS status code.
 const DESCRIPTION_MIN_VERSION: i16 = 1;
 /// Time in ms that a member has to send the topology description before another member is asked.
 const DESCRIPTION_TIMEOUT_MS: i32 = 60_000;
 
-/// Status codes.
+/// Status codes of the StreamsGroupHeartbeat response.
 const STATUS_STALE_TOPOLOGY: i8 = 0;
 const SHUTDOWN_APPLICATION: i8 = 4;
 const STATUS_ASSIGNMENT_DELAYED: i8 = 5;
@@ -38,8 +38,8 @@ pub struct StreamsHeartbeatResult {
     pub topics_to_create: Vec<CreatableTopic<'static>>,
 }
 
-/// Builds the heartbeat response. It contains the member's epoch and a status for each condition that keeps the
-/// application from running. The member's tasks are included only if `send_assignment` is true.
+/// Builds the heartbeat response. It contains the member's epoch and one status entry for each problem that prevents
+/// the application from running. The member's tasks are included only if `send_assignment` is true.
 pub(super) fn build_heartbeat_response(
     group: &StreamsGroup,
     live: &mut StreamsRuntimeState,

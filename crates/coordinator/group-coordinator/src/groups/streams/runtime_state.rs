@@ -31,7 +31,8 @@ pub(super) struct MemberSession {
 #[derive(Debug, Default)]
 pub struct StreamsRuntimeState {
     pub(super) members: BTreeMap<String, MemberSession>,
-    /// The resolved topology. `None` if the topics or the topology have changed since it was computed.
+    /// The cached result of resolving the topology against the existing topics. Reset to `None` when the topics or the
+    /// topology change.
     pub(super) configured_topology: Option<Arc<ConfiguredTopology>>,
     /// The end of the initial rebalance delay, during which the first assignment waits for more members.
     pub(super) initial_delay_end: Option<MonotonicTime>,
@@ -41,7 +42,8 @@ pub struct StreamsRuntimeState {
     pub(super) endpoint_epoch: i32,
     /// The topology epoch, and the description of that topology that the application sent (KIP-1331).
     pub(super) description: Option<(i32, Arc<TopologyDescription<'static>>)>,
-    /// When the pending request for the description expires and another member may be asked.
+    /// The deadline for the member that was asked to send the topology description. After the deadline, another member
+    /// may be asked.
     pub(super) description_deadline: Option<MonotonicTime>,
 }
 
@@ -144,8 +146,8 @@ pub(crate) fn on_timer(
     });
     if live.initial_delay_end.is_some_and(|at| at <= now.monotonic) {
         live.initial_delay_end = None;
-        // A metadata change discards the resolved topology, so the set of tasks is unknown. In that case, skip the
-        // assignment here: the next heartbeat resolves the topology and assigns the tasks.
+        // After a metadata change, the group's tasks are unknown until the topology is resolved against the new topics.
+        // In that case, skip the assignment here. The next heartbeat resolves the topology and assigns the tasks.
         if !group.is_empty() && live.configured_topology.is_some() {
             target::update_target_assignment(group, live, &mut step);
         }

@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// A subtopology's id and a partition.
+/// A task ID: a subtopology ID and a partition number.
 pub type Task = (Arc<str>, i32);
 
 /// The role in which a member holds a task.
@@ -78,7 +78,7 @@ impl Tasks {
     }
 }
 
-/// Collects tasks from a message's (subtopology, partitions) list.
+/// Converts the list of (subtopology ID, partitions) pairs in a protocol message to a set of tasks.
 pub(super) fn collect_tasks<'a>(listed: impl Iterator<Item = (&'a str, &'a [i32])>) -> BTreeSet<Task> {
     let mut tasks = BTreeSet::new();
     for (subtopology, partitions) in listed {

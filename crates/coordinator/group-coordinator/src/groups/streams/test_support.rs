@@ -12,7 +12,7 @@ pub(crate) fn topic(name: &'static str, partitions: i32) -> m::TopicInfo<'static
     m::TopicInfo { name: name.into(), partitions, replication_factor: -1, ..m::TopicInfo::default() }
 }
 
-/// Returns a topology that reads `text`, repartitions by word and counts.
+/// Returns a word count topology. It reads the topic `text`, repartitions the records by word and counts the words.
 pub(crate) fn word_count_topology() -> m::Topology<'static> {
     let reads = m::Subtopology {
         subtopology_id: "0".into(),
@@ -56,7 +56,8 @@ pub(crate) fn plain_heartbeat(member: &str, member_epoch: i32) -> m::StreamsGrou
     }
 }
 
-/// Builds a heartbeat that reports active tasks, written as `0:0,1;1:0` or empty for none.
+/// Builds a heartbeat that reports the given active tasks. `active` is a semicolon-separated list of
+/// `subtopology:partitions` entries, such as `0:0,1;1:0`. An empty string means no tasks.
 pub(crate) fn heartbeat_with_active_tasks(
     member: &str,
     epoch: i32,

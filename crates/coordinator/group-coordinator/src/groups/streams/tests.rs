@@ -14,7 +14,7 @@ use types::{ErrorCode, Uuid};
 
 const KAFKA_TEST_VECTORS: &str = include_str!("../../../testdata/kafka-streams.txt");
 
-/// Returns an image with all word count topics, two partitions each.
+/// Returns a metadata image that contains all topics of the word count topology, with two partitions each.
 fn word_count_image() -> MetadataImage {
     image_with_topics(&[("text", 2), ("by-word", 2), ("counts", 2)])
 }
@@ -26,7 +26,7 @@ fn streams_group(world: &Harness) -> &StreamsGroup {
     }
 }
 
-/// Returns the short type names of the records written since `mark`.
+/// Returns a short name for the type of each record that was written at or after position `mark` in the log.
 fn record_types_since(world: &Harness, mark: usize) -> String {
     let kind = |record: &Record| {
         let name = match record {
@@ -267,8 +267,8 @@ fn group_configs_override_broker_defaults() {
     let (response, _) = world.streams_heartbeat(&plain_heartbeat("a", 3)).unwrap();
     let standbys = response.standby_tasks.expect("the response should include the new standby tasks");
     assert_eq!((response.heartbeat_interval_ms, response.member_epoch), (7_000, 4));
-    // Only stateful tasks get standbys, and a standby must be in a different process from its active task. With two
-    // processes, a task therefore gets one standby; two would need three processes.
+    // Only stateful tasks get standbys, and each copy of a task must be in a different process. There are only two
+    // processes here, so a task gets one standby. A second standby would need a third process.
     assert_eq!((&*standbys[0].subtopology_id, &*standbys[0].partitions), ("1", &[1][..]));
 }
 
@@ -368,7 +368,8 @@ fn requests_for_another_group_type_are_rejected() {
     assert_eq!(world.streams_heartbeat(&request).unwrap_err().message, "Group classic is not a streams group.");
 }
 
-/// Regression test: a Kafka Streams application failed at startup if a streams group with its name had existed before.
+/// Regression test: a Kafka Streams application failed at startup if its group ID had previously been used by a streams
+/// group.
 #[test]
 fn empty_streams_group_keeps_offsets_when_it_becomes_a_classic_group() {
     let mut world = Harness::with_image(

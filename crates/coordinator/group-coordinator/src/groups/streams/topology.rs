@@ -163,8 +163,8 @@ fn size_repartition_topics<'a>(
         if unknown.is_empty() {
             return Ok(());
         }
-        // Maps each repartition topic that has no partition count yet to a pair: the largest known partition count of
-        // its upstream topics, and whether all of those upstream counts are known.
+        // For each repartition topic that has no partition count yet, this map holds two values: the largest partition
+        // count known so far among its upstream topics, and whether the counts of all its upstream topics are known.
         let mut fed: BTreeMap<&str, (i32, bool)> = BTreeMap::new();
         for sub in &topology.subtopologies {
             let sizes = || subtopology_inputs(sub).map(|input| counts.get(input).copied());
@@ -181,8 +181,8 @@ fn size_repartition_topics<'a>(
                 format_names(unknown.into_iter())
             )));
         }
-        // If every remaining repartition topic still waits for an upstream count, the topics form a cycle. They then
-        // take the partition count of the input that feeds the cycle from outside.
+        // If every remaining repartition topic has an upstream topic whose partition count is unknown, the topics form
+        // a cycle. In that case, use the partition count of the cycle's external input topic.
         let is_loop = fed.values().all(|(_, is_settled)| !is_settled);
         fed.retain(|_, (_, is_settled)| *is_settled || is_loop);
         counts.extend(fed.into_iter().map(|(name, (largest, _))| (name, largest)));
@@ -253,8 +253,8 @@ fn internal_topics<'a, 'b>(
     for sub in &topology.subtopologies {
         let tasks = subtopologies.get(&*sub.subtopology_id).map_or(0, |sub| sub.tasks);
         for topic in subtopology_internal_topics(sub) {
-            // Use the topic's known partition count if there is one, because a source topic can also serve as a
-            // changelog that Kafka Streams restores from. Any other changelog gets one partition per task.
+            // A changelog topic normally gets one partition per task. However, Kafka Streams can also use a source
+            // topic as a changelog, so keep the topic's partition count if it is already known.
             let count = counts.get(&*topic.name).copied().unwrap_or(tasks);
             all.insert(&*topic.name, (topic, count));
         }

@@ -208,7 +208,7 @@ fn removal_records() -> Vec<Record> {
     ]
 }
 
-/// Writes the image as snapshot frames and reads it back.
+/// Encodes the image as snapshot records, then decodes them and replays them into a new image.
 fn snapshot_round_trip(image: &MetadataImage) -> MetadataImage {
     let mut read = MetadataImage::default();
     for (record, version) in image.to_records() {

@@ -32,8 +32,8 @@ struct Node {
     synced_batches: usize,
     /// The snapshots, each with the number of batches that it covers.
     snapshots: BTreeMap<SnapshotId, usize>,
-    /// The number of batches deleted from the log after a snapshot. The simulation keeps them in `log` so that it can
-    /// compare the logs of different nodes.
+    /// The number of batches that count as deleted from the log after a snapshot. The simulation still keeps them in
+    /// `log`, so that it can compare the logs of different nodes.
     trimmed_batches: usize,
     /// The content of `quorum-state`.
     state: ElectionState,
@@ -42,7 +42,7 @@ struct Node {
     next_sync_at_ns: Option<u64>,
     /// The ID of the node's metadata directory, which changes when its disk is replaced.
     directory: Uuid,
-    /// The initial voters, from the node's configuration or from `format`.
+    /// The initial voters, which come from the node's configuration or were chosen when its disk was formatted.
     initial_voters: VoterSet,
 }
 
@@ -86,8 +86,8 @@ enum Event {
     HealNetwork,
 }
 
-/// Fault probabilities for a run, in thousandths. `message_loss_per_mille` and `duplication` apply per message; `crash` and
-/// `network_partition` apply per step.
+/// Fault probabilities for a simulation run, in thousandths. Message loss and duplication are decided for each message.
+/// Crashes and network partitions are decided at each step of the simulation.
 #[derive(Clone, Copy)]
 struct FaultProbabilities {
     message_loss_per_mille: u64,

@@ -7,7 +7,7 @@ use serde_json::{Map, Value as Json};
 
 type Object = Map<String, Json>;
 
-/// An array's item schemas, independent of the draft syntax.
+/// The schemas of an array's items, in a form that is the same for all JSON Schema drafts.
 struct Items<'a> {
     uniform_item_schema: Option<&'a Json>,
     prefix_items: &'a [Json],

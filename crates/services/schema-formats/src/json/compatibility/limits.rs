@@ -6,7 +6,8 @@ use serde_json::{Map, Value as Json};
 
 type Object = Map<String, Json>;
 
-/// A limit's keyword, and the error types for adding it and for tightening it.
+/// A JSON Schema keyword that sets a limit, the error type reported when the limit is added, and the error type
+/// reported when it is tightened.
 type LimitKeyword = (&'static str, &'static str, &'static str);
 
 const STRING_UPPER_LIMITS: &[LimitKeyword] = &[("maxLength", "MAX_LENGTH_ADDED", "MAX_LENGTH_DECREASED")];
@@ -46,8 +47,8 @@ impl CompatibilityChecker<'_> {
         let at = child_path(path, "multipleOf");
         match (factor(new), factor(old)) {
             (Some(_), None) => self.add_incompatibility("MULTIPLE_OF_ADDED", &at, "has a new multipleOf"),
-            // Skip the divisibility check when `multipleOf` is unchanged. `multipleOf: 0` is invalid JSON Schema but
-            // occurs in practice, and it would fail the check against itself.
+            // Skip the divisibility check if `multipleOf` is unchanged. Otherwise, a schema with `multipleOf: 0`, which
+            // is invalid but occurs in practice, would be reported as incompatible with itself.
             (Some(new), Some(old)) if new != old && old % new != 0.0 => {
                 let reason = if new % old == 0.0 { "MULTIPLE_OF_EXPANDED" } else { "MULTIPLE_OF_CHANGED" };
                 self.add_incompatibility(reason, &at, "has a different multipleOf");

@@ -113,8 +113,8 @@ impl<'a> CompatibilityChecker<'a> {
         for name in names.iter().filter_map(Json::as_str) {
             let property = keyword_object(new, "properties").and_then(|properties| properties.get(name));
             let was_named = keyword_object(old, "properties").is_some_and(|properties| properties.contains_key(name));
-            // A required property that the old schema did not declare is already reported by the check for added
-            // properties.
+            // Do not report a required property that is new in this schema, because the check for added properties
+            // already reports it.
             let is_reported = property.is_some() && !was_named;
             if !is_required(old, name) && !is_reported && !property.is_some_and(has_default) {
                 self.add_incompatibility(
@@ -154,7 +154,8 @@ impl<'a> CompatibilityChecker<'a> {
         }
     }
 
-    /// Checks `additionalProperties` or `additionalItems`. A missing or `true` value means an open content model.
+    /// Checks the compatibility of `additionalProperties` or `additionalItems`. If the keyword is missing or `true`,
+    /// any additional property or item is allowed.
     pub(super) fn check_additional_keyword(
         &mut self,
         new_at: Subschema<'a>,

@@ -1,4 +1,5 @@
-//! Bytes, decimals and times in the JSON forms of Avro and Protobuf. All other scalars are the same in each form.
+//! Converts bytes, decimals and times to and from the JSON representations that Avro and Protobuf use for them. All
+//! other scalar types have the same JSON representation in every format.
 //!
 //! | | Avro | Protobuf |
 //! |---|---|---|
@@ -22,7 +23,8 @@ use serde_json::{Value as Json, json};
 
 const EPOCH: Date = date(1970, 1, 1);
 
-/// Converts a scalar from the format `kind` to the `JSON` format's representation. `ty` is its type in the schema.
+/// Converts a scalar from the JSON representation of the schema format `kind` to that of SQL's `JSON` format, and
+/// appends it to `to`. `ty` is the scalar's type in the schema.
 pub(super) fn decode_scalar(kind: SchemaType, json: &Json, ty: &Type, to: &mut String) -> Option<()> {
     let part = |name: &str| json[name].as_i64();
     let value = match (kind, ty) {
@@ -59,7 +61,8 @@ pub(super) fn decode_scalar(kind: SchemaType, json: &Json, ty: &Type, to: &mut S
     Some(())
 }
 
-/// Writes a value of type `ty` to a field of type `field`.
+/// Converts a SQL value of type `ty` to the JSON representation of a schema field of type `field`, and appends it to
+/// `to`.
 pub(super) fn encode_scalar(
     kind: SchemaType,
     value: &Value,
@@ -112,8 +115,8 @@ fn decode_decimal(bytes: &[u8], scale: i64) -> Option<Value> {
     }))
 }
 
-/// Builds a Protobuf decimal message. Each message includes its own scale, so fractional digits beyond the field's
-/// declared scale are kept.
+/// Builds a Protobuf decimal message. If the value has more fractional digits than the field's declared `scale`, they
+/// are kept, because each message carries its own scale.
 fn decimal_message(value: &Value, precision: u32, scale: u32) -> Option<Json> {
     let number = crate::cast::to_decimal(value)?;
     let number = number.with_scale(scale.max(number.scale), Rounding::Down)?;
@@ -123,8 +126,8 @@ fn decimal_message(value: &Value, precision: u32, scale: u32) -> Option<Json> {
     )
 }
 
-/// Converts a date to days since the Unix epoch. Returns `None` if the month or day is missing, which
-/// `google.type.Date` allows and SQL reads as `NULL`.
+/// Converts a date to days since the Unix epoch. Returns `None` if the month or day is missing. `google.type.Date`
+/// allows such partial dates, and SQL reads them as `NULL`.
 fn date_value_from_ymd(year: i64, month: i64, day: i64) -> Option<Value> {
     let day = Date::new(year.try_into().ok()?, month.try_into().ok()?, day.try_into().ok()?).ok()?;
     Some(Value::Date((day - EPOCH).get_days()))
@@ -168,8 +171,9 @@ fn encode_twos_complement(number: i128) -> Vec<u8> {
     bytes[(0..15).find(is_needed).unwrap_or(15)..].to_vec()
 }
 
-/// Decodes a two's-complement number; the inverse of [`encode_twos_complement`]. Empty input is 0, and an Avro `fixed` may be
-/// sign-extended beyond 16 bytes.
+/// Decodes a two's-complement number. This is the inverse of [`encode_twos_complement`]. Empty input decodes to 0.
+/// Input longer than 16 bytes is accepted if the extra bytes are only sign extension, as can happen with an Avro
+/// `fixed`.
 fn decode_twos_complement(bytes: &[u8]) -> Option<i128> {
     let first = if bytes.first().is_some_and(|first| first & 0x80 != 0) { -1 } else { 0 };
     bytes.iter().try_fold(first, |number: i128, byte| number.checked_mul(256)?.checked_add(i128::from(*byte)))

@@ -5,7 +5,7 @@ use crate::types::Type;
 use serde_json::Value as Json;
 use std::collections::BTreeMap;
 
-/// Returns the shape of `schema`, whose references to other schemas must already be resolved.
+/// Converts an Avro schema to a `SchemaShape`. References to other schemas must already be resolved.
 pub(super) fn from_avro(schema: &Json, walk: &mut SchemaTraversal) -> SchemaShape {
     NamedTypes::default().node_shape(schema, "", walk)
 }
@@ -35,7 +35,8 @@ impl<'a> NamedTypes<'a> {
         }
     }
 
-    /// Returns the shape of a union. Visits all branches, because they may define types that later fields use.
+    /// Converts an Avro union to a `SchemaShape`. Visits every branch, because a branch may define a named type that
+    /// later fields use.
     fn union_shape(&mut self, branches: &'a [Json], namespace: &str, walk: &mut SchemaTraversal) -> SchemaShape {
         let branches = branches.iter().filter(|branch| *branch != "null");
         let mut shapes: Vec<SchemaShape> = branches.map(|branch| self.node_shape(branch, namespace, walk)).collect();
@@ -48,7 +49,7 @@ impl<'a> NamedTypes<'a> {
         walk.enter(Some(&full), |walk| self.complex_type_shape(node, namespace, walk))
     }
 
-    /// Returns the shape of a type that is declared as a JSON object.
+    /// Converts an Avro type that is declared as a JSON object to a `SchemaShape`.
     fn complex_type_shape(&mut self, node: &'a Json, namespace: &str, walk: &mut SchemaTraversal) -> SchemaShape {
         match (node["type"].as_str(), node["logicalType"].as_str()) {
             (Some("bytes" | "fixed"), Some("decimal")) => {

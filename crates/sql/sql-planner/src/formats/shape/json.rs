@@ -9,7 +9,7 @@ pub(super) fn from_json_schema(schema: &Json, walk: &mut SchemaTraversal) -> Sch
     subschema_shape(schema, schema, walk)
 }
 
-/// Returns the shape of a subschema. Does not follow references to other schemas.
+/// Converts a JSON subschema to a `SchemaShape`. Does not follow references to other schemas.
 fn subschema_shape(root: &Json, node: &Json, walk: &mut SchemaTraversal) -> SchemaShape {
     if let Some(reference) = node["$ref"].as_str() {
         let target = reference.strip_prefix('#').and_then(|pointer| root.pointer(pointer));

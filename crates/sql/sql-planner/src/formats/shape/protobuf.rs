@@ -33,7 +33,7 @@ fn field_shape(field: &FieldDescriptor, walk: &mut SchemaTraversal) -> SchemaSha
     }
 }
 
-/// Returns the shape of a single value of a field.
+/// Returns the `SchemaShape` of one value of a Protobuf field. For a repeated field, this describes one element.
 fn single_value_shape(kind: &Kind, field: &FieldDescriptor, walk: &mut SchemaTraversal) -> SchemaShape {
     let Kind::Message(message) = kind else { return scalar_type(kind).map_or(SchemaShape::Json, SchemaShape::Scalar) };
     match message.full_name() {

@@ -5,7 +5,8 @@ use crate::planner::relation::{Subquery, SubqueryLookup};
 use crate::value::{Row, Value};
 
 impl PlanTopologyBuilder<'_> {
-    /// Returns the rows of the outer query under their original keys, with the subquery's result appended as a column.
+    /// Builds the lookup for a subquery in an expression. Returns the rows of the outer query, with their keys
+    /// unchanged and the subquery's result appended as an extra column.
     pub(super) fn build_subquery(&mut self, subquery: &Subquery) -> StreamOrTable {
         let (table, outer) = self.build_join_sides(|builder| {
             (builder.build_subquery_table(subquery), builder.build_relation(&subquery.outer))
@@ -25,7 +26,7 @@ impl PlanTopologyBuilder<'_> {
         }
     }
 
-    /// Builds the subquery's table, keyed by the lookup key.
+    /// Builds the table that holds a subquery's results, keyed so that rows of the outer query can look them up.
     fn build_subquery_table(&mut self, subquery: &Subquery) -> RowTable {
         match (self.build_relation(&subquery.inner), &subquery.lookup) {
             (flow, SubqueryLookup::Contains { key, dedup_expr: Some(item), .. }) => {
@@ -38,8 +39,9 @@ impl PlanTopologyBuilder<'_> {
     }
 }
 
-/// Looks up each outer row in `table` and appends the value that `column` computes from the match. Each row is first
-/// padded to `width` columns, because a row arrives empty if the query uses none of its columns.
+/// Looks up each row of the outer query in `table`, and appends a column that the `column` callback computes from the
+/// matching row. Before that, each row is padded to `width` columns, because rows are empty if the query uses none of
+/// their columns.
 fn append_lookup_column(
     outer: StreamOrTable,
     table: &RowTable,
@@ -66,7 +68,8 @@ fn append_lookup_column(
     }
 }
 
-/// Rekeys records by their lookup key. The original key is carried in an additional last column.
+/// Rekeys records by the key with which they look up the subquery's table. The original key is appended to the row as
+/// an extra column, so that it can be restored.
 fn rekey_by_lookup_key(
     events: &RowStream,
     width: usize,

@@ -33,8 +33,8 @@ impl PlanTopologyBuilder<'_> {
         }
     }
 
-    /// Merges the rows of several tables. Each row gets a new key, such as `2:"ann"`, that combines the position of its
-    /// query in the union with the row's original key.
+    /// Merges the rows of several tables into one table. Each row gets a new key that combines its query's position in
+    /// the union with the row's original key, such as `2:"ann"`.
     pub(super) fn build_keyed_union(&mut self, plans: &[Plan]) -> StreamOrTable {
         let changes = (1..).zip(plans).map(|(number, plan): (usize, &Plan)| {
             let StreamOrTable::Rows(rows) = self.build_projected_query(plan) else {
@@ -54,8 +54,8 @@ impl PlanTopologyBuilder<'_> {
         StreamOrTable::Rows(with_key_column(&all.to_table(self.next_store_name("rows"))))
     }
 
-    /// Removes duplicates. A stream keeps the first of equal records; a table keeps one row for as long as any equal
-    /// row exists.
+    /// Implements `DISTINCT`. For a stream, only the first of several equal records is kept. For a table, the result
+    /// has one copy of a row for as long as the input contains at least one copy.
     pub(super) fn build_distinct(&mut self, all: &Relation) -> StreamOrTable {
         let types: Vec<Type> = all.columns.iter().map(|column| column.sql_type.clone()).collect();
         let key_of = move |row: &Row| Some(row_to_json(row, &types).into_bytes());
@@ -122,8 +122,8 @@ fn row_to_json(row: &Row, types: &[Type]) -> String {
     text + "]"
 }
 
-/// Returns an aggregator that counts equal rows by adding `step` for each one. The aggregate state is the count
-/// followed by the row's columns.
+/// Returns an aggregator that counts identical rows by adding `step` to the count for each input row. The aggregate
+/// state is the count followed by the row's columns.
 fn count_aggregator(step: i64) -> impl Fn(&SerializedKey, &Row, Row) -> Row + Send + Sync + 'static {
     move |_, row, state| {
         Row([Value::BigInt(duplicate_count(&state) + step)].into_iter().chain(row.0.iter().cloned()).collect())
@@ -134,8 +134,8 @@ fn duplicate_count(state: &Row) -> i64 {
     state.0[0].as_i64().expect("the first state column should be the count")
 }
 
-/// A processor that forwards only the first record of each key. An aggregation cannot do this job, because its record
-/// cache may replace the first result with a later one before forwarding it.
+/// A processor that forwards only the first record of each key. An aggregation cannot be used for this, because its
+/// record cache may overwrite the first result with a later one before the first is forwarded.
 struct FirstPerKeyProcessor {
     seen: KeyValueStore<SerializedKey, Row>,
 }

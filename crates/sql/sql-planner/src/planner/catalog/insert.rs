@@ -68,8 +68,8 @@ impl Catalog {
                 format!("cannot insert into table {}: the key is missing or NULL", name.text),
             );
         }
-        // Serialize with a fresh copy of the layout. The source's own layout lives as long as the node, so it may not
-        // know about schemas registered since the last insert.
+        // Serialize with a fresh copy of the `SerdeLayout`, which looks up its schema again. The original lives as long
+        // as the node, so it may not know about schemas registered since the last insert.
         let write = |layout: &SerdeLayout, values| layout.with_columns(layout.columns.clone()).encode_for_topic(values);
         let key = if keys.iter().all(Value::is_null) { Ok(None) } else { write(&into.key, keys) };
         let key = key.or_else(|reason| error_at(name.position, reason))?;

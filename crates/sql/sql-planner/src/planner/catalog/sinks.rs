@@ -173,7 +173,7 @@ impl Catalog {
         }
         let key_indexes = plan.selected_key_indexes(select.pos)?;
         let values: Vec<usize> = (0..plan.columns.len()).filter(|at| !key_indexes.contains(at)).collect();
-        // Widen numbers to the stream's column types.
+        // Cast numeric result columns to the wider types of the target stream's columns where needed.
         for (at, target) in values.iter().zip(&into.columns[into.key_column_count()..]) {
             let value = &mut plan.columns[*at].value;
             if value.ty.is_number() && is_implicit_cast(&value.ty, &target.data_type) {

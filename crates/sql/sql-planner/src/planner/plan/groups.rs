@@ -47,7 +47,8 @@ impl Plan {
     }
 }
 
-/// Compiles expressions over groups, which can refer to grouping columns, aggregates and window bounds.
+/// Compiles the expressions of a query with `GROUP BY` that are evaluated once per group. They can refer to grouping
+/// columns, aggregates and window bounds.
 struct GroupCompiler<'a> {
     group_exprs: &'a [Expr],
     aggregates: Vec<AggregateCall>,
@@ -57,8 +58,8 @@ struct GroupCompiler<'a> {
 }
 
 impl GroupCompiler<'_> {
-    /// Returns the index of the first aggregate column in a grouped row. The grouping columns and the two window bounds
-    /// come before it; aggregates follow in the order in which they are compiled.
+    /// Returns the index of the first aggregate column in the row that represents a group. That row holds the grouping
+    /// columns, then the window start and end, and then the aggregates in the order in which they are compiled.
     fn first_aggregate_index(&self) -> usize {
         self.group_exprs.len() + 2
     }
@@ -88,8 +89,8 @@ impl GroupCompiler<'_> {
 }
 
 impl GroupCompiler<'_> {
-    /// Adds `COUNT(*) > 0` to the `HAVING` condition. When all rows of a group have moved to other groups, the empty
-    /// group stays in the table, but it must not appear in query results.
+    /// Adds `COUNT(*) > 0` to the `HAVING` condition to hide empty groups. If updates move all of a group's rows to
+    /// other groups, the empty group remains in the aggregation table, but it must not appear in query results.
     fn exclude_empty_groups(&mut self, at: usize, having: Option<Expr>) -> Result<Expr> {
         let count = AggregateCall::new(at, aggregates::COUNT_AGGREGATE, Vec::new(), |_| None)?;
         let count = self.add_aggregate_column(count);
@@ -102,7 +103,8 @@ impl GroupCompiler<'_> {
         })
     }
 
-    /// Returns the column of an aggregate in the grouped row. Identical calls share one column.
+    /// Adds an aggregate call to the row that represents a group, and returns a reference to its column. Identical
+    /// calls share one column.
     fn add_aggregate_column(&mut self, call: AggregateCall) -> Expr {
         let known = self.aggregates.iter().position(|known| *known == call);
         let (at, ty) = (known.unwrap_or(self.aggregates.len()), call.input_type.clone());
@@ -128,8 +130,8 @@ impl CallResolver for GroupCompiler<'_> {
                 );
             }
         }
-        // If the expression appears in `GROUP BY`, resolve it to the corresponding key column. This applies to literals
-        // too.
+        // If the same expression appears in `GROUP BY`, compile it as a reference to that grouping column, even if the
+        // expression is a literal.
         if let Ok(found) = compiler.compile(written) {
             if let Some(at) = self.group_exprs.iter().position(|by| *by == found) {
                 return Ok(Some(Expr::column(at, found.ty)));

@@ -18,7 +18,7 @@ pub(super) struct JoinConditions<'a> {
     pub(super) equi_pairs: Vec<[Expr; 2]>,
     /// The `ON` conditions that are not in `equi_pairs`. They are evaluated against the joined row.
     pub(super) residual_conditions: Vec<Expr>,
-    /// The error that explains why the first condition in `residual` cannot be used as an equi-join pair.
+    /// The error that explains why the first entry of `residual_conditions` cannot be used as part of the join key.
     non_equi_reason: Option<SqlError>,
 }
 
@@ -113,8 +113,9 @@ impl<'a> JoinConditions<'a> {
         }
     }
 
-    /// Reduces `equi_pairs` to one pair for each key column of the right-hand table, so that the pairs form the lookup
-    /// key. All other pairs move to `residual`. Does nothing if the pairs do not cover the whole key.
+    /// Keeps exactly one entry in `equi_pairs` for each key column of the right-hand table, so that the entries form
+    /// the key to look up in that table. All other entries move to `residual_conditions`. Does nothing if some key
+    /// column has no entry.
     pub(super) fn match_key_columns(&mut self, keys: &[Vec<Expr>]) {
         let key_index = |[_, right]: &[Expr; 2]| keys.iter().position(|equal| equal.contains(right));
         let (mut found, mut more) = (vec![None; keys.len()], Vec::new());

@@ -57,7 +57,8 @@ impl Relation {
         Ok(if is_keyed_union { relation.with_synthetic_key() } else { relation })
     }
 
-    /// Plans `DISTINCT` for a continuous query. The resulting stream has no key, as after `UNION ALL`.
+    /// Plans `DISTINCT` for a continuously running query. The resulting stream has no key columns, like the result of
+    /// `UNION ALL`.
     pub(crate) fn plan_distinct(sources: &dyn SourceResolver, select: Select) -> Result<Relation> {
         let from =
             FromClause::from_queries(Identifier { text: "QUERY".to_owned(), position: select.pos }, vec![select]);
@@ -70,8 +71,8 @@ impl Relation {
         Ok(if is_table { relation.with_synthetic_key() } else { relation })
     }
 
-    /// Appends a synthetic `ROWKEY` column and makes it the key. A table's topic needs a key, and no existing column is
-    /// unique.
+    /// Appends a generated `ROWKEY` column and makes it the key. This is used when a table needs a key for its topic
+    /// but none of its columns is unique.
     fn with_synthetic_key(mut self) -> Relation {
         let names = std::iter::once("ROWKEY".to_owned()).chain((1..).map(|number| format!("ROWKEY_{number}")));
         let mut free = names.filter(|name| self.columns.iter().all(|column| column.name != *name));

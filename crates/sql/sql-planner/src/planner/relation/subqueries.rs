@@ -31,7 +31,7 @@ pub(crate) struct Subquery {
 /// How an outer row looks up its row in the subquery's table.
 #[derive(Debug)]
 pub(crate) enum SubqueryLookup {
-    /// `IN`: the new column is true if there is a row for the value.
+    /// For `x IN (SELECT ..)`: the column appended to the outer row is true if the subquery's table has a row for `x`.
     Contains {
         /// The value to look up, evaluated on the outer query's row.
         value: Expr,
@@ -40,7 +40,8 @@ pub(crate) enum SubqueryLookup {
         /// in which case that table is looked up directly.
         dedup_expr: Option<Expr>,
     },
-    /// A scalar subquery: the new column is the value of the only row, or `default` while there is none.
+    /// For a scalar subquery: the column appended to the outer row is the value of the subquery's single row, or
+    /// `default` while the subquery has no row.
     Scalar { key: SerializedKey, default: Value },
 }
 
@@ -62,8 +63,8 @@ impl Relation {
                         format!("a continuous SELECT can have at most {MAX_SUBQUERIES} subqueries; {fix}"),
                     );
                 }
-                // The subquery's result column is referenced with an empty table name, so it cannot clash with a source
-                // column.
+                // Replace the subquery with a reference to its result column. The reference has an empty table name, so
+                // that it cannot clash with a source column.
                 let name = format!("subquery {count}");
                 let column = Written::Column { table: Some(String::new()), name: name.clone() };
                 let written = Expression { pos: found.pos, kind: std::mem::replace(&mut found.kind, column) };
@@ -141,8 +142,8 @@ fn plan_in_lookup(at: usize, value: Expr, inner: &Relation) -> Result<SubqueryLo
     Ok(SubqueryLookup::Contains { value, key, dedup_expr: Some(cast_to(item, &common)) })
 }
 
-/// Plans a scalar subquery. A continuous query cannot fail when a second row arrives, so the statement itself must
-/// guarantee at most one row.
+/// Plans a scalar subquery. Rejects the subquery unless its form guarantees at most one row, because a continuously
+/// running query has no way to report an error when a second row arrives later.
 fn plan_scalar_lookup(at: usize, inner: &Relation) -> Result<SubqueryLookup> {
     let RelationNode::Queries(plans) = &inner.node else {
         unreachable!("a subquery should be planned as a Queries node")

@@ -10,7 +10,7 @@ use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-/// Bytes freed per step.
+/// Number of bytes by which a file that is being removed is truncated at a time.
 const TRUNCATE_STEP_BYTES: u64 = 1 << 20;
 
 /// Removes a file.

@@ -34,8 +34,8 @@ fn evicting_consecutive_ranges_also_drops_folios_that_span_two_ranges() {
     file.write_all_at(&[&vec![7; 8 * RANGE_BYTES]], 0).unwrap();
     file.sync_data().unwrap();
     file.evict_from_cache(0, 8 * RANGE_BYTES);
-    // Check whether the data is still cached after the eviction. It is on an in-memory file system, which never evicts
-    // pages, so the final assertion must expect that.
+    // Check whether the data is still cached after the eviction. An in-memory file system never evicts pages, so on
+    // such a file system the final assertion must expect the data to stay cached.
     let stays = file.is_in_page_cache(0, 8 * RANGE_BYTES);
     let starts = || (0..8).map(|range| (range * RANGE_BYTES) as u64);
     starts().for_each(|start| file.read_ahead(start, RANGE_BYTES).unwrap());
@@ -51,7 +51,8 @@ fn sync_filesystem_uses_descriptor_opened_by_track_write_errors() {
     let (disk, dir, moved) = (RealDisk::new(), scratch.join("dir"), scratch.join("moved"));
     disk.create_dir(&dir).unwrap();
     disk.track_write_errors(&dir).unwrap();
-    // After the rename, the directory is reachable only through the saved descriptor.
+    // After the rename, the old path no longer exists, so the sync can succeed only by using the descriptor that
+    // `track_write_errors` opened.
     disk.rename(&dir, &moved).unwrap();
     disk.sync_filesystem(&dir).unwrap();
     RealDisk::new().sync_filesystem(&dir).unwrap_err();

@@ -1,5 +1,5 @@
-//! Tests that wrappers forward every call. A call that is not forwarded would silently use the trait's default
-//! implementation, so the target records the calls it receives.
+//! Tests that wrappers forward every call to the disk or file that they wrap. A call that is not forwarded would
+//! silently use the trait's default implementation, so the wrapped object records the calls that it receives.
 
 use super::{DiskFileWrapper, DiskWrapper};
 use crate::{DirEntry, Disk, DiskFile, DiskLock, DiskSpace, FaultyMemDisk, OpenMode};

@@ -1,4 +1,4 @@
-//! Tests buffered appends and low-priority commits.
+//! Tests buffered appends and low-priority disk syncs.
 
 use super::*;
 use crate::{DiskFile, DiskFileWrapper, OpenFile, UnsyncedWrite};

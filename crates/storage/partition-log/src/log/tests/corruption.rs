@@ -102,7 +102,8 @@ struct CorruptionCounts {
 }
 
 impl CorruptionCounts {
-    /// Checks that a log that opens extends at least to offset `least` and returns only the values that were written.
+    /// If the log opened successfully, checks that it extends at least to offset `least` and returns only the values
+    /// that were written. Also counts the outcome.
     fn check_and_count_outcome(&mut self, opened: Result<Log, crate::LogError>, least: i64, context: &str) {
         let Ok(mut log) = opened else {
             self.reported_on_open += 1;

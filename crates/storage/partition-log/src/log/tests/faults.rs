@@ -185,7 +185,7 @@ fn log_without_segments_opens_only_if_no_records_were_synced() {
     assert_eq!(disk.read(&snapshot).unwrap(), None, "the previous log's producer snapshot should be removed");
     log.start_epoch(LeaderEpoch(5));
     sync_log(&disk, &mut log);
-    // The leader epochs of the log that lost its segment have been discarded too.
+    // The segment was lost, so the log's leader epochs must have been discarded too.
     let (log, _) = reopen_log(&disk, false, Offset::ZERO).unwrap();
     assert_eq!((log.log_end(), log.epochs().entries()), (Offset::ZERO, &[][..]));
     // A malformed leader epoch checkpoint must be reported immediately, even though the log has no segments, rather
@@ -243,7 +243,7 @@ fn large_batches_are_located_correctly_even_with_corrupt_index() {
     sync_log(&disk, &mut log);
     log.close().unwrap();
     drop(log);
-    // Index entries that point to the wrong batch, or to no batch.
+    // Corrupt an index entry so that it points first to the wrong batch, and then to a position where no batch starts.
     let path = Path::new(PARTITION_DIR).join("00000000000000000000.index");
     let intact = disk.read(&path).unwrap().unwrap();
     let (next, shifted) = (intact[4 * 8 + 4..5 * 8].to_vec(), 5_u32.to_be_bytes());
@@ -310,7 +310,7 @@ fn commit_succeeds_if_partition_directory_is_renamed_before_sync() {
     append_batch(&mut log, 2, 20);
     let ticket = log.prepare_sync().unwrap().unwrap();
     assert!(!ticket.dirs.is_empty());
-    // Simulate the topic being deleted after `prepare_sync` but before the commit.
+    // Simulate the topic being deleted after `prepare_sync` but before the data is synced to disk.
     disk.rename(Path::new(PARTITION_DIR), Path::new("/d/t-0.00000000000000000000000000000007-delete")).unwrap();
     crate::commit_pending_syncs(&disk, Path::new("/d"), None, std::slice::from_ref(&ticket)).unwrap();
 }
@@ -328,7 +328,8 @@ fn recovery_after_failed_sync_reads_device_not_page_cache() {
         disk.inject_fault(crate::DiskFault::Sync, 0);
         crate::commit_pending_syncs(&disk, Path::new("/d"), None, std::slice::from_ref(&ticket)).unwrap_err();
         drop(log);
-        // The process restarts. The page cache still holds all the data, marked as clean.
+        // Simulate a process restart. After the failed sync, the page cache still holds all the data and has marked it
+        // as clean.
         let (mut log, _) = reopen_log(&disk, false, Offset::ZERO).unwrap();
         sync_log(&disk, &mut log);
         let visible_end = log.log_end();
@@ -378,7 +379,7 @@ fn batch_length_beyond_end_of_segment_is_reported_as_corruption() {
     let second = bytes.len() / 3;
     bytes[second + 8..second + 12].copy_from_slice(&i32::MAX.to_be_bytes());
     disk.overwrite(&path, &bytes);
-    // Regression test: a lookup in this batch tried to allocate two gigabytes.
+    // Regression test: a timestamp lookup in a batch with a corrupt length field tried to allocate two gigabytes.
     let opened =
         reopen_log(&disk, true, Offset(3)).map(|(mut log, _)| log.offset_for_timestamp(Timestamp(1_001)).map(|_| ()));
     assert!(matches!(opened, Err(LogError::Corrupt { .. }) | Ok(Err(ReadError::Corrupt(_)))), "{opened:?}");

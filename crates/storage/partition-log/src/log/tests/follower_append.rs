@@ -77,8 +77,8 @@ fn power_loss_leaves_no_gap_between_segments_of_compacted_log() {
     assert!(with_several_segments > 0);
 }
 
-/// The kernel reports a write error only once. If the sync during a segment roll receives the error, a concurrent
-/// commit appears to succeed, so the log must not treat that commit as durable.
+/// The kernel reports a write error only once. If it reports the error to the sync done by a segment roll, a concurrent
+/// group commit (shared disk sync) appears to succeed. The log must not treat that group commit's data as durable.
 #[test]
 fn commit_is_not_treated_as_durable_after_sync_fails_during_roll() {
     let disk = FaultyMemDisk::new(1);

@@ -12,7 +12,7 @@ use std::path::Path;
 use std::sync::Arc;
 use types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Timestamp};
 
-/// A batch in the model.
+/// A batch that the test expects the log to contain.
 #[derive(Clone, Debug, PartialEq)]
 struct ModelBatch {
     base_offset: i64,
@@ -59,7 +59,7 @@ struct LogModelTester {
     /// unknown number of segments were deleted.
     start_max: i64,
     durable_end: i64,
-    /// The value in the recovery point checkpoint.
+    /// The offset stored in the recovery point checkpoint.
     checkpoint: Offset,
     epoch: i32,
     next_value: u64,
@@ -239,7 +239,7 @@ impl LogModelTester {
         self.checkpoint = self.log.recovery_point();
     }
 
-    /// Runs a step during which the disk fails, and then crashes.
+    /// Runs a log operation during which the disk fails, and then simulates a crash.
     fn inject_fault(&mut self, arg: u16) {
         self.disk.fail_after_operations(Some(u64::from(arg % 9)));
         let failed = match arg % 4 {
@@ -296,8 +296,8 @@ impl LogModelTester {
             }
             21 => {
                 self.log.flush().unwrap();
-                // Update only the checkpoint. A flush makes all records durable, but the model treats records as
-                // durable only after a commit.
+                // Update only the recovery point checkpoint. A flush makes all records durable, but this test counts
+                // records as durable only after a group commit (disk sync) has covered them.
                 self.checkpoint = self.log.recovery_point();
             }
             22 => self.inject_fault(arg),
@@ -338,7 +338,7 @@ impl LogModelTester {
             let found = self.log.producers().iter().find(|(known, _)| known.0 == id);
             let found = found.and_then(|(_, entry)| entry.batches.back().map(|b| (b.last_sequence, b.last_offset.0)));
             let expected = last.map(|batch| (self.next_sequence(id) - 1, batch.end_offset() - 1));
-            // A producer whose batches were deleted by retention need not be tracked.
+            // The log may have forgotten a producer whose batches were all deleted by retention.
             if found.is_some() || last.is_some_and(|batch| batch.base_offset >= start) {
                 assert_eq!(found, expected, "producer {id}");
             }

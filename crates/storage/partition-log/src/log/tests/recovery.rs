@@ -70,7 +70,7 @@ fn only_torn_tail_above_recovery_point_is_truncated() {
     let path = file_path("00000000000000000000.log");
     let full = disk.read(&path).unwrap().unwrap();
     let size = (full.len() - flushed) / 4;
-    // The third batch above the recovery point is torn.
+    // Corrupt the third batch above the recovery point, as if it had been only partially written.
     let mut torn = full.clone();
     torn[flushed + 2 * size + 70] ^= 1;
     disk.overwrite(&path, &torn);
@@ -104,7 +104,7 @@ fn log_ending_below_recovery_point_is_reported() {
         let path = file_path(&format!("{:020}.log", last.0));
         let full = disk.read(&path).unwrap().unwrap();
         let batch = 12 + u32::from_be_bytes(full[8..12].try_into().unwrap()) as usize;
-        // Truncate at a batch boundary, so that nothing looks torn.
+        // Truncate the file at a batch boundary, so that no batch looks partially written.
         disk.overwrite(&path, &full[..(size as usize / batch - 1) * batch * remaining_len.min(1)]);
         let Err(LogError::Corrupt { reason, .. }) = reopen_log(&disk, false, point) else {
             panic!("missing synced records should be reported as corruption")

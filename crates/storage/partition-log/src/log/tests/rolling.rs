@@ -159,6 +159,6 @@ fn duplicate_batch_returns_original_log_append_time() {
         })
     };
     assert_eq!(sent(true), [(false, 5_000), (true, 5_000)]);
-    // With `CreateTime`, neither the first nor the duplicate batch has an append time.
+    // With `CreateTime`, no log append time is returned for either the original batch or its duplicate.
     assert_eq!(sent(false), [(false, -1), (true, -1)]);
 }

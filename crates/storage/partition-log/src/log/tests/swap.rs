@@ -146,8 +146,8 @@ fn power_loss_while_completing_swap_loses_nothing() {
     assert!(power_losses > 200, "{power_losses}");
 }
 
-/// KAFKA-6264: Kafka was interrupted while splitting a segment in two. The second half has been renamed to `.swap`; the
-/// first half is either `.swap` or still `.cleaned`.
+/// KAFKA-6264: Kafka was interrupted while splitting a segment in two. The second new segment has already been renamed
+/// to `.swap`; the first has either been renamed to `.swap` too or still has the `.cleaned` suffix.
 #[test]
 fn interrupted_segment_split_is_completed_only_if_both_new_segments_are_swap_files() {
     for ready in [false, true] {

@@ -66,7 +66,7 @@ fn log_start_offset_in_tiered_storage_survives_restart() {
         (log.log_start(), log.local_start(), log.remote_end_offset()),
         (Offset(5), closed[2].base_offset, Offset::ZERO)
     );
-    // Remote segments below offset 9 are lost.
+    // Report that tiered storage has lost the records below offset 9.
     log.set_tiered(Offset(9), closed[2].base_offset);
     assert_eq!(log.log_start(), Offset(9));
     // Delete records from both tiered and local storage.
@@ -121,7 +121,7 @@ fn leader_epochs_of_tiered_records_survive_crash() {
     for _ in 0..60 {
         append_batch(&mut log, 3, 20);
     }
-    // Commit without flushing.
+    // Sync the records to disk without flushing the log.
     let ticket = log.prepare_sync().unwrap().unwrap();
     commit_pending_syncs(&disk, Path::new("/d"), None, &[ticket]).unwrap();
     let closed = log.closed_segments(log.log_end()).unwrap();

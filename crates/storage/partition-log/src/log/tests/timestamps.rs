@@ -60,8 +60,8 @@ fn only_data_appended_since_log_was_opened_is_assumed_to_be_in_page_cache() {
 fn indexes_of_segment_ending_at_recovery_point_are_rebuilt() {
     let disk = FaultyMemDisk::new(1);
     let mut log = new_log(&disk);
-    // Append the largest timestamp early and only smaller ones after it, so that the largest cannot be found from the
-    // last batches without the time index.
+    // Append the largest timestamp early, followed only by smaller ones. The largest timestamp then cannot be found by
+    // reading the last batches, but only through the time index.
     for time in [1_000, 5_000, 1_001, 1_002, 1_003, 1_004, 1_005] {
         let mut builder = BatchBuilder::new(BatchOptions::default());
         builder.append(&NewRecord { timestamp: Timestamp(time), value: Some(&[7; 150]), ..NewRecord::default() });
@@ -118,7 +118,8 @@ fn max_timestamp_ignores_deleted_records() {
         log.delete_records(Offset(start), log.log_end()).unwrap();
         log.max_timestamp().unwrap().map(|found| (found.timestamp.0, found.offset.0))
     };
-    // The expected result for each possible log start offset, including offsets inside a batch.
+    // The expected largest timestamp and its offset for each possible log start offset, including offsets inside a
+    // batch.
     let expected =
         [(9_000, 0), (8_000, 3), (8_000, 3), (8_000, 3), (4_000, 5), (4_000, 5), (3_900, 7), (3_900, 7), (3_900, 8)];
     for (start, expected) in expected.into_iter().enumerate() {

@@ -12,7 +12,7 @@ fn wal_path() -> PathBuf {
     Path::new("/d").join(WRITE_AHEAD_FILE)
 }
 
-/// Runs `count` rounds, each of which writes one block.
+/// Runs `count` group commits (shared disk syncs), each of which writes one block to the write-ahead file.
 fn run_commits(disk: &FaultyMemDisk, write_ahead: &WriteAheadLog, logs: &mut [crate::Log], count: usize) {
     for _ in 0..count {
         append_to_each_log(logs, 10);
@@ -34,7 +34,7 @@ fn replay_block_count(disk: &FaultyMemDisk, bytes: &[u8]) -> Result<u64, LogErro
     replayed
 }
 
-/// Number of significant bytes in a control slot.
+/// Size in bytes of the write-ahead file's control record, excluding padding.
 const CONTROL_RECORD_BYTES: usize = 36;
 
 #[test]
@@ -66,7 +66,8 @@ fn missing_control_record_is_corruption_unless_file_has_no_blocks() {
     let mut bad = read_wal_file(&disk);
     CONTROL_SLOT_POSITIONS.iter().for_each(|at| bad[*at as usize + 20] ^= 4);
     assert!(matches!(replay_block_count(&disk, &bad), Err(LogError::Corrupt { .. })));
-    // A control record torn while the file was being created is harmless, because nothing was acknowledged yet.
+    // A control record that was only partially written while the file was being created is harmless, because nothing
+    // had been acknowledged yet.
     bad[FIRST_WAL_REGION_POSITION as usize..].fill(0);
     assert_eq!(replay_block_count(&disk, &bad).unwrap(), 0);
     assert_eq!(replay_block_count(&disk, &[]).unwrap(), 0);
@@ -97,7 +98,8 @@ fn corrupt_write_ahead_block_is_reported_until_its_segments_are_synced() {
     let mut torn = left.clone();
     torn[(FIRST_WAL_REGION_POSITION + TEST_WAL_REGION_BYTES) as usize + 40] ^= 4;
     assert_eq!(replay_block_count(&disk, &torn).unwrap(), 2);
-    // Damage to a retired block is ignored, because its data is already synced in the segments.
+    // Damage to a block in an already freed region is ignored, because the block's data has been synced in the
+    // segments.
     let mut retired = wal_with_first_region_retired(&left);
     retired[FIRST_WAL_REGION_POSITION as usize + 40] ^= 4;
     assert_eq!(replay_block_count(&disk, &retired).unwrap(), 1);

@@ -24,8 +24,8 @@ fn open_log(disk: &FaultyMemDisk, at: usize) -> Log {
     Log::open(shared, log_options(partition_dir(at), Offset::ZERO, false)).unwrap().0
 }
 
-/// Returns a disk after a power loss. Each log's first records are in its segment. The rest are in the write-ahead file
-/// and, depending on the seed, torn or missing in the segment.
+/// Returns a disk after a power loss. Each log's first records are intact in its segment. The remaining records are in
+/// the write-ahead file; depending on the seed, the segment holds only part of them or none.
 fn crashed_disk_with_wal(seed: u64) -> FaultyMemDisk {
     let disk = FaultyMemDisk::new(seed);
     let (write_ahead, mut logs) = create_logs_with_wal(&disk, LOG_COUNT);
@@ -81,7 +81,8 @@ fn records_of_another_program_are_not_overwritten() {
             assert_eq!(has_stale_file, !replayed.skipped_segments.is_empty());
             assert_eq!(disk.read(&Path::new("/d").join(WRITE_AHEAD_FILE)).unwrap(), None);
             skipped += replayed.skipped_segments.len();
-            // Negative control: an unchecked replay overwrites the other program's records.
+            // To show that the test is meaningful, replay without the conflict checks, which overwrites the other
+            // program's records.
             super::super::replay::replay_with_optional_checks(&control, Path::new("/d"), false).unwrap();
             lost += (0..LOG_COUNT).filter(|at| read_values(&mut open_log(&control, *at)) != theirs[*at]).count();
         }

@@ -70,7 +70,7 @@ impl DiskWrapper for SyncSkippingDisk {
     }
 }
 
-/// A partition in the model.
+/// The expected state of one partition.
 struct ModelPartition {
     dir_name: String,
     id: Uuid,
@@ -79,11 +79,11 @@ struct ModelPartition {
     values: Vec<i64>,
     /// The values at each offset before the current test step. A crash during the step may restore them.
     previous_values: Vec<i64>,
-    /// Number of acknowledged offsets.
+    /// Number of records, counting from offset 0, that have been acknowledged.
     acked_count: usize,
     start: i64,
     checkpoint: Offset,
-    /// The recovery point checkpoint after it was lowered for a truncation in the current step.
+    /// The value to which the recovery point checkpoint was lowered, if the current test operation truncated the log.
     lowered_checkpoint: Offset,
 }
 
@@ -172,8 +172,8 @@ impl ModelRun {
         for known in &mut self.logs {
             tickets.extend(known.log.as_mut().unwrap().prepare_sync().unwrap());
         }
-        // Report each commit four times, so that the log directory counts as busy after only four commits. In a busy
-        // directory, even commits with few dirty segments use the write-ahead file.
+        // Report each group commit (shared disk sync) four times, so that the log directory counts as busy after only
+        // four of them. A busy directory uses the write-ahead file even when only a few segments have new data.
         (0..4).for_each(|_| self.wal.on_commit_start(types::MonotonicTime::default()));
         let disk = self.faulty_disk();
         commit_pending_syncs(disk.as_ref(), Path::new(ROOT), Some(&self.wal), &tickets).unwrap();
@@ -218,7 +218,8 @@ impl ModelRun {
         known.lowered_checkpoint = known.checkpoint;
         if to as i64 == known.start {
             // Truncating to the log start offset briefly leaves no segment, so a crash can lose the start offset. A
-            // real node restores it from a checkpoint, which this model lacks, so expect no records to survive.
+            // real node restores the start offset from a checkpoint. This test has no such checkpoint, so it does not
+            // require any records to survive.
             known.acked_count = 0;
         }
         if fully {
@@ -342,7 +343,7 @@ impl ModelRun {
             known.values = known.previous_values.clone();
         }
         known.values.truncate(end);
-        // Recovery makes the records durable before they are read.
+        // Recovery has synced all surviving records, so from now on they must survive like acknowledged ones.
         known.acked_count = end;
         known.start = start as i64;
         known.checkpoint = known.checkpoint.min(log.recovery_point());
@@ -377,14 +378,15 @@ impl ModelRun {
             _ => self.disk.schedule_power_loss(u64::from(arg % 60)),
         }
         let Some(crashed) = self.disk.take_crashed_disk() else { return Ok(()) };
-        // Power was lost during this step, so only records acknowledged before it must survive.
+        // Power was lost during this test operation, so only records that were acknowledged before the operation must
+        // survive.
         for (known, (confirmed, checkpoint)) in self.logs.iter_mut().zip(before) {
             known.acked_count = known.acked_count.min(confirmed);
             known.checkpoint = checkpoint.min(known.lowered_checkpoint);
         }
         for (known, id) in self.logs.iter_mut().zip(ids) {
-            // If this step recreated the topic, a crash cannot bring back the old records, because the metadata records
-            // a deletion before the directory is changed.
+            // If this test operation recreated the topic, a crash cannot bring back the old records. A real node writes
+            // the deletion to the cluster metadata before it changes the directory.
             if known.id != id {
                 (known.previous_values, known.checkpoint) = (Vec::new(), Offset::ZERO);
             }
@@ -416,7 +418,7 @@ proptest! {
     }
 }
 
-/// Returns whether any of a few thousand random runs detects the defect.
+/// Returns whether any of a few thousand random test runs fails when the mechanism `broken` is disabled.
 fn is_defect_detected(broken: DisabledMechanism) -> bool {
     (0..3_000).any(|seed| {
         let mut rng = SeededRng::new(seed);

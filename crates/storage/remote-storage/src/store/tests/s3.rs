@@ -32,7 +32,8 @@ enum ProxyAction {
     DropResponse,
 }
 
-/// Chooses the action from a request's 1-based number and its query string.
+/// A function that chooses the proxy's action for a request, given the request's number (starting at 1) and its query
+/// string.
 type S3FaultRule = fn(usize, &str) -> ProxyAction;
 
 struct FaultyS3Service {
@@ -164,7 +165,7 @@ fn upload_with_wrong_s3_secret_fails_without_leaking_the_secret() {
 /// downloaded repeatedly. Object stores bill for each request.
 #[test]
 fn interleaved_partitions_fetch_each_chunk_about_once() {
-    // As with the default settings, a fetch covers a quarter of a chunk and contains many batches.
+    // Keep the proportions of the default settings: one fetch reads a quarter of a chunk and returns many batches.
     const CHUNK_BYTES: usize = 20_000;
     block_on(async {
         let dir = TempDir::new("s3-turns");

@@ -1,12 +1,14 @@
-//! Delayed follower fetches on this node, and the idle partitions in their fetch sessions.
+//! Tracks the delayed follower fetches on this node, and the idle partitions in their fetch sessions. A partition is
+//! idle if the follower is fully caught up on it.
 //!
 //! A delayed fetch watches only the partitions that it has read. Two other events can wake it:
 //!
-//! - An idle partition changes. It reactivates itself in the session, and the fetch then reads it too.
-//! - The follower has another partition to replicate, but cannot add it until its fetch completes. It sends a *nudge*,
-//!   a Fetch with no session and no partitions, which completes the delayed fetch immediately. Otherwise a new leader's
-//!   first acks=all write could wait for `replica.fetch.wait.max.ms`. Apache Kafka returns an empty response to a
-//!   nudge, and its followers never send one.
+//! - An idle partition changes. The partition is marked as active in the session again, and the fetch then reads it
+//!   too.
+//! - The follower has a new partition to replicate, but cannot add it until its current fetch completes. The follower
+//!   then sends a *nudge*: a Fetch with no session and no partitions, which completes the delayed fetch immediately.
+//!   Without this, a new leader's first acks=all write could wait for `replica.fetch.wait.max.ms`. Apache Kafka returns
+//!   an empty response to a nudge, and its followers never send one.
 
 use super::plan::{FetchPlan, FetchTarget};
 use crate::Broker;
@@ -17,8 +19,8 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 use types::{NodeId, Offset};
 
-/// The number of times that a follower's fetch session rechecks each idle partition within `replica.lag.time.max.ms`.
-/// This is a target: only half as many checks are guaranteed.
+/// How many times each idle partition in a follower's fetch session should be rechecked per `replica.lag.time.max.ms`.
+/// The actual number of checks may be as low as half of this.
 const IDLE_CHECKS_PER_MAX_LAG_TIME: u32 = 6;
 
 /// The follower fetches that are waiting for records. Their number is bounded by the limits on connections and on

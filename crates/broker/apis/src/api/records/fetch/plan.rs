@@ -92,7 +92,8 @@ impl FetchPlan {
         let state = &request.replica_state;
         let (replica, epoch) =
             if version >= 15 { (state.replica_id, state.replica_epoch) } else { (request.replica_id, -1) };
-        // IDs below -1 are not followers either: tools that inspect a follower's log use -2.
+        // Any negative replica ID means that the fetcher is not a follower. Besides -1 for consumers, -2 is used by
+        // tools that inspect a follower's log.
         let follower =
             (replica >= 0).then_some(FollowerIdentity { node: NodeId(replica), broker_epoch: BrokerEpoch(epoch) });
         let of_quota = if follower.is_some() { usize::MAX } else { broker.throttle.max_response_bytes(caller) };
@@ -167,7 +168,8 @@ struct TopicReadAuthorizer<'a> {
     broker: &'a Broker,
     caller: &'a Caller,
     /// The authorization result for all topics, if the request claims to come from a replica. An authorized replica may
-    /// fetch every topic. A client that only claims to be a replica may fetch none (S24).
+    /// fetch every topic. A client that only claims to be a replica may fetch none (attack S24 in
+    /// `docs/internals/attacks.md`).
     replica_result: Option<Result<(), ApiError>>,
     last_topic_result: Option<(SessionTopic, Result<(), ApiError>)>,
 }

@@ -71,7 +71,7 @@ pub(super) fn encode(
         };
         push_partition_data(&mut response, target, data);
     }
-    // Only for consumers, as in Kafka. Followers already know the brokers' endpoints.
+    // As in Kafka, include the leaders' endpoints only for consumers. Followers already know the brokers' endpoints.
     if plan.follower.is_none() {
         response.node_endpoints = node_endpoints(broker, caller, &leaders);
     }
@@ -191,7 +191,8 @@ fn partition_data(
 /// Returns the response for a partition that could not be read.
 fn partition_error(broker: &Broker, caller: &Caller, target: &FetchTarget, error: &ApiError) -> PartitionData<'static> {
     let code = match error.code {
-        // Clients before version 6 do not know KAFKA_STORAGE_ERROR; this error makes them refresh their metadata.
+        // Clients before version 6 do not know KAFKA_STORAGE_ERROR. Send NOT_LEADER_OR_FOLLOWER instead, which makes
+        // them refresh their metadata.
         ErrorCode::KafkaStorageError if caller.version() <= 5 => ErrorCode::NotLeaderOrFollower,
         code => code,
     };

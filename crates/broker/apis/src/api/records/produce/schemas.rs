@@ -48,7 +48,7 @@ pub(super) fn validate_schemas(
     }
 }
 
-/// If a batch was rejected, reads the newest schemas and checks again.
+/// If schema validation rejected a batch, loads the latest schemas and validates again.
 pub(super) async fn refresh_schemas_and_recheck(
     broker: &Broker,
     caller: &Caller,

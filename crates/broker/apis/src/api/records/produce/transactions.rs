@@ -33,7 +33,8 @@ pub(super) fn authorize(caller: &Caller, request: &ProduceRequest<'_>) -> Result
     caller.check(Operation::Write, Resource::transactional_id(id))
 }
 
-/// Marks the batches that start a transaction in their partition.
+/// Finds the batches that are the first of their transaction in their partition, and records this in their entries in
+/// `targets`.
 pub(super) fn find_new(
     context: &NodeContext,
     caller: &Caller,

@@ -23,7 +23,7 @@ const BATCH_BYTES_MAX: usize = 64 << 20;
 /// transactions.
 const MAX_READS_PER_PARTITION: usize = 16;
 
-/// A range of complete batches.
+/// A range of complete record batches, either in a local segment or fetched from tiered storage.
 #[derive(Clone)]
 pub(super) enum BatchSource {
     /// Batches in a local segment.
@@ -286,7 +286,7 @@ impl<'a> RecordAcquirer<'a> {
     }
 }
 
-/// Returns the complete batches up to the one that contains `to`.
+/// Scans the batch headers in `source`, and returns the complete batches up to the one that contains offset `to`.
 fn scan_batches(source: &BatchSource, to: i64, aborted: &[TxnEntry]) -> Result<Vec<LocatedBatch>, ApiError> {
     let mut found: Vec<LocatedBatch> = Vec::new();
     let mut window = Vec::new();

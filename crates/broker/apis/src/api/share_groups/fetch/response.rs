@@ -33,7 +33,8 @@ pub(super) fn encode(
     let mut response = ShareFetchResponse { acquisition_lock_timeout_ms: lock_ms, ..ShareFetchResponse::default() };
     let (mut files, mut leaders, mut bytes) = (Vec::new(), BTreeSet::new(), 0);
     let mut results: Vec<_> = plan.targets.iter().zip(attempt.outcomes).collect();
-    // Sort so that a topic's partitions share one entry, regardless of the session's rotation.
+    // Sort the results so that all partitions of a topic share one response entry. The session's own partition order is
+    // rotated on each request.
     results.sort_by_key(|(target, _)| target.topic_partition);
     for (target, outcome) in results {
         let ack_result = ack_results.remove(&target.topic_partition);

@@ -15,13 +15,13 @@ use types::{ErrorCode, LeaderEpoch, NodeId, Uuid};
 
 const LIST_OFFSETS_TIMEOUT: Duration = Duration::from_secs(5);
 const LATEST_TIMESTAMP: i64 = -1;
-/// A ListOffsets version that identifies topics by name.
+/// The ListOffsets version to send. It identifies topics by name.
 const LIST_OFFSETS_VERSION: i16 = 9;
 
 type LatestOffsets = BTreeMap<TopicIdPartition, Result<i64, ErrorCode>>;
 
-/// Returns the latest offsets of the partitions that match `is_requested`. Like ListOffsets, first waits for records
-/// that were acknowledged with acks=1 to be committed.
+/// Returns the latest offsets of the partitions that match `is_requested`. Like ListOffsets, first waits until the high
+/// watermark covers the records that were acknowledged with acks=1.
 pub(super) async fn fetch_latest_offsets(
     manager: &ReplicaManager,
     timers: &TimerPool,

@@ -9,7 +9,8 @@ use protocol::wire::{Encode, Writer};
 use record::control::{ControlRecord, EndTxnMarker, LeaderChange, LeaderVoter, Voter, VoterEndpoint, Voters};
 use types::Uuid;
 
-/// Encodes a message with the `i16` prefix that coordinator records start with.
+/// Encodes a message, preceded by `number` as an `i16`. The keys and values of coordinator records start with such a
+/// prefix.
 fn encode_with_prefix(number: i16, version: i16, message: &impl Encode) -> Vec<u8> {
     let mut writer = Writer { buf: number.to_be_bytes().to_vec(), ..Writer::default() };
     message.encode(&mut writer, version).expect("encodes");

@@ -29,8 +29,9 @@ fn valid_segment_has_no_errors() {
 fn bit_flip_in_any_byte_is_detected() {
     let valid = [build_batch(0, 3), build_batch(3, 2)].concat();
     for at in 0..valid.len() {
-        // Skip the base offset and the leader epoch, which the CRC does not cover. Changing them is undetectable: a
-        // batch with another epoch is still valid, and a larger base offset looks like a gap left by compaction.
+        // Do not corrupt the bytes of the base offset or the leader epoch, because the CRC does not cover them and the
+        // change would be undetectable. A batch with another epoch is still valid, and a larger base offset looks like
+        // a gap left by compaction.
         let in_batch = at % build_batch(0, 3).len();
         if (12..16).contains(&in_batch) || in_batch < 8 {
             continue;

@@ -75,8 +75,8 @@ fn setup_classic_group(world: &mut Harness) -> (String, i32) {
     (id, generation)
 }
 
-/// Creates a group in which a classic member and the consumer-protocol member `m` share `t`. Returns the classic
-/// member's ID and the epoch.
+/// Creates a group with one classic-protocol member and one consumer-protocol member, `m`, which divide the partitions
+/// of topic `t` between them. Returns the classic member's ID and the epoch.
 fn setup_mixed_group(world: &mut Harness) -> (String, i32) {
     let (id, generation) = setup_classic_group(world);
     let joined = world.consumer_heartbeat(&join_heartbeat("m")).expect("the group should be upgraded");

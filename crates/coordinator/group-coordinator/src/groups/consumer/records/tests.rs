@@ -1,5 +1,5 @@
-//! Tests against records written by Kafka (`testdata/ConsumerVectors.java`): state replayed from them is encoded back
-//! to the same bytes.
+//! Tests against records written by Kafka (`testdata/ConsumerVectors.java`). Replaying these records and then
+//! re-encoding the group's state must produce the same bytes.
 
 use super::{current_assignment_record, epoch_record, member_record, regex_record, target_epoch, target_record};
 use crate::Record;

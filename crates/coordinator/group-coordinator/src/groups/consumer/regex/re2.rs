@@ -10,10 +10,10 @@ use std::str::Chars;
 
 /// RE2's maximum repeat count.
 const MAX_REPEAT_COUNT: u32 = 1_000;
-/// The Unicode general categories of RE2/J, which accepts only these names.
+/// The names of the Unicode general categories that RE2/J accepts.
 pub(super) const UNICODE_CATEGORIES: &str =
     "C Cc Cf Co Cs L Ll Lm Lo Lt Lu M Mc Me Mn N Nd Nl No P Pc Pd Pe Pf Pi Po Ps S Sc Sk Sm So Z Zl Zp Zs";
-/// The Unicode scripts of RE2/J, which accepts only these names.
+/// The names of the Unicode scripts that RE2/J accepts.
 pub(super) const UNICODE_SCRIPTS: &str = "Arabic Armenian Avestan Balinese Bamum Batak Bengali Bopomofo Brahmi Braille Buginese Buhid Canadian_Aboriginal Carian \
     Cham Cherokee Common Coptic Cuneiform Cypriot Cyrillic Deseret Devanagari Egyptian_Hieroglyphs Ethiopic Georgian \
     Glagolitic Gothic Greek Gujarati Gurmukhi Han Hangul Hanunoo Hebrew Hiragana Imperial_Aramaic Inherited \
@@ -45,8 +45,8 @@ pub(super) fn translate(re2: &str) -> Result<String, &'static str> {
     // Whether the previous token was a repetition operator. RE2 does not allow nested repetition.
     let mut is_repeated = false;
     let mut names = BTreeSet::new();
-    // Whether the remaining pattern may still contain `:]`, which ends a POSIX class such as `[:alpha:]`. Set to false
-    // after one failed search, so that the pattern is not searched again.
+    // Whether the rest of the pattern may still contain `:]`, which ends a POSIX class such as `[:alpha:]`. This is set
+    // to `false` once a search finds no `:]`, so that the search is not repeated.
     let mut has_named = true;
     while let Some(c) = rest.next() {
         let was_repeated = std::mem::take(&mut is_repeated);
@@ -118,7 +118,7 @@ fn translate_escape(rest: &mut Peekable<Chars<'_>>, out: &mut String, in_class: 
         ('p' | 'P', _) => translate_property(c == 'P', rest, out)?,
         ('x', _) => {
             out.extend(['\\', c]);
-            // The braces of a hex escape are not a repetition.
+            // Copy a hex escape such as `\x{41}` as a whole, so that its braces are not mistaken for a repeat count.
             if rest.peek() == Some(&'{') {
                 out.extend(rest.by_ref().take_while(|c| *c != '}'));
                 out.push('}');
@@ -200,15 +200,15 @@ fn translate_class(rest: &mut Peekable<Chars<'_>>, out: &mut String, has_named: 
     Err("missing closing ]")
 }
 
-/// Returns the length of the rest of a POSIX class after its opening bracket (`:alpha:]` in `[:alpha:]`), or `None` if
-/// the bracket does not start a POSIX class.
+/// Checks whether the `[` that was just read starts a POSIX class such as `[:alpha:]`. If so, returns the length of the
+/// remaining part (`:alpha:]`). Otherwise, returns `None`.
 fn posix_class_len(rest: &Peekable<Chars<'_>>, has_named: &mut bool) -> Result<Option<usize>, &'static str> {
     if !*has_named || rest.clone().next() != Some(':') {
         return Ok(None);
     }
     let text: String = rest.clone().skip(1).take(MAX_POSIX_CLASS_CHARS).collect();
-    // If `:]` does not follow closely enough to end a valid class name, search the rest of the pattern for it. If it is
-    // found, reject the pattern, as RE2 does, because everything before `:]` counts as an invalid class name.
+    // If there is no `:]` within the length of the longest class name, search the rest of the pattern for one. If one
+    // is found, RE2 would treat the text before it as an invalid class name, so reject the pattern as RE2 does.
     let Some((name, _)) = text.split_once(":]") else {
         *has_named = rest.clone().skip(1).zip(rest.clone().skip(2)).any(|two| two == (':', ']'));
         return if *has_named { Err(INVALID_RANGE) } else { Ok(None) };
@@ -219,7 +219,8 @@ fn posix_class_len(rest: &Peekable<Chars<'_>>, has_named: &mut bool) -> Result<O
     Ok(Some(name.len() + 3))
 }
 
-/// Returns the length of a repeat count such as `2,3}` after the brace, or `None` if the brace is a literal.
+/// Checks whether the `{` that was just read starts a repeat count such as `{2,3}`. If so, returns the length of the
+/// remaining part (`2,3}`). Returns `None` if the brace is a literal character.
 fn repeat_count_len(rest: &Peekable<Chars<'_>>) -> Result<Option<usize>, &'static str> {
     let mut lookahead = rest.clone();
     let text: String = std::iter::from_fn(|| lookahead.next_if(|c| c.is_ascii_digit() || *c == ',')).collect();
@@ -236,8 +237,11 @@ fn repeat_count_len(rest: &Peekable<Chars<'_>>) -> Result<Option<usize>, &'stati
     Ok(Some(text.chars().count() + 1))
 }
 
-/// Consumes `?P<name>` or `?<name>` after a parenthesis and returns whether it was present. Names are only checked for
-/// uniqueness and are not passed to `regex`: captures are never used, and RE2 allows names that start with a digit.
+/// Consumes a capture group name (`?P<name>` or `?<name>`) after an opening parenthesis, and returns whether there was
+/// one.
+///
+/// The name is checked for uniqueness but is left out of the translated pattern. Captures are never used, and RE2
+/// allows names that start with a digit, which the `regex` crate would reject.
 fn group_name(rest: &mut Peekable<Chars<'_>>, names: &mut BTreeSet<String>) -> Result<bool, &'static str> {
     let mut lookahead = rest.clone();
     if lookahead.next() != Some('?') {

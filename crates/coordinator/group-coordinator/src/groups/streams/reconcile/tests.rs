@@ -16,7 +16,8 @@ fn task_in_role(role: TaskRole) -> Tasks {
     tasks
 }
 
-/// Creates a group with target epoch 3, in which `a` and `b` (in different processes) hold the task in the given roles.
+/// Creates a group with target epoch 3 and two members, `a` and `b`, in different processes. They hold the same task,
+/// in the roles `of_a` and `of_b`.
 fn group_with_task_roles(of_a: Option<TaskRole>, of_b: Option<TaskRole>) -> StreamsGroup {
     let mut group = StreamsGroup::default();
     for (id, role) in [("a", of_a), ("b", of_b)] {

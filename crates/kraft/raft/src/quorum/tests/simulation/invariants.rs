@@ -5,12 +5,13 @@ use crate::message::{Response, VoterChangeOutcome};
 use std::collections::BTreeMap;
 use types::{NodeId, Offset, Uuid};
 
-/// Observed facts that later steps must not contradict.
+/// What the simulation has observed so far, such as each epoch's leader and the committed batches. Later states of the
+/// quorum are checked against it.
 #[derive(Default)]
 pub(super) struct ObservedHistory {
     /// The leader of each epoch.
     leaders: BTreeMap<i32, i32>,
-    /// All batches that were below the high watermark of any node.
+    /// All batches that any node has ever considered committed.
     committed: Vec<LogBatch>,
     /// The high watermark of each node since its last start.
     high_watermarks: BTreeMap<i32, Offset>,
@@ -61,8 +62,8 @@ impl Simulation {
         }
     }
 
-    /// Checks that a majority of voters has `offset` on disk. Uses the leader's voter set, because the leader is the
-    /// first node to learn of a commit.
+    /// Checks that a majority of voters has the log on disk up to `offset`. Uses the leader's voter set, because the
+    /// leader is the first node to learn of a commit.
     fn check_offset_on_majority(&self, id: i32, offset: Offset) {
         let voters = self.stored_voters(id).latest().clone();
         let has_offset = |voter: &&NodeId| {

@@ -76,8 +76,8 @@ fn run_raft_figure_8(seed: u64, bug: Option<InjectedBug>) {
     isolate_and_crash(&mut simulation, second);
     simulation.network_partition.clear();
     simulation.start_node(first);
-    // Run until the third node has both the old batch and a later batch. Stop early if the leader commits the old
-    // batch, which is the bug that this scenario looks for.
+    // Run until the third node has both the batch from the leader's earlier epoch and a later batch. Stop early if the
+    // leader commits the earlier batch, which is the bug that this scenario looks for.
     loop {
         let counted = simulation.nodes[&first].quorum.as_ref().unwrap().high_watermark();
         let old = simulation.nodes[&first].log[length - 1].end;
@@ -274,9 +274,9 @@ fn leader_does_not_change_voters_before_committing_a_record_in_its_epoch() {
     assert_detected(InjectedBug::VoterChangeBeforeEpochCommit, run_lost_voter_change, &expected);
 }
 
-/// Restarts a leader that is the only node with the record of its own removal. The node must lead until the record is
-/// committed, even though the restart made it forget the high watermark. Returns false if another node was elected
-/// first.
+/// Restarts a leader that has appended the record of its own removal, before any other node has that record. The node
+/// must become leader again and lead until the record is committed, even though it no longer knows the high watermark.
+/// Returns false if another node was elected first.
 fn run_removed_leader_restart(seed: u64) -> bool {
     let mut simulation = Simulation::with_voters(seed, members::dynamic_voters(1), 1, None);
     simulation.run_for(5_000);
@@ -328,8 +328,8 @@ fn run_observer_with_newest_log(seed: u64) -> bool {
     simulation.run_until("another node is leader", |simulation| leads_later(simulation).is_some());
     let second = leads_later(&simulation).unwrap();
     let last = 6 - first - second;
-    // Drop only the leader's responses and let fetches through, because the leader would resign if a majority stopped
-    // fetching.
+    // Block messages in one direction only. The follower's fetches must still reach the leader, which would resign if a
+    // majority stopped fetching, but the leader's responses are dropped.
     simulation.network_partition.insert((second, last));
     let length = simulation.nodes[&4].log.len();
     simulation.run_for(3_000);
