@@ -1,9 +1,8 @@
 //! Structure-aware fuzzing of a node: sends well-formed requests of every API, with some fields set to extreme
-//! (boundary or oversized) values.
-//! A node is formatted at random feature levels and receives [`REQUESTS_PER_INPUT`] requests on its broker and controller
-//! listeners. It is restarted between requests and at the end. No request may stop the node, prevent it from
-//! restarting, or break its metrics page. Requests are generated from `wire-protocol/rpc.txt`, so a new API or field is
-//! covered without a change here.
+//! (boundary or oversized) values. A node is formatted at random feature levels and receives [`REQUESTS_PER_INPUT`]
+//! requests on its broker and controller listeners. It is restarted between requests and at the end. No request may
+//! stop the node, prevent it from restarting, or break its metrics page. Requests are generated from
+//! `wire-protocol/rpc.txt`, so a new API or field is covered without a change here.
 
 mod schema;
 mod values;
@@ -203,8 +202,8 @@ impl<'a> FuzzRun<'a> {
         self.start()
     }
 
-    /// Generates and sends one request. On average, one in `fields_per_extreme_value` of its fields gets an extreme value. If
-    /// `fields_per_extreme_value` is `None`, sends an ordinary request that sets up state.
+    /// Generates and sends one request. On average, one in `fields_per_extreme_value` of its fields gets an extreme
+    /// value. If `fields_per_extreme_value` is `None`, sends an ordinary request that sets up state.
     fn send(&mut self, node: &mut Node, api: ApiKey, fields_per_extreme_value: Option<u64>, mut rng: SeededRng) {
         let versions = api.stable_versions().expect("the API should be supported");
         let older = rng.below(versions.len() as u64) as i16

@@ -32,12 +32,15 @@ fn run_static_checks(steps: &StepRunner<'_>) -> Result<(), String> {
     steps.run("tidy", &[&this.display().to_string(), "tidy"])
 }
 
-/// Runs the dependency checks and Clippy.
+/// Runs the dependency checks and Clippy, builds the guide, and checks the libraries.
 fn run_code_checks(steps: &StepRunner<'_>) -> Result<(), String> {
     run_cargo_deny(steps)?;
     steps.run_low_priority("clippy", &["cargo", "clippy", "--workspace", "--all-targets", "--", "-D", "warnings"])?;
-    book::build(steps)?;
-    published_crates::check(steps)
+    // A documentation error fails the run, but is no reason to skip the tests.
+    for reason in [book::build(steps), published_crates::check(steps)].into_iter().filter_map(Result::err) {
+        steps.record_failure(&reason);
+    }
+    Ok(())
 }
 
 /// Runs the cargo-deny checks for licenses, sources and bans. The `advisories` check is skipped for two reasons:

@@ -8,7 +8,8 @@ use std::io::{BufRead, BufReader, Write};
 use std::path::Path;
 use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
 
-/// The producer process. It sends from [`Producer::start_sending`] to [`Producer::await_acks_and_stop`] and is idle otherwise.
+/// The producer process. It sends from [`Producer::start_sending`] to [`Producer::await_acks_and_stop`] and is idle
+/// otherwise.
 pub struct Producer {
     process: Child,
     stdin: ChildStdin,

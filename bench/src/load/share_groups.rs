@@ -71,8 +71,8 @@ fn new_share_consumer(client: &Client, topic: &str, max_records: i32) -> ShareCo
     ShareConsumer::new(client.clone(), options)
 }
 
-/// Consumes and accepts records. Calls `on_start` once every member has received its first records; counting starts after
-/// that.
+/// Consumes and accepts records. Calls `on_start` once every member has received its first records; counting starts
+/// after that.
 pub fn consume(
     address: &str,
     plan: &ShareLoadPlan<'_>,

@@ -22,8 +22,8 @@ const SYNC_GROUP: ApiKeyAndVersion = ApiKeyAndVersion(14, 2);
 const CREATE_TOPICS: ApiKeyAndVersion = ApiKeyAndVersion(19, 4);
 const DELETE_TOPICS: ApiKeyAndVersion = ApiKeyAndVersion(20, 3);
 const CREATE_PARTITIONS: ApiKeyAndVersion = ApiKeyAndVersion(37, 1);
-/// DescribeQuorum v0. Unlike the other [`ApiKeyAndVersion`] constants, this is a flexible version, because DescribeQuorum has no
-/// non-flexible version.
+/// DescribeQuorum v0. Unlike the other [`ApiKeyAndVersion`] constants, this is a flexible version, because
+/// DescribeQuorum has no non-flexible version.
 const DESCRIBE_QUORUM: ApiKeyAndVersion = ApiKeyAndVersion(55, 0);
 
 /// Encodes a request with correlation ID 0, which the sender overwrites.

@@ -1,7 +1,7 @@
 //! Defines two contexts: one for a whole test run (the broker under test, the output directory and the shared JVM) and
-//! one for a single scenario (its directory and nodes).
-//! A scenario must stop everything that it starts. [`Harness::end_scenario`] detects leaked processes, threads and clients,
-//! which could otherwise make a later scenario fail.
+//! one for a single scenario (its directory and nodes). A scenario must stop everything that it starts.
+//! [`Harness::end_scenario`] detects leaked processes, threads and clients, which could otherwise make a later scenario
+//! fail.
 
 use crate::descendants;
 use crate::error::{ErrorContext, TestError, fail};

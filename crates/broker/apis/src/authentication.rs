@@ -1,7 +1,7 @@
 //! Client authentication: which credentials each listener requires, and which users can authenticate on it.
 //!
 //! All configuration errors are detected at startup. The SASL exchanges themselves are implemented in `security`;
-//! per-connection state is in [`sasl`].
+//! per-connection state is in `sasl`.
 
 pub(crate) mod sasl;
 mod tokens;

@@ -44,7 +44,7 @@ pub struct ReplicaManager {
     /// The log directories, including the metadata log directory.
     pub log_dirs: Arc<Vec<LogDirHandle>>,
     /// Reads segments that are not in the page cache, off the event loops.
-    pub uncached_segment_reader: log_dirs::ColdReadPrefetcher,
+    pub prefetcher: log_dirs::ColdReadPrefetcher,
 }
 
 /// Safety checks that a test can disable, to prove that the test detects the failure that the check prevents.

@@ -344,7 +344,7 @@ impl Node {
         drop(self.replication_shutdown.take());
         self.broker.context.quorum.stop_event_loop();
         self.cluster.drain(..).for_each(join_thread);
-        self.broker.replica_manager.uncached_segment_reader.close();
+        self.broker.replica_manager.prefetcher.close();
         self.cold_read_threads.drain(..).for_each(join_thread);
         drop(self.metrics_server.take());
         *self.stop_signal.0.lock() = true;

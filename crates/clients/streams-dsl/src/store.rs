@@ -1,8 +1,8 @@
 //! A task's state stores: byte values by key, with uncommitted changes kept separate from committed state.
 //!
-//! Operators read through [`TransactionalStore`], which checks the uncommitted changes first. A commit applies the changes to the
-//! [`StateStore`] atomically, together with the changelog offset; an abort discards them. A store therefore never
-//! contains uncommitted data, but may lag behind its changelog.
+//! Operators read through [`TransactionalStore`], which checks the uncommitted changes first. A commit applies the
+//! changes to the [`StateStore`] atomically, together with the changelog offset; an abort discards them. A store
+//! therefore never contains uncommitted data, but may lag behind its changelog.
 
 use crate::row_map::{Bytes, RowMap};
 use std::borrow::Cow;

@@ -5,7 +5,8 @@
 //! therefore reflects some earlier commit, and only later changelog records have to be replayed.
 //!
 //! [`StateStore`] methods return no errors, because operators could not handle them. Disk errors are recorded in this
-//! module instead. [`StoreManager::check_disk_error`] runs before every commit, so no result computed from a failed read is published.
+//! module instead. [`StoreManager::check_disk_error`] runs before every commit, so no result computed from a failed
+//! read is published.
 
 mod disk;
 mod shared_store;

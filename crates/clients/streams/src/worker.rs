@@ -2,8 +2,8 @@
 //!
 //! The thread joins the group, opens its assigned tasks and restores their state. It then fetches, processes and
 //! commits until the next rebalance. After a recoverable error, it discards uncommitted work and rejoins. Startup,
-//! rebalances and error recovery therefore all go through [`Worker::open_assigned_tasks`], which reads the current state from the
-//! group and the changelogs.
+//! rebalances and error recovery therefore all go through [`Worker::open_assigned_tasks`], which reads the current
+//! state from the group and the changelogs.
 
 mod commit;
 mod failure_tracker;

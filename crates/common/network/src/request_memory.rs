@@ -1,10 +1,10 @@
 //! Memory for partially received requests, shared by all connections of a node (`queued.max.request.bytes`, S03 in
 //! docs/internals/attacks.md).
 //!
-//! Every connection may use [`BUFFER_BYTES`](crate::buffer_pool::BUFFER_BYTES) without a reservation, so small requests never
-//! wait for memory. Buffer capacity beyond that counts against this budget. When the budget is exhausted, a connection
-//! that needs more stops reading and waits. Released memory goes first to waiting connections whose frames are at most
-//! [`SMALL_FRAME_BYTES`], and otherwise in arrival order.
+//! Every connection may use [`BUFFER_BYTES`](crate::buffer_pool::BUFFER_BYTES) without a reservation, so small requests
+//! never wait for memory. Buffer capacity beyond that counts against this budget. When the budget is exhausted, a
+//! connection that needs more stops reading and waits. Released memory goes first to waiting connections whose frames
+//! are at most [`SMALL_FRAME_BYTES`], and otherwise in arrival order.
 //!
 //! Waiting cannot deadlock. While any connection waits, the connections that hold memory must keep receiving at a
 //! minimum rate or be closed (see `ReceiveBuffer::slow_peer_deadline`). If all connections that hold memory are

@@ -40,8 +40,8 @@ impl ShutdownSignal {
         self.has_unobserved_start() || self.0.borrow().is_some()
     }
 
-    /// Returns whether shutdown has started but [`ShutdownSignal::wait_started`] has not yet returned for this clone of the
-    /// signal. This check takes no lock.
+    /// Returns whether shutdown has started but [`ShutdownSignal::wait_started`] has not yet returned for this clone of
+    /// the signal. This check takes no lock.
     pub(crate) fn has_unobserved_start(&self) -> bool {
         self.0.has_changed().unwrap_or(true)
     }

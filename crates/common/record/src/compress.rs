@@ -137,8 +137,8 @@ pub fn compress(compression: Compression, input: &[u8], out: &mut Vec<u8>) {
     CompressionScratch::default().compress(compression, input, out);
 }
 
-/// Decompresses `input` and appends at most `bytes_max` bytes to `out`. For repeated calls, keep a [`CompressionScratch`] and use
-/// [`CompressionScratch::decompress`].
+/// Decompresses `input` and appends at most `bytes_max` bytes to `out`. For repeated calls, keep a
+/// [`CompressionScratch`] and use [`CompressionScratch::decompress`].
 ///
 /// # Errors
 ///

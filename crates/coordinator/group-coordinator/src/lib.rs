@@ -1,5 +1,5 @@
-//! The group coordinator. [`GroupShardState`] holds all groups of one `__consumer_offsets` partition. It is a replicated
-//! [`StateMachine`](coordinator_core::StateMachine) that uses Kafka's record formats.
+//! The group coordinator. [`GroupShardState`] holds all groups of one `__consumer_offsets` partition. It is a
+//! replicated [`StateMachine`](coordinator_core::StateMachine) that uses Kafka's record formats.
 //!
 //! Invariants:
 //!

@@ -266,7 +266,8 @@ impl RebalanceHistories {
         self.groups.get(group).into_iter().flat_map(|history| &history.rebalances)
     }
 
-    /// Returns a group's recent rebalances as JSON, in the format of [`protocol::custom_tagged_fields::REBALANCE_HISTORY_TAG`].
+    /// Returns a group's recent rebalances as JSON, in the format of
+    /// [`protocol::custom_tagged_fields::REBALANCE_HISTORY_TAG`].
     #[must_use]
     pub fn rebalances_json(&self, group: &str) -> Vec<u8> {
         let rebalances: Vec<serde_json::Value> = self.rebalances(group).map(rebalance_json).collect();

@@ -119,7 +119,8 @@ impl Sessions {
         Ok(session)
     }
 
-    /// Like [`Sessions::advance_epoch`], for a fetch that may add and remove partitions. Returns the session's partitions.
+    /// Like [`Sessions::advance_epoch`], for a fetch that may add and remove partitions. Returns the session's
+    /// partitions.
     ///
     /// # Errors
     ///

@@ -473,8 +473,8 @@ impl Controller {
         })
     }
 
-    /// Returns the partition changes for brokers that go offline: new leaders and smaller ISRs. Brokers in `unclean_shutdown_replicas` may
-    /// have lost committed records.
+    /// Returns the partition changes for brokers that go offline: new leaders and smaller ISRs. Brokers in
+    /// `unclean_shutdown_replicas` may have lost committed records.
     fn handle_offline_brokers(&self, offline: &[NodeId], unclean_shutdown_replicas: &[NodeId]) -> Vec<VersionedRecord> {
         self.change_partitions(|topic, partition| {
             if !partition.replicas.iter().any(|replica| offline.contains(replica)) {

@@ -125,8 +125,8 @@ impl Controller {
         set(TOPIC_CONFIGS, topic.name()).or_else(|| set(BROKER_CONFIGS, "")).or_else(file)
     }
 
-    /// Computes a partition change by calling [`compute_partition_change`]. If the eligible leader replicas feature (KIP-966) is enabled,
-    /// the topic's `min.insync.replicas` is added to `spec` first.
+    /// Computes a partition change by calling [`compute_partition_change`]. If the eligible leader replicas feature
+    /// (KIP-966) is enabled, the topic's `min.insync.replicas` is added to `spec` first.
     pub(crate) fn build_partition_change(
         &self,
         topic: &TopicImage,

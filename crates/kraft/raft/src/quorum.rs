@@ -8,8 +8,8 @@
 //! - A replica truncates its log only where the leader reports that the logs diverge.
 //!
 //! `election` implements role transitions, `replication` implements fetching, and `membership` implements voter
-//! changes. The state machine does not store batches. It emits [`RaftOutput::RespondWithRecords`], and the server reads the
-//! batches from the log.
+//! changes. The state machine does not store batches. It emits [`RaftOutput::RespondWithRecords`], and the server reads
+//! the batches from the log.
 
 mod election;
 mod membership;

@@ -61,7 +61,8 @@ pub enum FrontendRequest {
     /// Report a statement's columns with [`Connection::send_row_description`], or call [`Connection::send_no_data`] if
     /// it returns no rows.
     Describe(String),
-    /// Run a statement and send its rows, without the column description, then call [`Connection::send_command_complete`].
+    /// Run a statement and send its rows, without the column description, then call
+    /// [`Connection::send_command_complete`].
     Execute(String),
 }
 

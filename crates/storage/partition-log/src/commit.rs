@@ -131,8 +131,8 @@ fn sync_individually<'a>(
     Ok(())
 }
 
-/// Writes a file range to the device in slices, like [`write_back`](crate::write_ahead::write_back). To keep the device busy, each slice is started
-/// before the previous one has finished.
+/// Writes a file range to the device in slices, like [`write_back`](crate::write_ahead::write_back). To keep the device
+/// busy, each slice is started before the previous one has finished.
 ///
 /// Data appended to the file in the meantime is written too. Otherwise, the sync that follows would have to write all
 /// of that data at once.

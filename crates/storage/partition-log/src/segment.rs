@@ -397,7 +397,8 @@ impl Segment {
         self.scan_with_buffer(&mut [0; SCAN_BUFFER_BYTES], disk, dir, from, predicate)
     }
 
-    /// Works like [`Segment::scan_for_batch`], but reads through `window`, which must be large enough for a batch header.
+    /// Works like [`Segment::scan_for_batch`], but reads through `window`, which must be large enough for a batch
+    /// header.
     fn scan_with_buffer(
         &mut self,
         window: &mut [u8],

@@ -81,8 +81,8 @@ pub(crate) fn is_corrupt(bytes: &[u8], id: Uuid) -> bool {
     found.len() == expected.len() && (1..=MAX_CORRUPT_BYTES).contains(&differ())
 }
 
-/// Works like [`read_dir_owner`], but treats a slightly corrupt `partition.metadata` as belonging to topic `id`. Use this if the
-/// directory is known to have belonged to that topic.
+/// Works like [`read_dir_owner`], but treats a slightly corrupt `partition.metadata` as belonging to topic `id`. Use
+/// this if the directory is known to have belonged to that topic.
 pub(crate) fn read_owner_allowing_corruption(
     disk: &dyn Disk,
     dir: &Path,

@@ -65,8 +65,8 @@ pub enum ProduceOutcome {
 /// A client operation or an injected fault.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Event {
-    /// A produced batch of `count` values starting at `first_value`. A batch with an unknown outcome may be recorded again
-    /// once it is acknowledged.
+    /// A produced batch of `count` values starting at `first_value`. A batch with an unknown outcome may be recorded
+    /// again once it is acknowledged.
     Produced {
         /// The interval from the first send attempt to the response.
         span: OperationInterval,

@@ -1,7 +1,7 @@
 //! Request dispatch: checks that the listener serves the API, decodes the body and calls the handler.
 //!
-//! An API is served and advertised if and only if [`handler_for`] has an entry for it. Any other API closes the connection,
-//! as in Kafka.
+//! An API is served and advertised if and only if [`handler_for`] has an entry for it. Any other API closes the
+//! connection, as in Kafka.
 
 use crate::api::error_responses;
 use crate::authentication::sasl;

@@ -91,7 +91,7 @@ impl Service for NodeService {
         if file.is_in_memory(position, len) {
             None
         } else {
-            self.broker.replica_manager.uncached_segment_reader.prefetch(file, position, len)
+            self.broker.replica_manager.prefetcher.prefetch(file, position, len)
         }
     }
 

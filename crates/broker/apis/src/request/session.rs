@@ -30,7 +30,7 @@ pub struct EventLoopState {
 
 impl fmt::Debug for EventLoopState {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("LoopShared").finish_non_exhaustive()
+        f.debug_struct("EventLoopState").finish_non_exhaustive()
     }
 }
 

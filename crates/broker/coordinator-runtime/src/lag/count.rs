@@ -99,8 +99,8 @@ pub fn consumed_partitions<'a>(
     })
 }
 
-/// Computes the lag of every entry in `entries`. Setting `needs_exact_timestamp` gives exact record timestamps but takes
-/// longer, so use it only when describing a single group.
+/// Computes the lag of every entry in `entries`. Setting `needs_exact_timestamp` gives exact record timestamps but
+/// takes longer, so use it only when describing a single group.
 pub async fn compute_lag(
     coordinators: &Arc<Coordinators>,
     entries: &mut [GroupPartitionLag],

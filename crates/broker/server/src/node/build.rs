@@ -121,20 +121,19 @@ fn assemble_node(
     let loaded = load_metadata(config, environment, progress, &dirs, rng)?;
     let found = (&dirs.handles, std::mem::take(&mut dirs.partition_dirs));
     let partitions = build_partitions(config, environment, progress, found, SeededRng::new(rng.next_u64()));
-    let (authentication, remote_log_manager) =
-        init_auth_and_tiering(config, environment).map_err(|error| StartError::Configuration(error.into()))?;
+    let invalid = |error: ConfigError| StartError::Configuration(error.into());
+    let (authentication, remote_log_manager) = init_auth_and_tiering(config, environment).map_err(invalid)?;
     let peers = peer_connections(config, environment, &authentication);
     let replicas = ReplicaFetcherManager::new(config, Arc::clone(&peers.replicas));
     let coordinators = CoordinatorParts::new(config, clock, &partitions, &metrics, rng);
-    let policies = MetadataDerivedSettings::new(config, clock, &replicas, &authentication)
-        .map_err(|error| StartError::Configuration(error.into()))?;
+    let policies = MetadataDerivedSettings::new(config, clock, &replicas, &authentication).map_err(invalid)?;
     let subscriber =
         new_metadata_subscriber(config, environment, &partitions, &replicas, &coordinators, policies.clone());
     let quorum = MetadataQuorum::new(loaded, quorum_dependencies(config, &dirs.handles, clock, &peers), subscriber);
     let is_cluster = !quorum.is_sole_voter();
     let controller = build_controller_link(&quorum, clock, &partitions, &peers);
-    let (incarnation, memory) =
-        (broker_liveness::new_incarnation_id(rng), RequestMemory::new(config.request_memory_bytes));
+    let incarnation = broker_liveness::new_incarnation_id(rng);
+    let memory = RequestMemory::new(config.request_memory_bytes);
     join_cluster(config, &quorum, &partitions, &controller, incarnation)?;
     let (addresses, sockets) =
         bind_listeners(config, environment.network, &authentication, &metrics, &policies.quotas, &memory)?;
@@ -159,9 +158,8 @@ fn assemble_node(
         halt: HaltReason::default(),
         release_memory: environment.release_memory,
     });
-    let (log_dirs, uncached_segment_reader) = (dirs.handles, ColdReadPrefetcher::default());
-    let replica_manager =
-        Arc::new(ReplicaManager { context: Arc::clone(&context), partitions, log_dirs, uncached_segment_reader });
+    let (log_dirs, prefetcher) = (dirs.handles, ColdReadPrefetcher::default());
+    let replica_manager = Arc::new(ReplicaManager { context: Arc::clone(&context), partitions, log_dirs, prefetcher });
     let max_telemetry_series = usize::try_from(config.get_i64("thalweg.metrics.series.max")).unwrap_or(0);
     let broker = Arc::new(Broker {
         coordinators: coordinators.connect_subsystems(&replica_manager, Arc::clone(&policies.authorization)),

@@ -142,6 +142,6 @@ impl HousekeepingState {
             }
             partition.release_files();
         }
-        self.broker.replica_manager.uncached_segment_reader.evict_unused();
+        self.broker.replica_manager.prefetcher.evict_unused();
     }
 }

@@ -334,7 +334,7 @@ impl SteppedNode {
 
     /// Performs one pending read of data that is not in the page cache. Returns false if there is none.
     pub fn run_cold_read(&mut self) -> bool {
-        self.broker.replica_manager.uncached_segment_reader.read_next_range()
+        self.broker.replica_manager.prefetcher.read_next_range()
     }
 
     /// Returns the remote segments that this node knows about.

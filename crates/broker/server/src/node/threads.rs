@@ -353,9 +353,11 @@ impl Node {
 
     pub(super) fn start_cold_readers(&mut self) -> std::io::Result<()> {
         for at in 0..COLD_READ_THREADS {
-            self.cold_read_threads.push(self.spawn_critical_thread(format!("cold-reads-{at}"), |broker| {
-                broker.replica_manager.uncached_segment_reader.run()
-            })?);
+            self.cold_read_threads.push(
+                self.spawn_critical_thread(format!("cold-reads-{at}"), |broker| {
+                    broker.replica_manager.prefetcher.run()
+                })?,
+            );
         }
         Ok(())
     }

@@ -55,6 +55,12 @@ fn delete_acls_request(filters: &[DeleteAclsFilter<'static>]) -> DeleteAclsReque
 
 /// Sends the ACL test requests to either a broker or a controller listener, and records the responses.
 pub(crate) fn acl_steps(script: &mut RequestScript) {
+    describe_steps(script);
+    create_steps(script);
+    delete_steps(script);
+}
+
+fn describe_steps(script: &mut RequestScript) {
     script.step_all_versions("everything", |_| describe_all_request());
     script.step_all_versions("one-topic", |_| DescribeAclsRequest {
         resource_type_filter: RESOURCE_TYPE_TOPIC,
@@ -77,7 +83,9 @@ pub(crate) fn acl_steps(script: &mut RequestScript) {
         permission_type: -1,
         ..describe_all_request()
     });
+}
 
+fn create_steps(script: &mut RequestScript) {
     script.step_all_versions("one", |_| create_acls_request(&[default_acl_creation()]));
     script.step_all_versions("two", |_| {
         create_acls_request(&[
@@ -110,7 +118,9 @@ pub(crate) fn acl_steps(script: &mut RequestScript) {
     script.step_all_versions("unknown-permission", |_| {
         create_acls_request(&[AclCreation { permission_type: 0, ..default_acl_creation() }])
     });
+}
 
+fn delete_steps(script: &mut RequestScript) {
     script.step_all_versions("one", |_| delete_acls_request(&[default_delete_filter()]));
     script.step_all_versions("two", |_| {
         delete_acls_request(&[

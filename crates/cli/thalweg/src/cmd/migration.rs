@@ -114,10 +114,10 @@ fn print_instructions(next: &NodeInfo, target: NodeImplementation, format: Outpu
     output::print_line(format_args!("  1. stop {now} and wait for it to exit; it transfers its leaderships first"))?;
     output::print_line(match target {
         NodeImplementation::Thalweg => {
-            "  2. thalweg server --config server.properties    # Kafka's own file, as the same user"
+            "  2. thalweg server --config server.properties    # reuse Kafka's config file and OS user"
         }
         NodeImplementation::Kafka => {
-            "  2. bin/kafka-server-start.sh server.properties    # the same file, as the same user"
+            "  2. bin/kafka-server-start.sh server.properties    # reuse the config file and OS user"
         }
     })
 }

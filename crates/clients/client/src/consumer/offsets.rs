@@ -78,7 +78,8 @@ impl Client {
         Ok(found)
     }
 
-    /// Requests the offsets of `topic_partitions`, which must be sorted, from one leader. Partitions with errors are omitted.
+    /// Requests the offsets of `topic_partitions`, which must be sorted, from one leader. Partitions with errors are
+    /// omitted.
     async fn request_offsets<'p>(
         &self,
         node: i32,

@@ -228,8 +228,8 @@ impl StreamsMembership {
         Ok(channel)
     }
 
-    /// Sends a heartbeat and applies the response. Resets the epoch to [`JOIN_GROUP_MEMBER_EPOCH`] if the coordinator has removed the
-    /// member.
+    /// Sends a heartbeat and applies the response. Resets the epoch to [`JOIN_GROUP_MEMBER_EPOCH`] if the coordinator
+    /// has removed the member.
     async fn send_heartbeat(&mut self, stored: Option<&BTreeMap<StreamsTask, i64>>) -> Result<(), Error> {
         let channel = self.coordinator_channel().await?;
         let request = self.heartbeat_request(stored);

@@ -280,8 +280,8 @@ pub(crate) fn change_operator<K: 'static, V: 'static>(
     TypeErasedOperator::from_change_operator(ClosureOperator(take))
 }
 
-/// Index of the entry in `TaskContext::operator_clocks` that holds the stream time, which is the highest timestamp that the task has
-/// processed.
+/// Index of the entry in `TaskContext::operator_clocks` that holds the stream time, which is the highest timestamp that
+/// the task has processed.
 pub(crate) const STREAM_TIME: usize = 0;
 
 /// A scheduled call to a processor.

@@ -313,7 +313,8 @@ pub(crate) fn encode_version(value: Option<&[u8]>) -> Vec<u8> {
 /// A versioned key-value store, which retains past versions for a limited time.
 pub(crate) struct VersionedState<K, V> {
     rows: KeyValueState<K, V>,
-    /// Index of the entry in `TaskContext::operator_clocks` that holds the highest timestamp of any version in this store.
+    /// Index of the entry in `TaskContext::operator_clocks` that holds the highest timestamp of any version in this
+    /// store.
     max_timestamp_clock: usize,
     history_ms: i64,
 }

@@ -113,8 +113,8 @@ impl Handle {
     ///
     /// # Errors
     ///
-    /// Returns [`Error::TaskNotLocal`] if the key belongs to another process or is not assigned yet. Also fails if there
-    /// is no such key-value store or the value has a different type.
+    /// Returns [`Error::TaskNotLocal`] if the key belongs to another process or is not assigned yet. Also fails if
+    /// there is no such key-value store or the value has a different type.
     pub fn get<K: Datum, V: Datum>(&self, store: &str, key: &K) -> Result<Option<V>, Error> {
         let shared = self.running_app()?;
         let bytes = encode_key(key);

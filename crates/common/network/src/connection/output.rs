@@ -24,8 +24,9 @@ const MAX_IO_SLICES: usize = 64;
 /// With 16 MiB slices, other connections are starved. Smaller slices use three times the CPU, because the end of each
 /// slice pushes a TCP segment that wakes the reader (docs/internals/hot-path.md).
 const MAX_FILE_BYTES_BEFORE_YIELD: usize = 1024 * 1024;
-/// Like [`MAX_FILE_BYTES_BEFORE_YIELD`], for data in this process's memory. The kernel must copy it, which takes several times as long.
-/// Slices of 256 KiB more than double the p99 latency of other clients without making tiered storage reads faster.
+/// Like [`MAX_FILE_BYTES_BEFORE_YIELD`], for data in this process's memory. The kernel must copy it, which takes
+/// several times as long. Slices of 256 KiB more than double the p99 latency of other clients without making tiered
+/// storage reads faster.
 const MAX_MEMORY_BYTES_BEFORE_YIELD: usize = 32 * 1024;
 /// The minimum number of in-memory bytes that must remain to be sent for the send to be offloaded to another thread.
 /// Smaller sends are not worth the cost of waking that thread.
@@ -255,8 +256,8 @@ impl SendQueue {
         (self.resident_file_bytes, self.completed_prefetch) = (0, None);
     }
 
-    /// Sends through TLS, like [`SendQueue::send_bytes`] and [`SendQueue::send_file`]. Bytes that TLS has accepted count as
-    /// sent.
+    /// Sends through TLS, like [`SendQueue::send_bytes`] and [`SendQueue::send_file`]. Bytes that TLS has accepted
+    /// count as sent.
     fn send_tls(
         &mut self,
         transport: &mut Transport,

@@ -201,7 +201,7 @@ pub struct SocketPeerTransport {
 
 impl fmt::Debug for SocketPeerTransport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("SocketPeers").field("nodes", &self.nodes.lock().keys().collect::<Vec<_>>()).finish()
+        f.debug_struct("SocketPeerTransport").field("nodes", &self.nodes.lock().keys().collect::<Vec<_>>()).finish()
     }
 }
 

@@ -50,7 +50,7 @@ type FileState = (PathBuf, Option<(u64, SystemTime)>);
 
 impl<C> fmt::Debug for ReloadableTlsConfig<C> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Current").field("settings", &self.settings).finish_non_exhaustive()
+        f.debug_struct("ReloadableTlsConfig").field("settings", &self.settings).finish_non_exhaustive()
     }
 }
 

@@ -276,7 +276,8 @@ impl<'a> Reader<'a> {
     ///
     /// # Errors
     ///
-    /// Returns length errors, errors from `element`, [`DecodeError::TooManyElements`] and [`DecodeError::AllocationLimit`].
+    /// Returns length errors, errors from `element`, [`DecodeError::TooManyElements`] and
+    /// [`DecodeError::AllocationLimit`].
     #[inline]
     pub fn nullable_array<T>(
         &mut self,

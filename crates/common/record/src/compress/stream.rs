@@ -26,7 +26,7 @@ pub struct CompressionScratch {
 
 impl fmt::Debug for CompressionScratch {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Scratch").finish_non_exhaustive()
+        f.debug_struct("CompressionScratch").finish_non_exhaustive()
     }
 }
 

@@ -19,8 +19,8 @@
 //! - The target epoch never exceeds the group epoch.
 //! - A partition has one owner at a time, and is reassigned only when its owner stops reporting it or is removed.
 //!
-//! [`ConsumerGroup`] holds exactly the state in its records. Session timers are kept separately in `ConsumerRuntimeState` and
-//! restart when a shard loads.
+//! [`ConsumerGroup`] holds exactly the state in its records. Session timers are kept separately in
+//! `ConsumerRuntimeState` and restart when a shard loads.
 //!
 //! A heartbeat is fully validated before anything changes (`validate`). After that, each record is applied as it is
 //! created, so later steps see earlier changes.

@@ -8,8 +8,8 @@
 //! The group moves from `Empty` to `Stable` when the first member joins, and back when the last member leaves or times
 //! out.
 //!
-//! [`ShareGroup`] holds exactly the state in its records. Session timers are kept separately in [`ShareRuntimeState`] and restart
-//! when a shard loads.
+//! [`ShareGroup`] holds exactly the state in its records. Session timers are kept separately in [`ShareRuntimeState`]
+//! and restart when a shard loads.
 
 mod assignor;
 mod configs;

@@ -221,8 +221,8 @@ impl SharePartition {
         end
     }
 
-    /// Starts tracking the never-delivered records from `first` to `last_offset`. Records up to `last_locked` are acquired,
-    /// and later records stay available.
+    /// Starts tracking the never-delivered records from `first` to `last_offset`. Records up to `last_locked` are
+    /// acquired, and later records stay available.
     fn lock_new(&mut self, acquisition: &mut AcquisitionProgress<'_>, first: i64, last_offset: i64, last_locked: i64) {
         let original_range = (first, last_offset);
         let locked = InFlightRange {

@@ -128,7 +128,8 @@ pub(super) struct WriteCodec {
 
 /// The key schemas or value schemas of a topic.
 pub(crate) struct TopicSchemas {
-    /// The schema registry. `None` for `PROTOBUF_NOSR`, whose records carry no schema ID and always use `derived_schema`.
+    /// The schema registry. `None` for `PROTOBUF_NOSR`, whose records carry no schema ID and always use
+    /// `derived_schema`.
     pub(super) registry: Option<Registry>,
     pub(super) subject: String,
     pub(crate) options: SchemaOptions,

@@ -107,8 +107,8 @@ impl Plan {
     }
 }
 
-/// Plans a `SELECT`. `is_persistent` is true if the results are written to a topic, in which case different column naming rules
-/// apply.
+/// Plans a `SELECT`. `is_persistent` is true if the results are written to a topic, in which case different column
+/// naming rules apply.
 pub(crate) fn plan_query(sources: &dyn SourceResolver, select: &Select, is_persistent: bool) -> Result<Plan> {
     if !select.distinct || !is_persistent && select.emit.is_none() {
         return plan_select(

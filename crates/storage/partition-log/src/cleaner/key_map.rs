@@ -77,8 +77,8 @@ impl KeyMap {
         KeyMap { slots, keys: 0, max_slots, pending: Vec::with_capacity(KEYS_PER_BATCH), base_offset, hash_seed }
     }
 
-    /// Buffers a key and its offset, which take effect once [`KeyMap::insert_pending`] is called. Returns false if the map is
-    /// full or the offset is out of range.
+    /// Buffers a key and its offset, which take effect once [`KeyMap::insert_pending`] is called. Returns false if the
+    /// map is full or the offset is out of range.
     pub(super) fn buffer_key(&mut self, key: &[u8], offset: Offset) -> bool {
         let distance = offset.0 - self.base_offset.0;
         if !(0..=OFFSETS_MAX).contains(&distance) {

@@ -4,7 +4,8 @@
 //! closed:
 //!
 //! - [`OpenFile::close`] is for a file that stays on disk. It is closed once it has no readers, and reopened on demand.
-//! - [`OpenFile::force_close`] is for a file that is being removed. It is closed immediately, and reads in progress fail.
+//! - [`OpenFile::force_close`] is for a file that is being removed. It is closed immediately, and reads in progress
+//!   fail.
 
 use super::DiskFile;
 use std::io;

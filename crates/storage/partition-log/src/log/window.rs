@@ -18,8 +18,8 @@ use types::{Offset, ProducerEpoch, ProducerId};
 const MAX_LOOKBACK_BYTES: u64 = 32 << 20;
 
 impl Log {
-    /// Validates a batch with [`crate::ProducerStates::validate_batch`]. If necessary, first reads the producer's last five
-    /// batches (its deduplication window) back from the log.
+    /// Validates a batch with [`crate::ProducerStates::validate_batch`]. If necessary, first reads the producer's last
+    /// five batches (its deduplication window) back from the log.
     pub(super) fn check_producer(&mut self, header: &BatchHeader) -> Result<Option<ProducerBatch>, AppendError> {
         match self.producers.validate_batch(header) {
             Err(ProducerStateError::OutOfOrderSequence { id, .. }) if self.complete_window(id)? => {

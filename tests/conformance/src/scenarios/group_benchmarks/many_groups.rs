@@ -38,8 +38,8 @@ const MEASUREMENT_INTERVAL_COUNT: u32 = 5;
 enum RequestSchedule {
     /// A fixed number of rounds, as fast as possible.
     Rounds(usize),
-    /// For the given duration, each member sends one request per [`HEARTBEAT_INTERVAL`] on its own connection. The members' send
-    /// times are spread across the interval.
+    /// For the given duration, each member sends one request per [`HEARTBEAT_INTERVAL`] on its own connection. The
+    /// members' send times are spread across the interval.
     RealTime(Duration),
 }
 
@@ -112,8 +112,8 @@ impl RequestKind {
         Ok(())
     }
 
-    /// Sends one request per member in every [`HEARTBEAT_INTERVAL`], with the members' send times spread across the interval.
-    /// Returns the number of requests sent.
+    /// Sends one request per member in every [`HEARTBEAT_INTERVAL`], with the members' send times spread across the
+    /// interval. Returns the number of requests sent.
     fn send_in_real_time(
         &self,
         members: &mut [LoadTestMember],

@@ -63,8 +63,8 @@ fn bucket_index(micros: u64) -> usize {
     else {
         return micros as usize;
     };
-    // The seven most significant bits of the latency select its bucket. Values below `EXACT_BUCKET_LIMIT_US` fit in seven
-    // bits, so each of them has its own bucket.
+    // The seven most significant bits of the latency select its bucket. Values below `EXACT_BUCKET_LIMIT_US` fit in
+    // seven bits, so each of them has its own bucket.
     (micros >> doublings) as usize + doublings * BUCKETS_PER_POWER_OF_TWO
 }
 

@@ -58,7 +58,7 @@ impl SqlProcessRunner {
 
 impl fmt::Debug for SqlProcessRunner {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("SqlProcesses").field("program", &self.executable).finish_non_exhaustive()
+        f.debug_struct("SqlProcessRunner").field("program", &self.executable).finish_non_exhaustive()
     }
 }
 

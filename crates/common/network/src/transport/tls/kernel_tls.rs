@@ -34,8 +34,8 @@ pub(crate) struct KernelTls {
     bytes_until_key_limit: u64,
 }
 
-/// Prepares a socket for [`KernelTls::from_handshake`]. If the kernel lacks TLS support, leaves the socket unchanged, logs a
-/// warning once and returns `false`.
+/// Prepares a socket for [`KernelTls::from_handshake`]. If the kernel lacks TLS support, leaves the socket unchanged,
+/// logs a warning once and returns `false`.
 pub(super) fn try_enable_kernel_tls(socket: &TcpStream) -> bool {
     static NO_KERNEL_TLS_WARNING: Once = Once::new();
     let prepared = set_option(socket, libc::SOL_TCP, libc::TCP_ULP, b"tls");

@@ -41,8 +41,8 @@ impl GroupShardState {
         self.append_offset_commits(checked, cx, request, None, effects);
     }
 
-    /// Like [`GroupShardState::commit_offsets`], but within a transaction whose producer the caller has verified. The offsets
-    /// take effect when the transaction commits (KIP-447).
+    /// Like [`GroupShardState::commit_offsets`], but within a transaction whose producer the caller has verified. The
+    /// offsets take effect when the transaction commits (KIP-447).
     ///
     /// # Errors
     ///

@@ -290,7 +290,7 @@ fn maybe_bump_epoch(group: &mut StreamsGroup, live: &StreamsRuntimeState, step: 
 ///
 /// # Errors
 ///
-/// See [`Reconciliation::reconcile_once`].
+/// See [`Reconciliation::step`].
 fn reconcile(
     group: &mut StreamsGroup,
     live: &mut StreamsRuntimeState,

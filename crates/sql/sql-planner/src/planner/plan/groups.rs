@@ -230,10 +230,9 @@ pub(super) fn plan_grouped(
     is_persistent: bool,
 ) -> Result<Plan> {
     if let Some(one) = select.partition_by.first() {
-        return error_at(
-            one.pos,
-            "PARTITION BY cannot be used in a grouped query, whose key is its grouping columns; remove PARTITION BY",
-        );
+        let message =
+            "PARTITION BY cannot be used in a grouped query, whose key is its grouping columns; remove PARTITION BY";
+        return error_at(one.pos, message);
     }
     let group_exprs = compile_group_by(sources, select, &relation, &items, is_persistent)?;
     if group_exprs.is_empty() && is_persistent {
@@ -277,7 +276,6 @@ pub(super) fn plan_grouped(
     let (key, window) = (group_key_layout(select.pos, format, &group_exprs)?, select.window.clone());
     let group =
         GroupByStep { group_exprs, is_keyed_by_group, keeps_null_groups, key, aggregates, window, emits_final, having };
-    let limit = select.limit;
     let (rows, output_exprs, skipped_record_count) = (Vec::new(), Vec::new(), Default::default());
     Ok(Plan {
         relation,
@@ -288,7 +286,7 @@ pub(super) fn plan_grouped(
         columns,
         keys,
         order_by,
-        limit,
+        limit: select.limit,
         output_exprs,
         skipped_record_count,
     })

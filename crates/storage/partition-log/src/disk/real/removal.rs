@@ -31,8 +31,8 @@ pub(super) fn remove_dir_all(path: &Path) -> io::Result<()> {
     std::fs::remove_dir_all(path)
 }
 
-/// Opens the file for incremental truncation if it is larger than `TRUNCATE_STEP_BYTES`. Returns `None` if the file is smaller
-/// or not writable, in which case it is removed all at once.
+/// Opens the file for incremental truncation if it is larger than `TRUNCATE_STEP_BYTES`. Returns `None` if the file is
+/// smaller or not writable, in which case it is removed all at once.
 fn open_if_large(path: &Path) -> Option<File> {
     let allocated = std::fs::symlink_metadata(path).ok().filter(|file| file.is_file())?.blocks() * 512;
     if allocated > TRUNCATE_STEP_BYTES { OpenOptions::new().write(true).open(path).ok() } else { None }
