@@ -65,6 +65,6 @@ fn check_starter_project(steps: &StepRunner<'_>, dir: &Path) -> Result<(), Strin
     }
     std::fs::copy(steps.root.join("Cargo.lock"), dir.join("Cargo.lock")).map_err(io_error)?;
     let manifest = dir.join("Cargo.toml").display().to_string();
-    let check = ["cargo", "check", "--quiet", "--manifest-path", &manifest, "--target-dir", "target/libraries"];
+    let check = ["cargo", "check", "--quiet", "--manifest-path", &manifest, "--target-dir", "target"];
     steps.run_low_priority("starter project", &check)
 }
