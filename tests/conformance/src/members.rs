@@ -372,7 +372,7 @@ fn collect_ownership_periods(
                     committed: None,
                 });
                 ensure(session.end_offset == start_offset, || {
-                    format!("{member} goes on at {start_offset} after {}", session.end_offset)
+                    format!("{member} resumes at {start_offset} after {}", session.end_offset)
                 })?;
                 session.end_offset = to;
             }
@@ -459,7 +459,7 @@ mod tests {
         assert!(reread_count(&[("a", FIRST_MEMBER_LOG)]).is_err_and(|reason| reason.contains("up to 6 of 10")));
         assert!(
             reread_count(&[("a", "assigned 0; read 0 0 3; read 0 4 10")])
-                .is_err_and(|reason| reason.contains("goes on at 4"))
+                .is_err_and(|reason| reason.contains("resumes at 4"))
         );
         assert!(reread_count(&[("a", "read 0 0 10")]).is_err_and(|reason| reason.contains("not been assigned")));
     }

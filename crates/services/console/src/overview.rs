@@ -175,12 +175,12 @@ mod tests {
         assert_eq!(consumer_group_notice("g", "Empty", &lag(0, "caught_up")), None);
         assert_eq!(consumer_group_notice("g", "Stable", &lag(5, "keeping_up")), None);
         assert!(
-            consumer_group_notice("g", "Empty", &lag(5, "steady")).expect("told")["text"]
+            consumer_group_notice("g", "Empty", &lag(5, "steady")).expect("should report")["text"]
                 .as_str()
                 .expect("text")
                 .contains("no member")
         );
-        let notice = consumer_group_notice("g", "Stable", &lag(5, "falling_behind")).expect("told");
+        let notice = consumer_group_notice("g", "Stable", &lag(5, "falling_behind")).expect("should report");
         assert_eq!(notice["text"], "has a lag of 5 records and is falling behind by 3 s per minute");
     }
 }

@@ -7,9 +7,9 @@ use std::collections::BTreeMap;
 
 pub(super) fn check_end_offsets(history: &[Event], is_cluster: bool, report: &mut CheckReport) {
     // For each partition, collect two lists: operations that guarantee a minimum log end offset (`promises`), and
-    // operations that observed a log end offset (`tellings`).
+    // operations that observed a log end offset (`reports`).
     let mut promises: BTreeMap<i32, Vec<(OperationInterval, i64)>> = BTreeMap::new();
-    let mut tellings: BTreeMap<i32, Vec<(OperationInterval, i64)>> = BTreeMap::new();
+    let mut reports: BTreeMap<i32, Vec<(OperationInterval, i64)>> = BTreeMap::new();
     for event in history {
         match event {
             Event::LatestOffset { span, partition, offset: end }
@@ -17,7 +17,7 @@ pub(super) fn check_end_offsets(history: &[Event], is_cluster: bool, report: &mu
             | Event::Log { span, partition, end, .. } => {
                 promises.entry(*partition).or_default().push((*span, *end));
                 if !(is_cluster && matches!(event, Event::Read { .. })) {
-                    tellings.entry(*partition).or_default().push((*span, *end));
+                    reports.entry(*partition).or_default().push((*span, *end));
                 }
             }
             Event::Produced {
@@ -33,9 +33,9 @@ pub(super) fn check_end_offsets(history: &[Event], is_cluster: bool, report: &mu
             _ => {}
         }
     }
-    for (partition, tellings) in tellings {
+    for (partition, reports) in reports {
         let promises = promises.remove(&partition).unwrap_or_default();
-        for (promised, observed) in find_regressions(promises, tellings) {
+        for (promised, observed) in find_regressions(promises, reports) {
             report.add_anomaly(AnomalyKind::EndOffsetRegressed, || {
                 format!("partition {partition}: {promised}, then {observed}")
             });
@@ -43,20 +43,20 @@ pub(super) fn check_end_offsets(history: &[Event], is_cluster: bool, report: &mu
     }
 }
 
-/// Finds offsets that went backward. `promises` are operations that guaranteed a minimum offset, and `tellings` are
+/// Finds offsets that went backward. `promises` are operations that guaranteed a minimum offset, and `reports` are
 /// operations that observed an offset.
 ///
 /// Returns `(guaranteed, observed)` for each observation that is lower than an offset guaranteed before the observing
 /// operation started.
 pub(super) fn find_regressions(
     mut promises: Vec<(OperationInterval, i64)>,
-    mut tellings: Vec<(OperationInterval, i64)>,
+    mut reports: Vec<(OperationInterval, i64)>,
 ) -> Vec<(i64, i64)> {
     promises.sort_by_key(|(span, _)| span.completed_at);
-    tellings.sort_by_key(|(span, _)| span.invoked_at);
+    reports.sort_by_key(|(span, _)| span.invoked_at);
     let mut found = Vec::new();
     let (mut at, mut highest) = (0, i64::MIN);
-    for (span, observed) in tellings {
+    for (span, observed) in reports {
         while promises.get(at).is_some_and(|(promise, _)| promise.completed_at < span.invoked_at) {
             highest = highest.max(promises[at].1);
             at += 1;
