@@ -1,5 +1,5 @@
 //! Developer tasks, each with its own arguments:
-//! - checks: `tidy`, `test [STAGE]`, `libraries`, `fuzz [TARGET..] [--seconds N]`, `sim`, `crash`, `ci`
+//! - checks: `tidy`, `test [STAGE]`, `libraries`, `fuzz [TARGET..] [--seconds N]`, `sim`, `crash`, `soak`, `ci`
 //! - comparisons with Apache Kafka: `diff`, `migration`, `bench [WORKLOAD..]`
 //! - generated files, packages and downloads: `codegen [--check]`, `book`, `package [--try] [ARCHITECTURE..]`, `peers`
 
@@ -39,13 +39,14 @@ fn main() -> ExitCode {
             Ok(())
         }
         "crash" => test_suite::run_crash(&workspace_root(), &rest),
+        "soak" => test_suite::run_crash(&workspace_root(), &[vec!["--soak".to_owned()], rest].concat()),
         "bench" => bench::run(&workspace_root(), &rest),
         "fuzz" => fuzz::run(&workspace_root(), &rest),
         "package" => package::run(&workspace_root(), &rest),
         "sim" => simulate(&rest),
         "ci" => ci::run(&workspace_root()),
         other => Err(format!(
-            "`{other}` is not a task: try codegen, book, tidy, test, libraries, diff, migration, crash, peers, sim, bench, fuzz, package or ci"
+            "`{other}` is not a task: try codegen, book, tidy, test, libraries, diff, migration, crash, soak, peers, sim, bench, fuzz, package or ci"
         )),
     };
     match done {

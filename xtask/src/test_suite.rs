@@ -183,7 +183,7 @@ pub(crate) fn run_migration_tests(root: &Path) -> Result<(), String> {
     run(root, &args)
 }
 
-/// `cargo xtask crash`: runs only the crash harness, passing the arguments through.
+/// `cargo xtask crash` and `cargo xtask soak`: runs only the crash harness, passing the arguments through.
 pub(crate) fn run_crash(root: &Path, args: &[String]) -> Result<(), String> {
     let steps = StepRunner::new(root);
     build(&steps)?;

@@ -94,7 +94,7 @@ pub fn kafka_jars() -> Result<PathBuf, TestError> {
 /// Returns the directory with the compiled classes of the Java test program (`Peer.java`) and its helpers.
 pub fn java_peer(jars: &Path) -> Result<PathBuf, TestError> {
     let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("java");
-    let classes = ["Peer", "Bystanders", "Command", "Members", "GroupScript", "TablePeer", "SharePeer"];
+    let classes = ["Peer", "Bystanders", "Command", "Members", "GroupScript", "TablePeer", "SharePeer", "Soak"];
     let sources = classes.map(|name| dir.join(format!("{name}.java")));
     get_or_fill_cache_dir("java", &sources, |dir| {
         require_binary("javac", &["-version"])?;
@@ -262,6 +262,7 @@ pub fn go_binary(name: &str) -> Result<PathBuf, TestError> {
         "mover/main.go",
         "sarama/main.go",
         "schemas/main.go",
+        "soak/main.go",
     ]
     .map(|name| source.join(name));
     let dir = get_or_fill_cache_dir("go", &files, |dir| {

@@ -43,7 +43,10 @@ fn main() -> ExitCode {
 }
 
 fn run(words: &[String], share: Option<&ScenarioClaimDir>) -> Result<bool, TestError> {
-    runner::run(&runner::select_scenarios(scenarios::ALL_SCENARIOS, words), share, |scenario, context| {
-        scenario(context)
-    })
+    runner::run(
+        &runner::select_scenarios(scenarios::ALL_SCENARIOS, words),
+        share,
+        runner::SCENARIO_DEADLINE,
+        |scenario, context| scenario(context),
+    )
 }

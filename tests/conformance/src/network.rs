@@ -1,5 +1,5 @@
 //! A test network for a cluster: one network namespace per machine, all on one bridge. A machine can be partitioned in
-//! one or both directions.
+//! one or both directions, and its link can be slowed down.
 //!
 //! Packets are dropped rather than rejected, as with an unplugged cable, so the other side gets no response.
 
@@ -83,9 +83,25 @@ impl Network {
         format!("{}.{at}", self.prefix)
     }
 
-    /// Returns the command prefix that runs a process on a machine.
-    pub fn command_prefix(&self, at: usize) -> [String; 4] {
-        ["ip", "netns", "exec", &self.namespace_name(at)].map(str::to_owned)
+    /// Returns the command prefix that runs a process on a machine. `ip netns exec` would also copy all mounts, which
+    /// keeps another machine's file system mounted after its power loss.
+    pub fn command_prefix(&self, at: usize) -> [String; 2] {
+        ["nsenter".to_owned(), format!("--net=/run/netns/{}", self.namespace_name(at))]
+    }
+
+    /// Limits a machine's link to the given rate in each direction, or removes the limit.
+    pub fn limit_bandwidth(&self, at: usize, kbit_per_second: Option<u32>) -> Result<(), TestError> {
+        let (inbound, outbound) = (format!("{}v{at}", self.name), format!("-n {}", self.namespace_name(at)));
+        for (namespace, device) in [("", inbound.as_str()), (&outbound, "eth0")] {
+            let words = match kbit_per_second {
+                Some(rate) => {
+                    format!("{namespace} qdisc add dev {device} root tbf rate {rate}kbit burst 16k latency 200ms")
+                }
+                None => format!("{namespace} qdisc delete dev {device} root"),
+            };
+            run(Command::new("tc").args(words.split_whitespace()), CLIENT_DEADLINE)?;
+        }
+        Ok(())
     }
 
     /// Partitions a machine from the network.

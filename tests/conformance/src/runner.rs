@@ -9,9 +9,9 @@ use std::io::ErrorKind;
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// The timeout for each scenario. The slowest scenario takes minutes, and the first one to run may also have to
+/// The usual timeout for each scenario. The slowest scenario takes minutes, and the first one to run may also have to
 /// download clients.
-const SCENARIO_DEADLINE: Duration = Duration::from_secs(3_600);
+pub const SCENARIO_DEADLINE: Duration = Duration::from_secs(3_600);
 
 /// Counts of scenario results.
 #[derive(Default)]
@@ -53,14 +53,15 @@ impl ScenarioClaimDir {
     }
 }
 
-/// Runs each scenario that no other process has claimed. Returns `true` if none failed.
+/// Runs each scenario that no other process has claimed, for at most `timeout` each. Returns `true` if none failed.
 pub fn run<S: Copy>(
     scenarios: &[(&'static str, S)],
     share: Option<&ScenarioClaimDir>,
+    timeout: Duration,
     play: impl Fn(S, &ScenarioContext<'_>) -> Result<(), TestError>,
 ) -> Result<bool, TestError> {
     // Start the watchdog first, so that its thread does not count as leaked by a scenario.
-    let watchdog = Watchdog::start(SCENARIO_DEADLINE)?;
+    let watchdog = Watchdog::start(timeout)?;
     let rig = Harness::new()?;
     let mut tally = ScenarioTotals::default();
     for &(name, scenario) in scenarios {

@@ -1,4 +1,4 @@
-//! A three-node cluster of real processes, and a `read_committed` consumer that survives the loss of any node.
+//! A cluster of real processes, and a `read_committed` consumer that survives the loss of any node.
 
 use crate::committed::read_committed_records;
 use crate::volume::PowerLossMode::{JournalKept, JournalLost};
@@ -9,12 +9,16 @@ use conformance::error::{ErrorContext, TestError, ensure, fail};
 use conformance::harness::ScenarioContext;
 use conformance::network::{Network, NetworkPartitionDirection};
 use conformance::node::{BrokerKind, LaunchConfig};
-use conformance::process::{CLIENT_DEADLINE, ChildProcess, poll_until};
+use conformance::process::{CLIENT_DEADLINE, ChildProcess, last_lines, poll_until};
 use std::path::{Path, PathBuf};
 
-const NODE_COUNT: usize = 3;
+/// The replication factor of every topic, and the default number of nodes.
+const REPLICATION_FACTOR: i16 = 3;
 /// The size of a node's dedicated file system, if it has one.
 const VOLUME_MIB: u64 = 512;
+/// The space that remains on a full disk. A node's disk reserve must be larger.
+const FULL_DISK_FREE_MIB: u64 = 48;
+const SLOW_LINK_KBIT_PER_SECOND: u32 = 1_000;
 const FETCH_BYTES_MAX: i32 = 1 << 20;
 
 /// A fault injected into a node.
@@ -34,6 +38,12 @@ pub enum NodeFault {
     DiskFailure,
     /// A simultaneous power loss on all nodes.
     ClusterPowerLoss(volume::PowerLossMode),
+    /// A link that carries only [`SLOW_LINK_KBIT_PER_SECOND`] in each direction.
+    SlowLink,
+    /// A disk on which every write blocks.
+    HungDisk,
+    /// A disk that another program has filled up to [`FULL_DISK_FREE_MIB`].
+    FullDisk,
 }
 
 /// The sequence of power losses that a run injects: five on a single node and one on all nodes.
@@ -55,6 +65,8 @@ pub enum NodeIsolation {
     NetworkNamespace,
     /// Each node has its own file system, so that power losses can be injected.
     Volume,
+    /// Each node has its own network namespace and file system.
+    Machine,
 }
 
 struct ClusterNode {
@@ -69,8 +81,8 @@ struct ClusterNode {
     volume: Option<Volume>,
 }
 
-/// A cluster of nodes 1 to 3. At most one node is down or unresponsive at a time, except when all nodes lose power
-/// together.
+/// A cluster whose node IDs start at 1. At most one node is down or unresponsive at a time, except when all nodes lose
+/// power together.
 pub struct Cluster<'a> {
     ctx: &'a ScenarioContext<'a>,
     members: Vec<ClusterNode>,
@@ -79,7 +91,7 @@ pub struct Cluster<'a> {
 }
 
 impl<'a> Cluster<'a> {
-    /// Starts the nodes, with every topic replicated to all of them.
+    /// Starts three nodes, with every topic replicated to all of them.
     pub fn start(context: &'a ScenarioContext<'a>, isolation: NodeIsolation) -> Result<Cluster<'a>, TestError> {
         Cluster::start_with_version(context, isolation, None)
     }
@@ -94,14 +106,27 @@ impl<'a> Cluster<'a> {
         Cluster::start_with(context, isolation, older, |plan| plan)
     }
 
-    /// Starts the nodes, applying `adjust` to each node's launch configuration first.
+    /// Starts three nodes, applying `adjust` to each node's launch configuration first.
     pub fn start_with(
         ctx: &'a ScenarioContext<'a>,
         isolation: NodeIsolation,
         older: Option<&Path>,
         adjust: impl Fn(LaunchConfig) -> LaunchConfig,
     ) -> Result<Cluster<'a>, TestError> {
-        let network = (isolation == NodeIsolation::NetworkNamespace).then(|| Network::new(3)).transpose()?;
+        Cluster::start_nodes(ctx, REPLICATION_FACTOR.into(), isolation, older, adjust)
+    }
+
+    /// Like [`Cluster::start_with`], with `count` nodes.
+    pub fn start_nodes(
+        ctx: &'a ScenarioContext<'a>,
+        count: i32,
+        isolation: NodeIsolation,
+        older: Option<&Path>,
+        adjust: impl Fn(LaunchConfig) -> LaunchConfig,
+    ) -> Result<Cluster<'a>, TestError> {
+        let count = count.unsigned_abs() as usize;
+        let has_namespaces = matches!(isolation, NodeIsolation::NetworkNamespace | NodeIsolation::Machine);
+        let network = has_namespaces.then(|| Network::new(count)).transpose()?;
         let plan = |at: usize| {
             let plan = ctx.launch_config_for(BrokerKind::Thalweg)?.with_config("min.insync.replicas", "2");
             let plan = plan
@@ -113,11 +138,11 @@ impl<'a> Cluster<'a> {
                 None => plan,
             })
         };
-        let plans: Result<Vec<LaunchConfig>, TestError> = (1..=NODE_COUNT).map(plan).collect();
+        let plans: Result<Vec<LaunchConfig>, TestError> = (1..=count).map(plan).collect();
         let mut members = Vec::new();
         for (at, mut plan) in LaunchConfig::static_cluster(plans?).into_iter().enumerate() {
             let mount = || Volume::ext4(&ctx.path(""), &format!("volume-{at}"), VOLUME_MIB, "");
-            let volume = (isolation == NodeIsolation::Volume).then(mount).transpose()?;
+            let volume = matches!(isolation, NodeIsolation::Volume | NodeIsolation::Machine).then(mount).transpose()?;
             plan.data = volume.as_ref().map_or(plan.data, |volume| volume.mount_point.join("data"));
             plan.binary = older.map(Path::to_owned);
             plan.format_storage(ctx, &[])?;
@@ -136,6 +161,38 @@ impl<'a> Cluster<'a> {
     /// Returns a node's address. IDs start at 1.
     pub fn address(&self, id: i32) -> String {
         self.members[id.unsigned_abs() as usize - 1].plan.address()
+    }
+
+    fn member(&self, id: i32) -> Result<&ClusterNode, TestError> {
+        let member = usize::try_from(id - 1).ok().and_then(|at| self.members.get(at));
+        member.map_or_else(|| fail(format!("there is no node {id}")), Ok)
+    }
+
+    /// Returns a node's log directory.
+    pub fn log_dir(&self, id: i32) -> Result<&Path, TestError> {
+        Ok(&self.member(id)?.plan.data)
+    }
+
+    /// Returns the process ID of a running node.
+    pub fn pid(&self, id: i32) -> Result<u32, TestError> {
+        self.member(id)?.process.as_ref().map_or_else(|| fail(format!("node {id} is not running")), |it| Ok(it.pid()))
+    }
+
+    /// Fails if a node has exited without being stopped.
+    pub fn ensure_no_node_exited(&self) -> Result<(), TestError> {
+        let mut running = (1..).zip(&self.members).filter_map(|(id, member)| Some((id, member.process.as_ref()?)));
+        match running.find(|(_, process)| process.has_exited()) {
+            Some((id, process)) => fail(format!("node {id} exited: {}", last_lines(&process.output_text()))),
+            None => Ok(()),
+        }
+    }
+
+    /// Creates a topic with three replicas.
+    pub fn create_topic(&self, topic: &str, partitions: i32, configs: &[(&str, &str)]) -> Result<(), TestError> {
+        let request = messages::create_topic(topic, partitions, REPLICATION_FACTOR, configs);
+        let Some(body) = self.send_to_any_node(&request) else { return fail("no node responds") };
+        let results = messages::parse_topic_results(&body, true)?;
+        ensure(matches!(*results, [(_, 0)]), || format!("failed to create {topic}: {results:?}"))
     }
 
     /// Injects a fault into a node. IDs start at 1.
@@ -160,35 +217,51 @@ impl<'a> Cluster<'a> {
             (NodeFault::DiskFailure, _) => member.volume()?.cut_power(JournalLost, &[])?,
             (NodeFault::Pause, _) => running.pause()?,
             (NodeFault::Isolate(mode), Some(network)) => network.isolate(at, mode)?,
-            (NodeFault::Isolate(_), None) => return fail("a network partition requires a network namespace per node"),
+            (NodeFault::SlowLink, Some(network)) => network.limit_bandwidth(at, Some(SLOW_LINK_KBIT_PER_SECOND))?,
+            (NodeFault::Isolate(_) | NodeFault::SlowLink, None) => {
+                return fail("a network fault requires a network namespace per node");
+            }
+            (NodeFault::HungDisk, _) => member.volume()?.freeze()?,
+            (NodeFault::FullDisk, _) => member.volume()?.fill(FULL_DISK_FREE_MIB)?,
         }
         member.active_fault = Some(fault);
         Ok(())
     }
 
-    /// Recovers all nodes that are down or unresponsive, and waits until every replica is in sync.
-    pub fn recover_all(&mut self) -> Result<(), TestError> {
+    /// Lifts all faults of running nodes.
+    pub fn lift_faults(&mut self) -> Result<(), TestError> {
         for (at, member) in (1..).zip(&mut self.members) {
             match (member.active_fault.take(), &member.process, &self.network) {
                 (Some(NodeFault::Isolate(_)), _, Some(network)) => network.heal(at)?,
+                (Some(NodeFault::SlowLink), _, Some(network)) => network.limit_bandwidth(at, None)?,
                 (Some(NodeFault::Pause), Some(running), _) => running.resume()?,
                 (Some(NodeFault::DiskFailure), ..) => member.remount()?,
+                (Some(NodeFault::HungDisk), ..) => member.volume()?.thaw()?,
+                (Some(NodeFault::FullDisk), ..) => member.volume()?.remove_filler()?,
                 _ => {}
             }
-            if member.process.is_none() {
-                member.process = Some(member.plan.launch(self.ctx)?);
-            }
+        }
+        Ok(())
+    }
+
+    /// Recovers all nodes that are down or unresponsive, and waits until every replica is in sync.
+    pub fn recover_all(&mut self) -> Result<(), TestError> {
+        self.lift_faults()?;
+        for member in self.members.iter_mut().filter(|member| member.process.is_none()) {
+            member.process = Some(member.plan.launch(self.ctx)?);
         }
         for member in &self.members {
             member.process.iter().try_for_each(|running| member.plan.await_ready(running).map(drop))?;
         }
+        let replicas = usize::from(REPLICATION_FACTOR.unsigned_abs());
         let in_sync = || {
+            self.ensure_no_node_exited()?;
             let topics = self
                 .send_to_any_node(&messages::metadata_request())
                 .map(|body| messages::parse_metadata_response(&body))
                 .transpose()?;
             let is_in_sync = |metadata: &messages::PartitionMetadata| {
-                metadata.leader > 0 && metadata.replicas == (NODE_COUNT, NODE_COUNT)
+                metadata.leader > 0 && metadata.replicas == (replicas, replicas)
             };
             Ok(topics.filter(|topics| topics.iter().flat_map(|(_, metadata)| metadata).all(is_in_sync)).map(drop))
         };
@@ -230,7 +303,32 @@ impl<'a> Cluster<'a> {
     }
 
     fn connect(&self, id: i32) -> Option<Connection> {
-        self.members.get(usize::try_from(id - 1).ok()?)?.connect()
+        self.member(id).ok()?.connect()
+    }
+
+    /// Returns the IDs of the nodes that have a directory for a partition.
+    pub fn nodes_with_replica(&self, topic: &str, partition: i32) -> Vec<i32> {
+        let has_replica = |member: &ClusterNode| member.plan.data.join(format!("{topic}-{partition}")).is_dir();
+        (1..).zip(&self.members).filter(|(_, member)| has_replica(member)).map(|(id, _)| id).collect()
+    }
+
+    /// Waits until a partition has no open transaction, and every replica has learned that.
+    pub fn await_stable(&self, topic: &str, partition: i32) -> Result<(), TestError> {
+        let call = |id, request: &Request| self.connect(id).and_then(|mut node| node.call(request).ok());
+        let is_stable = || {
+            let latest = call(self.leader(topic, partition)?, &messages::latest_offsets_request(topic, &[partition]));
+            let latest = latest.map(|body| messages::parse_list_offsets_response(&body)).transpose()?;
+            let Some(&[(_, (0, end))]) = latest.as_deref() else { return Ok(None) };
+            let fetch = messages::fetch_committed(topic, &[(partition, end)], 0, FETCH_BYTES_MAX);
+            for id in self.nodes_with_replica(topic, partition) {
+                let fetched = call(id, &fetch).map(|body| messages::parse_fetch_response(&body)).transpose()?;
+                if !matches!(fetched.as_deref(), Some([(_, fetched)]) if fetched.error == 0 && fetched.stable == end) {
+                    return Ok(None);
+                }
+            }
+            Ok(Some(()))
+        };
+        poll_until(CLIENT_DEADLINE, || format!("{topic}-{partition} has an open transaction"), is_stable)
     }
 
     /// Waits until all replicas of a partition are byte-identical. Returns their size in bytes.
@@ -238,10 +336,11 @@ impl<'a> Cluster<'a> {
         let dir = format!("{topic}-{partition}");
         let equal = || {
             // A node only creates the directory once it learns of the topic.
-            if !self.members.iter().all(|member| member.plan.data.join(&dir).is_dir()) {
+            let nodes = self.nodes_with_replica(topic, partition);
+            if nodes.len() < usize::from(REPLICATION_FACTOR.unsigned_abs()) {
                 return Ok(None);
             }
-            let logs = self.members.iter().map(|member| read_segments(&member.plan.data.join(&dir)));
+            let logs = nodes.into_iter().map(|id| read_segments(&self.log_dir(id)?.join(&dir)));
             let logs = logs.collect::<Result<Vec<_>, TestError>>()?;
             Ok(logs.iter().all(|log| *log == logs[0]).then_some(logs[0].len()))
         };
@@ -272,13 +371,28 @@ fn cut_power(members: &mut [ClusterNode], mode: volume::PowerLossMode) -> Result
     Ok(())
 }
 
-/// Returns the concatenated bytes of a partition's segments.
-fn read_segments(dir: &Path) -> Result<Vec<u8>, TestError> {
+/// Returns the paths of the segments in a partition directory, in offset order.
+pub fn segment_paths(dir: &Path) -> Result<Vec<PathBuf>, TestError> {
     let files = std::fs::read_dir(dir).context(dir.display())?.flatten().map(|entry| entry.path());
     let mut segments: Vec<PathBuf> = files.filter(|path| path.extension().is_some_and(|kind| kind == "log")).collect();
     segments.sort();
-    let read = segments.iter().map(|path| std::fs::read(path).context(path.display()));
+    Ok(segments)
+}
+
+/// Returns the concatenated bytes of a partition's segments.
+pub fn read_segments(dir: &Path) -> Result<Vec<u8>, TestError> {
+    let read = segment_paths(dir)?.into_iter().map(|path| std::fs::read(&path).context(path.display()));
     Ok(read.collect::<Result<Vec<_>, TestError>>()?.concat())
+}
+
+impl Drop for ClusterNode {
+    fn drop(&mut self) {
+        // A process that is blocked on a frozen file system cannot be killed. The test has already failed, so a further
+        // error is not reported.
+        if self.active_fault == Some(NodeFault::HungDisk) {
+            drop(self.volume().and_then(Volume::thaw));
+        }
+    }
 }
 
 impl ClusterNode {
@@ -303,12 +417,16 @@ impl ClusterNode {
 pub struct ReadCommittedConsumer {
     topic: &'static str,
     partition: i32,
-    leader: Option<Connection>,
+    /// The node to read from, or `None` for the leader.
+    pub replica: Option<i32>,
+    connection: Option<Connection>,
     next: i64,
     /// The committed values, in order.
     pub values: Vec<String>,
     /// The key of each value.
     pub keys: Vec<String>,
+    /// The offset of each value.
+    pub offsets: Vec<i64>,
     /// The number of aborted records skipped.
     pub aborted: usize,
     /// Whether to also return aborted records. This simulates a bug, to check that the test would detect it.
@@ -321,10 +439,12 @@ impl ReadCommittedConsumer {
         ReadCommittedConsumer {
             topic,
             partition,
-            leader: None,
+            replica: None,
+            connection: None,
             next: 0,
             values: Vec::new(),
             keys: Vec::new(),
+            offsets: Vec::new(),
             aborted: 0,
             ignores_aborts: false,
         }
@@ -332,26 +452,26 @@ impl ReadCommittedConsumer {
 
     /// Drops the connection to the partition leader, which may have become unresponsive.
     pub fn disconnect(&mut self) {
-        self.leader = None;
+        self.connection = None;
     }
 
     /// Fetches more records. Returns `true` if it has reached the last stable offset, and so has seen only complete
     /// transactions.
     pub fn read(&mut self, cluster: &Cluster<'_>) -> Result<bool, TestError> {
-        if self.leader.is_none() {
-            self.leader =
-                cluster.current_leader(self.topic, self.partition)?.and_then(|leader| cluster.connect(leader));
+        if self.connection.is_none() {
+            let node = self.replica.or(cluster.current_leader(self.topic, self.partition)?);
+            self.connection = node.and_then(|node| cluster.connect(node));
         }
-        let Some(leader) = &mut self.leader else { return Ok(false) };
+        let Some(connection) = &mut self.connection else { return Ok(false) };
         let from = [(self.partition, self.next)];
         // If the leader was killed or replaced, look it up again.
-        let Ok(body) = leader.call(&messages::fetch_committed(self.topic, &from, 0, FETCH_BYTES_MAX)) else {
-            self.leader = None;
+        let Ok(body) = connection.call(&messages::fetch_committed(self.topic, &from, 0, FETCH_BYTES_MAX)) else {
+            self.connection = None;
             return Ok(false);
         };
         let fetched = messages::parse_fetch_response(&body)?;
         let Some((_, fetched)) = fetched.first().filter(|(_, fetched)| fetched.error == 0) else {
-            self.leader = None;
+            self.connection = None;
             return Ok(false);
         };
         let seen = read_committed_records(
@@ -362,6 +482,7 @@ impl ReadCommittedConsumer {
         self.next = seen.next;
         self.values.extend(seen.values);
         self.keys.extend(seen.keys);
+        self.offsets.extend(seen.offsets);
         self.aborted += seen.aborted;
         Ok(self.next == fetched.stable)
     }

@@ -1,6 +1,6 @@
 //! Computes the records that a `read_committed` consumer sees. Does no I/O.
 
-use crate::wire::batch::{parse_records, split_batches};
+use crate::wire::batch::{last_offset, parse_records, split_batches};
 use conformance::error::TestError;
 use std::collections::BTreeSet;
 
@@ -15,6 +15,8 @@ pub struct CommittedRecords {
     pub values: Vec<String>,
     /// The key of each value.
     pub keys: Vec<String>,
+    /// The offset of each value.
+    pub offsets: Vec<i64>,
     /// The number of aborted records.
     pub aborted: usize,
     /// The offset after the last complete batch.
@@ -28,7 +30,7 @@ pub fn read_committed_records(bytes: &[u8], from: i64, aborted: &[(i64, i64)]) -
     let mut ended: BTreeSet<&(i64, i64)> = BTreeSet::new();
     for batch in split_batches(bytes) {
         let (producer, attributes, records) = (producer_id(batch), batch[22], parse_records(batch)?);
-        let Some(last) = records.last().map(|record| record.offset) else { continue };
+        let last = last_offset(batch);
         let txn = aborted.iter().find(|txn| txn.0 == producer && txn.1 <= last && !ended.contains(txn));
         seen.next = last + 1;
         if attributes & CONTROL_FLAG != 0 {
@@ -39,6 +41,7 @@ pub fn read_committed_records(bytes: &[u8], from: i64, aborted: &[(i64, i64)]) -
         if attributes & TRANSACTIONAL_FLAG != 0 && txn.is_some() {
             seen.aborted += new.count();
         } else {
+            seen.offsets.extend(new.clone().map(|record| record.offset));
             seen.keys.extend(new.clone().map(|record| String::from_utf8_lossy(record.key).into_owned()));
             seen.values.extend(new.map(|record| String::from_utf8_lossy(record.value).into_owned()));
         }
@@ -94,6 +97,7 @@ mod tests {
             CommittedRecords {
                 values: record_values(&[2, 3, 4, 5, 7, 8]),
                 keys: vec![String::new(); 6],
+                offsets: vec![2, 3, 4, 5, 7, 8],
                 aborted: 4,
                 next: 14
             }
@@ -104,6 +108,7 @@ mod tests {
             CommittedRecords {
                 values: record_values(&[3, 4, 5, 7, 8]),
                 keys: vec![String::new(); 5],
+                offsets: vec![3, 4, 5, 7, 8],
                 aborted: 2,
                 next: 14
             },

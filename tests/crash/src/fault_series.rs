@@ -298,8 +298,7 @@ impl FaultRound {
         files.sort();
         let mut ranges = Vec::new();
         for _ in 0..1 + self.rng.below(MAX_WRITEBACK_RANGES) {
-            let at = usize::try_from(self.rng.below(files.len().max(1) as u64)).unwrap_or(0);
-            let Some(path) = files.get(at) else { continue };
+            let Some(path) = self.rng.choose(&files) else { continue };
             let len = path.metadata().map_or(0, |meta| meta.len()).max(4096);
             let from = self.rng.below(len) / 4096 * 4096;
             ranges.push((path.clone(), from, 4096 * (1 + self.rng.below(4))));

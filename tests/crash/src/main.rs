@@ -2,7 +2,7 @@
 //!
 //! `cargo xtask crash [--power-losses N] [--kills N] [--seed S] [--partitions N] [--queries N] [--old-binary PROGRAM]
 //! [--list] [NAME..]` runs the scenarios whose names contain one of the given names, or all by default, and prints
-//! results in the format of cargo's test runner. See `tests/crash/README.md`.
+//! results in the format of cargo's test runner. `cargo xtask soak [--minutes N] [--seed S]` runs the soak test. See `tests/crash/README.md`.
 
 mod cluster;
 mod committed;
@@ -13,6 +13,7 @@ mod node;
 mod rng;
 mod scenarios;
 mod session;
+mod soak;
 mod strace;
 mod volume;
 mod wire;
@@ -21,6 +22,9 @@ use conformance::error::{ErrorContext, TestError, fail};
 use conformance::runner;
 use std::path::PathBuf;
 use std::process::ExitCode;
+use std::time::Duration;
+
+const DEFAULT_SOAK_MINUTES: u64 = 60;
 
 /// The command-line options.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -37,6 +41,8 @@ pub struct Options {
     pub queries: u32,
     /// Another Thalweg version, which rolling restarts upgrade from and downgrade to.
     pub older_binary: Option<PathBuf>,
+    /// How long the soak test injects faults. If set, no other scenario runs.
+    pub soak_minutes: Option<u64>,
     /// Whether to only print the scenario names.
     pub list: bool,
     /// Substrings of the scenario names to run. Empty means all.
@@ -55,6 +61,7 @@ impl Options {
             partitions: 4,
             queries: 3,
             older_binary: None,
+            soak_minutes: None,
             list: false,
             name_filters: Vec::new(),
         };
@@ -75,6 +82,8 @@ impl Options {
                     options.older_binary =
                         Some(std::fs::canonicalize(&binary).context(format!("--old-binary `{binary}`"))?);
                 }
+                "--soak" => options.soak_minutes = Some(DEFAULT_SOAK_MINUTES),
+                "--minutes" if options.soak_minutes.is_some() => options.soak_minutes = Some(number()?),
                 "--list" => options.list = true,
                 other if other.starts_with('-') => return fail(format!("unknown option `{other}`")),
                 word => options.name_filters.push(word.to_owned()),
@@ -102,12 +111,17 @@ fn main() -> ExitCode {
 }
 
 fn run(options: &Options) -> Result<bool, TestError> {
+    if let Some(minutes) = options.soak_minutes {
+        let duration = Duration::from_secs(minutes.saturating_mul(60));
+        let timeout = duration.saturating_add(runner::SCENARIO_DEADLINE);
+        return runner::run(&[("soak", ())], None, timeout, |(), context| soak::run(context, duration, options.seed));
+    }
     let chosen = runner::select_scenarios(scenarios::ALL_SCENARIOS, &options.name_filters);
     if options.list {
         chosen.iter().for_each(|(name, _)| println!("{name}"));
         return Ok(true);
     }
-    runner::run(&chosen, None, |scenario, context| scenario(context, options))
+    runner::run(&chosen, None, runner::SCENARIO_DEADLINE, |scenario, context| scenario(context, options))
 }
 
 #[cfg(test)]

@@ -24,6 +24,11 @@ impl Rng {
         self.next() % bound
     }
 
+    /// Returns a random item, or `None` if there is none.
+    pub fn choose<'a, T>(&mut self, items: &'a [T]) -> Option<&'a T> {
+        items.get(usize::try_from(self.below(items.len().max(1) as u64)).ok()?)
+    }
+
     /// Returns `true` with probability `1 / n`.
     pub fn one_in(&mut self, n: u64) -> bool {
         self.below(n) == 0

@@ -9,6 +9,8 @@ use conformance::process::{CLIENT_DEADLINE, run};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+const FILLER_FILE: &str = "filler";
+
 /// The effect of a power loss on the ext4 journal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PowerLossMode {
@@ -71,6 +73,28 @@ impl Volume {
             .stdout_text();
         let free = output.lines().nth(1).and_then(|line| line.trim().parse().ok());
         free.ok_or_else(|| TestError::Failed(format!("unexpected df output: {output}")))
+    }
+
+    /// Creates a file that leaves only `free_mib` MiB free.
+    pub fn fill(&self, free_mib: u64) -> Result<(), TestError> {
+        let bytes = self.free_bytes()?.saturating_sub(free_mib << 20).to_string();
+        let mut command = Command::new("fallocate");
+        run(command.args(["-l", &bytes]).arg(self.mount_point.join(FILLER_FILE)), CLIENT_DEADLINE).map(drop)
+    }
+
+    /// Frees the space that [`Volume::fill`] took.
+    pub fn remove_filler(&self) -> Result<(), TestError> {
+        std::fs::remove_file(self.mount_point.join(FILLER_FILE)).context(FILLER_FILE)
+    }
+
+    /// Blocks every write to the file system until [`Volume::thaw`] is called.
+    pub fn freeze(&self) -> Result<(), TestError> {
+        run(Command::new("fsfreeze").arg("--freeze").arg(&self.mount_point), CLIENT_DEADLINE).map(drop)
+    }
+
+    /// Resumes the writes that [`Volume::freeze`] blocked.
+    pub fn thaw(&self) -> Result<(), TestError> {
+        run(Command::new("fsfreeze").arg("--unfreeze").arg(&self.mount_point), CLIENT_DEADLINE).map(drop)
     }
 
     /// Remounts the file system. No file on it may be open.

@@ -10,10 +10,8 @@ use crate::wire::connection::Connection;
 use crate::wire::messages;
 use conformance::error::{ErrorContext, TestError, ensure};
 use conformance::harness::ScenarioContext;
-use conformance::process::{CLIENT_DEADLINE, run};
+use conformance::process::CLIENT_DEADLINE;
 use history_checker::{RecordValueId, check_single_node_history};
-use std::path::PathBuf;
-use std::process::Command;
 
 const MIB: u64 = 1 << 20;
 /// The size of the test file system in MiB. Producers cannot use the last [`RESERVED_DISK_SPACE_MIB`] MiB, which is
@@ -49,14 +47,6 @@ impl DiskFullFixture {
         Ok(DiskFullFixture { load, node, plan, volume })
     }
 
-    /// Fills the volume until only `left_mib` is free. Returns the file to delete to free the space.
-    fn fill_disk(&self, left_mib: u64) -> Result<PathBuf, TestError> {
-        let ballast = self.volume.mount_point.join("ballast");
-        let filler_bytes = self.volume.free_bytes()?.saturating_sub(left_mib * MIB).to_string();
-        run(Command::new("fallocate").args(["-l", &filler_bytes]).arg(&ballast), CLIENT_DEADLINE)?;
-        Ok(ballast)
-    }
-
     fn check_history(&self, when: &str) -> Result<(), TestError> {
         let result = check_single_node_history(self.load.history());
         ensure(result.anomalies.is_empty(), || format!("{when}: {:?}", result.anomalies))
@@ -67,7 +57,7 @@ impl DiskFullFixture {
 /// working. Once space is freed, Produce requests must succeed again without a restart.
 pub(super) fn survives_nearly_full_disk(context: &ScenarioContext<'_>, _options: &Options) -> Result<(), TestError> {
     let mut filling = DiskFullFixture::start(context, RESERVED_DISK_SPACE_MIB)?;
-    let ballast = filling.fill_disk(RESERVED_DISK_SPACE_MIB + WRITABLE_MIB)?;
+    filling.volume.fill(RESERVED_DISK_SPACE_MIB + WRITABLE_MIB)?;
     filling
         .node
         .process
@@ -83,7 +73,7 @@ pub(super) fn survives_nearly_full_disk(context: &ScenarioContext<'_>, _options:
     read_log(&mut filling.load, &filling.node.address, NodeState::AfterWrites).context("reading from a full disk")?;
     check_other_apis_work(&mut connection)?;
     filling.check_history("while the disk is full")?;
-    std::fs::remove_file(&ballast).context(ballast.display())?;
+    filling.volume.remove_filler()?;
     filling
         .node
         .process
@@ -122,12 +112,12 @@ pub(super) fn survives_completely_full_disk(
     _options: &Options,
 ) -> Result<(), TestError> {
     let mut filling = DiskFullFixture::start(context, 0)?;
-    let ballast = filling.fill_disk(WRITABLE_MIB)?;
+    filling.volume.fill(WRITABLE_MIB)?;
     filling.node.process.await_exit(CLIENT_DEADLINE).context("waiting for the node to exit on a full disk")?;
     let output = filling.node.process.output_text();
     ensure(output.contains("No space left on device"), || format!("the node did not log why it exited: {output}"))?;
     filling.load.pause_clients()?;
-    std::fs::remove_file(&ballast).context(ballast.display())?;
+    filling.volume.remove_filler()?;
     let node = filling.plan.start()?;
     read_log(&mut filling.load, &node.address, NodeState::Start)?;
     filling.check_history("after the restart")?;

@@ -131,6 +131,11 @@ pub fn base_offset(batch: &[u8]) -> i64 {
     i64::from_be_bytes(bytes)
 }
 
+/// Returns the last offset of a batch, even if compaction has removed the record at that offset.
+pub fn last_offset(batch: &[u8]) -> i64 {
+    base_offset(batch) + i64::from(i32::from_be_bytes([batch[23], batch[24], batch[25], batch[26]]))
+}
+
 /// Reads the records at or after offset `from` in all complete batches, and merges consecutive records from one
 /// producer into a [`RecordRun`]. Fails on an invalid CRC.
 pub fn read_record_runs(bytes: &[u8], from: i64, partition: i32, extra_max: u64) -> Result<Vec<RecordRun>, TestError> {
@@ -164,7 +169,7 @@ pub fn parse_records(batch: &[u8]) -> Result<Vec<Record<'_>>, TestError> {
     ensure(batch[22] & 7 == 0, || format!("the batch at offset {base} is compressed"))?;
     let count = u32::from_be_bytes([batch[57], batch[58], batch[59], batch[60]]);
     let mut rest = &batch[BATCH_HEADER_BYTES..];
-    (0..i64::from(count)).map(|n| read_record(&mut rest, base + n)).collect()
+    (0..count).map(|_| read_record(&mut rest, base)).collect()
 }
 
 /// Appends a record to `runs`, extending the last run if possible.
@@ -180,15 +185,15 @@ pub fn append_to_runs(runs: &mut Vec<RecordRun>, offset: i64, value: RecordValue
     }
 }
 
-fn read_record<'a>(rest: &mut &'a [u8], offset: i64) -> Result<Record<'a>, TestError> {
+fn read_record<'a>(rest: &mut &'a [u8], base_offset: i64) -> Result<Record<'a>, TestError> {
     let len = read_varint(rest)?;
     let Some((mut record, after)) = rest.split_at_checked(len) else {
-        return fail(format!("the record at offset {offset} is truncated"));
+        return fail(format!("a record of the batch at offset {base_offset} is truncated"));
     };
     *rest = after;
     record = record.get(1..).unwrap_or_default();
-    read_varint(&mut record)?;
-    read_varint(&mut record)?;
+    let _timestamp_delta = read_varint(&mut record)?;
+    let offset = base_offset.saturating_add_unsigned(read_varint(&mut record)? as u64);
     let mut bytes = |field: &str| -> Result<&[u8], TestError> {
         let len = read_varint(&mut record)?;
         let split = record.split_at_checked(len);
