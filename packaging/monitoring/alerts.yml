@@ -31,6 +31,12 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} rejects acks=all for {{ $value }} partitions: too few replicas are in sync"
           description: Check for a node that is down or slow.
+      - alert: ThalwegDiskStalled
+        expr: thalweg_stalled_log_dirs > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "A disk on {{ $labels.instance }} has stopped responding"
+          description: Check the device and the kernel log. The node returns to service when the disk responds.
       - alert: ThalwegLogDirOffline
         expr: kafka_log_logmanager_offlinelogdirectorycount > 0
         labels: {severity: critical}

@@ -71,6 +71,8 @@ pub struct NodeContext {
     pub lifecycle_stage: AtomicU8,
     /// Whether clients are served.
     pub ready: AtomicBool,
+    /// Whether the broker asks to be fenced and rejects clients, because one of its disks has stalled.
+    pub wants_fencing: AtomicBool,
     /// The reason why the node must exit. It is empty until the node halts.
     pub halt: HaltReason,
     /// Returns unused heap memory to the operating system. If `all` is false, returns only memory that has been unused
@@ -112,6 +114,11 @@ impl NodeContext {
     /// stale.
     pub fn was_ever_unfenced(&self) -> bool {
         self.lifecycle_stage.load(Ordering::Relaxed) != lifecycle_stage::STARTING
+    }
+
+    /// Returns whether the broker is out of service because one of its disks has stalled.
+    pub fn wants_fencing(&self) -> bool {
+        self.wants_fencing.load(Ordering::Relaxed)
     }
 
     /// Returns whether clients are served.

@@ -69,6 +69,7 @@ impl ReplicaManager {
             broker_id: self.context.node_id.0,
             broker_epoch: self.context.epoch.load(Ordering::Acquire),
             current_metadata_offset: self.context.quorum.borrow_image().provenance().offset.0,
+            want_fence: self.context.wants_fencing(),
             offline_log_dirs: offline.to_vec(),
             cordoned_log_dirs: Some(self.cordoned_dirs()),
             ..BrokerHeartbeatRequest::default()

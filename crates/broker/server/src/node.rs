@@ -4,6 +4,7 @@ mod background_requests;
 mod broker_liveness;
 mod build;
 mod dirs;
+mod disk_stalls;
 pub(crate) mod environment;
 mod heartbeat;
 mod housekeeping;

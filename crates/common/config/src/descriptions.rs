@@ -418,6 +418,7 @@ const DESCRIPTIONS: &[(&str, &str)] = &[
     ("thalweg.console.read.only", "Whether the console rejects all changes, whatever the ACLs allow."),
     ("thalweg.console.url", "The console's public URL, if a proxy is in front of it."),
     ("thalweg.disk.reserve.bytes", "The disk space in bytes per log directory that producers cannot use, so that deletions can still be written. 0 disables the reserve."),
+    ("thalweg.disk.stall.timeout.ms", "How long one disk operation may take before the node hands its leaderships to other nodes and closes its client connections, until the disk responds again. 0 disables stall detection."),
     ("thalweg.group.lag.history", "Whether group lag is sampled every minute and retained for a month in the topic `__thalweg_group_lag`."),
     ("thalweg.insecure.listeners", "Whether listeners that require no password can bind to non-loopback addresses. If false, a node with such a listener refuses to start."),
     ("thalweg.metrics.listen", "HOST:PORT of the HTTP endpoint for metrics and health checks. Empty disables it."),

@@ -48,6 +48,7 @@ catalog! {
     "thalweg_partitions" Gauge None, "Partitions on this node.";
     "thalweg_log_size_bytes" Gauge None, "Total size of all logs in bytes.";
     "thalweg_offline_log_dirs" Gauge None, "Log directories that are offline after a failure.";
+    "thalweg_stalled_log_dirs" Gauge None, "Log directories whose disk has not completed an operation within `thalweg.disk.stall.timeout.ms`.";
     "thalweg_full_log_dirs" Gauge None, "Log directories that reject produce requests because their disk is nearly full.";
     "thalweg_compactions_total" Counter None, "Number of log compactions performed.";
     "thalweg_compaction_read_bytes_total" Counter None, "Bytes read by compaction.";

@@ -214,6 +214,8 @@ pub struct Metrics {
     pub log_size_bytes: Gauge,
     /// Offline log directories.
     pub offline_log_dirs: Gauge,
+    /// Log directories whose disk has stopped completing operations.
+    pub stalled_log_dirs: Gauge,
     /// Log directories that reject produce requests because their disk is nearly full.
     pub full_log_dirs: Gauge,
     /// Offset of the newest metadata record.
@@ -263,6 +265,7 @@ impl Default for Metrics {
             partitions: Gauge::default(),
             log_size_bytes: Gauge::default(),
             offline_log_dirs: Gauge::default(),
+            stalled_log_dirs: Gauge::default(),
             full_log_dirs: Gauge::default(),
             metadata_offset: Gauge::default(),
             remaining_logs_to_recover: Gauge::default(),
@@ -361,6 +364,7 @@ impl Metrics {
             "thalweg_partitions" => self.partitions.get(),
             "thalweg_log_size_bytes" => self.log_size_bytes.get(),
             "thalweg_offline_log_dirs" => self.offline_log_dirs.get(),
+            "thalweg_stalled_log_dirs" => self.stalled_log_dirs.get(),
             "thalweg_full_log_dirs" => self.full_log_dirs.get(),
             "thalweg_compactions_total" => counter(&self.cleaner.compactions),
             "thalweg_compaction_read_bytes_total" => counter(&self.cleaner.read_bytes),
@@ -427,6 +431,7 @@ mod tests {
             &metrics.partitions,
             &metrics.log_size_bytes,
             &metrics.offline_log_dirs,
+            &metrics.stalled_log_dirs,
             &metrics.full_log_dirs,
             &metrics.metadata_offset,
             &metrics.remaining_logs_to_recover,

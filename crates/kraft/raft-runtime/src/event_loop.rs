@@ -41,6 +41,8 @@ pub(crate) enum QuorumEvent {
     Request { from: NodeId, request: Request, respond: ResponseCallback },
     /// A snapshot chunk from the leader; `chunk` is `None` if the fetch failed.
     SnapshotChunk { from: NodeId, snapshot: SnapshotId, chunk: Option<wire::SnapshotChunk> },
+    /// This node must resign if it is the leader.
+    Resign,
     /// A disk read that the quorum thread performs so that a network event loop does not block on it.
     Read(Box<dyn FnOnce(&MetadataQuorum) + Send>),
 }
@@ -132,14 +134,26 @@ impl MetadataQuorum {
     /// Resigns leadership if this node is the leader. This is the first step of shutdown.
     pub fn resign(&self) {
         let mut inner = self.inner.lock();
-        let resigned = self.execute_deferred_outputs(&mut inner).and_then(|()| {
-            let mut out = Vec::new();
-            inner.quorum.resign(&mut out);
-            self.execute_outputs(&mut inner, out)
-        });
-        if let Err(error) = resigned {
+        if let Err(error) = self.resign_locked(&mut inner) {
             self.mark_failed(&error);
         }
+    }
+
+    /// Makes the quorum thread resign leadership, without blocking. Returns false, and does nothing, if this node is
+    /// not the leader or there is no other voter.
+    pub fn request_resignation(&self) -> bool {
+        let can_resign = self.is_active() && self.status.load().voters.iter().any(|voter| voter.node != self.node);
+        if can_resign {
+            self.event_queue.push(QuorumEvent::Resign);
+        }
+        can_resign
+    }
+
+    fn resign_locked(&self, inner: &mut LockedQuorumState) -> Result<(), DiskError> {
+        self.execute_deferred_outputs(inner)?;
+        let mut out = Vec::new();
+        inner.quorum.resign(&mut out);
+        self.execute_outputs(inner, out)
     }
 
     fn handle_event(&self, inner: &mut LockedQuorumState, event: QuorumEvent) -> Result<(), DiskError> {
@@ -158,6 +172,7 @@ impl MetadataQuorum {
             QuorumEvent::SnapshotChunk { from, snapshot, chunk } => {
                 self.append_snapshot_chunk(inner, from, snapshot, chunk)
             }
+            QuorumEvent::Resign => self.resign_locked(inner),
             QuorumEvent::Read(read) => {
                 read(self);
                 Ok(())

@@ -11,6 +11,7 @@
 //! A partition is queued at most twice, so the queue is bounded by the number of partitions. The `Committer` does not
 //! access logs directly. It works through the [`GroupCommitMember`] trait, whose implementors are called members.
 
+use crate::OperationTracker;
 use parking_lot::{Condvar, Mutex, MutexGuard};
 use partition_log::{DiskError, PendingLogSync};
 use std::sync::Arc;
@@ -153,13 +154,15 @@ pub struct Committer {
     queue: Mutex<CommitQueue>,
     wakeup: Condvar,
     clock: Arc<dyn Clock>,
+    /// Tracks the group commit in progress, so that a stalled disk can be detected.
+    pub(crate) commits: OperationTracker,
 }
 
 impl Committer {
     /// Creates a `Committer` with an empty queue. The caller must call [`Committer::run`] on a thread to process the
     /// queue.
     pub fn new(clock: Arc<dyn Clock>) -> Self {
-        Self { queue: Mutex::default(), wakeup: Condvar::new(), clock }
+        Self { queue: Mutex::default(), wakeup: Condvar::new(), clock, commits: OperationTracker::default() }
     }
 
     /// Queues `member` (a partition) to be synced to disk within [`LAG_MS_MAX`]. Use this for data that no request is
@@ -330,6 +333,7 @@ impl Committer {
             return None;
         }
         queue.is_committing = true;
+        self.commits.start();
         let (members, broken) = (queue.take_members(now), queue.failure.clone());
         drop(queue);
         Some(GroupCommit::collect_pending_syncs(self, members, broken, now))
@@ -342,6 +346,7 @@ impl Committer {
             if let Some(error) = round.error {
                 queue.failure.get_or_insert(error);
             }
+            self.commits.finish();
             (queue.is_committing, queue.last_commit_duration) = (false, self.now().since(round.started_at));
             if std::mem::take(&mut queue.is_thread_waiting) {
                 self.wakeup.notify_one();

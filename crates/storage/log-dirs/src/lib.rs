@@ -13,6 +13,7 @@ mod log_dir;
 mod recovery;
 mod send_file;
 mod space_budget;
+mod stall;
 
 pub use cold_reads::ColdReadPrefetcher;
 pub use committer::{Committer, GroupCommit, GroupCommitMember, LAG_MS_MAX};
@@ -22,3 +23,4 @@ pub use log_dir::LogDirHandle;
 pub use recovery::RecoveryProgress;
 pub use send_file::SegmentFile;
 pub use space_budget::DiskSpaceBudget;
+pub use stall::{DiskOperations, OperationTracker, StallDetector, StallEvent};

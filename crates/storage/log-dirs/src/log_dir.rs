@@ -1,6 +1,7 @@
 //! A log directory together with its disk sync queue (`Committer`), background flusher, write-ahead file and free space
 //! tracker.
 
+use crate::stall::{DiskOperations, OperationTracker};
 use crate::{Committer, DiskSpaceBudget, Flusher, PendingDeletions};
 use parking_lot::Mutex;
 use partition_log::{
@@ -28,6 +29,9 @@ pub struct LogDirHandle {
     pub deletions: PendingDeletions,
     /// Free space tracker for the directory's disk.
     pub space_budget: Arc<DiskSpaceBudget>,
+    /// Tracks the housekeeping thread's current operation on this directory or on one of its partitions. A write that
+    /// hangs on any other thread shows here too, because that thread holds the partition's lock.
+    pub maintenance: OperationTracker,
     offline: AtomicBool,
     /// Called when the directory goes offline. Set once the directory has partitions.
     on_offline: OnceLock<OfflineCallback>,
@@ -58,6 +62,7 @@ impl LogDirHandle {
             deletions: PendingDeletions::new(Arc::clone(&clock)),
             dir,
             committer: Arc::new(Committer::new(clock)),
+            maintenance: OperationTracker::default(),
             offline: AtomicBool::new(false),
             on_offline: OnceLock::new(),
             removed_partitions: Mutex::default(),
@@ -173,6 +178,11 @@ impl LogDirHandle {
                 self.report_failure(error);
             }
         })
+    }
+
+    /// Returns the disk operations in progress, for a [`StallDetector`](crate::StallDetector). Never blocks.
+    pub fn operations_in_progress(&self) -> DiskOperations {
+        DiskOperations([self.committer.commits.current(), self.maintenance.current()])
     }
 
     /// Returns whether the directory has failed.

@@ -87,6 +87,11 @@ pub(crate) fn handle_request(
             "the broker is not ready for requests: it is still catching up with the cluster".to_owned(),
         );
     }
+    // A broker with a stalled disk may not learn that it has lost its leaderships. It would keep naming itself as the
+    // leader and acknowledge `acks=1` records that are later truncated. Closing makes clients ask another broker.
+    if broker.context.wants_fencing() && !cx.session.is_on_controller_listener() {
+        return Reply::Close("the broker is out of service: one of its disks has stalled".to_owned());
+    }
     let caller =
         cx.session.caller_for_request(header.client_id.as_deref(), to).with_next_request_pending(cx.has_next_frame);
     handler(broker, &caller, Some(cx), &mut reader).unwrap_or_else(|reply| reply)

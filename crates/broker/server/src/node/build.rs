@@ -155,6 +155,7 @@ fn assemble_node(
         epoch: AtomicI64::new(epoch.0),
         lifecycle_stage: AtomicU8::new(if is_cluster { lifecycle_stage::STARTING } else { lifecycle_stage::SERVING }),
         ready: AtomicBool::new(false),
+        wants_fencing: AtomicBool::new(false),
         halt: HaltReason::default(),
         release_memory: environment.release_memory,
     });

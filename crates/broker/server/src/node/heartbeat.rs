@@ -6,6 +6,7 @@
 
 use super::background_requests::BackgroundRequests;
 use super::broker_liveness::BrokerLivenessWatches;
+use super::disk_stalls::DiskStallMonitor;
 use super::interval::IntervalTimer;
 use super::lifecycle::{BrokerLifecycle, RegistrationRequests};
 use super::pending_listeners::PendingListeners;
@@ -35,6 +36,7 @@ pub(super) struct HeartbeatThreadState {
     /// is greater than 1 until they finish.
     dir_assignment_token: Arc<()>,
     liveness_watches: BrokerLivenessWatches,
+    disk_stalls: DiskStallMonitor,
     controller_tasks: [(IntervalTimer, ControllerTask); 4],
 }
 
@@ -59,12 +61,14 @@ impl HeartbeatThreadState {
             requests: BackgroundRequests::default(),
             dir_assignment_token: Arc::default(),
             liveness_watches: BrokerLivenessWatches::default(),
+            disk_stalls: DiskStallMonitor::new(&broker),
             broker,
         }
     }
 
     /// Runs the tasks that are due.
     pub(super) fn tick(&mut self, now: MonotonicTime) {
+        self.disk_stalls.check(&self.broker, now);
         // Send the log directory assignments before the heartbeat. The heartbeat may report a failed log directory, and
         // the controller needs to know which new replicas are in it.
         self.assign_replicas();

@@ -4,7 +4,6 @@
 
 use super::interval::IntervalTimer;
 use apis::Broker;
-use log_dirs::LogDirHandle;
 use node_context::lifecycle_stage;
 use partition::flush::write_offset_checkpoint;
 use partition_log::checkpoint_name;
@@ -68,9 +67,10 @@ impl HousekeepingState {
             .log_dirs
             .iter()
             .filter(|handle| !handle.is_offline())
-            .for_each(LogDirHandle::measure_free_space);
+            .for_each(|handle| handle.maintenance.track(|| handle.measure_free_space()));
         self.broker.authorization.audit.flush(false);
-        if self.isr_check_interval.is_due(now) {
+        // Followers cannot fetch from a broker that is out of service, so their lag says nothing about them.
+        if self.isr_check_interval.is_due(now) && !self.broker.context.wants_fencing() {
             self.maybe_shrink_isrs(now);
         }
         if self.hw_checkpoint_interval.is_due(now) {
@@ -105,9 +105,8 @@ impl HousekeepingState {
         for (at, handle) in
             self.broker.replica_manager.log_dirs.iter().enumerate().filter(|(_, handle)| !handle.is_offline())
         {
-            if let Err(error) =
-                write_offset_checkpoint(&self.broker.replica_manager, at, checkpoint_name::HIGH_WATERMARK)
-            {
+            let write = || write_offset_checkpoint(&self.broker.replica_manager, at, checkpoint_name::HIGH_WATERMARK);
+            if let Err(error) = handle.maintenance.track(write) {
                 tracing::error!(%error, "failed to write the high watermark checkpoint");
                 handle.report_failure(&error);
             }
@@ -118,26 +117,27 @@ impl HousekeepingState {
     fn maybe_shrink_isrs(&self, now: MonotonicTime) {
         let lag_max_ms = self.broker.context.config.get_i64("replica.lag.time.max.ms");
         for (key, partition) in self.broker.replica_manager.partitions.all_with_keys() {
-            self.broker.replicas.alter_partition_queue.maybe_propose(
-                key,
-                &partition,
-                &self.broker.context.quorum.borrow_image(),
-                now,
-                lag_max_ms,
-            );
+            self.broker.replica_manager.log_dirs[partition.log_dir_index()].maintenance.track(|| {
+                let image = self.broker.context.quorum.borrow_image();
+                self.broker.replicas.alter_partition_queue.maybe_propose(key, &partition, &image, now, lag_max_ms);
+            });
         }
     }
 
     fn maybe_snapshot_metadata(&self, wall: Timestamp) {
         let policy = SnapshotConfig::from_config(&self.broker.context.config);
-        if let Err(error) = self.broker.context.quorum.snapshot_if_due(wall, &policy) {
+        let mut dirs = self.broker.replica_manager.log_dirs.iter();
+        let handle = dirs.find(|handle| handle.dir.path() == self.broker.context.config.metadata_log_dir);
+        let handle = handle.expect("the metadata directory should be one of the node's log directories");
+        if let Err(error) = handle.maintenance.track(|| self.broker.context.quorum.snapshot_if_due(wall, &policy)) {
             tracing::error!(%error, "failed to write a metadata snapshot");
         }
     }
 
     fn enforce_retention(&self, now: MonotonicTime, wall: Timestamp) {
         for partition in self.broker.replica_manager.partitions.all() {
-            if let Some(deletion) = partition.run_maintenance(now, wall) {
+            let maintenance = &self.broker.replica_manager.log_dirs[partition.log_dir_index()].maintenance;
+            if let Some(deletion) = maintenance.track(|| partition.run_maintenance(now, wall)) {
                 self.broker.replica_manager.log_dirs[partition.log_dir_index()].deletions.add(deletion);
             }
             partition.release_files();

@@ -89,6 +89,7 @@ impl MonitoredNode {
             "/healthz/services" if services.iter().all(|service| service.is_up) => report(true, "ok"),
             "/healthz/services" => report(false, "a service is down"),
             "/readyz" => match broker {
+                Some(broker) if broker.context.wants_fencing() => Response::text(503, "a disk has stalled"),
                 Some(broker) if broker.context.is_ready() => Response::text(200, "ready"),
                 Some(_) => Response::text(503, "not ready"),
                 None => Response::text(503, &self.recovery_progress.status_line()),

@@ -296,6 +296,19 @@ impl SteppedNode {
         });
     }
 
+    /// Runs one iteration of the heartbeat thread, while the housekeeping thread stays blocked on the first log
+    /// directory's disk. The next call to [`SteppedNode::run_housekeeping`] unblocks it.
+    pub fn run_heartbeat_with_hung_disk(&mut self) {
+        self.broker.replica_manager.log_dirs[0].maintenance.start();
+        self.heartbeat.tick(self.broker.context.clock.monotonic());
+    }
+
+    /// Returns whether the node is out of service because one of its disks has stalled.
+    #[must_use]
+    pub fn wants_fencing(&self) -> bool {
+        self.broker.context.wants_fencing()
+    }
+
     /// Compacts one log in a log directory. Returns false if none needs compaction.
     pub fn compact_one_log(&mut self, dir: usize) -> bool {
         cleaner::clean_dirtiest_log(

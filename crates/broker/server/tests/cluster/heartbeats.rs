@@ -1,8 +1,9 @@
-//! Heartbeats and fencing do not wait for disks or for an OAuth provider.
+//! Heartbeats and fencing do not wait for disks or for an OAuth provider. A broker whose disk hangs is fenced only when
+//! it asks for that, after `thalweg.disk.stall.timeout.ms`.
 
 use super::nodes::{Cluster, QuorumLayout, features_at, wait_until};
-use crate::{WAIT_TIMEOUT, connect_client, create, produce, setup_topic_and_producer};
-use client::{Admin, Client, ProducerRecord};
+use crate::{WAIT_TIMEOUT, connect_client, consume_values, create, produce, setup_topic_and_producer};
+use client::{Admin, Client, ClientOptions, Producer, ProducerOptions, ProducerRecord};
 use metadata::MetadataVersion;
 use parking_lot::{Condvar, Mutex};
 use partition_log::{Disk, DiskFile, DiskFileWrapper, DiskSpace, DiskWrapper, OpenMode, RealDisk};
@@ -13,7 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How long the disks hang. This is longer than three broker session timeouts.
+/// How long the disks hang. This is longer than three broker session timeouts, and shorter than the stall timeout.
 const HANG_DURATION: Duration = Duration::from_secs(10);
 
 /// A gate that a test can close to block every thread that tries to pass it.
@@ -45,16 +46,21 @@ impl Drop for ClosedGateGuard {
 }
 
 /// A disk on which every call hangs while `io_gate` is closed. The free space query also hangs while `free_space_gate`
-/// is closed.
+/// is closed, and file syncs while `sync_gate` is closed.
 #[derive(Debug, Default)]
 struct GatedDisk {
     disk: RealDisk,
     io_gate: Arc<Gate>,
     free_space_gate: Arc<Gate>,
+    sync_gate: Arc<Gate>,
 }
 
 #[derive(Debug)]
-struct GatedFile(Arc<dyn DiskFile>, Arc<Gate>);
+struct GatedFile {
+    file: Arc<dyn DiskFile>,
+    io_gate: Arc<Gate>,
+    sync_gate: Arc<Gate>,
+}
 
 impl DiskWrapper for GatedDisk {
     fn inner_disk(&self) -> &dyn Disk {
@@ -63,7 +69,8 @@ impl DiskWrapper for GatedDisk {
     }
 
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
-        Ok(Arc::new(GatedFile(self.inner_disk().open(path, mode)?, Arc::clone(&self.io_gate))))
+        let file = self.inner_disk().open(path, mode)?;
+        Ok(Arc::new(GatedFile { file, io_gate: Arc::clone(&self.io_gate), sync_gate: Arc::clone(&self.sync_gate) }))
     }
 
     fn disk_space(&self, path: &Path) -> io::Result<DiskSpace> {
@@ -74,8 +81,13 @@ impl DiskWrapper for GatedDisk {
 
 impl DiskFileWrapper for GatedFile {
     fn inner_file(&self) -> &dyn DiskFile {
-        self.1.wait_until_open();
-        self.0.as_ref()
+        self.io_gate.wait_until_open();
+        self.file.as_ref()
+    }
+
+    fn sync_data(&self) -> io::Result<()> {
+        self.sync_gate.wait_until_open();
+        self.inner_file().sync_data()
     }
 }
 
@@ -185,4 +197,54 @@ async fn a_controller_with_a_hanging_data_disk_still_fences_an_unresponsive_brok
     let client = connect_client(&cluster).await;
     let is_fenced = async || client.refresh_all().await.is_ok_and(|cluster| !cluster.brokers.contains_key(&3));
     wait_until("broker 3 is fenced", is_fenced).await;
+}
+
+/// Closes `gate` on the disk of a partition leader, which is also the active controller if `is_controller` is set.
+/// Asserts that the other nodes take over, and that the node rejoins the ISR without a restart once the gate opens.
+async fn assert_failover_and_recovery(name: &str, is_controller: bool, gate: fn(&GatedDisk) -> &Arc<Gate>) {
+    // The maximum lag is so long that only fencing can remove the node from an ISR.
+    let configs = [("thalweg.disk.stall.timeout.ms", "1500"), ("replica.lag.time.max.ms", "3600000")];
+    let mut cluster = format_three_node_cluster(name, 3, &configs);
+    let disks: Vec<_> = (1..=3).map(|node| start_with_gated_disk(&mut cluster, node)).collect();
+    let (cluster, client, producer) = setup_topic_and_producer(cluster, 3).await;
+    produce(&producer, "t", 0..1).await;
+    let admin = Admin::new(client.clone());
+    let active = admin.describe_quorum().await.expect("DescribeQuorum should succeed").leader_id;
+    let hung = if is_controller { active } else { active % 3 + 1 };
+    let servers = cluster.bootstrap_servers();
+    let healthy = servers.split(',').nth(hung as usize % 3).expect("there should be three brokers");
+
+    let closed = gate(&disks[hung as usize - 1]).close();
+    // A client that is connected to the hung node could wait for its request timeout, so each attempt uses a new one.
+    let has_failed_over = async || {
+        let admin = Admin::new(Client::connect(healthy, ClientOptions::default()).await.ok()?);
+        let (topic, quorum) = (admin.describe_topic("t").await.ok()?, admin.describe_quorum().await.ok()?);
+        let is_out = topic.partitions.iter().all(|one| one.isr.len() == 2 && !one.isr.contains(&hung));
+        (is_out && quorum.leader_id != hung).then_some(())
+    };
+    let attempt = async || tokio::time::timeout(Duration::from_secs(1), has_failed_over()).await == Ok(Some(()));
+    wait_until("the other nodes have taken over", attempt).await;
+    let client = Client::connect(healthy, ClientOptions::default()).await.expect("the client should connect");
+    let producer = Producer::new(client.clone(), ProducerOptions::default()).await.expect("the producer should start");
+    produce(&producer, "t", 1..3).await;
+
+    drop(closed);
+    cluster.wait_in_sync("t", 3).await;
+    assert_eq!(consume_values(&client, "t", 3).await, [0, 1, 2]);
+}
+
+#[tokio::test]
+async fn other_nodes_take_over_while_a_disk_is_stalled() {
+    tokio::join!(
+        assert_failover_and_recovery("stall-leader-io", false, |disk| &disk.io_gate),
+        assert_failover_and_recovery("stall-controller-io", true, |disk| &disk.io_gate),
+    );
+}
+
+#[tokio::test]
+async fn other_nodes_take_over_while_syncs_are_stalled() {
+    tokio::join!(
+        assert_failover_and_recovery("stall-leader-sync", false, |disk| &disk.sync_gate),
+        assert_failover_and_recovery("stall-controller-sync", true, |disk| &disk.sync_gate),
+    );
 }
