@@ -16,7 +16,8 @@ pub fn find_detecting_seed(control: InjectedBug, mut seeds: Range<u64>, steps: u
             1 => Options::new(seed, steps),
             nodes => Options::for_cluster(seed, steps, nodes),
         };
-        let mut options = Options { control: Some(control), ..options };
+        let mut options =
+            Options { control: Some(control), ..options }.with_degradations(control.required_degradation());
         // Inject disk errors only for `FailedFsyncRetried`, because that injected bug has no effect until a sync fails.
         options.faults.disk_errors = control == InjectedBug::FailedFsyncRetried;
         options.faults.bit_flips = false;

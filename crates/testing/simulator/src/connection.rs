@@ -108,6 +108,16 @@ impl SimConnection {
         self.inbound_requests.front_mut()
     }
 
+    /// Returns the sizes in bytes of the next request and the next response that are in flight.
+    pub(crate) fn next_frame_sizes(&self) -> (Option<usize>, Option<usize>) {
+        (self.inbound_requests.front().map(Vec::len), self.outbound_responses.front().map(Vec::len))
+    }
+
+    /// Returns the number of requests that have not reached the node yet.
+    pub(crate) fn undelivered_requests(&self) -> usize {
+        self.inbound_requests.len()
+    }
+
     pub(crate) fn has_frame(&self) -> bool {
         !self.inbound_requests.is_empty() && !self.closed && self.blocking_reply.is_none()
     }

@@ -26,6 +26,6 @@ pub use model::{ALL_SCENARIOS, EventCounts, RiskyScenario, ScenarioCounts};
 pub use negative_controls::{
     CLUSTER_INJECTED_BUGS, InjectedBug, SINGLE_NODE_INJECTED_BUGS, STREAMS_INJECTED_BUGS, TIERED_STORAGE_INJECTED_BUGS,
 };
-pub use options::{EnabledFaults, Options};
+pub use options::{Degradation, Degradations, EnabledFaults, Options};
 pub use shrink::shrink;
 pub use world::{RunOutcome, run};

@@ -1,13 +1,14 @@
 //! A simulated machine: its disk and configuration, and how its node is started, killed, powered off and stopped.
 
 pub(crate) mod peers;
+pub(crate) mod slow_link;
 
 use crate::clock::SimClock;
 use crate::disk::FakeSyncDisk;
 use crate::machine::peers::ProcessScopedTransport;
 use crate::model::LOCK_MS;
 use crate::negative_controls::InjectedBug;
-use crate::options::{Options, RngSubsystem, instance_rng};
+use crate::options::{Degradation, Options, RngSubsystem, instance_rng};
 use config::{NodeConfig, Properties};
 use metadata::MetadataVersion;
 use partition_log::{Disk, FaultyMemDisk, MetaProperties};
@@ -85,6 +86,7 @@ impl Machine {
         let directory = format_storage(&disk, dirs, clock.wall_time(), at, is_founder, &mut rng)?;
         let mut properties = node_properties(dirs, options, &mut rng);
         set_roles_and_listeners(&mut properties, at, options);
+        set_degradation_properties(&mut properties, options);
         Ok(Machine {
             disk,
             directory,
@@ -305,6 +307,27 @@ fn node_properties(dirs: &[&str], options: &Options, rng: &mut SeededRng) -> Pro
         properties.set("metadata.max.retention.ms", "5000");
     }
     properties
+}
+
+/// Shortens the timeouts that the run's degradations are meant to exceed.
+fn set_degradation_properties(properties: &mut Properties, options: &Options) {
+    let degradations = options.faults.degradations;
+    if degradations.contains(Degradation::SlowLinks) {
+        //SOCKET properties.set("replica.socket.timeout.ms", "1500");
+    }
+    if degradations.contains(Degradation::SlowDisks) {
+        let is_disabled = options.control == Some(InjectedBug::DiskStallIgnored);
+        properties.set("thalweg.disk.stall.timeout.ms", if is_disabled { "0" } else { "1000" });
+    }
+    if degradations.contains(Degradation::CorruptReplicas) {
+        let is_disabled = options.control == Some(InjectedBug::NoScrub);
+        properties.set("thalweg.log.scrub.interval.ms", if is_disabled { "0" } else { "2000" });
+        // A controller that stops waiting for the other replicas knowingly risks acknowledged records.
+        properties.set("thalweg.unclean.recovery.timeout.ms", "3600000");
+    }
+    if options.control == Some(InjectedBug::NoDiskReserve) {
+        properties.set("thalweg.disk.reserve.bytes", "0");
+    }
 }
 
 /// Sets short timeouts for streams groups, using `between` to pick a random value from an inclusive range.

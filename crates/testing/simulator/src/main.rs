@@ -5,12 +5,14 @@
 use std::process::ExitCode;
 use std::time::Instant;
 use thalweg_simulator::{
-    CLUSTER_INJECTED_BUGS, InjectedBug, Options, SINGLE_NODE_INJECTED_BUGS, STREAMS_INJECTED_BUGS,
+    CLUSTER_INJECTED_BUGS, Degradation, InjectedBug, Options, SINGLE_NODE_INJECTED_BUGS, STREAMS_INJECTED_BUGS,
     TIERED_STORAGE_INJECTED_BUGS, find_detecting_seed, run, shrink,
 };
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
+const USAGE: &str = "usage: sim [--seed N] [--first N] [--seeds K] [--steps M] [--roles | [--nodes N] [--tiered-storage | --streams]] [--all] [--disk-errors] [--slow-links] [--slow-disks] [--full-disks] [--corrupt-replicas] [--long-absences] [--no-shrink] [--log] [--logs PARTITION] [--controls [--control NAME]]";
 
 struct Args {
     first_seed: u64,
@@ -21,6 +23,8 @@ struct Args {
     keep_going: bool,
     /// Inject disk errors in every run, regardless of the seed.
     disk_errors: bool,
+    /// If not empty, every run has exactly these degradations, regardless of the seed.
+    degradations: Vec<Degradation>,
     nodes: u64,
     /// Give nodes different process roles. The seed determines the number of nodes.
     split_roles: bool,
@@ -56,6 +60,7 @@ fn parse_args() -> Result<Args, String> {
         no_shrink,
         keep_going,
         disk_errors,
+        degradations: Vec::new(),
         nodes: 1,
         split_roles: false,
         tiered_storage: false,
@@ -89,8 +94,8 @@ fn parse_args() -> Result<Args, String> {
                 telemetry::init_logs(telemetry::LogFormat::Text, &levels);
             }
             _ => {
-                let usage = "usage: sim [--seed N] [--first N] [--seeds K] [--steps M] [--roles | [--nodes N] [--tiered-storage | --streams]] [--all] [--disk-errors] [--no-shrink] [--log] [--logs PARTITION] [--controls [--control NAME]]";
-                return Err(format!("unknown argument `{word}`; {usage}"));
+                let kind = Degradation::ALL.into_iter().find(|kind| kind.switch() == word);
+                args.degradations.push(kind.ok_or_else(|| format!("unknown argument `{word}`; {USAGE}"))?);
             }
         }
     }
@@ -98,6 +103,11 @@ fn parse_args() -> Result<Args, String> {
         return Err(
             "--roles defines its own clusters; remove --nodes, --tiered-storage, --streams and --controls".to_owned()
         );
+    }
+    if let Some(kind) =
+        args.degradations.first().filter(|_| !args.is_cluster() || args.streams || args.negative_controls)
+    {
+        return Err(format!("{} needs --nodes 3 or --roles, and excludes --streams and --controls", kind.switch()));
     }
     Ok(args)
 }
@@ -128,6 +138,9 @@ fn run_seeds(args: &Args) -> Result<(), String> {
             nodes => Options::for_cluster(seed, args.step_count(), nodes as usize),
         };
         options.faults.disk_errors |= args.disk_errors;
+        if !args.degradations.is_empty() {
+            options = options.with_degradations(args.degradations.iter().copied());
+        }
         options.logs.clone_from(&args.logs);
         let outcome = run(&options);
         steps += outcome.executed_steps;

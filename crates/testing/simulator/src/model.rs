@@ -5,6 +5,7 @@
 mod candidates;
 mod clock_jumps;
 mod committed;
+mod damage;
 mod groups;
 mod history;
 mod log;
@@ -19,6 +20,7 @@ pub use scenarios::{ALL_SCENARIOS, RiskyScenario, ScenarioCounts};
 pub(crate) use candidates::ReplicationInvariants;
 pub(crate) use clock_jumps::ClockJumps;
 pub(crate) use committed::CommittedRecords;
+pub(crate) use damage::ReplicaDamage;
 pub(crate) use groups::{CommitHandle, ConsumerGroupsModel};
 pub(crate) use log::{LogModel, OffsetLowerBounds};
 pub(crate) use replicas::ObservedLeaders;
@@ -27,10 +29,10 @@ pub(crate) use share_group::{LOCK_MS, ShareFetchContext, ShareGroupModel};
 pub(crate) use topics::{Topic, TopicChange, TopicsModel};
 pub(crate) use transactions::{ConsumedTxnRecord, TransactionModel};
 
-use crate::topics::TXN_OUTPUT_TOPIC;
+use crate::topics::is_compacted;
 use server::{PartitionView, SteppedNode};
 use std::collections::BTreeMap;
-use types::{NodeId, Offset, Uuid};
+use types::{MonotonicTime, NodeId, Offset, Uuid};
 
 /// A topic ID and partition index.
 pub(crate) type PartitionKey = (Uuid, i32);
@@ -59,6 +61,12 @@ pub(crate) struct ExpectedStateModel {
     /// The periods in which disk space was low. The broker may reject a producer's batch during such a period and then
     /// accept the producer's later batches.
     pub(crate) low_disk_periods: LowDiskPeriods,
+    /// Whether another program has filled a disk of the cluster.
+    pub(crate) has_full_disk: bool,
+    /// The replica that was damaged last.
+    pub(crate) damage: Option<ReplicaDamage>,
+    /// Whether replicas must stay where they are.
+    pub(crate) pauses_replica_moves: bool,
     pub(crate) clock_jumps: ClockJumps,
     /// Counts of the events in the run, used to detect when the simulator no longer exercises a feature or fault.
     pub(crate) event_counts: EventCounts,
@@ -173,6 +181,36 @@ pub struct EventCounts {
     pub counted: u64,
     /// Kills and stops of streams application instances.
     pub streams_instance_exits: u64,
+    /// Episodes with a slow link.
+    pub slow_links: u64,
+    /// Times that a follower stored records although the response took longer than the request's timeout.
+    pub slow_fetches_stored: u64,
+    /// Group commits on a slow disk.
+    pub slow_syncs: u64,
+    /// Episodes with a hung disk.
+    pub hung_disks: u64,
+    /// Times that the other nodes were required to take over from a node with a hung disk, and did.
+    pub hung_disk_failovers: u64,
+    /// Batches acknowledged while a disk hung.
+    pub acked_during_hangs: u64,
+    /// Episodes with a full disk.
+    pub full_disks: u64,
+    /// Batches rejected with `KAFKA_STORAGE_ERROR` while a disk was full.
+    pub full_disk_rejections: u64,
+    /// Episodes in which a node stayed down for longer than `delete.retention.ms`.
+    pub long_absences: u64,
+    /// Logs that were compacted during those episodes.
+    pub compactions_during_absences: u64,
+    /// Replicas whose files were damaged.
+    pub corrupted_replicas: u64,
+    /// Damaged replicas that were the leader of their partition.
+    pub corrupted_leaders: u64,
+    /// Replicas that were damaged while all nodes were down.
+    pub corruptions_in_outages: u64,
+    /// Damaged replicas that were intact and in sync again.
+    pub repaired_replicas: u64,
+    /// Episodes after which the node had to be back in sync within a time limit.
+    pub checked_recoveries: u64,
     /// Coverage of scenarios that have caused data loss in other systems. Only counted in a cluster.
     pub scenario_counts: ScenarioCounts,
 }
@@ -191,7 +229,7 @@ impl EventCounts {
         self.power_losses + self.recovery_power_losses + self.kills + self.clean_stops
     }
 
-    fn counters_mut(&mut self) -> [&mut u64; 37] {
+    fn counters_mut(&mut self) -> [&mut u64; 52] {
         /// Builds an array of the given fields. Destructures `EventCounts`, so that compilation fails if a field is
         /// left out.
         macro_rules! all {
@@ -205,6 +243,8 @@ impl EventCounts {
             recovery_power_losses kills clean_stops disk_faults offline transactions read_committed share_acquired accepted
             compactions network_partitions controllers voters_removed disk_wipes leaderless_runs clock_jumps leaders reassignments dir_moves remote_segments
             store_faults counted streams_instance_exits checked_records clock_skews false_exit_notifications reappended_record_partitions late_responses
+            slow_links slow_fetches_stored slow_syncs hung_disks hung_disk_failovers acked_during_hangs full_disks full_disk_rejections
+            long_absences compactions_during_absences corrupted_replicas corrupted_leaders corruptions_in_outages repaired_replicas checked_recoveries
         }
     }
 }
@@ -253,6 +293,11 @@ impl ExpectedStateModel {
         if let Err(reason) = found {
             self.record_violation(reason);
         }
+    }
+
+    /// Returns the damage that a response for partition `key`, which arrives at `now`, may contain.
+    pub(crate) fn damage_in_response(&self, key: PartitionKey, now: MonotonicTime) -> Option<ReplicaDamage> {
+        self.damage.filter(|damage| damage.may_reach_consumer(key, now))
     }
 
     /// Returns a new unique record value.
@@ -350,8 +395,7 @@ impl ExpectedStateModel {
         for view in views.iter().filter(|view| !view.is_offline) {
             // A replica that copied an already compacted log does not know the leader epochs of the offsets that
             // compaction removed.
-            let is_compacted = view.partition.topic.starts_with("__") || *view.partition.topic == *TXN_OUTPUT_TOPIC;
-            let Some(epoch) = view.committed_epoch.filter(|_| !is_compacted) else { continue };
+            let Some(epoch) = view.committed_epoch.filter(|_| !is_compacted(&view.partition.topic)) else { continue };
             let key = (view.topic_id, view.partition.partition.0);
             let found = self.committed.check_replica(key, view.high_watermark, epoch);
             self.record_if_violation(found.map_err(|reason| format!("{} on node {node}: {reason}", view.partition)));
@@ -369,8 +413,13 @@ impl ExpectedStateModel {
     ) {
         let found = self.candidates.check_metadata(at, &node.metadata(), node.quorum_status().high_watermark);
         self.record_if_violation(found);
+        if let Some(damage) = &mut self.damage {
+            damage.is_undetected &= self.candidates.is_candidate(damage.machine, damage.key);
+        }
         for view in views.iter().filter(|view| !view.is_offline) {
-            let found = self.candidates.check_replica(at, view, new_disk);
+            let key = (view.topic_id, view.partition.partition.0);
+            let is_damage_unknown = self.damage.is_some_and(|damage| damage.is_undetected && damage.affects(at, key));
+            let found = self.candidates.check_replica(at, view, new_disk, is_damage_unknown);
             self.record_if_violation(found.map_err(|reason| format!("{}: {reason}", view.partition)));
         }
     }

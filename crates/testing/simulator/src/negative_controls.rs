@@ -10,6 +10,7 @@
 //! - In a cluster, a field is removed from a request, or a node's stored vote is erased.
 
 use crate::disk::FakeSyncMode;
+use crate::options::Degradation;
 use network::PeerRequest;
 use protocol::ApiKey;
 use protocol::messages::fetch_request::FetchRequest;
@@ -64,6 +65,14 @@ pub enum InjectedBug {
     /// A broker whose disk was wiped creates an empty log for a partition, even though the metadata names it as that
     /// partition's leader.
     WipedReplicaLeads,
+    /// A request between nodes times out after its total time, even while its response is arriving.
+    ProgressIgnored,
+    /// A node whose disk hangs keeps its leaderships.
+    DiskStallIgnored,
+    /// Nodes have no disk reserve.
+    NoDiskReserve,
+    /// Nodes do not check their logs for damage in the background.
+    NoScrub,
     /// The object store acknowledges uploads that it does not persist.
     UploadsNotPersisted,
     /// A streams application commits its output and its offsets separately.
@@ -89,7 +98,7 @@ pub const SINGLE_NODE_INJECTED_BUGS: [InjectedBug; 14] = [
 ];
 
 /// The negative controls (injected bugs) that only a multi-node run can detect.
-pub const CLUSTER_INJECTED_BUGS: [InjectedBug; 7] = [
+pub const CLUSTER_INJECTED_BUGS: [InjectedBug; 11] = [
     InjectedBug::PendingIsrIgnored,
     InjectedBug::IsrJoinedTooEarly,
     InjectedBug::FollowerAcksBeforeSync,
@@ -97,6 +106,10 @@ pub const CLUSTER_INJECTED_BUGS: [InjectedBug; 7] = [
     InjectedBug::VoteNotPersisted,
     InjectedBug::ElrIgnored,
     InjectedBug::WipedReplicaLeads,
+    InjectedBug::ProgressIgnored,
+    InjectedBug::DiskStallIgnored,
+    InjectedBug::NoDiskReserve,
+    InjectedBug::NoScrub,
 ];
 
 /// The negative controls (injected bugs) that only a run with tiered storage can detect.
@@ -109,6 +122,17 @@ impl InjectedBug {
     /// Returns the number of nodes needed to detect this injected bug.
     pub(crate) fn required_node_count(self) -> usize {
         if CLUSTER_INJECTED_BUGS.contains(&self) { 3 } else { 1 }
+    }
+
+    /// Returns the degradation without which this injected bug has no effect.
+    pub(crate) fn required_degradation(self) -> Option<Degradation> {
+        match self {
+            InjectedBug::ProgressIgnored => Some(Degradation::SlowLinks),
+            InjectedBug::DiskStallIgnored => Some(Degradation::SlowDisks),
+            InjectedBug::NoDiskReserve => Some(Degradation::FullDisks),
+            InjectedBug::NoScrub => Some(Degradation::CorruptReplicas),
+            _ => None,
+        }
     }
 
     /// Returns the faults to inject into the object store until the run's final phase.

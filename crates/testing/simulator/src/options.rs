@@ -12,6 +12,83 @@ use types::SeededRng;
 /// because 5 is coprime to those numbers, so every layout occurs in combination with each of those options.
 const CLUSTER_LAYOUTS: [(usize, usize, usize); 5] = [(3, 0, 3), (3, 0, 1), (2, 1, 0), (2, 1, 2), (1, 2, 1)];
 
+/// One in this many cluster runs has episodes of any given [`Degradation`].
+const RUNS_PER_DEGRADATION: u64 = 10;
+
+/// A fault that leaves one machine of a cluster slow, full, damaged or far behind for a while.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Degradation {
+    /// Network links with high latency and low bandwidth.
+    SlowLinks,
+    /// Disks that are slow or hang.
+    SlowDisks,
+    /// Disks that another program fills.
+    FullDisks,
+    /// Damage to the files of one replica.
+    CorruptReplicas,
+    /// Nodes that stay down for longer than `delete.retention.ms`.
+    LongAbsences,
+}
+
+impl Degradation {
+    /// All degradations.
+    pub const ALL: [Degradation; 5] = [
+        Degradation::SlowLinks,
+        Degradation::SlowDisks,
+        Degradation::FullDisks,
+        Degradation::CorruptReplicas,
+        Degradation::LongAbsences,
+    ];
+
+    /// Returns the command-line switch that forces this fault.
+    #[must_use]
+    pub fn switch(self) -> &'static str {
+        match self {
+            Degradation::SlowLinks => "--slow-links",
+            Degradation::SlowDisks => "--slow-disks",
+            Degradation::FullDisks => "--full-disks",
+            Degradation::CorruptReplicas => "--corrupt-replicas",
+            Degradation::LongAbsences => "--long-absences",
+        }
+    }
+}
+
+/// A set of degradations.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub struct Degradations([bool; Degradation::ALL.len()]);
+
+impl Degradations {
+    /// Returns whether the set contains `kind`.
+    #[must_use]
+    pub fn contains(self, kind: Degradation) -> bool {
+        self.0[kind as usize]
+    }
+
+    /// Returns the members of the set.
+    pub fn iter(self) -> impl Iterator<Item = Degradation> {
+        Degradation::ALL.into_iter().filter(move |kind| self.contains(*kind))
+    }
+
+    /// Returns the set without `kind`.
+    pub(crate) fn without(self, kind: Degradation) -> Degradations {
+        self.iter().filter(|other| *other != kind).collect()
+    }
+}
+
+impl FromIterator<Degradation> for Degradations {
+    fn from_iter<T: IntoIterator<Item = Degradation>>(kinds: T) -> Self {
+        let mut set = Degradations::default();
+        kinds.into_iter().for_each(|kind| set.0[kind as usize] = true);
+        set
+    }
+}
+
+impl std::fmt::Debug for Degradations {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_set().entries(self.iter()).finish()
+    }
+}
+
 /// The faults that may be injected in a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EnabledFaults {
@@ -30,6 +107,8 @@ pub struct EnabledFaults {
     /// Restarts in which one of the node's log directories is left out of the configuration. The directory keeps its
     /// data and is included again in a later restart.
     pub missing_log_dirs: bool,
+    /// The faults that last for an episode. Only clusters have them.
+    pub degradations: Degradations,
 }
 
 impl EnabledFaults {
@@ -44,6 +123,7 @@ impl EnabledFaults {
             disk_errors: kind >= 16,
             bit_flips: kind == 15,
             missing_log_dirs: true,
+            degradations: Degradations::default(),
         }
     }
 }
@@ -103,14 +183,24 @@ impl Options {
         }
     }
 
-    /// Returns the options for a cluster run. Faults that permanently damage a disk are disabled; they are only tested
-    /// in single-node runs.
+    /// Returns the options for a cluster run. Bit flips in arbitrary files and missing log directories are disabled;
+    /// they are only tested in single-node runs.
     #[must_use]
     pub fn for_cluster(seed: u64, steps: u64, nodes: usize) -> Options {
         let clients = if seed % 8 == 3 { u32::MAX } else { enabled_clients_mask(0) };
         let mut options = Options { nodes, clients, ..Options::new(seed, steps) };
         (options.faults.bit_flips, options.faults.missing_log_dirs) = (false, false);
+        let mut rng = subsystem_rng(seed, RngSubsystem::Degradations);
+        options.faults.degradations =
+            Degradation::ALL.into_iter().filter(|_| rng.below(RUNS_PER_DEGRADATION) == 0).collect();
         options
+    }
+
+    /// Returns these options with exactly the given degradations, whichever the seed has selected.
+    #[must_use]
+    pub fn with_degradations(mut self, kinds: impl IntoIterator<Item = Degradation>) -> Options {
+        self.faults.degradations = kinds.into_iter().collect();
+        self
     }
 
     /// Returns the options for a run with three brokers, in which some or all nodes have a single role. The seed picks
@@ -130,6 +220,7 @@ impl Options {
         let options = if nodes == 1 { Options::new(seed, steps) } else { Options::for_cluster(seed, steps, nodes) };
         let mut options = Options { tiered_storage: true, ..options };
         (options.faults.bit_flips, options.faults.missing_log_dirs) = (false, false);
+        options.faults.degradations = options.faults.degradations.without(Degradation::CorruptReplicas);
         // Replicas of tiered topics cannot be moved between log dirs.
         options.clients &= !(1 << REPLICA_MOVER_CLIENT_INDEX);
         options
@@ -138,7 +229,7 @@ impl Options {
     /// Returns the options for a run with a streams application instead of the simulated clients.
     #[must_use]
     pub fn for_streams_app(seed: u64, steps: u64, nodes: usize) -> Options {
-        Options { streams: true, clients: 0, ..Options::for_cluster(seed, steps, nodes) }
+        Options { streams: true, clients: 0, ..Options::for_cluster(seed, steps, nodes) }.with_degradations([])
     }
 
     /// Returns the indexes of the machines that run a broker.
@@ -166,9 +257,12 @@ impl Options {
     /// Returns whether the run replaces disks with empty ones.
     ///
     /// Half of the runs with a dynamic quorum replace disks. In the other half, a simulated operator removes voters.
-    /// The two are never combined, because the quorum could permanently lose its majority.
+    /// The two are never combined, because the quorum could permanently lose its majority. A run that corrupts replicas
+    /// replaces no disk, because the two faults together could destroy every intact copy.
     pub(crate) fn has_disk_wipes(&self) -> bool {
-        self.has_dynamic_quorum() && self.seed % 2 == 1
+        self.has_dynamic_quorum()
+            && self.seed % 2 == 1
+            && !self.faults.degradations.contains(Degradation::CorruptReplicas)
     }
 }
 
@@ -197,6 +291,10 @@ pub(crate) enum RngSubsystem {
     Store,
     /// The streams application.
     Application,
+    /// The selection of a run's degradations.
+    Degradations,
+    /// The episodes in which the degradations occur.
+    Episodes,
 }
 
 /// Returns the random generator of a subsystem.

@@ -35,6 +35,10 @@ pub fn shrink(options: &Options, outcome: RunOutcome) -> (Options, RunOutcome) {
             attempt(Options { faults, ..best.0.clone() }, &mut best);
         }
     }
+    for kind in best.0.faults.degradations.iter() {
+        let faults = EnabledFaults { degradations: best.0.faults.degradations.without(kind), ..best.0.faults };
+        attempt(Options { faults, ..best.0.clone() }, &mut best);
+    }
     let mut steps_to_remove = best.0.step_count / 2;
     while steps_to_remove > 0 {
         let step_count = best.0.step_count.saturating_sub(steps_to_remove);

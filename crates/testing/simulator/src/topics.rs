@@ -10,3 +10,8 @@ pub(crate) fn tiered_configs() -> BTreeMap<String, String> {
     let configs = [("remote.storage.enable", "true"), ("local.retention.bytes", "1")];
     configs.map(|(name, value)| (name.to_owned(), value.to_owned())).into()
 }
+
+/// Returns whether a topic of the simulated clients, or an internal topic, is compacted.
+pub(crate) fn is_compacted(topic: &str) -> bool {
+    topic.starts_with("__") || topic == TXN_OUTPUT_TOPIC
+}

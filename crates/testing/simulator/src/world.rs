@@ -2,6 +2,7 @@
 
 mod actions;
 mod cluster;
+mod degradations;
 mod faults;
 mod late_requests;
 mod logs;
@@ -78,6 +79,7 @@ struct Simulation {
     observations: NodeObservations,
     trace: Trace,
     replica_changes: logs::ReplicaChangeLog,
+    episodes: degradations::Episodes,
     scheduler_rng: SeededRng,
     time: SeededRng,
     network: SeededRng,
@@ -220,6 +222,7 @@ impl Simulation {
             observations: NodeObservations::new(options.nodes),
             trace: Trace::new(),
             replica_changes: logs::ReplicaChangeLog::default(),
+            episodes: degradations::Episodes::new(options),
             scheduler_rng: subsystem_rng(options.seed, RngSubsystem::Scheduler),
             time: subsystem_rng(options.seed, RngSubsystem::Clock),
             network: subsystem_rng(options.seed, RngSubsystem::Network),
@@ -236,8 +239,15 @@ impl Simulation {
     async fn run(&mut self) {
         (0..self.machines.len()).for_each(|at| self.start_node(at));
         self.create_static_topics().await;
-        while self.trace.step_count() < self.options.step_count && !self.is_finished() {
-            self.step().await;
+        // The steps of episodes do not count, so that they take nothing away from the ordinary faults.
+        for _ in self.trace.step_count()..self.options.step_count {
+            if self.is_finished() {
+                break;
+            }
+            match self.episodes.take_due() {
+                Some(kind) => self.run_episode(kind).await,
+                None => self.step().await,
+            }
         }
         if !self.is_finished() {
             self.run_final_phase().await;
@@ -246,6 +256,11 @@ impl Simulation {
 
     fn is_finished(&self) -> bool {
         self.cannot_continue || self.model.first_violation().is_some()
+    }
+
+    /// Returns whether the ordinary faults are enabled at this point of the run.
+    fn may_inject_faults(&self) -> bool {
+        !self.is_final_phase && !self.episodes.is_isolated
     }
 
     fn is_cluster(&self) -> bool {
@@ -277,7 +292,7 @@ impl Simulation {
         let is_slow = self.is_cluster() || self.options.streams;
         let steps_per_fault =
             if is_slow { CLUSTER_STEPS_PER_FAULT[self.options.seed as usize % 4] } else { STEPS_PER_FAULT };
-        if !self.is_final_phase && self.scheduler_rng.below(steps_per_fault) == 0 {
+        if self.may_inject_faults() && self.scheduler_rng.below(steps_per_fault) == 0 {
             self.inject_random_fault().await;
         } else if let Some(action) = self.choose_action() {
             self.execute_action(action).await;
@@ -348,7 +363,10 @@ impl Simulation {
                 self.model.scenario_detector.observe_metadata(at, node.metadata());
             }
         }
-        let is_offline = partition_views.iter().any(|view| view.is_offline);
+        let is_damaged = |view: &server::PartitionView| {
+            self.model.damage.is_some_and(|damage| damage.affects(at, (view.topic_id, view.partition.partition.0)))
+        };
+        let is_offline = partition_views.iter().any(|view| view.is_offline && !is_damaged(view));
         if is_offline {
             self.model.event_counts.offline = 1;
         }
@@ -356,9 +374,11 @@ impl Simulation {
             self.model.force_record_violation(format!("node {} halted: {reason}", at + 1));
         }
         let failed = node.failure_reason();
-        if (is_offline || failed.is_some()) && machine.disk.faults_triggered() == 0 && !self.model.is_corrupt {
+        let is_excused = machine.disk.faults_triggered() > 0 && self.episodes.full_disk != Some(at);
+        if (is_offline || failed.is_some()) && !is_excused {
+            let node = at + 1;
             self.model
-                .record_violation(format!("a log dir is offline although no disk fault was injected: {failed:?}"));
+                .record_violation(format!("a log dir of node {node} is offline without a disk error: {failed:?}"));
         }
     }
 }

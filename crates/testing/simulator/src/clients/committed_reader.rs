@@ -87,10 +87,12 @@ impl ReadCommittedConsumer {
         (partition, position): (i32, i64),
         data: &PartitionData<'_>,
     ) {
-        let partitions = cx.model.transactions.topic.map_or(1, |(_, partitions)| partitions);
+        let Some((topic_id, partitions)) = cx.model.transactions.topic else { return };
+        let may_be_corrupt = cx.model.damage_in_response((topic_id, partition), cx.now).is_some();
         match ErrorCode::from_code(data.error_code) {
             Some(ErrorCode::None) => {}
             Some(ErrorCode::KafkaStorageError | ErrorCode::NotLeaderOrFollower) => return,
+            Some(ErrorCode::CorruptMessage) if may_be_corrupt => return,
             code if is_stale_metadata_error(cx, code) => return,
             other => {
                 return cx
@@ -108,6 +110,7 @@ impl ReadCommittedConsumer {
                     self.next_partition(partitions);
                 }
             }
+            Err(reason) if may_be_corrupt => drop(reason),
             Err(reason) => cx.model.record_violation(format!("ledger partition {partition} at {position}: {reason}")),
         }
     }

@@ -207,7 +207,10 @@ impl Consumer {
     ) {
         let code = ErrorCode::from_code(data.error_code);
         let is_doomed = cx.model.log_model_mut(key).is_being_deleted;
+        let damage = cx.model.damage_in_response(key, cx.now);
+        let may_be_corrupt = cx.model.is_corrupt || damage.is_some();
         match code {
+            Some(ErrorCode::None) if damage.is_some_and(|damage| damage.evades_crc) => return,
             Some(ErrorCode::None) => {}
             Some(ErrorCode::OffsetOutOfRange) => return self.on_out_of_range(cx, key, position),
             Some(ErrorCode::UnknownTopicOrPartition | ErrorCode::UnknownTopicId) if is_doomed => {
@@ -215,7 +218,7 @@ impl Consumer {
             }
             Some(ErrorCode::KafkaStorageError) => return self.reset_session(),
             code if is_stale_metadata_error(cx, code) => return,
-            Some(ErrorCode::CorruptMessage) if cx.model.is_corrupt => return self.reset_session(),
+            Some(ErrorCode::CorruptMessage) if may_be_corrupt => return self.reset_session(),
             other => return cx.model.record_violation(format!("Fetch of {key:?} at {position} failed with {other:?}")),
         }
         let records = match &data.records {
@@ -232,7 +235,7 @@ impl Consumer {
                     self.positions.insert(key, last + 1);
                 }
             }
-            Err(reason) if cx.model.is_corrupt => drop(reason),
+            Err(reason) if may_be_corrupt => drop(reason),
             Err(reason) => {
                 cx.model.record_violation(format!("{} {key:?} at {position}: {reason}", self.in_flight.name))
             }

@@ -186,6 +186,8 @@ impl Producer {
         response: &PartitionProduceResponse<'_>,
     ) {
         let code = ErrorCode::from_code(response.error_code);
+        cx.model.event_counts.full_disk_rejections +=
+            u64::from(cx.model.has_full_disk && code == Some(ErrorCode::KafkaStorageError));
         match code {
             Some(ErrorCode::None) => self.on_acked(cx, &batch, response.base_offset),
             Some(ErrorCode::DuplicateSequenceNumber) => {}

@@ -99,6 +99,9 @@ impl Client for SimReplicaMover {
         if cx.is_run_ending || cx.should_disconnect || self.in_flight.len() > 0 || cx.now < self.idle_until {
             return;
         }
+        if cx.model.pauses_replica_moves {
+            return;
+        }
         self.idle_until = cx.now.plus_millis(self.rng.below(MAX_PAUSE_MS) as i64);
         let partitions = cx
             .model

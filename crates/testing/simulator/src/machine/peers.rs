@@ -1,9 +1,10 @@
 //! The simulated network between nodes. Frames arrive in order, when the scheduler delivers them. Connections can
-//! break, and the network can be partitioned in one or both directions. Also provides a stub network for a standalone
-//! node.
+//! break, links can be slow, and the network can be partitioned in one or both directions. Also provides a stub network
+//! for a standalone node.
 
 use crate::connection::SimConnection;
 use crate::machine::Machine;
+use crate::machine::slow_link::{SlowLink, Transfer};
 use crate::negative_controls::InjectedBug;
 use crate::trace::Trace;
 use network::{ExitWatchGuard, PeerAddress, PeerError, PeerExitCallback, PeerRequest, PeerTransport, ResponseCallback};
@@ -14,6 +15,7 @@ use server::PeerConnections;
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::time::Duration;
 use types::MonotonicTime;
 
 /// Maximum number of closed connections on which the simulator still delivers frames that were sent before the close. A
@@ -154,7 +156,10 @@ type PeerConnectionKey = (usize, usize, u16);
 struct InFlightPeerRequest {
     key: ApiKey,
     version: i16,
+    /// How long the connection may make no progress.
+    timeout: Duration,
     deadline: MonotonicTime,
+    //PROGRESS on_progress: Option<ProgressCallback>,
     on_response: ResponseCallback,
 }
 
@@ -164,9 +169,39 @@ struct SimPeerConnection {
     connection: Option<SimConnection>,
     in_flight: VecDeque<InFlightPeerRequest>,
     correlation: i32,
+    /// The transfers of the next request and the next response, while the link is slow.
+    request_transfer: Option<Transfer>,
+    response_transfer: Option<Transfer>,
 }
 
 impl SimPeerConnection {
+    /// Starts to transfer the next frames over a slow link, unless they are already on their way. `is_open` says
+    /// whether requests and responses get through; a network partition interrupts a transfer.
+    fn start_transfers(&mut self, now: MonotonicTime, link: SlowLink, is_open: (bool, bool), has_records: bool) {
+        let (request, response) = self.connection.as_ref().map_or((None, None), SimConnection::next_frame_sizes);
+        let transfer = |current: Option<Transfer>, bytes, has_records| {
+            current.unwrap_or_else(|| link.start_transfer(now, bytes, has_records))
+        };
+        self.request_transfer =
+            request.filter(|_| is_open.0).map(|bytes| transfer(self.request_transfer, bytes, false));
+        self.response_transfer =
+            response.filter(|_| is_open.1).map(|bytes| transfer(self.response_transfer, bytes, has_records));
+    }
+
+    /// Restarts the timeouts of the in-flight requests if bytes of a response or of the oldest request have arrived, as
+    /// the real transport does.
+    fn apply_progress(&mut self, now: MonotonicTime) {
+        let is_oldest =
+            self.connection.as_ref().is_some_and(|link| link.undelivered_requests() == self.in_flight.len());
+        let transfers = self.request_transfer.filter(|_| is_oldest).into_iter().chain(self.response_transfer);
+        let Some(progressed_at) = transfers.filter_map(|transfer| transfer.last_progress(now)).max() else { return };
+        let must_report = self.response_transfer.as_mut().is_some_and(|transfer| transfer.take_due_report(now));
+        for request in &mut self.in_flight {
+            request.deadline = request.deadline.max(progressed_at.plus(request.timeout));
+            let _ = must_report; //PROGRESS request.on_progress.iter().filter(|_| must_report).for_each(ProgressCallback::report);
+        }
+    }
+
     fn close_with_error(self, error: &PeerError) -> Option<(usize, SimConnection)> {
         self.in_flight.into_iter().for_each(|request| (request.on_response)(Err(error.clone())));
         self.connection.filter(SimConnection::has_frame).map(|link| (self.to_machine, link))
@@ -187,6 +222,17 @@ pub(crate) enum NetworkStep {
 }
 
 impl NetworkStep {
+    /// Returns whether this event may run on an event loop of machine `at`'s broker listener.
+    pub(crate) fn may_run_on_broker(self, at: usize) -> bool {
+        match self {
+            NetworkStep::DeliverRequest((.., port)) | NetworkStep::AdvanceResponse((.., port)) => {
+                Machine::index_for_port(port) == at && port != Machine::controller_port(at)
+            }
+            NetworkStep::ReceiveResponse(_) => false,
+            NetworkStep::DeliverLateFrame(_) => true,
+        }
+    }
+
     /// Encodes this network event as four integers for the simulation's trace.
     pub(crate) fn trace_fields(self) -> [i64; 4] {
         let fields =
@@ -218,6 +264,9 @@ pub(crate) struct SimNetwork {
     lingering_connections: Vec<(usize, SimConnection)>,
     /// The partitioned directions, as (source, destination) machine pairs.
     blocked_links: BTreeSet<(usize, usize)>,
+    slow_link: Option<SlowLink>,
+    /// The time of the last poll, while a link is slow.
+    now: Option<MonotonicTime>,
     delayed_fetches: Option<DelayedFetchResponses>,
     control: Option<InjectedBug>,
     /// The number of AlterPartition requests from other nodes that the controller rejected.
@@ -267,12 +316,16 @@ impl SimNetwork {
             let (key, from, to) = (*key, key.0, line.to_machine);
             let arrives = |from, to| !self.blocked_links.contains(&(from, to));
             let link = line.connection.as_ref();
-            let deliver = link.is_some_and(|link| link.has_frame() && arrives(from, to));
+            let has_arrived =
+                |transfer: Option<Transfer>| transfer.is_none_or(|one| Some(one.last_byte_at) <= self.now);
+            let deliver =
+                link.is_some_and(|link| link.has_frame() && arrives(from, to)) && has_arrived(line.request_transfer);
             let can_advance = link.is_some_and(SimConnection::can_advance);
             let is_delayed = key.1 == FIRST_APP_CHANNEL_ID + ApiKey::Fetch as usize
                 && self.delayed_fetches.is_some_and(|delayed| delayed.machine == to);
-            let receive =
-                !is_delayed && link.is_some_and(|link| (link.has_reply() || link.is_finished()) && arrives(to, from));
+            let receive = !is_delayed
+                && has_arrived(line.response_transfer)
+                && link.is_some_and(|link| (link.has_reply() || link.is_finished()) && arrives(to, from));
             let hops = [
                 (deliver, NetworkStep::DeliverRequest(key)),
                 (can_advance, NetworkStep::AdvanceResponse(key)),
@@ -289,8 +342,9 @@ impl SimNetwork {
     pub(crate) fn execute_step(&mut self, hop: NetworkStep, trace: &mut Trace) {
         match hop {
             NetworkStep::DeliverRequest(key) => {
-                if let Some(link) = self.connections.get_mut(&key).and_then(|line| line.connection.as_mut()) {
-                    link.deliver_request(trace);
+                if let Some(line) = self.connections.get_mut(&key) {
+                    line.request_transfer = None;
+                    line.connection.iter_mut().for_each(|link| link.deliver_request(trace));
                 }
             }
             NetworkStep::AdvanceResponse(key) => {
@@ -313,6 +367,7 @@ impl SimNetwork {
         let Some(frame) = line.connection.as_mut().and_then(SimConnection::receive_response) else {
             return self.close_connection(conn_key, &PeerError::Disconnected("the connection was closed".to_owned()));
         };
+        line.response_transfer = None;
         let InFlightPeerRequest { key, version, on_response, .. } =
             line.in_flight.pop_front().expect("a response should have a matching request");
         let mut reader = Reader::new(&frame);
@@ -347,6 +402,7 @@ impl SimNetwork {
     /// Times out expired requests, notifies nodes about the exit of nodes that they monitor, and sends newly submitted
     /// requests.
     pub(crate) fn poll(&mut self, now: MonotonicTime, machines: &mut [Machine]) {
+        self.advance_transfers(now);
         let is_over = |line: &SimPeerConnection| line.in_flight.iter().any(|request| request.deadline <= now);
         let expired: Vec<PeerConnectionKey> =
             self.connections.iter().filter(|(_, line)| is_over(line)).map(|(key, _)| *key).collect();
@@ -362,10 +418,42 @@ impl SimNetwork {
         loop {
             let questions = std::mem::take(&mut lock_mailbox(&self.mailbox).requests);
             if questions.is_empty() {
-                return;
+                return self.advance_transfers(now);
             }
             questions.into_iter().for_each(|question| self.send_request(now, question, machines));
         }
+    }
+
+    /// Moves the frames on the slow link, if there is one.
+    fn advance_transfers(&mut self, now: MonotonicTime) {
+        let Some(link) = self.slow_link else { return };
+        self.now = Some(now);
+        for ((from, channel, _), line) in &mut self.connections {
+            let (from, to) = (*from, line.to_machine);
+            if (from == link.machine) != (to == link.machine) {
+                let is_open = (!self.blocked_links.contains(&(from, to)), !self.blocked_links.contains(&(to, from)));
+                line.start_transfers(now, link, is_open, *channel == REPLICATION_CHANNEL);
+                if self.control != Some(InjectedBug::ProgressIgnored) {
+                    line.apply_progress(now);
+                }
+            }
+        }
+    }
+
+    /// Makes a link slow, or restores its speed.
+    pub(crate) fn set_slow_link(&mut self, link: Option<SlowLink>) {
+        self.slow_link = link;
+        self.connections.values_mut().for_each(|line| (line.request_transfer, line.response_transfer) = (None, None));
+    }
+
+    /// Returns the follower's and the leader's machine of a replica fetch whose response will keep arriving for longer
+    /// than the request's timeout.
+    pub(crate) fn long_fetch(&self) -> Option<(usize, usize)> {
+        let mut fetches = self.connections.iter().filter(|(key, _)| key.1 == REPLICATION_CHANNEL);
+        fetches.find_map(|(key, line)| {
+            let is_long = line.response_transfer?.last_byte_at > self.now?.plus(line.in_flight.front()?.timeout);
+            is_long.then_some((key.0, line.to_machine))
+        })
     }
 
     fn send_request(&mut self, now: MonotonicTime, question: SimPeerRequest, machines: &mut [Machine]) {
@@ -384,7 +472,14 @@ impl SimNetwork {
                 if connection.is_none() && !machine.is_powered_off {
                     return on_response(Err(PeerError::PeerExited));
                 }
-                none.insert(SimPeerConnection { to_machine, connection, in_flight: VecDeque::new(), correlation: 0 })
+                none.insert(SimPeerConnection {
+                    to_machine,
+                    connection,
+                    in_flight: VecDeque::new(),
+                    correlation: 0,
+                    request_transfer: None,
+                    response_transfer: None,
+                })
             }
         };
         line.correlation += 1;
@@ -396,7 +491,9 @@ impl SimNetwork {
         line.in_flight.push_back(InFlightPeerRequest {
             key: request.key,
             version: request.version,
+            timeout: request.timeout,
             deadline,
+            //PROGRESS on_progress: request.on_progress,
             on_response,
         });
     }

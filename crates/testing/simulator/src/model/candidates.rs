@@ -79,13 +79,24 @@ impl ReplicationInvariants {
         Ok(())
     }
 
+    /// Returns whether the replica on machine `at` is in the ISR or ELR of the newest metadata image.
+    pub(crate) fn is_candidate(&self, at: usize, key: PartitionKey) -> bool {
+        let topic = self.images.last_key_value().and_then(|(_, image)| image.topics().by_id(key.0));
+        let node = NodeId(at as i32 + 1);
+        topic
+            .and_then(|topic| topic.partition(key.1))
+            .is_some_and(|one| one.isr.contains(&node) || one.elr.contains(&node))
+    }
+
     /// Checks a replica's state. If the disk of the replica's machine was replaced by an empty one, `new_disk` is the
-    /// ID of the first log directory on the new disk.
+    /// ID of the first log directory on the new disk. `is_damage_unknown` is set if the replica is damaged and
+    /// the controller cannot know that yet.
     pub(crate) fn check_replica(
         &mut self,
         at: usize,
         view: &PartitionView,
         new_disk: Option<Uuid>,
+        is_damage_unknown: bool,
     ) -> Result<(), String> {
         let key = (view.topic_id, view.partition.partition.0);
         let promised = self.partitions.entry(key).or_default();
@@ -100,7 +111,7 @@ impl ReplicationInvariants {
             new_disk.is_some_and(|disk| image.broker(node).is_none_or(|known| !known.record.log_dirs.contains(&disk)));
         let mut candidates = newest.isr.iter().chain(&newest.elr);
         let is_candidate = candidates.clone().any(|candidate| *candidate == node);
-        if is_candidate && !is_loss_unknown && view.log_end.0 < promised.end {
+        if is_candidate && !is_loss_unknown && !is_damage_unknown && view.log_end.0 < promised.end {
             let (end, confirmed) = (view.log_end, promised.end);
             return Err(format!(
                 "I3: the log of node {} ends at {end}, but records up to {confirmed} are acknowledged and it is a leader candidate in {newest:?}",

@@ -67,6 +67,7 @@ impl Simulation {
             self.add_disk_actions(&mut actions);
             self.add_disconnect_actions(&mut actions);
         }
+        actions.retain(|(_, action)| !self.is_blocked(*action));
         let total = actions.iter().map(|(weight, _)| weight).sum();
         let mut at = self.scheduler_rng.below(total);
         actions.into_iter().find_map(|(weight, action)| {
@@ -199,7 +200,10 @@ impl Simulation {
             }
             NodeTask::Housekeeping => {
                 self.trace.record("housekeep", [node_index, 0, 0, 0]);
-                node.run_housekeeping();
+                match self.episodes.slow_disk.is_some_and(|disk| disk.hangs_on(at)) {
+                    true => node.run_heartbeat_with_hung_disk(),
+                    false => node.run_housekeeping(),
+                }
             }
             NodeTask::Coordinators => {
                 self.trace.record("coordinate", [node_index, 0, 0, 0]);
@@ -231,6 +235,9 @@ impl Simulation {
     pub(super) fn advance_group_commit(&mut self, at: usize, dir: usize) {
         if let Some(stage) = self.machines[at].advance_group_commit(dir) {
             self.trace.record("commit", [dir as i64, stage as i64, at as i64, 0]);
+            if let Some(disk) = self.episodes.slow_disk.as_mut().filter(|_| stage == GroupCommitStage::Synced) {
+                self.model.event_counts.slow_syncs += u64::from(disk.on_sync(at, self.clock.monotonic()));
+            }
         }
     }
 

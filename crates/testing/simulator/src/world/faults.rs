@@ -90,7 +90,7 @@ impl Simulation {
     }
 
     /// Cuts the power to all machines simultaneously.
-    fn inject_cluster_power_loss(&mut self) {
+    pub(super) fn inject_cluster_power_loss(&mut self) {
         self.trace.record("outage", [0; 4]);
         for at in 0..self.machines.len() {
             let left = self.machines[at].disk.crash();
@@ -136,6 +136,20 @@ impl Simulation {
         self.machines[at].disk.clear_faults();
         self.machines[at].disk.limit_free_space(None);
         self.model.low_disk_periods.end();
+    }
+
+    /// Cancels the pending disk errors and power losses, and kills the nodes that need a restart to use all their log
+    /// directories again.
+    pub(super) fn repair_machines(&mut self) {
+        for at in 0..self.machines.len() {
+            let machine = &self.machines[at];
+            machine.disk.clear_faults();
+            machine.disk.limit_free_space(None);
+            machine.disk.schedule_power_loss(u64::MAX >> 1);
+            if machine.is_missing_log_dir || machine.had_disk_fault() {
+                self.kill_node(at);
+            }
+        }
     }
 
     /// Flips one bit in a random file. Without another replica, the node can report the corruption but cannot repair
@@ -194,7 +208,7 @@ impl Simulation {
             }
         }
         self.break_connections(at, false);
-        if self.options.faults.power_losses && !self.is_final_phase && self.scheduler_rng.below(4) == 0 {
+        if self.options.faults.power_losses && self.may_inject_faults() && self.scheduler_rng.below(4) == 0 {
             self.machines[at].disk.schedule_power_loss(self.scheduler_rng.below(40));
         }
         let stopped = self.machines[at].stop();
@@ -215,9 +229,10 @@ impl Simulation {
     pub(super) fn start_node(&mut self, at: usize) {
         self.trace.record("start", [at as i64, 0, 0, 0]);
         let is_first = self.trace.step_count() == 0;
+        let may_lose_power = self.options.faults.power_losses && self.may_inject_faults();
         let machine = &mut self.machines[at];
         machine.disk_faults_at_start = machine.disk.faults_triggered();
-        if self.options.faults.power_losses && !self.is_final_phase && self.scheduler_rng.below(4) == 0 && !is_first {
+        if may_lose_power && self.scheduler_rng.below(4) == 0 && !is_first {
             machine.disk.schedule_power_loss(self.scheduler_rng.below(60));
         }
         let started = machine.start(self.options.faults.missing_log_dirs && !self.is_final_phase && !is_first);
@@ -231,7 +246,7 @@ impl Simulation {
         }
         match started {
             Ok(()) => self.peer_network.on_process_start(at),
-            Err(_) if self.machines[at].had_disk_fault() => {
+            Err(_) if self.machines[at].had_disk_fault() && self.episodes.full_disk != Some(at) => {
                 self.maybe_lose_page_cache(at);
                 self.machines[at].disk.clear_faults();
                 self.machines[at].disk.limit_free_space(None);

@@ -16,7 +16,7 @@ use protocol::wire::{Decode, Encode, Reader, Records, Request};
 use server::SteppedNode;
 use std::borrow::Cow;
 use std::collections::BTreeSet;
-use types::ErrorCode;
+use types::{ErrorCode, Offset};
 
 /// The index of the client that performs the final verification.
 const VERIFIER_CLIENT_INDEX: usize = 99;
@@ -111,9 +111,20 @@ impl Simulation {
         request: &R,
         take: impl FnOnce(R::Response<'_>) -> T,
     ) -> Result<T, String> {
+        self.send_to_and_wait(None, version, request, take).await
+    }
+
+    /// Like [`Simulation::send_and_wait`], but sends the request to the node on machine `to`, if given.
+    pub(super) async fn send_to_and_wait<R: Request + Encode, T>(
+        &mut self,
+        to: Option<usize>,
+        version: i16,
+        request: &R,
+        take: impl FnOnce(R::Response<'_>) -> T,
+    ) -> Result<T, String> {
         let frame = frame::encode_request(R::KEY, version, 1, Some("onlooker"), request);
         let frame = frame.map_err(|error| error.to_string())?;
-        let mut at = self.route_request(VERIFIER_CLIENT_INDEX, &frame);
+        let mut at = to.or_else(|| self.route_request(VERIFIER_CLIENT_INDEX, &frame));
         // Wait for the cluster to converge again if necessary. Broker sessions can expire after convergence if the
         // clock made a large jump shortly before.
         if at.is_none() && self.run_until_converged().await {
@@ -171,15 +182,7 @@ impl Simulation {
         self.is_final_phase = true;
         self.trace.record("ending", [0; 4]);
         self.peer_network.heal();
-        for at in 0..self.machines.len() {
-            let machine = &self.machines[at];
-            machine.disk.clear_faults();
-            machine.disk.limit_free_space(None);
-            machine.disk.schedule_power_loss(u64::MAX >> 1);
-            if machine.is_missing_log_dir || machine.had_disk_fault() {
-                self.kill_node(at);
-            }
-        }
+        self.repair_machines();
         self.stop_store_delays();
         self.application.iter().for_each(SimStreamsApplication::finish_input);
         self.drain_clients().await;
@@ -275,6 +278,9 @@ impl Simulation {
             self.verify_group(group, partitions).await;
         }
         self.verify_last_committed_values().await;
+        if self.model.damage.is_some() {
+            self.model.record_if_violation(self.check_all_segments());
+        }
     }
 
     /// Reads and validates all partitions except the `spared` ones.
@@ -286,7 +292,7 @@ impl Simulation {
                 if !self.model.log_model_mut((*id, index)).is_being_deleted && !spared.contains(&(*id, index)) {
                     self.verify_partition((*id, index)).await;
                     if self.is_cluster() {
-                        self.model.record_if_violation(self.match_logs(&format!("{name}-{index}")));
+                        self.model.record_if_violation(self.match_logs(&format!("{name}-{index}"), Offset(i64::MAX)));
                     }
                 }
             }

@@ -11,6 +11,8 @@ use std::borrow::Cow;
 
 /// The maximum number of fetches for reading a partition to its end.
 const MAX_FETCHES: u64 = 5_000;
+/// The upper bound of the transaction topic's `delete.retention.ms`.
+pub(super) const MAX_DELETE_RETENTION_MS: u64 = 3_000;
 
 impl Simulation {
     /// Returns whether this run includes the clients that write and read the transaction topic.
@@ -32,7 +34,7 @@ impl Simulation {
             configs: vec![
                 config("cleanup.policy", "compact".to_owned()),
                 config("min.cleanable.dirty.ratio", "0".to_owned()),
-                config("delete.retention.ms", self.network.below(3_000).to_string()),
+                config("delete.retention.ms", self.network.below(MAX_DELETE_RETENTION_MS).to_string()),
             ],
             ..CreatableTopic::default()
         };
@@ -63,14 +65,21 @@ impl Simulation {
         self.model.record_violation("no transaction coordinator was found".to_owned());
     }
 
-    /// Checks that each key holds its last committed value. All transactions must have ended.
+    /// Checks that each key holds its last committed value on every replica, each of which has compacted its log on its
+    /// own. All transactions must have ended.
     pub(super) async fn verify_last_committed_values(&mut self) {
+        for broker in self.options.broker_indexes() {
+            self.verify_last_committed_values_on(broker).await;
+        }
+    }
+
+    async fn verify_last_committed_values_on(&mut self, broker: usize) {
         let Some((topic_id, partitions)) = self.model.transactions.topic else { return };
         for partition in 0..partitions {
             let (mut at, mut all) = (0, Vec::new());
             for _ in 0..MAX_FETCHES {
                 let request = committed_fetch((topic_id, partition), -1, at);
-                let fetched = self.send_and_wait::<FetchRequest<'_>, _>(16, &request, |response| {
+                let fetched = self.send_to_and_wait::<FetchRequest<'_>, _>(Some(broker), 16, &request, |response| {
                     let data = response.responses.first().and_then(|topic| topic.partitions.first())?;
                     let is_stable = data.last_stable_offset == data.high_watermark;
                     Some((data.error_code, is_stable, data.last_stable_offset, committed_records(data, at)))
@@ -100,7 +109,8 @@ impl Simulation {
                 .transactions
                 .check_fetched_records(partition, &all)
                 .and_then(|()| self.model.transactions.check_full_read(partition, &all));
-            self.model.record_if_violation(found.map_err(|reason| format!("ledger partition {partition}: {reason}")));
+            let describe = |reason| format!("ledger partition {partition} on node {}: {reason}", broker + 1);
+            self.model.record_if_violation(found.map_err(describe));
         }
     }
 }
