@@ -179,6 +179,19 @@ impl Authentication {
         self.listeners.store(Arc::new(loaded.listeners));
     }
 
+    /// Returns the security settings with which in-process clients connect to the inter-broker listener. The settings
+    /// follow dynamic config changes and replaced files.
+    ///
+    /// # Errors
+    /// Returns an error that names the invalid or missing config.
+    pub fn internal_client_security(&self) -> Result<Option<Arc<ClientSecurity>>, ConfigError> {
+        match &self.inter_broker_security {
+            Some(shared) => Ok(Some(Arc::clone(shared))),
+            // The listener is PLAINTEXT, or this standalone node has no credentials for it.
+            None => inter_broker_security(&self.config),
+        }
+    }
+
     /// Returns a listener's TLS server, if it uses TLS.
     pub fn tls(&self, listener: &str) -> Option<Arc<TlsServer>> {
         self.tls.get(listener).cloned()
@@ -266,11 +279,14 @@ impl LoadedSecurityConfig {
                 listener_auth_config(config, listener).map_err(|reason| format!("listener {name}: {reason}"))?;
             listeners.insert(name.clone(), Arc::new(login));
         }
-        let among_brokers = (config.inter_broker_listener().to_owned(), "sasl.mechanism.inter.broker.protocol");
         // A standalone node never connects to another node, so it needs no outbound credentials. It can therefore
-        // enable a SASL mechanism for which it has no client credentials.
+        // enable a SASL mechanism for which it has no client credentials. Features that connect to the node itself
+        // then get the error from `internal_client_security`.
         let is_standalone = config.roles.broker && config.roles.controller && config.controller_listener().is_none();
-        let inter_broker_security = if is_standalone { None } else { outbound_security(config, among_brokers)? };
+        let inter_broker_security = match inter_broker_security(config) {
+            Err(_) if is_standalone => None,
+            loaded => loaded?,
+        };
         let controller_security = match config.controller_listener() {
             Some(listener) => outbound_security(config, (listener, "sasl.mechanism.controller.protocol"))?,
             None => None,
@@ -362,11 +378,8 @@ fn load_mechanism_config(
     Ok(SaslMechanismConfig { passwords, oauth_validator, session_ms: session_ms.filter(|millis| *millis > 0) })
 }
 
-/// Returns the security settings with which in-process clients connect to the inter-broker listener.
-///
-/// # Errors
-/// Returns an error that names the invalid or missing config.
-pub fn internal_client_security(config: &NodeConfig) -> Result<Option<Arc<ClientSecurity>>, ConfigError> {
+/// Returns the security settings for this node's connections to the inter-broker listener.
+fn inter_broker_security(config: &NodeConfig) -> Result<Option<Arc<ClientSecurity>>, ConfigError> {
     outbound_security(config, (config.inter_broker_listener().to_owned(), "sasl.mechanism.inter.broker.protocol"))
 }
 

@@ -98,7 +98,9 @@ pub async fn run(
 async fn connect_to_metadata_topic(manager: &ReplicaManager, cluster: &LocalClusterAccess) -> (Client, MetadataTopic) {
     let client_id = format!("thalweg-tiers-{}", manager.context.node_id);
     let (security, peer_transport) = (cluster.security.clone(), cluster.transport.clone());
-    let channel = ChannelOptions { client_id, security, peer_transport, ..ChannelOptions::default() };
+    let request_timeout =
+        Duration::from_millis(manager.context.config.get_i64("request.timeout.ms").max(1).unsigned_abs());
+    let channel = ChannelOptions { client_id, request_timeout, security, peer_transport, ..ChannelOptions::default() };
     let options = ClientOptions { channel, api_timeout: API_TIMEOUT };
     let mut last_logged_error = String::new();
     loop {

@@ -16,6 +16,7 @@ mod truncate;
 use super::disk_sync::{FetcherCommitState, FollowerSyncMode};
 use super::{PartitionKey, ReplicationRole, disk_sync};
 use crate::ReplicationContext;
+use crate::response_limit::ResponseLimit;
 use network::{PeerAddress, PeerError, PeerRequest, PeerTransport};
 use parking_lot::Mutex;
 use partition::partition::{FetchPosition, Partition};
@@ -33,12 +34,8 @@ use types::{ApiError, ErrorCode, LeaderEpoch, NodeId, Offset};
 
 /// The Fetch version used between nodes of the same release.
 const FETCH_VERSION: i16 = 18;
-/// The request timeout, in addition to the time the leader may wait for records.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
-/// The maximum backoff after an error from the leader. Most errors clear with the next metadata change.
-const MAX_BACKOFF: Duration = Duration::from_millis(50);
-/// The backoff after a partition's first fetch error. It doubles with each error, up to [`MAX_BACKOFF`]. It starts
-/// short because a new leader learns of its election within a few milliseconds of its followers.
+/// The backoff after a partition's first fetch error. It doubles with each error, up to `replica.fetch.backoff.ms`. It
+/// starts short because a new leader learns of its election within a few milliseconds of its followers.
 const INITIAL_BACKOFF: Duration = Duration::from_millis(4);
 /// The maximum time that a throttled partition is paused before the throttle is checked again. The limit lets fetching
 /// resume promptly if the throttle is removed.
@@ -124,6 +121,12 @@ pub(super) struct Fetcher {
     session: (i32, i32),
     /// The bytes appended since the fetcher last waited for its records to be synced to disk.
     unsynced_bytes: usize,
+    /// `replica.socket.timeout.ms`: how long a request waits without progress, in addition to the time that the leader
+    /// may wait for records.
+    request_timeout: Duration,
+    /// `replica.fetch.backoff.ms`. Most errors clear with the next metadata change.
+    max_backoff: Duration,
+    response_limit: ResponseLimit,
 }
 
 impl Fetcher {
@@ -134,7 +137,16 @@ impl Fetcher {
         commit_state: Rc<FetcherCommitState>,
     ) -> Self {
         let (partitions, changed_partitions, forgotten_partitions) = Default::default();
+        let number = |name: &str| deps.context.config.get_i64(name);
+        let duration = |name: &str| Duration::from_millis(number(name).max(1).unsigned_abs());
+        let bytes = |name: &str| usize::try_from(number(name)).unwrap_or(0);
         Self {
+            request_timeout: duration("replica.socket.timeout.ms"),
+            max_backoff: duration("replica.fetch.backoff.ms"),
+            response_limit: ResponseLimit::new(
+                bytes("replica.fetch.min.bytes"),
+                bytes("replica.fetch.response.max.bytes"),
+            ),
             deps,
             leader,
             mailbox,
@@ -160,7 +172,7 @@ impl Fetcher {
             }
             if !self.fetch_once(&to_fetch).await {
                 self.reset_session();
-                tokio::time::sleep(MAX_BACKOFF).await;
+                tokio::time::sleep(self.max_backoff).await;
             }
         }
     }
@@ -266,7 +278,8 @@ impl Fetcher {
     async fn fetch_once(&mut self, to_fetch: &[(PartitionKey, FetchPosition)]) -> bool {
         let Some(address) = self.deps.context.broker_address(self.leader) else { return false };
         let request = self.build_request(to_fetch);
-        let waits = Duration::from_millis(u64::from(request.max_wait_ms.unsigned_abs())) + REQUEST_TIMEOUT;
+        let max_wait = Duration::from_millis(u64::from(request.max_wait_ms.unsigned_abs()));
+        let waits = max_wait + self.request_timeout;
         let (peers, line) = (Arc::clone(&self.deps.replicas.peers), Arc::clone(&self.mailbox));
         let Ok(in_flight) = peers.start_request(&address, &request, FETCH_VERSION, waits) else { return false };
         if disk_sync::exceeds_unsynced_limit(
@@ -279,7 +292,11 @@ impl Fetcher {
         let has_more = line.wait(self.next_resume_time());
         let mut outcomes = Vec::new();
         let result = {
-            let take = |process: FetchResponse<'_>| self.process_response(&process, &mut outcomes);
+            let started_at = Instant::now();
+            let take = |response: FetchResponse<'_>| {
+                self.response_limit.on_response(record_bytes(&response), started_at.elapsed(), max_wait);
+                self.process_response(&response, &mut outcomes)
+            };
             let mut response_future = std::pin::pin!(in_flight.response(take));
             tokio::select! {
                 biased;
@@ -296,7 +313,11 @@ impl Fetcher {
                 tracing::debug!(leader = %self.leader, ?code, "fetch session with the leader ended");
                 return false;
             }
-            Err(PeerError::PeerExited | PeerError::Disconnected(_) | PeerError::TimedOut) => return false,
+            Err(PeerError::TimedOut) => {
+                self.response_limit.on_timeout();
+                return false;
+            }
+            Err(PeerError::PeerExited | PeerError::Disconnected(_)) => return false,
         }
         self.handle_outcomes(outcomes).await;
         true
@@ -335,7 +356,7 @@ impl Fetcher {
             },
             max_wait_ms: number("replica.fetch.wait.max.ms"),
             min_bytes: number("replica.fetch.min.bytes"),
-            max_bytes: number("replica.fetch.response.max.bytes"),
+            max_bytes: i32::try_from(self.response_limit.bytes()).unwrap_or(i32::MAX),
             session_id: self.session.0,
             session_epoch: self.session.1,
             forgotten_topics_data: if self.session.1 == 0 { Vec::new() } else { forgotten.collect() },
@@ -479,7 +500,7 @@ impl Fetcher {
     fn back_off(&mut self, key: PartitionKey) {
         let Some(followed) = self.partitions.get_mut(&key) else { return };
         let time = followed.backoff;
-        followed.backoff = MAX_BACKOFF.min(time * 2);
+        followed.backoff = self.max_backoff.min(time * 2);
         self.pause(key, time);
     }
 
@@ -492,6 +513,12 @@ impl Fetcher {
             }
         }
     }
+}
+
+/// Returns the total size of the records in a response.
+fn record_bytes(response: &FetchResponse<'_>) -> usize {
+    let partitions = response.responses.iter().flat_map(|topic| &topic.partitions);
+    partitions.map(|data| if let Records::Bytes(bytes) = &data.records { bytes.len() } else { 0 }).sum()
 }
 
 /// Returns how long a throttled partition must pause, at most [`MAX_THROTTLE_DELAY`], or `None` if it is not throttled.

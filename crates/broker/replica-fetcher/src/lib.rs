@@ -7,6 +7,7 @@
 mod alter_partition;
 mod disk_sync;
 mod fetcher;
+mod response_limit;
 mod throttle;
 
 use alter_partition::AlterPartitionQueue;

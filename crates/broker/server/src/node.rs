@@ -199,7 +199,7 @@ impl Node {
     /// # Errors
     /// Fails if the config does not let the node authenticate to itself.
     pub fn internal_client_config(&self) -> Result<(String, Option<Arc<ClientSecurity>>), StartError> {
-        let security = apis::authentication::internal_client_security(&self.broker.context.config);
+        let security = self.broker.authentication.internal_client_security();
         let address = self.service_host().listener_address(&self.broker.context.inter_broker_listener);
         Ok((address, security.map_err(|error| StartError::Configuration(error.into()))?))
     }

@@ -19,8 +19,8 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Deref;
 use std::pin::{Pin, pin};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::{Arc, Weak};
 use tokio::time::{Duration, Instant};
 
 /// Initial retry backoff. It doubles up to [`MAX_BACKOFF`] (KIP-580).
@@ -129,9 +129,11 @@ struct ClientInner {
     /// Pools whose owning consumer or producer was dropped. The client closes their connections the next time it looks
     /// up a connection.
     released_pools: Mutex<Vec<PoolId>>,
-    /// The open connections. The lock is held while a connection is being opened, so that concurrent callers do not
-    /// open duplicate connections.
-    channels: tokio::sync::Mutex<BTreeMap<(PoolId, i32), Channel>>,
+    /// The open connections.
+    channels: Mutex<BTreeMap<(PoolId, i32), Channel>>,
+    /// A lock for each connection that is being opened. Concurrent callers then do not open duplicate connections, and
+    /// a broker that is slow to reach does not delay requests to the others.
+    connect_locks: Mutex<BTreeMap<(PoolId, i32), Weak<tokio::sync::Mutex<()>>>>,
     /// The last time closed connections were removed.
     last_channel_cleanup_at: Mutex<Instant>,
     metadata: Mutex<Arc<ClusterMetadata>>,
@@ -167,7 +169,8 @@ impl Client {
             options,
             next_pool_id: AtomicU32::new(PoolId::FIRST_OWNED_POOL_ID),
             released_pools: Mutex::default(),
-            channels: tokio::sync::Mutex::new(BTreeMap::new()),
+            channels: Mutex::default(),
+            connect_locks: Mutex::default(),
             last_channel_cleanup_at: Mutex::new(Instant::now()),
             metadata: Mutex::new(Arc::new(ClusterMetadata::default())),
             known_reachable_addresses: Mutex::default(),
@@ -214,7 +217,37 @@ impl Client {
     /// # Errors
     /// Fails if the broker is unknown or cannot be reached.
     pub async fn channel(&self, pool: PoolId, node: i32) -> Result<Channel, Error> {
-        let mut channels = self.inner.channels.lock().await;
+        if let Some(channel) = self.open_channel(pool, node) {
+            return Ok(channel);
+        }
+        let connect_lock = self.connect_lock(pool, node);
+        let _connecting = connect_lock.lock().await;
+        if let Some(channel) = self.open_channel(pool, node) {
+            return Ok(channel);
+        }
+        let metadata = self.metadata();
+        let broker = metadata.brokers.get(&node).ok_or_else(|| {
+            Error::broker(format!("broker {node} is unknown"), types::ErrorCode::LeaderNotAvailable.code(), None)
+        })?;
+        match self.connect_to_broker(&metadata, broker).await {
+            Ok(channel) => {
+                self.inner.channels.lock().insert((pool, node), channel.clone());
+                Ok(channel)
+            }
+            Err(Error::AdvertisedUnreachable(advertised)) => {
+                // If the cluster has only one broker and we have an open connection, the broker is clearly running. In
+                // that case its advertised address must be wrong, so retrying cannot help.
+                let runs = metadata.brokers.len() == 1
+                    && self.inner.channels.lock().values().any(|channel| !channel.is_closed());
+                Err(Error::AdvertisedUnreachable(AdvertisedUnreachable { is_broker_running: runs, ..advertised }))
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Returns a pool's connection to a broker if it is open. Also drops the connections that are no longer needed.
+    fn open_channel(&self, pool: PoolId, node: i32) -> Option<Channel> {
+        let mut channels = self.inner.channels.lock();
         for left in std::mem::take(&mut *self.inner.released_pools.lock()) {
             while let Some(key) = channels.range((left, i32::MIN)..=(left, i32::MAX)).next().map(|(key, _)| *key) {
                 channels.remove(&key);
@@ -223,26 +256,16 @@ impl Client {
         if self.is_channel_cleanup_due() {
             channels.retain(|_, channel| !channel.is_closed());
         }
-        if let Some(channel) = channels.get(&(pool, node)).filter(|channel| !channel.is_closed()) {
-            return Ok(channel.clone());
-        }
-        let metadata = self.metadata();
-        let broker = metadata.brokers.get(&node).ok_or_else(|| {
-            Error::broker(format!("broker {node} is unknown"), types::ErrorCode::LeaderNotAvailable.code(), None)
-        })?;
-        match self.connect_to_broker(&metadata, broker).await {
-            Ok(channel) => {
-                channels.insert((pool, node), channel.clone());
-                Ok(channel)
-            }
-            Err(Error::AdvertisedUnreachable(advertised)) => {
-                // If the cluster has only one broker and we have an open connection, the broker is clearly running. In
-                // that case its advertised address must be wrong, so retrying cannot help.
-                let runs = metadata.brokers.len() == 1 && channels.values().any(|channel| !channel.is_closed());
-                Err(Error::AdvertisedUnreachable(AdvertisedUnreachable { is_broker_running: runs, ..advertised }))
-            }
-            Err(error) => Err(error),
-        }
+        channels.get(&(pool, node)).filter(|channel| !channel.is_closed()).cloned()
+    }
+
+    /// Returns the lock that a caller holds while it opens a pool's connection to a broker.
+    fn connect_lock(&self, pool: PoolId, node: i32) -> Arc<tokio::sync::Mutex<()>> {
+        let mut locks = self.inner.connect_locks.lock();
+        locks.retain(|_, lock| lock.strong_count() > 0);
+        let lock = locks.get(&(pool, node)).and_then(Weak::upgrade).unwrap_or_default();
+        locks.insert((pool, node), Arc::downgrade(&lock));
+        lock
     }
 
     /// Returns whether it is time to remove closed connections from `channels`. Without this periodic cleanup, a
@@ -335,7 +358,7 @@ impl Client {
 
     async fn find_any_channel(&self) -> Result<Channel, Error> {
         let open = {
-            let channels = self.inner.channels.lock().await;
+            let channels = self.inner.channels.lock();
             channels
                 .iter()
                 .find(|((pool, _), channel)| *pool == PoolId::SHARED && !channel.is_closed())
@@ -353,8 +376,7 @@ impl Client {
         for address in &self.inner.bootstrap {
             match Channel::connect(address, self.inner.options.channel.clone()).await {
                 Ok(channel) => {
-                    let mut channels = self.inner.channels.lock().await;
-                    channels.insert((PoolId::SHARED, BOOTSTRAP_NODE), channel.clone());
+                    self.inner.channels.lock().insert((PoolId::SHARED, BOOTSTRAP_NODE), channel.clone());
                     return Ok(channel);
                 }
                 Err(error) => last_error = error.to_string(),
@@ -366,8 +388,8 @@ impl Client {
     /// Drops the connections of the shared pool, so that later admin requests open new ones. Call this after abandoning
     /// a request, because a broker responds in order and the abandoned request would block later requests on the same
     /// connection.
-    pub(crate) async fn reset_shared_channels(&self) {
-        self.inner.channels.lock().await.retain(|(pool, _), _| *pool != PoolId::SHARED);
+    pub(crate) fn reset_shared_channels(&self) {
+        self.inner.channels.lock().retain(|(pool, _), _| *pool != PoolId::SHARED);
     }
 
     /// Returns a connection to the node that handles admin requests.

@@ -59,12 +59,12 @@ fn unsupported_config_prevents_startup_only_if_it_affects_security() {
         assert!(parse_config_with(unsafe_line).is_err(), "{unsafe_line}");
     }
     let startup = NodeConfig::from_properties(&Properties::parse(&format!(
-        "{KAFKA_SERVER_PROPERTIES}no.such.key=1\nreplica.fetch.backoff.ms=500\n"
+        "{KAFKA_SERVER_PROPERTIES}no.such.key=1\nsasl.kerberos.kinit.cmd=/bin/kinit\n"
     )))
     .unwrap();
     let warnings: Vec<_> = startup.warnings.iter().map(|warning| warning.0.as_str()).collect();
     assert!(warnings.iter().any(|warning| warning.starts_with("no.such.key")), "{warnings:?}");
-    assert!(warnings.iter().any(|warning| warning.starts_with("replica.fetch.backoff.ms")), "{warnings:?}");
+    assert!(warnings.iter().any(|warning| warning.starts_with("sasl.kerberos.kinit.cmd")), "{warnings:?}");
 }
 
 #[test]

@@ -2,6 +2,8 @@
 //!
 //! It never follows a redirect, so only the configured host is contacted.
 
+use crate::dial::{DialOptions, dial};
+use crate::name_cache::NameCache;
 use crate::transport::tls::{TlsClient, TlsSocket};
 use bytes::Bytes;
 use http_body_util::{BodyExt, Limited};
@@ -9,7 +11,7 @@ use hyper::body::{Body, Incoming};
 use hyper::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE};
 use hyper::{Request, Response, StatusCode, Uri};
 use hyper_util::client::legacy::Client;
-use hyper_util::client::legacy::connect::{Connected, Connection, HttpConnector};
+use hyper_util::client::legacy::connect::{Connected, Connection};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use std::error::Error;
 use std::io;
@@ -19,18 +21,32 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
+use tokio::time::Instant;
 use tokio_util::either::Either;
 use tower_service::Service;
 
-/// How long the TCP and TLS handshakes may take.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long [`fetch`] may take.
-const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
+/// The minimum rate at which a response body must arrive, so that a server cannot block [`fetch`] indefinitely.
+const MIN_BODY_BYTES_PER_SECOND: u32 = 1024;
 const MAX_IDLE_CONNECTIONS_PER_HOST: usize = 16;
 /// The maximum size of an identity provider's response. A key takes a few hundred bytes.
 const MAX_IDP_RESPONSE_BYTES: usize = 1 << 20;
 
 type BoxError = Box<dyn Error + Send + Sync>;
+
+/// The timeouts of an HTTP request. Neither includes the name lookup.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct HttpTimeouts {
+    /// How long the TCP handshake and the TLS handshake may each take.
+    pub(crate) connect: Duration,
+    /// How long to wait for more of the response.
+    pub(crate) read: Duration,
+}
+
+impl Default for HttpTimeouts {
+    fn default() -> Self {
+        Self { connect: Duration::from_secs(5), read: Duration::from_secs(10) }
+    }
+}
 
 /// The reason why an HTTP request failed. It never contains the request's headers or body.
 #[derive(Debug, thiserror::Error)]
@@ -67,11 +83,12 @@ impl<B: Body<Data: Send, Error: Into<BoxError>> + Send + Unpin + 'static> HttpCl
     /// Creates a client. Without `tls`, requests to `https://` URLs fail.
     #[must_use]
     pub fn new(tls: Option<Arc<TlsClient>>) -> Self {
-        let mut tcp = HttpConnector::new();
-        tcp.enforce_http(false);
-        tcp.set_nodelay(true);
+        Self::with_connect_timeout(tls, HttpTimeouts::default().connect)
+    }
+
+    fn with_connect_timeout(tls: Option<Arc<TlsClient>>, timeout: Duration) -> Self {
         let mut builder = Client::builder(TokioExecutor::new());
-        Self(builder.pool_max_idle_per_host(MAX_IDLE_CONNECTIONS_PER_HOST).build(Connector { tcp, tls }))
+        Self(builder.pool_max_idle_per_host(MAX_IDLE_CONNECTIONS_PER_HOST).build(Connector { timeout, tls }))
     }
 
     /// Sends a request with an absolute URL, and returns when the response's headers have arrived.
@@ -86,8 +103,8 @@ impl<B: Body<Data: Send, Error: Into<BoxError>> + Send + Unpin + 'static> HttpCl
     }
 }
 
-/// Sends one request on a new connection and returns the response. The response body may be at most `bytes_max` bytes,
-/// and the whole exchange must finish within ten seconds.
+/// Sends one request on a new connection and returns the response. The response body may be at most `bytes_max` bytes.
+/// The request times out if the response stalls for ten seconds.
 ///
 /// # Errors
 /// Fails if no complete response arrives. An HTTP error status is not treated as a failure.
@@ -96,12 +113,31 @@ pub async fn fetch(
     request: Request<String>,
     bytes_max: usize,
 ) -> Result<Response<Bytes>, HttpError> {
-    let exchange = async {
-        let (head, body) = HttpClient::new(tls).send(request).await?.into_parts();
-        let body = Limited::new(body, bytes_max).collect().await.map_err(HttpError::Transport)?;
-        Ok(Response::from_parts(head, body.to_bytes()))
-    };
-    tokio::time::timeout(FETCH_TIMEOUT, exchange).await.map_err(|_| HttpError::Timeout(FETCH_TIMEOUT))?
+    fetch_with_timeouts(tls, request, bytes_max, HttpTimeouts::default()).await
+}
+
+async fn fetch_with_timeouts(
+    tls: Option<Arc<TlsClient>>,
+    request: Request<String>,
+    bytes_max: usize,
+    HttpTimeouts { connect, read }: HttpTimeouts,
+) -> Result<Response<Bytes>, HttpError> {
+    // Fill the name cache first, so that a slow lookup does not count against the timeout below.
+    let host = request.uri().host().unwrap_or_default();
+    NameCache::system().resolve(host).await.map_err(|error| HttpError::Connect(error.into()))?;
+    let client = HttpClient::with_connect_timeout(tls, connect);
+    let response = tokio::time::timeout(connect + read, client.send(request)).await;
+    let (head, body) = response.map_err(|_| HttpError::Timeout(connect + read))??.into_parts();
+    let (mut body, mut bytes, mut deadline) = (Limited::new(body, bytes_max), Vec::new(), Instant::now() + read);
+    loop {
+        let frame = tokio::time::timeout_at(deadline, body.frame()).await.map_err(|_| HttpError::Timeout(read))?;
+        let Some(frame) = frame else { return Ok(Response::from_parts(head, bytes.into())) };
+        if let Ok(chunk) = frame.map_err(HttpError::Transport)?.into_data() {
+            bytes.extend_from_slice(&chunk);
+            let earned = Duration::from_secs(chunk.len() as u64) / MIN_BODY_BYTES_PER_SECOND;
+            deadline = (deadline + earned).min(Instant::now() + read);
+        }
+    }
 }
 
 /// A form to post to an identity provider.
@@ -122,6 +158,15 @@ pub async fn fetch_from_identity_provider(
     url: &str,
     form: Option<PostForm<'_>>,
 ) -> Result<Bytes, HttpError> {
+    fetch_from_identity_provider_with_timeouts(tls, url, form, HttpTimeouts::default()).await
+}
+
+pub(crate) async fn fetch_from_identity_provider_with_timeouts(
+    tls: &Arc<TlsClient>,
+    url: &str,
+    form: Option<PostForm<'_>>,
+    timeouts: HttpTimeouts,
+) -> Result<Bytes, HttpError> {
     if !url.starts_with("https://") {
         return Err(HttpError::NotHttps(url.to_owned()));
     }
@@ -133,7 +178,7 @@ pub async fn fetch_from_identity_provider(
             .header(CONTENT_TYPE, "application/x-www-form-urlencoded")
             .body(body.to_owned()),
     };
-    let response = fetch(Some(Arc::clone(tls)), request?, MAX_IDP_RESPONSE_BYTES).await?;
+    let response = fetch_with_timeouts(Some(Arc::clone(tls)), request?, MAX_IDP_RESPONSE_BYTES, timeouts).await?;
     match response.status() {
         StatusCode::OK => Ok(response.into_body()),
         status => Err(HttpError::Status(status)),
@@ -142,7 +187,7 @@ pub async fn fetch_from_identity_provider(
 
 #[derive(Clone, Debug)]
 struct Connector {
-    tcp: HttpConnector,
+    timeout: Duration,
     tls: Option<Arc<TlsClient>>,
 }
 
@@ -156,17 +201,20 @@ impl Service<Uri> for Connector {
     }
 
     fn call(&mut self, url: Uri) -> Self::Future {
-        let (connecting, tls) = (self.tcp.call(url.clone()), self.tls.clone());
-        let connect = async move {
-            let socket = connecting.await?.into_inner();
-            if url.scheme_str() != Some("https") {
+        let Connector { timeout, tls } = self.clone();
+        Box::pin(async move {
+            let is_https = url.scheme_str() == Some("https");
+            let host = url.host().ok_or("the URL has no host")?;
+            let port = url.port_u16().unwrap_or(if is_https { 443 } else { 80 });
+            let socket = dial(NameCache::system(), (host, port), DialOptions::with_timeout(timeout)).await?;
+            if !is_https {
                 return Ok(TokioIo::new(MaybeTlsSocket(Either::Left(socket))));
             }
             let tls = tls.ok_or("TLS is not configured for https:// URLs")?;
-            let socket = tls.connect(url.host().unwrap_or_default(), socket).await?;
+            let socket = tokio::time::timeout(timeout, tls.connect(host, socket)).await;
+            let socket = socket.map_err(|_| "the TLS handshake timed out")??;
             Ok(TokioIo::new(MaybeTlsSocket(Either::Right(Box::new(socket)))))
-        };
-        Box::pin(async move { tokio::time::timeout(CONNECT_TIMEOUT, connect).await? })
+        })
     }
 }
 
@@ -204,7 +252,7 @@ impl AsyncWrite for MaybeTlsSocket {
 
 #[cfg(test)]
 mod tests {
-    use super::{HttpError, fetch};
+    use super::{Duration, HttpError, HttpTimeouts, fetch, fetch_with_timeouts};
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
     /// Returns the request that a server receives, and the body that the client decodes from `response`.
@@ -230,6 +278,32 @@ mod tests {
         let (request, body) = round_trip(chunked, 2).await;
         assert_eq!(request, "GET /keys HTTP/1.1\r\nhost: 127.0.0.1:PORT\r\n\r\n");
         assert_eq!(body.unwrap(), "{}");
+    }
+
+    /// Sends a response with 20 chunks of `chunk_bytes`, one every 50 ms, to a client whose read timeout is 500 ms.
+    async fn fetch_slow_body(chunk_bytes: usize) -> Result<usize, HttpError> {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let url = format!("http://{}/", listener.local_addr().unwrap());
+        tokio::spawn(async move {
+            let (mut stream, mut pace) = (listener.accept().await?.0, tokio::time::interval(Duration::from_millis(50)));
+            stream.read_buf(&mut Vec::with_capacity(1024)).await?;
+            stream.write_all(b"HTTP/1.1 200 OK\r\nConnection: close\r\n\r\n").await?;
+            for _ in 0..20 {
+                pace.tick().await;
+                stream.write_all(&vec![b' '; chunk_bytes]).await?;
+            }
+            stream.shutdown().await
+        });
+        let timeouts = HttpTimeouts { read: Duration::from_millis(500), ..HttpTimeouts::default() };
+        let request = hyper::Request::get(url).body(String::new()).unwrap();
+        fetch_with_timeouts(None, request, 1 << 20, timeouts).await.map(|response| response.body().len())
+    }
+
+    #[tokio::test]
+    async fn slow_response_times_out_only_below_the_minimum_rate() {
+        let (slow, too_slow) = tokio::join!(fetch_slow_body(1000), fetch_slow_body(1));
+        assert_eq!(slow.unwrap(), 20_000);
+        assert!(matches!(too_slow, Err(HttpError::Timeout(_))), "{too_slow:?}");
     }
 
     /// Covers attack S31 of `docs/internals/attacks.md`.

@@ -9,15 +9,19 @@
 //! - Every queue is bounded.
 //! - A malformed frame closes only its own connection.
 //! - The server side handles frames and their sizes but never parses their content. Only [`Channel`] reads headers.
-//! - Everything runs on current-thread runtimes inside a `LocalSet`.
+//! - A request times out only if its connection makes no progress, however long the transfer takes.
+//! - Everything except name lookups runs on current-thread runtimes inside a `LocalSet`.
 
 mod buffer_pool;
 mod config_providers;
 mod connection;
+mod descriptors;
+mod dial;
 mod error;
 mod http_client;
 mod listener;
 mod log_limit;
+mod name_cache;
 mod options;
 mod outbound;
 mod quotas;
@@ -34,15 +38,15 @@ pub use http_client::{HttpClient, HttpError, PostForm, fetch, fetch_from_identit
 pub use listener::{Acceptor, ConnectionLoop, Listener, ReservedSocket};
 pub use options::ListenerOptions;
 pub use outbound::channel::{
-    Channel, ChannelError, ChannelOptions, ImpersonatedUser, InFlightRequest, RawInFlightRequest, ResponseBody,
-    ResponseFrame, VersionRange,
+    Channel, ChannelError, ChannelOptions, ImpersonatedUser, InFlightRequest, ProgressCallback, RawInFlightRequest,
+    ResponseBody, ResponseFrame, VersionRange,
 };
 pub use outbound::client_security::{ClientSecurity, ConfigValues, UserLoginConfig, random_bytes, random_hex};
 pub use outbound::peers::{
-    ExitWatchGuard, PeerAddress, PeerError, PeerExitCallback, PeerRequest, PeerTransport, PendingResponse,
+    ExitWatchGuard, PeerAddress, PeerError, PeerExitCallback, PeerOptions, PeerRequest, PeerTransport, PendingResponse,
     ResponseCallback, SocketPeerTransport,
 };
-pub use quotas::{ConnectionQuotas, QuotaLimits};
+pub use quotas::{ConnectionQuotas, ListenerRole, QuotaLimits};
 pub use request_memory::RequestMemory;
 pub use response_memory::ResponseMemory;
 pub use service::{

@@ -5,15 +5,17 @@
 
 use crate::buffer_pool::BufferPool;
 use crate::connection::{self, ConnectionResources};
+use crate::descriptors::{DescriptorPriority, DescriptorUsage, descriptor_limit};
 use crate::log_limit::{LogRateLimiter, sanitize_for_log};
 use crate::options::ListenerOptions;
-use crate::quotas::ConnectionPermit;
+use crate::quotas::{ConnectionPermit, ListenerRole};
 use crate::service::{ConnectionInfo, Service};
 use crate::shutdown::ShutdownSignal;
 use crate::transport::Transport;
 use crate::transport::tls::TlsServer;
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::os::fd::AsRawFd;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -222,13 +224,13 @@ impl Acceptor {
 
     async fn dispatch(&self, stream: TcpStream, remote: SocketAddr, loop_index: usize) -> io::Result<()> {
         let remote = to_canonical_addr(remote);
-        let Some(permit) = self.options.quotas.admit(remote).await else {
-            self.options.observer.connection_refused(&self.options.name);
-            self.warn_rate_limited(&format!(
-                "closed a connection from {remote}: its address has reached max.connections.per.ip or exceeded its \
-                 connection_creation_rate quota"
-            ));
-            return Ok(());
+        let permit = match self.admit(&stream, remote).await {
+            Ok(permit) => permit,
+            Err(reason) => {
+                self.options.observer.connection_refused(&self.options.name);
+                self.warn_rate_limited(&format!("closed a connection from {remote}: {reason}"));
+                return Ok(());
+            }
         };
         // Deregister the socket from this runtime's reactor, since it moves to the event loop's runtime.
         let stream = stream.into_std()?;
@@ -255,6 +257,33 @@ impl Acceptor {
             .send(AcceptedConnection { stream, peer, permit })
             .await
             .map_err(|_| io::Error::other("the connection loop has stopped"))
+    }
+
+    /// Applies the file descriptor limit and the connection quotas. If the connection must be closed, returns the reason.
+    async fn admit(&self, stream: &TcpStream, remote: SocketAddr) -> Result<ConnectionPermit, String> {
+        let ListenerOptions { quotas, role, segment_descriptors, .. } = &*self.options;
+        let usage = DescriptorUsage {
+            limit: descriptor_limit(),
+            for_segments: *segment_descriptors,
+            connections: quotas.connection_count(),
+            descriptor: usize::try_from(stream.as_raw_fd()).unwrap_or(0),
+        };
+        let priority = || match role {
+            ListenerRole::Controller => DescriptorPriority::Node,
+            ListenerRole::Shared | ListenerRole::InterBroker if quotas.is_broker_address(remote.ip()) => {
+                DescriptorPriority::Node
+            }
+            ListenerRole::InterBroker => DescriptorPriority::InterBrokerListener,
+            ListenerRole::Shared | ListenerRole::Client => DescriptorPriority::Client,
+        };
+        if !usage.admits(DescriptorPriority::Client) && !usage.admits(priority()) {
+            let DescriptorUsage { connections, limit, .. } = usage;
+            return Err(format!(
+                "too few file descriptors are left ({connections} connections are open, and the limit on open files \
+                 is {limit}); raise the limit"
+            ));
+        }
+        Ok(quotas.admit(remote, *role).await?)
     }
 
     fn warn_rate_limited(&self, message: &str) {

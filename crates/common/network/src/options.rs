@@ -1,6 +1,6 @@
 //! Options of a listener and its connections: the name, limits, and state shared with other listeners.
 
-use crate::quotas::ConnectionQuotas;
+use crate::quotas::{ConnectionQuotas, ListenerRole};
 use crate::request_memory::RequestMemory;
 use crate::response_memory::ResponseMemory;
 use crate::service::{ConnectionObserver, NoObserver};
@@ -39,6 +39,10 @@ pub struct ListenerOptions {
     pub send_buffer_bytes: Option<usize>,
     /// Connection counts and limits, shared by the listeners of a node.
     pub quotas: Arc<ConnectionQuotas>,
+    /// Who connects to the listener.
+    pub role: ListenerRole,
+    /// The number of the process's file descriptors that log segments may use, and that connections must leave free.
+    pub segment_descriptors: usize,
     /// Receives connection events for metrics.
     pub observer: Arc<dyn ConnectionObserver>,
 }
@@ -60,6 +64,8 @@ impl ListenerOptions {
             receive_buffer_bytes: None,
             send_buffer_bytes: None,
             quotas,
+            role: ListenerRole::Client,
+            segment_descriptors: 0,
             observer: Arc::new(NoObserver),
         }
     }

@@ -3,6 +3,7 @@
 //!
 //! The connection counts are exact, because they are updated under a single lock whenever a connection opens or closes.
 
+use crate::name_cache::NameCache;
 use parking_lot::Mutex;
 use quota::{QuotaTable, Rate, RateWindow};
 use std::collections::BTreeMap;
@@ -17,12 +18,33 @@ use types::MonotonicTime;
 /// evicted.
 const MAX_TRACKED_IPS: usize = 50_000;
 
+/// The number of connections above `max.connections` that each other broker gets on a listener shared with clients. A
+/// broker opens one connection for each kind of request.
+const EXTRA_CONNECTIONS_PER_BROKER: usize = 16;
+
+/// Who connects to a listener, which determines how its connections are limited (KIP-402).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ListenerRole {
+    /// Only clients connect. At `max.connections`, new connections wait.
+    Client,
+    /// The broker's only listener, which serves both clients and other brokers. At `max.connections`, connections from
+    /// the addresses of other brokers are still admitted. Clients are rejected, because a waiting client would block
+    /// the brokers behind it in the listen backlog. If there are no other brokers, clients wait.
+    Shared,
+    /// The inter-broker listener of a broker that has other listeners for clients. Its connections count toward
+    /// `max.connections`, but neither that limit nor `max.connection.creation.rate` delays them.
+    InterBroker,
+    /// A controller listener. Its connections are counted separately from the broker's.
+    Controller,
+}
+
 /// The connection limits of a node.
 #[derive(Clone, Debug)]
 pub struct QuotaLimits {
-    /// `max.connections`, across all listeners. At this limit, newly accepted connections wait until another connection
-    /// closes.
+    /// `max.connections`, across all listeners. [`ListenerRole`] describes what happens at this limit.
     pub connections_max: usize,
+    /// The advertised inter-broker host of each other broker.
+    pub broker_hosts: Vec<String>,
     /// `max.connections.per.ip`. Further connections from that address are closed immediately.
     pub max_connections_per_ip: usize,
     /// `max.connections.per.ip.overrides`, with host names already resolved to IP addresses.
@@ -40,6 +62,7 @@ impl Default for QuotaLimits {
     fn default() -> Self {
         Self {
             connections_max: i32::MAX as usize,
+            broker_hosts: Vec::new(),
             max_connections_per_ip: i32::MAX as usize,
             per_ip_overrides: BTreeMap::new(),
             creation_rate_max: f64::INFINITY,
@@ -53,7 +76,8 @@ impl Default for QuotaLimits {
 #[derive(Debug)]
 pub struct ConnectionQuotas {
     limits: Mutex<QuotaLimits>,
-    counts: Mutex<ConnectionCounts>,
+    broker_counts: Mutex<ConnectionCounts>,
+    controller_counts: Mutex<ConnectionCounts>,
     slot_freed: Notify,
     started_at: Instant,
 }
@@ -72,8 +96,14 @@ impl ConnectionQuotas {
     /// Creates the quotas with no connections counted.
     #[must_use]
     pub fn new(limits: QuotaLimits) -> Arc<Self> {
-        let (limits, counts) = (Mutex::new(limits), Mutex::new(ConnectionCounts::default()));
-        Arc::new(Self { limits, counts, slot_freed: Notify::new(), started_at: Instant::now() })
+        let (limits, (broker_counts, controller_counts)) = (Mutex::new(limits), Default::default());
+        Arc::new(Self {
+            limits,
+            broker_counts,
+            controller_counts,
+            slot_freed: Notify::new(),
+            started_at: Instant::now(),
+        })
     }
 
     /// Updates the limits, which are dynamic configs. Open connections stay open.
@@ -85,44 +115,67 @@ impl ConnectionQuotas {
     /// Returns the number of open connections.
     #[must_use]
     pub fn connection_count(&self) -> usize {
-        self.counts.lock().total
+        let broker_total = self.broker_counts.lock().total;
+        broker_total + self.controller_counts.lock().total
+    }
+
+    /// Returns whether `ip` is an address of another broker.
+    pub(crate) fn is_broker_address(&self, ip: IpAddr) -> bool {
+        self.limits.lock().is_broker_address(ip)
+    }
+
+    fn counts(&self, role: ListenerRole) -> &Mutex<ConnectionCounts> {
+        if role == ListenerRole::Controller { &self.controller_counts } else { &self.broker_counts }
     }
 
     /// Returns a permit for a new connection from `remote`, waiting first if the node is at its connection limit.
-    /// Returns `None` if the connection would exceed a per-IP limit.
-    pub(crate) async fn admit(self: &Arc<Self>, remote: SocketAddr) -> Option<ConnectionPermit> {
+    /// If the connection must be closed, returns the reason.
+    pub(crate) async fn admit(
+        self: &Arc<Self>,
+        remote: SocketAddr,
+        role: ListenerRole,
+    ) -> Result<ConnectionPermit, &'static str> {
         let ip = remote.ip().to_canonical();
         loop {
             let closed = self.slot_freed.notified();
             tokio::pin!(closed);
             closed.as_mut().enable();
-            match self.try_admit(ip) {
-                AdmissionDecision::Admitted => return Some(ConnectionPermit { quotas: Arc::clone(self), ip }),
-                AdmissionDecision::Rejected => return None,
+            match self.try_admit(ip, role) {
+                AdmissionDecision::Admitted => return Ok(ConnectionPermit { quotas: Arc::clone(self), ip, role }),
+                AdmissionDecision::Rejected(reason) => return Err(reason),
                 AdmissionDecision::NodeAtLimit => closed.await,
                 AdmissionDecision::Throttled(wait) => tokio::time::sleep(wait).await,
             }
         }
     }
 
-    fn try_admit(&self, ip: IpAddr) -> AdmissionDecision {
+    fn try_admit(&self, ip: IpAddr, role: ListenerRole) -> AdmissionDecision {
         let limits = self.limits.lock();
-        let mut counts = self.counts.lock();
+        let mut counts = self.counts(role).lock();
         let from_ip = counts.per_ip.get(&ip).copied().unwrap_or(0);
         if from_ip >= limits.per_ip_overrides.get(&ip).copied().unwrap_or(limits.max_connections_per_ip) {
-            return AdmissionDecision::Rejected;
+            return AdmissionDecision::Rejected("its address has reached max.connections.per.ip");
         }
         let now = MonotonicTime(0).plus(self.started_at.elapsed());
         let quota = limits.creation_rates.ip_quota(&ip.to_string());
         if let Some(quota) = quota
             && !counts.creation_rate(now, limits.window, ip).throttle_time(now, limits.window, quota).is_zero()
         {
-            return AdmissionDecision::Rejected;
+            return AdmissionDecision::Rejected("its address has exceeded its connection_creation_rate quota");
         }
-        if counts.total >= limits.connections_max {
-            return AdmissionDecision::NodeAtLimit;
+        let is_exempt = role == ListenerRole::InterBroker;
+        if counts.total >= limits.connections_max && !is_exempt {
+            if role != ListenerRole::Shared || limits.broker_hosts.is_empty() {
+                return AdmissionDecision::NodeAtLimit;
+            }
+            let extra_max = EXTRA_CONNECTIONS_PER_BROKER * limits.broker_hosts.len();
+            // The second condition admits a broker while clients exceed a limit that was just lowered.
+            let has_room = counts.total - limits.connections_max < extra_max || from_ip < EXTRA_CONNECTIONS_PER_BROKER;
+            if !(has_room && limits.is_broker_address(ip)) {
+                return AdmissionDecision::Rejected("the broker has reached max.connections");
+            }
         }
-        if limits.creation_rate_max.is_finite() {
+        if limits.creation_rate_max.is_finite() && !is_exempt {
             let wait = counts.rate.throttle_time(now, limits.window, limits.creation_rate_max);
             if !wait.is_zero() {
                 return AdmissionDecision::Throttled(wait);
@@ -138,6 +191,12 @@ impl ConnectionQuotas {
     }
 }
 
+impl QuotaLimits {
+    fn is_broker_address(&self, ip: IpAddr) -> bool {
+        self.broker_hosts.iter().any(|host| NameCache::system().has_address(host, ip))
+    }
+}
+
 impl ConnectionCounts {
     fn creation_rate(&mut self, now: MonotonicTime, window: RateWindow, ip: IpAddr) -> &mut Rate {
         if self.creation_rates_by_ip.len() >= MAX_TRACKED_IPS {
@@ -149,7 +208,7 @@ impl ConnectionCounts {
 
 enum AdmissionDecision {
     Admitted,
-    Rejected,
+    Rejected(&'static str),
     NodeAtLimit,
     Throttled(Duration),
 }
@@ -159,11 +218,12 @@ enum AdmissionDecision {
 pub(crate) struct ConnectionPermit {
     quotas: Arc<ConnectionQuotas>,
     ip: IpAddr,
+    role: ListenerRole,
 }
 
 impl Drop for ConnectionPermit {
     fn drop(&mut self) {
-        let mut counts = self.quotas.counts.lock();
+        let mut counts = self.quotas.counts(self.role).lock();
         counts.total -= 1;
         if let Some(count) = counts.per_ip.get_mut(&self.ip) {
             *count -= 1;

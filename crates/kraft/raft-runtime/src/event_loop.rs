@@ -8,7 +8,7 @@ use super::{LockedQuorumState, MetadataLogEntry, MetadataQuorum};
 use crate::publisher::CommittedEntries;
 use crate::wire;
 use metadata::{MetadataChanges, MetadataImage, MetadataProvenance};
-use network::{PeerAddress, PeerError};
+use network::{PeerAddress, PeerError, ProgressCallback};
 use parking_lot::{Condvar, Mutex};
 use partition_log::{DiskError, LogError};
 use protocol::metadata_record::MetadataRecord;
@@ -21,7 +21,7 @@ use types::{AwaitedOffset, LeaderEpoch, MonotonicTime, NodeId, Offset};
 
 /// Maximum number of queued events. Further events are dropped, and their senders retry.
 const MAX_QUEUED_EVENTS: usize = 10_000;
-/// Maximum number of log bytes in one response (`controller.quorum.fetch.max.bytes`).
+/// Maximum number of log bytes in one response, however many the replica requests.
 const FETCH_BYTES_MAX: usize = 1 << 20;
 /// Maximum decompressed size of a metadata log batch, in bytes.
 const MAX_DECOMPRESSED_BYTES: usize = 64 << 20;
@@ -237,8 +237,9 @@ impl MetadataQuorum {
                 RaftOutput::HighWatermark(offset) => self.enqueue_committed(inner, offset),
                 RaftOutput::SendRequest { to, request } => self.send_request(inner, to, request),
                 RaftOutput::Respond { request, response } => respond_to_request(inner, request, response),
-                RaftOutput::RespondWithRecords { request, start_offset, mut response } => {
+                RaftOutput::RespondWithRecords { to, request, start_offset, mut response } => {
                     response.records = self.read_batches(inner, start_offset)?;
+                    inner.quorum.on_records_sent(to, response.records.len());
                     respond_to_request(inner, request, Response::Fetch(response));
                 }
                 RaftOutput::Load { from: start_offset, snapshot } => {
@@ -298,7 +299,8 @@ impl MetadataQuorum {
         let Some(address) = inner.nodes.address(to) else {
             return self.event_queue.push(QuorumEvent::Input(RaftInput::RequestFailed(to)));
         };
-        let (outbound, kind) = wire::encode_request(&inner.nodes, to, &request);
+        let (mut outbound, kind) = wire::encode_request(&inner.nodes, to, &request);
+        outbound.on_progress = matches!(request, Request::Fetch(_)).then(|| self.progress_callback(to));
         let (me, target) = (self.weak_self.clone(), address.clone());
         let on_response = move |outcome: Result<network::ResponseBody, PeerError>| {
             let Some(me) = me.upgrade() else { return };
@@ -326,11 +328,22 @@ impl MetadataQuorum {
         transport.send(&address, outbound, Box::new(on_response));
     }
 
+    /// Returns a callback that tells the Raft state machine that a response from `from` is still arriving.
+    fn progress_callback(&self, from: NodeId) -> ProgressCallback {
+        let me = self.weak_self.clone();
+        ProgressCallback::new(move || {
+            if let Some(me) = me.upgrade() {
+                me.event_queue.push(QuorumEvent::Input(RaftInput::ResponseProgress(from)));
+            }
+        })
+    }
+
     fn fetch_snapshot_chunk(&self, inner: &LockedQuorumState, from: NodeId, snapshot: SnapshotId) {
         let none = || QuorumEvent::SnapshotChunk { from, snapshot, chunk: None };
         let Some(address) = inner.nodes.address(from) else { return self.event_queue.push(none()) };
-        let outbound =
+        let mut outbound =
             wire::fetch_snapshot_request(&inner.nodes, inner.quorum.epoch(), snapshot, inner.snapshot_buffer.len());
+        outbound.on_progress = Some(self.progress_callback(from));
         let me = self.weak_self.clone();
         let on_response = move |outcome: Result<network::ResponseBody, PeerError>| {
             let Some(me) = me.upgrade() else { return };

@@ -16,7 +16,7 @@ use protocol::messages::fetch_snapshot_response::{self as snapshot, FetchSnapsho
 use protocol::messages::vote_request::VoteRequest;
 use protocol::messages::vote_response::{self as voted, VoteResponse};
 use protocol::wire::Records;
-use raft::{EpochEnd, Request, Response, SnapshotId};
+use raft::{EpochEnd, RaftInput, Request, Response, SnapshotId};
 use std::borrow::Cow;
 use std::pin::Pin;
 use tokio::sync::oneshot;
@@ -33,6 +33,19 @@ const MAX_SNAPSHOT_CHUNK_BYTES: usize = 1 << 20;
 fn log_end(epoch: i32, end: i64) -> EpochEnd {
     let epoch = if end <= 0 { LeaderEpoch::NONE } else { LeaderEpoch(epoch) };
     EpochEnd { epoch, end: Offset(end.max(0)) }
+}
+
+/// Returns the first batch of `records`, and as many further batches as fit into `max_bytes`.
+fn limit_batches(mut records: Vec<u8>, max_bytes: i32) -> Vec<u8> {
+    let (max_bytes, mut end) = (usize::try_from(max_bytes).unwrap_or(0), 0);
+    for batch in record::Batches::new(&records).map_while(Result::ok) {
+        if end > 0 && end + batch.bytes().len() > max_bytes {
+            break;
+        }
+        end += batch.bytes().len();
+    }
+    records.truncate(end);
+    records
 }
 
 fn ready_response<T: Send + 'static>(response: T) -> ResponseFuture<T> {
@@ -241,7 +254,7 @@ impl MetadataQuorum {
         };
         let is_older = request.replica_state.replica_id < 0;
         let replica = NodeId(if is_older { request.replica_id } else { request.replica_state.replica_id });
-        let request_epoch = requested.current_leader_epoch;
+        let (request_epoch, max_bytes) = (requested.current_leader_epoch, request.max_bytes);
         let fetch = raft::FetchRequest {
             correlation: 0,
             epoch: LeaderEpoch(request_epoch),
@@ -269,7 +282,7 @@ impl MetadataQuorum {
                     leader_epoch: now.epoch.0,
                     ..fetched::LeaderIdAndEpoch::default()
                 },
-                records: Records::Bytes(Cow::Owned(now.records)),
+                records: Records::Bytes(Cow::Owned(limit_batches(now.records, max_bytes))),
                 aborted_transactions: None,
                 ..fetched::PartitionData::default()
             };
@@ -328,6 +341,10 @@ impl MetadataQuorum {
         let bytes_max = usize::try_from(request.max_bytes).unwrap_or(0).min(MAX_SNAPSHOT_CHUNK_BYTES);
         match self.read_snapshot_chunk(snapshot_id, requested.position, bytes_max) {
             Ok((size, bytes)) => {
+                if requested.current_leader_epoch == status.epoch.0 {
+                    let sent = RaftInput::SnapshotChunkSent { to: NodeId(request.replica_id), bytes: bytes.len() };
+                    self.event_queue.push(QuorumEvent::Input(sent));
+                }
                 (partition.size, partition.position) = (size, requested.position);
                 partition.unaligned_records = Records::Bytes(Cow::Owned(bytes));
             }
@@ -370,5 +387,19 @@ impl MetadataQuorum {
         let status = self.status.load();
         let (host, port) = status.leader_address.as_ref().map(host_and_port)?;
         Some((status.leader, host, port))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use record::{BatchBuilder, BatchOptions, NewRecord};
+
+    #[test]
+    fn fetch_response_has_whole_batches_up_to_the_requested_size_and_at_least_one() {
+        let mut builder = BatchBuilder::new(BatchOptions::default());
+        builder.append(&NewRecord { value: Some(&[0; 900]), ..NewRecord::default() });
+        let batch = builder.build();
+        let count = |max_bytes| super::limit_batches(batch.repeat(3), max_bytes).len() / batch.len();
+        assert_eq!([1, 2_500, 1 << 20].map(count), [1, 2, 3]);
     }
 }

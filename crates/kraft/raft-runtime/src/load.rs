@@ -187,6 +187,8 @@ pub fn load(
         directory_id: found.directory_id,
         listener: config::list_items(listeners).next().unwrap_or_default().to_uppercase(),
         timeout: duration_config(config, "controller.quorum.request.timeout.ms"),
+        fetch_bytes_max: int_config(config, "controller.quorum.fetch.max.bytes"),
+        snapshot_chunk_bytes_max: int_config(config, "controller.quorum.fetch.snapshot.max.bytes"),
         voters: replay.voters.latest().clone(),
         bootstrap_servers: bootstrap_servers(config),
         discovered_leaders: BTreeMap::new(),
@@ -440,8 +442,14 @@ fn raft_timeouts(config: &NodeConfig) -> QuorumTimeouts {
     QuorumTimeouts {
         election_timeout: duration_config(config, "controller.quorum.election.timeout.ms"),
         fetch_timeout: duration_config(config, "controller.quorum.fetch.timeout.ms"),
+        fetch_request_timeout: duration_config(config, "controller.quorum.request.timeout.ms"),
+        retry_backoff: duration_config(config, "controller.quorum.retry.backoff.ms").max(Duration::from_millis(1)),
         ..QuorumTimeouts::default()
     }
+}
+
+fn int_config(config: &NodeConfig, name: &str) -> i32 {
+    i32::try_from(config.get_i64(name)).unwrap_or(i32::MAX)
 }
 
 fn duration_config(config: &NodeConfig, name: &str) -> Duration {
@@ -559,7 +567,8 @@ mod tests {
         let read = |more: &str| {
             raft_timeouts(&NodeConfig::from_properties(&Properties::parse(&format!("{lines}{more}"))).unwrap().config)
         };
-        assert_eq!(read(""), raft::QuorumTimeouts::default());
+        let (fetch_request_timeout, retry_backoff) = (Duration::from_secs(2), Duration::from_millis(20));
+        assert_eq!(read(""), raft::QuorumTimeouts { fetch_request_timeout, retry_backoff, ..Default::default() });
         let set = read("controller.quorum.election.timeout.ms=1500\ncontroller.quorum.fetch.timeout.ms=7000");
         assert_eq!(set.election_timeout, Duration::from_millis(1_500));
         assert_eq!(set.fetch_timeout, Duration::from_millis(7_000));

@@ -23,6 +23,10 @@ pub struct NodeAddressBook {
     pub(crate) listener: String,
     /// `controller.quorum.request.timeout.ms`.
     pub(crate) timeout: Duration,
+    /// `controller.quorum.fetch.max.bytes`.
+    pub(crate) fetch_bytes_max: i32,
+    /// `controller.quorum.fetch.snapshot.max.bytes`.
+    pub(crate) snapshot_chunk_bytes_max: i32,
     /// The current voter set.
     pub(crate) voters: VoterSet,
     /// Bootstrap addresses, from `controller.quorum.bootstrap.servers`.
@@ -106,6 +110,8 @@ mod tests {
             directory_id: Uuid(8),
             listener: "CONTROLLER".into(),
             timeout: Duration::ZERO,
+            fetch_bytes_max: 1,
+            snapshot_chunk_bytes_max: 1,
             voters: VoterSet::default(),
             bootstrap_servers: vec![address(9)],
             discovered_leaders: [(NodeId(1), address(3))].into(),

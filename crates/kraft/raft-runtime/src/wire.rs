@@ -41,8 +41,6 @@ const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Maximum time that a leader may delay a fetch response, in ms.
 const FETCH_WAIT_MS: i32 = 500;
-/// Maximum number of record or snapshot bytes to request at a time.
-const BYTES_MAX: i32 = 1 << 20;
 
 const NO_ERROR: i16 = ErrorCode::None.code();
 const METADATA_TOPIC_NAME: Cow<'static, str> = Cow::Borrowed(crate::METADATA_TOPIC);
@@ -214,7 +212,7 @@ fn fetch_request<'a>(nodes: &'a NodeAddressBook, fetch: &raft::FetchRequest) -> 
         cluster_id: cluster_id(nodes),
         replica_state: fetch::ReplicaState { replica_id: nodes.node.0, ..fetch::ReplicaState::default() },
         max_wait_ms: FETCH_WAIT_MS,
-        max_bytes: BYTES_MAX,
+        max_bytes: nodes.fetch_bytes_max,
         session_epoch: -1,
         topics: vec![topic],
         ..FetchRequest::default()
@@ -369,7 +367,7 @@ pub(crate) fn fetch_snapshot_request(
     let request = FetchSnapshotRequest {
         cluster_id: cluster_id(nodes),
         replica_id: nodes.node.0,
-        max_bytes: BYTES_MAX,
+        max_bytes: nodes.snapshot_chunk_bytes_max,
         topics: vec![topic],
         ..FetchSnapshotRequest::default()
     };

@@ -48,8 +48,11 @@ pub struct QuorumTimeouts {
     /// `controller.quorum.fetch.timeout.ms`. A follower starts an election if its leader does not respond for this
     /// long. A leader resigns if a majority has not fetched for 1.5 times this long.
     pub fetch_timeout: Duration,
-    /// Time after which a request without a response is retried.
+    /// Time after which a vote request or a leader discovery request without a response is retried.
     pub request_timeout: Duration,
+    /// `controller.quorum.request.timeout.ms`. A follower repeats a fetch if nothing arrives for this long in addition
+    /// to `fetch_wait`, and then ignores the response to the earlier fetch.
+    pub fetch_request_timeout: Duration,
     /// Maximum time that a leader delays a fetch when there is nothing new.
     pub fetch_wait: Duration,
     /// Backoff after an unusable response, before the next request.
@@ -72,6 +75,7 @@ impl Default for QuorumTimeouts {
             election_timeout: Duration::from_millis(1_000),
             fetch_timeout: Duration::from_millis(2_000),
             request_timeout: Duration::from_millis(500),
+            fetch_request_timeout: Duration::from_millis(500),
             fetch_wait: Duration::from_millis(500),
             retry_backoff: Duration::from_millis(50),
             election_stagger: Duration::from_millis(40),
@@ -155,8 +159,10 @@ pub enum RaftOutput {
         /// The response.
         response: Response,
     },
-    /// Read batches from the log into the response to a fetch, and send it.
+    /// Read batches from the log into the response to a fetch, send it, and call [`Quorum::on_records_sent`].
     RespondWithRecords {
+        /// The replica that sent the fetch.
+        to: NodeId,
         /// The request.
         request: RequestId,
         /// The offset to read from.
@@ -203,6 +209,15 @@ pub enum RaftInput {
     RequestFailed(NodeId),
     /// The local log is on disk up to this offset. Also reported once at startup, after the recovered log is synced.
     LogDurableUpTo(Offset),
+    /// Part of the response to a fetch or a snapshot fetch has arrived from the given node.
+    ResponseProgress(NodeId),
+    /// This node has responded to a snapshot fetch of the current epoch.
+    SnapshotChunkSent {
+        /// The replica that sent the fetch.
+        to: NodeId,
+        /// The size of the chunk.
+        bytes: usize,
+    },
     /// A snapshot chunk arrived from the leader.
     SnapshotChunkReceived,
     /// The snapshot is loaded. The log is empty and starts at the snapshot's end offset.
@@ -309,8 +324,10 @@ impl Quorum {
     pub fn step(&mut self, now: MonotonicTime, wall: Timestamp, input: RaftInput, out: &mut Vec<RaftOutput>) {
         self.now = self.now.max(now);
         self.wall_time = wall;
-        if let (RaftInput::Request { from, .. } | RaftInput::Response { from, .. }, Some((leader, last_contact))) =
-            (&input, &mut self.last_leader)
+        if let (
+            RaftInput::Request { from, .. } | RaftInput::Response { from, .. } | RaftInput::ResponseProgress(from),
+            Some((leader, last_contact)),
+        ) = (&input, &mut self.last_leader)
             && from == leader
         {
             *last_contact = self.now;
@@ -322,6 +339,8 @@ impl Quorum {
             RaftInput::PeerExited(node) => self.on_peer_exited(node, out),
             RaftInput::RequestFailed(node) => self.on_request_failed(node),
             RaftInput::LogDurableUpTo(end) => self.on_log_durable(self.local_id(), end, out),
+            RaftInput::ResponseProgress(from) => self.on_response_progress(from),
+            RaftInput::SnapshotChunkSent { to, bytes } => self.on_snapshot_chunk_sent(to, bytes),
             RaftInput::SnapshotChunkReceived => self.on_snapshot_progress(),
             RaftInput::SnapshotLoaded { snapshot, voters } => self.on_snapshot_loaded(snapshot, voters, out),
             RaftInput::SnapshotFailed => self.on_snapshot_failed(),

@@ -10,7 +10,10 @@
 //! A file with unsynced data can be closed too. The kernel already has that data, and a commit or flush reopens the
 //! file to sync it.
 
-use crate::disk::{Disk, DiskWrapper, OpenFile, OpenMode, SegmentReader};
+mod shortage;
+
+use crate::disk::{DirEntry, Disk, DiskFile, DiskLock, DiskWrapper, OpenFile, OpenMode, SegmentReader};
+use shortage::SpareDescriptors;
 use std::io;
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
@@ -35,18 +38,20 @@ impl ClockEvictionRing {
 }
 
 /// A disk that limits the number of open segments. Segments that are being read or synced may exceed the limit.
+/// An operation never fails for lack of file descriptors; it frees one or waits.
 #[derive(Debug)]
 pub struct FileLimitedDisk {
     disk: Arc<dyn Disk>,
     files_max: usize,
     clock: Mutex<ClockEvictionRing>,
+    spares: Option<SpareDescriptors>,
 }
 
 impl FileLimitedDisk {
     /// Wraps `disk` with a limit of `files_max` open segments (at least one).
     #[must_use]
     pub fn new(disk: Arc<dyn Disk>, files_max: usize) -> Self {
-        Self { disk, files_max: files_max.max(1), clock: Mutex::default() }
+        Self { disk, files_max: files_max.max(1), clock: Mutex::default(), spares: None }
     }
 
     fn track_file(&self, file: &Arc<OpenFile>) {
@@ -79,9 +84,33 @@ impl DiskWrapper for FileLimitedDisk {
         self.disk.as_ref()
     }
     fn open_segment(&self, path: &Path, mode: OpenMode) -> io::Result<SegmentReader> {
-        let reader = self.disk.open_segment(path, mode)?;
+        let reader = self.with_descriptor(|| self.disk.open_segment(path, mode))?;
         self.track_file(reader.shared_file());
         Ok(reader)
+    }
+    fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
+        self.with_descriptor(|| self.disk.open(path, mode))
+    }
+    fn list_entries(&self, path: &Path) -> io::Result<Vec<DirEntry>> {
+        self.with_descriptor(|| self.disk.list_entries(path))
+    }
+    fn list_names(&self, path: &Path) -> io::Result<Vec<(String, bool)>> {
+        self.with_descriptor(|| self.disk.list_names(path))
+    }
+    fn remove_dir_all(&self, path: &Path) -> io::Result<()> {
+        self.with_descriptor(|| self.disk.remove_dir_all(path))
+    }
+    fn sync_dir(&self, path: &Path) -> io::Result<()> {
+        self.with_descriptor(|| self.disk.sync_dir(path))
+    }
+    fn sync_filesystem(&self, path: &Path) -> io::Result<()> {
+        self.with_descriptor(|| self.disk.sync_filesystem(path))
+    }
+    fn track_write_errors(&self, path: &Path) -> io::Result<()> {
+        self.with_descriptor(|| self.disk.track_write_errors(path))
+    }
+    fn lock(&self, path: &Path) -> io::Result<Option<Box<dyn DiskLock>>> {
+        self.with_descriptor(|| self.disk.lock(path))
     }
 }
 

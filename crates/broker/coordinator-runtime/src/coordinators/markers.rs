@@ -28,8 +28,6 @@ use types::{ApiError, AwaitedOffset, ErrorCode, NodeId};
 
 /// The WriteTxnMarkers version sent to other nodes: the first that carries a marker's `transaction.version` (KIP-1228).
 const WRITE_MARKERS_VERSION: i16 = 2;
-/// The WriteTxnMarkers request timeout. The receiving node waits for the markers to be replicated.
-const WRITE_MARKERS_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A transaction marker for one partition.
 pub struct TxnMarker {
@@ -324,7 +322,10 @@ fn send_markers(
     let image = coordinators.context.image();
     let address = image.broker(node).and_then(|other| other.endpoint(&coordinators.context.inter_broker_listener));
     let request = WriteTxnMarkersRequest { markers, ..WriteTxnMarkersRequest::default() };
-    let outbound = PeerRequest::new(&request, WRITE_MARKERS_VERSION, WRITE_MARKERS_TIMEOUT).ok();
+    // The receiving node waits for the markers to be replicated.
+    let timeout =
+        Duration::from_millis(coordinators.context.config.get_i64("request.timeout.ms").max(1).unsigned_abs());
+    let outbound = PeerRequest::new(&request, WRITE_MARKERS_VERSION, timeout).ok();
     let (Some((host, port)), Some(outbound)) = (address, outbound) else { return result(None) };
     let address = PeerAddress { host: host.to_owned(), port };
     coordinators.context.peers.markers.send(

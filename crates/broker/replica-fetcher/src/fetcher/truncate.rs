@@ -2,7 +2,7 @@
 //! This happens if the logs have diverged, or if the leader has deleted those records or moved them to tiered storage.
 //! In this module, `Err(None)` means that the leader did not respond. The fetcher then retries after a backoff.
 
-use super::{Fetcher, REQUEST_TIMEOUT};
+use super::Fetcher;
 use crate::PartitionKey;
 use node_context::broker_config;
 use partition::flush::write_offset_checkpoint;
@@ -184,7 +184,7 @@ impl Fetcher {
             ..OffsetForLeaderEpochRequest::default()
         };
         let peers = &self.deps.replicas.peers;
-        let end = peers.send_request(&address, &request, EPOCHS_VERSION, REQUEST_TIMEOUT, |response| {
+        let end = peers.send_request(&address, &request, EPOCHS_VERSION, self.request_timeout, |response| {
             let one = response.topics.first()?.partitions.first()?;
             let is_same = one.error_code == ErrorCode::None.code() && one.leader_epoch == epoch.0;
             Some(Offset(if is_same { one.end_offset } else { -1 }))
@@ -209,7 +209,7 @@ impl Fetcher {
         let request =
             ListOffsetsRequest { replica_id: self.deps.context.node_id.0, topics: vec![topic], ..Default::default() };
         let peers = &self.deps.replicas.peers;
-        let offset = peers.send_request(&address, &request, LIST_OFFSETS_VERSION, REQUEST_TIMEOUT, |response| {
+        let offset = peers.send_request(&address, &request, LIST_OFFSETS_VERSION, self.request_timeout, |response| {
             let one = response.topics.first()?.partitions.first()?;
             (one.error_code == ErrorCode::None.code() && one.offset >= 0).then_some(Offset(one.offset))
         });

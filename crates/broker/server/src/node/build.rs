@@ -1,6 +1,7 @@
 //! Assembles a node: quorum, partitions, coordinators, listeners and the broker's registration.
 
 mod metadata_subscriber;
+mod sockets;
 
 use super::StartError;
 use super::dirs::LockedLogDirs;
@@ -311,20 +312,27 @@ fn peer_connections(
         return injected.clone();
     }
     let id = config.node_id;
-    let (controllers, brokers) =
-        (|| authentication.controller_security.clone(), || authentication.inter_broker_security.clone());
-    let quorum = SocketPeerTransport::new_lazy(id.to_string(), controllers());
+    let (controller_security, broker_security) =
+        (authentication.controller_security.as_ref(), authentication.inter_broker_security.as_ref());
+    let controllers = || sockets::peer_options(config, controller_security, Some("controller.socket.timeout.ms"));
+    let brokers = || sockets::peer_options(config, broker_security, Some("request.timeout.ms"));
+    // Quorum requests have their own timeout config, and a forwarded request has its client's timeout.
+    let own_timeouts = || sockets::peer_options(config, controller_security, None);
+    let quorum = SocketPeerTransport::new_lazy(id.to_string(), own_timeouts());
     let markers = SocketPeerTransport::new_lazy(format!("{id}-markers"), brokers());
     PeerConnections {
         heartbeats: quorum.with_separate_connections(format!("{id}-heartbeats"), controllers()),
         controller: quorum.with_separate_connections(format!("{id}-controller"), controllers()),
-        forwarded_requests: quorum.with_separate_connections(format!("{id}-clients"), controllers()),
+        forwarded_requests: quorum.with_separate_connections(format!("{id}-clients"), own_timeouts()),
         liveness_probes: quorum.with_separate_connections(format!("{id}-signs"), brokers()),
         epochs: quorum.with_separate_connections(format!("{id}-epochs"), brokers()),
         transactions: quorum.with_separate_connections(format!("{id}-transactions"), brokers()),
         share_state: markers.with_separate_connections(format!("{id}-shares"), brokers()),
         metrics_queries: quorum.with_separate_connections(format!("{id}-observation"), brokers()),
-        replicas: SocketPeerTransport::new_lazy(format!("broker-{id}-fetcher-0"), brokers()),
+        replicas: SocketPeerTransport::new_lazy(
+            format!("broker-{id}-fetcher-0"),
+            sockets::fetcher_options(config, broker_security),
+        ),
         markers,
         quorum,
     }
@@ -414,6 +422,10 @@ fn bind_listeners(
     let reply_memory = network::ResponseMemory::new(config.request_memory_bytes);
     for listener in &config.listeners {
         let mut options = ListenerOptions::new(&listener.name, Arc::clone(quotas));
+        sockets::configure_listener(config, listener, &mut options);
+        if matches!(network, NetworkMode::Sockets) {
+            options.segment_descriptors = partition_log::segments_open_max();
+        }
         options.tls = authentication.tls(&listener.name);
         options.backlog = i32::try_from(config.get_i64("socket.listen.backlog.size")).unwrap_or(50);
         options.request_bytes_max = config.request_bytes_max;

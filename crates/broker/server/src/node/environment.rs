@@ -96,9 +96,13 @@ impl NodeEnvironment {
         let clock = RealClock::start();
         let now = u64::try_from(clock.wall_time().0).unwrap_or(0);
         let seed = now ^ (u64::from(std::process::id()) << 32) ^ clock.start_nanos;
+        let disk = FileLimitedDisk::new(Arc::new(RealDisk::new()), partition_log::segments_open_max());
+        let disk = disk.with_spare_descriptors("/dev/null".into(), |error| {
+            tracing::warn!(%error, "out of file descriptors; closing idle segments and retrying. Raise the limit on open files");
+        });
         Self {
             clock: Arc::new(clock),
-            disk: Arc::new(FileLimitedDisk::new(Arc::new(RealDisk::new()), partition_log::segments_open_max())),
+            disk: Arc::new(disk),
             network: NetworkMode::Sockets,
             peer_connections: None,
             tiered_storage: None,

@@ -188,15 +188,26 @@ impl Node {
         }
         let (end, ended) = oneshot::channel::<()>();
         let broker = Arc::clone(&self.broker);
+        let (runtime_sender, runtime) = std::sync::mpsc::sync_channel::<tokio::runtime::Runtime>(1);
         let body = move || {
             thread_priority::lower_priority();
-            match tokio::runtime::Builder::new_current_thread().enable_all().build() {
-                Ok(runtime) => runtime.block_on(lag::run(Arc::clone(&broker.coordinators), ended)),
-                Err(error) => broker.context.halt.set(format!("failed to start the group lag sampler: {error}")),
-            }
+            let runtime = runtime.recv().expect("the runtime is built before the thread starts");
+            runtime.block_on(lag::run(Arc::clone(&broker.coordinators), ended));
         };
-        let has_groups =
-            |broker: &Broker| broker.context.quorum.borrow_image().topics().by_name(GroupShardState::TOPIC).is_some();
+        // Building a runtime fails while the process has no free file descriptor, so retry it on each tick.
+        let mut has_logged = false;
+        let has_groups = move |broker: &Broker| {
+            if broker.context.quorum.borrow_image().topics().by_name(GroupShardState::TOPIC).is_none() {
+                return false;
+            }
+            let built = tokio::runtime::Builder::new_current_thread().enable_all().build();
+            if let Err(error) = &built
+                && !std::mem::replace(&mut has_logged, true)
+            {
+                tracing::warn!(%error, "failed to start the group lag sampler; retrying");
+            }
+            built.is_ok_and(|runtime| runtime_sender.try_send(runtime).is_ok())
+        };
         self.lag = Some((end, Arc::new(OnDemandThread::new("lag".into(), has_groups, body))));
     }
 

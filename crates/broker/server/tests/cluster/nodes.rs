@@ -351,6 +351,12 @@ impl Cluster {
         run_on_thread(move || drop(node)).await;
     }
 
+    /// Returns the address and credentials with which a running node's own clients connect.
+    pub(crate) fn internal_client_config(&mut self, id: i32) -> (String, Option<Arc<network::ClientSecurity>>) {
+        let node = self.node_mut(id).node.as_ref().expect("the node should be running");
+        node.internal_client_config().expect("the node should be able to connect to itself")
+    }
+
     /// Stops a node cleanly.
     pub(crate) async fn stop(&mut self, id: i32) {
         let node = self.node_mut(id).node.take().expect("the node should be running");

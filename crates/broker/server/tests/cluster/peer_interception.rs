@@ -2,7 +2,7 @@
 
 use super::nodes::Cluster;
 use network::{
-    ExitWatchGuard, PeerAddress, PeerError, PeerExitCallback, PeerRequest, PeerTransport, ResponseBody,
+    ExitWatchGuard, PeerAddress, PeerError, PeerExitCallback, PeerOptions, PeerRequest, PeerTransport, ResponseBody,
     ResponseCallback, SocketPeerTransport,
 };
 use parking_lot::Mutex;
@@ -39,10 +39,10 @@ type RequestInterceptor = (ApiKey, mpsc::Sender<ResponseCallback>);
 /// for the metadata quorum. The pools share their fault settings, so a fault injected through the returned pool affects
 /// all of them.
 pub(crate) fn start_intercepted(cluster: &mut Cluster, node: i32) -> Arc<InterceptingPeerTransport> {
-    let sockets = SocketPeerTransport::new_lazy(node.to_string(), None);
+    let sockets = SocketPeerTransport::new_lazy(node.to_string(), PeerOptions::default());
     let (lost, trap) = (Arc::default(), Arc::default());
     let new_pool = || {
-        let sockets = sockets.with_separate_connections(node.to_string(), None);
+        let sockets = sockets.with_separate_connections(node.to_string(), PeerOptions::default());
         Arc::new(InterceptingPeerTransport {
             sockets,
             destinations: Mutex::default(),

@@ -3,6 +3,7 @@
 use super::authentication::{PLAIN_JAAS_CONFIG, SASL_SSL_CONFIGS, client_options, client_security};
 use super::nodes::{Cluster, wait_until};
 use client::{Admin, Client, ConfigResource, NewTopic, Producer, ProducerOptions};
+use network::{Channel, ChannelOptions};
 use std::collections::BTreeMap;
 use types::ErrorCode;
 
@@ -62,6 +63,39 @@ async fn dynamic_security_config_changes_apply_to_new_connections() {
     cluster.start_node(1);
     cluster.wait_ready().await;
     assert!(connect("carol").await.is_err());
+}
+
+#[tokio::test]
+async fn internal_clients_use_a_password_that_is_changed_at_run_time() {
+    let mut cluster = Cluster::start_with("own-password", 1, 1, SASL_SSL_CONFIGS);
+    cluster.wait_ready().await;
+    let (address, security) = cluster.internal_client_config(1);
+    let options = client_options(security.expect("the listener should use SASL"));
+    let admin = Admin::new(Client::connect(&address, options.clone()).await.expect("the node should authenticate"));
+    let renewed = PLAIN_JAAS_CONFIG.replace("node-secret", "renewed");
+    let name = "listener.name.plaintext.plain.sasl.jaas.config";
+    assert_eq!(alter_broker_config(&admin, name, Some(&renewed)).await, Ok(()));
+    let outdated = client_options(client_security("SASL_SSL", "PLAIN", "node", "node-secret"));
+    wait_until("the old password is rejected", async || Client::connect(&address, outdated.clone()).await.is_err())
+        .await;
+    Client::connect(&address, options).await.expect("the node's client should use the new password");
+}
+
+/// Covers KIP-402.
+#[tokio::test]
+async fn other_nodes_can_connect_while_clients_hold_max_connections() {
+    let configs = &[
+        ("max.connections", "1"),
+        ("inter.broker.listener.name", "INTERNAL"),
+        ("listener.security.protocol.map", "PLAINTEXT:PLAINTEXT,INTERNAL:PLAINTEXT,CONTROLLER:PLAINTEXT"),
+    ];
+    let cluster = Cluster::start_with("full-listener", 1, 1, configs);
+    cluster.wait_ready().await;
+    let mut open = Vec::new();
+    for address in [cluster.bootstrap_servers(), cluster.inter_broker_addresses(), cluster.controller_address(1)] {
+        open.push(Channel::connect(&address, ChannelOptions::default()).await.expect("the node should respond"));
+    }
+    assert!(open.iter().all(|channel| !channel.is_closed()));
 }
 
 /// As in Apache Kafka 4.4.0: while the only log directory is cordoned, CreateTopics and CreatePartitions fail with

@@ -22,6 +22,8 @@ const THALWEG_ONLY_CONFIG: &str = "a Thalweg-only config";
 const HIDDEN_AUTHORIZER_CONFIG: &str = "in Kafka, this config is private to the authorizer and is never shown";
 const DIFFERENT_LOG_LEVEL: &str = "the two brokers were started with different log levels";
 const FASTER_FAILURE_DETECTION: &str = "an unresponsive host is detected within 3 s; Kafka takes 9 s";
+const FASTER_RECONNECTION: &str = "a node retries sooner; its timeouts do not limit a transfer that makes progress";
+const ADAPTIVE_SOCKET_BUFFERS: &str = "the operating system sizes socket buffers, which is faster than a fixed size";
 const DUPLICATES_PROCESSED_REASON: &str =
     "Kafka silently drops one of the duplicates; Thalweg appends or reads both, in order";
 const KAFKA_RETRIES_FIRST_REASON: &str =
@@ -45,6 +47,12 @@ pub(crate) const EXPECTED_DIFFERENCES: &[(&str, &str)] = &[
     ("DescribeConfigs.broker-whole.broker.session.timeout.ms", FASTER_FAILURE_DETECTION),
     ("DescribeConfigs.broker-whole.allow.everyone.if.no.acl.found", HIDDEN_AUTHORIZER_CONFIG),
     ("DescribeConfigs.broker-whole.log.durability", THALWEG_ONLY_CONFIG),
+    ("DescribeConfigs.broker-whole.replica.fetch.backoff.ms", FASTER_RECONNECTION),
+    ("DescribeConfigs.broker-whole.replica.socket.receive.buffer.bytes", ADAPTIVE_SOCKET_BUFFERS),
+    ("DescribeConfigs.broker-whole.replica.socket.timeout.ms", FASTER_RECONNECTION),
+    ("DescribeConfigs.broker-whole.socket.connection.setup.timeout.ms", FASTER_RECONNECTION),
+    ("DescribeConfigs.broker-whole.socket.receive.buffer.bytes", ADAPTIVE_SOCKET_BUFFERS),
+    ("DescribeConfigs.broker-whole.socket.send.buffer.bytes", ADAPTIVE_SOCKET_BUFFERS),
     ("DescribeConfigs.broker-whole.super.users", HIDDEN_AUTHORIZER_CONFIG),
     ("DescribeConfigs.broker-whole.thalweg.*", THALWEG_ONLY_CONFIG),
     ("DescribeConfigs.incremental-broker-unknown-shown", UNKNOWN_CONFIG_REJECTED),

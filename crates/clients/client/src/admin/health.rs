@@ -77,7 +77,7 @@ impl Admin {
             // DescribeQuorum is not available before Kafka 3.3.
             Ok(Err(error)) if error.is_unsupported() => None,
             Ok(Err(Error::Deadline { .. })) | Err(_) => {
-                self.client.reset_shared_channels().await;
+                self.client.reset_shared_channels();
                 problems.push(HealthProblem::no_active_controller());
                 None
             }

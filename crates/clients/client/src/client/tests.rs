@@ -1,4 +1,4 @@
-use super::CONNECT_WARNING_DELAY;
+use super::{Arc, BrokerNode, CONNECT_WARNING_DELAY, PoolId};
 use crate::testing::{TOPIC, with_broker};
 use crate::{Admin, Error, NewTopic, Producer, ProducerOptions, ProducerRecord};
 use tokio::io::AsyncWriteExt;
@@ -71,6 +71,26 @@ async fn advertised_address_of_non_kafka_service_fails_immediately() {
                 matches!(&error, Error::AdvertisedUnreachable(advertised) if advertised.is_broker_running),
                 "{error}"
             );
+        },
+    )
+    .await;
+}
+
+#[tokio::test]
+async fn unresponsive_broker_does_not_delay_connections_to_other_brokers() {
+    let frozen = TcpListener::bind("127.0.0.1:0").await.expect("the socket should bind");
+    let port = frozen.local_addr().expect("bound").port().into();
+    with_broker(
+        1,
+        |_| {},
+        async |client, _| {
+            let broker = BrokerNode { id: 9, port, ..client.metadata().brokers[&1].clone() };
+            Arc::make_mut(&mut *client.inner.metadata.lock()).brokers.insert(9, broker);
+            tokio::select! {
+                biased;
+                _ = client.channel(PoolId::SHARED, 9) => panic!("broker 1 should not have waited for broker 9"),
+                connected = client.channel(PoolId::SHARED, 1) => drop(connected.expect("broker 1 should respond")),
+            }
         },
     )
     .await;

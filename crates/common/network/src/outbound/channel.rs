@@ -1,19 +1,24 @@
 //! The client side of one connection. Many requests can be in flight, and responses are matched by correlation ID.
 //!
 //! One task owns the socket. As in Kafka, a request timeout closes the connection, so a late response can never be
-//! mistaken for the response to another request. This module handles request headers and API version negotiation. It
-//! does not interpret request bodies and never retries a request.
+//! mistaken for the response to another request. Unlike in Kafka, the timeout restarts whenever the connection makes
+//! progress (see `progress`). This module handles request headers and API version negotiation. It does not interpret
+//! request bodies and never retries a request.
 
 mod impersonation;
 mod peer_transport_relay;
+mod progress;
 mod task;
 mod versions;
 
+use crate::dial::{DialOptions, dial, split_address};
+use crate::name_cache::NameCache;
 use crate::outbound::channel::task::{CompletionSender, ConnectionState, ConnectionTask, SendCommand};
 use crate::outbound::client_security::ClientSecurity;
-use crate::outbound::peers::{PeerAddress, PeerTransport};
+use crate::outbound::peers::{PeerAddress, PeerRequest, PeerTransport};
 use crate::transport::Transport;
 pub use impersonation::ImpersonatedUser;
+pub use progress::ProgressCallback;
 use protocol::wire::{DecodeError, Encode, EncodeError, Reader, Request, Sink};
 use protocol::{ApiKey, frame};
 use std::fmt;
@@ -43,10 +48,16 @@ pub struct ChannelOptions {
     pub software_name: String,
     /// The client software version sent in ApiVersions (KIP-511).
     pub software_version: String,
-    /// `socket.connection.setup.timeout.ms`.
+    /// `socket.connection.setup.timeout.ms`: how long the TCP handshake and the TLS handshake may each take. The name
+    /// lookup does not count.
     pub connect_timeout: Duration,
-    /// `request.timeout.ms`. A request that times out closes the channel.
+    /// `request.timeout.ms`: how long a request waits while no bytes of it or of a response are transferred. A request
+    /// that times out closes the channel.
     pub request_timeout: Duration,
+    /// `send.buffer.bytes`. If `None`, the kernel sizes the socket's send buffer.
+    pub send_buffer_bytes: Option<usize>,
+    /// `receive.buffer.bytes`. If `None`, the kernel sizes the socket's receive buffer.
+    pub receive_buffer_bytes: Option<usize>,
     /// Maximum number of in-flight requests. Further requests wait.
     pub max_in_flight: usize,
     /// Maximum response size in bytes. A larger response closes the channel.
@@ -71,6 +82,8 @@ impl Default for ChannelOptions {
             software_version: env!("CARGO_PKG_VERSION").to_owned(),
             connect_timeout: Duration::from_secs(10),
             request_timeout: Duration::from_secs(30),
+            send_buffer_bytes: None,
+            receive_buffer_bytes: None,
             max_in_flight: 64,
             response_bytes_max: 1024 * 1024 * 1024,
             idle_max: None,
@@ -199,19 +212,43 @@ impl Channel {
                 .ok_or_else(|| failed("expected an IP address and port".to_owned()))?;
             return channel.fetch_api_versions().await;
         }
-        let stream = tokio::time::timeout(options.connect_timeout, TcpStream::connect(address))
-            .await
-            .map_err(|_| failed(format!("timed out after {} ms", options.connect_timeout.as_millis())))?
-            .map_err(|error| ChannelError::Connect {
-                address: address.to_owned(),
-                reason: error.to_string(),
-                is_connection_refused: error.kind() == std::io::ErrorKind::ConnectionRefused,
-            })?;
+        let (host, port) = split_address(address).map_err(|error| failed(error.to_string()))?;
+        let dial_options = DialOptions {
+            timeout: options.connect_timeout,
+            send_buffer_bytes: options.send_buffer_bytes,
+            receive_buffer_bytes: options.receive_buffer_bytes,
+        };
+        let names = NameCache::system();
+        let stream = dial(names, (host, port), dial_options).await.map_err(|error| ChannelError::Connect {
+            address: address.to_owned(),
+            reason: error.to_string(),
+            is_connection_refused: error.kind() == std::io::ErrorKind::ConnectionRefused,
+        })?;
+        let remote = stream.peer_addr();
+        let channel = Channel::handshake(address, host, stream, options).await;
+        if let (Err(_), Ok(remote)) = (&channel, remote) {
+            // This address accepts connections but does not serve them, so try the host's other addresses next time.
+            names.record_outcome(host, remote.ip(), false);
+        }
+        channel
+    }
+
+    /// Runs the TLS handshake, requests the API versions and authenticates.
+    async fn handshake(
+        address: &str,
+        host: &str,
+        stream: TcpStream,
+        options: ChannelOptions,
+    ) -> Result<Channel, ChannelError> {
+        let failed = |reason: String| ChannelError::Connect {
+            address: address.to_owned(),
+            reason,
+            is_connection_refused: false,
+        };
         let security = options.security.clone();
         let transport = match &security {
             None => Transport::Plain(stream),
             Some(security) => {
-                let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
                 let protected = tokio::time::timeout(options.connect_timeout, security.connect_tls(host, stream)).await;
                 let protected = protected.map_err(|_| failed("TLS handshake timed out".to_owned()))?;
                 protected.map_err(|error| failed(format!("TLS failed: {error}")))?
@@ -282,7 +319,6 @@ impl Channel {
     }
 
     fn from_transport(transport: Transport, options: ChannelOptions) -> std::io::Result<Channel> {
-        transport.socket().set_nodelay(true)?;
         let address = transport.socket().peer_addr()?;
         let (commands, receiver) = mpsc::channel(COMMAND_QUEUE_CAPACITY);
         let state = Arc::new(ConnectionState::default());
@@ -350,7 +386,7 @@ impl Channel {
         })
     }
 
-    /// Sends a request and waits up to `request.timeout.ms` for the response.
+    /// Sends a request and waits for the response, until the connection has made no progress for `request.timeout.ms`.
     ///
     /// # Errors
     ///
@@ -375,7 +411,7 @@ impl Channel {
     }
 
     fn send_frame(&self, frame: RequestFrame, timeout: Duration) -> ChannelFuture<'_, ResponseBody> {
-        Box::pin(async move { self.start_frame(frame, timeout).await?.response().await })
+        Box::pin(async move { self.start_frame(frame, timeout, None).await?.response().await })
     }
 
     /// Enqueues a request and returns without waiting for the response. Requests are sent in the order in which they
@@ -391,30 +427,26 @@ impl Channel {
         timeout: Duration,
     ) -> Result<InFlightRequest<R>, ChannelError> {
         Ok(InFlightRequest {
-            raw: self.start_frame(self.encode_frame(R::KEY, request, version)?, timeout).await?,
+            raw: self.start_frame(self.encode_frame(R::KEY, request, version)?, timeout, None).await?,
             request: PhantomData,
         })
     }
 
-    /// Enqueues a request like [`Channel::start_request`], with a body that is already encoded.
-    ///
-    /// # Errors
-    ///
-    /// See [`ChannelError`].
-    pub async fn start_encoded_request(
-        &self,
-        key: ApiKey,
-        version: i16,
-        body: &[u8],
-        timeout: Duration,
-    ) -> Result<RawInFlightRequest, ChannelError> {
-        self.start_frame(self.encode_frame(key, &EncodedBody(body), version)?, timeout).await
+    /// Enqueues a request for another node.
+    pub(crate) async fn start_peer_request(&self, request: PeerRequest) -> Result<RawInFlightRequest, ChannelError> {
+        let frame = self.encode_frame(request.key, &EncodedBody(&request.body), request.version)?;
+        self.start_frame(frame, request.timeout, request.on_progress).await
     }
 
-    async fn start_frame(&self, frame: RequestFrame, timeout: Duration) -> Result<RawInFlightRequest, ChannelError> {
+    async fn start_frame(
+        &self,
+        frame: RequestFrame,
+        timeout: Duration,
+        on_progress: Option<ProgressCallback>,
+    ) -> Result<RawInFlightRequest, ChannelError> {
         let (reply, response) = oneshot::channel();
         let (key, version, correlation_id) = (frame.key, frame.version, frame.correlation_id);
-        self.enqueue(frame, CompletionSender::OnResponse(reply)).await?;
+        self.enqueue(frame, CompletionSender::OnResponse(reply, on_progress)).await?;
         let deadline = tokio::time::Instant::now() + timeout;
         Ok(RawInFlightRequest { channel: self.clone(), response, key, version, correlation_id, deadline, timeout })
     }
@@ -490,16 +522,20 @@ impl RawInFlightRequest {
     ///
     /// # Errors
     /// See [`ChannelError`].
-    pub async fn response(self) -> Result<ResponseBody, ChannelError> {
-        match tokio::time::timeout_at(self.deadline, self.response).await {
-            Ok(Ok(bytes)) => ResponseBody::new(bytes, self.key, self.version, self.correlation_id),
-            Ok(Err(_)) => Err(self.channel.closed_error()),
-            Err(_) => {
-                let (address, api, millis) = (self.channel.shared.address, self.key.name(), self.timeout.as_millis());
-                self.channel.shared.state.abort.notify_one();
-                Err(ChannelError::Timeout { address, api, millis })
+    pub async fn response(mut self) -> Result<ResponseBody, ChannelError> {
+        loop {
+            if let Ok(received) = tokio::time::timeout_at(self.deadline, &mut self.response).await {
+                let bytes = received.map_err(|_| self.channel.closed_error())?;
+                return ResponseBody::new(bytes, self.key, self.version, self.correlation_id);
+            }
+            match self.channel.shared.state.last_progress_at().map(|at| at + self.timeout) {
+                Some(extended) if extended > self.deadline => self.deadline = extended,
+                _ => break,
             }
         }
+        let (address, api, millis) = (self.channel.shared.address, self.key.name(), self.timeout.as_millis());
+        self.channel.shared.state.abort.notify_one();
+        Err(ChannelError::Timeout { address, api, millis })
     }
 }
 

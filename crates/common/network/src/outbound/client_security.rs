@@ -1,6 +1,6 @@
 //! Client-side encryption and authentication: Kafka's `security.protocol`, `ssl.*` and `sasl.*` configs.
 
-use crate::http_client::{PostForm, fetch_from_identity_provider};
+use crate::http_client::{HttpTimeouts, PostForm, fetch_from_identity_provider_with_timeouts};
 use crate::outbound::channel::{Channel, ChannelError};
 use crate::transport::Transport;
 use crate::transport::tls::{TlsClient, TlsSettings};
@@ -60,6 +60,7 @@ struct TokenEndpoint {
     tls: Arc<TlsClient>,
     authorization: Secret,
     body: String,
+    timeouts: HttpTimeouts,
     /// The most recently fetched OAuth token and its expiration time.
     cached_token: Mutex<Option<(Secret, Instant)>>,
 }
@@ -78,7 +79,8 @@ impl TokenEndpoint {
     async fn fetch_token(&self) -> Result<Secret, String> {
         let (form, requested) =
             (PostForm { authorization: self.authorization.expose_secret(), body: &self.body }, Instant::now());
-        let response = fetch_from_identity_provider(&self.tls, &self.url, Some(form)).await;
+        let response =
+            fetch_from_identity_provider_with_timeouts(&self.tls, &self.url, Some(form), self.timeouts).await;
         let response = response.map_err(|error| format!("failed to get a token from {}: {error}", self.url))?;
         let response: serde_json::Value = serde_json::from_slice(&response).unwrap_or_default();
         let token = response["access_token"]
@@ -317,11 +319,23 @@ fn token_source(
     let authorization = Secret::new(format!("Basic {}", STANDARD.encode(format!("{id}:{secret}"))));
     let mut form = form_urlencoded::Serializer::new(String::new());
     let body = form.append_pair("grant_type", "client_credentials").extend_pairs(scope).finish();
+    let timeout = |name: &str, default: Duration| match get_config(name).filter(|millis| !millis.trim().is_empty()) {
+        None => Ok(default),
+        Some(millis) => match millis.trim().parse::<u32>() {
+            Ok(millis @ 1..) => Ok(Duration::from_millis(millis.into())),
+            _ => Err(format!("{name} is {millis}: expected a positive number of milliseconds")),
+        },
+    };
+    let timeouts = HttpTimeouts {
+        connect: timeout("sasl.login.connect.timeout.ms", HttpTimeouts::default().connect)?,
+        read: timeout("sasl.login.read.timeout.ms", HttpTimeouts::default().read)?,
+    };
     Ok(CredentialSource::Endpoint(Box::new(TokenEndpoint {
         url,
         tls,
         authorization,
         body,
+        timeouts,
         cached_token: Mutex::default(),
     })))
 }

@@ -3,7 +3,9 @@
 //! Every request completes with exactly one response or error. A node whose process has exited can be told apart from a
 //! node that is merely unresponsive: an exited node's connections close, and new connections to it are refused.
 
-use crate::outbound::channel::{Channel, ChannelError, ChannelOptions, EncodedBody, ResponseBody};
+use crate::dial::{DialOptions, dial, split_address};
+use crate::name_cache::NameCache;
+use crate::outbound::channel::{Channel, ChannelError, ChannelOptions, EncodedBody, ProgressCallback, ResponseBody};
 use crate::outbound::client_security::ClientSecurity;
 use parking_lot::Mutex;
 use protocol::wire::{Decode, Encode, EncodeError, Reader, Request, Writer};
@@ -21,10 +23,8 @@ use tokio::time::{Duration, Instant};
 
 /// Maximum number of queued requests per node. Further requests fail immediately.
 const MAX_QUEUED_REQUESTS: usize = 256;
-/// Timeout for connecting. It is short because the nodes of a cluster are close to each other.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// The minimum interval between log messages about another node rejecting a connection from this node.
-const REJECTION_LOG_INTERVAL: Duration = Duration::from_secs(30);
+/// The minimum interval between log messages about failures to connect to one node.
+const FAILURE_LOG_INTERVAL: Duration = Duration::from_secs(30);
 /// The backoff after a failed connection attempt to a node that is being monitored for process exit.
 const EXIT_WATCH_BACKOFF: Duration = Duration::from_millis(200);
 /// The maximum number of connection attempts per backoff period when monitoring a node to detect that its process has
@@ -60,8 +60,11 @@ pub struct PeerRequest {
     pub version: i16,
     /// The encoded request without its header.
     pub body: Vec<u8>,
-    /// How long to wait for the response.
+    /// How long to wait for the response while the connection makes no progress. The timeout restarts whenever response
+    /// bytes arrive on the connection, or bytes of its oldest in-flight request reach the other node.
     pub timeout: Duration,
+    /// Called while the response to this request or to an earlier one on its connection is arriving.
+    pub on_progress: Option<ProgressCallback>,
 }
 
 impl PeerRequest {
@@ -73,7 +76,7 @@ impl PeerRequest {
     pub fn new<R: Request + Encode>(request: &R, version: i16, timeout: Duration) -> Result<Self, EncodeError> {
         let mut writer = Writer::default();
         request.encode(&mut writer, version)?;
-        Ok(Self { key: R::KEY, version, body: writer.buf, timeout })
+        Ok(Self { key: R::KEY, version, body: writer.buf, timeout, on_progress: None })
     }
 
     /// Returns the request as a complete frame, including the size prefix.
@@ -192,10 +195,42 @@ struct QueuedPeerRequest {
     on_response: ResponseCallback,
 }
 
+/// The settings of a [`SocketPeerTransport`]'s connections.
+#[derive(Clone, Debug)]
+pub struct PeerOptions {
+    /// TLS and SASL settings, or `None` for a PLAINTEXT listener.
+    pub security: Option<Arc<ClientSecurity>>,
+    /// `socket.connection.setup.timeout.ms`. The timeout doubles after each attempt that exceeds it (KIP-601).
+    pub connect_timeout: Duration,
+    /// `socket.connection.setup.timeout.max.ms`: the limit of that doubling.
+    pub connect_timeout_max: Duration,
+    /// The upper bound of each request's timeout, which also applies to the requests that set up a connection.
+    pub request_timeout_max: Option<Duration>,
+    /// The size of each socket's send buffer in bytes. If `None`, the kernel sizes it.
+    pub send_buffer_bytes: Option<usize>,
+    /// The size of each socket's receive buffer in bytes. If `None`, the kernel sizes it.
+    pub receive_buffer_bytes: Option<usize>,
+}
+
+impl Default for PeerOptions {
+    fn default() -> Self {
+        Self {
+            security: None,
+            connect_timeout: Duration::from_secs(2),
+            connect_timeout_max: Duration::from_secs(30),
+            request_timeout_max: None,
+            send_buffer_bytes: None,
+            receive_buffer_bytes: None,
+        }
+    }
+}
+
 /// A `PeerTransport` that uses sockets. It keeps one connection to each node and runs all connections on one thread.
 pub struct SocketPeerTransport {
     runtime: Arc<OnceLock<TransportRuntime>>,
     options: ChannelOptions,
+    connect_timeout_max: Duration,
+    request_timeout_max: Option<Duration>,
     nodes: Mutex<BTreeMap<PeerAddress, mpsc::Sender<QueuedPeerRequest>>>,
 }
 
@@ -225,60 +260,73 @@ impl TransportRuntime {
 }
 
 impl SocketPeerTransport {
-    /// Creates a transport whose connections use `client_id` and `security`. The transport's thread starts with the
+    /// Creates a transport whose connections use `client_id` and `options`. The transport's thread starts with the
     /// first request, so a standalone node never starts it.
     #[must_use]
-    pub fn new_lazy(client_id: String, security: Option<Arc<ClientSecurity>>) -> Arc<Self> {
-        Self::with_runtime(Arc::default(), client_id, security)
+    pub fn new_lazy(client_id: String, options: PeerOptions) -> Arc<Self> {
+        Self::with_runtime(Arc::default(), client_id, options)
     }
 
     /// Creates a transport that runs on the same thread as this one but opens its own connections. Use it for requests
     /// that may block: a node responds to each connection's requests in order, so they would delay other requests on a
     /// shared connection.
     #[must_use]
-    pub fn with_separate_connections(&self, client_id: String, security: Option<Arc<ClientSecurity>>) -> Arc<Self> {
-        Self::with_runtime(Arc::clone(&self.runtime), client_id, security)
+    pub fn with_separate_connections(&self, client_id: String, options: PeerOptions) -> Arc<Self> {
+        Self::with_runtime(Arc::clone(&self.runtime), client_id, options)
     }
 
-    fn with_runtime(
-        runtime: Arc<OnceLock<TransportRuntime>>,
-        client_id: String,
-        security: Option<Arc<ClientSecurity>>,
-    ) -> Arc<Self> {
-        let options =
-            ChannelOptions { client_id, connect_timeout: CONNECT_TIMEOUT, security, ..ChannelOptions::default() };
-        Arc::new(Self { runtime, options, nodes: Mutex::default() })
+    fn with_runtime(runtime: Arc<OnceLock<TransportRuntime>>, client_id: String, options: PeerOptions) -> Arc<Self> {
+        let PeerOptions { connect_timeout_max, request_timeout_max, .. } = options;
+        let defaults = ChannelOptions::default();
+        let options = ChannelOptions {
+            client_id,
+            connect_timeout: options.connect_timeout,
+            request_timeout: request_timeout_max.unwrap_or(defaults.request_timeout),
+            send_buffer_bytes: options.send_buffer_bytes,
+            receive_buffer_bytes: options.receive_buffer_bytes,
+            security: options.security,
+            ..defaults
+        };
+        Arc::new(Self { runtime, options, connect_timeout_max, request_timeout_max, nodes: Mutex::default() })
     }
 
     /// Creates a transport like [`SocketPeerTransport::new_lazy`], on an event loop that the caller runs.
     #[must_use]
     pub fn new(runtime: Handle, client_id: String) -> Arc<Self> {
-        let peers = Self::new_lazy(client_id, None);
+        let peers = Self::new_lazy(client_id, PeerOptions::default());
         peers.runtime.get_or_init(|| TransportRuntime { handle: runtime, _stop_on_drop: None });
         peers
     }
 
-    fn runtime(&self) -> &Handle {
-        let start_runtime =
-            || TransportRuntime::start(&self.options.client_id).expect("failed to spawn the peer network thread");
-        &self.runtime.get_or_init(start_runtime).handle
+    /// Returns the event loop, starting its thread if needed. That fails while the process has no free file descriptor.
+    fn runtime(&self) -> std::io::Result<&Handle> {
+        if let Some(running) = self.runtime.get() {
+            return Ok(&running.handle);
+        }
+        // If another caller starts a thread at the same time, the unused thread stops when `started` is dropped.
+        let started = TransportRuntime::start(&self.options.client_id)?;
+        Ok(&self.runtime.get_or_init(|| started).handle)
     }
 
-    fn request_sender_for(&self, to: &PeerAddress) -> mpsc::Sender<QueuedPeerRequest> {
+    fn request_sender_for(&self, to: &PeerAddress) -> std::io::Result<mpsc::Sender<QueuedPeerRequest>> {
         let mut nodes = self.nodes.lock();
         if let Some(known) = nodes.get(to).filter(|known| !known.is_closed()) {
-            return known.clone();
+            return Ok(known.clone());
         }
         let (sender, receiver) = mpsc::channel(MAX_QUEUED_REQUESTS);
-        self.runtime().spawn(run_connection(to.to_string(), self.options.clone(), receiver));
+        self.runtime()?.spawn(run_connection(to.to_string(), self.options.clone(), self.connect_timeout_max, receiver));
         nodes.insert(to.clone(), sender.clone());
-        sender
+        Ok(sender)
     }
 }
 
 impl PeerTransport for SocketPeerTransport {
-    fn send(&self, to: &PeerAddress, request: PeerRequest, on_response: ResponseCallback) {
-        let result = self.request_sender_for(to).try_send(QueuedPeerRequest { request, on_response });
+    fn send(&self, to: &PeerAddress, mut request: PeerRequest, on_response: ResponseCallback) {
+        request.timeout = request.timeout.min(self.request_timeout_max.unwrap_or(Duration::MAX));
+        let result = match self.request_sender_for(to) {
+            Ok(sender) => sender.try_send(QueuedPeerRequest { request, on_response }),
+            Err(error) => return on_response(Err(disconnected_error(format!("failed to start a thread: {error}")))),
+        };
         if let Err(mpsc::error::TrySendError::Full(command) | mpsc::error::TrySendError::Closed(command)) = result {
             (command.on_response)(Err(PeerError::Disconnected(format!(
                 "{MAX_QUEUED_REQUESTS} requests are already queued for {to}"
@@ -287,8 +335,16 @@ impl PeerTransport for SocketPeerTransport {
     }
 
     fn watch_for_exit(&self, address: &PeerAddress, on_exit: PeerExitCallback) -> ExitWatchGuard {
-        let task = self.runtime().spawn(watch_for_peer_exit(address.to_string(), self.options.clone(), on_exit));
-        Box::new(WatchTaskGuard(task.abort_handle()))
+        match self.runtime() {
+            Ok(runtime) => {
+                let task = runtime.spawn(watch_for_peer_exit(address.to_string(), self.options.clone(), on_exit));
+                Box::new(WatchTaskGuard(task.abort_handle()))
+            }
+            Err(error) => {
+                tracing::warn!(%address, %error, "cannot monitor a node; its exit will be detected only by a timeout");
+                Box::new(())
+            }
+        }
     }
 
     fn use_current_runtime(&self) {
@@ -307,7 +363,7 @@ impl Drop for WatchTaskGuard {
 /// The unsent requests to one node.
 struct RequestQueue {
     commands: mpsc::Receiver<QueuedPeerRequest>,
-    /// The oldest unsent requests, each with its deadline. Holds at most [`MAX_QUEUED_REQUESTS`] requests.
+    /// The oldest unsent requests, each with its arrival time. Holds at most [`MAX_QUEUED_REQUESTS`] requests.
     queued: VecDeque<(Instant, QueuedPeerRequest)>,
 }
 
@@ -319,16 +375,21 @@ impl RequestQueue {
 
     async fn receive_next(&mut self) -> bool {
         let Some(command) = self.commands.recv().await else { return false };
-        self.queued.push_back((Instant::now() + command.request.timeout, command));
+        self.queued.push_back((Instant::now(), command));
         true
     }
 
     /// Awaits `connecting`, and meanwhile fails any queued requests that time out. This is needed because the kernel
     /// still accepts connections for a frozen process, so the connection handshake may hang for far longer than the
-    /// request timeouts.
-    async fn expire_while_connecting<T>(&mut self, mut connecting: impl Future<Output = T> + Unpin) -> T {
+    /// request timeouts. No request waits longer than `wait_max`.
+    async fn expire_while_connecting<T>(
+        &mut self,
+        wait_max: Duration,
+        mut connecting: impl Future<Output = T> + Unpin,
+    ) -> T {
         loop {
-            let first = self.queued.iter().map(|(deadline, _)| *deadline).zip(0..).min();
+            let deadlines = self.queued.iter().map(|(arrived_at, one)| *arrived_at + one.request.timeout.min(wait_max));
+            let first = deadlines.zip(0..).min();
             let (deadline, at) = first.unwrap_or_else(|| (Instant::now(), 0));
             let has_capacity = self.queued.len() < MAX_QUEUED_REQUESTS;
             tokio::select! {
@@ -336,7 +397,10 @@ impl RequestQueue {
                 true = self.receive_next(), if has_capacity => {}
                 () = tokio::time::sleep_until(deadline), if first.is_some() => {
                     let (_, late) = self.queued.remove(at).expect("the request was just found at this index");
-                    (late.on_response)(Err(PeerError::TimedOut));
+                    (late.on_response)(Err(match late.request.timeout <= wait_max {
+                        true => PeerError::TimedOut,
+                        false => disconnected_error("the node does not respond to connection attempts"),
+                    }));
                 }
             }
         }
@@ -344,39 +408,56 @@ impl RequestQueue {
 }
 
 /// Sends the requests to one node over one connection, reconnecting when it closes.
-async fn run_connection(address: String, options: ChannelOptions, commands: mpsc::Receiver<QueuedPeerRequest>) {
+async fn run_connection(
+    address: String,
+    options: ChannelOptions,
+    connect_timeout_max: Duration,
+    commands: mpsc::Receiver<QueuedPeerRequest>,
+) {
     let mut channel: Option<Channel> = None;
     let mut logged_at: Option<Instant> = None;
     let mut waiting = RequestQueue { commands, queued: VecDeque::new() };
+    let initial_timeout = options.connect_timeout;
+    let mut connect_timeout = initial_timeout;
     while waiting.wait_for_request().await {
-        let open = match channel.take().filter(|channel| !channel.is_closed()) {
-            Some(open) => Ok(open),
-            None => waiting.expire_while_connecting(Channel::connect(&address, options.clone())).await,
+        let open = if let Some(open) = channel.take().filter(|channel| !channel.is_closed()) {
+            Ok(open)
+        } else {
+            // A longer attempt must not delay failover, so requests wait for it only as long as for the first attempt.
+            let wait_max = if connect_timeout > initial_timeout { initial_timeout } else { Duration::MAX };
+            let started_at = Instant::now();
+            let connecting = Channel::connect(&address, ChannelOptions { connect_timeout, ..options.clone() });
+            let open = waiting.expire_while_connecting(wait_max, connecting).await;
+            connect_timeout = match open.is_err() && started_at.elapsed() >= connect_timeout {
+                true => (2 * connect_timeout).min(connect_timeout_max).max(initial_timeout),
+                false => initial_timeout,
+            };
+            open
         };
         if let Err(error) = &open
-            && options.security.is_some()
+            && (options.security.is_some() || matches!(error, ChannelError::Connect { .. }))
             && !matches!(error, ChannelError::Connect { is_connection_refused: true, .. })
-            && logged_at.is_none_or(|logged_at| logged_at.elapsed() > REJECTION_LOG_INTERVAL)
+            && logged_at.is_none_or(|logged_at| logged_at.elapsed() > FAILURE_LOG_INTERVAL)
         {
-            // Log the failure here. A wrong certificate or password prevents the cluster from starting, and no other
-            // code would log the cause.
+            // Log the failure here. A wrong host name, certificate or password prevents the cluster from starting,
+            // and no other code would log the cause.
             tracing::warn!(%error, "failed to connect to another node");
             logged_at = Some(Instant::now());
         }
         channel = open.as_ref().ok().cloned();
         let Some((_, QueuedPeerRequest { request, on_response })) = waiting.queued.pop_front() else { continue };
         let send_result = match open {
-            Ok(open) => start_request(&open, &request).await,
+            Ok(open) => start_request(&open, request).await,
             Err(error) => Err(error),
         };
         match send_result {
-            Err(error) => on_response(Err(peer_error(&address, error).await)),
+            Err(error) => on_response(Err(peer_error(&address, initial_timeout, error).await)),
             Ok(exchange) => {
                 let address = address.clone();
                 tokio::spawn(async move {
                     on_response(match exchange.response().await {
                         Ok(body) => Ok(body),
-                        Err(error) => Err(peer_error(&address, error).await),
+                        Err(error) => Err(peer_error(&address, initial_timeout, error).await),
                     });
                 });
             }
@@ -386,10 +467,10 @@ async fn run_connection(address: String, options: ChannelOptions, commands: mpsc
 
 async fn start_request(
     channel: &Channel,
-    request: &PeerRequest,
+    request: PeerRequest,
 ) -> Result<crate::outbound::channel::RawInFlightRequest, ChannelError> {
-    let PeerRequest { key, version, body, timeout } = request;
-    if !channel.broker_versions(*key).is_some_and(|range| (range.min..=range.max).contains(version)) {
+    let PeerRequest { key, version, .. } = request;
+    if !channel.broker_versions(key).is_some_and(|range| (range.min..=range.max).contains(&version)) {
         return Err(ChannelError::UnsupportedVersion {
             address: channel.address(),
             api: key.name(),
@@ -397,23 +478,26 @@ async fn start_request(
             client_versions: format!("version {version}"),
         });
     }
-    channel.start_encoded_request(*key, *version, body, *timeout).await
+    channel.start_peer_request(request).await
 }
 
 /// Converts a connection error to a peer error. If the connection was closed, first tries to reconnect, because only a
 /// refused connection shows that the peer's process has exited.
-async fn peer_error(address: &str, error: ChannelError) -> PeerError {
+async fn peer_error(address: &str, connect_timeout: Duration, error: ChannelError) -> PeerError {
     match error {
         ChannelError::Connect { is_connection_refused: true, .. } => PeerError::PeerExited,
         ChannelError::Timeout { .. } => PeerError::TimedOut,
-        ChannelError::Closed { .. } if is_connection_refused(address).await => PeerError::PeerExited,
+        ChannelError::Closed { .. } if is_connection_refused(address, connect_timeout).await => PeerError::PeerExited,
         error => PeerError::Disconnected(error.to_string()),
     }
 }
 
-async fn is_connection_refused(address: &str) -> bool {
-    let connected = tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await;
-    matches!(connected, Ok(Err(error)) if error.kind() == std::io::ErrorKind::ConnectionRefused)
+async fn is_connection_refused(address: &str, timeout: Duration) -> bool {
+    connect_tcp(address, timeout).await.is_err_and(|error| error.kind() == std::io::ErrorKind::ConnectionRefused)
+}
+
+async fn connect_tcp(address: &str, timeout: Duration) -> std::io::Result<TcpStream> {
+    dial(NameCache::system(), split_address(address)?, DialOptions::with_timeout(timeout)).await
 }
 
 /// Keeps an idle connection to a peer open, reconnecting whenever it closes. A refused connection means that the peer's
@@ -441,15 +525,15 @@ async fn watch_for_peer_exit(address: String, options: ChannelOptions, on_exit: 
             tokio::time::sleep(EXIT_WATCH_BACKOFF).await;
             continue;
         }
-        match tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect(&address)).await {
-            Ok(Ok(mut stream)) => {
+        match connect_tcp(&address, options.connect_timeout).await {
+            Ok(mut stream) => {
                 has_listened = true;
                 // The connection closes when the process exits. If it closes for any other reason, simply reconnect.
                 while stream.read(&mut [0; 64]).await.is_ok_and(|read| read > 0) {}
                 continue;
             }
-            Ok(Err(error)) if error.kind() == std::io::ErrorKind::ConnectionRefused => on_exit(has_listened),
-            Ok(Err(_)) | Err(_) => {}
+            Err(error) if error.kind() == std::io::ErrorKind::ConnectionRefused => on_exit(has_listened),
+            Err(_) => {}
         }
         tokio::time::sleep(EXIT_WATCH_BACKOFF).await;
     }

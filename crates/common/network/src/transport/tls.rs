@@ -21,13 +21,17 @@ use std::sync::Arc;
 use std::time::SystemTime;
 use std::{fmt, io};
 use tokio::net::TcpStream;
-use tokio::time::Duration;
+use tokio::time::{Duration, Instant};
 use tokio_rustls::{LazyConfigAcceptor, TlsConnector, TlsStream, server};
 use types::ConfigError;
 
 /// The timeout for a client's TLS handshake. It is needed because a slow client occupies a socket and counts against
 /// the connection limit (S13 in docs/internals/attacks.md).
 const HANDSHAKE_MAX: Duration = Duration::from_secs(10);
+
+/// The interval at which files that failed to load are read again although they have not changed. The cause may be
+/// temporary, such as wrong permissions or a lack of file descriptors.
+const RELOAD_RETRY_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Maximum size of one connection's buffered TLS records, in bytes.
 const RECORDS_BYTES_MAX: usize = 256 * 1024;
@@ -43,6 +47,8 @@ struct ReloadableTlsConfig<C> {
     /// The size and modification time of the keystore and truststore files when they were last read, used to detect
     /// changes.
     file_states: Mutex<Vec<FileState>>,
+    /// When to retry the last reload, if it failed.
+    retry_at: Mutex<Option<Instant>>,
 }
 
 /// A file's path, along with its size and modification time (`None` if the file is missing).
@@ -61,22 +67,25 @@ impl<C> ReloadableTlsConfig<C> {
     ) -> Result<Self, ConfigError> {
         let file_states = Mutex::new(read_file_states(&settings));
         let config = ArcSwap::from_pointee(build_config(&settings)?);
-        Ok(Self { settings, build_config, config, file_states })
+        Ok(Self { settings, build_config, config, file_states, retry_at: Mutex::default() })
     }
 
     /// Reloads the files if any has changed.
     fn reload_if_changed(&self) {
         let now = read_file_states(&self.settings);
         let mut seen = self.file_states.lock();
-        if *seen == now {
+        let mut retry_at = self.retry_at.lock();
+        if *seen == now && retry_at.is_none_or(|at| Instant::now() < at) {
             return;
         }
+        *retry_at = None;
         match (self.build_config)(&self.settings) {
             Ok(config) => {
                 self.config.store(Arc::new(config));
                 tracing::info!(store_paths = %format_paths(&now), "reloaded TLS files; new connections will use them");
             }
             Err(reason) => {
+                *retry_at = Some(Instant::now() + RELOAD_RETRY_INTERVAL);
                 tracing::error!(store_paths = %format_paths(&now), %reason, "failed to reload TLS files; keeping the previous ones")
             }
         }
@@ -188,12 +197,14 @@ impl TlsClient {
         self.0.reload_if_changed();
     }
 
-    /// Runs the client side of the TLS handshake, expecting the server to be `host`.
+    /// Runs the client side of the TLS handshake, expecting the server to be `host`. Reloads the files first if any has
+    /// changed, so that a long-running client uses a renewed certificate.
     ///
     /// # Errors
     ///
     /// Fails if the server's certificate is rejected or the handshake is incompatible with the settings.
     pub async fn connect(&self, host: &str, stream: TcpStream) -> io::Result<TlsStream<ReadAheadSocket>> {
+        self.reload_if_changed();
         let host = host.trim_start_matches('[').trim_end_matches(']').to_owned();
         let name = ServerName::try_from(host).map_err(io::Error::other)?;
         TlsConnector::from(self.0.config.load_full())

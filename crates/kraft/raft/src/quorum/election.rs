@@ -46,7 +46,7 @@ pub(super) enum Role {
     Campaigning { pre_vote: bool, votes: Votes, deadline: MonotonicTime, retry_at: MonotonicTime },
     /// Leads the epoch.
     Leader {
-        /// The time of each other voter's last fetch.
+        /// The time of each other voter's last fetch, plus the time allowed for transferring the response.
         last_fetch_by_voter: BTreeMap<NodeId, MonotonicTime>,
         /// The time at which BeginQuorumEpoch is sent again.
         resend_begin_epoch_at: MonotonicTime,

@@ -18,10 +18,17 @@ use crate::snapshot::SnapshotId;
 use crate::voters::{VoterHistory, VoterSet};
 use record::control::ControlType;
 use record::{BatchView, Batches};
+use std::time::Duration;
 use types::{LeaderEpoch, MonotonicTime, NodeId, Offset};
 
 /// Maximum decompressed size of a control batch, in bytes.
 const CONTROL_BYTES_MAX: usize = 1 << 20;
+
+/// The slowest link for which a leader waits. A voter cannot fetch again while a response is still arriving, and the
+/// leader does not see that transfer's progress.
+const MIN_LINK_BYTES_PER_SECOND: u32 = 32 * 1024;
+/// The upper bound of the time that a leader allows for transferring one response.
+const MAX_TRANSFER_TIME: Duration = Duration::from_secs(60);
 
 /// A delayed fetch that waits for new records or a new high watermark.
 #[derive(Clone, Debug)]
@@ -54,7 +61,7 @@ impl Quorum {
     pub(super) fn fetch_from_leader_if_ready(&mut self, out: &mut Vec<RaftOutput>) {
         let is_synced =
             self.durable_end_offset >= self.log_end() || self.has_injected_bug(InjectedBug::CountsUnsyncedRecords);
-        let again = self.now.plus(self.settings.timeouts.fetch_wait).plus(self.settings.timeouts.request_timeout);
+        let again = self.fetch_retry_time();
         let correlation = self.correlation + 1;
         let Role::Follower(following) = &mut self.role else { return };
         following.next_fetch_at = again;
@@ -65,6 +72,44 @@ impl Quorum {
             let leader = following.leader;
             self.send_fetch(leader, out);
         }
+    }
+
+    fn fetch_retry_time(&self) -> MonotonicTime {
+        self.now.plus(self.settings.timeouts.fetch_wait + self.settings.timeouts.fetch_request_timeout)
+    }
+
+    /// Restarts a follower's timeouts while a response from its leader is arriving over a slow link.
+    pub(super) fn on_response_progress(&mut self, from: NodeId) {
+        let (deadline, again) = (self.fetch_deadline(), self.fetch_retry_time());
+        if let Role::Follower(following) = &mut self.role
+            && following.leader == from
+        {
+            following.deadline = deadline;
+            if following.in_flight_fetch.is_some() {
+                following.next_fetch_at = again;
+            }
+        }
+    }
+
+    /// Allows a voter time to receive `bytes` of records before this leader considers it unreachable.
+    pub fn on_records_sent(&mut self, to: NodeId, bytes: usize) {
+        if let Some(at) = self.last_fetch_by(to) {
+            *at = at.plus((Duration::from_secs(bytes as u64) / MIN_LINK_BYTES_PER_SECOND).min(MAX_TRANSFER_TIME));
+        }
+    }
+
+    /// Counts a snapshot fetch as contact with a voter, which sends no other fetch until it has the whole snapshot.
+    pub(super) fn on_snapshot_chunk_sent(&mut self, to: NodeId, bytes: usize) {
+        let now = self.now;
+        if let Some(at) = self.last_fetch_by(to) {
+            *at = now;
+        }
+        self.on_records_sent(to, bytes);
+    }
+
+    fn last_fetch_by(&mut self, voter: NodeId) -> Option<&mut MonotonicTime> {
+        let Role::Leader { last_fetch_by_voter, .. } = &mut self.role else { return None };
+        last_fetch_by_voter.get_mut(&voter)
     }
 
     pub(super) fn send_fetch(&mut self, to: NodeId, out: &mut Vec<RaftOutput>) {
@@ -165,14 +210,11 @@ impl Quorum {
 
     fn complete_fetches_where(&mut self, out: &mut Vec<RaftOutput>, is_due: impl Fn(&DelayedQuorumFetch) -> bool) {
         let Role::Leader { delayed_fetches, .. } = &mut self.role else { return };
-        let due: Vec<DelayedQuorumFetch> = delayed_fetches
-            .extract_if(.., |_, delayed_fetches| is_due(delayed_fetches))
-            .map(|(_, delayed_fetches)| delayed_fetches)
-            .collect();
-        for DelayedQuorumFetch { request, fetch, .. } in due {
+        let due: Vec<_> = delayed_fetches.extract_if(.., |_, delayed_fetches| is_due(delayed_fetches)).collect();
+        for (to, DelayedQuorumFetch { request, fetch, .. }) in due {
             let response = self.fetch_response(&fetch);
             out.push(if fetch.log_end.end < self.log_end() {
-                RaftOutput::RespondWithRecords { request, start_offset: fetch.log_end.end, response }
+                RaftOutput::RespondWithRecords { to, request, start_offset: fetch.log_end.end, response }
             } else {
                 RaftOutput::Respond { request, response: Response::Fetch(response) }
             });

@@ -1,7 +1,7 @@
 mod simulation;
 
 use super::{Quorum, QuorumTimeouts, RaftInput, RaftOutput, RequestId, Settings};
-use crate::message::{FetchRequest, FetchResponse, Request, Response, VoteRequest};
+use crate::message::{FetchRequest, FetchResponse, Request, Response, VoteRequest, VoteResponse};
 use crate::{ElectionState, EpochEnd, LogEpochs, VoterHistory, VoterSet};
 
 use record::control::{LeaderChange, Voter, Voters};
@@ -219,4 +219,43 @@ fn peer_cannot_exhaust_the_epoch_range() {
         assert!(matches!(out[..], [RaftOutput::Respond { .. }]), "{out:?}");
         assert_eq!((quorum.epoch(), quorum.is_leader()), (LeaderEpoch(1), true));
     }
+}
+
+fn step_at(quorum: &mut Quorum, millis: i64, input: RaftInput) -> Vec<RaftOutput> {
+    let mut out = Vec::new();
+    quorum.step(MonotonicTime(0).plus_millis(millis), Timestamp(0), input, &mut out);
+    out
+}
+
+#[test]
+fn follower_waits_for_a_slow_response_but_not_for_a_stalled_one() {
+    let (settings, leader) = (settings(3, false), NodeId(2));
+    let voters = VoterHistory::new(Offset::NONE, settings.voters.clone());
+    let state = ElectionState { epoch: LeaderEpoch(1), leader: Some(leader), ..ElectionState::unattached(vec![]) };
+    let mut follower = Quorum::new(settings, state, LogEpochs::new(EpochEnd::EMPTY, [], Offset::ZERO), voters);
+    follower.durable_end_offset = Offset::ZERO;
+    assert_eq!(step_at(&mut follower, 0, RaftInput::Tick).len(), 1, "the follower should fetch");
+    for millis in (100..=10_000).step_by(100) {
+        assert_eq!(step_at(&mut follower, millis, RaftInput::Tick), [], "at {millis} ms");
+        step_at(&mut follower, millis, RaftInput::ResponseProgress(leader));
+    }
+    step_at(&mut follower, 11_000, RaftInput::ResponseProgress(NodeId(3)));
+    let out = step_at(&mut follower, 12_000, RaftInput::Tick);
+    assert!(matches!(out.last(), Some(RaftOutput::SendRequest { request: Request::Vote(_), .. })), "{out:?}");
+}
+
+#[test]
+fn leader_allows_a_voter_time_to_receive_records_and_snapshots() {
+    let (mut leader, _) = elected_leader(3, false, 0);
+    let vote = VoteResponse { epoch: LeaderEpoch(1), leader: None, granted: true, pre_vote: false };
+    step_at(&mut leader, 0, RaftInput::Response { from: NodeId(2), response: Response::Vote(vote) });
+    let leads_at = |leader: &mut Quorum, millis| {
+        step_at(leader, millis, RaftInput::Tick);
+        leader.is_leader()
+    };
+    leader.on_records_sent(NodeId(2), 10 * 32 * 1024);
+    assert!(leads_at(&mut leader, 12_900));
+    step_at(&mut leader, 12_900, RaftInput::SnapshotChunkSent { to: NodeId(2), bytes: 32 * 1024 });
+    assert!(leads_at(&mut leader, 16_800));
+    assert!(!leads_at(&mut leader, 16_900));
 }

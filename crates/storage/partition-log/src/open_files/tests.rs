@@ -13,11 +13,12 @@ const LOG_DIR: &str = "/d";
 const LOG_COUNT: usize = 100;
 const FILES_MAX: usize = 8;
 
-/// A disk that counts its open files.
+/// A disk that counts its open files, and fails like the operating system once `open_max` are open.
 #[derive(Debug)]
 struct CountingDisk {
     inner: FaultyMemDisk,
     open: Arc<()>,
+    open_max: usize,
 }
 
 #[derive(Debug)]
@@ -37,6 +38,9 @@ impl DiskWrapper for CountingDisk {
         &self.inner
     }
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
+        if Arc::strong_count(&self.open) - 2 >= self.open_max {
+            return Err(rustix::io::Errno::MFILE.into());
+        }
         Ok(Arc::new(CountedFile { inner: self.inner.open(path, mode)?, _open: Arc::clone(&self.open) }))
     }
 }
@@ -70,10 +74,14 @@ fn append_record(log: &mut Log) {
 
 impl ManyLogsFixture {
     fn new(files_max: usize) -> ManyLogsFixture {
+        ManyLogsFixture::with_descriptor_limit(files_max, usize::MAX)
+    }
+
+    fn with_descriptor_limit(files_max: usize, open_max: usize) -> ManyLogsFixture {
         let (mem_disk, open) = (FaultyMemDisk::new(1), Arc::new(()));
         let root = Path::new(LOG_DIR);
         mem_disk.create_dir(root).unwrap();
-        let counting = CountingDisk { inner: mem_disk.clone(), open: Arc::clone(&open) };
+        let counting = CountingDisk { inner: mem_disk.clone(), open: Arc::clone(&open), open_max };
         let disk: Arc<dyn Disk> = Arc::new(FileLimitedDisk::new(Arc::new(counting), files_max));
         let wal = Arc::new(WriteAheadLog::new(Arc::clone(&disk), root, &mut SeededRng::new(7)));
         let create_log = |at: usize| {
@@ -272,4 +280,24 @@ fn deleting_all_records_removes_active_segment_only_if_it_is_large() {
     assert_eq!((log.size_bytes(), log.log_start(), log.log_end()), (0, Offset(6), Offset(6)));
     append_record(&mut log);
     assert_eq!(log.log_end(), Offset(7));
+}
+
+#[test]
+fn logs_keep_working_when_descriptors_run_out_below_the_segment_limit() {
+    let mut many = ManyLogsFixture::with_descriptor_limit(LOG_COUNT, FILES_MAX);
+    many.append_to_each();
+    many.pending_syncs();
+    many.disk.replace_atomically(Path::new("/d/checkpoint"), b"0").unwrap();
+    assert!(many.logs.iter().all(|log| log.log_end() == Offset(1)));
+}
+
+#[test]
+fn spare_descriptor_is_used_when_no_segment_can_be_closed() {
+    let (inner, open, spare) = (FaultyMemDisk::new(1), Arc::new(()), Path::new("/spare"));
+    inner.replace_atomically(spare, b"").unwrap();
+    let counting = CountingDisk { inner, open: Arc::clone(&open), open_max: 2 };
+    let disk: &dyn Disk = &FileLimitedDisk::new(Arc::new(counting), 1).with_spare_descriptors(spare.into(), |_| {});
+    assert_eq!(Arc::strong_count(&open) - 2, 2, "the spares should hold all descriptors");
+    disk.replace_atomically(Path::new("/checkpoint"), b"0").unwrap();
+    assert_eq!(Arc::strong_count(&open) - 2, 2, "the spare should be reopened");
 }

@@ -67,7 +67,7 @@ impl MetadataDerivedSettings {
             self.replicas.throttle.reconfigure(config, new);
             self.authentication.on_metadata_update(new);
         }
-        if has_other_configs || changes.quotas {
+        if has_other_configs || changes.quotas || !changes.brokers.is_empty() {
             match connection_limits(config, new) {
                 Ok(limits) => self.quotas.set_limits(limits),
                 Err(reason) => tracing::error!(%reason, "invalid connection limits; keeping the current ones"),
@@ -131,7 +131,10 @@ fn connection_limits(config: &NodeConfig, image: &MetadataImage) -> Result<Quota
         })?;
         per_ip_overrides.insert(ip, max);
     }
+    let other_brokers = image.brokers().filter(|broker| broker.node().0 != config.node_id);
+    let endpoints = other_brokers.filter_map(|broker| broker.endpoint(config.inter_broker_listener()));
     Ok(QuotaLimits {
+        broker_hosts: endpoints.map(|(host, _)| host.to_owned()).collect(),
         connections_max: limit("max.connections"),
         max_connections_per_ip: limit("max.connections.per.ip"),
         per_ip_overrides,

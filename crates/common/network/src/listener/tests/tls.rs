@@ -285,7 +285,10 @@ async fn replaced_certificate_files_apply_to_new_connections() {
     let options = tls_listener_options(&dir, &[]);
     let tls = options.tls.clone().expect("the listener should have TLS");
     with_listener(options, Rc::default(), async |running: RunningListener| {
-        let before = tls_client(&dir, None);
+        // A client reloads its files too, so give this one a copy that is not replaced.
+        let old_dir = TempDir::new("tls-replaced-old");
+        std::fs::copy(dir.join("ca.pem"), old_dir.join("ca.pem")).expect("copies");
+        let before = tls_client(&old_dir, None);
         let mut open = before.connect("localhost", running.connect().await).await.expect("TLS begins");
         TestCa::new().write_pem_files(&dir);
         let after = tls_client(&dir, None);
@@ -305,6 +308,22 @@ async fn replaced_certificate_files_apply_to_new_connections() {
             send_echo(&running, &after, "localhost").await.expect("the last valid certificate should stay in use"),
             b"e!"
         );
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn client_uses_renewed_files_without_an_explicit_reload() {
+    let dir = TempDir::new("tls-client-renewal");
+    TestCa::new().write_pem_files(&dir);
+    let client = tls_client(&dir, Some("alice.pem"));
+    TestCa::new().write_pem_files(&dir);
+    // Set the modification time, because the new file may have the size and the coarse timestamp of the old one.
+    let key_store = std::fs::File::options().write(true).open(dir.join("alice.pem")).expect("opens");
+    key_store.set_modified(std::time::SystemTime::UNIX_EPOCH).expect("the time should be set");
+    let options = tls_listener_options(&dir, &[("ssl.client.auth", "required")]);
+    with_listener(options, Rc::new(ScriptedService::default()), async |running: RunningListener| {
+        assert_eq!(send_echo(&running, &client, "localhost").await.expect("the new CA should be in use"), b"e!");
     })
     .await;
 }

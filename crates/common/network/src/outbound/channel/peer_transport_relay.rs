@@ -1,13 +1,13 @@
 //! A channel that sends through [`PeerTransport`] instead of a socket, so that a client can run in the simulator.
 
 use super::task::{CompletionSender, ConnectionState, SIZE_BYTES, SendCommand};
-use crate::outbound::channel::EncodedBody;
+use crate::outbound::channel::{EncodedBody, ProgressCallback};
 use crate::outbound::peers::{PeerAddress, PeerError, PeerRequest, PeerTransport};
 use protocol::wire::{Reader, Writer};
 use protocol::{ApiKey, frame};
 use std::sync::Arc;
-use tokio::sync::mpsc;
-use tokio::time::Duration;
+use tokio::sync::{Notify, mpsc};
+use tokio::time::{Duration, Instant};
 
 /// Relays requests until the last clone of the channel is dropped.
 pub(super) async fn relay_requests(
@@ -17,7 +17,20 @@ pub(super) async fn relay_requests(
     state: Arc<ConnectionState>,
     timeout: Duration,
 ) {
-    while let Some(SendCommand { frame, correlation_id, completion }) = commands.recv().await {
+    // The transport may report progress from outside the runtime, where the simulated clock cannot be read.
+    let progress = Arc::new(Notify::new());
+    let reported = Arc::clone(&progress);
+    let on_progress = ProgressCallback::new(move || reported.notify_one());
+    loop {
+        let command = tokio::select! {
+            biased;
+            () = progress.notified() => {
+                state.record_progress(Instant::now());
+                continue;
+            }
+            command = commands.recv() => command,
+        };
+        let Some(SendCommand { frame, correlation_id, completion }) = command else { return };
         let mut reader = Reader::new(&frame[SIZE_BYTES..]);
         let header =
             frame::decode_request_header(&mut reader).expect("a channel always writes complete request headers");
@@ -26,7 +39,7 @@ pub(super) async fn relay_requests(
         let version = header.version;
         let state = Arc::clone(&state);
         let on_response = move |response: Result<crate::ResponseBody, PeerError>| match (response, completion) {
-            (Ok(body), CompletionSender::OnResponse(reply)) => {
+            (Ok(body), CompletionSender::OnResponse(reply, _)) => {
                 let mut writer = Writer::default();
                 let written = frame::encode_response(correlation_id, key, version, &EncodedBody(&body), &mut writer);
                 written.expect("a received response fits in a frame");
@@ -39,6 +52,7 @@ pub(super) async fn relay_requests(
                 let _ = state.close_reason.set(Arc::from(error.to_string()));
             }
         };
-        peers.send(&to, PeerRequest { key, version, body, timeout }, Box::new(on_response));
+        let request = PeerRequest { key, version, body, timeout, on_progress: Some(on_progress.clone()) };
+        peers.send(&to, request, Box::new(on_response));
     }
 }

@@ -1,6 +1,7 @@
 //! The task that owns a channel's socket.
 
 use super::ChannelOptions;
+use super::progress::{PROGRESS_INTERVAL, ProgressCallback, UploadMonitor};
 use crate::buffer_pool::NoPool;
 use crate::connection::input::{ReceiveBuffer, ReceiveOutcome};
 use crate::error::ProtocolError;
@@ -33,8 +34,8 @@ pub(super) struct SendCommand {
 /// Notifies the caller when its request completes, which is either when the response arrives or when the request has
 /// been written to the socket.
 pub(super) enum CompletionSender {
-    /// Receives the response, including its size prefix.
-    OnResponse(oneshot::Sender<Vec<u8>>),
+    /// Receives the response, including its size prefix. The callback is called while a response is arriving.
+    OnResponse(oneshot::Sender<Vec<u8>>, Option<ProgressCallback>),
     /// Signaled when the kernel has accepted the last byte of a request that has no response.
     OnWrite(oneshot::Sender<()>),
 }
@@ -50,6 +51,27 @@ struct QueuedFrame {
 pub(super) struct ConnectionState {
     pub(super) close_reason: OnceLock<Arc<str>>,
     pub(super) abort: tokio::sync::Notify,
+    last_progress_at: parking_lot::Mutex<Option<Instant>>,
+}
+
+impl ConnectionState {
+    /// Restarts the timeouts of the in-flight requests.
+    pub(super) fn record_progress(&self, now: Instant) {
+        *self.last_progress_at.lock() = Some(now);
+    }
+
+    pub(super) fn last_progress_at(&self) -> Option<Instant> {
+        *self.last_progress_at.lock()
+    }
+}
+
+/// A request that awaits its response.
+struct AwaitedResponse {
+    correlation_id: i32,
+    /// The position in the connection's outgoing byte stream at which the request ends.
+    end_position: u64,
+    reply: oneshot::Sender<Vec<u8>>,
+    on_progress: Option<ProgressCallback>,
 }
 
 /// The idle timer of a connection (`connections.max.idle.ms`).
@@ -89,7 +111,12 @@ pub(super) struct ConnectionTask {
     front_frame_sent_bytes: usize,
     unsent_bytes: usize,
     /// The requests awaiting responses. A broker responds in request order.
-    in_flight: VecDeque<(i32, oneshot::Sender<Vec<u8>>)>,
+    in_flight: VecDeque<AwaitedResponse>,
+    /// The number of bytes written since the connection was opened.
+    written_bytes: u64,
+    upload: UploadMonitor,
+    /// The earliest time at which the progress callbacks are called again.
+    next_progress_report_at: Instant,
     idle: Option<IdleTimer>,
     /// Set once no more requests can arrive.
     closing: bool,
@@ -112,6 +139,9 @@ impl ConnectionTask {
             front_frame_sent_bytes: 0,
             unsent_bytes: 0,
             in_flight: VecDeque::new(),
+            written_bytes: 0,
+            upload: UploadMonitor::default(),
+            next_progress_report_at: Instant::now(),
             idle: options.idle_max.map(IdleTimer::new),
             closing: false,
         }
@@ -151,12 +181,32 @@ impl ConnectionTask {
                 return Poll::Ready("closed by the client".to_owned());
             }
             if !(progressed || sent || received) {
+                self.poll_upload(cx);
                 if self.closing || !self.is_idle_expired(cx) {
                     return Poll::Pending;
                 }
                 // Stop accepting new requests. Requests that are already in the queue are still sent.
                 self.commands.close();
             }
+        }
+    }
+
+    /// Records progress if the peer has acknowledged more of the oldest in-flight request.
+    fn poll_upload(&mut self, cx: &mut Context<'_>) {
+        if let Some(oldest) = self.in_flight.front()
+            && self.upload.poll_progress(cx, self.transport.socket(), self.written_bytes, oldest.end_position)
+        {
+            self.state.record_progress(Instant::now());
+        }
+    }
+
+    /// Records that response bytes have arrived, and reports the progress of an incomplete response.
+    fn on_bytes_received(&mut self) {
+        let now = Instant::now();
+        self.state.record_progress(now);
+        if !self.input.is_drained() && now >= self.next_progress_report_at {
+            self.next_progress_report_at = now + PROGRESS_INTERVAL;
+            self.in_flight.iter().filter_map(|awaited| awaited.on_progress.as_ref()).for_each(ProgressCallback::report);
         }
     }
 
@@ -182,8 +232,15 @@ impl ConnectionTask {
                     self.record_activity();
                     self.unsent_bytes += command.frame.len();
                     let on_write = match command.completion {
-                        CompletionSender::OnResponse(reply) => {
-                            self.in_flight.push_back((command.correlation_id, reply));
+                        CompletionSender::OnResponse(reply, on_progress) => {
+                            let correlation_id = command.correlation_id;
+                            let end_position = self.written_bytes + self.unsent_bytes as u64;
+                            self.in_flight.push_back(AwaitedResponse {
+                                correlation_id,
+                                end_position,
+                                reply,
+                                on_progress,
+                            });
                             None
                         }
                         CompletionSender::OnWrite(on_write) => Some(on_write),
@@ -221,6 +278,7 @@ impl ConnectionTask {
 
     fn advance_send_queue(&mut self, mut sent: usize) {
         self.unsent_bytes -= sent;
+        self.written_bytes += sent as u64;
         while let Some(front) = self.send_queue.front_mut() {
             let left = front.frame.len() - self.front_frame_sent_bytes;
             if sent < left {
@@ -248,15 +306,19 @@ impl ConnectionTask {
             let id =
                 bytes.get(SIZE_BYTES..2 * SIZE_BYTES).and_then(|id| id.first_chunk()).copied().map(i32::from_be_bytes);
             match self.in_flight.pop_front() {
-                // Ignore a send error, which only means that the caller was canceled and dropped the receiver.
-                Some((expected, reply)) if Some(expected) == id => drop(reply.send(bytes)),
-                Some((expected, _)) => {
+                Some(awaited) if Some(awaited.correlation_id) == id => {
+                    self.upload.on_response(awaited.end_position);
+                    // Ignore a send error, which only means that the caller was canceled and dropped the receiver.
+                    drop(awaited.reply.send(bytes));
+                }
+                Some(AwaitedResponse { correlation_id: expected, .. }) => {
                     return Err(format!("received correlation ID {id:?} where {expected} was expected").into());
                 }
                 None => return Err("received a response with no request in flight".into()),
             }
         }
         self.input.compact();
+        self.on_bytes_received();
         self.record_activity();
         Ok(true)
     }

@@ -197,3 +197,90 @@ async fn channel_closes_after_idle_timeout_with_no_request_in_flight() {
     channel.wait_closed().await;
     assert!(channel.is_closed());
 }
+
+/// The request timeout in the tests of slow transfers, which each take at least twice as long.
+const STALL_TIMEOUT: Duration = Duration::from_millis(600);
+const TRANSFER_STEPS: usize = 30;
+
+fn request_of_size(bytes: usize) -> PeerRequest {
+    PeerRequest { key: ApiKey::Metadata, version: 9, body: vec![0; bytes], timeout: STALL_TIMEOUT, on_progress: None }
+}
+
+fn transfer_pace() -> tokio::time::Interval {
+    tokio::time::interval(STALL_TIMEOUT / 12)
+}
+
+#[tokio::test]
+async fn slow_response_extends_the_timeouts_of_all_requests_and_reports_progress() {
+    let (listener, address) = listen().await;
+    let (mut stream, channel) = tokio::join!(accept(&listener), Channel::connect(&address, ChannelOptions::default()));
+    let channel = channel.expect("connects");
+    let reports = Arc::new(AtomicI32::new(0));
+    let counter = Arc::clone(&reports);
+    let on_progress = Some(ProgressCallback::new(move || _ = counter.fetch_add(1, Ordering::Relaxed)));
+    let request = PeerRequest::new(&MetadataRequest::default(), 9, STALL_TIMEOUT).expect("encodes");
+    let first = channel.start_peer_request(request.clone()).await.expect("sent");
+    let second = channel.start_peer_request(PeerRequest { on_progress, ..request }).await.expect("sent");
+    let broker = async {
+        let (id, mut pace) = (read_request(&mut stream).await.2, transfer_pace());
+        let response = encode_response(ApiKey::Metadata, 9, id, &metadata_response(&"x".repeat(3000)));
+        for chunk in response.chunks(response.len() / TRANSFER_STEPS) {
+            pace.tick().await;
+            stream.write_all(chunk).await.expect("writes");
+        }
+        tokio::time::Instant::now()
+    };
+    let (first, second, stalled_at) = tokio::join!(first.response(), second.response(), broker);
+    first.expect("the slow response should arrive");
+    assert!(matches!(second, Err(ChannelError::Timeout { .. })), "{second:?}");
+    assert!(stalled_at.elapsed() >= STALL_TIMEOUT, "the second timeout should start after the first response");
+    assert!(reports.load(Ordering::Relaxed) >= 2);
+}
+
+/// The request fits in the kernel's send buffer, so only the broker's acknowledgments show progress.
+#[tokio::test]
+async fn slow_upload_extends_the_timeout() {
+    const CHUNK_BYTES: usize = 4096;
+    let socket = tokio::net::TcpSocket::new_v4().expect("a socket should be created");
+    socket.set_recv_buffer_size(CHUNK_BYTES as u32).expect("the buffer size should be set");
+    socket.bind(([127, 0, 0, 1], 0).into()).expect("loopback");
+    let listener = socket.listen(1).expect("listens");
+    let address = listener.local_addr().expect("bound").to_string();
+    let options = ChannelOptions { send_buffer_bytes: Some(200_000), ..ChannelOptions::default() };
+    let (mut stream, channel) = tokio::join!(accept(&listener), Channel::connect(&address, options));
+    let channel = channel.expect("connects");
+    let request = channel.start_peer_request(request_of_size(TRANSFER_STEPS * CHUNK_BYTES)).await.expect("sent");
+    let broker = async {
+        let (mut frame, mut pace) = (vec![0; stream.read_u32().await.expect("reads") as usize], transfer_pace());
+        for chunk in frame.chunks_mut(CHUNK_BYTES) {
+            pace.tick().await;
+            stream.read_exact(chunk).await.expect("the client should keep the connection open");
+        }
+        let id = Reader::new(&frame[4..]).i32().expect("the correlation ID should decode");
+        stream.write_all(&encode_response(ApiKey::Metadata, 9, id, &metadata_response("c"))).await.expect("writes");
+    };
+    tokio::join!(request.response(), broker).0.expect("the response should arrive");
+}
+
+/// The kernel of a frozen process keeps acknowledging requests.
+#[tokio::test]
+async fn later_requests_do_not_extend_the_timeout_of_an_unanswered_one() {
+    let (listener, address) = listen().await;
+    let (mut stream, channel) = tokio::join!(accept(&listener), Channel::connect(&address, ChannelOptions::default()));
+    let channel = channel.expect("connects");
+    tokio::spawn(async move { tokio::io::copy(&mut stream, &mut tokio::io::sink()).await });
+    let send = || channel.start_peer_request(request_of_size(20_000));
+    let first = send().await.expect("sent");
+    let keep_sending = async {
+        let mut pace = transfer_pace();
+        for _ in 0..2 * TRANSFER_STEPS {
+            pace.tick().await;
+            send().await.expect("sent");
+        }
+    };
+    tokio::select! {
+        biased;
+        result = first.response() => assert!(matches!(result, Err(ChannelError::Timeout { .. })), "{result:?}"),
+        () = keep_sending => panic!("the first request should have timed out"),
+    }
+}

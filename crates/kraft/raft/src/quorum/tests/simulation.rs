@@ -262,7 +262,7 @@ impl Simulation {
                     self.send_message(id, to.0, &Message::Request(request));
                 }
                 RaftOutput::Respond { request, response } => self.respond(request, response),
-                RaftOutput::RespondWithRecords { request, start_offset, mut response } => {
+                RaftOutput::RespondWithRecords { request, start_offset, mut response, .. } => {
                     let batches = 1 + self.rng.below(self.fault_probabilities.batches_max) as usize;
                     let node = &self.nodes[&id];
                     assert!(

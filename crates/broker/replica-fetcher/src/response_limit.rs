@@ -1,0 +1,81 @@
+//! Adapts the size of fetch responses to the speed of the link to the leader.
+//!
+//! A leader learns of a follower's progress only from its next fetch. If one response for lagging partitions took longer
+//! than `replica.lag.time.max.ms`, every other partition of the fetcher would drop out of the ISR. The fetcher therefore
+//! requests only as much as arrives in about [`TARGET_TRANSFER_TIME`].
+
+use std::time::Duration;
+
+const TARGET_TRANSFER_TIME: Duration = Duration::from_secs(1);
+/// The lowest limit. A leader always returns at least one batch, however large.
+const MIN_BYTES: usize = 64 * 1024;
+
+/// The maximum size of the next fetch response.
+#[derive(Debug)]
+pub(crate) struct ResponseLimit {
+    bytes: usize,
+    bytes_min: usize,
+    bytes_max: usize,
+}
+
+impl ResponseLimit {
+    /// Creates a limit between `replica.fetch.min.bytes` and `replica.fetch.response.max.bytes`, starting at the latter.
+    pub(crate) fn new(bytes_min: usize, bytes_max: usize) -> Self {
+        Self { bytes: bytes_max, bytes_min: bytes_min.max(MIN_BYTES).min(bytes_max), bytes_max }
+    }
+
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Adjusts the limit after a response with `bytes` of records. The response took `elapsed`, of which the leader may
+    /// have spent up to `max_wait` waiting for records.
+    pub(crate) fn on_response(&mut self, bytes: usize, elapsed: Duration, max_wait: Duration) {
+        let next = if elapsed > max_wait + TARGET_TRANSFER_TIME {
+            usize::try_from(bytes as u128 * TARGET_TRANSFER_TIME.as_millis() / elapsed.as_millis()).unwrap_or(bytes)
+        } else if elapsed <= TARGET_TRANSFER_TIME / 2 || bytes <= self.bytes / 2 {
+            self.bytes.saturating_mul(2)
+        } else {
+            self.bytes
+        };
+        self.bytes = next.clamp(self.bytes_min, self.bytes_max);
+    }
+
+    /// Lowers the limit after a timeout, because the leader may need too long to read that much from its disk.
+    pub(crate) fn on_timeout(&mut self) {
+        self.bytes = (self.bytes / 4).max(self.bytes_min);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Duration, MIN_BYTES, ResponseLimit};
+
+    const MAX_WAIT: Duration = Duration::from_millis(500);
+    const BYTES_MAX: usize = 10_000_000;
+
+    /// Returns the limit after ten full responses over a link that carries `bytes_per_ms`.
+    fn limit_after_catching_up(limit: &mut ResponseLimit, bytes_per_ms: usize) -> usize {
+        for _ in 0..10 {
+            limit.on_response(limit.bytes(), Duration::from_millis((limit.bytes() / bytes_per_ms) as u64), MAX_WAIT);
+        }
+        limit.bytes()
+    }
+
+    #[test]
+    fn limit_follows_the_speed_of_the_link() {
+        let mut limit = ResponseLimit::new(1, BYTES_MAX);
+        assert_eq!(limit_after_catching_up(&mut limit, 250), 250_000);
+        assert_eq!(limit_after_catching_up(&mut limit, 10), MIN_BYTES);
+        assert_eq!(limit_after_catching_up(&mut limit, 100_000), BYTES_MAX);
+    }
+
+    #[test]
+    fn limit_recovers_from_a_timeout_while_the_fetcher_is_idle() {
+        let mut limit = ResponseLimit::new(1, BYTES_MAX);
+        limit.on_timeout();
+        assert_eq!(limit.bytes(), BYTES_MAX / 4);
+        (0..2).for_each(|_| limit.on_response(0, MAX_WAIT + Duration::from_millis(1), MAX_WAIT));
+        assert_eq!(limit.bytes(), BYTES_MAX);
+    }
+}

@@ -1,0 +1,208 @@
+//! A cache of host name lookups, so that a slow or failed name server does not prevent connections.
+//!
+//! The system resolver blocks, so lookups run on their own threads, at most one for each name. A lookup continues when
+//! its caller gives up, and the next caller uses the result.
+//!
+//! The system resolver does not report TTLs. A name is therefore looked up again whenever it is needed and its last
+//! lookup is older than [`MAX_RESULT_AGE`]. If the name server is slow or fails, the previous addresses are used, as in
+//! RFC 8767.
+
+use parking_lot::Mutex;
+use std::collections::{BTreeMap, VecDeque};
+use std::io;
+use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
+use std::sync::{Arc, LazyLock};
+use tokio::sync::watch;
+use tokio::time::{Duration, Instant};
+
+/// How long the result of a lookup, successful or not, is used without a new lookup.
+const MAX_RESULT_AGE: Duration = Duration::from_secs(1);
+/// How long a caller waits for a lookup if earlier addresses are cached. A healthy name server responds sooner, so a
+/// changed address is used immediately.
+const REFRESH_WAIT: Duration = Duration::from_millis(50);
+/// How long a caller waits for a lookup if no address is cached.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long cached addresses are used while all lookups of their name fail.
+const MAX_FAILURE_TIME: Duration = Duration::from_secs(3600);
+/// A lookup that takes longer than this is logged.
+const SLOW_LOOKUP: Duration = Duration::from_secs(2);
+/// The minimum interval between log messages about one name.
+const LOG_INTERVAL: Duration = Duration::from_secs(60);
+const MAX_NAMES: usize = 4096;
+const MAX_LOOKUP_THREADS: usize = 16;
+/// Maximum number of cached addresses per name.
+pub(crate) const MAX_ADDRESSES: usize = 32;
+
+/// A blocking function that returns the addresses of a host name. Their ports are ignored.
+type Lookup = Box<dyn Fn(&str) -> io::Result<Vec<SocketAddr>> + Send + Sync>;
+
+/// The cached addresses of host names.
+pub(crate) struct NameCache {
+    lookup: Lookup,
+    state: Mutex<CacheState>,
+}
+
+#[derive(Default)]
+struct CacheState {
+    names: BTreeMap<String, CachedName>,
+    /// The names that wait for a lookup thread. Each is also in `names`.
+    queue: VecDeque<String>,
+    threads: usize,
+}
+
+#[derive(Default)]
+struct CachedName {
+    /// The addresses in the order in which to try them.
+    addresses: Vec<SocketAddr>,
+    /// The latest error, and the time since which all lookups have failed.
+    failure: Option<(String, Instant)>,
+    finished_at: Option<Instant>,
+    /// The start of the lookup in progress, and a sender that is dropped when that lookup finishes.
+    in_progress: Option<(Instant, watch::Sender<()>)>,
+    logged_at: Option<Instant>,
+}
+
+impl NameCache {
+    /// Returns the process's cache of the system resolver.
+    pub(crate) fn system() -> &'static Arc<NameCache> {
+        static SYSTEM: LazyLock<Arc<NameCache>> =
+            LazyLock::new(|| NameCache::new(Box::new(|host| Ok((host, 0).to_socket_addrs()?.collect()))));
+        &SYSTEM
+    }
+
+    pub(crate) fn new(lookup: Lookup) -> Arc<NameCache> {
+        Arc::new(NameCache { lookup, state: Mutex::default() })
+    }
+
+    /// Returns at least one address of `host`, which is a name or an IP address. The ports are unspecified.
+    pub(crate) async fn resolve(self: &Arc<Self>, host: &str) -> io::Result<Vec<SocketAddr>> {
+        if let Some(ip) = parse_ip(host) {
+            return Ok(vec![SocketAddr::new(ip, 0)]);
+        }
+        if let Some((mut finished, deadline)) = self.refresh(host)? {
+            // The cache entry shows whether the lookup finished in time.
+            let _in_time = tokio::time::timeout_at(deadline, finished.changed()).await;
+        }
+        match self.state.lock().names.get(host) {
+            Some(name) if !name.addresses.is_empty() => Ok(name.addresses.clone()),
+            Some(CachedName { failure: Some((reason, _)), .. }) => Err(io::Error::other(reason.clone())),
+            _ => Err(io::Error::other(format!(
+                "the lookup of {host} timed out after {} s; check the name servers in /etc/resolv.conf",
+                LOOKUP_TIMEOUT.as_secs()
+            ))),
+        }
+    }
+
+    /// Returns whether `ip` is a cached address of `host`. Starts a lookup if one is due, but does not wait for it.
+    pub(crate) fn has_address(self: &Arc<Self>, host: &str, ip: IpAddr) -> bool {
+        if let Some(literal) = parse_ip(host) {
+            return literal == ip;
+        }
+        // If no lookup can start, the cached addresses are still the best answer.
+        let _lookup = self.refresh(host);
+        self.state.lock().names.get(host).is_some_and(|name| name.addresses.iter().any(|known| known.ip() == ip))
+    }
+
+    /// Records whether a connection to one address of `host` worked. The address is then tried first if it did, and
+    /// last if it did not.
+    pub(crate) fn record_outcome(&self, host: &str, ip: IpAddr, has_worked: bool) {
+        if let Some(name) = self.state.lock().names.get_mut(host) {
+            name.addresses.sort_by_key(|known| (known.ip() == ip) != has_worked);
+        }
+    }
+
+    /// Starts a lookup if one is due. If a lookup is in progress, returns a receiver that closes when it finishes, and
+    /// the time until which to wait for that.
+    fn refresh(self: &Arc<Self>, host: &str) -> io::Result<Option<(watch::Receiver<()>, Instant)>> {
+        let (mut state, now) = (self.state.lock(), Instant::now());
+        let is_current = |name: &CachedName| {
+            name.in_progress.is_some() || name.finished_at.is_some_and(|at| now < at + MAX_RESULT_AGE)
+        };
+        if !state.names.get(host).is_some_and(is_current) {
+            state.make_room_for(host)?;
+            if state.threads < MAX_LOOKUP_THREADS {
+                let cache = Arc::clone(self);
+                std::thread::Builder::new().name("name-lookup".to_owned()).spawn(move || cache.run_lookups())?;
+                state.threads += 1;
+            }
+            state.names.entry(host.to_owned()).or_default().in_progress = Some((now, watch::Sender::new(())));
+            state.queue.push_back(host.to_owned());
+        }
+        let name = &state.names[host];
+        Ok(name.in_progress.as_ref().map(|(started_at, finished)| {
+            let deadline = if name.addresses.is_empty() { now + LOOKUP_TIMEOUT } else { *started_at + REFRESH_WAIT };
+            (finished.subscribe(), deadline)
+        }))
+    }
+
+    /// Looks up queued names until none is left.
+    fn run_lookups(&self) {
+        let mut state = self.state.lock();
+        while let Some(host) = state.queue.pop_front() {
+            let result = parking_lot::MutexGuard::unlocked(&mut state, || (self.lookup)(&host));
+            let name = state.names.get_mut(&host).expect("a name is not evicted during its lookup");
+            name.finish_lookup(&host, result, Instant::now());
+        }
+        state.threads -= 1;
+    }
+}
+
+impl CacheState {
+    /// Evicts the name with the oldest lookup if the cache is full and does not contain `host`.
+    fn make_room_for(&mut self, host: &str) -> io::Result<()> {
+        if self.names.len() < MAX_NAMES || self.names.contains_key(host) {
+            return Ok(());
+        }
+        let idle = self.names.iter().filter(|(_, name)| name.in_progress.is_none());
+        let oldest = idle.min_by_key(|(_, name)| name.finished_at).map(|(host, _)| host.clone());
+        let oldest = oldest.ok_or_else(|| io::Error::other(format!("{MAX_NAMES} name lookups are in progress")))?;
+        self.names.remove(&oldest);
+        Ok(())
+    }
+}
+
+impl CachedName {
+    fn finish_lookup(&mut self, host: &str, result: io::Result<Vec<SocketAddr>>, now: Instant) {
+        let elapsed = self.in_progress.take().map_or(Duration::ZERO, |(started_at, _)| now - started_at);
+        self.finished_at = Some(now);
+        let reason = match result {
+            Ok(mut found) if !found.is_empty() => {
+                // Keep the order that earlier connections have established, and add new addresses at the end.
+                found.sort_by_key(|new| self.addresses.iter().position(|old| old == new).unwrap_or(usize::MAX));
+                found.truncate(MAX_ADDRESSES);
+                (self.addresses, self.failure) = (found, None);
+                if elapsed >= SLOW_LOOKUP && self.may_log(now) {
+                    tracing::warn!(host, ?elapsed, "slow name lookup; check the name servers in /etc/resolv.conf");
+                }
+                return;
+            }
+            Ok(_) => format!("{host} has no address"),
+            Err(error) => error.to_string(),
+        };
+        let failing_since = self.failure.as_ref().map_or(now, |(_, since)| *since);
+        if now - failing_since >= MAX_FAILURE_TIME {
+            self.addresses.clear();
+        }
+        // Without cached addresses, the caller receives the error and reports it.
+        if !self.addresses.is_empty() && self.may_log(now) {
+            tracing::warn!(host, reason, "name lookup failed; using the cached addresses");
+        }
+        self.failure = Some((reason, failing_since));
+    }
+
+    fn may_log(&mut self, now: Instant) -> bool {
+        let is_due = self.logged_at.is_none_or(|at| now >= at + LOG_INTERVAL);
+        if is_due {
+            self.logged_at = Some(now);
+        }
+        is_due
+    }
+}
+
+/// Parses an IP address, which may be in brackets.
+fn parse_ip(host: &str) -> Option<IpAddr> {
+    host.trim_start_matches('[').trim_end_matches(']').parse().ok()
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,85 @@
+//! Handles a lack of file descriptors (EMFILE or ENFILE). That is not a disk failure, so it must never reach the log,
+//! which would take its directory offline. The operation is retried after closing an idle segment or a spare
+//! descriptor, or else after a pause.
+
+use super::{FileLimitedDisk, lock_unpoisoned};
+use crate::disk::{DiskFile, OpenMode};
+use rustix::io::Errno;
+use std::io;
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+
+/// The number of spare descriptors. They let a node that has no idle segment write its checkpoints and logs.
+const SPARE_DESCRIPTORS: usize = 8;
+/// The pause before a retry if no descriptor could be freed.
+const RETRY_BACKOFF: Duration = Duration::from_millis(10);
+const REPORT_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Descriptors that are held open only to be closed when the process has no others.
+#[derive(Debug)]
+pub(super) struct SpareDescriptors {
+    path: PathBuf,
+    files: Mutex<Vec<Arc<dyn DiskFile>>>,
+    report: fn(&io::Error),
+    reported_at: Mutex<Option<Instant>>,
+}
+
+impl FileLimitedDisk {
+    /// Holds a few descriptors of the file at `path` in reserve. `report` is called at most every ten seconds while
+    /// the process lacks descriptors.
+    #[must_use]
+    pub fn with_spare_descriptors(self, path: PathBuf, report: fn(&io::Error)) -> Self {
+        let spares = SpareDescriptors { path, files: Mutex::default(), report, reported_at: Mutex::default() };
+        let disk = Self { spares: Some(spares), ..self };
+        disk.refill_spares();
+        disk
+    }
+
+    /// Runs `operation`, which must be safe to repeat, until it does not fail for lack of descriptors.
+    #[expect(clippy::disallowed_methods, reason = "only a real disk runs out of file descriptors")]
+    pub(super) fn with_descriptor<T>(&self, operation: impl Fn() -> io::Result<T>) -> io::Result<T> {
+        let mut result = operation();
+        if result.is_ok() {
+            self.refill_spares();
+        }
+        while let Err(error) = &result
+            && matches!(Errno::from_io_error(error), Some(Errno::MFILE | Errno::NFILE))
+        {
+            if let Some(spares) = &self.spares {
+                let mut reported_at = lock_unpoisoned(&spares.reported_at);
+                if reported_at.is_none_or(|at| at.elapsed() >= REPORT_INTERVAL) {
+                    *reported_at = Some(Instant::now());
+                    (spares.report)(error);
+                }
+            }
+            let close_spare = |spares: &SpareDescriptors| lock_unpoisoned(&spares.files).pop().is_some();
+            if !self.close_idle_segment() && !self.spares.as_ref().is_some_and(close_spare) {
+                std::thread::sleep(RETRY_BACKOFF);
+            }
+            result = operation();
+        }
+        result
+    }
+
+    /// Closes one segment that nobody is reading. Returns `false` if there is none.
+    fn close_idle_segment(&self) -> bool {
+        let clock = lock_unpoisoned(&self.clock);
+        let (newer, older) = clock.files.split_at(clock.clock_hand);
+        let mut files = older.iter().chain(newer).filter_map(std::sync::Weak::upgrade);
+        let idle = files.find(|file| !file.is_closed() && !file.is_read());
+        drop(clock);
+        idle.inspect(|file| file.close()).is_some()
+    }
+
+    fn refill_spares(&self) {
+        let Some(spares) = &self.spares else { return };
+        let mut files = lock_unpoisoned(&spares.files);
+        // If the file cannot be opened now, the next operation tries again.
+        while files.len() < SPARE_DESCRIPTORS
+            && let Ok(file) = self.disk.open(&spares.path, OpenMode::Read)
+        {
+            files.push(file);
+        }
+    }
+}
