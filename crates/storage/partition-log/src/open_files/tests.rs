@@ -299,5 +299,6 @@ fn spare_descriptor_is_used_when_no_segment_can_be_closed() {
     let disk: &dyn Disk = &FileLimitedDisk::new(Arc::new(counting), 1).with_spare_descriptors(spare.into(), |_| {});
     assert_eq!(Arc::strong_count(&open) - 2, 2, "the spares should hold all descriptors");
     disk.replace_atomically(Path::new("/checkpoint"), b"0").unwrap();
-    assert_eq!(Arc::strong_count(&open) - 2, 2, "the spare should be reopened");
+    disk.sync_dir(Path::new("/")).unwrap();
+    assert_eq!(Arc::strong_count(&open) - 2, 2, "the next operation should reopen the spare");
 }
