@@ -1,11 +1,13 @@
 //! The log cleaner of a log directory: repeatedly compacts the dirtiest log. It shares the disk with producers, so it
 //! holds a partition's lock only to plan and to swap segments.
 
+mod disk_space;
 mod throttle;
 
 use crate::ReplicaManager;
 use crate::flush::write_offset_checkpoint;
 use crate::partition::Partition;
+use disk_space::{CleanerDiskSpace, NextSegment};
 use partition_log::{
     CleanableStats, CleaningPlan, CleaningStats, CompactionRun, CompactionThrottle, KeyMapConfig, ReadError,
     checkpoint_name,
@@ -14,6 +16,8 @@ use std::io::ErrorKind;
 use std::sync::Arc;
 use std::time::Duration;
 use throttle::CleanerThrottle;
+
+pub(crate) use disk_space::PausedCompactions;
 
 /// Callbacks with which a cleaner controls the thread that it runs on.
 #[derive(Clone, Copy)]
@@ -55,8 +59,11 @@ pub fn clean_dirtiest_log(manager: &ReplicaManager, at: usize, thread: CleanerTh
 /// Returns the log with the highest dirty ratio. Logs that exceed their maximum compaction lag come first.
 fn dirtiest_log(manager: &ReplicaManager, at: usize) -> Option<Arc<Partition>> {
     let now = manager.context.clock.wall_time();
+    let (paused, budget) = (&manager.partitions.paused_compactions, &manager.log_dirs[at].space_budget);
+    paused.expire(manager.context.clock.monotonic());
     let all = manager.partitions.in_dir(at).into_iter();
     let dirty = all.filter_map(|partition| partition.cleanable_stats(now).map(|dirty_stats| (partition, dirty_stats)));
+    let dirty = dirty.filter(|(partition, _)| !paused.is_paused(&partition.tp, budget));
     let rank = |dirty_stats: &CleanableStats| (dirty_stats.is_overdue, dirty_stats.dirty_ratio_ppm());
     dirty.max_by_key(|(_, dirty_stats)| rank(dirty_stats)).map(|(partition, _)| partition)
 }
@@ -100,8 +107,14 @@ fn execute_plan(
     // from that file. Otherwise crash recovery would replay them into the compacted segments.
     handle.wal.sync_and_retire_region()?;
     let limits = KeyMapConfig { map_bytes_max: map_bytes_max(manager), hash_seed: manager.context.random_secret() };
-    let mut cleaning = CompactionRun::start(Arc::clone(handle.dir.disk()), plan.clone(), limits, &throttle)?;
-    while let Some(segment) = cleaning.next_segment()? {
+    let space = CleanerDiskSpace::new(manager, handle, &partition.tp, &throttle);
+    let mut cleaning = CompactionRun::start(Arc::clone(handle.dir.disk()), plan.clone(), limits, &space)?;
+    loop {
+        let segment = match space.write_next_segment(&mut cleaning)? {
+            NextSegment::Written(segment) => segment,
+            NextSegment::Paused => return Ok(cleaning.stats()),
+            NextSegment::Finished => break,
+        };
         match partition.swap_cleaned_segment(plan, segment)? {
             Some(old) => handle.deletions.add(old),
             // The log has changed since compaction was planned, because of retention or truncation. Stop here; a later

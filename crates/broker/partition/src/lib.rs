@@ -9,8 +9,10 @@ mod manager;
 mod open_logs;
 pub mod partition;
 mod placement;
+mod postponed;
 mod preload;
 mod removal;
+mod strays;
 
 use crate::partition::{CheckpointOffsets, LogDirContext, Partition, log_config};
 use assignments::PendingDirAssignments;
@@ -126,6 +128,9 @@ pub struct PartitionRegistry {
     /// touched again.
     failed_to_open: Mutex<BTreeMap<TopicPartition, (Uuid, FoundPartitionDir)>>,
     log_dir_moves: LogDirMoves,
+    paused_compactions: cleaner::PausedCompactions,
+    postponed: postponed::PostponedPartitions,
+    strays: strays::StrayReplicas,
     rng: Mutex<SeededRng>,
 }
 
@@ -168,6 +173,9 @@ impl PartitionRegistry {
             preloader,
             failed_to_open: Mutex::default(),
             log_dir_moves,
+            paused_compactions: cleaner::PausedCompactions::default(),
+            postponed: postponed::PostponedPartitions::default(),
+            strays: strays::StrayReplicas::new(found.strays),
             rng: Mutex::new(rng),
         }
     }
@@ -275,6 +283,8 @@ impl PartitionRegistry {
 
     /// Applies a metadata change and returns the number of partitions that had to be opened.
     pub fn on_metadata_update(&self, config: &NodeConfig, image: &MetadataImage, changes: &MetadataChanges) -> usize {
+        let _applying = self.strays.metadata_lock.lock();
+        self.record_stray_evidence(image, changes);
         self.preload_logs(config, image);
         if let Some(local) = image.broker(self.node) {
             *self.cordoned.lock() = local.record.cordoned_log_dirs.clone().unwrap_or_default();

@@ -16,7 +16,7 @@ use super::PartitionRegistry;
 use super::partition::{CheckpointOffsets, LogDirMoveError, MAX_BYTES_COPIED_UNDER_LOCK, Partition, append_chunk};
 use crate::ReplicaManager;
 use crate::flush::write_offset_checkpoint;
-use log_dirs::LogDirHandle;
+use log_dirs::{DiskWriter, LogDirHandle};
 use node_context::{broker_config, quota_window};
 use parking_lot::Mutex;
 use partition_log::{
@@ -37,6 +37,8 @@ const POLL_INTERVAL_MS: i64 = 20;
 /// How long (ms) to wait for a new log directory assignment to appear in the metadata before resending it to the
 /// controller.
 const ASSIGNMENT_RETRY_MS: i64 = 5_000;
+/// How often (ms) a move that waits for disk space checks for it.
+const DISK_FULL_BACKOFF_MS: i64 = 1_000;
 /// The prefix of the quota window configs used to measure the combined rate of all moves.
 const WINDOW_PREFIX: &str = "alter.log.dirs.replication.";
 /// The maximum number of preferred log directories remembered for partitions that this node does not host yet.
@@ -86,7 +88,7 @@ pub(super) struct LogDirMoves {
     last_stepped_partition: Mutex<PartitionKey>,
     /// The recent combined copy rate of all moves.
     copy_rate: Mutex<Rate>,
-    leftover_future_logs: Mutex<Vec<LeftoverFutureLog>>,
+    pub(super) leftover_future_logs: Mutex<Vec<LeftoverFutureLog>>,
     /// The partitions that are being moved, each with its destination log directory and checkpoint offsets. The
     /// destination's checkpoint files must list a partition before its move completes.
     pub(super) incoming_partitions: Mutex<BTreeMap<TopicPartition, (usize, CheckpointOffsets)>>,
@@ -243,6 +245,16 @@ impl PartitionRegistry {
             self.report_current_dir(key, &partition);
             return true;
         }
+        // Continue only while all of the remaining log fits. A move that cannot finish would otherwise take the space of
+        // the destination's producers.
+        let needed_bytes = partition.size_bytes().saturating_sub(copy.as_ref().map_or(0, Log::size_bytes));
+        if !self.dirs[target_dir].space_budget.has_space(DiskWriter::LogDirMove, needed_bytes) {
+            match self.log_dir_moves.pending.lock().get_mut(&key).filter(|one| one.target_dir == target_dir) {
+                Some(one) => (one.future_log, one.paused_until) = (copy, now.plus_millis(DISK_FULL_BACKOFF_MS)),
+                None => copy.into_iter().for_each(discard_future_log),
+            }
+            return true;
+        }
         let step = LogDirMoveStep { manager, partitions: self, partition, key, target_dir, assignment_sent_at };
         match step.run(copy) {
             Ok(Some((copy, pause, assignment_sent_at))) => {
@@ -340,6 +352,7 @@ impl LogDirMoveStep<'_> {
                 let dir = copy.partition_dir().path();
                 return Err(DiskError::context("copy to", &dir)(std::io::Error::other(error.message)).into());
             }
+            self.target_dir_handle().space_budget.record_write(chunk.bytes.len() as u64);
             let window = quota_window(&self.manager.context.config, WINDOW_PREFIX);
             self.partitions.log_dir_moves.copy_rate.lock().record(now, window, chunk.bytes.len() as f64);
             // The future log can never fully catch up with a log that is being written. Continue to the final step only

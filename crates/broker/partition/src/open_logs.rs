@@ -67,6 +67,9 @@ impl PartitionRegistry {
         let (mut opened, mut offline) = (Vec::new(), Vec::new());
         let mut dirs: Vec<NewPartitionsInDir> = self.dirs.iter().map(NewPartitionsInDir::check_dir).collect();
         for missing in missing {
+            if self.postpone_if_out_of_space(&missing, counts) {
+                continue;
+            }
             match self.open_or_create_log(&missing, counts, &mut dirs) {
                 Ok(Ok(log)) => opened.push((missing, log)),
                 Ok(Err(dir)) => {
@@ -167,7 +170,7 @@ impl PartitionRegistry {
             Some(((log, has_id), found)) => (found.dir, log, !has_id),
             None => {
                 if let Some(found) = &found {
-                    self.mark_stray(tp, found.dir, "belongs to a different topic with the same name")?;
+                    self.retire_namesake(tp, found.dir)?;
                 }
                 match self.choose_dir(missing, counts) {
                     Ok(at) => {
@@ -202,7 +205,7 @@ impl PartitionRegistry {
     fn create_log(&self, tp: &TopicPartition, dir: usize, config: Arc<LogConfig>) -> Result<Log, LogError> {
         let handle = &self.dirs[dir];
         if handle.dir.has_partition_dir(tp)? {
-            self.mark_stray(tp, dir, "belongs to a different topic with the same name")?;
+            self.retire_namesake(tp, dir)?;
         }
         handle.purge_stale_checkpoints(tp)?;
         let partition_dir = handle.dir.partition_dir(tp);

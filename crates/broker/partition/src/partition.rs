@@ -7,6 +7,7 @@
 mod append;
 mod commit_batching;
 mod compaction;
+mod disk_space;
 mod follower;
 mod future_log;
 mod read;
@@ -28,6 +29,8 @@ use telemetry::{ReplicaMetrics, TopicTraffic};
 use types::{ApiError, AwaitedOffset, ErrorCode, LeaderEpoch, MonotonicTime, NodeId, Offset, TopicPartition};
 
 pub use append::{AppendOutcome, end_batch};
+pub use disk_space::ReplicaPauseReason;
+pub(crate) use disk_space::may_use_reserve;
 pub use follower::FetchPosition;
 pub use future_log::{LogDirMoveError, MAX_BYTES_COPIED_UNDER_LOCK, append_chunk};
 pub use read::PartitionView;
@@ -53,6 +56,10 @@ pub struct Partition {
     config: ArcSwap<TopicConfig>,
     /// Whether the cleaner has found corruption in the log.
     is_uncleanable: AtomicBool,
+    /// Whether fetched records were discarded for lack of disk space, and replication has not resumed yet.
+    is_replication_paused: AtomicBool,
+    /// Whether the topic may use part of the disk reserve.
+    may_use_reserve: bool,
     state: Mutex<LockedPartitionState>,
 }
 
@@ -64,7 +71,7 @@ pub struct LogDirContext {
     pub committer: Arc<Committer>,
     /// The log directory's pending flush requests, which a background thread executes.
     pub flusher: Arc<Flusher>,
-    /// The disk space available to producers.
+    /// The disk space that writers may still claim.
     pub disk_space: Arc<DiskSpaceBudget>,
 }
 
@@ -315,6 +322,8 @@ impl Partition {
         };
         let is_uncleanable = AtomicBool::new(false);
         Self {
+            is_replication_paused: AtomicBool::new(false),
+            may_use_reserve: may_use_reserve(&tp.topic),
             tp,
             dir_context: ArcSwap::new(dir_context),
             topic_traffic_stats,

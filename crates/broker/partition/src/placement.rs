@@ -40,6 +40,8 @@ pub struct FoundPartitionDirs {
     pub(crate) duplicates: Vec<(TopicPartition, FoundPartitionDir)>,
     /// The future logs left by unfinished moves between log directories.
     pub future_logs: Vec<LeftoverFutureLog>,
+    /// The directories that were renamed as strays earlier, each with the index of its log directory.
+    pub strays: BTreeMap<std::path::PathBuf, usize>,
 }
 
 impl FoundPartitionDirs {
@@ -91,14 +93,14 @@ impl PartitionRegistry {
         }
     }
 
-    fn dir_index_by_id(&self, id: Uuid) -> Option<usize> {
+    pub(super) fn dir_index_by_id(&self, id: Uuid) -> Option<usize> {
         self.dirs.iter().position(|dir| dir.dir.meta().directory_id == Some(id))
     }
 
     /// Returns the log directories that may receive a new partition, each with the number of partitions that the
     /// metadata assigns to it.
     ///
-    /// If no directory is usable, falls back to the cordoned directories, and then to the offline ones. Any assignment
+    /// If no directory is usable, falls back to the full, the cordoned and then the offline ones. Any assignment
     /// is better than none, because a partition without a log directory is marked lost as soon as any directory goes
     /// missing.
     fn count_assigned(&self, image: &MetadataImage) -> Vec<(Uuid, usize)> {
@@ -106,7 +108,8 @@ impl PartitionRegistry {
         let dirs = self.dirs.iter().zip(&self.is_data_dir).filter(|(_, is_for_logs)| **is_for_logs);
         let ranked = dirs.filter_map(|(handle, _)| {
             let id = handle.dir.meta().directory_id?;
-            Some((id, (handle.is_offline(), local_broker.is_some_and(|local_broker| local_broker.has_cordoned(id)))))
+            let is_cordoned = local_broker.is_some_and(|local_broker| local_broker.has_cordoned(id));
+            Some((id, (handle.is_offline(), is_cordoned, handle.space_budget.is_full())))
         });
         let ranked: Vec<_> = ranked.collect();
         let best = ranked.iter().map(|(_, rank)| *rank).min();
@@ -154,10 +157,12 @@ impl PartitionRegistry {
         })
     }
 
-    fn least_loaded_dir(&self, counts: &[usize]) -> Option<usize> {
+    pub(super) fn least_loaded_dir(&self, counts: &[usize]) -> Option<usize> {
         let cordoned = self.cordoned.lock();
         let is_cordoned = |at: usize| self.dirs[at].dir.meta().directory_id.is_some_and(|id| cordoned.contains(&id));
-        (0..self.dirs.len()).filter(|at| self.is_usable(*at)).min_by_key(|at| (is_cordoned(*at), counts[*at]))
+        (0..self.dirs.len())
+            .filter(|at| self.is_usable(*at))
+            .min_by_key(|at| (is_cordoned(*at), self.dirs[*at].space_budget.is_full(), counts[*at]))
     }
 
     /// Returns the log directory named in the metadata, or else the one with the fewest partitions.

@@ -1,5 +1,5 @@
 //! Renames partition directories that are no longer in use. Directories of deleted topics are renamed and removed
-//! later. Stray directories, which belong to no topic, are renamed and kept.
+//! later. Directories that the metadata does not account for are handled by the `strays` module.
 //! A topic can have 10,000 partition directories. They are renamed one by one, and the log directory is synced after
 //! each batch of renames.
 
@@ -10,7 +10,6 @@ use metadata::MetadataImage;
 use partition_log::{DelayedDeletion, LogError, ReleasedFiles};
 use std::collections::BTreeSet;
 use std::path::PathBuf;
-use std::sync::atomic::Ordering;
 use types::{TopicPartition, Uuid};
 
 /// The number of directories renamed between syncs. A sync writes all pending renames at once and producers have to
@@ -46,7 +45,7 @@ impl PartitionRegistry {
         }
         self.traffic_stats_by_topic.lock().remove(&id);
         // Stop tracking any of the topic's partitions that are in missing log directories. If such a log directory
-        // returns, the partition directories in it are renamed as stray directories.
+        // returns, the partition directories in it are handled as strays.
         self.partitions_in_missing_dirs.lock().retain(|_, topic_id| *topic_id != id);
     }
 
@@ -83,7 +82,7 @@ impl PartitionRegistry {
         }
     }
 
-    fn rename_with_suffix(
+    pub(super) fn rename_with_suffix(
         &self,
         tp: &TopicPartition,
         dir: usize,
@@ -106,41 +105,8 @@ impl PartitionRegistry {
             }
         }
     }
-
-    /// Renames a directory as a stray, because it has the name of partition `tp` but does not belong to it. Stray
-    /// directories are never deleted (KIP-858).
-    pub(super) fn mark_stray(&self, tp: &TopicPartition, dir: usize, reason: &str) -> Result<(), LogError> {
-        self.rename_stray(tp, dir, reason, &mut UnsyncedRenames::default())?;
-        sync_names(&self.dirs[dir])
-    }
-
-    fn rename_stray(
-        &self,
-        tp: &TopicPartition,
-        dir: usize,
-        reason: &str,
-        renamed: &mut UnsyncedRenames,
-    ) -> Result<(), LogError> {
-        let path = self.rename_with_suffix(tp, dir, "stray", renamed)?;
-        tracing::warn!(partition = %tp, dir = %path.display(), reason, "renamed a stray partition directory");
-        Ok(())
-    }
-
-    /// At the end of startup, finds the directories that belong to no topic in the metadata and renames them as strays.
-    /// Stray directories are never deleted (KIP-858).
-    pub fn rename_stray_dirs(&self) {
-        self.has_missing_dirs.store(false, Ordering::Relaxed);
-        let mut renamed = UnsyncedRenames::default();
-        let twins = std::mem::take(&mut *self.duplicate_dirs.lock());
-        for (tp, found) in std::mem::take(&mut *self.found_dirs.lock()).into_iter().chain(twins) {
-            if let Err(error) = self.rename_stray(&tp, found.dir, "it does not belong to any topic", &mut renamed) {
-                tracing::error!(partition = %tp, %error, "failed to rename a stray partition directory");
-            }
-        }
-        self.sync_renamed_dirs(renamed);
-    }
 }
 
-fn sync_names(handle: &LogDirHandle) -> Result<(), LogError> {
+pub(super) fn sync_names(handle: &LogDirHandle) -> Result<(), LogError> {
     handle.mark_offline_on_disk_error(handle.dir.sync_names())
 }

@@ -10,6 +10,10 @@
 //! A fetch may wait at the leader for up to `replica.fetch.wait.max.ms`. If another partition needs fetching in the
 //! meantime, the fetcher sends an empty Fetch, called a nudge, which makes the leader respond immediately. See
 //! `crates/broker/apis/src/api/records/fetch/followers.rs`.
+//!
+//! A partition whose records do not fit on the disk is paused, while the others continue. A paused partition is fetched
+//! once per [`DISK_FULL_BACKOFF`] with a limit of zero bytes. The follower thereby still learns the leader's log start
+//! offset, which lets it free space, and a Thalweg leader removes it from the ISR without waiting for it to lag.
 
 mod truncate;
 
@@ -43,6 +47,8 @@ const INITIAL_BACKOFF: Duration = Duration::from_millis(4);
 /// The maximum time that a throttled partition is paused before the throttle is checked again. The limit lets fetching
 /// resume promptly if the throttle is removed.
 const MAX_THROTTLE_DELAY: Duration = Duration::from_secs(1);
+/// The time between two fetches of a partition that is paused for lack of disk space.
+const DISK_FULL_BACKOFF: Duration = Duration::from_secs(1);
 
 /// Pending changes to the set of partitions fetched from one leader.
 #[derive(Default)]
@@ -108,6 +114,8 @@ enum FetchOutcome {
     OutOfRange,
     /// The leader has the records at this offset in tiered storage only.
     Tiered,
+    /// The records were discarded, because the disk is nearly full.
+    DiskFull,
     Failed,
 }
 
@@ -158,11 +166,21 @@ impl Fetcher {
                 self.mailbox.wait(self.next_resume_time()).await;
                 continue;
             }
+            let paused: Vec<_> =
+                to_fetch.iter().map(|(key, _)| *key).filter(|key| self.is_out_of_space(*key)).collect();
             if !self.fetch_once(&to_fetch).await {
                 self.reset_session();
                 tokio::time::sleep(MAX_BACKOFF).await;
             }
+            for key in paused {
+                self.changed_partitions.insert(key);
+                self.pause(key, DISK_FULL_BACKOFF);
+            }
         }
+    }
+
+    fn is_out_of_space(&self, key: PartitionKey) -> bool {
+        self.partitions.get(&key).is_some_and(|followed| followed.partition.pause_reason().is_some())
     }
 
     fn apply_changes(&mut self) {
@@ -235,6 +253,7 @@ impl Fetcher {
                 return true;
             }
             one.paused_until = None;
+            one.partition.resume_if_space_is_available();
             match one.partition.fetch_position() {
                 Some(copied) if one.session_position == Some(copied) => {}
                 Some(copied) => {
@@ -304,7 +323,7 @@ impl Fetcher {
 
     fn build_request(&mut self, to_fetch: &[(PartitionKey, FetchPosition)]) -> FetchRequest<'static> {
         let number = |name: &str| i32::try_from(self.deps.context.config.get_i64(name)).unwrap_or(i32::MAX);
-        let partition_max_bytes = number("replica.fetch.max.bytes");
+        let partition_max_bytes = number("replica.fetch.max.bytes").max(1);
         let mut topics: Vec<FetchTopic<'static>> = Vec::new();
         for ((topic_id, index), copied) in to_fetch {
             let partition = FetchPartition {
@@ -313,7 +332,7 @@ impl Fetcher {
                 fetch_offset: copied.next.0,
                 last_fetched_epoch: copied.last_epoch.0,
                 log_start_offset: copied.log_start.0,
-                partition_max_bytes,
+                partition_max_bytes: if self.is_out_of_space((*topic_id, *index)) { 0 } else { partition_max_bytes },
                 ..FetchPartition::default()
             };
             match topics.last_mut().filter(|topic| topic.topic_id == *topic_id) {
@@ -402,6 +421,9 @@ impl Fetcher {
             Records::Bytes(bytes) => bytes,
             Records::Null | Records::FileRegionLen(_) => &[],
         };
+        // Even without space for the records, apply the leader's high watermark and log start offset.
+        let fits = bytes.is_empty() || partition.claim_replication_space(bytes.len());
+        let bytes = if fits { bytes } else { &[] };
         let contains_log_start = BatchHeader::parse(bytes).is_ok_and(|first| first.base_offset < position.log_start);
         match partition.append_as_follower(
             position.leader_epoch,
@@ -410,6 +432,7 @@ impl Fetcher {
             log_start,
             self.deps.context.clock.wall_time(),
         ) {
+            Ok(_) if !fits => Some(FetchOutcome::DiskFull),
             Ok(true) => Some(FetchOutcome::Appended { bytes: bytes.len(), contains_log_start }),
             Ok(false) => partition.has_pending_log_start().then_some(FetchOutcome::LogStartAdvanced),
             Err(error) => {
@@ -440,11 +463,19 @@ impl Fetcher {
                     }
                     continue;
                 }
+                FetchOutcome::DiskFull => {
+                    // Leave the session, so that the next fetch adds the partition again with a limit of zero bytes.
+                    self.pause(key, Duration::ZERO);
+                    starts.extend(partition.has_pending_log_start().then(|| partition.log_dir_index()));
+                    continue;
+                }
                 FetchOutcome::Diverged(shared, end) => self.truncate_diverged(&partition, epoch, (shared, end)),
                 FetchOutcome::RecordsBelowLeaderStart(start) => {
                     self.truncate_fully_and_start_at(&partition, epoch, start)
                 }
                 FetchOutcome::OutOfRange => self.handle_out_of_range(&partition, epoch).await,
+                // A replica without space for new records does not download the state that precedes them either.
+                FetchOutcome::Tiered if partition.is_empty() && !partition.claim_replication_space(0) => Err(None),
                 FetchOutcome::Tiered => self.start_after_remote_log(key, &partition, epoch).await,
                 FetchOutcome::Failed => Err(None),
             };

@@ -9,7 +9,7 @@
 //!
 //! The leader has at most one ISR proposal pending. Transitions:
 //!
-//! - No proposal to pending (shrink): a follower in the ISR has not caught up within the maximum lag time.
+//! - No proposal to pending (shrink): a follower in the ISR has not caught up within the maximum lag time, or has paused.
 //! - No proposal to pending (expand): an eligible follower has fetched recently and has reached the high watermark, the
 //!   start of the leader's epoch and the leader's log start offset.
 //! - Pending to no proposal: a newer partition epoch arrives from the controller, with the new leader and ISR.
@@ -97,6 +97,8 @@ struct FollowerProgress {
     last_caught_up: MonotonicTime,
     /// The leader's log end offset at the follower's last fetch, and the time of that fetch.
     last_fetch_log_end_and_time: (Offset, MonotonicTime),
+    /// Whether the follower's last fetch said that it cannot store any records.
+    is_paused: bool,
 }
 
 /// The other replicas of a partition.
@@ -208,6 +210,7 @@ impl Replica {
                         log_start,
                         last_caught_up: now,
                         last_fetch_log_end_and_time,
+                        is_paused: false,
                     });
                 }
             }
@@ -396,9 +399,18 @@ impl Replica {
             broker_epoch: follower.broker_epoch,
             end: offset,
             last_fetch_log_end_and_time: (log_end, now),
+            is_paused: false,
             ..*progress
         };
         self.advance_high_watermark()
+    }
+
+    /// Records on the leader that a follower cannot store any records. Until its next fetch, the follower does not belong
+    /// in the ISR, where it would block `acks=all` writes for the maximum lag time.
+    pub fn on_follower_paused(&mut self, follower: FollowerIdentity) {
+        for progress in self.peers.iter_mut().flat_map(|others| &mut others.progress) {
+            progress.is_paused |= (progress.node, progress.broker_epoch) == (follower.node, follower.broker_epoch);
+        }
     }
 
     /// Records a follower's log start offset. Returns true if it changed.
@@ -473,6 +485,9 @@ impl Replica {
             broker_epoch: progress.broker_epoch,
         };
         let belongs_in_isr = |progress: &&FollowerProgress| {
+            if progress.is_paused {
+                return false;
+            }
             if others.isr.contains(&progress.node) {
                 return progress.last_caught_up.plus_millis(lag_max_ms) > now;
             }

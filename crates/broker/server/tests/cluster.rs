@@ -12,6 +12,7 @@ mod cluster {
     mod empty_disks;
     mod feature_levels;
     mod followers;
+    mod full_disks;
     mod hanging_sync;
     mod heartbeats;
     mod internal_topics;

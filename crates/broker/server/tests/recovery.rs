@@ -11,6 +11,8 @@ mod deletions;
 mod failed_dirs;
 #[path = "recovery/formerly_compacted.rs"]
 mod formerly_compacted;
+#[path = "recovery/full_disks.rs"]
+mod full_disks;
 #[path = "recovery/log_dir_moves.rs"]
 mod log_dir_moves;
 #[path = "recovery/log_dirs.rs"]
@@ -21,6 +23,8 @@ mod metadata_log;
 mod pipelining;
 #[path = "recovery/quorum_follower.rs"]
 mod quorum_follower;
+#[path = "recovery/strays.rs"]
+mod strays;
 
 use config::{NodeConfig, Properties};
 use network::Reply;

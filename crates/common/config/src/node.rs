@@ -384,6 +384,8 @@ pub const NODE_CONFIG_DEFS: &[ConfigDef] = &[
     ConfigDef { name: "thalweg.sql.state.dir", config_type: ConfigType::String, default: Some(""), valid_values_rule: "", update: DynamicUpdateMode::ReadOnly, support: ConfigSupport::Implemented },
     // Thalweg-specific: whether TLS listeners use kernel TLS.
     ConfigDef { name: "thalweg.ssl.kernel.enable", config_type: ConfigType::Boolean, default: Some("false"), valid_values_rule: "", update: DynamicUpdateMode::ReadOnly, support: ConfigSupport::Implemented },
+    // Thalweg-specific: how long a stray replica is kept if the metadata does not prove that it is obsolete.
+    ConfigDef { name: "thalweg.stray.replica.retention.ms", config_type: ConfigType::Long, default: Some("604800000"), valid_values_rule: "[-1,...]", update: DynamicUpdateMode::ReadOnly, support: ConfigSupport::Implemented },
     // Thalweg-specific: the number of event loops. 0 means one per core.
     ConfigDef { name: "thalweg.threads", config_type: ConfigType::Int, default: Some("0"), valid_values_rule: "[0,...]", update: DynamicUpdateMode::ReadOnly, support: ConfigSupport::Implemented },
     ConfigDef { name: "transaction.abort.timed.out.transaction.cleanup.interval.ms", config_type: ConfigType::Int, default: Some("10000"), valid_values_rule: "[1,...]", update: DynamicUpdateMode::ReadOnly, support: ConfigSupport::Unimplemented },

@@ -41,7 +41,9 @@ pub struct ListenerLimits {
 
 impl Default for ListenerLimits {
     fn default() -> ListenerLimits {
-        ListenerLimits { connections: 1024, max_connections_per_address: 256, memory: MemoryBudget::new(512 << 20) }
+        let half_of_memory = usize::try_from(telemetry::memory_limit_bytes() / 2).unwrap_or(usize::MAX);
+        let memory = MemoryBudget::new(half_of_memory.min(512 << 20));
+        ListenerLimits { connections: 1024, max_connections_per_address: 256, memory }
     }
 }
 

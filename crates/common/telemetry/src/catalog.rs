@@ -49,6 +49,8 @@ catalog! {
     "thalweg_log_size_bytes" Gauge None, "Total size of all logs in bytes.";
     "thalweg_offline_log_dirs" Gauge None, "Log directories that are offline after a failure.";
     "thalweg_full_log_dirs" Gauge None, "Log directories that reject produce requests because their disk is nearly full.";
+    "thalweg_stray_replicas" Gauge None, "Stray replicas: partition directories that the metadata does not assign to this node.";
+    "thalweg_stray_replica_bytes" Gauge None, "Total size of the stray replicas in bytes.";
     "thalweg_compactions_total" Counter None, "Number of log compactions performed.";
     "thalweg_compaction_read_bytes_total" Counter None, "Bytes read by compaction.";
     "thalweg_compaction_written_bytes_total" Counter None, "Bytes written by compaction.";

@@ -8,6 +8,7 @@ mod catalog;
 mod exporter_compat;
 mod format;
 mod logs;
+mod memory_limit;
 mod metrics;
 mod otlp;
 mod stderr;
@@ -20,6 +21,7 @@ pub use format::MetricKind;
 pub use logs::{
     LogFormat, LogLevels, ROOT_LOGGER, STATE_DUMP_LOG_TARGET, change_log_levels, init_logs, truncate_and_escape,
 };
+pub use memory_limit::memory_limit_bytes;
 pub use metrics::{
     CleanerMetrics, CoordinatorMetrics, Counter, Gauge, GroupMetrics, Histogram, LabeledGauge, Metrics, ReplicaMetrics,
     ShareMetrics, TieredStorageMetrics, TopicTraffic, TransactionMetrics,

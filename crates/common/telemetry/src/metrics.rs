@@ -216,6 +216,10 @@ pub struct Metrics {
     pub offline_log_dirs: Gauge,
     /// Log directories that reject produce requests because their disk is nearly full.
     pub full_log_dirs: Gauge,
+    /// Partition directories that the metadata does not assign to this node.
+    pub stray_replicas: Gauge,
+    /// Total size of the stray replicas.
+    pub stray_replica_bytes: Gauge,
     /// Offset of the newest metadata record.
     pub metadata_offset: Gauge,
     /// Logs still to be recovered after an unclean shutdown.
@@ -264,6 +268,8 @@ impl Default for Metrics {
             log_size_bytes: Gauge::default(),
             offline_log_dirs: Gauge::default(),
             full_log_dirs: Gauge::default(),
+            stray_replicas: Gauge::default(),
+            stray_replica_bytes: Gauge::default(),
             metadata_offset: Gauge::default(),
             remaining_logs_to_recover: Gauge::default(),
             remaining_segments_to_recover: Gauge::default(),
@@ -362,6 +368,8 @@ impl Metrics {
             "thalweg_log_size_bytes" => self.log_size_bytes.get(),
             "thalweg_offline_log_dirs" => self.offline_log_dirs.get(),
             "thalweg_full_log_dirs" => self.full_log_dirs.get(),
+            "thalweg_stray_replicas" => self.stray_replicas.get(),
+            "thalweg_stray_replica_bytes" => self.stray_replica_bytes.get(),
             "thalweg_compactions_total" => counter(&self.cleaner.compactions),
             "thalweg_compaction_read_bytes_total" => counter(&self.cleaner.read_bytes),
             "thalweg_compaction_written_bytes_total" => counter(&self.cleaner.written_bytes),
@@ -428,6 +436,8 @@ mod tests {
             &metrics.log_size_bytes,
             &metrics.offline_log_dirs,
             &metrics.full_log_dirs,
+            &metrics.stray_replicas,
+            &metrics.stray_replica_bytes,
             &metrics.metadata_offset,
             &metrics.remaining_logs_to_recover,
             &metrics.remaining_segments_to_recover,

@@ -359,6 +359,7 @@ impl MetadataImage {
             MetadataRecord::PartitionChange(r) => self.change_partition(r, changes),
             MetadataRecord::RemoveTopic(r) => {
                 changes.topics.insert(r.topic_id);
+                changes.removed_topics.insert(r.topic_id);
                 if let Some(name) = self.topics.remove(r.topic_id) {
                     self.configs.remove(&(2, name.to_string()));
                 }

@@ -7,6 +7,7 @@
 use super::{LockedQuorumState, MetadataLogEntry, MetadataQuorum};
 use crate::publisher::CommittedEntries;
 use crate::wire;
+use log_dirs::DiskWriter;
 use metadata::{MetadataChanges, MetadataImage, MetadataProvenance};
 use network::{PeerAddress, PeerError};
 use parking_lot::{Condvar, Mutex};
@@ -351,6 +352,8 @@ impl MetadataQuorum {
         if !inner.quorum.is_fetching_snapshot(snapshot) {
             return Ok(());
         }
+        // Without disk space for the snapshot, fail the download. The Raft state machine retries it after a backoff.
+        let part = part.filter(|part| self.deps.disk_space.has_space(DiskWriter::MetadataSnapshot, part.size as u64));
         let Some(part) =
             part.filter(|part| part.position == inner.snapshot_buffer.len() && part.size <= SNAPSHOT_BYTES_MAX)
         else {
@@ -369,6 +372,7 @@ impl MetadataQuorum {
         };
         let path = self.dir.join(snapshot.file_name());
         self.disk.replace_atomically(&path, &bytes).map_err(DiskError::context("write", &path))?;
+        self.deps.disk_space.record_write(bytes.len() as u64);
         self.remove_recovery_point()?;
         inner.log.truncate_fully(snapshot.end_offset).map_err(|error| self.to_disk_error(error))?;
         inner.pending.clear();

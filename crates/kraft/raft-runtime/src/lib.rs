@@ -110,6 +110,8 @@ pub struct QuorumDependencies {
     /// checked for errors: if a sync of the write-ahead log has failed, a successful sync of the metadata log cannot be
     /// trusted.
     pub wal: Arc<WriteAheadLog>,
+    /// The free space of the metadata directory, which snapshots must claim.
+    pub disk_space: Arc<log_dirs::DiskSpaceBudget>,
     /// The node's clock.
     pub clock: Arc<dyn Clock>,
     /// Connections to the other nodes.
@@ -399,6 +401,11 @@ impl MetadataQuorum {
     /// Publishes everything committed so far. Returns false if there was nothing to publish.
     pub fn publish(&self) -> bool {
         self.publisher.publish()
+    }
+
+    /// Reports the given topics to the metadata listener as changed, so that it retries work that it had to postpone.
+    pub fn republish_topics(&self, topics: impl IntoIterator<Item = types::Uuid>) {
+        self.publisher.republish_topics(topics);
     }
 
     /// Runs the publisher thread's loop until [`MetadataQuorum::close_publisher`] is called.

@@ -130,6 +130,13 @@ impl MetadataPublisher {
         self.wakeup.notify_one();
     }
 
+    /// Includes `topics` in the next published changes, even if no new record is committed.
+    pub(crate) fn republish_topics(&self, topics: impl IntoIterator<Item = types::Uuid>) {
+        self.unpublished.lock().changes.topics.extend(topics);
+        self.queue.lock().is_new = true;
+        self.wakeup.notify_one();
+    }
+
     /// Enables publication of committed records.
     pub(crate) fn enable_publishing(&self) {
         if !std::mem::replace(&mut self.queue.lock().is_open, true) {
@@ -180,12 +187,17 @@ impl MetadataPublisher {
         }
         let (image, changes, up_to) = {
             let mut folded = self.apply_queued();
-            let Some(up_to) = folded.commit_position.take() else { return false };
+            let up_to = folded.commit_position.take();
+            if up_to.is_none() && folded.changes.topics.is_empty() {
+                return false;
+            }
             (folded.image.clone(), std::mem::take(&mut folded.changes), up_to)
         };
         subscriber(&image, &changes);
         self.image.store(Arc::new(image));
-        self.published_position.send_replace(PublishedPosition::UpTo(up_to));
+        if let Some(up_to) = up_to {
+            self.published_position.send_replace(PublishedPosition::UpTo(up_to));
+        }
         true
     }
 

@@ -3,6 +3,7 @@
 
 use super::{LockedQuorumState, MetadataQuorum};
 use config::NodeConfig;
+use log_dirs::DiskWriter;
 use metadata::{MetadataImage, MetadataProvenance};
 use partition_log::{Disk, DiskError, LogError};
 use raft::{SnapshotId, SnapshotReader, SnapshotWriter};
@@ -86,8 +87,12 @@ impl MetadataQuorum {
             let frame = record.encode_frame(version).expect("an image's records should encode in their versions");
             writer.append(&frame);
         }
-        let path = self.dir.join(id.file_name());
-        self.disk.replace_atomically(&path, &writer.finish()).map_err(DiskError::context("write", &path))?;
+        let (path, bytes) = (self.dir.join(id.file_name()), writer.finish());
+        // Without disk space, the snapshot stays due. The log directory logs the pause.
+        if !self.deps.disk_space.try_claim(DiskWriter::MetadataSnapshot, bytes.len() as u64) {
+            return Ok(());
+        }
+        self.disk.replace_atomically(&path, &bytes).map_err(DiskError::context("write", &path))?;
         let mut inner = self.inner.lock();
         // Subtract rather than reset, so that records appended while the snapshot was being written count toward the
         // next one.

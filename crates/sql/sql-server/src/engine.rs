@@ -26,6 +26,8 @@ use tokio::sync::{mpsc, watch};
 
 /// Maximum number of queued statements.
 const MAX_QUEUED_STATEMENTS: usize = 100;
+/// The smallest memory budget of a persistent query, in bytes.
+const MIN_QUERY_MEMORY_BYTES: usize = 16 << 20;
 /// Timeouts for a transient query that is waiting for a topic's records.
 const QUERY_TIMEOUTS: QueryTimeouts = QueryTimeouts { stall_timeout: Duration::from_secs(30), push_idle_timeout: None };
 
@@ -62,6 +64,9 @@ impl Engine {
         let threads = QueryThreadPool::start(count, &cluster).map_err(Error::other)?;
         let mut options = StreamsOptions::with_bootstrap(&cluster.bootstrap);
         options.client.channel.security = cluster.security.clone();
+        // Give each query at most a sixteenth of the memory, so that several queries fit in a small container.
+        let memory_share = usize::try_from(telemetry::memory_limit_bytes() / 16).unwrap_or(usize::MAX);
+        options.memory_bytes_max = options.memory_bytes_max.min(memory_share.max(MIN_QUERY_MEMORY_BYTES));
         options.shared_state_dir = Some(state_dir.clone());
         let queries = QueryRunner::for_engine(threads.spawner(), options);
         let shared = Arc::new(SharedEngineState {

@@ -13,6 +13,7 @@ mod log_dir;
 mod recovery;
 mod send_file;
 mod space_budget;
+mod space_monitor;
 
 pub use cold_reads::ColdReadPrefetcher;
 pub use committer::{Committer, GroupCommit, GroupCommitMember, LAG_MS_MAX};
@@ -21,4 +22,4 @@ pub use flusher::{FlushTasks, Flusher};
 pub use log_dir::LogDirHandle;
 pub use recovery::RecoveryProgress;
 pub use send_file::SegmentFile;
-pub use space_budget::DiskSpaceBudget;
+pub use space_budget::{DiskSpaceBudget, DiskWriter, SpaceReservation};

@@ -1,6 +1,7 @@
 //! A log directory together with its disk sync queue (`Committer`), background flusher, write-ahead file and free space
 //! tracker.
 
+use crate::space_monitor::SpaceMonitor;
 use crate::{Committer, DiskSpaceBudget, Flusher, PendingDeletions};
 use parking_lot::Mutex;
 use partition_log::{
@@ -28,6 +29,8 @@ pub struct LogDirHandle {
     pub deletions: PendingDeletions,
     /// Free space tracker for the directory's disk.
     pub space_budget: Arc<DiskSpaceBudget>,
+    space_monitor: Mutex<SpaceMonitor>,
+    clock: Arc<dyn Clock>,
     offline: AtomicBool,
     /// Called when the directory goes offline. Set once the directory has partitions.
     on_offline: OnceLock<OfflineCallback>,
@@ -48,12 +51,15 @@ const CHECKPOINTS_WITHOUT_TOPIC_ID: [&str; 4] = [
 ];
 
 impl LogDirHandle {
-    /// Creates the handle for `dir` and its `write_ahead` file. `reserve_bytes` of disk space are withheld from
-    /// producers.
+    /// Creates the handle for `dir` and its `write_ahead` file. `reserve_bytes` is the size of the disk reserve; see
+    /// [`DiskSpaceBudget`].
     pub fn new(dir: LogDir, clock: Arc<dyn Clock>, write_ahead: WriteAheadLog, reserve_bytes: i64) -> Self {
+        let space_budget = Arc::new(DiskSpaceBudget::new(reserve_bytes));
         Self {
-            space_budget: Arc::new(DiskSpaceBudget::new(reserve_bytes)),
-            wal: Arc::new(write_ahead),
+            wal: Arc::new(write_ahead.with_growth_limit(Arc::clone(&space_budget) as _)),
+            space_budget,
+            space_monitor: Mutex::default(),
+            clock: Arc::clone(&clock),
             flusher: Arc::default(),
             deletions: PendingDeletions::new(Arc::clone(&clock)),
             dir,
@@ -137,20 +143,22 @@ impl LogDirHandle {
         Ok(checkpoint)
     }
 
-    /// Checks that the directory still exists, and measures the space available to producers.
+    /// Checks that the directory still exists, and measures its free space.
     pub fn measure_free_space(&self) {
         if let Err(error) = self.dir.check_exists() {
             return self.report_failure(&error);
         }
-        let Some(space) = self.disk_space().filter(|space| self.space_budget.update(space.usable_bytes)) else {
-            return;
-        };
-        let (dir, usable_bytes) = (self.dir.path().display(), space.usable_bytes);
-        if self.space_budget.is_full() {
-            tracing::error!(%dir, usable_bytes, "disk nearly full; rejecting produce requests until space is freed");
-        } else {
-            tracing::info!(%dir, usable_bytes, "disk space available again; accepting produce requests");
+        if let Some(space) = self.disk_space() {
+            let now = self.clock.monotonic();
+            self.space_monitor.lock().on_measured(now, &self.dir, &self.space_budget, space.usable_bytes);
         }
+    }
+
+    /// Removes the deleted files that no consumer is reading, without waiting for their deletion delay, and measures the
+    /// free space again.
+    pub fn reclaim_deleted_files(&self) {
+        self.deletions.remove_due(&self.dir, false, &|| true);
+        self.measure_free_space();
     }
 
     /// Registers `callback` to be called when the directory goes offline. Only the first registration takes effect.

@@ -1,91 +1,265 @@
-//! Free space tracking for a log directory: rejects produce requests before the disk is full, so that the writes needed
-//! to free space can still succeed.
+//! Free space tracking for a log directory: pauses each writer before the disk is full, so that the writes needed to
+//! free space can still succeed.
 //!
-//! A write to a full disk takes the log directory offline. Deletions, commits and snapshots also need to write a few
-//! bytes, so they would stop too. To prevent this, some disk space is reserved and cannot be used by producers.
+//! A write to a full disk takes the log directory offline. To prevent this, every writer whose output is not small and
+//! bounded claims its space first. The more the node depends on a writer, the more of the reserve
+//! (`thalweg.disk.reserve.bytes`) it may use; see [`DiskWriter`]. The last eighth is left to the metadata log, indexes
+//! and checkpoints, which claim nothing.
 //!
-//! A background task measures the free space periodically. Between measurements, each append is subtracted from the
-//! last result. Internal topics and the metadata log may use the reserve.
+//! A background task measures the free space periodically. Between measurements, each claim is subtracted from the last
+//! result.
+//!
+//! Transitions:
+//!
+//! - Not full to full: only the reserve is left, or a producer's or a follower's claim does not fit.
+//! - Full to not full: a measurement finds the reserve plus a sixteenth of it. The margin keeps followers from leaving
+//!   and rejoining the ISR with every batch.
 
-use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
+use partition_log::WalGrowthLimit;
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU16, Ordering};
 use types::{ApiError, ErrorCode};
 
-/// Tracks how many bytes producers may still write to a log directory before only the reserved disk space is left.
+/// A component that writes to a log directory.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum DiskWriter {
+    /// A producer. Leaves the whole reserve free.
+    Producer,
+    /// The replica fetcher. Leaves the whole reserve free.
+    Follower,
+    /// A move of a replica into this log directory. Leaves the whole reserve free.
+    LogDirMove,
+    /// The growth of the write-ahead file. Leaves the whole reserve free.
+    WriteAheadFile,
+    /// The log cleaner. Leaves half of the reserve free.
+    Compaction,
+    /// The creation of a partition. Leaves half of the reserve free.
+    NewPartition,
+    /// The leader or a follower of an internal topic. Leaves a quarter of the reserve free.
+    InternalTopic,
+    /// The log cleaner, on an internal topic. Leaves an eighth of the reserve free.
+    InternalCompaction,
+    /// A transaction marker. Leaves an eighth of the reserve free.
+    TransactionMarker,
+    /// The leader epochs and producer state that are restored from tiered storage. Leaves an eighth of the reserve free.
+    TieredState,
+    /// A snapshot of the metadata log. Leaves an eighth of the reserve free.
+    MetadataSnapshot,
+    /// A periodic checkpoint, which only shortens the next recovery. Leaves an eighth of the reserve free.
+    PeriodicCheckpoint,
+}
+
+impl DiskWriter {
+    /// The writers whose pauses are logged, each with its name in the log. Producers have a message of their own, and
+    /// nothing waits for the write-ahead file.
+    const LOGGED: [(DiskWriter, &'static str); 10] = [
+        (Self::Follower, "replication"),
+        (Self::LogDirMove, "moves between log dirs"),
+        (Self::Compaction, "compaction"),
+        (Self::NewPartition, "partition creation"),
+        (Self::InternalTopic, "internal topics"),
+        (Self::InternalCompaction, "compaction of internal topics"),
+        (Self::TransactionMarker, "transaction markers"),
+        (Self::TieredState, "recovery from tiered storage"),
+        (Self::MetadataSnapshot, "metadata snapshots"),
+        (Self::PeriodicCheckpoint, "periodic checkpoints"),
+    ];
+
+    /// Returns `n` if the writer must leave one `n`th of the reserve free.
+    fn reserve_divisor(self) -> i64 {
+        match self {
+            Self::Producer | Self::Follower | Self::LogDirMove | Self::WriteAheadFile => 1,
+            Self::Compaction | Self::NewPartition => 2,
+            Self::InternalTopic => 4,
+            Self::InternalCompaction
+            | Self::TransactionMarker
+            | Self::TieredState
+            | Self::MetadataSnapshot
+            | Self::PeriodicCheckpoint => 8,
+        }
+    }
+
+    fn bit(self) -> u16 {
+        1 << self as u16
+    }
+}
+
+/// Tracks how many bytes each [`DiskWriter`] may still write to a log directory.
 #[derive(Debug)]
 pub struct DiskSpaceBudget {
-    /// Bytes withheld from producers. 0 disables the reserve.
+    /// `thalweg.disk.reserve.bytes`. 0 disables all limits.
     reserve_bytes: i64,
-    /// Bytes that producers may still write, counted down from the last measurement. If negative, all batches are
-    /// rejected.
-    remaining_bytes: AtomicI64,
-    /// Whether a batch has been rejected since free space was last measured. If so, later batches are rejected too,
-    /// even if they fit, so that a producer's batches are not appended out of order.
-    has_rejected: AtomicBool,
+    /// The last measured free space, minus later claims and `unwritten_bytes`.
+    free_bytes: AtomicI64,
+    /// The bytes of all [`SpaceReservation`]s that are not on the disk yet.
+    unwritten_bytes: AtomicI64,
+    /// While this is set, even a batch that fits is rejected, so that a producer's batches stay in order.
+    is_full: AtomicBool,
+    /// One bit for each writer that was denied space since [`DiskSpaceBudget::take_paused_writers`] was last called.
+    paused_writers: AtomicU16,
+}
+
+/// Disk space that is claimed for a long write. Unlike a plain claim, it outlasts measurements of the free space. The
+/// unused part is released on drop.
+#[derive(Debug)]
+pub struct SpaceReservation<'a> {
+    budget: &'a DiskSpaceBudget,
+    unwritten_bytes: i64,
 }
 
 impl DiskSpaceBudget {
     /// Creates a tracker that accepts all writes until the first measurement.
     pub fn new(reserve_bytes: i64) -> Self {
-        Self { reserve_bytes, remaining_bytes: AtomicI64::new(i64::MAX), has_rejected: AtomicBool::new(false) }
-    }
-
-    /// Updates the budget from a new measurement of free disk space. Returns true if the disk has just become full or
-    /// has just stopped being full, so that the caller can log the change.
-    pub fn update(&self, usable_bytes: u64) -> bool {
-        if self.reserve_bytes == 0 {
-            return false;
+        Self {
+            reserve_bytes,
+            free_bytes: AtomicI64::new(i64::MAX),
+            unwritten_bytes: AtomicI64::new(0),
+            is_full: AtomicBool::new(false),
+            paused_writers: AtomicU16::new(0),
         }
-        let usable = i64::try_from(usable_bytes).unwrap_or(i64::MAX);
-        let left = usable - self.reserve_bytes;
-        let before = self.remaining_bytes.swap(left, Ordering::Relaxed);
-        self.has_rejected.store(false, Ordering::Relaxed);
-        (before <= 0) != (left <= 0)
     }
 
-    /// Returns whether producers are being rejected.
+    /// Returns the size of the reserve in bytes.
+    pub fn reserve_bytes(&self) -> u64 {
+        self.reserve_bytes.unsigned_abs()
+    }
+
+    /// Updates the budget from a new measurement of free disk space.
+    pub fn update(&self, usable_bytes: u64) {
+        if self.reserve_bytes == 0 {
+            return;
+        }
+        let free_bytes = to_signed(usable_bytes).saturating_sub(self.unwritten_bytes.load(Ordering::Relaxed));
+        self.free_bytes.store(free_bytes, Ordering::Relaxed);
+        let margin = if self.is_full() { self.resume_margin_bytes() } else { 0 };
+        self.is_full.store(free_bytes.saturating_sub(self.reserve_bytes) <= to_signed(margin), Ordering::Relaxed);
+    }
+
+    /// Returns whether producers are rejected and followers pause.
     pub fn is_full(&self) -> bool {
-        self.remaining_bytes.load(Ordering::Relaxed) <= 0
+        self.is_full.load(Ordering::Relaxed)
     }
 
-    /// Claims `bytes` for a producer's batch. After one batch is rejected, all are rejected until the next measurement.
+    /// Returns how many bytes `writer` may write now.
+    pub fn available_bytes(&self, writer: DiskWriter) -> u64 {
+        let divisor = writer.reserve_divisor();
+        if divisor == 1 && self.is_full() {
+            return 0;
+        }
+        u64::try_from(self.free_bytes.load(Ordering::Relaxed).saturating_sub(self.reserve_bytes / divisor)).unwrap_or(0)
+    }
+
+    /// Returns whether a paused writer has enough space to continue for a while.
+    pub fn can_resume(&self, writer: DiskWriter) -> bool {
+        self.has_space(writer, self.resume_margin_bytes())
+    }
+
+    fn resume_margin_bytes(&self) -> u64 {
+        self.reserve_bytes() / 16
+    }
+
+    /// Returns whether `writer` may write `bytes`, and at least one byte, without claiming them. If not, records that
+    /// the writer is paused.
+    pub fn has_space(&self, writer: DiskWriter, bytes: u64) -> bool {
+        let fits = self.available_bytes(writer) >= bytes.max(1);
+        if !fits {
+            self.paused_writers.fetch_or(writer.bit(), Ordering::Relaxed);
+        }
+        fits
+    }
+
+    /// Claims `bytes` that `writer` is about to write. Returns false if the writer must pause instead.
+    #[must_use]
+    pub fn try_claim(&self, writer: DiskWriter, bytes: u64) -> bool {
+        let fits = self.has_space(writer, bytes);
+        if fits {
+            self.record_write(bytes);
+        } else if matches!(writer, DiskWriter::Producer | DiskWriter::Follower) {
+            self.is_full.store(true, Ordering::Relaxed);
+        }
+        fits
+    }
+
+    /// Works like [`DiskSpaceBudget::try_claim`].
     ///
     /// # Errors
     ///
     /// Returns `KAFKA_STORAGE_ERROR`, which clients retry.
-    pub fn claim(&self, bytes: usize) -> Result<(), ApiError> {
-        let bytes = i64::try_from(bytes).unwrap_or(i64::MAX);
-        if self.remaining_bytes.load(Ordering::Relaxed) >= bytes && !self.has_rejected.load(Ordering::Relaxed) {
-            self.remaining_bytes.fetch_sub(bytes, Ordering::Relaxed);
+    pub fn claim(&self, writer: DiskWriter, bytes: usize) -> Result<(), ApiError> {
+        if self.try_claim(writer, bytes as u64) {
             return Ok(());
         }
-        self.has_rejected.store(true, Ordering::Relaxed);
         let reason = format!(
             "not enough disk space in the log dir to write {bytes} bytes while keeping {} bytes free \
              (thalweg.disk.reserve.bytes); delete records or topics, or add disk space",
-            self.reserve_bytes
+            self.reserve_bytes / writer.reserve_divisor()
         );
         Err(ApiError::new(ErrorCode::KafkaStorageError, reason))
     }
+
+    /// Subtracts `bytes` that were written after a call of [`DiskSpaceBudget::has_space`].
+    pub fn record_write(&self, bytes: u64) {
+        self.free_bytes.fetch_sub(to_signed(bytes), Ordering::Relaxed);
+    }
+
+    /// Claims `bytes` that `writer` will write over a longer time. Returns `None` if the writer must pause instead.
+    pub fn try_reserve(&self, writer: DiskWriter, bytes: u64) -> Option<SpaceReservation<'_>> {
+        self.try_claim(writer, bytes).then(|| {
+            self.unwritten_bytes.fetch_add(to_signed(bytes), Ordering::Relaxed);
+            SpaceReservation { budget: self, unwritten_bytes: to_signed(bytes) }
+        })
+    }
+
+    /// Returns the names of the writers that were denied space since the last call.
+    pub(crate) fn take_paused_writers(&self) -> impl Iterator<Item = &'static str> {
+        let bits = self.paused_writers.swap(0, Ordering::Relaxed);
+        DiskWriter::LOGGED.into_iter().filter(move |(writer, _)| bits & writer.bit() != 0).map(|(_, name)| name)
+    }
+}
+
+impl WalGrowthLimit for DiskSpaceBudget {
+    fn try_grow(&self, bytes: u64) -> bool {
+        self.try_claim(DiskWriter::WriteAheadFile, bytes)
+    }
+}
+
+impl SpaceReservation<'_> {
+    /// Records that `bytes` of the reservation are on the disk, where the next measurement finds them.
+    pub fn record_written(&mut self, bytes: u64) {
+        let bytes = to_signed(bytes).min(self.unwritten_bytes);
+        self.unwritten_bytes -= bytes;
+        self.budget.unwritten_bytes.fetch_sub(bytes, Ordering::Relaxed);
+    }
+}
+
+impl Drop for SpaceReservation<'_> {
+    fn drop(&mut self) {
+        self.budget.unwritten_bytes.fetch_sub(self.unwritten_bytes, Ordering::Relaxed);
+        self.budget.free_bytes.fetch_add(self.unwritten_bytes, Ordering::Relaxed);
+    }
+}
+
+fn to_signed(bytes: u64) -> i64 {
+    i64::try_from(bytes).unwrap_or(i64::MAX)
 }
 
 #[cfg(test)]
 mod tests {
     use super::DiskSpaceBudget;
+    use super::DiskWriter::{Compaction, Follower, InternalTopic, MetadataSnapshot, Producer};
     use types::ErrorCode;
 
     #[test]
     fn batches_that_would_use_reserved_space_are_rejected_until_space_is_freed() {
         let budget = DiskSpaceBudget::new(1_000);
-        assert!(budget.claim(1 << 40).is_ok(), "claims should succeed before the first measurement");
-        assert!(!budget.update(1_500));
-        assert!(budget.claim(400).is_ok());
-        assert!(budget.claim(100).is_ok());
-        assert_eq!(budget.claim(1).map_err(|error| error.code), Err(ErrorCode::KafkaStorageError));
+        assert!(budget.try_claim(Producer, 1 << 40), "claims should succeed before the first measurement");
+        budget.update(1_500);
+        assert!(budget.try_claim(Producer, 400) && budget.try_claim(Follower, 100));
+        assert_eq!(budget.claim(Producer, 1).map_err(|error| error.code), Err(ErrorCode::KafkaStorageError));
         assert!(budget.is_full());
-        assert!(!budget.update(900), "the disk was already full, so nothing should change");
-        assert!(budget.claim(0).is_err());
-        assert!(budget.update(5_000) && !budget.is_full());
-        assert!(budget.claim(4_000).is_ok());
+        budget.update(1_050);
+        assert!(!budget.try_claim(Producer, 0) && !budget.can_resume(Follower), "resuming should need a margin");
+        budget.update(5_000);
+        assert!(budget.can_resume(Follower) && budget.try_claim(Producer, 4_000));
     }
 
     /// If a new producer's second batch were accepted after its first was rejected, the first would be permanently out
@@ -94,16 +268,41 @@ mod tests {
     fn batch_that_fits_is_rejected_after_earlier_batch_was_rejected() {
         let budget = DiskSpaceBudget::new(1_000);
         budget.update(1_500);
-        assert!(budget.claim(501).is_err());
-        assert!(budget.claim(100).is_err(), "a batch that fits should be rejected after an earlier rejection");
+        assert!(!budget.try_claim(Producer, 501));
+        assert!(!budget.try_claim(Producer, 100), "a batch that fits should be rejected after an earlier rejection");
         budget.update(1_500);
-        assert!(budget.claim(100).is_ok());
+        assert!(budget.try_claim(Producer, 100));
+    }
+
+    #[test]
+    fn each_writer_leaves_its_part_of_the_reserve() {
+        let budget = DiskSpaceBudget::new(800);
+        budget.update(900);
+        let writers = [Follower, Compaction, InternalTopic, MetadataSnapshot];
+        assert_eq!(writers.map(|writer| budget.available_bytes(writer)), [100, 500, 700, 800]);
+        assert!(!budget.try_claim(Compaction, 501) && !budget.is_full());
+        assert_eq!(budget.take_paused_writers().collect::<Vec<_>>(), ["compaction"]);
+        assert_eq!(budget.take_paused_writers().count(), 0);
+    }
+
+    #[test]
+    fn reservation_outlasts_measurements_and_is_not_counted_twice() {
+        let budget = DiskSpaceBudget::new(1_000);
+        budget.update(2_000);
+        let mut reservation = budget.try_reserve(Compaction, 600).expect("the reservation should fit");
+        budget.update(2_000);
+        assert_eq!(budget.available_bytes(Producer), 400);
+        reservation.record_written(200);
+        budget.update(1_800);
+        assert_eq!(budget.available_bytes(Producer), 400);
+        drop(reservation);
+        assert_eq!(budget.available_bytes(Producer), 800);
     }
 
     #[test]
     fn no_batch_is_rejected_when_disk_reserve_is_zero() {
         let budget = DiskSpaceBudget::new(0);
-        assert!(!budget.update(0));
-        assert!(budget.claim(1 << 30).is_ok());
+        budget.update(0);
+        assert!(budget.try_claim(Producer, 1 << 30) && !budget.is_full());
     }
 }

@@ -13,6 +13,7 @@
 //! - A transaction marker is retained as long as any batch of its transaction is.
 
 mod key_map;
+mod output_size;
 mod segment;
 mod transactions;
 
@@ -53,6 +54,10 @@ pub trait CompactionThrottle {
     fn before_disk_io(&self);
     /// Called after `bytes` were read or written. May block to throttle the cleaner.
     fn maybe_throttle(&self, bytes: u64);
+    /// Called after `bytes` were written to a new segment.
+    fn on_written(&self, bytes: u64) {
+        let _ = bytes;
+    }
 }
 
 /// An input segment of a compaction.
@@ -138,6 +143,8 @@ pub struct CompactionRun<'a> {
     transactions: CleanerTxnState,
     /// Indexes of the input segments that remain to be rewritten.
     remaining_segments: Range<usize>,
+    /// Input segments are merged only up to this combined size in bytes, because disk space is limited.
+    merged_bytes_max: u64,
     scratch_buffers: CompressionScratch,
     stats: CleaningStats,
 }
@@ -161,6 +168,7 @@ impl<'a> CompactionRun<'a> {
             key_map_end: plan.first_dirty_offset,
             transactions: CleanerTxnState::new(dirty),
             remaining_segments: 0..0,
+            merged_bytes_max: u64::MAX,
             scratch_buffers: CompressionScratch::default(),
             stats: CleaningStats::default(),
             plan,
@@ -273,7 +281,7 @@ impl<'a> CompactionRun<'a> {
         let (mut bytes, mut index_bytes, mut count) = (0, 0, 0);
         for source in sources {
             (bytes, index_bytes) = (bytes + source.bytes, index_bytes + source.index_bytes);
-            let fits = bytes <= config.segment_bytes
+            let fits = bytes <= config.segment_bytes.min(self.merged_bytes_max)
                 && index_bytes <= config.segment_index_bytes
                 && source.end.0 - 1 - first.base.0 <= i64::from(i32::MAX);
             if count > 0 && !fits {

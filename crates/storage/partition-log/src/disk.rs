@@ -246,6 +246,18 @@ pub trait Disk: Send + Sync + Debug {
     ///
     /// Returns any I/O error.
     fn disk_space(&self, path: &Path) -> io::Result<DiskSpace>;
+    /// Allocates `bytes` of emergency space in the directory `dir`, which other programs cannot take. From now on, a
+    /// write to that file system that finds no free space uses the emergency space instead of failing.
+    ///
+    /// Space that is already set aside, even by an earlier process, counts toward `bytes`. Pass 0 to use only that space.
+    ///
+    /// # Errors
+    ///
+    /// Returns any I/O error.
+    fn set_aside_space(&self, dir: &Path, bytes: u64) -> io::Result<()> {
+        let _ = (dir, bytes);
+        Ok(())
+    }
     /// Locks a file for this process. Returns `None` if it is already locked.
     ///
     /// # Errors
@@ -283,7 +295,13 @@ pub trait Disk: Send + Sync + Debug {
         temporary.push(".tmp");
         let temporary = PathBuf::from(temporary);
         let file = self.open(&temporary, OpenMode::Truncate)?;
-        file.write_all_at(&[bytes], 0)?;
+        if let Err(error) = file.write_all_at(&[bytes], 0) {
+            if error.kind() == io::ErrorKind::StorageFull {
+                // Return the space of the partial file. If that fails too, the write error is the one to report.
+                let _ = self.remove_file(&temporary);
+            }
+            return Err(error);
+        }
         file.sync_data()?;
         self.rename(&temporary, path)?;
         self.sync_dir(dir)

@@ -57,4 +57,6 @@ pub use partition_dir::PartitionDirPath;
 pub use pending_sync::{PendingLogFlush, PendingLogSync, UnsyncedWrite, WriteAheadKey};
 pub use producers::{ProducerBatch, ProducerEntry, ProducerStateError, ProducerStates, TxnVerificationGuard};
 pub use topic_id::{PartitionDirOwner, read_dir_owner, topic_id};
-pub use write_ahead::{STALE_WAL_FILE, WAL_REGION_BYTES, WRITE_AHEAD_FILE, WalReplayStats, WriteAheadLog, replay};
+pub use write_ahead::{
+    STALE_WAL_FILE, WAL_REGION_BYTES, WRITE_AHEAD_FILE, WalGrowthLimit, WalReplayStats, WriteAheadLog, replay,
+};

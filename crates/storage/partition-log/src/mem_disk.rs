@@ -6,10 +6,12 @@
 //!
 //! Faults can be injected at a chosen operation: read, write and sync errors, a full disk, bit flips and power loss.
 
+mod capacity;
 mod file;
 mod names;
 
 use crate::disk::{DirEntry, Disk, DiskFile, DiskLock, DiskSpace, OpenMode};
+use capacity::Capacity;
 use file::File;
 use names::{DirEntryTarget, DirectoryTree, not_found_error};
 use std::collections::BTreeSet;
@@ -63,8 +65,9 @@ struct DiskState {
     power_loss_at_operation: Option<u64>,
     /// The state of the disk after the power loss scheduled by `power_loss_at_operation`, once it has occurred.
     crashed_disk: Option<FaultyMemDisk>,
-    /// Free space in bytes.
+    /// The number of bytes by which files may still grow; see [`FaultyMemDisk::limit_free_space`].
     free_bytes: u64,
+    capacity: Capacity,
     /// The modification time assigned to written files.
     now: Timestamp,
 }
@@ -113,6 +116,7 @@ impl DiskState {
             power_loss_at_operation: None,
             crashed_disk: None,
             free_bytes: DEFAULT_FREE_BYTES,
+            capacity: Capacity::default(),
             now: Timestamp::default(),
         }
     }
@@ -154,6 +158,7 @@ impl DiskState {
 
     fn after_power_loss(&mut self) -> FaultyMemDisk {
         let mut after = DiskState::new(self.rng.next_u64());
+        after.capacity = self.capacity.clone();
         let sector = if self.rng.below(2) == 0 { 512 } else { 4_096 };
         let (files, surviving) = (&self.files, &mut after.files);
         after.names = self.names.after_power_loss(&mut self.rng, &mut |rng, number| {
@@ -169,11 +174,12 @@ impl DiskState {
         let bytes = bufs.concat();
         let fault = self.take_triggered_fault(&[DiskFault::Write, DiskFault::ShortWrite]);
         let grows = ((at + bytes.len()) as u64).saturating_sub(self.files[number].cached.len() as u64);
-        let is_full = grows > self.free_bytes;
+        let free_bytes = self.free_bytes.min(self.make_space_for(grows));
+        let is_full = grows > free_bytes;
         let written = match fault {
             Some(DiskFault::Write) => 0,
             Some(_) => self.rng.below(bytes.len() as u64 + 1) as usize,
-            None if is_full => bytes.len() - usize::try_from(grows - self.free_bytes).unwrap_or(0).min(bytes.len()),
+            None if is_full => bytes.len() - usize::try_from(grows - free_bytes).unwrap_or(0).min(bytes.len()),
             None => bytes.len(),
         };
         if written > 0 {
@@ -235,7 +241,8 @@ impl FaultyMemDisk {
         lock_unpoisoned(&self.shared).faults_triggered
     }
 
-    /// Limits the free space to `bytes`. `None` removes the limit.
+    /// Makes writes fail once files have grown by `bytes`, even if files are removed in the meantime. `None` removes the
+    /// limit. To model a disk on which deletions free space, use [`FaultyMemDisk::set_capacity`].
     pub fn limit_free_space(&self, bytes: Option<u64>) {
         lock_unpoisoned(&self.shared).free_bytes = bytes.unwrap_or(DEFAULT_FREE_BYTES);
     }
@@ -438,7 +445,11 @@ impl Disk for FaultyMemDisk {
     }
 
     fn disk_space(&self, _path: &Path) -> io::Result<DiskSpace> {
-        Ok(DiskSpace { total_bytes: DEFAULT_FREE_BYTES * 2, usable_bytes: lock_unpoisoned(&self.shared).free_bytes })
+        Ok(lock_unpoisoned(&self.shared).disk_space())
+    }
+
+    fn set_aside_space(&self, dir: &Path, bytes: u64) -> io::Result<()> {
+        lock_unpoisoned(&self.shared).set_aside_space(dir, bytes)
     }
 
     fn lock(&self, path: &Path) -> io::Result<Option<Box<dyn DiskLock>>> {

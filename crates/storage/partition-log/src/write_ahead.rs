@@ -78,6 +78,12 @@ const BUSY_THRESHOLD_COMMITS: u32 = 16;
 /// interval at which `acks=1` records are synced, so such traffic alone does not make a directory busy.
 const MAX_BUSY_COMMIT_INTERVAL: Duration = Duration::from_millis(8);
 
+/// Decides whether the write-ahead file may take more disk space.
+pub trait WalGrowthLimit: std::fmt::Debug + Send + Sync {
+    /// Claims `bytes` of disk space. Returns false if the disk cannot spare them.
+    fn try_grow(&self, bytes: u64) -> bool;
+}
+
 /// The write-ahead file of a log directory. Each group commit (shared disk sync) that uses the file appends one block
 /// to it. Once the segments have been synced, their blocks in this file are no longer needed, and the space is reused
 /// ("retired"). This can happen while other blocks are being appended.
@@ -86,6 +92,7 @@ pub struct WriteAheadLog {
     disk: Arc<dyn Disk>,
     root: PathBuf,
     region_bytes: u64,
+    growth_limit: Option<Arc<dyn WalGrowthLimit>>,
     inner: Mutex<WalState>,
     /// Held while the segments of a region are synced to free that region, so that only one thread frees space at a
     /// time.
@@ -100,8 +107,9 @@ pub struct WriteAheadLog {
 #[derive(Debug)]
 struct WalState {
     file: Option<Arc<dyn DiskFile>>,
-    /// Position up to which the file has been written, including padding.
-    allocated_bytes: u64,
+    /// For each region, the file position up to which it has been written, including padding. The rest of a region is a
+    /// hole that takes no disk space yet.
+    allocated_ends: [u64; 2],
     control: WalControlRecord,
     active: WalFileRegion,
     /// The region of the file that is being freed, by syncing the segments that have data in it.
@@ -168,7 +176,7 @@ impl WriteAheadLog {
         let first_live_generation = rng.next_u64() >> 1;
         let inner = WalState {
             file: None,
-            allocated_bytes: 0,
+            allocated_ends: [0; 2],
             control: WalControlRecord { sequence: 0, first_live_generation, wal_region_bytes: region_bytes },
             active: WalFileRegion::new(0, first_live_generation),
             retiring_region: None,
@@ -180,11 +188,19 @@ impl WriteAheadLog {
             disk,
             root: root.to_owned(),
             region_bytes,
+            growth_limit: None,
             inner: Mutex::new(inner),
             region_retirement_lock: Mutex::new(()),
             commit_lock: Mutex::new(()),
             truncation_count: AtomicU64::new(0),
         }
+    }
+
+    /// Returns this write-ahead file with a limit on its growth. Without disk space, [`WriteAheadLog::append`] returns
+    /// false.
+    #[must_use]
+    pub fn with_growth_limit(self, limit: Arc<dyn WalGrowthLimit>) -> Self {
+        Self { growth_limit: Some(limit), ..self }
     }
 
     /// Locks the state. Mutex poisoning is ignored: if a panicking thread left the state inconsistent, the error
@@ -323,7 +339,8 @@ impl WriteAheadLog {
             inner.buffer = buffer;
             return Ok(false);
         }
-        self.write_block(inner, &mut buffer)?;
+        let Some(padded) = self.allocate_block(inner, buffer.len()) else { return Ok(false) };
+        self.write_block(inner, &mut buffer, padded)?;
         for ticket in tickets {
             let Some(key) = &ticket.key else { continue };
             let segments = ticket.writes.iter().map(|write| (Arc::clone(&key.dir_name), write.base));
@@ -340,17 +357,33 @@ impl WriteAheadLog {
         (len as u64).next_multiple_of(ALIGNMENT_BYTES)
     }
 
-    fn write_block(&self, inner: &mut WalState, buffer: &mut [u8]) -> Result<(), DiskError> {
+    fn next_block_position(&self, inner: &WalState) -> u64 {
+        FIRST_WAL_REGION_POSITION + inner.active.index * self.region_bytes + inner.active.end
+    }
+
+    /// Claims disk space for the next block, which has `len` bytes. Returns the number of bytes to write, including the
+    /// zeros that extend the file, or `None` if the disk cannot spare them.
+    fn allocate_block(&self, inner: &mut WalState, len: usize) -> Option<u64> {
+        let (position, len) = (self.next_block_position(inner), self.block_bytes(len));
+        let region_end = FIRST_WAL_REGION_POSITION + (inner.active.index + 1) * self.region_bytes;
+        let allocated_end = &mut inner.allocated_ends[usize::from(inner.active.index == 1)];
+        if position + len <= *allocated_end {
+            return Some(len);
+        }
+        let end = (position + len).next_multiple_of(PREALLOCATION_STEP_BYTES).min(region_end);
+        if self.growth_limit.as_ref().is_some_and(|limit| !limit.try_grow(end - position)) {
+            return None;
+        }
+        *allocated_end = end;
+        Some(end - position)
+    }
+
+    /// Writes and syncs the next block, followed by zeros up to a total of `padded` bytes.
+    fn write_block(&self, inner: &mut WalState, buffer: &mut [u8], padded: u64) -> Result<(), DiskError> {
         let file = self.get_or_open_file(inner)?;
         seal_block(buffer, inner.active.generation, inner.active.block_count);
         let len = self.block_bytes(buffer.len());
-        let position = FIRST_WAL_REGION_POSITION + inner.active.index * self.region_bytes + inner.active.end;
-        let area_end = FIRST_WAL_REGION_POSITION + (inner.active.index + 1) * self.region_bytes;
-        let mut padded = len;
-        if position + len > inner.allocated_bytes {
-            padded = (position + len).next_multiple_of(PREALLOCATION_STEP_BYTES).min(area_end) - position;
-            inner.allocated_bytes = position + padded;
-        }
+        let position = self.next_block_position(inner);
         let zeros = usize::try_from(padded).unwrap_or(0).saturating_sub(buffer.len());
         let written = if zeros <= ZEROS.len() {
             file.write_all_at(&[buffer, &ZEROS[..zeros]], position)
@@ -418,7 +451,9 @@ impl WriteAheadLog {
             // both regions instead, so that nothing is left to replay.
             return self.sync_and_retire_all_regions(inner);
         }
-        self.write_block(inner, &mut buffer)
+        // A truncation must be recorded even if the disk is nearly full. Its block is then written without padding.
+        let padded = self.allocate_block(inner, buffer.len()).unwrap_or(self.block_bytes(buffer.len()));
+        self.write_block(inner, &mut buffer, padded)
     }
 
     /// See [`PendingLogSync::log_dir_truncation_count`].
@@ -543,7 +578,7 @@ impl WriteAheadLog {
             inner.file = None;
             remove_wal_file(this.disk.as_ref(), &this.root)?;
             let first_live_generation = inner.active.generation + 1;
-            inner.allocated_bytes = 0;
+            inner.allocated_ends = [0; 2];
             inner.control =
                 WalControlRecord { sequence: 0, first_live_generation, wal_region_bytes: this.region_bytes };
             inner.active = WalFileRegion::new(0, first_live_generation);

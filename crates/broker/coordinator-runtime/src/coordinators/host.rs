@@ -246,15 +246,15 @@ impl<M: CoordinatorStateMachine> ShardRuntime<M> {
         }
     }
 
-    /// Fires expired timers. Timers are deferred while the partition has too few in-sync replicas, because most timers
-    /// write a record and each failed write forces the shard to reload.
+    /// Fires expired timers. Timers are deferred while the partition has too few in-sync replicas or no disk space,
+    /// because most timers write a record and each failed write forces the shard to reload.
     pub(super) fn tick(&self, now: CurrentTime) {
         if self.next_deadline().is_none_or(|at| at > now.monotonic) {
             return;
         }
         let mut inner = self.inner.lock();
         if let ShardState::Open(shard) = &mut inner.state {
-            if self.partition.check_min_isr().is_err() {
+            if self.partition.check_min_isr().is_err() || !self.partition.has_space_for_internal_append() {
                 return self.deadline.store(now.monotonic.plus_millis(MIN_ISR_CHECK_MS).0, Ordering::Release);
             }
             shard.tick(now);

@@ -3,6 +3,7 @@
 use super::{CommitQueueStatus, LockedPartitionState, Partition, PartitionEvent, offline_error, wake_all};
 use config::CompressionType;
 use coordinator_core::{ProducerIdAndEpoch, TransactionEnd, TransactionOutcome};
+use log_dirs::DiskWriter;
 use partition_log::{AppendError, AppendInfo, Log, ProducerStateError, TxnVerificationGuard};
 use record::control::{ControlRecord, EndTxnMarker, end_txn_batch};
 use record::{BatchValidationConfig, Codec, Compression, MAX_DECOMPRESSED_BATCH_BYTES, TimestampType, ValidBatch};
@@ -185,7 +186,7 @@ impl Partition {
         new: Option<TxnVerificationGuard>,
         now: Timestamp,
     ) -> Result<AppendOutcome, ApiError> {
-        self.dir_context.load().disk_space.claim(batch.header().size)?;
+        self.dir_context.load().disk_space.claim(self.disk_writer(DiskWriter::Producer), batch.header().size)?;
         let check = |log: &Log| match batch.header().is_transactional() {
             true => log.producers().check_transaction(batch.header(), new),
             false => Ok(()),
@@ -207,6 +208,7 @@ impl Partition {
     ) -> Result<Option<AwaitedOffset>, ApiError> {
         let TransactionEnd { transaction: (id, epoch), coordinator_epoch, .. } = end;
         let bytes = end_batch(end, now);
+        self.claim_internal_space(DiskWriter::TransactionMarker, bytes.len())?;
         let mut is_repeated = false;
         let check = |log: &Log| {
             is_repeated = !log.producers().check_marker(id, epoch, coordinator_epoch, raised)?;
@@ -295,8 +297,9 @@ impl Partition {
     }
 
     /// Appends a batch that the node itself produced and returns the new log end offset. Returns the same errors as a
-    /// produce with acks=all.
+    /// produce with acks=all, except that a nearly full disk is reported as NOT_ENOUGH_REPLICAS.
     pub fn append_internal(self: &Arc<Self>, bytes: &[u8], now: Timestamp) -> Result<Offset, ApiError> {
+        self.claim_internal_space(self.disk_writer(DiskWriter::Producer), bytes.len())?;
         let written = self.append(&validate_internal_batch(bytes)?, -1, CommitRequester::Append, |_| Ok(()), now)?;
         Ok(written.append_info.last_offset.plus(1))
     }

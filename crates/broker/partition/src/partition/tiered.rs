@@ -3,6 +3,7 @@
 
 use super::{FoundOffset, LockedPartitionState, Partition};
 use config::RestoreSource;
+use log_dirs::DiskWriter;
 use partition_log::{DiskError, LogError, ReadError, SegmentFiles, TxnEntry};
 use remote_log::{LeaderEpochHistory, LocalLog, LocalSegment, RemoteLog, TieringPolicy};
 use types::{ApiError, LeaderEpoch, Offset, Timestamp};
@@ -180,6 +181,11 @@ impl Partition {
     ) -> Result<(), ApiError> {
         let mut state = self.lock();
         state.check_is_follower(epoch)?;
+        // State that is smaller than the deleted records needs no additional space.
+        let state_bytes = epochs.len() + producers.len();
+        if state_bytes as u64 > state.log.size_bytes() {
+            self.dir_context.load().disk_space.claim(DiskWriter::TieredState, state_bytes)?;
+        }
         let done: Result<(), LogError> = state.log.reset_from_remote(offset, log_start, epochs, producers);
         self.finish_truncation(state, done, replication::Replica::on_truncated_fully)
     }
@@ -217,6 +223,7 @@ impl Partition {
         if !state.replica.is_leader() || !state.is_awaiting_remote_state() {
             return Ok(());
         }
+        self.dir_context.load().disk_space.claim(DiskWriter::TieredState, epochs.len() + producers.len())?;
         state.awaits_remote_state = false;
         let epoch = state.replica.leader_and_epoch().1;
         let done = state.log.reset_from_remote(offset, log_start, epochs, producers);

@@ -269,3 +269,18 @@ fn dead_caught_up_follower_does_not_block_isr_expansion() {
         "node 3 has stopped fetching and should not be proposed"
     );
 }
+
+#[test]
+fn paused_follower_leaves_the_isr_immediately_and_stays_out_until_it_resumes() {
+    let mut replica = leader_replica(&[1, 2, 3]);
+    let proposed = |replica: &mut Replica| replica.propose_isr(at_ms(2), LAG_MAX_MS, |_| true).map(|isr| isr.followers);
+    for node in [2, 3] {
+        replica.on_follower_fetch(at_ms(1), follower(node), Offset(10));
+    }
+    replica.on_follower_paused(follower(3));
+    assert_eq!(proposed(&mut replica), Some(vec![follower(2)]));
+    replica.apply_leader_and_isr(at_ms(2), &leader_and_isr(2, &[1, 2]));
+    assert_eq!(proposed(&mut replica), None, "having all committed records should not readmit a paused follower");
+    replica.on_follower_fetch(at_ms(2), follower(3), Offset(10));
+    assert_eq!(proposed(&mut replica), Some(vec![follower(2), follower(3)]));
+}

@@ -295,7 +295,8 @@ fn quorum_dependencies(
     let (committer, wal) = (Arc::clone(&metadata_dir.committer), Arc::clone(&metadata_dir.wal));
     let (peer_transport, voter_change_transport) =
         (Arc::clone(&connections.quorum), Arc::clone(&connections.forwarded_requests));
-    QuorumDependencies { committer, wal, clock: Arc::clone(clock), peer_transport, voter_change_transport }
+    let disk_space = Arc::clone(&metadata_dir.space_budget);
+    QuorumDependencies { committer, wal, disk_space, clock: Arc::clone(clock), peer_transport, voter_change_transport }
 }
 
 /// Creates the connections to the other nodes.
@@ -362,7 +363,7 @@ fn start_single_voter(
     controller: &ControllerClient,
 ) -> Result<(), StartError> {
     quorum.start_as_sole_voter()?;
-    partitions.rename_stray_dirs();
+    partitions.retire_stray_dirs(&quorum.image());
     assign_directories(config, quorum, partitions, controller)
 }
 

@@ -68,8 +68,8 @@ impl LockedLogDirs {
             };
             handles.push(match opened {
                 Ok((mut dir, state)) => {
-                    let readied =
-                        prepare_log_dir(&mut dir, &state, rng).or_dir_failure(path == &config.metadata_log_dir)?;
+                    let readied = prepare_log_dir(config, &mut dir, &state, rng)
+                        .or_dir_failure(path == &config.metadata_log_dir)?;
                     let handle = handle(dir, rng);
                     match readied {
                         Ok(()) => dirs.add_log_dir(config, at, &handle, &state),
@@ -85,6 +85,7 @@ impl LockedLogDirs {
                 }
             });
         }
+        handles.iter().filter(|handle| !handle.is_offline()).for_each(LogDirHandle::measure_free_space);
         dirs.handles = Arc::new(handles);
         match all_log_dirs_failed_error(config, &dirs.handles) {
             Some(reason) => Err(StartError::Configuration(reason)),
@@ -137,7 +138,8 @@ impl LockedLogDirs {
                     });
                 }
                 PartitionDir::Stray(tp) => {
-                    tracing::warn!(partition = %tp, name, "ignoring a stray partition directory");
+                    tracing::warn!(partition = %tp, name, "the log dir contains a stray replica");
+                    self.partition_dirs.strays.insert(dir.path().join(name), at);
                 }
             }
         }
@@ -269,7 +271,16 @@ fn cluster_id<'d>(config: &NodeConfig, dirs: impl Iterator<Item = &'d LogDir>) -
 }
 
 /// Prepares a log directory for use, before any of its logs is opened.
-fn prepare_log_dir(dir: &mut LogDir, state: &LogDirState, rng: &mut SeededRng) -> Result<(), LogError> {
+fn prepare_log_dir(
+    config: &NodeConfig,
+    dir: &mut LogDir,
+    state: &LogDirState,
+    rng: &mut SeededRng,
+) -> Result<(), LogError> {
+    // Let startup use the emergency space that the previous run allocated, in case the disk is completely full.
+    if config.disk_reserve_bytes > 0 {
+        dir.disk().set_aside_space(dir.path(), 0).map_err(DiskError::context("open", dir.path()))?;
+    }
     if dir.meta().directory_id.is_none() {
         dir.set_directory_id(Uuid::random(rng))?;
     }

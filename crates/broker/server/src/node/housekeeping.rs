@@ -4,7 +4,7 @@
 
 use super::interval::IntervalTimer;
 use apis::Broker;
-use log_dirs::LogDirHandle;
+use log_dirs::{DiskWriter, LogDirHandle};
 use node_context::lifecycle_stage;
 use partition::flush::write_offset_checkpoint;
 use partition_log::checkpoint_name;
@@ -28,11 +28,18 @@ pub(crate) fn remove_deleted_files(broker: &Broker, should_continue: &dyn Fn() -
     }
 }
 
+/// Returns whether a log directory has space for a periodic checkpoint. Skipping one is safe, because the previous
+/// checkpoint stays valid.
+fn can_checkpoint(handle: &LogDirHandle) -> bool {
+    handle.space_budget.has_space(DiskWriter::PeriodicCheckpoint, 0)
+}
+
 /// The state of the housekeeping thread.
 pub(crate) struct HousekeepingState {
     broker: Arc<Broker>,
     /// True until the broker is unfenced for the first time.
     is_starting: bool,
+    started_at: MonotonicTime,
     retention: IntervalTimer,
     hw_checkpoint_interval: IntervalTimer,
     recovery_points: IntervalTimer,
@@ -48,6 +55,7 @@ impl HousekeepingState {
         let every = |name: &str| IntervalTimer::new(now, broker.context.config.get_i64(name));
         Self {
             is_starting: !broker.context.was_ever_unfenced(),
+            started_at: now,
             retention: every("log.retention.check.interval.ms"),
             hw_checkpoint_interval: every("replica.high.watermark.checkpoint.interval.ms"),
             recovery_points: every("log.flush.offset.checkpoint.interval.ms"),
@@ -69,6 +77,10 @@ impl HousekeepingState {
             .iter()
             .filter(|handle| !handle.is_offline())
             .for_each(LogDirHandle::measure_free_space);
+        let creatable = self.broker.replica_manager.partitions.take_creatable_topics();
+        if !creatable.is_empty() {
+            self.broker.context.quorum.republish_topics(creatable);
+        }
         self.broker.authorization.audit.flush(false);
         if self.isr_check_interval.is_due(now) {
             self.maybe_shrink_isrs(now);
@@ -77,7 +89,8 @@ impl HousekeepingState {
             self.checkpoint_high_watermarks();
         }
         if self.recovery_points.is_due(now) {
-            self.broker.replica_manager.log_dirs.iter().for_each(|handle| handle.flusher.request_checkpoint());
+            let with_space = self.broker.replica_manager.log_dirs.iter().filter(|handle| can_checkpoint(handle));
+            with_space.for_each(|handle| handle.flusher.request_checkpoint());
             self.maybe_snapshot_metadata(wall);
         }
         if self.memory_release_interval.is_due(now) {
@@ -87,23 +100,34 @@ impl HousekeepingState {
             let filled = self.broker.replica_manager.log_dirs.iter().filter(|handle| !handle.wal.is_empty());
             filled.for_each(|handle| handle.flusher.request_wal_reclaim());
         }
-        if self.retention.is_due(now) {
+        let is_retention_due = self.retention.is_due(now);
+        if is_retention_due {
             self.enforce_retention(now, wall);
+        }
+        let partitions = &self.broker.replica_manager.partitions;
+        if !self.is_starting && (is_retention_due || partitions.has_unchecked_strays()) {
+            let retention_ms = self.broker.context.config.get_i64("thalweg.stray.replica.retention.ms");
+            partitions.expire_strays(wall, now.since(self.started_at), retention_ms);
         }
     }
 
-    /// Completes startup once the broker is unfenced: renames stray partition directories and marks the node as ready.
+    /// Completes startup once the broker is unfenced: retires stray partition directories and marks the node as ready.
     /// Stray directories cannot be identified earlier, because the broker must first catch up with the metadata.
     fn finish_startup(&mut self) {
         self.is_starting = false;
-        self.broker.replica_manager.partitions.rename_stray_dirs();
+        self.broker.replica_manager.partitions.retire_stray_dirs(&self.broker.context.image());
         self.broker.context.ready.store(true, Ordering::Release);
         tracing::info!("node is ready to serve requests");
     }
 
     fn checkpoint_high_watermarks(&self) {
-        for (at, handle) in
-            self.broker.replica_manager.log_dirs.iter().enumerate().filter(|(_, handle)| !handle.is_offline())
+        for (at, handle) in self
+            .broker
+            .replica_manager
+            .log_dirs
+            .iter()
+            .enumerate()
+            .filter(|(_, handle)| !handle.is_offline() && can_checkpoint(handle))
         {
             if let Err(error) =
                 write_offset_checkpoint(&self.broker.replica_manager, at, checkpoint_name::HIGH_WATERMARK)

@@ -65,7 +65,7 @@ fn summarize_partitions(broker: &Broker) -> String {
 fn log_dir(broker: &Broker, at: usize, handle: &LogDirHandle) -> String {
     let state = match (handle.is_offline(), handle.space_budget.is_full()) {
         (true, _) => "offline",
-        (false, true) => "full (produce requests are rejected)",
+        (false, true) => "full (produce requests are rejected and followers pause)",
         (false, false) => "online",
     };
     let partitions = broker.replica_manager.partitions.in_dir(at);

@@ -325,6 +325,12 @@ impl Cluster {
         self.members[id - 1].dir.join(file).exists()
     }
 
+    /// Returns whether a node's log directory has an entry whose name starts with `prefix`.
+    pub(crate) fn has_entry_with_prefix(&self, id: usize, prefix: &str) -> bool {
+        let entries = std::fs::read_dir(&*self.members[id - 1].dir).expect("the log directory should exist");
+        entries.flatten().any(|entry| entry.file_name().to_string_lossy().starts_with(prefix))
+    }
+
     /// Returns the bytes of a file in a node's log directory.
     pub(crate) fn read_bytes(&self, id: usize, file: &str) -> Vec<u8> {
         std::fs::read(self.members[id - 1].dir.join(file)).expect("the file should exist")

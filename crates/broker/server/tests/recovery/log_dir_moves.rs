@@ -20,7 +20,7 @@ fn start_node(disk: &FaultyMemDisk) -> SteppedNodeFixture {
     SteppedNodeFixture::start(Arc::new(disk.clone()), &DIRS)
 }
 
-fn request_move(fixture: &mut SteppedNodeFixture, to: &'static str) -> i16 {
+pub(super) fn request_move(fixture: &mut SteppedNodeFixture, to: &'static str) -> i16 {
     let topic = AlterReplicaLogDirTopic { name: "t".into(), partitions: vec![0], ..Default::default() };
     let dirs = vec![AlterReplicaLogDir { path: to.into(), topics: vec![topic], ..Default::default() }];
     let request = AlterReplicaLogDirsRequest { dirs, ..AlterReplicaLogDirsRequest::default() };
@@ -29,7 +29,7 @@ fn request_move(fixture: &mut SteppedNodeFixture, to: &'static str) -> i16 {
 
 /// Returns the partition's directories in all log directories, including those whose name has a suffix such as
 /// `-delete`.
-fn partition_dirs(disk: &FaultyMemDisk) -> Vec<String> {
+pub(super) fn partition_dirs(disk: &FaultyMemDisk) -> Vec<String> {
     let list_dir = |dir: &&str| {
         let names = disk
             .list_entries(Path::new(dir))
@@ -57,7 +57,7 @@ fn start_move(disk: &FaultyMemDisk) -> (SteppedNodeFixture, &'static str) {
 }
 
 /// Runs one step of the move and of all other background work.
-fn step_move(fixture: &mut SteppedNodeFixture) {
+pub(super) fn step_move(fixture: &mut SteppedNodeFixture) {
     fixture.node.move_replicas();
     fixture.advance_millis(25);
 }

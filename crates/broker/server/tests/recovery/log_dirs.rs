@@ -162,8 +162,8 @@ async fn topic_in_omitted_log_dir_can_be_deleted_and_recreated() {
             .list_names(Path::new("/d2"))
             .expect("the directory should be listed")
             .into_iter()
-            .filter(|(name, _)| name.ends_with("-stray"));
-        assert_eq!(strays.count(), 2, "the old topic's partitions in the second log dir should be marked stray");
+            .filter(|(name, _)| name.ends_with("-delete"));
+        assert_eq!(strays.count(), 2, "the old topic's partitions in the second log dir should be deleted");
         assert!(partitions_in_dir(&disk, "/d1", 4).iter().all(|exists| *exists), "{in_second:?}");
     }
 }

@@ -99,6 +99,7 @@ pub(crate) fn run(command: &ServerArgs) -> Result<(), Failure> {
         address.iter().for_each(|address| properties.set(name, address));
     }
     command.console_options.apply(&mut properties)?;
+    fit_to_memory_limit(&mut properties);
     let source = command.config.as_ref().map_or("the configuration".to_owned(), |path| path.display().to_string());
     let config = check_config(&properties, &source, |warning| tracing::warn!("{warning}"))?;
     if command.config.is_none() && format_empty(&config)? {
@@ -107,6 +108,16 @@ pub(crate) fn run(command: &ServerArgs) -> Result<(), Failure> {
     let node = start_node(config)?;
     let children = child_processes::start_service_processes(&node, &command.log)?;
     serve(node, || drop(children))
+}
+
+/// Lowers the memory-related defaults that do not fit in the machine's RAM or the cgroup limit.
+fn fit_to_memory_limit(properties: &mut Properties) {
+    let memory_bytes = telemetry::memory_limit_bytes();
+    let lowered = config::fit_defaults_to_memory(properties, memory_bytes);
+    if !lowered.is_empty() {
+        let configs = lowered.iter().map(|(name, bytes)| format!("{name}={bytes}")).collect::<Vec<_>>().join(" ");
+        tracing::info!(memory_bytes, configs, "lowered default configs to fit the memory limit");
+    }
 }
 
 /// Returns the configuration of a single-node cluster. No other node will connect to its controller, so it has no

@@ -10,6 +10,9 @@ use types::{NodeId, Uuid};
 pub struct MetadataChanges {
     /// Topics that were created, changed or deleted.
     pub topics: BTreeSet<Uuid>,
+    /// The topics among `topics` whose deletion record was applied. Excludes topics that are merely absent from a
+    /// snapshot.
+    pub removed_topics: BTreeSet<Uuid>,
     /// Resources whose configs changed: type and name.
     pub configs: BTreeSet<(i8, String)>,
     /// Brokers that were registered, changed or removed.
@@ -61,6 +64,7 @@ impl MetadataChanges {
     /// Merges later changes into these.
     pub fn extend(&mut self, later: MetadataChanges) {
         self.topics.extend(later.topics);
+        self.removed_topics.extend(later.removed_topics);
         self.configs.extend(later.configs);
         self.brokers.extend(later.brokers);
         self.features |= later.features;

@@ -24,7 +24,8 @@ pub(super) struct NewSegment<'a> {
     throttle: &'a dyn CompactionThrottle,
     dir: PartitionDirPath,
     base: Offset,
-    file: Arc<dyn DiskFile>,
+    /// `None` in a dry run, which only measures the segment.
+    file: Option<Arc<dyn DiskFile>>,
     buffer: Vec<u8>,
     written_bytes: u64,
     offsets: Vec<u8>,
@@ -46,11 +47,21 @@ impl<'a> NewSegment<'a> {
         let path = cleaned_file_path(dir, base, "log");
         throttle.before_disk_io();
         let file = disk.open(&path, OpenMode::Truncate).map_err(DiskError::context("create", &path))?;
-        Ok(NewSegment {
+        Ok(NewSegment { file: Some(file), ..NewSegment::dry_run(dir, base, index_interval, throttle) })
+    }
+
+    /// Creates a segment that discards its batches, and only counts their bytes.
+    pub(super) fn dry_run(
+        dir: &PartitionDirPath,
+        base: Offset,
+        index_interval: u64,
+        throttle: &'a dyn CompactionThrottle,
+    ) -> NewSegment<'a> {
+        NewSegment {
             throttle,
             dir: dir.clone(),
             base,
-            file,
+            file: None,
             buffer: Vec::with_capacity(WRITE_BUFFER_BYTES),
             written_bytes: 0,
             offsets: Vec::new(),
@@ -59,7 +70,13 @@ impl<'a> NewSegment<'a> {
             bytes_since_index_entry: 0,
             max_timestamp: (Timestamp::NONE, base),
             index_interval,
-        })
+        }
+    }
+
+    /// Returns the combined size in bytes of the segment and its indexes so far.
+    pub(super) fn total_bytes(&self) -> u64 {
+        self.written_bytes
+            + (self.buffer.len() + self.offsets.len() + self.time_index.len() + self.aborted.len()) as u64
     }
 
     /// Adds a batch to the segment. `put` must append either exactly one batch or nothing to the write buffer.
@@ -109,10 +126,14 @@ impl<'a> NewSegment<'a> {
 
     fn flush(&mut self) -> Result<(), DiskError> {
         let path = || cleaned_file_path(&self.dir, self.base, "log");
-        self.throttle.before_disk_io();
-        self.file.write_all_at(&[&self.buffer], self.written_bytes).map_err(DiskError::lazy_context("write", path))?;
-        self.written_bytes += self.buffer.len() as u64;
-        self.throttle.maybe_throttle(self.buffer.len() as u64);
+        let len = self.buffer.len() as u64;
+        if let Some(file) = &self.file {
+            self.throttle.before_disk_io();
+            file.write_all_at(&[&self.buffer], self.written_bytes).map_err(DiskError::lazy_context("write", path))?;
+            self.throttle.on_written(len);
+            self.throttle.maybe_throttle(len);
+        }
+        self.written_bytes += len;
         self.buffer.clear();
         Ok(())
     }
@@ -123,11 +144,12 @@ impl<'a> NewSegment<'a> {
         self.append_time_entry();
         self.throttle.before_disk_io();
         let log = cleaned_file_path(&self.dir, self.base, "log");
-        self.file.sync_data().map_err(DiskError::context("sync", &log))?;
+        let file = self.file.as_ref().expect("a dry run should not be finished");
+        file.sync_data().map_err(DiskError::context("sync", &log))?;
         // Evict the new segment from the page cache so that it does not displace recent records; only consumers that
         // start from the beginning will read it. Do this only after the sync, because evicting earlier would start a
         // disk write for each buffer and delay producers.
-        self.file.evict_from_cache(0, usize::try_from(self.written_bytes).unwrap_or(usize::MAX));
+        file.evict_from_cache(0, usize::try_from(self.written_bytes).unwrap_or(usize::MAX));
         let files = [("index", &self.offsets), ("timeindex", &self.time_index), ("txnindex", &self.aborted)];
         for (suffix, bytes) in files.into_iter().filter(|(suffix, bytes)| *suffix != "txnindex" || !bytes.is_empty()) {
             let path = cleaned_file_path(&self.dir, self.base, suffix);

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use types::{Offset, ProducerId};
 
 /// Transaction state of a log up to the last batch read.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct CleanerTxnState {
     /// Aborted transactions that the scan has not reached yet, ordered by first offset.
     upcoming_aborts: VecDeque<TxnEntry>,

@@ -1,6 +1,7 @@
 //! The disk implementation backed by the operating system's file system.
 
 mod cachestat;
+mod emergency_space;
 mod removal;
 mod write_back;
 
@@ -112,6 +113,7 @@ impl DiskFile for RealFile {
                 Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
                 Ok(n) => done += n,
                 Err(rustix::io::Errno::INTR) => {}
+                Err(rustix::io::Errno::NOSPC) if emergency_space::release_for_file(&self.0) => {}
                 Err(error) => return Err(error.into()),
             }
         }
@@ -226,11 +228,11 @@ impl Disk for RealDisk {
                 options.write(true).create(true).truncate(true);
             }
         }
-        Ok(Arc::new(RealFile(options.open(path)?)))
+        Ok(Arc::new(RealFile(emergency_space::retry_if_full(path, || options.open(path))?)))
     }
 
     fn create_dir(&self, path: &Path) -> io::Result<()> {
-        std::fs::create_dir_all(path)
+        emergency_space::retry_if_full(path, || std::fs::create_dir_all(path))
     }
 
     fn list_entries(&self, path: &Path) -> io::Result<Vec<DirEntry>> {
@@ -278,7 +280,7 @@ impl Disk for RealDisk {
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        std::fs::rename(from, to)
+        emergency_space::retry_if_full(to, || std::fs::rename(from, to))
     }
 
     fn remove_file(&self, path: &Path) -> io::Result<()> {
@@ -309,6 +311,10 @@ impl Disk for RealDisk {
             total_bytes: stat.f_blocks.saturating_mul(stat.f_frsize),
             usable_bytes: stat.f_bavail.saturating_mul(stat.f_frsize),
         })
+    }
+
+    fn set_aside_space(&self, dir: &Path, bytes: u64) -> io::Result<()> {
+        emergency_space::set_aside(dir, bytes)
     }
 
     fn lock(&self, path: &Path) -> io::Result<Option<Box<dyn DiskLock>>> {

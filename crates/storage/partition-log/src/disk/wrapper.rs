@@ -74,6 +74,10 @@ pub trait DiskWrapper: Send + Sync + Debug {
         self.inner_disk().disk_space(path)
     }
     /// Delegates to the wrapped disk by default.
+    fn set_aside_space(&self, dir: &Path, bytes: u64) -> io::Result<()> {
+        self.inner_disk().set_aside_space(dir, bytes)
+    }
+    /// Delegates to the wrapped disk by default.
     fn lock(&self, path: &Path) -> io::Result<Option<Box<dyn DiskLock>>> {
         self.inner_disk().lock(path)
     }
@@ -121,6 +125,9 @@ impl<T: DiskWrapper> Disk for T {
     }
     fn disk_space(&self, path: &Path) -> io::Result<DiskSpace> {
         DiskWrapper::disk_space(self, path)
+    }
+    fn set_aside_space(&self, dir: &Path, bytes: u64) -> io::Result<()> {
+        DiskWrapper::set_aside_space(self, dir, bytes)
     }
     fn lock(&self, path: &Path) -> io::Result<Option<Box<dyn DiskLock>>> {
         DiskWrapper::lock(self, path)

@@ -141,7 +141,9 @@ fn read_partition(
             now,
         )
     });
-    let is_held_back = waits.is_some_and(|wait| !wait.is_zero());
+    // A follower that has no disk space for this partition requests zero bytes.
+    let paused_follower = plan.follower.filter(|_| target.bytes_max == 0);
+    let is_held_back = paused_follower.is_some() || waits.is_some_and(|wait| !wait.is_zero());
     let read = partition.read(&ReadRequest {
         offset: target.offset,
         bytes_max: if is_held_back { 0 } else { left.min(target.bytes_max) },
@@ -161,8 +163,11 @@ fn read_partition(
     {
         return Ok(ReadOutcome { slice: None, preferred_read_replica: Some(nearer), ..read });
     }
-    // A follower that has caught up should join the ISR.
-    if read.can_join_isr
+    if let Some(follower) = paused_follower {
+        partition.on_follower_paused(follower);
+    }
+    // A follower that has caught up should join the ISR, and one that has paused should leave it.
+    if (read.can_join_isr || paused_follower.is_some())
         && let SessionTopic::Id(id) = target.key.0
     {
         let lag_max_ms = broker.context.config.get_i64("replica.lag.time.max.ms");

@@ -17,7 +17,7 @@ use tokio::process::{ChildStdout, Command};
 const MAX_CONCURRENT_STATEMENTS: usize = 16;
 /// The maximum number of concurrent statements per user, or per address if unauthenticated.
 const MAX_STATEMENTS_PER_USER: usize = 4;
-/// The memory limit of one statement.
+/// The memory limit of one statement, unless that is more than a quarter of the available memory.
 const MEMORY_BYTES_MAX: usize = 512 << 20;
 /// The maximum size of one result row.
 const ROW_BYTES_MAX: u64 = 1 << 20;
@@ -76,7 +76,9 @@ impl SqlExecutor for SqlProcessRunner {
             Credentials::Bearer(token) => ConsoleCredentials { user: None, secret: token.expose_secret().to_owned() },
         });
         let access = self.access.clone();
-        let request = ConsoleStatement { access, credentials, host, statement, memory_bytes_max: MEMORY_BYTES_MAX };
+        let quarter = usize::try_from(telemetry::memory_limit_bytes() / 4).unwrap_or(usize::MAX);
+        let memory_bytes_max = MEMORY_BYTES_MAX.min(quarter);
+        let request = ConsoleStatement { access, credentials, host, statement, memory_bytes_max };
         let mut command = Command::new(&self.executable);
         command.arg("console-statement").stdin(Stdio::piped()).stdout(Stdio::piped()).kill_on_drop(true);
         Box::pin(async move {
@@ -90,7 +92,7 @@ impl SqlExecutor for SqlProcessRunner {
                 status if status.success() => Ok(()),
                 status => Err(io::Error::other(format!(
                     "the statement failed ({status}); note that each statement is limited to {} MiB of memory",
-                    MEMORY_BYTES_MAX >> 20
+                    memory_bytes_max >> 20
                 ))),
             }
         })

@@ -59,6 +59,9 @@ impl Disk for CallRecorder {
     fn disk_space(&self, _path: &Path) -> io::Result<DiskSpace> {
         self.record_call("space", DiskSpace { total_bytes: 0, usable_bytes: 0 })
     }
+    fn set_aside_space(&self, _dir: &Path, _bytes: u64) -> io::Result<()> {
+        self.record_call("set_aside_space", ())
+    }
     fn lock(&self, _path: &Path) -> io::Result<Option<Box<dyn DiskLock>>> {
         self.record_call("lock", None)
     }
@@ -136,6 +139,7 @@ fn every_disk_call_is_forwarded() {
     disk.sync_dir(path).unwrap();
     disk.sync_filesystem(path).unwrap();
     disk.disk_space(path).unwrap();
+    disk.set_aside_space(path, 1).unwrap();
     disk.lock(path).unwrap();
     let all = [
         "open",
@@ -151,6 +155,7 @@ fn every_disk_call_is_forwarded() {
         "sync_dir",
         "sync_filesystem",
         "space",
+        "set_aside_space",
         "lock",
     ];
     assert_eq!(*same.0.0.lock().unwrap(), all);

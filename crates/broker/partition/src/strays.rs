@@ -1,0 +1,284 @@
+//! Stray replicas: partition directories that the metadata does not assign to this node. They appear when a topic is
+//! deleted or a replica is reassigned while the node or the log directory is absent, but also when the metadata itself
+//! is lost or restored from an old backup.
+//!
+//! The absence of a topic from the metadata therefore proves nothing. A directory is handled in one of three ways:
+//!
+//! - It is deleted if the metadata proves it obsolete: this node has replayed the record that deletes its topic ID, or
+//!   the partition has a leader, a newer leader epoch than the directory, and no replica on this node.
+//! - It is renamed to `TOPIC-N.ID-stray`, as in Kafka, and kept indefinitely if the metadata looks wrong: it knows none
+//!   of the topics on this node, or it has an older leader epoch than the directory.
+//! - Otherwise it is renamed in the same way, and deleted after `thalweg.stray.replica.retention.ms`.
+
+use crate::removal::{UnsyncedRenames, sync_names};
+use crate::{LeftoverFutureLog, PartitionRegistry};
+use metadata::{MetadataChanges, MetadataImage};
+use parking_lot::Mutex;
+use partition_log::{DelayedDeletion, Disk, DiskError, LeaderEpochs, LogError, OpenMode, ReleasedFiles};
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+use types::{NodeId, Timestamp, TopicPartition, Uuid};
+
+/// A stray directory that contains a file with this name is never deleted.
+const KEEP_FILE: &str = "thalweg.keep";
+/// The file in a stray directory that holds the directory's name and the time at which it was first seen.
+const FIRST_SEEN_FILE: &str = "thalweg.stray";
+/// No stray directory expires until the node has run this long (or for the retention time, if that is shorter). A node
+/// that starts with a wrong clock therefore deletes nothing at once.
+const MIN_UPTIME: Duration = Duration::from_secs(3_600);
+
+/// The stray directories of a node, and what the metadata has revealed about them.
+pub(crate) struct StrayReplicas {
+    /// The renamed directories, each with the index of its log directory.
+    dirs: Mutex<BTreeMap<PathBuf, usize>>,
+    /// Whether `dirs` has entries that [`PartitionRegistry::expire_strays`] has not seen yet.
+    has_unchecked: AtomicBool,
+    /// The topics whose deletion records this node has replayed. `None` once startup is complete.
+    deleted_topics: Mutex<Option<BTreeSet<Uuid>>>,
+    /// Whether the first metadata knew at least one of the topics found on disk, or none was found.
+    is_metadata_familiar: OnceLock<bool>,
+    /// Held while a metadata change is applied, so that a directory is not retired while its log is being opened.
+    pub(crate) metadata_lock: Mutex<()>,
+}
+
+impl StrayReplicas {
+    pub(crate) fn new(dirs: BTreeMap<PathBuf, usize>) -> Self {
+        Self {
+            has_unchecked: AtomicBool::new(!dirs.is_empty()),
+            dirs: Mutex::new(dirs),
+            deleted_topics: Mutex::new(Some(BTreeSet::new())),
+            is_metadata_familiar: OnceLock::new(),
+            metadata_lock: Mutex::new(()),
+        }
+    }
+
+    fn is_deleted(&self, topic: Uuid) -> bool {
+        self.deleted_topics.lock().as_ref().is_some_and(|deleted| deleted.contains(&topic))
+    }
+}
+
+/// What to do with a stray directory, and the reason for the log.
+#[derive(Clone, Copy)]
+enum StrayAction {
+    Delete(&'static str),
+    DeleteAfterRetention,
+    Keep(&'static str),
+}
+
+impl StrayAction {
+    fn dir_suffix(self) -> &'static str {
+        match self {
+            StrayAction::Delete(_) => "delete",
+            StrayAction::DeleteAfterRetention | StrayAction::Keep(_) => "stray",
+        }
+    }
+}
+
+/// A stray directory that has been renamed.
+struct RenamedStray {
+    dir: usize,
+    path: PathBuf,
+    action: StrayAction,
+}
+
+impl PartitionRegistry {
+    /// Records what a metadata change proves about the directories found at startup. Call this before applying it.
+    pub(crate) fn record_stray_evidence(&self, image: &MetadataImage, changes: &MetadataChanges) {
+        if let Some(deleted) = self.strays.deleted_topics.lock().as_mut() {
+            deleted.extend(&changes.removed_topics);
+        }
+        self.strays.is_metadata_familiar.get_or_init(|| {
+            let found = self.found_dirs.lock();
+            let is_known = |id: Uuid| image.topics().by_id(id).is_some() || self.strays.is_deleted(id);
+            found.is_empty()
+                || found.iter().any(|(tp, found)| {
+                    self.topic_id_in(found.dir, &self.live_path(tp, found.dir)).is_some_and(is_known)
+                })
+        });
+    }
+
+    /// At the end of startup, retires the directories that no partition has opened. `image` must be at least as new as
+    /// this broker's registration.
+    pub fn retire_stray_dirs(&self, image: &MetadataImage) {
+        let _not_applying = self.strays.metadata_lock.lock();
+        self.has_missing_dirs.store(false, Ordering::Relaxed);
+        let twins = std::mem::take(&mut *self.duplicate_dirs.lock());
+        let unopened = std::mem::take(&mut *self.found_dirs.lock());
+        let is_unassigned = |left: &mut LeftoverFutureLog| {
+            let partition =
+                image.topics().by_name(&left.tp.topic).and_then(|topic| topic.partition(left.tp.partition.0));
+            partition.is_none_or(|partition| !partition.replicas.contains(&self.node))
+        };
+        let futures: Vec<_> = self.log_dir_moves.leftover_future_logs.lock().extract_if(.., is_unassigned).collect();
+        let (mut renames, mut results) = (UnsyncedRenames::default(), Vec::new());
+        for (tp, found) in unopened.into_iter().chain(twins) {
+            results.push(self.rename_stray(Some(image), &tp, found.dir, &mut renames));
+        }
+        results.extend(futures.iter().map(|left| self.rename_stray_future(image, left)));
+        self.sync_renamed_dirs(renames);
+        for result in results {
+            match result {
+                Ok(renamed) => self.track_stray(renamed),
+                Err(error) => tracing::error!(%error, "failed to rename a stray partition directory"),
+            }
+        }
+        *self.strays.deleted_topics.lock() = None;
+    }
+
+    /// Retires a directory that has the name of partition `tp` but belongs to an earlier topic.
+    pub(crate) fn retire_namesake(&self, tp: &TopicPartition, dir: usize) -> Result<(), LogError> {
+        let renamed = self.rename_stray(None, tp, dir, &mut UnsyncedRenames::default())?;
+        sync_names(&self.dirs[dir])?;
+        self.track_stray(renamed);
+        Ok(())
+    }
+
+    fn live_path(&self, tp: &TopicPartition, dir: usize) -> PathBuf {
+        self.dirs[dir].dir.partition_dir(tp).path()
+    }
+
+    /// Returns a directory's topic ID. An unreadable ID proves nothing, so it is treated like a missing one.
+    fn topic_id_in(&self, dir: usize, path: &Path) -> Option<Uuid> {
+        partition_log::topic_id(self.dirs[dir].dir.disk().as_ref(), path).ok().flatten()
+    }
+
+    fn choose_action(
+        &self,
+        image: Option<&MetadataImage>,
+        tp: &TopicPartition,
+        dir: usize,
+        path: &Path,
+    ) -> StrayAction {
+        let id = self.topic_id_in(dir, path);
+        if id.is_some_and(|id| self.strays.is_deleted(id)) {
+            return StrayAction::Delete("its topic was deleted");
+        }
+        if self.strays.is_metadata_familiar.get() != Some(&true) {
+            return StrayAction::Keep("the metadata knows none of the topics on this node");
+        }
+        let partition = image.zip(id).and_then(|(image, id)| image.topics().by_id(id)?.partition(tp.partition.0));
+        let Some(partition) = partition else { return StrayAction::DeleteAfterRetention };
+        let is_elsewhere = partition.leader != NodeId::NONE && !partition.replicas.contains(&self.node);
+        match LeaderEpochs::load(self.dirs[dir].dir.disk().as_ref(), path).map(|epochs| epochs.latest()) {
+            Ok(last) if last > Some(partition.leader_epoch) => StrayAction::Keep("it is newer than the metadata"),
+            Ok(last) if last < Some(partition.leader_epoch) && is_elsewhere => {
+                StrayAction::Delete("it was reassigned to other brokers")
+            }
+            Ok(_) | Err(_) => StrayAction::DeleteAfterRetention,
+        }
+    }
+
+    /// Chooses the action for a stray directory. If the directory must be kept, records that durably, because a later
+    /// startup can no longer tell that the metadata was wrong.
+    fn prepare_stray(
+        &self,
+        image: Option<&MetadataImage>,
+        tp: &TopicPartition,
+        dir: usize,
+        path: &Path,
+    ) -> Result<StrayAction, DiskError> {
+        let (action, disk) = (self.choose_action(image, tp, dir, path), self.dirs[dir].dir.disk());
+        if matches!(action, StrayAction::Keep(_)) {
+            let file = path.join(KEEP_FILE);
+            let created = disk.open(&file, OpenMode::Write).and_then(|_| disk.sync_dir(path));
+            created.map_err(DiskError::context("create", &file))?;
+        }
+        Ok(action)
+    }
+
+    fn rename_stray(
+        &self,
+        image: Option<&MetadataImage>,
+        tp: &TopicPartition,
+        dir: usize,
+        renames: &mut UnsyncedRenames,
+    ) -> Result<RenamedStray, LogError> {
+        let prepared = self.prepare_stray(image, tp, dir, &self.live_path(tp, dir));
+        let action = self.dirs[dir].mark_offline_on_disk_error(prepared)?;
+        Ok(RenamedStray { dir, path: self.rename_with_suffix(tp, dir, action.dir_suffix(), renames)?, action })
+    }
+
+    fn rename_stray_future(&self, image: &MetadataImage, left: &LeftoverFutureLog) -> Result<RenamedStray, LogError> {
+        let (action, handle) = (self.prepare_stray(Some(image), &left.tp, left.dir, &left.path)?, &self.dirs[left.dir]);
+        let name = left.path.file_name().unwrap_or_default().to_string_lossy();
+        let path = left.path.with_file_name(format!("{}{}", name.trim_end_matches("future"), action.dir_suffix()));
+        handle.dir.disk().rename(&left.path, &path).map_err(DiskError::context("rename", &left.path))?;
+        sync_names(handle)?;
+        Ok(RenamedStray { dir: left.dir, path, action })
+    }
+
+    /// Logs a stray directory whose rename is durable, and schedules its deletion.
+    fn track_stray(&self, RenamedStray { dir, path, action }: RenamedStray) {
+        match action {
+            StrayAction::Delete(reason) => {
+                tracing::info!(dir = %path.display(), reason, "deleting a stray replica");
+                return self.dirs[dir].deletions.add(DelayedDeletion::for_dir(path, ReleasedFiles::default(), 0));
+            }
+            StrayAction::DeleteAfterRetention => {
+                tracing::warn!(dir = %path.display(), "found a stray replica; it is deleted after thalweg.stray.replica.retention.ms");
+            }
+            StrayAction::Keep(reason) => {
+                tracing::error!(dir = %path.display(), reason, "found a stray replica, but the metadata may be lost or outdated; keeping it until you delete it");
+            }
+        }
+        self.strays.dirs.lock().insert(path, dir);
+        self.strays.has_unchecked.store(true, Ordering::Relaxed);
+    }
+
+    /// Returns whether stray directories were found since the last call of [`PartitionRegistry::expire_strays`].
+    pub fn has_unchecked_strays(&self) -> bool {
+        self.strays.has_unchecked.load(Ordering::Relaxed)
+    }
+
+    /// Deletes the stray directories that were first seen at least `retention_ms` ago, and updates the metrics. A negative
+    /// `retention_ms` deletes none. `uptime` is how long the node has been running.
+    pub fn expire_strays(&self, now: Timestamp, uptime: Duration, retention_ms: i64) {
+        self.strays.has_unchecked.store(false, Ordering::Relaxed);
+        let may_delete =
+            u64::try_from(retention_ms).is_ok_and(|ms| uptime >= MIN_UPTIME.min(Duration::from_millis(ms)));
+        let all = self.strays.dirs.lock().clone();
+        let (mut count, mut total_bytes) = (0, 0);
+        for (path, dir) in all.into_iter().filter(|(_, dir)| !self.dirs[*dir].is_offline()) {
+            match inspect_stray(self.dirs[dir].dir.disk().as_ref(), &path, now) {
+                Ok((bytes, Some(first_seen))) if may_delete && now.millis_since(first_seen) >= retention_ms => {
+                    tracing::info!(dir = %path.display(), bytes, retention_ms, "deleting a stray replica after its retention time");
+                    self.strays.dirs.lock().remove(&path);
+                    self.dirs[dir].deletions.add(DelayedDeletion::for_dir(path, ReleasedFiles::default(), 0));
+                }
+                Ok((bytes, _)) => (count, total_bytes) = (count + 1, total_bytes + bytes),
+                // The operator has removed the directory.
+                Err(error) if error.kind() == io::ErrorKind::NotFound => drop(self.strays.dirs.lock().remove(&path)),
+                Err(error) => {
+                    count += 1;
+                    tracing::warn!(dir = %path.display(), %error, "failed to check a stray replica; keeping it");
+                }
+            }
+        }
+        let metrics = self.preloader.metrics();
+        metrics.stray_replicas.set(count);
+        metrics.stray_replica_bytes.set(i64::try_from(total_bytes).unwrap_or(i64::MAX));
+    }
+}
+
+/// Returns the size in bytes of a stray directory, and the time at which it was first seen. The time is `None` if the
+/// directory must be kept.
+fn inspect_stray(disk: &dyn Disk, path: &Path, now: Timestamp) -> io::Result<(u64, Option<Timestamp>)> {
+    let entries = disk.list_entries(path)?;
+    let bytes = entries.iter().map(|entry| entry.len).sum();
+    if entries.iter().any(|entry| entry.name == KEEP_FILE) {
+        return Ok((bytes, None));
+    }
+    // The name makes the file invalid if the operator restores the directory and it later becomes a stray again.
+    let (file, name) = (path.join(FIRST_SEEN_FILE), path.file_name().unwrap_or_default().to_string_lossy());
+    let text = String::from_utf8_lossy(&disk.read(&file)?.unwrap_or_default()).into_owned();
+    let recorded = text.strip_prefix(&*name).and_then(|rest| rest.strip_suffix('\n')?.trim().parse().ok());
+    if recorded.is_none() {
+        // The file is not synced. Losing it only restarts the retention time.
+        disk.open(&file, OpenMode::Truncate)?.write_all_at(&[format!("{name} {}\n", now.0).as_bytes()], 0)?;
+    }
+    Ok((bytes, Some(recorded.map_or(now, Timestamp))))
+}

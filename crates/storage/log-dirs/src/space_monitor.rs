@@ -1,0 +1,68 @@
+//! Acts on the measurements of a log directory's free space: logs which writers are paused, and refills the emergency
+//! space (see [`partition_log::Disk::set_aside_space`]).
+
+use crate::{DiskSpaceBudget, DiskWriter};
+use partition_log::LogDir;
+use std::collections::BTreeMap;
+use types::MonotonicTime;
+
+/// The maximum emergency space of a log directory, in bytes. It is never more than a sixteenth of the reserve.
+const EMERGENCY_BYTES_MAX: u64 = 8 << 20;
+/// The minimum time between two messages that say that the disk has become full.
+const FULL_LOG_INTERVAL_MS: i64 = 10_000;
+/// The minimum time between two messages about the same paused writer.
+const PAUSE_LOG_INTERVAL_MS: i64 = 60_000;
+
+/// What has been logged and allocated for one log directory.
+#[derive(Default)]
+pub(crate) struct SpaceMonitor {
+    /// Whether the last message said that the disk is full.
+    is_logged_as_full: bool,
+    next_full_log_at: MonotonicTime,
+    next_pause_log_at: BTreeMap<&'static str, MonotonicTime>,
+    /// Whether the emergency space has been allocated since the disk was last full.
+    has_emergency_space: bool,
+}
+
+impl SpaceMonitor {
+    /// Passes a measurement of `dir` to its `budget`.
+    pub(crate) fn on_measured(
+        &mut self,
+        now: MonotonicTime,
+        dir: &LogDir,
+        budget: &DiskSpaceBudget,
+        usable_bytes: u64,
+    ) {
+        let was_full = budget.is_full();
+        budget.update(usable_bytes);
+        self.refill_emergency_space(dir, budget);
+        let (dir, reserve_bytes) = (dir.path().display(), budget.reserve_bytes());
+        if (was_full || budget.is_full()) && !self.is_logged_as_full && now >= self.next_full_log_at {
+            (self.is_logged_as_full, self.next_full_log_at) = (true, now.plus_millis(FULL_LOG_INTERVAL_MS));
+            tracing::error!(%dir, usable_bytes, reserve_bytes, "disk nearly full; rejecting produce requests until space is freed");
+        }
+        if !budget.is_full() && std::mem::take(&mut self.is_logged_as_full) {
+            tracing::info!(%dir, usable_bytes, "disk space available again; accepting produce requests and resuming replication");
+        }
+        for writer in budget.take_paused_writers() {
+            let next_log_at = self.next_pause_log_at.entry(writer).or_default();
+            if now >= *next_log_at {
+                *next_log_at = now.plus_millis(PAUSE_LOG_INTERVAL_MS);
+                tracing::warn!(%dir, writer, usable_bytes, reserve_bytes, "writes paused for lack of disk space; they resume when space is freed");
+            }
+        }
+    }
+
+    fn refill_emergency_space(&mut self, dir: &LogDir, budget: &DiskSpaceBudget) {
+        let bytes = EMERGENCY_BYTES_MAX.min(budget.reserve_bytes() / 16);
+        self.has_emergency_space &= !budget.is_full();
+        // Wait for twice the size, so that the allocation does not make the disk full again.
+        if self.has_emergency_space || bytes == 0 || budget.available_bytes(DiskWriter::Producer) < 2 * bytes {
+            return;
+        }
+        self.has_emergency_space = true;
+        if let Err(error) = dir.disk().set_aside_space(dir.path(), bytes) {
+            tracing::warn!(dir = %dir.path().display(), bytes, %error, "failed to allocate emergency disk space; the log dir goes offline if another program fills its disk");
+        }
+    }
+}
