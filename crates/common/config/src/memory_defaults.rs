@@ -22,12 +22,20 @@ pub fn fit_defaults_to_memory(properties: &mut Properties, memory_bytes: u64) ->
             lowered.push((name.to_owned(), bytes));
         }
     };
-    for (name, divisor, min_bytes) in [
-        ("log.cleaner.dedupe.buffer.size", 16, 4 * MIB),
-        ("thalweg.services.memory.max.bytes", 4, 64 * MIB),
-        ("thalweg.sql.memory.max.bytes", 3, 64 * MIB),
+    let listens = |service: &str| properties.get(&format!("thalweg.{service}.listen")).is_some_and(|at| !at.is_empty());
+    for (name, divisor, min_bytes, is_used) in [
+        ("log.cleaner.dedupe.buffer.size", 16, 4 * MIB, true),
+        (
+            "thalweg.services.memory.max.bytes",
+            4,
+            64 * MIB,
+            ["schema.registry", "rest.proxy", "console"].into_iter().any(listens),
+        ),
+        ("thalweg.sql.memory.max.bytes", 3, 64 * MIB, listens("sql")),
     ] {
-        lower(name, default(name), (memory_bytes / divisor).max(min_bytes));
+        if is_used {
+            lower(name, default(name), (memory_bytes / divisor).max(min_bytes));
+        }
     }
     if properties.get("remote.log.storage.system.enable").is_some_and(|text| text.trim().eq_ignore_ascii_case("true")) {
         let [store_prefix, _] = tiered_storage::plugin_prefixes(properties);
@@ -68,7 +76,10 @@ mod tests {
         assert_eq!(sizes_mib(16, ""), [5, 5, 4]);
         assert_eq!(sizes_mib(256, ""), [32, 32, 16]);
         assert_eq!(sizes_mib(1_024, ""), [100, 128, 64]);
-        assert_eq!(fit_defaults_to_memory(&mut Properties::default(), 8_192 * MIB), []);
+        assert_eq!(fit_defaults_to_memory(&mut Properties::default(), 2_048 * MIB), []);
+        let mut with_sql = Properties::parse("thalweg.sql.listen=127.0.0.1:8088");
+        let lowered = fit_defaults_to_memory(&mut with_sql, 3_072 * MIB);
+        assert_eq!(lowered, [("thalweg.sql.memory.max.bytes".to_owned(), 1_024 * MIB)]);
     }
 
     #[test]

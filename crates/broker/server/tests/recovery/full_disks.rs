@@ -168,6 +168,8 @@ async fn node_restarts_on_a_completely_full_disk_and_deleting_a_topic_frees_spac
         disk = disk.crash();
         disk.fill(0);
         fixture = start(&disk, &["/d1"]);
+        // Recovery has removed the write-ahead file. Take that space away too.
+        fill(&mut fixture, &disk, 0);
         assert_eq!(fixture.produce("t", 1, -1), [STORAGE_ERROR]);
         assert_eq!(fixture.offset_ranges("t"), [(0, 100)]);
     }
