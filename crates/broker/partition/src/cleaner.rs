@@ -44,8 +44,9 @@ pub fn clean_dirtiest_log(manager: &ReplicaManager, at: usize, thread: CleanerTh
             false
         }
         Err(error) => {
-            tracing::error!(partition = %partition.tp, %error, "failed to compact the log; skipping it until the next restart. Run `thalweg storage verify` for details");
+            tracing::error!(partition = %partition.tp, %error, "failed to compact the log; skipping it until it is repaired or the node restarts. Run `thalweg storage verify` for details");
             partition.set_uncleanable();
+            partition.request_verification(crate::partition::VerificationExtent::From(types::Offset::ZERO));
             manager.context.metrics.cleaner.uncleanable_partitions.add(1);
             true
         }

@@ -5,22 +5,27 @@ mod assignments;
 pub mod cleaner;
 pub mod flush;
 mod log_dir_moves;
+mod log_reports;
 mod manager;
 mod open_logs;
 pub mod partition;
 mod placement;
 mod preload;
+mod rebuild;
 mod removal;
+mod scrub;
 
 use crate::partition::{CheckpointOffsets, LogDirContext, Partition, log_config};
 use assignments::PendingDirAssignments;
 use config::{Durability, NodeConfig, TopicConfig};
 use log_dir_moves::LogDirMoves;
 use log_dirs::LogDirHandle;
+use log_reports::PendingLogReports;
 use metadata::{MetadataChanges, MetadataImage, PartitionRegistration, TopicImage};
 use parking_lot::{Mutex, RwLock};
 use partition_log::LogConfig;
 use placement::UnopenedPartition;
+use rebuild::DamagedReplicas;
 use removal::UnsyncedRenames;
 use replication::LeaderAndIsr;
 use std::borrow::Cow;
@@ -34,6 +39,7 @@ pub use log_dir_moves::{IDLE_SLEEP, LeftoverFutureLog, future_dir_name_fits};
 pub use partition::PartitionView;
 pub use placement::FoundPartitionDirs;
 pub use preload::{ParallelRunner, Preloader};
+pub use scrub::Scrubber;
 
 /// The replicas on this node and the disks that they are on. Corresponds to Kafka's `ReplicaManager`.
 pub struct ReplicaManager {
@@ -115,6 +121,9 @@ pub struct PartitionRegistry {
     is_tiering_enabled: bool,
     /// Replica locations that differ from the metadata and must be sent to the controller.
     pub assignments: PendingDirAssignments,
+    /// Descriptions of damaged and leaderless replicas that must be sent to the controller.
+    pub log_reports: PendingLogReports,
+    damaged: DamagedReplicas,
     /// Whether schema validation has been enabled on any topic since startup. If not, the produce path skips schema
     /// checks entirely.
     may_need_schema_validation: AtomicBool,
@@ -123,7 +132,7 @@ pub struct PartitionRegistry {
     /// Opens logs ahead of time at startup, and holds them until their partitions are brought online.
     preloader: Preloader,
     /// Partition directories whose logs failed to open, with their topic ID and checkpointed offsets. They are not
-    /// touched again.
+    /// touched again, unless the replica can be rebuilt from another one.
     failed_to_open: Mutex<BTreeMap<TopicPartition, (Uuid, FoundPartitionDir)>>,
     log_dir_moves: LogDirMoves,
     rng: Mutex<SeededRng>,
@@ -163,6 +172,8 @@ impl PartitionRegistry {
             partitions_in_missing_dirs: Mutex::default(),
             cordoned: Mutex::default(),
             assignments: PendingDirAssignments::default(),
+            log_reports: PendingLogReports::default(),
+            damaged: DamagedReplicas::new(found.missing),
             may_need_schema_validation: AtomicBool::new(false),
             may_have_compacted_topics: AtomicBool::new(false),
             preloader,
@@ -251,11 +262,13 @@ impl PartitionRegistry {
         missing.contains_key(tp) || self.failed_to_open.lock().contains_key(tp)
     }
 
-    /// Returns whether a log directory contains a log that has not been recovered since an unclean shutdown.
+    /// Returns whether a log directory contains a log that has not been recovered since an unclean shutdown. A loss
+    /// of records that the controller does not know of counts too, because the next startup may not detect it again.
     pub fn has_unrecovered_log(&self, dir: usize) -> bool {
         let is_unrecovered = |found: &FoundPartitionDir| found.dir == dir && !found.is_clean_shutdown;
         self.found_dirs.lock().values().any(is_unrecovered)
             || self.failed_to_open.lock().values().any(|(_, found)| is_unrecovered(found))
+            || self.log_reports.has_unsent_loss(None)
     }
 
     /// Returns the metadata changes that partitions and replica fetchers must apply.
@@ -291,6 +304,7 @@ impl PartitionRegistry {
         self.sync_renamed_dirs(renamed);
         let count = missing.len();
         self.open_all(missing);
+        self.open_all(self.review_unopened_logs(config, image, changes));
         if !changes.configs.is_empty() {
             self.reconfigure(config, image, changes);
         }
@@ -331,8 +345,10 @@ impl PartitionRegistry {
                 }
                 continue;
             }
-            if let Some(partition) = open {
+            let key = (topic.id(), index);
+            if let Some(partition) = open.filter(|open| !self.quarantine_if_granted(key, open, registration)) {
                 self.apply_partition_state(&partition, registration);
+                self.review_replica(key, &partition, registration);
                 continue;
             }
             let tp = TopicPartition::new(Arc::clone(topic.name()), index);

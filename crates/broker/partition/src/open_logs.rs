@@ -160,7 +160,8 @@ impl PartitionRegistry {
         if !matches!(known, Ok(Some(_))) {
             self.found_dirs.lock().remove(tp);
         }
-        let known = known.inspect_err(|_| {
+        let known = known.inspect_err(|error| {
+            self.damaged.on_open_failure(tp, error);
             self.failed_to_open.lock().extend(found.clone().map(|found| (tp.clone(), (id, found))));
         })?;
         let (at, mut log, is_new) = match known.zip(found.as_ref()) {
@@ -225,6 +226,7 @@ impl PartitionRegistry {
         let UnopenedPartition { tp, id, registration, settings: (topic, _) } = missing;
         let handle = &self.dirs[at];
         log.attach_wal(Arc::clone(&handle.wal), id);
+        let checkpointed = (!is_new).then_some(high_watermark);
         // Only committed records can be deleted, so the high watermark is at least the log start offset, even if the
         // checkpointed high watermark is lower.
         let high_watermark = high_watermark.max(log.log_start());
@@ -245,6 +247,8 @@ impl PartitionRegistry {
             handle.committer.enqueue(Arc::clone(&partition) as Arc<dyn GroupCommitMember>);
         }
         self.apply_partition_state(&partition, registration);
+        self.check_for_lost_records((id, index), &partition, registration, checkpointed);
+        self.review_replica((id, index), &partition, registration);
     }
 }
 

@@ -7,6 +7,7 @@
 mod append;
 mod commit_batching;
 mod compaction;
+mod damage;
 mod follower;
 mod future_log;
 mod read;
@@ -28,6 +29,8 @@ use telemetry::{ReplicaMetrics, TopicTraffic};
 use types::{ApiError, AwaitedOffset, ErrorCode, LeaderEpoch, MonotonicTime, NodeId, Offset, TopicPartition};
 
 pub use append::{AppendOutcome, end_batch};
+pub(crate) use damage::VerificationExtent;
+pub use damage::{ReplicaDamage, VerificationRequests};
 pub use follower::FetchPosition;
 pub use future_log::{LogDirMoveError, MAX_BYTES_COPIED_UNDER_LOCK, append_chunk};
 pub use read::PartitionView;
@@ -64,6 +67,8 @@ pub struct LogDirContext {
     pub committer: Arc<Committer>,
     /// The log directory's pending flush requests, which a background thread executes.
     pub flusher: Arc<Flusher>,
+    /// The parts of logs that the scrubber should verify soon.
+    pub verification_requests: VerificationRequests,
     /// The disk space available to producers.
     pub disk_space: Arc<DiskSpaceBudget>,
 }
@@ -75,6 +80,7 @@ impl LogDirContext {
             dir,
             committer: Arc::clone(committer),
             flusher: Arc::clone(flusher),
+            verification_requests: VerificationRequests::default(),
             disk_space: Arc::clone(space_budget),
         }
     }
@@ -144,6 +150,8 @@ struct LockedPartitionState {
     awaits_remote_state: bool,
     commit_queue_status: CommitQueueStatus,
     deleted: bool,
+    /// The damage that has been found in the log. Boxed because few partitions have any.
+    damage: Option<Box<damage::DamageState>>,
     /// Requests that wait for records to be committed.
     commit_waiters: Vec<(AwaitedOffset, Arc<WakeupSignal>)>,
     /// Decides whether to delay a disk sync so that it covers more requests. Created once several requests have waited
@@ -308,6 +316,7 @@ impl Partition {
             awaits_remote_state: false,
             commit_queue_status: CommitQueueStatus::NotQueued,
             deleted: false,
+            damage: None,
             commit_waiters: Vec::new(),
             commit_batching: None,
             event_waiters: Vec::new(),

@@ -29,7 +29,7 @@ use partition_log::{PartitionDirOwner, read_dir_owner};
 use raft_runtime::LogDirAssigner;
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
-use types::{NodeId, TopicPartition, Uuid};
+use types::{NodeId, Offset, TopicPartition, Uuid};
 
 /// The partition directories that startup finds in the log directories.
 #[derive(Default)]
@@ -40,6 +40,8 @@ pub struct FoundPartitionDirs {
     pub(crate) duplicates: Vec<(TopicPartition, FoundPartitionDir)>,
     /// The future logs left by unfinished moves between log directories.
     pub future_logs: Vec<LeftoverFutureLog>,
+    /// The partitions that have no directory in a log directory whose checkpoints list them, with the checkpointed offset.
+    pub missing: BTreeMap<TopicPartition, Offset>,
 }
 
 impl FoundPartitionDirs {
@@ -135,7 +137,9 @@ impl PartitionRegistry {
         let is_counted_on = partition.isr.contains(&self.node) || partition.elr.contains(&self.node);
         let is_spare = (partition.leader != NodeId::NONE && !is_counted_on)
             || self.disabled_checks.allow_unsafe_replica_recreate.is_active();
-        is_spare && self.is_broker_registered.load(Ordering::Acquire) && !self.dirs.iter().any(LogDirHandle::is_offline)
+        // The metadata of a quorum's only voter is never out of date.
+        let is_current = self.incarnation.get().is_none() || self.is_broker_registered.load(Ordering::Acquire);
+        is_spare && is_current && !self.dirs.iter().any(LogDirHandle::is_offline)
     }
 
     /// Chooses the log directory for a partition that has no directory yet.

@@ -158,6 +158,9 @@ impl PartitionRegistry {
         if recovery.truncated_bytes > 0 {
             tracing::warn!(partition = %tp, bytes = recovery.truncated_bytes, "truncated an incomplete, unsynced write at the end of the log");
         }
+        if recovery.has_rebuilt_epochs {
+            tracing::warn!(partition = %tp, "leader-epoch-checkpoint was missing or malformed; rebuilt it from the log");
+        }
         log.release_files();
         Ok(Some((log, has_id, recovery)))
     }

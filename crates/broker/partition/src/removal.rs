@@ -45,6 +45,7 @@ impl PartitionRegistry {
             self.rename_for_deletion(&tp, found.dir, ReleasedFiles::default(), delay_ms, renamed);
         }
         self.traffic_stats_by_topic.lock().remove(&id);
+        self.forget_damage(id, None);
         // Stop tracking any of the topic's partitions that are in missing log directories. If such a log directory
         // returns, the partition directories in it are renamed as stray directories.
         self.partitions_in_missing_dirs.lock().retain(|_, topic_id| *topic_id != id);
@@ -54,6 +55,7 @@ impl PartitionRegistry {
     pub(super) fn remove_partition(&self, id: Uuid, index: i32, renamed: &mut UnsyncedRenames) {
         let Some(partition) = self.by_id.write().remove(&(id, index)) else { return };
         tracing::info!(partition = %partition.tp, "removing the partition from this node after reassignment");
+        self.forget_damage(id, Some(index));
         let (files, delay_ms) = partition.mark_deleted();
         self.rename_for_deletion(&partition.tp, partition.log_dir_index(), files, delay_ms, renamed);
         let handle = &self.dirs[partition.log_dir_index()];
@@ -83,7 +85,7 @@ impl PartitionRegistry {
         }
     }
 
-    fn rename_with_suffix(
+    pub(super) fn rename_with_suffix(
         &self,
         tp: &TopicPartition,
         dir: usize,
@@ -130,6 +132,7 @@ impl PartitionRegistry {
     /// Stray directories are never deleted (KIP-858).
     pub fn rename_stray_dirs(&self) {
         self.has_missing_dirs.store(false, Ordering::Relaxed);
+        self.damaged.on_startup_finished();
         let mut renamed = UnsyncedRenames::default();
         let twins = std::mem::take(&mut *self.duplicate_dirs.lock());
         for (tp, found) in std::mem::take(&mut *self.found_dirs.lock()).into_iter().chain(twins) {

@@ -40,6 +40,8 @@ const MAX_BACKOFF: Duration = Duration::from_millis(50);
 /// The backoff after a partition's first fetch error. It doubles with each error, up to [`MAX_BACKOFF`]. It starts
 /// short because a new leader learns of its election within a few milliseconds of its followers.
 const INITIAL_BACKOFF: Duration = Duration::from_millis(4);
+/// The maximum backoff while the leader's copy of the next batch is corrupt.
+const MAX_CORRUPTION_BACKOFF: Duration = Duration::from_secs(1);
 /// The maximum time that a throttled partition is paused before the throttle is checked again. The limit lets fetching
 /// resume promptly if the throttle is removed.
 const MAX_THROTTLE_DELAY: Duration = Duration::from_secs(1);
@@ -86,6 +88,8 @@ struct PartitionFetchState {
     paused_until: Option<Instant>,
     /// The backoff after the partition's next error.
     backoff: Duration,
+    /// The offset of the last corrupt batch that was logged.
+    corrupt_offset: Option<Offset>,
 }
 
 /// A partition's result in a fetch response that requires follow-up.
@@ -108,6 +112,8 @@ enum FetchOutcome {
     OutOfRange,
     /// The leader has the records at this offset in tiered storage only.
     Tiered,
+    /// The leader's copy of the next batch is corrupt.
+    Corrupt(ApiError),
     Failed,
 }
 
@@ -178,6 +184,7 @@ impl Fetcher {
                             session_position,
                             paused_until: None,
                             backoff: INITIAL_BACKOFF,
+                            corrupt_offset: None,
                         },
                     );
                     self.changed_partitions.insert(key);
@@ -386,6 +393,9 @@ impl Fetcher {
             Some(ErrorCode::None) => {}
             Some(ErrorCode::OffsetOutOfRange) => return Some(FetchOutcome::OutOfRange),
             Some(ErrorCode::OffsetMovedToTieredStorage) => return Some(FetchOutcome::Tiered),
+            Some(code @ ErrorCode::CorruptMessage) => {
+                return Some(FetchOutcome::Corrupt(ApiError::new(code, "the leader failed to read its log")));
+            }
             _ => return Some(FetchOutcome::Failed),
         }
         let (high_watermark, log_start) = (Offset(data.high_watermark), Offset(data.log_start_offset));
@@ -412,6 +422,7 @@ impl Fetcher {
         ) {
             Ok(true) => Some(FetchOutcome::Appended { bytes: bytes.len(), contains_log_start }),
             Ok(false) => partition.has_pending_log_start().then_some(FetchOutcome::LogStartAdvanced),
+            Err(error) if error.code == ErrorCode::CorruptMessage => Some(FetchOutcome::Corrupt(error)),
             Err(error) => {
                 log_fetch_error(partition, &error);
                 Some(FetchOutcome::Failed)
@@ -446,6 +457,10 @@ impl Fetcher {
                 }
                 FetchOutcome::OutOfRange => self.handle_out_of_range(&partition, epoch).await,
                 FetchOutcome::Tiered => self.start_after_remote_log(key, &partition, epoch).await,
+                FetchOutcome::Corrupt(error) => {
+                    self.back_off_after_corruption(key, &error);
+                    continue;
+                }
                 FetchOutcome::Failed => Err(None),
             };
             if let Err(error) = settled {
@@ -478,8 +493,22 @@ impl Fetcher {
     /// Pauses a partition after an error. The backoff grows until the partition's metadata changes.
     fn back_off(&mut self, key: PartitionKey) {
         let Some(followed) = self.partitions.get_mut(&key) else { return };
-        let time = followed.backoff;
+        let time = followed.backoff.min(MAX_BACKOFF);
         followed.backoff = MAX_BACKOFF.min(time * 2);
+        self.pause(key, time);
+    }
+
+    /// Pauses a partition whose next batch is corrupt. The repeated fetches make a Thalweg leader verify and repair the
+    /// batch, and a new leader ends the pause. Each corrupt batch is logged once.
+    fn back_off_after_corruption(&mut self, key: PartitionKey, error: &ApiError) {
+        let Some(followed) = self.partitions.get_mut(&key) else { return };
+        let offset = followed.partition.log_end();
+        if followed.corrupt_offset.replace(offset) != Some(offset) {
+            followed.backoff = INITIAL_BACKOFF;
+            tracing::error!(partition = %followed.partition.tp, leader = %self.leader, %offset, %error, "cannot replicate a corrupt batch; retrying until the leader repairs it or another replica leads");
+        }
+        let time = followed.backoff;
+        followed.backoff = MAX_CORRUPTION_BACKOFF.min(time * 2);
         self.pause(key, time);
     }
 

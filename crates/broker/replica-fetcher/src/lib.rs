@@ -7,6 +7,7 @@
 mod alter_partition;
 mod disk_sync;
 mod fetcher;
+mod repair;
 mod throttle;
 
 use alter_partition::AlterPartitionQueue;
@@ -142,6 +143,7 @@ impl ReplicaFetcherManager {
         let _panic_guard = deps.context.halt.panic_guard("replication");
         deps.replicas.peers.use_current_runtime();
         tokio::task::spawn_local(alter_partition::run(Arc::clone(&deps)));
+        tokio::task::spawn_local(repair::run(Arc::clone(&deps)));
         let (mut known, commits) = (BTreeSet::new(), Rc::new(FetcherCommitState::new(syncs)));
         loop {
             let lines = deps.replicas.mailboxes.lock().clone();

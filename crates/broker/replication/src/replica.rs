@@ -24,6 +24,9 @@
 
 use types::{ApiError, BrokerEpoch, ErrorCode, LeaderEpoch, MonotonicTime, NodeId, Offset};
 
+/// The number of times that a follower may request the same records before the leader verifies them.
+const SUSPICIOUS_SEND_COUNT: u8 = 6;
+
 /// The offset that bounds a read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Isolation {
@@ -97,6 +100,8 @@ struct FollowerProgress {
     last_caught_up: MonotonicTime,
     /// The leader's log end offset at the follower's last fetch, and the time of that fetch.
     last_fetch_log_end_and_time: (Offset, MonotonicTime),
+    /// How often the follower has been sent the records at `end`, modulo 256.
+    sends_without_progress: u8,
 }
 
 /// The other replicas of a partition.
@@ -208,6 +213,7 @@ impl Replica {
                         log_start,
                         last_caught_up: now,
                         last_fetch_log_end_and_time,
+                        sends_without_progress: 0,
                     });
                 }
             }
@@ -396,9 +402,19 @@ impl Replica {
             broker_epoch: follower.broker_epoch,
             end: offset,
             last_fetch_log_end_and_time: (log_end, now),
+            sends_without_progress: if offset == progress.end { progress.sends_without_progress } else { 0 },
             ..*progress
         };
         self.advance_high_watermark()
+    }
+
+    /// Records that a follower was sent the records at its fetch offset. Returns true if it keeps requesting the same
+    /// records, which suggests that they are corrupt. While that lasts, returns true again every 256 calls.
+    pub fn on_records_sent(&mut self, node: NodeId) -> bool {
+        let mut known = self.peers.iter_mut().flat_map(|others| &mut others.progress);
+        let Some(progress) = known.find(|progress| progress.node == node) else { return false };
+        progress.sends_without_progress = progress.sends_without_progress.wrapping_add(1);
+        progress.sends_without_progress == SUSPICIOUS_SEND_COUNT
     }
 
     /// Records a follower's log start offset. Returns true if it changed.

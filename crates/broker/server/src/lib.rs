@@ -14,6 +14,7 @@ pub use node::{
     TieredStorageDeps,
 };
 pub use node_context::PeerConnections;
+pub use partition::partition::ReplicaDamage;
 pub use partition::{DisabledSafetyChecks, ParallelRunner, PartitionView};
 
 /// Returns the number of partition locks the calling thread has taken. Counted only in debug builds, for tests.

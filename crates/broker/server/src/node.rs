@@ -18,6 +18,7 @@ mod state;
 mod stepped_node;
 pub(crate) mod thread_priority;
 mod threads;
+mod unclean_recovery;
 
 use crate::node::lifecycle::HEARTBEAT_VERSION;
 use crate::node::metrics_http::MonitoredNode;

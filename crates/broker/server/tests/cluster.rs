@@ -7,6 +7,7 @@ mod cluster {
     pub(crate) mod authentication;
     mod compaction;
     mod controllers;
+    mod damage;
     mod dead_letters;
     mod elections;
     mod empty_disks;

@@ -367,6 +367,9 @@ pub const NODE_CONFIG_DEFS: &[ConfigDef] = &[
     ConfigDef { name: "thalweg.group.lag.history", config_type: ConfigType::Boolean, default: Some("true"), valid_values_rule: "", update: DynamicUpdateMode::ReadOnly, support: ConfigSupport::Implemented },
     // Thalweg-specific: whether unauthenticated ports may be exposed to other machines.
     ConfigDef { name: "thalweg.insecure.listeners", config_type: ConfigType::Boolean, default: Some("false"), valid_values_rule: "", update: DynamicUpdateMode::ReadOnly, support: ConfigSupport::Implemented },
+    // Thalweg-specific: the rate and the interval of the background checksum verification.
+    ConfigDef { name: "thalweg.log.scrub.bytes.per.second", config_type: ConfigType::Long, default: Some("8388608"), valid_values_rule: "[65536,...]", update: DynamicUpdateMode::ReadOnly, support: ConfigSupport::Implemented },
+    ConfigDef { name: "thalweg.log.scrub.interval.ms", config_type: ConfigType::Long, default: Some("604800000"), valid_values_rule: "[0,...]", update: DynamicUpdateMode::ReadOnly, support: ConfigSupport::Implemented },
     // Thalweg-specific: HOST:PORT for /metrics, /healthz and /readyz. Empty disables them.
     ConfigDef { name: "thalweg.metrics.listen", config_type: ConfigType::String, default: Some(""), valid_values_rule: "", update: DynamicUpdateMode::ReadOnly, support: ConfigSupport::Implemented },
     // Thalweg-specific: the maximum number of per-topic, per-partition and per-group time series that /metrics reports.
@@ -386,6 +389,8 @@ pub const NODE_CONFIG_DEFS: &[ConfigDef] = &[
     ConfigDef { name: "thalweg.ssl.kernel.enable", config_type: ConfigType::Boolean, default: Some("false"), valid_values_rule: "", update: DynamicUpdateMode::ReadOnly, support: ConfigSupport::Implemented },
     // Thalweg-specific: the number of event loops. 0 means one per core.
     ConfigDef { name: "thalweg.threads", config_type: ConfigType::Int, default: Some("0"), valid_values_rule: "[0,...]", update: DynamicUpdateMode::ReadOnly, support: ConfigSupport::Implemented },
+    // Thalweg-specific: how long unclean recovery waits for further replicas.
+    ConfigDef { name: "thalweg.unclean.recovery.timeout.ms", config_type: ConfigType::Long, default: Some("15000"), valid_values_rule: "[0,...]", update: DynamicUpdateMode::ReadOnly, support: ConfigSupport::Implemented },
     ConfigDef { name: "transaction.abort.timed.out.transaction.cleanup.interval.ms", config_type: ConfigType::Int, default: Some("10000"), valid_values_rule: "[1,...]", update: DynamicUpdateMode::ReadOnly, support: ConfigSupport::Unimplemented },
     ConfigDef { name: "transaction.max.timeout.ms", config_type: ConfigType::Int, default: Some("900000"), valid_values_rule: "[1,...]", update: DynamicUpdateMode::ReadOnly, support: ConfigSupport::Implemented },
     ConfigDef { name: "transaction.partition.verification.enable", config_type: ConfigType::Boolean, default: Some("true"), valid_values_rule: "", update: DynamicUpdateMode::ClusterWide, support: ConfigSupport::Implemented },

@@ -28,3 +28,7 @@ pub const GROUP_LAG: u32 = 10_002;
 /// contains the current identity. Changing the identity requires CLUSTER_ACTION and ALTER on the cluster. It does not
 /// allow privilege escalation, because a principal with ALTER can already create any ACL.
 pub const IDENTITY_TAG: u32 = 10_003;
+
+/// The tag of an AssignReplicasToDirs request in which a broker describes its logs to the controller, for unclean
+/// recovery and to report damage. The encoding is defined in crates/kraft/controller/src/log_report.rs.
+pub const LOG_REPORTS_TAG: u32 = 10_020;

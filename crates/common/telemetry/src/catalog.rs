@@ -53,6 +53,13 @@ catalog! {
     "thalweg_compaction_read_bytes_total" Counter None, "Bytes read by compaction.";
     "thalweg_compaction_written_bytes_total" Counter None, "Bytes written by compaction.";
     "thalweg_uncleanable_partitions" Gauge None, "Partitions that cannot be compacted because their log is corrupt.";
+    "thalweg_damaged_replicas" Gauge None, "Replicas on this node that are corrupt, failed to open or are being rebuilt.";
+    "thalweg_log_corruptions_total" Counter None, "Corrupt batches found in the logs of this node.";
+    "thalweg_replica_repairs_total" Counter None, "Corrupt batches repaired in place and damaged replicas rebuilt.";
+    "thalweg_scrub_bytes_total" Counter None, "Bytes whose checksums the scrub has verified.";
+    "thalweg_scrub_passes_total" Counter None, "Completed scrubs of all logs of this node.";
+    "thalweg_scrub_errors_total" Counter None, "Times that the scrub failed to open a segment or to save its position.";
+    "thalweg_unclean_recoveries_total" Counter None, "Leaders that this node, as the active controller, elected automatically by comparing the replicas' logs.";
     "thalweg_remote_copy_segments_total" Counter None, "Segments uploaded to tiered storage.";
     "thalweg_remote_copy_bytes_total" Counter None, "Bytes of segments uploaded to tiered storage.";
     "thalweg_remote_delete_segments_total" Counter None, "Segments deleted from tiered storage.";

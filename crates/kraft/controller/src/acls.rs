@@ -179,6 +179,7 @@ mod tests {
             default_replication_factor: 1,
             delete_topic_enable: true,
             session_timeout_ms: 9000,
+            unclean_recovery_timeout_ms: 15_000,
             node_configs: BTreeMap::new(),
             tokens: None,
         };

@@ -17,6 +17,7 @@
 //! - The records that fence a broker also elect new leaders for its partitions.
 
 use crate::partition_change::PartitionChangeSpec;
+use crate::unclean_recovery::RecoveryState;
 use crate::{Controller, ControllerResult, VersionedRecord};
 use metadata::{BrokerRegistration, MetadataImage, MetadataVersion, PartitionRegistration, TopicImage, is_online_dir};
 use protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
@@ -389,6 +390,7 @@ impl Controller {
         self.heartbeat_times.clear();
         self.metadata_offsets.clear();
         self.shutdown_offsets.clear();
+        self.recovery = RecoveryState::new(now);
     }
 
     /// Returns the records that fence brokers whose session has expired or whose process has exited. `exited` maps each

@@ -1,6 +1,9 @@
 //! Tracks the log directory of each replica (KIP-858).
 
+use crate::log_report::LogReport;
+use crate::partition_change::PartitionChangeSpec;
 use crate::{Controller, ControllerResult, VersionedRecord};
+use protocol::custom_tagged_fields::LOG_REPORTS_TAG;
 use protocol::messages::assign_replicas_to_dirs_request::AssignReplicasToDirsRequest;
 use protocol::messages::assign_replicas_to_dirs_response::{self as answer, AssignReplicasToDirsResponse};
 use protocol::messages::partition_change_record::PartitionChangeRecord;
@@ -27,17 +30,23 @@ pub fn assign_replica_dirs(records: &mut [VersionedRecord], node: NodeId, mut ch
 
 impl Controller {
     /// Handles AssignReplicasToDirs, which records the log directories of a broker's replicas. No record is written if
-    /// the assignment is unchanged or the `metadata.version` does not support directories.
+    /// the assignment is unchanged or the `metadata.version` does not support directories. As in Kafka, a replica in
+    /// the lost directory goes offline. A request without assignments may carry log reports instead.
     ///
     /// # Errors
     ///
-    /// Fails if the broker is not registered or its epoch is stale.
+    /// Fails if the broker is not registered, its epoch is stale, or the log reports are malformed.
     pub fn assign_directories(
-        &self,
+        &mut self,
         request: &AssignReplicasToDirsRequest,
     ) -> Result<ControllerResult<AssignReplicasToDirsResponse>, ApiError> {
         let node = NodeId(request.broker_id);
         self.check_broker(node, BrokerEpoch(request.broker_epoch))?;
+        if let Some(bytes) = request.unknown_tags.get(LOG_REPORTS_TAG).filter(|_| request.directories.is_empty()) {
+            let reports = LogReport::decode_all(bytes)?;
+            let records = self.handle_log_reports((node, BrokerEpoch(request.broker_epoch)), reports);
+            return Ok(ControllerResult { records, response: AssignReplicasToDirsResponse::default() });
+        }
         let mut records = Vec::new();
         let directories = request.directories.iter().map(|directory| {
             let topics = directory.topics.iter().map(|topic| {
@@ -82,11 +91,18 @@ impl Controller {
             .iter()
             .map(|replica| if *replica == node { directory } else { partition.directory_of(*replica) })
             .collect();
+        let take_offline = || {
+            let spec = PartitionChangeSpec { offline: vec![node], ..PartitionChangeSpec::default() };
+            self.build_partition_change(topic, partition, spec, |other| {
+                other != node && self.can_lead(partition, other)
+            })
+        };
+        let offline = (directory == Uuid::LOST_DIR).then(take_offline).flatten();
         let record = PartitionChangeRecord {
             partition_id: index,
             topic_id: topic.id(),
             directories: Some(directories),
-            ..PartitionChangeRecord::default()
+            ..offline.map(|(_, record)| record).unwrap_or_default()
         };
         Ok(Some((record.into(), self.metadata_version().partition_version())))
     }

@@ -1,6 +1,6 @@
 //! Leader elections: ElectLeaders (KIP-460, KIP-183) and automatic leader rebalancing.
 
-use crate::partition_change::{LeaderElectionType, PartitionChangeSpec, compute_partition_change};
+use crate::partition_change::{LastResort, LeaderElectionType, PartitionChangeSpec, compute_partition_change};
 use crate::{Controller, ControllerResult, VersionedRecord};
 use metadata::{ELIGIBLE_REPLICAS, PartitionRegistration, TopicImage};
 use protocol::messages::elect_leaders_request::ElectLeadersRequest;
@@ -15,7 +15,7 @@ const BROKER_CONFIGS: i8 = 4;
 const PREFERRED_ELECTION: i8 = 0;
 const UNCLEAN_ELECTION: i8 = 1;
 /// Maximum number of leaders that one periodic run of automatic leader elections may elect.
-const MAX_ELECTIONS_PER_PASS: usize = 1_000;
+pub(crate) const MAX_ELECTIONS_PER_PASS: usize = 1_000;
 
 impl Controller {
     /// Handles ElectLeaders: elects preferred leaders, or runs unclean elections where no in-sync replica can lead.
@@ -90,7 +90,11 @@ impl Controller {
         if !is_needed {
             return reject(ErrorCode::ElectionNotNeeded, "Leader election not needed for topic partition.");
         }
-        let spec = PartitionChangeSpec { elect, ..PartitionChangeSpec::default() };
+        let last_resort = match elect {
+            LeaderElectionType::Unclean => self.choose_unclean_leader((topic.id(), index), partition)?,
+            LeaderElectionType::Online | LeaderElectionType::Preferred => LastResort::ByMetadata,
+        };
+        let spec = PartitionChangeSpec { elect, last_resort, ..PartitionChangeSpec::default() };
         let changed = self.build_partition_change(topic, partition, spec, |node| self.can_lead(partition, node));
         match changed {
             Some((_, record)) => {
@@ -134,13 +138,21 @@ impl Controller {
         spec: PartitionChangeSpec,
         can_lead: impl Fn(NodeId) -> bool,
     ) -> Option<(PartitionRegistration, PartitionChangeRecord)> {
+        let last_resort = match spec.last_resort {
+            LastResort::ByMetadata if self.compares_logs(partition) => LastResort::Deferred,
+            other => other,
+        };
+        let spec = PartitionChangeSpec { min_isr: self.min_isr(topic), last_resort, ..spec };
+        compute_partition_change(partition, spec, can_lead)
+    }
+
+    /// Returns the topic's `min.insync.replicas`, or `None` if eligible leader replicas are disabled.
+    pub(crate) fn min_isr(&self, topic: &TopicImage) -> Option<usize> {
         let min_isr = || {
             let set = self.effective_topic_config(topic, "min.insync.replicas");
             set.and_then(|value| value.trim().parse().ok()).unwrap_or(1)
         };
-        let min_isr =
-            (self.image.feature_level(ELIGIBLE_REPLICAS) > 0 && self.metadata_version().has_elr()).then(min_isr);
-        compute_partition_change(partition, PartitionChangeSpec { min_isr, ..spec }, can_lead)
+        (self.image.feature_level(ELIGIBLE_REPLICAS) > 0 && self.metadata_version().has_elr()).then(min_isr)
     }
 
     /// Moves leadership back to preferred leaders (`auto.leader.rebalance.enable`), for a limited number of partitions
@@ -151,15 +163,6 @@ impl Controller {
             let is_displaced =
                 partition.leader != NodeId::NONE && partition.replicas.first() != Some(&partition.leader);
             is_displaced.then_some(LeaderElectionType::Preferred)
-        })
-    }
-
-    /// Runs unclean elections for leaderless partitions whose topic now allows them.
-    #[must_use]
-    pub fn elect_unclean(&self) -> Vec<VersionedRecord> {
-        self.run_elections(|topic, partition| {
-            (partition.leader == NodeId::NONE && self.election_type_for(topic) == LeaderElectionType::Unclean)
-                .then_some(LeaderElectionType::Unclean)
         })
     }
 

@@ -16,7 +16,9 @@ mod directories;
 mod dynamic_configs;
 mod elections;
 mod features;
+mod incarnation;
 mod internal_topics;
+mod log_report;
 mod partition_change;
 mod placement;
 mod reassignments;
@@ -25,17 +27,21 @@ mod requests;
 mod scram;
 mod tokens;
 mod topics;
+mod unclean_recovery;
 
 pub use brokers::no_op_heartbeat_response;
 pub use dead_letters::{DLQ_TOPIC_CONFIG, DeadLetterAuthor};
 pub use directories::assign_replica_dirs;
+pub use incarnation::{is_thalweg_incarnation, new_incarnation_id};
+pub use log_report::{LogCondition, LogReport, MAX_REPORTED_EPOCHS, MAX_REPORTS_PER_REQUEST};
 pub use request_context::ChargeMutationQuota;
 pub use request_context::ControllerRequestContext;
 pub use requests::{ControllerRequest, UNLIMITED_QUOTA};
 pub use scram::scram_record;
 pub use tokens::DelegationTokenConfig;
+pub use unclean_recovery::{RecoveryBlocker, RecoveryEvent};
 
-use metadata::{ELIGIBLE_REPLICAS, METADATA_VERSION, MetadataChanges, MetadataImage, MetadataVersion};
+use metadata::{ELIGIBLE_REPLICAS, METADATA_VERSION, MetadataImage, MetadataVersion};
 use protocol::messages::abort_transaction_record::AbortTransactionRecord;
 use protocol::messages::allocate_producer_ids_request::AllocateProducerIdsRequest;
 use protocol::messages::allocate_producer_ids_response::AllocateProducerIdsResponse;
@@ -49,6 +55,7 @@ use protocol::metadata_record::MetadataRecord;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use types::{ApiError, BrokerEpoch, MonotonicTime, NodeId, Offset, SeededRng, Uuid};
+use unclean_recovery::RecoveryState;
 
 /// Number of producer IDs allocated to a broker at a time.
 pub const PRODUCER_ID_BLOCK: i32 = 1_000;
@@ -88,6 +95,8 @@ pub struct Settings {
     pub delete_topic_enable: bool,
     /// broker.session.timeout.ms.
     pub session_timeout_ms: i64,
+    /// thalweg.unclean.recovery.timeout.ms.
+    pub unclean_recovery_timeout_ms: i64,
     /// The node's static configs, which topics fall back to.
     pub node_configs: BTreeMap<String, String>,
     /// Delegation token settings, if tokens are enabled.
@@ -110,6 +119,7 @@ pub struct Controller {
     /// For each broker in controlled shutdown, the offset of the last metadata record that moves leadership of its
     /// partitions to other brokers.
     shutdown_offsets: BTreeMap<NodeId, Offset>,
+    recovery: RecoveryState,
     rng: SeededRng,
 }
 
@@ -126,6 +136,7 @@ impl Controller {
             heartbeat_times,
             metadata_offsets,
             shutdown_offsets,
+            recovery: RecoveryState::new(MonotonicTime(0)),
             rng,
         }
     }
@@ -138,7 +149,7 @@ impl Controller {
 
     /// Applies a record of the log.
     pub fn apply(&mut self, record: &MetadataRecord<'_>) {
-        self.image.apply(record, &mut MetadataChanges::default());
+        self.apply_and_track(record);
     }
 
     /// Replaces the controller's state with the image from a snapshot. Controller registrations that this node received

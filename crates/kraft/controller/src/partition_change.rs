@@ -11,10 +11,10 @@
 //! A replica's transitions:
 //!
 //! - Into the ISR: the leader adds it with AlterPartition, or it is elected from outside the ISR.
-//! - Out of the ISR: the leader removes it, it goes offline, or a reassignment removes it.
+//! - Out of the ISR: the leader removes it, it goes offline, it reports damage, or a reassignment removes it.
 //! - Into the eligible leader replicas: it leaves an ISR that is then below the minimum.
 //! - Out of the eligible leader replicas: it rejoins the ISR, the ISR reaches the minimum, its broker had an unclean
-//!   shutdown, or a reassignment removes it.
+//!   shutdown, it reports damage, or a reassignment removes it.
 
 use metadata::PartitionRegistration;
 use protocol::messages::partition_change_record::PartitionChangeRecord;
@@ -30,6 +30,18 @@ pub(crate) enum LeaderElectionType {
     Preferred,
     /// Elect an out-of-sync replica if no other can lead. It may lack committed records.
     Unclean,
+}
+
+/// How a leader is chosen if no member of the ISR or of the eligible leader replicas can lead.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum LastResort {
+    /// As in Kafka, elect the last known leader, or the first available replica in an unclean election.
+    #[default]
+    ByMetadata,
+    /// Elect no leader yet. Unclean recovery compares the replicas' logs first.
+    Deferred,
+    /// Elect this replica, which unclean recovery has chosen.
+    Elect(NodeId),
 }
 
 /// The replicas of a partition under reassignment, each with its log directory (KIP-455).
@@ -52,6 +64,12 @@ pub(crate) struct PartitionChangeSpec {
     pub(crate) min_isr: Option<usize>,
     pub(crate) replicas: Option<ReassignmentReplicas>,
     pub(crate) elect: LeaderElectionType,
+    pub(crate) last_resort: LastResort,
+    /// A replica that is known to lack committed records. It leaves the ISR even if it is the last member, and is
+    /// neither eligible to lead nor remembered as the last known leader.
+    pub(crate) damaged: Option<NodeId>,
+    /// Whether to bump the leader epoch even if the leader does not change.
+    pub(crate) starts_new_epoch: bool,
 }
 
 /// Applies a requested change. Returns the new partition state and the change record (without topic ID and partition
@@ -72,6 +90,7 @@ pub(crate) fn compute_partition_change(
     if !reached.is_empty() || spec.min_isr.is_some() {
         next.isr = reached;
     }
+    next.isr.retain(|node| Some(*node) != spec.damaged);
     if let Some(replicas) = spec.replicas {
         // Before `metadata.version` 3.7-IV2, log directories are not recorded.
         let has_directories = !partition.directories.is_empty();
@@ -82,12 +101,14 @@ pub(crate) fn compute_partition_change(
     }
     let ends = end_reassignment(&mut next);
     update_elr(partition, &mut next, spec.min_isr, &spec.unclean_shutdown_replicas);
-    elect(&mut next, spec.elect, can_lead);
+    next.elr.retain(|node| Some(*node) != spec.damaged);
+    elect(&mut next, spec.elect, spec.last_resort, can_lead);
     if spec.min_isr.is_some() && next.leader == NodeId::NONE && partition.leader != NodeId::NONE {
         next.last_known_elr = vec![partition.leader];
     }
+    next.last_known_elr.retain(|node| Some(*node) != spec.damaged);
     let drops = partition.replicas.iter().any(|node| !next.replicas.contains(node));
-    let record = change_record(partition, &next, ends || drops);
+    let record = change_record(partition, &next, ends || drops || spec.starts_new_epoch);
     if record == PartitionChangeRecord::default() {
         return None;
     }
@@ -152,7 +173,12 @@ fn update_elr(
     next.elr = elr;
 }
 
-fn elect(next: &mut PartitionRegistration, election: LeaderElectionType, can_lead: impl Fn(NodeId) -> bool) {
+fn elect(
+    next: &mut PartitionRegistration,
+    election: LeaderElectionType,
+    last_resort: LastResort,
+    can_lead: impl Fn(NodeId) -> bool,
+) {
     let eligible = if next.isr.is_empty() { &next.elr } else { &next.isr };
     let is_eligible = |node: &NodeId| eligible.contains(node) && can_lead(*node);
     let preferred =
@@ -173,7 +199,11 @@ fn elect(next: &mut PartitionRegistration, election: LeaderElectionType, can_lea
     let has_none = next.isr.is_empty() && next.elr.is_empty();
     let last = next.last_known_elr.first().copied().filter(|node| has_none && can_lead(*node));
     let any = || next.replicas.iter().copied().find(|node| election == LeaderElectionType::Unclean && can_lead(*node));
-    next.leader = last.or_else(any).unwrap_or(NodeId::NONE);
+    next.leader = match last_resort {
+        LastResort::ByMetadata => last.or_else(any).unwrap_or(NodeId::NONE),
+        LastResort::Deferred => NodeId::NONE,
+        LastResort::Elect(node) => node,
+    };
     if next.leader != NodeId::NONE {
         next.isr = vec![next.leader];
         next.elr.clear();

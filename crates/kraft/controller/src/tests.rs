@@ -44,6 +44,7 @@ impl ControllerFixture {
             default_replication_factor: 1,
             delete_topic_enable: true,
             session_timeout_ms: 9_000,
+            unclean_recovery_timeout_ms: 15_000,
             node_configs: file.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect(),
             tokens: None,
         };
@@ -497,7 +498,7 @@ fn replica_log_dirs_are_recorded_as_in_kafka() {
     let open = partition.directory_of(NodeId(2)).to_string();
     assert_eq!(open, "AAAAAAAAAAAAAAAAAAAAAQ", "a broker with several log directories should choose one itself");
     let (leader, leader_epoch) = (partition.leader, partition.leader_epoch);
-    let assign = |rig: &ControllerFixture, broker_id, broker_epoch| {
+    let assign = |rig: &mut ControllerFixture, broker_id, broker_epoch| {
         let partitions = |all: &[i32]| {
             all.iter().map(|index| assign::PartitionData { partition_index: *index, ..Default::default() }).collect()
         };
@@ -515,7 +516,7 @@ fn replica_log_dirs_are_recorded_as_in_kafka() {
             topics.flat_map(|topic| &topic.partitions).map(|partition| partition.error_code).collect();
         (decision, codes)
     };
-    let (decision, codes) = assign(&rig, 2, 50);
+    let (decision, codes) = assign(&mut rig, 2, 50);
     assert_eq!(codes, [0, ErrorCode::UnknownTopicOrPartition.code(), ErrorCode::UnknownTopicId.code()]);
     assert_eq!(decision.records.len(), 1);
     assert_eq!(decision.records[0].1, 2, "PartitionChangeRecord should have version 2 at metadata.version 4.4");
@@ -525,7 +526,7 @@ fn replica_log_dirs_are_recorded_as_in_kafka() {
     assert_eq!(partition.directory_of(NodeId(2)), Uuid(6_002));
     assert_eq!((partition.leader, partition.leader_epoch), (leader, leader_epoch));
     assert!(rig.controller.image().offline_replicas(&partition).is_empty());
-    assert!(assign(&rig, 2, 50).0.records.is_empty(), "an unchanged assignment should write no records");
+    assert!(assign(&mut rig, 2, 50).0.records.is_empty(), "an unchanged assignment should write no records");
     // The broker restarts without the log directory that holds the replica.
     request.log_dirs = vec![Uuid(6_001)];
     request.incarnation_id = Uuid(2);

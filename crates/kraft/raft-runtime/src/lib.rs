@@ -307,7 +307,7 @@ impl MetadataQuorum {
     ///
     /// # Errors
     /// Returns KAFKA_STORAGE_ERROR if the metadata log has failed.
-    pub fn try_append(&self, decide: impl FnOnce(&Controller) -> Vec<VersionedRecord>) -> Result<bool, ApiError> {
+    pub fn try_append(&self, decide: impl FnOnce(&mut Controller) -> Vec<VersionedRecord>) -> Result<bool, ApiError> {
         if !self.is_active() {
             return Ok(true);
         }
@@ -316,6 +316,11 @@ impl MetadataQuorum {
             Err(error) if error.code != ErrorCode::NotController => Err(error),
             _ => Ok(true),
         }
+    }
+
+    /// Returns the latest controller epoch that this node knows. Never waits for the quorum's lock.
+    pub fn epoch(&self) -> types::LeaderEpoch {
+        self.status.load().epoch
     }
 
     /// Returns whether this node is the active controller.

@@ -55,7 +55,7 @@ impl MetadataQuorum {
         // Read the clock before applying the recorded heartbeats. In the opposite order, a heartbeat that arrived
         // between the two steps would be missed and its broker's session could appear expired.
         let now = self.deps.clock.monotonic();
-        let fence = |controller: &Controller| {
+        let fence = |controller: &mut Controller| {
             let exited = std::mem::take(&mut *self.sessions.exited_brokers.lock());
             controller.fence_expired_brokers(now, self.node, &exited)
         };

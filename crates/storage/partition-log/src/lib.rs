@@ -50,6 +50,7 @@ pub use log::{
     AppendInfo, CleanableStats, ClosedSegment, Log, LogOptions, RecoveryListener, RecoveryStats, SegmentFiles,
     SegmentIndexes, SegmentSlice, TimestampLookupResult, has_move_marker, remove_move_marker,
 };
+pub use log::{Corruption, PatchOutcome, SegmentScan};
 pub use log_config::{DisabledSafetyChecks, LogConfig};
 pub use mem_disk::{DiskFault, FaultyMemDisk};
 pub use open_files::FileLimitedDisk;

@@ -22,6 +22,7 @@ mod retention;
 mod swap;
 mod tiered;
 mod truncate;
+mod verify;
 mod window;
 
 use crate::TxnEntry;
@@ -44,6 +45,7 @@ pub use read::{SegmentSlice, TimestampLookupResult};
 pub use recover::{RecoveryListener, RecoveryStats};
 pub(crate) use swap::SWAP_SUFFIX;
 pub use tiered::{ClosedSegment, SegmentFiles, SegmentIndexes};
+pub use verify::{Corruption, PatchOutcome, SegmentScan};
 
 /// Options for opening a log.
 #[derive(Clone, Debug)]

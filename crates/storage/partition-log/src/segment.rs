@@ -517,7 +517,8 @@ impl Segment {
         Ok(found.map_or(self.size, |found| found.position))
     }
 
-    fn indexed_position_for_offset(
+    /// Returns the position of the last indexed batch that ends at or before `offset`, or 0 if there is none.
+    pub(crate) fn indexed_position_for_offset(
         &mut self,
         disk: &dyn Disk,
         dir: &PartitionDirPath,

@@ -1,10 +1,9 @@
 //! The follower side of replication: appending the leader's batches and truncating the log.
 
-use super::append::map_append_error;
 use super::{CommitQueueStatus, Partition, offline_error, wake_all};
 use log_dirs::GroupCommitMember;
 use partition_log::{AppendError, DiskError, Log, LogError};
-use record::{BatchHeader, Batches};
+use record::{BatchError, BatchHeader, Batches};
 use std::sync::Arc;
 use types::{ApiError, ErrorCode, LeaderEpoch, Offset, Timestamp};
 
@@ -52,7 +51,8 @@ impl Partition {
     /// Returns whether anything was appended.
     ///
     /// # Errors
-    /// Returns NOT_LEADER_OR_FOLLOWER if the response is from a stale epoch, or a storage error.
+    /// Returns NOT_LEADER_OR_FOLLOWER if the response is from a stale epoch, or a storage error. Returns CORRUPT_MESSAGE
+    /// if a batch is invalid; the batches before it are appended.
     pub fn append_as_follower(
         self: &Arc<Self>,
         epoch: LeaderEpoch,
@@ -64,14 +64,16 @@ impl Partition {
         let mut state = self.lock();
         state.check_is_follower(epoch)?;
         let before = state.log.log_end();
-        let appended = append_batches(&mut state.log, now, bytes);
-        if let Err(error) = appended {
-            drop(state);
-            if let AppendError::Offline(error) = &error {
-                self.dir_context.load().committer.report_failure(error);
+        let (plausible, implausible) = split_at_implausible_batch(bytes, before, epoch);
+        let invalid = match append_batches(&mut state.log, now, plausible) {
+            Err(AppendError::Offline(error)) => {
+                drop(state);
+                self.dir_context.load().committer.report_failure(&error);
+                return Err(offline_error(&error));
             }
-            return Err(map_append_error(error));
-        }
+            Err(error) => Some(error.to_string()),
+            Ok(()) => implausible,
+        };
         let end = state.log.log_end();
         state.replica.on_appended(end);
         let woken =
@@ -88,7 +90,13 @@ impl Partition {
             self.dir_context.load().committer.enqueue_background(Arc::clone(self) as Arc<dyn GroupCommitMember>);
         }
         wake_all(woken);
-        Ok(end > before)
+        match invalid {
+            Some(reason) => {
+                let reason = format!("the leader sent an invalid batch at offset {end}: {reason}");
+                Err(ApiError::new(ErrorCode::CorruptMessage, reason))
+            }
+            None => Ok(end > before),
+        }
     }
 
     /// Prepares to truncate the log at the point where it diverges from the leader's log, and returns the truncation
@@ -185,6 +193,30 @@ pub(super) fn append_batches(log: &mut Log, now: Timestamp, bytes: &[u8]) -> Res
         log.rewind_below_log_start(first.base_offset).map_err(AppendError::Offline)?;
     }
     log.append_with_gaps(now, &bytes[..complete_batches_len(bytes)])
+}
+
+/// Checks the fields of fetched batches that their CRC does not cover. Returns the batches before the first implausible
+/// one, and what is wrong with it. `log_end` is the follower's log end offset, and `epoch` is the current leader epoch.
+fn split_at_implausible_batch(bytes: &[u8], log_end: Offset, epoch: LeaderEpoch) -> (&[u8], Option<String>) {
+    let (mut len, mut next_offset, mut after_gap) = (0, log_end, None);
+    for batch in Batches::new(bytes) {
+        let header = match batch {
+            Ok(batch) => batch.header,
+            Err(BatchError::Truncated { .. }) => break,
+            Err(error) => return (&bytes[..len], Some(error.to_string())),
+        };
+        if header.leader_epoch > epoch {
+            let reason = format!("its leader epoch {} is newer than the current epoch {epoch}", header.leader_epoch);
+            return (&bytes[..len], Some(reason));
+        }
+        // Compaction leaves gaps, but a batch after a gap that overlaps the next batch has a corrupt base offset.
+        if let Some(previous) = after_gap.filter(|_| header.base_offset < next_offset) {
+            return (&bytes[..previous], Some("its offsets overlap those of the next batch".to_owned()));
+        }
+        after_gap = (header.base_offset > next_offset).then_some(len);
+        (len, next_offset) = (len + header.size, header.next_offset());
+    }
+    (&bytes[..len], None)
 }
 
 /// Returns the total size of the complete batches at the start of `bytes`.

@@ -1,6 +1,8 @@
 //! Reading a partition: batches by offset, offsets by timestamp, and epoch end offsets.
 
-use super::{HighWatermarkWakeups, Isolation, LockedPartitionState, Partition, PartitionEvent, offline_error};
+use super::{
+    HighWatermarkWakeups, Isolation, LockedPartitionState, Partition, PartitionEvent, VerificationExtent, offline_error,
+};
 use partition_log::{ReadError, SegmentSlice, TxnEntry};
 use remote_storage::RemoteRecords;
 use replication::FollowerIdentity;
@@ -309,8 +311,16 @@ impl Partition {
             preferred_read_replica: None,
         };
         let read = if diverging.is_some() || is_delayed { Ok(()) } else { state.read_into(request, &mut outcome) };
+        let is_suspicious = match (&read, request.follower) {
+            (Err(error), _) => error.code == ErrorCode::CorruptMessage,
+            (Ok(()), Some((follower, ..))) => outcome.slice.is_some() && state.replica.on_records_sent(follower.node),
+            (Ok(()), None) => false,
+        };
         drop(state);
         moved.notify();
+        if is_suspicious {
+            self.request_verification(VerificationExtent::Near(request.offset));
+        }
         if is_delayed {
             self.expire_commit_delay(self.now());
         }

@@ -29,6 +29,7 @@ pub fn new_leader_partition(disk: &FaultyMemDisk, committer: &Arc<Committer>, in
         dir: 0,
         committer: Arc::clone(committer),
         flusher: Arc::default(),
+        verification_requests: super::VerificationRequests::default(),
         disk_space: Arc::new(DiskSpaceBudget::new(0)),
     });
     let partition = Partition::new(TopicPartition::new("t", index), dir_context, log, replica, topic, Arc::default());

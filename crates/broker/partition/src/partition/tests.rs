@@ -493,3 +493,32 @@ fn completed_transactions_are_released_on_single_replica_with_pagecache_durabili
     partition.append_marker(end, false, Timestamp(0)).unwrap();
     assert_eq!(remembered(), None);
 }
+
+/// Regression test: the valid batches before a corrupt one were appended without advancing the fetch offset, so the
+/// replica fetcher waited forever for them to be synced.
+#[test]
+fn follower_keeps_valid_batches_and_resumes_at_a_corrupt_one() {
+    let batch_at = |offset: i64| {
+        let mut batch = sample_batch();
+        batch[..8].copy_from_slice(&offset.to_be_bytes());
+        batch[12..16].copy_from_slice(&1_i32.to_be_bytes());
+        batch
+    };
+    // Corrupt the base offset, the leader epoch, the magic byte and the records in turn.
+    for at in [6, 14, 16, 62] {
+        let disk = FaultyMemDisk::new(1);
+        disk.create_dir(Path::new("/d")).unwrap();
+        let committer = Arc::new(Committer::new(Arc::new(ManualClock::default())));
+        let partition = new_leader_partition(&disk, &committer, 0);
+        elect_leader(&partition, 2, 1, (2, 2));
+        let append = |bytes: &[u8]| {
+            let appended = partition.append_as_follower(LeaderEpoch(1), bytes, Offset(9), Offset::ZERO, Timestamp(0));
+            (appended.map_err(|error| error.code), partition.fetch_position().unwrap().next)
+        };
+        let mut corrupt = batch_at(1);
+        corrupt[at] ^= 1;
+        let fetched = [batch_at(0), corrupt, batch_at(2)].concat();
+        assert_eq!(append(&fetched), (Err(ErrorCode::CorruptMessage), Offset(1)), "byte {at}");
+        assert_eq!(append(&batch_at(1)), (Ok(true), Offset(2)), "byte {at}");
+    }
+}

@@ -5,27 +5,13 @@
 //! unfences it.
 
 use apis::Broker;
+use controller::is_thalweg_incarnation;
 use metadata::BrokerRegistration;
 use network::{ExitWatchGuard, PeerAddress};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use types::{BrokerEpoch, NodeId, SeededRng, Uuid};
-
-/// The bits of a UUID that hold its version (RFC 9562).
-const UUID_VERSION_MASK: u128 = 0xf << 76;
-/// UUID version 8 is for custom use. Apache Kafka's random IDs have version 4.
-const UUID_VERSION_8_BITS: u128 = 8 << 76;
-
-/// Returns a new incarnation ID with UUID version 8. That version tells the controller that this broker starts
-/// listening before it is unfenced. An Apache Kafka broker opens its listener only after it has been unfenced.
-pub(super) fn new_incarnation_id(rng: &mut SeededRng) -> Uuid {
-    Uuid(Uuid::random(rng).0 & !UUID_VERSION_MASK | UUID_VERSION_8_BITS)
-}
-
-fn listens_before_unfencing(incarnation: Uuid) -> bool {
-    incarnation.0 & UUID_VERSION_MASK == UUID_VERSION_8_BITS
-}
+use types::{BrokerEpoch, NodeId};
 
 /// Decides whether a refused connection means that a broker's process has ended.
 struct ExitDetector {
@@ -79,9 +65,9 @@ impl BrokerLivenessWatches {
         for other in image.brokers().filter(|other| other.node() != broker.context.node_id) {
             let watched = all.entry(other.node()).or_insert_with(|| {
                 // If a broker was already unfenced when this controller took over, expect it to be listening. It may
-                // have died together with the previous controller.
+                // have died together with the previous controller. A Thalweg broker listens before it is unfenced.
                 let has_served = is_first && !other.is_fenced();
-                let listens = has_served || listens_before_unfencing(other.record.incarnation_id);
+                let listens = has_served || is_thalweg_incarnation(other.record.incarnation_id);
                 let detector = ExitDetector::new(listens && inter_broker_endpoint(broker, other).is_some());
                 WatchedBroker { epoch: other.epoch(), exit_detector: Arc::new(detector), watch: None }
             });
@@ -131,17 +117,15 @@ fn watch_broker(broker: &Broker, other: &BrokerRegistration, detector: Arc<ExitD
 #[cfg(test)]
 mod tests {
     use super::ExitDetector;
-    use super::SeededRng;
-    use super::Uuid;
-    use super::listens_before_unfencing;
-    use super::new_incarnation_id;
+    use controller::{is_thalweg_incarnation, new_incarnation_id};
+    use types::{SeededRng, Uuid};
 
     #[test]
     fn incarnation_ids_are_distinguishable_from_random_uuids() {
         let mut rng = SeededRng::new(1);
         for _ in 0..100 {
-            assert!(listens_before_unfencing(new_incarnation_id(&mut rng)));
-            assert!(!listens_before_unfencing(Uuid::random(&mut rng)));
+            assert!(is_thalweg_incarnation(new_incarnation_id(&mut rng)));
+            assert!(!is_thalweg_incarnation(Uuid::random(&mut rng)));
         }
     }
 

@@ -4,7 +4,6 @@ mod metadata_subscriber;
 
 use super::StartError;
 use super::dirs::LockedLogDirs;
-use crate::node::broker_liveness;
 use crate::node::environment::{NetworkMode, NodeEnvironment};
 use crate::node::lifecycle::{HEARTBEAT_VERSION, REGISTRATION_VERSION, RegistrationRequests};
 use apis::Broker;
@@ -15,7 +14,7 @@ use apis::request::authorization::Authorization;
 use apis::request::client_telemetry::ClientTelemetryStore;
 use apis::request::liveness::LivenessProbes;
 use config::{Endpoint, Listener, NodeConfig};
-use controller::{Controller, DelegationTokenConfig, Settings};
+use controller::{Controller, DelegationTokenConfig, LogReport, Settings};
 use coordinator_runtime::coordinators::markers::PendingTxnMarkers;
 use coordinator_runtime::coordinators::{
     CoordinatorWaker, GroupCoordinator, ProducerIds, ShareCoordinator, ShareStatePruner, TransactionCoordinator,
@@ -132,13 +131,14 @@ fn assemble_node(
     let quorum = MetadataQuorum::new(loaded, quorum_dependencies(config, &dirs.handles, clock, &peers), subscriber);
     let is_cluster = !quorum.is_sole_voter();
     let controller = build_controller_link(&quorum, clock, &partitions, &peers);
-    let incarnation = broker_liveness::new_incarnation_id(rng);
+    let incarnation = controller::new_incarnation_id(rng);
     let memory = RequestMemory::new(config.request_memory_bytes);
     join_cluster(config, &quorum, &partitions, &controller, incarnation)?;
     let (addresses, sockets) =
         bind_listeners(config, environment.network, &authentication, &metrics, &policies.quotas, &memory)?;
     let registration = build_registration(config, &dirs, &addresses, incarnation);
-    let epoch = if is_cluster { BrokerEpoch::NONE } else { register_sole_voter(&controller, &registration)? };
+    let epoch =
+        if is_cluster { BrokerEpoch::NONE } else { register_sole_voter(&controller, &registration, &partitions)? };
     let sessions = Mutex::new(FetchSessions::new(config.fetch_session_slots, SeededRng::new(rng.next_u64())));
     let context = Arc::new(NodeContext {
         node_id: NodeId(config.node_id),
@@ -344,6 +344,7 @@ fn build_controller(config: &NodeConfig, cluster_id: &str, rng: &mut SeededRng) 
         default_replication_factor: config.default_replication_factor,
         delete_topic_enable: config.delete_topic_enable,
         session_timeout_ms: config.get_i64("broker.session.timeout.ms"),
+        unclean_recovery_timeout_ms: config.get_i64("thalweg.unclean.recovery.timeout.ms"),
         node_configs: config.set.clone(),
         tokens: token_key(config).map(|key| DelegationTokenConfig {
             key,
@@ -525,6 +526,7 @@ fn build_registration(
 fn register_sole_voter(
     controller: &ControllerClient,
     registration: &RegistrationRequests,
+    partitions: &PartitionRegistry,
 ) -> Result<BrokerEpoch, StartError> {
     let Some(request) = &registration.broker else {
         registration.controller.as_ref().map(|request| controller.submit_and_sync(0, request)).transpose()?;
@@ -533,6 +535,13 @@ fn register_sole_voter(
     let broker_epoch = controller.submit_without_sync(REGISTRATION_VERSION, request)?.broker_epoch;
     if let Some(request) = &registration.controller {
         controller.submit_without_sync(0, request)?;
+    }
+    // Report damaged logs before the broker is unfenced, so that they are not elected.
+    while partitions.log_reports.has_unsent() {
+        let reports = partitions.log_reports.next_batch(types::LeaderEpoch::NONE, BrokerEpoch(broker_epoch));
+        let request = LogReport::build_request(NodeId(request.broker_id), BrokerEpoch(broker_epoch), &reports);
+        controller.submit_without_sync(0, &request)?;
+        partitions.log_reports.mark_processed(&reports);
     }
     let heartbeat = BrokerHeartbeatRequest {
         broker_id: request.broker_id,

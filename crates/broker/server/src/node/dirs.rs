@@ -148,6 +148,11 @@ impl LockedLogDirs {
         // topic's deletion and the next checkpoint.
         let live: BTreeSet<&TopicPartition> = live_partitions(state).collect();
         handle.mark_partitions_compacted(state.cleaner_offsets.0.keys());
+        for (tp, offset) in state.recovery_points.0.iter().chain(&state.high_watermarks.0) {
+            if *offset > Offset::ZERO && !live.contains(tp) {
+                self.partition_dirs.missing.insert(tp.clone(), *offset);
+            }
+        }
         let all = [&state.recovery_points, &state.high_watermarks, &state.log_start_offsets, &state.cleaner_offsets];
         let checkpointed = all.into_iter().flat_map(|checkpoint| checkpoint.0.keys());
         checkpointed.filter(|tp| !live.contains(tp)).for_each(|tp| handle.mark_partition_removed(tp));

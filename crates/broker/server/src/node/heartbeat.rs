@@ -9,6 +9,7 @@ use super::broker_liveness::BrokerLivenessWatches;
 use super::interval::IntervalTimer;
 use super::lifecycle::{BrokerLifecycle, RegistrationRequests};
 use super::pending_listeners::PendingListeners;
+use super::unclean_recovery::{LogReportSender, recover_partitions};
 use apis::Broker;
 use controller::{Controller, VersionedRecord};
 use protocol::messages::assign_replicas_to_dirs_request::AssignReplicasToDirsRequest;
@@ -17,9 +18,6 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 use types::{ApiError, ErrorCode, MonotonicTime, Timestamp};
 
-/// The interval, in milliseconds, at which the controller looks for leaderless partitions whose topic now allows
-/// unclean leader election.
-const UNCLEAN_ELECTION_INTERVAL_MS: i64 = 2_000;
 /// The timeout of an AssignReplicasToDirs request.
 const ASSIGN_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -34,8 +32,9 @@ pub(super) struct HeartbeatThreadState {
     /// Tracks whether AssignReplicasToDirs requests are in flight. They hold a clone of this `Arc`, so its strong count
     /// is greater than 1 until they finish.
     dir_assignment_token: Arc<()>,
+    log_reports: LogReportSender,
     liveness_watches: BrokerLivenessWatches,
-    controller_tasks: [(IntervalTimer, ControllerTask); 4],
+    controller_tasks: [(IntervalTimer, ControllerTask); 3],
 }
 
 impl HeartbeatThreadState {
@@ -52,12 +51,12 @@ impl HeartbeatThreadState {
                     vec![controller.no_op_record()]
                 }),
                 (every(balance_ms), |controller, _| controller.rebalance_leaders()),
-                (every(UNCLEAN_ELECTION_INTERVAL_MS), |controller, _| controller.elect_unclean()),
                 (every(config.get_i64("delegation.token.expiry.check.interval.ms")), Controller::remove_expired_tokens),
             ],
             lifecycle: BrokerLifecycle::new(Arc::clone(&broker), registration, listeners),
             requests: BackgroundRequests::default(),
             dir_assignment_token: Arc::default(),
+            log_reports: LogReportSender::default(),
             liveness_watches: BrokerLivenessWatches::default(),
             broker,
         }
@@ -68,6 +67,7 @@ impl HeartbeatThreadState {
         // Send the log directory assignments before the heartbeat. The heartbeat may report a failed log directory, and
         // the controller needs to know which new replicas are in it.
         self.assign_replicas();
+        self.log_reports.send(&self.broker, &mut self.requests);
         self.requests.poll_all();
         self.lifecycle.step(now, &self.broker.replica_manager.offline_dirs(), &mut self.requests);
         self.liveness_watches.update(&self.broker);
@@ -79,6 +79,7 @@ impl HeartbeatThreadState {
     fn run_controller_tasks(&mut self, now: MonotonicTime) -> Result<(), ApiError> {
         let (quorum, wall) = (&self.broker.context.quorum, self.broker.context.clock.wall_time());
         quorum.fence_brokers()?;
+        recover_partitions(&self.broker, now)?;
         for (interval, task) in &mut self.controller_tasks {
             if interval.is_due(now) && !quorum.try_append(|controller| task(controller, wall))? {
                 interval.retry_on_next_tick(now);

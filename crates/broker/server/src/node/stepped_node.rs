@@ -23,8 +23,8 @@ use network::{
 };
 use node_context::lifecycle_stage;
 use partition::flush::sync_group_commit;
-use partition::partition::PartitionView;
-use partition::{cleaner, flush};
+use partition::partition::{PartitionView, ReplicaDamage};
+use partition::{Scrubber, cleaner, flush};
 use partition_log::PendingLogSync;
 use remote_log_runtime as tiers;
 use remote_log_runtime::LocalClusterAccess;
@@ -48,6 +48,7 @@ pub struct SteppedNode {
     tasks: Rc<BackgroundTasks>,
     heartbeat: HeartbeatThreadState,
     housekeeping: HousekeepingState,
+    scrubber: Scrubber,
     /// For each log directory, the group commit (one fsync shared by several logs) that is in progress.
     pending_commits: Vec<Option<GroupCommit>>,
     connections: u64,
@@ -120,6 +121,7 @@ impl SteppedNode {
             tasks,
             heartbeat: HeartbeatThreadState::new(Arc::clone(&broker), registration, PendingListeners::default()),
             housekeeping: HousekeepingState::new(Arc::clone(&broker)),
+            scrubber: Scrubber::new(&broker.replica_manager),
             pending_commits: broker.replica_manager.log_dirs.iter().map(|_| None).collect(),
             connections: 0,
             broker,
@@ -285,15 +287,27 @@ impl SteppedNode {
         self.broker.context.quorum.publish()
     }
 
-    /// Runs one iteration of each periodic background task: heartbeats, housekeeping, the removal of deleted files, and
-    /// log flushing.
+    /// Runs one iteration of each periodic background task: heartbeats, housekeeping, the removal of deleted files, the
+    /// scrub, and log flushing.
     pub fn run_housekeeping(&mut self) {
         self.heartbeat.tick(self.broker.context.clock.monotonic());
         self.housekeeping.tick(self.broker.context.clock.monotonic(), self.broker.context.clock.wall_time());
         remove_deleted_files(&self.broker, &|| true);
+        self.scrub();
         self.broker.replica_manager.log_dirs.iter().enumerate().for_each(|(at, handle)| {
             handle.flusher.run_once(|tasks| flush::run_flush(&self.broker.replica_manager, at, tasks))
         });
+    }
+
+    /// Verifies the checksums of about one mebibyte of the logs. Returns false if nothing is due to be verified.
+    pub fn scrub(&mut self) -> bool {
+        self.scrubber.step(&self.broker.replica_manager).is_some()
+    }
+
+    /// Returns the replicas that are damaged or being repaired.
+    #[must_use]
+    pub fn damaged_replicas(&self) -> Vec<(types::TopicPartition, ReplicaDamage)> {
+        self.broker.replica_manager.partitions.damaged_replicas()
     }
 
     /// Compacts one log in a log directory. Returns false if none needs compaction.

@@ -14,7 +14,7 @@ use group_coordinator::GroupShardState;
 use network::{ConnectionLoop, ShutdownSignal, ShutdownTrigger};
 use node_context::lifecycle_stage;
 use partition::flush::sync_group_commit;
-use partition::{cleaner, flush};
+use partition::{Scrubber, cleaner, flush};
 use partition_log::PendingLogSync;
 use remote_log_runtime as tiers;
 use replica_fetcher::FollowerSyncMode;
@@ -31,6 +31,8 @@ const COLD_READ_THREADS: usize = 2;
 const TICK_INTERVAL: Duration = Duration::from_millis(100);
 /// Tick interval while the node waits for the controller.
 pub(super) const SHORT_TICK_INTERVAL: Duration = Duration::from_millis(10);
+/// How often an idle scrubber checks for work.
+const SCRUBBER_IDLE_INTERVAL: Duration = Duration::from_millis(500);
 /// The name of the event loop for controller listeners.
 const CONTROLLER_LOOP_NAME: &str = "controller-loop";
 /// How often key and certificate files are checked for changes.
@@ -279,6 +281,23 @@ impl Node {
             |broker: &Broker| broker.replica_manager.log_dirs.iter().any(|handle| !handle.deletions.is_empty());
         self.on_demand_threads.push(Arc::new(OnDemandThread::new("deletions".into(), has_deleted, body)));
         (0..self.broker.replica_manager.log_dirs.len()).for_each(|at| self.register_cleaner_thread(at));
+        self.register_scrubber_thread();
+    }
+
+    /// Prepares the thread that verifies the checksums of the logs.
+    fn register_scrubber_thread(&mut self) {
+        let broker = Arc::clone(&self.broker);
+        let (mut scrubber, schedule) = (Scrubber::new(&broker.replica_manager), Scrubber::new(&broker.replica_manager));
+        let mut is_new = true;
+        let body = self.tick_loop(move |_| {
+            let _panic_guard = broker.context.halt.panic_guard("the scrubber");
+            if std::mem::take(&mut is_new) {
+                thread_priority::lower_priority();
+            }
+            scrubber.step(&broker.replica_manager).unwrap_or(SCRUBBER_IDLE_INTERVAL)
+        });
+        let is_needed = move |broker: &Broker| schedule.is_needed(&broker.replica_manager);
+        self.on_demand_threads.push(Arc::new(OnDemandThread::new("scrubber".into(), is_needed, body)));
     }
 
     /// Starts the thread that moves replicas between log directories, if there are several.

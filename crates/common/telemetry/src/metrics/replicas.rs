@@ -13,6 +13,20 @@ pub struct ReplicaMetrics {
     pub under_min_isr_partitions: Gauge,
     /// Lag of the slowest follower, in records.
     pub lag_records: Gauge,
+    /// Replicas that are corrupt, failed to open or are being rebuilt.
+    pub damaged_replicas: Gauge,
+    /// Corrupt batches found.
+    pub corruptions: Counter,
+    /// Batches patched and replicas rebuilt.
+    pub repairs: Counter,
+    /// Bytes verified by the scrub.
+    pub scrubbed_bytes: Counter,
+    /// Completed scrubs of all logs.
+    pub scrub_passes: Counter,
+    /// I/O errors of the scrub.
+    pub scrub_errors: Counter,
+    /// Leaders elected automatically by comparing logs.
+    pub unclean_recoveries: Counter,
     /// Replicas added to an ISR.
     pub isr_expansions: Counter,
     /// Replicas removed from an ISR.
@@ -36,6 +50,13 @@ impl ReplicaMetrics {
             "thalweg_under_replicated_partitions" => self.under_replicated_partitions.get(),
             "thalweg_under_min_isr_partitions" => self.under_min_isr_partitions.get(),
             "thalweg_replica_lag_records" => self.lag_records.get(),
+            "thalweg_damaged_replicas" => self.damaged_replicas.get(),
+            "thalweg_log_corruptions_total" => counter(&self.corruptions),
+            "thalweg_replica_repairs_total" => counter(&self.repairs),
+            "thalweg_scrub_bytes_total" => counter(&self.scrubbed_bytes),
+            "thalweg_scrub_passes_total" => counter(&self.scrub_passes),
+            "thalweg_scrub_errors_total" => counter(&self.scrub_errors),
+            "thalweg_unclean_recoveries_total" => counter(&self.unclean_recoveries),
             "thalweg_isr_expansions_total" => counter(&self.isr_expansions),
             "thalweg_isr_shrinks_total" => counter(&self.isr_shrinks),
             "thalweg_elections_total" => counter(&self.leader_elections),
@@ -48,6 +69,9 @@ impl ReplicaMetrics {
 
     #[cfg(test)]
     pub(super) fn set_all_nonzero(&self) {
+        [&self.corruptions, &self.repairs, &self.unclean_recoveries].iter().for_each(|counter| counter.add(7));
+        [&self.scrubbed_bytes, &self.scrub_passes, &self.scrub_errors].iter().for_each(|counter| counter.add(7));
+        self.damaged_replicas.set(7);
         [&self.isr_expansions, &self.isr_shrinks, &self.leader_elections].iter().for_each(|counter| counter.add(7));
         for gauge in [
             &self.leader_count,

@@ -1,5 +1,7 @@
 //! Tests of ISR changes, elections and reassignments with three brokers.
 
+mod unclean_recovery;
+
 use super::*;
 use crate::{ControllerRequest, ControllerRequestContext};
 use metadata::{ELIGIBLE_REPLICAS, PartitionRegistration};

@@ -17,6 +17,7 @@ fn controller(tokens: Option<DelegationTokenConfig>) -> Controller {
         default_replication_factor: 1,
         delete_topic_enable: true,
         session_timeout_ms: 9000,
+        unclean_recovery_timeout_ms: 15_000,
         node_configs: BTreeMap::new(),
         tokens,
     };

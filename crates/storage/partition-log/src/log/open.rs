@@ -77,9 +77,9 @@ impl Log {
     ) -> Result<(Log, RecoveryStats), LogError> {
         let dir = options.partition_dir.path();
         let files = list_segment_files(disk.as_ref(), &dir)?;
-        let epochs = if files.has_epochs { LeaderEpochs::load(disk.as_ref(), &dir)? } else { LeaderEpochs::default() };
+        let (epochs, are_epochs_lost) = load_epochs(disk.as_ref(), &options, &files)?;
         let Some(first) = files.logs.keys().next().copied() else {
-            let has_epochs = epochs != LeaderEpochs::default();
+            let has_epochs = epochs != LeaderEpochs::default() || are_epochs_lost;
             return Ok((Log::open_empty(disk, options, &files, has_epochs)?, RecoveryStats::default()));
         };
         let mut log = Log {
@@ -112,7 +112,7 @@ impl Log {
         let mut tally = RecoveryTracker::new(watch);
         log.load_segments(&files, options.had_clean_shutdown, &mut tally)?;
         let untrusted_from = if options.had_clean_shutdown { None } else { Some(log.recover(&files, &mut tally)?) };
-        log.find_end()?;
+        log.find_end_or_rebuild_indexes(&mut tally)?;
         if options.had_clean_shutdown && log.log_end < options.recovery_point {
             let last = log.segments.last().expect("a log should have at least one segment");
             let reason =
@@ -131,6 +131,10 @@ impl Log {
         log.recovery_point = if options.had_clean_shutdown { log.log_end } else { log.recovery_point.min(log.log_end) };
         log.epochs.truncate_from_end(log.log_end.max(Offset(1)));
         log.epochs_dirty = log.epochs != known_epochs;
+        if are_epochs_lost {
+            log.rebuild_epochs()?;
+            tally.recovery.has_rebuilt_epochs = true;
+        }
         log.load_producers(&files, untrusted_from)?;
         log.segments.shrink_to_fit();
         Ok((log, tally.recovery))
@@ -220,6 +224,35 @@ impl Log {
         Ok(within)
     }
 
+    /// Sets the log end offset. The search starts at the last index entry, so a corrupt index looks like a corrupt
+    /// segment. The index is therefore rebuilt before the segment is reported as corrupt.
+    fn find_end_or_rebuild_indexes(&mut self, tally: &mut RecoveryTracker<'_>) -> Result<(), LogError> {
+        match self.find_end() {
+            Err(LogError::Corrupt { .. }) => {
+                self.rebuild_indexes(self.segments.len() - 1, tally)?;
+                self.find_end()
+            }
+            found => found,
+        }
+    }
+
+    /// Rebuilds the leader epochs from the headers of all batches, and writes the checkpoint file.
+    fn rebuild_epochs(&mut self) -> Result<(), LogError> {
+        let (mut epochs, disk) = (LeaderEpochs::default(), self.disk.as_ref());
+        for segment in &mut self.segments {
+            let path = self.partition_dir.segment_file_path(segment.base, "log");
+            let scanned = segment.scan_for_batch(disk, &self.partition_dir, 0, |header| {
+                epochs.assign(header.leader_epoch, header.base_offset);
+                false
+            });
+            scanned.map_err(|error| read_error_to_log_error(error, &path))?;
+            segment.release_resources();
+        }
+        epochs.store(disk, &self.partition_dir.path())?;
+        (self.epochs, self.epochs_dirty) = (epochs, false);
+        Ok(())
+    }
+
     /// Sets the log end offset from the last batch of the active segment.
     pub(super) fn find_end(&mut self) -> Result<(), LogError> {
         let disk = Arc::clone(&self.disk);
@@ -264,6 +297,30 @@ impl Log {
     #[must_use]
     pub fn last_epoch(&self) -> LeaderEpoch {
         self.epochs.latest().unwrap_or(LeaderEpoch::NONE)
+    }
+}
+
+/// Loads the leader epoch checkpoint. Also returns whether it is malformed, or lacks records that were synced, and must
+/// be rebuilt from the batches. That is impossible if the oldest records are only in tiered storage.
+fn load_epochs(
+    disk: &dyn Disk,
+    options: &LogOptions,
+    files: &SegmentFileListing,
+) -> Result<(LeaderEpochs, bool), LogError> {
+    let first = files.logs.keys().next().copied().unwrap_or(options.log_start);
+    let can_rebuild = !options.config.tiered || options.log_start >= first;
+    let has_synced_records = options.recovery_point > first.max(options.log_start);
+    let loaded = match files.has_epochs {
+        true => LeaderEpochs::load(disk, &options.partition_dir.path()),
+        false => Ok(LeaderEpochs::default()),
+    };
+    match loaded {
+        Ok(epochs) => {
+            let are_lost = can_rebuild && has_synced_records && epochs.latest().is_none();
+            Ok((epochs, are_lost))
+        }
+        Err(LogError::Malformed { .. }) if can_rebuild => Ok((LeaderEpochs::default(), true)),
+        Err(error) => Err(error),
     }
 }
 

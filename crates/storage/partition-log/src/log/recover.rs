@@ -26,6 +26,8 @@ pub struct RecoveryStats {
     pub truncated_bytes: u64,
     /// Number of segments that were scanned to rebuild their index entries above the recovery point.
     pub rebuilt_segments: usize,
+    /// Whether the leader epoch checkpoint was missing or malformed, and was rebuilt from the batches.
+    pub has_rebuilt_epochs: bool,
 }
 
 /// Receives the recovery progress of a log, on the thread that opens it.

@@ -19,6 +19,7 @@ mod start;
 mod swap;
 mod tiered;
 mod timestamps;
+mod verify;
 
 const PARTITION_DIR: &str = "/d/t-0";
 

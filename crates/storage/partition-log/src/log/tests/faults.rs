@@ -114,7 +114,7 @@ fn returned_file_range_excludes_records_appended_after_the_read() {
 }
 
 #[test]
-fn error_for_truncated_leader_epoch_checkpoint_includes_file_name() {
+fn truncated_or_missing_leader_epoch_checkpoint_is_rebuilt() {
     let disk = FaultyMemDisk::new(1);
     let mut log = new_log(&disk);
     append_batch(&mut log, 2, 20);
@@ -122,8 +122,12 @@ fn error_for_truncated_leader_epoch_checkpoint_includes_file_name() {
     let file = Path::new(PARTITION_DIR).join("leader-epoch-checkpoint");
     let intact = disk.read(&file).unwrap().unwrap();
     disk.overwrite(&file, &intact[..intact.len() / 2]);
-    let failure = reopen_log(&disk, true, Offset::ZERO).unwrap_err().to_string();
-    assert!(failure.contains("leader-epoch-checkpoint"), "{failure}");
+    for is_clean in [true, false] {
+        let (reopened, stats) = reopen_log(&disk, is_clean, Offset(2)).unwrap();
+        assert_eq!((reopened.epochs(), stats.has_rebuilt_epochs), (log.epochs(), true));
+        assert_eq!(disk.read(&file).unwrap().unwrap(), intact);
+        disk.remove_file(&file).unwrap();
+    }
 }
 
 #[test]

@@ -1,0 +1,210 @@
+//! The damage that is known in a partition's log, and the operations that find and repair it.
+
+use super::{LockedPartitionState, Partition};
+use controller::{LogCondition, LogReport, MAX_REPORTED_EPOCHS};
+use parking_lot::Mutex;
+use partition_log::{Corruption, DiskError, PatchOutcome, SegmentScan};
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Weak};
+use types::{LeaderEpoch, Offset, Uuid};
+
+/// The maximum number of corrupt segments that a partition remembers. A later scrub finds the others again.
+const MAX_CORRUPTIONS: usize = 64;
+/// The maximum number of pending verification requests per log directory.
+const MAX_VERIFICATION_REQUESTS: usize = 256;
+
+/// What is wrong with a replica.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ReplicaDamage {
+    /// A batch is corrupt, and no other replica has provided an intact copy yet. The rest of the log is served.
+    Corrupt {
+        /// The first offset that may be affected.
+        offset: Offset,
+        /// What is wrong.
+        reason: String,
+    },
+    /// The log failed to open, for the given reason. It is replaced once another replica is the leader.
+    Unreadable(String),
+    /// The replica lost records or was replaced, for the given reason, and has not rejoined the ISR yet.
+    Rebuilding(String),
+}
+
+impl std::fmt::Display for ReplicaDamage {
+    fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::Corrupt { offset, reason } => write!(out, "the log is corrupt at offset {offset}: {reason}"),
+            Self::Unreadable(reason) => write!(out, "the log failed to open: {reason}"),
+            Self::Rebuilding(reason) => write!(out, "the replica is being rebuilt from the leader: {reason}"),
+        }
+    }
+}
+
+/// The damage state of an open log.
+#[derive(Default)]
+pub(super) struct DamageState {
+    /// The first corrupt batch of each corrupt segment, in offset order.
+    corruptions: Vec<Corruption>,
+    /// Whether this replica has asked the controller to remove it from the ISR, so that it can be rebuilt.
+    needs_rebuild: bool,
+    /// The reason why the replica is being rebuilt.
+    rebuilding: Option<String>,
+}
+
+/// How much of a log to verify.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum VerificationExtent {
+    /// The batches that one fetch from this offset returns.
+    Near(Offset),
+    /// Everything from this offset to the log end offset.
+    From(Offset),
+}
+
+/// The parts of a log directory's logs that are suspected of being corrupt, and that the scrubber verifies first.
+#[derive(Default)]
+pub struct VerificationRequests(Mutex<Vec<(Weak<Partition>, VerificationExtent)>>);
+
+impl VerificationRequests {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.lock().is_empty()
+    }
+
+    /// Removes and returns the oldest request for which `is_wanted` returns true.
+    pub(crate) fn take(
+        &self,
+        is_wanted: impl Fn(VerificationExtent) -> bool,
+    ) -> Option<(Weak<Partition>, VerificationExtent)> {
+        let mut requests = self.0.lock();
+        let at = requests.iter().position(|(_, extent)| is_wanted(*extent))?;
+        Some(requests.remove(at))
+    }
+}
+
+impl LockedPartitionState {
+    /// Returns the corrupt batches that are still part of the log.
+    fn corruptions(&mut self) -> &[Corruption] {
+        let Some(damage) = &mut self.damage else { return &[] };
+        damage.corruptions.retain(|corruption| !self.deleted && self.log.has_corruption(corruption));
+        damage.needs_rebuild &= !damage.corruptions.is_empty();
+        &damage.corruptions
+    }
+}
+
+impl Partition {
+    /// Returns what is wrong with this replica, if anything is known to be.
+    pub fn damage(&self) -> Option<ReplicaDamage> {
+        let mut state = self.lock();
+        if let Some(Corruption { offset, reason, .. }) = state.corruptions().first() {
+            return Some(ReplicaDamage::Corrupt { offset: *offset, reason: reason.clone() });
+        }
+        state.damage.as_ref()?.rebuilding.clone().map(ReplicaDamage::Rebuilding)
+    }
+
+    /// Returns the first corrupt batch of each corrupt segment.
+    pub fn corruptions(&self) -> Vec<Corruption> {
+        self.lock().corruptions().to_vec()
+    }
+
+    /// Asks the scrubber to verify a part of the log. The request is dropped if too many are pending, because whatever
+    /// caused it will cause it again.
+    pub(crate) fn request_verification(self: &Arc<Self>, extent: VerificationExtent) {
+        let (context, this) = (self.dir_context.load(), Arc::downgrade(self));
+        let mut requests = context.verification_requests.0.lock();
+        let is_pending = requests.iter().any(|(other, pending)| other.ptr_eq(&this) && *pending == extent);
+        if !is_pending && requests.len() < MAX_VERIFICATION_REQUESTS {
+            requests.push((this, extent));
+        }
+    }
+
+    /// Starts verifying the segment that contains `from`. Returns `None` at the end of the log.
+    pub(crate) fn start_verification(&self, from: Offset) -> Result<Option<SegmentScan>, DiskError> {
+        let mut state = self.lock();
+        if state.deleted { Ok(None) } else { state.log.start_verification(from) }
+    }
+
+    /// Records a corrupt batch. Returns false if it was already known or is no longer part of the log.
+    pub(crate) fn record_corruption(&self, corruption: &Corruption) -> bool {
+        let mut state = self.lock();
+        let known = state.corruptions();
+        let Err(at) = known.binary_search_by_key(&corruption.segment, |known| known.segment) else { return false };
+        if known.len() >= MAX_CORRUPTIONS || state.deleted || !state.log.has_corruption(corruption) {
+            return false;
+        }
+        state.damage.get_or_insert_default().corruptions.insert(at, corruption.clone());
+        true
+    }
+
+    /// Overwrites corrupt batches with the copies in `fetched`. See [`partition_log::Log::patch`].
+    ///
+    /// # Errors
+    /// Fails on a disk error, which takes the log directory offline.
+    pub fn patch(self: &Arc<Self>, corruption: &Corruption, fetched: &[u8]) -> Result<PatchOutcome, DiskError> {
+        let mut state = self.lock();
+        if state.deleted {
+            return Ok(PatchOutcome::Mismatch);
+        }
+        let outcome = state.log.patch(corruption, fetched);
+        if let (Ok(PatchOutcome::Patched(_)), Some(damage)) = (&outcome, &mut state.damage) {
+            damage.corruptions.retain(|known| known != corruption);
+        }
+        drop(state);
+        match &outcome {
+            // The scan stopped at this batch, so the rest of the segment has not been verified.
+            Ok(PatchOutcome::Patched(1..)) => self.request_verification(VerificationExtent::From(corruption.offset)),
+            Ok(PatchOutcome::Patched(0) | PatchOutcome::Mismatch | PatchOutcome::SourceCorrupt) => {}
+            Err(error) => self.dir_context.load().committer.report_failure(error),
+        }
+        outcome
+    }
+
+    /// Lets the cleaner try this log again. Returns whether the cleaner had given up on it.
+    pub(crate) fn clear_uncleanable(&self) -> bool {
+        self.is_uncleanable.swap(false, Ordering::Relaxed)
+    }
+
+    /// Marks the replica to be rebuilt once the controller has removed it from the ISR. Returns false if it already was.
+    pub(crate) fn set_needs_rebuild(&self) -> bool {
+        !std::mem::replace(&mut self.lock().damage.get_or_insert_default().needs_rebuild, true)
+    }
+
+    /// Returns whether the replica is waiting to be rebuilt and has not yet fetched in leader epoch `epoch`.
+    pub(crate) fn needs_rebuild_before(&self, epoch: LeaderEpoch) -> bool {
+        let mut state = self.lock();
+        !state.corruptions().is_empty()
+            && state.damage.as_ref().is_some_and(|damage| damage.needs_rebuild)
+            && state.replica.leader_and_epoch().1 < epoch
+    }
+
+    /// Returns whether records are committed only once they are on disk.
+    pub(crate) fn requires_fsync(&self) -> bool {
+        self.lock().replica.requires_fsync()
+    }
+
+    /// Sets the reason why the replica is being rebuilt, or clears it.
+    pub(crate) fn set_rebuilding(&self, reason: Option<String>) {
+        self.lock().damage.get_or_insert_default().rebuilding = reason;
+    }
+
+    /// Returns whether the log has, or had before retention deleted it, the record of `epoch` just below offset `end`.
+    pub(crate) fn has_records_up_to(&self, (epoch, end): (LeaderEpoch, Offset)) -> bool {
+        let log = &self.lock().log;
+        log.log_start() >= end || log.log_end() >= end && log.epochs().epoch_for_offset(end.plus(-1)) == Some(epoch)
+    }
+
+    /// Describes the log for the controller.
+    pub(crate) fn log_report(&self, topic_id: Uuid) -> LogReport {
+        let mut state = self.lock();
+        let condition = if state.corruptions().is_empty() { LogCondition::Intact } else { LogCondition::Corrupt };
+        let (log_end, entries) = (state.log.log_end(), state.log.epochs().entries());
+        let written = &entries[..entries.partition_point(|entry| entry.start < log_end)];
+        let latest = &written[written.len().saturating_sub(MAX_REPORTED_EPOCHS.into())..];
+        LogReport {
+            partition: (topic_id, self.tp.partition.0),
+            leader_epoch: state.replica.leader_and_epoch().1,
+            condition,
+            log_start: state.log.log_start(),
+            log_end,
+            high_watermark: state.replica.high_watermark(),
+            epochs: latest.iter().map(|entry| (entry.epoch, entry.start)).collect(),
+        }
+    }
+}

@@ -1,0 +1,237 @@
+//! The scrubber: verifies the checksums of all local logs in the background, so that a corrupt batch is repaired before
+//! a consumer needs it and while other replicas still have it.
+//!
+//! A pass visits the partitions in the order of topic ID and index. Its position is saved in a file, so that a restart
+//! neither repeats nor postpones it. Ranges that reads have found suspicious are verified first, even if periodic
+//! passes are disabled.
+
+use crate::partition::{Partition, VerificationExtent};
+use crate::{PartitionRegistry, ReplicaManager};
+use partition_log::SegmentScan;
+use std::ops::Bound;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+use types::{MonotonicTime, Offset, Timestamp, Uuid};
+
+/// The file, in the metadata log directory, that holds the position of the scrubber.
+const CHECKPOINT_FILE: &str = "thalweg.scrub";
+/// How often the position is saved during a pass.
+const CHECKPOINT_INTERVAL_MS: i64 = 60_000;
+/// The time after startup in which no pass runs, so that recovery and catching up have the disks to themselves.
+const STARTUP_DELAY_MS: i64 = 600_000;
+/// The number of bytes verified in one step.
+const STEP_BYTES: u64 = 1 << 20;
+/// The minimum number of bytes that a step counts as, which limits the rate at which small files are opened.
+const MIN_STEP_COST_BYTES: u64 = 32 << 10;
+/// The number of bytes verified after a suspicious offset. It exceeds the default size of a fetch.
+const NEAR_BYTES: u64 = 4 << 20;
+
+/// The verification of one log, or of a part of it.
+struct Job {
+    key: (Uuid, i32),
+    partition: Weak<Partition>,
+    /// The offset up to which the log has been verified.
+    next: Offset,
+    /// The log end offset when the job started. Without this limit, a job could follow a busy log forever.
+    end: Offset,
+    /// The number of bytes that remain to be verified after `next` has advanced.
+    bytes_left: u64,
+    scan: Option<SegmentScan>,
+}
+
+impl Job {
+    fn new(key: (Uuid, i32), partition: &Arc<Partition>, extent: VerificationExtent) -> Job {
+        let (next, bytes_left) = match extent {
+            VerificationExtent::Near(offset) => (offset, NEAR_BYTES),
+            VerificationExtent::From(offset) => (offset, u64::MAX),
+        };
+        Job { key, partition: Arc::downgrade(partition), next, end: partition.log_end(), bytes_left, scan: None }
+    }
+
+    /// Verifies the next bytes and returns how many, or `None` if the job is finished.
+    fn step(&mut self, manager: &ReplicaManager) -> Option<u64> {
+        let partition = self.partition.upgrade().filter(|_| self.bytes_left > 0)?;
+        if self.scan.is_none() && self.next < self.end {
+            self.scan = partition.start_verification(self.next).unwrap_or_else(|error| {
+                tracing::warn!(partition = %partition.tp, %error, "failed to scrub the log; skipping it in this pass");
+                manager.context.metrics.replicas.scrub_errors.add(1);
+                None
+            });
+        }
+        let scan = self.scan.as_mut()?;
+        let verified = scan.verify_next(STEP_BYTES).unwrap_or_else(|corruption| {
+            manager.partitions.on_corruption_found(self.key, &partition, &corruption);
+            0
+        });
+        if verified == 0 {
+            (self.next, self.scan) = (scan.offsets().end, None);
+        } else if scan.next_offset() > self.next {
+            self.next = scan.next_offset();
+            self.bytes_left = self.bytes_left.saturating_sub(verified);
+        }
+        manager.context.metrics.replicas.scrubbed_bytes.add(verified);
+        Some(verified)
+    }
+}
+
+/// The saved position of the scrubber.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Checkpoint {
+    /// When the latest pass started.
+    started: Timestamp,
+    /// The partition and offset that the pass has reached, or `None` if it is complete.
+    position: Option<((Uuid, i32), Offset)>,
+}
+
+impl Checkpoint {
+    fn to_text(self) -> String {
+        match self.position {
+            Some(((id, index), offset)) => format!("{} {id} {index} {offset}\n", self.started.0),
+            None => format!("{}\n", self.started.0),
+        }
+    }
+
+    fn parse(text: &str) -> Option<Checkpoint> {
+        let words: Vec<&str> = text.split_whitespace().collect();
+        let position = match words.get(1..)? {
+            [] => None,
+            [id, index, offset] => Some(((id.parse().ok()?, index.parse().ok()?), Offset(offset.parse().ok()?))),
+            _ => return None,
+        };
+        Some(Checkpoint { started: Timestamp(words[0].parse().ok()?), position })
+    }
+}
+
+/// The state of a node's scrubber.
+pub struct Scrubber {
+    interval_ms: i64,
+    bytes_per_second: u64,
+    /// The end of the startup delay, or `None` if periodic passes are disabled.
+    first_pass_at: Option<MonotonicTime>,
+    /// The position of the periodic pass; `None` until it has been loaded.
+    checkpoint: Option<Checkpoint>,
+    next_save_at: MonotonicTime,
+    /// The jobs in progress, by descending priority: a suspicious range, a suspicious log, and the periodic pass.
+    jobs: [Option<Job>; 3],
+}
+
+impl Scrubber {
+    /// Creates the scrubber of a node that has just started.
+    pub fn new(manager: &ReplicaManager) -> Scrubber {
+        let (config, now) = (&manager.context.config, manager.context.clock.monotonic());
+        let interval_ms = config.get_i64("thalweg.log.scrub.interval.ms");
+        Scrubber {
+            interval_ms,
+            bytes_per_second: config.get_i64("thalweg.log.scrub.bytes.per.second").unsigned_abs().max(1),
+            first_pass_at: (interval_ms > 0 && config.roles.broker)
+                .then(|| now.plus_millis(interval_ms.min(STARTUP_DELAY_MS))),
+            checkpoint: None,
+            next_save_at: now,
+            jobs: [None, None, None],
+        }
+    }
+
+    /// Returns whether the scrubber may have work. Until this first returns true, it needs no thread.
+    pub fn is_needed(&self, manager: &ReplicaManager) -> bool {
+        self.may_run_pass(manager)
+            || manager.partitions.dir_contexts.iter().any(|dir| !dir.verification_requests.is_empty())
+    }
+
+    fn may_run_pass(&self, manager: &ReplicaManager) -> bool {
+        manager.context.is_ready() && self.first_pass_at.is_some_and(|at| manager.context.clock.monotonic() >= at)
+    }
+
+    /// Verifies about one mebibyte. Returns how long to pause to stay within the configured rate, or `None` if there is
+    /// nothing to do.
+    pub fn step(&mut self, manager: &ReplicaManager) -> Option<Duration> {
+        let is_near = |extent| matches!(extent, VerificationExtent::Near(_));
+        self.jobs[0] = self.jobs[0].take().or_else(|| take_request(manager, is_near));
+        self.jobs[1] = self.jobs[1].take().or_else(|| take_request(manager, |extent| !is_near(extent)));
+        if self.may_run_pass(manager) {
+            self.advance_pass(manager);
+        }
+        let slot = self.jobs.iter_mut().find(|job| job.is_some())?;
+        let verified = slot.as_mut()?.step(manager);
+        if verified.is_none() {
+            *slot = None;
+        }
+        // Logs without records cost no I/O, so they are skipped almost without a pause.
+        let cost = verified.map_or(MIN_STEP_COST_BYTES / 32, |bytes| bytes.max(MIN_STEP_COST_BYTES));
+        Some(Duration::from_micros(cost.saturating_mul(1_000_000) / self.bytes_per_second))
+    }
+
+    /// Starts a pass if one is due, moves it to the next partition if the current one is done, and saves its position.
+    fn advance_pass(&mut self, manager: &ReplicaManager) {
+        let (now, wall) = (manager.context.clock.monotonic(), manager.context.clock.wall_time());
+        let is_resuming = self.checkpoint.is_none();
+        let mut checkpoint = self.checkpoint.or_else(|| load_checkpoint(manager));
+        // A start time in the future means that the clock was wrong.
+        checkpoint.take_if(|last| {
+            last.position.is_none() && !(0..self.interval_ms).contains(&wall.millis_since(last.started))
+        });
+        let first = Some(((Uuid::ZERO, 0), Offset::ZERO));
+        let checkpoint = self.checkpoint.insert(checkpoint.unwrap_or(Checkpoint { started: wall, position: first }));
+        let Some((key, offset)) = checkpoint.position else { return };
+        if self.jobs[2].is_none() {
+            let from = if is_resuming { Bound::Included(key) } else { Bound::Excluded(key) };
+            self.jobs[2] = manager.partitions.first_from(from).map(|(next, partition)| {
+                Job::new(next, &partition, VerificationExtent::From(if next == key { offset } else { Offset::ZERO }))
+            });
+        }
+        checkpoint.position = self.jobs[2].as_ref().map(|job| (job.key, job.next));
+        if checkpoint.position.is_none() {
+            manager.context.metrics.replicas.scrub_passes.add(1);
+            tracing::debug!(elapsed_ms = wall.millis_since(checkpoint.started), "finished scrubbing all logs");
+        }
+        if checkpoint.position.is_none() || now >= self.next_save_at {
+            self.next_save_at = now.plus_millis(CHECKPOINT_INTERVAL_MS);
+            store_checkpoint(manager, *checkpoint);
+        }
+    }
+}
+
+impl PartitionRegistry {
+    fn first_from(&self, from: Bound<(Uuid, i32)>) -> Option<((Uuid, i32), Arc<Partition>)> {
+        let by_id = self.by_id.read();
+        by_id.range((from, Bound::Unbounded)).next().map(|(key, partition)| (*key, Arc::clone(partition)))
+    }
+}
+
+fn take_request(manager: &ReplicaManager, is_wanted: impl Fn(VerificationExtent) -> bool) -> Option<Job> {
+    let mut dirs = manager.partitions.dir_contexts.iter();
+    let (partition, extent) = dirs.find_map(|dir| dir.verification_requests.take(&is_wanted))?;
+    let partition = partition.upgrade()?;
+    Some(Job::new(manager.context.topic_id_and_index(&partition.tp).ok()?, &partition, extent))
+}
+
+/// Loads the saved position. If the file is missing or unreadable, a new pass starts and replaces it.
+fn load_checkpoint(manager: &ReplicaManager) -> Option<Checkpoint> {
+    let path = manager.context.config.metadata_log_dir.join(CHECKPOINT_FILE);
+    let bytes = manager.log_dirs.first()?.dir.disk().read(&path).ok()??;
+    Checkpoint::parse(&String::from_utf8_lossy(&bytes))
+}
+
+fn store_checkpoint(manager: &ReplicaManager, checkpoint: Checkpoint) {
+    let root = &manager.context.config.metadata_log_dir;
+    let handle = manager.log_dirs.iter().find(|handle| handle.dir.path() == root);
+    let Some(handle) = handle.filter(|handle| !handle.is_offline() && !handle.space_budget.is_full()) else { return };
+    let path = root.join(CHECKPOINT_FILE);
+    if let Err(error) = handle.dir.disk().replace_atomically(&path, checkpoint.to_text().as_bytes()) {
+        tracing::warn!(path = %path.display(), %error, "failed to save the position of the scrub");
+        manager.context.metrics.replicas.scrub_errors.add(1);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Checkpoint, Offset, Timestamp, Uuid};
+
+    #[test]
+    fn scrub_checkpoint_round_trips_and_rejects_garbage() {
+        for position in [None, Some(((Uuid(77), 3), Offset(900)))] {
+            let checkpoint = Checkpoint { started: Timestamp(5), position };
+            assert_eq!(Checkpoint::parse(&checkpoint.to_text()), Some(checkpoint));
+        }
+        assert_eq!(["", "x", "5 a", "5 a 1 2"].map(Checkpoint::parse), [None; 4]);
+    }
+}

@@ -1,0 +1,136 @@
+//! Log reports: what a broker tells the controller about one of its replicas.
+//!
+//! KIP-966 proposes a GetReplicaLogInfo request for this purpose, but Kafka 4.4 does not define it. Brokers therefore
+//! send their reports in a tagged field of an otherwise empty AssignReplicasToDirs request, which an Apache Kafka
+//! controller accepts and ignores. See `docs/rfcs/0003-damaged-replicas.md`.
+
+use protocol::custom_tagged_fields::LOG_REPORTS_TAG;
+use protocol::messages::assign_replicas_to_dirs_request::AssignReplicasToDirsRequest;
+use protocol::wire::UnknownTags;
+use types::{ApiError, BrokerEpoch, ErrorCode, LeaderEpoch, NodeId, Offset, Uuid};
+
+/// The maximum number of leader epochs in a report.
+pub const MAX_REPORTED_EPOCHS: u8 = 16;
+/// The maximum number of reports in a request. The controller writes all resulting records in one batch.
+pub const MAX_REPORTS_PER_REQUEST: usize = 2_048;
+
+/// The state of a replica's log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LogCondition {
+    /// No damage is known.
+    Intact = 0,
+    /// The log has a corrupt batch, which the broker will try to replace with a copy from another replica.
+    Corrupt = 1,
+    /// The log has a corrupt batch that cannot be replaced. The broker asks to leave the ISR, so that it can replicate
+    /// the whole log again.
+    NeedsRebuild = 2,
+    /// The log has lost committed records, but what remains is valid.
+    Incomplete = 3,
+    /// The log is too damaged to open.
+    Unreadable = 4,
+}
+
+/// A broker's description of its replica of one partition.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LogReport {
+    /// The topic ID and the partition index.
+    pub partition: (Uuid, i32),
+    /// The partition's leader epoch when the report was created. A log does not change during an epoch without a leader.
+    pub leader_epoch: LeaderEpoch,
+    /// The state of the log.
+    pub condition: LogCondition,
+    /// The log start offset.
+    pub log_start: Offset,
+    /// The log end offset.
+    pub log_end: Offset,
+    /// The offset below which the replica knows records to be committed.
+    pub high_watermark: Offset,
+    /// The latest leader epochs that have records, with their start offsets, oldest first. At most
+    /// [`MAX_REPORTED_EPOCHS`] are sent.
+    pub epochs: Vec<(LeaderEpoch, Offset)>,
+}
+
+impl LogReport {
+    /// Builds the request that delivers `reports`, of which there may be at most [`MAX_REPORTS_PER_REQUEST`].
+    #[must_use]
+    pub fn build_request(node: NodeId, epoch: BrokerEpoch, reports: &[LogReport]) -> AssignReplicasToDirsRequest {
+        let mut bytes = Vec::new();
+        reports.iter().for_each(|report| report.encode(&mut bytes));
+        AssignReplicasToDirsRequest {
+            broker_id: node.0,
+            broker_epoch: epoch.0,
+            unknown_tags: UnknownTags::single(LOG_REPORTS_TAG, bytes),
+            ..AssignReplicasToDirsRequest::default()
+        }
+    }
+
+    /// Parses the value of the tagged field.
+    pub(crate) fn decode_all(mut bytes: &[u8]) -> Result<Vec<LogReport>, ApiError> {
+        let mut reports = Vec::new();
+        while !bytes.is_empty() {
+            let report = LogReport::decode(&mut bytes).filter(|_| reports.len() < MAX_REPORTS_PER_REQUEST);
+            let invalid = || ApiError::new(ErrorCode::InvalidRequest, "the log reports are malformed or too many");
+            reports.push(report.ok_or_else(invalid)?);
+        }
+        Ok(reports)
+    }
+
+    fn encode(&self, out: &mut Vec<u8>) {
+        out.extend(self.partition.0.0.to_be_bytes());
+        out.extend(self.partition.1.to_be_bytes());
+        out.extend(self.leader_epoch.0.to_be_bytes());
+        out.push(self.condition as u8);
+        for offset in [self.log_start, self.log_end, self.high_watermark] {
+            out.extend(offset.0.to_be_bytes());
+        }
+        let count = u8::try_from(self.epochs.len()).unwrap_or(u8::MAX).min(MAX_REPORTED_EPOCHS);
+        out.push(count);
+        for (epoch, start) in &self.epochs[self.epochs.len() - usize::from(count)..] {
+            out.extend(epoch.0.to_be_bytes());
+            out.extend(start.0.to_be_bytes());
+        }
+    }
+
+    fn decode(bytes: &mut &[u8]) -> Option<LogReport> {
+        use LogCondition::{Corrupt, Incomplete, Intact, NeedsRebuild, Unreadable};
+        let offset = |bytes: &mut &[u8]| take(bytes).map(i64::from_be_bytes).map(Offset);
+        let epoch = |bytes: &mut &[u8]| take(bytes).map(i32::from_be_bytes).map(LeaderEpoch);
+        let partition = (Uuid(u128::from_be_bytes(take(bytes)?)), i32::from_be_bytes(take(bytes)?));
+        let leader_epoch = epoch(bytes)?;
+        let [code] = take(bytes)?;
+        let condition = *[Intact, Corrupt, NeedsRebuild, Incomplete, Unreadable].get(usize::from(code))?;
+        let (log_start, log_end, high_watermark) = (offset(bytes)?, offset(bytes)?, offset(bytes)?);
+        let [count] = take(bytes).filter(|[count]| *count <= MAX_REPORTED_EPOCHS)?;
+        let epochs = (0..count).map(|_| Some((epoch(bytes)?, offset(bytes)?))).collect::<Option<_>>()?;
+        Some(LogReport { partition, leader_epoch, condition, log_start, log_end, high_watermark, epochs })
+    }
+
+    fn last_epoch(&self) -> Option<LeaderEpoch> {
+        self.epochs.last().map(|(epoch, _)| *epoch)
+    }
+
+    /// Returns whether this log ends later than `other`, by last leader epoch and then by log end offset (KIP-966).
+    /// Among equal logs, one without corrupt batches is preferred.
+    pub(crate) fn is_ahead_of(&self, other: &LogReport) -> bool {
+        // A log that retention has emptied has no epochs, although it may be the most recent one.
+        let has_epochs = self.last_epoch().is_some() && other.last_epoch().is_some();
+        let rank = |log: &LogReport| {
+            let is_corrupt = matches!(log.condition, LogCondition::Corrupt | LogCondition::NeedsRebuild);
+            (log.last_epoch().filter(|_| has_epochs), log.log_end, !is_corrupt)
+        };
+        rank(self) > rank(other)
+    }
+
+    /// Returns whether this log has the last record of `other`, and more records after it. Two logs that have the same
+    /// leader epoch at an offset are identical up to that offset (KIP-101).
+    pub(crate) fn extends(&self, other: &LogReport) -> bool {
+        let at_end = self.epochs.iter().rev().find(|(_, start)| *start < other.log_end).map(|(epoch, _)| *epoch);
+        self.log_end > other.log_end && at_end.zip(other.last_epoch()).is_none_or(|(ours, theirs)| ours == theirs)
+    }
+}
+
+fn take<const N: usize>(bytes: &mut &[u8]) -> Option<[u8; N]> {
+    let (taken, rest) = bytes.split_first_chunk()?;
+    *bytes = rest;
+    Some(*taken)
+}

@@ -1,0 +1,152 @@
+//! Chooses a leader from the replicas' log reports.
+//!
+//! A *witness* is a replica that had all committed records when the partition stopped committing, and that has not
+//! reported a loss since. Electing a witness, or a log that extends a witness's log, loses nothing unless the witness
+//! was damaged without noticing. A second witness covers that case.
+
+use crate::log_report::{LogCondition, LogReport};
+use types::{NodeId, Offset};
+
+/// The state of a replica's broker and log directory.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Presence {
+    /// The replica can lead, and its broker sends log reports.
+    Online,
+    /// The replica can lead, but its broker is an Apache Kafka broker, which sends no log reports.
+    OnlineWithoutReports,
+    /// The broker has registered, and has not been unfenced yet.
+    Starting,
+    /// The broker is fenced, but the controller heard from it recently or became active recently.
+    RecentlySeen,
+    /// The broker has been absent for a long time, or the log directory is offline.
+    Offline,
+}
+
+/// What the controller knows about one replica.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct ReplicaState<'r> {
+    pub(super) node: NodeId,
+    pub(super) presence: Presence,
+    pub(super) is_witness: bool,
+    /// Whether the replica has reported that it lost committed records.
+    pub(super) has_lost_records: bool,
+    pub(super) report: Option<&'r LogReport>,
+}
+
+impl<'r> ReplicaState<'r> {
+    fn can_lead(&self) -> bool {
+        matches!(self.presence, Presence::Online | Presence::OnlineWithoutReports)
+    }
+
+    fn is_unreadable(&self) -> bool {
+        self.report.is_some_and(|report| report.condition == LogCondition::Unreadable)
+    }
+
+    /// Returns the replica's log if the replica can be elected on the basis of its report.
+    fn electable_log(&self) -> Option<&'r LogReport> {
+        self.report.filter(|_| self.can_lead() && !self.is_unreadable())
+    }
+}
+
+/// The best leader so far.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Choice {
+    pub(super) leader: NodeId,
+    /// The replicas that may have more records and are worth a bounded wait.
+    pub(super) awaited: Vec<NodeId>,
+}
+
+/// The reason why no replica can be elected.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum RecoveryBlocker {
+    /// No available replica is known to have all committed records, and these replicas have not reported their logs.
+    UnreportedReplicas(Vec<NodeId>),
+    /// This replica cannot lead, and it had committed records up to this offset, which the available replicas lack.
+    MissingRecords(NodeId, Offset),
+    /// Every replica's log is too damaged to open.
+    NoReadableLog,
+}
+
+impl std::fmt::Display for RecoveryBlocker {
+    fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::UnreportedReplicas(nodes) => {
+                let nodes: Vec<String> = nodes.iter().map(NodeId::to_string).collect();
+                let nodes = nodes.join(", ");
+                write!(out, "waiting for the replicas on brokers {nodes}, which may have the most complete log")
+            }
+            Self::MissingRecords(node, end) => {
+                write!(
+                    out,
+                    "only the unavailable replica on broker {node} has the committed records up to offset {end}"
+                )
+            }
+            Self::NoReadableLog => write!(out, "every replica's log is too damaged to open"),
+        }
+    }
+}
+
+/// Chooses the replica with the most complete log. Ties go to the earlier entry of `replicas`. If `is_unclean` is set,
+/// the operator has accepted data loss, so any replica that can lead is acceptable.
+pub(super) fn choose(replicas: &[ReplicaState<'_>], is_unclean: bool) -> Result<Choice, RecoveryBlocker> {
+    let witnesses = replicas.iter().filter(|replica| replica.is_witness && replica.electable_log().is_some()).count();
+    let unreported = || replicas.iter().filter(|replica| replica.electable_log().is_none() && !replica.is_unreadable());
+    let mut unreported_online = unreported().filter(|replica| replica.can_lead());
+    let unreported_witness = unreported_online.clone().find(|replica| replica.is_witness);
+    let best = most_complete(replicas);
+    let leader = if witnesses > 0 || unreported().next().is_none() {
+        best
+    } else if is_unclean {
+        let undamaged = best.filter(|best| !best.has_lost_records);
+        unreported_witness.or(undamaged).or_else(|| unreported_online.next()).or(best)
+    } else {
+        unreported_witness
+    };
+    let Some(leader) = leader else {
+        let nodes: Vec<NodeId> = unreported().map(|replica| replica.node).collect();
+        return Err(if nodes.is_empty() {
+            RecoveryBlocker::NoReadableLog
+        } else {
+            RecoveryBlocker::UnreportedReplicas(nodes)
+        });
+    };
+    if let Some(log) = leader.report.filter(|_| !is_unclean && witnesses < 2) {
+        let unavailable = replicas.iter().filter(|replica| replica.electable_log().is_none());
+        let mut committed = unavailable.filter_map(|replica| Some((replica.node, replica.report?.high_watermark)));
+        if let Some((node, end)) = committed.find(|(_, end)| *end > log.log_end) {
+            return Err(RecoveryBlocker::MissingRecords(node, end));
+        }
+    }
+    let is_awaited = |replica: &&ReplicaState<'_>| match replica.presence {
+        Presence::Online => true,
+        Presence::Starting => witnesses < 2,
+        Presence::RecentlySeen => witnesses < 2 && !is_unclean,
+        Presence::OnlineWithoutReports | Presence::Offline => false,
+    };
+    let mut awaited: Vec<NodeId> = unreported().filter(is_awaited).map(|replica| replica.node).collect();
+    if is_unclean && awaited == [leader.node] && replicas.iter().filter(|replica| replica.can_lead()).count() == 1 {
+        // There is no other log to compare with.
+        awaited.clear();
+    }
+    Ok(Choice { leader: leader.node, awaited })
+}
+
+/// Returns the electable replica with the most complete log.
+///
+/// The latest leader epoch alone does not identify that log. A leader can commit records of an earlier epoch without
+/// writing in its own epoch, while a former leader holds uncommitted records of an epoch in between. A log therefore
+/// wins against a witness only if it extends the witness's log.
+fn most_complete<'a, 'r>(replicas: &'a [ReplicaState<'r>]) -> Option<&'a ReplicaState<'r>> {
+    let latest = |is_included: &dyn Fn(&ReplicaState<'r>, &LogReport) -> bool| {
+        let logs = replicas.iter().filter_map(|replica| Some((replica, replica.electable_log()?)));
+        let included = logs.filter(|(replica, log)| is_included(replica, log));
+        included.reduce(|best, next| if next.1.is_ahead_of(best.1) { next } else { best })
+    };
+    let Some((witness, base)) = latest(&|replica, _| replica.is_witness) else {
+        return latest(&|_, _| true).map(|(replica, _)| replica);
+    };
+    // A log with an earlier start offset would bring back deleted records. Accept that only if the witness has
+    // demonstrably lost committed records.
+    let is_acceptable = |log: &LogReport| log.log_start >= base.log_start || log.high_watermark > base.log_end;
+    Some(latest(&|_, log| log.extends(base) && is_acceptable(log)).map_or(witness, |(replica, _)| replica))
+}

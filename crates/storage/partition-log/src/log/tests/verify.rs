@@ -1,0 +1,92 @@
+//! Tests that a scan finds every corrupt byte of a segment, and that a patch restores it.
+
+use super::{PARTITION_DIR, append_batch, new_log, reopen_log};
+use crate::{Corruption, Disk, FaultyMemDisk, Log, LogConfig, OpenMode, PatchOutcome};
+use std::path::{Path, PathBuf};
+use types::Offset;
+
+/// Returns a log with a closed segment of four batches (offsets 0 to 7) and an active one, and the closed segment's
+/// path and contents.
+fn sample_log(disk: &FaultyMemDisk, is_compacted: bool) -> (Log, PathBuf, Vec<u8>) {
+    let mut log = new_log(disk);
+    log.reconfigure(LogConfig { is_compacted, index_interval_bytes: 50, ..log.config().clone() });
+    for _ in 0..4 {
+        append_batch(&mut log, 2, 10);
+    }
+    log.roll().unwrap();
+    append_batch(&mut log, 2, 10);
+    let path = Path::new(PARTITION_DIR).join("00000000000000000000.log");
+    let bytes = disk.read(&path).unwrap().unwrap();
+    (log, path, bytes)
+}
+
+fn write(disk: &FaultyMemDisk, path: &Path, position: usize, bytes: &[u8]) {
+    disk.open(path, OpenMode::Existing).unwrap().write_all_at(&[bytes], position as u64).unwrap();
+}
+
+fn scan(log: &mut Log, from: i64) -> Option<Corruption> {
+    let mut scan = log.start_verification(Offset(from)).unwrap().unwrap();
+    loop {
+        match scan.verify_next(1) {
+            Ok(0) => return None,
+            Ok(_) => {}
+            Err(corruption) => return Some(corruption),
+        }
+    }
+}
+
+#[test]
+fn every_flipped_bit_is_found_and_patched() {
+    for is_compacted in [false, true] {
+        let disk = FaultyMemDisk::new(1);
+        let (mut log, path, intact) = sample_log(&disk, is_compacted);
+        let batch_bytes = intact.len() / 4;
+        assert_eq!((scan(&mut log, 0), scan(&mut log, 5), scan(&mut log, 8)), (None, None, None));
+        for (at, mask) in (0..intact.len()).flat_map(|at| [(at, 0x01), (at, 0x80)]) {
+            write(&disk, &path, at, &[intact[at] ^ mask]);
+            let corruption = scan(&mut log, 0).unwrap_or_else(|| panic!("byte {at} ^ {mask} was not found"));
+            let source = &intact[batch_bytes * usize::try_from(corruption.offset.0 / 2).unwrap()..];
+            assert_eq!(log.patch(&corruption, source).unwrap(), PatchOutcome::Patched(batch_bytes), "byte {at}");
+            assert!(disk.read(&path).unwrap().unwrap() == intact, "byte {at} ^ {mask}");
+        }
+    }
+}
+
+#[test]
+fn zeroed_range_is_patched_only_if_the_layout_is_certain() {
+    for is_compacted in [false, true] {
+        let disk = FaultyMemDisk::new(1);
+        let (mut log, path, intact) = sample_log(&disk, is_compacted);
+        write(&disk, &path, intact.len() / 4, &vec![0; intact.len() / 2]);
+        let corruption = scan(&mut log, 0).unwrap();
+        let outcome = log.patch(&corruption, &intact[intact.len() / 4..]).unwrap();
+        let expected = if is_compacted { PatchOutcome::Mismatch } else { PatchOutcome::Patched(intact.len() / 2) };
+        assert_eq!((corruption.offset, outcome), (Offset(2), expected));
+    }
+}
+
+#[test]
+fn corrupt_or_diverged_source_is_not_used() {
+    let disk = FaultyMemDisk::new(1);
+    let (mut log, path, intact) = sample_log(&disk, false);
+    write(&disk, &path, 70, b"rot");
+    let (corruption, damaged) = (scan(&mut log, 0).unwrap(), disk.read(&path).unwrap().unwrap());
+    assert_eq!(log.patch(&corruption, &damaged).unwrap(), PatchOutcome::SourceCorrupt);
+    let mut other_epoch = intact;
+    other_epoch[15] = 1;
+    assert_eq!(log.patch(&corruption, &other_epoch).unwrap(), PatchOutcome::Mismatch);
+    assert_eq!(log.patch(&corruption, &[]).unwrap(), PatchOutcome::Mismatch);
+    assert!(disk.read(&path).unwrap().unwrap() == damaged);
+}
+
+#[test]
+fn closed_segment_that_lost_whole_batches_is_found() {
+    let disk = FaultyMemDisk::new(1);
+    let (mut log, path, intact) = sample_log(&disk, false);
+    log.close().unwrap();
+    disk.overwrite(&path, &intact[..intact.len() / 2]);
+    let (mut log, _) = reopen_log(&disk, true, Offset(10)).unwrap();
+    let corruption = scan(&mut log, 0).unwrap();
+    assert_eq!(corruption.offset, Offset(4));
+    assert_eq!(log.patch(&corruption, &intact[intact.len() / 2..]).unwrap(), PatchOutcome::Mismatch);
+}
