@@ -7,7 +7,6 @@
 
 mod choice;
 
-use crate::elections::MAX_ELECTIONS_PER_PASS;
 use crate::incarnation::is_thalweg_incarnation;
 use crate::log_report::{LogCondition, LogReport};
 use crate::partition_change::{LastResort, LeaderElectionType, PartitionChangeSpec};
@@ -23,6 +22,8 @@ pub use choice::RecoveryBlocker;
 
 /// The longest time between two checks of the leaderless partitions. A report or a broker change triggers one sooner.
 const CHECK_INTERVAL_MS: i64 = 2_000;
+/// The maximum number of leaders that one check elects. The next call continues with the remaining partitions.
+const MAX_ELECTIONS_PER_CHECK: usize = 5_000;
 
 /// A change in the recovery of a partition, for the operator's log.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -207,7 +208,7 @@ impl Controller {
         self.recovery.partitions.retain(|(id, _), _| image.topics().by_id(*id).is_some());
         for topic in image.topics().iter() {
             for (index, partition) in topic.partitions_from(0).filter(|(_, one)| one.leader == NodeId::NONE) {
-                if result.records.len() >= MAX_ELECTIONS_PER_PASS {
+                if result.records.len() >= MAX_ELECTIONS_PER_CHECK {
                     self.recovery.next_check = None;
                     return result;
                 }

@@ -159,6 +159,9 @@ pub struct LogDirState {
     pub log_start_offsets: OffsetCheckpoint,
     /// Cleaner checkpoints by partition: the offset up to which each log is compacted.
     pub cleaner_offsets: OffsetCheckpoint,
+    /// The errors of the malformed recovery point and high watermark checkpoints, which were removed. Without them, logs
+    /// are recovered from their start, and replicas learn the high watermark from each other.
+    pub discarded_checkpoints: Vec<LogError>,
     /// Partition directories with their names.
     pub partitions: Vec<(String, PartitionDir)>,
     /// Unrecognized directories, which are left untouched. Excludes those created by the file system.
@@ -190,12 +193,23 @@ impl LogDir {
         let lock = Mutex::new(Some(lock.ok_or_else(|| LogError::InUse(path.to_owned()))?));
         disk.track_write_errors(path).map_err(DiskError::context("open", path))?;
         let checkpoint = |name: &str| OffsetCheckpoint::load(disk.as_ref(), &path.join(name));
+        let mut discarded_checkpoints = Vec::new();
+        let mut rebuildable = |name: &str| match checkpoint(name) {
+            Err(error @ LogError::Malformed { .. }) => {
+                let file = path.join(name);
+                disk.remove_file(&file).map_err(DiskError::context("remove", &file))?;
+                discarded_checkpoints.push(error);
+                Ok(OffsetCheckpoint::default())
+            }
+            loaded => loaded,
+        };
         let mut state = LogDirState {
             clean_shutdown: read_clean_shutdown(disk.as_ref(), path)?,
-            recovery_points: checkpoint(checkpoint_name::RECOVERY_POINT_CHECKPOINT_FILE)?,
-            high_watermarks: checkpoint(checkpoint_name::HIGH_WATERMARK)?,
+            recovery_points: rebuildable(checkpoint_name::RECOVERY_POINT_CHECKPOINT_FILE)?,
+            high_watermarks: rebuildable(checkpoint_name::HIGH_WATERMARK)?,
             log_start_offsets: checkpoint(checkpoint_name::LOG_START)?,
             cleaner_offsets: checkpoint(checkpoint_name::CLEANER_CHECKPOINT_FILE)?,
+            discarded_checkpoints,
             partitions: Vec::new(),
             unknown: Vec::new(),
         };

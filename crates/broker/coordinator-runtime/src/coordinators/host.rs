@@ -29,6 +29,8 @@ const MAX_LATENCY_TRACKED_BATCHES: usize = 64;
 /// second waits this long, and each further one waits twice as long, up to `MAX_RELOAD_BACKOFF_MS`.
 const RELOAD_BACKOFF_MS: i64 = 100;
 const MAX_RELOAD_BACKOFF_MS: i64 = 2_000;
+/// The maximum backoff (ms) before reloading a shard whose log has a corrupt batch.
+const MAX_REPAIR_BACKOFF_MS: i64 = 30_000;
 /// How often (ms) a coordinator shard rechecks the ISR size while its partition is under min ISR. The shard does not
 /// fire expired timers during that time.
 const MIN_ISR_CHECK_MS: i64 = 250;
@@ -180,8 +182,9 @@ impl<M: CoordinatorStateMachine> ShardRuntime<M> {
     pub(super) fn load(&self, factory: impl FnOnce(&MetadataImage) -> M, now: CurrentTime) {
         let (image, _) = self.pending_metadata.lock().take();
         let mut shard = Box::new(Shard::new(factory(&image)));
-        match load::replay(&self.partition, &mut shard) {
-            Ok(log_end) => {
+        let mut corrupt_at = None;
+        match (load::replay(&self.partition, &mut shard, &mut corrupt_at), corrupt_at) {
+            (Ok(log_end), _) => {
                 shard.finish_loading(now, log_end, self.committed_offset());
                 let elapsed = self.clock.monotonic().since(now.monotonic);
                 M::coordinator_metrics(&self.metrics).load_seconds.observe(elapsed);
@@ -195,10 +198,26 @@ impl<M: CoordinatorStateMachine> ShardRuntime<M> {
                 drop(inner);
                 send_replies::<M>(released);
             }
-            Err(reason) => {
+            (Err(reason), Some(offset)) => self.reload_after_repair(offset, &reason),
+            (Err(reason), None) => {
                 tracing::error!(partition = %self.partition.tp, %reason, "failed to load coordinator state");
                 self.close(&ApiError::new(ErrorCode::NotCoordinator, reason));
             }
+        }
+    }
+
+    /// Asks for the corrupt batch at `offset` to be repaired, and schedules another attempt to load the shard.
+    fn reload_after_repair(&self, offset: Offset, reason: &dyn std::fmt::Display) {
+        self.partition.report_invalid_batch(offset);
+        let mut inner = self.inner.lock();
+        if inner.reload_backoff_ms < MAX_RELOAD_BACKOFF_MS {
+            tracing::error!(partition = %self.partition.tp, %reason, "failed to load coordinator state; retrying until the corrupt batch is repaired");
+        }
+        inner.reload_backoff_ms = (2 * inner.reload_backoff_ms).clamp(MAX_RELOAD_BACKOFF_MS, MAX_REPAIR_BACKOFF_MS);
+        if matches!(inner.state, ShardState::Loading(_)) {
+            let reload_at = self.clock.monotonic().plus_millis(inner.reload_backoff_ms);
+            inner.state = ShardState::Loading(reload_at);
+            self.deadline.store(reload_at.0, Ordering::Release);
         }
     }
 

@@ -7,23 +7,28 @@ use partition::partition::Partition;
 use record::control::{ControlType, EndTxnMarker};
 use record::{BatchView, Batches, CompressionScratch};
 use std::ops::ControlFlow;
-use types::Offset;
+use types::{ErrorCode, Offset};
 
 /// The number of bytes per log read.
 const READ_BYTES: usize = 1 << 20;
 /// The maximum size of a coordinator record.
 const RECORD_BYTES_MAX: usize = 64 << 20;
 
-/// Replays the entire log and returns the log end offset.
+/// Replays the entire log and returns the log end offset. If it fails at a corrupt batch, sets `corrupt_at` to the
+/// offset of that batch.
 pub(super) fn replay<M: CoordinatorStateMachine>(
     partition: &Partition,
     shard: &mut Shard<M>,
+    corrupt_at: &mut Option<Offset>,
 ) -> Result<Offset, InternalTopicError> {
     let end = partition.log_end();
     let mut at = partition.log_start_offset();
     let mut scratch = CompressionScratch::default();
     while at < end {
-        let bytes = partition.read_internal(at, READ_BYTES).map_err(|api_error| api_error.to_string())?;
+        let bytes = partition.read_internal(at, READ_BYTES).map_err(|api_error| {
+            *corrupt_at = (api_error.code == ErrorCode::CorruptMessage).then_some(at);
+            api_error.to_string()
+        })?;
         // The read can be empty before the log end offset if compaction has removed the last records.
         if bytes.is_empty() {
             break;
@@ -31,13 +36,17 @@ pub(super) fn replay<M: CoordinatorStateMachine>(
         let before = at;
         // The last batch of a read may be partial; the next iteration reads it in full.
         for batch in Batches::new(&bytes).map_while(Result::ok) {
-            batch.verify_crc().map_err(|error| format!("at offset {at}: {error}"))?;
+            batch.verify_crc().map_err(|error| {
+                *corrupt_at = Some(at);
+                format!("at offset {at}: {error}")
+            })?;
             if batch.header.last_offset() >= at {
                 replay_batch(&batch, &mut scratch, shard).map_err(|error| format!("at offset {at}: {error}"))?;
             }
             at = batch.header.next_offset();
         }
         if at == before {
+            *corrupt_at = Some(at);
             return Err(format!("no complete batch at offset {at}").into());
         }
     }

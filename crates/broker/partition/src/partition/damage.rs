@@ -115,6 +115,11 @@ impl Partition {
         }
     }
 
+    /// Asks the scrubber to verify the batches at `offset`, which a reader has found to be invalid.
+    pub fn report_invalid_batch(self: &Arc<Self>, offset: Offset) {
+        self.request_verification(VerificationExtent::Near(offset));
+    }
+
     /// Starts verifying the segment that contains `from`. Returns `None` at the end of the log.
     pub(crate) fn start_verification(&self, from: Offset) -> Result<Option<SegmentScan>, DiskError> {
         let mut state = self.lock();

@@ -1,8 +1,6 @@
 //! Reading a partition: batches by offset, offsets by timestamp, and epoch end offsets.
 
-use super::{
-    HighWatermarkWakeups, Isolation, LockedPartitionState, Partition, PartitionEvent, VerificationExtent, offline_error,
-};
+use super::{HighWatermarkWakeups, Isolation, LockedPartitionState, Partition, PartitionEvent, offline_error};
 use partition_log::{ReadError, SegmentSlice, TxnEntry};
 use remote_storage::RemoteRecords;
 use replication::FollowerIdentity;
@@ -319,7 +317,7 @@ impl Partition {
         drop(state);
         moved.notify();
         if is_suspicious {
-            self.request_verification(VerificationExtent::Near(request.offset));
+            self.report_invalid_batch(request.offset);
         }
         if is_delayed {
             self.expire_commit_delay(self.now());

@@ -137,8 +137,7 @@ fn assemble_node(
     let (addresses, sockets) =
         bind_listeners(config, environment.network, &authentication, &metrics, &policies.quotas, &memory)?;
     let registration = build_registration(config, &dirs, &addresses, incarnation);
-    let epoch =
-        if is_cluster { BrokerEpoch::NONE } else { register_sole_voter(&controller, &registration, &partitions)? };
+    let epoch = if is_cluster { BrokerEpoch::NONE } else { register_locally(&controller, &registration, &partitions)? };
     let sessions = Mutex::new(FetchSessions::new(config.fetch_session_slots, SeededRng::new(rng.next_u64())));
     let context = Arc::new(NodeContext {
         node_id: NodeId(config.node_id),
@@ -523,7 +522,7 @@ fn build_registration(
 
 /// Registers this node as a broker and as a controller, and unfences the broker, using a single disk sync. Used when
 /// the node is the quorum's only voter.
-fn register_sole_voter(
+fn register_locally(
     controller: &ControllerClient,
     registration: &RegistrationRequests,
     partitions: &PartitionRegistry,

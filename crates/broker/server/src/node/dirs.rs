@@ -275,6 +275,9 @@ fn cluster_id<'d>(config: &NodeConfig, dirs: impl Iterator<Item = &'d LogDir>) -
 
 /// Prepares a log directory for use, before any of its logs is opened.
 fn prepare_log_dir(dir: &mut LogDir, state: &LogDirState, rng: &mut SeededRng) -> Result<(), LogError> {
+    for error in &state.discarded_checkpoints {
+        tracing::warn!(%error, "discarded a malformed checkpoint file; it will be rebuilt");
+    }
     if dir.meta().directory_id.is_none() {
         dir.set_directory_id(Uuid::random(rng))?;
     }

@@ -65,6 +65,7 @@ async fn damaged_last_leader_is_repaired_after_all_replicas_stop() {
         cluster.remove_partition_dir(2, "directory-0");
         std::fs::write(segment(&cluster, 2, "tail"), &intact[1][..100]).expect("the segment is writable");
         std::fs::write(cluster.log_dir(2).join("epochs-0/leader-epoch-checkpoint"), [0; 20]).expect("it is writable");
+        std::fs::write(cluster.log_dir(3).join("recovery-point-offset-checkpoint"), [0; 20]).expect("it is writable");
         cluster.start_node(2);
         cluster.start_node(3);
         let client = connect_client(&cluster).await;

@@ -85,7 +85,7 @@ impl LogDirFault {
         let breakable = breakable_disk(disk, "");
         let path = Path::new(dir).join(match self {
             LogDirFault::MetaPropertiesUnreadable | LogDirFault::MetaPropertiesMalformed => "meta.properties",
-            LogDirFault::CheckpointMalformed => "recovery-point-offset-checkpoint",
+            LogDirFault::CheckpointMalformed => "log-start-offset-checkpoint",
             LogDirFault::WriteAheadUnreadable => WRITE_AHEAD_FILE,
         });
         let intact = disk.read(&path).expect("the read should succeed");

@@ -138,6 +138,25 @@ fn unreadable_log_closes_shard_without_reload() {
     assert_eq!(rig.host.collect_metrics(|_| panic!("the state machine should have been dropped")), ("closed", 0));
 }
 
+#[test]
+fn shard_with_corrupt_batch_stays_loading_until_the_batch_is_repaired() {
+    let rig = ShardFixture::new();
+    rig.load();
+    drop(rig.commit_offset().unwrap());
+    rig.flush();
+    let path = Path::new("/d/t-0/00000000000000000000.log");
+    let (intact, file) =
+        (rig.disk.read(path).unwrap().unwrap(), rig.disk.open(path, partition_log::OpenMode::Existing));
+    let file = file.unwrap();
+    file.write_all_at(&[b"rot"], 62).unwrap();
+    let again = rig.reload_shard();
+    assert_eq!(again.collect_metrics(|_| ()), ("loading", 0));
+    assert!(again.next_deadline().is_some() && !again.is_load_due());
+    file.write_all_at(&[&intact], 0).unwrap();
+    again.load(new_groups_state_machine, NOW);
+    assert_eq!(again.collect_metrics(|_| ()), ("active", 0));
+}
+
 /// All records of one operation form a single batch. In this test, that batch is larger than the amount that the loader
 /// reads from the log at a time.
 #[test]
