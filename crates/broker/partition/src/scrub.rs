@@ -61,6 +61,10 @@ impl Job {
         let scan = self.scan.as_mut()?;
         let verified = scan.verify_next(STEP_BYTES).unwrap_or_else(|corruption| {
             manager.partitions.on_corruption_found(self.key, &partition, &corruption);
+            // A client that keeps failing at this batch must not keep the scrubber busy with the batches after it.
+            if self.bytes_left <= NEAR_BYTES {
+                self.bytes_left = 0;
+            }
             0
         });
         if verified == 0 {

@@ -187,8 +187,9 @@ impl Log {
         let may_end_early = next_base.is_none_or(|next| self.may_have_gap_before(next));
         let segment = &mut self.segments[at];
         let size = segment.size - segment.buffered_bytes().len() as u64;
+        // Start at an earlier batch, because an indexed batch that is corrupt cannot be told from a corrupt index.
         let indexed = match from > segment.base {
-            true => segment.indexed_position_for_offset(self.disk.as_ref(), &self.partition_dir, from)?,
+            true => segment.indexed_position_for_offset(self.disk.as_ref(), &self.partition_dir, from.plus(-1))?,
             false => 0,
         };
         let position = if indexed < size { indexed } else { 0 };
