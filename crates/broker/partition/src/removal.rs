@@ -44,6 +44,7 @@ impl PartitionRegistry {
             self.rename_for_deletion(&tp, found.dir, ReleasedFiles::default(), delay_ms, renamed);
         }
         self.traffic_stats_by_topic.lock().remove(&id);
+        self.forget_damage(id, None);
         // Stop tracking any of the topic's partitions that are in missing log directories. If such a log directory
         // returns, the partition directories in it are handled as strays.
         self.partitions_in_missing_dirs.lock().retain(|_, topic_id| *topic_id != id);
@@ -53,6 +54,7 @@ impl PartitionRegistry {
     pub(super) fn remove_partition(&self, id: Uuid, index: i32, renamed: &mut UnsyncedRenames) {
         let Some(partition) = self.by_id.write().remove(&(id, index)) else { return };
         tracing::info!(partition = %partition.tp, "removing the partition from this node after reassignment");
+        self.forget_damage(id, Some(index));
         let (files, delay_ms) = partition.mark_deleted();
         self.rename_for_deletion(&partition.tp, partition.log_dir_index(), files, delay_ms, renamed);
         let handle = &self.dirs[partition.log_dir_index()];

@@ -106,6 +106,7 @@ impl PartitionRegistry {
     pub fn retire_stray_dirs(&self, image: &MetadataImage) {
         let _not_applying = self.strays.metadata_lock.lock();
         self.has_missing_dirs.store(false, Ordering::Relaxed);
+        self.damaged.on_startup_finished();
         let twins = std::mem::take(&mut *self.duplicate_dirs.lock());
         let unopened = std::mem::take(&mut *self.found_dirs.lock());
         let is_unassigned = |left: &mut LeftoverFutureLog| {

@@ -24,6 +24,9 @@
 
 use types::{ApiError, BrokerEpoch, ErrorCode, LeaderEpoch, MonotonicTime, NodeId, Offset};
 
+/// The number of times that a follower may request the same records before the leader verifies them.
+const SUSPICIOUS_SEND_COUNT: u8 = 6;
+
 /// The offset that bounds a read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Isolation {
@@ -99,6 +102,8 @@ struct FollowerProgress {
     last_fetch_log_end_and_time: (Offset, MonotonicTime),
     /// Whether the follower's last fetch said that it cannot store any records.
     is_paused: bool,
+    /// How often the follower has been sent the records at `end`, modulo 256.
+    sends_without_progress: u8,
 }
 
 /// The other replicas of a partition.
@@ -211,6 +216,7 @@ impl Replica {
                         last_caught_up: now,
                         last_fetch_log_end_and_time,
                         is_paused: false,
+                        sends_without_progress: 0,
                     });
                 }
             }
@@ -400,6 +406,7 @@ impl Replica {
             end: offset,
             last_fetch_log_end_and_time: (log_end, now),
             is_paused: false,
+            sends_without_progress: if offset == progress.end { progress.sends_without_progress } else { 0 },
             ..*progress
         };
         self.advance_high_watermark()
@@ -411,6 +418,15 @@ impl Replica {
         for progress in self.peers.iter_mut().flat_map(|others| &mut others.progress) {
             progress.is_paused |= (progress.node, progress.broker_epoch) == (follower.node, follower.broker_epoch);
         }
+    }
+
+    /// Records that a follower was sent the records at its fetch offset. Returns true if it keeps requesting the same
+    /// records, which suggests that they are corrupt. While that lasts, returns true again every 256 calls.
+    pub fn on_records_sent(&mut self, node: NodeId) -> bool {
+        let mut known = self.peers.iter_mut().flat_map(|others| &mut others.progress);
+        let Some(progress) = known.find(|progress| progress.node == node) else { return false };
+        progress.sends_without_progress = progress.sends_without_progress.wrapping_add(1);
+        progress.sends_without_progress == SUSPICIOUS_SEND_COUNT
     }
 
     /// Records a follower's log start offset. Returns true if it changed.

@@ -309,8 +309,16 @@ impl Partition {
             preferred_read_replica: None,
         };
         let read = if diverging.is_some() || is_delayed { Ok(()) } else { state.read_into(request, &mut outcome) };
+        let is_suspicious = match (&read, request.follower) {
+            (Err(error), _) => error.code == ErrorCode::CorruptMessage,
+            (Ok(()), Some((follower, ..))) => outcome.slice.is_some() && state.replica.on_records_sent(follower.node),
+            (Ok(()), None) => false,
+        };
         drop(state);
         moved.notify();
+        if is_suspicious {
+            self.report_invalid_batch(request.offset);
+        }
         if is_delayed {
             self.expire_commit_delay(self.now());
         }

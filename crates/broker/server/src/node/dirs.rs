@@ -150,6 +150,11 @@ impl LockedLogDirs {
         // topic's deletion and the next checkpoint.
         let live: BTreeSet<&TopicPartition> = live_partitions(state).collect();
         handle.mark_partitions_compacted(state.cleaner_offsets.0.keys());
+        for (tp, offset) in state.recovery_points.0.iter().chain(&state.high_watermarks.0) {
+            if *offset > Offset::ZERO && !live.contains(tp) {
+                self.partition_dirs.missing.insert(tp.clone(), *offset);
+            }
+        }
         let all = [&state.recovery_points, &state.high_watermarks, &state.log_start_offsets, &state.cleaner_offsets];
         let checkpointed = all.into_iter().flat_map(|checkpoint| checkpoint.0.keys());
         checkpointed.filter(|tp| !live.contains(tp)).for_each(|tp| handle.mark_partition_removed(tp));
@@ -280,6 +285,9 @@ fn prepare_log_dir(
     // Let startup use the emergency space that the previous run allocated, in case the disk is completely full.
     if config.disk_reserve_bytes > 0 {
         dir.disk().set_aside_space(dir.path(), 0).map_err(DiskError::context("open", dir.path()))?;
+    }
+    for error in &state.discarded_checkpoints {
+        tracing::warn!(%error, "discarded a malformed checkpoint file; it will be rebuilt");
     }
     if dir.meta().directory_id.is_none() {
         dir.set_directory_id(Uuid::random(rng))?;
