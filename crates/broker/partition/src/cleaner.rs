@@ -67,6 +67,9 @@ fn clean_log(
     partition: &Arc<Partition>,
     thread: CleanerThreadControl<'_>,
 ) -> Result<CleaningStats, ReadError> {
+    if !manager.partitions.is_moving(&partition.tp) {
+        partition.forget_future_log();
+    }
     let Some(plan) = partition.plan_cleaning(manager.context.clock.wall_time())? else {
         return Ok(CleaningStats::default());
     };
@@ -104,8 +107,8 @@ fn execute_plan(
     while let Some(segment) = cleaning.next_segment()? {
         match partition.swap_cleaned_segment(plan, segment)? {
             Some(old) => handle.deletions.add(old),
-            // The log has changed since compaction was planned, because of retention or truncation. Stop here; a later
-            // run makes a new plan.
+            // The log has changed since compaction was planned, because of retention or truncation, or the
+            // partition has a new replica. Stop here; a later run makes a new plan.
             None => return Ok(cleaning.stats()),
         }
         if !(thread.sleep)(Duration::ZERO) {
@@ -113,13 +116,22 @@ fn execute_plan(
         }
     }
     throttle.before_disk_io();
-    partition.set_cleaner_offset(cleaning.cleaned_end_offset());
+    partition.set_cleaner_offset(plan, cleaning.cleaned_end_offset());
     handle.mark_partitions_compacted(std::iter::once(&partition.tp));
     write_offset_checkpoint(manager, at, checkpoint_name::CLEANER_CHECKPOINT_FILE)?;
     let tally = cleaning.stats();
     let elapsed_ms = manager.context.clock.monotonic().since(started).as_millis();
     let (before, after) = (plan.input_bytes(), tally.written_bytes);
     tracing::info!(partition = %partition.tp, before, after, to = %cleaning.cleaned_end_offset(), elapsed_ms, "compacted the log");
+    if tally.blocked_batches > 0
+        && let Some((replica, replica_offset)) = partition.follower_blocking_tombstone_removal()
+    {
+        tracing::warn!(
+            partition = %partition.tp, %replica, %replica_offset, batches = tally.blocked_batches,
+            "retained expired tombstones and transaction markers because a replica has not fetched them. Restart the \
+             replica's broker or reassign the partition"
+        );
+    }
     Ok(tally)
 }
 

@@ -205,6 +205,11 @@ impl PartitionRegistry {
         self.log_dir_moves.leftover_future_logs.lock().iter().any(is_its)
     }
 
+    /// Returns whether the partition is being moved to another log directory.
+    pub(crate) fn is_moving(&self, tp: &TopicPartition) -> bool {
+        self.log_dir_moves.pending.lock().values().any(|one| one.tp == *tp)
+    }
+
     /// Returns the future logs in a log directory.
     pub fn future_logs_in(&self, dir: usize) -> Vec<FutureLogInfo> {
         let pending = self.log_dir_moves.pending.lock();
@@ -327,7 +332,7 @@ impl LogDirMoveStep<'_> {
         let from = copy.as_ref().map(Log::log_end);
         let Ok(chunk) = self.partition.read_for_future_log(from, CHUNK_BYTES) else {
             // The source log was truncated or deleted. The next iteration restarts the move or ends it.
-            let fresh_log = self.create_future_log(self.partition.log_start_offset())?;
+            let fresh_log = self.create_future_log(self.partition.restart_future_log())?;
             copy.into_iter().for_each(discard_future_log);
             return Ok(Some((fresh_log, POLL_INTERVAL_MS, None)));
         };
@@ -409,13 +414,17 @@ impl LogDirMoveStep<'_> {
     fn finish(&self, mut copy: Log) -> Result<Option<UnfinishedMove>, LogError> {
         let (tp, to, handle) = (&self.partition.tp, self.target_dir, self.target_dir_handle());
         copy.flush()?;
-        let (_, log_start) = self.partition.future_log_params();
+        let (config, log_start) = self.partition.future_log_params();
         // Clear any state that an earlier partition with the same name left in the destination log directory, so that
         // it is not applied to this partition.
         handle.purge_stale_checkpoints(tp)?;
         handle.invalidate_wal(tp, self.key.0)?;
-        let checkpoints =
+        let mut checkpoints =
             CheckpointOffsets { recovery_point: copy.recovery_point(), log_start, ..self.partition.checkpoints() };
+        if config.is_compacted {
+            // The copy may hold records that compaction has since removed from the current log.
+            checkpoints.cleaner_offset = Offset::ZERO;
+        }
         self.partitions.log_dir_moves.incoming_partitions.lock().insert(tp.clone(), (to, checkpoints));
         let moved = [checkpoint_name::LOG_START, checkpoint_name::RECOVERY_POINT_CHECKPOINT_FILE]
             .into_iter()
@@ -436,7 +445,7 @@ impl LogDirMoveStep<'_> {
         match reason {
             LogDirMoveError::NotCaughtUp => Ok(Some((*copy, 0, self.assignment_sent_at))),
             LogDirMoveError::StaleFutureLog => {
-                let fresh_log = self.create_future_log(self.partition.log_start_offset())?;
+                let fresh_log = self.create_future_log(self.partition.restart_future_log())?;
                 discard_future_log(*copy);
                 Ok(Some((fresh_log, POLL_INTERVAL_MS, None)))
             }

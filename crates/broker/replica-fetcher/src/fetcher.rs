@@ -104,6 +104,9 @@ enum FetchOutcome {
     /// The local log has records below the leader's log start offset that may never have been committed. The leader
     /// cannot verify them, because it has deleted that part of its log. The value is the leader's log start offset.
     RecordsBelowLeaderStart(Offset),
+    /// The leader has removed tombstones or transaction markers beyond the end of the local log. The value is the
+    /// leader's log start offset.
+    MissedTombstones(Offset),
     /// The fetch offset is out of the leader's range.
     OutOfRange,
     /// The leader has the records at this offset in tiered storage only.
@@ -398,6 +401,9 @@ impl Fetcher {
         if let Some(end) = diverges_at {
             return Some(FetchOutcome::Diverged(LeaderEpoch(data.diverging_epoch.epoch), end));
         }
+        if let Some(outcome) = self.check_leader_compaction(partition, position, data) {
+            return Some(outcome);
+        }
         let bytes: &[u8] = match &data.records {
             Records::Bytes(bytes) => bytes,
             Records::Null | Records::FileRegionLen(_) => &[],
@@ -441,7 +447,7 @@ impl Fetcher {
                     continue;
                 }
                 FetchOutcome::Diverged(shared, end) => self.truncate_diverged(&partition, epoch, (shared, end)),
-                FetchOutcome::RecordsBelowLeaderStart(start) => {
+                FetchOutcome::RecordsBelowLeaderStart(start) | FetchOutcome::MissedTombstones(start) => {
                     self.truncate_fully_and_start_at(&partition, epoch, start)
                 }
                 FetchOutcome::OutOfRange => self.handle_out_of_range(&partition, epoch).await,

@@ -91,6 +91,8 @@ pub struct PartitionResponseSummary {
     pub high_watermark: i64,
     /// The log start offset.
     pub log_start: i64,
+    /// The tombstone removal offset that is reported to a follower; -1 if there is none.
+    pub tombstone_removal_offset: i64,
     /// Whether the partition has records, an error or anything else that must be sent.
     pub must_respond: bool,
     /// Whether the client cannot use the offsets in this partition's response, for example because of an error. The
@@ -103,6 +105,7 @@ struct CachedPartition {
     request: PartitionRequest,
     high_watermark: i64,
     log_start: i64,
+    tombstone_removal_offset: i64,
 }
 
 impl CachedPartition {
@@ -131,7 +134,13 @@ impl Session {
             Some(at) => *at,
             None => {
                 self.index.insert(key.clone(), self.partitions.len());
-                self.partitions.push(CachedPartition { key, request, high_watermark: -1, log_start: -1 });
+                self.partitions.push(CachedPartition {
+                    key,
+                    request,
+                    high_watermark: -1,
+                    log_start: -1,
+                    tombstone_removal_offset: -1,
+                });
                 self.partitions.len() - 1
             }
         };
@@ -342,7 +351,10 @@ impl FetchSessions {
         let included = responses.iter().map(|(key, fetched)| {
             let Some(at) = session.index.get(key).copied() else { return true };
             let cached = &mut session.partitions[at];
-            let changed = cached.high_watermark != fetched.high_watermark || cached.log_start != fetched.log_start;
+            let changed = cached.high_watermark != fetched.high_watermark
+                || cached.log_start != fetched.log_start
+                || cached.tombstone_removal_offset != fetched.tombstone_removal_offset;
+            cached.tombstone_removal_offset = fetched.tombstone_removal_offset;
             (cached.high_watermark, cached.log_start) =
                 if fetched.failed { (-1, -1) } else { (fetched.high_watermark, fetched.log_start) };
             if fetched.must_respond {

@@ -10,4 +10,6 @@ pub use commit_batching::CommitBatchingPolicy;
 pub use fetch_sessions::{
     FetchKind, FetchSessions, PartitionKey, PartitionRequest, PartitionResponseSummary, SessionRequest, SessionTopic,
 };
-pub use replica::{DisabledSafetyChecks, FollowerIdentity, Isolation, IsrProposal, LeaderAndIsr, Replica};
+pub use replica::{
+    DisabledSafetyChecks, FollowerIdentity, Isolation, IsrProposal, LeaderAndIsr, LeaderCompactionState, Replica,
+};

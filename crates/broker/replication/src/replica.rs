@@ -22,7 +22,11 @@
 //!
 //! A node has ten thousand of these, mostly idle. A partition with one replica needs no additional allocation.
 
+mod compaction;
+
 use types::{ApiError, BrokerEpoch, ErrorCode, LeaderEpoch, MonotonicTime, NodeId, Offset};
+
+pub use compaction::LeaderCompactionState;
 
 /// The offset that bounds a read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -114,6 +118,8 @@ struct PeerReplicas {
     log_start: Offset,
     /// The high watermark that this follower received from the leader of the current epoch.
     leader_high_watermark: Offset,
+    /// `None` until the leader of the current epoch has responded. Boxed because most partitions are not compacted.
+    compaction: Option<Box<compaction::FollowerCompactionState>>,
 }
 
 impl PeerReplicas {
@@ -192,6 +198,7 @@ impl Replica {
             if is_elected {
                 others.progress.clear();
                 others.leader_high_watermark = Offset::ZERO;
+                others.compaction = None;
             }
             others.progress.retain(|progress| decision.replicas.contains(&progress.node));
             for node in decision.replicas.iter().copied().filter(|node| *node != self.node) {

@@ -53,6 +53,8 @@ catalog! {
     "thalweg_compaction_read_bytes_total" Counter None, "Bytes read by compaction.";
     "thalweg_compaction_written_bytes_total" Counter None, "Bytes written by compaction.";
     "thalweg_uncleanable_partitions" Gauge None, "Partitions that cannot be compacted because their log is corrupt.";
+    "thalweg_tombstone_removal_blocked_partitions" Gauge None, "Compacted partitions that this node leads and that must retain tombstones and transaction markers because a replica is offline or behind.";
+    "thalweg_compacted_replica_resets_total" Counter None, "Replicas of compacted partitions that were discarded and replicated again because the leader had removed tombstones or transaction markers that they lacked.";
     "thalweg_remote_copy_segments_total" Counter None, "Segments uploaded to tiered storage.";
     "thalweg_remote_copy_bytes_total" Counter None, "Bytes of segments uploaded to tiered storage.";
     "thalweg_remote_delete_segments_total" Counter None, "Segments deleted from tiered storage.";
@@ -101,6 +103,7 @@ catalog! {
     "thalweg_share_deliveries_total" Counter None, "Records delivered to share group members, including redeliveries.";
     "thalweg_share_acknowledgements_total" Counter None, "Records acknowledged by share group members, with any acknowledge type.";
     "thalweg_share_expired_locks_total" Counter None, "Records whose lock expired while a share group member held them.";
+    "thalweg_share_partition_rewinds_total" Counter None, "Share-partitions whose delivery state was rewound because the partition's log had been truncated.";
     "thalweg_share_dead_letters_total" Counter Some("outcome"), "Records that share groups tried to write to a dead-letter topic, by outcome.";
     "thalweg_share_coordinator_partitions" Gauge Some("state"), "Partitions of __share_group_state that this node coordinates, by state.";
     "thalweg_share_coordinator_waiting_requests" Gauge None, "Share group state requests waiting for the coordinator's writes to be committed.";

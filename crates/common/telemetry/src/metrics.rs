@@ -150,6 +150,10 @@ pub struct CleanerMetrics {
     pub written_bytes: Counter,
     /// Partitions that cannot be compacted because their log is corrupt.
     pub uncleanable_partitions: Gauge,
+    /// Partitions that this node leads and whose tombstones are retained for a replica that is offline or behind.
+    pub tombstone_removal_blocked_partitions: Gauge,
+    /// Replicas that were replicated again because they had missed tombstones or transaction markers.
+    pub replica_resets: Counter,
 }
 
 /// Produce and fetch traffic of one topic on this node.
@@ -366,6 +370,8 @@ impl Metrics {
             "thalweg_compaction_read_bytes_total" => counter(&self.cleaner.read_bytes),
             "thalweg_compaction_written_bytes_total" => counter(&self.cleaner.written_bytes),
             "thalweg_uncleanable_partitions" => self.cleaner.uncleanable_partitions.get(),
+            "thalweg_tombstone_removal_blocked_partitions" => self.cleaner.tombstone_removal_blocked_partitions.get(),
+            "thalweg_compacted_replica_resets_total" => counter(&self.cleaner.replica_resets),
             "thalweg_metadata_offset" => self.metadata_offset.get(),
             "thalweg_remaining_logs_to_recover" => self.remaining_logs_to_recover.get(),
             "thalweg_remaining_segments_to_recover" => self.remaining_segments_to_recover.get(),
@@ -416,6 +422,7 @@ mod tests {
             &metrics.cleaner.compactions,
             &metrics.cleaner.read_bytes,
             &metrics.cleaner.written_bytes,
+            &metrics.cleaner.replica_resets,
         ] {
             counter.add(7);
         }
@@ -433,6 +440,7 @@ mod tests {
             &metrics.remaining_segments_to_recover,
             &metrics.startup_us,
             &metrics.cleaner.uncleanable_partitions,
+            &metrics.cleaner.tombstone_removal_blocked_partitions,
         ] {
             gauge.set(7);
         }

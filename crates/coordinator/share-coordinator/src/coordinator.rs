@@ -3,16 +3,19 @@
 //!
 //! Partition leaders send incremental writes, which may arrive late or twice. To tolerate that, the highest delivery
 //! count wins for each record, and the start offset only advances. A write from before the last leader change or offset
-//! reset is fenced by its leader epoch or state epoch.
+//! reset is fenced by its leader epoch or state epoch. Only a reset or a log truncation moves the start offset back.
 
 mod merge;
 mod record;
+mod truncation;
 
 pub use record::Record;
+pub use truncation::{LeaderEpochStarts, ShareRewind};
 
 use crate::{SharePartitionKey, StateBatch};
 use coordinator_core::{CurrentTime, Effects, PendingRequestId, RecordOrigin, StateMachine, TransactionOutcome};
 use metadata::MetadataImage;
+use protocol::custom_tagged_fields::CONFIRMED_LEADER_EPOCH_TAG;
 use protocol::messages::share_snapshot_value::ShareSnapshotValue;
 use protocol::messages::share_update_value::ShareUpdateValue;
 use record::{batch_from_snapshot, batch_from_update, batch_to_snapshot, batch_to_update};
@@ -102,6 +105,9 @@ struct SharePartitionState {
     summary: ShareStateSummary,
     /// The highest leader epoch seen. It is kept when the share-partition's state is reset.
     highest_leader_epoch: i32,
+    /// Whether the summary's leader epoch is that of the leader that last read the state. After a reset it is only a
+    /// placeholder, which says nothing about the log that the offsets refer to.
+    is_leader_epoch_confirmed: bool,
     batches: Vec<StateBatch>,
     /// Updates since the last snapshot.
     updates: u32,
@@ -214,7 +220,7 @@ impl ShareStates {
                 start: initial.start,
                 complete_count,
             };
-            effects.append(snapshot_record(now, key, snapshot_epoch, summary, &[]));
+            effects.append(snapshot_record(now, key, snapshot_epoch, summary, &[], false));
             Reply::Done
         });
         effects.reply(ticket, reply);
@@ -222,6 +228,9 @@ impl ShareStates {
 
     /// Reads a share-partition's state for a new partition leader. After this read, writes from leaders with an older
     /// leader epoch are fenced.
+    ///
+    /// If `epochs` shows that the log was truncated, first drops the state of the truncated offsets, and returns that
+    /// rewind.
     ///
     /// # Errors
     ///
@@ -233,20 +242,32 @@ impl ShareStates {
         ticket: PendingRequestId,
         key: &SharePartitionKey,
         leader_epoch: i32,
+        epochs: &LeaderEpochStarts,
         effects: &mut Effects<Self>,
-    ) {
+    ) -> Option<ShareRewind> {
         let unknown = "Read operation on uninitialized share partition not allowed.";
         let known = validate_request_fields(key, Some(leader_epoch), None)
             .and_then(|()| self.state_for_leader(key, leader_epoch, unknown));
-        let read = known.and_then(|state| self.check_exists(key).map(|()| state)).map(|state| {
-            if state.highest_leader_epoch != leader_epoch {
-                let summary = ShareStateSummary { leader_epoch, ..state.summary };
-                effects.append(self.update_or_snapshot_record(now, key, state, summary, &[]));
+        let state = match known.and_then(|state| self.check_exists(key).map(|()| state)) {
+            Ok(state) => state,
+            Err(error) => {
+                effects.reply(ticket, Err(error));
+                return None;
             }
-            let ShareStateSummary { state_epoch, start, .. } = state.summary;
-            Reply::Read { state_epoch, start, batches: state.batches.clone() }
-        });
-        effects.reply(ticket, read);
+        };
+        let rewind = state.required_rewind(epochs);
+        let (summary, batches) = match rewind {
+            Some(rewind) => state.truncated_to(rewind.truncation_offset),
+            None => (state.summary, state.batches.clone()),
+        };
+        let summary = ShareStateSummary { leader_epoch, ..summary };
+        if rewind.is_some() || !(state.is_leader_epoch_confirmed || epochs.is_empty()) {
+            effects.append(snapshot_record(now, key, state.snapshot_epoch + 1, summary, &batches, true));
+        } else if state.highest_leader_epoch != leader_epoch {
+            effects.append(self.update_or_snapshot_record(now, key, state, summary, &[]));
+        }
+        effects.reply(ticket, Ok(Reply::Read { state_epoch: summary.state_epoch, start: summary.start, batches }));
+        rewind
     }
 
     /// Applies a leader's state update.
@@ -327,7 +348,8 @@ impl ShareStates {
         }
         self.records = 0;
         for (key, state) in &self.states {
-            effects.append(snapshot_record(now, key, state.snapshot_epoch + 1, state.summary, &state.batches));
+            let (epoch, is_confirmed) = (state.snapshot_epoch + 1, state.is_leader_epoch_confirmed);
+            effects.append(snapshot_record(now, key, epoch, state.summary, &state.batches, is_confirmed));
             effects.allow_batch_split();
         }
         true
@@ -345,7 +367,14 @@ impl ShareStates {
     ) -> Record {
         if state.updates >= self.settings.updates_per_snapshot {
             let batches = merge::merge_batches(&state.batches, changed, summary.start);
-            return snapshot_record(now, key, state.snapshot_epoch + 1, summary, &batches);
+            return snapshot_record(
+                now,
+                key,
+                state.snapshot_epoch + 1,
+                summary,
+                &batches,
+                state.is_leader_epoch_confirmed,
+            );
         }
         let value = ShareUpdateValue {
             snapshot_epoch: state.snapshot_epoch,
@@ -408,8 +437,9 @@ fn snapshot_record(
     snapshot_epoch: i32,
     summary: ShareStateSummary,
     batches: &[StateBatch],
+    is_leader_epoch_confirmed: bool,
 ) -> Record {
-    let value = ShareSnapshotValue {
+    let mut value = ShareSnapshotValue {
         snapshot_epoch,
         state_epoch: summary.state_epoch,
         leader_epoch: summary.leader_epoch,
@@ -420,6 +450,10 @@ fn snapshot_record(
         state_batches: batches.iter().map(batch_to_snapshot).collect(),
         ..ShareSnapshotValue::default()
     };
+    // Any other epoch cannot be the placeholder, so it needs no tag.
+    if is_leader_epoch_confirmed && summary.leader_epoch == 0 {
+        value.unknown_tags.push(CONFIRMED_LEADER_EPOCH_TAG, Vec::new());
+    }
     Record::Snapshot(key.clone(), Some(value))
 }
 
@@ -445,6 +479,8 @@ impl StateMachine for ShareStates {
                         complete_count: value.delivery_complete_count,
                     },
                     highest_leader_epoch,
+                    is_leader_epoch_confirmed: value.leader_epoch > 0
+                        || value.unknown_tags.get(CONFIRMED_LEADER_EPOCH_TAG).is_some(),
                     batches: value.state_batches.iter().map(batch_from_snapshot).collect(),
                     updates: 0,
                 };
@@ -455,6 +491,7 @@ impl StateMachine for ShareStates {
                     snapshot_epoch: value.snapshot_epoch,
                     summary: UNINITIALIZED_SUMMARY,
                     highest_leader_epoch: 0,
+                    is_leader_epoch_confirmed: false,
                     batches: Vec::new(),
                     updates: 0,
                 });
@@ -468,6 +505,7 @@ impl StateMachine for ShareStates {
                 }
                 known.complete_count = value.delivery_complete_count;
                 state.highest_leader_epoch = state.highest_leader_epoch.max(value.leader_epoch);
+                state.is_leader_epoch_confirmed |= value.leader_epoch > 0;
                 let changed: Vec<StateBatch> = value.state_batches.iter().map(batch_from_update).collect();
                 state.batches = merge::merge_batches(&state.batches, &changed, known.start);
                 state.updates += 1;

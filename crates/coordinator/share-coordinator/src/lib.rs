@@ -20,7 +20,9 @@ pub mod coordinator;
 pub mod partition;
 pub mod sessions;
 
-pub use coordinator::{InitialState, Record, ShareStateSummary, ShareStates, StateUpdate, check_offsets};
+pub use coordinator::{
+    InitialState, LeaderEpochStarts, Record, ShareRewind, ShareStateSummary, ShareStates, StateUpdate, check_offsets,
+};
 pub use partition::{
     Acknowledgement, AcquireMode, AcquireRequest, AcquiredRange, DeadLetterRange, LogBatch, SharePartition,
     SharePartitionConfig, StateWrite,

@@ -3,14 +3,18 @@
 //! The cleaner scans the dirty part of a log to find the latest offset of each key, then rewrites all segments up to
 //! that point without the superseded records. It works only on closed segments, and holds the log's lock only to plan
 //! and to swap each new segment in ([`Log::plan_cleaning`](crate::Log::plan_cleaning),
-//! [`Log::swap_in_cleaned`](crate::Log::swap_in_cleaned)). Its output matches that of Kafka's cleaner batch for batch.
+//! [`Log::swap_in_cleaned`](crate::Log::swap_in_cleaned)). Its output matches that of Kafka's cleaner batch for batch,
+//! except that it retains more under the last two invariants.
 //!
 //! Invariants:
 //!
 //! - Nothing above the last stable offset is modified.
 //! - An aborted record never supersedes another record.
-//! - The last batch of a producer that the broker still tracks is retained, if only as an empty header.
 //! - A transaction marker is retained as long as any batch of its transaction is.
+//! - The last batch of a producer that the broker still tracks is retained, if only as an empty header. For a producer
+//!   without transactions, so are all five batches that it may retry.
+//! - A tombstone or transaction marker expires only below the bound that the caller derives from the other replicas, and
+//!   only in the part of the log that an earlier compaction has cleaned.
 
 mod key_map;
 mod segment;
@@ -28,7 +32,7 @@ use record::{
     BATCH_OVERHEAD, BatchHeader, BatchView, CompressionScratch, DeleteHorizon, FilterResult, RecordFilter, RecordView,
 };
 use segment::NewSegment;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
 use transactions::CleanerTxnState;
@@ -83,7 +87,11 @@ pub struct CleaningPlan {
     pub(crate) source_segments: Vec<SourceSegment>,
     /// The first dirty offset.
     pub(crate) first_dirty_offset: Offset,
+    /// Expired tombstones and transaction markers at or above this offset are retained for other replicas.
+    pub(crate) removal_bound: Offset,
     pub(crate) producers: BTreeMap<ProducerId, LastProducerWrite>,
+    /// The last offsets of the batches in the producers' deduplication windows.
+    pub(crate) dedup_window_offsets: BTreeSet<Offset>,
     pub(crate) aborted: Vec<TxnEntry>,
     /// The number of times that the log had been truncated when this plan was made. Used to detect a truncation during
     /// compaction.
@@ -113,15 +121,19 @@ pub struct CleanedSegment {
     pub(crate) end: Offset,
     pub(crate) size: u64,
     pub(crate) has_aborted: bool,
+    /// The offset after the last batch from which an expired tombstone or transaction marker was removed, or zero.
+    pub(crate) removal_end: Offset,
 }
 
-/// I/O statistics of a compaction.
+/// Statistics of a compaction.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CleaningStats {
     /// Bytes read from input segments.
     pub read_bytes: u64,
     /// Bytes written to new segments.
     pub written_bytes: u64,
+    /// Batches whose expired tombstones or transaction marker were retained because of the plan's removal bound.
+    pub blocked_batches: u64,
 }
 
 /// A compaction in progress.
@@ -240,16 +252,19 @@ impl<'a> CompactionRun<'a> {
         let end = group.last().map_or(first.end, |last| last.end);
         let interval = self.plan.config.index_interval_bytes;
         let mut new = NewSegment::create(self.disk.as_ref(), &self.plan.dir, first.base, interval, self.throttle)?;
+        let mut removal_end = Offset::ZERO;
         for source in group {
             let mut batches = SourceSegment::open(source, self.disk.as_ref(), &self.plan.dir, self.throttle)?;
             while let Some(batch) = batches.next_batch()? {
-                self.rewrite_batch(&batch, &mut new)?;
+                if self.rewrite_batch(&batch, &mut new)? {
+                    removal_end = batch.header.next_offset();
+                }
             }
             self.stats.read_bytes += source.bytes;
         }
         let (size, has_aborted) = new.finish(self.disk.as_ref())?;
         self.stats.written_bytes += size;
-        Ok(CleanedSegment { base: first.base, end, size, has_aborted })
+        Ok(CleanedSegment { base: first.base, end, size, has_aborted, removal_end })
     }
 
     /// Returns the offset up to which the log is clean once all new segments are swapped in.
@@ -258,7 +273,7 @@ impl<'a> CompactionRun<'a> {
         self.key_map_end
     }
 
-    /// Returns the I/O statistics so far.
+    /// Returns the statistics so far.
     #[must_use]
     pub fn stats(&self) -> CleaningStats {
         self.stats
@@ -286,10 +301,17 @@ impl<'a> CompactionRun<'a> {
         group
     }
 
-    /// Filters a batch and writes what remains of it.
-    fn rewrite_batch(&mut self, batch: &BatchView<'_>, new: &mut NewSegment<'_>) -> Result<(), ReadError> {
+    /// Filters a batch and writes what remains of it. Returns whether an expired tombstone or transaction marker was
+    /// removed.
+    fn rewrite_batch(&mut self, batch: &BatchView<'_>, new: &mut NewSegment<'_>) -> Result<bool, ReadError> {
         let header = &batch.header;
         let now = self.plan.now;
+        // A batch copied from another replica can be expired on arrival. It must still pass through one compaction of
+        // this log, which removes the records that it deletes or aborts.
+        let is_expired = header.has_delete_horizon()
+            && header.base_timestamp <= now
+            && header.next_offset() <= self.plan.first_dirty_offset;
+        let is_removable = is_expired && header.next_offset() <= self.plan.removal_bound;
         let (mut discards_batch, mut is_idle_marker) = (false, false);
         if !header.is_control() {
             discards_batch = self.transactions.on_data_batch(header);
@@ -297,7 +319,7 @@ impl<'a> CompactionRun<'a> {
             let (is_idle, aborted) = self.transactions.on_marker(header, commits);
             aborted.into_iter().for_each(|entry| new.add_aborted(entry));
             is_idle_marker = is_idle;
-            discards_batch = is_idle && header.has_delete_horizon() && header.base_timestamp <= now;
+            discards_batch = is_idle && is_removable;
         }
         let horizon = DeleteHorizon {
             timestamp: now.plus_millis(self.plan.config.delete_retention_ms),
@@ -307,19 +329,23 @@ impl<'a> CompactionRun<'a> {
             keys: &self.keys,
             latest_offsets: self.latest_offsets.as_ref(),
             key_map_end: self.key_map_end,
-            now,
             header,
             discards_batch,
+            removes_tombstones: is_removable,
+            has_tombstone: false,
             is_retained_by_record: Vec::new(),
             pending_lookups: Vec::new(),
         };
         let (scratch, bytes_max) = (&mut self.scratch_buffers, self.plan.config.max_decompressed_bytes);
         let mut out = Vec::new();
         let left = batch.filter_into(scratch, bytes_max, horizon, &mut newest, &mut out)?;
-        if left == FilterResult::Empty && is_producers_last_batch(&self.plan.producers, header) {
+        let is_deletion = newest.has_tombstone || is_idle_marker;
+        self.stats.blocked_batches += u64::from(is_deletion && is_expired && !is_removable);
+        if left == FilterResult::Empty && is_needed_for_producer_state(&self.plan, header) {
             batch.write_empty_batch(&mut out);
         }
-        Ok(new.add_batch(|buffer| buffer.extend_from_slice(&out))?)
+        new.add_batch(|buffer| buffer.extend_from_slice(&out))?;
+        Ok(is_deletion && is_removable)
     }
 }
 
@@ -329,11 +355,14 @@ struct LatestRecordFilter<'a> {
     latest_offsets: Option<&'a LatestOffsetBitmap>,
     /// The first offset that the key map does not cover. Records at or above this offset are not deduplicated.
     key_map_end: Offset,
-    now: Timestamp,
     header: &'a BatchHeader,
     /// Whether all records of the batch are discarded, either because its transaction was aborted or because it is a
     /// transaction marker that is no longer needed.
     discards_batch: bool,
+    /// Whether the batch's tombstones have expired and may be removed.
+    removes_tombstones: bool,
+    /// Whether a tombstone was observed.
+    has_tombstone: bool,
     is_retained_by_record: Vec<bool>,
     /// Records that still need a key map lookup, each with its index in `is_retained_by_record`.
     pending_lookups: Vec<(usize, KeyLookup)>,
@@ -341,8 +370,9 @@ struct LatestRecordFilter<'a> {
 
 impl RecordFilter for LatestRecordFilter<'_> {
     fn observe(&mut self, record: &RecordView<'_>) {
-        let should_retain =
-            !self.discards_batch && (self.header.is_control() || !is_expired_tombstone(self.header, record, self.now));
+        let is_tombstone = record.value.is_none() && !self.header.is_control();
+        self.has_tombstone |= is_tombstone;
+        let should_retain = !(self.discards_batch || (is_tombstone && self.removes_tombstones));
         let is_known = should_retain && !self.header.is_control() && record.offset < self.key_map_end;
         let Some(key) = record.key.filter(|_| is_known) else {
             // This record needs no lookup in the key map. Records without a key, which were written before compaction
@@ -365,9 +395,12 @@ impl RecordFilter for LatestRecordFilter<'_> {
     }
 }
 
-/// Returns whether the record is a tombstone whose delete horizon has passed.
-fn is_expired_tombstone(header: &BatchHeader, record: &RecordView<'_>, now: Timestamp) -> bool {
-    record.value.is_none() && header.has_delete_horizon() && header.base_timestamp <= now
+/// Returns whether a replica needs this batch's header to rebuild the producer state from the log.
+///
+/// A transactional batch is never retried once its transaction has ended, and only such batches are compacted.
+fn is_needed_for_producer_state(plan: &CleaningPlan, header: &BatchHeader) -> bool {
+    is_producers_last_batch(&plan.producers, header)
+        || (!header.is_transactional() && plan.dedup_window_offsets.contains(&header.last_offset()))
 }
 
 /// Returns whether this is the last batch that its producer wrote. That batch must be retained, because the producer's

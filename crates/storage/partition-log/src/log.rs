@@ -21,6 +21,7 @@ mod recover;
 mod retention;
 mod swap;
 mod tiered;
+mod tombstone_removal;
 mod truncate;
 mod window;
 
@@ -97,6 +98,8 @@ pub struct Log {
     recovery_point: Offset,
     /// The first dirty offset for compaction. See [`LogOptions::first_dirty_offset`].
     first_dirty_offset: Offset,
+    /// See the `tombstone_removal` module.
+    tombstone_removal_offset: Offset,
     producers: ProducerStates,
     epochs: LeaderEpochs,
     /// Index and producer snapshot files that the next flush must sync, each identified by base offset and suffix. They

@@ -65,7 +65,7 @@ pub struct ProducerEntry {
     /// `None` until that check has run.
     idle_since: Option<MonotonicTime>,
     /// Whether `batches` may be missing some of the producer's last five batches. This happens when the entry was
-    /// loaded from a snapshot, which stores only the last batch; the others can be read from the log.
+    /// loaded from a snapshot that Kafka wrote, which stores only the last batch; the others can be read from the log.
     pub(crate) has_partial_dedup_window: bool,
 }
 
@@ -245,6 +245,10 @@ impl ProducerStates {
             self.open.remove(&first);
             self.unreplicated_txns.insert(first, header.last_offset());
             return Some(first);
+        }
+        if header.is_control() {
+            // Compaction emptied this marker and kept its header for the producer epoch. Its transaction is long over.
+            return None;
         }
         if entry.batches.len() == BATCHES_MAX {
             entry.batches.pop_front();

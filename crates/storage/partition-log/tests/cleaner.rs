@@ -162,7 +162,7 @@ fn run_cleaner(disk: &Arc<FaultyMemDisk>, log: &mut Log, now: Timestamp) -> bool
         return false;
     }
     let plan = log
-        .plan_cleaning(now, bound)
+        .plan_cleaning(now, bound, end)
         .expect("the in-memory disk should not fail")
         .expect("the log should have dirty records");
     let limits = KeyMapConfig { map_bytes_max: 1 << 16, hash_seed: (1, 2) };
@@ -170,7 +170,7 @@ fn run_cleaner(disk: &Arc<FaultyMemDisk>, log: &mut Log, now: Timestamp) -> bool
         .expect("the in-memory disk should not fail");
     while let Some(segment) = cleaning.next_segment().expect("the in-memory disk should not fail") {
         let old = log
-            .swap_in_cleaned(&plan, segment)
+            .swap_in_cleaned(&plan, segment, end)
             .expect("the in-memory disk should not fail")
             .expect("the log should be unchanged since the plan");
         old.remove(disk.as_ref()).expect("the in-memory disk should not fail");
@@ -369,4 +369,68 @@ fn power_loss_during_compaction_preserves_latest_value_of_each_key() {
         }
     }
     assert!(power_losses > 300, "{power_losses} cuts");
+}
+
+fn empty_log() -> (Arc<FaultyMemDisk>, Log) {
+    let disk = Arc::new(FaultyMemDisk::new(1));
+    disk.create_dir(Path::new("/d")).expect("the in-memory disk should not fail");
+    let log = Log::create(Arc::clone(&disk) as Arc<dyn Disk>, small_segment_options(Offset::ZERO));
+    (disk, log.expect("the in-memory disk should not fail"))
+}
+
+/// Returns a new replica that has copied all of `source`.
+fn replicate(source: &mut Log) -> Log {
+    let (_, mut copy) = empty_log();
+    while copy.log_end() < source.log_end() {
+        let slice = source.read(copy.log_end(), source.log_end(), 1 << 20, true).expect("the offset should exist");
+        let bytes = source.read_slice(&slice).expect("the in-memory disk should not fail");
+        copy.append_with_gaps(Timestamp(0), &bytes).expect("the batches should be valid");
+    }
+    copy
+}
+
+/// Closes the active segment, in which a new record is written first, and compacts the log on day `day`.
+fn compact_on_day(disk: &Arc<FaultyMemDisk>, log: &mut Log, day: i64) {
+    append(log, &filler_batch());
+    log.roll().expect("the in-memory disk should not fail");
+    assert!(run_cleaner(disk, log, Timestamp(day * DAY_MS)));
+}
+
+fn producer_batch(base_sequence: i32, transactional: bool) -> Vec<u8> {
+    let (producer_id, producer_epoch) = (ProducerId(7), ProducerEpoch(0));
+    let options = BatchOptions { producer_id, producer_epoch, base_sequence, transactional, ..BatchOptions::default() };
+    let mut builder = BatchBuilder::new(options);
+    builder.append(&NewRecord { key: Some(b"filler"), value: Some(b"v"), ..NewRecord::default() });
+    builder.build()
+}
+
+#[test]
+fn replica_of_a_compacted_log_deduplicates_the_last_five_batches() {
+    let (disk, mut log) = empty_log();
+    (0..7).for_each(|sequence| append(&mut log, &producer_batch(sequence, false)));
+    compact_on_day(&disk, &mut log, 0);
+    let mut copy = replicate(&mut log);
+    let mut retry = |sequence: i32| {
+        let batch = producer_batch(sequence, false);
+        let batch = ValidBatch::from_internal_batch(&batch).expect("the batch should parse");
+        copy.append(Timestamp(0), &batch, LeaderEpoch(0)).ok().map(|appended| appended.first_offset.0)
+    };
+    assert_eq!([1, 2, 3, 4, 5, 6].map(&mut retry), [None, Some(2), Some(3), Some(4), Some(5), Some(6)]);
+}
+
+/// Regression test: a replica took the header of a removed marker for the first batch of a transaction.
+#[test]
+fn emptied_marker_does_not_open_a_transaction_on_a_new_replica() {
+    let (disk, mut log) = empty_log();
+    append(&mut log, &producer_batch(0, true));
+    let abort = ControlRecord::Abort(EndTxnMarker { coordinator_epoch: 1 });
+    append(&mut log, &end_txn_batch(ProducerId(7), ProducerEpoch(1), Timestamp(0), &abort));
+    [0, 2, 4].into_iter().for_each(|day| compact_on_day(&disk, &mut log, day));
+    assert_eq!(log.tombstone_removal_offset(), Offset(2), "the marker should have been removed");
+    let copy = replicate(&mut log);
+    let epochs: Vec<_> = copy.producers().iter().map(|(_, producer)| producer.epoch).collect();
+    assert_eq!((copy.producers().first_unstable_offset(copy.log_end()), epochs), (None, vec![ProducerEpoch(1)]));
+    let (reopened, _) =
+        Log::open(Arc::new(disk.crash()), small_segment_options(Offset::ZERO)).expect("the log should open");
+    assert_eq!(reopened.tombstone_removal_offset(), Offset(2), "the offset should survive a power loss");
 }

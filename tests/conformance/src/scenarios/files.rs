@@ -160,6 +160,7 @@ fn run_workload(context: &ScenarioContext<'_>, kind: BrokerKind) -> Result<Decod
     let mut files = read_decoded_files(context, &plan)?;
     let time_range = if kind == BrokerKind::Kafka { RECORD_TIMESTAMP_RANGE } else { started..=unix_ms()? };
     for (name, lines) in files.iter_mut().filter(|(name, _)| name.ends_with(".snapshot")) {
+        retain_last_entry_per_producer(lines);
         lines.iter_mut().try_for_each(|line| mask_timestamps(line, &time_range)).context(name)?;
     }
     files.insert("the metadata's snapshot".to_owned(), snapshot);
@@ -175,6 +176,15 @@ fn unix_ms() -> Result<u64, TestError> {
     let now =
         std::time::UNIX_EPOCH.elapsed().map_err(|error| TestError::Failed(format!("reading the clock: {error}")))?;
     Ok(u64::try_from(now.as_millis()).unwrap_or(u64::MAX))
+}
+
+/// Reduces a producer snapshot dump to the entries that Kafka uses. Thalweg writes an entry for each of a producer's
+/// last five batches, and Kafka keeps the last one.
+fn retain_last_entry_per_producer(lines: &mut Vec<String>) {
+    let producer = |line: &str| Some(line.strip_prefix("producerId: ")?.split(' ').next()?.to_owned());
+    lines.reverse();
+    lines.dedup_by(|one, other| producer(one).is_some() && producer(one) == producer(other));
+    lines.reverse();
 }
 
 /// Checks that each timestamp in a line of a producer snapshot dump is within `time_range`, then masks it.

@@ -7,7 +7,7 @@ use crate::Coordinators;
 use parking_lot::Mutex;
 use partition::partition::{Partition, WakeupSignal};
 use share_coordinator::coordinator::{Reply, UNINITIALIZED_START_OFFSET};
-use share_coordinator::{SharePartition, SharePartitionKey, StateUpdate, StateWrite};
+use share_coordinator::{LeaderEpochStarts, SharePartition, SharePartitionKey, StateUpdate, StateWrite};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use types::{ApiError, ErrorCode, LeaderEpoch, MonotonicTime, Timestamp};
@@ -189,7 +189,10 @@ async fn read_persisted_state(
     coordinators: &Arc<Coordinators>,
     share_partition: &HostedSharePartition,
 ) -> Result<(i32, SharePartition), ApiError> {
-    let request = ShareStateRequest::Read { leader_epoch: share_partition.epoch.0 };
+    // The epoch history is incomplete while the log waits to be restored from tiered storage.
+    share_partition.partition.check_epoch(share_partition.epoch)?;
+    let epochs = LeaderEpochStarts::new(share_partition.partition.epoch_history().0.entries());
+    let request = ShareStateRequest::Read { leader_epoch: share_partition.epoch.0, epochs };
     let Reply::Read { state_epoch, start, batches } =
         persister::send_with_retry(coordinators, &share_partition.key, &request).await?
     else {

@@ -3,10 +3,14 @@
 use crate::Coordinators;
 use crate::coordinators::{CoordinatorStateMachine, ReplyReceiver, ShareCoordinator};
 use network::{PeerAddress, PeerError, PeerRequest};
+use protocol::custom_tagged_fields::LEADER_EPOCH_HISTORY_TAG;
 use protocol::messages as m;
 use protocol::messages::write_share_group_state_request::WriteShareGroupStateRequest;
+use protocol::wire::UnknownTags;
 use share_coordinator::coordinator::{InitialState, Reply};
-use share_coordinator::{SharePartitionKey, ShareStateSummary, ShareStates, StateBatch, StateUpdate};
+use share_coordinator::{
+    LeaderEpochStarts, SharePartitionKey, ShareRewind, ShareStateSummary, ShareStates, StateBatch, StateUpdate,
+};
 use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::Duration;
@@ -33,6 +37,8 @@ pub enum ShareStateRequest {
     Read {
         /// The leader epoch of the requesting leader.
         leader_epoch: i32,
+        /// The leader epoch history of the leader's log.
+        epochs: LeaderEpochStarts,
     },
     /// WriteShareGroupState.
     Write(StateUpdate),
@@ -125,11 +131,24 @@ pub fn submit_local(
     let index = ShareCoordinator::partition_for(&coordinators.context.image(), &key.to_string())?;
     coordinators.share_states.submit(index, |states, now, ticket, effects| match op {
         ShareStateRequest::Initialize(initial) => states.initialize(now, ticket, key, *initial, effects),
-        ShareStateRequest::Read { leader_epoch } => states.read(now, ticket, key, *leader_epoch, effects),
+        ShareStateRequest::Read { leader_epoch, epochs } => {
+            if let Some(rewind) = states.read(now, ticket, key, *leader_epoch, epochs, effects) {
+                report_rewind(coordinators, key, rewind);
+            }
+        }
         ShareStateRequest::Write(written) => states.write(now, ticket, key, written, effects),
         ShareStateRequest::Summary => states.read_summary(ticket, key, effects),
         ShareStateRequest::Delete => states.delete(ticket, key, effects),
     })
+}
+
+fn report_rewind(coordinators: &Coordinators, key: &SharePartitionKey, rewind: ShareRewind) {
+    let ShareRewind { previous_start, truncation_offset } = rewind;
+    coordinators.context.metrics.share_groups.rewinds.add(1);
+    tracing::warn!(
+        share = %key, previous_start, truncation_offset,
+        "rewound the share-partition because its log was truncated; delivering the records that replaced the lost ones"
+    );
 }
 
 /// Sends a state update to the share coordinator without waiting for the result. If the update is lost, the record's
@@ -202,10 +221,11 @@ async fn send_remote(
             });
             result.await.map_err(network_error)?
         }
-        ShareStateRequest::Read { leader_epoch } => {
+        ShareStateRequest::Read { leader_epoch, epochs } => {
             use m::read_share_group_state_request as r;
             let (partition, leader_epoch) = (key.partition, *leader_epoch);
-            let partition = r::PartitionData { partition, leader_epoch, ..r::PartitionData::default() };
+            let unknown_tags = UnknownTags::single(LEADER_EPOCH_HISTORY_TAG, epochs.to_bytes());
+            let partition = r::PartitionData { partition, leader_epoch, unknown_tags };
             let topic = r::ReadStateData { topic_id, partitions: vec![partition], ..Default::default() };
             let request = r::ReadShareGroupStateRequest { group_id, topics: vec![topic], ..Default::default() };
             let result = peers.send_request(to, &request, SHARE_STATE_API_VERSION, REQUEST_TIMEOUT, |result| {

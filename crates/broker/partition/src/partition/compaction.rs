@@ -1,9 +1,11 @@
-//! Compaction of a partition's log: which segments may be cleaned, and when the new segments take effect.
+//! Compaction of a partition's log: which segments may be cleaned, and when the new segments take effect. The
+//! rules that coordinate compaction between replicas are in `crates/broker/replication/src/replica/compaction.rs`.
 
-use super::{LockedPartitionState, Partition};
+use super::{LockedPartitionState, Partition, offline_error};
 use partition_log::{CleanableStats, CleanedSegment, CleaningPlan, DelayedDeletion, DiskError, ReadError};
+use replication::LeaderCompactionState;
 use std::sync::atomic::Ordering;
-use types::{Offset, Timestamp};
+use types::{ApiError, LeaderEpoch, MonotonicTime, NodeId, Offset, Timestamp};
 
 impl LockedPartitionState {
     /// Returns the offset below which the log is on disk. With `durability=pagecache`, this offset advances only when
@@ -14,6 +16,24 @@ impl LockedPartitionState {
 
     fn has_unsynced_closed_segment(&self) -> bool {
         !self.replica.requires_fsync() && self.synced_end_offset() < self.log.active_segment_base()
+    }
+
+    /// Returns the offset below which all replicas, including a future log, have the tombstones and transaction markers.
+    fn tombstone_removal_bound(&self) -> Offset {
+        let bound = self.replica.tombstone_removal_bound();
+        self.future_log_end.as_deref().map_or(bound, |copied| bound.min(*copied))
+    }
+
+    /// Returns the tombstone removal offset to report to followers, or `None` if compaction does not concern them.
+    pub(super) fn reported_removal_offset(&self) -> Option<Offset> {
+        Some(self.log.tombstone_removal_offset()).filter(|offset| self.log.config().is_compacted || offset.0 > 0)
+    }
+
+    /// Returns the time by which compaction judges the age of records, or `None` if compaction must wait for the leader.
+    fn compaction_time(&self, now: MonotonicTime, wall: Timestamp) -> Option<Timestamp> {
+        // A follower that has not heard from its leader removes no tombstones. Without a minimum compaction lag, its
+        // own clock therefore cannot make it remove anything early.
+        self.replica.leader_wall_time(now, wall).or((self.log.config().min_compaction_lag_ms == 0).then_some(wall))
     }
 }
 
@@ -35,20 +55,21 @@ impl Partition {
     }
 
     /// Returns statistics on the uncompacted part of the log, or `None` if the log is not worth compacting yet.
-    pub(crate) fn cleanable_stats(&self, now: Timestamp) -> Option<CleanableStats> {
+    pub(crate) fn cleanable_stats(&self, wall: Timestamp) -> Option<CleanableStats> {
         if !self.config.load().is_compacted || self.is_uncleanable() {
             return None;
         }
         let mut state = self.lock();
-        let bound = self.cleanable_end_offset(&state);
+        let (now, bound) = (state.compaction_time(self.now(), wall)?, self.cleanable_end_offset(&state));
         if state.deleted { None } else { state.log.cleanable_stats(now, bound).ok().flatten() }
     }
 
     /// Returns a compaction plan, if there is anything to compact.
-    pub(crate) fn plan_cleaning(&self, now: Timestamp) -> Result<Option<CleaningPlan>, ReadError> {
+    pub(crate) fn plan_cleaning(&self, wall: Timestamp) -> Result<Option<CleaningPlan>, ReadError> {
         let mut state = self.lock();
-        let bound = self.cleanable_end_offset(&state);
-        if state.deleted { Ok(None) } else { state.log.plan_cleaning(now, bound) }
+        let Some(now) = state.compaction_time(self.now(), wall).filter(|_| !state.deleted) else { return Ok(None) };
+        let (bound, removal_bound) = (self.cleanable_end_offset(&state), state.tombstone_removal_bound());
+        state.log.plan_cleaning(now, bound, removal_bound)
     }
 
     /// Returns whether the plan's files may have been removed by topic deletion, retention or truncation.
@@ -57,19 +78,79 @@ impl Partition {
         state.deleted || state.log.is_plan_stale(plan)
     }
 
-    /// Swaps in a cleaned segment. Returns `None` if the log has changed since the plan was made.
+    /// Swaps in a cleaned segment. Returns `None` if the log has changed since the plan was made, or if a replica
+    /// that was added since then needs a tombstone or transaction marker that the segment lacks.
     pub(crate) fn swap_cleaned_segment(
         &self,
         plan: &CleaningPlan,
         segment: CleanedSegment,
     ) -> Result<Option<DelayedDeletion>, DiskError> {
         let mut state = self.lock();
-        if state.deleted { Ok(None) } else { state.log.swap_in_cleaned(plan, segment) }
+        let removal_bound = state.tombstone_removal_bound();
+        if state.deleted { Ok(None) } else { state.log.swap_in_cleaned(plan, segment, removal_bound) }
     }
 
-    /// Records that the log is compacted below `offset`.
-    pub(crate) fn set_cleaner_offset(&self, offset: Offset) {
-        self.lock().log.set_cleaner_offset(offset);
+    /// Records that executing `plan` has compacted the log below `offset`, unless the log has changed since the plan.
+    pub(crate) fn set_cleaner_offset(&self, plan: &CleaningPlan, offset: Offset) {
+        let mut state = self.lock();
+        if !state.log.is_plan_stale(plan) {
+            state.log.set_cleaner_offset(offset);
+        }
+    }
+
+    /// Marks all of a compacted log as dirty, in preparation for a full truncation. Returns whether the cleaner
+    /// checkpoint must be written.
+    pub fn reset_cleaner_offset(&self) -> bool {
+        let mut state = self.lock();
+        let was_cleaned = state.log.config().is_compacted && state.log.cleaner_offset() > Offset::ZERO;
+        if was_cleaned {
+            state.log.set_cleaner_offset(Offset::ZERO);
+        }
+        was_cleaned
+    }
+
+    /// Returns the follower that keeps this leader from removing tombstones and transaction markers from the compacted
+    /// part of the log, and that follower's fetch offset.
+    pub fn follower_blocking_tombstone_removal(&self) -> Option<(NodeId, Offset)> {
+        if !self.config.load().is_compacted {
+            return None;
+        }
+        let state = self.lock();
+        state.replica.slowest_follower().filter(|(_, end)| *end < state.log.cleaner_offset())
+    }
+
+    /// Applies the compaction state in a fetch response from the leader of `epoch`. Call this before appending the
+    /// response's records. `report` is `None` if the response has no such state.
+    ///
+    /// Returns false if this log may have missed tombstones or transaction markers and must be truncated fully.
+    ///
+    /// # Errors
+    /// Returns NOT_LEADER_OR_FOLLOWER if the response is from a stale epoch, or a storage error.
+    pub fn on_leader_compaction_state(
+        &self,
+        epoch: LeaderEpoch,
+        report: Option<LeaderCompactionState>,
+        high_watermark: Offset,
+    ) -> Result<bool, ApiError> {
+        if report.is_none() && !self.config.load().is_compacted {
+            return Ok(true);
+        }
+        let mut state = self.lock();
+        state.check_is_follower(epoch)?;
+        let log_end = state.log.log_end();
+        let is_empty = state.log.log_start() >= log_end && state.log.producers().is_empty();
+        if !state.replica.on_leader_compaction_state(self.now(), report, high_watermark, is_empty) {
+            return Ok(false);
+        }
+        // The records that are about to be copied have the same gaps as the leader's.
+        if let Some(report) = report.filter(|report| report.removal_offset > log_end)
+            && let Err(error) = state.log.raise_tombstone_removal_offset(report.removal_offset)
+        {
+            drop(state);
+            self.dir_context.load().committer.report_failure(&error);
+            return Err(offline_error(&error));
+        }
+        Ok(true)
     }
 
     /// Marks the log as corrupt, so that the cleaner skips it from now on.

@@ -54,6 +54,19 @@ impl Partition {
         self.lock().log.producers().producers_before(from)
     }
 
+    /// Starts the copy to a future log over. Returns the offset at which the new future log must start.
+    pub(crate) fn restart_future_log(&self) -> Offset {
+        let mut state = self.lock();
+        let start = state.log.local_start();
+        state.future_log_end = Some(Box::new(start));
+        start
+    }
+
+    /// Forgets the future log of an abandoned move, so that compaction no longer retains tombstones for it.
+    pub(crate) fn forget_future_log(&self) {
+        self.lock().future_log_end = None;
+    }
+
     /// Reads the next batches to copy to a future log. `from` is the future log's end offset, or `None` for a new
     /// future log.
     /// Only committed batches are returned, because uncommitted ones may still be truncated. The result is empty if the
@@ -119,7 +132,8 @@ impl Partition {
             state.future_log_end = Some(Box::new(copy.log_end()));
             return Err((LogDirMoveError::NotCaughtUp, Box::new(copy)));
         }
-        let synced = copy.prepare_sync().and_then(|ticket| {
+        let inherited = copy.raise_tombstone_removal_offset(state.log.tombstone_removal_offset());
+        let synced = inherited.and_then(|()| copy.prepare_sync()).and_then(|ticket| {
             partition_log::commit_pending_syncs(to.dir.disk().as_ref(), to.dir.path(), None, ticket.as_slice())?;
             to.wal.await_commit_and_check_failure()?;
             exchange(&copy)

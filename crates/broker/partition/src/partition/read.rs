@@ -55,6 +55,9 @@ pub struct ReadOutcome {
     pub can_join_isr: bool,
     /// The preferred read replica for the consumer.
     pub preferred_read_replica: Option<NodeId>,
+    /// The offset below which tombstones and transaction markers may have been removed. Set only for the followers of a
+    /// partition that is or was compacted.
+    pub tombstone_removal_offset: Option<Offset>,
 }
 
 impl ReadOutcome {
@@ -307,6 +310,7 @@ impl Partition {
             diverging,
             can_join_isr: request.follower.is_some_and(|(follower, ..)| state.replica.can_join_isr(follower.node)),
             preferred_read_replica: None,
+            tombstone_removal_offset: request.follower.and_then(|_| state.reported_removal_offset()),
         };
         let read = if diverging.is_some() || is_delayed { Ok(()) } else { state.read_into(request, &mut outcome) };
         drop(state);

@@ -75,7 +75,8 @@ impl Partition {
         })
     }
 
-    /// Applies retention and expires idle producers.
+    /// Applies retention and expires idle producers. Only the leader deletes records by age; followers adopt its log
+    /// start offset.
     pub fn run_maintenance(&self, now: MonotonicTime, wall: Timestamp) -> Option<DelayedDeletion> {
         let mut state = self.lock();
         if state.log.offline_error().is_some() || state.deleted {
@@ -83,7 +84,11 @@ impl Partition {
         }
         state.log.expire_producers(now);
         let high_watermark = state.replica.high_watermark();
-        let deletion = match state.log.apply_retention(wall, high_watermark) {
+        let applied = match state.replica.is_leader() {
+            true => state.log.apply_retention(wall, high_watermark),
+            false => state.log.apply_follower_retention(wall, high_watermark),
+        };
+        let deletion = match applied {
             Ok(deletion) => deletion?,
             Err(error) => {
                 tracing::error!(partition = %self.tp, %error, "failed to apply the retention policy to the log");
@@ -95,7 +100,9 @@ impl Partition {
         };
         let (log_start, config) = (state.log.log_start(), state.log.config());
         let (retention_ms, retention_bytes) = (config.retention_ms, config.retention_bytes);
+        let followers = state.take_follower_waiters();
         drop(state);
+        wake_all(followers);
         let segments = deletion.paths.iter().filter(|path| path.to_string_lossy().ends_with(".log.deleted")).count();
         tracing::info!(partition = %self.tp, segments, %log_start, retention_ms, retention_bytes, "deleted old segments due to retention");
         Some(deletion)

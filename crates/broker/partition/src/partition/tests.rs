@@ -1,4 +1,5 @@
 mod commit_batching;
+mod replica_cleanup;
 
 use super::append::CommitRequester;
 use super::{CommitGroup, Partition, PartitionEvent, WakeupSignal, log_config};

@@ -2,7 +2,7 @@
 //! This happens if the logs have diverged, or if the leader has deleted those records or moved them to tiered storage.
 //! In this module, `Err(None)` means that the leader did not respond. The fetcher then retries after a backoff.
 
-use super::{Fetcher, REQUEST_TIMEOUT};
+use super::{FetchOutcome, Fetcher, REQUEST_TIMEOUT, log_fetch_error};
 use crate::PartitionKey;
 use node_context::broker_config;
 use partition::flush::write_offset_checkpoint;
@@ -10,11 +10,14 @@ use partition::partition::{FetchPosition, Partition};
 use partition_log::checkpoint_name::{
     CLEANER_CHECKPOINT_FILE, HIGH_WATERMARK, LOG_START, RECOVERY_POINT_CHECKPOINT_FILE,
 };
+use protocol::custom_tagged_fields::LEADER_COMPACTION_TAG;
+use protocol::messages::fetch_response::PartitionData;
 use protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
 use protocol::messages::offset_for_leader_epoch_request::{
     OffsetForLeaderEpochRequest, OffsetForLeaderPartition, OffsetForLeaderTopic,
 };
 use remote_log_runtime::RemoteLogAuxState;
+use replication::LeaderCompactionState;
 use std::borrow::Cow;
 use types::{ApiError, ErrorCode, LeaderEpoch, Offset};
 
@@ -102,6 +105,33 @@ impl Fetcher {
         !is_electable && partition.checkpoints().high_watermark < start
     }
 
+    /// Passes the leader's compaction state to the partition. Returns an outcome if the response's records must not be
+    /// appended.
+    pub(super) fn check_leader_compaction(
+        &self,
+        partition: &Partition,
+        position: FetchPosition,
+        data: &PartitionData<'_>,
+    ) -> Option<FetchOutcome> {
+        let report = data.unknown_tags.get(LEADER_COMPACTION_TAG).and_then(LeaderCompactionState::from_bytes);
+        match partition.on_leader_compaction_state(position.leader_epoch, report, Offset(data.high_watermark)) {
+            Ok(true) => None,
+            Ok(false) => {
+                tracing::warn!(
+                    partition = %partition.tp, leader = %self.leader, log_end = %position.log_end,
+                    "the leader has removed tombstones or transaction markers that this replica lacks; replicating the \
+                     partition again from the start"
+                );
+                self.deps.context.metrics.cleaner.replica_resets.add(1);
+                Some(FetchOutcome::MissedTombstones(Offset(data.log_start_offset)))
+            }
+            Err(error) => {
+                log_fetch_error(partition, &error);
+                Some(FetchOutcome::Failed)
+            }
+        }
+    }
+
     /// Truncates the log fully and restarts it at `start`.
     pub(super) fn truncate_fully_and_start_at(
         &self,
@@ -111,6 +141,10 @@ impl Fetcher {
     ) -> Result<(), Option<ApiError>> {
         partition.prepare_truncation(epoch, (LeaderEpoch::NONE, Offset::ZERO))?;
         self.write_checkpoint(partition, RECOVERY_POINT_CHECKPOINT_FILE)?;
+        // A stale cleaner offset would mark the records that are replicated next as compacted after a restart.
+        if partition.reset_cleaner_offset() {
+            self.write_checkpoint(partition, CLEANER_CHECKPOINT_FILE)?;
+        }
         Ok(partition.truncate_fully_and_start_at(epoch, start)?)
     }
 

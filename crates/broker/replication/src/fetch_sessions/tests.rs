@@ -26,7 +26,13 @@ fn session_request(session_id: i32, epoch: i32, partitions: &[i32]) -> SessionRe
 }
 
 fn empty_response(high_watermark: i64) -> PartitionResponseSummary {
-    PartitionResponseSummary { high_watermark, log_start: 0, must_respond: false, failed: false }
+    PartitionResponseSummary {
+        high_watermark,
+        log_start: 0,
+        tombstone_removal_offset: -1,
+        must_respond: false,
+        failed: false,
+    }
 }
 
 fn open_session(sessions: &mut FetchSessions, partitions: &[i32]) -> i32 {

@@ -53,6 +53,8 @@ fn update_gauges(broker: &Broker) {
         &metrics.full_log_dirs,
         broker.replica_manager.log_dirs.iter().filter(|dir| dir.space_budget.is_full()).count(),
     );
+    let blocked = partitions.iter().filter_map(|partition| partition.follower_blocking_tombstone_removal());
+    set_gauge(&metrics.cleaner.tombstone_removal_blocked_partitions, blocked.count());
     broker.coordinators.groups.update_metrics();
     broker.coordinators.transactions.update_txn_metrics();
     broker.coordinators.share_states.update_share_metrics();

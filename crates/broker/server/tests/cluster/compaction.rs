@@ -8,6 +8,7 @@ use client::{
 };
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
+use std::path::PathBuf;
 
 /// The minimum segment size.
 const SEGMENT_BYTES: u64 = 1 << 20;
@@ -169,4 +170,82 @@ async fn corrupt_log_is_marked_uncleanable_and_reported() {
     create_topic(&client, "next").await;
     fill_segments(&client, "next", 3).await;
     wait_until("the cleaner compacts the next topic", async || cluster.has_file(1, "next-0", "deleted")).await;
+}
+
+async fn send_keyed(producer: &Producer, key: &[u8], value: Option<&[u8]>) {
+    let record = ProducerRecord { key: Some(key), value, ..ProducerRecord::default() };
+    let delivery = producer.send("t", &record).await.expect("the record should be buffered");
+    delivery.wait().await.expect("the record should be acknowledged");
+}
+
+/// Returns the contents of the offset checkpoints of a node and of the files of its replica of `t`.
+fn read_replica_files(cluster: &Cluster, id: usize) -> BTreeMap<PathBuf, Vec<u8>> {
+    let list = |dir: PathBuf| std::fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path());
+    let dir = cluster.data_dir_of(id);
+    let checkpoints = list(dir.to_owned()).filter(|path| path.to_string_lossy().ends_with("-checkpoint"));
+    let files = checkpoints.chain(list(dir.join("t-0")));
+    files.filter_map(|path| Some((path.clone(), std::fs::read(path).ok()?))).collect()
+}
+
+/// Returns whether a node's segments of `t` contain these bytes.
+fn log_contains(cluster: &Cluster, id: usize, text: &[u8]) -> bool {
+    let files = read_replica_files(cluster, id);
+    let mut segments = files.iter().filter(|(path, _)| path.extension().is_some_and(|suffix| suffix == "log"));
+    segments.any(|(_, bytes)| bytes.windows(text.len()).any(|window| window == text))
+}
+
+/// Node 3 misses a tombstone twice. The first time it is offline, and the leader waits for it. The second time it
+/// returns with old files after the tombstone is gone, and must replicate the partition again.
+#[tokio::test]
+async fn replica_that_misses_a_tombstone_does_not_keep_the_deleted_key() {
+    const KEY: &[u8] = b"deleted key";
+    const REMOVAL_FILE: &str = "t-0/thalweg.tombstone-removal-offset";
+    let configs = [("log.cleaner.backoff.ms", "20"), ("thalweg.metrics.listen", "127.0.0.1:0")];
+    let mut cluster = Cluster::start_with("absent", 3, 1, &configs);
+    cluster.wait_ready().await;
+    let client = connect_client(&cluster).await;
+    let configs = [
+        ("cleanup.policy", "compact"),
+        ("delete.retention.ms", "0"),
+        ("min.cleanable.dirty.ratio", "0"),
+        ("segment.ms", "1"),
+    ];
+    let configs = configs.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
+    let topic =
+        NewTopic { name: "t".to_owned(), assignments: [(0, vec![2, 3])].into(), configs, ..NewTopic::default() };
+    Admin::new(client.clone()).create_topic(&topic, false).await.expect("the topic should be created");
+    let producer = Producer::new(client, ProducerOptions::default()).await.expect("the producer should be created");
+    send_keyed(&producer, KEY, Some(b"old value")).await;
+    cluster.stop(3).await;
+    let backup = read_replica_files(&cluster, 3);
+    send_keyed(&producer, KEY, None).await;
+    let write_until = async |description: &str, is_done: &dyn Fn() -> bool| {
+        wait_until(description, async || {
+            send_keyed(&producer, b"filler", Some(b"v")).await;
+            is_done()
+        })
+        .await;
+    };
+    for _ in 0..3 {
+        let cleaned = || cluster.read_text(2, "cleaner-offset-checkpoint");
+        let before = cleaned();
+        write_until("the leader compacts its log", &|| cleaned() != before).await;
+    }
+    assert!(!cluster.log_dir_contains_file(2, REMOVAL_FILE), "the leader should retain the tombstone");
+    assert!(cluster.scrape_all_metrics().await.contains("thalweg_tombstone_removal_blocked_partitions 1"));
+
+    cluster.start_node(3);
+    let is_removed = |id| cluster.log_dir_contains_file(id, REMOVAL_FILE) && !log_contains(&cluster, id, KEY);
+    write_until("both replicas remove the tombstone", &|| is_removed(2) && is_removed(3)).await;
+    assert!(!cluster.scrape_all_metrics().await.contains("thalweg_compacted_replica_resets_total 1"));
+
+    cluster.stop(3).await;
+    read_replica_files(&cluster, 3).keys().for_each(|path| std::fs::remove_file(path).expect("the file should exist"));
+    backup.iter().for_each(|(path, bytes)| std::fs::write(path, bytes).expect("the file should be writable"));
+    cluster.start_node(3);
+    cluster.wait_ready().await;
+    let was_reset = async || cluster.scrape_all_metrics().await.contains("thalweg_compacted_replica_resets_total 1");
+    wait_until("the replica starts over", was_reset).await;
+    cluster.wait_in_sync("t", 2).await;
+    assert!(log_contains(&cluster, 3, b"filler") && !log_contains(&cluster, 3, KEY));
 }

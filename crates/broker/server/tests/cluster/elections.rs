@@ -1,13 +1,20 @@
 //! Leader election after all in-sync replicas are lost (KIP-966).
 
 use super::nodes::{Cluster, wait_until};
+use super::share_groups::{consume_and_acknowledge, new_share_consumer, set_offset_reset_earliest};
 use crate::{consume_values, produce};
 use client::{Admin, ConfigResource, NewTopic, Producer, ProducerOptions};
 use std::collections::BTreeMap;
 
 /// Starts a cluster with node 1 as the controller. Topic `t` is on nodes 2 and 3 and has three records.
 async fn start_cluster_with_topic(name: &str, min_in_sync: &str) -> (Cluster, Admin, Producer) {
-    let cluster = Cluster::start_with(name, 3, 1, &[("auto.leader.rebalance.enable", "false")]);
+    let configs = [
+        ("auto.leader.rebalance.enable", "false"),
+        ("offsets.topic.num.partitions", "1"),
+        ("share.coordinator.state.topic.min.isr", "1"),
+        ("share.coordinator.state.topic.num.partitions", "1"),
+    ];
+    let cluster = Cluster::start_with(name, 3, 1, &configs);
     cluster.wait_ready().await;
     let admin = Admin::new(crate::connect_client(&cluster).await);
     let configs = BTreeMap::from([("min.insync.replicas".to_owned(), min_in_sync.to_owned())]);
@@ -56,4 +63,29 @@ async fn producer_resumes_on_offline_partition_once_unclean_election_is_enabled(
     wait_for_leader(&admin, 3).await;
     produce(&producer, "t", 3..6).await;
     assert_eq!(consume_values(admin.client(), "t", 6).await, (0..6).collect::<Vec<_>>());
+}
+
+/// The new leader writes more records than were lost, so the group's start offset is not beyond the log end offset.
+#[tokio::test]
+async fn share_group_receives_the_records_written_after_an_unclean_election() {
+    let (mut cluster, admin, producer) = start_cluster_with_topic("unclean-share", "1").await;
+    let consume = async |count| {
+        let mut member = new_share_consumer(admin.client(), "workers");
+        let received = consume_and_acknowledge(&mut member, count, false).await;
+        member.leave().await.expect("the member should leave the group");
+        received.into_iter().map(|(value, _)| value).collect::<Vec<_>>()
+    };
+    set_offset_reset_earliest(admin.client(), "workers").await;
+    assert_eq!(consume(3).await, [0, 1, 2]);
+    cluster.stop(3).await;
+    produce(&producer, "t", 100..103).await;
+    assert_eq!(consume(3).await, [100, 101, 102]);
+    cluster.stop(2).await;
+    wait_for_leader(&admin, -1).await;
+    cluster.start_node(3);
+    cluster.wait_ready().await;
+    let failures = admin.elect_leaders(Some(&[("t".to_owned(), 0)]), true).await;
+    assert!(failures.expect("the controller should respond").is_empty());
+    produce(&producer, "t", 3..8).await;
+    assert_eq!(consume(5).await, [3, 4, 5, 6, 7]);
 }

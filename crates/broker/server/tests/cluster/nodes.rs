@@ -309,6 +309,11 @@ impl Cluster {
         std::fs::write(path, bytes).expect("the file should be writable");
     }
 
+    /// Returns the path of a node's log directory.
+    pub(crate) fn data_dir_of(&self, id: usize) -> &Path {
+        &self.members[id - 1].dir
+    }
+
     /// Removes a partition's directory from a stopped node.
     pub(crate) fn remove_partition_dir(&self, id: usize, partition: &str) {
         std::fs::remove_dir_all(self.members[id - 1].dir.join(partition))

@@ -17,6 +17,8 @@ pub struct ShareMetrics {
     pub acknowledgements: Counter,
     /// Records whose acquisition lock expired.
     pub expired_locks: Counter,
+    /// Share-partitions whose delivery state was rewound after a log truncation.
+    pub rewinds: Counter,
     /// Records written to a dead-letter topic.
     pub dead_letters_written: Counter,
     /// Records that could not be written to their dead-letter topic.
@@ -33,6 +35,7 @@ impl ShareMetrics {
             "thalweg_share_deliveries_total" => write_sample(out, row.name, "", self.deliveries.get()),
             "thalweg_share_acknowledgements_total" => write_sample(out, row.name, "", self.acknowledgements.get()),
             "thalweg_share_expired_locks_total" => write_sample(out, row.name, "", self.expired_locks.get()),
+            "thalweg_share_partition_rewinds_total" => write_sample(out, row.name, "", self.rewinds.get()),
             "thalweg_share_dead_letters_total" => {
                 for (name, count) in [("written", &self.dead_letters_written), ("lost", &self.dead_letters_lost)] {
                     write_sample(out, row.name, &format!("{label}=\"{name}\""), count.get());
@@ -52,6 +55,7 @@ impl ShareMetrics {
             &self.deliveries,
             &self.acknowledgements,
             &self.expired_locks,
+            &self.rewinds,
             &self.dead_letters_written,
             &self.dead_letters_lost,
         ] {

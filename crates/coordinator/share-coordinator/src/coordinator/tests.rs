@@ -7,7 +7,7 @@ use coordinator_core::testing::{TestDriver, run_random_steps};
 use metadata::MetadataChanges;
 use protocol::messages::partition_record::PartitionRecord;
 use protocol::messages::topic_record::TopicRecord;
-use types::{MonotonicTime, SeededRng, Timestamp};
+use types::{LeaderEpoch, MonotonicTime, Offset, SeededRng, Timestamp};
 
 const TOPIC: Uuid = Uuid(7);
 const NOW: CurrentTime = CurrentTime { monotonic: MonotonicTime(0), wall: Timestamp(1_000) };
@@ -49,6 +49,15 @@ fn write(states: &mut ShareStates, written: StateUpdate) -> (Result<Reply, Error
     run_and_apply(states, |states, effects| states.write(NOW, PendingRequestId(0), &key(0), &written, effects))
 }
 
+/// Reads the state as the leader of `epoch`, whose log has the given epochs and start offsets.
+fn read(states: &mut ShareStates, epoch: i32, history: &[(i32, i64)]) -> (Result<Reply, ErrorCode>, Vec<Record>) {
+    let entries: Vec<_> = history.iter().map(|(epoch, start)| (LeaderEpoch(*epoch), Offset(*start))).collect();
+    let epochs = LeaderEpochStarts::from_bytes(&LeaderEpochStarts::new(&entries).to_bytes());
+    run_and_apply(states, |states, effects| {
+        states.read(NOW, PendingRequestId(0), &key(0), epoch, &epochs, effects);
+    })
+}
+
 fn state_write(start: i64, complete_count: i32, batches: &[StateBatch]) -> StateUpdate {
     StateUpdate { state_epoch: 2, leader_epoch: 0, start, complete_count, batches: batches.to_vec() }
 }
@@ -78,8 +87,7 @@ fn updates_and_snapshots_match_kafka() {
     let (_, records) = write(&mut states, state_write(1, 3, &[batch(4, 4, ACKNOWLEDGED, 1)]));
     let [Record::Snapshot(_, Some(snapshot))] = &records[..] else { panic!("{records:?}") };
     assert_eq!((snapshot.snapshot_epoch, snapshot.state_epoch, snapshot.start_offset), (1, 2, 1));
-    let (reply, _) =
-        run_and_apply(&mut states, |states, effects| states.read(NOW, PendingRequestId(0), &key(0), 0, effects));
+    let (reply, _) = read(&mut states, 0, &[]);
     let batches = vec![batch(1, 1, AVAILABLE, 2), batch(2, 2, ARCHIVED, 1), batch(3, 4, ACKNOWLEDGED, 1)];
     assert_eq!(reply, Ok(Reply::Read { state_epoch: 2, start: 1, batches }));
 }
@@ -87,13 +95,10 @@ fn updates_and_snapshots_match_kafka() {
 #[test]
 fn stale_leader_and_state_epochs_are_fenced() {
     let mut states = initialized_states();
-    let read = |states: &mut ShareStates, epoch| {
-        run_and_apply(states, |states, effects| states.read(NOW, PendingRequestId(0), &key(0), epoch, effects))
-    };
-    let (_, records) = read(&mut states, 3);
+    let (_, records) = read(&mut states, 3, &[]);
     assert_eq!(records.len(), 1, "the new leader epoch should be persisted");
-    assert_eq!(read(&mut states, 3).1, []);
-    assert_eq!(read(&mut states, 2).0, Err(ErrorCode::FencedLeaderEpoch));
+    assert_eq!(read(&mut states, 3, &[]).1, []);
+    assert_eq!(read(&mut states, 2, &[]).0, Err(ErrorCode::FencedLeaderEpoch));
     assert_eq!(write(&mut states, state_write(0, 0, &[])).0, Err(ErrorCode::FencedLeaderEpoch));
     let initial = InitialState { state_epoch: 5, start: 9 };
     let (reply, _) = run_and_apply(&mut states, |states, effects| {
@@ -106,6 +111,41 @@ fn stale_leader_and_state_epochs_are_fenced() {
         run_and_apply(&mut states, |states, effects| states.read_summary(PendingRequestId(0), &key(0), effects));
     let summary = ShareStateSummary { state_epoch: 5, leader_epoch: 0, start: 9, complete_count: 0 };
     assert_eq!(reply, Ok(Reply::Summary(summary)));
+}
+
+#[test]
+fn state_of_truncated_offsets_is_dropped_when_a_new_leader_reads_it() {
+    let whole = [batch(100, 104, AVAILABLE, 1), batch(105, 109, ACKNOWLEDGED, 1)];
+    let partial = [whole[0], batch(105, 106, ACKNOWLEDGED, 1)];
+    // The leader's log may have grown far beyond the truncation offset, and may have had further leaders since.
+    for (end, start, batches, complete_count) in [(110, 100, &whole[..], 5), (107, 100, &partial, 2), (10, 10, &[], 0)]
+    {
+        let mut states = initialized_states();
+        assert!(read(&mut states, 0, &[(0, 0)]).0.is_ok());
+        // Write often enough for a periodic snapshot.
+        (0..4).for_each(|_| assert!(write(&mut states, state_write(100, 5, &whole)).0.is_ok()));
+        let expected = Ok(Reply::Read { state_epoch: 2, start, batches: batches.to_vec() });
+        for _ in 0..2 {
+            assert_eq!(read(&mut states, 3, &[(0, 0), (2, end), (3, 500)]).0, expected, "truncated at {end}");
+        }
+        assert_eq!(states.states[&key(0)].summary.complete_count, complete_count);
+        assert_eq!(write(&mut states, state_write(110, 0, &[])).0, Err(ErrorCode::FencedLeaderEpoch));
+    }
+}
+
+#[test]
+fn offset_reset_is_not_mistaken_for_progress_in_leader_epoch_0() {
+    let mut states = initialized_states();
+    let history = [(0, 0), (4, 10), (5, 20)];
+    assert!(read(&mut states, 5, &history).0.is_ok());
+    let reset = InitialState { state_epoch: 2, start: 90 };
+    let (reply, _) = run_and_apply(&mut states, |states, effects| {
+        states.initialize(NOW, PendingRequestId(0), &key(0), reset, effects)
+    });
+    assert_eq!(reply, Ok(Reply::Done));
+    let state_from = |start| Ok(Reply::Read { state_epoch: 2, start, batches: Vec::new() });
+    assert_eq!(read(&mut states, 5, &history).0, state_from(90));
+    assert_eq!(read(&mut states, 6, &[(0, 0), (4, 10), (5, 20), (6, 50)]).0, state_from(50));
 }
 
 #[test]
@@ -172,7 +212,10 @@ impl TestDriver for LeaderDriver {
             0 => machine.initialize(now, ticket, &key, InitialState { state_epoch: epoch, start: first }, effects),
             1 => machine.delete(ticket, &key, effects),
             2 => machine.read_summary(ticket, &key, effects),
-            3 => machine.read(now, ticket, &key, epoch, effects),
+            3 => {
+                let epochs = LeaderEpochStarts::new(&[(LeaderEpoch(epoch), Offset(first))]);
+                machine.read(now, ticket, &key, epoch, &epochs, effects);
+            }
             _ => {
                 let batches = vec![batch(first, first + 3, AVAILABLE, 1), batch(first + 4, first + 4, ARCHIVED, 2)];
                 let written =

@@ -100,12 +100,18 @@ impl Log {
         Ok(Some(stats).filter(|stats| stats.dirty_bytes > 0 && is_due))
     }
 
-    /// Plans a compaction, if there are dirty records below `bound`.
+    /// Plans a compaction, if there are dirty records below `bound`. Tombstones and transaction markers at or above
+    /// `removal_bound` are retained even if they have expired.
     ///
     /// # Errors
     ///
     /// Fails on a disk error or corrupt data.
-    pub fn plan_cleaning(&mut self, now: Timestamp, bound: Offset) -> Result<Option<CleaningPlan>, ReadError> {
+    pub fn plan_cleaning(
+        &mut self,
+        now: Timestamp,
+        bound: Offset,
+        removal_bound: Offset,
+    ) -> Result<Option<CleaningPlan>, ReadError> {
         let (count, first_dirty_offset) =
             (self.cleanable_segment_count(now, bound)?, self.effective_first_dirty_offset());
         let source = |at: usize| {
@@ -122,13 +128,16 @@ impl Log {
             let records_end = entry.batches.back().map(|batch| batch.last_offset);
             (id, LastProducerWrite { epoch: entry.epoch, records_end })
         });
+        let dedup_windows = self.producers.iter().flat_map(|(_, entry)| &entry.batches);
         Ok(Some(CleaningPlan {
             dir: self.partition_dir.clone(),
             config: Arc::clone(&self.config),
             now,
             source_segments,
             first_dirty_offset,
+            removal_bound,
             producers: producers.collect(),
+            dedup_window_offsets: dedup_windows.map(|batch| batch.last_offset).collect(),
             aborted,
             truncation_count: self.truncation_count,
         }))
@@ -146,8 +155,9 @@ impl Log {
     /// Replaces the source segments with a compacted segment.
     ///
     /// Returns the old files, which readers can keep using until their removal. Returns `None` and discards the new
-    /// segment if the log has changed since the plan. The cleaner checkpoint is written after all segments of a
-    /// compaction are swapped in.
+    /// segment if the log has changed since the plan, or if the segment lacks a tombstone or transaction marker that
+    /// the current `removal_bound` protects. The cleaner checkpoint is written after all segments of a compaction are
+    /// swapped in.
     ///
     /// # Errors
     ///
@@ -156,8 +166,9 @@ impl Log {
         &mut self,
         plan: &CleaningPlan,
         new: CleanedSegment,
+        removal_bound: Offset,
     ) -> Result<Option<DelayedDeletion>, DiskError> {
-        let swapped = self.try_swap_in_cleaned(plan, new);
+        let swapped = self.try_swap_in_cleaned(plan, new, removal_bound);
         if let Err(error) = &swapped {
             self.mark_offline(error.clone());
         }
@@ -168,6 +179,7 @@ impl Log {
         &mut self,
         plan: &CleaningPlan,
         new: CleanedSegment,
+        removal_bound: Offset,
     ) -> Result<Option<DelayedDeletion>, DiskError> {
         let from = self.segments.partition_point(|segment| segment.base < new.base);
         let to = self.segments.partition_point(|segment| segment.base < new.end);
@@ -177,15 +189,12 @@ impl Log {
         // of them, or a follower truncation may have removed the newest.
         if plan.truncation_count != self.truncation_count
             || self.offline.is_some()
+            || new.removal_end > removal_bound
             || !expected.map(|source| source.base).eq(found)
         {
-            for suffix in SEGMENT_FILE_SUFFIXES {
-                self.remove_file_if_exists(
-                    &self.partition_dir.segment_file_path(new.base, &with_temp_suffix(suffix, CLEANED_SUFFIX)),
-                )?;
-            }
-            return Ok(None);
+            return self.discard_cleaned(new).map(|()| None);
         }
+        self.raise_tombstone_removal_offset(new.removal_end)?;
         self.change_suffixes(new.base, &SEGMENT_FILE_SUFFIXES, CLEANED_SUFFIX, SWAP_SUFFIX)?;
         self.sync_names()?;
         let mut old: Vec<Segment> = self.segments.drain(from..to).collect();
@@ -229,6 +238,13 @@ impl Log {
         self.dir_entries_dirty = true;
         self.has_unflushed_writes = true;
         Ok(Some(DelayedDeletion::for_files(paths, files, self.config.file_delete_delay_ms)))
+    }
+
+    fn discard_cleaned(&self, new: CleanedSegment) -> Result<(), DiskError> {
+        SEGMENT_FILE_SUFFIXES.iter().try_for_each(|suffix| {
+            let suffix = with_temp_suffix(suffix, CLEANED_SUFFIX);
+            self.remove_file_if_exists(&self.partition_dir.segment_file_path(new.base, &suffix))
+        })
     }
 
     /// Renames a segment's files from one temporary suffix to another. Ignores missing files, since not every segment

@@ -18,6 +18,7 @@ pub(super) struct SegmentFileListing {
     pub(super) logs: BTreeMap<Offset, u64>,
     pub(super) other_file_sizes: BTreeMap<(Offset, String), u64>,
     pub(super) has_epochs: bool,
+    pub(super) has_removal_offset: bool,
 }
 
 impl SegmentFileListing {
@@ -34,7 +35,12 @@ impl SegmentFileListing {
 }
 
 pub(super) fn list_segment_files(disk: &dyn Disk, dir: &Path) -> Result<SegmentFileListing, LogError> {
-    let mut files = SegmentFileListing { logs: BTreeMap::new(), other_file_sizes: BTreeMap::new(), has_epochs: false };
+    let mut files = SegmentFileListing {
+        logs: BTreeMap::new(),
+        other_file_sizes: BTreeMap::new(),
+        has_epochs: false,
+        has_removal_offset: false,
+    };
     let len = |name: &str| {
         let file = dir.join(name);
         disk.file_len(&file).map_err(DiskError::context("measure", &file))
@@ -50,6 +56,7 @@ pub(super) fn list_segment_files(disk: &dyn Disk, dir: &Path) -> Result<SegmentF
             continue;
         }
         files.has_epochs |= name == crate::epochs::CHECKPOINT_FILE_NAME;
+        files.has_removal_offset |= name == super::tombstone_removal::REMOVAL_OFFSET_FILE;
         match parse_file_name(&name) {
             Some((base, "log")) => {
                 files.logs.insert(base, len(&name)?);

@@ -5,6 +5,7 @@
 
 use super::files::{SegmentFileListing, list_segment_files};
 use super::recover::{RecoveryListener, RecoveryStats, RecoveryTracker};
+use super::tombstone_removal::load_removal_offset;
 use super::{Log, LogOptions, corruption_error};
 use crate::disk::Disk;
 use crate::epochs::LeaderEpochs;
@@ -36,6 +37,7 @@ impl Log {
             log_end: options.log_start,
             recovery_point: options.log_start,
             first_dirty_offset: Offset::ZERO,
+            tombstone_removal_offset: Offset::ZERO,
             producers: ProducerStates::default(),
             epochs: LeaderEpochs::default(),
             dir_entries_dirty: true,
@@ -83,6 +85,7 @@ impl Log {
             return Ok((Log::open_empty(disk, options, &files, has_epochs)?, RecoveryStats::default()));
         };
         let mut log = Log {
+            tombstone_removal_offset: load_removal_offset(disk.as_ref(), &dir, &files)?,
             disk,
             segments: files.segments(),
             log_start: options.log_start.max(first),

@@ -50,6 +50,32 @@ impl Log {
         now: Timestamp,
         high_watermark: Offset,
     ) -> Result<Option<DelayedDeletion>, ReadError> {
+        self.delete_segments_past_retention(now, high_watermark, self.log_end)
+    }
+
+    /// Works like [`Log::apply_retention`], but never lets `now` advance the log start offset, so that a follower with a
+    /// wrong clock loses no records. A segment expires by age only if it is below the log start offset, which follows
+    /// the leader's, or if its records are in tiered storage.
+    ///
+    /// # Errors
+    ///
+    /// Fails on a disk error or corrupt data.
+    pub fn apply_follower_retention(
+        &mut self,
+        now: Timestamp,
+        high_watermark: Offset,
+    ) -> Result<Option<DelayedDeletion>, ReadError> {
+        let expirable_end = if self.config.tiered { self.log_end } else { self.log_start };
+        self.delete_segments_past_retention(now, high_watermark, expirable_end)
+    }
+
+    /// Applies the retention limits. The age limit applies only to segments that end at or below `expirable_end`.
+    fn delete_segments_past_retention(
+        &mut self,
+        now: Timestamp,
+        high_watermark: Offset,
+        expirable_end: Offset,
+    ) -> Result<Option<DelayedDeletion>, ReadError> {
         let mut surplus = match u64::try_from(self.config.retention_bytes) {
             Ok(retention_bytes) if self.config.delete => self.size_bytes().saturating_sub(retention_bytes),
             _ => 0,
@@ -69,7 +95,7 @@ impl Log {
             // As in Kafka, `retention.bytes` deletes a segment only if the log exceeds the limit by at least the
             // segment's size.
             let too_many = surplus > 0 && surplus >= segment.size;
-            let too_old = self.config.delete && self.config.retention_ms >= 0 && {
+            let too_old = self.config.delete && self.config.retention_ms >= 0 && end <= expirable_end && {
                 let newest = segment.largest_timestamp(disk.as_ref(), &self.partition_dir)?;
                 now.millis_since(newest) > self.config.retention_ms
             };

@@ -1,4 +1,4 @@
-//! Restores the deduplication window of producers whose state was loaded from a snapshot.
+//! Restores the deduplication window of producers whose state was loaded from a snapshot that Kafka wrote.
 //!
 //! Kafka's snapshot keeps only each producer's last batch, but a retry can repeat any of the last five. After a
 //! restart, a retry of an earlier batch would get `OUT_OF_ORDER_SEQUENCE_NUMBER`, and the client would bump its epoch

@@ -6,6 +6,7 @@ use crate::request::caller::Caller;
 use coordinator_runtime::Coordinators;
 use coordinator_runtime::share_partitions::persister::{ShareStateRequest, not_coordinator_error, submit_local};
 use network::Reply;
+use protocol::custom_tagged_fields::LEADER_EPOCH_HISTORY_TAG;
 use protocol::messages as m;
 use protocol::messages::delete_share_group_state_request::DeleteShareGroupStateRequest;
 use protocol::messages::initialize_share_group_state_request::InitializeShareGroupStateRequest;
@@ -14,7 +15,7 @@ use protocol::messages::read_share_group_state_summary_request::ReadShareGroupSt
 use protocol::messages::write_share_group_state_request::WriteShareGroupStateRequest;
 use protocol::wire::Response;
 use share_coordinator::coordinator::{InitialState, Reply as Said};
-use share_coordinator::{SharePartitionKey, StateBatch, StateUpdate};
+use share_coordinator::{LeaderEpochStarts, SharePartitionKey, StateBatch, StateUpdate};
 use std::borrow::Cow;
 use std::sync::Arc;
 use types::{ApiError, Uuid};
@@ -116,9 +117,11 @@ pub(crate) fn initialize(
 pub(crate) fn read(coordinators: &Coordinators, caller: &Caller, request: &ReadShareGroupStateRequest<'_>) -> Reply {
     use m::read_share_group_state_response as r;
     let requests = request.topics.iter().map(|topic| {
-        let partitions = topic.partitions.iter();
-        let partitions =
-            partitions.map(|one| (one.partition, ShareStateRequest::Read { leader_epoch: one.leader_epoch }));
+        let partitions = topic.partitions.iter().map(|one| {
+            let epochs =
+                LeaderEpochStarts::from_bytes(one.unknown_tags.get(LEADER_EPOCH_HISTORY_TAG).unwrap_or_default());
+            (one.partition, ShareStateRequest::Read { leader_epoch: one.leader_epoch, epochs })
+        });
         (topic.topic_id, partitions.collect())
     });
     submit_and_respond(

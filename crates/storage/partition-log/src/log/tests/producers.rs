@@ -3,6 +3,7 @@
 use super::{PARTITION_DIR, new_log, reopen_log};
 use crate::{AppendError, AppendInfo, Disk, FaultyMemDisk, Log, commit_pending_syncs};
 use record::{BatchBuilder, BatchOptions, NewRecord, ValidBatch};
+use std::collections::BTreeMap;
 use std::path::Path;
 use types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Timestamp};
 
@@ -20,8 +21,15 @@ fn append_producer_batch(log: &mut Log, id: i64, epoch: i16, sequence: i32) -> R
     log.append(Timestamp(0), &ValidBatch::from_internal_batch(&builder.build()).unwrap(), LeaderEpoch(0))
 }
 
+/// Restarts the log from a snapshot that has only each producer's last batch, as if Kafka had written it.
 fn restart_cleanly(disk: &FaultyMemDisk, mut log: Log) -> Log {
     log.close().unwrap();
+    let path = Path::new(PARTITION_DIR).join(format!("{:020}.snapshot", log.log_end().0));
+    let snapshot = disk.read(&path).unwrap().unwrap();
+    let last_entries: BTreeMap<&[u8], &[u8]> = snapshot[10..].chunks(46).map(|entry| (&entry[..8], entry)).collect();
+    let mut body = i32::try_from(last_entries.len()).unwrap().to_be_bytes().to_vec();
+    last_entries.values().for_each(|entry| body.extend_from_slice(entry));
+    disk.overwrite(&path, &[&snapshot[..2], &record::crc32c(&body).to_be_bytes(), &body].concat());
     reopen_log(disk, true, Offset::ZERO).unwrap().0
 }
 
@@ -52,6 +60,37 @@ fn last_five_batches_are_deduplicated_after_clean_restart() {
         }
         assert!(!append_producer_batch(&mut log, 7, 0, 16).unwrap().is_duplicate);
     }
+}
+
+/// Compaction, retention and tiering all remove batches from the local log, so the snapshot must hold the whole window.
+#[test]
+fn dedup_window_is_restored_without_the_batches() {
+    let disk = FaultyMemDisk::new(1);
+    let mut log = new_log(&disk);
+    for i in 0..7 {
+        append_producer_batch(&mut log, 7, 0, i * 2).unwrap();
+    }
+    log.roll().unwrap();
+    log.delete_records(log.log_end(), log.log_end()).unwrap();
+    log.drop_deleted().unwrap().unwrap();
+    let assert_has_window = |log: &mut Log| {
+        let retried = [2, 4, 6, 8, 10, 12].map(|sequence| append_producer_batch(log, 7, 0, sequence).ok());
+        assert_eq!(
+            retried.map(|info| info.map(|info| info.first_offset.0)),
+            [None, Some(4), Some(6), Some(8), Some(10), Some(12)]
+        );
+    };
+    log.close().unwrap();
+    let (mut log, _) = reopen_log(&disk, true, Offset::ZERO).unwrap();
+    assert_has_window(&mut log);
+    append_producer_batch(&mut log, 8, 0, 0).unwrap();
+    append_producer_batch(&mut log, 7, 0, 14).unwrap();
+    log.truncate_to(Offset(16)).unwrap();
+    assert_has_window(&mut log);
+    let snapshot = disk.read(&Path::new(PARTITION_DIR).join(format!("{:020}.snapshot", 14))).unwrap().unwrap();
+    let mut replica = new_log(&FaultyMemDisk::new(2));
+    replica.reset_from_remote(Offset(14), Offset::ZERO, b"0\n1\n0 0\n", &snapshot).unwrap();
+    assert_has_window(&mut replica);
 }
 
 #[test]

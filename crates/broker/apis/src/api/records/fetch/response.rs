@@ -8,22 +8,25 @@ use crate::request::caller::Caller;
 use log_dirs::SegmentFile;
 use network::{FileRange, OutgoingResponse, ProtocolError};
 use partition::partition::ReadOutcome;
+use protocol::custom_tagged_fields::LEADER_COMPACTION_TAG;
 use protocol::messages::fetch_response::{
     AbortedTransaction, EpochEndOffset, FetchResponse, FetchableTopicResponse, LeaderIdAndEpoch, NodeEndpoint,
     PartitionData,
 };
-use protocol::wire::Records;
+use protocol::wire::{Records, UnknownTags};
 use remote_log_runtime as tiers;
-use replication::{PartitionResponseSummary, SessionTopic};
+use replication::{LeaderCompactionState, PartitionResponseSummary, SessionTopic};
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use types::{ApiError, ErrorCode, LeaderEpoch, NodeId, Uuid};
+use types::{ApiError, ErrorCode, LeaderEpoch, NodeId, Offset, Uuid};
 
 /// Records up to this size are copied into the response, which is cheaper than a separate system call.
 const MAX_INLINE_RECORD_BYTES: usize = 8 * 1024;
 /// The first version that reports the current leader to the client.
 const CURRENT_LEADER_MIN_VERSION: i16 = 16;
+/// The first version that has tagged fields (KIP-482).
+const TAGGED_FIELDS_MIN_VERSION: i16 = 12;
 
 pub(super) fn encode(
     broker: &Arc<Broker>,
@@ -61,7 +64,7 @@ pub(super) fn encode(
                     bytes += read.len();
                     traffic.fetched_bytes.add(read.len() as u64);
                 }
-                partition_data(caller, target, read, &mut files)?
+                partition_data(broker, caller, target, read, &mut files)?
             }
             Err(error) => {
                 let data = partition_error(broker, caller, target, &error);
@@ -99,6 +102,7 @@ fn summarize_outcome(outcome: &Result<ReadOutcome, ApiError>) -> PartitionRespon
         Ok(read) => PartitionResponseSummary {
             high_watermark: read.high_watermark.0,
             log_start: read.log_start.0,
+            tombstone_removal_offset: read.tombstone_removal_offset.map_or(-1, |offset| offset.0),
             must_respond: read.slice.is_some()
                 || read.fetched.is_some()
                 || read.diverging.is_some()
@@ -108,7 +112,13 @@ fn summarize_outcome(outcome: &Result<ReadOutcome, ApiError>) -> PartitionRespon
             // high watermark until the next record arrives.
             failed: read.diverging.is_some(),
         },
-        Err(_) => PartitionResponseSummary { high_watermark: -1, log_start: -1, must_respond: true, failed: true },
+        Err(_) => PartitionResponseSummary {
+            high_watermark: -1,
+            log_start: -1,
+            tombstone_removal_offset: -1,
+            must_respond: true,
+            failed: true,
+        },
     }
 }
 
@@ -131,6 +141,7 @@ fn push_partition_data(response: &mut FetchResponse<'static>, target: &FetchTarg
 }
 
 fn partition_data(
+    broker: &Broker,
     caller: &Caller,
     target: &FetchTarget,
     read: ReadOutcome,
@@ -184,8 +195,18 @@ fn partition_data(
         preferred_read_replica: read.preferred_read_replica.map_or(-1, |node| node.0),
         aborted_transactions: aborted,
         records,
+        unknown_tags: compaction_tag(broker, caller, read.tombstone_removal_offset),
         ..PartitionData::default()
     })
+}
+
+/// Returns the tagged field that reports this leader's compaction state to a follower, if there is any to report.
+fn compaction_tag(broker: &Broker, caller: &Caller, removal_offset: Option<Offset>) -> UnknownTags {
+    let Some(removal_offset) = removal_offset.filter(|_| caller.version() >= TAGGED_FIELDS_MIN_VERSION) else {
+        return UnknownTags::default();
+    };
+    let state = LeaderCompactionState { removal_offset, wall_time: broker.context.clock.wall_time() };
+    UnknownTags::single(LEADER_COMPACTION_TAG, state.to_bytes())
 }
 
 /// Returns the response for a partition that could not be read.

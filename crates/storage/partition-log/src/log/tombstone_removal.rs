@@ -1,0 +1,52 @@
+//! The tombstone removal offset of a log: the offset below which tombstones and transaction markers may be missing,
+//! because compaction removed them from this log or from the log that it was copied from.
+//!
+//! A replica that ends below this offset cannot continue from this log. It may hold a record whose tombstone or marker
+//! it would never receive. The offset never decreases, and it is on disk before anything is removed.
+//!
+//! Kafka has no equivalent, so the offset is stored in a file of its own, which Kafka ignores.
+
+use super::Log;
+use super::files::SegmentFileListing;
+use crate::checkpoint::{CheckpointBuilder, read_checkpoint_lines};
+use crate::disk::Disk;
+use crate::error::{DiskError, LogError};
+use std::path::Path;
+use types::Offset;
+
+/// Name of the file in the partition directory. The file exists only if the offset is above zero.
+pub(super) const REMOVAL_OFFSET_FILE: &str = "thalweg.tombstone-removal-offset";
+
+impl Log {
+    /// Returns the offset below which tombstones and transaction markers may have been removed.
+    #[must_use]
+    pub fn tombstone_removal_offset(&self) -> Offset {
+        self.tombstone_removal_offset
+    }
+
+    /// Durably raises the tombstone removal offset to `offset`. Does nothing if it is already that high.
+    ///
+    /// # Errors
+    ///
+    /// Fails on a disk error.
+    pub fn raise_tombstone_removal_offset(&mut self, offset: Offset) -> Result<(), DiskError> {
+        if offset <= self.tombstone_removal_offset {
+            return Ok(());
+        }
+        let (path, mut lines) = (self.partition_dir.join(REMOVAL_OFFSET_FILE), CheckpointBuilder::new(0));
+        lines.add_line(format_args!("{offset}"));
+        self.disk.replace_atomically(&path, lines.finish().as_bytes()).map_err(DiskError::context("write", &path))?;
+        self.tombstone_removal_offset = offset;
+        Ok(())
+    }
+}
+
+/// Reads the tombstone removal offset from the partition directory `dir`, whose contents are `files`.
+pub(super) fn load_removal_offset(disk: &dyn Disk, dir: &Path, files: &SegmentFileListing) -> Result<Offset, LogError> {
+    if !files.has_removal_offset {
+        return Ok(Offset::ZERO);
+    }
+    let path = dir.join(REMOVAL_OFFSET_FILE);
+    let Some([offset]) = read_checkpoint_lines::<1>(disk, &path)?.pop() else { return Ok(Offset::ZERO) };
+    offset.parse().map(Offset).map_err(|_| LogError::Malformed { path, reason: "the offset is not a number".into() })
+}
