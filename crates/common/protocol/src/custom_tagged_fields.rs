@@ -31,13 +31,13 @@ pub const IDENTITY_TAG: u32 = 10_003;
 
 /// The tag with which the leader of a compacted partition reports its compaction state in a Fetch response to a
 /// follower. The value is two `int64`: the leader's tombstone removal offset, and its wall-clock time in milliseconds.
-pub const LEADER_COMPACTION_TAG: u32 = 10_010;
+pub const LEADER_COMPACTION_TAG: u32 = 10_040;
 
 /// The tag with which a partition leader sends its leader epoch history in a ReadShareGroupState request, so that the
 /// share coordinator can detect log truncation. The value is a sequence of `int32` epochs, each followed by its `int64`
 /// start offset.
-pub const LEADER_EPOCH_HISTORY_TAG: u32 = 10_011;
+pub const LEADER_EPOCH_HISTORY_TAG: u32 = 10_041;
 
 /// The tag that marks leader epoch 0 in a share-partition snapshot as the epoch of a real leader. Without the tag, 0 may
 /// also be the placeholder that an offset reset stores. The value is empty.
-pub const CONFIRMED_LEADER_EPOCH_TAG: u32 = 10_012;
+pub const CONFIRMED_LEADER_EPOCH_TAG: u32 = 10_042;

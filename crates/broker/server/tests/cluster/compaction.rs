@@ -6,6 +6,7 @@ use client::{
     Admin, Client, CommittedOffset, ConfigResource, Consumer, ConsumerOptions, Isolation, NewTopic, Producer,
     ProducerOptions, ProducerRecord, Start,
 };
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::path::PathBuf;
@@ -172,8 +173,8 @@ async fn corrupt_log_is_marked_uncleanable_and_reported() {
     wait_until("the cleaner compacts the next topic", async || cluster.has_file(1, "next-0", "deleted")).await;
 }
 
-async fn send_keyed(producer: &Producer, key: &[u8], value: Option<&[u8]>) {
-    let record = ProducerRecord { key: Some(key), value, ..ProducerRecord::default() };
+async fn send_keyed(producer: &Producer, key: &[u8], value: Option<&[u8]>, timestamp_ms: i64) {
+    let record = ProducerRecord { key: Some(key), value, timestamp_ms, ..ProducerRecord::default() };
     let delivery = producer.send("t", &record).await.expect("the record should be buffered");
     delivery.wait().await.expect("the record should be acknowledged");
 }
@@ -208,20 +209,22 @@ async fn replica_that_misses_a_tombstone_does_not_keep_the_deleted_key() {
         ("cleanup.policy", "compact"),
         ("delete.retention.ms", "0"),
         ("min.cleanable.dirty.ratio", "0"),
-        ("segment.ms", "1"),
+        ("segment.ms", "4"),
     ];
     let configs = configs.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
     let topic =
         NewTopic { name: "t".to_owned(), assignments: [(0, vec![2, 3])].into(), configs, ..NewTopic::default() };
     Admin::new(client.clone()).create_topic(&topic, false).await.expect("the topic should be created");
     let producer = Producer::new(client, ProducerOptions::default()).await.expect("the producer should be created");
-    send_keyed(&producer, KEY, Some(b"old value")).await;
+    send_keyed(&producer, KEY, Some(b"old value"), 0).await;
     cluster.stop(3).await;
     let backup = read_replica_files(&cluster, 3);
-    send_keyed(&producer, KEY, None).await;
+    send_keyed(&producer, KEY, None, 0).await;
+    // The rising timestamps roll a segment every few records.
+    let timestamp_ms = Cell::new(0);
     let write_until = async |description: &str, is_done: &dyn Fn() -> bool| {
         wait_until(description, async || {
-            send_keyed(&producer, b"filler", Some(b"v")).await;
+            send_keyed(&producer, b"filler", Some(b"v"), timestamp_ms.replace(timestamp_ms.get() + 1)).await;
             is_done()
         })
         .await;
