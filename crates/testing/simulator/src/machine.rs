@@ -313,7 +313,7 @@ fn node_properties(dirs: &[&str], options: &Options, rng: &mut SeededRng) -> Pro
 fn set_degradation_properties(properties: &mut Properties, options: &Options) {
     let degradations = options.faults.degradations;
     if degradations.contains(Degradation::SlowLinks) {
-        //SOCKET properties.set("replica.socket.timeout.ms", "1500");
+        properties.set("replica.socket.timeout.ms", "1500");
     }
     if degradations.contains(Degradation::SlowDisks) {
         let is_disabled = options.control == Some(InjectedBug::DiskStallIgnored);

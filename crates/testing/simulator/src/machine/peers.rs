@@ -7,7 +7,10 @@ use crate::machine::Machine;
 use crate::machine::slow_link::{SlowLink, Transfer};
 use crate::negative_controls::InjectedBug;
 use crate::trace::Trace;
-use network::{ExitWatchGuard, PeerAddress, PeerError, PeerExitCallback, PeerRequest, PeerTransport, ResponseCallback};
+use network::{
+    ExitWatchGuard, PeerAddress, PeerError, PeerExitCallback, PeerRequest, PeerTransport, ProgressCallback,
+    ResponseCallback,
+};
 use protocol::messages::alter_partition_response::AlterPartitionResponse;
 use protocol::wire::{Decode, Reader, Response};
 use protocol::{ApiKey, frame};
@@ -159,7 +162,7 @@ struct InFlightPeerRequest {
     /// How long the connection may make no progress.
     timeout: Duration,
     deadline: MonotonicTime,
-    //PROGRESS on_progress: Option<ProgressCallback>,
+    on_progress: Option<ProgressCallback>,
     on_response: ResponseCallback,
 }
 
@@ -198,7 +201,7 @@ impl SimPeerConnection {
         let must_report = self.response_transfer.as_mut().is_some_and(|transfer| transfer.take_due_report(now));
         for request in &mut self.in_flight {
             request.deadline = request.deadline.max(progressed_at.plus(request.timeout));
-            let _ = must_report; //PROGRESS request.on_progress.iter().filter(|_| must_report).for_each(ProgressCallback::report);
+            request.on_progress.iter().filter(|_| must_report).for_each(ProgressCallback::report);
         }
     }
 
@@ -493,7 +496,7 @@ impl SimNetwork {
             version: request.version,
             timeout: request.timeout,
             deadline,
-            //PROGRESS on_progress: request.on_progress,
+            on_progress: request.on_progress,
             on_response,
         });
     }

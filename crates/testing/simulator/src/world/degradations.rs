@@ -195,13 +195,13 @@ impl Simulation {
         let level = [RESERVE_BYTES, RESERVE_BYTES, RESERVE_BYTES / 2, RESERVE_BYTES / 4, RESERVE_BYTES / 8, 0];
         let free_bytes = level[self.episodes.pick(0..level.len())] + self.episodes.rng.below(2) * 8_192;
         self.trace.record("fill disk", [at as i64, free_bytes.cast_signed(), 0, 0]);
-        self.machines[at].disk.limit_free_space(Some(free_bytes.max(1 << 24))); //FILL
+        self.machines[at].disk.fill(free_bytes);
         self.episodes.full_disk = Some(at);
         self.model.has_full_disk = true;
         self.model.event_counts.full_disks += 1;
         let millis = 500 + self.episodes.millis_below(3_000);
         self.run_for(millis).await;
-        self.machines[at].disk.limit_free_space(None); //UNFILL
+        self.machines[at].disk.set_capacity(None);
         self.episodes.full_disk = None;
         self.model.has_full_disk = false;
     }
