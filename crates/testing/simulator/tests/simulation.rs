@@ -2,8 +2,8 @@
 //! safety measure to check that the simulator notices.
 
 use thalweg_simulator::{
-    ALL_SCENARIOS, CLUSTER_INJECTED_BUGS, EventCounts, InjectedBug, Options, RiskyScenario, SINGLE_NODE_INJECTED_BUGS,
-    STREAMS_INJECTED_BUGS, TIERED_STORAGE_INJECTED_BUGS, find_detecting_seed, run,
+    ALL_SCENARIOS, CLUSTER_INJECTED_BUGS, Degradation, EventCounts, InjectedBug, Options, RiskyScenario,
+    SINGLE_NODE_INJECTED_BUGS, STREAMS_INJECTED_BUGS, TIERED_STORAGE_INJECTED_BUGS, find_detecting_seed, run,
 };
 
 const STEPS: u64 = Options::DEFAULT_STEPS;
@@ -17,6 +17,10 @@ const CLUSTER_STEPS: u64 = Options::DEFAULT_CLUSTER_STEPS;
 /// The number of seeds within which each negative control (injected bug) must be detected. Most controls are detected
 /// with the first seed; the hardest needs ten seeds.
 const MAX_SEEDS_TO_DETECT_BUG: u64 = 60;
+
+/// The number and the length of the runs for each fault that lasts for an episode.
+const DEGRADED_SEED_COUNT: u64 = 8;
+const DEGRADED_STEPS: u64 = 8_000;
 
 /// The number of runs with tiered storage. Each is followed by a simulated day.
 const TIERED_STORAGE_SEED_COUNT: u64 = 6;
@@ -96,6 +100,50 @@ fn invariants_hold_with_three_nodes() {
     );
 }
 
+/// Runs short three-node simulations in which every episode has the fault `kind`.
+fn assert_degraded_seeds_pass(kind: Degradation) -> EventCounts {
+    let mut seen = EventCounts::default();
+    for seed in 0..DEGRADED_SEED_COUNT {
+        let outcome = run(&Options::for_cluster(seed, DEGRADED_STEPS, 3).with_degradations([kind]));
+        let replay = format!("cargo xtask sim --nodes 3 {} --steps {DEGRADED_STEPS} --seed {seed}", kind.switch());
+        assert_eq!(outcome.violation, None, "{}\nreplay: {replay}", outcome.trace);
+        seen.add(&outcome.counts);
+    }
+    assert!(seen.checked_recoveries > 0, "{seen:?}");
+    seen
+}
+
+#[test]
+fn followers_make_progress_behind_slow_links() {
+    let seen = assert_degraded_seeds_pass(Degradation::SlowLinks);
+    assert!(seen.slow_fetches_stored > 0, "{seen:?}");
+}
+
+#[test]
+fn cluster_keeps_serving_while_a_disk_is_slow_or_hangs() {
+    let seen = assert_degraded_seeds_pass(Degradation::SlowDisks);
+    assert!(seen.slow_syncs > 0 && seen.hung_disk_failovers > 0 && seen.acked_during_hangs > 0, "{seen:?}");
+}
+
+#[test]
+fn nodes_survive_full_disks() {
+    let seen = assert_degraded_seeds_pass(Degradation::FullDisks);
+    assert!(seen.full_disk_rejections > 0, "{seen:?}");
+}
+
+#[test]
+fn damaged_replicas_are_repaired() {
+    let seen = assert_degraded_seeds_pass(Degradation::CorruptReplicas);
+    assert!(seen.corrupted_leaders > 0 && seen.corruptions_in_outages > 0, "{seen:?}");
+    assert_eq!(seen.repaired_replicas, seen.corrupted_replicas);
+}
+
+#[test]
+fn deleted_keys_stay_deleted_after_a_long_absence() {
+    let seen = assert_degraded_seeds_pass(Degradation::LongAbsences);
+    assert!(seen.compactions_during_absences > 0, "{seen:?}");
+}
+
 #[test]
 fn invariants_hold_with_four_and_five_nodes() {
     for (nodes, seeds) in [(4, [0, 2]), (5, [1, 5])] {
@@ -132,7 +180,7 @@ fn invariants_hold_with_separate_process_roles() {
 #[test]
 fn three_node_regression_seeds_pass() {
     for seed in [4_085, 8_526] {
-        let outcome = run(&Options::for_cluster(seed, STEPS, 3));
+        let outcome = run(&Options::for_cluster(seed, STEPS, 3).with_degradations([]));
         assert_eq!(outcome.violation, None, "{}\nseed {seed}", outcome.trace);
     }
 }

@@ -46,7 +46,8 @@ impl Episodes {
         let mut rng = subsystem_rng(options.seed, RngSubsystem::Episodes);
         Episodes {
             kinds: options.faults.degradations.iter().collect(),
-            steps_until_next: rng.below(MAX_STEPS_BETWEEN_EPISODES),
+            // The first episode starts sooner, so that short runs have one too.
+            steps_until_next: rng.below(MAX_STEPS_BETWEEN_EPISODES / 3),
             rng,
             is_isolated: false,
             slow_disk: None,

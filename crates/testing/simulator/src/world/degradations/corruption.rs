@@ -187,6 +187,9 @@ impl Simulation {
         let Some(view) = node.partitions().into_iter().find(|view| key_of(view) == key && !view.is_offline) else {
             return Some("the replica is offline".to_owned());
         };
+        if let Some((_, damage)) = node.damaged_replicas().iter().find(|(tp, _)| *tp == view.partition) {
+            return Some(format!("the node still reports damage: {damage}"));
+        }
         let image = node.metadata();
         let partition = image.topics().by_id(key.0)?.partition(key.1)?;
         if !partition.isr.contains(&node_id(at)) || self.service_obstacle(at).is_some() {
