@@ -1,7 +1,7 @@
 //! Checks that the simulator detects a deliberately injected bug.
 
 use crate::negative_controls::{InjectedBug, STREAMS_INJECTED_BUGS, TIERED_STORAGE_INJECTED_BUGS};
-use crate::options::Options;
+use crate::options::{Degradation, Options};
 use crate::world::{RunOutcome, run};
 use std::ops::Range;
 
@@ -17,11 +17,22 @@ pub fn find_detecting_seed(control: InjectedBug, mut seeds: Range<u64>, steps: u
             nodes => Options::for_cluster(seed, steps, nodes),
         };
         let mut options =
-            Options { control: Some(control), ..options }.with_degradations(control.required_degradation());
+            Options { control: Some(control), ..options }.with_degradations(required_degradation(control));
         // Inject disk errors only for `FailedFsyncRetried`, because that injected bug has no effect until a sync fails.
         options.faults.disk_errors = control == InjectedBug::FailedFsyncRetried;
         options.faults.bit_flips = false;
         let outcome = run(&options);
         outcome.violation.is_some().then_some((seed, outcome))
     })
+}
+
+/// Returns the degradation without which `control` has no effect.
+fn required_degradation(control: InjectedBug) -> Option<Degradation> {
+    match control {
+        InjectedBug::ProgressIgnored => Some(Degradation::SlowLinks),
+        InjectedBug::DiskStallIgnored => Some(Degradation::SlowDisks),
+        InjectedBug::NoDiskReserve => Some(Degradation::FullDisks),
+        InjectedBug::NoScrub => Some(Degradation::CorruptReplicas),
+        _ => None,
+    }
 }

@@ -10,7 +10,6 @@
 //! - In a cluster, a field is removed from a request, or a node's stored vote is erased.
 
 use crate::disk::FakeSyncMode;
-use crate::options::Degradation;
 use network::PeerRequest;
 use protocol::ApiKey;
 use protocol::messages::fetch_request::FetchRequest;
@@ -122,17 +121,6 @@ impl InjectedBug {
     /// Returns the number of nodes needed to detect this injected bug.
     pub(crate) fn required_node_count(self) -> usize {
         if CLUSTER_INJECTED_BUGS.contains(&self) { 3 } else { 1 }
-    }
-
-    /// Returns the degradation without which this injected bug has no effect.
-    pub(crate) fn required_degradation(self) -> Option<Degradation> {
-        match self {
-            InjectedBug::ProgressIgnored => Some(Degradation::SlowLinks),
-            InjectedBug::DiskStallIgnored => Some(Degradation::SlowDisks),
-            InjectedBug::NoDiskReserve => Some(Degradation::FullDisks),
-            InjectedBug::NoScrub => Some(Degradation::CorruptReplicas),
-            _ => None,
-        }
     }
 
     /// Returns the faults to inject into the object store until the run's final phase.

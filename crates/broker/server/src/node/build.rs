@@ -161,7 +161,6 @@ fn assemble_node(
     });
     let (log_dirs, prefetcher) = (dirs.handles, ColdReadPrefetcher::default());
     let replica_manager = Arc::new(ReplicaManager { context: Arc::clone(&context), partitions, log_dirs, prefetcher });
-    let max_telemetry_series = usize::try_from(config.get_i64("thalweg.metrics.series.max")).unwrap_or(0);
     let broker = Arc::new(Broker {
         coordinators: coordinators.connect_subsystems(&replica_manager, Arc::clone(&policies.authorization)),
         context,
@@ -174,7 +173,7 @@ fn assemble_node(
         request_memory: memory,
         sessions,
         delayed_follower_fetches: DelayedFollowerFetches::default(),
-        client_telemetry: ClientTelemetryStore::new(max_telemetry_series),
+        client_telemetry: client_telemetry_store(config),
         liveness_probes: LivenessProbes::default(),
         recently_fenced_brokers: policies.recently_fenced,
         schemas: OnceLock::new(),
@@ -337,6 +336,10 @@ fn peer_connections(
         markers,
         quorum,
     }
+}
+
+fn client_telemetry_store(config: &NodeConfig) -> ClientTelemetryStore {
+    ClientTelemetryStore::new(usize::try_from(config.get_i64("thalweg.metrics.series.max")).unwrap_or(0))
 }
 
 fn group_protocols(config: &NodeConfig) -> GroupProtocols {
