@@ -27,6 +27,10 @@ impl PartitionRegistry {
         if self.has_missing_dirs.load(Ordering::Relaxed) || self.found_dirs.lock().contains_key(&missing.tp) {
             return false;
         }
+        // The loss of a directory is reported when its replacement is created, which must precede unfencing.
+        if self.damaged.has_lost_dir(&missing.tp) {
+            return false;
+        }
         let dir = match missing.registration.directory_of(self.node) {
             Uuid::LOST_DIR => None,
             id if id.is_reserved_dir() => self.least_loaded_dir(counts),

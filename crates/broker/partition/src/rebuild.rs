@@ -68,6 +68,11 @@ impl DamagedReplicas {
         self.open_errors.lock().insert(tp.clone(), error.clone());
     }
 
+    /// Returns whether the directory of a partition that had records was missing at startup, and is not replaced yet.
+    pub(crate) fn has_lost_dir(&self, tp: &TopicPartition) -> bool {
+        self.missing_dirs.lock().contains_key(tp)
+    }
+
     pub(crate) fn on_startup_finished(&self) {
         self.missing_dirs.lock().clear();
     }
