@@ -285,7 +285,7 @@ impl BrokerLifecycle {
             BrokerHeartbeatRequest { want_shut_down, ..self.broker.replica_manager.build_heartbeat_request(offline) };
         // Stay fenced until the controller knows which logs are damaged, so that it cannot elect them. The logs were
         // opened before the metadata offset in the request was published, so their reports are already queued.
-        request.want_fence =
+        request.want_fence |=
             !self.broker.context.was_ever_unfenced() && self.broker.replica_manager.partitions.log_reports.has_unsent();
         self.reported_metadata_offset = request.current_metadata_offset;
         let can_unfence = request.current_metadata_offset >= request.broker_epoch;
