@@ -1,11 +1,13 @@
 //! The log cleaner of a log directory: repeatedly compacts the dirtiest log. It shares the disk with producers, so it
 //! holds a partition's lock only to plan and to swap segments.
 
+mod disk_space;
 mod throttle;
 
 use crate::ReplicaManager;
 use crate::flush::write_offset_checkpoint;
 use crate::partition::Partition;
+use disk_space::{CleanerDiskSpace, NextSegment};
 use partition_log::{
     CleanableStats, CleaningPlan, CleaningStats, CompactionRun, CompactionThrottle, KeyMapConfig, ReadError,
     checkpoint_name,
@@ -14,6 +16,8 @@ use std::io::ErrorKind;
 use std::sync::Arc;
 use std::time::Duration;
 use throttle::CleanerThrottle;
+
+pub(crate) use disk_space::PausedCompactions;
 
 /// Callbacks with which a cleaner controls the thread that it runs on.
 #[derive(Clone, Copy)]
@@ -44,8 +48,9 @@ pub fn clean_dirtiest_log(manager: &ReplicaManager, at: usize, thread: CleanerTh
             false
         }
         Err(error) => {
-            tracing::error!(partition = %partition.tp, %error, "failed to compact the log; skipping it until the next restart. Run `thalweg storage verify` for details");
+            tracing::error!(partition = %partition.tp, %error, "failed to compact the log; skipping it until it is repaired or the node restarts. Run `thalweg storage verify` for details");
             partition.set_uncleanable();
+            partition.request_verification(crate::partition::VerificationExtent::From(types::Offset::ZERO));
             manager.context.metrics.cleaner.uncleanable_partitions.add(1);
             true
         }
@@ -55,8 +60,11 @@ pub fn clean_dirtiest_log(manager: &ReplicaManager, at: usize, thread: CleanerTh
 /// Returns the log with the highest dirty ratio. Logs that exceed their maximum compaction lag come first.
 fn dirtiest_log(manager: &ReplicaManager, at: usize) -> Option<Arc<Partition>> {
     let now = manager.context.clock.wall_time();
+    let (paused, budget) = (&manager.partitions.paused_compactions, &manager.log_dirs[at].space_budget);
+    paused.expire(manager.context.clock.monotonic());
     let all = manager.partitions.in_dir(at).into_iter();
     let dirty = all.filter_map(|partition| partition.cleanable_stats(now).map(|dirty_stats| (partition, dirty_stats)));
+    let dirty = dirty.filter(|(partition, _)| !paused.is_paused(&partition.tp, budget));
     let rank = |dirty_stats: &CleanableStats| (dirty_stats.is_overdue, dirty_stats.dirty_ratio_ppm());
     dirty.max_by_key(|(_, dirty_stats)| rank(dirty_stats)).map(|(partition, _)| partition)
 }
@@ -67,6 +75,9 @@ fn clean_log(
     partition: &Arc<Partition>,
     thread: CleanerThreadControl<'_>,
 ) -> Result<CleaningStats, ReadError> {
+    if !manager.partitions.is_moving(&partition.tp) {
+        partition.forget_future_log();
+    }
     let Some(plan) = partition.plan_cleaning(manager.context.clock.wall_time())? else {
         return Ok(CleaningStats::default());
     };
@@ -100,12 +111,18 @@ fn execute_plan(
     // from that file. Otherwise crash recovery would replay them into the compacted segments.
     handle.wal.sync_and_retire_region()?;
     let limits = KeyMapConfig { map_bytes_max: map_bytes_max(manager), hash_seed: manager.context.random_secret() };
-    let mut cleaning = CompactionRun::start(Arc::clone(handle.dir.disk()), plan.clone(), limits, &throttle)?;
-    while let Some(segment) = cleaning.next_segment()? {
+    let space = CleanerDiskSpace::new(manager, handle, &partition.tp, &throttle);
+    let mut cleaning = CompactionRun::start(Arc::clone(handle.dir.disk()), plan.clone(), limits, &space)?;
+    loop {
+        let segment = match space.write_next_segment(&mut cleaning)? {
+            NextSegment::Written(segment) => segment,
+            NextSegment::Paused => return Ok(cleaning.stats()),
+            NextSegment::Finished => break,
+        };
         match partition.swap_cleaned_segment(plan, segment)? {
             Some(old) => handle.deletions.add(old),
-            // The log has changed since compaction was planned, because of retention or truncation. Stop here; a later
-            // run makes a new plan.
+            // The log has changed since compaction was planned, because of retention or truncation, or the
+            // partition has a new replica. Stop here; a later run makes a new plan.
             None => return Ok(cleaning.stats()),
         }
         if !(thread.sleep)(Duration::ZERO) {
@@ -113,13 +130,22 @@ fn execute_plan(
         }
     }
     throttle.before_disk_io();
-    partition.set_cleaner_offset(cleaning.cleaned_end_offset());
+    partition.set_cleaner_offset(plan, cleaning.cleaned_end_offset());
     handle.mark_partitions_compacted(std::iter::once(&partition.tp));
     write_offset_checkpoint(manager, at, checkpoint_name::CLEANER_CHECKPOINT_FILE)?;
     let tally = cleaning.stats();
     let elapsed_ms = manager.context.clock.monotonic().since(started).as_millis();
     let (before, after) = (plan.input_bytes(), tally.written_bytes);
     tracing::info!(partition = %partition.tp, before, after, to = %cleaning.cleaned_end_offset(), elapsed_ms, "compacted the log");
+    if tally.blocked_batches > 0
+        && let Some((replica, replica_offset)) = partition.follower_blocking_tombstone_removal()
+    {
+        tracing::warn!(
+            partition = %partition.tp, %replica, %replica_offset, batches = tally.blocked_batches,
+            "retained expired tombstones and transaction markers because a replica has not fetched them. Restart the \
+             replica's broker or reassign the partition"
+        );
+    }
     Ok(tally)
 }
 

@@ -16,7 +16,7 @@ use super::PartitionRegistry;
 use super::partition::{CheckpointOffsets, LogDirMoveError, MAX_BYTES_COPIED_UNDER_LOCK, Partition, append_chunk};
 use crate::ReplicaManager;
 use crate::flush::write_offset_checkpoint;
-use log_dirs::LogDirHandle;
+use log_dirs::{DiskWriter, LogDirHandle};
 use node_context::{broker_config, quota_window};
 use parking_lot::Mutex;
 use partition_log::{
@@ -37,6 +37,8 @@ const POLL_INTERVAL_MS: i64 = 20;
 /// How long (ms) to wait for a new log directory assignment to appear in the metadata before resending it to the
 /// controller.
 const ASSIGNMENT_RETRY_MS: i64 = 5_000;
+/// How often (ms) a move that waits for disk space checks for it.
+const DISK_FULL_BACKOFF_MS: i64 = 1_000;
 /// The prefix of the quota window configs used to measure the combined rate of all moves.
 const WINDOW_PREFIX: &str = "alter.log.dirs.replication.";
 /// The maximum number of preferred log directories remembered for partitions that this node does not host yet.
@@ -86,7 +88,7 @@ pub(super) struct LogDirMoves {
     last_stepped_partition: Mutex<PartitionKey>,
     /// The recent combined copy rate of all moves.
     copy_rate: Mutex<Rate>,
-    leftover_future_logs: Mutex<Vec<LeftoverFutureLog>>,
+    pub(super) leftover_future_logs: Mutex<Vec<LeftoverFutureLog>>,
     /// The partitions that are being moved, each with its destination log directory and checkpoint offsets. The
     /// destination's checkpoint files must list a partition before its move completes.
     pub(super) incoming_partitions: Mutex<BTreeMap<TopicPartition, (usize, CheckpointOffsets)>>,
@@ -205,6 +207,11 @@ impl PartitionRegistry {
         self.log_dir_moves.leftover_future_logs.lock().iter().any(is_its)
     }
 
+    /// Returns whether the partition is being moved to another log directory.
+    pub(crate) fn is_moving(&self, tp: &TopicPartition) -> bool {
+        self.log_dir_moves.pending.lock().values().any(|one| one.tp == *tp)
+    }
+
     /// Returns the future logs in a log directory.
     pub fn future_logs_in(&self, dir: usize) -> Vec<FutureLogInfo> {
         let pending = self.log_dir_moves.pending.lock();
@@ -241,6 +248,16 @@ impl PartitionRegistry {
             // it from being re-created empty.
             self.log_dir_moves.remove_move(key, target_dir);
             self.report_current_dir(key, &partition);
+            return true;
+        }
+        // Continue only while all of the remaining log fits. A move that cannot finish would otherwise take the space of
+        // the destination's producers.
+        let needed_bytes = partition.size_bytes().saturating_sub(copy.as_ref().map_or(0, Log::size_bytes));
+        if !self.dirs[target_dir].space_budget.has_space(DiskWriter::LogDirMove, needed_bytes) {
+            match self.log_dir_moves.pending.lock().get_mut(&key).filter(|one| one.target_dir == target_dir) {
+                Some(one) => (one.future_log, one.paused_until) = (copy, now.plus_millis(DISK_FULL_BACKOFF_MS)),
+                None => copy.into_iter().for_each(discard_future_log),
+            }
             return true;
         }
         let step = LogDirMoveStep { manager, partitions: self, partition, key, target_dir, assignment_sent_at };
@@ -327,7 +344,7 @@ impl LogDirMoveStep<'_> {
         let from = copy.as_ref().map(Log::log_end);
         let Ok(chunk) = self.partition.read_for_future_log(from, CHUNK_BYTES) else {
             // The source log was truncated or deleted. The next iteration restarts the move or ends it.
-            let fresh_log = self.create_future_log(self.partition.log_start_offset())?;
+            let fresh_log = self.create_future_log(self.partition.restart_future_log())?;
             copy.into_iter().for_each(discard_future_log);
             return Ok(Some((fresh_log, POLL_INTERVAL_MS, None)));
         };
@@ -340,6 +357,7 @@ impl LogDirMoveStep<'_> {
                 let dir = copy.partition_dir().path();
                 return Err(DiskError::context("copy to", &dir)(std::io::Error::other(error.message)).into());
             }
+            self.target_dir_handle().space_budget.record_write(chunk.bytes.len() as u64);
             let window = quota_window(&self.manager.context.config, WINDOW_PREFIX);
             self.partitions.log_dir_moves.copy_rate.lock().record(now, window, chunk.bytes.len() as f64);
             // The future log can never fully catch up with a log that is being written. Continue to the final step only
@@ -409,13 +427,17 @@ impl LogDirMoveStep<'_> {
     fn finish(&self, mut copy: Log) -> Result<Option<UnfinishedMove>, LogError> {
         let (tp, to, handle) = (&self.partition.tp, self.target_dir, self.target_dir_handle());
         copy.flush()?;
-        let (_, log_start) = self.partition.future_log_params();
+        let (config, log_start) = self.partition.future_log_params();
         // Clear any state that an earlier partition with the same name left in the destination log directory, so that
         // it is not applied to this partition.
         handle.purge_stale_checkpoints(tp)?;
         handle.invalidate_wal(tp, self.key.0)?;
-        let checkpoints =
+        let mut checkpoints =
             CheckpointOffsets { recovery_point: copy.recovery_point(), log_start, ..self.partition.checkpoints() };
+        if config.is_compacted {
+            // The copy may hold records that compaction has since removed from the current log.
+            checkpoints.cleaner_offset = Offset::ZERO;
+        }
         self.partitions.log_dir_moves.incoming_partitions.lock().insert(tp.clone(), (to, checkpoints));
         let moved = [checkpoint_name::LOG_START, checkpoint_name::RECOVERY_POINT_CHECKPOINT_FILE]
             .into_iter()
@@ -436,7 +458,7 @@ impl LogDirMoveStep<'_> {
         match reason {
             LogDirMoveError::NotCaughtUp => Ok(Some((*copy, 0, self.assignment_sent_at))),
             LogDirMoveError::StaleFutureLog => {
-                let fresh_log = self.create_future_log(self.partition.log_start_offset())?;
+                let fresh_log = self.create_future_log(self.partition.restart_future_log())?;
                 discard_future_log(*copy);
                 Ok(Some((fresh_log, POLL_INTERVAL_MS, None)))
             }

@@ -67,6 +67,9 @@ impl PartitionRegistry {
         let (mut opened, mut offline) = (Vec::new(), Vec::new());
         let mut dirs: Vec<NewPartitionsInDir> = self.dirs.iter().map(NewPartitionsInDir::check_dir).collect();
         for missing in missing {
+            if self.postpone_if_out_of_space(&missing, counts) {
+                continue;
+            }
             match self.open_or_create_log(&missing, counts, &mut dirs) {
                 Ok(Ok(log)) => opened.push((missing, log)),
                 Ok(Err(dir)) => {
@@ -160,14 +163,15 @@ impl PartitionRegistry {
         if !matches!(known, Ok(Some(_))) {
             self.found_dirs.lock().remove(tp);
         }
-        let known = known.inspect_err(|_| {
+        let known = known.inspect_err(|error| {
+            self.damaged.on_open_failure(tp, error);
             self.failed_to_open.lock().extend(found.clone().map(|found| (tp.clone(), (id, found))));
         })?;
         let (at, mut log, is_new) = match known.zip(found.as_ref()) {
             Some(((log, has_id), found)) => (found.dir, log, !has_id),
             None => {
                 if let Some(found) = &found {
-                    self.mark_stray(tp, found.dir, "belongs to a different topic with the same name")?;
+                    self.retire_namesake(tp, found.dir)?;
                 }
                 match self.choose_dir(missing, counts) {
                     Ok(at) => {
@@ -202,7 +206,7 @@ impl PartitionRegistry {
     fn create_log(&self, tp: &TopicPartition, dir: usize, config: Arc<LogConfig>) -> Result<Log, LogError> {
         let handle = &self.dirs[dir];
         if handle.dir.has_partition_dir(tp)? {
-            self.mark_stray(tp, dir, "belongs to a different topic with the same name")?;
+            self.retire_namesake(tp, dir)?;
         }
         handle.purge_stale_checkpoints(tp)?;
         let partition_dir = handle.dir.partition_dir(tp);
@@ -225,6 +229,7 @@ impl PartitionRegistry {
         let UnopenedPartition { tp, id, registration, settings: (topic, _) } = missing;
         let handle = &self.dirs[at];
         log.attach_wal(Arc::clone(&handle.wal), id);
+        let checkpointed = (!is_new).then_some(high_watermark);
         // Only committed records can be deleted, so the high watermark is at least the log start offset, even if the
         // checkpointed high watermark is lower.
         let high_watermark = high_watermark.max(log.log_start());
@@ -245,6 +250,8 @@ impl PartitionRegistry {
             handle.committer.enqueue(Arc::clone(&partition) as Arc<dyn GroupCommitMember>);
         }
         self.apply_partition_state(&partition, registration);
+        self.check_for_lost_records((id, index), &partition, registration, checkpointed);
+        self.review_replica((id, index), &partition, registration);
     }
 }
 

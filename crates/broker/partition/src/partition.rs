@@ -7,6 +7,8 @@
 mod append;
 mod commit_batching;
 mod compaction;
+mod damage;
+mod disk_space;
 mod follower;
 mod future_log;
 mod read;
@@ -28,6 +30,10 @@ use telemetry::{ReplicaMetrics, TopicTraffic};
 use types::{ApiError, AwaitedOffset, ErrorCode, LeaderEpoch, MonotonicTime, NodeId, Offset, TopicPartition};
 
 pub use append::{AppendOutcome, end_batch};
+pub(crate) use damage::VerificationExtent;
+pub use damage::{ReplicaDamage, VerificationRequests};
+pub use disk_space::ReplicaPauseReason;
+pub(crate) use disk_space::may_use_reserve;
 pub use follower::FetchPosition;
 pub use future_log::{LogDirMoveError, MAX_BYTES_COPIED_UNDER_LOCK, append_chunk};
 pub use read::PartitionView;
@@ -53,6 +59,10 @@ pub struct Partition {
     config: ArcSwap<TopicConfig>,
     /// Whether the cleaner has found corruption in the log.
     is_uncleanable: AtomicBool,
+    /// Whether fetched records were discarded for lack of disk space, and replication has not resumed yet.
+    is_replication_paused: AtomicBool,
+    /// Whether the topic may use part of the disk reserve.
+    may_use_reserve: bool,
     state: Mutex<LockedPartitionState>,
 }
 
@@ -64,7 +74,9 @@ pub struct LogDirContext {
     pub committer: Arc<Committer>,
     /// The log directory's pending flush requests, which a background thread executes.
     pub flusher: Arc<Flusher>,
-    /// The disk space available to producers.
+    /// The parts of logs that the scrubber should verify soon.
+    pub verification_requests: VerificationRequests,
+    /// The disk space that writers may still claim.
     pub disk_space: Arc<DiskSpaceBudget>,
 }
 
@@ -75,6 +87,7 @@ impl LogDirContext {
             dir,
             committer: Arc::clone(committer),
             flusher: Arc::clone(flusher),
+            verification_requests: VerificationRequests::default(),
             disk_space: Arc::clone(space_budget),
         }
     }
@@ -144,6 +157,8 @@ struct LockedPartitionState {
     awaits_remote_state: bool,
     commit_queue_status: CommitQueueStatus,
     deleted: bool,
+    /// The damage that has been found in the log. Boxed because few partitions have any.
+    damage: Option<Box<damage::DamageState>>,
     /// Requests that wait for records to be committed.
     commit_waiters: Vec<(AwaitedOffset, Arc<WakeupSignal>)>,
     /// Decides whether to delay a disk sync so that it covers more requests. Created once several requests have waited
@@ -308,6 +323,7 @@ impl Partition {
             awaits_remote_state: false,
             commit_queue_status: CommitQueueStatus::NotQueued,
             deleted: false,
+            damage: None,
             commit_waiters: Vec::new(),
             commit_batching: None,
             event_waiters: Vec::new(),
@@ -315,6 +331,8 @@ impl Partition {
         };
         let is_uncleanable = AtomicBool::new(false);
         Self {
+            is_replication_paused: AtomicBool::new(false),
+            may_use_reserve: may_use_reserve(&tp.topic),
             tp,
             dir_context: ArcSwap::new(dir_context),
             topic_traffic_stats,

@@ -10,12 +10,17 @@
 //! A fetch may wait at the leader for up to `replica.fetch.wait.max.ms`. If another partition needs fetching in the
 //! meantime, the fetcher sends an empty Fetch, called a nudge, which makes the leader respond immediately. See
 //! `crates/broker/apis/src/api/records/fetch/followers.rs`.
+//!
+//! A partition whose records do not fit on the disk is paused, while the others continue. A paused partition is fetched
+//! once per [`DISK_FULL_BACKOFF`] with a limit of zero bytes. The follower thereby still learns the leader's log start
+//! offset, which lets it free space, and a Thalweg leader removes it from the ISR without waiting for it to lag.
 
 mod truncate;
 
 use super::disk_sync::{FetcherCommitState, FollowerSyncMode};
 use super::{PartitionKey, ReplicationRole, disk_sync};
 use crate::ReplicationContext;
+use crate::response_limit::ResponseLimit;
 use network::{PeerAddress, PeerError, PeerRequest, PeerTransport};
 use parking_lot::Mutex;
 use partition::partition::{FetchPosition, Partition};
@@ -33,16 +38,16 @@ use types::{ApiError, ErrorCode, LeaderEpoch, NodeId, Offset};
 
 /// The Fetch version used between nodes of the same release.
 const FETCH_VERSION: i16 = 18;
-/// The request timeout, in addition to the time the leader may wait for records.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
-/// The maximum backoff after an error from the leader. Most errors clear with the next metadata change.
-const MAX_BACKOFF: Duration = Duration::from_millis(50);
-/// The backoff after a partition's first fetch error. It doubles with each error, up to [`MAX_BACKOFF`]. It starts
-/// short because a new leader learns of its election within a few milliseconds of its followers.
+/// The backoff after a partition's first fetch error. It doubles with each error, up to `replica.fetch.backoff.ms`. It
+/// starts short because a new leader learns of its election within a few milliseconds of its followers.
 const INITIAL_BACKOFF: Duration = Duration::from_millis(4);
+/// The maximum backoff while the leader's copy of the next batch is corrupt.
+const MAX_CORRUPTION_BACKOFF: Duration = Duration::from_secs(1);
 /// The maximum time that a throttled partition is paused before the throttle is checked again. The limit lets fetching
 /// resume promptly if the throttle is removed.
 const MAX_THROTTLE_DELAY: Duration = Duration::from_secs(1);
+/// The time between two fetches of a partition that is paused for lack of disk space.
+const DISK_FULL_BACKOFF: Duration = Duration::from_secs(1);
 
 /// Pending changes to the set of partitions fetched from one leader.
 #[derive(Default)]
@@ -86,6 +91,8 @@ struct PartitionFetchState {
     paused_until: Option<Instant>,
     /// The backoff after the partition's next error.
     backoff: Duration,
+    /// The offset of the last corrupt batch that was logged.
+    corrupt_offset: Option<Offset>,
 }
 
 /// A partition's result in a fetch response that requires follow-up.
@@ -104,10 +111,17 @@ enum FetchOutcome {
     /// The local log has records below the leader's log start offset that may never have been committed. The leader
     /// cannot verify them, because it has deleted that part of its log. The value is the leader's log start offset.
     RecordsBelowLeaderStart(Offset),
+    /// The leader has removed tombstones or transaction markers beyond the end of the local log. The value is the
+    /// leader's log start offset.
+    MissedTombstones(Offset),
     /// The fetch offset is out of the leader's range.
     OutOfRange,
     /// The leader has the records at this offset in tiered storage only.
     Tiered,
+    /// The records were discarded, because the disk is nearly full.
+    DiskFull,
+    /// The leader's copy of the next batch is corrupt.
+    Corrupt(ApiError),
     Failed,
 }
 
@@ -124,6 +138,12 @@ pub(super) struct Fetcher {
     session: (i32, i32),
     /// The bytes appended since the fetcher last waited for its records to be synced to disk.
     unsynced_bytes: usize,
+    /// `replica.socket.timeout.ms`: how long a request waits without progress, in addition to the time that the leader
+    /// may wait for records.
+    request_timeout: Duration,
+    /// `replica.fetch.backoff.ms`. Most errors clear with the next metadata change.
+    max_backoff: Duration,
+    response_limit: ResponseLimit,
 }
 
 impl Fetcher {
@@ -134,7 +154,16 @@ impl Fetcher {
         commit_state: Rc<FetcherCommitState>,
     ) -> Self {
         let (partitions, changed_partitions, forgotten_partitions) = Default::default();
+        let number = |name: &str| deps.context.config.get_i64(name);
+        let duration = |name: &str| Duration::from_millis(number(name).max(1).unsigned_abs());
+        let bytes = |name: &str| usize::try_from(number(name)).unwrap_or(0);
         Self {
+            request_timeout: duration("replica.socket.timeout.ms"),
+            max_backoff: duration("replica.fetch.backoff.ms"),
+            response_limit: ResponseLimit::new(
+                bytes("replica.fetch.min.bytes"),
+                bytes("replica.fetch.response.max.bytes"),
+            ),
             deps,
             leader,
             mailbox,
@@ -158,11 +187,21 @@ impl Fetcher {
                 self.mailbox.wait(self.next_resume_time()).await;
                 continue;
             }
+            let paused: Vec<_> =
+                to_fetch.iter().map(|(key, _)| *key).filter(|key| self.is_out_of_space(*key)).collect();
             if !self.fetch_once(&to_fetch).await {
                 self.reset_session();
-                tokio::time::sleep(MAX_BACKOFF).await;
+                tokio::time::sleep(self.max_backoff).await;
+            }
+            for key in paused {
+                self.changed_partitions.insert(key);
+                self.pause(key, DISK_FULL_BACKOFF);
             }
         }
+    }
+
+    fn is_out_of_space(&self, key: PartitionKey) -> bool {
+        self.partitions.get(&key).is_some_and(|followed| followed.partition.pause_reason().is_some())
     }
 
     fn apply_changes(&mut self) {
@@ -178,6 +217,7 @@ impl Fetcher {
                             session_position,
                             paused_until: None,
                             backoff: INITIAL_BACKOFF,
+                            corrupt_offset: None,
                         },
                     );
                     self.changed_partitions.insert(key);
@@ -235,6 +275,7 @@ impl Fetcher {
                 return true;
             }
             one.paused_until = None;
+            one.partition.resume_if_space_is_available();
             match one.partition.fetch_position() {
                 Some(copied) if one.session_position == Some(copied) => {}
                 Some(copied) => {
@@ -266,7 +307,8 @@ impl Fetcher {
     async fn fetch_once(&mut self, to_fetch: &[(PartitionKey, FetchPosition)]) -> bool {
         let Some(address) = self.deps.context.broker_address(self.leader) else { return false };
         let request = self.build_request(to_fetch);
-        let waits = Duration::from_millis(u64::from(request.max_wait_ms.unsigned_abs())) + REQUEST_TIMEOUT;
+        let max_wait = Duration::from_millis(u64::from(request.max_wait_ms.unsigned_abs()));
+        let waits = max_wait + self.request_timeout;
         let (peers, line) = (Arc::clone(&self.deps.replicas.peers), Arc::clone(&self.mailbox));
         let Ok(in_flight) = peers.start_request(&address, &request, FETCH_VERSION, waits) else { return false };
         if disk_sync::exceeds_unsynced_limit(
@@ -279,7 +321,11 @@ impl Fetcher {
         let has_more = line.wait(self.next_resume_time());
         let mut outcomes = Vec::new();
         let result = {
-            let take = |process: FetchResponse<'_>| self.process_response(&process, &mut outcomes);
+            let started_at = Instant::now();
+            let take = |response: FetchResponse<'_>| {
+                self.response_limit.on_response(record_bytes(&response), started_at.elapsed(), max_wait);
+                self.process_response(&response, &mut outcomes)
+            };
             let mut response_future = std::pin::pin!(in_flight.response(take));
             tokio::select! {
                 biased;
@@ -296,7 +342,11 @@ impl Fetcher {
                 tracing::debug!(leader = %self.leader, ?code, "fetch session with the leader ended");
                 return false;
             }
-            Err(PeerError::PeerExited | PeerError::Disconnected(_) | PeerError::TimedOut) => return false,
+            Err(PeerError::TimedOut) => {
+                self.response_limit.on_timeout();
+                return false;
+            }
+            Err(PeerError::PeerExited | PeerError::Disconnected(_)) => return false,
         }
         self.handle_outcomes(outcomes).await;
         true
@@ -304,7 +354,7 @@ impl Fetcher {
 
     fn build_request(&mut self, to_fetch: &[(PartitionKey, FetchPosition)]) -> FetchRequest<'static> {
         let number = |name: &str| i32::try_from(self.deps.context.config.get_i64(name)).unwrap_or(i32::MAX);
-        let partition_max_bytes = number("replica.fetch.max.bytes");
+        let partition_max_bytes = number("replica.fetch.max.bytes").max(1);
         let mut topics: Vec<FetchTopic<'static>> = Vec::new();
         for ((topic_id, index), copied) in to_fetch {
             let partition = FetchPartition {
@@ -313,7 +363,7 @@ impl Fetcher {
                 fetch_offset: copied.next.0,
                 last_fetched_epoch: copied.last_epoch.0,
                 log_start_offset: copied.log_start.0,
-                partition_max_bytes,
+                partition_max_bytes: if self.is_out_of_space((*topic_id, *index)) { 0 } else { partition_max_bytes },
                 ..FetchPartition::default()
             };
             match topics.last_mut().filter(|topic| topic.topic_id == *topic_id) {
@@ -335,7 +385,7 @@ impl Fetcher {
             },
             max_wait_ms: number("replica.fetch.wait.max.ms"),
             min_bytes: number("replica.fetch.min.bytes"),
-            max_bytes: number("replica.fetch.response.max.bytes"),
+            max_bytes: i32::try_from(self.response_limit.bytes()).unwrap_or(i32::MAX),
             session_id: self.session.0,
             session_epoch: self.session.1,
             forgotten_topics_data: if self.session.1 == 0 { Vec::new() } else { forgotten.collect() },
@@ -386,6 +436,9 @@ impl Fetcher {
             Some(ErrorCode::None) => {}
             Some(ErrorCode::OffsetOutOfRange) => return Some(FetchOutcome::OutOfRange),
             Some(ErrorCode::OffsetMovedToTieredStorage) => return Some(FetchOutcome::Tiered),
+            Some(code @ ErrorCode::CorruptMessage) => {
+                return Some(FetchOutcome::Corrupt(ApiError::new(code, "the leader failed to read its log")));
+            }
             _ => return Some(FetchOutcome::Failed),
         }
         let (high_watermark, log_start) = (Offset(data.high_watermark), Offset(data.log_start_offset));
@@ -398,10 +451,16 @@ impl Fetcher {
         if let Some(end) = diverges_at {
             return Some(FetchOutcome::Diverged(LeaderEpoch(data.diverging_epoch.epoch), end));
         }
+        if let Some(outcome) = self.check_leader_compaction(partition, position, data) {
+            return Some(outcome);
+        }
         let bytes: &[u8] = match &data.records {
             Records::Bytes(bytes) => bytes,
             Records::Null | Records::FileRegionLen(_) => &[],
         };
+        // Even without space for the records, apply the leader's high watermark and log start offset.
+        let fits = bytes.is_empty() || partition.claim_replication_space(bytes.len());
+        let bytes = if fits { bytes } else { &[] };
         let contains_log_start = BatchHeader::parse(bytes).is_ok_and(|first| first.base_offset < position.log_start);
         match partition.append_as_follower(
             position.leader_epoch,
@@ -410,8 +469,10 @@ impl Fetcher {
             log_start,
             self.deps.context.clock.wall_time(),
         ) {
+            Ok(_) if !fits => Some(FetchOutcome::DiskFull),
             Ok(true) => Some(FetchOutcome::Appended { bytes: bytes.len(), contains_log_start }),
             Ok(false) => partition.has_pending_log_start().then_some(FetchOutcome::LogStartAdvanced),
+            Err(error) if error.code == ErrorCode::CorruptMessage => Some(FetchOutcome::Corrupt(error)),
             Err(error) => {
                 log_fetch_error(partition, &error);
                 Some(FetchOutcome::Failed)
@@ -440,12 +501,24 @@ impl Fetcher {
                     }
                     continue;
                 }
+                FetchOutcome::DiskFull => {
+                    // Leave the session, so that the next fetch adds the partition again with a limit of zero bytes.
+                    self.pause(key, Duration::ZERO);
+                    starts.extend(partition.has_pending_log_start().then(|| partition.log_dir_index()));
+                    continue;
+                }
                 FetchOutcome::Diverged(shared, end) => self.truncate_diverged(&partition, epoch, (shared, end)),
-                FetchOutcome::RecordsBelowLeaderStart(start) => {
+                FetchOutcome::RecordsBelowLeaderStart(start) | FetchOutcome::MissedTombstones(start) => {
                     self.truncate_fully_and_start_at(&partition, epoch, start)
                 }
                 FetchOutcome::OutOfRange => self.handle_out_of_range(&partition, epoch).await,
+                // A replica without space for new records does not download the state that precedes them either.
+                FetchOutcome::Tiered if partition.is_empty() && !partition.claim_replication_space(0) => Err(None),
                 FetchOutcome::Tiered => self.start_after_remote_log(key, &partition, epoch).await,
+                FetchOutcome::Corrupt(error) => {
+                    self.back_off_after_corruption(key, &error);
+                    continue;
+                }
                 FetchOutcome::Failed => Err(None),
             };
             if let Err(error) = settled {
@@ -478,8 +551,22 @@ impl Fetcher {
     /// Pauses a partition after an error. The backoff grows until the partition's metadata changes.
     fn back_off(&mut self, key: PartitionKey) {
         let Some(followed) = self.partitions.get_mut(&key) else { return };
+        let time = followed.backoff.min(self.max_backoff);
+        followed.backoff = self.max_backoff.min(time * 2);
+        self.pause(key, time);
+    }
+
+    /// Pauses a partition whose next batch is corrupt. The repeated fetches make a Thalweg leader verify and repair the
+    /// batch, and a new leader ends the pause. Each corrupt batch is logged once.
+    fn back_off_after_corruption(&mut self, key: PartitionKey, error: &ApiError) {
+        let Some(followed) = self.partitions.get_mut(&key) else { return };
+        let offset = followed.partition.log_end();
+        if followed.corrupt_offset.replace(offset) != Some(offset) {
+            followed.backoff = INITIAL_BACKOFF;
+            tracing::error!(partition = %followed.partition.tp, leader = %self.leader, %offset, %error, "cannot replicate a corrupt batch; retrying until the leader repairs it or another replica leads");
+        }
         let time = followed.backoff;
-        followed.backoff = MAX_BACKOFF.min(time * 2);
+        followed.backoff = MAX_CORRUPTION_BACKOFF.min(time * 2);
         self.pause(key, time);
     }
 
@@ -492,6 +579,12 @@ impl Fetcher {
             }
         }
     }
+}
+
+/// Returns the total size of the records in a response.
+fn record_bytes(response: &FetchResponse<'_>) -> usize {
+    let partitions = response.responses.iter().flat_map(|topic| &topic.partitions);
+    partitions.map(|data| if let Records::Bytes(bytes) = &data.records { bytes.len() } else { 0 }).sum()
 }
 
 /// Returns how long a throttled partition must pause, at most [`MAX_THROTTLE_DELAY`], or `None` if it is not throttled.

@@ -9,7 +9,7 @@
 //!
 //! The leader has at most one ISR proposal pending. Transitions:
 //!
-//! - No proposal to pending (shrink): a follower in the ISR has not caught up within the maximum lag time.
+//! - No proposal to pending (shrink): a follower in the ISR has not caught up within the maximum lag time, or has paused.
 //! - No proposal to pending (expand): an eligible follower has fetched recently and has reached the high watermark, the
 //!   start of the leader's epoch and the leader's log start offset.
 //! - Pending to no proposal: a newer partition epoch arrives from the controller, with the new leader and ISR.
@@ -22,7 +22,14 @@
 //!
 //! A node has ten thousand of these, mostly idle. A partition with one replica needs no additional allocation.
 
+mod compaction;
+
 use types::{ApiError, BrokerEpoch, ErrorCode, LeaderEpoch, MonotonicTime, NodeId, Offset};
+
+pub use compaction::LeaderCompactionState;
+
+/// The number of times that a follower may request the same records before the leader verifies them.
+const SUSPICIOUS_SEND_COUNT: u8 = 6;
 
 /// The offset that bounds a read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -97,6 +104,10 @@ struct FollowerProgress {
     last_caught_up: MonotonicTime,
     /// The leader's log end offset at the follower's last fetch, and the time of that fetch.
     last_fetch_log_end_and_time: (Offset, MonotonicTime),
+    /// Whether the follower's last fetch said that it cannot store any records.
+    is_paused: bool,
+    /// How often the follower has been sent the records at `end`, modulo 256.
+    sends_without_progress: u8,
 }
 
 /// The other replicas of a partition.
@@ -114,6 +125,8 @@ struct PeerReplicas {
     log_start: Offset,
     /// The high watermark that this follower received from the leader of the current epoch.
     leader_high_watermark: Offset,
+    /// `None` until the leader of the current epoch has responded. Boxed because most partitions are not compacted.
+    compaction: Option<Box<compaction::FollowerCompactionState>>,
 }
 
 impl PeerReplicas {
@@ -192,6 +205,7 @@ impl Replica {
             if is_elected {
                 others.progress.clear();
                 others.leader_high_watermark = Offset::ZERO;
+                others.compaction = None;
             }
             others.progress.retain(|progress| decision.replicas.contains(&progress.node));
             for node in decision.replicas.iter().copied().filter(|node| *node != self.node) {
@@ -208,6 +222,8 @@ impl Replica {
                         log_start,
                         last_caught_up: now,
                         last_fetch_log_end_and_time,
+                        is_paused: false,
+                        sends_without_progress: 0,
                     });
                 }
             }
@@ -396,9 +412,28 @@ impl Replica {
             broker_epoch: follower.broker_epoch,
             end: offset,
             last_fetch_log_end_and_time: (log_end, now),
+            is_paused: false,
+            sends_without_progress: if offset == progress.end { progress.sends_without_progress } else { 0 },
             ..*progress
         };
         self.advance_high_watermark()
+    }
+
+    /// Records on the leader that a follower cannot store any records. Until its next fetch, the follower does not belong
+    /// in the ISR, where it would block `acks=all` writes for the maximum lag time.
+    pub fn on_follower_paused(&mut self, follower: FollowerIdentity) {
+        for progress in self.peers.iter_mut().flat_map(|others| &mut others.progress) {
+            progress.is_paused |= (progress.node, progress.broker_epoch) == (follower.node, follower.broker_epoch);
+        }
+    }
+
+    /// Records that a follower was sent the records at its fetch offset. Returns true if it keeps requesting the same
+    /// records, which suggests that they are corrupt. While that lasts, returns true again every 256 calls.
+    pub fn on_records_sent(&mut self, node: NodeId) -> bool {
+        let mut known = self.peers.iter_mut().flat_map(|others| &mut others.progress);
+        let Some(progress) = known.find(|progress| progress.node == node) else { return false };
+        progress.sends_without_progress = progress.sends_without_progress.wrapping_add(1);
+        progress.sends_without_progress == SUSPICIOUS_SEND_COUNT
     }
 
     /// Records a follower's log start offset. Returns true if it changed.
@@ -473,6 +508,9 @@ impl Replica {
             broker_epoch: progress.broker_epoch,
         };
         let belongs_in_isr = |progress: &&FollowerProgress| {
+            if progress.is_paused {
+                return false;
+            }
             if others.isr.contains(&progress.node) {
                 return progress.last_caught_up.plus_millis(lag_max_ms) > now;
             }

@@ -4,6 +4,7 @@ mod background_requests;
 mod broker_liveness;
 mod build;
 mod dirs;
+mod disk_stalls;
 pub(crate) mod environment;
 mod heartbeat;
 mod housekeeping;
@@ -18,6 +19,7 @@ mod state;
 mod stepped_node;
 pub(crate) mod thread_priority;
 mod threads;
+mod unclean_recovery;
 
 use crate::node::lifecycle::HEARTBEAT_VERSION;
 use crate::node::metrics_http::MonitoredNode;
@@ -199,7 +201,7 @@ impl Node {
     /// # Errors
     /// Fails if the config does not let the node authenticate to itself.
     pub fn internal_client_config(&self) -> Result<(String, Option<Arc<ClientSecurity>>), StartError> {
-        let security = apis::authentication::internal_client_security(&self.broker.context.config);
+        let security = self.broker.authentication.internal_client_security();
         let address = self.service_host().listener_address(&self.broker.context.inter_broker_listener);
         Ok((address, security.map_err(|error| StartError::Configuration(error.into()))?))
     }

@@ -7,11 +7,13 @@ mod cluster {
     pub(crate) mod authentication;
     mod compaction;
     mod controllers;
+    mod damage;
     mod dead_letters;
     mod elections;
     mod empty_disks;
     mod feature_levels;
     mod followers;
+    mod full_disks;
     mod hanging_sync;
     mod heartbeats;
     mod internal_topics;

@@ -150,6 +150,10 @@ pub struct CleanerMetrics {
     pub written_bytes: Counter,
     /// Partitions that cannot be compacted because their log is corrupt.
     pub uncleanable_partitions: Gauge,
+    /// Partitions that this node leads and whose tombstones are retained for a replica that is offline or behind.
+    pub tombstone_removal_blocked_partitions: Gauge,
+    /// Replicas that were replicated again because they had missed tombstones or transaction markers.
+    pub replica_resets: Counter,
 }
 
 /// Produce and fetch traffic of one topic on this node.
@@ -214,8 +218,14 @@ pub struct Metrics {
     pub log_size_bytes: Gauge,
     /// Offline log directories.
     pub offline_log_dirs: Gauge,
+    /// Log directories whose disk has stopped completing operations.
+    pub stalled_log_dirs: Gauge,
     /// Log directories that reject produce requests because their disk is nearly full.
     pub full_log_dirs: Gauge,
+    /// Partition directories that the metadata does not assign to this node.
+    pub stray_replicas: Gauge,
+    /// Total size of the stray replicas.
+    pub stray_replica_bytes: Gauge,
     /// Offset of the newest metadata record.
     pub metadata_offset: Gauge,
     /// Logs still to be recovered after an unclean shutdown.
@@ -263,7 +273,10 @@ impl Default for Metrics {
             partitions: Gauge::default(),
             log_size_bytes: Gauge::default(),
             offline_log_dirs: Gauge::default(),
+            stalled_log_dirs: Gauge::default(),
             full_log_dirs: Gauge::default(),
+            stray_replicas: Gauge::default(),
+            stray_replica_bytes: Gauge::default(),
             metadata_offset: Gauge::default(),
             remaining_logs_to_recover: Gauge::default(),
             remaining_segments_to_recover: Gauge::default(),
@@ -361,11 +374,16 @@ impl Metrics {
             "thalweg_partitions" => self.partitions.get(),
             "thalweg_log_size_bytes" => self.log_size_bytes.get(),
             "thalweg_offline_log_dirs" => self.offline_log_dirs.get(),
+            "thalweg_stalled_log_dirs" => self.stalled_log_dirs.get(),
             "thalweg_full_log_dirs" => self.full_log_dirs.get(),
+            "thalweg_stray_replicas" => self.stray_replicas.get(),
+            "thalweg_stray_replica_bytes" => self.stray_replica_bytes.get(),
             "thalweg_compactions_total" => counter(&self.cleaner.compactions),
             "thalweg_compaction_read_bytes_total" => counter(&self.cleaner.read_bytes),
             "thalweg_compaction_written_bytes_total" => counter(&self.cleaner.written_bytes),
             "thalweg_uncleanable_partitions" => self.cleaner.uncleanable_partitions.get(),
+            "thalweg_tombstone_removal_blocked_partitions" => self.cleaner.tombstone_removal_blocked_partitions.get(),
+            "thalweg_compacted_replica_resets_total" => counter(&self.cleaner.replica_resets),
             "thalweg_metadata_offset" => self.metadata_offset.get(),
             "thalweg_remaining_logs_to_recover" => self.remaining_logs_to_recover.get(),
             "thalweg_remaining_segments_to_recover" => self.remaining_segments_to_recover.get(),
@@ -416,6 +434,7 @@ mod tests {
             &metrics.cleaner.compactions,
             &metrics.cleaner.read_bytes,
             &metrics.cleaner.written_bytes,
+            &metrics.cleaner.replica_resets,
         ] {
             counter.add(7);
         }
@@ -427,12 +446,16 @@ mod tests {
             &metrics.partitions,
             &metrics.log_size_bytes,
             &metrics.offline_log_dirs,
+            &metrics.stalled_log_dirs,
             &metrics.full_log_dirs,
+            &metrics.stray_replicas,
+            &metrics.stray_replica_bytes,
             &metrics.metadata_offset,
             &metrics.remaining_logs_to_recover,
             &metrics.remaining_segments_to_recover,
             &metrics.startup_us,
             &metrics.cleaner.uncleanable_partitions,
+            &metrics.cleaner.tombstone_removal_blocked_partitions,
         ] {
             gauge.set(7);
         }

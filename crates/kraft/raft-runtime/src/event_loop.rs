@@ -7,8 +7,9 @@
 use super::{LockedQuorumState, MetadataLogEntry, MetadataQuorum};
 use crate::publisher::CommittedEntries;
 use crate::wire;
+use log_dirs::DiskWriter;
 use metadata::{MetadataChanges, MetadataImage, MetadataProvenance};
-use network::{PeerAddress, PeerError};
+use network::{PeerAddress, PeerError, ProgressCallback};
 use parking_lot::{Condvar, Mutex};
 use partition_log::{DiskError, LogError};
 use protocol::metadata_record::MetadataRecord;
@@ -21,7 +22,7 @@ use types::{AwaitedOffset, LeaderEpoch, MonotonicTime, NodeId, Offset};
 
 /// Maximum number of queued events. Further events are dropped, and their senders retry.
 const MAX_QUEUED_EVENTS: usize = 10_000;
-/// Maximum number of log bytes in one response (`controller.quorum.fetch.max.bytes`).
+/// Maximum number of log bytes in one response, however many the replica requests.
 const FETCH_BYTES_MAX: usize = 1 << 20;
 /// Maximum decompressed size of a metadata log batch, in bytes.
 const MAX_DECOMPRESSED_BYTES: usize = 64 << 20;
@@ -41,6 +42,8 @@ pub(crate) enum QuorumEvent {
     Request { from: NodeId, request: Request, respond: ResponseCallback },
     /// A snapshot chunk from the leader; `chunk` is `None` if the fetch failed.
     SnapshotChunk { from: NodeId, snapshot: SnapshotId, chunk: Option<wire::SnapshotChunk> },
+    /// This node must resign if it is the leader.
+    Resign,
     /// A disk read that the quorum thread performs so that a network event loop does not block on it.
     Read(Box<dyn FnOnce(&MetadataQuorum) + Send>),
 }
@@ -132,14 +135,26 @@ impl MetadataQuorum {
     /// Resigns leadership if this node is the leader. This is the first step of shutdown.
     pub fn resign(&self) {
         let mut inner = self.inner.lock();
-        let resigned = self.execute_deferred_outputs(&mut inner).and_then(|()| {
-            let mut out = Vec::new();
-            inner.quorum.resign(&mut out);
-            self.execute_outputs(&mut inner, out)
-        });
-        if let Err(error) = resigned {
+        if let Err(error) = self.resign_locked(&mut inner) {
             self.mark_failed(&error);
         }
+    }
+
+    /// Makes the quorum thread resign leadership, without blocking. Returns false, and does nothing, if this node is
+    /// not the leader or there is no other voter.
+    pub fn request_resignation(&self) -> bool {
+        let can_resign = self.is_active() && self.status.load().voters.iter().any(|voter| voter.node != self.node);
+        if can_resign {
+            self.event_queue.push(QuorumEvent::Resign);
+        }
+        can_resign
+    }
+
+    fn resign_locked(&self, inner: &mut LockedQuorumState) -> Result<(), DiskError> {
+        self.execute_deferred_outputs(inner)?;
+        let mut out = Vec::new();
+        inner.quorum.resign(&mut out);
+        self.execute_outputs(inner, out)
     }
 
     fn handle_event(&self, inner: &mut LockedQuorumState, event: QuorumEvent) -> Result<(), DiskError> {
@@ -158,6 +173,7 @@ impl MetadataQuorum {
             QuorumEvent::SnapshotChunk { from, snapshot, chunk } => {
                 self.append_snapshot_chunk(inner, from, snapshot, chunk)
             }
+            QuorumEvent::Resign => self.resign_locked(inner),
             QuorumEvent::Read(read) => {
                 read(self);
                 Ok(())
@@ -237,8 +253,9 @@ impl MetadataQuorum {
                 RaftOutput::HighWatermark(offset) => self.enqueue_committed(inner, offset),
                 RaftOutput::SendRequest { to, request } => self.send_request(inner, to, request),
                 RaftOutput::Respond { request, response } => respond_to_request(inner, request, response),
-                RaftOutput::RespondWithRecords { request, start_offset, mut response } => {
+                RaftOutput::RespondWithRecords { to, request, start_offset, mut response } => {
                     response.records = self.read_batches(inner, start_offset)?;
+                    inner.quorum.on_records_sent(to, response.records.len());
                     respond_to_request(inner, request, Response::Fetch(response));
                 }
                 RaftOutput::Load { from: start_offset, snapshot } => {
@@ -298,7 +315,8 @@ impl MetadataQuorum {
         let Some(address) = inner.nodes.address(to) else {
             return self.event_queue.push(QuorumEvent::Input(RaftInput::RequestFailed(to)));
         };
-        let (outbound, kind) = wire::encode_request(&inner.nodes, to, &request);
+        let (mut outbound, kind) = wire::encode_request(&inner.nodes, to, &request);
+        outbound.on_progress = matches!(request, Request::Fetch(_)).then(|| self.progress_callback(to));
         let (me, target) = (self.weak_self.clone(), address.clone());
         let on_response = move |outcome: Result<network::ResponseBody, PeerError>| {
             let Some(me) = me.upgrade() else { return };
@@ -326,11 +344,22 @@ impl MetadataQuorum {
         transport.send(&address, outbound, Box::new(on_response));
     }
 
+    /// Returns a callback that tells the Raft state machine that a response from `from` is still arriving.
+    fn progress_callback(&self, from: NodeId) -> ProgressCallback {
+        let me = self.weak_self.clone();
+        ProgressCallback::new(move || {
+            if let Some(me) = me.upgrade() {
+                me.event_queue.push(QuorumEvent::Input(RaftInput::ResponseProgress(from)));
+            }
+        })
+    }
+
     fn fetch_snapshot_chunk(&self, inner: &LockedQuorumState, from: NodeId, snapshot: SnapshotId) {
         let none = || QuorumEvent::SnapshotChunk { from, snapshot, chunk: None };
         let Some(address) = inner.nodes.address(from) else { return self.event_queue.push(none()) };
-        let outbound =
+        let mut outbound =
             wire::fetch_snapshot_request(&inner.nodes, inner.quorum.epoch(), snapshot, inner.snapshot_buffer.len());
+        outbound.on_progress = Some(self.progress_callback(from));
         let me = self.weak_self.clone();
         let on_response = move |outcome: Result<network::ResponseBody, PeerError>| {
             let Some(me) = me.upgrade() else { return };
@@ -351,6 +380,8 @@ impl MetadataQuorum {
         if !inner.quorum.is_fetching_snapshot(snapshot) {
             return Ok(());
         }
+        // Without disk space for the snapshot, fail the download. The Raft state machine retries it after a backoff.
+        let part = part.filter(|part| self.deps.disk_space.has_space(DiskWriter::MetadataSnapshot, part.size as u64));
         let Some(part) =
             part.filter(|part| part.position == inner.snapshot_buffer.len() && part.size <= SNAPSHOT_BYTES_MAX)
         else {
@@ -369,6 +400,7 @@ impl MetadataQuorum {
         };
         let path = self.dir.join(snapshot.file_name());
         self.disk.replace_atomically(&path, &bytes).map_err(DiskError::context("write", &path))?;
+        self.deps.disk_space.record_write(bytes.len() as u64);
         self.remove_recovery_point()?;
         inner.log.truncate_fully(snapshot.end_offset).map_err(|error| self.to_disk_error(error))?;
         inner.pending.clear();

@@ -50,6 +50,7 @@ pub use log::{
     AppendInfo, CleanableStats, ClosedSegment, Log, LogOptions, RecoveryListener, RecoveryStats, SegmentFiles,
     SegmentIndexes, SegmentSlice, TimestampLookupResult, has_move_marker, remove_move_marker,
 };
+pub use log::{Corruption, PatchOutcome, SegmentScan};
 pub use log_config::{DisabledSafetyChecks, LogConfig};
 pub use mem_disk::{DiskFault, FaultyMemDisk};
 pub use open_files::FileLimitedDisk;
@@ -57,4 +58,6 @@ pub use partition_dir::PartitionDirPath;
 pub use pending_sync::{PendingLogFlush, PendingLogSync, UnsyncedWrite, WriteAheadKey};
 pub use producers::{ProducerBatch, ProducerEntry, ProducerStateError, ProducerStates, TxnVerificationGuard};
 pub use topic_id::{PartitionDirOwner, read_dir_owner, topic_id};
-pub use write_ahead::{STALE_WAL_FILE, WAL_REGION_BYTES, WRITE_AHEAD_FILE, WalReplayStats, WriteAheadLog, replay};
+pub use write_ahead::{
+    STALE_WAL_FILE, WAL_REGION_BYTES, WRITE_AHEAD_FILE, WalGrowthLimit, WalReplayStats, WriteAheadLog, replay,
+};

@@ -21,7 +21,9 @@ mod recover;
 mod retention;
 mod swap;
 mod tiered;
+mod tombstone_removal;
 mod truncate;
+mod verify;
 mod window;
 
 use crate::TxnEntry;
@@ -44,6 +46,7 @@ pub use read::{SegmentSlice, TimestampLookupResult};
 pub use recover::{RecoveryListener, RecoveryStats};
 pub(crate) use swap::SWAP_SUFFIX;
 pub use tiered::{ClosedSegment, SegmentFiles, SegmentIndexes};
+pub use verify::{Corruption, PatchOutcome, SegmentScan};
 
 /// Options for opening a log.
 #[derive(Clone, Debug)]
@@ -97,6 +100,8 @@ pub struct Log {
     recovery_point: Offset,
     /// The first dirty offset for compaction. See [`LogOptions::first_dirty_offset`].
     first_dirty_offset: Offset,
+    /// See the `tombstone_removal` module.
+    tombstone_removal_offset: Offset,
     producers: ProducerStates,
     epochs: LeaderEpochs,
     /// Index and producer snapshot files that the next flush must sync, each identified by base offset and suffix. They

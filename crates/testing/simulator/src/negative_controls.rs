@@ -64,6 +64,14 @@ pub enum InjectedBug {
     /// A broker whose disk was wiped creates an empty log for a partition, even though the metadata names it as that
     /// partition's leader.
     WipedReplicaLeads,
+    /// A request between nodes times out after its total time, even while its response is arriving.
+    ProgressIgnored,
+    /// A node whose disk hangs keeps its leaderships.
+    DiskStallIgnored,
+    /// Nodes have no disk reserve.
+    NoDiskReserve,
+    /// Nodes do not check their logs for damage in the background.
+    NoScrub,
     /// The object store acknowledges uploads that it does not persist.
     UploadsNotPersisted,
     /// A streams application commits its output and its offsets separately.
@@ -89,7 +97,7 @@ pub const SINGLE_NODE_INJECTED_BUGS: [InjectedBug; 14] = [
 ];
 
 /// The negative controls (injected bugs) that only a multi-node run can detect.
-pub const CLUSTER_INJECTED_BUGS: [InjectedBug; 7] = [
+pub const CLUSTER_INJECTED_BUGS: [InjectedBug; 11] = [
     InjectedBug::PendingIsrIgnored,
     InjectedBug::IsrJoinedTooEarly,
     InjectedBug::FollowerAcksBeforeSync,
@@ -97,6 +105,10 @@ pub const CLUSTER_INJECTED_BUGS: [InjectedBug; 7] = [
     InjectedBug::VoteNotPersisted,
     InjectedBug::ElrIgnored,
     InjectedBug::WipedReplicaLeads,
+    InjectedBug::ProgressIgnored,
+    InjectedBug::DiskStallIgnored,
+    InjectedBug::NoDiskReserve,
+    InjectedBug::NoScrub,
 ];
 
 /// The negative controls (injected bugs) that only a run with tiered storage can detect.

@@ -1,10 +1,10 @@
 //! Assembles a node: quorum, partitions, coordinators, listeners and the broker's registration.
 
 mod metadata_subscriber;
+mod sockets;
 
 use super::StartError;
 use super::dirs::LockedLogDirs;
-use crate::node::broker_liveness;
 use crate::node::environment::{NetworkMode, NodeEnvironment};
 use crate::node::lifecycle::{HEARTBEAT_VERSION, REGISTRATION_VERSION, RegistrationRequests};
 use apis::Broker;
@@ -15,7 +15,7 @@ use apis::request::authorization::Authorization;
 use apis::request::client_telemetry::ClientTelemetryStore;
 use apis::request::liveness::LivenessProbes;
 use config::{Endpoint, Listener, NodeConfig};
-use controller::{Controller, DelegationTokenConfig, Settings};
+use controller::{Controller, DelegationTokenConfig, LogReport, Settings};
 use coordinator_runtime::coordinators::markers::PendingTxnMarkers;
 use coordinator_runtime::coordinators::{
     CoordinatorWaker, GroupCoordinator, ProducerIds, ShareCoordinator, ShareStatePruner, TransactionCoordinator,
@@ -132,13 +132,13 @@ fn assemble_node(
     let quorum = MetadataQuorum::new(loaded, quorum_dependencies(config, &dirs.handles, clock, &peers), subscriber);
     let is_cluster = !quorum.is_sole_voter();
     let controller = build_controller_link(&quorum, clock, &partitions, &peers);
-    let incarnation = broker_liveness::new_incarnation_id(rng);
+    let incarnation = controller::new_incarnation_id(rng);
     let memory = RequestMemory::new(config.request_memory_bytes);
     join_cluster(config, &quorum, &partitions, &controller, incarnation)?;
     let (addresses, sockets) =
         bind_listeners(config, environment.network, &authentication, &metrics, &policies.quotas, &memory)?;
     let registration = build_registration(config, &dirs, &addresses, incarnation);
-    let epoch = if is_cluster { BrokerEpoch::NONE } else { register_sole_voter(&controller, &registration)? };
+    let epoch = if is_cluster { BrokerEpoch::NONE } else { register_locally(&controller, &registration, &partitions)? };
     let sessions = Mutex::new(FetchSessions::new(config.fetch_session_slots, SeededRng::new(rng.next_u64())));
     let context = Arc::new(NodeContext {
         node_id: NodeId(config.node_id),
@@ -155,12 +155,12 @@ fn assemble_node(
         epoch: AtomicI64::new(epoch.0),
         lifecycle_stage: AtomicU8::new(if is_cluster { lifecycle_stage::STARTING } else { lifecycle_stage::SERVING }),
         ready: AtomicBool::new(false),
+        wants_fencing: AtomicBool::new(false),
         halt: HaltReason::default(),
         release_memory: environment.release_memory,
     });
     let (log_dirs, prefetcher) = (dirs.handles, ColdReadPrefetcher::default());
     let replica_manager = Arc::new(ReplicaManager { context: Arc::clone(&context), partitions, log_dirs, prefetcher });
-    let max_telemetry_series = usize::try_from(config.get_i64("thalweg.metrics.series.max")).unwrap_or(0);
     let broker = Arc::new(Broker {
         coordinators: coordinators.connect_subsystems(&replica_manager, Arc::clone(&policies.authorization)),
         context,
@@ -173,7 +173,7 @@ fn assemble_node(
         request_memory: memory,
         sessions,
         delayed_follower_fetches: DelayedFollowerFetches::default(),
-        client_telemetry: ClientTelemetryStore::new(max_telemetry_series),
+        client_telemetry: client_telemetry_store(config),
         liveness_probes: LivenessProbes::default(),
         recently_fenced_brokers: policies.recently_fenced,
         schemas: OnceLock::new(),
@@ -295,7 +295,8 @@ fn quorum_dependencies(
     let (committer, wal) = (Arc::clone(&metadata_dir.committer), Arc::clone(&metadata_dir.wal));
     let (peer_transport, voter_change_transport) =
         (Arc::clone(&connections.quorum), Arc::clone(&connections.forwarded_requests));
-    QuorumDependencies { committer, wal, clock: Arc::clone(clock), peer_transport, voter_change_transport }
+    let disk_space = Arc::clone(&metadata_dir.space_budget);
+    QuorumDependencies { committer, wal, disk_space, clock: Arc::clone(clock), peer_transport, voter_change_transport }
 }
 
 /// Creates the connections to the other nodes.
@@ -311,23 +312,34 @@ fn peer_connections(
         return injected.clone();
     }
     let id = config.node_id;
-    let (controllers, brokers) =
-        (|| authentication.controller_security.clone(), || authentication.inter_broker_security.clone());
-    let quorum = SocketPeerTransport::new_lazy(id.to_string(), controllers());
+    let (controller_security, broker_security) =
+        (authentication.controller_security.as_ref(), authentication.inter_broker_security.as_ref());
+    let controllers = || sockets::peer_options(config, controller_security, Some("controller.socket.timeout.ms"));
+    let brokers = || sockets::peer_options(config, broker_security, Some("request.timeout.ms"));
+    // Quorum requests have their own timeout config, and a forwarded request has its client's timeout.
+    let own_timeouts = || sockets::peer_options(config, controller_security, None);
+    let quorum = SocketPeerTransport::new_lazy(id.to_string(), own_timeouts());
     let markers = SocketPeerTransport::new_lazy(format!("{id}-markers"), brokers());
     PeerConnections {
         heartbeats: quorum.with_separate_connections(format!("{id}-heartbeats"), controllers()),
         controller: quorum.with_separate_connections(format!("{id}-controller"), controllers()),
-        forwarded_requests: quorum.with_separate_connections(format!("{id}-clients"), controllers()),
+        forwarded_requests: quorum.with_separate_connections(format!("{id}-clients"), own_timeouts()),
         liveness_probes: quorum.with_separate_connections(format!("{id}-signs"), brokers()),
         epochs: quorum.with_separate_connections(format!("{id}-epochs"), brokers()),
         transactions: quorum.with_separate_connections(format!("{id}-transactions"), brokers()),
         share_state: markers.with_separate_connections(format!("{id}-shares"), brokers()),
         metrics_queries: quorum.with_separate_connections(format!("{id}-observation"), brokers()),
-        replicas: SocketPeerTransport::new_lazy(format!("broker-{id}-fetcher-0"), brokers()),
+        replicas: SocketPeerTransport::new_lazy(
+            format!("broker-{id}-fetcher-0"),
+            sockets::fetcher_options(config, broker_security),
+        ),
         markers,
         quorum,
     }
+}
+
+fn client_telemetry_store(config: &NodeConfig) -> ClientTelemetryStore {
+    ClientTelemetryStore::new(usize::try_from(config.get_i64("thalweg.metrics.series.max")).unwrap_or(0))
 }
 
 fn group_protocols(config: &NodeConfig) -> GroupProtocols {
@@ -344,6 +356,7 @@ fn build_controller(config: &NodeConfig, cluster_id: &str, rng: &mut SeededRng) 
         default_replication_factor: config.default_replication_factor,
         delete_topic_enable: config.delete_topic_enable,
         session_timeout_ms: config.get_i64("broker.session.timeout.ms"),
+        unclean_recovery_timeout_ms: config.get_i64("thalweg.unclean.recovery.timeout.ms"),
         node_configs: config.set.clone(),
         tokens: token_key(config).map(|key| DelegationTokenConfig {
             key,
@@ -362,7 +375,7 @@ fn start_single_voter(
     controller: &ControllerClient,
 ) -> Result<(), StartError> {
     quorum.start_as_sole_voter()?;
-    partitions.rename_stray_dirs();
+    partitions.retire_stray_dirs(&quorum.image());
     assign_directories(config, quorum, partitions, controller)
 }
 
@@ -414,6 +427,10 @@ fn bind_listeners(
     let reply_memory = network::ResponseMemory::new(config.request_memory_bytes);
     for listener in &config.listeners {
         let mut options = ListenerOptions::new(&listener.name, Arc::clone(quotas));
+        sockets::configure_listener(config, listener, &mut options);
+        if matches!(network, NetworkMode::Sockets) {
+            options.segment_descriptors = partition_log::segments_open_max();
+        }
         options.tls = authentication.tls(&listener.name);
         options.backlog = i32::try_from(config.get_i64("socket.listen.backlog.size")).unwrap_or(50);
         options.request_bytes_max = config.request_bytes_max;
@@ -522,9 +539,10 @@ fn build_registration(
 
 /// Registers this node as a broker and as a controller, and unfences the broker, using a single disk sync. Used when
 /// the node is the quorum's only voter.
-fn register_sole_voter(
+fn register_locally(
     controller: &ControllerClient,
     registration: &RegistrationRequests,
+    partitions: &PartitionRegistry,
 ) -> Result<BrokerEpoch, StartError> {
     let Some(request) = &registration.broker else {
         registration.controller.as_ref().map(|request| controller.submit_and_sync(0, request)).transpose()?;
@@ -533,6 +551,13 @@ fn register_sole_voter(
     let broker_epoch = controller.submit_without_sync(REGISTRATION_VERSION, request)?.broker_epoch;
     if let Some(request) = &registration.controller {
         controller.submit_without_sync(0, request)?;
+    }
+    // Report damaged logs before the broker is unfenced, so that they are not elected.
+    while partitions.log_reports.has_unsent() {
+        let reports = partitions.log_reports.next_batch(types::LeaderEpoch::NONE, BrokerEpoch(broker_epoch));
+        let request = LogReport::build_request(NodeId(request.broker_id), BrokerEpoch(broker_epoch), &reports);
+        controller.submit_without_sync(0, &request)?;
+        partitions.log_reports.mark_processed(&reports);
     }
     let heartbeat = BrokerHeartbeatRequest {
         broker_id: request.broker_id,

@@ -4,7 +4,7 @@
 
 use super::interval::IntervalTimer;
 use apis::Broker;
-use log_dirs::LogDirHandle;
+use log_dirs::{DiskWriter, LogDirHandle};
 use node_context::lifecycle_stage;
 use partition::flush::write_offset_checkpoint;
 use partition_log::checkpoint_name;
@@ -28,11 +28,18 @@ pub(crate) fn remove_deleted_files(broker: &Broker, should_continue: &dyn Fn() -
     }
 }
 
+/// Returns whether a log directory has space for a periodic checkpoint. Skipping one is safe, because the previous
+/// checkpoint stays valid.
+fn can_checkpoint(handle: &LogDirHandle) -> bool {
+    handle.space_budget.has_space(DiskWriter::PeriodicCheckpoint, 0)
+}
+
 /// The state of the housekeeping thread.
 pub(crate) struct HousekeepingState {
     broker: Arc<Broker>,
     /// True until the broker is unfenced for the first time.
     is_starting: bool,
+    started_at: MonotonicTime,
     retention: IntervalTimer,
     hw_checkpoint_interval: IntervalTimer,
     recovery_points: IntervalTimer,
@@ -48,6 +55,7 @@ impl HousekeepingState {
         let every = |name: &str| IntervalTimer::new(now, broker.context.config.get_i64(name));
         Self {
             is_starting: !broker.context.was_ever_unfenced(),
+            started_at: now,
             retention: every("log.retention.check.interval.ms"),
             hw_checkpoint_interval: every("replica.high.watermark.checkpoint.interval.ms"),
             recovery_points: every("log.flush.offset.checkpoint.interval.ms"),
@@ -68,16 +76,22 @@ impl HousekeepingState {
             .log_dirs
             .iter()
             .filter(|handle| !handle.is_offline())
-            .for_each(LogDirHandle::measure_free_space);
+            .for_each(|handle| handle.maintenance.track(|| handle.measure_free_space()));
+        let creatable = self.broker.replica_manager.partitions.take_creatable_topics();
+        if !creatable.is_empty() {
+            self.broker.context.quorum.republish_topics(creatable);
+        }
         self.broker.authorization.audit.flush(false);
-        if self.isr_check_interval.is_due(now) {
+        // Followers cannot fetch from a broker that is out of service, so their lag says nothing about them.
+        if self.isr_check_interval.is_due(now) && !self.broker.context.wants_fencing() {
             self.maybe_shrink_isrs(now);
         }
         if self.hw_checkpoint_interval.is_due(now) {
             self.checkpoint_high_watermarks();
         }
         if self.recovery_points.is_due(now) {
-            self.broker.replica_manager.log_dirs.iter().for_each(|handle| handle.flusher.request_checkpoint());
+            let with_space = self.broker.replica_manager.log_dirs.iter().filter(|handle| can_checkpoint(handle));
+            with_space.for_each(|handle| handle.flusher.request_checkpoint());
             self.maybe_snapshot_metadata(wall);
         }
         if self.memory_release_interval.is_due(now) {
@@ -87,27 +101,37 @@ impl HousekeepingState {
             let filled = self.broker.replica_manager.log_dirs.iter().filter(|handle| !handle.wal.is_empty());
             filled.for_each(|handle| handle.flusher.request_wal_reclaim());
         }
-        if self.retention.is_due(now) {
+        let is_retention_due = self.retention.is_due(now);
+        if is_retention_due {
             self.enforce_retention(now, wall);
+        }
+        let partitions = &self.broker.replica_manager.partitions;
+        if !self.is_starting && (is_retention_due || partitions.has_unchecked_strays()) {
+            let retention_ms = self.broker.context.config.get_i64("thalweg.stray.replica.retention.ms");
+            partitions.expire_strays(wall, now.since(self.started_at), retention_ms);
         }
     }
 
-    /// Completes startup once the broker is unfenced: renames stray partition directories and marks the node as ready.
+    /// Completes startup once the broker is unfenced: retires stray partition directories and marks the node as ready.
     /// Stray directories cannot be identified earlier, because the broker must first catch up with the metadata.
     fn finish_startup(&mut self) {
         self.is_starting = false;
-        self.broker.replica_manager.partitions.rename_stray_dirs();
+        self.broker.replica_manager.partitions.retire_stray_dirs(&self.broker.context.image());
         self.broker.context.ready.store(true, Ordering::Release);
         tracing::info!("node is ready to serve requests");
     }
 
     fn checkpoint_high_watermarks(&self) {
-        for (at, handle) in
-            self.broker.replica_manager.log_dirs.iter().enumerate().filter(|(_, handle)| !handle.is_offline())
+        for (at, handle) in self
+            .broker
+            .replica_manager
+            .log_dirs
+            .iter()
+            .enumerate()
+            .filter(|(_, handle)| !handle.is_offline() && can_checkpoint(handle))
         {
-            if let Err(error) =
-                write_offset_checkpoint(&self.broker.replica_manager, at, checkpoint_name::HIGH_WATERMARK)
-            {
+            let write = || write_offset_checkpoint(&self.broker.replica_manager, at, checkpoint_name::HIGH_WATERMARK);
+            if let Err(error) = handle.maintenance.track(write) {
                 tracing::error!(%error, "failed to write the high watermark checkpoint");
                 handle.report_failure(&error);
             }
@@ -118,26 +142,27 @@ impl HousekeepingState {
     fn maybe_shrink_isrs(&self, now: MonotonicTime) {
         let lag_max_ms = self.broker.context.config.get_i64("replica.lag.time.max.ms");
         for (key, partition) in self.broker.replica_manager.partitions.all_with_keys() {
-            self.broker.replicas.alter_partition_queue.maybe_propose(
-                key,
-                &partition,
-                &self.broker.context.quorum.borrow_image(),
-                now,
-                lag_max_ms,
-            );
+            self.broker.replica_manager.log_dirs[partition.log_dir_index()].maintenance.track(|| {
+                let image = self.broker.context.quorum.borrow_image();
+                self.broker.replicas.alter_partition_queue.maybe_propose(key, &partition, &image, now, lag_max_ms);
+            });
         }
     }
 
     fn maybe_snapshot_metadata(&self, wall: Timestamp) {
         let policy = SnapshotConfig::from_config(&self.broker.context.config);
-        if let Err(error) = self.broker.context.quorum.snapshot_if_due(wall, &policy) {
+        let mut dirs = self.broker.replica_manager.log_dirs.iter();
+        let handle = dirs.find(|handle| handle.dir.path() == self.broker.context.config.metadata_log_dir);
+        let handle = handle.expect("the metadata directory should be one of the node's log directories");
+        if let Err(error) = handle.maintenance.track(|| self.broker.context.quorum.snapshot_if_due(wall, &policy)) {
             tracing::error!(%error, "failed to write a metadata snapshot");
         }
     }
 
     fn enforce_retention(&self, now: MonotonicTime, wall: Timestamp) {
         for partition in self.broker.replica_manager.partitions.all() {
-            if let Some(deletion) = partition.run_maintenance(now, wall) {
+            let maintenance = &self.broker.replica_manager.log_dirs[partition.log_dir_index()].maintenance;
+            if let Some(deletion) = maintenance.track(|| partition.run_maintenance(now, wall)) {
                 self.broker.replica_manager.log_dirs[partition.log_dir_index()].deletions.add(deletion);
             }
             partition.release_files();

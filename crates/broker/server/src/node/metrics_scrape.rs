@@ -53,6 +53,8 @@ fn update_gauges(broker: &Broker) {
         &metrics.full_log_dirs,
         broker.replica_manager.log_dirs.iter().filter(|dir| dir.space_budget.is_full()).count(),
     );
+    let blocked = partitions.iter().filter_map(|partition| partition.follower_blocking_tombstone_removal());
+    set_gauge(&metrics.cleaner.tombstone_removal_blocked_partitions, blocked.count());
     broker.coordinators.groups.update_metrics();
     broker.coordinators.transactions.update_txn_metrics();
     broker.coordinators.share_states.update_share_metrics();
@@ -63,6 +65,7 @@ fn update_gauges(broker: &Broker) {
         .sessions
         .set(i64::try_from(broker.coordinators.share_partitions.sessions().len()).unwrap_or(i64::MAX));
     update_replica_gauges(broker);
+    set_gauge(&metrics.replicas.damaged_replicas, broker.replica_manager.partitions.damaged_replicas().len());
     metrics.metadata_offset.set(broker.context.quorum.borrow_image().provenance().offset.0);
     set_gauge(&metrics.request_memory, broker.request_memory.used_bytes());
     set_gauge(&metrics.connections_awaiting_memory, broker.request_memory.waiter_count());

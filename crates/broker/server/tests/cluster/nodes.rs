@@ -309,6 +309,11 @@ impl Cluster {
         std::fs::write(path, bytes).expect("the file should be writable");
     }
 
+    /// Returns the path of a node's log directory.
+    pub(crate) fn log_dir(&self, id: usize) -> &Path {
+        &self.members[id - 1].dir
+    }
+
     /// Removes a partition's directory from a stopped node.
     pub(crate) fn remove_partition_dir(&self, id: usize, partition: &str) {
         std::fs::remove_dir_all(self.members[id - 1].dir.join(partition))
@@ -323,6 +328,12 @@ impl Cluster {
     /// Returns whether a node's log directory contains this file.
     pub(crate) fn log_dir_contains_file(&self, id: usize, file: &str) -> bool {
         self.members[id - 1].dir.join(file).exists()
+    }
+
+    /// Returns whether a node's log directory has an entry whose name starts with `prefix`.
+    pub(crate) fn has_entry_with_prefix(&self, id: usize, prefix: &str) -> bool {
+        let entries = std::fs::read_dir(&*self.members[id - 1].dir).expect("the log directory should exist");
+        entries.flatten().any(|entry| entry.file_name().to_string_lossy().starts_with(prefix))
     }
 
     /// Returns the bytes of a file in a node's log directory.
@@ -349,6 +360,12 @@ impl Cluster {
     pub(crate) async fn kill(&mut self, id: i32) {
         let node = self.node_mut(id).node.take().expect("the node should be running");
         run_on_thread(move || drop(node)).await;
+    }
+
+    /// Returns the address and credentials with which a running node's own clients connect.
+    pub(crate) fn internal_client_config(&mut self, id: i32) -> (String, Option<Arc<network::ClientSecurity>>) {
+        let node = self.node_mut(id).node.as_ref().expect("the node should be running");
+        node.internal_client_config().expect("the node should be able to connect to itself")
     }
 
     /// Stops a node cleanly.
