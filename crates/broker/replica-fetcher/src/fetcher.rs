@@ -145,6 +145,7 @@ impl Fetcher {
             max_backoff: duration("replica.fetch.backoff.ms"),
             response_limit: ResponseLimit::new(
                 bytes("replica.fetch.min.bytes"),
+                bytes("replica.fetch.max.bytes"),
                 bytes("replica.fetch.response.max.bytes"),
             ),
             deps,

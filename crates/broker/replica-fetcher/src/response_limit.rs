@@ -2,7 +2,8 @@
 //!
 //! A leader learns of a follower's progress only from its next fetch. If one response for lagging partitions took longer
 //! than `replica.lag.time.max.ms`, every other partition of the fetcher would drop out of the ISR. The fetcher therefore
-//! requests only as much as arrives in about [`TARGET_TRANSFER_TIME`].
+//! requests only as much as arrives in about [`TARGET_TRANSFER_TIME`]. The limit exceeds its initial value only after
+//! large responses have arrived quickly, because small responses say nothing about the speed of the link.
 
 use std::time::Duration;
 
@@ -15,13 +16,17 @@ const MIN_BYTES: usize = 64 * 1024;
 pub(crate) struct ResponseLimit {
     bytes: usize,
     bytes_min: usize,
+    bytes_initial: usize,
     bytes_max: usize,
 }
 
 impl ResponseLimit {
-    /// Creates a limit between `replica.fetch.min.bytes` and `replica.fetch.response.max.bytes`, starting at the latter.
-    pub(crate) fn new(bytes_min: usize, bytes_max: usize) -> Self {
-        Self { bytes: bytes_max, bytes_min: bytes_min.max(MIN_BYTES).min(bytes_max), bytes_max }
+    /// Creates a limit between `replica.fetch.min.bytes` and `replica.fetch.response.max.bytes`. It starts at twice
+    /// `replica.fetch.max.bytes`, so that a partition's largest batch fits behind the records of other partitions.
+    pub(crate) fn new(bytes_min: usize, partition_bytes_max: usize, bytes_max: usize) -> Self {
+        let bytes_min = bytes_min.max(MIN_BYTES).min(bytes_max);
+        let bytes_initial = partition_bytes_max.saturating_mul(2).clamp(bytes_min, bytes_max);
+        Self { bytes: bytes_initial, bytes_min, bytes_initial, bytes_max }
     }
 
     pub(crate) fn bytes(&self) -> usize {
@@ -33,7 +38,9 @@ impl ResponseLimit {
     pub(crate) fn on_response(&mut self, bytes: usize, elapsed: Duration, max_wait: Duration) {
         let next = if elapsed > max_wait + TARGET_TRANSFER_TIME {
             usize::try_from(bytes as u128 * TARGET_TRANSFER_TIME.as_millis() / elapsed.as_millis()).unwrap_or(bytes)
-        } else if elapsed <= TARGET_TRANSFER_TIME / 2 || bytes <= self.bytes / 2 {
+        } else if bytes <= self.bytes / 2 {
+            self.bytes.saturating_mul(2).min(self.bytes_initial).max(self.bytes)
+        } else if elapsed <= TARGET_TRANSFER_TIME / 2 {
             self.bytes.saturating_mul(2)
         } else {
             self.bytes
@@ -64,18 +71,18 @@ mod tests {
 
     #[test]
     fn limit_follows_the_speed_of_the_link() {
-        let mut limit = ResponseLimit::new(1, BYTES_MAX);
+        let mut limit = ResponseLimit::new(1, 1_000_000, BYTES_MAX);
         assert_eq!(limit_after_catching_up(&mut limit, 250), 250_000);
         assert_eq!(limit_after_catching_up(&mut limit, 10), MIN_BYTES);
         assert_eq!(limit_after_catching_up(&mut limit, 100_000), BYTES_MAX);
     }
 
     #[test]
-    fn limit_recovers_from_a_timeout_while_the_fetcher_is_idle() {
-        let mut limit = ResponseLimit::new(1, BYTES_MAX);
+    fn idle_fetcher_recovers_from_a_timeout_only_up_to_the_initial_limit() {
+        let mut limit = ResponseLimit::new(1, 1_000_000, BYTES_MAX);
         limit.on_timeout();
-        assert_eq!(limit.bytes(), BYTES_MAX / 4);
-        (0..2).for_each(|_| limit.on_response(0, MAX_WAIT + Duration::from_millis(1), MAX_WAIT));
-        assert_eq!(limit.bytes(), BYTES_MAX);
+        assert_eq!(limit.bytes(), 500_000);
+        (0..10).for_each(|_| limit.on_response(0, MAX_WAIT + Duration::from_millis(1), MAX_WAIT));
+        assert_eq!(limit.bytes(), 2_000_000);
     }
 }

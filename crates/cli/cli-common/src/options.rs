@@ -185,16 +185,39 @@ impl ConnectionArgs {
 
     /// Connects to the cluster that the arguments select.
     pub async fn connect(&self) -> Result<Client, Failure> {
-        let timeout = self.timeout();
-        let channel = network::ChannelOptions {
-            client_id: "thalweg-cli".to_owned(),
-            connect_timeout: timeout.min(Duration::from_secs(10)),
-            request_timeout: timeout,
-            security: self.client_security()?,
-            ..network::ChannelOptions::default()
-        };
-        Ok(Client::connect(&self.bootstrap_servers()?, ClientOptions { channel, api_timeout: timeout }).await?)
+        let mut options = client_options(&self.load_client_config()?, self.explicit_timeout())?;
+        options.channel.security = self.client_security()?;
+        Ok(Client::connect(&self.bootstrap_servers()?, options).await?)
     }
+}
+
+/// Reads the timeouts and socket buffer sizes from a client config. A `--timeout` takes precedence over its timeouts.
+fn client_options(settings: &Properties, explicit_timeout: Option<Duration>) -> Result<ClientOptions, Failure> {
+    let positive = |name: &str| match settings.get(name).map(str::trim) {
+        None => Ok(None),
+        Some("-1") if name.ends_with(".buffer.bytes") => Ok(None),
+        Some(text) => match text.parse::<u32>() {
+            Ok(number @ 1..) => Ok(Some(number)),
+            _ => {
+                Err(Failure::msg(format!("invalid client configuration: {name} is {text}: expected a positive number")))
+            }
+        },
+    };
+    let duration = |name: &str| positive(name).map(|millis| millis.map(|millis| Duration::from_millis(millis.into())));
+    let bytes = |name: &str| positive(name).map(|bytes| bytes.map(|bytes| bytes as usize));
+    let api_timeout = explicit_timeout.or(duration("default.api.timeout.ms")?).unwrap_or(DEFAULT_COMMAND_TIMEOUT);
+    let defaults = network::ChannelOptions::default();
+    let channel = network::ChannelOptions {
+        client_id: "thalweg-cli".to_owned(),
+        connect_timeout: duration("socket.connection.setup.timeout.ms")?
+            .unwrap_or(defaults.connect_timeout)
+            .min(api_timeout),
+        request_timeout: explicit_timeout.or(duration("request.timeout.ms")?).unwrap_or(api_timeout),
+        send_buffer_bytes: bytes("send.buffer.bytes")?,
+        receive_buffer_bytes: bytes("receive.buffer.bytes")?,
+        ..defaults
+    };
+    Ok(ClientOptions { channel, api_timeout })
 }
 
 /// Returns an environment variable if it is set and non-empty.
@@ -252,4 +275,19 @@ pub fn parse_feature_level(text: &str) -> Result<(String, i16), String> {
     let (name, level) = parse_name_value(text)?;
     let level = level.trim().parse().map_err(|_| format!("the feature level in `{text}` is not a number"))?;
     Ok((name, level))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Duration, Properties, client_options};
+
+    #[test]
+    fn client_config_sets_timeouts_and_buffers_unless_timeout_is_given() {
+        let settings = Properties::parse("request.timeout.ms=90000\nsend.buffer.bytes=-1\nreceive.buffer.bytes=4096");
+        let channel = |timeout| client_options(&settings, timeout).expect("the config should be valid").channel;
+        assert_eq!(channel(None).request_timeout, Duration::from_secs(90));
+        assert_eq!((channel(None).send_buffer_bytes, channel(None).receive_buffer_bytes), (None, Some(4096)));
+        assert_eq!(channel(Some(Duration::from_secs(1))).request_timeout, Duration::from_secs(1));
+        assert!(client_options(&Properties::parse("request.timeout.ms=soon"), None).is_err());
+    }
 }

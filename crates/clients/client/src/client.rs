@@ -122,6 +122,8 @@ pub struct Client {
     inner: Arc<ClientInner>,
 }
 
+type ConnectLock = tokio::sync::Mutex<()>;
+
 struct ClientInner {
     bootstrap: Vec<String>,
     options: ClientOptions,
@@ -133,7 +135,7 @@ struct ClientInner {
     channels: Mutex<BTreeMap<(PoolId, i32), Channel>>,
     /// A lock for each connection that is being opened. Concurrent callers then do not open duplicate connections, and
     /// a broker that is slow to reach does not delay requests to the others.
-    connect_locks: Mutex<BTreeMap<(PoolId, i32), Weak<tokio::sync::Mutex<()>>>>,
+    connect_locks: Mutex<BTreeMap<(PoolId, i32), Weak<ConnectLock>>>,
     /// The last time closed connections were removed.
     last_channel_cleanup_at: Mutex<Instant>,
     metadata: Mutex<Arc<ClusterMetadata>>,
@@ -259,8 +261,13 @@ impl Client {
         channels.get(&(pool, node)).filter(|channel| !channel.is_closed()).cloned()
     }
 
+    /// Returns whether a response is arriving on any connection of a pool.
+    pub(crate) fn is_receiving(&self, pool: PoolId) -> bool {
+        self.inner.channels.lock().range((pool, i32::MIN)..=(pool, i32::MAX)).any(|(_, channel)| channel.is_receiving())
+    }
+
     /// Returns the lock that a caller holds while it opens a pool's connection to a broker.
-    fn connect_lock(&self, pool: PoolId, node: i32) -> Arc<tokio::sync::Mutex<()>> {
+    fn connect_lock(&self, pool: PoolId, node: i32) -> Arc<ConnectLock> {
         let mut locks = self.inner.connect_locks.lock();
         locks.retain(|_, lock| lock.strong_count() > 0);
         let lock = locks.get(&(pool, node)).and_then(Weak::upgrade).unwrap_or_default();

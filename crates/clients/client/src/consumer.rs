@@ -327,6 +327,23 @@ impl Consumer {
         }
     }
 
+    /// Calls [`Consumer::poll`] with a timeout. The timeout restarts if it expires while a fetch response is arriving, so
+    /// that a slow link is not mistaken for a lack of records.
+    ///
+    /// # Errors
+    /// The outer error means that the timeout expired. For the inner error, see [`Consumer::poll`].
+    pub async fn poll_with_timeout(
+        &mut self,
+        timeout: Duration,
+    ) -> Result<Result<Vec<PartitionRecords>, Error>, tokio::time::error::Elapsed> {
+        loop {
+            let polled = tokio::time::timeout(timeout, self.poll()).await;
+            if polled.is_ok() || !self.client.is_receiving(*self.pool) {
+                return polled;
+            }
+        }
+    }
+
     /// Returns the earliest time at which a partition in backoff can be fetched again.
     fn next_retry(&self) -> Instant {
         let next = self.assigned.values().filter_map(|assigned| assigned.retry_at).min();

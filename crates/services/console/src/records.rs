@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
-use tokio::time::{Duration, timeout};
+use tokio::time::Duration;
 
 /// A partition and an offset.
 pub(crate) type PartitionAndOffset = (i32, i64);
@@ -88,7 +88,7 @@ async fn visit_records(
     }
     let late = |_| HttpError::new(503, format!("timed out fetching records from {topic}"));
     while !consumer.is_idle() {
-        for records in timeout(REQUEST_TIMEOUT, consumer.poll()).await.map_err(late)?? {
+        for records in consumer.poll_with_timeout(REQUEST_TIMEOUT).await.map_err(late)?? {
             let Some(offsets) = left.get_mut(&records.partition) else { continue };
             records.for_each(&mut |record| {
                 if offsets.remove(&record.offset.0) {

@@ -196,7 +196,7 @@ impl Search<'_> {
                     format!("no records received from {} for {} s", self.topic, STALL_TIMEOUT.as_secs()),
                 )
             };
-            let polled = timeout(STALL_TIMEOUT, self.consumer.poll()).await.map_err(still)??;
+            let polled = self.consumer.poll_with_timeout(STALL_TIMEOUT).await.map_err(still)??;
             // Yield to the runtime. This lets the consumer send the next fetch now, so that the broker works while this
             // task scans, and lets other users' requests run.
             tokio::task::yield_now().await;

@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 use streams_dsl::PartitionGroup;
-use tokio::time::{Duration, timeout};
+use tokio::time::Duration;
 use types::Timestamp;
 
 /// Number of recent records per partition that are sampled to infer a topic's columns.
@@ -102,7 +102,8 @@ pub(crate) async fn sample_latest_records(
     }
     let mut samples = Vec::new();
     while !ends.is_empty() {
-        let polled = timeout(fetch_timeout, consumer.poll())
+        let polled = consumer
+            .poll_with_timeout(fetch_timeout)
             .await
             .map_err(|_| Error::other("timed out waiting for records"))??;
         for records in polled {
@@ -179,7 +180,7 @@ impl<'a> TransientQueryFeed<'a> {
             let silence_max =
                 if self.query.is_push { timeouts.push_idle_timeout } else { Some(timeouts.stall_timeout) };
             let polled = match silence_max {
-                Some(max) => match timeout(max, self.consumer.poll()).await {
+                Some(max) => match self.consumer.poll_with_timeout(max).await {
                     Ok(polled) => polled?,
                     Err(_) if self.query.is_push => break,
                     Err(_) => {

@@ -342,6 +342,12 @@ impl Channel {
             || self.shared.session_end.lock().as_ref().is_some_and(is_over)
     }
 
+    /// Returns whether a response has started to arrive and is not complete yet. If it stalls, its request times out.
+    #[must_use]
+    pub fn is_receiving(&self) -> bool {
+        self.shared.state.is_receiving.load(Ordering::Relaxed) && self.shared.state.close_reason.get().is_none()
+    }
+
     /// Waits until the connection has closed.
     pub(crate) async fn wait_closed(&self) {
         self.shared.commands.closed().await;

@@ -12,7 +12,7 @@ use record::RecordView;
 use serde_json::{Value, json};
 use std::ops::{ControlFlow, Range};
 use std::rc::Rc;
-use tokio::time::{Duration, timeout};
+use tokio::time::Duration;
 
 const CSV_CONTENT_TYPE: &str = "text/csv; charset=utf-8";
 const CSV_HEADER_ROW: &str = "partition,offset,timestamp,key,value,headers\r\n";
@@ -92,7 +92,7 @@ impl DownloadWriter<'_> {
             let mut next = range.start;
             while next < range.end && self.remaining_records > 0 {
                 let still = |_| HttpError::new(503, "timed out waiting for records");
-                for records in timeout(STALL_TIMEOUT, consumer.poll()).await.map_err(still)?? {
+                for records in consumer.poll_with_timeout(STALL_TIMEOUT).await.map_err(still)?? {
                     next = next.max(records.next_offset());
                     let text = self.format_records(&renderer, criteria, &records, range.end)?;
                     if !text.is_empty() {

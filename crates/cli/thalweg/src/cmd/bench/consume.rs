@@ -33,7 +33,7 @@ pub(super) async fn run(
     let started = Instant::now();
     while left > 0 && !consumer.is_idle() {
         let poll_start = Instant::now();
-        let polled = tokio::time::timeout(timeout, consumer.poll()).await;
+        let polled = consumer.poll_with_timeout(timeout).await;
         let polled = polled
             .map_err(|_| Failure::msg(format!("received no records from {topic} for {} s", timeout.as_secs())))??;
         latencies.add(poll_start.elapsed());

@@ -11,6 +11,7 @@ use std::collections::VecDeque;
 use std::future::Future;
 use std::io::{self, IoSlice};
 use std::pin::{Pin, pin};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
 use tokio::sync::{mpsc, oneshot};
@@ -51,6 +52,8 @@ struct QueuedFrame {
 pub(super) struct ConnectionState {
     pub(super) close_reason: OnceLock<Arc<str>>,
     pub(super) abort: tokio::sync::Notify,
+    /// Whether a response has arrived only in part.
+    pub(super) is_receiving: AtomicBool,
     last_progress_at: parking_lot::Mutex<Option<Instant>>,
 }
 
@@ -204,6 +207,7 @@ impl ConnectionTask {
     fn on_bytes_received(&mut self) {
         let now = Instant::now();
         self.state.record_progress(now);
+        self.state.is_receiving.store(!self.input.is_drained(), Ordering::Relaxed);
         if !self.input.is_drained() && now >= self.next_progress_report_at {
             self.next_progress_report_at = now + PROGRESS_INTERVAL;
             self.in_flight.iter().filter_map(|awaited| awaited.on_progress.as_ref()).for_each(ProgressCallback::report);

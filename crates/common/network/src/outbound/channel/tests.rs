@@ -226,6 +226,7 @@ async fn slow_response_extends_the_timeouts_of_all_requests_and_reports_progress
         let response = encode_response(ApiKey::Metadata, 9, id, &metadata_response(&"x".repeat(3000)));
         for chunk in response.chunks(response.len() / TRANSFER_STEPS) {
             pace.tick().await;
+            assert_eq!(channel.is_receiving(), reports.load(Ordering::Relaxed) > 0);
             stream.write_all(chunk).await.expect("writes");
         }
         tokio::time::Instant::now()
@@ -234,7 +235,7 @@ async fn slow_response_extends_the_timeouts_of_all_requests_and_reports_progress
     first.expect("the slow response should arrive");
     assert!(matches!(second, Err(ChannelError::Timeout { .. })), "{second:?}");
     assert!(stalled_at.elapsed() >= STALL_TIMEOUT, "the second timeout should start after the first response");
-    assert!(reports.load(Ordering::Relaxed) >= 2);
+    assert!(reports.load(Ordering::Relaxed) >= 2 && !channel.is_receiving());
 }
 
 /// The request fits in the kernel's send buffer, so only the broker's acknowledgments show progress.
