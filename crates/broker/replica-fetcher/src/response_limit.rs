@@ -1,9 +1,9 @@
 //! Adapts the size of fetch responses to the speed of the link to the leader.
 //!
-//! A leader learns of a follower's progress only from its next fetch. If one response for lagging partitions took longer
-//! than `replica.lag.time.max.ms`, every other partition of the fetcher would drop out of the ISR. The fetcher therefore
-//! requests only as much as arrives in about [`TARGET_TRANSFER_TIME`]. The limit exceeds its initial value only after
-//! large responses have arrived quickly, because small responses say nothing about the speed of the link.
+//! A leader learns of a follower's progress only from its next fetch. If one response for lagging partitions took
+//! longer than `replica.lag.time.max.ms`, every other partition of the fetcher would drop out of the ISR. The fetcher
+//! therefore requests only as much as arrives in about [`TARGET_TRANSFER_TIME`]. The limit exceeds its initial value
+//! only after large responses have arrived quickly, because small responses say nothing about the speed of the link.
 
 use std::time::Duration;
 

@@ -327,8 +327,8 @@ impl Consumer {
         }
     }
 
-    /// Calls [`Consumer::poll`] with a timeout. The timeout restarts if it expires while a fetch response is arriving, so
-    /// that a slow link is not mistaken for a lack of records.
+    /// Calls [`Consumer::poll`] with a timeout. The timeout restarts if it expires while a fetch response is arriving,
+    /// so that a slow link is not mistaken for a lack of records.
     ///
     /// # Errors
     /// The outer error means that the timeout expired. For the inner error, see [`Consumer::poll`].

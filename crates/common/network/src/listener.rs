@@ -259,7 +259,7 @@ impl Acceptor {
             .map_err(|_| io::Error::other("the connection loop has stopped"))
     }
 
-    /// Applies the file descriptor limit and the connection quotas. If the connection must be closed, returns the reason.
+    /// Applies the file descriptor limit and the connection quotas. Returns the reason for a rejection.
     async fn admit(&self, stream: &TcpStream, remote: SocketAddr) -> Result<ConnectionPermit, String> {
         let ListenerOptions { quotas, role, segment_descriptors, .. } = &*self.options;
         let usage = DescriptorUsage {
