@@ -168,7 +168,10 @@ fn run_cleaner(disk: &Arc<FaultyMemDisk>, log: &mut Log, now: Timestamp) -> bool
     let limits = KeyMapConfig { map_bytes_max: 1 << 16, hash_seed: (1, 2) };
     let mut cleaning = CompactionRun::start(Arc::clone(disk) as Arc<dyn Disk>, plan.clone(), limits, &NoThrottle)
         .expect("the in-memory disk should not fail");
-    while let Some(segment) = cleaning.next_segment().expect("the in-memory disk should not fail") {
+    // Offer so little disk space that each segment is measured first. That dry run must not affect the result.
+    while cleaning.next_segment_bytes(16_000).expect("the in-memory disk should not fail").is_some() {
+        let segment = cleaning.next_segment().expect("the in-memory disk should not fail");
+        let segment = segment.expect("a measured segment should be written");
         let old = log
             .swap_in_cleaned(&plan, segment)
             .expect("the in-memory disk should not fail")
