@@ -70,7 +70,7 @@ pub(super) fn recover_partitions(broker: &Broker, now: MonotonicTime) -> Result<
                 tracing::warn!(%partition, %leader, ?log_end_offsets, "no in-sync replica is available; elected the replica with the most complete log");
             }
             RecoveryEvent::Blocked(reason) => {
-                tracing::warn!(%partition, %reason, "no in-sync replica is available; the partition stays offline");
+                tracing::warn!(%partition, %reason, "no in-sync replica is available; cannot elect a leader yet");
             }
         }
     }
