@@ -279,6 +279,8 @@ fn node_properties(dirs: &[&str], options: &Options, rng: &mut SeededRng) -> Pro
     }
     if options.control == Some(InjectedBug::ElrIgnored) {
         properties.set("unclean.leader.election.enable", "true");
+        // Do not wait for the log reports, from which the controller would choose a complete replica.
+        properties.set("thalweg.unclean.recovery.timeout.ms", "0");
     }
     if options.tiered_storage {
         for (name, value) in [
