@@ -90,10 +90,10 @@ impl Partition {
         if state.deleted { Ok(None) } else { state.log.swap_in_cleaned(plan, segment, removal_bound) }
     }
 
-    /// Records that executing `plan` has compacted the log below `offset`, unless the log has changed since the plan.
+    /// Records that executing `plan` has compacted the log below `offset`, unless the log was truncated meanwhile.
     pub(crate) fn set_cleaner_offset(&self, plan: &CleaningPlan, offset: Offset) {
         let mut state = self.lock();
-        if !state.log.is_plan_stale(plan) {
+        if !state.log.was_truncated_since(plan) {
             state.log.set_cleaner_offset(offset);
         }
     }

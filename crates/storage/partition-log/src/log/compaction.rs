@@ -148,8 +148,13 @@ impl Log {
     #[must_use]
     pub fn is_plan_stale(&self, plan: &CleaningPlan) -> bool {
         let first = self.segments.first().map(|segment| segment.base);
+        self.was_truncated_since(plan) || first != plan.source_segments.first().map(|source| source.base)
+    }
+
+    /// Returns whether the log has been truncated or replaced since a compaction plan was made.
+    #[must_use]
+    pub fn was_truncated_since(&self, plan: &CleaningPlan) -> bool {
         plan.truncation_count != self.truncation_count
-            || first != plan.source_segments.first().map(|source| source.base)
     }
 
     /// Replaces the source segments with a compacted segment.
@@ -187,7 +192,7 @@ impl Log {
         let found = self.segments[from..to].iter().map(|segment| segment.base);
         // Check that the source segments are unchanged. Since the plan was made, retention may have deleted the oldest
         // of them, or a follower truncation may have removed the newest.
-        if plan.truncation_count != self.truncation_count
+        if self.was_truncated_since(plan)
             || self.offline.is_some()
             || new.removal_end > removal_bound
             || !expected.map(|source| source.base).eq(found)
