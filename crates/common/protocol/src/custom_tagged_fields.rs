@@ -38,6 +38,6 @@ pub const LEADER_COMPACTION_TAG: u32 = 10_040;
 /// start offset.
 pub const LEADER_EPOCH_HISTORY_TAG: u32 = 10_041;
 
-/// The tag that marks leader epoch 0 in a share-partition snapshot as the epoch of a real leader. Without the tag, 0 may
-/// also be the placeholder that an offset reset stores. The value is empty.
+/// The tag that marks leader epoch 0 in a share-partition snapshot as the epoch of a real leader. Without the tag, 0
+/// may also be the placeholder that an offset reset stores. The value is empty.
 pub const CONFIRMED_LEADER_EPOCH_TAG: u32 = 10_042;

@@ -13,8 +13,8 @@
 //! - A transaction marker is retained as long as any batch of its transaction is.
 //! - The last batch of a producer that the broker still tracks is retained, if only as an empty header. For a producer
 //!   without transactions, so are all five batches that it may retry.
-//! - A tombstone or transaction marker expires only below the bound that the caller derives from the other replicas, and
-//!   only in the part of the log that an earlier compaction has cleaned.
+//! - A tombstone or transaction marker expires only below the bound that the caller derives from the other replicas,
+//!   and only in the part of the log that an earlier compaction has cleaned.
 
 mod key_map;
 mod segment;

@@ -18,7 +18,7 @@ impl LockedPartitionState {
         !self.replica.requires_fsync() && self.synced_end_offset() < self.log.active_segment_base()
     }
 
-    /// Returns the offset below which all replicas, including a future log, have the tombstones and transaction markers.
+    /// Returns the offset below which tombstones and markers may be removed, given the other replicas and a future log.
     fn tombstone_removal_bound(&self) -> Offset {
         let bound = self.replica.tombstone_removal_bound();
         self.future_log_end.as_deref().map_or(bound, |copied| bound.min(*copied))
@@ -29,7 +29,7 @@ impl LockedPartitionState {
         Some(self.log.tombstone_removal_offset()).filter(|offset| self.log.config().is_compacted || offset.0 > 0)
     }
 
-    /// Returns the time by which compaction judges the age of records, or `None` if compaction must wait for the leader.
+    /// Returns the time by which compaction judges the age of records, or `None` if it must wait for the leader.
     fn compaction_time(&self, now: MonotonicTime, wall: Timestamp) -> Option<Timestamp> {
         // A follower that has not heard from its leader removes no tombstones. Without a minimum compaction lag, its
         // own clock therefore cannot make it remove anything early.

@@ -53,8 +53,8 @@ impl Log {
         self.delete_segments_past_retention(now, high_watermark, self.log_end)
     }
 
-    /// Works like [`Log::apply_retention`], but never lets `now` advance the log start offset, so that a follower with a
-    /// wrong clock loses no records. A segment expires by age only if it is below the log start offset, which follows
+    /// Works like [`Log::apply_retention`], but never lets `now` advance the log start offset, so that a follower with
+    /// a wrong clock loses no records. A segment expires by age only if it is below the log start offset, which follows
     /// the leader's, or if its records are in tiered storage.
     ///
     /// # Errors

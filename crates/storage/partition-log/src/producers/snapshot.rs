@@ -1,9 +1,9 @@
 //! The producer `.snapshot` file format: an `i16` version, a CRC-32C of the rest, an `i32` count, and the entries.
 //!
 //! An entry describes a producer and one of its batches. Kafka writes one entry per producer, for its last batch.
-//! Thalweg writes one for each batch in the producer's deduplication window, oldest first, because compaction, retention
-//! or tiering may remove these batches from the local log. Kafka can load such a file: a later entry for a producer
-//! replaces the earlier ones.
+//! Thalweg writes one for each batch in the producer's deduplication window, oldest first, because compaction,
+//! retention or tiering may remove these batches from the local log. Kafka can load such a file: a later entry for a
+//! producer replaces the earlier ones.
 
 use super::{BATCHES_MAX, ProducerBatch, ProducerEntry, ProducerStates};
 use record::crc32c;
