@@ -1,8 +1,10 @@
 //! Deletion from tiered storage: single remote segments, deleted topics and orphaned objects.
+//!
+//! Deletions run in a task of their own, concurrently with uploads (KIP-950).
 
-use super::PartitionKey;
-use super::leader_tasks::{MAX_BACKOFF, TieringBackoff, TieringWorker};
+use super::leader_tasks::TieringWorker;
 use super::metadata_topic::leads_metadata_partition;
+use super::{PartitionKey, RemoteMetadataCache};
 use crate::error::TieringError;
 use client::{Isolation, read_to_end};
 use config::RestoreSource;
@@ -25,11 +27,108 @@ const ORPHAN_SCAN_INTERVAL: Duration = Duration::from_hours(6);
 /// The delay before the first scan for orphaned objects. It is short because a killed node may have left such objects
 /// behind.
 const FIRST_ORPHAN_SCAN_DELAY: Duration = Duration::from_mins(10);
+/// The number of a partition's segments that may fail to be deleted before the rest waits for the next attempt.
+const MAX_FAILED_DELETIONS_PER_ATTEMPT: usize = 8;
 
 impl TieringWorker {
+    /// Runs the deletion task, which pauses for `interval` between passes.
+    pub(super) async fn run_deletions(self: Rc<Self>, interval: Duration) {
+        loop {
+            // Run each pass as a separate task, so that a panic, which the panic hook logs, does not end all deletions.
+            if tokio::task::spawn_local(Rc::clone(&self).run_deletion_pass()).await.is_err() {
+                self.count_failure();
+            }
+            tokio::time::sleep(interval).await;
+        }
+    }
+
+    async fn run_deletion_pass(self: Rc<Self>) {
+        self.delete_abandoned_uploads().await;
+        let keys: Vec<PartitionKey> = self.partitions_with_deletions.borrow().iter().copied().collect();
+        for key in keys {
+            if self.is_deletion_due(key) {
+                let done = self.delete_unneeded_segments(key).await;
+                if done.is_ok() {
+                    self.partitions_with_deletions.borrow_mut().remove(&key);
+                }
+                self.record_deletion_result(key, done);
+            }
+        }
+        self.purge_deleted_topics().await;
+        let (mut backoffs, image) = (self.deletion_backoffs.borrow_mut(), self.replica_manager.context.image());
+        backoffs.retain(|key| match image.topics().by_id(key.0) {
+            Some(_) => self.partitions_with_deletions.borrow().contains(&key),
+            None => self.is_purged_here(&self.remote_logs.metadata_cache.lock(), key),
+        });
+        self.remote_logs.store_problems.lock().deletions = backoffs.persistent_failure();
+    }
+
+    fn is_deletion_due(&self, key: PartitionKey) -> bool {
+        self.deletion_backoffs.borrow().is_due(key, Instant::now())
+    }
+
+    fn record_deletion_result(&self, key: PartitionKey, done: Result<(), TieringError>) {
+        let Err(reason) = done else { return self.deletion_backoffs.borrow_mut().on_success(key) };
+        self.count_failure();
+        let topic = self.remote_logs.metadata_cache.lock().logs.get(&key).map(|(tp, _)| tp.topic.clone());
+        let partition = format!("{}-{}", topic.unwrap_or_else(|| key.0.to_string()), key.1);
+        self.deletion_backoffs.borrow_mut().on_failure(key, partition, reason, Instant::now());
+    }
+
+    /// Deletes this node's failed uploads for partitions that it no longer leads. The new leader would have to wait
+    /// until other segments hold their records, because it cannot know that they will never finish. It does take over a
+    /// deletion that fails here.
+    async fn delete_abandoned_uploads(&self) {
+        let abandoned = self.pending_uploads.borrow_mut().take_abandoned(|key| self.led_partition(key).is_some());
+        for upload in abandoned {
+            if let Err(reason) = self.delete_segment(&upload.tp, upload.segment.id).await {
+                self.record_deletion_result((upload.tp.topic_id, upload.tp.partition), Err(reason));
+            }
+        }
+    }
+
+    /// Deletes the remote segments that a partition no longer needs, if this node still leads it.
+    async fn delete_unneeded_segments(&self, key: PartitionKey) -> Result<(), TieringError> {
+        let Some(partition) = self.led_partition(key) else { return Ok(()) };
+        if partition.is_awaiting_remote_state() {
+            return Ok(());
+        }
+        if partition.should_delete_remote() {
+            return self.delete_all_segments(key, &|| partition.should_delete_remote()).await;
+        }
+        let Some((_, plan)) = self.plan(key, &partition)? else { return Ok(()) };
+        self.delete_segments(&self.topic_partition(key, &partition), plan.deletions, &|| partition.is_leader()).await
+    }
+
+    /// Deletes segments, and returns the first error. Segments that cannot be deleted do not block the others: an
+    /// attempt continues after a failure, and each attempt starts further into the list. Stops early if
+    /// `should_continue` returns false.
+    async fn delete_segments(
+        &self,
+        tp: &TopicIdPartition,
+        mut ids: Vec<Uuid>,
+        should_continue: &dyn Fn() -> bool,
+    ) -> Result<(), TieringError> {
+        let key = (tp.topic_id, tp.partition);
+        let attempt = self.deletion_backoffs.borrow().failures(key) as usize;
+        let start = attempt.saturating_mul(MAX_FAILED_DELETIONS_PER_ATTEMPT).checked_rem(ids.len()).unwrap_or(0);
+        ids.rotate_left(start);
+        let mut errors = Vec::new();
+        for id in ids.into_iter().take_while(|_| should_continue()) {
+            // An upload in progress would re-create the objects. A later pass deletes its segment.
+            if !self.pending_uploads.borrow().is_in_progress(key, id) {
+                errors.extend(self.delete_segment(tp, id).await.err());
+            }
+            if errors.len() == MAX_FAILED_DELETIONS_PER_ATTEMPT {
+                break;
+            }
+        }
+        errors.into_iter().next().map_or(Ok(()), Err)
+    }
+
     /// Deletes a remote segment, whether or not its upload completed. The deletion is recorded in the remote log
     /// metadata both before and after the segment's objects are removed.
-    pub(super) async fn delete_segment(&self, tp: &TopicIdPartition, id: Uuid) -> Result<(), TieringError> {
+    async fn delete_segment(&self, tp: &TopicIdPartition, id: Uuid) -> Result<(), TieringError> {
         let segment = {
             let known = self.remote_logs.metadata_cache.lock();
             known.logs.get(&(tp.topic_id, tp.partition)).and_then(|(_, log)| log.get(id)).cloned()
@@ -63,16 +162,18 @@ impl TieringWorker {
         .await
     }
 
-    /// Deletes all remote segments of a partition.
-    pub(super) async fn delete_all_segments(&self, key: PartitionKey) -> Result<(), TieringError> {
+    /// Deletes all remote segments of a partition, while `should_continue` returns true.
+    async fn delete_all_segments(
+        &self,
+        key: PartitionKey,
+        should_continue: &dyn Fn() -> bool,
+    ) -> Result<(), TieringError> {
         let all = self.remote_logs.metadata_cache.lock().logs.get(&key).map(|(tp, log)| {
             let ids: Vec<Uuid> = log.segments().map(|segment| segment.id).collect();
             (Arc::clone(tp), ids, log.topic_deleted_at().is_some())
         });
         let Some((tp, ids, is_marked)) = all else { return Ok(()) };
-        for id in ids {
-            self.delete_segment(&tp, id).await?;
-        }
+        self.delete_segments(&tp, ids, should_continue).await?;
         if is_marked {
             self.write_events(&tp, &[self.deletion_event(DeletionState::Finished)], None).await?;
         }
@@ -82,7 +183,7 @@ impl TieringWorker {
     /// Deletes the remote segments of deleted topics once the topics can no longer be restored.
     /// Each topic partition is purged by the leader of its `__remote_log_metadata` partition. Purging resumes after a
     /// failure or restart, because the metadata records list the segments that remain.
-    pub(super) async fn purge_deleted_topics(&self) {
+    async fn purge_deleted_topics(&self) {
         let retention_ms =
             i64::try_from(self.config_u64("thalweg.remote.log.deleted.topic.retention.ms")).unwrap_or(i64::MAX);
         for (key, deleted) in self.deleted_partitions() {
@@ -91,7 +192,7 @@ impl TieringWorker {
             let done = match deleted {
                 None if retention_ms > 0 => self.mark_topic_deleted(key).await,
                 Some(_) if !is_over => continue,
-                _ => self.delete_all_segments(key).await,
+                _ => self.delete_all_segments(key, &|| true).await,
             };
             match done {
                 Ok(()) if deleted.is_none() && retention_ms > 0 => {
@@ -100,14 +201,20 @@ impl TieringWorker {
                 Ok(()) => {
                     tracing::info!(topic_id = %key.0, partition = key.1, "deleted the remote segments of a deleted topic");
                 }
-                Err(reason) => {
-                    let retry_at = Instant::now() + MAX_BACKOFF;
-                    self.backoffs.borrow_mut().insert(key, TieringBackoff { retry_at, time: MAX_BACKOFF });
-                    self.replica_manager.context.metrics.tiered_storage.upload_or_delete_failures.add(1);
-                    tracing::warn!(topic_id = %key.0, partition = key.1, %reason, "failed to clean up the remote segments of a deleted topic; retrying later");
-                }
+                Err(_) => {}
             }
+            self.record_deletion_result(key, done);
         }
+    }
+
+    /// Returns whether a partition has remote segments that this node must purge if the topic is deleted.
+    fn is_purged_here(&self, known: &RemoteMetadataCache, key: PartitionKey) -> bool {
+        known.logs.contains_key(&key)
+            && known.is_complete(key)
+            && leads_metadata_partition(
+                &self.replica_manager,
+                remote_log::metadata_partition(key.0, key.1, known.partitions),
+            )
     }
 
     /// Records the time at which a topic's deletion was noticed. The retention period for the topic's remote segments
@@ -136,12 +243,8 @@ impl TieringWorker {
             image.topics().by_id(key.0).is_none()
                 && !coming_back.contains(&key.0)
                 && log.segments().all(|segment| now.millis_since(segment.updated_at) > settled_ms)
-                && known.is_complete(*key)
-                && leads_metadata_partition(
-                    &self.replica_manager,
-                    remote_log::metadata_partition(key.0, key.1, known.partitions),
-                )
-                && self.is_due(*key)
+                && self.is_purged_here(&known, *key)
+                && self.is_deletion_due(*key)
         };
         let deleted = known.logs.iter().filter(|(key, (_, log))| is_deleted(key, log));
         deleted.map(|(key, (_, log))| (*key, log.topic_deleted_at())).collect()

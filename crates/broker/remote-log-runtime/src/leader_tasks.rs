@@ -1,9 +1,12 @@
-//! The leader's tiering tasks: uploading closed segments, deleting unneeded remote segments and advancing log start
-//! offsets.
+//! The leader's tiering tasks: uploading closed segments and advancing log start offsets. Remote segments are deleted by
+//! a separate task (see the `deletions` module), so that slow or failing deletions do not delay uploads (KIP-950).
 
 use super::metadata_topic::{MetadataTopic, consume_metadata};
 use super::{PartitionKey, RemoteLogManager};
+use crate::backoffs::Backoffs;
 use crate::error::TieringError;
+use crate::pending_uploads::{PendingUpload, PendingUploads};
+use crate::store_check::run_store_checks;
 use client::{Client, ClientOptions};
 use network::{ChannelOptions, ClientSecurity, PeerTransport};
 use node_context::broker_config;
@@ -16,7 +19,7 @@ use remote_log::{
 };
 use remote_storage::{RemoteSegmentRef, UploadSource};
 use std::cell::RefCell;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeSet, VecDeque};
 use std::io;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -28,9 +31,6 @@ use types::Uuid;
 const MAX_CONCURRENT_PARTITIONS: usize = 2;
 /// The backoff between attempts to connect to the node's own cluster.
 const CONNECT_RETRY_BACKOFF: Duration = Duration::from_millis(250);
-/// A partition's initial backoff after a failure. It doubles with each failure.
-const MIN_BACKOFF: Duration = Duration::from_secs(1);
-pub(super) const MAX_BACKOFF: Duration = Duration::from_secs(300);
 /// The timeout for the node's requests to its own cluster.
 const API_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -44,18 +44,16 @@ pub struct LocalClusterAccess {
     pub transport: Option<Arc<dyn PeerTransport>>,
 }
 
-/// A partition's backoff after a failure.
-pub(super) struct TieringBackoff {
-    pub(super) retry_at: Instant,
-    pub(super) time: Duration,
-}
-
 pub(super) struct TieringWorker {
     pub(super) replica_manager: Arc<ReplicaManager>,
     pub(super) remote_logs: Arc<RemoteLogManager>,
     pub(super) client: Client,
     topic: MetadataTopic,
-    pub(super) backoffs: RefCell<BTreeMap<PartitionKey, TieringBackoff>>,
+    upload_backoffs: RefCell<Backoffs>,
+    pub(super) deletion_backoffs: RefCell<Backoffs>,
+    pub(super) pending_uploads: RefCell<PendingUploads>,
+    /// The partitions that have remote segments to delete. The deletion task visits only these.
+    pub(super) partitions_with_deletions: RefCell<BTreeSet<PartitionKey>>,
 }
 
 /// Runs the tiering tasks until the future is dropped. Must be called in a runtime context that can spawn local
@@ -67,6 +65,7 @@ pub async fn run(
 ) {
     let interval = replica_manager.context.config.get_i64("remote.log.manager.task.interval.ms");
     let interval = Duration::from_millis(u64::try_from(interval).unwrap_or(1));
+    tokio::task::spawn_local(run_store_checks(Arc::clone(&replica_manager), Arc::clone(&remote_logs)));
     // Wait until tiering is actually used. Most nodes that have tiered storage enabled start without any tiered topic.
     while !replica_manager
         .partitions
@@ -84,7 +83,17 @@ pub async fn run(
         client.clone(),
         topic.partition_count(),
     ));
-    let work = Rc::new(TieringWorker { replica_manager, remote_logs, client, topic, backoffs: RefCell::default() });
+    let work = Rc::new(TieringWorker {
+        replica_manager,
+        remote_logs,
+        client,
+        topic,
+        upload_backoffs: RefCell::new(Backoffs::new("upload")),
+        deletion_backoffs: RefCell::new(Backoffs::new("deletion")),
+        pending_uploads: RefCell::default(),
+        partitions_with_deletions: RefCell::default(),
+    });
+    tokio::task::spawn_local(Rc::clone(&work).run_deletions(interval));
     tokio::task::spawn_local(Rc::clone(&work).run_orphan_scans());
     loop {
         let went_on = work.process_due_partitions().await;
@@ -121,14 +130,18 @@ async fn connect_to_metadata_topic(manager: &ReplicaManager, cluster: &LocalClus
     }
 }
 
+fn has_leader_tasks(partition: &Partition) -> bool {
+    (partition.is_tiered() || partition.should_delete_remote()) && partition.is_leader()
+}
+
 impl TieringWorker {
     /// Runs the tiering work once for every partition that is due. Returns whether any partition has more work to do
     /// immediately.
     async fn process_due_partitions(self: &Rc<Self>) -> bool {
         let all = self.replica_manager.partitions.all_with_keys().into_iter();
-        let due = all.filter(|(key, partition)| {
-            (partition.is_tiered() || partition.should_delete_remote()) && self.is_due(*key) && partition.is_leader()
-        });
+        let now = Instant::now();
+        let due = all
+            .filter(|(key, partition)| has_leader_tasks(partition) && self.upload_backoffs.borrow().is_due(*key, now));
         let queue = Rc::new(RefCell::new(due.collect::<VecDeque<_>>()));
         let workers: Vec<_> = (0..MAX_CONCURRENT_PARTITIONS)
             .map(|_| {
@@ -145,14 +158,24 @@ impl TieringWorker {
             .collect();
         let mut has_more = false;
         for worker in workers {
-            has_more |= worker.await.unwrap_or(false);
+            // The panic hook has already logged a panic.
+            has_more |= worker.await.inspect_err(|_| self.count_failure()).unwrap_or(false);
         }
-        self.purge_deleted_topics().await;
+        let mut backoffs = self.upload_backoffs.borrow_mut();
+        backoffs.retain(|key| self.led_partition(key).is_some());
+        self.remote_logs.store_problems.lock().uploads = backoffs.persistent_failure();
         has_more
     }
 
-    pub(super) fn is_due(&self, key: PartitionKey) -> bool {
-        self.backoffs.borrow().get(&key).is_none_or(|paused| paused.retry_at <= Instant::now())
+    /// Returns a partition if this node is responsible for its uploads and deletions.
+    pub(super) fn led_partition(&self, key: PartitionKey) -> Option<Arc<Partition>> {
+        self.replica_manager.partitions.get(key.0, key.1).filter(|partition| has_leader_tasks(partition))
+    }
+
+    /// Counts a failed upload or deletion, and requests a store check to find its cause.
+    pub(super) fn count_failure(&self) {
+        self.replica_manager.context.metrics.tiered_storage.upload_or_delete_failures.add(1);
+        self.remote_logs.check_requested.notify_one();
     }
 
     /// Runs a partition's tiering work once, and returns whether more work remains. After a failure, the partition is
@@ -160,15 +183,12 @@ impl TieringWorker {
     async fn step_with_backoff(&self, key: PartitionKey, partition: &Arc<Partition>) -> bool {
         match self.process_partition(key, partition).await {
             Ok(has_more) => {
-                self.backoffs.borrow_mut().remove(&key);
+                self.upload_backoffs.borrow_mut().on_success(key);
                 has_more
             }
             Err(reason) => {
-                let before = self.backoffs.borrow().get(&key).map(|paused| paused.time);
-                let time = before.map_or(MIN_BACKOFF, |time| (2 * time).min(MAX_BACKOFF));
-                self.backoffs.borrow_mut().insert(key, TieringBackoff { retry_at: Instant::now() + time, time });
-                self.replica_manager.context.metrics.tiered_storage.upload_or_delete_failures.add(1);
-                tracing::warn!(partition = %partition.tp, %reason, again_in_s = time.as_secs(), "tiered storage task failed; retrying after a backoff");
+                self.count_failure();
+                self.upload_backoffs.borrow_mut().on_failure(key, partition.tp.to_string(), reason, Instant::now());
                 false
             }
         }
@@ -183,25 +203,32 @@ impl TieringWorker {
         }
         self.remote_logs.update_partition(key, partition);
         if partition.should_delete_remote() {
-            return self.delete_all_segments(key).await.map(|()| false);
-        }
-        let Some((local, policy)) = partition.tiering_snapshot().map_err(|error| error.to_string())? else {
+            if self.remote_logs.metadata_cache.lock().logs.contains_key(&key) {
+                self.partitions_with_deletions.borrow_mut().insert(key);
+            }
             return Ok(false);
+        }
+        let Some((local, plan)) = self.plan(key, partition)? else { return Ok(false) };
+        if !plan.deletions.is_empty() {
+            self.partitions_with_deletions.borrow_mut().insert(key);
+        }
+        self.execute_plan(&self.topic_partition(key, partition), partition, &local, plan).await
+    }
+
+    /// Plans a partition's next actions. Returns `None` if it is not tiered or this node no longer leads it.
+    pub(super) fn plan(
+        &self,
+        key: PartitionKey,
+        partition: &Partition,
+    ) -> Result<Option<(LocalLog, TieringPlan)>, TieringError> {
+        let Some((local, policy)) = partition.tiering_snapshot().map_err(|error| error.to_string())? else {
+            return Ok(None);
         };
-        let tp = self.topic_partition(key, partition);
-        let plan = {
-            let known = self.remote_logs.metadata_cache.lock();
-            let none = remote_log::RemoteLog::default();
-            let remote = known.logs.get(&key).map_or(&none, |(_, log)| log);
-            remote_log::plan_tiering(
-                self.replica_manager.context.clock.wall_time(),
-                self.replica_manager.context.node_id,
-                &policy,
-                &local,
-                remote,
-            )
-        };
-        self.execute_plan(&tp, partition, &local, plan).await
+        let (context, known) = (&self.replica_manager.context, self.remote_logs.metadata_cache.lock());
+        let none = remote_log::RemoteLog::default();
+        let remote = known.logs.get(&key).map_or(&none, |(_, log)| log);
+        let plan = remote_log::plan_tiering(context.clock.wall_time(), context.node_id, &policy, &local, remote);
+        Ok(Some((local, plan)))
     }
 
     /// After a disk replacement, restarts the empty local log at the offset that follows the records in tiered storage.
@@ -246,7 +273,7 @@ impl TieringWorker {
 
     async fn execute_plan(
         &self,
-        tp: &TopicIdPartition,
+        tp: &Arc<TopicIdPartition>,
         partition: &Arc<Partition>,
         local: &LocalLog,
         plan: TieringPlan,
@@ -263,11 +290,8 @@ impl TieringWorker {
             tracing::info!(partition = %partition.tp, log_start = %plan.log_start, "deleted old records from local and remote storage");
             return Ok(true);
         }
-        for id in plan.deletions {
-            self.delete_segment(tp, id).await?;
-        }
         let Some(segment) = plan.segment_to_upload else {
-            return self.record_topic_definition(tp).await.map(|()| false);
+            return self.record_topic_definition(tp, &plan.deletions).await.map(|()| false);
         };
         self.upload_segment(tp, partition, local, segment).await
     }
@@ -275,7 +299,7 @@ impl TieringWorker {
     /// Uploads a segment. Returns false if it was deleted in the meantime.
     async fn upload_segment(
         &self,
-        tp: &TopicIdPartition,
+        tp: &Arc<TopicIdPartition>,
         partition: &Arc<Partition>,
         local: &LocalLog,
         segment: LocalSegment,
@@ -300,17 +324,14 @@ impl TieringWorker {
             state: SegmentState::CopyStarted,
             has_aborted: indexes.aborted.is_some(),
         };
-        self.write_events(tp, &[RemoteLogMetadataEvent::SegmentAdded(copy.clone())], None).await?;
-        let rate_limit =
-            self.config_u64("remote.log.manager.copy.max.bytes.per.second") / MAX_CONCURRENT_PARTITIONS as u64;
-        let put = self.remote_logs.store.upload_segment((tp, &copy), &LogFile(files.log), &indexes, rate_limit).await;
-        if let Err(e) = put {
-            // Clean up the objects of the incomplete upload. If deleting them fails now, a later pass deletes them.
-            return Err(match self.delete_segment(tp, copy.id).await {
-                Ok(()) => e.to_string().into(),
-                Err(also) => format!("{e}; deleting the segment's objects also failed: {also}").into(),
-            });
-        }
+        let upload = self.start_or_resume_upload(tp, copy, &indexes).await?;
+        let (store, copy) = (&self.remote_logs.store, &upload.segment);
+        let rate_limit = self.config_u64("remote.log.manager.copy.max.bytes.per.second");
+        let rate_limit = rate_limit.min(store.settings().upload_bytes_per_second) / MAX_CONCURRENT_PARTITIONS as u64;
+        let put = store.upload_segment((tp, copy), &LogFile(files.log), &indexes, &upload.data_key, rate_limit).await;
+        put.map_err(|error| error.to_string())?;
+        // The next record may be written even if writing it fails, so the segment must not be deleted as abandoned.
+        self.pending_uploads.borrow_mut().remove((tp.topic_id, tp.partition));
         let (id, state) = (copy.id, SegmentState::CopyFinished);
         let finished = RemoteLogMetadataEvent::SegmentUpdated {
             id,
@@ -323,7 +344,7 @@ impl TieringWorker {
         if !self.remote_logs.is_uploaded(tp, id) {
             // Another node has already recorded this segment as deleted, so nothing else will remove the objects that
             // were just uploaded. Delete them now.
-            self.remote_logs.store.delete_segment(tp, &copy).await.map_err(|e| e.to_string())?;
+            store.delete_segment(tp, copy).await.map_err(|e| e.to_string())?;
             return Err("another node marked this segment as deleted while it was being uploaded".into());
         }
         let metrics = &self.replica_manager.context.metrics.tiered_storage;
@@ -331,6 +352,28 @@ impl TieringWorker {
         metrics.uploaded_bytes.add(segment.bytes);
         tracing::debug!(partition = %partition.tp, first_offset = %segment.first_offset, last_offset = %segment.last_offset, bytes = segment.bytes, "uploaded a segment to tiered storage");
         Ok(true)
+    }
+
+    /// Returns the partition's failed upload if it was of the same data. Otherwise records the start of a new upload.
+    async fn start_or_resume_upload(
+        &self,
+        tp: &Arc<TopicIdPartition>,
+        segment: RemoteSegment,
+        indexes: &Indexes,
+    ) -> Result<Rc<PendingUpload>, TieringError> {
+        let key = (tp.topic_id, tp.partition);
+        let resumable = self.pending_uploads.borrow().get(key).filter(|failed| {
+            failed.matches(&segment, indexes)
+                && self.remote_logs.segment_state(tp, failed.segment.id) == Some(SegmentState::CopyStarted)
+        });
+        if let Some(upload) = resumable {
+            return Ok(upload);
+        }
+        let data_key = self.remote_logs.store.generate_data_key().map_err(|error| error.to_string())?;
+        let upload = Rc::new(PendingUpload::new(Arc::clone(tp), segment.clone(), indexes, data_key));
+        self.pending_uploads.borrow_mut().insert(key, Rc::clone(&upload));
+        self.write_events(tp, &[RemoteLogMetadataEvent::SegmentAdded(segment)], None).await?;
+        Ok(upload)
     }
 
     /// Writes a partition's events to the metadata topic.

@@ -5,12 +5,15 @@
 //! only after reading that record back.
 //! Uploads and reads run on separate threads, so they do not wait for each other and no event loop waits for the store.
 
+mod backoffs;
 mod deletions;
 mod error;
 mod leader_tasks;
 mod metadata_topic;
+mod pending_uploads;
 mod reads;
 mod state;
+mod store_check;
 mod undelete;
 
 use config::NodeConfig;
@@ -21,10 +24,12 @@ use quota::TokenBucket;
 use remote_log::{RemoteLog, RemoteLogMetadataEvent, RemoteSegment, TopicIdPartition};
 use remote_storage::{ObjectStore, RemoteSegmentReader, RemoteSegmentStore, StoreSettings};
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
+use store_check::StoreProblems;
 use tokio::runtime::Handle;
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::{Notify, Semaphore, watch};
 use types::{ConfigError, MonotonicTime, Offset, Uuid};
 
 pub use leader_tasks::{LocalClusterAccess, run};
@@ -49,6 +54,11 @@ pub struct RemoteLogManager {
     send_permits: Arc<Semaphore>,
     /// The token bucket that enforces `remote.log.manager.fetch.max.bytes.per.second`.
     read_quota: Mutex<TokenBucket>,
+    /// Whether this node's store check has shown that it can read from the store. Local retention requires it.
+    is_store_readable: AtomicBool,
+    store_problems: Mutex<StoreProblems>,
+    /// Requests a store check ahead of its schedule.
+    check_requested: Notify,
 }
 
 /// The remote log metadata read so far.
@@ -87,12 +97,15 @@ impl RemoteLogManager {
         objects: Option<Arc<dyn ObjectStore>>,
     ) -> Result<Option<Arc<RemoteLogManager>>, ConfigError> {
         let Some(tiering) = config.tiered_storage.as_ref().filter(|_| config.roles.broker) else { return Ok(None) };
-        let settings = StoreSettings::from_config(&|name| tiering.store.get(name).cloned());
+        let settings = StoreSettings::from_config(&tiering.store);
         let store = settings.and_then(|settings| match objects {
             Some(objects) => RemoteSegmentStore::with_object_store(objects, settings),
             None => RemoteSegmentStore::open(settings),
         });
         let store = store.map_err(|reason| format!("failed to initialize tiered storage: {reason}"))?;
+        for warning in &store.settings().warnings {
+            tracing::warn!("tiered storage config {warning}");
+        }
         let store = Arc::new(store);
         let reads_max = usize::try_from(config.get_i64("remote.log.reader.max.pending.tasks")).unwrap_or(1);
         Ok(Some(Arc::new(RemoteLogManager {
@@ -104,6 +117,9 @@ impl RemoteLogManager {
             read_permits: Arc::new(Semaphore::new(reads_max)),
             send_permits: Arc::new(Semaphore::new(std::thread::available_parallelism().map_or(1, usize::from))),
             read_quota: Mutex::new(TokenBucket::new_full(MonotonicTime(0), Duration::ZERO, 0.0)),
+            is_store_readable: AtomicBool::new(false),
+            store_problems: Mutex::default(),
+            check_requested: Notify::new(),
         })))
     }
 
@@ -148,7 +164,8 @@ impl RemoteLogManager {
         if partition.is_tiered() && known.is_complete(key) {
             let none = RemoteLog::default();
             let deleted_end = known.deleted_end_offsets.get(&key).copied().unwrap_or_default();
-            partition.on_remote_log_update(known.logs.get(&key).map_or(&none, |(_, log)| log), deleted_end);
+            let log = known.logs.get(&key).map_or(&none, |(_, log)| log);
+            partition.on_remote_log_update(log, deleted_end, self.is_store_readable.load(Ordering::Relaxed));
         }
     }
 

@@ -30,9 +30,13 @@ impl RemoteLogManager {
 
     /// Returns whether the metadata lists the segment as fully uploaded.
     pub(super) fn is_uploaded(&self, tp: &TopicIdPartition, id: Uuid) -> bool {
+        self.segment_state(tp, id) == Some(SegmentState::CopyFinished)
+    }
+
+    /// Returns the state of a segment, or `None` if the metadata does not list it.
+    pub(super) fn segment_state(&self, tp: &TopicIdPartition, id: Uuid) -> Option<SegmentState> {
         let known = self.metadata_cache.lock();
-        let copy = known.logs.get(&(tp.topic_id, tp.partition)).and_then(|(_, log)| log.get(id));
-        copy.is_some_and(|copy| copy.state == SegmentState::CopyFinished)
+        known.logs.get(&(tp.topic_id, tp.partition)).and_then(|(_, log)| log.get(id)).map(|segment| segment.state)
     }
 
     /// Returns the fully uploaded segments that contain `offset`, from any leader, latest epoch first.

@@ -15,6 +15,7 @@ use remote_log::layout::custom_metadata_referencing;
 use remote_log::{
     DeletionState, RemoteLogMetadataEvent, RemoteSegment, SegmentState, TopicDefinition, TopicIdPartition,
 };
+use types::Uuid;
 
 const TOPIC_RESOURCE_TYPE: i8 = 2;
 
@@ -102,12 +103,18 @@ impl TieringWorker {
     }
 
     /// Saves the topic's definition (partition count, replication factor and configs) in the remote log metadata. This
-    /// happens when the topic first has a remote segment, and again whenever the definition changes.
-    pub(super) async fn record_topic_definition(&self, tp: &TopicIdPartition) -> Result<(), TieringError> {
+    /// happens when the topic first has a remote segment, and again whenever the definition changes. Does nothing
+    /// if the newest segment is among `deletions`, because the deletion task may be changing its state.
+    pub(super) async fn record_topic_definition(
+        &self,
+        tp: &TopicIdPartition,
+        deletions: &[Uuid],
+    ) -> Result<(), TieringError> {
         let newest = {
             let known = self.remote_logs.metadata_cache.lock();
             known.logs.get(&(tp.topic_id, tp.partition)).and_then(|(_, log)| log.latest_segment().cloned())
         };
+        let newest = newest.filter(|segment| !deletions.contains(&segment.id));
         let Some((newest, definition)) = newest.zip(self.topic_definition_if_changed(tp)) else { return Ok(()) };
         // Store the topic definition by attaching it to a metadata update for the newest segment. The update does not
         // change the segment's state, so Kafka treats it as a harmless retry.

@@ -117,6 +117,7 @@ impl NodeConfig {
         }
         let values = RawConfigValues { set: &set };
         let tiering = tiered_storage::parse_tiered_storage_config(properties, &mut errors);
+        warnings.extend(tiered_storage::unused_metadata_config_warnings(properties).into_iter().map(ConfigWarning));
         match parse_node_config(&values, properties) {
             Ok(mut config) if errors.is_empty() => {
                 // Fill in the legacy `broker.id` config from `node.id`, so that the node reports its ID under both

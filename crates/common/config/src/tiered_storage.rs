@@ -116,6 +116,17 @@ pub(crate) fn parse_tiered_storage_config(
     })
 }
 
+/// Returns a warning for each config of the remote log metadata manager that this node does not use.
+pub(crate) fn unused_metadata_config_warnings(properties: &Properties) -> Vec<String> {
+    const USED: [&str; 2] =
+        ["remote.log.metadata.topic.num.partitions", "remote.log.metadata.topic.replication.factor"];
+    let [store, metadata] = plugin_prefixes(properties);
+    let is_unused =
+        |key: &&str| !key.starts_with(&store) && key.strip_prefix(&metadata).is_some_and(|name| !USED.contains(&name));
+    let unused = properties.iter().map(|(key, _)| key).filter(is_unused);
+    unused.map(|key| format!("{key} has no effect: under {metadata}, only {} are used", USED.join(" and "))).collect()
+}
+
 /// Validates a topic's tiered storage configs, using the node's values as defaults. `before` holds the topic's current
 /// configs.
 ///
@@ -261,6 +272,14 @@ mod tests {
                 .unwrap_err()
                 .contains("remote.storage.enable")
         );
+    }
+
+    #[test]
+    fn unused_metadata_manager_config_causes_a_warning() {
+        let text = "rlmm.config.remote.log.metadata.topic.replication.factor=1\nrsm.config.chunk.size=7\n\
+                    rlmm.config.remote.log.metadata.topic.replicas=1\n";
+        let warnings = super::unused_metadata_config_warnings(&Properties::parse(text));
+        assert!(matches!(&warnings[..], [only] if only.contains("topic.replicas has no effect")), "{warnings:?}");
     }
 
     #[test]

@@ -61,6 +61,7 @@ catalog! {
     "thalweg_remote_fetch_errors_total" Counter None, "Failed reads from tiered storage.";
     "thalweg_remote_log_size_bytes" Gauge None, "Bytes in tiered storage for the partitions that this node leads.";
     "thalweg_remote_copy_lag_bytes" Gauge None, "Bytes of closed segments not yet uploaded to tiered storage, for the partitions that this node leads.";
+    "thalweg_remote_store_check_failed" Gauge None, "1 if this node's latest check of the object store failed, otherwise 0. `thalweg doctor` shows the cause.";
     "thalweg_leader_partitions" Gauge None, "Partitions that this node leads.";
     "thalweg_under_replicated_partitions" Gauge None, "Under-replicated partitions that this node leads.";
     "thalweg_under_min_isr_partitions" Gauge None, "Partitions that this node leads and that reject acks=all writes because too few replicas are in sync.";

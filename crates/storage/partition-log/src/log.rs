@@ -93,6 +93,8 @@ pub struct Log {
     tiered_start: Option<Offset>,
     /// The offset up to which the log has been uploaded to tiered storage. See the `tiered` module.
     remote_end_offset: Offset,
+    /// Whether retention keeps uploaded segments too, because this node cannot read from tiered storage.
+    keeps_uploaded_segments: bool,
     log_end: Offset,
     recovery_point: Offset,
     /// The first dirty offset for compaction. See [`LogOptions::first_dirty_offset`].

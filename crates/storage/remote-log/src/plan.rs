@@ -70,8 +70,8 @@ pub struct TieringPlan {
     pub segment_to_upload: Option<LocalSegment>,
 }
 
-/// Plans the next tiered storage actions for a partition. Node `me` must be the partition's leader and must have no
-/// upload in progress for it.
+/// Plans the next tiered storage actions for a partition. Node `me` must be the partition's leader. If it has an
+/// upload in progress, it must not delete that segment, even if the plan lists it.
 #[must_use]
 pub fn plan_tiering(
     now: Timestamp,

@@ -69,8 +69,14 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     let mut set = pairs(&configs.join("\n"));
     set.insert("storage.backend.class".to_owned(), "FileSystemStorage".to_owned());
     set.insert("storage.root".to_owned(), out.clone());
-    let store = RemoteSegmentStore::open(StoreSettings::from_config(&|name| set.get(name).cloned())?)?;
+    let store = RemoteSegmentStore::open(StoreSettings::from_config(&set)?)?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    runtime.block_on(store.upload_segment((&tp, &segment), &File(log), &indexes, u64::MAX))?;
+    runtime.block_on(store.upload_segment(
+        (&tp, &segment),
+        &File(log),
+        &indexes,
+        &store.generate_data_key()?,
+        u64::MAX,
+    ))?;
     Ok(())
 }

@@ -1,11 +1,13 @@
 //! Opens the storage backends: a local directory, S3, Azure Blob Storage, Google Cloud Storage, and compatible
 //! services.
 
+use crate::endpoint;
 use crate::http::HttpClientConnector;
-use crate::settings::{Backend, GoogleCredentials};
-use object_store::aws::{AmazonS3Builder, Checksum};
+use crate::settings::{Backend, GoogleCredentials, StoreSettings};
+use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey, Checksum};
 use object_store::azure::{AzureConfigKey, MicrosoftAzureBuilder};
 use object_store::gcp::GoogleCloudStorageBuilder;
+use object_store::list::PaginatedListStore;
 use object_store::local::LocalFileSystem;
 use object_store::{BackoffConfig, ObjectStore, RetryConfig};
 use std::path::Path;
@@ -16,18 +18,40 @@ use types::ConfigError;
 /// Maximum number of retries after a transient failure.
 const MAX_RETRIES: usize = 3;
 
+/// An opened backend.
+pub(crate) struct BackendClient {
+    pub(crate) objects: Arc<dyn ObjectStore>,
+    /// Lists by an arbitrary key prefix, whereas `objects` lists only whole directories. `None` for a local directory.
+    pub(crate) prefix_lister: Option<Arc<dyn PaginatedListStore>>,
+}
+
+impl BackendClient {
+    fn for_service(
+        built: object_store::Result<impl ObjectStore + PaginatedListStore>,
+    ) -> Result<BackendClient, ConfigError> {
+        let client = Arc::new(built.map_err(|error| error.to_string())?);
+        Ok(BackendClient { objects: Arc::clone(&client) as Arc<dyn ObjectStore>, prefix_lister: Some(client) })
+    }
+}
+
+impl std::fmt::Debug for BackendClient {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{}", self.objects)
+    }
+}
+
 /// Opens a backend without sending any request. `timeout` covers a request and all its retries.
 ///
 /// # Errors
 ///
-/// Fails if the directory cannot be created or the settings are inconsistent.
-pub(crate) fn open(backend: &Backend, timeout: Duration) -> Result<Arc<dyn ObjectStore>, ConfigError> {
+/// Fails if the directory cannot be created, the settings are inconsistent, or the CA certificates cannot be read.
+pub(crate) fn open(settings: &StoreSettings, timeout: Duration) -> Result<BackendClient, ConfigError> {
     let retry = RetryConfig { max_retries: MAX_RETRIES, retry_timeout: timeout, backoff: BackoffConfig::default() };
-    match backend {
-        Backend::FileSystem(path) => open_local_dir(path),
-        Backend::S3 { .. } => open_s3(backend, retry),
-        Backend::Azure { .. } => open_azure(backend, retry),
-        Backend::Gcs { .. } => open_gcs(backend, retry),
+    match &settings.backend {
+        Backend::FileSystem(path) => Ok(BackendClient { objects: open_local_dir(path)?, prefix_lister: None }),
+        Backend::S3 { .. } => open_s3(settings, retry),
+        Backend::Azure { .. } => open_azure(settings, retry),
+        Backend::Gcs { .. } => open_gcs(settings, retry),
     }
 }
 
@@ -38,8 +62,8 @@ fn open_local_dir(path: &Path) -> Result<Arc<dyn ObjectStore>, ConfigError> {
     Ok(Arc::new(dir.with_fsync(true).with_automatic_cleanup(true)))
 }
 
-fn open_s3(backend: &Backend, retry: RetryConfig) -> Result<Arc<dyn ObjectStore>, ConfigError> {
-    let Backend::S3 { bucket, region, endpoint, path_style, key, token } = backend else {
+fn open_s3(settings: &StoreSettings, retry: RetryConfig) -> Result<BackendClient, ConfigError> {
+    let Backend::S3 { bucket, region, endpoint, path_style, key, token, checksums } = &settings.backend else {
         unreachable!("open_s3 was called with a backend other than S3");
     };
     // Without an explicit key, credentials come from environment variables, a web identity token file, or the container
@@ -47,20 +71,14 @@ fn open_s3(backend: &Backend, retry: RetryConfig) -> Result<Arc<dyn ObjectStore>
     let mut builder = AmazonS3Builder::from_env()
         .with_bucket_name(bucket)
         .with_virtual_hosted_style_request(!path_style)
-        .with_checksum_algorithm(Checksum::CRC64NVME)
-        .with_http_connector(HttpClientConnector::new(endpoint.as_deref())?)
+        // Compatible services disagree on what DeleteObjects reports for a missing key, but not on DeleteObject.
+        .with_disable_bulk_delete(true)
         .with_retry(retry);
+    if *checksums {
+        builder = builder.with_checksum_algorithm(Checksum::SHA256);
+    }
     if let Some(region) = region {
         builder = builder.with_region(region);
-    }
-    if let Some(endpoint) = endpoint {
-        // Prepend the bucket name to the host name unless path-style access is enabled, as Aiven's tiered storage
-        // plugin does.
-        let endpoint = match endpoint.split_once("://") {
-            Some((scheme, host)) if !path_style => format!("{scheme}://{bucket}.{host}"),
-            _ => endpoint.clone(),
-        };
-        builder = builder.with_allow_http(endpoint.starts_with("http://")).with_endpoint(endpoint);
     }
     if let Some((id, secret)) = key {
         builder = builder.with_access_key_id(id).with_secret_access_key(&secret.0);
@@ -68,16 +86,46 @@ fn open_s3(backend: &Backend, retry: RetryConfig) -> Result<Arc<dyn ObjectStore>
     if let Some(token) = token {
         builder = builder.with_token(&token.0);
     }
-    Ok(Arc::new(builder.build().map_err(|error| error.to_string())?))
+    validate_signing_inputs(&builder)?;
+    let from_environment = || {
+        let url = builder.get_config_value(&AmazonS3ConfigKey::S3Endpoint);
+        let url = url.or_else(|| builder.get_config_value(&AmazonS3ConfigKey::Endpoint));
+        url.map(|url| endpoint::validate_url("the environment variable AWS_ENDPOINT_URL", &url))
+    };
+    let endpoint = endpoint.clone().map(Ok).or_else(from_environment).transpose()?;
+    if let Some(endpoint) = &endpoint {
+        let bucket_url = if *path_style { None } else { endpoint::virtual_hosted_url(endpoint, bucket)? };
+        builder = builder
+            .with_allow_http(endpoint.starts_with("http://"))
+            .with_virtual_hosted_style_request(bucket_url.is_some())
+            .with_config(AmazonS3ConfigKey::S3Endpoint, bucket_url.as_ref().unwrap_or(endpoint));
+    }
+    let connector = HttpClientConnector::new(settings, endpoint.as_deref())?;
+    BackendClient::for_service(builder.with_http_connector(connector).build())
 }
 
-fn open_azure(backend: &Backend, retry: RetryConfig) -> Result<Arc<dyn ObjectStore>, ConfigError> {
-    let Backend::Azure { container, account, key, sas_token, endpoint } = backend else {
+/// Checks the values that become part of a request's URL or headers, whether they come from a config or from the
+/// environment. `object_store` panics on an invalid one when it signs a request.
+fn validate_signing_inputs(builder: &AmazonS3Builder) -> Result<(), ConfigError> {
+    if let Some(region) = builder.get_config_value(&AmazonS3ConfigKey::Region) {
+        endpoint::validate_name("the S3 region", &region)?;
+    }
+    for (key, name) in [(AmazonS3ConfigKey::AccessKeyId, "access key ID"), (AmazonS3ConfigKey::Token, "session token")]
+    {
+        if builder.get_config_value(&key).is_some_and(|text| text.chars().any(char::is_control)) {
+            return Err(format!("the AWS {name} contains a line break or another control character: remove it").into());
+        }
+    }
+    Ok(())
+}
+
+fn open_azure(settings: &StoreSettings, retry: RetryConfig) -> Result<BackendClient, ConfigError> {
+    let Backend::Azure { container, account, key, sas_token, endpoint } = &settings.backend else {
         unreachable!("open_azure was called with a backend other than Azure");
     };
     let mut builder = MicrosoftAzureBuilder::from_env()
         .with_container_name(container)
-        .with_http_connector(HttpClientConnector::new(endpoint.as_deref())?)
+        .with_http_connector(HttpClientConnector::new(settings, endpoint.as_deref())?)
         .with_retry(retry);
     if let Some(account) = account {
         builder = builder.with_account(account);
@@ -91,11 +139,11 @@ fn open_azure(backend: &Backend, retry: RetryConfig) -> Result<Arc<dyn ObjectSto
     if let Some(endpoint) = endpoint {
         builder = builder.with_allow_http(endpoint.starts_with("http://")).with_endpoint(endpoint.clone());
     }
-    Ok(Arc::new(builder.build().map_err(|error| error.to_string())?))
+    BackendClient::for_service(builder.build())
 }
 
-fn open_gcs(backend: &Backend, retry: RetryConfig) -> Result<Arc<dyn ObjectStore>, ConfigError> {
-    let Backend::Gcs { bucket, credentials, endpoint } = backend else {
+fn open_gcs(settings: &StoreSettings, retry: RetryConfig) -> Result<BackendClient, ConfigError> {
+    let Backend::Gcs { bucket, credentials, endpoint } = &settings.backend else {
         unreachable!("called only for the Google backend");
     };
     let mut builder = match credentials {
@@ -110,12 +158,12 @@ fn open_gcs(backend: &Backend, retry: RetryConfig) -> Result<Arc<dyn ObjectStore
     };
     builder = builder
         .with_bucket_name(bucket)
-        .with_http_connector(HttpClientConnector::new(endpoint.as_deref())?)
+        .with_http_connector(HttpClientConnector::new(settings, endpoint.as_deref())?)
         .with_retry(retry);
     if let Some(endpoint) = endpoint {
         builder = builder.with_base_url(endpoint);
     }
-    Ok(Arc::new(builder.build().map_err(|error| error.to_string())?))
+    BackendClient::for_service(builder.build())
 }
 
 /// Creates a builder from JSON credentials: a service account key or a bare access token.

@@ -29,8 +29,8 @@ pub struct StoreFaults {
     pub slow_percent: u64,
     /// Maximum delay of a slow request, in milliseconds.
     pub max_delay_ms: u64,
-    /// Percentage of writes that are acknowledged but not stored. No broker can tolerate this fault. It is injected
-    /// only to check that the tests detect the resulting data loss.
+    /// Percentage of writes that are acknowledged but not persisted: the object disappears after its first read. No
+    /// broker can tolerate this fault. It is injected only to check that the tests detect the resulting data loss.
     pub lost_write_percent: u64,
 }
 
@@ -46,6 +46,8 @@ struct StoreFaultInjector {
     rng: SeededRng,
     faults: StoreFaults,
     faults_triggered: u64,
+    /// The objects that disappear after their next read.
+    unpersisted: BTreeSet<Path>,
 }
 
 /// The injected outcome of a request.
@@ -71,8 +73,12 @@ impl FaultyMemStore {
     /// Creates an empty store with no faults.
     #[must_use]
     pub fn new(seed: u64) -> FaultyMemStore {
-        let chance =
-            StoreFaultInjector { rng: SeededRng::new(seed), faults: StoreFaults::default(), faults_triggered: 0 };
+        let chance = StoreFaultInjector {
+            rng: SeededRng::new(seed),
+            faults: StoreFaults::default(),
+            faults_triggered: 0,
+            unpersisted: BTreeSet::new(),
+        };
         FaultyMemStore { objects: Arc::default(), injector: Arc::new(Mutex::new(chance)) }
     }
 
@@ -134,7 +140,7 @@ impl ObjectStore for FaultyMemStore {
         let outcome = self.next_outcome().await?;
         let done = self.objects.put_opts(location, payload, options).await;
         if self.should_drop_write() {
-            drop(self.objects.delete_stream(single_path_stream(location)).next().await);
+            self.injector.lock().unpersisted.insert(location.clone());
         }
         outcome.into_response(done)
     }
@@ -147,7 +153,12 @@ impl ObjectStore for FaultyMemStore {
 
     async fn get_opts(&self, location: &Path, options: GetOptions) -> Result<GetResult> {
         let outcome = self.next_outcome().await?;
-        outcome.into_response(self.objects.get_opts(location, options).await)
+        let found = self.objects.get_opts(location, options).await;
+        let is_lost = self.injector.lock().unpersisted.remove(location);
+        if is_lost {
+            drop(self.objects.delete_stream(single_path_stream(location)).next().await);
+        }
+        outcome.into_response(found)
     }
 
     fn delete_stream(&self, locations: BoxStream<'static, Result<Path>>) -> BoxStream<'static, Result<Path>> {

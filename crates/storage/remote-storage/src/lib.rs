@@ -9,6 +9,7 @@ mod buffers;
 mod cache;
 mod cipher;
 mod direct_io;
+mod endpoint;
 mod faulty_store;
 mod http;
 mod reader;
@@ -18,5 +19,8 @@ mod store;
 pub use faulty_store::{FaultyMemStore, StoreFaults};
 pub use object_store::ObjectStore;
 pub use reader::{RemoteRecords, RemoteSegmentReader, RemoteSegmentRef, TimestampLookupResult};
-pub use settings::{Backend, EncryptionSettings, GoogleCredentials, KeyFiles, Secret, StoreSettings};
-pub use store::{RemoteSegmentStore, RemoteStorageError, UploadSource};
+pub use settings::{Backend, EncryptionSettings, GoogleCredentials, KeyFiles, Secret, StoreSettings, Truststore};
+pub use store::{
+    CHECK_DIR_PREFIX, CheckStep, DataKey, RemoteSegmentStore, RemoteStorageError, STORE_STATUS_CONFIG, StoreCheckError,
+    UploadSource,
+};

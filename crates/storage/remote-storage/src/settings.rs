@@ -1,6 +1,11 @@
 //! Object store configuration. Uses the config names of Aiven's plugin for Apache Kafka, so that an existing cluster's
 //! configuration file works unchanged.
 
+mod unused;
+
+use crate::endpoint;
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use types::ConfigError;
 
@@ -33,6 +38,8 @@ pub enum Backend {
         key: Option<(String, Secret)>,
         /// The session token.
         token: Option<Secret>,
+        /// Whether uploads carry a SHA-256 checksum header, which not every compatible service accepts.
+        checksums: bool,
     },
     /// Azure Blob Storage.
     Azure {
@@ -90,6 +97,17 @@ pub struct KeyFiles {
     pub private_key_path: PathBuf,
 }
 
+/// A file with the CA certificates that the store's TLS certificate is verified against.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Truststore {
+    /// The path of the file.
+    pub location: String,
+    /// `PEM`, `PKCS12` or `JKS`.
+    pub file_type: String,
+    /// The password of a PKCS12 or JKS file.
+    pub password: Option<Secret>,
+}
+
 /// A string that is redacted in debug output.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Secret(pub(crate) String);
@@ -121,6 +139,12 @@ pub struct StoreSettings {
     pub cache_bytes: usize,
     /// `fetch.chunk.cache.prefetch.max.size`.
     pub read_ahead_bytes: u64,
+    /// `upload.rate.limit.bytes.per.second`, or `u64::MAX` if it is not set.
+    pub upload_bytes_per_second: u64,
+    /// `storage.ssl.truststore.*`. If absent, the environment or the system provides the CA certificates.
+    pub truststore: Option<Truststore>,
+    /// One message for each config that is accepted but has no effect.
+    pub warnings: Vec<String>,
 }
 
 impl StoreSettings {
@@ -137,21 +161,34 @@ impl StoreSettings {
             encryption: None,
             cache_bytes: CACHE_BYTES,
             read_ahead_bytes: DEFAULT_READ_AHEAD_BYTES,
+            upload_bytes_per_second: u64::MAX,
+            truststore: None,
+            warnings: Vec::new(),
         }
     }
 
-    /// Parses the object store configuration. `value` looks up a config by its name, without the prefix that the name
-    /// has in the node's configuration file.
+    /// Parses the object store configuration. The names in `configs` lack the prefix that they have in the node's
+    /// configuration file.
     ///
     /// # Errors
     ///
-    /// Returns the name of the missing or invalid config and its allowed values.
-    pub fn from_config(value: &dyn Fn(&str) -> Option<String>) -> Result<StoreSettings, ConfigError> {
-        let value = |name: &str| value(name).map(|text| text.trim().to_owned()).filter(|text| !text.is_empty());
-        if value("structure.provider.class").is_some() {
-            return Err("structure.provider.class is not supported: this version cannot store remote segments as Iceberg tables".into());
+    /// Returns the name of the missing, invalid, unknown or unsupported config and what to do about it.
+    pub fn from_config(configs: &BTreeMap<String, String>) -> Result<StoreSettings, ConfigError> {
+        let used = RefCell::new(BTreeSet::new());
+        let value = |name: &str| {
+            used.borrow_mut().insert(name.to_owned());
+            configs.get(name).map(|text| text.trim().to_owned()).filter(|text| !text.is_empty())
+        };
+        let mut settings = StoreSettings::parse(&value)?;
+        let used = used.into_inner();
+        for (name, text) in configs.iter().filter(|(name, text)| !used.contains(*name) && !text.trim().is_empty()) {
+            settings.warnings.extend(unused::check_unused_config(name, text.trim(), &used)?);
         }
-        let backend = parse_backend(&value)?;
+        Ok(settings)
+    }
+
+    fn parse(value: &ConfigLookup<'_>) -> Result<StoreSettings, ConfigError> {
+        let backend = parse_backend(value)?;
         let part_config = match &backend {
             Backend::Azure { .. } => "storage.azure.upload.block.size",
             Backend::Gcs { .. } => "storage.gcs.resumable.upload.chunk.size",
@@ -172,16 +209,24 @@ impl StoreSettings {
                 text.parse().map_err(|_| format!("fetch.chunk.cache.size={text} is not a number of bytes"))?
             }
         };
+        let prefix = value("key.prefix").unwrap_or_default();
+        if let Err(error) = object_store::path::Path::parse(format!("{prefix}topic")) {
+            return Err(format!("key.prefix={prefix} does not form valid object keys: {error}").into());
+        }
+        let truststore = if matches!(backend, Backend::FileSystem(_)) { None } else { parse_truststore(value) };
         Ok(StoreSettings {
             backend,
-            prefix: value("key.prefix").unwrap_or_default(),
+            prefix,
             chunk_bytes: number("chunk.size", CHUNK_BYTES, 1)?,
-            compression_enabled: parse_bool(&value, "compression.enabled")?,
-            skip_if_compressed: parse_bool(&value, "compression.heuristic.enabled")?,
+            compression_enabled: parse_bool(value, "compression.enabled")?,
+            skip_if_compressed: parse_bool(value, "compression.heuristic.enabled")?,
             upload_part_bytes: number(part_config, DEFAULT_UPLOAD_PART_BYTES, MIN_UPLOAD_PART_BYTES)?,
-            encryption: parse_encryption(&value)?,
+            encryption: parse_encryption(value)?,
             cache_bytes,
             read_ahead_bytes: number("fetch.chunk.cache.prefetch.max.size", DEFAULT_READ_AHEAD_BYTES, 0)?,
+            upload_bytes_per_second: number("upload.rate.limit.bytes.per.second", u64::MAX, 1)?,
+            truststore,
+            warnings: Vec::new(),
         })
     }
 }
@@ -196,8 +241,30 @@ fn parse_bool(value: &ConfigLookup<'_>, name: &str) -> Result<bool, ConfigError>
     }
 }
 
+fn parse_truststore(value: &ConfigLookup<'_>) -> Option<Truststore> {
+    Some(Truststore {
+        location: value("storage.ssl.truststore.location")?,
+        file_type: value("storage.ssl.truststore.type").unwrap_or_else(|| "PEM".to_owned()),
+        password: value("storage.ssl.truststore.password").map(Secret),
+    })
+}
+
+fn parse_endpoint(value: &ConfigLookup<'_>, name: &str) -> Result<Option<String>, ConfigError> {
+    value(name).map(|url| endpoint::validate_url(name, &url)).transpose()
+}
+
+/// Parses a config whose value becomes part of a URL.
+fn parse_name(value: &ConfigLookup<'_>, name: &str) -> Result<Option<String>, ConfigError> {
+    value(name).map(|text| endpoint::validate_name(name, &text).map(|()| text)).transpose()
+}
+
+fn required<T>(name: &str, value: Option<T>) -> Result<T, ConfigError> {
+    value.ok_or_else(|| format!("{name} is required for remote storage").into())
+}
+
 fn parse_backend(value: &ConfigLookup<'_>) -> Result<Backend, ConfigError> {
-    let needed = |name: &str| value(name).ok_or_else(|| format!("{name} is required for remote storage"));
+    let needed = |name: &str| required(name, value(name));
+    let bucket = |name: &str| required(name, parse_name(value, name)?);
     let class = needed("storage.backend.class")?;
     match class.rsplit('.').next().unwrap_or_default() {
         "FileSystemStorage" => Ok(Backend::FileSystem(needed("storage.root")?.into())),
@@ -208,12 +275,13 @@ fn parse_backend(value: &ConfigLookup<'_>) -> Result<Backend, ConfigError> {
                 _ => return Err("storage.aws.access.key.id and storage.aws.secret.access.key must be set together".into()),
             };
             Ok(Backend::S3 {
-                bucket: needed("storage.s3.bucket.name")?,
-                region: value("storage.s3.region"),
-                endpoint: value("storage.s3.endpoint.url"),
+                bucket: bucket("storage.s3.bucket.name")?,
+                region: parse_name(value, "storage.s3.region")?,
+                endpoint: parse_endpoint(value, "storage.s3.endpoint.url")?,
                 path_style: parse_bool(value, "storage.s3.path.style.access.enabled")?,
                 key,
                 token: value("storage.aws.session.token").map(Secret),
+                checksums: parse_bool(value, "storage.aws.checksum.check.enabled")?,
             })
         }
         "AzureBlobStorage" => parse_azure(value),
@@ -225,8 +293,8 @@ fn parse_backend(value: &ConfigLookup<'_>) -> Result<Backend, ConfigError> {
                 (None, None, _) => GoogleCredentials::ApplicationDefault,
                 _ => return Err("only one of storage.gcs.credentials.json, .path and .default can be set".into()),
             };
-            let bucket = needed("storage.gcs.bucket.name")?;
-            Ok(Backend::Gcs { bucket, credentials, endpoint: value("storage.gcs.endpoint.url") })
+            let bucket = bucket("storage.gcs.bucket.name")?;
+            Ok(Backend::Gcs { bucket, credentials, endpoint: parse_endpoint(value, "storage.gcs.endpoint.url")? })
         }
         _ => Err(format!(
             "storage.backend.class={class} is not supported; use S3Storage, AzureBlobStorage, GcsStorage or FileSystemStorage"
@@ -235,10 +303,10 @@ fn parse_backend(value: &ConfigLookup<'_>) -> Result<Backend, ConfigError> {
 }
 
 fn parse_azure(value: &ConfigLookup<'_>) -> Result<Backend, ConfigError> {
-    let container =
-        value("storage.azure.container.name").ok_or("storage.azure.container.name is required for remote storage")?;
-    let [mut account, mut key, mut endpoint, mut sas] = ["account.name", "account.key", "endpoint.url", "sas.token"]
-        .map(|name| value(&format!("storage.azure.{name}")));
+    let container = required("storage.azure.container.name", parse_name(value, "storage.azure.container.name")?)?;
+    let mut account = parse_name(value, "storage.azure.account.name")?;
+    let mut endpoint = parse_endpoint(value, "storage.azure.endpoint.url")?;
+    let [mut key, mut sas] = ["storage.azure.account.key", "storage.azure.sas.token"].map(value);
     if let Some(connection) = value("storage.azure.connection.string") {
         if account.is_some() || key.is_some() || endpoint.is_some() {
             let reason = "it already specifies the account, key and endpoint";
@@ -251,7 +319,10 @@ fn parse_azure(value: &ConfigLookup<'_>) -> Result<Backend, ConfigError> {
             let parts = connection.split(';').filter_map(|part| part.split_once('='));
             parts.into_iter().find(|(key, _)| key.trim().eq_ignore_ascii_case(name)).map(|(_, value)| value.to_owned())
         };
-        (account, key, endpoint) = (part("AccountName"), part("AccountKey"), part("BlobEndpoint"));
+        let in_connection_string = |error: ConfigError| format!("storage.azure.connection.string: {error}");
+        account = parse_name(&part, "AccountName").map_err(in_connection_string)?;
+        endpoint = parse_endpoint(&part, "BlobEndpoint").map_err(in_connection_string)?;
+        key = part("AccountKey");
         sas = part("SharedAccessSignature").or(sas);
     }
     Ok(Backend::Azure { container, account, key: key.map(Secret), sas_token: sas.map(Secret), endpoint })
@@ -292,10 +363,23 @@ mod tests {
     use std::path::Path;
 
     fn parse_settings(text: &str) -> Result<StoreSettings, String> {
-        let pairs: Vec<(&str, &str)> = text.split_whitespace().filter_map(|pair| pair.split_once('=')).collect();
-        Ok(StoreSettings::from_config(&|name| {
-            pairs.iter().find(|(key, _)| *key == name).map(|(_, value)| (*value).to_owned())
-        })?)
+        let pairs = text.split_whitespace().filter_map(|pair| pair.split_once('='));
+        Ok(StoreSettings::from_config(&pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect())?)
+    }
+
+    #[test]
+    fn plugin_configs_without_effect_cause_a_warning() {
+        let settings = parse_settings(
+            "storage.backend.class=S3Storage storage.s3.bucket.name=b fetch.chunk.cache.class=a.DiskChunkCache \
+             storage.aws.certificate.check.enabled=false storage.s3.storage.class=STANDARD segment.format=kafka \
+             storage.aws.credentials.provider.class=a.DefaultCredentialsProvider upload.rate.limit.bytes.per.second=9",
+        )
+        .unwrap();
+        let [cache, certificate, provider] = &settings.warnings[..] else { panic!("{:?}", settings.warnings) };
+        assert!(cache.starts_with("fetch.chunk.cache.class has no effect"), "{cache}");
+        assert!(certificate.contains("storage.ssl.truststore.location"), "{certificate}");
+        assert!(provider.contains("default credential sources"), "{provider}");
+        assert_eq!(settings.upload_bytes_per_second, 9);
     }
 
     #[test]
@@ -329,6 +413,7 @@ mod tests {
     #[test]
     fn invalid_config_error_names_the_config() {
         let dir = "storage.backend.class=FileSystemStorage storage.root=/t";
+        let s3 = "storage.backend.class=S3Storage storage.s3.bucket.name=b";
         for (text, named) in [
             ("", "storage.backend.class"),
             ("storage.backend.class=a.B", "a.B"),
@@ -341,6 +426,23 @@ mod tests {
             ("storage.backend.class=GcsStorage", "storage.gcs.bucket.name"),
             (&format!("{dir} chunk.size=0"), "chunk.size"),
             (&format!("{dir} compression.enabled=maybe"), "maybe"),
+            (&format!("{dir} key.prefix=a//b"), "key.prefix"),
+            (&format!("{dir} storage.s3.region=eu-north-1"), "storage.s3.region is unknown or does not apply"),
+            (&format!("{dir} structure.provider.class=a.B"), "Iceberg"),
+            (&format!("{s3} storage.s3.endpoint=http://store"), "did you mean storage.s3.endpoint.url?"),
+            (&format!("{s3} storage.key.prefix=tiers/"), "did you mean key.prefix?"),
+            (&format!("{s3} storage.s3.endpoint.url=127.0.0.1:9000"), "storage.s3.endpoint.url"),
+            (&format!("{s3} storage.s3.region=eu/north"), "storage.s3.region"),
+            (&format!("{s3} storage.s3.storage.class=GLACIER"), "lifecycle rule"),
+            (&format!("{s3} storage.proxy.host=proxy"), "storage.proxy.host is not supported"),
+            (&format!("{s3} storage.aws.credentials.provider.class=a.Vault"), "is not supported"),
+            ("storage.backend.class=S3Storage storage.s3.bucket.name=s3://b", "storage.s3.bucket.name"),
+            ("storage.backend.class=GcsStorage storage.gcs.bucket.name=b storage.gcs.endpoint.url=store", "endpoint"),
+            (
+                "storage.backend.class=AzureBlobStorage storage.azure.container.name=c \
+                 storage.azure.connection.string=BlobEndpoint=store:1",
+                "storage.azure.connection.string: BlobEndpoint",
+            ),
         ] {
             let reason = parse_settings(text).unwrap_err();
             assert!(reason.contains(named), "{text}: {reason}");

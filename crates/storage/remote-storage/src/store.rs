@@ -1,15 +1,22 @@
 //! Uploads, reads and deletes the objects of remote segments in one object store.
 
+mod check;
+mod read_back;
+
+pub use check::{CHECK_DIR_PREFIX, CheckStep, STORE_STATUS_CONFIG, StoreCheckError};
+
+use crate::backends::{self, BackendClient};
 use crate::buffers::BufferPool;
 use crate::cipher::{Cipher, ENCRYPTION_OVERHEAD_BYTES, KeyRing};
+use crate::direct_io;
 use crate::settings::{Backend, StoreSettings};
-use crate::{backends, direct_io};
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
+use object_store::list::PaginatedListOptions;
 use object_store::path::Path;
-use object_store::{GetOptions, GetResult, GetResultPayload, ObjectStore, ObjectStoreExt, PutPayload};
+use object_store::{GetOptions, GetResult, GetResultPayload, ObjectMeta, ObjectStore, ObjectStoreExt, PutPayload};
 use record::BatchHeader;
-use remote_log::layout::{self, ChunkIndex, Indexes, Manifest, ObjectDecodeError, object_key};
+use remote_log::layout::{self, ChunkIndex, Encryption, Indexes, Manifest, ObjectDecodeError, object_key};
 use remote_log::{RemoteSegment, TopicIdPartition};
 use std::io;
 use std::ops::Range;
@@ -37,6 +44,9 @@ pub enum RemoteStorageError {
         /// The cause.
         source: ObjectDecodeError,
     },
+    /// The store accepted an upload, but did not return the same data.
+    #[error("failed to read back the uploaded segment, so its local copy is kept: {0}")]
+    ReadBack(Box<RemoteStorageError>),
     /// The local segment cannot be read.
     #[error("failed to read the local segment: {0}")]
     Disk(String),
@@ -44,12 +54,31 @@ pub enum RemoteStorageError {
 
 impl From<object_store::Error> for RemoteStorageError {
     fn from(error: object_store::Error) -> Self {
+        let text = error.to_string();
+        // A missing bucket has the same HTTP status as a missing object, but must not count as a successful deletion.
+        let lacks_bucket = text.contains("NoSuchBucket") || text.contains("ContainerNotFound");
         match error {
-            object_store::Error::NotFound { path, .. } => RemoteStorageError::NotFound(path),
-            other => RemoteStorageError::Unavailable(other.to_string()),
+            object_store::Error::NotFound { path, .. } if !lacks_bucket => RemoteStorageError::NotFound(path),
+            _ => RemoteStorageError::Unavailable(summarize_error(&text)),
         }
     }
 }
+
+/// Returns an error on one line, and reduces an XML error response to its code and message. The rest of the response
+/// can repeat the request's headers, including a session token.
+fn summarize_error(text: &str) -> String {
+    const MAX_ERROR_CHARS: usize = 1_000;
+    let element = |name: &str| Some(text.split_once(&format!("<{name}>"))?.1.split_once('<')?.0);
+    let summary = match (text.split_once('<'), element("Code")) {
+        (Some((request, _)), Some(code)) => format!("{request} {code}: {}", element("Message").unwrap_or_default()),
+        _ => text.to_owned(),
+    };
+    summary.split_whitespace().collect::<Vec<_>>().join(" ").chars().take(MAX_ERROR_CHARS).collect()
+}
+
+/// The key that encrypts one remote segment, if encryption is enabled.
+#[derive(Debug)]
+pub struct DataKey(Option<(Encryption, Cipher)>);
 
 /// The local segment file to upload.
 pub trait UploadSource: Send + Sync {
@@ -64,7 +93,7 @@ pub trait UploadSource: Send + Sync {
 /// An object store that holds remote segments.
 #[derive(Debug)]
 pub struct RemoteSegmentStore {
-    objects: Arc<dyn ObjectStore>,
+    backend: BackendClient,
     keys: Option<KeyRing>,
     buffers: Arc<BufferPool>,
     settings: StoreSettings,
@@ -77,8 +106,7 @@ impl RemoteSegmentStore {
     ///
     /// Fails if the directory cannot be created, the settings are inconsistent, or a key cannot be read.
     pub fn open(settings: StoreSettings) -> Result<RemoteSegmentStore, ConfigError> {
-        let objects = backends::open(&settings.backend, READ_TIMEOUT)?;
-        RemoteSegmentStore::with_object_store(objects, settings)
+        RemoteSegmentStore::with_backend(backends::open(&settings, READ_TIMEOUT)?, settings)
     }
 
     /// Wraps an existing object store instead of opening the backend in `settings`.
@@ -90,8 +118,12 @@ impl RemoteSegmentStore {
         objects: Arc<dyn ObjectStore>,
         settings: StoreSettings,
     ) -> Result<RemoteSegmentStore, ConfigError> {
+        RemoteSegmentStore::with_backend(BackendClient { objects, prefix_lister: None }, settings)
+    }
+
+    fn with_backend(backend: BackendClient, settings: StoreSettings) -> Result<RemoteSegmentStore, ConfigError> {
         let keys = settings.encryption.as_ref().map(KeyRing::load).transpose()?;
-        Ok(RemoteSegmentStore { objects, keys, buffers: Arc::default(), settings })
+        Ok(RemoteSegmentStore { backend, keys, buffers: Arc::default(), settings })
     }
 
     /// Returns the store's settings.
@@ -100,36 +132,50 @@ impl RemoteSegmentStore {
         &self.settings
     }
 
-    /// Uploads a segment, throttled to `bytes_per_second`. On success, the whole segment is stored. On failure, some of
-    /// its objects may be left in the store.
+    /// Generates the data key for a new remote segment.
     ///
     /// # Errors
     ///
-    /// Fails on an object store error or if the segment file cannot be read.
+    /// Fails if the system's random number generator fails or the data key cannot be encrypted.
+    pub fn generate_data_key(&self) -> Result<DataKey, RemoteStorageError> {
+        self.keys.as_ref().map_or(Ok(None), KeyRing::generate_data_key).map(DataKey).map_err(RemoteStorageError::Disk)
+    }
+
+    /// Uploads a segment, throttled to `bytes_per_second`, and then reads back its manifest, its indexes, and its first
+    /// and last chunks. On failure, some of its objects may be left in the store.
+    ///
+    /// A failed upload can be repeated with the same arguments. Both attempts then write interchangeable objects, so a
+    /// delayed request of the first attempt cannot damage the result of the second.
+    ///
+    /// # Errors
+    ///
+    /// Fails on an object store error, if the segment file cannot be read, or if the store returns different data.
     pub async fn upload_segment(
         &self,
         (tp, segment): (&TopicIdPartition, &RemoteSegment),
         file: &dyn UploadSource,
         indexes: &Indexes,
+        data_key: &DataKey,
         bytes_per_second: u64,
     ) -> Result<(), RemoteStorageError> {
         let key = |suffix| object_key(&self.settings.prefix, tp, segment, suffix);
-        let data_key =
-            self.keys.as_ref().map_or(Ok(None), KeyRing::generate_data_key).map_err(RemoteStorageError::Disk)?;
-        let (encryption, cipher) = data_key.unzip();
+        let (encryption, cipher) = data_key.0.as_ref().map(|(encryption, cipher)| (encryption.clone(), cipher)).unzip();
         let log = (key(layout::LOG_SUFFIX), u64::from(segment.bytes));
-        let chunk_index = self.put_file(&log.0, log.1, file, cipher.as_ref(), bytes_per_second).await?;
-        let (object, ranges) = match &cipher {
+        let chunk_index = self.put_file(&log.0, log.1, file, cipher, bytes_per_second).await?;
+        let (object, ranges) = match cipher {
             None => indexes.concatenate(),
             Some(cipher) => indexes.map(|file| cipher.encrypt(file)).map_err(RemoteStorageError::Disk)?.concatenate(),
         };
-        self.put_object(&key(layout::INDEXES_SUFFIX), object.into()).await?;
+        let object = Bytes::from(object);
+        self.put_object(&key(layout::INDEXES_SUFFIX), object.clone()).await?;
         let manifest = Manifest { encryption, ..Manifest::new(tp, segment, chunk_index, ranges) };
-        self.put_object(&key(layout::MANIFEST_SUFFIX), manifest.to_json().into()).await
+        self.put_object(&key(layout::MANIFEST_SUFFIX), manifest.to_json().into()).await?;
+        let read_back = self.read_back_segment((tp, segment), file, &object, &manifest).await;
+        read_back.map_err(|cause| RemoteStorageError::ReadBack(Box::new(cause)))
     }
 
     async fn put_object(&self, key: &str, object: Bytes) -> Result<(), RemoteStorageError> {
-        self.objects.put(&parse_object_path(key)?, PutPayload::from(object)).await?;
+        self.backend.objects.put(&parse_object_path(key)?, PutPayload::from(object)).await?;
         Ok(())
     }
 
@@ -163,7 +209,7 @@ impl RemoteSegmentStore {
             part.extend(chunk);
             if part.len() as u64 >= self.settings.upload_part_bytes && position < len {
                 if upload.is_none() {
-                    upload = Some(self.objects.put_multipart(&path).await?);
+                    upload = Some(self.backend.objects.put_multipart(&path).await?);
                 }
                 let full = std::mem::take(&mut part);
                 let sent = full.len() as u64;
@@ -218,7 +264,7 @@ impl RemoteSegmentStore {
     ) -> Result<Manifest, RemoteStorageError> {
         let key = object_key(&self.settings.prefix, tp, segment, layout::MANIFEST_SUFFIX);
         let read = async {
-            self.objects.get(&parse_object_path(&key)?).await?.bytes().await.map_err(RemoteStorageError::from)
+            self.backend.objects.get(&parse_object_path(&key)?).await?.bytes().await.map_err(RemoteStorageError::from)
         };
         let manifest = Manifest::from_json(&with_timeout(read).await?);
         manifest.map_err(|source| RemoteStorageError::Corrupt { key, source })
@@ -236,7 +282,8 @@ impl RemoteSegmentStore {
         suffix: &str,
         range: Range<u64>,
     ) -> Result<Bytes, RemoteStorageError> {
-        let stored = self.fetch_range(segment_ref, suffix, range).await?;
+        let key = object_key(&self.settings.prefix, segment_ref.0, segment_ref.1, suffix);
+        let stored = self.fetch_range(&key, range).await?;
         let Some(encryption) = &manifest.encryption else { return Ok(stored) };
         let plain = match &self.keys {
             Some(keys) => keys.cipher_for_segment(encryption).await.and_then(|cipher| cipher.decrypt(&stored)),
@@ -244,29 +291,22 @@ impl RemoteSegmentStore {
                 Err(ObjectDecodeError::Encrypted(encryption.data_key.split(':').next().unwrap_or_default().to_owned()))
             }
         };
-        let key = || object_key(&self.settings.prefix, segment_ref.0, segment_ref.1, suffix);
-        plain.map(Bytes::from).map_err(|source| RemoteStorageError::Corrupt { key: key(), source })
+        plain.map(Bytes::from).map_err(|source| RemoteStorageError::Corrupt { key, source })
     }
 
-    async fn fetch_range(
-        &self,
-        (tp, segment): (&TopicIdPartition, &RemoteSegment),
-        suffix: &str,
-        range: Range<u64>,
-    ) -> Result<Bytes, RemoteStorageError> {
+    async fn fetch_range(&self, key: &str, range: Range<u64>) -> Result<Bytes, RemoteStorageError> {
         if range.is_empty() {
             return Ok(Bytes::new());
         }
-        let key = object_key(&self.settings.prefix, tp, segment, suffix);
         let read = async {
             let options = GetOptions { range: Some(range.clone().into()), ..GetOptions::default() };
-            let found = self.objects.get_opts(&parse_object_path(&key)?, options).await?;
+            let found = self.backend.objects.get_opts(&parse_object_path(key)?, options).await?;
             // Check that the store returned the requested range before allocating a buffer, because a corrupt manifest
             // can specify an arbitrarily large length.
             if found.range != range {
                 let source =
                     ObjectDecodeError::Chunk(format!("received byte range {:?}, requested {range:?}", found.range));
-                return Err(RemoteStorageError::Corrupt { key: key.clone(), source });
+                return Err(RemoteStorageError::Corrupt { key: key.to_owned(), source });
             }
             read_body(Arc::clone(&self.buffers), found).await
         };
@@ -296,11 +336,11 @@ impl RemoteSegmentStore {
     /// Fails if any object may still exist.
     pub async fn delete_objects(&self, names: impl IntoIterator<Item = String>) -> Result<(), RemoteStorageError> {
         let paths: Vec<Path> = names.into_iter().map(|key| parse_object_path(&key)).collect::<Result<_, _>>()?;
-        let mut deleted = self.objects.delete_stream(stream::iter(paths.into_iter().map(Ok)).boxed());
+        let mut deleted = self.backend.objects.delete_stream(stream::iter(paths.into_iter().map(Ok)).boxed());
         while let Some(one) = deleted.next().await {
-            match one {
-                Ok(_) | Err(object_store::Error::NotFound { .. }) => {}
-                Err(error) => return Err(error.into()),
+            match one.map_err(RemoteStorageError::from) {
+                Ok(_) | Err(RemoteStorageError::NotFound(_)) => {}
+                Err(error) => return Err(error),
             }
         }
         Ok(())
@@ -338,9 +378,32 @@ impl RemoteSegmentStore {
     ///
     /// Fails if a request to the object store fails.
     pub async fn list_objects(&self) -> Result<Vec<(String, u64)>, RemoteStorageError> {
-        let all: Vec<_> = self.objects.list(None).try_collect().await?;
-        let named = all.into_iter().map(|object| (object.location.to_string(), object.size));
-        Ok(named.filter(|(name, _)| name.starts_with(self.settings.prefix.trim_start_matches('/'))).collect())
+        self.list_prefix(&self.settings.prefix).await
+    }
+
+    /// Lists the objects whose keys start with `prefix`. The store does the filtering, because the bucket may hold many
+    /// other objects, and its policy may allow listing only this prefix.
+    async fn list_prefix(&self, prefix: &str) -> Result<Vec<(String, u64)>, RemoteStorageError> {
+        let prefix = prefix.trim_start_matches('/');
+        let key_and_size = |object: ObjectMeta| (object.location.to_string(), object.size);
+        let mut listed: Vec<(String, u64)> = Vec::new();
+        if let Some(lister) = &self.backend.prefix_lister {
+            let mut page_token = None;
+            loop {
+                let options = PaginatedListOptions { page_token, ..PaginatedListOptions::default() };
+                let page = lister.list_paginated(Some(prefix).filter(|prefix| !prefix.is_empty()), options).await?;
+                listed.extend(page.result.objects.into_iter().map(key_and_size));
+                page_token = page.page_token.filter(|token| !token.is_empty());
+                if page_token.is_none() {
+                    break;
+                }
+            }
+        } else {
+            let dir = prefix.rsplit_once('/').map(|(dir, _)| parse_object_path(dir)).transpose()?;
+            listed = self.backend.objects.list(dir.as_ref()).map_ok(key_and_size).try_collect().await?;
+        }
+        listed.retain(|(key, _)| key.starts_with(prefix));
+        Ok(listed)
     }
 }
 

@@ -64,7 +64,7 @@ pub enum InjectedBug {
     /// A broker whose disk was wiped creates an empty log for a partition, even though the metadata names it as that
     /// partition's leader.
     WipedReplicaLeads,
-    /// The object store acknowledges uploads that it does not persist.
+    /// The object store acknowledges uploads that it does not persist, and loses them after they were read back.
     UploadsNotPersisted,
     /// A streams application commits its output and its offsets separately.
     OffsetsCommittedSeparately,

@@ -87,12 +87,12 @@ impl Partition {
     }
 
     /// Tells the log which offsets are stored in remote segments. Local retention may delete only records that are
-    /// stored there.
+    /// stored there, and only if `is_store_readable`.
     ///
     /// The log start offset advances past every remote segment that the metadata records as deleted, even if a former
     /// leader deleted it. It does not advance past records whose remote metadata is merely missing. Reading such
     /// records fails until the metadata is restored or the records are deleted.
-    pub fn on_remote_log_update(&self, remote: &RemoteLog, deleted_end: Offset) {
+    pub fn on_remote_log_update(&self, remote: &RemoteLog, deleted_end: Offset, is_store_readable: bool) {
         let mut state = self.lock();
         let (start, local, epochs) = (state.log.log_start(), state.log.local_start(), state.epoch_history());
         let readable = remote.contiguous_start_offset(start, local, &epochs);
@@ -110,6 +110,7 @@ impl Partition {
         }
         let to = remote.contiguous_end_offset(local, &epochs);
         state.log.set_tiered(from, to);
+        state.log.keep_uploaded_segments(!is_store_readable);
         state.are_remote_segments_known = true;
     }
 

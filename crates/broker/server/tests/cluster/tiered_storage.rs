@@ -7,6 +7,7 @@ use client::{
 };
 use parking_lot::Mutex;
 use partition_log::{Disk, DiskWrapper, RealDisk};
+use protocol::messages::describe_configs_request::{DescribeConfigsRequest, DescribeConfigsResource};
 use protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
 use protocol::wire::Records;
 use std::collections::BTreeMap;
@@ -472,4 +473,102 @@ async fn remote_fetch_quota_does_not_throttle_local_reads() {
         .await
         .expect("the config should be changed");
     assert!(consume_values(&client, "t", 3_000).await == (0..3_000).collect::<Vec<u32>>());
+}
+
+/// Returns the problem that broker 1 reports for its object store, or an empty string.
+async fn store_error(client: &Client) -> String {
+    let resource = DescribeConfigsResource {
+        resource_type: 4,
+        resource_name: "1".into(),
+        configuration_keys: Some(vec![remote_storage::STORE_STATUS_CONFIG.into()]),
+        ..DescribeConfigsResource::default()
+    };
+    let request = DescribeConfigsRequest { resources: vec![resource], ..DescribeConfigsRequest::default() };
+    let channel = client.any_channel().await.expect("the connection should open");
+    let frame = client.send(&channel, &request).await.expect("the broker should respond");
+    let response = frame.decode().expect("the response should decode");
+    response.results[0].configs[0].value.as_deref().expect("the status should have a value").to_owned()
+}
+
+/// Regression test: a segment that could not be deleted stopped all uploads and deletions of its partition (KIP-950).
+#[tokio::test]
+async fn failing_deletion_blocks_neither_uploads_nor_other_deletions() {
+    let store = TempDir::new("tiers-locked");
+    let cluster = Cluster::start_with("tiered-locked", 1, 1, &tiered_storage_configs(&store));
+    let client = connect_client(&cluster).await;
+    create_tiered_topic(&client, BTreeMap::from([(0, vec![1])]), &[]).await;
+    produce_range(&client, 0..2_500).await;
+    let uploaded_to = async || offset_for_timestamp(&client, LATEST_TIERED_TIMESTAMP).await;
+    wait_until("two segments are uploaded", async || uploaded_to().await > 1_500).await;
+    let mut logs = list_objects(&store);
+    logs.retain(|path| path.extension().is_some_and(|suffix| suffix == "log"));
+    logs.sort();
+    // The store cannot delete an object that is a directory.
+    std::fs::remove_file(&logs[0]).expect("the object should exist");
+    std::fs::create_dir(&logs[0]).expect("the directory should be created");
+    Admin::new(client.clone()).delete_records("t", 0, 2_500).await.expect("the records should be deleted");
+    wait_until("the second segment is deleted", async || !logs[1].exists()).await;
+    produce_range(&client, 2_500..5_000).await;
+    wait_until("new segments are uploaded", async || uploaded_to().await > 3_500).await;
+    wait_until("the failure is reported", async || store_error(&client).await.contains("deletion task of t-0")).await;
+}
+
+/// Regression test: each failed upload added three records to `__remote_log_metadata`, which is retained forever.
+#[tokio::test]
+async fn retries_of_a_failing_upload_add_no_metadata_records() {
+    let store = TempDir::new("tiers-retried");
+    let cluster = Cluster::start_with("tiered-retried", 1, 1, &tiered_storage_configs(&store));
+    let client = connect_client(&cluster).await;
+    create_tiered_topic(&client, BTreeMap::from([(0, vec![1])]), &[]).await;
+    let topic_id = client.refresh_topic("t", false).await.expect("the topic should exist").id;
+    // A file in place of the topic's directory fails its uploads, but not the store check.
+    let blocker = store.join(format!("t-{topic_id}"));
+    std::fs::write(&blocker, "").expect("the file should be written");
+    produce_range(&client, 0..1_500).await;
+    wait_until("the failure is reported", async || store_error(&client).await.contains("upload task of t-0")).await;
+    std::fs::remove_file(&blocker).expect("the file should exist");
+    wait_until("the segment is deleted locally", async || {
+        offset_for_timestamp(&client, EARLIEST_LOCAL_TIMESTAMP).await > 0
+    })
+    .await;
+    let partition = remote_log::metadata_partition(topic_id, 0, 3);
+    let records = client.offset_range(remote_log::METADATA_TOPIC, partition, Isolation::ReadUncommitted).await;
+    assert_eq!(records.expect("ListOffsets should succeed"), (0, 2), "the upload should start once and finish once");
+    assert!(consume_values(&client, "t", 1_500).await == (0..1_500).collect::<Vec<u32>>());
+    wait_until("the failure is no longer reported", async || store_error(&client).await.is_empty()).await;
+}
+
+#[tokio::test]
+async fn local_segments_are_served_and_kept_until_the_store_check_passes() {
+    let store = TempDir::new("tiers-checked");
+    let mut cluster = Cluster::start_with("tiered-checked", 1, 1, &tiered_storage_configs(&store));
+    let described = Admin::new(connect_client(&cluster).await).describe_cluster().await;
+    let cluster_id = described.expect("the broker should respond").cluster_id;
+    cluster.stop(1).await;
+    // A file in place of the check's directory fails the check, but not the uploads.
+    let blocker = store.join(format!("{}{cluster_id}-1", remote_storage::CHECK_DIR_PREFIX));
+    if blocker.exists() {
+        std::fs::remove_dir_all(&blocker).expect("the interrupted check should be removed");
+    }
+    std::fs::write(&blocker, "").expect("the file should be written");
+    cluster.start_node(1);
+    let client = connect_client(&cluster).await;
+    create_tiered_topic(&client, BTreeMap::from([(0, vec![1])]), &[]).await;
+    for values in [0..1_500, 1_500..2_500] {
+        let uploaded_to = i64::from(values.end) - 1_000;
+        produce_range(&client, values).await;
+        wait_until("a segment is uploaded", async || {
+            offset_for_timestamp(&client, LATEST_TIERED_TIMESTAMP).await > uploaded_to
+        })
+        .await;
+    }
+    assert!(consume_values(&client, "t", 2_500).await == (0..2_500).collect::<Vec<u32>>());
+    assert!(store_error(&client).await.starts_with("multipart upload failed"));
+    assert_eq!(offset_for_timestamp(&client, EARLIEST_LOCAL_TIMESTAMP).await, 0);
+    std::fs::remove_file(&blocker).expect("the file should exist");
+    wait_until("segments are deleted locally", async || {
+        offset_for_timestamp(&client, EARLIEST_LOCAL_TIMESTAMP).await > 0
+    })
+    .await;
+    assert_eq!(store_error(&client).await, "");
 }

@@ -2,6 +2,7 @@
 
 mod configs;
 mod machine;
+mod object_store;
 mod reachability;
 
 use clap::Args;
@@ -21,7 +22,7 @@ const MAX_CLOCK_SKEW_MS: i64 = 1_000;
 #[derive(Args)]
 #[command(after_help = examples!("thalweg doctor", "thalweg doctor -c server.properties"))]
 pub(crate) struct DoctorArgs {
-    /// Also check the configs, log directories and disks of the local node that this server.properties describes
+    /// Also check the configs, log directories, disks and object store of the local node that this server.properties describes
     #[arg(long, short, value_name = "FILE")]
     config: Option<PathBuf>,
     #[command(flatten)]
@@ -58,6 +59,7 @@ impl Finding {
 /// Runs all checks. Fails if any finds an error; warnings alone do not fail the command.
 pub(crate) async fn run(command: DoctorArgs) -> Result<(), Failure> {
     let mut findings = machine::check_machine(command.config.as_deref())?;
+    findings.extend(object_store::check_from_this_machine(command.config.as_deref()).await?);
     let bootstrap = command.connection.bootstrap_servers()?;
     findings.extend(
         reachability::check_bootstrap_addresses(
@@ -93,6 +95,7 @@ async fn check_cluster(client: &Client, bootstrap: &str) -> Result<Vec<Finding>,
     // Unreachable brokers cannot be queried.
     if is_reached {
         findings.extend(check_disks(&admin).await?);
+        findings.extend(object_store::check_brokers(client).await?);
     }
     findings.extend(configs::check_configs(&admin).await?);
     Ok(findings)

@@ -21,6 +21,8 @@ pub struct TieredStorageMetrics {
     pub bytes: Gauge,
     /// Bytes of closed segments not yet uploaded, for the partitions that this node leads.
     pub upload_lag_bytes: Gauge,
+    /// 1 if the latest check of the object store failed, otherwise 0.
+    pub store_check_failed: Gauge,
 }
 
 impl TieredStorageMetrics {
@@ -36,6 +38,7 @@ impl TieredStorageMetrics {
             "thalweg_remote_fetch_errors_total" => counter(&self.read_failures),
             "thalweg_remote_log_size_bytes" => self.bytes.get(),
             "thalweg_remote_copy_lag_bytes" => self.upload_lag_bytes.get(),
+            "thalweg_remote_store_check_failed" => self.store_check_failed.get(),
             _ => return None,
         })
     }
@@ -59,5 +62,6 @@ impl TieredStorageMetrics {
         }
         self.bytes.set(7);
         self.upload_lag_bytes.set(7);
+        self.store_check_failed.set(7);
     }
 }

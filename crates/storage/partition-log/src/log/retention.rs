@@ -77,9 +77,9 @@ impl Log {
                 break;
             }
             // Never delete records that are not in tiered storage yet, however old. Roll the active segment so that it
-            // can be uploaded.
-            if self.config.tiered && !is_below_start && end > self.remote_end_offset {
-                rolls = is_active && segment.size >= MIN_BYTES_TO_ROLL_ON_DELETE;
+            // can be uploaded, or expire. An idle partition would otherwise keep its last records forever (KAFKA-15047).
+            if self.config.tiered && !is_below_start && (end > self.remote_end_offset || self.keeps_uploaded_segments) {
+                rolls = is_active && (too_old || segment.size >= MIN_BYTES_TO_ROLL_ON_DELETE);
                 break;
             }
             surplus = surplus.saturating_sub(segment.size);

@@ -77,6 +77,12 @@ impl Log {
         }
     }
 
+    /// Sets whether retention keeps the local copies of uploaded segments. Segments below the log start offset are
+    /// deleted in either case.
+    pub fn keep_uploaded_segments(&mut self, keep: bool) {
+        self.keeps_uploaded_segments = keep;
+    }
+
     /// Advances the log start offset, whether it is local or in tiered storage.
     pub(super) fn advance_start_offset(&mut self, offset: Offset) {
         self.tiered_start = self.tiered_start.map(|start| start.max(offset)).filter(|start| *start < self.log_start);

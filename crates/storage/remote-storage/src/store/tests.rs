@@ -65,6 +65,16 @@ fn open_store_and_reader(settings: StoreSettings) -> (Arc<RemoteSegmentStore>, A
     (Arc::clone(&store), RemoteSegmentReader::new(store))
 }
 
+async fn upload(
+    store: &RemoteSegmentStore,
+    copied: &RemoteSegmentRef,
+    file: &dyn UploadSource,
+    indexes: &Indexes,
+) -> Result<(), RemoteStorageError> {
+    let data_key = store.generate_data_key()?;
+    store.upload_segment((&copied.topic_partition, &copied.segment), file, indexes, &data_key, u64::MAX).await
+}
+
 fn block_on(test: impl Future<Output = ()>) {
     tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(test);
 }
@@ -82,7 +92,7 @@ fn remote_segments_are_read_by_offset_and_timestamp() {
             };
             let (store, reader) = open_store_and_reader(settings);
             let (copied, file, indexes) = build_segment(100, 20, b"some value");
-            store.upload_segment((&copied.topic_partition, &copied.segment), &file, &indexes, u64::MAX).await.unwrap();
+            upload(&store, &copied, &file, &indexes).await.unwrap();
             let batch = file.0.len() / 20;
             for offset in [100, 101, 104, 121, 139] {
                 let records = reader.read(&copied, Offset(offset), 3 * batch, true).await.unwrap();
@@ -112,7 +122,7 @@ fn segment_without_manifest_is_not_found() {
         let (store, reader) = open_store_and_reader(StoreSettings::for_dir(&*scratch));
         let (copied, file, indexes) = build_segment(0, 3, b"v");
         let segment_ref = (&*copied.topic_partition, &*copied.segment);
-        store.upload_segment(segment_ref, &file, &indexes, u64::MAX).await.unwrap();
+        upload(&store, &copied, &file, &indexes).await.unwrap();
         let names: Vec<String> = store.list_objects().await.unwrap().into_iter().map(|(name, _)| name).collect();
         assert_eq!(names.len(), 3, "{names:?}");
         let manifest = names.iter().find(|name| name.ends_with("rsm-manifest")).unwrap();
@@ -137,7 +147,7 @@ fn read_returns_batches_before_failed_chunk() {
         let (store, reader) =
             open_store_and_reader(StoreSettings { chunk_bytes: 100, ..StoreSettings::for_dir(&*scratch) });
         let (copied, file, indexes) = build_segment(0, 20, b"some value");
-        store.upload_segment((&copied.topic_partition, &copied.segment), &file, &indexes, u64::MAX).await.unwrap();
+        upload(&store, &copied, &file, &indexes).await.unwrap();
         let object = remote_log::layout::object_key(
             "",
             &copied.topic_partition,
@@ -165,9 +175,7 @@ fn unreadable_segment_is_not_uploaded() {
         let scratch = TempDir::new("stores");
         let (store, _) = open_store_and_reader(StoreSettings::for_dir(&*scratch));
         let (copied, _, indexes) = build_segment(0, 3, b"v");
-        let put = store
-            .upload_segment((&copied.topic_partition, &copied.segment), &UnreadableSource, &indexes, u64::MAX)
-            .await;
+        let put = upload(&store, &copied, &UnreadableSource, &indexes).await;
         assert!(put.unwrap_err().to_string().contains("the disk is gone"));
         assert!(store.list_objects().await.unwrap().is_empty());
     });
@@ -185,7 +193,7 @@ fn cache_stays_bounded_during_large_read() {
         };
         let (store, reader) = open_store_and_reader(settings);
         let (copied, file, indexes) = build_segment(0, 200, &[7; 100]);
-        store.upload_segment((&copied.topic_partition, &copied.segment), &file, &indexes, u64::MAX).await.unwrap();
+        upload(&store, &copied, &file, &indexes).await.unwrap();
         let mut read = 0;
         for offset in (0..400).step_by(4) {
             read += reader.read(&copied, Offset(offset), file.0.len() / 100, true).await.unwrap().len();
@@ -208,7 +216,7 @@ fn sequential_read_leaves_most_of_the_cache_free() {
         });
         for (first, batches_a_fetch) in (0..1_000).step_by(40).zip([1, 5].into_iter().cycle()) {
             let (copied, file, indexes) = build_segment(first, 20, &[7; 500]);
-            store.upload_segment((&copied.topic_partition, &copied.segment), &file, &indexes, u64::MAX).await.unwrap();
+            upload(&store, &copied, &file, &indexes).await.unwrap();
             for offset in (first..first + 40).step_by(2 * batches_a_fetch) {
                 reader.read(&copied, Offset(offset), file.0.len() / 20 * batches_a_fetch, true).await.unwrap();
                 assert!(reader.cached_bytes() <= cache_bytes / 3 + 4_000, "{} at {offset}", reader.cached_bytes());
@@ -265,7 +273,7 @@ fn encrypted_segment_is_readable_only_with_its_key_pair() {
             };
             let (store, reader) = with(Some(encryption_settings("new", Some("new"))));
             let (copied, file, indexes) = build_segment(0, 50, b"a secret of ours");
-            store.upload_segment((&copied.topic_partition, &copied.segment), &file, &indexes, u64::MAX).await.unwrap();
+            upload(&store, &copied, &file, &indexes).await.unwrap();
             let records = reader.read(&copied, Offset(0), file.0.len(), true).await.unwrap();
             let mut read = vec![0; records.len()];
             assert_eq!(records.read_at(0, &mut read), file.0.len());
@@ -287,5 +295,30 @@ fn encrypted_segment_is_readable_only_with_its_key_pair() {
                 with(Some(encryption_settings("new", None))).1.read(&copied, Offset(0), 1000, true).await.unwrap_err();
             assert!(error.to_string().contains("authentication failed during decryption"), "{error}");
         }
+    });
+}
+
+/// A request of a failed attempt may reach the store after the retry has finished.
+#[test]
+fn objects_of_two_attempts_with_the_same_data_key_are_interchangeable() {
+    block_on(async {
+        let scratch = TempDir::new("stores");
+        let (store, reader) = open_store_and_reader(StoreSettings {
+            chunk_bytes: 1000,
+            compression_enabled: true,
+            encryption: Some(encryption_settings("new", Some("new"))),
+            ..StoreSettings::for_dir(&*scratch)
+        });
+        let (copied, file, indexes) = build_segment(0, 50, b"some value");
+        let (segment_ref, data_key) =
+            ((&*copied.topic_partition, &*copied.segment), store.generate_data_key().unwrap());
+        let log = scratch.join(remote_log::layout::object_key("", segment_ref.0, segment_ref.1, "log"));
+        store.upload_segment(segment_ref, &file, &indexes, &data_key, u64::MAX).await.unwrap();
+        let first_attempt = std::fs::read(&log).unwrap();
+        store.upload_segment(segment_ref, &file, &indexes, &data_key, u64::MAX).await.unwrap();
+        std::fs::write(&log, first_attempt).unwrap();
+        let mut read = vec![0; file.0.len()];
+        let len = reader.read(&copied, Offset(0), read.len(), true).await.unwrap().read_at(0, &mut read);
+        assert!(len == file.0.len() && read == file.0);
     });
 }

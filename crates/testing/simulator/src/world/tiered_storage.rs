@@ -8,7 +8,7 @@ use crate::topics::tiered_configs;
 use partition_log::Disk;
 use remote_log::SegmentState;
 use remote_log::layout::{SUFFIXES, object_key};
-use remote_storage::StoreFaults;
+use remote_storage::{CHECK_DIR_PREFIX, StoreFaults};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use types::Clock;
@@ -80,7 +80,9 @@ impl Simulation {
 
     /// Describes the first object that is orphaned or missing.
     fn find_orphan_or_missing_object(&self) -> Option<String> {
-        let stored = self.store.as_ref()?.object_keys();
+        let mut stored = self.store.as_ref()?.object_keys();
+        // A node's periodic store check may be in progress.
+        stored.retain(|key| !key.starts_with(CHECK_DIR_PREFIX));
         let mut needed = BTreeSet::new();
         for node in self.machines.iter().filter_map(|machine| machine.node.as_ref()) {
             for (tp, copy) in node.remote_segments() {

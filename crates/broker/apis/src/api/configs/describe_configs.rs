@@ -1,15 +1,17 @@
 //! DescribeConfigs (KIP-133, KIP-226, KIP-569): effective values with their source, synonyms and documentation.
 
 use super::{acl_resource, loggers};
+use crate::Broker;
 use crate::request::caller::Caller;
 use authorizer::Operation;
-use config::{ConfigEntry, ConfigSource, Synonym};
+use config::{ConfigEntry, ConfigSource, ConfigType, Synonym};
 use network::Reply;
 use node_context::NodeContext;
 use protocol::messages::describe_configs_request::{DescribeConfigsRequest, DescribeConfigsResource};
 use protocol::messages::describe_configs_response::{
     DescribeConfigsResourceResult, DescribeConfigsResponse, DescribeConfigsResult, DescribeConfigsSynonym,
 };
+use remote_storage::STORE_STATUS_CONFIG;
 use std::borrow::Cow;
 use types::{ApiError, ErrorCode};
 
@@ -22,14 +24,14 @@ pub(crate) mod resource {
     pub(crate) const GROUP: i8 = 32;
 }
 
-pub(crate) fn handle(context: &NodeContext, caller: &Caller, request: &DescribeConfigsRequest<'_>) -> Reply {
+pub(crate) fn handle(broker: &Broker, caller: &Caller, request: &DescribeConfigsRequest<'_>) -> Reply {
     let results = request.resources.iter().map(|resource| {
         let blank = DescribeConfigsResult {
             resource_type: resource.resource_type,
             resource_name: Cow::Borrowed(&resource.resource_name),
             ..DescribeConfigsResult::default()
         };
-        match describe_resource_configs(context, caller, request, resource) {
+        match describe_resource_configs(broker, caller, request, resource) {
             Ok(configs) => DescribeConfigsResult { configs, ..blank },
             Err(error) => {
                 DescribeConfigsResult { error_code: error.code.code(), error_message: Some(error.message), ..blank }
@@ -40,17 +42,36 @@ pub(crate) fn handle(context: &NodeContext, caller: &Caller, request: &DescribeC
 }
 
 fn describe_resource_configs(
-    context: &NodeContext,
+    broker: &Broker,
     caller: &Caller,
     request: &DescribeConfigsRequest<'_>,
     resource: &DescribeConfigsResource<'_>,
 ) -> Result<Vec<DescribeConfigsResourceResult<'static>>, ApiError> {
+    let context = &broker.context;
     caller.check(Operation::DescribeConfigs, acl_resource(resource.resource_type, &resource.resource_name))?;
     if resource.resource_type == resource::BROKER_LOGGER {
         return loggers::describe(context.node_id, &resource.resource_name, |logger| is_requested(resource, logger));
     }
     let entries = config_entries(context, resource)?.into_iter().filter(|entry| is_requested(resource, &entry.name));
+    let entries = entries.chain(store_status_entry(broker, resource));
     Ok(entries.map(|entry| to_described_config(request, entry)).collect())
+}
+
+/// Returns the status of this broker's object store, for `thalweg doctor`. The entry must be requested by name, so
+/// Kafka's tools never see it.
+fn store_status_entry(broker: &Broker, resource: &DescribeConfigsResource<'_>) -> Option<ConfigEntry> {
+    let is_named = resource.configuration_keys.iter().flatten().any(|key| **key == *STORE_STATUS_CONFIG);
+    let is_this_broker = resource.resource_type == resource::BROKER && !resource.resource_name.is_empty();
+    let remote_logs = broker.remote_log_manager.as_ref().filter(|_| is_named && is_this_broker)?;
+    Some(ConfigEntry {
+        name: Cow::Borrowed(STORE_STATUS_CONFIG),
+        value: Some(remote_logs.store_error().unwrap_or_default()),
+        read_only: true,
+        source: ConfigSource::Default,
+        is_sensitive: false,
+        synonyms: Vec::new(),
+        config_type: ConfigType::String,
+    })
 }
 
 fn is_requested(resource: &DescribeConfigsResource<'_>, name: &str) -> bool {

@@ -51,6 +51,37 @@ fn only_segments_in_tiered_storage_are_deleted_locally() {
 }
 
 #[test]
+fn uploaded_segments_are_kept_while_tiered_storage_is_unreadable() {
+    let disk = FaultyMemDisk::new(1);
+    let mut log = populated_tiered_log(&disk);
+    let closed = log.closed_segments(log.log_end()).unwrap();
+    log.set_tiered(Offset::ZERO, closed[2].base_offset);
+    log.keep_uploaded_segments(true);
+    apply_retention(&mut log);
+    assert_eq!(log.local_start(), Offset::ZERO);
+    log.keep_uploaded_segments(false);
+    apply_retention(&mut log);
+    assert_eq!(log.local_start(), closed[2].base_offset);
+}
+
+/// Regression test: an active segment below 1 MiB was never rolled, so its records never expired.
+#[test]
+fn small_active_segment_is_rolled_once_it_exceeds_local_retention() {
+    let disk = FaultyMemDisk::new(1);
+    disk.create_dir(Path::new("/d")).unwrap();
+    let mut log = Log::create(Arc::new(disk.clone()), tiered_log_options(Offset::ZERO, false)).unwrap();
+    append_batch(&mut log, 3, 20);
+    sync_log(&disk, &mut log);
+    log.apply_retention(Timestamp(0), Offset(3)).unwrap();
+    assert_eq!(log.closed_segments(Offset(3)).unwrap(), []);
+    // The second pass must neither delete the segment before its upload nor roll the new, empty one.
+    apply_retention(&mut log);
+    apply_retention(&mut log);
+    let closed = log.closed_segments(Offset(3)).unwrap();
+    assert!(matches!(closed[..], [only] if only.last_offset == Offset(2)), "{closed:?}");
+}
+
+#[test]
 fn log_start_offset_in_tiered_storage_survives_restart() {
     let disk = FaultyMemDisk::new(1);
     let mut log = populated_tiered_log(&disk);

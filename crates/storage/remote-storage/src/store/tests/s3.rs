@@ -1,14 +1,15 @@
 //! Tests against s3s-fs, an in-process S3 server that verifies signatures and checksums. A proxy in front of it counts
 //! requests and injects failures.
 
-use super::{block_on, build_segment, open_store_and_reader};
+use super::{block_on, build_segment, open_store_and_reader, upload};
 use crate::settings::{Backend, Secret};
-use crate::{RemoteStorageError, StoreSettings};
+use crate::{CheckStep, RemoteStorageError, StoreSettings, Truststore};
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
+use network::{TlsServer, TlsSettings};
 use parking_lot::Mutex;
 use s3s::auth::SimpleAuth;
 use s3s::service::{S3Service, S3ServiceBuilder};
@@ -30,6 +31,13 @@ enum ProxyAction {
     Reject(StatusCode),
     /// Execute the request, but return an error to the client.
     DropResponse,
+    /// Combine the deviations of Garage, rclone and MinIO releases of 2024: fail DeleteObjects, send a range with status
+    /// 200, and reject checksums.
+    Deviate,
+    /// Replace the data of a ranged read by zeros.
+    ZeroRange,
+    /// Respond that the bucket does not exist.
+    NoSuchBucket,
 }
 
 /// A function that chooses the proxy's action for a request, given the request's number (starting at 1) and its query
@@ -47,6 +55,16 @@ impl FaultyS3Service {
     /// Starts a server with an empty bucket. Returns the proxy and the settings of a store that signs requests with
     /// `secret`.
     async fn open(dir: &TempDir, rule: S3FaultRule, secret: &str) -> (Arc<FaultyS3Service>, StoreSettings) {
+        FaultyS3Service::open_with_tls(dir, rule, secret, None).await
+    }
+
+    async fn open_with_tls(
+        dir: &TempDir,
+        rule: S3FaultRule,
+        secret: &str,
+        tls: Option<Arc<TlsServer>>,
+    ) -> (Arc<FaultyS3Service>, StoreSettings) {
+        let scheme = if tls.is_some() { "https" } else { "http" };
         std::fs::create_dir(dir.join(BUCKET)).unwrap();
         let mut server = S3ServiceBuilder::new(s3s_fs::FileSystem::new(&**dir).unwrap());
         server.set_auth(SimpleAuth::from_single("id", SECRET));
@@ -55,21 +73,30 @@ impl FaultyS3Service {
         let backend = Backend::S3 {
             bucket: BUCKET.to_owned(),
             region: Some("us-east-1".to_owned()),
-            endpoint: Some(format!("http://{}", listener.local_addr().unwrap())),
-            path_style: true,
+            endpoint: Some(format!("{scheme}://{}", listener.local_addr().unwrap())),
+            // An IP address implies path-style access.
+            path_style: false,
             key: Some(("id".to_owned(), Secret(secret.to_owned()))),
             token: None,
+            checksums: false,
         };
-        tokio::spawn(Arc::clone(&gate).serve(listener));
+        tokio::spawn(Arc::clone(&gate).serve(listener, tls));
         (gate, StoreSettings { backend, upload_part_bytes: UPLOAD_PART_BYTES, ..StoreSettings::for_dir("") })
     }
 
-    async fn serve(self: Arc<Self>, listener: TcpListener) {
+    async fn serve(self: Arc<Self>, listener: TcpListener, tls: Option<Arc<TlsServer>>) {
         while let Ok((stream, _)) = listener.accept().await {
             stream.set_nodelay(true).unwrap();
             let gate = Arc::clone(&self);
             let handler = service_fn(move |request| Arc::clone(&gate).handle_request(request));
-            tokio::spawn(http1::Builder::new().serve_connection(TokioIo::new(stream), handler));
+            let http = http1::Builder::new();
+            if let Some(tls) = &tls {
+                // The handshake fails if the client does not trust the certificate.
+                let Ok(stream) = tls.accept(stream).await else { continue };
+                tokio::spawn(http.serve_connection(TokioIo::new(stream), handler));
+            } else {
+                tokio::spawn(http.serve_connection(TokioIo::new(stream), handler));
+            }
         }
     }
 
@@ -89,6 +116,24 @@ impl FaultyS3Service {
                 status
             }
             ProxyAction::DropResponse => self.server.call(request).await.map(|_| StatusCode::INTERNAL_SERVER_ERROR)?,
+            ProxyAction::Deviate if request.uri().query() == Some("delete") => StatusCode::NOT_IMPLEMENTED,
+            ProxyAction::Deviate if request.headers().contains_key("x-amz-checksum-algorithm") => {
+                StatusCode::BAD_REQUEST
+            }
+            ProxyAction::Deviate | ProxyAction::ZeroRange => {
+                let mut response = self.server.call(request).await?;
+                if response.status() == StatusCode::PARTIAL_CONTENT && matches!(action, ProxyAction::Deviate) {
+                    *response.status_mut() = StatusCode::OK;
+                } else if response.status() == StatusCode::PARTIAL_CONTENT {
+                    let len = response.body_mut().store_all_limited(usize::MAX).await.unwrap().len();
+                    *response.body_mut() = Body::from(vec![0_u8; len]);
+                }
+                return Ok(response);
+            }
+            ProxyAction::NoSuchBucket => {
+                let body = Body::from("<Error><Code>NoSuchBucket</Code><Token>hush</Token></Error>".to_owned());
+                return Ok(Response::builder().status(StatusCode::NOT_FOUND).body(body).unwrap());
+            }
         };
         Ok(Response::builder().status(status).body(Body::empty()).unwrap())
     }
@@ -115,7 +160,7 @@ fn multipart_upload_round_trips_despite_s3_failures() {
         let (gate, settings) = FaultyS3Service::open(&dir, rule, SECRET).await;
         let (store, reader) = open_store_and_reader(StoreSettings { chunk_bytes: 1 << 20, ..settings });
         let (copied, file, indexes) = build_segment(0, 30, &vec![7; 100_000]);
-        store.upload_segment((&copied.topic_partition, &copied.segment), &file, &indexes, u64::MAX).await.unwrap();
+        upload(&store, &copied, &file, &indexes).await.unwrap();
         assert!(gate.count_requests(&Method::PUT, "partNumber=2") > 0);
         let records = reader.read(&copied, Offset(0), usize::MAX, true).await.unwrap();
         let mut read = vec![0; records.len()];
@@ -136,7 +181,7 @@ fn failed_multipart_upload_is_aborted_and_leaves_no_segment() {
         let (gate, settings) = FaultyS3Service::open(&dir, rule, SECRET).await;
         let (store, reader) = open_store_and_reader(StoreSettings { chunk_bytes: 1 << 20, ..settings });
         let (copied, file, indexes) = build_segment(0, 30, &vec![7; 100_000]);
-        let put = store.upload_segment((&copied.topic_partition, &copied.segment), &file, &indexes, u64::MAX).await;
+        let put = upload(&store, &copied, &file, &indexes).await;
         assert!(matches!(put, Err(RemoteStorageError::Unavailable(_))), "{put:?}");
         assert_eq!(
             (gate.count_requests(&Method::PUT, "partNumber=1"), gate.count_requests(&Method::DELETE, "uploadId")),
@@ -155,7 +200,7 @@ fn upload_with_wrong_s3_secret_fails_without_leaking_the_secret() {
         let (store, _) =
             open_store_and_reader(FaultyS3Service::open(&dir, |_, _| ProxyAction::Forward, "another secret").await.1);
         let (copied, file, indexes) = build_segment(0, 3, b"v");
-        let put = store.upload_segment((&copied.topic_partition, &copied.segment), &file, &indexes, u64::MAX).await;
+        let put = upload(&store, &copied, &file, &indexes).await;
         let message = put.unwrap_err().to_string();
         assert!(message.contains("SignatureDoesNotMatch") && !message.contains("another secret"), "{message}");
     });
@@ -179,8 +224,9 @@ fn interleaved_partitions_fetch_each_chunk_about_once() {
         });
         let segments: Vec<_> = (0..8).map(|at| build_segment(1_000 * at, 400, &[7; 75])).collect();
         for (copied, file, indexes) in &segments {
-            store.upload_segment((&copied.topic_partition, &copied.segment), file, indexes, u64::MAX).await.unwrap();
+            upload(&store, copied, file, indexes).await.unwrap();
         }
+        gate.requests.lock().clear();
         let len = segments[0].1.0.len();
         for offset in (0..800).step_by(40) {
             for (copied, ..) in &segments {
@@ -190,5 +236,117 @@ fn interleaved_partitions_fetch_each_chunk_about_once() {
         }
         let (chunks, fetched) = (segments.len() * len.div_ceil(CHUNK_BYTES), gate.count_requests(&Method::GET, ".log"));
         assert!(fetched <= chunks * 3 / 2, "{fetched} requests for {chunks} chunks");
+    });
+}
+
+#[test]
+fn store_that_deviates_from_s3_in_harmless_ways_is_usable() {
+    block_on(async {
+        let dir = TempDir::new("s3-deviating");
+        let (store, reader) =
+            open_store_and_reader(FaultyS3Service::open(&dir, |_, _| ProxyAction::Deviate, SECRET).await.1);
+        store.check("test", 1).await.unwrap();
+        let (copied, file, indexes) = build_segment(0, 3, b"v");
+        upload(&store, &copied, &file, &indexes).await.unwrap();
+        assert_eq!(reader.read(&copied, Offset(0), usize::MAX, true).await.unwrap().len(), file.0.len());
+        store.delete_segment(&copied.topic_partition, &copied.segment).await.unwrap();
+        assert_eq!(store.list_objects().await.unwrap(), []);
+    });
+}
+
+#[test]
+fn upload_fails_if_the_store_returns_other_data() {
+    block_on(async {
+        let dir = TempDir::new("s3-zeros");
+        let (store, _) =
+            open_store_and_reader(FaultyS3Service::open(&dir, |_, _| ProxyAction::ZeroRange, SECRET).await.1);
+        assert_eq!(store.check("test", 1).await.unwrap_err().step, CheckStep::Read);
+        assert_eq!(store.list_objects().await.unwrap(), [], "a failed check should delete its object");
+        let (copied, file, indexes) = build_segment(0, 3, b"v");
+        // Indexes that consist of zeros are read back correctly, which leaves the comparison of the records.
+        let zeros = remote_log::layout::Indexes { offsets: vec![0; 8], ..Default::default() };
+        for (indexes, object) in [(indexes, ".indexes: "), (zeros, ".log: ")] {
+            let error = upload(&store, &copied, &file, &indexes).await.unwrap_err();
+            assert!(matches!(error, RemoteStorageError::ReadBack(_)) && error.to_string().contains(object), "{error}");
+        }
+    });
+}
+
+#[test]
+fn store_check_names_the_step_that_failed() {
+    fn deny_if(is_denied: bool) -> ProxyAction {
+        if is_denied { ProxyAction::Reject(StatusCode::FORBIDDEN) } else { ProxyAction::Forward }
+    }
+    // The first three requests are the upload, the fourth is the read, and the sixth and seventh are the deletions.
+    let cases: [(S3FaultRule, CheckStep); 5] = [
+        (|_, query| deny_if(query.starts_with("uploads")), CheckStep::Upload),
+        (|number, _| deny_if(number == 4), CheckStep::Read),
+        (|_, query| deny_if(query.contains("list-type")), CheckStep::List),
+        (|number, _| deny_if(number == 7), CheckStep::Delete),
+        (
+            |number, _| match number {
+                6 | 7 => ProxyAction::Reject(StatusCode::NO_CONTENT),
+                _ => ProxyAction::Forward,
+            },
+            CheckStep::Delete,
+        ),
+    ];
+    block_on(async {
+        for (rule, step) in cases {
+            let dir = TempDir::new("s3-check");
+            let (store, _) = open_store_and_reader(FaultyS3Service::open(&dir, rule, SECRET).await.1);
+            assert_eq!(store.check("test", 1).await.unwrap_err().step, step);
+        }
+    });
+}
+
+#[test]
+fn deletion_from_a_missing_bucket_is_an_error() {
+    block_on(async {
+        let dir = TempDir::new("s3-no-bucket");
+        let (store, _) =
+            open_store_and_reader(FaultyS3Service::open(&dir, |_, _| ProxyAction::NoSuchBucket, SECRET).await.1);
+        let message = store.delete_objects(["key".to_owned()]).await.unwrap_err().to_string();
+        assert!(message.contains("NoSuchBucket") && !message.contains("hush"), "{message}");
+    });
+}
+
+#[test]
+fn listing_asks_the_store_for_the_key_prefix_only() {
+    block_on(async {
+        let dir = TempDir::new("s3-prefix");
+        let (gate, settings) = FaultyS3Service::open(&dir, |_, _| ProxyAction::Forward, SECRET).await;
+        let (copied, file, indexes) = build_segment(0, 3, b"v");
+        for prefix in ["ours-", "theirs-"] {
+            let (store, _) = open_store_and_reader(StoreSettings { prefix: prefix.to_owned(), ..settings.clone() });
+            upload(&store, &copied, &file, &indexes).await.unwrap();
+            assert_eq!(store.list_objects().await.unwrap().len(), 3);
+            assert_eq!(gate.count_requests(&Method::GET, &format!("prefix={prefix}")), 1);
+        }
+        assert_eq!(gate.count_requests(&Method::GET, "list-type"), 2);
+    });
+}
+
+#[test]
+fn store_with_a_private_certificate_is_usable_once_the_truststore_contains_it() {
+    block_on(async {
+        let dir = TempDir::new("s3-tls");
+        let generate = |host: &str| rcgen::generate_simple_self_signed([host.to_owned()]).unwrap();
+        let own = generate("127.0.0.1");
+        let tls = TlsSettings::from_configs(&|name| match name {
+            "ssl.keystore.key" => Some(own.signing_key.serialize_pem()),
+            "ssl.keystore.certificate.chain" => Some(own.cert.pem()),
+            _ => None,
+        });
+        let tls = Some(TlsServer::new(tls.unwrap()).unwrap());
+        let (_, settings) = FaultyS3Service::open_with_tls(&dir, |_, _| ProxyAction::Forward, SECRET, tls).await;
+        let (file, other) = (dir.join("ca.pem"), generate("other").cert.pem());
+        std::fs::write(&file, &other).unwrap();
+        let truststore = Truststore { location: file.display().to_string(), file_type: "PEM".into(), password: None };
+        let (store, _) = open_store_and_reader(StoreSettings { truststore: Some(truststore), ..settings });
+        let error = store.check("test", 1).await.unwrap_err().to_string();
+        assert!(error.contains("certificate"), "{error}");
+        std::fs::write(&file, other + &own.cert.pem()).unwrap();
+        store.check("test", 2).await.unwrap();
     });
 }

@@ -1,0 +1,100 @@
+//! Tracks the partitions for which a tiering task is failing: when to retry, and what to report.
+
+use super::PartitionKey;
+use crate::error::TieringError;
+use std::collections::BTreeMap;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// A partition's initial backoff after a failure. It doubles with each failure.
+const MIN_BACKOFF: Duration = Duration::from_secs(1);
+const MAX_BACKOFF: Duration = Duration::from_secs(300);
+/// The number of consecutive failures after which `thalweg doctor` reports a partition.
+const MIN_FAILURES_TO_REPORT: u32 = 3;
+/// Limits logging, because an outage of the store makes every partition fail.
+const MAX_LOG_LINES_PER_WINDOW: u32 = 10;
+const LOG_WINDOW: Duration = Duration::from_secs(60);
+
+/// The failing partitions of one task. Uploads and deletions have separate backoffs, so that neither delays the other
+/// (KIP-950).
+pub(super) struct Backoffs {
+    /// The name of the task, for messages.
+    task: &'static str,
+    partitions: BTreeMap<PartitionKey, Backoff>,
+    /// The start of the current logging window, and the number of failures in it.
+    log_window: Option<(Instant, u32)>,
+}
+
+struct Backoff {
+    retry_at: Instant,
+    failures: u32,
+    partition: String,
+    reason: TieringError,
+}
+
+impl Backoffs {
+    pub(super) fn new(task: &'static str) -> Backoffs {
+        Backoffs { task, partitions: BTreeMap::new(), log_window: None }
+    }
+
+    pub(super) fn is_due(&self, key: PartitionKey, now: Instant) -> bool {
+        self.partitions.get(&key).is_none_or(|backoff| backoff.retry_at <= now)
+    }
+
+    /// Returns the number of consecutive failures of a partition.
+    pub(super) fn failures(&self, key: PartitionKey) -> u32 {
+        self.partitions.get(&key).map_or(0, |backoff| backoff.failures)
+    }
+
+    pub(super) fn on_success(&mut self, key: PartitionKey) {
+        self.partitions.remove(&key);
+    }
+
+    /// Delays the next attempt for the partition named `partition`, and logs the failure.
+    pub(super) fn on_failure(&mut self, key: PartitionKey, partition: String, reason: TieringError, now: Instant) {
+        let before = self.failures(key);
+        let delay = MIN_BACKOFF.saturating_mul(2_u32.saturating_pow(before)).min(MAX_BACKOFF);
+        let window = self.log_window.filter(|(start, _)| now.duration_since(*start) < LOG_WINDOW);
+        let (start, lines) = window.unwrap_or((now, 0));
+        self.log_window = Some((start, lines.saturating_add(1)));
+        if lines < MAX_LOG_LINES_PER_WINDOW {
+            let failing_partitions = self.partitions.len() + usize::from(before == 0);
+            tracing::warn!(task = %self.task, %partition, %reason, again_in_s = delay.as_secs(), failing_partitions, "tiered storage task failed; retrying after a backoff");
+        }
+        let failures = before.saturating_add(1);
+        self.partitions.insert(key, Backoff { retry_at: now + delay, failures, partition, reason });
+    }
+
+    /// Forgets the partitions for which this node no longer has the task.
+    pub(super) fn retain(&mut self, has_task: impl Fn(PartitionKey) -> bool) {
+        self.partitions.retain(|key, _| has_task(*key));
+    }
+
+    /// Describes the partition with the most consecutive failures, unless they may be transient.
+    pub(super) fn persistent_failure(&self) -> Option<String> {
+        let Backoff { failures, partition, reason, .. } = self.partitions.values().max_by_key(|one| one.failures)?;
+        (*failures >= MIN_FAILURES_TO_REPORT)
+            .then(|| format!("the {} task of {partition} has failed {failures} times in a row: {reason}", self.task))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Backoffs;
+    use std::time::Duration;
+    use tokio::time::Instant;
+    use types::Uuid;
+
+    #[test]
+    fn backoff_doubles_up_to_a_limit_and_only_repeated_failures_are_reported() {
+        let (mut backoffs, key, now) = (Backoffs::new("upload"), (Uuid(1), 0), Instant::now());
+        for (failures, seconds) in (1..=40).zip([1, 2, 4, 8, 16, 32, 64, 128, 256].into_iter().chain([300; 40])) {
+            backoffs.on_failure(key, "t-0".to_owned(), "denied".into(), now);
+            let is_due = |seconds| backoffs.is_due(key, now + Duration::from_secs(seconds));
+            assert!(is_due(seconds) && !is_due(seconds - 1), "{failures}");
+            assert_eq!(backoffs.persistent_failure().is_some(), failures >= 3);
+        }
+        backoffs.on_success(key);
+        assert!(backoffs.is_due(key, now) && backoffs.persistent_failure().is_none());
+    }
+}

@@ -1,0 +1,91 @@
+//! Checks the object store at startup and periodically, in the background, so that the node serves its local records
+//! whatever the state of the store.
+//!
+//! The result decides whether local retention may delete uploaded segments:
+//!
+//! | result of a check | local retention |
+//! |---|---|
+//! | none yet | paused |
+//! | the object was read back | runs, even if listing or deleting failed |
+//! | the object was uploaded but not read back | paused |
+//! | the upload failed | unchanged, because the check says nothing about reads |
+
+use super::RemoteLogManager;
+use partition::ReplicaManager;
+use remote_storage::{CheckStep, StoreCheckError};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// The interval between checks while they pass.
+const CHECK_INTERVAL: Duration = Duration::from_mins(5);
+/// The minimum interval between a check that passed and one that a failed upload or deletion requests.
+const MIN_CHECK_INTERVAL: Duration = Duration::from_secs(10);
+/// The delay after a failed check. It doubles with each failure.
+const MIN_RETRY_DELAY: Duration = Duration::from_secs(1);
+const MAX_RETRY_DELAY: Duration = Duration::from_secs(60);
+/// The interval at which a check that keeps failing at the same step is logged again.
+const LOG_INTERVAL: Duration = Duration::from_mins(10);
+
+/// A node's current problems with its object store.
+#[derive(Default)]
+pub(super) struct StoreProblems {
+    check: Option<StoreCheckError>,
+    pub(super) uploads: Option<String>,
+    pub(super) deletions: Option<String>,
+}
+
+impl RemoteLogManager {
+    /// Describes the most serious current problem with the object store: a failed check, or uploads or deletions that
+    /// keep failing.
+    pub fn store_error(&self) -> Option<String> {
+        let StoreProblems { check, uploads, deletions } = &*self.store_problems.lock();
+        match check {
+            Some(error) if matches!(error.step, CheckStep::Upload | CheckStep::Read) => Some(error.to_string()),
+            _ => uploads.clone().or_else(|| deletions.clone()).or_else(|| check.as_ref().map(ToString::to_string)),
+        }
+    }
+
+    fn set_store_readable(&self, manager: &ReplicaManager, is_readable: bool) {
+        if self.is_store_readable.swap(is_readable, Ordering::Relaxed) != is_readable {
+            for (key, partition) in manager.partitions.all_with_keys() {
+                self.update_partition(key, &partition);
+            }
+        }
+    }
+}
+
+/// Runs the checks until the future is dropped.
+pub(super) async fn run_store_checks(manager: Arc<ReplicaManager>, remote_logs: Arc<RemoteLogManager>) {
+    let context = &manager.context;
+    let owner = format!("{}-{}", context.cluster_id, context.node_id);
+    let (mut retry_delay, mut has_passed) = (MIN_RETRY_DELAY, false);
+    let mut logged_failure: Option<(CheckStep, Instant)> = None;
+    loop {
+        let failure = remote_logs.store.check(&owner, context.clock.wall_time().0.cast_unsigned()).await.err();
+        let step = failure.as_ref().map(|error| error.step);
+        if step != Some(CheckStep::Upload) {
+            remote_logs.set_store_readable(&manager, step != Some(CheckStep::Read));
+        }
+        context.metrics.tiered_storage.store_check_failed.set(i64::from(failure.is_some()));
+        remote_logs.store_problems.lock().check.clone_from(&failure);
+        if let Some(reason) = failure {
+            if logged_failure.is_none_or(|(step, at)| step != reason.step || at.elapsed() >= LOG_INTERVAL) {
+                tracing::error!(%reason, "object store check failed; retrying. Check the store, its permissions and the rsm.config.* settings");
+                logged_failure = Some((reason.step, Instant::now()));
+            }
+            tokio::time::sleep(retry_delay).await;
+            (retry_delay, has_passed) = ((2 * retry_delay).min(MAX_RETRY_DELAY), false);
+        } else {
+            if !has_passed {
+                tracing::info!("object store check passed");
+            }
+            (retry_delay, has_passed, logged_failure) = (MIN_RETRY_DELAY, true, None);
+            let next_check = Instant::now() + CHECK_INTERVAL;
+            tokio::time::sleep(MIN_CHECK_INTERVAL).await;
+            // A request and the timeout both lead to the next check.
+            let _timed_out = tokio::time::timeout_at(next_check, remote_logs.check_requested.notified()).await;
+        }
+    }
+}
