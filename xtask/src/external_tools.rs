@@ -3,6 +3,7 @@
 
 use conformance::error::TestError;
 use conformance::external_tools;
+use conformance::object_store::S3Server;
 
 /// The name of an arbitrary Node.js client script. Requesting any such script installs the npm packages that all of
 /// them need.
@@ -47,7 +48,7 @@ fn fetch_maven_jars() -> Result<(), TestError> {
 }
 
 fn fetch_python_packages() -> Result<(), TestError> {
-    external_tools::python_with_moto()?;
+    external_tools::object_store_binaries(S3Server::DEFAULT.package())?;
     external_tools::python_with_clients().map(drop)
 }
 

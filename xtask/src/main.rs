@@ -1,5 +1,5 @@
 //! Developer tasks, each with its own arguments:
-//! - checks: `tidy`, `test [STAGE]`, `libraries`, `fuzz [TARGET..] [--seconds N]`, `sim`, `crash`, `ci`
+//! - checks: `tidy`, `test [STAGE]`, `object-stores`, `libraries`, `fuzz [TARGET..] [--seconds N]`, `sim`, `crash`, `ci`
 //! - comparisons with Apache Kafka: `diff`, `migration`, `bench [WORKLOAD..]`
 //! - generated files, packages and downloads: `codegen [--check]`, `book`, `package [--try] [ARCHITECTURE..]`, `peers`
 
@@ -34,6 +34,7 @@ fn main() -> ExitCode {
         "test" => test_suite::run(&workspace_root(), &rest),
         "diff" => test_suite::run_diff(&workspace_root(), &rest),
         "migration" => test_suite::run_migration_tests(&workspace_root()),
+        "object-stores" => test_suite::run_object_store_tests(&workspace_root(), &rest),
         "peers" => {
             external_tools::run();
             Ok(())
@@ -45,7 +46,7 @@ fn main() -> ExitCode {
         "sim" => simulate(&rest),
         "ci" => ci::run(&workspace_root()),
         other => Err(format!(
-            "`{other}` is not a task: try codegen, book, tidy, test, libraries, diff, migration, crash, peers, sim, bench, fuzz, package or ci"
+            "`{other}` is not a task: try codegen, book, tidy, test, object-stores, libraries, diff, migration, crash, peers, sim, bench, fuzz, package or ci"
         )),
     };
     match done {

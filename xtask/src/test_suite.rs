@@ -183,6 +183,11 @@ pub(crate) fn run_migration_tests(root: &Path) -> Result<(), String> {
     run(root, &args)
 }
 
+/// `cargo xtask object-stores [NAME..]`: tests tiered storage against real S3-compatible servers.
+pub(crate) fn run_object_store_tests(root: &Path, names: &[String]) -> Result<(), String> {
+    run(root, &[&["conformance".to_owned(), "--object-stores".to_owned()], names].concat())
+}
+
 /// `cargo xtask crash`: runs only the crash harness, passing the arguments through.
 pub(crate) fn run_crash(root: &Path, args: &[String]) -> Result<(), String> {
     let steps = StepRunner::new(root);

@@ -143,9 +143,16 @@ pub fn pg8000_dir() -> Result<PathBuf, TestError> {
     })
 }
 
-/// Returns a Python interpreter with moto, an S3 emulator.
-pub fn python_with_moto() -> Result<PathBuf, TestError> {
-    python_venv("moto", "stores/requirements.txt", "moto")
+/// Returns the directory with the executables of a conda-forge package that `stores/servers.txt` pins. The conda client
+/// is a Python library, so conda need not be installed.
+pub fn object_store_binaries(package: &str) -> Result<PathBuf, TestError> {
+    let files = ["servers.txt", "install.py"].map(|name| manifests_dir().join("stores").join(name));
+    let dir = get_or_fill_cache_dir(package, &files, |dir| {
+        let mut command = Command::new(python_venv("rattler", "stores/requirements.txt", "the conda client")?);
+        command.arg(&files[1]).arg(&files[0]).arg(package).arg(dir);
+        skip_on_error(run(&mut command, FETCH_DEADLINE), package)
+    })?;
+    Ok(dir.join("bin"))
 }
 
 /// Returns the script that starts Azurite, an Azure Blob Storage emulator.

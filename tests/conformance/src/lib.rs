@@ -13,6 +13,7 @@ pub mod harness;
 pub mod java;
 pub mod network;
 pub mod node;
+pub mod object_store;
 pub mod process;
 pub mod proxy;
 pub mod runner;

@@ -3,7 +3,8 @@
 //! `cargo run -p conformance -- [--list] [--share FOLDER] [--skip NAME] [NAME..]` runs the scenarios whose names
 //! contain one of the given names, or all by default. They run sequentially, each with its own node and data directory,
 //! and results are printed in the format of cargo's test runner. Processes that are given the same `--share` directory
-//! divide the scenarios among themselves.
+//! divide the scenarios among themselves. `--object-stores [NAME..]` runs the scenarios of `cargo xtask object-stores`
+//! instead.
 //!
 //! The harness shares no code with the node. `--diff PAGE [--only clients|requests]` compares Thalweg with Apache Kafka
 //! and writes the differences to `PAGE` (`cargo xtask diff`). For environment variables, see
@@ -29,6 +30,10 @@ fn main() -> ExitCode {
     let done = match &words[..] {
         [flag, page, only @ ..] if flag == "--diff" => diff::ReportSection::selected_sections(only)
             .and_then(|parts| diff::compare_and_update_report(std::path::Path::new(page), &parts)),
+        [flag, words @ ..] if flag == "--object-stores" => {
+            let selected = runner::select_scenarios(scenarios::OBJECT_STORE_SCENARIOS, words);
+            runner::run(&selected, None, |scenario, context| scenario(context))
+        }
         [flag, dir, words @ ..] if flag == "--share" => run(words, Some(&ScenarioClaimDir::from_dir(dir))),
         words => run(words, None),
     };

@@ -48,9 +48,19 @@ mod transaction_commands;
 
 use conformance::error::TestError;
 use conformance::harness::ScenarioContext;
+use conformance::object_store::S3Server;
 
 /// A scenario, which fails at its first unmet expectation.
 pub(crate) type Scenario = fn(&ScenarioContext<'_>) -> Result<(), TestError>;
+
+/// The scenarios of `cargo xtask object-stores`. They are not among [`ALL_SCENARIOS`], because their servers are large
+/// downloads.
+pub(crate) const OBJECT_STORE_SCENARIOS: &[(&str, Scenario)] = &[
+    ("tiered_storage_works_with_garage", |context| tiered_storage::works_with(context, S3Server::Garage)),
+    ("tiered_storage_works_with_minio", |context| tiered_storage::works_with(context, S3Server::Minio)),
+    ("tiered_storage_works_with_rclone", |context| tiered_storage::works_with(context, S3Server::Rclone)),
+    ("tiered_storage_works_with_seaweedfs", |context| tiered_storage::works_with(context, S3Server::SeaweedFs)),
+];
 
 /// All scenarios by name, in execution order.
 pub(crate) const ALL_SCENARIOS: &[(&str, Scenario)] = &[

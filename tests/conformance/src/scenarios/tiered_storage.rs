@@ -1,5 +1,5 @@
-//! Tiered storage against third-party emulators of S3 and Azure. A proxy in front of S3 rejects requests and aborts
-//! uploads midway.
+//! Tiered storage against real S3-compatible servers and an emulator of Azure. In the regular tests, a proxy in front
+//! of S3 rejects requests and aborts uploads midway.
 
 use super::cli_commands::{Cli, thalweg_binary};
 use crate::clients::consume_with_java_console;
@@ -7,7 +7,8 @@ use conformance::error::{ErrorContext, TestError, ensure};
 use conformance::external_tools;
 use conformance::harness::ScenarioContext;
 use conformance::node::BrokerKind;
-use conformance::process::{CLIENT_DEADLINE, ChildProcess, poll_until, run};
+use conformance::object_store::{ObjectStore, S3Server};
+use conformance::process::{CLIENT_DEADLINE, ChildProcess, poll_until, run, run_unchecked};
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::path::Path;
@@ -21,7 +22,8 @@ const SEGMENT_BYTES: u64 = 6_000_000;
 /// A very long topic name. Apache Kafka fails to upload this topic's segments if its remote storage plugin records
 /// object locations, because the name is too long. Thalweg must upload them.
 const TOPIC: &str = "rides-of-all-cities-and-of-all-the-companies-that-we-have-bought-since-2019";
-const BUCKET_NAME: &str = "thalweg-tiers";
+const AZURE_CONTAINER: &str = "thalweg-tiers";
+const SMALLEST_S3_PARTS: &str = "rsm.config.storage.s3.multipart.upload.part.size=5242880";
 /// The number of bytes that the proxy forwards at a time when it fragments requests.
 const FRAGMENT_BYTES: usize = 500;
 /// Azurite's default account. Its key is published in the Azurite manual.
@@ -33,30 +35,52 @@ const AZURITE_ACCOUNT_KEY: &str =
 /// topic is deleted and restored. At the end, no objects may remain in the store.
 pub(super) fn works_with_flaky_s3(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     skip_unless_thalweg(context)?;
-    let (python, port) = (external_tools::python_with_moto()?, context.reserve_port());
-    let mut command = Command::new(python);
-    command.args(["-m", "moto.server", "-H", "127.0.0.1", "-p", &port.to_string()]);
-    let s3 = ChildProcess::start(&mut command, &context.path("moto.log"))?;
-    await_port(port)?;
-    let url = format!("http://127.0.0.1:{port}/{BUCKET_NAME}");
-    run(Command::new("curl").args(["-sSf", "-X", "PUT", &url]), CLIENT_DEADLINE)?;
-    let proxy = FaultyProxy::start(port)?;
-    let node = [
-        "rsm.config.storage.backend.class=S3Storage".to_owned(),
-        format!("rsm.config.storage.s3.bucket.name={BUCKET_NAME}"),
-        format!("rsm.config.storage.s3.endpoint.url=http://127.0.0.1:{}", proxy.port),
-        "rsm.config.storage.s3.path.style.access.enabled=true".to_owned(),
-        "rsm.config.storage.s3.region=us-east-1".to_owned(),
-        "rsm.config.storage.s3.multipart.upload.part.size=5242880".to_owned(),
-        "rsm.config.storage.aws.access.key.id=id".to_owned(),
-        "rsm.config.storage.aws.secret.access.key=secret".to_owned(),
-    ];
-    let objects = || {
-        let output = run(Command::new("curl").args(["-sSf", &format!("{url}?list-type=2")]), CLIENT_DEADLINE)?;
-        Ok(output.stdout_text().matches("<Key>").count())
-    };
-    check_tiered_topic(context, &node, &objects)?;
-    s3.kill()
+    let store = ObjectStore::start(S3Server::DEFAULT, &context.path("store"))?;
+    let proxy = FaultyProxy::start(store.port())?;
+    let mut node = store.node_configs_for_endpoint(&format!("http://127.0.0.1:{}", proxy.port));
+    node.push(SMALLEST_S3_PARTS.to_owned());
+    check_tiered_topic(context, &node, &|| store.object_count())?;
+    store.stop()
+}
+
+/// Tests `thalweg doctor` and tiered storage with an S3-compatible server.
+pub(super) fn works_with(context: &ScenarioContext<'_>, server: S3Server) -> Result<(), TestError> {
+    skip_unless_thalweg(context)?;
+    let store = ObjectStore::start(server, &context.path("store"))?;
+    let mut node = store.node_configs();
+    node.extend([SMALLEST_S3_PARTS, "rsm.config.key.prefix=cluster-a/tiers-"].map(str::to_owned));
+    for (config, expected) in [
+        ("rsm.config.storage.aws.checksum.check.enabled=false", None),
+        ("rsm.config.storage.aws.checksum.check.enabled=true", None),
+        ("rsm.config.storage.aws.secret.access.key=wrong", Some("403 Forbidden")),
+    ] {
+        let found = doctor_store_error(context, &[&node[..], &[config.to_owned()]].concat())?;
+        let is_expected = match (&found, expected) {
+            (Some(found), Some(expected)) => found.contains(expected),
+            (found, expected) => found.is_none() && expected.is_none(),
+        };
+        ensure(is_expected, || format!("with {config}, doctor reported {found:?} instead of {expected:?}"))?;
+    }
+    check_tiered_topic(context, &node, &|| store.object_count())?;
+    store.stop()
+}
+
+/// Returns the error that `thalweg doctor` reports for the store of a node that has these configs and is not running.
+fn doctor_store_error(context: &ScenarioContext<'_>, store: &[String]) -> Result<Option<String>, TestError> {
+    let (file, address) = (context.path("server.properties"), format!("127.0.0.1:{}", context.reserve_port()));
+    let text = format!(
+        "process.roles=broker\nnode.id=1\nlisteners=PLAINTEXT://{address}\ncontroller.listener.names=CONTROLLER\n\
+         controller.quorum.bootstrap.servers=127.0.0.1:1\nlog.dirs={}\nremote.log.storage.system.enable=true\n{}\n",
+        context.dir.display(),
+        store.join("\n")
+    );
+    std::fs::write(&file, text).context(file.display())?;
+    let cli = Cli { binary: thalweg_binary(context)?, address };
+    let mut doctor = cli.build_command(&["doctor", "--timeout", "1", "--config"]);
+    let output = run_unchecked(doctor.arg(&file), CLIENT_DEADLINE)?;
+    let text = output.stdout_text();
+    ensure(text.contains("error: address"), || format!("doctor did not finish: {text}{}", output.stderr))?;
+    Ok(text.lines().find(|line| line.starts_with("error: object store")).map(str::to_owned))
 }
 
 pub(super) fn works_with_azure(context: &ScenarioContext<'_>) -> Result<(), TestError> {
@@ -81,7 +105,7 @@ pub(super) fn works_with_azure(context: &ScenarioContext<'_>) -> Result<(), Test
             &url,
             AZURITE_ACCOUNT,
             AZURITE_ACCOUNT_KEY,
-            BUCKET_NAME,
+            AZURE_CONTAINER,
             action,
         ]);
         run(&mut command, CLIENT_DEADLINE).map(|output| output.stdout_text())
@@ -89,7 +113,7 @@ pub(super) fn works_with_azure(context: &ScenarioContext<'_>) -> Result<(), Test
     request("make")?;
     let node = [
         "rsm.config.storage.backend.class=AzureBlobStorage".to_owned(),
-        format!("rsm.config.storage.azure.container.name={BUCKET_NAME}"),
+        format!("rsm.config.storage.azure.container.name={AZURE_CONTAINER}"),
         format!(
             "rsm.config.storage.azure.connection.string=AccountName={AZURITE_ACCOUNT};AccountKey={AZURITE_ACCOUNT_KEY};BlobEndpoint={url}"
         ),
