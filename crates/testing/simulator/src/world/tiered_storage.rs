@@ -62,6 +62,10 @@ impl Simulation {
             for _ in 0..if leap % 32 < 2 { ITERATIONS_TO_FINISH_UPLOADS } else { ITERATIONS_PER_TIME_JUMP } {
                 self.run_background_once().await;
                 self.advance_by(ITERATION_MS).await;
+                // The quorum's invariants compare consecutive states, so they must see every iteration.
+                if self.is_cluster() {
+                    self.check_invariants();
+                }
             }
             self.check_invariants();
             if self.is_finished() {
