@@ -72,7 +72,7 @@ pub enum InjectedBug {
     NoDiskReserve,
     /// Nodes do not check their logs for damage in the background.
     NoScrub,
-    /// The object store acknowledges uploads that it does not persist.
+    /// The object store acknowledges uploads that it does not persist, and loses them after they were read back.
     UploadsNotPersisted,
     /// A streams application commits its output and its offsets separately.
     OffsetsCommittedSeparately,
