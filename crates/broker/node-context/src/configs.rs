@@ -17,10 +17,9 @@ const CLIENT_METRICS: i8 = 16;
 /// default.
 pub fn broker_config(config: &NodeConfig, image: &MetadataImage, name: &str) -> Option<String> {
     let set = |resource_name: &str| {
-        image
-            .configs(BROKER_CONFIGS, resource_name)
-            .find(|(key, _)| *key == name)
-            .map(|(_, value)| value.trim().to_owned())
+        image.configs(BROKER_CONFIGS, resource_name).find(|(key, _)| *key == name).map(|(_, value)| {
+            config::broker_row(name).map_or_else(|| value.trim().to_owned(), |row| row.normalize_value(value))
+        })
     };
     set(&config.node_id.to_string()).or_else(|| set("")).or_else(|| config.value(name).map(str::to_owned))
 }

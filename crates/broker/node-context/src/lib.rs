@@ -4,12 +4,14 @@
 //! the lowest layer that has what it needs, so its signature shows what it can access.
 
 mod configs;
+mod dynamic_config;
 mod endpoints;
 mod halt;
 mod peers;
 mod yield_budget;
 
 pub use configs::{BROKER_CONFIGS, broker_config, quota_window};
+pub use dynamic_config::DynamicConfig;
 pub use endpoints::NodeEndpoint;
 pub use halt::{HaltOnPanic, HaltReason};
 pub use peers::PeerConnections;

@@ -6,6 +6,7 @@ mod throttle;
 use crate::ReplicaManager;
 use crate::flush::write_offset_checkpoint;
 use crate::partition::Partition;
+use node_context::DynamicConfig;
 use partition_log::{
     CleanableStats, CleaningPlan, CleaningStats, CompactionRun, CompactionThrottle, KeyMapConfig, ReadError,
     checkpoint_name,
@@ -125,7 +126,7 @@ fn execute_plan(
 
 /// Returns the memory limit for one cleaner's offset map. All cleaners share the configured amount.
 fn map_bytes_max(manager: &ReplicaManager) -> usize {
-    let all = usize::try_from(manager.context.config.get_i64("log.cleaner.dedupe.buffer.size")).unwrap_or(usize::MAX);
+    let all = DynamicConfig::new(&manager.context.config, &manager.context.image()).cleaner_buffer_bytes();
     all / manager.log_dirs.len().max(1)
 }
 

@@ -399,9 +399,9 @@ fn resolve_config(config: &NodeConfig, image: &MetadataImage, topic: &str) -> (T
         // Always use fsync durability for internal topics and the remote log metadata topic. Clients rely on committed
         // offsets, so a crash must not roll them back. The remote log metadata must not be rolled back either, because
         // local segments are deleted once it says that they are uploaded.
-        (resolved.durability, resolved.remote_log) = (Durability::Fsync, None);
+        (resolved.durability, resolved.flush, resolved.remote_log) = (Durability::Fsync, None, None);
     }
-    let expiration_ms = node("producer.id.expiration.ms").and_then(|value| value.parse().ok()).unwrap_or(86_400_000);
+    let expiration_ms = node_context::DynamicConfig::new(config, image).producer_id_expiration_ms();
     let log = log_config(&resolved, expiration_ms);
     (resolved, log)
 }

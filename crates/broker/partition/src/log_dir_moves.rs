@@ -17,7 +17,7 @@ use super::partition::{CheckpointOffsets, LogDirMoveError, MAX_BYTES_COPIED_UNDE
 use crate::ReplicaManager;
 use crate::flush::write_offset_checkpoint;
 use log_dirs::LogDirHandle;
-use node_context::{broker_config, quota_window};
+use node_context::{DynamicConfig, quota_window};
 use parking_lot::Mutex;
 use partition_log::{
     DelayedDeletion, DiskError, Log, LogError, LogOptions, PartitionDirOwner, checkpoint_name, read_dir_owner,
@@ -108,12 +108,8 @@ impl LogDirMoves {
         if self.pending.lock().is_empty() {
             return false;
         }
-        let limit = broker_config(
-            &manager.context.config,
-            &manager.context.image(),
-            "replica.alter.log.dirs.io.max.bytes.per.second",
-        );
-        let limit = limit.and_then(|limit| limit.parse::<u64>().ok()).unwrap_or(u64::MAX).max(1);
+        let limit =
+            DynamicConfig::new(&manager.context.config, &manager.context.image()).log_dir_move_bytes_per_second();
         !self
             .copy_rate
             .lock()

@@ -7,6 +7,7 @@
 mod append;
 mod commit_batching;
 mod compaction;
+mod flush_policy;
 mod follower;
 mod future_log;
 mod read;
@@ -149,6 +150,8 @@ struct LockedPartitionState {
     /// Decides whether to delay a disk sync so that it covers more requests. Created once several requests have waited
     /// concurrently.
     commit_batching: Option<Box<CommitBatchingPolicy>>,
+    /// The progress toward `flush.messages` and `flush.ms`. Boxed because few topics set them.
+    flush_progress: Option<Box<flush_policy::FlushProgress>>,
     /// The waiters for each kind of event.
     event_waiters: Vec<(Arc<WakeupSignal>, PartitionEvent)>,
     /// The coordinator that stores its state in this partition and must be notified of high watermark changes, if any.
@@ -310,6 +313,7 @@ impl Partition {
             deleted: false,
             commit_waiters: Vec::new(),
             commit_batching: None,
+            flush_progress: None,
             event_waiters: Vec::new(),
             listener: None,
         };
@@ -440,6 +444,11 @@ impl Partition {
     /// Returns the effective `min.insync.replicas`.
     pub fn effective_min_isr(&self) -> usize {
         usize::try_from(self.config.load().min_insync_replicas).unwrap_or(1)
+    }
+
+    /// Returns the topic config and the log config that the partition currently uses.
+    pub fn configs(&self) -> (Arc<TopicConfig>, LogConfig) {
+        (self.config.load_full(), self.lock().log.config().clone())
     }
 
     /// Returns whether this node leads the partition.
@@ -600,6 +609,7 @@ pub(crate) fn log_config(config: &TopicConfig, producer_id_expiration_ms: i64) -
         } else {
             config.segment_ms
         },
+        segment_jitter_ms: config.segment_jitter_ms,
         segment_index_bytes: config.segment_index_bytes,
         index_interval_bytes: config.index_interval_bytes,
         // Use the local retention for a tiered topic. Its remote retention is enforced separately, by the leader's

@@ -6,7 +6,7 @@ use super::{FoundPartitionDir, PartitionRegistry};
 use config::NodeConfig;
 use log_dirs::RecoveryProgress;
 use metadata::MetadataImage;
-use node_context::broker_config;
+use node_context::DynamicConfig;
 use parking_lot::Mutex;
 use partition_log::{Log, LogConfig, LogError, LogOptions, PartitionDirOwner, RecoveryStats, read_dir_owner};
 use std::collections::BTreeMap;
@@ -60,8 +60,7 @@ impl PartitionRegistry {
         if queues.iter().all(Vec::is_empty) {
             return;
         }
-        let threads = broker_config(config, image, "num.recovery.threads.per.data.dir");
-        let threads = threads.and_then(|threads| threads.parse().ok()).unwrap_or(1_usize).max(1);
+        let threads = DynamicConfig::new(config, image).recovery_threads_per_dir();
         let unclean = queues.iter().flatten().filter(|left| !left.found_dir.is_clean_shutdown).count();
         if unclean > 0 {
             tracing::info!(logs = unclean, threads, "recovering logs after an unclean shutdown");

@@ -83,8 +83,9 @@ impl TieringWorker {
     /// Each topic partition is purged by the leader of its `__remote_log_metadata` partition. Purging resumes after a
     /// failure or restart, because the metadata records list the segments that remain.
     pub(super) async fn purge_deleted_topics(&self) {
+        let context = &self.replica_manager.context;
         let retention_ms =
-            i64::try_from(self.config_u64("thalweg.remote.log.deleted.topic.retention.ms")).unwrap_or(i64::MAX);
+            node_context::DynamicConfig::new(&context.config, &context.image()).deleted_topic_remote_retention_ms();
         for (key, deleted) in self.deleted_partitions() {
             let is_over = deleted
                 .is_some_and(|at| self.replica_manager.context.clock.wall_time().millis_since(at) > retention_ms);

@@ -6,7 +6,7 @@ use super::{PartitionKey, RemoteLogManager};
 use crate::error::TieringError;
 use client::{Client, ClientOptions};
 use network::{ChannelOptions, ClientSecurity, PeerTransport};
-use node_context::broker_config;
+use node_context::{DynamicConfig, broker_config};
 use partition::ReplicaManager;
 use partition::partition::Partition;
 use partition_log::{DiskError, SegmentIndexes, SegmentReader};
@@ -301,8 +301,9 @@ impl TieringWorker {
             has_aborted: indexes.aborted.is_some(),
         };
         self.write_events(tp, &[RemoteLogMetadataEvent::SegmentAdded(copy.clone())], None).await?;
-        let rate_limit =
-            self.config_u64("remote.log.manager.copy.max.bytes.per.second") / MAX_CONCURRENT_PARTITIONS as u64;
+        let context = &self.replica_manager.context;
+        let rate_limit = DynamicConfig::new(&context.config, &context.image()).remote_copy_bytes_per_second()
+            / MAX_CONCURRENT_PARTITIONS as u64;
         let put = self.remote_logs.store.upload_segment((tp, &copy), &LogFile(files.log), &indexes, rate_limit).await;
         if let Err(e) = put {
             // Clean up the objects of the incomplete upload. If deleting them fails now, a later pass deletes them.

@@ -2,7 +2,7 @@
 
 use super::{PartitionKey, RemoteLogManager};
 use network::{FileRange, OffloadedSend, SendFile, TimerPool};
-use node_context::broker_config;
+use node_context::DynamicConfig;
 use partition::ReplicaManager;
 use partition::partition::{FoundOffset, Isolation, Partition};
 use partition_log::TxnEntry;
@@ -19,7 +19,6 @@ const METADATA_LOAD_TIMEOUT: Duration = Duration::from_secs(10);
 /// The maximum time by which the response to a failed remote read is delayed. The delay keeps clients from retrying in
 /// a tight loop.
 const MAX_ERROR_DELAY: Duration = Duration::from_secs(1);
-const READ_LIMIT: &str = "remote.log.manager.fetch.max.bytes.per.second";
 /// The burst size of the remote read rate limiter, expressed as a duration. An idle limiter accumulates quota for at
 /// most this long.
 const QUOTA_BURST_WINDOW: Duration = Duration::from_millis(50);
@@ -93,8 +92,8 @@ pub fn start_read(
     };
     let remote_logs = Arc::clone(remote_logs.ok_or_else(off)?);
     let key = manager.context.topic_id_and_index(&request.partition.tp)?;
-    let limit = broker_config(&manager.context.config, &manager.context.quorum.borrow_image(), READ_LIMIT);
-    let limit = limit.and_then(|limit| limit.parse().ok()).unwrap_or(i64::MAX) as f64;
+    let limit = DynamicConfig::new(&manager.context.config, &manager.context.quorum.borrow_image())
+        .remote_fetch_bytes_per_second();
     let (throttle_time, wait_max) = (
         remote_logs.read_quota.lock().throttle_time(manager.context.clock.monotonic(), QUOTA_BURST_WINDOW, limit),
         wait_max(manager),
@@ -115,9 +114,7 @@ pub fn start_read(
 /// Returns how long a fetch waits for remote records (`remote.fetch.max.wait.ms`). After a timeout, the next fetch
 /// finds them in the cache.
 pub fn wait_max(manager: &ReplicaManager) -> Duration {
-    let wait =
-        broker_config(&manager.context.config, &manager.context.quorum.borrow_image(), "remote.fetch.max.wait.ms");
-    Duration::from_millis(wait.and_then(|wait| wait.parse().ok()).unwrap_or(500))
+    DynamicConfig::new(&manager.context.config, &manager.context.quorum.borrow_image()).remote_fetch_max_wait()
 }
 
 /// Delays the response to a failed read, at most until `deadline`, because clients retry immediately.

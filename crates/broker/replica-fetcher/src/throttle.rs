@@ -71,6 +71,11 @@ impl ReplicationThrottle {
         }
     }
 
+    /// Returns the current limit for a role in bytes per second, if there is one.
+    pub fn bytes_per_second(&self, side: ReplicationRole) -> Option<f64> {
+        self.quota_for(side).lock().quota
+    }
+
     /// Returns how long replication of a partition to `follower` must wait, or `None` if no throttle applies.
     pub fn required_delay(
         &self,

@@ -27,7 +27,7 @@ use apis::request::schemas::RecordSchemas;
 use build::{UnstartedNode, build_node};
 use config::NodeConfig;
 use log_dirs::{LogDirHandle, RecoveryProgress};
-use network::{ClientSecurity, ShutdownTrigger};
+use network::{ClientSecurity, ConnectionQuotas, ShutdownTrigger};
 use on_demand_threads::OnDemandThread;
 use parking_lot::{Condvar, Mutex};
 use partition::flush::{flush_logs, write_offset_checkpoint};
@@ -96,6 +96,7 @@ impl From<partition_log::DiskError> for StartError {
 pub struct Node {
     broker: Arc<Broker>,
     bound_addrs: Vec<(String, SocketAddr)>,
+    connection_quotas: Arc<ConnectionQuotas>,
     monitored_node: Arc<MonitoredNode>,
     metrics_server: Option<http_server::RunningService>,
     shutdown_trigger: Option<ShutdownTrigger>,
@@ -130,12 +131,13 @@ impl Node {
         let progress = Arc::new(RecoveryProgress::new(Arc::clone(&environment.clock), Arc::default()));
         let monitored_node = Arc::new(MonitoredNode::new(Arc::clone(&progress)));
         let metrics_server = metrics_http::start_metrics_listener(&config.metrics_listen, Arc::clone(&monitored_node))?;
-        let UnstartedNode { broker, addresses, sockets, registration, is_cluster } =
+        let UnstartedNode { broker, addresses, sockets, connection_quotas, registration, is_cluster } =
             build_node(config, &environment, &progress)?;
         monitored_node.broker.get_or_init(|| Arc::clone(&broker));
         let mut node = Node {
             broker,
             bound_addrs: addresses.into_iter().map(|(listener, address)| (listener.name, address)).collect(),
+            connection_quotas,
             monitored_node,
             metrics_server,
             shutdown_trigger: None,
@@ -227,6 +229,19 @@ impl Node {
     #[must_use]
     pub fn metrics_addr(&self) -> Option<SocketAddr> {
         self.metrics_server.as_ref().map(http_server::RunningService::address)
+    }
+
+    /// Returns the node's subsystems, so that tests can inspect them.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn broker(&self) -> &Broker {
+        &self.broker
+    }
+
+    /// Returns the connection counts and limits that the node's listeners share.
+    #[must_use]
+    pub fn connection_quotas(&self) -> &ConnectionQuotas {
+        &self.connection_quotas
     }
 
     /// Returns whether clients are served.

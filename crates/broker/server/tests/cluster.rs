@@ -8,6 +8,7 @@ mod cluster {
     mod compaction;
     mod controllers;
     mod dead_letters;
+    mod dynamic_configs;
     mod elections;
     mod empty_disks;
     mod feature_levels;
@@ -21,6 +22,7 @@ mod cluster {
     pub(crate) mod nodes;
     mod peer_interception;
     mod reassignment;
+    mod replaced_broker;
     mod settings;
     mod share_groups;
     mod stale_state;

@@ -199,11 +199,14 @@ fn group_synonyms(row: &'static ConfigDef, node: ConfigOverrides<'_>) -> impl It
     })
 }
 
-/// Describes all configs of a client metrics subscription. They have no synonyms.
+/// Describes all configs of a client metrics subscription. A config that is set is its own only synonym.
 #[must_use]
 pub fn describe_client_metrics(set: &BTreeMap<String, String>) -> Vec<ConfigEntry> {
     let described = |row: &'static ConfigDef| match set.get(row.name) {
-        Some(value) => build_config_entry(row, Some(value.clone()), ConfigSource::ClientMetrics, Vec::new()),
+        Some(value) => {
+            let (value, source) = (Some(value.clone()), ConfigSource::ClientMetrics);
+            build_config_entry(row, value.clone(), source, vec![Synonym { name: row.name.into(), value, source }])
+        }
         None => build_config_entry(row, row.default.map(str::to_owned), ConfigSource::Default, Vec::new()),
     };
     client_metrics_rows().iter().map(described).collect()

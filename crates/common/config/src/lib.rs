@@ -15,6 +15,7 @@ mod listener_configs;
 mod listeners;
 mod node;
 mod node_config;
+mod not_applicable;
 mod properties;
 mod providers;
 mod row;
@@ -39,7 +40,7 @@ pub use providers::{EnvAndFileAccess, ProviderError, check_resolved, resolve_pla
 pub use row::{ConfigDef, ConfigSupport, ConfigType, DynamicUpdateMode};
 pub use synonyms::{TOPIC_SYNONYMS, node_synonyms};
 pub use tiered_storage::{RestoreSource, TieredStorageConfig, validate_tiered_storage};
-pub use topic_config::{CompressionType, Durability, RemoteLogConfig, TopicConfig, validate_topic};
+pub use topic_config::{CompressionType, Durability, FlushPolicy, RemoteLogConfig, TopicConfig, validate_topic};
 pub use validators::parse_client_patterns;
 pub use validators::{consumer_assignor_names, duration_ms};
 pub use values::ProcessRoles;
@@ -108,6 +109,12 @@ pub fn client_metrics_row(name: &str) -> Option<&'static ConfigDef> {
 #[must_use]
 pub fn client_metrics_rows() -> &'static [ConfigDef] {
     client_metrics::CLIENT_METRICS_CONFIG_DEFS
+}
+
+/// Returns the broker configs that can be set only dynamically, sorted by name.
+#[must_use]
+pub fn dynamic_only_rows() -> &'static [ConfigDef] {
+    dynamic_only::DYNAMIC_ONLY_CONFIG_DEFS
 }
 
 /// Returns all node configs, sorted by name.

@@ -114,7 +114,7 @@ pub(crate) fn check_security_config(key: &str, row: &ConfigDef, value: &str) -> 
     if value.is_empty() || Some(value) == row.default || value == "none" || is_known {
         return Ok(());
     }
-    if row.config_type == ConfigType::Class {
+    if row.config_type == ConfigType::Class || row.name.ends_with(".class.name") {
         return Err(format!(
             "{key} is set to {value}, but this node cannot load Java classes and would run without that plugin"
         )
@@ -130,6 +130,8 @@ pub(crate) const BUILT_IN_CLASSES: &[(&str, &str)] = &[
     ("sasl.client.callback.handler.class", ".SaslClientCallbackHandler"),
     ("sasl.login.callback.handler.class", ".OAuthBearerLoginCallbackHandler"),
     ("sasl.login.class", ".DefaultLogin"),
+    ("sasl.oauthbearer.jwt.retriever.class", ".ClientCredentialsJwtRetriever"),
+    ("sasl.oauthbearer.jwt.retriever.class", ".FileJwtRetriever"),
     ("sasl.oauthbearer.jwt.validator.class", ".BrokerJwtValidator"),
     ("sasl.server.callback.handler.class", ".OAuthBearerValidatorCallbackHandler"),
     ("sasl.server.callback.handler.class", ".PlainServerCallbackHandler"),

@@ -111,8 +111,8 @@ impl NodeConfig {
             } else if !plug_ins.iter().any(|prefix| key.starts_with(prefix)) && !providers::is_provider_config(key) {
                 check_property(key, value, &mut errors, &mut warnings);
             }
-            if node_row(key).is_some() {
-                set.insert(key.to_owned(), value.trim().to_owned());
+            if let Some(row) = node_row(key) {
+                set.insert(key.to_owned(), row.normalize_value(value));
             }
         }
         let values = RawConfigValues { set: &set };
@@ -260,13 +260,13 @@ pub fn broker_rows() -> &'static [ConfigDef] {
     node_rows()
 }
 
-/// Prefixes of configs that belong to listeners, plugins and clients. An unknown config with one of these prefixes
-/// causes no warning.
-const PLUGIN_CONFIG_PREFIXES: &[&str] = &["listener.name.", "ssl.", "sasl.", "metric.", "confluent."];
-
 fn check_property(key: &str, value: &str, errors: &mut Vec<String>, warnings: &mut Vec<ConfigWarning>) {
     let Some(row) = node_row(key) else {
-        if !PLUGIN_CONFIG_PREFIXES.iter().any(|prefix| key.starts_with(prefix)) {
+        // `parse_listener_configs` rejects an unknown or invalid config that has a listener prefix.
+        if listener_configs::has_prefix(key) {
+            let row = listener_configs::prefixed_config_def(key);
+            warnings.extend(row.and_then(|row| row.no_effect_warning(key, value)).map(ConfigWarning));
+        } else {
             warnings.push(ConfigWarning(format!("{key} is not a known Kafka 4.4 or Thalweg config: ignoring it")));
         }
         return;
@@ -274,14 +274,10 @@ fn check_property(key: &str, value: &str, errors: &mut Vec<String>, warnings: &m
     if let Err(reason) = row.validate_value(value) {
         errors.push(reason.into());
     }
-    match row.support {
-        ConfigSupport::Implemented => {}
-        ConfigSupport::UnsafeToIgnore => errors.extend(check_security_config(key, row, value).err().map(String::from)),
-        ConfigSupport::Unimplemented if Some(value.trim()) == row.default => {}
-        ConfigSupport::Unimplemented => {
-            warnings.push(ConfigWarning(format!("{key} is not supported yet: it has no effect")))
-        }
+    if row.support == ConfigSupport::UnsafeToIgnore {
+        errors.extend(check_security_config(key, row, value).err().map(String::from));
     }
+    warnings.extend(row.no_effect_warning(key, value).map(ConfigWarning));
 }
 
 fn parse_node_config(values: &RawConfigValues<'_>, properties: &Properties) -> Result<NodeConfig, Vec<String>> {

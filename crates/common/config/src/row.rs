@@ -4,6 +4,9 @@ use crate::list::{has_empty_item, list_items};
 use crate::validators;
 use types::ConfigError;
 
+/// Configs that Kafka can change dynamically but that Thalweg reads only at startup.
+const STARTUP_ONLY_CONFIGS: [&str; 3] = ["config.providers", "listener.security.protocol.map", "listeners"];
+
 /// The type of a config; the discriminant is its code in DescribeConfigs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(i8)]
@@ -46,6 +49,9 @@ pub enum ConfigSupport {
     Implemented,
     /// Not implemented yet. Setting it causes a warning.
     Unimplemented,
+    /// Tunes a part of the JVM or of Apache Kafka that Thalweg does not have. Holds the reason. Setting it causes a
+    /// warning.
+    NotApplicable(&'static str),
     /// Not implemented yet, and unsafe to ignore. Setting it is an error.
     UnsafeToIgnore,
 }
@@ -61,7 +67,7 @@ pub struct ConfigDef {
     pub default: Option<&'static str>,
     /// The values that are allowed, in Kafka's notation: `[0,...]`, `[1,...,9] or -1`, `[a, b]`.
     pub valid_values_rule: &'static str,
-    /// The dynamic update mode.
+    /// The dynamic update mode in Kafka. See [`ConfigDef::supported_update_mode`].
     pub update: DynamicUpdateMode,
     /// Whether the config is implemented.
     pub support: ConfigSupport,
@@ -95,6 +101,35 @@ impl ConfigDef {
             return Ok(invalid(&format!("Not a number of type {}", self.type_name()))?);
         };
         Ok(self.check_range(number).or_else(|reason| invalid(&reason))?)
+    }
+
+    /// Returns how Thalweg lets this node config be updated. A config that is read only at startup or that is rejected
+    /// is read-only, because accepting a change would wrongly imply that it had taken effect.
+    #[must_use]
+    pub fn supported_update_mode(&self) -> DynamicUpdateMode {
+        let is_fixed = STARTUP_ONLY_CONFIGS.contains(&self.name) || self.support == ConfigSupport::UnsafeToIgnore;
+        if is_fixed { DynamicUpdateMode::ReadOnly } else { self.update }
+    }
+
+    /// Returns a warning if setting this config to `value` is accepted but has no effect. `key` is the name under which
+    /// it is set, which may have a listener prefix. The warning never contains the value.
+    #[must_use]
+    pub fn no_effect_warning(&self, key: &str, value: &str) -> Option<String> {
+        match self.support {
+            _ if self.default == Some(value.trim()) => None,
+            ConfigSupport::Implemented | ConfigSupport::UnsafeToIgnore => None,
+            ConfigSupport::Unimplemented => Some(format!("{key} is not implemented yet and has no effect")),
+            ConfigSupport::NotApplicable(reason) => {
+                Some(format!("{key} is not applicable and has no effect: {reason}"))
+            }
+        }
+    }
+
+    /// Returns a value as its readers expect it: trimmed, and in lowercase if it is a Boolean.
+    #[must_use]
+    pub fn normalize_value(&self, value: &str) -> String {
+        let value = value.trim();
+        if self.config_type == ConfigType::Boolean { value.to_ascii_lowercase() } else { value.to_owned() }
     }
 
     /// Returns Kafka's name for the type.

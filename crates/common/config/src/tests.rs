@@ -55,6 +55,9 @@ fn unsupported_config_prevents_startup_only_if_it_affects_security() {
         "listener.name.nope.ssl.keystore.location=/x",
         "listener.name.plaintext.ssl.client.auth=always",
         "create.topic.policy.class.name=x.Y",
+        "remote.log.metadata.manager.class.name=x.Y",
+        "sasl.oauthbearer.jwt.retriever.class=x.Y",
+        "sasl.oauthbearer.assertion.private.key.file=/key.pem",
     ] {
         assert!(parse_config_with(unsafe_line).is_err(), "{unsafe_line}");
     }
@@ -277,6 +280,55 @@ fn invalid_unknown_or_conflicting_topic_overrides_are_rejected() {
     assert!(check(&[("retention.ms", "-2")]).is_err());
     assert!(check(&[("no.such", "1")]).unwrap_err().contains("Unknown topic config name"));
     assert!(check(&[("min.compaction.lag.ms", "5"), ("max.compaction.lag.ms", "4")]).is_err());
+}
+
+/// Regression test: misspelled `ssl.*` and `sasl.*` configs, and unimplemented configs with a listener prefix, were
+/// ignored without a warning.
+#[test]
+fn every_config_without_effect_causes_a_warning() {
+    let warnings = |line: &str| {
+        let parsed = NodeConfig::from_properties(&Properties::parse(&format!("{KAFKA_SERVER_PROPERTIES}{line}")));
+        parsed.unwrap().warnings.into_iter().map(|warning| warning.0).collect::<Vec<_>>().join("\n")
+    };
+    for (key, expected) in [
+        ("ssl.client.auht", "is not a known"),
+        ("confluent.balancer.enable", "is not a known"),
+        ("num.replica.fetchers", "is not implemented yet"),
+        ("listener.name.plaintext.sasl.kerberos.service.name", "is not implemented yet"),
+        ("background.threads", "is not applicable and has no effect: there is no such thread pool"),
+    ] {
+        let warnings = warnings(&format!("{key}=7"));
+        assert!(warnings.contains(&format!("{key} {expected}")), "{key}: {warnings}");
+    }
+    assert!(!warnings("background.threads=10").contains("background.threads"), "a default should cause no warning");
+}
+
+/// Regression test: `auto.leader.rebalance.enable=True` was valid, but disabled the feature.
+#[test]
+fn boolean_values_are_case_insensitive() {
+    let config = parse_config_with("auto.leader.rebalance.enable=True").unwrap();
+    assert_eq!(config.value("auto.leader.rebalance.enable"), Some("true"));
+}
+
+#[test]
+fn flushing_every_record_selects_fsync_durability() {
+    let resolve = |name: &str, value: &str| {
+        let overrides = [("durability", "pagecache"), (name, value)].map(|(k, v)| (k.to_owned(), v.to_owned()));
+        let config = TopicConfig::resolve(&|_| None, &overrides.into()).unwrap();
+        (config.durability, config.flush.map(|flush| flush.messages))
+    };
+    assert_eq!(resolve("flush.messages", "1"), (crate::Durability::Fsync, None));
+    assert_eq!(resolve("flush.ms", "0"), (crate::Durability::Fsync, None));
+    assert_eq!(resolve("flush.messages", "2"), (crate::Durability::PageCache, Some(2)));
+    assert_eq!(resolve("retention.ms", "2"), (crate::Durability::PageCache, None));
+}
+
+#[test]
+fn client_metrics_config_is_its_own_synonym() {
+    let entries = crate::describe_client_metrics(&BTreeMap::from([("metrics".to_owned(), "org".to_owned())]));
+    let synonyms: Vec<_> =
+        entries.iter().flat_map(|entry| &entry.synonyms).map(|one| (&*one.name, one.source)).collect();
+    assert_eq!(synonyms, [("metrics", ConfigSource::ClientMetrics)]);
 }
 
 #[test]

@@ -17,6 +17,15 @@ pub enum Durability {
     PageCache,
 }
 
+/// The limits on unsynced data of a topic with [`Durability::PageCache`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct FlushPolicy {
+    /// `flush.messages`: the number of appended records that starts a sync.
+    pub messages: i64,
+    /// `flush.ms`: the time after an append by which a sync starts.
+    pub interval_ms: i64,
+}
+
 /// `compression.type` with its level.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CompressionType {
@@ -41,8 +50,10 @@ pub struct TopicConfig {
     /// compression.type.
     pub compression: CompressionType,
     /// The topic's `durability` config, which determines whether records are synced to disk before they are
-    /// acknowledged.
+    /// acknowledged. `flush.messages=1` and `flush.ms=0` also select [`Durability::Fsync`], as they do in Kafka.
     pub durability: Durability,
+    /// When to sync in the background. `None` if every record is synced, or if neither limit is set.
+    pub flush: Option<FlushPolicy>,
     /// max.message.bytes.
     pub message_bytes_max: usize,
     /// max.decompressed.message.bytes.
@@ -63,6 +74,8 @@ pub struct TopicConfig {
     pub segment_bytes: u64,
     /// segment.ms.
     pub segment_ms: i64,
+    /// segment.jitter.ms.
+    pub segment_jitter_ms: i64,
     /// segment.index.bytes.
     pub segment_index_bytes: u64,
     /// index.interval.bytes.
@@ -127,6 +140,7 @@ impl TopicConfig {
             _ => None,
         };
         let size = |name: &str| source.get_i64(name).map(|number| u64::try_from(number).unwrap_or(0));
+        let (durability, flush) = source.durability_and_flush_policy()?;
         Ok(TopicConfig {
             is_compacted: list_items(&policy).any(|word| word == "compact"),
             delete: list_items(&policy).any(|word| word == "delete"),
@@ -134,10 +148,8 @@ impl TopicConfig {
                 "producer" => CompressionType::Producer,
                 _ => CompressionType::Codec { name, level: level.map(|level| level as i32) },
             },
-            durability: match source.get_string("durability").as_str() {
-                "pagecache" => Durability::PageCache,
-                _ => Durability::Fsync,
-            },
+            durability,
+            flush,
             message_bytes_max: size("max.message.bytes")? as usize,
             max_decompressed_bytes: size("max.decompressed.message.bytes")? as usize,
             log_append_time: source.get_string("message.timestamp.type") == "LogAppendTime",
@@ -148,6 +160,7 @@ impl TopicConfig {
             retention_bytes: source.get_i64("retention.bytes")?,
             segment_bytes: size("segment.bytes")?,
             segment_ms: source.get_i64("segment.ms")?,
+            segment_jitter_ms: source.get_i64("segment.jitter.ms")?,
             segment_index_bytes: size("segment.index.bytes")?,
             index_interval_bytes: size("index.interval.bytes")?,
             min_cleanable_ratio_ppm: (source.get_f64("min.cleanable.dirty.ratio")? * 1e6) as u64,
@@ -186,6 +199,15 @@ impl TopicConfigLookup<'_> {
 
     fn get_bool(&self, name: &str) -> bool {
         self.get_string(name).eq_ignore_ascii_case("true")
+    }
+
+    fn durability_and_flush_policy(&self) -> Result<(Durability, Option<FlushPolicy>), ConfigError> {
+        let flush = FlushPolicy { messages: self.get_i64("flush.messages")?, interval_ms: self.get_i64("flush.ms")? };
+        if self.get_string("durability") != "pagecache" || flush.messages <= 1 || flush.interval_ms <= 0 {
+            return Ok((Durability::Fsync, None));
+        }
+        let has_limit = flush.messages < i64::MAX || flush.interval_ms < i64::MAX;
+        Ok((Durability::PageCache, has_limit.then_some(flush)))
     }
 
     /// Returns a tiered topic's settings with special values resolved. For example, a `local.retention.ms` of -2 is

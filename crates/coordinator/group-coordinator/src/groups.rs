@@ -192,6 +192,18 @@ impl GroupShardState {
         &self.rebalance_history
     }
 
+    /// Returns the assignment interval in ms that applies to the ID `group` as a consumer group, a share group and a
+    /// streams group, in that order.
+    #[must_use]
+    pub fn assignment_intervals_ms(&self, group: &str) -> [i32; 3] {
+        let consumer = self.config_overrides.for_group(group).assignment_interval_ms;
+        [
+            self.settings.consumer.assignment_interval.effective_value(consumer),
+            self.share_configs.for_group(group).assignment_interval_ms,
+            self.streams_configs.group_config(group).assignment_interval_ms,
+        ]
+    }
+
     /// Applies a metadata update: deletes the offsets of deleted topics, and marks groups that use a changed topic for
     /// refresh.
     pub fn on_metadata(

@@ -3,7 +3,7 @@
 use crate::entry::{State, TransactionMetadata};
 use crate::{Record, Timer, TransactionShardState, TransactionalId, TxnReply};
 use coordinator_core::{CurrentTime, Effects, PendingRequestId};
-use types::ProducerId;
+use types::{ProducerId, Timestamp};
 
 /// The ListTransactions filter. An empty list matches all transactional IDs.
 #[derive(Clone, Debug, Default)]
@@ -12,16 +12,14 @@ pub struct ListTransactionsFilter {
     pub states: Vec<State>,
     /// The producer IDs to match.
     pub producers: Vec<ProducerId>,
-    /// Matches only transactions that have been open for longer than this many ms.
+    /// Matches only transactions that started more than this many ms ago (KIP-994). As in Kafka, that includes
+    /// transactions that have since completed.
     pub min_duration_ms: Option<i64>,
 }
 
 impl ListTransactionsFilter {
     fn matches(&self, now: CurrentTime, entry: &TransactionMetadata) -> bool {
-        let is_long = |ms| {
-            let is_open = entry.state == State::Ongoing || entry.state.is_prepared();
-            is_open && now.wall.millis_since(entry.started_at) > ms
-        };
+        let is_long = |ms| entry.started_at != Timestamp::NONE && now.wall.millis_since(entry.started_at) > ms;
         (self.states.is_empty() || self.states.contains(&entry.state))
             && (self.producers.is_empty() || self.producers.contains(&entry.producer.0))
             && self.min_duration_ms.is_none_or(is_long)

@@ -37,11 +37,6 @@ type ConfigValues = BTreeMap<String, String>;
 
 const MIN_ISR: &str = "min.insync.replicas";
 
-/// Configs that Kafka can change dynamically but that Thalweg reads only at startup. Dynamic changes to them are
-/// rejected, because accepting a change would wrongly imply that it had taken effect.
-const STARTUP_ONLY_CONFIGS: [&str; 4] =
-    ["config.providers", "listeners", "listener.security.protocol.map", "principal.builder.class"];
-
 impl Controller {
     /// Handles IncrementalAlterConfigs. `author` identifies the requesting user, who is recorded if the request changes
     /// a group's dead-letter configs.
@@ -304,7 +299,10 @@ impl Controller {
                 if fits {
                     Ok(())
                 } else {
-                    Err(format!("{key} must be at most {max} (group.streams.max.standby.replicas)").into())
+                    Err(format!(
+                        "{key} must be less than or equal to group.streams.max.standby.replicas, which is {max}"
+                    )
+                    .into())
                 }
             }
             _ => Ok(()),
@@ -469,12 +467,10 @@ fn check_update_modes(name: &str, values: &ConfigValues) -> Result<(), ApiError>
         ))
     };
     let is_fixed = |key: &str, row: &ConfigDef| {
-        (row.update == DynamicUpdateMode::ReadOnly && !is_of_listener(key))
+        (row.supported_update_mode() == DynamicUpdateMode::ReadOnly && !is_of_listener(key))
             || row.support == ConfigSupport::UnsafeToIgnore
     };
-    reject("dynamically", &|key| {
-        STARTUP_ONLY_CONFIGS.contains(&key) || broker_config_def(key).is_none_or(|row| is_fixed(key, row))
-    })?;
+    reject("dynamically", &|key| broker_config_def(key).is_none_or(|row| is_fixed(key, row)))?;
     reject("without a listener prefix (use listener.name.NAME.CONFIG)", &is_ssl_store_config)?;
     let is_one_brokers = |key: &str| {
         is_of_listener(key) || broker_config_def(key).is_some_and(|row| row.update == DynamicUpdateMode::PerBroker)

@@ -1,7 +1,9 @@
 //! Kafka's validation rules for dynamic broker config changes, in addition to those applied at startup.
 
 use crate::Controller;
+use crate::partition_change::LeaderElectionType;
 use config::{list_items, node_row};
+use metadata::TopicImage;
 use types::ConfigError;
 
 impl Controller {
@@ -30,6 +32,12 @@ impl Controller {
                 None => Ok(()),
             },
         }
+    }
+
+    /// Returns whether an out-of-sync replica may become the leader of a partition of `topic`.
+    #[must_use]
+    pub fn allows_unclean_election(&self, topic: &TopicImage) -> bool {
+        self.election_type_for(topic) == LeaderElectionType::Unclean
     }
 
     /// Checks that one config change at most doubles or halves the size of a thread pool.

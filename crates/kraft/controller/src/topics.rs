@@ -168,7 +168,7 @@ impl Controller {
         charge_partition_budget(budget, i32::try_from(topic.assignments.len()).unwrap_or(i32::MAX))?;
         let mut by_index = BTreeMap::new();
         for assignment in &topic.assignments {
-            if by_index.insert(assignment.partition_index, self.check_replicas(&assignment.broker_ids)?).is_some() {
+            if by_index.insert(assignment.partition_index, self.check_new_replicas(&assignment.broker_ids)?).is_some() {
                 let reason =
                     format!("Found multiple manual partition assignments for partition {}", assignment.partition_index);
                 return Err(ApiError::new(ErrorCode::InvalidReplicaAssignment, reason));
@@ -181,6 +181,7 @@ impl Controller {
         Ok(by_index.into_values().collect())
     }
 
+    /// Validates a replica list: it must name one or more distinct, registered brokers, which may be fenced.
     pub(crate) fn check_replicas(&self, ids: &[i32]) -> Result<Vec<NodeId>, ApiError> {
         let invalid = |reason: String| Err(ApiError::new(ErrorCode::InvalidReplicaAssignment, reason));
         if ids.is_empty() {
@@ -197,12 +198,18 @@ impl Controller {
                 ));
             }
         }
-        if !ids.iter().any(|id| self.image.is_isr_eligible(NodeId(*id), BrokerEpoch::NONE)) {
-            return invalid(
-                "All brokers specified in the manual partition assignment are fenced or in controlled shutdown.".into(),
-            );
-        }
         Ok(ids.iter().copied().map(NodeId).collect())
+    }
+
+    /// Validates the manual assignment of a new partition, which also needs a broker that can lead it.
+    fn check_new_replicas(&self, ids: &[i32]) -> Result<Vec<NodeId>, ApiError> {
+        let replicas = self.check_replicas(ids)?;
+        if !replicas.iter().any(|node| self.image.is_isr_eligible(*node, BrokerEpoch::NONE)) {
+            let reason =
+                "All brokers specified in the manual partition assignment are fenced or in controlled shutdown.";
+            return Err(ApiError::new(ErrorCode::InvalidReplicaAssignment, reason));
+        }
+        Ok(replicas)
     }
 
     fn create_validated_topic(
@@ -465,9 +472,10 @@ impl Controller {
                 );
                 return Err(ApiError::new(ErrorCode::InvalidReplicaAssignment, reason));
             }
-            Some(manual_assignments) => {
-                manual_assignments.iter().map(|one| self.check_replicas(&one.broker_ids)).collect::<Result<_, _>>()?
-            }
+            Some(manual_assignments) => manual_assignments
+                .iter()
+                .map(|one| self.check_new_replicas(&one.broker_ids))
+                .collect::<Result<_, _>>()?,
             None => self.place_partitions(more as usize, factor)?,
         };
         let new = |(replicas, index): (&Vec<NodeId>, i32)| self.new_partition(id, index, replicas, LeaderEpoch(0));

@@ -8,11 +8,13 @@
 //! Data that no request is waiting for is synced within [`LAG_MS_MAX`]. As a result, `acks=1` traffic costs only an
 //! occasional sync and does not enlarge the group commits that other requests wait for.
 //!
-//! A partition is queued at most twice, so the queue is bounded by the number of partitions. The `Committer` does not
-//! access logs directly. It works through the [`GroupCommitMember`] trait, whose implementors are called members.
+//! A partition is queued at most twice and has one scheduled sync, so the queue is bounded by the number of partitions.
+//! The `Committer` does not access logs directly. It works through the [`GroupCommitMember`] trait, whose implementors
+//! are called members.
 
 use parking_lot::{Condvar, Mutex, MutexGuard};
 use partition_log::{DiskError, PendingLogSync};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use types::{Clock, MonotonicTime};
@@ -55,6 +57,8 @@ struct CommitQueue {
     /// `deferred_deadline`.
     deferred_members: Vec<Arc<dyn GroupCommitMember>>,
     deferred_deadline: Option<MonotonicTime>,
+    /// The members to sync at a later time. See [`Committer::enqueue_at`].
+    scheduled_members: BTreeMap<MonotonicTime, Vec<Arc<dyn GroupCommitMember>>>,
     /// Pending timers, each with its deadline and the partition to notify. Deadlines are only a few milliseconds away.
     /// See [`Committer::set_timer`].
     timers: Vec<(MonotonicTime, Arc<dyn GroupCommitMember>)>,
@@ -122,6 +126,7 @@ impl CommitQueue {
         !self.dirty_members.is_empty()
             || (self.failure.is_some() && !self.is_failure_reported)
             || self.is_deferred_due(now)
+            || self.scheduled_members.keys().next().is_some_and(|due| *due <= now || self.is_closing)
     }
 
     /// Returns whether the partitions in `deferred_members` must be synced to disk now. This is the case if their
@@ -133,7 +138,8 @@ impl CommitQueue {
     /// Returns the earliest time at which a timer expires or the partitions in `deferred_members` must be synced to
     /// disk.
     fn next_deadline(&self) -> Option<MonotonicTime> {
-        self.timers.iter().map(|(at, _)| *at).chain(self.deferred_deadline).min()
+        let scheduled = self.scheduled_members.keys().next().copied();
+        self.timers.iter().map(|(at, _)| *at).chain(self.deferred_deadline).chain(scheduled).min()
     }
 
     fn take_members(&mut self, now: MonotonicTime) -> Vec<Arc<dyn GroupCommitMember>> {
@@ -142,6 +148,9 @@ impl CommitQueue {
         if self.is_deferred_due(now) {
             members.append(&mut self.deferred_members);
             self.deferred_deadline = None;
+        }
+        while let Some(due) = self.scheduled_members.first_entry().filter(|due| *due.key() <= now || self.is_closing) {
+            members.extend(due.remove());
         }
         members
     }
@@ -250,6 +259,17 @@ impl Committer {
         }
     }
 
+    /// Queues a partition to be synced to disk at time `at`, or when the `Committer` is closed.
+    pub fn enqueue_at(&self, at: MonotonicTime, member: Arc<dyn GroupCommitMember>) {
+        let mut queue = self.queue.lock();
+        let is_first = queue.next_deadline().is_none_or(|due| at < due);
+        queue.scheduled_members.entry(at).or_default().push(member);
+        drop(queue);
+        if is_first {
+            self.wakeup.notify_one();
+        }
+    }
+
     /// Returns the current time of the node's monotonic clock.
     pub fn now(&self) -> MonotonicTime {
         self.clock.monotonic()
@@ -273,7 +293,7 @@ impl Committer {
     pub fn drop_queued_members(&self) {
         let mut queue = self.queue.lock();
         let waiting = (std::mem::take(&mut queue.dirty_members), std::mem::take(&mut queue.deferred_members));
-        let reminders = std::mem::take(&mut queue.timers);
+        let reminders = (std::mem::take(&mut queue.timers), std::mem::take(&mut queue.scheduled_members));
         queue.deferred_deadline = None;
         drop(queue);
         drop((waiting, reminders));

@@ -426,7 +426,7 @@ impl Log {
             Some(first) => header.max_timestamp.millis_since(first),
             None => now.millis_since(segment.init_first_append_time(now)),
         };
-        Ok(age > config.segment_ms)
+        Ok(age > config.max_segment_age_ms(partition_dir.name(), segment.base))
     }
 
     /// Starts a new segment at the log end offset, unless the active segment is empty.

@@ -1,5 +1,7 @@
 //! Log configuration.
 
+use types::{Offset, SeededRng};
+
 /// The configuration of a log, derived from its topic configs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogConfig {
@@ -7,6 +9,8 @@ pub struct LogConfig {
     pub segment_bytes: u64,
     /// `segment.ms`.
     pub segment_ms: i64,
+    /// `segment.jitter.ms`: the maximum time by which a segment is rolled earlier than `segment_ms`.
+    pub segment_jitter_ms: i64,
     /// `segment.index.bytes`.
     pub segment_index_bytes: u64,
     /// `index.interval.bytes`.
@@ -40,12 +44,27 @@ pub struct LogConfig {
     pub disabled_checks: DisabledSafetyChecks,
 }
 
+impl LogConfig {
+    /// Returns the age in ms beyond which a segment is rolled. The jitter is derived from the partition directory's name
+    /// and the segment's base offset, so it differs between partitions and needs no state.
+    pub(crate) fn max_segment_age_ms(&self, partition: &str, base_offset: Offset) -> i64 {
+        let max_jitter_ms = self.segment_jitter_ms.min(self.segment_ms);
+        if max_jitter_ms <= 0 {
+            return self.segment_ms;
+        }
+        let mix = |seed: u64, byte: u8| seed.wrapping_mul(257).wrapping_add(u64::from(byte));
+        let random = SeededRng::new(partition.bytes().fold(base_offset.0.unsigned_abs(), mix)).next_u64();
+        self.segment_ms - (random % max_jitter_ms.unsigned_abs()).cast_signed()
+    }
+}
+
 impl Default for LogConfig {
     /// Returns Kafka's defaults.
     fn default() -> Self {
         Self {
             segment_bytes: 1 << 30,
             segment_ms: 7 * 24 * 3_600_000,
+            segment_jitter_ms: 0,
             segment_index_bytes: 10 << 20,
             index_interval_bytes: 4_096,
             retention_ms: 7 * 24 * 3_600_000,

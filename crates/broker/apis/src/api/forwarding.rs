@@ -45,8 +45,11 @@ where
     let principal = caller.principal().to_string();
     let spend = |partitions| caller.quota_manager().charge_mutations(caller, now, partitions);
     let by = RequestCaller { principal: &principal, host: Some(caller.address()), charge_quota: &spend };
-    let mut changed = Vec::new();
-    let see = |before: &MetadataImage, records: &[_]| changed = change_logging::describe_changes(before, records);
+    let (mut changed, mut warnings) = (Vec::new(), Vec::new());
+    let see = |before: &MetadataImage, records: &[_]| {
+        changed = change_logging::describe_changes(before, records);
+        warnings = change_logging::no_effect_warnings(records);
+    };
     let deadline = Instant::now() + timeout;
     let decided =
         tokio::time::timeout_at(deadline, context.controller.submit_and_inspect(by, version, request, see)).await;
@@ -58,6 +61,7 @@ where
     };
     let (reply, decided) = decided.map_err(busy)??;
     change_logging::log_changes(caller, &changed);
+    warnings.iter().for_each(|warning| tracing::warn!(by = %caller, "{warning}"));
     let committed = tokio::time::timeout_at(deadline, context.controller.wait_for_commit(decided)).await;
     if decided.records >= LARGE_CHANGE_MIN_RECORDS {
         (context.release_memory)(true);

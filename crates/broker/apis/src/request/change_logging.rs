@@ -35,6 +35,25 @@ pub(crate) fn describe_changes(before: &MetadataImage, records: &[VersionedRecor
     limit_messages(others.chain(grown))
 }
 
+/// Returns a warning for each config that `records` set although it has no effect.
+pub(crate) fn no_effect_warnings(records: &[VersionedRecord]) -> Vec<String> {
+    let warnings = records.iter().filter_map(|(record, _)| {
+        let MetadataRecord::Config(config) = record else { return None };
+        let (name, value) = (&*config.name, config.value.as_deref()?);
+        let row = match config.resource_type {
+            2 => config::topic_row(name),
+            4 if name == "unclean.leader.election.enable" && !config.resource_name.is_empty() => {
+                return Some(format!("{name} has no effect on a single broker: set it for a topic or for all brokers"));
+            }
+            4 => config::broker_config_def(name),
+            32 => config::group_row(name),
+            _ => None,
+        };
+        row?.no_effect_warning(&truncate_and_escape(name), value)
+    });
+    warnings.take(MAX_LOGGED_CHANGES).collect()
+}
+
 /// Returns at most `MAX_LOGGED_CHANGES` messages. If there are more, adds a final message with the number omitted.
 pub(crate) fn limit_messages(mut all: impl Iterator<Item = String>) -> Vec<String> {
     let mut messages: Vec<String> = all.by_ref().take(MAX_LOGGED_CHANGES).collect();

@@ -12,7 +12,7 @@ use config::NodeConfig;
 use controller::DeadLetterAuthor;
 use metadata::MetadataImage;
 use network::PeerRequest;
-use node_context::broker_config;
+use node_context::DynamicConfig;
 use parking_lot::Mutex;
 use partition::partition::{Isolation, Partition, ReadRequest};
 use protocol::messages::produce_request::{PartitionProduceData, ProduceRequest, TopicProduceData};
@@ -113,7 +113,7 @@ fn split_range(dead: DeadLetterRange) -> impl Iterator<Item = DeadLetterRange> {
 /// Returns the reason that `topic` cannot be used as a dead-letter topic, if any.
 pub(super) fn topic_rejection_reason(config: &NodeConfig, image: &MetadataImage, topic: &str) -> Option<String> {
     let prefix = "errors.deadletterqueue.topic.name.prefix";
-    let starts_with = broker_config(config, image, prefix).unwrap_or_default();
+    let starts_with = DynamicConfig::new(config, image).dead_letter_topic_prefix();
     if !topic.starts_with(&*starts_with) || topic.starts_with("__") {
         return Some(format!(
             "the topic name must start with `{starts_with}` (set by {prefix}) and must not start with `__`"
@@ -122,11 +122,15 @@ pub(super) fn topic_rejection_reason(config: &NodeConfig, image: &MetadataImage,
     if image.topics().by_name(topic).is_none() {
         return Some("the topic does not exist".to_owned());
     }
-    if image.configs(2, topic).any(|(name, value)| name.ends_with(".schema.validation") && value.trim() == "true") {
+    if image
+        .configs(2, topic)
+        .any(|(name, value)| name.ends_with(".schema.validation") && value.trim().eq_ignore_ascii_case("true"))
+    {
         return Some("the topic has schema validation enabled, which could reject dead-letter records".to_owned());
     }
     let allows = "errors.deadletterqueue.group.enable";
-    let is_allowed = image.configs(2, topic).any(|(name, value)| name == allows && value.trim() == "true");
+    let is_allowed =
+        image.configs(2, topic).any(|(name, value)| name == allows && value.trim().eq_ignore_ascii_case("true"));
     (!is_allowed).then(|| format!("the topic's {allows} config is not set to true"))
 }
 

@@ -1,5 +1,5 @@
 //! Throttles the log cleaner. The cleaner sleeps for as long as it has worked, so it uses at most half a core. Its I/O
-//! never exceeds `log.cleaner.io.max.bytes.per.second`.
+//! never exceeds `log.cleaner.io.max.bytes.per.second`, whose changes also apply to a compaction in progress.
 //! CPU-bound work runs at idle priority. At normal priority, each thread that handles a produce request could have to
 //! wait for one of the cleaner's time slices, which nearly triples the p99 produce latency.
 //! Disk I/O runs at normal priority, because other threads may be waiting for file system locks that the cleaner holds.
@@ -7,6 +7,7 @@
 
 use super::CleanerThreadControl;
 use crate::ReplicaManager;
+use node_context::DynamicConfig;
 use partition_log::CompactionThrottle;
 use std::cell::Cell;
 use std::time::Duration;
@@ -28,8 +29,12 @@ const NORMAL_PRIORITY_PHASES: u32 = 16;
 pub(super) struct CleanerThrottle<'a> {
     clock: &'a dyn Clock,
     thread: CleanerThreadControl<'a>,
-    bytes_per_second: f64,
-    started_at: MonotonicTime,
+    /// Returns the configured rate limit in bytes per second.
+    configured_limit: Box<dyn Fn() -> f64 + 'a>,
+    bytes_per_second: Cell<f64>,
+    /// When `bytes_per_second` took effect.
+    started_at: Cell<MonotonicTime>,
+    /// The bytes read or written since `started_at`.
     bytes: Cell<u64>,
     /// When the last sleep ended.
     last_sleep_end: Cell<MonotonicTime>,
@@ -41,22 +46,19 @@ pub(super) struct CleanerThrottle<'a> {
 
 impl<'a> CleanerThrottle<'a> {
     pub(super) fn new(manager: &'a ReplicaManager, thread: CleanerThreadControl<'a>) -> Self {
-        let limit =
-            manager.context.config.value("log.cleaner.io.max.bytes.per.second").and_then(|value| value.parse().ok());
-        Self::with_rate_limit(
-            manager.context.clock.as_ref(),
-            thread,
-            limit.filter(|limit| *limit > 0.0).unwrap_or(f64::MAX),
-        )
+        let context = &manager.context;
+        let limit = || DynamicConfig::new(&context.config, &context.quorum.borrow_image()).cleaner_bytes_per_second();
+        Self::with_rate_limit(context.clock.as_ref(), thread, limit)
     }
 
-    fn with_rate_limit(clock: &'a dyn Clock, thread: CleanerThreadControl<'a>, bytes_per_second: f64) -> Self {
+    fn with_rate_limit(clock: &'a dyn Clock, thread: CleanerThreadControl<'a>, limit: impl Fn() -> f64 + 'a) -> Self {
         let now = clock.monotonic();
         Self {
             clock,
             thread,
-            bytes_per_second,
-            started_at: now,
+            bytes_per_second: Cell::new(limit()),
+            configured_limit: Box::new(limit),
+            started_at: Cell::new(now),
             bytes: Cell::new(0),
             last_sleep_end: Cell::new(now),
             idle_priority_since: Cell::new(None),
@@ -69,14 +71,23 @@ impl<'a> CleanerThrottle<'a> {
     fn throttle_io(&self, bytes: u64) {
         self.bytes.set(self.bytes.get() + bytes);
         let worked = self.clock.monotonic().since(self.last_sleep_end.get());
-        let seconds = self.bytes.get() as f64 / self.bytes_per_second;
-        let min_elapsed = Duration::try_from_secs_f64(seconds).unwrap_or(Duration::MAX);
         let mut should_continue = (self.thread.sleep)(worked.min(MAX_CPU_THROTTLE_SLEEP));
         while should_continue {
-            let left = min_elapsed.saturating_sub(self.clock.monotonic().since(self.started_at));
+            let left = self.rate_limit_delay();
             should_continue = (self.thread.sleep)(left.min(MAX_THROTTLE_SLEEP)) && left > MAX_THROTTLE_SLEEP;
         }
         self.last_sleep_end.set(self.clock.monotonic());
+    }
+
+    /// Returns how long the cleaner must sleep to stay within the rate limit. A new limit applies only to later I/O.
+    fn rate_limit_delay(&self) -> Duration {
+        let (now, limit) = (self.clock.monotonic(), (self.configured_limit)());
+        if self.bytes_per_second.replace(limit).to_bits() != limit.to_bits() {
+            self.started_at.set(now);
+            self.bytes.set(0);
+        }
+        let min_elapsed = Duration::try_from_secs_f64(self.bytes.get() as f64 / limit).unwrap_or(Duration::MAX);
+        min_elapsed.saturating_sub(now.since(self.started_at.get()))
     }
 }
 
@@ -132,7 +143,7 @@ mod tests {
         let throttle = CleanerThrottle::with_rate_limit(
             &clock,
             CleanerThreadControl { sleep: &pause, set_idle_priority: &|_| () },
-            bytes_per_second,
+            || bytes_per_second,
         );
         for ms in work_ms {
             clock.advance(*ms);
@@ -159,6 +170,24 @@ mod tests {
     }
 
     #[test]
+    fn changed_rate_limit_applies_to_a_sleeping_cleaner() {
+        let (clock, limit) = (ManualClock::default(), Cell::new(1.0));
+        let pause = |time: Duration| {
+            clock.advance(time.as_millis() as u64);
+            if !time.is_zero() {
+                limit.set(500.0);
+            }
+            true
+        };
+        let thread = CleanerThreadControl { sleep: &pause, set_idle_priority: &|_| () };
+        let (throttle, started) = (CleanerThrottle::with_rate_limit(&clock, thread, || limit.get()), clock.monotonic());
+        throttle.maybe_throttle(1_000);
+        assert_eq!(clock.monotonic().since(started), Duration::from_secs(1));
+        throttle.maybe_throttle(1_000);
+        assert_eq!(clock.monotonic().since(started), Duration::from_secs(3));
+    }
+
+    #[test]
     fn cleaner_does_not_sleep_after_shutdown() {
         let (clock, sleeps) = (ManualClock::default(), Cell::new(0));
         let pause = |_| {
@@ -168,7 +197,7 @@ mod tests {
         let throttle = CleanerThrottle::with_rate_limit(
             &clock,
             CleanerThreadControl { sleep: &pause, set_idle_priority: &|_| () },
-            0.001,
+            || 0.001,
         );
         throttle.maybe_throttle(1_000);
         assert_eq!((sleeps.get(), clock.monotonic().0), (1, 0));
@@ -181,7 +210,7 @@ mod tests {
         let throttle = CleanerThrottle::with_rate_limit(
             &clock,
             CleanerThreadControl { sleep: &|_| true, set_idle_priority: &in_spare_time },
-            f64::MAX,
+            || f64::MAX,
         );
         let stretch = |ms: u64| {
             throttle.maybe_throttle(1_000);

@@ -271,6 +271,7 @@ impl Partition {
             return Ok(AppendOutcome::new(appended, epoch, &state));
         }
         let end = state.log.log_end();
+        self.apply_flush_policy(&mut state, end.0 - appended.first_offset.0);
         // Do not notify the high watermark listener here, because it reads the high watermark itself after each of its
         // appends.
         let mut woken = if state.replica.on_appended(end) { state.take_ready_waiters() } else { Vec::new() };

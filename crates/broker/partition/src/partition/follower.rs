@@ -74,6 +74,7 @@ impl Partition {
         }
         let end = state.log.log_end();
         state.replica.on_appended(end);
+        self.apply_flush_policy(&mut state, end.0 - before.0);
         let woken =
             if state.replica.on_fetch_response(high_watermark) { state.take_ready_waiters() } else { Vec::new() };
         // Request the deletion of the records below the leader's log start offset.

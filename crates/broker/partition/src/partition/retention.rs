@@ -75,6 +75,11 @@ impl Partition {
         })
     }
 
+    /// Drops the state of producers that have been idle for `producer.id.expiration.ms`.
+    pub fn expire_producers(&self, now: MonotonicTime) {
+        self.lock().log.expire_producers(now);
+    }
+
     /// Applies retention and expires idle producers.
     pub fn run_maintenance(&self, now: MonotonicTime, wall: Timestamp) -> Option<DelayedDeletion> {
         let mut state = self.lock();

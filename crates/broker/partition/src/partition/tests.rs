@@ -177,6 +177,36 @@ fn run_group_commit(disk: &FaultyMemDisk, committer: &Committer) -> bool {
 }
 
 #[test]
+fn flush_messages_and_flush_ms_sync_pagecache_topics() {
+    let disk = FaultyMemDisk::new(1);
+    disk.create_dir(Path::new("/d")).unwrap();
+    let clock = Arc::new(ManualClock::default());
+    let committer = Arc::new(Committer::new(Arc::clone(&clock) as Arc<dyn types::Clock>));
+    let partition = new_leader_partition(&disk, &committer, 0);
+    let overrides = [("durability", "pagecache"), ("flush.messages", "3"), ("flush.ms", "500")];
+    let overrides = overrides.map(|(name, value)| (name.to_owned(), value.to_owned()));
+    let topic = Arc::new(TopicConfig::resolve(&|_| None, &overrides.into()).unwrap());
+    partition.reconfigure(Arc::clone(&topic), log_config(&topic, 86_400_000).into());
+    let syncs_after = |appends: usize, ms: u64| {
+        for _ in 0..appends {
+            partition.append_internal(&sample_batch(), Timestamp(0)).unwrap();
+        }
+        clock.advance(ms);
+        run_group_commit(&disk, &committer) && partition.take_pending_sync(&committer).unwrap().is_none()
+    };
+    assert!(!syncs_after(1, 499) && syncs_after(0, 1), "flush.ms should start a sync");
+    assert!(!syncs_after(0, 10_000), "an idle log should not be synced");
+    assert!(!syncs_after(1, 0) && syncs_after(1, 0), "the third record should start a sync");
+    elect_leader(&partition, 2, 1, (2, 2));
+    let mut batch = sample_batch();
+    batch[..8].copy_from_slice(&3_i64.to_be_bytes());
+    batch[12..16].copy_from_slice(&1_i32.to_be_bytes());
+    assert!(syncs_after(0, 500));
+    partition.append_as_follower(LeaderEpoch(1), &batch, Offset(3), Offset::ZERO, Timestamp(0)).unwrap();
+    assert!(!syncs_after(0, 499) && syncs_after(0, 1), "a follower should sync too");
+}
+
+#[test]
 fn acks_1_records_are_synced_on_demand_or_after_a_delay() {
     let disk = FaultyMemDisk::new(1);
     disk.create_dir(Path::new("/d")).unwrap();

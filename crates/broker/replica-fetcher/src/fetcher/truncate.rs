@@ -4,7 +4,7 @@
 
 use super::{Fetcher, REQUEST_TIMEOUT};
 use crate::PartitionKey;
-use node_context::broker_config;
+use node_context::DynamicConfig;
 use partition::flush::write_offset_checkpoint;
 use partition::partition::{FetchPosition, Partition};
 use partition_log::checkpoint_name::{
@@ -129,11 +129,8 @@ impl Fetcher {
             let reason = "the leader moved its records to tiered storage, which is disabled on this node";
             ApiError::new(ErrorCode::KafkaStorageError, reason)
         })?;
-        let is_late = {
-            let image = self.deps.context.quorum.borrow_image();
-            let value = broker_config(&self.deps.context.config, &image, "follower.fetch.last.tiered.offset.enable");
-            value.is_some_and(|value| value.eq_ignore_ascii_case("true"))
-        };
+        let is_late = DynamicConfig::new(&self.deps.context.config, &self.deps.context.quorum.borrow_image())
+            .follower_starts_at_last_tiered_offset();
         let timestamp = if is_late { EARLIEST_PENDING_UPLOAD_TIMESTAMP } else { EARLIEST_LOCAL_TIMESTAMP };
         let (log_start, timestamp) = (
             self.list_leader_offset(partition, EARLIEST_TIMESTAMP).await?,

@@ -55,6 +55,7 @@ pub(super) struct UnstartedNode {
     /// The listener sockets, bound but not yet listening, in the order of `addresses`. Empty if the node uses no
     /// sockets and receives request frames directly from its owner.
     pub(super) sockets: Vec<network::Listener>,
+    pub(super) connection_quotas: Arc<ConnectionQuotas>,
     pub(super) registration: RegistrationRequests,
     /// Whether the quorum may have other nodes. If so, the broker is not yet registered or serving.
     pub(super) is_cluster: bool,
@@ -178,7 +179,7 @@ fn assemble_node(
         recently_fenced_brokers: policies.recently_fenced,
         schemas: OnceLock::new(),
     });
-    Ok(UnstartedNode { broker, addresses, sockets, registration, is_cluster })
+    Ok(UnstartedNode { broker, addresses, sockets, connection_quotas: policies.quotas, registration, is_cluster })
 }
 
 /// Loads the metadata log and checks that the configuration is consistent with it.

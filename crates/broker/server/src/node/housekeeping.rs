@@ -5,7 +5,7 @@
 use super::interval::IntervalTimer;
 use apis::Broker;
 use log_dirs::LogDirHandle;
-use node_context::lifecycle_stage;
+use node_context::{DynamicConfig, lifecycle_stage};
 use partition::flush::write_offset_checkpoint;
 use partition_log::checkpoint_name;
 use raft_runtime::SnapshotConfig;
@@ -19,6 +19,9 @@ const WAL_RETIRE_INTERVAL_MS: i64 = 5_000;
 /// How often memory that has been unused for a while is returned to the operating system. This needs a timer, because
 /// the allocator returns memory by itself only while the process is allocating.
 const MEMORY_RELEASE_INTERVAL_MS: i64 = 2_000;
+
+/// The minimum interval between checks for expired producer IDs.
+const PRODUCER_EXPIRATION_MIN_INTERVAL_MS: i64 = 500;
 
 /// Removes the files of deleted segments and topics whose deletion delay has passed. Stops early if `should_continue`
 /// returns false.
@@ -34,6 +37,7 @@ pub(crate) struct HousekeepingState {
     /// True until the broker is unfenced for the first time.
     is_starting: bool,
     retention: IntervalTimer,
+    producers_expired_at: MonotonicTime,
     hw_checkpoint_interval: IntervalTimer,
     recovery_points: IntervalTimer,
     wal_retire_interval: IntervalTimer,
@@ -49,6 +53,7 @@ impl HousekeepingState {
         Self {
             is_starting: !broker.context.was_ever_unfenced(),
             retention: every("log.retention.check.interval.ms"),
+            producers_expired_at: now,
             hw_checkpoint_interval: every("replica.high.watermark.checkpoint.interval.ms"),
             recovery_points: every("log.flush.offset.checkpoint.interval.ms"),
             wal_retire_interval: IntervalTimer::new(now, WAL_RETIRE_INTERVAL_MS),
@@ -89,6 +94,20 @@ impl HousekeepingState {
         }
         if self.retention.is_due(now) {
             self.enforce_retention(now, wall);
+            self.producers_expired_at = now;
+        }
+        self.maybe_expire_producers(now);
+    }
+
+    /// Expires idle producers ten times per `producer.id.expiration.ms`. The retention check expires them too, so this
+    /// adds work only if that config is short.
+    fn maybe_expire_producers(&mut self, now: MonotonicTime) {
+        let context = &self.broker.context;
+        let expiration_ms =
+            DynamicConfig::new(&context.config, &context.quorum.borrow_image()).producer_id_expiration_ms();
+        if now >= self.producers_expired_at.plus_millis((expiration_ms / 10).max(PRODUCER_EXPIRATION_MIN_INTERVAL_MS)) {
+            self.producers_expired_at = now;
+            self.broker.replica_manager.partitions.all().iter().for_each(|partition| partition.expire_producers(now));
         }
     }
 

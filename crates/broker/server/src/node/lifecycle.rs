@@ -7,8 +7,11 @@
 //! - `SERVING` to `CONTROLLED_SHUTDOWN`: controlled shutdown starts.
 //! - `CONTROLLED_SHUTDOWN` to `SHUTDOWN_APPROVED`: a heartbeat response allows the broker to shut down.
 //!
-//! Invariant: no heartbeat is sent after `SHUTDOWN_APPROVED`, because an Apache Kafka controller would unfence the
-//! broker again.
+//! Invariants:
+//!
+//! - No heartbeat is sent after `SHUTDOWN_APPROVED`, because an Apache Kafka controller would unfence the broker again.
+//! - A broker that has left `STARTING` never registers over another process with its ID. It halts instead, because it
+//!   would otherwise take the ID back, with outdated logs, as soon as its replacement is fenced.
 
 mod controller_registrar;
 mod registration_deadlines;
@@ -316,7 +319,16 @@ impl BrokerLifecycle {
                     self.start_serving();
                 }
             }
-            // The controller has no registration for this broker, or has one for another incarnation.
+            (_, ErrorCode::StaleBrokerEpoch) if self.broker.context.was_ever_unfenced() => {
+                let (node, epoch) = (self.broker.context.node_id, self.broker.context.epoch.load(Ordering::Acquire));
+                self.broker.context.halt.set(format!(
+                    "broker {node} has been replaced: the controller no longer accepts its epoch {epoch}, because \
+                     another process registered with node.id {node} or the broker was unregistered. Do not restart \
+                     this node while its replacement is in use"
+                ));
+            }
+            // The controller has no registration for this broker. During startup, it may instead have accepted a
+            // delayed registration request from this broker's previous process.
             (_, ErrorCode::StaleBrokerEpoch | ErrorCode::BrokerIdNotRegistered) => {
                 tracing::warn!(?code, "the controller does not recognize this broker; registering again");
                 self.stage = LifecycleStage::New;

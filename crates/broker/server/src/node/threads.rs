@@ -12,7 +12,7 @@ use coordinator_runtime::coordinators::CoordinatorStateMachine;
 use coordinator_runtime::lag;
 use group_coordinator::GroupShardState;
 use network::{ConnectionLoop, ShutdownSignal, ShutdownTrigger};
-use node_context::lifecycle_stage;
+use node_context::{DynamicConfig, lifecycle_stage};
 use partition::flush::sync_group_commit;
 use partition::{cleaner, flush};
 use partition_log::PendingLogSync;
@@ -24,6 +24,7 @@ use std::sync::atomic::Ordering;
 use std::thread::JoinHandle;
 use std::time::Duration;
 use tokio::sync::{oneshot, watch};
+use types::MonotonicTime;
 
 /// Number of threads that read file ranges that are not in the page cache. More would only add disk seeks.
 const COLD_READ_THREADS: usize = 2;
@@ -35,6 +36,13 @@ pub(super) const SHORT_TICK_INTERVAL: Duration = Duration::from_millis(10);
 const CONTROLLER_LOOP_NAME: &str = "controller-loop";
 /// How often key and certificate files are checked for changes.
 const CREDENTIALS_INTERVAL: Duration = Duration::from_secs(5);
+
+/// How often a sleeping log cleaner checks whether `log.cleaner.backoff.ms` has changed.
+const CLEANER_BACKOFF_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+fn cleaner_backoff(broker: &Broker) -> Duration {
+    DynamicConfig::new(&broker.context.config, &broker.context.quorum.borrow_image()).cleaner_backoff()
+}
 
 impl Node {
     /// Starts the event loops. Returns the client listeners, which stay closed until the broker is ready.
@@ -299,12 +307,19 @@ impl Node {
     /// Prepares the log cleaner for one log directory. Each directory has its own, so that no disk waits for another.
     fn register_cleaner_thread(&mut self, at: usize) {
         let (broker, stop) = (Arc::clone(&self.broker), Arc::clone(&self.stop_signal));
-        let backoff =
-            Duration::from_millis(u64::try_from(broker.context.config.get_i64("log.cleaner.backoff.ms")).unwrap_or(0));
         let mut is_new = true;
+        // The time slept since the cleaner last found nothing to compact.
+        let mut slept: Option<Duration> = None;
         let body = self.tick_loop(move |_| {
             if std::mem::take(&mut is_new) {
                 thread_priority::lower_priority();
+            }
+            if let Some(slept) = &mut slept {
+                let pause = cleaner_backoff(&broker).saturating_sub(*slept).min(CLEANER_BACKOFF_CHECK_INTERVAL);
+                *slept += pause;
+                if !pause.is_zero() {
+                    return pause;
+                }
             }
             let pause = |time: Duration| {
                 let mut is_stopping = stop.0.lock();
@@ -315,16 +330,17 @@ impl Node {
             };
             let thread =
                 cleaner::CleanerThreadControl { sleep: &pause, set_idle_priority: &thread_priority::set_idle_priority };
-            if cleaner::clean_dirtiest_log(&broker.replica_manager, at, thread) { Duration::ZERO } else { backoff }
+            slept = (!cleaner::clean_dirtiest_log(&broker.replica_manager, at, thread)).then_some(Duration::ZERO);
+            Duration::ZERO
         });
         // Until the cleaner thread has started, check for compacted topics only once per cleaner backoff interval. That
         // is as often as an idle cleaner thread would check.
-        let mut next_check = self.broker.context.clock.monotonic();
+        let mut last_check: Option<MonotonicTime> = None;
         let has_compacted = move |broker: &Broker| {
             let now = broker.context.clock.monotonic();
-            let is_due = now >= next_check;
+            let is_due = last_check.is_none_or(|last| now.since(last) >= cleaner_backoff(broker));
             if is_due {
-                next_check = now.plus(backoff);
+                last_check = Some(now);
             }
             is_due && broker.replica_manager.partitions.may_have_compacted_topics()
         };

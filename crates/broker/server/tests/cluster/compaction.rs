@@ -143,6 +143,22 @@ async fn deleting_topic_during_compaction_keeps_log_dir_online() {
     wait_until("the cleaner compacts the next topic", async || cluster.has_file(1, "next-0", "deleted")).await;
 }
 
+/// Regression test: the cleaner read its backoff and its rate limit only at startup.
+#[tokio::test]
+async fn cleaner_applies_config_changes_while_it_sleeps() {
+    let (backoff, rate) = ("log.cleaner.backoff.ms", "log.cleaner.io.max.bytes.per.second");
+    let cluster = Cluster::start_with("reconfigured", 1, 1, &[(backoff, "3600000"), (rate, "1")]);
+    cluster.wait_ready().await;
+    let client = connect_client(&cluster).await;
+    create_topic(&client, "t").await;
+    fill_segments(&client, "t", 3).await;
+    for (name, value) in [(backoff, "20"), (rate, "1e12")] {
+        let altered = crate::set_config(&client, &ConfigResource::Broker(None), name, Some(value)).await;
+        altered.expect("the config should be set");
+    }
+    wait_until("the log is compacted", async || cluster.has_file(1, "t-0", "deleted")).await;
+}
+
 /// A corrupt log is not compacted, and DescribeLogDirs reports it as uncleanable.
 #[tokio::test]
 async fn corrupt_log_is_marked_uncleanable_and_reported() {

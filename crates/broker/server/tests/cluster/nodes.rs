@@ -181,6 +181,11 @@ impl Cluster {
         &mut self.members[usize::try_from(id - 1).expect("node IDs should start at 1")]
     }
 
+    /// Returns a running node.
+    pub(crate) fn running_node(&self, id: usize) -> &Node {
+        self.members[id - 1].node.as_ref().expect("the node should be running")
+    }
+
     /// Starts a node.
     pub(crate) fn start_node(&mut self, id: i32) {
         self.start_node_in_env(id, NodeEnvironment::real());

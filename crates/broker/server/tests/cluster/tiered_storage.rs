@@ -25,7 +25,7 @@ const VALUE_BYTES: usize = 1_000;
 const FIRST_TIMESTAMP_MS: i64 = 1_900_000_000_000;
 
 /// Returns node configs for tiered storage with very short task intervals.
-fn tiered_storage_configs(store: &Path) -> Vec<(&'static str, &'static str)> {
+pub(super) fn tiered_storage_configs(store: &Path) -> Vec<(&'static str, &'static str)> {
     let store: &'static str = Box::leak(store.display().to_string().into_boxed_str());
     vec![
         ("remote.log.storage.system.enable", "true"),

@@ -2,7 +2,7 @@
 
 use cli_common::output::Failure;
 use client::{Admin, ConfigResource};
-use config::{ConfigDef, ConfigSupport};
+use config::ConfigDef;
 
 /// Warns about each config in `set` that Thalweg stores but does not implement. Prints nothing for an Apache Kafka
 /// cluster, which is recognized by its lack of the Thalweg-only config `log.durability`.
@@ -23,16 +23,15 @@ pub(crate) async fn warn_if_unimplemented(
     Ok(())
 }
 
-/// Returns a warning if Thalweg accepts this config value but does not implement it yet.
+/// Returns a warning if Thalweg accepts this config value but it has no effect.
 fn no_effect_warning(resource: &ConfigResource, name: &str, value: &str) -> Option<String> {
     let row: &ConfigDef = match resource {
         ConfigResource::Topic(_) => config::topic_row(name)?,
-        ConfigResource::Broker(_) => config::node_row(name)?,
+        ConfigResource::Broker(_) => config::broker_config_def(name)?,
         ConfigResource::Group(_) => config::group_row(name)?,
         ConfigResource::ClientMetrics(_) | ConfigResource::BrokerLoggers(_) => return None,
     };
-    let is_idle = row.support != ConfigSupport::Implemented && row.default != Some(value.trim());
-    is_idle.then(|| format!("{name} is not implemented yet and has no effect"))
+    row.no_effect_warning(name, value)
 }
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! Byte-for-byte comparison with the records that Apache Kafka 4.4.0 wrote for the same operations.
 
 use super::{TxnFixture, producer};
-use crate::{Record, TransactionMetadata};
+use crate::{ListTransactionsFilter, Record, State, TransactionMetadata, TxnReply};
 use coordinator_core::TransactionOutcome;
 use protocol::messages::transaction_log_value::TransactionLogValue;
 use types::Timestamp;
@@ -102,4 +102,24 @@ fn same_operations_write_same_records_as_kafka() {
     world.ack_all_markers();
     let written: Vec<_> = world.log.iter().take(expected.len()).map(with_sorted_partitions).collect();
     assert_eq!(written, expected);
+}
+
+/// Kafka's `testListTransactions` expects the duration filter to match completed transactions too.
+#[test]
+fn duration_filter_matches_completed_transactions() {
+    let mut world = TxnFixture::new(2);
+    let producer = world.init_producer_id("tx", None).unwrap();
+    let count_listed = |world: &mut TxnFixture| {
+        let filter = ListTransactionsFilter { states: Vec::new(), producers: Vec::new(), min_duration_ms: Some(500) };
+        let ticket = world.send_request(|machine, now, ticket, effects| machine.list(now, ticket, &filter, effects));
+        let Some(Ok(TxnReply::Listed(listed))) = world.take_reply(ticket) else { panic!("no list") };
+        listed.len()
+    };
+    assert_eq!(count_listed(&mut world), 0, "no transaction has started");
+    world.add_partitions(producer, &[("t", 0)]).unwrap();
+    world.end_txn(producer, TransactionOutcome::Commit, 2).unwrap();
+    world.ack_all_markers();
+    assert_eq!((world.state(), count_listed(&mut world)), (State::CompleteCommit, 0));
+    world.advance_time(501);
+    assert_eq!(count_listed(&mut world), 1);
 }

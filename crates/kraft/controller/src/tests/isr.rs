@@ -242,6 +242,26 @@ fn dropping_a_replica_bumps_the_leader_epoch() {
     assert_eq!(partition(&rig).leader_epoch, LeaderEpoch(before.0 + 1));
 }
 
+/// Regression test: a reassignment was rejected if all of its target brokers were stopped. Kafka accepts it.
+#[test]
+fn reassignment_to_a_fenced_broker_waits_until_the_broker_has_caught_up() {
+    for target_was_replica in [false, true] {
+        let mut rig = fixture();
+        if !target_was_replica {
+            assert_eq!(reassign(&mut rig, Some(vec![1])), ErrorCode::None);
+        }
+        rig.fence_broker(3);
+        assert_eq!(reassign(&mut rig, Some(vec![9])), ErrorCode::InvalidReplicaAssignment);
+        assert_eq!(reassign(&mut rig, Some(vec![3])), ErrorCode::None);
+        let waiting = partition(&rig);
+        assert!(waiting.leader == NodeId(1) && waiting.removing.contains(&NodeId(1)), "{waiting:?}");
+        rig.unfence_broker(3);
+        alter_isr(&mut rig, &[(1, 1), (3, 3)], |_| {});
+        let moved = partition(&rig);
+        assert_eq!((ids(&moved.replicas), moved.leader), (vec![3], NodeId(3)));
+    }
+}
+
 #[test]
 fn replication_factor_check_ignores_replicas_being_removed() {
     let mut rig = fixture();

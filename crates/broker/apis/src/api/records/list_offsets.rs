@@ -7,7 +7,7 @@ use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
 use coordinator_runtime::lag;
 use network::Reply;
-use node_context::{YieldBudget, broker_config};
+use node_context::{DynamicConfig, YieldBudget};
 use partition::partition::{FoundOffset, Isolation, Partition};
 use protocol::custom_tagged_fields::GROUP_LAG;
 use protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsRequest};
@@ -18,7 +18,6 @@ use protocol::wire::UnknownTags;
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Duration;
 use types::{ApiError, ErrorCode, LeaderEpoch, Timestamp};
 
 /// The special timestamps that denote a log position rather than a time.
@@ -156,12 +155,8 @@ async fn find_remote_offset(
         partition,
         Timestamp(one.timestamp),
     )?;
-    let wait = broker_config(
-        &broker.context.config,
-        &broker.context.quorum.borrow_image(),
-        "remote.list.offsets.request.timeout.ms",
-    );
-    let wait = Duration::from_millis(wait.and_then(|wait| wait.parse().ok()).unwrap_or(30_000));
+    let wait =
+        DynamicConfig::new(&broker.context.config, &broker.context.quorum.borrow_image()).remote_list_offsets_timeout();
     match caller.timers().timeout(wait, search).await {
         Some(Ok(found)) => found,
         Some(Err(_)) => Err(ApiError::new(

@@ -68,3 +68,19 @@ fn logged_changes_per_request_are_capped() {
     assert_eq!(messages.len(), MAX_LOGGED_CHANGES + 1);
     assert_eq!(messages.last().map(String::as_str), Some("and 980 more changes by the same request"));
 }
+
+#[test]
+fn dynamic_configs_without_effect_cause_warnings() {
+    for (resource_type, resource, name, warns) in [
+        (2, "t", "preallocate", true),
+        (2, "t", "remote.storage.enable", false),
+        (4, "", "metric.reporters", true),
+        (4, "1", "listener.name.a.ssl.provider", true),
+        (4, "1", "unclean.leader.election.enable", true),
+        (4, "", "unclean.leader.election.enable", false),
+    ] {
+        let (resource_name, value) = (resource.into(), Some("true".into()));
+        let record = ConfigRecord { resource_type, resource_name, name: name.into(), value, ..ConfigRecord::default() };
+        assert_eq!(super::no_effect_warnings(&[(record.into(), 0)]).len(), usize::from(warns), "{name}");
+    }
+}

@@ -14,7 +14,7 @@ const GROUP_RESOURCE: i8 = 32;
 pub(crate) struct ConfigOverrides {
     session_timeout_ms: Option<i32>,
     heartbeat_interval_ms: Option<i32>,
-    assignment_interval_ms: Option<i32>,
+    pub(crate) assignment_interval_ms: Option<i32>,
 }
 
 /// Per-group config overrides and the broker-level defaults. Every heartbeat reads these values, so they are extracted

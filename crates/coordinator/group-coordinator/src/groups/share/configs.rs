@@ -14,7 +14,7 @@ const GROUP_RESOURCE: i8 = 32;
 pub(crate) struct ShareGroupConfig {
     pub(super) session_timeout_ms: i32,
     pub(super) heartbeat_interval_ms: i32,
-    pub(super) assignment_interval_ms: i32,
+    pub(crate) assignment_interval_ms: i32,
     /// How long the group coordinator waits for the share coordinator to initialize partition state before it retries
     /// the request.
     pub(super) initialize_retry_ms: i64,

@@ -15,7 +15,7 @@ const GROUP_RESOURCE: i8 = 32;
 pub(crate) struct StreamsGroupConfig {
     pub(super) session_timeout_ms: i32,
     pub(super) heartbeat_interval_ms: i32,
-    pub(super) assignment_interval_ms: i32,
+    pub(crate) assignment_interval_ms: i32,
     pub(super) initial_rebalance_delay_ms: i32,
     pub(super) standby_replicas: i32,
     /// Names of the client tags used for rack-aware assignment. Standby tasks are spread across members that have

@@ -64,6 +64,20 @@ fn segment_without_timestamps_ages_from_first_append() {
 }
 
 #[test]
+fn jitter_rolls_segments_early_and_at_different_ages() {
+    let disk = FaultyMemDisk::new(1);
+    let mut log = log_with_config(&disk, |config| (config.segment_ms, config.segment_jitter_ms) = (100, 50));
+    for now in 0..1_000 {
+        append_at_time(&mut log, now, &single_record_batch(now, 10)).unwrap();
+    }
+    let segments = segment_file_sizes(&disk, "log");
+    let ages: Vec<i64> = segments.windows(2).map(|pair| pair[1].0 - pair[0].0).collect();
+    assert!(ages.iter().all(|age| (51..=101).contains(age)) && ages.iter().any(|age| *age != ages[0]), "{ages:?}");
+    let max_age = |partition| log.config().max_segment_age_ms(partition, Offset::ZERO);
+    assert!(["t-1", "t-2", "t-3"].into_iter().any(|other| max_age(other) != max_age("t-0")));
+}
+
+#[test]
 fn retention_uses_file_modification_time_if_records_have_no_timestamps() {
     let disk = FaultyMemDisk::new(1);
     let mut log = log_with_config(&disk, |config| config.retention_ms = 1_000);

@@ -9,7 +9,7 @@ use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
 use coordinator_runtime::Coordinators;
 use coordinator_runtime::coordinators::is_transient_error;
-use node_context::{NodeContext, broker_config};
+use node_context::{DynamicConfig, NodeContext};
 use protocol::messages::produce_request::{PartitionProduceData, ProduceRequest};
 use protocol::wire::Records;
 use record::BatchHeader;
@@ -94,10 +94,8 @@ pub(super) async fn verify_with_coordinator(
 /// Returns whether the leader must contact the transaction coordinator before appending. If verification is disabled,
 /// an older client is trusted to have added the partition to its transaction itself.
 fn needs_txn_verification(context: &NodeContext, caller: &Caller) -> bool {
-    let verifies = || {
-        let image = context.quorum.borrow_image();
-        broker_config(&context.config, &image, "transaction.partition.verification.enable").as_deref() != Some("false")
-    };
+    let verifies =
+        || DynamicConfig::new(&context.config, &context.quorum.borrow_image()).verifies_transaction_partitions();
     caller.version() >= TRANSACTION_V2_MIN_VERSION || verifies()
 }
 

@@ -1,0 +1,104 @@
+//! Typed access to the dynamic broker configs (KIP-226) that a component reads each time it needs them.
+//!
+//! Do not store these values, or a change would need a restart. The other dynamic configs (topic defaults, connection
+//! limits, replication throttles, TLS and SASL) are passed to their components when the metadata changes.
+
+use crate::broker_config;
+use config::NodeConfig;
+use metadata::MetadataImage;
+use std::str::FromStr;
+use std::time::Duration;
+
+/// The effective dynamic configs of this broker in one metadata image.
+#[derive(Clone, Copy)]
+pub struct DynamicConfig<'a> {
+    config: &'a NodeConfig,
+    image: &'a MetadataImage,
+}
+
+impl<'a> DynamicConfig<'a> {
+    /// Returns the configs that result from applying the overrides in `image` to the static `config`.
+    pub fn new(config: &'a NodeConfig, image: &'a MetadataImage) -> Self {
+        Self { config, image }
+    }
+
+    /// Returns `log.cleaner.backoff.ms`.
+    pub fn cleaner_backoff(self) -> Duration {
+        Duration::from_millis(self.get("log.cleaner.backoff.ms"))
+    }
+
+    /// Returns `log.cleaner.dedupe.buffer.size`.
+    pub fn cleaner_buffer_bytes(self) -> usize {
+        self.get("log.cleaner.dedupe.buffer.size")
+    }
+
+    /// Returns `log.cleaner.io.max.bytes.per.second`, or `f64::MAX` if it is not positive.
+    pub fn cleaner_bytes_per_second(self) -> f64 {
+        let limit: f64 = self.get("log.cleaner.io.max.bytes.per.second");
+        if limit > 0.0 { limit } else { f64::MAX }
+    }
+
+    /// Returns `errors.deadletterqueue.topic.name.prefix`.
+    pub fn dead_letter_topic_prefix(self) -> String {
+        self.get("errors.deadletterqueue.topic.name.prefix")
+    }
+
+    /// Returns `thalweg.remote.log.deleted.topic.retention.ms`.
+    pub fn deleted_topic_remote_retention_ms(self) -> i64 {
+        self.get("thalweg.remote.log.deleted.topic.retention.ms")
+    }
+
+    /// Returns `follower.fetch.last.tiered.offset.enable`.
+    pub fn follower_starts_at_last_tiered_offset(self) -> bool {
+        self.get("follower.fetch.last.tiered.offset.enable")
+    }
+
+    /// Returns `replica.alter.log.dirs.io.max.bytes.per.second`, which is at least 1, or `u64::MAX` if it is not set.
+    pub fn log_dir_move_bytes_per_second(self) -> u64 {
+        let limit = broker_config(self.config, self.image, "replica.alter.log.dirs.io.max.bytes.per.second");
+        limit.and_then(|limit| limit.parse().ok()).unwrap_or(u64::MAX).max(1)
+    }
+
+    /// Returns `producer.id.expiration.ms`.
+    pub fn producer_id_expiration_ms(self) -> i64 {
+        self.get("producer.id.expiration.ms")
+    }
+
+    /// Returns `num.recovery.threads.per.data.dir`, which is at least 1.
+    pub fn recovery_threads_per_dir(self) -> usize {
+        self.get::<usize>("num.recovery.threads.per.data.dir").max(1)
+    }
+
+    /// Returns `remote.log.manager.copy.max.bytes.per.second`.
+    pub fn remote_copy_bytes_per_second(self) -> u64 {
+        self.get("remote.log.manager.copy.max.bytes.per.second")
+    }
+
+    /// Returns `remote.log.manager.fetch.max.bytes.per.second`.
+    pub fn remote_fetch_bytes_per_second(self) -> f64 {
+        self.get("remote.log.manager.fetch.max.bytes.per.second")
+    }
+
+    /// Returns `remote.fetch.max.wait.ms`.
+    pub fn remote_fetch_max_wait(self) -> Duration {
+        Duration::from_millis(self.get("remote.fetch.max.wait.ms"))
+    }
+
+    /// Returns `remote.list.offsets.request.timeout.ms`.
+    pub fn remote_list_offsets_timeout(self) -> Duration {
+        Duration::from_millis(self.get("remote.list.offsets.request.timeout.ms"))
+    }
+
+    /// Returns `transaction.partition.verification.enable`.
+    pub fn verifies_transaction_partitions(self) -> bool {
+        self.get("transaction.partition.verification.enable")
+    }
+
+    /// Returns a config's effective value. Values are validated when they are set, so only another Kafka version can
+    /// have written one that does not parse. The default is used in its place.
+    fn get<T: FromStr>(self, name: &str) -> T {
+        let effective = broker_config(self.config, self.image, name).and_then(|value| value.parse().ok());
+        let default = || config::node_row(name)?.default?.parse().ok();
+        effective.or_else(default).unwrap_or_else(|| panic!("{name} should have a default of the requested type"))
+    }
+}
