@@ -9,7 +9,12 @@ use std::sync::OnceLock;
 
 /// Holds the reason why the node must exit. It is empty until the node halts.
 #[derive(Default)]
-pub struct HaltReason(OnceLock<String>);
+pub struct HaltReason(OnceLock<Halt>);
+
+struct Halt {
+    reason: String,
+    is_replaced: bool,
+}
 
 /// A guard that halts the node if it is dropped during a panic.
 #[must_use = "the guard is only active while it is held"]
@@ -21,12 +26,22 @@ pub struct HaltOnPanic<'h> {
 impl HaltReason {
     /// Halts the node. If this is called more than once, only the first reason is kept.
     pub fn set(&self, reason: String) {
-        self.0.get_or_init(|| reason);
+        self.0.get_or_init(|| Halt { reason, is_replaced: false });
+    }
+
+    /// Halts the node because another process has taken over its broker ID.
+    pub fn set_replaced(&self, reason: String) {
+        self.0.get_or_init(|| Halt { reason, is_replaced: true });
+    }
+
+    /// Returns whether the node was halted by [`HaltReason::set_replaced`].
+    pub fn is_replaced(&self) -> bool {
+        self.0.get().is_some_and(|halt| halt.is_replaced)
     }
 
     /// Returns why the node has halted, if it has.
     pub fn reason(&self) -> Option<String> {
-        self.0.get().cloned()
+        self.0.get().map(|halt| halt.reason.clone())
     }
 
     /// Returns a guard for a critical thread or task. `component` names it in the halt reason.

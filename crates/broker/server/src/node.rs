@@ -266,6 +266,13 @@ impl Node {
         self.broker.context.halt.reason().is_some()
     }
 
+    /// Returns whether the node has halted because another process took over its broker ID. It must then not be
+    /// restarted automatically, because the new process could take the ID back.
+    #[must_use]
+    pub fn was_replaced(&self) -> bool {
+        self.broker.context.halt.is_replaced()
+    }
+
     /// Stops the node cleanly: in-flight responses are sent, the broker is fenced and logs are closed, so the next
     /// startup needs no recovery.
     ///

@@ -199,7 +199,7 @@ pub const NODE_CONFIG_DEFS: &[ConfigDef] = &[
     ConfigDef { name: "num.replica.alter.log.dirs.threads", config_type: ConfigType::Int, default: None, valid_values_rule: "", update: DynamicUpdateMode::ReadOnly, support: not_applicable::THREAD_POOL },
     ConfigDef { name: "num.replica.fetchers", config_type: ConfigType::Int, default: Some("1"), valid_values_rule: "[1,...]", update: DynamicUpdateMode::ClusterWide, support: ConfigSupport::Unimplemented },
     ConfigDef { name: "offset.metadata.max.bytes", config_type: ConfigType::Int, default: Some("4096"), valid_values_rule: "", update: DynamicUpdateMode::ReadOnly, support: ConfigSupport::Implemented },
-    ConfigDef { name: "offsets.commit.timeout.ms", config_type: ConfigType::Int, default: Some("5000"), valid_values_rule: "[1,...]", update: DynamicUpdateMode::ReadOnly, support: ConfigSupport::Unimplemented },
+    ConfigDef { name: "offsets.commit.timeout.ms", config_type: ConfigType::Int, default: Some("5000"), valid_values_rule: "[1,...]", update: DynamicUpdateMode::ReadOnly, support: ConfigSupport::Implemented },
     ConfigDef { name: "offsets.load.buffer.size", config_type: ConfigType::Int, default: Some("5242880"), valid_values_rule: "[1,...]", update: DynamicUpdateMode::ReadOnly, support: not_applicable::JVM_BUFFER },
     ConfigDef { name: "offsets.retention.check.interval.ms", config_type: ConfigType::Long, default: Some("600000"), valid_values_rule: "[1,...]", update: DynamicUpdateMode::ReadOnly, support: ConfigSupport::Implemented },
     ConfigDef { name: "offsets.retention.minutes", config_type: ConfigType::Int, default: Some("10080"), valid_values_rule: "[1,...]", update: DynamicUpdateMode::ReadOnly, support: ConfigSupport::Implemented },

@@ -32,6 +32,7 @@ use protocol::ApiKey;
 use protocol::wire::Response;
 use std::collections::BTreeMap;
 use std::pin::Pin;
+use std::time::Duration;
 use tokio::sync::oneshot::error::TryRecvError;
 use types::{ApiError, ErrorCode};
 
@@ -116,10 +117,31 @@ pub(super) fn run_on_group<R: Response>(
     match run_or_defer(coordinators, caller, group, decide) {
         Ok(outcome) => caller.reply_now(&respond(outcome)),
         Err(pending) => {
-            let caller = caller.clone();
-            Reply::Deferred(Box::pin(async move { caller.encode_delayed(&respond(await_reply(pending).await)) }))
+            let (caller, timeout) = (caller.clone(), commit_timeout(coordinators, caller));
+            Reply::Deferred(Box::pin(async move {
+                let outcome = match timeout {
+                    Some(timeout) => caller.timers().timeout(timeout, await_reply(pending)).await,
+                    None => Some(await_reply(pending).await),
+                };
+                caller.encode_delayed(&respond(outcome.unwrap_or_else(|| Err(commit_timeout_error()))))
+            }))
         }
     }
+}
+
+/// Returns `offsets.commit.timeout.ms` if the request is an OffsetCommit.
+fn commit_timeout(coordinators: &Coordinators, caller: &Caller) -> Option<Duration> {
+    let timeout =
+        || Duration::from_millis(coordinators.context.config.get_i64("offsets.commit.timeout.ms").unsigned_abs());
+    (caller.api_key() == ApiKey::OffsetCommit).then(timeout)
+}
+
+/// Returns the error for an offset commit that timed out but may still succeed. Clients retry this code, as in Kafka.
+fn commit_timeout_error() -> ApiError {
+    ApiError::new(
+        ErrorCode::CoordinatorNotAvailable,
+        "the offsets were not replicated within offsets.commit.timeout.ms",
+    )
 }
 
 /// Like [`run_on_group`], but calls `respond` even if the client has disconnected. Use this when `respond` starts work

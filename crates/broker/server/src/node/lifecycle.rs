@@ -321,7 +321,7 @@ impl BrokerLifecycle {
             }
             (_, ErrorCode::StaleBrokerEpoch) if self.broker.context.was_ever_unfenced() => {
                 let (node, epoch) = (self.broker.context.node_id, self.broker.context.epoch.load(Ordering::Acquire));
-                self.broker.context.halt.set(format!(
+                self.broker.context.halt.set_replaced(format!(
                     "broker {node} has been replaced: the controller no longer accepts its epoch {epoch}, because \
                      another process registered with node.id {node} or the broker was unregistered. Do not restart \
                      this node while its replacement is in use"

@@ -34,7 +34,7 @@ async fn replaced_broker_halts_instead_of_taking_its_id_back() {
         context.controller.send_request(4, &replacement, WAIT_TIMEOUT).await.is_ok_and(|reply| reply.error_code == 0)
     })
     .await;
-    wait_until("the old process halts", async || old.has_halted()).await;
+    wait_until("the old process halts", async || old.has_halted() && old.was_replaced()).await;
     let reason = old.failure_reason().expect("the node should report a failure");
     assert!(reason.starts_with("broker 2 has been replaced"), "{reason}");
     assert_eq!(context.image().broker(NodeId(2)).map(|broker| broker.record.incarnation_id), Some(Uuid(7)));

@@ -1,19 +1,29 @@
-//! Requests that reach a coordinator before its thread has applied a metadata change.
+//! Requests that reach a coordinator while its thread or its disk is behind.
 
 use super::{SteppedNodeFixture, format_storage};
+use network::Reply;
 use partition_log::FaultyMemDisk;
+use protocol::frame::encode_request;
 use protocol::messages::offset_commit_request::{
     OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
+use protocol::messages::offset_commit_response::OffsetCommitResponse;
 use protocol::messages::offset_fetch_request::{OffsetFetchRequest, OffsetFetchRequestTopic};
+use protocol::wire::{Decode, Reader, Request};
 use std::sync::Arc;
+use std::time::Duration;
+use types::ErrorCode;
+
+fn commit_request(offset: i64) -> OffsetCommitRequest<'static> {
+    let partitions = vec![OffsetCommitRequestPartition { committed_offset: offset, ..Default::default() }];
+    let topics = vec![OffsetCommitRequestTopic { name: "t".into(), partitions, ..Default::default() }];
+    OffsetCommitRequest { group_id: "g".into(), topics, ..OffsetCommitRequest::default() }
+}
 
 impl SteppedNodeFixture {
     /// Commits `offset` for the first partition of topic `t` in group `g`.
     fn commit_offset(&mut self, offset: i64) {
-        let partitions = vec![OffsetCommitRequestPartition { committed_offset: offset, ..Default::default() }];
-        let topics = vec![OffsetCommitRequestTopic { name: "t".into(), partitions, ..Default::default() }];
-        let request = OffsetCommitRequest { group_id: "g".into(), topics, ..OffsetCommitRequest::default() };
+        let request = commit_request(offset);
         assert_eq!(self.send(8, &request, |response| response.topics[0].partitions[0].error_code), 0);
     }
 
@@ -43,4 +53,24 @@ async fn offset_fetch_reflects_a_topic_deletion_as_soon_as_it_is_acknowledged() 
     fixture.commit_offset(2);
     fixture.node.step_coordinators();
     assert_eq!(fixture.committed_offset(), 2, "the topic deletion should be applied only once");
+}
+
+#[tokio::test(start_paused = true)]
+async fn offset_commit_times_out_while_the_disk_does_not_sync() {
+    let disk = FaultyMemDisk::new(1);
+    format_storage(&disk, &["/d1"]);
+    let config = super::node_config(&["/d1"], &[("offsets.commit.timeout.ms", "700")]);
+    let mut fixture = SteppedNodeFixture::start_with(Arc::new(disk), config, 1);
+    fixture.create_topic("t", 1);
+    fixture.create_topic("__consumer_offsets", 1);
+    fixture.node.step_coordinators();
+    let frame =
+        encode_request(OffsetCommitRequest::KEY, 7, 1, None, &commit_request(5)).expect("the request should encode");
+    let Reply::Deferred(pending) = fixture.connection.send_frame(&frame[4..]) else { panic!("the commit should wait") };
+    let response = tokio::time::timeout(Duration::from_secs(1), pending).await.expect("the commit should time out");
+    let response = response.expect("the request should get a response");
+    // Skip the frame's length and the correlation ID.
+    let response =
+        OffsetCommitResponse::decode(&mut Reader::new(&response.bytes[8..]), 7).expect("the response should decode");
+    assert_eq!(response.topics[0].partitions[0].error_code, ErrorCode::CoordinatorNotAvailable.code());
 }

@@ -192,12 +192,21 @@ pub(crate) fn start_node(config: NodeConfig) -> Result<Node, Failure> {
     Ok(node)
 }
 
+/// The exit status of a broker that another process has replaced (`EX_CONFIG` in sysexits.h). The systemd unit does not
+/// restart a node that exits with it.
+const REPLACED_EXIT_CODE: i32 = 78;
+
 /// Announces that the node is ready, and serves until a shutdown signal or a fatal failure. Calls `stop` before
 /// stopping the node, to shut down the services that depend on the node.
 pub(crate) fn serve(node: Node, stop: impl FnOnce()) -> Result<(), Failure> {
     let bound: SocketAddr = node.bound_addr();
     let ended = wait_for_shutdown(&node, || announce_ready(bound));
     if let Some(reason) = node.failure_reason().filter(|_| node.has_halted()) {
+        if node.was_replaced() {
+            telemetry::flush_logs();
+            eprintln!("thalweg: {reason}");
+            std::process::exit(REPLACED_EXIT_CODE);
+        }
         // The node has halted after a fatal error. Leak `node` and `stop`, because dropping them would join threads
         // that may never exit.
         std::mem::forget((node, stop));

@@ -45,6 +45,12 @@ pub(crate) fn alter(
     if names.len() != resource.configs.len() {
         return Err(ApiError::new(ErrorCode::InvalidRequest, "duplicate logger name in the request"));
     }
+    // An unsupported operation makes the request invalid, whether or not its loggers exist.
+    let mut operations = resource.configs.iter().map(|config| config.config_operation);
+    if let Some(operation) = operations.find(|operation| ![OP_TYPE_SET, OP_TYPE_DELETE].contains(operation)) {
+        let reason = format!("operation {operation} is not supported for loggers; use SET or DELETE");
+        return Err(ApiError::new(ErrorCode::InvalidRequest, reason));
+    }
     change_log_levels(|in_force| {
         let mut levels = in_force.clone();
         resource.configs.iter().try_for_each(|config| apply_level_change(&mut levels, config))?;
@@ -58,6 +64,7 @@ pub(crate) fn alter(
     })
 }
 
+/// Applies one change, whose operation is SET or DELETE.
 fn apply_level_change(levels: &mut LogLevels, config: &AlterableConfig<'_>) -> Result<(), ApiError> {
     let invalid_request = |reason: String| ApiError::new(ErrorCode::InvalidRequest, reason);
     let invalid = |reason: String| ApiError::new(ErrorCode::InvalidConfig, reason);
@@ -73,13 +80,8 @@ fn apply_level_change(levels: &mut LogLevels, config: &AlterableConfig<'_>) -> R
             let level = telemetry::truncate_and_escape(level);
             Err(invalid(format!("invalid log level `{level}`; valid levels are {}", VALID_LOG_LEVELS.join(", "))))
         }
-        (OP_TYPE_DELETE, _) if logger == ROOT_LOGGER => {
-            levels.unset(logger).map_err(|error| invalid_request(error.into()))
-        }
-        (OP_TYPE_DELETE, _) => levels.unset(logger).map_err(|error| invalid(error.into())),
-        (operation, _) => {
-            Err(invalid_request(format!("operation {operation} is not supported for loggers; use SET or DELETE")))
-        }
+        _ if logger == ROOT_LOGGER => levels.unset(logger).map_err(|error| invalid_request(error.into())),
+        _ => levels.unset(logger).map_err(|error| invalid(error.into())),
     }
 }
 
@@ -92,4 +94,22 @@ fn check_node(node: NodeId, name: &str) -> Result<(), ApiError> {
         telemetry::truncate_and_escape(name)
     );
     Err(ApiError::new(ErrorCode::InvalidRequest, reason))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{AlterConfigsResource, AlterableConfig, ErrorCode, NodeId, alter};
+
+    #[test]
+    fn unsupported_operation_is_reported_before_an_unknown_logger() {
+        let change = |name: &'static str, config_operation| AlterableConfig {
+            name: name.into(),
+            config_operation,
+            value: Some("INFO".into()),
+            ..AlterableConfig::default()
+        };
+        let configs = vec![change("kafka.server", 0), change("kafka.network", 2)];
+        let resource = AlterConfigsResource { resource_name: "1".into(), configs, ..AlterConfigsResource::default() };
+        assert_eq!(alter(NodeId(1), &resource, true).map_err(|error| error.code), Err(ErrorCode::InvalidRequest));
+    }
 }
