@@ -319,14 +319,7 @@ impl BrokerLifecycle {
                     self.start_serving();
                 }
             }
-            (_, ErrorCode::StaleBrokerEpoch) if self.broker.context.was_ever_unfenced() => {
-                let (node, epoch) = (self.broker.context.node_id, self.broker.context.epoch.load(Ordering::Acquire));
-                self.broker.context.halt.set_replaced(format!(
-                    "broker {node} has been replaced: the controller no longer accepts its epoch {epoch}, because \
-                     another process registered with node.id {node} or the broker was unregistered. Do not restart \
-                     this node while its replacement is in use"
-                ));
-            }
+            (_, ErrorCode::StaleBrokerEpoch) if self.broker.context.was_ever_unfenced() => self.halt_if_replaced(),
             // The controller has no registration for this broker. During startup, it may instead have accepted a
             // delayed registration request from this broker's previous process.
             (_, ErrorCode::StaleBrokerEpoch | ErrorCode::BrokerIdNotRegistered) => {
@@ -339,6 +332,20 @@ impl BrokerLifecycle {
                 let reason = resp.err().map(|error| error.message).unwrap_or_default();
                 tracing::error!(?code, %reason, "the controller rejected a heartbeat");
             }
+        }
+    }
+
+    /// Halts the node once the committed metadata confirms that its registration is gone. A rejected heartbeat alone
+    /// proves nothing, because it may come from a deposed controller that has not seen this registration.
+    fn halt_if_replaced(&self) {
+        let context = &self.broker.context;
+        let (node, epoch) = (context.node_id, context.epoch.load(Ordering::Acquire));
+        if context.quorum.borrow_image().broker(node).is_none_or(|registered| registered.epoch().0 > epoch) {
+            context.halt.set_replaced(format!(
+                "broker {node} has been replaced: the controller no longer accepts its epoch {epoch}, because another \
+                 process registered with node.id {node} or the broker was unregistered. Do not restart this node while \
+                 its replacement is in use"
+            ));
         }
     }
 
