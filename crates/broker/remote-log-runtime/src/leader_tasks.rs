@@ -9,7 +9,7 @@ use crate::pending_uploads::{PendingUpload, PendingUploads};
 use crate::store_check::run_store_checks;
 use client::{Client, ClientOptions};
 use network::{ChannelOptions, ClientSecurity, PeerTransport};
-use node_context::broker_config;
+use node_context::{DynamicConfig, broker_config};
 use partition::ReplicaManager;
 use partition::partition::Partition;
 use partition_log::{DiskError, SegmentIndexes, SegmentReader};
@@ -328,7 +328,8 @@ impl TieringWorker {
         };
         let upload = self.start_or_resume_upload(tp, copy, &indexes).await?;
         let (store, copy) = (&self.remote_logs.store, &upload.segment);
-        let rate_limit = self.config_u64("remote.log.manager.copy.max.bytes.per.second");
+        let context = &self.replica_manager.context;
+        let rate_limit = DynamicConfig::new(&context.config, &context.image()).remote_copy_bytes_per_second();
         let rate_limit = rate_limit.min(store.settings().upload_bytes_per_second) / MAX_CONCURRENT_PARTITIONS as u64;
         let put = store.upload_segment((tp, copy), &LogFile(files.log), &indexes, &upload.data_key, rate_limit).await;
         put.map_err(|error| error.to_string())?;

@@ -9,6 +9,7 @@ mod cluster {
     mod controllers;
     mod damage;
     mod dead_letters;
+    mod dynamic_configs;
     mod elections;
     mod empty_disks;
     mod feature_levels;
@@ -23,6 +24,7 @@ mod cluster {
     pub(crate) mod nodes;
     mod peer_interception;
     mod reassignment;
+    mod replaced_broker;
     mod settings;
     mod share_groups;
     mod stale_state;
