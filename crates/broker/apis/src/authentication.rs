@@ -184,6 +184,15 @@ impl Authentication {
         self.tls.get(listener).cloned()
     }
 
+    /// Returns the listener name, store name and expiry time of each keystore and truststore that a listener uses.
+    pub fn certificate_expiries(&self) -> Vec<(&str, &'static str, types::Timestamp)> {
+        let mut expiries = Vec::new();
+        for (listener, tls) in &self.tls {
+            expiries.extend(tls.certificate_expiries().into_iter().map(|(store, at)| (listener.as_str(), store, at)));
+        }
+        expiries
+    }
+
     /// Returns whether TLS or SASL is configured for any connection. If not, there is no need to call
     /// [`Authentication::reload_changed_credentials`].
     pub fn has_credentials(&self) -> bool {

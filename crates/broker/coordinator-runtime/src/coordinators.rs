@@ -69,6 +69,9 @@ pub trait CoordinatorStateMachine:
 
     /// Adds the counts accumulated since the last call to `metrics`.
     fn flush_metrics(&mut self, metrics: &Metrics);
+
+    /// Logs what the state machine's timers have done since the last call.
+    fn log_timer_events(&mut self) {}
 }
 
 /// The receiver for a coordinator's reply. The reply is delivered once the high watermark has passed the records that

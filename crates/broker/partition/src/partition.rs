@@ -7,6 +7,7 @@
 mod append;
 mod commit_batching;
 mod compaction;
+mod fetch_progress;
 mod follower;
 mod future_log;
 mod read;
@@ -132,6 +133,8 @@ struct LockedPartitionState {
     /// The offset up to which this log has been copied to its future log. `None` if there is no future log, or if this
     /// log was truncated below that offset. Boxed because few partitions have a future log.
     future_log_end: Option<Box<Offset>>,
+    /// The follower's progress while it is out of sync or has a problem. Boxed because most partitions have none.
+    fetch_progress: Option<Box<fetch_progress::FetchProgress>>,
     /// The log start offset requested by DeleteRecords.
     requested_log_start: Offset,
     /// Whether the log's remote segments in tiered storage are known.
@@ -302,6 +305,7 @@ impl Partition {
             log,
             replica,
             future_log_end: None,
+            fetch_progress: None,
             requested_log_start: Offset::ZERO,
             are_remote_segments_known: false,
             has_remote_gap: false,
@@ -389,6 +393,8 @@ impl Partition {
         if !state.replica.apply_leader_and_isr(now, decision) {
             return;
         }
+        let has_new_leader = state.replica.leader_and_epoch().0 != known.0;
+        state.update_fetch_progress(now, has_new_leader);
         let is_elected = state.replica.is_leader() && state.replica.leader_and_epoch() != known;
         if state.replica.is_leader() {
             let now_in_sync = state.replica.isr_size();

@@ -76,7 +76,12 @@ pub(super) async fn run(deps: Arc<ReplicationContext>) {
             .await
         {
             Ok(response) if response.error_code == ErrorCode::None.code() => handle_response(&proposals, &response),
-            Ok(_) | Err(_) => {
+            failed => {
+                let error = match failed {
+                    Ok(response) => error_name(response.error_code).to_owned(),
+                    Err(error) => error.to_string(),
+                };
+                tracing::warn!(%error, "failed to send ISR changes to the controller; retrying");
                 // It is unknown whether the controller applied these ISR changes. Send them again to find out.
                 in_sync.enqueue(proposals);
                 tokio::time::sleep(RETRY_BACKOFF).await;
@@ -128,7 +133,15 @@ fn handle_response(proposals: &PendingIsrChanges, response: &AlterPartitionRespo
                 proposals.get(&(topic.topic_id, result.partition_index)).filter(|_| is_rejected)
             {
                 partition.on_isr_rejected(proposal);
+                // INELIGIBLE_REPLICA is expected while a follower's broker is being fenced or unfenced.
+                if code == Some(ErrorCode::InvalidRequest) {
+                    tracing::warn!(partition = %partition.tp, "the controller rejected an ISR change as invalid");
+                }
             }
         }
     }
+}
+
+fn error_name(code: i16) -> &'static str {
+    ErrorCode::from_code(code).unwrap_or(ErrorCode::UnknownServerError).name()
 }

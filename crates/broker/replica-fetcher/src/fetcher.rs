@@ -11,6 +11,7 @@
 //! meantime, the fetcher sends an empty Fetch, called a nudge, which makes the leader respond immediately. See
 //! `crates/broker/apis/src/api/records/fetch/followers.rs`.
 
+mod problems;
 mod truncate;
 
 use super::disk_sync::{FetcherCommitState, FollowerSyncMode};
@@ -21,6 +22,7 @@ use parking_lot::Mutex;
 use partition::partition::{FetchPosition, Partition};
 use protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic, ForgottenTopic, ReplicaState};
 use protocol::messages::fetch_response::{FetchResponse, PartitionData};
+use protocol::replica_status::FollowerState;
 use protocol::wire::Records;
 use record::BatchHeader;
 use std::collections::{BTreeMap, BTreeSet};
@@ -264,11 +266,17 @@ impl Fetcher {
 
     /// Sends one fetch and processes its response. Returns false if the session has ended.
     async fn fetch_once(&mut self, to_fetch: &[(PartitionKey, FetchPosition)]) -> bool {
-        let Some(address) = self.deps.context.broker_address(self.leader) else { return false };
+        let Some(address) = self.deps.context.broker_address(self.leader) else {
+            let reason = format!("the leader has no listener named {}", self.deps.context.inter_broker_listener);
+            self.report_failed_request(FollowerState::LeaderUnreachable, &reason);
+            return false;
+        };
         let request = self.build_request(to_fetch);
         let waits = Duration::from_millis(u64::from(request.max_wait_ms.unsigned_abs())) + REQUEST_TIMEOUT;
         let (peers, line) = (Arc::clone(&self.deps.replicas.peers), Arc::clone(&self.mailbox));
-        let Ok(in_flight) = peers.start_request(&address, &request, FETCH_VERSION, waits) else { return false };
+        let started = peers.start_request(&address, &request, FETCH_VERSION, waits);
+        let started = started.inspect_err(|error| self.report_failed_request(FollowerState::FetchFailed, error));
+        let Ok(in_flight) = started else { return false };
         if disk_sync::exceeds_unsynced_limit(
             self.unsynced_bytes,
             self.deps.replica_manager.log_dirs.iter().map(|dir| &*dir.committer),
@@ -294,9 +302,13 @@ impl Fetcher {
             Ok(Ok(())) => {}
             Ok(Err(code)) => {
                 tracing::debug!(leader = %self.leader, ?code, "fetch session with the leader ended");
+                self.report_failed_request(FollowerState::FetchFailed, &code.name());
                 return false;
             }
-            Err(PeerError::PeerExited | PeerError::Disconnected(_) | PeerError::TimedOut) => return false,
+            Err(error @ (PeerError::PeerExited | PeerError::Disconnected(_) | PeerError::TimedOut)) => {
+                self.report_failed_request(FollowerState::LeaderUnreachable, &error);
+                return false;
+            }
         }
         self.handle_outcomes(outcomes).await;
         true
@@ -386,7 +398,10 @@ impl Fetcher {
             Some(ErrorCode::None) => {}
             Some(ErrorCode::OffsetOutOfRange) => return Some(FetchOutcome::OutOfRange),
             Some(ErrorCode::OffsetMovedToTieredStorage) => return Some(FetchOutcome::Tiered),
-            _ => return Some(FetchOutcome::Failed),
+            code => {
+                self.report_leader_error(partition, code);
+                return Some(FetchOutcome::Failed);
+            }
         }
         let (high_watermark, log_start) = (Offset(data.high_watermark), Offset(data.log_start_offset));
         let diverges_at = Some(Offset(data.diverging_epoch.end_offset)).filter(|end| end.0 >= 0);
@@ -403,17 +418,22 @@ impl Fetcher {
             Records::Null | Records::FileRegionLen(_) => &[],
         };
         let contains_log_start = BatchHeader::parse(bytes).is_ok_and(|first| first.base_offset < position.log_start);
-        match partition.append_as_follower(
+        let appended = partition.append_as_follower(
             position.leader_epoch,
             bytes,
             high_watermark,
             log_start,
             self.deps.context.clock.wall_time(),
-        ) {
+        );
+        if let Ok(has_records) = appended {
+            let appended_bytes = if has_records { bytes.len() } else { 0 };
+            partition.on_fetch_success(self.deps.context.clock.monotonic(), appended_bytes, high_watermark);
+        }
+        match appended {
             Ok(true) => Some(FetchOutcome::Appended { bytes: bytes.len(), contains_log_start }),
             Ok(false) => partition.has_pending_log_start().then_some(FetchOutcome::LogStartAdvanced),
             Err(error) => {
-                log_fetch_error(partition, &error);
+                self.report_local_error(partition, Some(&error));
                 Some(FetchOutcome::Failed)
             }
         }
@@ -446,10 +466,13 @@ impl Fetcher {
                 }
                 FetchOutcome::OutOfRange => self.handle_out_of_range(&partition, epoch).await,
                 FetchOutcome::Tiered => self.start_after_remote_log(key, &partition, epoch).await,
-                FetchOutcome::Failed => Err(None),
+                FetchOutcome::Failed => {
+                    self.back_off(key);
+                    continue;
+                }
             };
             if let Err(error) = settled {
-                error.iter().for_each(|error| log_fetch_error(&partition, error));
+                self.report_local_error(&partition, error.as_ref());
                 self.back_off(key);
             }
         }

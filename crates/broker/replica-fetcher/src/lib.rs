@@ -7,6 +7,7 @@
 mod alter_partition;
 mod disk_sync;
 mod fetcher;
+mod status;
 mod throttle;
 
 use alter_partition::AlterPartitionQueue;
@@ -27,6 +28,7 @@ use tokio::sync::Notify;
 use types::{NodeId, Uuid};
 
 pub use disk_sync::FollowerSyncMode;
+pub use status::{FollowerStatus, follower_statuses};
 pub use throttle::{ReplicationRole, ReplicationThrottle};
 
 /// A partition, identified by topic ID and index.

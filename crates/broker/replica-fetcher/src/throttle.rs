@@ -6,7 +6,7 @@
 
 use config::NodeConfig;
 use metadata::MetadataImage;
-use node_context::{broker_config, quota_window};
+use node_context::{BROKER_CONFIGS, broker_config, quota_window};
 use parking_lot::Mutex;
 use quota::{Rate, RateWindow};
 use std::time::Duration;
@@ -105,12 +105,36 @@ impl ReplicationThrottle {
         if registration.is_none_or(|registration| registration.isr.contains(&follower)) {
             return false;
         }
-        let name = format!("{}.replication.throttled.replicas", side.name());
-        let set =
-            image.configs(TOPIC_RESOURCE_TYPE, &partition.topic).find(|(key, _)| *key == name).map(|(_, value)| value);
-        let local_entry = format!("{index}:{}", self.node);
-        config::list_items(set.unwrap_or_default()).any(|word| word == "*" || word == local_entry)
+        is_listed(side, image, partition, self.node)
     }
+}
+
+/// Returns whether the topic lists the partition's replica on `broker` as throttled.
+fn is_listed(side: ReplicationRole, image: &MetadataImage, partition: &TopicPartition, broker: NodeId) -> bool {
+    let name = format!("{}.replication.throttled.replicas", side.name());
+    let set =
+        image.configs(TOPIC_RESOURCE_TYPE, &partition.topic).find(|(key, _)| *key == name).map(|(_, value)| value);
+    let entry = format!("{}:{broker}", partition.partition.0);
+    config::list_items(set.unwrap_or_default()).any(|word| word == "*" || word == entry)
+}
+
+/// Describes the throttle, on either broker, that applies while `follower` is out of sync. Returns `None` if there is
+/// none.
+pub(crate) fn describe_throttle(
+    image: &MetadataImage,
+    partition: &TopicPartition,
+    leader: NodeId,
+    follower: NodeId,
+) -> Option<String> {
+    let sides = [(ReplicationRole::Follower, follower), (ReplicationRole::Leader, leader)];
+    let throttles = sides.into_iter().filter(|(side, broker)| is_listed(*side, image, partition, *broker));
+    let rates = throttles.filter_map(|(side, broker)| {
+        let (name, id) = (format!("{}.replication.throttled.rate", side.name()), broker.to_string());
+        let mut configs = image.configs(BROKER_CONFIGS, &id).chain(image.configs(BROKER_CONFIGS, ""));
+        let rate = configs.find(|(key, _)| *key == name)?.1.parse::<i64>().ok().filter(|rate| *rate < i64::MAX)?;
+        Some((rate, format!("{name} is {rate} on broker {broker}")))
+    });
+    rates.min().map(|(_, description)| description)
 }
 
 #[cfg(test)]

@@ -320,6 +320,12 @@ impl Replica {
         has_fetched.map(|progress| self.log_end.0 - progress.end.0).max().unwrap_or(0).max(0)
     }
 
+    /// Returns whether this replica is in the ISR.
+    #[must_use]
+    pub fn is_in_isr(&self) -> bool {
+        self.peers.as_ref().is_none_or(|others| others.isr.contains(&self.node))
+    }
+
     /// Returns the size of the ISR, including this replica.
     #[must_use]
     pub fn isr_size(&self) -> usize {

@@ -413,6 +413,7 @@ fn close_logs_cleanly(broker: &Arc<Broker>) -> Result<(), StartError> {
         let closed = if handle.is_offline() { Ok(()) } else { close_logs(broker, at, handle) };
         is_clean.push(closed.is_ok());
         if let Err(error) = closed {
+            tracing::error!(dir = %handle.dir.path().display(), %error, "failed to close the logs; the next start will recover them");
             failed.get_or_insert(error);
         }
     }

@@ -13,6 +13,7 @@ mod cluster {
     mod feature_levels;
     mod followers;
     mod hanging_sync;
+    mod health;
     mod heartbeats;
     mod internal_topics;
     mod lag;

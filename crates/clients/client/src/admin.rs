@@ -26,7 +26,7 @@ pub use groups::{
     CommittedOffset, DescribeGroupOptions, GroupDescription, GroupLag, GroupMember, ListedGroup, NextRecord,
     ShareOffset, TopicPartition,
 };
-pub use health::{ClusterHealth, HealthProblem};
+pub use health::{ClusterHealth, HealthFinding, HealthProblem, HealthSeverity};
 pub use reassignment::{PartitionFailure, Reassignment};
 pub use replicas::ReplicaComparison;
 pub use tokens::DelegationToken;

@@ -47,10 +47,10 @@ pub use admin::streams_reset::STORE_QUERIES_SUFFIX;
 pub use admin::{
     Admin, AuthorizedOperations, ClusterDescription, ClusterHealth, CommittedOffset, ConfigEntry, ConfigResource,
     ConfigSource, ConfigSynonym, ControllerEndpoint, CreatedTopic, DelegationToken, DescribeGroupOptions, FeatureLevel,
-    GroupDescription, GroupLag, GroupMember, HangingTransaction, HealthProblem, ListedGroup, ListedTransaction,
-    LogDirDescription, LogDirReplica, NewTopic, NextRecord, PartitionFailure, ProducerDescription, QuorumDescription,
-    QuorumReplica, QuotaEntity, Reassignment, ReplicaComparison, ShareOffset, SupportedApi, TopicPartition,
-    TransactionDescription,
+    GroupDescription, GroupLag, GroupMember, HangingTransaction, HealthFinding, HealthProblem, HealthSeverity,
+    ListedGroup, ListedTransaction, LogDirDescription, LogDirReplica, NewTopic, NextRecord, PartitionFailure,
+    ProducerDescription, QuorumDescription, QuorumReplica, QuotaEntity, Reassignment, ReplicaComparison, ShareOffset,
+    SupportedApi, TopicPartition, TransactionDescription,
 };
 pub use client::{Client, ClientOptions, PoolId};
 pub use consumer::{

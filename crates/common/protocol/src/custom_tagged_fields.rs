@@ -28,3 +28,8 @@ pub const GROUP_LAG: u32 = 10_002;
 /// contains the current identity. Changing the identity requires CLUSTER_ACTION and ALTER on the cluster. It does not
 /// allow privilege escalation, because a principal with ALTER can already create any ACL.
 pub const IDENTITY_TAG: u32 = 10_003;
+
+/// The tag for a follower's replication state. To ask for it, set the tag with an empty value in a DescribeLogDirs
+/// request. Each partition in the response then has the tag with a [`ReplicaStatus`](crate::replica_status::ReplicaStatus).
+/// If the tag is missing from the response, the broker does not report the state.
+pub const REPLICA_STATUS_TAG: u32 = 10_010;

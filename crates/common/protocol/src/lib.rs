@@ -10,6 +10,7 @@ pub mod custom_tagged_fields;
 pub mod frame;
 pub mod messages;
 pub mod metadata_record;
+pub mod replica_status;
 pub mod wire;
 
 pub use api_key::ApiKey;

@@ -10,6 +10,7 @@ mod format;
 mod logs;
 mod metrics;
 mod otlp;
+mod rate_limit;
 mod stderr;
 
 pub use catalog::{CATALOG, MetricDefinition, render_markdown_tables};

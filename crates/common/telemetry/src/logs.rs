@@ -198,7 +198,8 @@ static CURRENT_LOG_LEVELS: Mutex<Option<LogLevels>> = Mutex::new(None);
 /// Handle for reloading this process's log filter.
 static FILTER_RELOAD_HANDLE: OnceLock<reload::Handle<Targets, Registry>> = OnceLock::new();
 
-/// Starts logging to standard error at the given levels. Later calls only change the levels.
+/// Starts logging to standard error at the given levels, with a limit on repeated warnings and errors. Later calls only
+/// change the levels.
 pub fn init_logs(format: LogFormat, levels: &LogLevels) {
     let (filter, handle) = reload::Layer::new(levels.to_target_filter());
     let lines = fmt::layer().with_writer(|| crate::stderr::LogWriter);
@@ -206,7 +207,13 @@ pub fn init_logs(format: LogFormat, levels: &LogLevels) {
         LogFormat::Text => lines.with_ansi(std::io::stderr().is_terminal()).boxed(),
         LogFormat::Json => lines.json().boxed(),
     };
-    if tracing_subscriber::registry().with(filter).with(lines).try_init().is_ok() {
+    if tracing_subscriber::registry()
+        .with(filter)
+        .with(crate::rate_limit::RateLimitLayer)
+        .with(lines)
+        .try_init()
+        .is_ok()
+    {
         // Setting the handle cannot fail, because only the call that installed the subscriber reaches this line.
         drop(FILTER_RELOAD_HANDLE.set(handle));
     }

@@ -32,8 +32,13 @@ pub fn enable_nonblocking_logging() {
     IS_NONBLOCKING.set(true);
 }
 
-/// Writes the queued lines. Call it before the process exits.
+/// Writes the queued lines and the counts of suppressed lines. Call it before the process exits.
 pub fn flush_logs() {
+    crate::rate_limit::report_all_suppressed();
+    flush_queue();
+}
+
+fn flush_queue() {
     // Ignore a write error, because there is nowhere to report that standard error is broken.
     let _unreportable = write_queued(&mut io::stderr().lock());
 }
@@ -55,7 +60,7 @@ fn enqueue(line: &[u8]) {
         let _optional = std::thread::Builder::new().name("log-writer".into()).spawn(|| {
             loop {
                 drop(LINE_QUEUED.wait_while(lock_queue(), |queue| queue.lines.is_empty()));
-                flush_logs();
+                flush_queue();
             }
         });
     });

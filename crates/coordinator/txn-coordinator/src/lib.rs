@@ -125,6 +125,20 @@ impl TxnCounters {
     }
 }
 
+/// A transaction that was aborted because it exceeded its timeout.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TimedOutTransaction {
+    /// The transactional ID.
+    pub id: TransactionalId,
+    /// The producer ID and epoch of the transaction.
+    pub producer: ProducerIdAndEpoch,
+    /// The producer's `transaction.timeout.ms`.
+    pub timeout_ms: i32,
+}
+
+/// The maximum number of timeouts that are stored until [`TransactionShardState::take_timed_out`] is called.
+const MAX_UNREPORTED_TIMEOUTS: usize = 1_000;
+
 /// All transactional ids of one partition of `__transaction_state`.
 #[derive(Debug)]
 pub struct TransactionShardState {
@@ -133,13 +147,14 @@ pub struct TransactionShardState {
     version: i16,
     entries: BTreeMap<TransactionalId, TransactionMetadata>,
     counters: TxnCounters,
+    timed_out: Vec<TimedOutTransaction>,
 }
 
 impl TransactionShardState {
     /// Creates an empty coordinator state for a cluster at the given `transaction.version`.
     #[must_use]
     pub fn new(settings: Settings, version: i16) -> Self {
-        Self { settings, version, entries: BTreeMap::new(), counters: TxnCounters::default() }
+        Self { settings, version, entries: BTreeMap::new(), counters: TxnCounters::default(), timed_out: Vec::new() }
     }
 
     /// Updates the cluster's `transaction.version`.
@@ -155,6 +170,11 @@ impl TransactionShardState {
     /// Returns and resets the activity counters.
     pub fn take_counters(&mut self) -> TxnCounters {
         std::mem::take(&mut self.counters)
+    }
+
+    /// Returns the transactions that have timed out since the last call.
+    pub fn take_timed_out(&mut self) -> Vec<TimedOutTransaction> {
+        std::mem::take(&mut self.timed_out)
     }
 
     /// Updates a transactional ID's entry and appends its record. Returns the entry's producer ID and epoch.
@@ -202,6 +222,10 @@ impl TransactionShardState {
         let Some(entry) = self.entries.get_mut(id) else { return };
         if entry.times_out_at().is_some_and(|at| at <= now.wall) {
             self.counters.timeouts += 1;
+            if self.timed_out.len() < MAX_UNREPORTED_TIMEOUTS {
+                let (producer, timeout_ms) = (entry.producer, entry.timeout_ms);
+                self.timed_out.push(TimedOutTransaction { id: Arc::clone(id), producer, timeout_ms });
+            }
             self.fence_producer(now, id, effects);
             return;
         }

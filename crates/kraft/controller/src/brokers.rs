@@ -416,6 +416,13 @@ impl Controller {
         fencing.chain(self.handle_offline_brokers(&nodes, &[])).collect()
     }
 
+    /// Returns when this controller received the last heartbeat of a broker, or `None` if it has received none since it
+    /// became active.
+    #[must_use]
+    pub fn last_heartbeat(&self, node: NodeId) -> Option<MonotonicTime> {
+        self.heartbeat_times.get(&node).map(|[_, last]| *last)
+    }
+
     /// Handles UnregisterBroker, which permanently removes a broker.
     ///
     /// # Errors

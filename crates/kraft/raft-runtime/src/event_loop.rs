@@ -309,6 +309,7 @@ impl MetadataQuorum {
             }
             let input = match outcome.map(|body| kind.decode_response(&body)) {
                 Ok(Some((response, leader))) => {
+                    log_corrupt_records(to, &response);
                     if let Some((node, address)) = leader {
                         me.event_queue.push(QuorumEvent::LeaderDiscovered { node, address });
                     }
@@ -443,4 +444,12 @@ fn decode_snapshot(bytes: &[u8], snapshot: SnapshotId) -> Option<(MetadataImage,
         timestamp: reader.last_contained_timestamp,
     });
     Some((image, crate::load::snapshot_voters(&reader)))
+}
+
+/// Logs a fetch response that the Raft state machine will discard because a batch in it is corrupt.
+fn log_corrupt_records(from: NodeId, response: &raft::Response) {
+    let raft::Response::Fetch(fetched) = response else { return };
+    if let Some(error) = Batches::new(&fetched.records).find_map(|batch| batch.and_then(|one| one.verify_crc()).err()) {
+        tracing::error!(leader = %from, %error, "received a corrupt batch of the metadata log; fetching it again");
+    }
 }

@@ -350,7 +350,11 @@ impl MetadataQuorum {
     ) -> Result<(i64, Vec<u8>), ErrorCode> {
         let path = self.dir.join(id.file_name());
         let file = self.disk.open(&path, OpenMode::Read).map_err(|_| ErrorCode::SnapshotNotFound)?;
-        let size = file.len().map_err(|_| ErrorCode::KafkaStorageError)?;
+        let storage_error = |error: std::io::Error| {
+            tracing::error!(path = %path.display(), %error, "failed to read a metadata snapshot for another node");
+            ErrorCode::KafkaStorageError
+        };
+        let size = file.len().map_err(storage_error)?;
         let from = u64::try_from(position).ok().filter(|from| *from < size).ok_or(ErrorCode::PositionOutOfRange)?;
         let mut bytes = vec![0; bytes_max.min(usize::try_from(size - from).unwrap_or(usize::MAX))];
         let mut read = 0;
@@ -358,7 +362,7 @@ impl MetadataQuorum {
             match file.read_at(&mut bytes[read..], from + read as u64) {
                 Ok(0) => break,
                 Ok(more) => read += more,
-                Err(_) => return Err(ErrorCode::KafkaStorageError),
+                Err(error) => return Err(storage_error(error)),
             }
         }
         bytes.truncate(read);

@@ -8,6 +8,7 @@ use crate::MetadataQuorum;
 use controller::Controller;
 use parking_lot::Mutex;
 use protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
+use protocol::metadata_record::MetadataRecord;
 use std::collections::BTreeMap;
 use types::{ApiError, BrokerEpoch, MonotonicTime, NodeId};
 
@@ -55,10 +56,31 @@ impl MetadataQuorum {
         // Read the clock before applying the recorded heartbeats. In the opposite order, a heartbeat that arrived
         // between the two steps would be missed and its broker's session could appear expired.
         let now = self.deps.clock.monotonic();
+        let mut fenced = Vec::new();
         let fence = |controller: &Controller| {
             let exited = std::mem::take(&mut *self.sessions.exited_brokers.lock());
-            controller.fence_expired_brokers(now, self.node, &exited)
+            let records = controller.fence_expired_brokers(now, self.node, &exited);
+            for (record, _) in &records {
+                if let MetadataRecord::BrokerRegistrationChange(change) = record {
+                    let broker = NodeId(change.broker_id);
+                    let has_exited = exited.get(&broker) == Some(&BrokerEpoch(change.broker_epoch));
+                    fenced.push((broker, fencing_reason(has_exited, now, controller.last_heartbeat(broker))));
+                }
+            }
+            records
         };
-        self.try_append(fence).map(drop)
+        self.try_append(fence)?;
+        for (broker, reason) in fenced {
+            tracing::warn!(%broker, "fencing a broker: {reason}");
+        }
+        Ok(())
+    }
+}
+
+fn fencing_reason(has_exited: bool, now: MonotonicTime, last_heartbeat: Option<MonotonicTime>) -> String {
+    match last_heartbeat {
+        _ if has_exited => "it refuses connections, so its process has exited".to_owned(),
+        Some(at) => format!("no heartbeat for {} ms (broker.session.timeout.ms)", now.since(at).as_millis()),
+        None => "no heartbeat since this controller became active (broker.session.timeout.ms)".to_owned(),
     }
 }

@@ -26,6 +26,13 @@ pub fn certificate_subject(certificate: &[u8]) -> Option<String> {
     format_name(parse_certificate(certificate)?.subject())
 }
 
+/// Returns the end of a DER certificate's validity period in milliseconds since the Unix epoch, or `None` if the
+/// certificate cannot be parsed.
+#[must_use]
+pub fn certificate_expiry_ms(certificate: &[u8]) -> Option<i64> {
+    Some(parse_certificate(certificate)?.validity().not_after.timestamp().saturating_mul(1_000))
+}
+
 /// Returns whether the issuer name in `certificate` equals the subject name of the certificate `issuer`. Signatures are
 /// not checked here; rustls does that.
 pub(crate) fn is_issuer_of(issuer: &[u8], certificate: &[u8]) -> bool {

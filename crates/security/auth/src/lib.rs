@@ -19,7 +19,7 @@ mod scram;
 mod secret;
 
 pub use delegation::TokenKey;
-pub use distinguished_name::certificate_subject;
+pub use distinguished_name::{certificate_expiry_ms, certificate_subject};
 pub use error::AuthError;
 pub use jaas::{LoginModule, parse_login_module};
 pub use key_store::{KeyEntry, KeyStore, StoreKind};

@@ -8,17 +8,6 @@ import { count, duration, plural, size } from "./words.js";
 const simpleTable = (headings, rows, label) => h("div.scroller.compact", { tabindex: 0, role: "region", "aria-label": label }, h("table.rows", null,
   h("thead", null, h("tr", null, headings.map((title) => h("th", { scope: "col" }, title)))), h("tbody", null, rows)));
 
-/** Groups health problems that have the same cause and suggested action. */
-function groupByCause(problems) {
-  const byCause = new Map();
-  for (const { subject, reason, fix } of problems) {
-    const group = byCause.get(reason + fix) ?? { subjects: [], reason, fix };
-    group.subjects.push(subject);
-    byCause.set(reason + fix, group);
-  }
-  return [...byCause.values()];
-}
-
 export function cluster(page) {
   let data = null;
   let planned = null;
@@ -60,8 +49,8 @@ export function cluster(page) {
     h("td", null, item.address, item.rack && h("span.muted", null, `, rack ${item.rack}`),
       !page.session?.read_only && data.brokers.length > 1 && h("button.muted", { type: "button", onclick: plan(`Drain broker ${item.id}`, { drain: item.id }) }, "Drain")),
     h("td", null, unavailable(item.log_dirs) ?? item.log_dirs.map(disk)));
-  const problem = (item) => h("li.note.error", { "data-key": item.subjects[0] }, h("span.severity", null, "Error"),
-    h("p", { title: item.subjects.join(", ") }, h("strong", null, item.subjects.length > 3 ? `${item.subjects[0]} and ${count(item.subjects.length - 1)} more` : item.subjects.join(", ")), ` ${item.reason}.`), h("p.next", null, h("span.muted", null, "Suggested action: "), item.fix));
+  const problem = (item) => h(item.severity === "warning" ? "li.note.warning" : "li.note.error", { "data-key": `${item.subject} ${item.fix}` }, h("span.severity", null, item.severity === "warning" ? "Warning" : "Error"),
+    h("p", null, h("strong", null, item.subject), ` ${item.reason}.`), h("p.next", null, h("span.muted", null, "Suggested action: "), item.fix));
   const voter = (leader) => (item) => h("tr", { "data-key": String(item.node) }, h("td", null, `${item.node} `, item.node === leader && h("span.tag", null, "active")), h("td", null, count(item.end)), h("td", null, item.behind_ms === null ? "unreachable" : item.behind_ms < 1000 ? "caught up" : `${duration(item.behind_ms / 1000)} behind`));
   const move = (item) => h("li", null, `${item.topic}-${item.partition}`, item.adding.length > 0 && `: adding a replica on broker ${item.adding.join(", ")}`, item.removing.length > 0 && `; removing the replica on broker ${item.removing.join(", ")}`);
   const view = () => {
@@ -70,7 +59,7 @@ export function cluster(page) {
     return [
       h("div.head", null, h("h1", null, "Cluster"), h("span.muted", null, data.id),
         !page.session?.read_only && brokers.length > 1 && h("button", { type: "button", onclick: plan("Balance replicas across brokers", {}) }, "Balance")),
-      unavailable(problems) ?? (problems.count ? h("ul.notes", null, groupByCause(problems.listed).map(problem), problems.count > problems.listed.length && h("li.muted", null, `and ${count(problems.count - problems.listed.length)} more`)) : h("p.success", null, `${plural(problems.partitions, "partition")} of ${plural(problems.topics, "topic")}: none are offline or under-replicated.`)),
+      unavailable(problems) ?? (problems.count ? h("ul.notes", null, problems.listed.map(problem), problems.count > problems.listed.length && h("li.muted", null, `and ${count(problems.count - problems.listed.length)} more`)) : h("p.success", null, `${plural(problems.partitions, "partition")} of ${plural(problems.topics, "topic")}: none are offline or under-replicated.`)),
       h("h2", null, "Brokers"), simpleTable(["Broker", "Address", "Disks"], brokers.map(broker), "Brokers"),
       h("h2", null, "Controllers"), unavailable(quorum) ?? simpleTable(["Node", "Log end offset", "State"], quorum.voters.map(voter(quorum.leader)), "Controllers"),
       h("h2", null, "Partition reassignments"), unavailable(moves) ?? (moves.length ? h("ul.plain", null, moves.map(move)) : h("p.muted", null, "No reassignments in progress.")),

@@ -7,8 +7,8 @@ use client::plan::{PlannedReassignment, plan_balance, plan_drain};
 use client::{Admin, BrokerNode, Error, LogDirDescription, QuorumDescription, QuorumReplica};
 use serde_json::{Value, json};
 
-/// Maximum number of health problems to list individually.
-const MAX_LISTED_PROBLEMS: usize = 200;
+/// Maximum number of health findings to list. The most serious come first.
+pub(crate) const MAX_LISTED_FINDINGS: usize = 200;
 
 pub(crate) async fn get_cluster(ctx: &UserContext) -> HandlerResult {
     let admin = &ctx.admin;
@@ -129,9 +129,10 @@ fn quorum_json(found: &QuorumDescription) -> Value {
 }
 
 fn health_problems(health: &client::ClusterHealth) -> Value {
-    let problem = |problem: &client::HealthProblem| json!({"subject": problem.subject, "reason": problem.reason, "fix": problem.fix});
+    let findings = client::HealthFinding::group(&health.problems);
+    let finding = |one: &client::HealthFinding| json!({"severity": one.severity.label(), "subject": one.subject, "reason": one.text(), "fix": one.fix});
     json!({
-        "count": health.problems.len(), "listed": health.problems.iter().take(MAX_LISTED_PROBLEMS).map(problem).collect::<Vec<_>>(),
+        "count": findings.len(), "listed": findings.iter().take(MAX_LISTED_FINDINGS).map(finding).collect::<Vec<_>>(),
         "brokers": health.brokers, "topics": health.topics, "partitions": health.partitions,
     })
 }

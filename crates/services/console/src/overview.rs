@@ -3,15 +3,11 @@
 
 use crate::response::{HandlerResult, ok_json_response};
 use crate::{UserContext, cluster, consumer_lag};
-use client::{ClusterHealth, Error, HealthProblem};
+use client::{ClusterHealth, Error, HealthFinding, HealthSeverity};
 use serde_json::{Value, json};
-use std::collections::BTreeMap;
 
 /// The overview reports a disk when the fraction of its space that is free drops below this ratio.
 const MIN_FREE_DISK_RATIO: f64 = 0.1;
-/// Maximum number of partitions with the same problem to list individually. If there are more, they are combined into
-/// one notice.
-const MAX_LISTED_PARTITIONS: usize = 3;
 
 pub(crate) async fn get_overview(ctx: &UserContext) -> HandlerResult {
     let health = ctx.admin.check_health().await;
@@ -42,28 +38,13 @@ fn notice_json(weight: &str, subject: &str, text: String, next: String, page: St
     json!({"severity": weight, "subject": subject, "text": text, "next": next, "page": page})
 }
 
-/// Returns notices for the cluster's health problems. Many partitions with the same cause become one notice.
+/// Returns a notice for each cause of the cluster's health problems, the most serious first.
 fn health_notices(health: &ClusterHealth) -> Vec<Value> {
-    let mut by_cause: BTreeMap<(&str, &str), Vec<&HealthProblem>> = BTreeMap::new();
-    health
-        .problems
-        .iter()
-        .for_each(|problem| by_cause.entry((&problem.reason, &problem.fix)).or_default().push(problem));
-    let mut notices = Vec::new();
-    for ((reason, remedy), faults) in by_cause {
-        let page = || "/cluster".to_owned();
-        if faults.len() <= MAX_LISTED_PARTITIONS {
-            notices.extend(
-                faults.iter().map(|problem| {
-                    notice_json("error", &problem.subject, reason.to_owned(), remedy.to_owned(), page())
-                }),
-            );
-        } else {
-            let subject = format!("{} and {} more", faults[0].subject, faults.len() - 1);
-            notices.push(notice_json("error", &subject, reason.to_owned(), remedy.to_owned(), page()));
-        }
-    }
-    notices
+    let notice = |finding: &HealthFinding| {
+        let severity = if finding.severity == HealthSeverity::Recovering { "warning" } else { "error" };
+        notice_json(severity, &finding.subject, finding.text(), finding.fix.clone(), "/cluster".to_owned())
+    };
+    HealthFinding::group(&health.problems).iter().take(cluster::MAX_LISTED_FINDINGS).map(notice).collect()
 }
 
 /// Returns notices for disks that need attention, and the used fraction of the fullest disk, from 0 to 1.
@@ -139,15 +120,14 @@ fn format_thousands(number: i64) -> String {
 #[cfg(test)]
 mod tests {
     use super::{consumer_group_notice, format_thousands, health_notices};
-    use client::{ClusterHealth, HealthProblem};
+    use client::{ClusterHealth, HealthProblem, HealthSeverity};
     use serde_json::json;
 
     #[test]
     fn partitions_with_the_same_cause_share_one_notice() {
         let problem = |number: usize| HealthProblem {
-            subject: format!("rides-{number}"),
-            reason: "is under-replicated: broker 3 does not serve".to_owned(),
-            fix: "start broker 3".to_owned(),
+            topic: Some("rides".to_owned()),
+            ..HealthProblem::new(HealthSeverity::Degraded, format!("rides-{number}"), "is under-replicated", "wait")
         };
         let health = |count| ClusterHealth {
             problems: (0..count).map(problem).collect(),
@@ -156,9 +136,8 @@ mod tests {
             partitions: count,
             quorum: None,
         };
-        assert_eq!(health_notices(&health(3)).len(), 3);
         let notices = health_notices(&health(100));
-        assert_eq!((notices.len(), notices[0]["subject"].as_str()), (1, Some("rides-0 and 99 more")));
+        assert_eq!((notices.len(), notices[0]["subject"].as_str()), (1, Some("100 partitions")));
     }
 
     #[test]

@@ -27,7 +27,7 @@ impl RecentlyFencedBrokers {
         Self { clock, retention_ms, brokers: Mutex::default() }
     }
 
-    /// Applies a metadata image and logs each newly fenced broker. Must be called before requests see the image.
+    /// Applies a metadata image. Must be called before requests see the image.
     pub fn on_metadata_update(&self, image: &MetadataImage) {
         let until = self.clock.monotonic().plus_millis(self.retention_ms);
         let mut brokers = self.brokers.lock();
@@ -37,12 +37,6 @@ impl RecentlyFencedBrokers {
             known => known.map(|listed| (broker.node(), listed.or(Some(until)))),
         };
         let now: BTreeMap<_, _> = image.brokers().filter_map(state).collect();
-        for (node, listed) in &now {
-            // Do not log the fencing in a single-node cluster, where the broker is fenced on every restart.
-            if listed.is_some() && brokers.get(node) == Some(&None) && image.brokers().count() > 1 {
-                tracing::info!(broker = %node, "broker fenced (process exited or session expired)");
-            }
-        }
         *brokers = now;
     }
 

@@ -258,6 +258,7 @@ impl<M: CoordinatorStateMachine> ShardRuntime<M> {
                 return self.deadline.store(now.monotonic.plus_millis(MIN_ISR_CHECK_MS).0, Ordering::Release);
             }
             shard.tick(now);
+            shard.run_operation(|machine, _| machine.log_timer_events());
             let released = self.append_and_collect_replies(&mut inner, now);
             drop(inner);
             send_replies::<M>(released);
@@ -320,8 +321,8 @@ impl<M: CoordinatorStateMachine> ShardRuntime<M> {
         error: &ApiError,
     ) -> ReadyReplies<M> {
         // NOT_LEADER_OR_FOLLOWER is expected, because the partition learns of a leader change before the coordinator
-        // does. Log it, and repeated failures, only at debug level.
-        if error.code == ErrorCode::NotLeaderOrFollower || inner.reload_backoff_ms > 0 {
+        // does.
+        if error.code == ErrorCode::NotLeaderOrFollower {
             tracing::debug!(partition = %self.partition.tp, %error, "coordinator append failed");
         } else {
             tracing::error!(partition = %self.partition.tp, %error, "coordinator append failed; reloading its state");

@@ -156,7 +156,12 @@ impl MarkerTransaction {
                     tracing::warn!(id = %telemetry::truncate_and_escape(&self.id), %topic, partition, "the transaction had already ended in this partition before its marker arrived");
                     &mut written
                 }
-                _ => &mut failed,
+                // These errors are expected while a partition's leader changes.
+                ErrorCode::NotLeaderOrFollower | ErrorCode::UnknownTopicOrPartition => &mut failed,
+                _ => {
+                    tracing::warn!(id = %telemetry::truncate_and_escape(&self.id), %topic, partition, error = %code.name(), "failed to write a transaction marker; retrying");
+                    &mut failed
+                }
             };
             list.entry(topic).or_default().insert(partition);
         }
@@ -334,7 +339,10 @@ fn send_markers(
             Ok(body) => {
                 result(WriteTxnMarkersResponse::decode(&mut Reader::new(&body), WRITE_MARKERS_VERSION).ok());
             }
-            Err(_) => result(None),
+            Err(error) => {
+                tracing::warn!(leader = %node, %error, "failed to send transaction markers; retrying");
+                result(None);
+            }
         }),
     );
 }

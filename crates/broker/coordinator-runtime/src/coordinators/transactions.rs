@@ -9,7 +9,7 @@ use partition::PartitionRegistry;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use telemetry::{CoordinatorMetrics, Metrics};
-use txn_coordinator::{Record, Settings, State, TransactionShardState};
+use txn_coordinator::{Record, Settings, State, TimedOutTransaction, TransactionShardState};
 use types::{Clock, Uuid};
 
 impl CoordinatorStateMachine for TransactionShardState {
@@ -36,6 +36,13 @@ impl CoordinatorStateMachine for TransactionShardState {
         metrics.commits.add(done.commits);
         metrics.aborts.add(done.aborts);
         metrics.timeouts.add(done.timeouts);
+    }
+
+    fn log_timer_events(&mut self) {
+        for TimedOutTransaction { id, producer: (producer_id, epoch), timeout_ms } in self.take_timed_out() {
+            let id = telemetry::truncate_and_escape(&id);
+            tracing::warn!(transactional_id = %id, %producer_id, %epoch, timeout_ms, "aborting a transaction that exceeded transaction.timeout.ms");
+        }
     }
 }
 

@@ -156,7 +156,7 @@ async fn fetch_share_position(coordinators: &Arc<Coordinators>, entry: &mut Grou
         }
         // No member has consumed from this partition yet.
         Ok(_) => {}
-        Err(error) => tracing::debug!(share = %key, %error, "failed to read the state summary of a share group"),
+        Err(error) => tracing::warn!(share = %key, %error, "failed to read the state summary of a share group"),
     }
 }
 
@@ -191,7 +191,7 @@ async fn query_leaders(
             match result.await {
                 Ok(Ok(body)) => apply_response(&body, queries),
                 Ok(Err(error)) => {
-                    tracing::debug!(%leader, %error, "group lag is unknown: no response from the partition leader");
+                    tracing::warn!(%leader, %error, "group lag is unknown: no response from the partition leader");
                 }
                 Err(_) => tracing::debug!(%leader, "group lag is unknown: the node is shutting down"),
             }

@@ -239,6 +239,9 @@ async fn write_buffered_records(coordinators: &Coordinators) {
             records.into_iter().rev().for_each(|record| state.buffered_records.push_front((shard, record)));
             let excess = state.buffered_records.len().saturating_sub(MAX_BUFFERED_RECORDS);
             state.buffered_records.drain(..excess);
+            if excess > 0 {
+                tracing::warn!(shard, %reason, records = excess, "failed to write group lag history; dropped the oldest samples");
+            }
         }
     }
 }

@@ -202,7 +202,10 @@ impl PendingDeadLetter {
         let sender = Arc::clone(coordinators);
         let on_response = move |response: Result<network::ResponseBody, network::PeerError>| match response {
             Ok(body) => self.on_outcome(&sender, parse_error_code(&body)),
-            Err(_) => self.retry(&sender),
+            Err(error) => {
+                tracing::warn!(share = %self.share_partition.key, %error, "failed to send dead-letter records");
+                self.retry(&sender);
+            }
         };
         coordinators.context.peers.share_state.send(&address, outbound, Box::new(on_response));
     }

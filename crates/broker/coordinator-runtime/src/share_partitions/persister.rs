@@ -135,18 +135,27 @@ pub fn submit_local(
 /// Sends a state update to the share coordinator without waiting for the result. If the update is lost, the record's
 /// stored delivery count is one too low.
 pub fn send_update_detached(coordinators: &Arc<Coordinators>, key: &SharePartitionKey, written: StateUpdate) {
-    let lost = |reason: &dyn std::fmt::Display| tracing::debug!(share = %key, %reason, "failed to persist a share partition state update in the share coordinator");
+    let lost = |reason: &dyn std::fmt::Display| log_lost_update(key, reason);
     match remote_coordinator_address(coordinators, key) {
         Ok(None) => match submit_local(coordinators, key, &ShareStateRequest::Write(written)) {
             Ok(reply) => drop(reply),
             Err(api_error) => lost(&api_error),
         },
         Ok(Some(address)) => match PeerRequest::new(&write_request(key, &written), WRITE_VERSION, REQUEST_TIMEOUT) {
-            Ok(request) => coordinators.context.peers.share_state.send(&address, request, Box::new(|_| {})),
+            Ok(request) => {
+                let key = key.clone();
+                let on_response: network::ResponseCallback =
+                    Box::new(move |outcome| outcome.err().iter().for_each(|error| log_lost_update(&key, error)));
+                coordinators.context.peers.share_state.send(&address, request, on_response);
+            }
             Err(error) => lost(&error),
         },
         Err(api_error) => lost(&api_error),
     }
+}
+
+fn log_lost_update(key: &SharePartitionKey, reason: &dyn std::fmt::Display) {
+    tracing::warn!(share = %key, %reason, "failed to persist a share partition state update in the share coordinator");
 }
 
 fn check_error_code(code: i16, message: Option<&str>) -> Result<(), ApiError> {

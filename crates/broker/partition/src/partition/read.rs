@@ -167,6 +167,9 @@ impl LockedPartitionState {
 }
 
 pub(super) fn map_read_error(error: ReadError) -> ApiError {
+    if !matches!(error, ReadError::OutOfRange { .. }) {
+        tracing::error!(%error, "failed to read a log");
+    }
     match error {
         ReadError::OutOfRange { .. } => ApiError::new(ErrorCode::OffsetOutOfRange, error.to_string()),
         ReadError::Disk(error) => offline_error(&error),

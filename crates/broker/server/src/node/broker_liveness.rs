@@ -114,7 +114,6 @@ fn watch_broker(broker: &Broker, other: &BrokerRegistration, detector: Arc<ExitD
             return;
         }
         let Some(quorum) = quorum.upgrade() else { return };
-        tracing::warn!(broker = %node, "broker is no longer listening on its address; treating it as exited");
         if let Err(error) = quorum.fence_exited_broker(node, epoch) {
             tracing::error!(%error, "failed to fence an exited broker");
         }

@@ -1,6 +1,7 @@
 //! Assembles a node: quorum, partitions, coordinators, listeners and the broker's registration.
 
 mod metadata_subscriber;
+mod state_change_log;
 
 use super::StartError;
 use super::dirs::LockedLogDirs;

@@ -4,6 +4,7 @@
 //! Only counters are maintained continuously; everything else is computed at scrape time.
 
 mod groups;
+mod health;
 mod process;
 
 use apis::Broker;
@@ -26,6 +27,7 @@ pub(crate) async fn render_all(broker: &Arc<Broker>, services: &[ServiceStatus])
     let mut out = PrometheusWriter::new(series_max);
     process::write_process_metrics(&mut out);
     process::write_service_metrics(services, &mut out);
+    health::write_health_metrics(broker, &mut out);
     write_node_metrics(broker, &image, &mut out);
     write_traffic_metrics(broker, &image, &mut out);
     let partition_lags = groups::write_local_group_metrics(broker, series_max, &mut out).await;

@@ -9,9 +9,10 @@ use cli_common::examples;
 use cli_common::options::{ConnectionArgs, OutputFormat};
 use cli_common::output::{self, Failure, format_bytes};
 use cli_common::time::now_ms;
-use client::{Admin, Client};
+use client::{Admin, Client, HealthFinding, HealthSeverity};
 use serde_json::json;
 use std::path::PathBuf;
+use types::ErrorCode;
 
 /// A disk is reported as a problem if the fraction of its space that is free falls below this value.
 const MIN_FREE_DISK_RATIO: f64 = 0.1;
@@ -82,11 +83,22 @@ async fn check_cluster(client: &Client, bootstrap: &str) -> Result<Vec<Finding>,
     let admin = Admin::new(client.clone());
     let mut findings =
         reachability::check_advertised_listeners(&admin, &client.options().channel.security, bootstrap).await?;
-    let is_reached = findings.is_empty();
-    let health = admin.check_health().await?;
-    findings.extend(
-        health.problems.into_iter().map(|problem| Finding::error(problem.subject, problem.reason, problem.fix)),
-    );
+    let is_reached = findings.iter().all(|finding| finding.severity != FindingSeverity::Error);
+    let health = match admin.check_health().await {
+        Err(error) if error.code() == Some(ErrorCode::ClusterAuthorizationFailed) => {
+            let fix = "run the command as a user with the Describe and DescribeConfigs permissions on the cluster";
+            findings.push(Finding::warning("cluster", format!("not checked: {error}"), fix));
+            return Ok(findings);
+        }
+        health => health?,
+    };
+    findings.extend(HealthFinding::group(&health.problems).into_iter().map(|finding| {
+        let cause = finding.text();
+        match finding.severity == HealthSeverity::Recovering {
+            true => Finding::warning(finding.subject, cause, finding.fix),
+            false => Finding::error(finding.subject, cause, finding.fix),
+        }
+    }));
     if health.quorum.is_some() {
         findings.extend(check_clock_skew(&admin).await?);
     }
@@ -178,9 +190,9 @@ fn print_findings(findings: &[Finding], format: OutputFormat) -> Result<(), Fail
         }
     }
     match (errors, findings.len()) {
-        (0, 0) if format == OutputFormat::Text => output::print_line(
-            "no problems found: checked addresses, brokers, partitions, clocks, disks, limits and configs",
-        ),
+        (0, 0) if format == OutputFormat::Text => {
+            output::print_line("no problems found: checked addresses, brokers, partitions, clocks, disks and configs")
+        }
         (0, _) => Ok(()),
         (errors, all) => Err(Failure::msg(format!("{errors} errors and {} warnings", all - errors))),
     }

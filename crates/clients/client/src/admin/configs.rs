@@ -83,7 +83,8 @@ impl ConfigSource {
     }
 
     /// Returns whether the value was set directly on a resource of this type, rather than inherited.
-    fn is_set_on(self, resource: &ConfigResource) -> bool {
+    #[must_use]
+    pub fn is_set_on(self, resource: &ConfigResource) -> bool {
         match resource {
             ConfigResource::Topic(_) => self.0 == 1,
             ConfigResource::Broker(Some(_)) => self.0 == 2,

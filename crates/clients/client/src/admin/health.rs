@@ -1,10 +1,17 @@
 //! Cluster health checks. Each problem is reported with its cause and a suggested fix.
 
+mod findings;
+mod partitions;
+mod queries;
+
 use super::{Admin, QuorumDescription};
 use crate::error::Error;
-use crate::metadata::PartitionMetadata;
-use std::collections::BTreeSet;
+use crate::metadata::BrokerNode;
+use network::ChannelError;
+use protocol::replica_status::ReplicaProgress;
 use std::time::Duration;
+
+pub use findings::HealthFinding;
 
 /// The timeout for DescribeQuorum. It is longer than a controller election takes, because a broker does not answer the
 /// request until there is an active controller.
@@ -13,36 +20,81 @@ const QUORUM_WAIT: Duration = Duration::from_secs(5);
 /// fetches twice a second.
 const LAG_MAX_MS: i64 = 3_000;
 
+/// How serious a health problem is. The most serious sorts first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum HealthSeverity {
+    /// A partition has no leader, or the cluster has no active controller.
+    Outage,
+    /// A partition has fewer in-sync replicas than `min.insync.replicas`, so it rejects writes with `acks=all`.
+    UnderMinIsr,
+    /// Clients are served, but a node or replica needs attention.
+    Degraded,
+    /// Clients are served, and a replica is catching up without help.
+    Recovering,
+}
+
+impl HealthSeverity {
+    /// Returns `critical`, `error` or `warning`.
+    #[must_use]
+    pub fn label(self) -> &'static str {
+        match self {
+            HealthSeverity::Outage | HealthSeverity::UnderMinIsr => "critical",
+            HealthSeverity::Degraded => "error",
+            HealthSeverity::Recovering => "warning",
+        }
+    }
+}
+
 /// A problem with a broker, controller or partition, with its cause and a suggested fix.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HealthProblem {
+    /// How serious the problem is.
+    pub severity: HealthSeverity,
     /// The affected entity, such as `broker 3` or `rides-0`.
     pub subject: String,
+    /// The topic, if the subject is a partition.
+    pub topic: Option<String>,
     /// A description of the problem, such as "has no leader". Appending it to `subject` gives a complete sentence.
     pub reason: String,
+    /// The error or setting behind the problem, if known.
+    pub detail: Option<String>,
+    /// The combined progress of the partition's out-of-sync replicas. Apache Kafka brokers do not report it.
+    pub progress: Option<ReplicaProgress>,
     /// The suggested fix.
     pub fix: String,
 }
 
 impl HealthProblem {
+    /// Creates a problem without a topic, detail or progress.
+    #[must_use]
+    pub fn new(
+        severity: HealthSeverity,
+        subject: impl Into<String>,
+        reason: impl Into<String>,
+        fix: impl Into<String>,
+    ) -> HealthProblem {
+        let (subject, reason, fix) = (subject.into(), reason.into(), fix.into());
+        HealthProblem { severity, subject, topic: None, reason, detail: None, progress: None, fix }
+    }
+
     /// Returns the problem to report when there is no active controller. In that state, the cluster metadata cannot
     /// change.
     #[must_use]
     pub fn no_active_controller() -> HealthProblem {
-        HealthProblem {
-            subject: "controllers".to_owned(),
-            reason:
-                "no majority of the controllers is reachable, so the state of brokers and partitions may be out of date"
-                    .to_owned(),
-            fix: "start the controllers; each node's log lists the controllers it cannot reach".to_owned(),
-        }
+        HealthProblem::new(
+            HealthSeverity::Outage,
+            "the metadata quorum",
+            "has no leader: no majority of the controllers is reachable, so the state of brokers and partitions may be \
+             out of date",
+            "start the controllers; each node's log lists the controllers it cannot reach",
+        )
     }
 }
 
 /// The result of a health check: the problems found, and the numbers of brokers, topics and partitions.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClusterHealth {
-    /// The problems: brokers first, then controllers, then partitions.
+    /// The problems, the most serious first. [`HealthFinding::group`] summarizes them.
     pub problems: Vec<HealthProblem>,
     /// Number of unfenced brokers.
     pub brokers: usize,
@@ -62,17 +114,7 @@ impl Admin {
     pub async fn check_health(&self) -> Result<ClusterHealth, Error> {
         let cluster = self.describe_cluster().await?;
         let topics = self.list_topics().await?;
-        let serving: BTreeSet<i32> =
-            cluster.brokers.iter().filter(|(_, is_fenced)| !is_fenced).map(|(node, _)| node.id).collect();
-        let fenced = cluster.brokers.iter().filter(|(_, is_fenced)| *is_fenced).map(|(node, _)| HealthProblem {
-            subject: format!("broker {}", node.id),
-            reason: format!("{} is unresponsive or stopped", node.address()),
-            fix: format!(
-                "start the broker; if it is gone permanently, run `thalweg cluster drain {} --execute`",
-                node.id
-            ),
-        });
-        let mut problems: Vec<HealthProblem> = fenced.collect();
+        let mut problems = Vec::new();
         let quorum = match tokio::time::timeout(QUORUM_WAIT, self.describe_quorum()).await {
             // DescribeQuorum is not available before Kafka 3.3.
             Ok(Err(error)) if error.is_unsupported() => None,
@@ -84,118 +126,52 @@ impl Admin {
             Ok(quorum) => Some(quorum?),
         };
         problems.extend(quorum.iter().flat_map(lagging_voter_problems));
-        let mut partitions = 0;
+        let (fenced, facts) =
+            tokio::join!(self.probe_fenced_brokers(&cluster.brokers), self.collect_facts(&cluster.brokers, &topics));
+        problems.extend(fenced.into_iter().map(|(node, probe)| fenced_broker_problem(&node, probe)));
+        problems.sort_by(|a, b| a.subject.cmp(&b.subject));
         for topic in &topics {
-            partitions += topic.partitions.len();
-            let unhealthy = topic.partitions.iter().filter_map(|partition| {
-                let subject = format!("{}-{}", topic.name, partition.partition);
-                let (cause, fix) = diagnose_partition(&topic.name, partition, &serving)?;
-                Some(HealthProblem { subject, reason: cause, fix })
-            });
-            problems.extend(unhealthy);
+            problems.extend(topic.partitions.iter().filter_map(|partition| facts.diagnose(&topic.name, partition)));
         }
-        Ok(ClusterHealth { problems, brokers: serving.len(), topics: topics.len(), partitions, quorum })
+        problems.sort_by_key(|problem| problem.severity);
+        let partitions = topics.iter().map(|topic| topic.partitions.len()).sum();
+        Ok(ClusterHealth { problems, brokers: facts.serving.len(), topics: topics.len(), partitions, quorum })
     }
 }
 
-fn lagging_voter_problems(quorum: &QuorumDescription) -> Vec<HealthProblem> {
-    let problem = |subject: String, reason: String| {
-        let fix =
-            "run `thalweg cluster quorum` for details, and check the controllers' logs and the network between them"
-                .to_owned();
-        HealthProblem { subject, reason, fix }
+/// Describes a fenced broker. `probe` is the result of connecting to it.
+fn fenced_broker_problem(node: &BrokerNode, probe: Result<(), ChannelError>) -> HealthProblem {
+    let (reason, fix) = match &probe {
+        Ok(()) => ("is running but fenced", "check its log, and its connection to the active controller"),
+        Err(ChannelError::Connect { is_connection_refused: true, .. }) => {
+            ("is stopped or still starting", "start the broker")
+        }
+        Err(_) => ("is fenced and does not respond", "check its machine and the network"),
     };
+    let fix = format!("{fix}; if it is gone permanently, run `thalweg cluster drain {} --execute`", node.id);
+    let problem = HealthProblem::new(HealthSeverity::Degraded, format!("broker {}", node.id), reason, fix);
+    HealthProblem { detail: probe.err().map(|error| error.to_string()), ..problem }
+}
+
+fn lagging_voter_problems(quorum: &QuorumDescription) -> Vec<HealthProblem> {
     if quorum.leader_id < 0 {
         return vec![HealthProblem::no_active_controller()];
     }
+    let fix = "run `thalweg cluster quorum` for details, and check the controllers' logs and the network between them";
     let newest = quorum.voters.iter().map(|voter| voter.last_caught_up_ms).max().unwrap_or(0);
     let behind = quorum.voters.iter().filter(|voter| newest - voter.last_caught_up_ms > LAG_MAX_MS);
     let problems = behind.map(|voter| {
-        let reason = match voter.last_caught_up_ms {
-            ..=0 => "has not yet caught up with the metadata log".to_owned(),
-            at => format!("has lagged behind the metadata log for {} s", (newest - at) / 1_000),
+        let (severity, reason) = match voter.last_fetch_ms {
+            ..=0 => (HealthSeverity::Degraded, "has not fetched from the active controller".to_owned()),
+            at if newest - at > LAG_MAX_MS => {
+                (HealthSeverity::Degraded, format!("has not fetched the metadata log for {} s", (newest - at) / 1_000))
+            }
+            _ => (HealthSeverity::Recovering, "is catching up with the metadata log".to_owned()),
         };
-        problem(format!("controller {}", voter.node_id), reason)
+        HealthProblem::new(severity, format!("controller {}", voter.node_id), reason, fix)
     });
     problems.collect()
 }
 
-/// Returns the cause and fix for an offline or under-replicated partition, or `None` if it is healthy.
-fn diagnose_partition(topic: &str, partition: &PartitionMetadata, serving: &BTreeSet<i32>) -> Option<(String, String)> {
-    let missing: Vec<i32> =
-        partition.replicas.iter().copied().filter(|replica| !partition.isr.contains(replica)).collect();
-    if partition.leader < 0 {
-        return Some(diagnose_leaderless(topic, partition, serving));
-    }
-    if missing.is_empty() {
-        return None;
-    }
-    let (copying, offline): (Vec<i32>, Vec<i32>) = missing.into_iter().partition(|replica| serving.contains(replica));
-    let (mut whys, mut cures) = (Vec::new(), Vec::new());
-    if !offline.is_empty() {
-        whys.push(format!("broker {} is offline", format_node_ids(&offline)));
-        cures.push(format!("start broker {}", format_node_ids(&offline)));
-    }
-    if !copying.is_empty() {
-        whys.push(format!("broker {} is still catching up", format_node_ids(&copying)));
-        cures.push(format!("wait for broker {}", format_node_ids(&copying)));
-    }
-    Some((format!("is under-replicated: {}", whys.join(", ")), cures.join(", ")))
-}
-
-fn diagnose_leaderless(topic: &str, partition: &PartitionMetadata, serving: &BTreeSet<i32>) -> (String, String) {
-    // When eligible leader replicas (ELR, KIP-966) are enabled, a leaderless partition has an empty ISR. Metadata
-    // responses do not include the ELR, so we cannot tell which of the offline replicas has all records.
-    let (reason, awaited) = if partition.isr.is_empty() {
-        let offline = partition.replicas.iter().copied().filter(|replica| !serving.contains(replica));
-        ("no online replica is known to have all records".to_owned(), offline.collect())
-    } else {
-        (
-            format!("only broker {} has all records, and it is offline", format_node_ids(&partition.isr)),
-            partition.isr.clone(),
-        )
-    };
-    let elect = format!(
-        "`thalweg cluster elect --topic {topic} --unclean` elects another replica as leader, which may lose records"
-    );
-    let fix = if awaited.is_empty() {
-        elect
-    } else {
-        format!("start broker {}; if it is permanently lost, {elect}", format_node_ids(&awaited))
-    };
-    (format!("has no leader: {reason}"), fix)
-}
-
-fn format_node_ids(nodes: &[i32]) -> String {
-    nodes.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
-}
-
 #[cfg(test)]
-mod tests {
-    use super::{PartitionMetadata, diagnose_partition};
-    use std::collections::BTreeSet;
-
-    #[test]
-    fn health_problem_for_a_partition_names_the_offline_broker() {
-        let partition = |leader, isr: &[i32]| PartitionMetadata {
-            partition: 0,
-            leader,
-            leader_epoch: 1,
-            replicas: vec![1, 2, 3],
-            isr: isr.to_vec(),
-            offline: vec![],
-        };
-        let serving = BTreeSet::from([1, 2]);
-        let diagnose = |partition| diagnose_partition("t", &partition, &serving);
-        assert_eq!(diagnose(partition(1, &[1, 2, 3])), None);
-        let (cause, fix) = diagnose(partition(1, &[1])).unwrap();
-        assert_eq!(cause, "is under-replicated: broker 3 is offline, broker 2 is still catching up");
-        assert_eq!(fix, "start broker 3, wait for broker 2");
-        assert!(diagnose(partition(-1, &[3])).unwrap().0.starts_with("has no leader: only broker 3"));
-        // With eligible leader replicas (KIP-966), even the last replica is removed from the ISR, so the ISR can be
-        // empty.
-        let (cause, fix) = diagnose(partition(-1, &[])).unwrap();
-        assert_eq!(cause, "has no leader: no online replica is known to have all records");
-        assert!(fix.starts_with("start broker 3; if it is permanently lost"), "{fix}");
-    }
-}
+mod tests;

@@ -23,7 +23,7 @@ use std::{fmt, io};
 use tokio::net::TcpStream;
 use tokio::time::Duration;
 use tokio_rustls::{LazyConfigAcceptor, TlsConnector, TlsStream, server};
-use types::ConfigError;
+use types::{ConfigError, Timestamp};
 
 /// The timeout for a client's TLS handshake. It is needed because a slow client occupies a socket and counts against
 /// the connection limit (S13 in docs/internals/attacks.md).
@@ -117,6 +117,12 @@ impl TlsServer {
     /// Reloads the files if any has changed.
     pub fn reload_if_changed(&self) {
         self.0.load().reload_if_changed();
+    }
+
+    /// Returns when the certificates in use expire, for `keystore` and, if one is configured, for `truststore`.
+    #[must_use]
+    pub fn certificate_expiries(&self) -> Vec<(&'static str, Timestamp)> {
+        self.0.load().config.load().expiries.clone()
     }
 
     /// Replaces this TLS configuration with that of `other`. The change affects only new connections.

@@ -84,3 +84,12 @@ fn pkcs12_store_password_is_optional_and_may_differ_from_key_password() {
     );
     assert!(read("wrong").expect_err("a wrong key password should be rejected").contains("ssl.key.password"));
 }
+
+#[test]
+fn certificate_expiry_is_read_in_milliseconds() {
+    let store = load_test_store("node.pem", "secret").expect("the store should parse");
+    let expiry_ms = crate::certificate_expiry_ms(&store.keys[0].chain[0]).expect("the certificate should parse");
+    // The test certificates are valid for 100 years.
+    assert!((2120..2200).contains(&(1970 + expiry_ms / 31_556_952_000)), "{expiry_ms}");
+    assert_eq!(crate::certificate_expiry_ms(b"no certificate"), None);
+}

@@ -4,15 +4,17 @@ use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
 use network::Reply;
 use partition::ReplicaManager;
-use protocol::custom_tagged_fields::UNCLEANABLE_PARTITION_TAG;
+use partition::partition::Partition;
+use protocol::custom_tagged_fields::{REPLICA_STATUS_TAG, UNCLEANABLE_PARTITION_TAG};
 use protocol::messages::describe_log_dirs_request::DescribeLogDirsRequest;
 use protocol::messages::describe_log_dirs_response::{
     DescribeLogDirsPartition, DescribeLogDirsResponse, DescribeLogDirsResult, DescribeLogDirsTopic,
 };
+use protocol::replica_status::ReplicaStatus;
 use protocol::wire::UnknownTags;
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
-use types::ErrorCode;
+use types::{ErrorCode, TopicPartition};
 
 pub(crate) fn handle(manager: &ReplicaManager, caller: &Caller, request: &DescribeLogDirsRequest<'_>) -> Reply {
     if let Err(error) = caller.check(Operation::Describe, Resource::CLUSTER) {
@@ -24,7 +26,7 @@ pub(crate) fn handle(manager: &ReplicaManager, caller: &Caller, request: &Descri
         .topics
         .as_ref()
         .map(|topics| topics.iter().flat_map(|t| t.partitions.iter().map(|index| (&*t.topic, *index))).collect());
-    let cordoned = manager.cordoned_dirs();
+    let (cordoned, statuses) = (manager.cordoned_dirs(), requested_statuses(manager, request));
     let results = manager.log_dirs.iter().enumerate().map(|(at, dir)| {
         let log_dir = Cow::Owned(dir.dir.path().display().to_string());
         if dir.is_offline() {
@@ -42,10 +44,7 @@ pub(crate) fn handle(manager: &ReplicaManager, caller: &Caller, request: &Descri
                 partition_size: i64::try_from(partition.size_bytes()).unwrap_or(i64::MAX),
                 offset_lag: 0,
                 is_future_key: false,
-                unknown_tags: match partition.is_uncleanable() {
-                    true => UnknownTags::single(UNCLEANABLE_PARTITION_TAG, Vec::new()),
-                    false => UnknownTags::default(),
-                },
+                unknown_tags: partition_tags(&partition, statuses.as_ref()),
             });
         }
         for future in manager.partitions.future_logs_in(at) {
@@ -79,4 +78,24 @@ pub(crate) fn handle(manager: &ReplicaManager, caller: &Caller, request: &Descri
         }
     });
     caller.reply_now(&DescribeLogDirsResponse { results: results.collect(), ..DescribeLogDirsResponse::default() })
+}
+
+/// Returns the status of each out-of-sync follower, or `None` if the request does not ask for it.
+fn requested_statuses(
+    manager: &ReplicaManager,
+    request: &DescribeLogDirsRequest<'_>,
+) -> Option<BTreeMap<TopicPartition, ReplicaStatus>> {
+    request.unknown_tags.get(REPLICA_STATUS_TAG)?;
+    Some(replica_fetcher::follower_statuses(manager).into_iter().map(|one| (one.tp, one.status)).collect())
+}
+
+fn partition_tags(partition: &Partition, statuses: Option<&BTreeMap<TopicPartition, ReplicaStatus>>) -> UnknownTags {
+    let mut tags = UnknownTags::default();
+    if partition.is_uncleanable() {
+        tags.push(UNCLEANABLE_PARTITION_TAG, Vec::new());
+    }
+    if let Some(statuses) = statuses {
+        tags.push(REPLICA_STATUS_TAG, statuses.get(&partition.tp).unwrap_or(&ReplicaStatus::caught_up()).encode());
+    }
+    tags
 }

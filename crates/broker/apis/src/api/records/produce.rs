@@ -457,7 +457,7 @@ fn append(
         true => partition.append_buffered(&batch, new, policy.now),
         false => partition.append_produced(&batch, request.acks, new, policy.now),
     };
-    match append_outcome {
+    match append_outcome.inspect_err(|error| log_rejected_batch(caller, &partition, error)) {
         Ok(append_outcome) => {
             let (len, records) = (bytes.len() as u64, u64::from(batch.record_count().unsigned_abs()));
             context.metrics.produced_bytes.add(len);
@@ -477,6 +477,15 @@ fn append(
             },
             ..ProduceError::from(error)
         }),
+    }
+}
+
+/// Logs a batch that was rejected because of its producer's sequence number, epoch or transaction state.
+#[cold]
+fn log_rejected_batch(caller: &Caller, partition: &Partition, error: &ApiError) {
+    use ErrorCode::{InvalidProducerEpoch, InvalidTxnState, OutOfOrderSequenceNumber};
+    if matches!(error.code, OutOfOrderSequenceNumber | InvalidProducerEpoch | InvalidTxnState) {
+        tracing::warn!(partition = %partition.tp, client = %caller, %error, "rejected a produced batch");
     }
 }
 

@@ -137,7 +137,7 @@ async fn describe_group(
                 }
                 Ok(_) => return Err(unexpected_reply_error()),
                 Err(error) => {
-                    tracing::debug!(share = %key, %error, "failed to read the state summary of a share group")
+                    tracing::warn!(share = %key, %error, "failed to read the state summary of a share group")
                 }
             }
         }

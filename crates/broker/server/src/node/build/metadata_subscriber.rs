@@ -1,6 +1,7 @@
 //! The components that apply metadata changes, and the order in which they are notified.
 
 use super::CoordinatorParts;
+use super::state_change_log::StateChangeLog;
 use crate::node::environment::NodeEnvironment;
 use apis::authentication::Authentication;
 use apis::request::authorization::Authorization;
@@ -10,6 +11,7 @@ use apis::request::throttle::ClientQuotaManager;
 use config::NodeConfig;
 use metadata::{MetadataChanges, MetadataImage};
 use network::{ConnectionQuotas, QuotaLimits};
+use parking_lot::Mutex;
 use partition::PartitionRegistry;
 use raft_runtime::MetadataListener;
 use replica_fetcher::ReplicaFetcherManager;
@@ -92,8 +94,10 @@ pub(super) fn new_metadata_subscriber(
     let (share_states, shares) = (Arc::clone(&coordinators.share_states), Arc::clone(&coordinators.share_partitions));
     let replicas = Arc::clone(replicas);
     let first = AtomicBool::new(true);
+    let (clock, state_changes) = (Arc::clone(&environment.clock), Mutex::new(StateChangeLog::new(&config)));
     Box::new(move |new: &MetadataImage, changes: &MetadataChanges| {
         let is_first = first.load(Ordering::Acquire);
+        state_changes.lock().on_metadata_update(clock.monotonic(), new, changes);
         policies.on_metadata_change(&config, new, changes, is_first);
         let everything;
         let changes = if first.swap(false, Ordering::AcqRel) {

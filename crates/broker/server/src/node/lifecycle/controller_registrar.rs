@@ -54,7 +54,7 @@ impl ControllerRegistrar {
         let (broker, request) = (Arc::clone(broker), request.clone());
         requests.add(async move {
             if let Err(error) = register_controller(&broker, &request).await {
-                tracing::debug!(%error, "controller registration failed; retrying");
+                tracing::warn!(%error, "failed to register with the active controller; retrying");
             }
         });
     }

@@ -2,7 +2,6 @@
 //!
 //! Sections that the cluster does not support, or that the user is not authorized to see, are omitted.
 
-use super::health::MAX_LISTED_PARTITIONS;
 use super::{FEATURE_HEADINGS, feature_row, feature_to_json, inspect};
 use cli_common::options::OutputFormat;
 use cli_common::output::{self, Failure};
@@ -12,6 +11,9 @@ use client::{
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use types::ErrorCode;
+
+/// The maximum number of offline and under-replicated partitions that are listed. The most serious come first.
+const MAX_LISTED_PARTITIONS: usize = 50;
 
 pub(super) async fn run(admin: &Admin, format: OutputFormat) -> Result<(), Failure> {
     let health = ok_if_available(admin.check_health().await)?;
@@ -125,7 +127,7 @@ impl ClusterOverview {
         self.quorum.iter().try_for_each(print_quorum)?;
         let leaderless = HealthProblem::no_active_controller();
         if self.health.as_ref().is_some_and(|health| health.problems.contains(&leaderless)) {
-            output::print_line(format_args!("{}: {}", leaderless.subject, leaderless.reason))?;
+            output::print_line(format_args!("{} {}", leaderless.subject, leaderless.reason))?;
         }
         match &self.health {
             Some(health) => print_under_replicated(health)?,
@@ -186,12 +188,9 @@ fn print_quorum(quorum: &QuorumDescription) -> Result<(), Failure> {
     ))
 }
 
-/// Returns the cluster's health problems that concern a partition, including partitions without a leader. Such a
-/// problem is recognized by its `subject` field, which has the form `TOPIC-NUMBER`.
+/// Returns the cluster's health problems that concern a partition, including partitions without a leader.
 fn partition_problems(health: &ClusterHealth) -> Vec<&HealthProblem> {
-    let is_partition =
-        |subject: &str| subject.rsplit_once('-').is_some_and(|(_, number)| number.parse::<u32>().is_ok());
-    health.problems.iter().filter(|problem| is_partition(&problem.subject)).collect()
+    health.problems.iter().filter(|problem| problem.topic.is_some()).collect()
 }
 
 fn under_replicated_to_json(health: &ClusterHealth) -> Value {

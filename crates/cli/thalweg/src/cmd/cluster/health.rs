@@ -1,44 +1,75 @@
-//! `thalweg cluster health`: reports cluster problems and their causes.
+//! `thalweg cluster health`: reports cluster problems and their causes, the most serious first.
 
 use cli_common::options::OutputFormat;
-use cli_common::output::{self, Failure};
-use client::{Admin, ClusterHealth};
-use serde_json::json;
+use cli_common::output::{self, Failure, format_count};
+use client::{Admin, ClusterHealth, HealthFinding, HealthProblem, HealthSeverity};
+use serde_json::{Value, json};
 
-/// The maximum number of partitions that are listed individually in text output. The JSON output of
-/// `thalweg cluster health` has no such limit.
-pub(super) const MAX_LISTED_PARTITIONS: usize = 50;
+/// The maximum number of findings in text output. The JSON output has no such limit.
+const MAX_LISTED_FINDINGS: usize = 20;
 
 /// Succeeds if all brokers are online, every partition has a leader and is fully replicated, and the controllers are
 /// caught up.
 pub(super) async fn run(admin: &Admin, format: OutputFormat) -> Result<(), Failure> {
     let ClusterHealth { problems, brokers, topics, partitions, .. } = admin.check_health().await?;
-    let summary = [
-        output::format_count(brokers, "broker"),
-        output::format_count(topics, "topic"),
-        output::format_count(partitions, "partition"),
-    ]
-    .join(", ");
+    let sizes = [format_count(brokers, "broker"), format_count(topics, "topic"), format_count(partitions, "partition")];
+    let findings = HealthFinding::group(&problems);
     if format == OutputFormat::Json {
-        let problems_json: Vec<_> = problems
-            .iter()
-            .map(|problem| json!({"subject": problem.subject, "reason": problem.reason, "fix": problem.fix}))
-            .collect();
-        output::print_json_line(
-            &json!({"healthy": problems.is_empty(), "brokers": brokers, "partitions": partitions, "problems": problems_json}),
-        )?;
+        output::print_json_line(&json!({
+            "healthy": problems.is_empty(), "brokers": brokers, "partitions": partitions,
+            "findings": findings.iter().map(finding_to_json).collect::<Vec<_>>(),
+            "problems": problems.iter().map(problem_to_json).collect::<Vec<_>>(),
+        }))?;
     } else if problems.is_empty() {
-        return output::print_line(format_args!("healthy: {summary}"));
+        output::print_line(format_args!("healthy: {}", sizes.join(", ")))?;
     } else {
-        let rows: Vec<Vec<String>> = problems
+        format_findings(&findings)
             .iter()
-            .take(MAX_LISTED_PARTITIONS)
-            .map(|problem| vec![problem.subject.clone(), problem.reason.clone()])
-            .collect();
-        output::print_table(&["RESOURCE", "REASON"], &rows)?;
+            .try_for_each(|line| output::print_line(output::sanitize_for_terminal(line)))?;
     }
-    match problems.len() {
-        0 => Ok(()),
-        count => Err(Failure::msg(format!("found {count} problems in {summary}"))),
+    if problems.is_empty() { Ok(()) } else { Err(Failure::msg(summarize(&problems, partitions))) }
+}
+
+fn format_findings(findings: &[HealthFinding]) -> Vec<String> {
+    let mut lines = Vec::new();
+    for HealthFinding { severity, subject, reason, details, fix } in findings.iter().take(MAX_LISTED_FINDINGS) {
+        lines.push(format!("{}: {subject} {reason}", severity.label()));
+        lines.extend(details.iter().map(|detail| format!("  {detail}")));
+        lines.push(format!("  fix: {fix}"));
     }
+    if let Some(next) = findings.get(MAX_LISTED_FINDINGS) {
+        let (more, worst) = (findings.len() - MAX_LISTED_FINDINGS, next.severity.label());
+        lines.push(format!("and {more} more (the worst is {worst}); add `--output json` for the full list"));
+    }
+    lines
+}
+
+/// Counts all problems, including those that the text output omits.
+fn summarize(problems: &[HealthProblem], partitions: usize) -> String {
+    let of_partitions = || problems.iter().filter(|problem| problem.topic.is_some());
+    let count = |severity| of_partitions().filter(|problem| problem.severity == severity).count();
+    let (offline, under_min_isr) = (count(HealthSeverity::Outage), count(HealthSeverity::UnderMinIsr));
+    format!(
+        "the cluster is not healthy: of {}, {offline} offline, {under_min_isr} below min.insync.replicas and {} under-replicated",
+        format_count(partitions, "partition"),
+        of_partitions().count() - offline,
+    )
+}
+
+fn finding_to_json(finding: &HealthFinding) -> Value {
+    let HealthFinding { severity, subject, reason, details, fix } = finding;
+    json!({"severity": severity.label(), "subject": subject, "reason": reason, "details": details, "fix": fix})
+}
+
+fn problem_to_json(problem: &HealthProblem) -> Value {
+    let progress = problem.progress.map(|progress| {
+        json!({
+            "lag_records": progress.lag_records, "bytes_per_second": progress.bytes_per_second,
+            "lag_decrease_per_minute": progress.lag_decrease_per_minute, "idle_ms": progress.idle_ms,
+        })
+    });
+    json!({
+        "severity": problem.severity.label(), "subject": problem.subject, "reason": problem.reason,
+        "detail": problem.detail, "progress": progress, "fix": problem.fix,
+    })
 }

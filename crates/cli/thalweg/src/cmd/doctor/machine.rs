@@ -5,17 +5,19 @@ use cli_common::output::Failure;
 use cli_common::properties::load_properties;
 use config::NodeConfig;
 use rustix::process::Resource;
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 /// Minimum recommended file descriptor limit. A node needs one per connection, plus some for files.
 const MIN_OPEN_FILES: u64 = 10_000;
 
-/// Checks resource limits and, if `config` is given, the node it describes.
+/// Checks the node that `config` describes, and this machine's resource limits. Without `config`, checks nothing,
+/// because the machine may run only clients.
 pub(super) fn check_machine(config: Option<&Path>) -> Result<Vec<Finding>, Failure> {
+    let Some(path) = config else { return Ok(Vec::new()) };
     // Check the hard limit, because a node raises its soft limit on its own at startup.
     let limit = rustix::process::getrlimit(Resource::Nofile).maximum;
     let mut findings: Vec<Finding> = limit.and_then(check_open_file_limit).into_iter().collect();
-    let Some(path) = config else { return Ok(findings) };
     let subject = path.display().to_string();
     let resolved = network::resolve_placeholders(&load_properties(path)?).map_err(|error| vec![error.to_string()]);
     match resolved.and_then(|properties| NodeConfig::from_properties(&properties)) {
@@ -40,7 +42,7 @@ fn check_open_file_limit(limit: u64) -> Option<Finding> {
     (limit < MIN_OPEN_FILES).then(|| {
         Finding::warning(
             "open files",
-            format!("a node started on this machine is limited to {limit} open files, including connections"),
+            format!("a node started from this shell is limited to {limit} open files, including connections"),
             "raise the hard limit: `ulimit -Hn 100000` as root, or LimitNOFILE=100000 in the systemd unit",
         )
     })
@@ -50,6 +52,10 @@ fn log_dir(dir: &Path) -> Option<Finding> {
     let subject = format!("log dir {}", dir.display());
     let metadata = match std::fs::metadata(dir) {
         Ok(metadata) => metadata,
+        Err(error) if error.kind() == std::io::ErrorKind::PermissionDenied => {
+            let fix = "run this command as the user that runs the node";
+            return Some(Finding::warning(subject, format!("not checked: {error}"), fix));
+        }
         Err(error) => {
             let fix = "mount the disk that holds this directory, or create the directory with `thalweg storage format`";
             return Some(Finding::error(subject, error.to_string(), fix));
@@ -58,13 +64,22 @@ fn log_dir(dir: &Path) -> Option<Finding> {
     if !metadata.is_dir() {
         return Some(Finding::error(subject, "not a directory", "specify a directory in log.dirs"));
     }
-    if rustix::fs::access(dir, rustix::fs::Access::WRITE_OK).is_err() {
+    let is_for_another_user = is_writable_by_service_user(metadata.uid(), metadata.mode());
+    if let Err(error) = rustix::fs::access(dir, rustix::fs::Access::WRITE_OK)
+        && !(error == rustix::io::Errno::ACCESS && is_for_another_user)
+    {
         let fix = "change its owner to the user that runs the node, for example with chown";
-        return Some(Finding::error(subject, "not writable by the current user", fix));
+        return Some(Finding::error(subject, format!("not writable: {error}"), fix));
     }
     let volume = rustix::fs::statvfs(dir).ok()?;
     let (free, total) = (volume.f_bavail * volume.f_frsize, volume.f_blocks * volume.f_frsize);
     ((free as f64) < MIN_FREE_DISK_RATIO * total as f64).then(|| nearly_full_disk_finding(subject, free, total))
+}
+
+/// Returns whether a directory's owner may write to it and is not root. Such a directory is assumed to belong to the
+/// user that runs the node, who is often not the user that runs this command.
+fn is_writable_by_service_user(owner: u32, mode: u32) -> bool {
+    owner != 0 && mode & 0o200 != 0
 }
 
 #[cfg(test)]

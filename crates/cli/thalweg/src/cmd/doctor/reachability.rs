@@ -4,7 +4,7 @@ use super::Finding;
 use cli_common::output::Failure;
 use client::Admin;
 use network::{Channel, ChannelOptions, ClientSecurity};
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use tokio::time::Duration;
 
@@ -45,7 +45,12 @@ pub(super) async fn check_advertised_listeners(
 ) -> Result<Vec<Finding>, Failure> {
     let mut findings = Vec::new();
     let brokers = admin.describe_cluster().await?.brokers;
-    let is_remote_bootstrap = bootstrap.split(',').any(|address| !is_loopback(host_of(address.trim())));
+    // A cluster that runs entirely on loopback addresses, and is reached through one, is not meant for other machines.
+    let mut has_remote_clients = false;
+    let advertised = brokers.iter().map(|(node, _)| node.address());
+    for address in bootstrap.split(',').map(|address| address.trim().to_owned()).chain(advertised) {
+        has_remote_clients = has_remote_clients || resolves_to_external_address(&address).await;
+    }
     for (node, _) in brokers.iter().filter(|(_, is_fenced)| !is_fenced) {
         let subject = format!("advertised address of broker {}", node.id);
         let fix = "set advertised.listeners of that broker to a name that all of its clients can reach";
@@ -55,7 +60,7 @@ pub(super) async fn check_advertised_listeners(
                 format!("clients are told to connect to {}: {reason}", node.address()),
                 fix,
             ));
-        } else if is_loopback(&node.host) && (is_remote_bootstrap || brokers.len() > 1) {
+        } else if is_loopback(&node.host) && has_remote_clients {
             let reason = format!(
                 "clients are told to connect to {}, which is a loopback address that other machines cannot reach",
                 node.address()
@@ -66,23 +71,29 @@ pub(super) async fn check_advertised_listeners(
     Ok(findings)
 }
 
-fn host_of(address: &str) -> &str {
-    let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
-    host.trim_start_matches('[').trim_end_matches(']')
+async fn resolves_to_external_address(address: &str) -> bool {
+    let is_external = |resolved: SocketAddr| !resolved.ip().is_loopback() && !resolved.ip().is_unspecified();
+    // An address that cannot be resolved is reported when connecting to it fails.
+    let resolved = tokio::time::timeout(CONNECT_TIMEOUT, tokio::net::lookup_host(address)).await;
+    resolved.into_iter().flatten().flatten().any(is_external)
 }
 
 fn is_loopback(host: &str) -> bool {
+    let host = host.trim_start_matches('[').trim_end_matches(']');
     host == "localhost" || host.parse::<IpAddr>().is_ok_and(|address| address.is_loopback())
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{host_of, is_loopback};
+    use super::{is_loopback, resolves_to_external_address};
 
-    #[test]
-    fn loopback_addresses_are_recognized() {
-        let is_local = |address| is_loopback(host_of(address));
-        assert!(is_local("localhost:9092") && is_local("127.0.0.1:1") && is_local("[::1]:9092"));
-        assert!(!is_local("kafka-1:9092") && !is_local("10.0.0.1:9092") && !is_local("[fe80::1]:9092"));
+    #[tokio::test]
+    async fn loopback_addresses_are_recognized() {
+        assert!(is_loopback("localhost") && is_loopback("127.0.0.1") && is_loopback("::1") && !is_loopback("kafka-1"));
+        for (address, is_external) in
+            [("127.0.1.1:1", false), ("0.0.0.0:1", false), ("[::1]:1", false), ("10.0.0.1:1", true)]
+        {
+            assert_eq!(resolves_to_external_address(address).await, is_external, "{address}");
+        }
     }
 }

@@ -25,10 +25,9 @@ pub(super) fn run_checks(
     target: NodeImplementation,
     with_pauses: bool,
 ) -> Vec<PreflightFailure> {
-    let faults = inventory
-        .problems
-        .iter()
-        .map(|problem| PreflightFailure::new(&*problem.subject, &*problem.reason, &*problem.fix));
+    let faults = client::HealthFinding::group(&inventory.problems)
+        .into_iter()
+        .map(|finding| PreflightFailure::new(&*finding.subject, finding.text(), &*finding.fix));
     let mut found: Vec<PreflightFailure> = faults.collect();
     if inventory.reassignment_count > 0 {
         let reason = format!(
@@ -110,7 +109,7 @@ fn check_quorum(inventory: &ClusterInventory) -> Option<PreflightFailure> {
 mod tests {
     use super::{PreflightFailure, run_checks};
     use crate::cmd::migration::inventory::{ClusterInventory, NodeImplementation, NodeInfo, TopicReplication};
-    use client::HealthProblem;
+    use client::{HealthProblem, HealthSeverity};
 
     fn node_info(id: i32) -> NodeInfo {
         let listeners = "PLAINTEXT://127.0.0.1:9092,CONTROLLER://127.0.0.1:9093";
@@ -168,11 +167,7 @@ mod tests {
     fn all_failed_checks_are_reported_together_with_fixes() {
         let mut inventory = healthy_inventory();
         inventory.reassignment_count = 2;
-        inventory.problems.push(HealthProblem {
-            subject: "broker 9".into(),
-            reason: "is stopped".into(),
-            fix: "start it".into(),
-        });
+        inventory.problems.push(HealthProblem::new(HealthSeverity::Degraded, "broker 9", "is stopped", "start it"));
         inventory.members[0].is_before_4_4 = true;
         inventory.members[1].set.insert("authorizer.class.name".to_owned(), "com.example.Own".to_owned());
         inventory.members.pop();

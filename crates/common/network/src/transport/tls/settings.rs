@@ -10,7 +10,7 @@ use rustls::version::{TLS12, TLS13};
 use rustls::{ClientConfig, NamedGroup, RootCertStore, ServerConfig, SupportedCipherSuite, SupportedProtocolVersion};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use types::ConfigError;
+use types::{ConfigError, Timestamp};
 
 /// Paths of the system CA bundles, used by clients without a truststore.
 const SYSTEM_CA_PATHS: &[&str] =
@@ -260,6 +260,8 @@ pub(super) struct ServerConfigsByCurve {
     fast_curves: Arc<ServerConfig>,
     /// The config with only P-384.
     p384_only: Arc<ServerConfig>,
+    /// When the loaded keystore and truststore expire.
+    pub(super) expiries: Vec<(&'static str, Timestamp)>,
 }
 
 impl ServerConfigsByCurve {
@@ -276,7 +278,19 @@ pub(super) fn build_server_configs(settings: &TlsSettings) -> Result<ServerConfi
     Ok(ServerConfigsByCurve {
         fast_curves: Arc::new(server_config_with_curves(settings, FAST_CURVES)?),
         p384_only: Arc::new(server_config_with_curves(settings, &[SECP384R1])?),
+        expiries: certificate_expiries(settings)?,
     })
+}
+
+/// Returns when each store stops working. A chain is invalid once any of its certificates has expired, whereas a
+/// truststore often keeps an expired CA next to its successor.
+fn certificate_expiries(settings: &TlsSettings) -> Result<Vec<(&'static str, Timestamp)>, ConfigError> {
+    let expiry = |certificate: CertificateDer<'_>| auth::certificate_expiry_ms(&certificate).map(Timestamp);
+    let chain = settings.load_certificates_and_key()?.into_iter().flat_map(|(chain, _)| chain);
+    // Ignore an unusable truststore here. If the listener needs it, building the listener's config has already failed.
+    let trusted = settings.load_trusted_roots().ok().flatten().into_iter().flat_map(|(_, trusted)| trusted);
+    let stores = [("keystore", chain.filter_map(expiry).min()), ("truststore", trusted.filter_map(expiry).max())];
+    Ok(stores.into_iter().filter_map(|(store, at)| Some((store, at?))).collect())
 }
 
 fn server_config_with_curves(

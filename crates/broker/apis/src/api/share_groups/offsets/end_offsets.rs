@@ -55,7 +55,7 @@ pub(super) async fn fetch_latest_offsets(
     }
     for (leader, topic_partitions) in others {
         if let Err(error) = list_leader_offsets(manager, leader, &topic_partitions, &mut ends).await {
-            tracing::debug!(%leader, %error, "share group lag is unknown: no response from the partition leader");
+            tracing::warn!(%leader, %error, "share group lag is unknown: no response from the partition leader");
         }
         for (tp, _) in topic_partitions {
             ends.entry(tp).or_insert(Err(ErrorCode::NetworkException));

@@ -1,0 +1,180 @@
+//! Tracks why a follower is out of sync and how fast it is catching up.
+//!
+//! A partition has a [`FetchProgress`] only while its follower is outside the ISR or has a problem. The replica fetcher
+//! reports each outcome: [`Partition::on_fetch_problem`] sets a problem, and [`Partition::on_fetch_success`] clears it.
+
+use super::{LockedPartitionState, Partition};
+use protocol::replica_status::{FollowerState, ReplicaProgress, ReplicaStatus};
+use std::sync::Arc;
+use std::time::Duration;
+use types::{MonotonicTime, NodeId, Offset};
+
+/// Rates are measured over one to two times this duration.
+const RATE_WINDOW: Duration = Duration::from_secs(10);
+/// A problem is logged only if it lasts this long, in milliseconds. Most end sooner, because their cause is that the
+/// leader and the follower learn of a metadata change at slightly different times.
+const FIRST_LOG_DELAY_MS: i64 = 2_000;
+/// The interval in milliseconds at which a lasting problem is logged again.
+const LOG_INTERVAL_MS: i64 = 60_000;
+
+/// A follower's position at the time of a fetch response.
+#[derive(Clone, Copy, Debug)]
+struct Sample {
+    at: MonotonicTime,
+    /// The bytes appended since the first sample.
+    bytes: i64,
+    lag_records: i64,
+}
+
+#[derive(Debug)]
+struct Problem {
+    state: FollowerState,
+    detail: Arc<str>,
+    log_at: MonotonicTime,
+}
+
+#[derive(Debug)]
+pub(super) struct FetchProgress {
+    problem: Option<Problem>,
+    is_repairing: bool,
+    /// When records were last appended, or when tracking started.
+    last_progress: MonotonicTime,
+    /// The samples at the start of the previous rate window, at the start of the current one, and at the last response.
+    samples: Option<[Sample; 3]>,
+}
+
+impl FetchProgress {
+    fn new(now: MonotonicTime) -> Box<FetchProgress> {
+        Box::new(FetchProgress { problem: None, is_repairing: false, last_progress: now, samples: None })
+    }
+
+    fn on_success(&mut self, now: MonotonicTime, bytes: usize, lag_records: i64) {
+        self.problem = None;
+        if bytes > 0 {
+            self.last_progress = now;
+        }
+        let Some([previous, current, last]) = &mut self.samples else {
+            self.samples = Some([Sample { at: now, bytes: 0, lag_records }; 3]);
+            return;
+        };
+        // Start a window only at a response with records. A throttled follower gets many empty responses in between.
+        let starts_window = bytes > 0 && now.since(current.at) >= RATE_WINDOW;
+        *last = Sample { at: now, bytes: last.bytes.saturating_add_unsigned(bytes as u64), lag_records };
+        if starts_window {
+            (*previous, *current) = (*current, *last);
+        }
+    }
+
+    /// Records a problem. Returns whether it is due to be logged.
+    fn on_problem(&mut self, now: MonotonicTime, state: FollowerState, detail: Arc<str>) -> bool {
+        let due_at = self.problem.as_ref().map_or(now.plus_millis(FIRST_LOG_DELAY_MS), |known| known.log_at);
+        let log_at = if due_at <= now { now.plus_millis(LOG_INTERVAL_MS) } else { due_at };
+        self.problem = Some(Problem { state, detail, log_at });
+        due_at <= now
+    }
+
+    fn status(&self, now: MonotonicTime) -> ReplicaStatus {
+        let millis_since = |at| i64::try_from(now.since(at).as_millis()).unwrap_or(i64::MAX);
+        let mut progress = ReplicaProgress { idle_ms: millis_since(self.last_progress), ..ReplicaProgress::default() };
+        if let Some([first, _, last]) = self.samples {
+            let elapsed_ms = millis_since(first.at).max(1);
+            progress.lag_records = last.lag_records;
+            progress.bytes_per_second = (last.bytes - first.bytes).saturating_mul(1_000) / elapsed_ms;
+            progress.lag_decrease_per_minute =
+                (first.lag_records - last.lag_records).saturating_mul(60_000) / elapsed_ms;
+        }
+        let (state, detail) = match &self.problem {
+            Some(problem) => (problem.state, &*problem.detail),
+            None if self.is_repairing => (FollowerState::Repairing, ""),
+            None if self.samples.is_some() && progress.lag_records == 0 => (FollowerState::CaughtUp, ""),
+            None => (FollowerState::CatchingUp, ""),
+        };
+        ReplicaStatus { state, progress, detail: detail.to_owned() }
+    }
+}
+
+impl LockedPartitionState {
+    /// Starts, restarts or stops tracking after the leader or the ISR has changed.
+    pub(super) fn update_fetch_progress(&mut self, now: MonotonicTime, has_new_leader: bool) {
+        let before = self.fetch_progress.take();
+        if self.replica.is_leader() {
+            return;
+        }
+        let is_repairing = before.as_ref().is_some_and(|before| before.is_repairing);
+        self.fetch_progress = before.filter(|_| !has_new_leader);
+        if is_repairing || !self.replica.is_in_isr() {
+            self.fetch_progress.get_or_insert_with(|| FetchProgress::new(now)).is_repairing = is_repairing;
+        } else {
+            self.fetch_progress.take_if(|progress| progress.problem.is_none());
+        }
+    }
+}
+
+impl Partition {
+    /// Records a fetch response without an error, of which `appended_bytes` were appended, and clears any problem.
+    pub fn on_fetch_success(&self, now: MonotonicTime, appended_bytes: usize, leader_high_watermark: Offset) {
+        let mut state = self.lock();
+        let lag_records = leader_high_watermark.0.saturating_sub(state.log.log_end().0).max(0);
+        if lag_records == 0 && state.replica.is_in_isr() {
+            state.fetch_progress = None;
+        } else if let Some(progress) = &mut state.fetch_progress {
+            progress.on_success(now, appended_bytes, lag_records);
+        }
+    }
+
+    /// Records what prevents this follower from replicating from `leader`, until the next successful fetch. Does nothing
+    /// if the partition has another leader by now.
+    ///
+    /// Returns whether the caller should log the problem: after it has lasted for 2 s, and then once a minute.
+    pub fn on_fetch_problem(&self, now: MonotonicTime, leader: NodeId, cause: FollowerState, detail: Arc<str>) -> bool {
+        let mut state = self.lock();
+        state.replica.leader_and_epoch().0 == leader
+            && state.fetch_progress.get_or_insert_with(|| FetchProgress::new(now)).on_problem(now, cause, detail)
+    }
+
+    /// Reports this follower as being repaired until it is in sync again. Call it after discarding damaged records.
+    pub fn mark_repairing(&self, now: MonotonicTime) {
+        self.lock().fetch_progress.get_or_insert_with(|| FetchProgress::new(now)).is_repairing = true;
+    }
+
+    /// Returns the follower's state and progress, or `None` if this replica is the leader or is in sync and has no
+    /// problem. The state is never `Throttled` or `Stalled`, which depend on more than this partition.
+    pub fn fetch_status(&self, now: MonotonicTime) -> Option<ReplicaStatus> {
+        self.lock().fetch_progress.as_ref().map(|progress| progress.status(now))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{FetchProgress, FollowerState, MonotonicTime, ReplicaProgress};
+
+    fn at_second(second: i64) -> MonotonicTime {
+        MonotonicTime(0).plus_millis(second * 1_000)
+    }
+
+    #[test]
+    fn fetch_progress_reports_the_recent_rate() {
+        let mut progress = FetchProgress::new(at_second(0));
+        for second in 0..=60 {
+            let bytes = if second < 30 { 9_000 } else { 1_000 };
+            progress.on_success(at_second(second), bytes, 1_000 - 10 * second);
+        }
+        let status = progress.status(at_second(60));
+        let expected =
+            ReplicaProgress { lag_records: 400, bytes_per_second: 1_000, lag_decrease_per_minute: 600, idle_ms: 0 };
+        assert_eq!((status.state, status.progress), (FollowerState::CatchingUp, expected));
+        progress.on_success(at_second(100), 0, 400);
+        assert_eq!(progress.status(at_second(100)).progress.idle_ms, 40_000);
+    }
+
+    #[test]
+    fn fetch_problem_is_logged_only_if_it_lasts_and_is_cleared_by_success() {
+        let mut progress = FetchProgress::new(at_second(0));
+        progress.is_repairing = true;
+        let is_logged = |second: &i64| progress.on_problem(at_second(*second), FollowerState::DiskFull, "full".into());
+        assert_eq!((0..100).filter(is_logged).collect::<Vec<_>>(), [2, 62]);
+        assert_eq!(progress.status(at_second(100)).state, FollowerState::DiskFull);
+        progress.on_success(at_second(100), 1, 5);
+        assert_eq!(progress.status(at_second(100)).state, FollowerState::Repairing);
+    }
+}

@@ -1,0 +1,56 @@
+//! Records on each partition why it cannot be replicated, and logs the problems that last.
+
+use super::Fetcher;
+use partition::partition::Partition;
+use protocol::replica_status::FollowerState;
+use std::fmt::Display;
+use std::sync::Arc;
+use types::{ApiError, ErrorCode};
+
+impl Fetcher {
+    /// Records a problem of one partition. The next successful fetch of the partition clears it.
+    pub(super) fn report_problem(&self, partition: &Partition, cause: FollowerState, detail: &str) {
+        if partition.on_fetch_problem(self.deps.context.clock.monotonic(), self.leader, cause, detail.into()) {
+            let (leader, cause) = (self.leader, cause.name());
+            tracing::warn!(partition = %partition.tp, %leader, %cause, error = %detail, "cannot replicate the partition");
+        }
+    }
+
+    /// Records the error code that the leader returned for a partition.
+    pub(super) fn report_leader_error(&self, partition: &Partition, code: Option<ErrorCode>) {
+        let code = code.unwrap_or(ErrorCode::UnknownServerError);
+        self.report_problem(partition, cause_of(code), &format!("the leader returned {}", code.name()));
+    }
+
+    /// Records a failure to append to or truncate a log. `None` means that the offset at which to resume is unknown.
+    pub(super) fn report_local_error(&self, partition: &Partition, error: Option<&ApiError>) {
+        let Some(error) = error else {
+            let detail = "failed to look up the offset at which to resume, on the leader or in tiered storage";
+            return self.report_problem(partition, FollowerState::FetchFailed, detail);
+        };
+        super::log_fetch_error(partition, error);
+        let now = self.deps.context.clock.monotonic();
+        partition.on_fetch_problem(now, self.leader, cause_of(error.code), Arc::from(&*error.message));
+    }
+
+    /// Records a failed Fetch request on every partition in the session, and logs one line for all of them.
+    pub(super) fn report_failed_request(&self, cause: FollowerState, error: &dyn Display) {
+        let (now, leader) = (self.deps.context.clock.monotonic(), self.leader);
+        let detail: Arc<str> = match self.deps.context.broker_address(leader) {
+            Some(address) => format!("{address}: {error}").into(),
+            None => error.to_string().into(),
+        };
+        let (mut partitions, mut is_due) = (0_usize, false);
+        for followed in self.partitions.values().filter(|followed| followed.session_position.is_some()) {
+            partitions += 1;
+            is_due |= followed.partition.on_fetch_problem(now, leader, cause, Arc::clone(&detail));
+        }
+        if is_due {
+            tracing::warn!(%leader, partitions, error = %detail, "cannot fetch from the leader");
+        }
+    }
+}
+
+fn cause_of(code: ErrorCode) -> FollowerState {
+    if code == ErrorCode::CorruptMessage { FollowerState::CorruptBatch } else { FollowerState::FetchFailed }
+}

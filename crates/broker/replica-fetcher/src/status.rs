@@ -1,0 +1,95 @@
+//! Determines the state of this node's out-of-sync followers, for DescribeLogDirs and the metrics.
+
+use crate::throttle::describe_throttle;
+use partition::ReplicaManager;
+use protocol::replica_status::{FollowerState, ReplicaStatus};
+use std::collections::BTreeSet;
+use types::{NodeId, TopicPartition};
+
+/// A follower that has stored nothing for this many milliseconds is stalled.
+const STALL_TIMEOUT_MS: i64 = 30_000;
+
+/// The status of one follower replica.
+pub struct FollowerStatus {
+    /// The partition.
+    pub tp: TopicPartition,
+    /// The partition's leader.
+    pub leader: NodeId,
+    /// What the follower is doing.
+    pub status: ReplicaStatus,
+}
+
+/// Returns the status of each follower on this node that is out of sync or has a problem. Partitions without a leader
+/// are omitted. Takes time proportional to the number of partitions.
+pub fn follower_statuses(manager: &ReplicaManager) -> Vec<FollowerStatus> {
+    let (context, mut followers) = (&manager.context, Vec::new());
+    let (now, image) = (context.clock.monotonic(), context.image());
+    for partition in manager.partitions.all() {
+        let Some(mut status) = partition.fetch_status(now) else { continue };
+        let (leader, _) = partition.leader_and_epoch();
+        if leader == NodeId::NONE {
+            continue;
+        }
+        if matches!(status.state, FollowerState::CatchingUp | FollowerState::Repairing)
+            && let Some(throttle) = describe_throttle(&image, &partition.tp, leader, context.node_id)
+        {
+            (status.state, status.detail) = (FollowerState::Throttled, throttle);
+        }
+        followers.push(FollowerStatus { tp: partition.tp.clone(), leader, status });
+    }
+    mark_stalled(&mut followers);
+    followers
+}
+
+/// Marks the followers that have no error but make no progress. A follower is not stalled while other partitions catch
+/// up from the same leader, because those may fill every fetch response.
+fn mark_stalled(followers: &mut [FollowerStatus]) {
+    let is_advancing = |one: &&FollowerStatus| one.status.progress.bytes_per_second > 0 && !is_idle(&one.status);
+    let lagging = followers.iter().filter(|one| one.status.progress.lag_records > 0);
+    let busy_leaders: BTreeSet<NodeId> = lagging.filter(is_advancing).map(|one| one.leader).collect();
+    for FollowerStatus { leader, status, .. } in followers {
+        if !is_idle(status) || status.state.is_stalled() || status.state == FollowerState::Throttled {
+            continue;
+        }
+        if status.state == FollowerState::CaughtUp {
+            status.detail = "the replica has all records, but the leader has not added it to the ISR".to_owned();
+        } else if busy_leaders.contains(leader) {
+            continue;
+        }
+        status.state = FollowerState::Stalled;
+    }
+}
+
+fn is_idle(status: &ReplicaStatus) -> bool {
+    status.progress.idle_ms >= STALL_TIMEOUT_MS
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{FollowerState, FollowerStatus, NodeId, ReplicaStatus, TopicPartition, mark_stalled};
+    use protocol::replica_status::ReplicaProgress;
+
+    #[test]
+    fn idle_follower_is_stalled_unless_it_waits_for_other_partitions_or_a_throttle() {
+        use FollowerState::{CatchingUp, CaughtUp, DiskFull, Stalled, Throttled};
+        let follower = |(leader, state, idle_ms): (i32, FollowerState, i64)| {
+            let progress = ReplicaProgress { lag_records: 5, bytes_per_second: 1, lag_decrease_per_minute: 0, idle_ms };
+            let status = ReplicaStatus { state, progress, detail: String::new() };
+            FollowerStatus { tp: TopicPartition::new("t", 0), leader: NodeId(leader), status }
+        };
+        let mut followers = [
+            (1, CatchingUp, 100),
+            (1, CatchingUp, 90_000),
+            (1, CaughtUp, 90_000),
+            (2, CatchingUp, 90_000),
+            (2, Throttled, 90_000),
+            (2, DiskFull, 90_000),
+        ]
+        .map(follower);
+        mark_stalled(&mut followers);
+        assert_eq!(
+            followers.map(|one| one.status.state),
+            [CatchingUp, CatchingUp, Stalled, Stalled, Throttled, DiskFull]
+        );
+    }
+}

@@ -1,0 +1,267 @@
+//! Logs changes of brokers, partition leaders and ISRs, like Kafka's `state-change.log`.
+//!
+//! A broker logs the partitions that it has a replica of, and a controller logs all partitions. A large metadata update
+//! is summarized in one line for each kind of change, and its individual changes are logged at the debug level.
+
+use config::NodeConfig;
+use metadata::{BrokerRegistration, MetadataChanges, MetadataImage, PartitionRegistration};
+use std::collections::BTreeMap;
+use std::fmt;
+use types::{MonotonicTime, NodeId};
+
+/// The maximum number of lines for the partition changes of one metadata update, plus one for the rest.
+const MAX_LINES_PER_UPDATE: usize = 20;
+/// The maximum number of changes that are logged individually per minute. Further changes are summarized.
+const MAX_INDIVIDUAL_LINES_PER_MINUTE: usize = 600;
+/// The number of partitions that a summary names.
+const MAX_EXAMPLES: usize = 5;
+
+/// A change of a partition. The variants are ordered by importance.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum PartitionChange {
+    Offline { from: NodeId },
+    UncleanElection { to: NodeId },
+    Leader { from: NodeId, to: NodeId },
+    IsrShrank { removed: NodeId, reason: &'static str },
+    IsrExpanded { added: NodeId },
+}
+
+impl fmt::Display for PartitionChange {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match *self {
+            Self::Offline { from } => write!(f, "partition is offline: no replica can replace leader {from}"),
+            Self::UncleanElection { to } => write!(f, "unclean leader election: broker {to} may lack records"),
+            Self::Leader { from, to } if from == NodeId::NONE => write!(f, "leader changed from none to {to}"),
+            Self::Leader { from, to } => write!(f, "leader changed from {from} to {to}"),
+            Self::IsrShrank { removed, reason } => write!(f, "ISR shrank: removed broker {removed} ({reason})"),
+            Self::IsrExpanded { added } => write!(f, "ISR expanded: added broker {added}"),
+        }
+    }
+}
+
+/// The partitions of one metadata update that changed in the same way.
+#[derive(Default)]
+struct ChangeGroup {
+    count: usize,
+    /// The names and new states of the first partitions, up to [`MAX_LINES_PER_UPDATE`].
+    first: Vec<(String, String)>,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+struct LogLine {
+    is_warning: bool,
+    text: String,
+}
+
+/// Compares each metadata image with the previous one.
+pub(super) struct StateChangeLog {
+    node: NodeId,
+    is_controller: bool,
+    previous: Option<MetadataImage>,
+    /// When the current minute ends, and how many changes may still be logged individually until then.
+    allowance: (MonotonicTime, usize),
+}
+
+impl StateChangeLog {
+    pub(super) fn new(config: &NodeConfig) -> Self {
+        let (node, is_controller) = (NodeId(config.node_id), config.roles.controller);
+        Self { node, is_controller, previous: None, allowance: (MonotonicTime(0), 0) }
+    }
+
+    /// Logs how `image` differs from the previous image. The first image is only stored.
+    pub(super) fn on_metadata_update(&mut self, now: MonotonicTime, image: &MetadataImage, changes: &MetadataChanges) {
+        for LogLine { is_warning, text } in self.describe_update(now, image, changes) {
+            if is_warning {
+                tracing::warn!("{text}");
+            } else {
+                tracing::info!("{text}");
+            }
+        }
+    }
+
+    fn describe_update(
+        &mut self,
+        now: MonotonicTime,
+        image: &MetadataImage,
+        changes: &MetadataChanges,
+    ) -> Vec<LogLine> {
+        let Some(before) = self.previous.replace(image.clone()) else { return Vec::new() };
+        // On a single node, every restart fences the broker and takes all partitions offline.
+        if image.brokers().all(|broker| broker.node() == self.node) && changes.brokers.iter().eq([&self.node]) {
+            return Vec::new();
+        }
+        let brokers = changes.brokers.iter();
+        let mut lines: Vec<LogLine> =
+            brokers.filter_map(|node| describe_broker(*node, before.broker(*node), image.broker(*node))).collect();
+        let groups = self.group_changes(&before, image, changes);
+        let total: usize = groups.values().map(|group| group.count).sum();
+        if now >= self.allowance.0 {
+            self.allowance = (now.plus_millis(60_000), MAX_INDIVIDUAL_LINES_PER_MINUTE);
+        }
+        let is_summarized = total > MAX_LINES_PER_UPDATE.min(self.allowance.1);
+        if !is_summarized {
+            self.allowance.1 -= total;
+        }
+        for (change, group) in groups.iter().take(MAX_LINES_PER_UPDATE) {
+            lines.extend(describe_group(*change, group, is_summarized));
+        }
+        let omitted: usize = groups.values().skip(MAX_LINES_PER_UPDATE).map(|group| group.count).sum();
+        if omitted > 0 {
+            lines.push(LogLine { is_warning: false, text: format!("and {omitted} more leader and ISR changes") });
+        }
+        lines
+    }
+
+    fn group_changes(
+        &self,
+        before: &MetadataImage,
+        image: &MetadataImage,
+        changes: &MetadataChanges,
+    ) -> BTreeMap<PartitionChange, ChangeGroup> {
+        let mut groups: BTreeMap<PartitionChange, ChangeGroup> = BTreeMap::new();
+        let topics = changes.topics.iter().filter_map(|id| before.topics().by_id(*id).zip(image.topics().by_id(*id)));
+        for (old_topic, topic) in topics {
+            for ((index, old), (_, new)) in old_topic.partitions_from(0).zip(topic.partitions_from(0)) {
+                let is_hosted = || old.replicas.contains(&self.node) || new.replicas.contains(&self.node);
+                if old.partition_epoch == new.partition_epoch || !(self.is_controller || is_hosted()) {
+                    continue;
+                }
+                let name = || format!("{}-{index}", topic.name());
+                for change in partition_changes(image, old, new) {
+                    tracing::debug!("{change} partition={} {}", name(), describe_state(new));
+                    let group = groups.entry(change).or_default();
+                    group.count += 1;
+                    if group.first.len() < MAX_LINES_PER_UPDATE {
+                        group.first.push((name(), describe_state(new)));
+                    }
+                }
+            }
+        }
+        groups
+    }
+}
+
+fn partition_changes(
+    image: &MetadataImage,
+    old: &PartitionRegistration,
+    new: &PartitionRegistration,
+) -> Vec<PartitionChange> {
+    let mut changes = Vec::new();
+    if new.leader != old.leader {
+        changes.push(if new.leader == NodeId::NONE {
+            PartitionChange::Offline { from: old.leader }
+        } else if new.leader_recovery_state > old.leader_recovery_state {
+            PartitionChange::UncleanElection { to: new.leader }
+        } else {
+            PartitionChange::Leader { from: old.leader, to: new.leader }
+        });
+    }
+    for removed in old.isr.iter().copied().filter(|node| !new.isr.contains(node)) {
+        let reason = match image.broker(removed) {
+            _ if !new.replicas.contains(&removed) => "the replica was reassigned",
+            Some(broker) if broker.is_shutting_down() => "the broker is shutting down",
+            _ if !image.is_alive(removed) => "the broker is fenced",
+            _ if image.offline_replicas(new).contains(&removed) => "the log dir is offline",
+            _ => "the replica fell behind",
+        };
+        changes.push(PartitionChange::IsrShrank { removed, reason });
+    }
+    let added = new.isr.iter().filter(|node| !old.isr.contains(node));
+    changes.extend(added.map(|added| PartitionChange::IsrExpanded { added: *added }));
+    changes
+}
+
+fn describe_state(partition: &PartitionRegistration) -> String {
+    let isr: Vec<String> = partition.isr.iter().map(ToString::to_string).collect();
+    format!("leader={} leader_epoch={} isr=[{}]", partition.leader, partition.leader_epoch, isr.join(","))
+}
+
+fn describe_group(change: PartitionChange, group: &ChangeGroup, is_summarized: bool) -> Vec<LogLine> {
+    let is_warning = matches!(change, PartitionChange::Offline { .. } | PartitionChange::UncleanElection { .. });
+    if is_summarized && group.count > 1 {
+        let names: Vec<&str> = group.first.iter().take(MAX_EXAMPLES).map(|(name, _)| name.as_str()).collect();
+        let text = format!("{change} partitions={} examples={}", group.count, names.join(","));
+        return vec![LogLine { is_warning, text }];
+    }
+    let texts = group.first.iter().map(|(name, state)| format!("{change} partition={name} {state}"));
+    texts.map(|text| LogLine { is_warning, text }).collect()
+}
+
+fn describe_broker(
+    node: NodeId,
+    old: Option<&BrokerRegistration>,
+    new: Option<&BrokerRegistration>,
+) -> Option<LogLine> {
+    let was_active = old.is_some_and(|old| !old.is_fenced());
+    let was_shutting_down = old.is_some_and(BrokerRegistration::is_shutting_down);
+    let is_new_process = old.map(BrokerRegistration::epoch) != new.map(BrokerRegistration::epoch);
+    let (is_warning, event) = match new {
+        None => (false, "broker unregistered"),
+        Some(_) if was_active && is_new_process => (true, "broker fenced: a new process registered with its ID"),
+        Some(new) if was_active && new.is_fenced() => match was_shutting_down || new.is_shutting_down() {
+            true => (false, "broker fenced: it shut down"),
+            false => (true, "broker fenced: it exited or sent no heartbeats; see the active controller's log"),
+        },
+        Some(new) if !was_active && !new.is_fenced() => (false, "broker unfenced"),
+        Some(new) if new.is_shutting_down() && !was_shutting_down => (false, "broker started a controlled shutdown"),
+        Some(_) => return None,
+    };
+    Some(LogLine { is_warning, text: format!("{event} broker={node}") })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{MetadataChanges, MetadataImage, MonotonicTime, NodeId, StateChangeLog};
+    use protocol::messages::broker_registration_change_record::BrokerRegistrationChangeRecord;
+    use protocol::messages::partition_change_record::PartitionChangeRecord;
+    use protocol::messages::partition_record::PartitionRecord;
+    use protocol::messages::register_broker_record::RegisterBrokerRecord;
+    use protocol::messages::topic_record::TopicRecord;
+    use protocol::metadata_record::MetadataRecord;
+    use types::Uuid;
+
+    /// Returns the lines that broker 1 logs when broker 2 is fenced while it leads `count` partitions.
+    fn lines_for_failover(count: i32) -> Vec<String> {
+        let mut log =
+            StateChangeLog { node: NodeId(1), is_controller: false, previous: None, allowance: (MonotonicTime(0), 0) };
+        let mut image = MetadataImage::default();
+        let mut apply = |records: Vec<MetadataRecord<'static>>| {
+            let mut changes = MetadataChanges::default();
+            records.iter().for_each(|record| image.apply(record, &mut changes));
+            log.describe_update(MonotonicTime(0), &image, &changes)
+        };
+        let broker = |broker_id| RegisterBrokerRecord { broker_id, fenced: false, ..Default::default() };
+        let topic = TopicRecord { name: "t".into(), topic_id: Uuid(7), ..Default::default() };
+        let mut records = vec![broker(1).into(), broker(2).into(), topic.into()];
+        for partition_id in 0..count {
+            let (topic_id, replicas, isr) = (Uuid(7), vec![2, 1], vec![2, 1]);
+            records.push(
+                PartitionRecord { topic_id, partition_id, replicas, isr, leader: 2, ..Default::default() }.into(),
+            );
+        }
+        assert_eq!(apply(records), []);
+        let broker_epoch = broker(2).broker_epoch;
+        let fence = BrokerRegistrationChangeRecord { broker_id: 2, broker_epoch, fenced: 1, ..Default::default() };
+        let mut records = vec![fence.into()];
+        for partition_id in 0..count {
+            let (topic_id, isr) = (Uuid(7), Some(vec![1]));
+            records.push(PartitionChangeRecord { topic_id, partition_id, leader: 1, isr, ..Default::default() }.into());
+        }
+        apply(records).into_iter().map(|line| line.text).collect()
+    }
+
+    #[test]
+    fn state_changes_are_logged_with_their_reason() {
+        let lines = lines_for_failover(1);
+        assert!(lines[0].starts_with("broker fenced: it exited") && lines[0].ends_with("broker=2"), "{lines:?}");
+        assert!(lines[1].starts_with("leader changed from 2 to 1 partition=t-0 leader=1"), "{lines:?}");
+        assert!(lines[2].starts_with("ISR shrank: removed broker 2 (the broker is fenced) partition=t-0"), "{lines:?}");
+    }
+
+    #[test]
+    fn many_state_changes_are_summarized() {
+        let lines = lines_for_failover(10_000);
+        assert_eq!(lines.len(), 3, "{lines:?}");
+        assert_eq!(lines[1], "leader changed from 2 to 1 partitions=10000 examples=t-0,t-1,t-2,t-3,t-4");
+    }
+}

@@ -1,0 +1,171 @@
+//! Explains why a partition is offline or under-replicated. Does no I/O.
+
+use super::findings::add_progress;
+use super::{HealthProblem, HealthSeverity};
+use crate::metadata::PartitionMetadata;
+use protocol::replica_status::{FollowerState, ReplicaStatus};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The replicas that one broker has, by topic and partition. A status is `None` if the broker does not report it.
+pub(super) type ReplicaStatuses = BTreeMap<String, BTreeMap<i32, Option<ReplicaStatus>>>;
+
+/// What is known about the cluster besides the partitions' metadata.
+#[derive(Default)]
+pub(super) struct ClusterFacts {
+    /// The unfenced brokers.
+    pub(super) serving: BTreeSet<i32>,
+    /// For each unfenced broker with out-of-sync replicas, their statuses or the reason why they are unknown.
+    pub(super) statuses: BTreeMap<i32, Result<ReplicaStatuses, String>>,
+    /// `min.insync.replicas` of the topics for which it is known.
+    pub(super) min_isr: BTreeMap<String, usize>,
+}
+
+/// Why one replica is unavailable or out of sync.
+struct ReplicaCause<'a> {
+    reason: String,
+    fix: String,
+    is_recovering: bool,
+    status: Option<&'a ReplicaStatus>,
+    detail: Option<&'a str>,
+}
+
+impl ReplicaCause<'_> {
+    fn new(reason: String, fix: String) -> Self {
+        ReplicaCause { reason, fix, is_recovering: false, status: None, detail: None }
+    }
+}
+
+/// Returns the partition's replicas that are not in its ISR.
+pub(super) fn out_of_sync(partition: &PartitionMetadata) -> impl Iterator<Item = i32> {
+    partition.replicas.iter().copied().filter(|replica| !partition.isr.contains(replica))
+}
+
+impl ClusterFacts {
+    /// Returns the problem of an offline or under-replicated partition, or `None` if it is healthy.
+    pub(super) fn diagnose(&self, topic: &str, partition: &PartitionMetadata) -> Option<HealthProblem> {
+        let problem = if partition.leader < 0 {
+            self.diagnose_leaderless(partition)
+        } else {
+            self.diagnose_under_replicated(topic, partition)?
+        };
+        let subject = format!("{topic}-{}", partition.partition);
+        Some(HealthProblem { subject, topic: Some(topic.to_owned()), ..problem })
+    }
+
+    fn diagnose_leaderless(&self, partition: &PartitionMetadata) -> HealthProblem {
+        // When eligible leader replicas (ELR, KIP-966) are enabled, a leaderless partition has an empty ISR. Metadata
+        // responses do not include the ELR, so we cannot tell which of the offline replicas has all records.
+        let candidates = if partition.isr.is_empty() { &partition.replicas } else { &partition.isr };
+        let candidates: BTreeSet<i32> = candidates.iter().copied().collect();
+        let causes: Vec<_> = candidates.iter().filter_map(|broker| self.offline_cause(partition, *broker)).collect();
+        let (mut reason, mut fix) = join_causes(&causes);
+        if causes.is_empty() {
+            "no replica is known to have all records".clone_into(&mut reason);
+        }
+        let has_online = partition.replicas.iter().any(|broker| self.offline_cause(partition, *broker).is_none());
+        if has_online {
+            fix += if causes.is_empty() { "" } else { "; if that is impossible, " };
+            fix +=
+                "`thalweg cluster elect --topic TOPIC --unclean` elects an out-of-sync replica, which may lose records";
+        }
+        HealthProblem::new(HealthSeverity::Outage, "", format!("has no leader: {reason}"), fix)
+    }
+
+    fn diagnose_under_replicated(&self, topic: &str, partition: &PartitionMetadata) -> Option<HealthProblem> {
+        let brokers: BTreeSet<i32> = out_of_sync(partition).collect();
+        let cause = |broker: &i32| {
+            self.offline_cause(partition, *broker).unwrap_or_else(|| self.follower_cause(topic, partition, *broker))
+        };
+        let causes: Vec<_> = brokers.iter().map(cause).collect();
+        let min_isr = self.min_isr.get(topic).copied().unwrap_or(1).min(partition.replicas.len());
+        let (severity, condition) = if causes.is_empty() {
+            return None;
+        } else if partition.isr.len() < min_isr {
+            (HealthSeverity::UnderMinIsr, "is below min.insync.replicas, so acks=all writes fail")
+        } else if causes.iter().all(|cause| cause.is_recovering) {
+            (HealthSeverity::Recovering, "is under-replicated")
+        } else {
+            (HealthSeverity::Degraded, "is under-replicated")
+        };
+        let (reason, fix) = join_causes(&causes);
+        Some(HealthProblem {
+            detail: causes.iter().find_map(|cause| cause.detail).map(str::to_owned),
+            progress: causes.iter().filter_map(|cause| Some(cause.status?.progress)).reduce(add_progress),
+            ..HealthProblem::new(severity, "", format!("{condition}: {reason}"), fix)
+        })
+    }
+
+    /// Returns why the replica on `broker` is offline, or `None` if it is online.
+    fn offline_cause(&self, partition: &PartitionMetadata, broker: i32) -> Option<ReplicaCause<'_>> {
+        if !self.serving.contains(&broker) {
+            return Some(ReplicaCause::new(
+                format!("broker {broker} is offline"),
+                format!("bring broker {broker} back"),
+            ));
+        }
+        partition.offline.contains(&broker).then(|| {
+            let fix = format!("repair or replace the disk that `thalweg cluster log-dirs {broker}` shows, and restart");
+            ReplicaCause::new(format!("the log dir on broker {broker} is offline"), fix)
+        })
+    }
+
+    /// Returns why the online replica on `broker` is out of sync.
+    fn follower_cause(&self, topic: &str, partition: &PartitionMetadata, broker: i32) -> ReplicaCause<'_> {
+        let cause = |reason: &str| {
+            ReplicaCause::new(format!("broker {broker} {reason}"), format!("check the log of broker {broker}"))
+        };
+        let replica = match self.statuses.get(&broker) {
+            Some(Ok(replicas)) => replicas.get(topic).and_then(|partitions| partitions.get(&partition.partition)),
+            Some(Err(error)) => {
+                return ReplicaCause { detail: Some(error), ..cause("is out of sync and could not be asked why") };
+            }
+            None => Some(&None),
+        };
+        match replica {
+            None => cause("has not opened its log"),
+            Some(None) => cause("is out of sync and does not report why"),
+            Some(Some(status)) => {
+                let (reason, fix) = explain_state(status.state, broker, partition.leader);
+                ReplicaCause {
+                    reason: format!("broker {broker} {reason}"),
+                    fix,
+                    is_recovering: !status.state.is_stalled(),
+                    status: Some(status),
+                    detail: Some(status.detail.as_str()).filter(|detail| !detail.is_empty()),
+                }
+            }
+        }
+    }
+}
+
+/// Returns what a follower in `state` is doing, and the suggested fix.
+fn explain_state(state: FollowerState, broker: i32, leader: i32) -> (String, String) {
+    let wait = format!("wait for broker {broker}");
+    let check_logs = format!("check the logs of brokers {broker} and {leader}");
+    match state {
+        FollowerState::CaughtUp | FollowerState::CatchingUp => ("is catching up".into(), wait),
+        FollowerState::Throttled => ("is catching up under a throttle".into(), wait + ", or raise the throttle"),
+        FollowerState::Repairing => ("is replacing its damaged log".into(), wait + ", and check its disk"),
+        FollowerState::Stalled => {
+            (format!("is making no progress with leader {leader}"), check_logs + ", and their disks")
+        }
+        FollowerState::LeaderUnreachable => (
+            format!("cannot reach leader {leader}"),
+            format!("check the network, DNS and inter-broker credentials from broker {broker} to broker {leader}"),
+        ),
+        FollowerState::FetchFailed => (format!("fails to fetch from leader {leader}"), check_logs),
+        FollowerState::DiskFull => (
+            "has paused replication because its disk is full".into(),
+            format!("free disk space on broker {broker}; replication then resumes"),
+        ),
+        FollowerState::CorruptBatch => (
+            format!("is blocked by a corrupt batch from leader {leader}"),
+            format!("check the log and the disk of broker {leader}"),
+        ),
+    }
+}
+
+fn join_causes(causes: &[ReplicaCause<'_>]) -> (String, String) {
+    let (reasons, fixes): (Vec<&str>, Vec<&str>) = causes.iter().map(|cause| (&*cause.reason, &*cause.fix)).unzip();
+    (reasons.join(", "), fixes.join("; "))
+}

@@ -1,0 +1,130 @@
+//! Collects the facts that explain health problems. A failed query makes the explanation less specific, but does not
+//! fail the health check, which is needed most when brokers do not respond.
+
+use super::partitions::{ClusterFacts, ReplicaStatuses, out_of_sync};
+use crate::admin::Admin;
+use crate::error::Error;
+use crate::metadata::{BrokerNode, TopicMetadata};
+use network::{Channel, ChannelError, ChannelOptions};
+use protocol::custom_tagged_fields::REPLICA_STATUS_TAG;
+use protocol::messages::describe_configs_request::{DescribeConfigsRequest, DescribeConfigsResource};
+use protocol::messages::describe_log_dirs_request::{DescribableLogDirTopic, DescribeLogDirsRequest};
+use protocol::replica_status::ReplicaStatus;
+use protocol::wire::UnknownTags;
+use std::collections::BTreeMap;
+use std::time::Duration;
+use tokio::task::JoinSet;
+
+/// The timeout for connecting to a broker, and for each request.
+const QUERY_TIMEOUT: Duration = Duration::from_secs(3);
+/// The maximum number of topics in one DescribeConfigs request.
+const MAX_TOPICS_PER_REQUEST: usize = 1_000;
+const TOPIC_RESOURCE_TYPE: i8 = 2;
+
+impl Admin {
+    /// Asks all brokers with out-of-sync replicas for the causes, concurrently.
+    pub(super) async fn collect_facts(&self, brokers: &[(BrokerNode, bool)], topics: &[TopicMetadata]) -> ClusterFacts {
+        let mut requested: BTreeMap<i32, BTreeMap<&str, Vec<i32>>> = BTreeMap::new();
+        let mut affected: Vec<&str> = Vec::new();
+        for topic in topics {
+            for partition in topic.partitions.iter().filter(|partition| partition.leader >= 0) {
+                for broker in out_of_sync(partition) {
+                    requested.entry(broker).or_default().entry(&topic.name).or_default().push(partition.partition);
+                    if affected.last() != Some(&topic.name.as_str()) {
+                        affected.push(&topic.name);
+                    }
+                }
+            }
+        }
+        let (mut facts, mut queries) = (ClusterFacts::default(), JoinSet::new());
+        for (node, _) in brokers.iter().filter(|(_, is_fenced)| !is_fenced) {
+            facts.serving.insert(node.id);
+            let Some(partitions) = requested.remove(&node.id) else { continue };
+            let (id, query) =
+                (node.id, replica_statuses(node.address(), self.query_options(), status_request(partitions)));
+            queries.spawn(async move { (id, query.await.map_err(|error| error.to_string())) });
+        }
+        for topics in affected.chunks(MAX_TOPICS_PER_REQUEST) {
+            // Without the config, a partition below its minimum ISR is still reported as under-replicated.
+            let Ok(found) = self.min_insync_replicas(topics).await else { break };
+            facts.min_isr.extend(found);
+        }
+        facts.statuses = queries.join_all().await.into_iter().collect();
+        facts
+    }
+
+    /// Tries to connect to each fenced broker, concurrently.
+    pub(super) async fn probe_fenced_brokers(
+        &self,
+        brokers: &[(BrokerNode, bool)],
+    ) -> Vec<(BrokerNode, Result<(), ChannelError>)> {
+        let mut probes = JoinSet::new();
+        for (node, _) in brokers.iter().filter(|(_, is_fenced)| *is_fenced) {
+            let (node, options) = (node.clone(), self.query_options());
+            probes.spawn(async move {
+                let outcome = Channel::connect(&node.address(), options).await.map(drop);
+                (node, outcome)
+            });
+        }
+        probes.join_all().await
+    }
+
+    fn query_options(&self) -> ChannelOptions {
+        let options = self.client.options().channel.clone();
+        ChannelOptions { connect_timeout: QUERY_TIMEOUT, request_timeout: QUERY_TIMEOUT, ..options }
+    }
+
+    /// Returns `min.insync.replicas` of those `topics` whose configs the user may describe.
+    async fn min_insync_replicas(&self, topics: &[&str]) -> Result<Vec<(String, usize)>, Error> {
+        let mut request = DescribeConfigsRequest::default();
+        for topic in topics {
+            request.resources.push(DescribeConfigsResource {
+                resource_type: TOPIC_RESOURCE_TYPE,
+                resource_name: (*topic).to_owned().into(),
+                configuration_keys: Some(vec!["min.insync.replicas".into()]),
+                ..DescribeConfigsResource::default()
+            });
+        }
+        let frame = self.client.send(&self.client.any_channel().await?, &request).await?;
+        let mut found = Vec::new();
+        for result in frame.decode()?.results {
+            let value = result.configs.first().and_then(|config| config.value.as_deref()?.parse::<usize>().ok());
+            found.extend(value.map(|value| (result.resource_name.to_string(), value)));
+        }
+        Ok(found)
+    }
+}
+
+fn status_request(partitions: BTreeMap<&str, Vec<i32>>) -> DescribeLogDirsRequest<'static> {
+    let topics = partitions.into_iter().map(|(topic, partitions)| DescribableLogDirTopic {
+        topic: topic.to_owned().into(),
+        partitions,
+        ..DescribableLogDirTopic::default()
+    });
+    DescribeLogDirsRequest {
+        topics: Some(topics.collect()),
+        unknown_tags: UnknownTags::single(REPLICA_STATUS_TAG, Vec::new()),
+    }
+}
+
+/// Sends `request` on a connection of its own, so that an unresponsive broker delays no other request.
+async fn replica_statuses(
+    address: String,
+    options: ChannelOptions,
+    request: DescribeLogDirsRequest<'static>,
+) -> Result<ReplicaStatuses, Error> {
+    let channel = Channel::connect(&address, options).await?;
+    let version = channel.negotiate_version::<DescribeLogDirsRequest>(0..=i16::MAX)?;
+    let frame = channel.send(&request, version).await?;
+    let response = frame.decode()?;
+    Error::check_error_code("cannot describe the log dirs", response.error_code, None)?;
+    let mut statuses = ReplicaStatuses::new();
+    for topic in response.results.into_iter().flat_map(|dir| dir.topics) {
+        let partitions = statuses.entry(topic.name.into_owned()).or_default();
+        for replica in topic.partitions.iter().filter(|replica| !replica.is_future_key) {
+            let status = replica.unknown_tags.get(REPLICA_STATUS_TAG).and_then(ReplicaStatus::decode);
+            partitions.insert(replica.partition_index, status);
+        }
+    }
+    Ok(statuses)
+}

@@ -1,0 +1,70 @@
+use super::partitions::ClusterFacts;
+use super::{HealthFinding, HealthProblem, HealthSeverity};
+use crate::metadata::PartitionMetadata;
+use protocol::replica_status::{FollowerState, ReplicaProgress, ReplicaStatus};
+use std::collections::{BTreeMap, BTreeSet};
+
+fn partition(index: i32, leader: i32, isr: &[i32]) -> PartitionMetadata {
+    let (replicas, isr) = (vec![1, 2, 3], isr.to_vec());
+    PartitionMetadata { partition: index, leader, leader_epoch: 1, replicas, isr, offline: vec![] }
+}
+
+/// Returns a cluster in which brokers 1 to 3 are online, and broker 3 reports `status` for partitions 0 and 1 of `t`.
+fn facts_with(status: Option<&ReplicaStatus>) -> ClusterFacts {
+    let replicas = BTreeMap::from([("t".to_owned(), BTreeMap::from([(0, status.cloned()), (1, status.cloned())]))]);
+    ClusterFacts { serving: [1, 2, 3].into(), statuses: [(3, Ok(replicas))].into(), ..ClusterFacts::default() }
+}
+
+#[test]
+fn health_reports_an_outage_before_any_number_of_lesser_problems() {
+    let facts = ClusterFacts { serving: [1, 2].into(), min_isr: [("strict".into(), 3)].into(), ..Default::default() };
+    assert_eq!(facts.diagnose("t", &partition(0, 1, &[1, 2, 3])), None);
+    let lesser =
+        (0..10_000).filter_map(|index| facts.diagnose(&format!("a{}", index / 5), &partition(index, 1, &[1, 2])));
+    let mut problems: Vec<HealthProblem> = lesser.collect();
+    problems.extend(facts.diagnose("strict", &partition(0, 1, &[1, 2])));
+    problems.extend(facts.diagnose("payments", &partition(2, -1, &[3])));
+    let findings = HealthFinding::group(&problems);
+    let lines: Vec<String> = findings.iter().map(|one| format!("{} {}", one.subject, one.reason)).collect();
+    let expected = [
+        "payments-2 has no leader: broker 3 is offline",
+        "strict-0 is below min.insync.replicas, so acks=all writes fail: broker 3 is offline",
+        "10000 partitions are under-replicated: broker 3 is offline",
+    ];
+    assert_eq!(lines, expected);
+    assert!(findings[2].details[0].ends_with("5 of a1003, and 9960 of other topics"), "{findings:?}");
+}
+
+#[test]
+fn health_tells_the_causes_of_an_out_of_sync_replica_apart() {
+    let diagnose = |facts: ClusterFacts, partition: PartitionMetadata| facts.diagnose("t", &partition).unwrap();
+    let mut reasons = BTreeSet::new();
+    for state in FollowerState::ALL.into_iter().filter(|state| *state != FollowerState::CaughtUp) {
+        let problem = diagnose(
+            facts_with(Some(&ReplicaStatus { state, ..ReplicaStatus::caught_up() })),
+            partition(0, 1, &[1, 2]),
+        );
+        assert_eq!(problem.severity == HealthSeverity::Degraded, state.is_stalled());
+        assert!(reasons.insert(problem.reason));
+    }
+    let offline_dir = PartitionMetadata { offline: vec![3], ..partition(0, 1, &[1, 2]) };
+    assert!(diagnose(facts_with(None), offline_dir).reason.ends_with("the log dir on broker 3 is offline"));
+    assert!(diagnose(facts_with(None), partition(7, 1, &[1, 2])).reason.ends_with("has not opened its log"));
+    // An Apache Kafka broker returns no status.
+    assert!(diagnose(facts_with(None), partition(0, 1, &[1, 2])).reason.ends_with("does not report why"));
+    // With eligible leader replicas (KIP-966), the ISR of an offline partition is empty.
+    let leaderless = diagnose(facts_with(None), partition(0, -1, &[]));
+    assert!(leaderless.reason.ends_with("known to have all records") && leaderless.fix.contains("--unclean"));
+}
+
+#[test]
+fn health_estimates_the_remaining_time_of_a_group_of_replicas() {
+    let progress =
+        ReplicaProgress { lag_records: 6_000, bytes_per_second: 1_200_000, lag_decrease_per_minute: 2_000, idle_ms: 0 };
+    let facts = facts_with(Some(&ReplicaStatus { state: FollowerState::CatchingUp, progress, detail: String::new() }));
+    let problems: Vec<_> = (0..2).filter_map(|index| facts.diagnose("t", &partition(index, 1, &[1, 2]))).collect();
+    assert_eq!(
+        HealthFinding::group(&problems)[0].details,
+        ["partitions: t-0, t-1", "progress: 12000 records behind, fetching 2.4 MB/s, about 3 min left"]
+    );
+}

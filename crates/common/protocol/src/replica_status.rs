@@ -1,0 +1,153 @@
+//! A follower's report of its own replication state, which is the value of
+//! [`REPLICA_STATUS_TAG`](crate::custom_tagged_fields::REPLICA_STATUS_TAG).
+//!
+//! The encoding uses Kafka's primitive types: the state as an INT8, the fields of [`ReplicaProgress`] as INT64 in
+//! declaration order, and the detail as a STRING. A reader ignores any further bytes, so fields can be added at the end.
+
+use crate::wire::Reader;
+
+/// The maximum number of characters of [`ReplicaStatus::detail`] that are encoded.
+const MAX_DETAIL_CHARS: usize = 256;
+
+/// What a follower is doing, or what prevents it from replicating.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[repr(u8)]
+pub enum FollowerState {
+    /// The follower has all committed records.
+    CaughtUp = 0,
+    /// The follower is fetching the records that it lacks.
+    CatchingUp = 1,
+    /// A replication throttle (KIP-73) limits the follower's rate.
+    Throttled = 2,
+    /// The follower's log was damaged, and the follower is fetching it again.
+    Repairing = 3,
+    /// The follower has stored no records for some time, although no operation has failed.
+    Stalled = 4,
+    /// The follower cannot resolve, connect to or authenticate with its leader, or gets no response.
+    LeaderUnreachable = 5,
+    /// The leader returns an error, or the follower cannot apply the response.
+    FetchFailed = 6,
+    /// The follower has paused until its log directory has free space.
+    DiskFull = 7,
+    /// The next batch in the leader's log, or in its response, is corrupt.
+    CorruptBatch = 8,
+}
+
+impl FollowerState {
+    /// All states, in the order of their codes.
+    pub const ALL: [FollowerState; 9] = [
+        Self::CaughtUp,
+        Self::CatchingUp,
+        Self::Throttled,
+        Self::Repairing,
+        Self::Stalled,
+        Self::LeaderUnreachable,
+        Self::FetchFailed,
+        Self::DiskFull,
+        Self::CorruptBatch,
+    ];
+
+    /// Returns the state's name in metric labels and logs.
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::CaughtUp => "caught_up",
+            Self::CatchingUp => "catching_up",
+            Self::Throttled => "throttled",
+            Self::Repairing => "repairing",
+            Self::Stalled => "no_progress",
+            Self::LeaderUnreachable => "leader_unreachable",
+            Self::FetchFailed => "fetch_failed",
+            Self::DiskFull => "disk_full",
+            Self::CorruptBatch => "corrupt_batch",
+        }
+    }
+
+    /// Returns whether a follower in this state cannot be expected to get in sync without intervention.
+    #[must_use]
+    pub fn is_stalled(self) -> bool {
+        !matches!(self, Self::CaughtUp | Self::CatchingUp | Self::Throttled | Self::Repairing)
+    }
+}
+
+/// How far a follower is behind, and how fast it is catching up. The rates cover the last 10 to 20 seconds.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ReplicaProgress {
+    /// The number of offsets by which the follower was behind the leader's high watermark at its last fetch.
+    pub lag_records: i64,
+    /// The rate at which the follower stores records, in bytes per second.
+    pub bytes_per_second: i64,
+    /// The decrease of `lag_records` per minute. Negative if the follower is falling behind.
+    pub lag_decrease_per_minute: i64,
+    /// The time since the follower last stored a record or fell out of sync, in milliseconds.
+    pub idle_ms: i64,
+}
+
+/// A follower's replication state.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ReplicaStatus {
+    /// What the follower is doing.
+    pub state: FollowerState,
+    /// The follower's lag and rate.
+    pub progress: ReplicaProgress,
+    /// The error or setting that explains the state. May be empty.
+    pub detail: String,
+}
+
+impl ReplicaStatus {
+    /// Returns the status of a replica that has nothing to report.
+    #[must_use]
+    pub fn caught_up() -> ReplicaStatus {
+        ReplicaStatus { state: FollowerState::CaughtUp, progress: ReplicaProgress::default(), detail: String::new() }
+    }
+
+    /// Encodes the status. A long detail is truncated.
+    #[must_use]
+    pub fn encode(&self) -> Vec<u8> {
+        let ReplicaProgress { lag_records, bytes_per_second, lag_decrease_per_minute, idle_ms } = self.progress;
+        let detail: String = self.detail.chars().take(MAX_DETAIL_CHARS).collect();
+        let mut bytes = vec![self.state as u8];
+        for number in [lag_records, bytes_per_second, lag_decrease_per_minute, idle_ms] {
+            bytes.extend(number.to_be_bytes());
+        }
+        bytes.extend(i16::try_from(detail.len()).unwrap_or(i16::MAX).to_be_bytes());
+        bytes.extend(detail.as_bytes());
+        bytes
+    }
+
+    /// Decodes a status. Returns `None` if the bytes are malformed or the state is unknown to this version.
+    #[must_use]
+    pub fn decode(bytes: &[u8]) -> Option<ReplicaStatus> {
+        let (code, rest) = bytes.split_first()?;
+        let mut reader = Reader::new(rest);
+        Some(ReplicaStatus {
+            state: *FollowerState::ALL.get(usize::from(*code))?,
+            progress: ReplicaProgress {
+                lag_records: reader.i64().ok()?,
+                bytes_per_second: reader.i64().ok()?,
+                lag_decrease_per_minute: reader.i64().ok()?,
+                idle_ms: reader.i64().ok()?,
+            },
+            detail: reader.string(false).ok()?.into_owned(),
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{FollowerState, ReplicaProgress, ReplicaStatus};
+
+    #[test]
+    fn replica_status_round_trips_and_tolerates_other_versions() {
+        let progress = ReplicaProgress { lag_records: 1, bytes_per_second: 2, lag_decrease_per_minute: -3, idle_ms: 4 };
+        for state in FollowerState::ALL {
+            let status = ReplicaStatus { state, progress, detail: "réason".to_owned() };
+            let mut bytes = status.encode();
+            assert!((0..bytes.len()).all(|len| ReplicaStatus::decode(&bytes[..len]).is_none()));
+            bytes.push(7);
+            assert_eq!(ReplicaStatus::decode(&bytes), Some(status));
+            bytes[0] = 100;
+            assert_eq!(ReplicaStatus::decode(&bytes), None);
+        }
+    }
+}
