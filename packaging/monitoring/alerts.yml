@@ -43,6 +43,49 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} rejects produce requests: a disk is nearly full"
           description: Reduce the retention of the largest topics, delete topics, or add disk space.
+      - alert: ThalwegDiskSpaceLow
+        expr: thalweg_log_dir_free_bytes / thalweg_log_dir_capacity_bytes < 0.1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.path }} on {{ $labels.instance }} has {{ $value | humanizePercentage }} free space"
+          description: Reduce the retention of the largest topics, move partitions to other brokers, or add disk space.
+      - alert: ThalwegDiskFillingUp
+        expr: >
+          predict_linear(thalweg_log_dir_free_bytes[1h], 4 * 3600) < 0
+          and thalweg_log_dir_free_bytes / thalweg_log_dir_capacity_bytes < 0.4
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.path }} on {{ $labels.instance }} will be full within 4 hours at the current rate"
+          description: Find the growing topic on the dashboard, and reduce its retention or its producers' rate.
+      - alert: ThalwegCertificateExpiresSoon
+        expr: thalweg_certificate_expiry_timestamp_seconds - time() < 14 * 86400
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "The {{ $labels.store }} of listener {{ $labels.listener }} on {{ $labels.instance }} expires within 14 days"
+          description: Replace the file. The node loads it without a restart, and logs an error if it cannot.
+      - alert: ThalwegCertificateExpiring
+        expr: thalweg_certificate_expiry_timestamp_seconds - time() < 86400
+        labels: {severity: critical}
+        annotations:
+          summary: "The {{ $labels.store }} of listener {{ $labels.listener }} on {{ $labels.instance }} has expired or expires within a day"
+          description: Replace the file. New connections fail once the certificate has expired.
+      - alert: ThalwegReplicaStalled
+        expr: sum by (instance) (thalweg_stalled_replicas) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} replicas on {{ $labels.instance }} are not replicating"
+          description: "`thalweg cluster health` shows the cause and the error."
+      - alert: ThalwegMixedVersions
+        expr: count by (job) (count by (job, version) (thalweg_build_info)) > 1
+        for: 6h
+        labels: {severity: info}
+        annotations:
+          summary: "The nodes have been running {{ $value }} different versions for 6 hours"
+          description: Finish or roll back the upgrade.
       - alert: ThalwegUnderReplicated
         expr: kafka_server_replicamanager_underreplicatedpartitions > 0
         for: 10m

@@ -365,6 +365,8 @@ fn producer_can_recover_after_its_transaction_times_out() {
         assert_eq!(world.state(), State::Ongoing);
         world.advance_time(1);
         assert_eq!(world.markers[0].transaction, producer(1, 1));
+        let timed_out = world.shard.run_operation(|machine, _| machine.take_timed_out());
+        assert_eq!(timed_out, [crate::TimedOutTransaction { id: "tx".into(), producer: txn, timeout_ms: 60_000 }]);
         world.ack_all_markers();
         if reloads {
             world.reload();

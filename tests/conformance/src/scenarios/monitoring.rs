@@ -5,7 +5,7 @@ use super::metrics::{http_get, reserve_address};
 use conformance::error::{ErrorContext, TestError, ensure};
 use conformance::external_tools;
 use conformance::harness::{ScenarioContext, workspace_root};
-use conformance::node::BrokerKind;
+use conformance::node::{BrokerKind, LaunchConfig};
 use conformance::process::{CLIENT_DEADLINE, ChildProcess, poll_until, run};
 use serde_json::Value;
 use std::collections::BTreeSet;
@@ -25,7 +25,7 @@ pub(super) fn dashboard_and_alerts(context: &ScenarioContext<'_>) -> Result<(), 
     // Enable the Schema Registry. The alert about restarts of built-in services only has data if the node runs at least
     // one such service.
     let plan = context.launch_config()?.with_config("thalweg.schema.registry.listen", &reserve_address(context)?);
-    let node = plan.with_config("thalweg.metrics.listen", &metrics).start(context)?;
+    let node = with_tls_listener(context, plan)?.with_config("thalweg.metrics.listen", &metrics).start(context)?;
     let cli = Cli { binary: thalweg_binary(context)?, address: node.address.clone() };
     cli.run_for_stdout(&["demo", "--records", "5000", "--bootstrap", &node.address])?;
     check_with_promtool(context, &bin, &metrics)?;
@@ -56,6 +56,17 @@ pub(super) fn dashboard_and_alerts(context: &ScenarioContext<'_>) -> Result<(), 
     let status = prometheus.0.terminate(CLIENT_DEADLINE)?;
     ensure(status.success(), || format!("Prometheus exited with {status}"))?;
     node.stop()
+}
+
+/// Adds a TLS listener, without which the alerts about certificates have no data.
+fn with_tls_listener(context: &ScenarioContext<'_>, plan: LaunchConfig) -> Result<LaunchConfig, TestError> {
+    let dir = context.path("security");
+    run(Command::new(thalweg_binary(context)?).args(["security", "init", "--dir"]).arg(&dir), CLIENT_DEADLINE)?;
+    let listeners = format!("PLAINTEXT://{},SSL://{}", plan.address(), reserve_address(context)?);
+    Ok(plan
+        .with_config("listeners", &listeners)
+        .with_config("ssl.keystore.type", "PEM")
+        .with_config("ssl.keystore.location", &dir.join("node-1.pem").display().to_string()))
 }
 
 fn check_with_promtool(context: &ScenarioContext<'_>, bin: &Path, metrics: &str) -> Result<(), TestError> {

@@ -94,10 +94,10 @@ pub(super) fn new_metadata_subscriber(
     let (share_states, shares) = (Arc::clone(&coordinators.share_states), Arc::clone(&coordinators.share_partitions));
     let replicas = Arc::clone(replicas);
     let first = AtomicBool::new(true);
-    let (clock, state_changes) = (Arc::clone(&environment.clock), Mutex::new(StateChangeLog::new(&config)));
+    let state_changes = Mutex::new(StateChangeLog::new(&config));
     Box::new(move |new: &MetadataImage, changes: &MetadataChanges| {
         let is_first = first.load(Ordering::Acquire);
-        state_changes.lock().on_metadata_update(clock.monotonic(), new, changes);
+        state_changes.lock().on_metadata_update(new, changes);
         policies.on_metadata_change(&config, new, changes, is_first);
         let everything;
         let changes = if first.swap(false, Ordering::AcqRel) {

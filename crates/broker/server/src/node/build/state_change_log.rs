@@ -1,20 +1,20 @@
 //! Logs changes of brokers, partition leaders and ISRs, like Kafka's `state-change.log`.
 //!
-//! A broker logs the partitions that it has a replica of, and a controller logs all partitions. A large metadata update
-//! is summarized in one line for each kind of change, and its individual changes are logged at the debug level.
+//! A broker logs the partitions that it has a replica of, and a controller logs all partitions. Partitions that change
+//! in the same way in one metadata update share a line. Each individual change is also logged at the debug level.
 
 use config::NodeConfig;
 use metadata::{BrokerRegistration, MetadataChanges, MetadataImage, PartitionRegistration};
 use std::collections::BTreeMap;
 use std::fmt;
-use types::{MonotonicTime, NodeId};
+use types::NodeId;
 
-/// The maximum number of lines for the partition changes of one metadata update, plus one for the rest.
-const MAX_LINES_PER_UPDATE: usize = 20;
-/// The maximum number of changes that are logged individually per minute. Further changes are summarized.
-const MAX_INDIVIDUAL_LINES_PER_MINUTE: usize = 600;
-/// The number of partitions that a summary names.
-const MAX_EXAMPLES: usize = 5;
+/// The maximum number of different changes that are logged for one metadata update. The rest are counted.
+const MAX_GROUPS_PER_UPDATE: usize = 20;
+/// If more partitions than this change in the same way, they share a line.
+const MAX_INDIVIDUAL_LINES: usize = 3;
+/// The number of partitions that a shared line names.
+const MAX_EXAMPLES: usize = 10;
 
 /// A change of a partition. The variants are ordered by importance.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -43,7 +43,7 @@ impl fmt::Display for PartitionChange {
 #[derive(Default)]
 struct ChangeGroup {
     count: usize,
-    /// The names and new states of the first partitions, up to [`MAX_LINES_PER_UPDATE`].
+    /// The names and new states of the first partitions, up to [`MAX_EXAMPLES`].
     first: Vec<(String, String)>,
 }
 
@@ -58,19 +58,16 @@ pub(super) struct StateChangeLog {
     node: NodeId,
     is_controller: bool,
     previous: Option<MetadataImage>,
-    /// When the current minute ends, and how many changes may still be logged individually until then.
-    allowance: (MonotonicTime, usize),
 }
 
 impl StateChangeLog {
     pub(super) fn new(config: &NodeConfig) -> Self {
-        let (node, is_controller) = (NodeId(config.node_id), config.roles.controller);
-        Self { node, is_controller, previous: None, allowance: (MonotonicTime(0), 0) }
+        Self { node: NodeId(config.node_id), is_controller: config.roles.controller, previous: None }
     }
 
     /// Logs how `image` differs from the previous image. The first image is only stored.
-    pub(super) fn on_metadata_update(&mut self, now: MonotonicTime, image: &MetadataImage, changes: &MetadataChanges) {
-        for LogLine { is_warning, text } in self.describe_update(now, image, changes) {
+    pub(super) fn on_metadata_update(&mut self, image: &MetadataImage, changes: &MetadataChanges) {
+        for LogLine { is_warning, text } in self.describe_update(image, changes) {
             if is_warning {
                 tracing::warn!("{text}");
             } else {
@@ -79,12 +76,7 @@ impl StateChangeLog {
         }
     }
 
-    fn describe_update(
-        &mut self,
-        now: MonotonicTime,
-        image: &MetadataImage,
-        changes: &MetadataChanges,
-    ) -> Vec<LogLine> {
+    fn describe_update(&mut self, image: &MetadataImage, changes: &MetadataChanges) -> Vec<LogLine> {
         let Some(before) = self.previous.replace(image.clone()) else { return Vec::new() };
         // On a single node, every restart fences the broker and takes all partitions offline.
         if image.brokers().all(|broker| broker.node() == self.node) && changes.brokers.iter().eq([&self.node]) {
@@ -94,18 +86,10 @@ impl StateChangeLog {
         let mut lines: Vec<LogLine> =
             brokers.filter_map(|node| describe_broker(*node, before.broker(*node), image.broker(*node))).collect();
         let groups = self.group_changes(&before, image, changes);
-        let total: usize = groups.values().map(|group| group.count).sum();
-        if now >= self.allowance.0 {
-            self.allowance = (now.plus_millis(60_000), MAX_INDIVIDUAL_LINES_PER_MINUTE);
+        for (change, group) in groups.iter().take(MAX_GROUPS_PER_UPDATE) {
+            lines.extend(describe_group(*change, group));
         }
-        let is_summarized = total > MAX_LINES_PER_UPDATE.min(self.allowance.1);
-        if !is_summarized {
-            self.allowance.1 -= total;
-        }
-        for (change, group) in groups.iter().take(MAX_LINES_PER_UPDATE) {
-            lines.extend(describe_group(*change, group, is_summarized));
-        }
-        let omitted: usize = groups.values().skip(MAX_LINES_PER_UPDATE).map(|group| group.count).sum();
+        let omitted: usize = groups.values().skip(MAX_GROUPS_PER_UPDATE).map(|group| group.count).sum();
         if omitted > 0 {
             lines.push(LogLine { is_warning: false, text: format!("and {omitted} more leader and ISR changes") });
         }
@@ -131,7 +115,7 @@ impl StateChangeLog {
                     tracing::debug!("{change} partition={} {}", name(), describe_state(new));
                     let group = groups.entry(change).or_default();
                     group.count += 1;
-                    if group.first.len() < MAX_LINES_PER_UPDATE {
+                    if group.first.len() < MAX_EXAMPLES {
                         group.first.push((name(), describe_state(new)));
                     }
                 }
@@ -150,7 +134,7 @@ fn partition_changes(
     if new.leader != old.leader {
         changes.push(if new.leader == NodeId::NONE {
             PartitionChange::Offline { from: old.leader }
-        } else if new.leader_recovery_state > old.leader_recovery_state {
+        } else if new.leader_recovery_state > old.leader_recovery_state && new.replicas.len() > 1 {
             PartitionChange::UncleanElection { to: new.leader }
         } else {
             PartitionChange::Leader { from: old.leader, to: new.leader }
@@ -176,10 +160,10 @@ fn describe_state(partition: &PartitionRegistration) -> String {
     format!("leader={} leader_epoch={} isr=[{}]", partition.leader, partition.leader_epoch, isr.join(","))
 }
 
-fn describe_group(change: PartitionChange, group: &ChangeGroup, is_summarized: bool) -> Vec<LogLine> {
+fn describe_group(change: PartitionChange, group: &ChangeGroup) -> Vec<LogLine> {
     let is_warning = matches!(change, PartitionChange::Offline { .. } | PartitionChange::UncleanElection { .. });
-    if is_summarized && group.count > 1 {
-        let names: Vec<&str> = group.first.iter().take(MAX_EXAMPLES).map(|(name, _)| name.as_str()).collect();
+    if group.count > MAX_INDIVIDUAL_LINES {
+        let names: Vec<&str> = group.first.iter().map(|(name, _)| name.as_str()).collect();
         let text = format!("{change} partitions={} examples={}", group.count, names.join(","));
         return vec![LogLine { is_warning, text }];
     }
@@ -200,7 +184,7 @@ fn describe_broker(
         Some(_) if was_active && is_new_process => (true, "broker fenced: a new process registered with its ID"),
         Some(new) if was_active && new.is_fenced() => match was_shutting_down || new.is_shutting_down() {
             true => (false, "broker fenced: it shut down"),
-            false => (true, "broker fenced: it exited or sent no heartbeats; see the active controller's log"),
+            false => (true, "broker fenced: it exited or missed heartbeats (the active controller logs which)"),
         },
         Some(new) if !was_active && !new.is_fenced() => (false, "broker unfenced"),
         Some(new) if new.is_shutting_down() && !was_shutting_down => (false, "broker started a controlled shutdown"),
@@ -211,7 +195,7 @@ fn describe_broker(
 
 #[cfg(test)]
 mod tests {
-    use super::{MetadataChanges, MetadataImage, MonotonicTime, NodeId, StateChangeLog};
+    use super::{MetadataChanges, MetadataImage, NodeId, StateChangeLog};
     use protocol::messages::broker_registration_change_record::BrokerRegistrationChangeRecord;
     use protocol::messages::partition_change_record::PartitionChangeRecord;
     use protocol::messages::partition_record::PartitionRecord;
@@ -222,13 +206,12 @@ mod tests {
 
     /// Returns the lines that broker 1 logs when broker 2 is fenced while it leads `count` partitions.
     fn lines_for_failover(count: i32) -> Vec<String> {
-        let mut log =
-            StateChangeLog { node: NodeId(1), is_controller: false, previous: None, allowance: (MonotonicTime(0), 0) };
+        let mut log = StateChangeLog { node: NodeId(1), is_controller: false, previous: None };
         let mut image = MetadataImage::default();
         let mut apply = |records: Vec<MetadataRecord<'static>>| {
             let mut changes = MetadataChanges::default();
             records.iter().for_each(|record| image.apply(record, &mut changes));
-            log.describe_update(MonotonicTime(0), &image, &changes)
+            log.describe_update(&image, &changes)
         };
         let broker = |broker_id| RegisterBrokerRecord { broker_id, fenced: false, ..Default::default() };
         let topic = TopicRecord { name: "t".into(), topic_id: Uuid(7), ..Default::default() };
@@ -262,6 +245,6 @@ mod tests {
     fn many_state_changes_are_summarized() {
         let lines = lines_for_failover(10_000);
         assert_eq!(lines.len(), 3, "{lines:?}");
-        assert_eq!(lines[1], "leader changed from 2 to 1 partitions=10000 examples=t-0,t-1,t-2,t-3,t-4");
+        assert!(lines[1].starts_with("leader changed from 2 to 1 partitions=10000 examples=t-0,t-1,"), "{lines:?}");
     }
 }

@@ -47,6 +47,9 @@ fn format_findings(findings: &[HealthFinding]) -> Vec<String> {
 /// Counts all problems, including those that the text output omits.
 fn summarize(problems: &[HealthProblem], partitions: usize) -> String {
     let of_partitions = || problems.iter().filter(|problem| problem.topic.is_some());
+    if of_partitions().next().is_none() {
+        return format!("the cluster is not healthy: found {}", format_count(problems.len(), "problem"));
+    }
     let count = |severity| of_partitions().filter(|problem| problem.severity == severity).count();
     let (offline, under_min_isr) = (count(HealthSeverity::Outage), count(HealthSeverity::UnderMinIsr));
     format!(

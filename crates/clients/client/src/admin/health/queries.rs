@@ -46,7 +46,9 @@ impl Admin {
         }
         for topics in affected.chunks(MAX_TOPICS_PER_REQUEST) {
             // Without the config, a partition below its minimum ISR is still reported as under-replicated.
-            let Ok(found) = self.min_insync_replicas(topics).await else { break };
+            let Ok(Ok(found)) = tokio::time::timeout(QUERY_TIMEOUT, self.min_insync_replicas(topics)).await else {
+                break;
+            };
             facts.min_isr.extend(found);
         }
         facts.statuses = queries.join_all().await.into_iter().collect();
