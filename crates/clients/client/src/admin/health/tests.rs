@@ -68,3 +68,17 @@ fn health_estimates_the_remaining_time_of_a_group_of_replicas() {
         ["partitions: t-0, t-1", "progress: 12000 records behind, fetching 2.4 MB/s, about 3 min left"]
     );
 }
+
+#[test]
+fn replica_status_round_trips_and_tolerates_other_versions() {
+    let progress = ReplicaProgress { lag_records: 1, bytes_per_second: 2, lag_decrease_per_minute: -3, idle_ms: 4 };
+    for state in FollowerState::ALL {
+        let status = ReplicaStatus { state, progress, detail: "réason".to_owned() };
+        let mut bytes = status.encode();
+        assert!((0..bytes.len()).all(|len| ReplicaStatus::decode(&bytes[..len]).is_none()));
+        bytes.push(7);
+        assert_eq!(ReplicaStatus::decode(&bytes), Some(status));
+        bytes[0] = 100;
+        assert_eq!(ReplicaStatus::decode(&bytes), None);
+    }
+}
