@@ -9,6 +9,7 @@ mod disk_sync;
 mod fetcher;
 mod repair;
 mod response_limit;
+mod status;
 mod throttle;
 
 use alter_partition::AlterPartitionQueue;
@@ -29,6 +30,7 @@ use tokio::sync::Notify;
 use types::{NodeId, Uuid};
 
 pub use disk_sync::FollowerSyncMode;
+pub use status::{FollowerStatus, follower_statuses};
 pub use throttle::{ReplicationRole, ReplicationThrottle};
 
 /// A partition, identified by topic ID and index.

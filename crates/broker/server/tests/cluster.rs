@@ -16,6 +16,7 @@ mod cluster {
     mod followers;
     mod full_disks;
     mod hanging_sync;
+    mod health;
     mod heartbeats;
     mod internal_topics;
     mod lag;

@@ -29,6 +29,11 @@ pub const GROUP_LAG: u32 = 10_002;
 /// allow privilege escalation, because a principal with ALTER can already create any ACL.
 pub const IDENTITY_TAG: u32 = 10_003;
 
+/// The tag for a follower's replication state. To ask for it, set the tag with an empty value in a DescribeLogDirs
+/// request. Each partition in the response then has the tag with a [`ReplicaStatus`](crate::replica_status::ReplicaStatus).
+/// If the tag is missing from the response, the broker does not report the state.
+pub const REPLICA_STATUS_TAG: u32 = 10_010;
+
 /// The tag of an AssignReplicasToDirs request in which a broker describes its logs to the controller, for unclean
 /// recovery and to report damage. The encoding is defined in crates/kraft/controller/src/log_report.rs.
 pub const LOG_REPORTS_TAG: u32 = 10_020;

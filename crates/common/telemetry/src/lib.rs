@@ -11,6 +11,7 @@ mod logs;
 mod memory_limit;
 mod metrics;
 mod otlp;
+mod rate_limit;
 mod stderr;
 
 pub use catalog::{CATALOG, MetricDefinition, render_markdown_tables};

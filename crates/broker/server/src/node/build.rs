@@ -2,6 +2,7 @@
 
 mod metadata_subscriber;
 mod sockets;
+mod state_change_log;
 
 use super::StartError;
 use super::dirs::LockedLogDirs;
