@@ -41,8 +41,8 @@ pub(crate) const SASL_SSL_CONFIGS: &[(&str, &str)] = &[
     ("ssl.truststore.password", "secret"),
 ];
 
-/// SASL without TLS, for tests that inspect the exchange step by step.
-const SASL_PLAINTEXT_CONFIGS: &[(&str, &str)] = &[
+/// SASL without TLS, for tests that inspect the exchange step by step or need no key store.
+pub(crate) const SASL_PLAINTEXT_CONFIGS: &[(&str, &str)] = &[
     ("listener.security.protocol.map", "PLAINTEXT:SASL_PLAINTEXT,CONTROLLER:PLAINTEXT"),
     ("sasl.enabled.mechanisms", "PLAIN"),
     ("sasl.mechanism.inter.broker.protocol", "PLAIN"),

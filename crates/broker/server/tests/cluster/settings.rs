@@ -1,6 +1,8 @@
 //! Dynamic broker configuration (KIP-226).
 
-use super::authentication::{PLAIN_JAAS_CONFIG, SASL_SSL_CONFIGS, client_options, client_security};
+use super::authentication::{
+    PLAIN_JAAS_CONFIG, SASL_PLAINTEXT_CONFIGS, SASL_SSL_CONFIGS, client_options, client_security,
+};
 use super::nodes::{Cluster, wait_until};
 use client::{Admin, Client, ConfigResource, NewTopic, Producer, ProducerOptions};
 use network::{Channel, ChannelOptions};
@@ -67,7 +69,7 @@ async fn dynamic_security_config_changes_apply_to_new_connections() {
 
 #[tokio::test]
 async fn internal_clients_use_a_password_that_is_changed_at_run_time() {
-    let mut cluster = Cluster::start_with("own-password", 1, 1, SASL_SSL_CONFIGS);
+    let mut cluster = Cluster::start_with("own-password", 1, 1, SASL_PLAINTEXT_CONFIGS);
     cluster.wait_ready().await;
     let (address, security) = cluster.internal_client_config(1);
     let options = client_options(security.expect("the listener should use SASL"));
@@ -75,7 +77,7 @@ async fn internal_clients_use_a_password_that_is_changed_at_run_time() {
     let renewed = PLAIN_JAAS_CONFIG.replace("node-secret", "renewed");
     let name = "listener.name.plaintext.plain.sasl.jaas.config";
     assert_eq!(alter_broker_config(&admin, name, Some(&renewed)).await, Ok(()));
-    let outdated = client_options(client_security("SASL_SSL", "PLAIN", "node", "node-secret"));
+    let outdated = client_options(client_security("SASL_PLAINTEXT", "PLAIN", "node", "node-secret"));
     wait_until("the old password is rejected", async || Client::connect(&address, outdated.clone()).await.is_err())
         .await;
     Client::connect(&address, options).await.expect("the node's client should use the new password");
