@@ -32,7 +32,7 @@ fn main() -> ExitCode {
             .and_then(|parts| diff::compare_and_update_report(std::path::Path::new(page), &parts)),
         [flag, words @ ..] if flag == "--object-stores" => {
             let selected = runner::select_scenarios(scenarios::OBJECT_STORE_SCENARIOS, words);
-            runner::run(&selected, None, |scenario, context| scenario(context))
+            runner::run(&selected, None, runner::SCENARIO_DEADLINE, |scenario, context| scenario(context))
         }
         [flag, dir, words @ ..] if flag == "--share" => run(words, Some(&ScenarioClaimDir::from_dir(dir))),
         words => run(words, None),

@@ -112,6 +112,11 @@ impl HousekeepingState {
             self.producers_expired_at = now;
         }
         self.maybe_expire_producers(now);
+        let partitions = &self.broker.replica_manager.partitions;
+        if !self.is_starting && (is_retention_due || partitions.has_unchecked_strays()) {
+            let retention_ms = self.broker.context.config.get_i64("thalweg.stray.replica.retention.ms");
+            partitions.expire_strays(wall, now.since(self.started_at), retention_ms);
+        }
     }
 
     /// Expires idle producers ten times per `producer.id.expiration.ms`. The retention check expires them too, so this
@@ -123,11 +128,6 @@ impl HousekeepingState {
         if now >= self.producers_expired_at.plus_millis((expiration_ms / 10).max(PRODUCER_EXPIRATION_MIN_INTERVAL_MS)) {
             self.producers_expired_at = now;
             self.broker.replica_manager.partitions.all().iter().for_each(|partition| partition.expire_producers(now));
-        }
-        let partitions = &self.broker.replica_manager.partitions;
-        if !self.is_starting && (is_retention_due || partitions.has_unchecked_strays()) {
-            let retention_ms = self.broker.context.config.get_i64("thalweg.stray.replica.retention.ms");
-            partitions.expire_strays(wall, now.since(self.started_at), retention_ms);
         }
     }
 
