@@ -51,9 +51,14 @@ impl Simulation {
         self.isolate().await;
         self.run_until(LIVENESS_LIMIT_MS, |world| world.clients[REPLICA_MOVER_CLIENT_INDEX].pending_work().is_none())
             .await;
-        self.run_until(2_000, |world| world.recovery_obstacle(at).is_none()).await;
-        if let Some(view) = self.choose_replica(at) {
-            self.damage_replica(at, &view).await;
+        // Wait for a few partitions to have records, so that there is a choice.
+        self.run_until(3_000, |world| world.eligible_replicas(at).len() > 2).await;
+        let mut views = self.eligible_replicas(at);
+        if self.episodes.rng.below(2) == 0 && views.iter().any(|view| view.is_local_leader) {
+            views.retain(|view| view.is_local_leader);
+        }
+        if let Some(view) = views.get(self.episodes.pick(0..views.len().max(1))) {
+            self.damage_replica(at, view).await;
             if !is_isolated {
                 self.episodes.is_isolated = false;
                 let millis = self.episodes.millis_below(3_000);
@@ -61,7 +66,7 @@ impl Simulation {
                 self.isolate().await;
             }
             let when = format!("after damage to {} on node {}", view.partition, at + 1);
-            self.expect(|world| world.repair_obstacle(at, key_of(&view)), &when).await;
+            self.expect(|world| world.repair_obstacle(at, key_of(view)), &when).await;
             if let Some(damage) = self.model.damage.as_mut().filter(|damage| damage.harmless_at.is_none()) {
                 damage.is_undetected = false;
                 damage.harmless_at = Some(self.clock.monotonic().plus_millis(RESPONSE_DELAY_MS));
@@ -71,10 +76,10 @@ impl Simulation {
         self.model.pauses_replica_moves = false;
     }
 
-    /// Picks a replica on machine `at` that has records, and whose partition has other replicas that are all in sync.
-    /// Half of the time, it must be a leader.
-    fn choose_replica(&mut self, at: usize) -> Option<PartitionView> {
-        let node = self.machines[at].node.as_ref()?;
+    /// Returns the replicas on machine `at` that have records, and whose partitions have other replicas that are all in
+    /// sync.
+    fn eligible_replicas(&self, at: usize) -> Vec<PartitionView> {
+        let Some(node) = &self.machines[at].node else { return Vec::new() };
         let (image, mut views) = (node.metadata(), node.partitions());
         views.retain(|view| {
             let name = &*view.partition.topic;
@@ -88,10 +93,7 @@ impl Simulation {
             });
             is_eligible && has_copies && view.log_start < view.high_watermark
         });
-        if self.episodes.rng.below(2) == 0 && views.iter().any(|view| view.is_local_leader) {
-            views.retain(|view| view.is_local_leader);
-        }
-        (!views.is_empty()).then(|| views.swap_remove(self.episodes.pick(0..views.len())))
+        views
     }
 
     async fn damage_replica(&mut self, at: usize, view: &PartitionView) {
@@ -144,12 +146,12 @@ impl Simulation {
         }
         let (path, position, len, last_offset) = batches.get(self.episodes.pick(0..batches.len().max(1)))?;
         let is_in_header = self.episodes.rng.below(3) == 0;
-        let byte = self.episodes.pick(0..if is_in_header { BYTES_THROUGH_CRC } else { *len });
+        // Nothing could reveal damage to the unchecked fields in a log whose offsets have gaps, or keep a follower from
+        // replicating it.
+        let may_evade_crc = !is_compacted(&view.partition.topic) && *last_offset < view.high_watermark;
+        let first = if may_evade_crc { 0 } else { UNCHECKED_HEADER_BYTES[1].end };
+        let byte = self.episodes.pick(first..if is_in_header { BYTES_THROUGH_CRC } else { *len });
         let evades_crc = UNCHECKED_HEADER_BYTES.iter().any(|field| field.contains(&byte));
-        // Nothing could reveal such damage in a log whose offsets have gaps, or keep a follower from replicating it.
-        if evades_crc && (is_compacted(&view.partition.topic) || *last_offset >= view.high_watermark) {
-            return None;
-        }
         self.machines[at].disk.flip_bit(path, position + byte, self.episodes.rng.below(8) as u32);
         Some(evades_crc)
     }
