@@ -245,8 +245,8 @@ impl PartitionRegistry {
             self.report_current_dir(key, &partition);
             return true;
         }
-        // Continue only while all of the remaining log fits. A move that cannot finish would otherwise take the space of
-        // the destination's producers.
+        // Continue only while all of the remaining log fits. A move that cannot finish would otherwise take the space
+        // of the destination's producers.
         let needed_bytes = partition.size_bytes().saturating_sub(copy.as_ref().map_or(0, Log::size_bytes));
         if !self.dirs[target_dir].space_budget.has_space(DiskWriter::LogDirMove, needed_bytes) {
             match self.log_dir_moves.pending.lock().get_mut(&key).filter(|one| one.target_dir == target_dir) {

@@ -234,8 +234,8 @@ impl PartitionRegistry {
         self.strays.has_unchecked.load(Ordering::Relaxed)
     }
 
-    /// Deletes the stray directories that were first seen at least `retention_ms` ago, and updates the metrics. A negative
-    /// `retention_ms` deletes none. `uptime` is how long the node has been running.
+    /// Deletes the stray directories that were first seen at least `retention_ms` ago, and updates the metrics. A
+    /// negative `retention_ms` deletes none. `uptime` is how long the node has been running.
     pub fn expire_strays(&self, now: Timestamp, uptime: Duration, retention_ms: i64) {
         self.strays.has_unchecked.store(false, Ordering::Relaxed);
         let may_delete =

@@ -9,7 +9,8 @@
 //!
 //! The leader has at most one ISR proposal pending. Transitions:
 //!
-//! - No proposal to pending (shrink): a follower in the ISR has not caught up within the maximum lag time, or has paused.
+//! - No proposal to pending (shrink): a follower in the ISR has not caught up within the maximum lag time, or has
+//!   paused.
 //! - No proposal to pending (expand): an eligible follower has fetched recently and has reached the high watermark, the
 //!   start of the leader's epoch and the leader's log start offset.
 //! - Pending to no proposal: a newer partition epoch arrives from the controller, with the new leader and ISR.
@@ -405,8 +406,8 @@ impl Replica {
         self.advance_high_watermark()
     }
 
-    /// Records on the leader that a follower cannot store any records. Until its next fetch, the follower does not belong
-    /// in the ISR, where it would block `acks=all` writes for the maximum lag time.
+    /// Records on the leader that a follower cannot store any records. Until its next fetch, the follower does not
+    /// belong in the ISR, where it would block `acks=all` writes for the maximum lag time.
     pub fn on_follower_paused(&mut self, follower: FollowerIdentity) {
         for progress in self.peers.iter_mut().flat_map(|others| &mut others.progress) {
             progress.is_paused |= (progress.node, progress.broker_epoch) == (follower.node, follower.broker_epoch);

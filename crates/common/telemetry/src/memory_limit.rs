@@ -1,11 +1,12 @@
 //! Finds out how much memory this process may use.
 //!
-//! The limit is the lowest of the machine's RAM and the limits of the process's cgroup and all of its visible ancestors,
-//! in cgroup v1 or v2. The standard library does the same for CPU quotas in `available_parallelism`.
+//! The limit is the lowest of the machine's RAM and the limits of the process's cgroup and all of its visible
+//! ancestors, in cgroup v1 or v2. The standard library does the same for CPU quotas in `available_parallelism`.
 
 use std::path::Path;
 
-/// Returns the memory available to this process and its children, in bytes. Returns `u64::MAX` if `/proc` is not mounted.
+/// Returns the memory available to this process and its children, in bytes. Returns `u64::MAX` if `/proc` is not
+/// mounted.
 #[must_use]
 pub fn memory_limit_bytes() -> u64 {
     lowest_limit(&|path| std::fs::read_to_string(path).ok())

@@ -154,8 +154,8 @@ impl LogDirHandle {
         }
     }
 
-    /// Removes the deleted files that no consumer is reading, without waiting for their deletion delay, and measures the
-    /// free space again.
+    /// Removes the deleted files that no consumer is reading, without waiting for their deletion delay, and measures
+    /// the free space again.
     pub fn reclaim_deleted_files(&self) {
         self.deletions.remove_due(&self.dir, false, &|| true);
         self.measure_free_space();

@@ -40,7 +40,8 @@ pub enum DiskWriter {
     InternalCompaction,
     /// A transaction marker. Leaves an eighth of the reserve free.
     TransactionMarker,
-    /// The leader epochs and producer state that are restored from tiered storage. Leaves an eighth of the reserve free.
+    /// The leader epochs and producer state that are restored from tiered storage. Leaves an eighth of the reserve
+    /// free.
     TieredState,
     /// A snapshot of the metadata log. Leaves an eighth of the reserve free.
     MetadataSnapshot,

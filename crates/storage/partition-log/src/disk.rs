@@ -249,7 +249,8 @@ pub trait Disk: Send + Sync + Debug {
     /// Allocates `bytes` of emergency space in the directory `dir`, which other programs cannot take. From now on, a
     /// write to that file system that finds no free space uses the emergency space instead of failing.
     ///
-    /// Space that is already set aside, even by an earlier process, counts toward `bytes`. Pass 0 to use only that space.
+    /// Space that is already set aside, even by an earlier process, counts toward `bytes`. Pass 0 to use only that
+    /// space.
     ///
     /// # Errors
     ///

@@ -241,8 +241,8 @@ impl FaultyMemDisk {
         lock_unpoisoned(&self.shared).faults_triggered
     }
 
-    /// Makes writes fail once files have grown by `bytes`, even if files are removed in the meantime. `None` removes the
-    /// limit. To model a disk on which deletions free space, use [`FaultyMemDisk::set_capacity`].
+    /// Makes writes fail once files have grown by `bytes`, even if files are removed in the meantime. `None` removes
+    /// the limit. To model a disk on which deletions free space, use [`FaultyMemDisk::set_capacity`].
     pub fn limit_free_space(&self, bytes: Option<u64>) {
         lock_unpoisoned(&self.shared).free_bytes = bytes.unwrap_or(DEFAULT_FREE_BYTES);
     }

@@ -60,7 +60,8 @@ impl Partition {
     /// Claims disk space for a batch that the node itself wrote.
     ///
     /// # Errors
-    /// Returns NOT_ENOUGH_REPLICAS, which coordinators treat as temporary. They treat KAFKA_STORAGE_ERROR as a failed log.
+    /// Returns NOT_ENOUGH_REPLICAS, which coordinators treat as temporary. They treat KAFKA_STORAGE_ERROR as a failed
+    /// log.
     pub(super) fn claim_internal_space(&self, writer: DiskWriter, bytes: usize) -> Result<(), ApiError> {
         let claimed = self.dir_context.load().disk_space.claim(writer, bytes);
         claimed.map_err(|error| ApiError::new(ErrorCode::NotEnoughReplicas, error.message))

@@ -1,4 +1,5 @@
-//! Stray replicas are deleted when the metadata proves them obsolete, or after a delay, but never if the metadata is lost.
+//! Stray replicas are deleted when the metadata proves them obsolete, or after a delay, but never if the metadata is
+//! lost.
 
 use super::*;
 
