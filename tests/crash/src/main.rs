@@ -2,7 +2,8 @@
 //!
 //! `cargo xtask crash [--power-losses N] [--kills N] [--seed S] [--partitions N] [--queries N] [--old-binary PROGRAM]
 //! [--list] [NAME..]` runs the scenarios whose names contain one of the given names, or all by default, and prints
-//! results in the format of cargo's test runner. `cargo xtask soak [--minutes N] [--seed S]` runs the soak test. See `tests/crash/README.md`.
+//! results in the format of cargo's test runner. `cargo xtask soak [--minutes N] [--seed S]` runs the soak test. See
+//! `tests/crash/README.md`.
 
 mod cluster;
 mod committed;

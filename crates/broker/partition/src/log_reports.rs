@@ -1,4 +1,4 @@
-//! The log reports that this broker owes the controller. See `docs/rfcs/0003-damaged-replicas.md`.
+//! The log reports that this broker must send to the controller. See `docs/rfcs/0003-damaged-replicas.md`.
 //!
 //! Reports are created by threads that may wait for a partition's lock, and sent by the heartbeat thread, which may
 //! not. A report of damage is delivered once. The report of a leaderless partition is delivered to each new controller,

@@ -42,7 +42,7 @@ pub struct FoundPartitionDirs {
     pub future_logs: Vec<LeftoverFutureLog>,
     /// The directories that were renamed as strays earlier, each with the index of its log directory.
     pub strays: BTreeMap<std::path::PathBuf, usize>,
-    /// The partitions that have no directory in a log directory whose checkpoints list them, with the checkpointed offset.
+    /// The partitions that a checkpoint file lists but whose directory is missing, each with its checkpointed offset.
     pub missing: BTreeMap<TopicPartition, Offset>,
 }
 

@@ -177,8 +177,8 @@ impl PartitionRegistry {
         }
     }
 
-    /// Reports the log of a leaderless partition, and completes the rebuild of a replica that has rejoined the ISR. Call
-    /// this after `registration` has been applied to the partition.
+    /// Reports the log of a leaderless partition, and completes the rebuild of a replica that has rejoined the ISR.
+    /// Call this after `registration` has been applied to the partition.
     pub(crate) fn review_replica(
         &self,
         key: PartitionKey,
@@ -226,8 +226,9 @@ impl PartitionRegistry {
         }
     }
 
-    /// Quarantines an open, corrupt log if the controller has granted its rebuild. Returns whether the partition
-    /// was closed, in which case the caller must create a new log. Call this before `registration` is applied to the partition.
+    /// Quarantines an open, corrupt log if the controller has approved its rebuild. Returns whether the partition
+    /// was closed, in which case the caller must create a new log. Call this before `registration` is applied to the
+    /// partition.
     pub(crate) fn quarantine_if_granted(
         &self,
         key: PartitionKey,

@@ -61,7 +61,7 @@ impl StrayReplicas {
     }
 }
 
-/// What to do with a stray directory, and the reason for the log.
+/// What to do with a stray directory, and the reason to log.
 #[derive(Clone, Copy)]
 enum StrayAction {
     Delete(&'static str),

@@ -1,5 +1,5 @@
-//! The leader's tiering tasks: uploading closed segments and advancing log start offsets. Remote segments are deleted by
-//! a separate task (see the `deletions` module), so that slow or failing deletions do not delay uploads (KIP-950).
+//! The leader's tiering tasks: uploading closed segments and advancing log start offsets. Remote segments are deleted
+//! by a separate task (see the `deletions` module), so that slow or failing deletions do not delay uploads (KIP-950).
 
 use super::metadata_topic::{MetadataTopic, consume_metadata};
 use super::{PartitionKey, RemoteLogManager};

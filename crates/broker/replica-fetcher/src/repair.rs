@@ -86,8 +86,8 @@ async fn needs_rebuild_after_patching(
     outcomes.contains(&PatchOutcome::Mismatch) && !outcomes.contains(&PatchOutcome::SourceCorrupt)
 }
 
-/// Fetches the corrupt batch from `source` and applies it. Returns `None` if the attempt failed for a reason that may be
-/// temporary.
+/// Fetches the corrupt batch from `source` and applies it. Returns `None` if the attempt failed for a reason that may
+/// be temporary.
 async fn patch_from(
     deps: &ReplicationContext,
     source: NodeId,

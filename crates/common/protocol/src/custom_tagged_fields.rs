@@ -30,8 +30,9 @@ pub const GROUP_LAG: u32 = 10_002;
 pub const IDENTITY_TAG: u32 = 10_003;
 
 /// The tag for a follower's replication state. To ask for it, set the tag with an empty value in a DescribeLogDirs
-/// request. Each partition in the response then has the tag with a [`ReplicaStatus`](crate::replica_status::ReplicaStatus).
-/// If the tag is missing from the response, the broker does not report the state.
+/// request. Each partition in the response then has the tag with a
+/// [`ReplicaStatus`](crate::replica_status::ReplicaStatus). If the tag is missing from the response, the broker does
+/// not report the state.
 pub const REPLICA_STATUS_TAG: u32 = 10_010;
 
 /// The tag of an AssignReplicasToDirs request in which a broker describes its logs to the controller, for unclean

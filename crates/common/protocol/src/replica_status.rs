@@ -2,7 +2,7 @@
 //! [`REPLICA_STATUS_TAG`](crate::custom_tagged_fields::REPLICA_STATUS_TAG).
 //!
 //! The encoding uses Kafka's primitive types: the state as an INT8, the fields of [`ReplicaProgress`] as INT64 in
-//! declaration order, and the detail as a STRING. A reader ignores any further bytes, so fields can be added at the end.
+//! declaration order, and the detail as a STRING. A reader ignores further bytes, so fields can be appended.
 
 use crate::wire::Reader;
 

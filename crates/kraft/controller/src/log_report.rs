@@ -35,7 +35,7 @@ pub enum LogCondition {
 pub struct LogReport {
     /// The topic ID and the partition index.
     pub partition: (Uuid, i32),
-    /// The partition's leader epoch when the report was created. A log does not change during an epoch without a leader.
+    /// The partition's leader epoch when the report was created. A log does not change during a leaderless epoch.
     pub leader_epoch: LeaderEpoch,
     /// The state of the log.
     pub condition: LogCondition,

@@ -159,8 +159,8 @@ pub struct LogDirState {
     pub log_start_offsets: OffsetCheckpoint,
     /// Cleaner checkpoints by partition: the offset up to which each log is compacted.
     pub cleaner_offsets: OffsetCheckpoint,
-    /// The errors of the malformed recovery point and high watermark checkpoints, which were removed. Without them, logs
-    /// are recovered from their start, and replicas learn the high watermark from each other.
+    /// The errors of the malformed recovery point and high watermark checkpoints, which were removed. Without them,
+    /// logs are recovered from their start, and replicas learn the high watermark from each other.
     pub discarded_checkpoints: Vec<LogError>,
     /// Partition directories with their names.
     pub partitions: Vec<(String, PartitionDir)>,

@@ -45,8 +45,8 @@ pub struct LogConfig {
 }
 
 impl LogConfig {
-    /// Returns the age in ms beyond which a segment is rolled. The jitter is derived from the partition directory's name
-    /// and the segment's base offset, so it differs between partitions and needs no state.
+    /// Returns the age in ms beyond which a segment is rolled. The jitter is derived from the partition directory's
+    /// name and the segment's base offset, so it differs between partitions and needs no state.
     pub(crate) fn max_segment_age_ms(&self, partition: &str, base_offset: Offset) -> i64 {
         let max_jitter_ms = self.segment_jitter_ms.min(self.segment_ms);
         if max_jitter_ms <= 0 {

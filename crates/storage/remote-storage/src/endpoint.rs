@@ -29,8 +29,8 @@ pub(crate) fn validate_name(setting: &str, name: &str) -> Result<(), ConfigError
     Err(format!("{setting} is `{name}`, but may contain only letters, digits, dashes, dots and underscores").into())
 }
 
-/// Returns a validated endpoint with the bucket prepended to its host name. Returns `None` if the host is an IP address,
-/// which allows only path-style access.
+/// Returns a validated endpoint with the bucket prepended to its host name. Returns `None` if the host is an IP
+/// address, which allows only path-style access.
 pub(crate) fn virtual_hosted_url(endpoint: &str, bucket: &str) -> Result<Option<String>, ConfigError> {
     if !Url::parse(endpoint).is_ok_and(|url| matches!(url.host(), Some(Host::Domain(_)))) {
         return Ok(None);

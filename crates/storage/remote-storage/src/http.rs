@@ -95,8 +95,8 @@ impl HttpService for HttpClientService {
                 _ => HttpError::new(HttpErrorKind::Request, error),
             })?
             .into_parts();
-        // rclone 1.73 returns the requested range with status 200. Accepting it is safe, because the caller verifies both
-        // the range in the header and the length of the body.
+        // rclone 1.73 returns the requested range with status 200. Accepting it is safe, because the caller verifies
+        // both the range in the header and the length of the body.
         if is_ranged && head.status == StatusCode::OK && head.headers.contains_key(CONTENT_RANGE) {
             head.status = StatusCode::PARTIAL_CONTENT;
         }

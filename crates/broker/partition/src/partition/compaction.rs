@@ -29,7 +29,7 @@ impl LockedPartitionState {
         Some(self.log.tombstone_removal_offset()).filter(|offset| self.log.config().is_compacted || offset.0 > 0)
     }
 
-    /// Returns the time by which compaction judges the age of records, or `None` if it must wait for the leader.
+    /// Returns the time from which compaction computes the age of records, or `None` if it must wait for the leader.
     fn compaction_time(&self, now: MonotonicTime, wall: Timestamp) -> Option<Timestamp> {
         // A follower that has not heard from its leader removes no tombstones. Without a minimum compaction lag, its
         // own clock therefore cannot make it remove anything early.

@@ -161,12 +161,13 @@ impl Partition {
         outcome
     }
 
-    /// Lets the cleaner try this log again. Returns whether the cleaner had given up on it.
+    /// Lets the cleaner try this log again. Returns whether the log was marked as uncleanable.
     pub(crate) fn clear_uncleanable(&self) -> bool {
         self.is_uncleanable.swap(false, Ordering::Relaxed)
     }
 
-    /// Marks the replica to be rebuilt once the controller has removed it from the ISR. Returns false if it already was.
+    /// Marks the replica to be rebuilt once the controller has removed it from the ISR. Returns false if it was already
+    /// marked.
     pub(crate) fn set_needs_rebuild(&self) -> bool {
         !std::mem::replace(&mut self.lock().damage.get_or_insert_default().needs_rebuild, true)
     }

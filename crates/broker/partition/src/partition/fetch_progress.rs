@@ -122,8 +122,8 @@ impl Partition {
         }
     }
 
-    /// Records what prevents this follower from replicating from `leader`, until the next successful fetch. Does nothing
-    /// if the partition has another leader by now.
+    /// Records what prevents this follower from replicating from `leader`, until the next successful fetch. Does
+    /// nothing if the partition has another leader by now.
     ///
     /// Returns whether the caller should log the problem: after it has lasted for 2 s, and then once a minute.
     pub fn on_fetch_problem(&self, now: MonotonicTime, leader: NodeId, cause: FollowerState, detail: Arc<str>) -> bool {

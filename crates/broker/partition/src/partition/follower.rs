@@ -51,8 +51,8 @@ impl Partition {
     /// Returns whether anything was appended.
     ///
     /// # Errors
-    /// Returns NOT_LEADER_OR_FOLLOWER if the response is from a stale epoch, or a storage error. Returns CORRUPT_MESSAGE
-    /// if a batch is invalid; the batches before it are appended.
+    /// Returns NOT_LEADER_OR_FOLLOWER if the response is from a stale epoch, or a storage error. Returns
+    /// CORRUPT_MESSAGE if a batch is invalid; the batches before it are appended.
     pub fn append_as_follower(
         self: &Arc<Self>,
         epoch: LeaderEpoch,

@@ -93,8 +93,8 @@ async fn leader_repairs_a_batch_that_a_follower_cannot_replicate() {
     assert!((1..=3).all(|node| segment_bytes(&cluster, node, "t") == intact));
 }
 
-/// Neither replica of `holes` is intact, but every batch has an intact copy. One replica of `short` has lost the end of a
-/// closed segment, which cannot be patched in place.
+/// Neither replica of `holes` is intact, but every batch has an intact copy. One replica of `short` has lost the end of
+/// a closed segment, which cannot be patched in place.
 #[tokio::test]
 async fn scrub_finds_and_repairs_damage_that_no_client_reads() {
     let mut cluster = Cluster::start_with("scrub", 3, 1, &[("thalweg.log.scrub.interval.ms", "200")]);

@@ -23,7 +23,8 @@ const MAX_CLOCK_SKEW_MS: i64 = 1_000;
 #[derive(Args)]
 #[command(after_help = examples!("thalweg doctor", "thalweg doctor -c server.properties"))]
 pub(crate) struct DoctorArgs {
-    /// Also check the configs, log directories, disks and object store of the local node that this server.properties describes
+    /// Also check the configs, log directories, disks and object store of the local node that this server.properties
+    /// describes
     #[arg(long, short, value_name = "FILE")]
     config: Option<PathBuf>,
     #[command(flatten)]

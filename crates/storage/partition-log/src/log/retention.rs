@@ -103,7 +103,8 @@ impl Log {
                 break;
             }
             // Never delete records that are not in tiered storage yet, however old. Roll the active segment so that it
-            // can be uploaded, or expire. An idle partition would otherwise keep its last records forever (KAFKA-15047).
+            // can be uploaded, or expire. An idle partition would otherwise keep its last records forever
+            // (KAFKA-15047).
             if self.config.tiered && !is_below_start && (end > self.remote_end_offset || self.keeps_uploaded_segments) {
                 rolls = is_active && (too_old || segment.size >= MIN_BYTES_TO_ROLL_ON_DELETE);
                 break;

@@ -9,8 +9,8 @@ use types::SeededRng;
 
 /// The start of the name of each directory that a check uses. The directories are under the store's key prefix.
 pub const CHECK_DIR_PREFIX: &str = "thalweg-store-check-";
-/// The read-only broker config that holds a broker's latest problem with its store, or an empty string if there is none.
-/// DescribeConfigs returns it only if it is requested by name.
+/// The read-only broker config that holds a broker's latest problem with its store, or an empty string if there is
+/// none. DescribeConfigs returns it only if it is requested by name.
 pub const STORE_STATUS_CONFIG: &str = "thalweg.remote.log.store.error";
 
 /// The size of the check's object. It is uploaded as a single part, because S3 requires 5 MiB for all but the last.

@@ -1,6 +1,6 @@
 //! Verifies an upload by reading it the way a consumer's fetch does.
 //!
-//! The local segment is deleted on the strength of this read. It covers all three objects, ranged reads, decryption with
+//! The local segment may be deleted only after this read. It covers all three objects, ranged reads, decryption with
 //! the private key, decompression and the length of the data, but not the chunks between the first and the last.
 
 use super::{RemoteSegmentStore, RemoteStorageError, UploadSource, read_exact_at};

@@ -101,8 +101,8 @@ impl Simulation {
         }
     }
 
-    /// Checks that each batch before `end` is byte-identical on all replicas of `partition` that store it (invariant I5 in
-    /// docs/internals/invariants.md).
+    /// Checks that each batch before `end` is byte-identical on all replicas of `partition` that store it (invariant I5
+    /// in docs/internals/invariants.md).
     pub(super) fn match_logs(&self, partition: &str, end: Offset) -> Result<(), String> {
         let mut known = BTreeMap::new();
         for (at, machine) in self.machines.iter().enumerate() {

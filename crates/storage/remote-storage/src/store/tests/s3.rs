@@ -31,8 +31,8 @@ enum ProxyAction {
     Reject(StatusCode),
     /// Execute the request, but return an error to the client.
     DropResponse,
-    /// Combine the deviations of Garage, rclone and MinIO releases of 2024: fail DeleteObjects, send a range with status
-    /// 200, and reject checksums.
+    /// Combine the deviations of Garage, rclone and MinIO releases of 2024: fail DeleteObjects, send a range with
+    /// status 200, and reject checksums.
     Deviate,
     /// Replace the data of a ranged read by zeros.
     ZeroRange,
