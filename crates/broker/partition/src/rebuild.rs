@@ -92,6 +92,11 @@ impl PartitionRegistry {
         all
     }
 
+    /// Returns the partitions whose log in log directory `dir` failed to open.
+    pub fn unopened_in_dir(&self, dir: usize) -> Vec<TopicPartition> {
+        self.failed_to_open.lock().iter().filter(|(_, (_, found))| found.dir == dir).map(|(tp, _)| tp.clone()).collect()
+    }
+
     /// Returns the partitions that have corrupt batches.
     pub fn corrupt_partitions(&self) -> Vec<(PartitionKey, Arc<Partition>)> {
         let mut all = Vec::new();
@@ -208,6 +213,7 @@ impl PartitionRegistry {
             }
             Some(old) => {
                 tracing::warn!(partition = %partition.tp, dir = %old.path.display(), "keeping the damaged log as a stray directory, because it may have records that the leader lacks");
+                self.strays.add(old.path, old.dir, false);
             }
             None => {}
         }

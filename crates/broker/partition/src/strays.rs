@@ -4,11 +4,14 @@
 //!
 //! The absence of a topic from the metadata therefore proves nothing. A directory is handled in one of three ways:
 //!
-//! - It is deleted if the metadata proves it obsolete: this node has replayed the record that deletes its topic ID, or
-//!   the partition has a leader, a newer leader epoch than the directory, and no replica on this node.
+//! - It is deleted if this node has replayed the record that deletes its topic ID. An assignment to other brokers is no
+//!   such proof, because restored metadata may predate the move of the partition to this node.
 //! - It is renamed to `TOPIC-N.ID-stray`, as in Kafka, and kept indefinitely if the metadata looks wrong: it knows none
 //!   of the topics on this node, or it has an older leader epoch than the directory.
 //! - Otherwise it is renamed in the same way, and deleted after `thalweg.stray.replica.retention.ms`.
+//!
+//! Only a directory that was marked in the last case ever expires. Any other stray directory may be the only copy of its
+//! records, such as a quarantined log or a directory that Apache Kafka renamed.
 
 use crate::removal::{UnsyncedRenames, sync_names};
 use crate::{LeftoverFutureLog, PartitionRegistry};
@@ -21,11 +24,11 @@ use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
-use types::{NodeId, Timestamp, TopicPartition, Uuid};
+use types::{Timestamp, TopicPartition, Uuid};
 
 /// A stray directory that contains a file with this name is never deleted.
 const KEEP_FILE: &str = "thalweg.keep";
-/// The file in a stray directory that holds the directory's name and the time at which it was first seen.
+/// The file that marks a stray directory to expire. It holds the directory's name and the time when it was first seen.
 const FIRST_SEEN_FILE: &str = "thalweg.stray";
 /// No stray directory expires until the node has run this long (or for the retention time, if that is shorter). A node
 /// that starts with a wrong clock therefore deletes nothing at once.
@@ -33,8 +36,8 @@ const MIN_UPTIME: Duration = Duration::from_secs(3_600);
 
 /// The stray directories of a node, and what the metadata has revealed about them.
 pub(crate) struct StrayReplicas {
-    /// The renamed directories, each with the index of its log directory.
-    dirs: Mutex<BTreeMap<PathBuf, usize>>,
+    /// The renamed directories, each with the index of its log directory and whether it must be marked to expire.
+    dirs: Mutex<BTreeMap<PathBuf, (usize, bool)>>,
     /// Whether `dirs` has entries that [`PartitionRegistry::expire_strays`] has not seen yet.
     has_unchecked: AtomicBool,
     /// The topics whose deletion records this node has replayed. `None` once startup is complete.
@@ -49,11 +52,17 @@ impl StrayReplicas {
     pub(crate) fn new(dirs: BTreeMap<PathBuf, usize>) -> Self {
         Self {
             has_unchecked: AtomicBool::new(!dirs.is_empty()),
-            dirs: Mutex::new(dirs),
+            dirs: Mutex::new(dirs.into_iter().map(|(path, dir)| (path, (dir, false))).collect()),
             deleted_topics: Mutex::new(Some(BTreeSet::new())),
             is_metadata_familiar: OnceLock::new(),
             metadata_lock: Mutex::new(()),
         }
+    }
+
+    /// Tracks a stray directory in log directory `dir`. Unless `expires` is set, only the operator deletes it.
+    pub(crate) fn add(&self, path: PathBuf, dir: usize, expires: bool) {
+        self.dirs.lock().insert(path, (dir, expires));
+        self.has_unchecked.store(true, Ordering::Relaxed);
     }
 
     fn is_deleted(&self, topic: Uuid) -> bool {
@@ -163,32 +172,10 @@ impl PartitionRegistry {
         }
         let partition = image.zip(id).and_then(|(image, id)| image.topics().by_id(id)?.partition(tp.partition.0));
         let Some(partition) = partition else { return StrayAction::DeleteAfterRetention };
-        let is_elsewhere = partition.leader != NodeId::NONE && !partition.replicas.contains(&self.node);
         match LeaderEpochs::load(self.dirs[dir].dir.disk().as_ref(), path).map(|epochs| epochs.latest()) {
             Ok(last) if last > Some(partition.leader_epoch) => StrayAction::Keep("it is newer than the metadata"),
-            Ok(last) if last < Some(partition.leader_epoch) && is_elsewhere => {
-                StrayAction::Delete("it was reassigned to other brokers")
-            }
             Ok(_) | Err(_) => StrayAction::DeleteAfterRetention,
         }
-    }
-
-    /// Chooses the action for a stray directory. If the directory must be kept, records that durably, because a later
-    /// startup can no longer tell that the metadata was wrong.
-    fn prepare_stray(
-        &self,
-        image: Option<&MetadataImage>,
-        tp: &TopicPartition,
-        dir: usize,
-        path: &Path,
-    ) -> Result<StrayAction, DiskError> {
-        let (action, disk) = (self.choose_action(image, tp, dir, path), self.dirs[dir].dir.disk());
-        if matches!(action, StrayAction::Keep(_)) {
-            let file = path.join(KEEP_FILE);
-            let created = disk.open(&file, OpenMode::Write).and_then(|_| disk.sync_dir(path));
-            created.map_err(DiskError::context("create", &file))?;
-        }
-        Ok(action)
     }
 
     fn rename_stray(
@@ -198,13 +185,12 @@ impl PartitionRegistry {
         dir: usize,
         renames: &mut UnsyncedRenames,
     ) -> Result<RenamedStray, LogError> {
-        let prepared = self.prepare_stray(image, tp, dir, &self.live_path(tp, dir));
-        let action = self.dirs[dir].mark_offline_on_disk_error(prepared)?;
+        let action = self.choose_action(image, tp, dir, &self.live_path(tp, dir));
         Ok(RenamedStray { dir, path: self.rename_with_suffix(tp, dir, action.dir_suffix(), renames)?, action })
     }
 
     fn rename_stray_future(&self, image: &MetadataImage, left: &LeftoverFutureLog) -> Result<RenamedStray, LogError> {
-        let (action, handle) = (self.prepare_stray(Some(image), &left.tp, left.dir, &left.path)?, &self.dirs[left.dir]);
+        let (action, handle) = (self.choose_action(Some(image), &left.tp, left.dir, &left.path), &self.dirs[left.dir]);
         let name = left.path.file_name().unwrap_or_default().to_string_lossy();
         let path = left.path.with_file_name(format!("{}{}", name.trim_end_matches("future"), action.dir_suffix()));
         handle.dir.disk().rename(&left.path, &path).map_err(DiskError::context("rename", &left.path))?;
@@ -226,8 +212,7 @@ impl PartitionRegistry {
                 tracing::error!(dir = %path.display(), reason, "found a stray replica, but the metadata may be lost or outdated; keeping it until you delete it");
             }
         }
-        self.strays.dirs.lock().insert(path, dir);
-        self.strays.has_unchecked.store(true, Ordering::Relaxed);
+        self.strays.add(path, dir, matches!(action, StrayAction::DeleteAfterRetention));
     }
 
     /// Returns whether stray directories were found since the last call of [`PartitionRegistry::expire_strays`].
@@ -243,8 +228,8 @@ impl PartitionRegistry {
             u64::try_from(retention_ms).is_ok_and(|ms| uptime >= MIN_UPTIME.min(Duration::from_millis(ms)));
         let all = self.strays.dirs.lock().clone();
         let (mut count, mut total_bytes) = (0, 0);
-        for (path, dir) in all.into_iter().filter(|(_, dir)| !self.dirs[*dir].is_offline()) {
-            match inspect_stray(self.dirs[dir].dir.disk().as_ref(), &path, now) {
+        for (path, (dir, expires)) in all.into_iter().filter(|(_, (dir, _))| !self.dirs[*dir].is_offline()) {
+            match inspect_stray(self.dirs[dir].dir.disk().as_ref(), &path, now, expires) {
                 Ok((bytes, Some(first_seen))) if may_delete && now.millis_since(first_seen) >= retention_ms => {
                     tracing::info!(dir = %path.display(), bytes, retention_ms, "deleting a stray replica after its retention time");
                     self.strays.dirs.lock().remove(&path);
@@ -266,8 +251,8 @@ impl PartitionRegistry {
 }
 
 /// Returns the size in bytes of a stray directory, and the time at which it was first seen. The time is `None` if the
-/// directory must be kept.
-fn inspect_stray(disk: &dyn Disk, path: &Path, now: Timestamp) -> io::Result<(u64, Option<Timestamp>)> {
+/// directory must be kept. If `expires` is set, marks the directory to expire.
+fn inspect_stray(disk: &dyn Disk, path: &Path, now: Timestamp, expires: bool) -> io::Result<(u64, Option<Timestamp>)> {
     let entries = disk.list_entries(path)?;
     let bytes = entries.iter().map(|entry| entry.len).sum();
     if entries.iter().any(|entry| entry.name == KEEP_FILE) {
@@ -277,9 +262,9 @@ fn inspect_stray(disk: &dyn Disk, path: &Path, now: Timestamp) -> io::Result<(u6
     let (file, name) = (path.join(FIRST_SEEN_FILE), path.file_name().unwrap_or_default().to_string_lossy());
     let text = String::from_utf8_lossy(&disk.read(&file)?.unwrap_or_default()).into_owned();
     let recorded = text.strip_prefix(&*name).and_then(|rest| rest.strip_suffix('\n')?.trim().parse().ok());
-    if recorded.is_none() {
-        // The file is not synced. Losing it only restarts the retention time.
+    if recorded.is_none() && expires {
+        // The file is not synced. If a crash loses it, the directory is kept.
         disk.open(&file, OpenMode::Truncate)?.write_all_at(&[format!("{name} {}\n", now.0).as_bytes()], 0)?;
     }
-    Ok((bytes, Some(recorded.map_or(now, Timestamp))))
+    Ok((bytes, recorded.map(Timestamp).or(expires.then_some(now))))
 }

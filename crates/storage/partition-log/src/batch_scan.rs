@@ -25,7 +25,13 @@ pub(crate) struct ScanBuffer {
 impl ScanBuffer {
     /// Returns at least `len` bytes starting at `position`, or fewer if the file ends first. `left` is the number of
     /// bytes that the caller expects between `position` and the end of the file.
-    fn read_at(&mut self, file: &dyn DiskFile, position: u64, len: usize, left: usize) -> std::io::Result<&[u8]> {
+    pub(crate) fn read_at(
+        &mut self,
+        file: &dyn DiskFile,
+        position: u64,
+        len: usize,
+        left: usize,
+    ) -> std::io::Result<&[u8]> {
         let inside = |window: &Self| {
             let skipped = usize::try_from(position.checked_sub(window.start)?).ok()?;
             (skipped + len <= window.bytes.len()).then_some(skipped)

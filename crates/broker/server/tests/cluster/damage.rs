@@ -1,5 +1,6 @@
 //! Damaged replicas: they are not elected, they do not stall other replicas, and they are repaired.
 
+use super::health::await_problem;
 use super::nodes::{Cluster, wait_until};
 use crate::{connect_client, consume_values, produce};
 use client::{Admin, NewTopic, Producer, ProducerOptions};
@@ -93,6 +94,32 @@ async fn leader_repairs_a_batch_that_a_follower_cannot_replicate() {
     assert!((1..=3).all(|node| segment_bytes(&cluster, node, "t") == intact));
 }
 
+/// The only replica of each topic is damaged, so it stays the leader and nothing can repair it.
+#[tokio::test]
+async fn health_reports_damage_that_cannot_be_repaired() {
+    let mut cluster = Cluster::start_with("unrepairable", 3, 1, &[("thalweg.metrics.listen", "127.0.0.1:0")]);
+    cluster.wait_ready().await;
+    create_filled_topic(&cluster, "unreadable", &[2]).await;
+    cluster.stop(2).await;
+    std::fs::write(cluster.log_dir(2).join("unreadable-0/partition.metadata"), "rot").expect("the file is writable");
+    cluster.start_node(2);
+    cluster.wait_ready().await;
+    create_filled_topic(&cluster, "corrupt", &[1]).await;
+    corrupt_batch(&cluster, 1, "corrupt", 3);
+    let admin = Admin::new(connect_client(&cluster).await);
+    let errors = admin.reassign(&[("corrupt".to_owned(), 0, Some(vec![1, 3]))]).await;
+    assert!(errors.expect("the controller should respond").is_empty());
+
+    await_problem(&admin, "unreadable-0", "has a damaged replica: broker 2 cannot open its log").await;
+    let reason = "broker 1 has a corrupt batch in its log, broker 3 is blocked by a corrupt batch from leader 1";
+    let detail = await_problem(&admin, "corrupt-0", reason).await.detail;
+    assert!(detail.is_some_and(|detail| detail.starts_with("the log is corrupt at offset 3")));
+    let metrics = cluster.scrape_all_metrics().await;
+    for cause in ["unreadable_log", "corrupt_log", "corrupt_batch"] {
+        assert!(metrics.contains(&format!("thalweg_stalled_replicas{{cause=\"{cause}\"}} 1")), "{cause}: {metrics}");
+    }
+}
+
 /// Neither replica of `holes` is intact, but every batch has an intact copy. One replica of `short` has lost the end of
 /// a closed segment, which cannot be patched in place.
 #[tokio::test]
@@ -118,4 +145,21 @@ async fn scrub_finds_and_repairs_damage_that_no_client_reads() {
     wait_until("the replica is rebuilt", async || segment_bytes(&cluster, 2, "short") == intact).await;
     wait_until("the quarantined log is deleted", async || stray_dirs(&cluster, 2) == 0).await;
     cluster.wait_in_sync("short", 2).await;
+}
+
+/// Regression test: the only copy of a partition was deleted at startup, because metadata from before the partition's
+/// move to node 2 assigned it to node 3. Restarts had raised the leader epoch above that of the copy.
+#[tokio::test]
+async fn replica_that_outdated_metadata_assigns_elsewhere_is_not_deleted_at_startup() {
+    let mut cluster = Cluster::start_with("outdated-assignment", 3, 1, &[]);
+    cluster.wait_ready().await;
+    create_filled_topic(&cluster, "t", &[3]).await;
+    cluster.stop(3).await;
+    cluster.stop(2).await;
+    std::fs::rename(cluster.log_dir(3).join("t-0"), cluster.log_dir(2).join("t-0")).expect("the directory exists");
+    for node in [3, 2] {
+        cluster.start_node(node);
+        cluster.wait_ready().await;
+    }
+    assert_eq!(stray_dirs(&cluster, 2), 1);
 }

@@ -74,3 +74,15 @@ async fn replicas_are_kept_forever_after_the_metadata_was_wiped() {
     fixture.advance_millis(30 * DAY_MS);
     assert_eq!(partition_dirs(&disk), ["t-0", "t-0-stray", "u-0-stray"]);
 }
+
+/// Regression test: a quarantined log, or a stray that Apache Kafka left, expired although it may be the only copy.
+#[tokio::test]
+async fn stray_that_was_not_marked_to_expire_is_kept() {
+    let disk = disk_with_topics(&["t"]);
+    let stray = format!("/d2/u-0.{}-stray", "a".repeat(32));
+    disk.create_dir(Path::new(&stray)).expect("the directory should be created");
+    let mut fixture = start(&disk, "/d2", 6);
+    fixture.advance_millis(30 * DAY_MS);
+    assert!(fixture.node.scrape_metrics().await.contains("\nthalweg_stray_replicas 1\n"));
+    assert_eq!(partition_dirs(&disk), ["t-0", "u-0-stray"]);
+}

@@ -61,6 +61,8 @@ pub(super) struct Choice {
 pub enum RecoveryBlocker {
     /// No available replica is known to have all committed records, and these replicas have not reported their logs.
     UnreportedReplicas(Vec<NodeId>),
+    /// No replica is known to have all committed records, and these run on Apache Kafka brokers, which never report.
+    KafkaReplicas(Vec<NodeId>),
     /// This replica cannot lead, and it had committed records up to this offset, which the available replicas lack.
     MissingRecords(NodeId, Offset),
     /// Every replica's log is too damaged to open.
@@ -69,10 +71,18 @@ pub enum RecoveryBlocker {
 
 impl std::fmt::Display for RecoveryBlocker {
     fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let list = |nodes: &[NodeId]| nodes.iter().map(NodeId::to_string).collect::<Vec<_>>().join(", ");
         match self {
+            Self::KafkaReplicas(nodes) => {
+                let nodes = list(nodes);
+                write!(
+                    out,
+                    "the Apache Kafka brokers {nodes} cannot report their logs, so the most complete log is unknown; \
+                     run `thalweg cluster elect --unclean` to elect a leader"
+                )
+            }
             Self::UnreportedReplicas(nodes) => {
-                let nodes: Vec<String> = nodes.iter().map(NodeId::to_string).collect();
-                let nodes = nodes.join(", ");
+                let nodes = list(nodes);
                 write!(out, "waiting for the replicas on brokers {nodes}, which may have the most complete log")
             }
             Self::MissingRecords(node, end) => {
@@ -100,12 +110,14 @@ pub(super) fn choose(replicas: &[ReplicaState<'_>], is_unclean: bool) -> Result<
         let undamaged = best.filter(|best| !best.has_lost_records);
         unreported_witness.or(undamaged).or_else(|| unreported_online.next()).or(best)
     } else {
-        unreported_witness
+        unreported_witness.or_else(|| only_kafka_copy(replicas))
     };
     let Some(leader) = leader else {
         let nodes: Vec<NodeId> = unreported().map(|replica| replica.node).collect();
         return Err(if nodes.is_empty() {
             RecoveryBlocker::NoReadableLog
+        } else if unreported().all(|replica| replica.presence == Presence::OnlineWithoutReports) {
+            RecoveryBlocker::KafkaReplicas(nodes)
         } else {
             RecoveryBlocker::UnreportedReplicas(nodes)
         });
@@ -129,6 +141,13 @@ pub(super) fn choose(replicas: &[ReplicaState<'_>], is_unclean: bool) -> Result<
         awaited.clear();
     }
     Ok(Choice { leader: leader.node, awaited })
+}
+
+/// Returns the replica on an Apache Kafka broker if all other replicas have reported that they have no records.
+fn only_kafka_copy<'a, 'r>(replicas: &'a [ReplicaState<'r>]) -> Option<&'a ReplicaState<'r>> {
+    let mut copies = replicas.iter().filter(|one| one.electable_log().is_none_or(|log| log.log_end > Offset::ZERO));
+    let first = copies.next()?;
+    (first.presence == Presence::OnlineWithoutReports && copies.next().is_none()).then_some(first)
 }
 
 /// Returns the electable replica with the most complete log.

@@ -4,16 +4,18 @@
 //! size of a segment nor the position of a batch, so indexes and readers are unaffected, and an interrupted patch can
 //! be repeated.
 
-use super::Log;
+use super::{Log, read_marker};
+use crate::TxnEntry;
 use crate::batch_scan::{InvalidBatchReason, ScanBuffer};
 use crate::disk::{DiskFile, OpenMode};
 use crate::epochs::LeaderEpochs;
 use crate::error::DiskError;
 use record::{BatchHeader, BatchView, Batches};
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
-use types::Offset;
+use types::{Offset, ProducerId};
 
 /// The unit in which a scan restores the page cache to its previous state. It matches the alignment of
 /// [`DiskFile::evict_from_cache`].
@@ -35,6 +37,8 @@ pub struct Corruption {
     /// The segment's size if it was closed when the scan started. Compaction changes the size.
     closed_size: Option<u64>,
     truncation_count: u64,
+    /// Whether the batch is an intact abort marker whose entry in the transaction index is missing or wrong.
+    is_in_txn_index: bool,
 }
 
 /// The result of [`Log::patch`].
@@ -66,6 +70,10 @@ pub struct SegmentScan {
     unconfirmed_lookup: Option<Offset>,
     /// The position and expected offset of the previous batch, if an offset gap precedes that batch.
     after_gap: Option<(u64, Offset)>,
+    /// The segment's transaction index by marker offset. `None` if compaction may have rewritten the segment.
+    aborted: Option<BTreeMap<Offset, TxnEntry>>,
+    /// For each open transaction, the first of its offsets that the scan has seen.
+    open_txns: BTreeMap<ProducerId, Offset>,
     buffer: ScanBuffer,
     /// For each chunk of the file, whether it was in the page cache before the scan. This is determined in advance,
     /// because the kernel reads ahead of the scan.
@@ -130,6 +138,7 @@ impl SegmentScan {
             InvalidBatchReason::Bytes(reason) => self.corruption(here, reason),
         })?;
         self.check_unprotected_fields(&header)?;
+        self.check_txn_index(&header)?;
         self.after_gap = (header.base_offset > self.next_offset).then_some(here);
         self.position += header.size as u64;
         self.next_offset = header.next_offset();
@@ -153,6 +162,36 @@ impl SegmentScan {
         }
     }
 
+    /// Checks that the transaction index lists an aborted transaction whose records the scan has seen. Without that
+    /// entry, `read_committed` consumers receive the records.
+    fn check_txn_index(&mut self, header: &BatchHeader) -> Result<(), Corruption> {
+        let Some(aborted) = self.aborted.as_ref().filter(|_| header.has_producer_id()) else { return Ok(()) };
+        if !header.is_control() {
+            if header.is_transactional() && header.record_count > 0 {
+                self.open_txns.entry(header.producer_id).or_insert(header.base_offset);
+            }
+            return Ok(());
+        }
+        let Some(first) = self.open_txns.remove(&header.producer_id) else { return Ok(()) };
+        let is_listed = aborted.get(&header.last_offset()).is_some_and(|entry| {
+            entry.producer_id == header.producer_id
+                && entry.first_offset <= first
+                && entry.last_stable_offset <= header.next_offset()
+        });
+        // After an offset gap, the marker's base offset may be what is corrupt.
+        if is_listed || header.base_offset > self.next_offset {
+            return Ok(());
+        }
+        let here = (self.position, self.next_offset);
+        let bytes = self.buffer.read_at(self.file.as_ref(), self.position, header.size, header.size).ok();
+        let marker = bytes.and_then(|bytes| read_marker(header, &[bytes.get(..header.size)?]));
+        if marker.is_none_or(|(_, commits)| commits) {
+            return Ok(());
+        }
+        let reason = format!("the .txnindex file has no valid entry for the aborted transaction at offset {first}");
+        Err(Corruption { is_in_txn_index: true, ..self.corruption(here, reason) })
+    }
+
     /// Evicts the chunks that end within `range`, unless they were cached before the scan.
     fn restore_page_cache(&self, range: Range<u64>) {
         let chunk = CACHE_CHUNK_BYTES as u64;
@@ -165,7 +204,8 @@ impl SegmentScan {
 
     fn corruption(&self, (position, offset): (u64, Offset), reason: String) -> Corruption {
         let (segment, closed_size) = (self.offsets.start, self.is_closed.then_some(self.size));
-        Corruption { segment, position, offset, reason, closed_size, truncation_count: self.truncation_count }
+        let truncation_count = self.truncation_count;
+        Corruption { segment, position, offset, reason, closed_size, truncation_count, is_in_txn_index: false }
     }
 }
 
@@ -185,6 +225,8 @@ impl Log {
         let next_base = self.segments.get(at + 1).map(|next| next.base);
         // The end of the active segment may still be in its write buffer.
         let may_end_early = next_base.is_none_or(|next| self.may_have_gap_before(next));
+        let is_original = !self.may_have_gap_before(next_base.unwrap_or(self.log_end));
+        let aborted = is_original.then(|| self.read_txn_index(at)).transpose()?;
         let segment = &mut self.segments[at];
         let size = segment.size - segment.buffered_bytes().len() as u64;
         // Start at an earlier batch, because an indexed batch that is corrupt cannot be told from a corrupt index.
@@ -207,9 +249,21 @@ impl Log {
             next_offset: segment.base,
             unconfirmed_lookup: (position > 0).then_some(from),
             after_gap: None,
+            aborted,
+            open_txns: BTreeMap::new(),
             buffer: ScanBuffer::default(),
             was_cached: Vec::new(),
         }))
+    }
+
+    /// Returns the transaction index of segment `at` by marker offset.
+    fn read_txn_index(&self, at: usize) -> Result<BTreeMap<Offset, TxnEntry>, DiskError> {
+        if !self.segments[at].has_aborted {
+            return Ok(BTreeMap::new());
+        }
+        let path = self.partition_dir.segment_file_path(self.segments[at].base, "txnindex");
+        let bytes = self.disk.read(&path).map_err(DiskError::context("read", &path))?.unwrap_or_default();
+        Ok(TxnEntry::parse_all(&bytes).map(|entry| (entry.last_offset, entry)).collect())
     }
 
     /// Returns whether `corruption` still applies. It does not if the log has since been truncated, or if the batch has
@@ -234,7 +288,9 @@ impl Log {
     ///
     /// Fails if a write or the sync fails, which takes the log offline.
     pub fn patch(&mut self, corruption: &Corruption, fetched: &[u8]) -> Result<PatchOutcome, DiskError> {
-        let Some(at) = self.corrupt_segment(corruption).filter(|_| self.offline.is_none()) else {
+        // A transaction index cannot be fetched. It is written again when the replica is rebuilt.
+        let can_patch = self.offline.is_none() && !corruption.is_in_txn_index;
+        let Some(at) = self.corrupt_segment(corruption).filter(|_| can_patch) else {
             return Ok(PatchOutcome::Mismatch);
         };
         let path = self.partition_dir.segment_file_path(corruption.segment, "log");

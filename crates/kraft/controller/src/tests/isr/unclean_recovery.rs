@@ -196,6 +196,21 @@ fn kafka_broker_is_elected_if_it_is_the_only_witness() {
 }
 
 #[test]
+fn report_of_a_kafka_broker_is_not_waited_for() {
+    let cases: [(TestLog, _); 2] = [
+        ((Incomplete, &[], 0), (3, None)),
+        ((Incomplete, &[(0, 0)], 10), (-1, Some(RecoveryBlocker::KafkaReplicas(vec![NodeId(3)])))),
+    ];
+    for (log, expected) in cases {
+        let mut rig = stopped();
+        [1, 2].into_iter().for_each(|node| rig.register_thalweg(node, false));
+        [1, 2].into_iter().for_each(|node| rig.serve(node, log));
+        restart(&mut rig, 3, -1);
+        assert_eq!(rig.recover(0), expected);
+    }
+}
+
+#[test]
 fn corrupt_replica_leaves_the_isr_unless_it_is_the_only_copy() {
     let mut rig = elr_fixture();
     let state = |rig: &ControllerFixture| {

@@ -161,7 +161,7 @@ fn remaining_segment_count_reaches_zero_even_if_recovery_truncates_log() {
 }
 
 /// Appends a batch of two records, optionally transactional.
-fn append_producer_batch(log: &mut Log, id: i64, sequence: i32, time: i64, transactional: bool) {
+pub(super) fn append_producer_batch(log: &mut Log, id: i64, sequence: i32, time: i64, transactional: bool) {
     let mut builder = BatchBuilder::new(BatchOptions {
         producer_id: ProducerId(id),
         producer_epoch: ProducerEpoch(0),
@@ -178,7 +178,7 @@ fn append_producer_batch(log: &mut Log, id: i64, sequence: i32, time: i64, trans
 }
 
 /// Appends an abort marker for a producer, as a follower would.
-fn append_abort_marker(log: &mut Log, id: i64) {
+pub(super) fn append_abort_marker(log: &mut Log, id: i64) {
     let marker = ControlRecord::Abort(EndTxnMarker { coordinator_epoch: 3 });
     let mut marker = end_txn_batch(ProducerId(id), ProducerEpoch(0), Timestamp(9), &marker);
     let epoch = log.epochs().latest().unwrap_or(LeaderEpoch(0));

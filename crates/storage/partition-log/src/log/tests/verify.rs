@@ -1,5 +1,6 @@
 //! Tests that a scan finds every corrupt byte of a segment, and that a patch restores it.
 
+use super::recovery::{append_abort_marker, append_producer_batch};
 use super::{PARTITION_DIR, append_batch, new_log, reopen_log};
 use crate::{Corruption, Disk, FaultyMemDisk, Log, LogConfig, OpenMode, PatchOutcome};
 use std::path::{Path, PathBuf};
@@ -89,4 +90,24 @@ fn closed_segment_that_lost_whole_batches_is_found() {
     let corruption = scan(&mut log, 0).unwrap();
     assert_eq!(corruption.offset, Offset(4));
     assert_eq!(log.patch(&corruption, &intact[intact.len() / 2..]).unwrap(), PatchOutcome::Mismatch);
+}
+
+#[test]
+fn missing_or_damaged_transaction_index_is_found() {
+    let disk = FaultyMemDisk::new(1);
+    let mut log = new_log(&disk);
+    append_producer_batch(&mut log, 7, 0, 1_000, true);
+    append_producer_batch(&mut log, 8, 0, 1_000, true);
+    // The second marker of producer 7 ends no transaction, so it has no entry.
+    [7, 7, 8].into_iter().for_each(|id| append_abort_marker(&mut log, id));
+    log.roll().unwrap();
+    assert_eq!(scan(&mut log, 0), None);
+    let path = Path::new(PARTITION_DIR).join("00000000000000000000.txnindex");
+    let batches = disk.read(&path.with_extension("log")).unwrap().unwrap();
+    write(&disk, &path, 40, b"rot");
+    let corruption = scan(&mut log, 0).unwrap();
+    assert_eq!(corruption.offset, Offset(6));
+    assert_eq!(log.patch(&corruption, &batches).unwrap(), PatchOutcome::Mismatch, "the replica should be rebuilt");
+    disk.remove_file(&path).unwrap();
+    assert_eq!(scan(&mut log, 0).unwrap().offset, Offset(4));
 }
