@@ -581,6 +581,10 @@ impl Replica {
     /// records either.
     pub fn on_truncated_fully(&mut self, start: Offset) {
         (self.log_end, self.durable_end_offset, self.high_watermark) = (start, start, start);
+        // The log may restart with producer state from tiered storage, so the next response may not find it empty.
+        if let Some(known) = self.peers.as_mut().and_then(|others| others.compaction.as_mut()) {
+            known.was_empty = true;
+        }
     }
 
     /// Records that the log was truncated to `end`, where it diverged from the leader's.

@@ -516,8 +516,13 @@ impl Log {
 
     /// Records that `epoch` starts at the log end offset. The entry is not written to the leader epoch checkpoint until
     /// a record is appended in that epoch, because an epoch without records carries no information.
+    ///
+    /// After an unclean election this may also lower the tombstone removal offset. A disk error takes the log offline.
     pub fn start_epoch(&mut self, epoch: LeaderEpoch) {
         self.epoch_pending |= self.epochs.assign(epoch, self.log_end);
+        if let Err(error) = self.limit_tombstone_removal_offset() {
+            self.mark_offline(error);
+        }
     }
 
     /// Removes the latest leader epoch if no records were appended in it. This is needed when a leader becomes a

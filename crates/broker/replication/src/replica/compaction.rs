@@ -44,7 +44,7 @@ pub(super) struct FollowerCompactionState {
     /// The leader's last report and the time of its arrival. `None` if the leader sends none, like a Kafka broker.
     report: Option<(LeaderCompactionState, MonotonicTime)>,
     /// Whether the log has been empty in this epoch, so that all of its records come from the current leader.
-    was_empty: bool,
+    pub(super) was_empty: bool,
 }
 
 impl Replica {

@@ -34,6 +34,7 @@ impl CompactionRun<'_> {
 
     fn measure_output(&mut self, group: &[SourceSegment]) -> Result<u64, ReadError> {
         let (transactions, interval) = (self.transactions.clone(), self.plan.config.index_interval_bytes);
+        let blocked_batches = self.stats.blocked_batches;
         let mut output = NewSegment::dry_run(&self.plan.dir, group[0].base, interval, self.throttle);
         for source in group {
             let mut batches = source.open(self.disk.as_ref(), &self.plan.dir, self.throttle)?;
@@ -42,7 +43,7 @@ impl CompactionRun<'_> {
             }
             self.stats.read_bytes += source.bytes;
         }
-        self.transactions = transactions;
+        (self.transactions, self.stats.blocked_batches) = (transactions, blocked_batches);
         Ok(output.total_bytes() + ROUNDING_BYTES)
     }
 }

@@ -2,7 +2,8 @@
 //! because compaction removed them from this log or from the log that it was copied from.
 //!
 //! A replica that ends below this offset cannot continue from this log. It may hold a record whose tombstone or marker
-//! it would never receive. The offset never decreases, and it is on disk before anything is removed.
+//! it would never receive. The offset is on disk before anything is removed. It decreases only to the log end offset,
+//! when the records that it covered are truncated or will never be copied.
 //!
 //! Kafka has no equivalent, so the offset is stored in a file of its own, which Kafka ignores.
 
@@ -14,7 +15,7 @@ use crate::error::{DiskError, LogError};
 use std::path::Path;
 use types::Offset;
 
-/// Name of the file in the partition directory. The file exists only if the offset is above zero.
+/// Name of the file in the partition directory. The file exists only if the offset has been above zero.
 pub(super) const REMOVAL_OFFSET_FILE: &str = "thalweg.tombstone-removal-offset";
 
 impl Log {
@@ -33,6 +34,19 @@ impl Log {
         if offset <= self.tombstone_removal_offset {
             return Ok(());
         }
+        self.store_tombstone_removal_offset(offset)
+    }
+
+    /// Durably lowers the tombstone removal offset to the log end offset, if it is higher. The offsets in between will
+    /// hold new records, and a follower that merely lags behind those must not have to start over.
+    pub(super) fn limit_tombstone_removal_offset(&mut self) -> Result<(), DiskError> {
+        if self.tombstone_removal_offset <= self.log_end {
+            return Ok(());
+        }
+        self.store_tombstone_removal_offset(self.log_end)
+    }
+
+    fn store_tombstone_removal_offset(&mut self, offset: Offset) -> Result<(), DiskError> {
         let (path, mut lines) = (self.partition_dir.join(REMOVAL_OFFSET_FILE), CheckpointBuilder::new(0));
         lines.add_line(format_args!("{offset}"));
         self.disk.replace_atomically(&path, lines.finish().as_bytes()).map_err(DiskError::context("write", &path))?;

@@ -173,6 +173,7 @@ impl Log {
         self.recovery_point = self.recovery_point.min(self.log_end);
         self.log_start = self.log_start.min(self.log_end);
         self.first_dirty_offset = self.first_dirty_offset.min(self.log_end);
+        self.limit_tombstone_removal_offset()?;
         if self.epochs.truncate_from_end(self.log_end) {
             self.epochs.store(self.disk.as_ref(), &self.partition_dir.path())?;
         }
@@ -229,6 +230,7 @@ impl Log {
         (self.log_start, self.log_end, self.recovery_point) = (offset, offset, offset);
         self.tiered_start = None;
         self.first_dirty_offset = Offset::ZERO;
+        self.limit_tombstone_removal_offset()?;
         self.producers = ProducerStates::default();
         self.epochs = LeaderEpochs::default();
         self.epochs.store(self.disk.as_ref(), &self.partition_dir.path())?;

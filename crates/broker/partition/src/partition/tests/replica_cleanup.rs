@@ -99,7 +99,9 @@ impl Fixture {
     fn execute(&self, plan: &CleaningPlan) -> Option<u64> {
         let limits = KeyMapConfig { map_bytes_max: 1 << 16, hash_seed: (1, 2) };
         let mut run = CompactionRun::start(Arc::new(self.disk.clone()), plan.clone(), limits, &NoThrottle).unwrap();
-        while let Some(segment) = run.next_segment().unwrap() {
+        // With so little disk space, each segment is measured first. That dry run must not count any blocked batches.
+        while run.next_segment_bytes(16_000).unwrap().is_some() {
+            let segment = run.next_segment().unwrap().unwrap();
             self.partition.swap_cleaned_segment(plan, segment).unwrap()?.remove(&self.disk).unwrap();
         }
         self.partition.set_cleaner_offset(plan, run.cleaned_end_offset());
@@ -248,6 +250,40 @@ fn partial_copy_starts_over_if_the_next_leader_has_removed_tombstones_beyond_it(
     assert!(!follower.receive_report(2, Timestamp(0)));
     follower.partition.truncate_fully_and_start_at(LeaderEpoch(2), Offset::ZERO).unwrap();
     assert!(follower.receive_report(2, Timestamp(0)));
+}
+
+/// Regression test: a follower of a tiered topic that was once compacted started over forever.
+#[test]
+fn replica_that_restarts_from_tiered_storage_does_not_start_over_again() {
+    let follower = Fixture::new(&[]);
+    let (producer_id, producer_epoch) = (ProducerId(7), ProducerEpoch(0));
+    follower.append(BatchOptions { producer_id, producer_epoch, base_sequence: 0, ..Default::default() }, b"k", None);
+    let producers = follower.partition.lock().log.producers().to_snapshot();
+    elect_leader(&follower.partition, 2, 1, (2, 2));
+    assert!(!follower.receive_report(50, Timestamp(0)));
+    follower
+        .partition
+        .truncate_to_remote_log_end(LeaderEpoch(1), (Offset(10), Offset::ZERO), b"0\n0\n", &producers)
+        .unwrap();
+    assert!(!follower.partition.lock().log.producers().is_empty());
+    assert!(follower.receive_report(50, Timestamp(0)));
+}
+
+/// Regression test: after an unclean election, every follower that fell behind had to start over.
+#[test]
+fn removal_offset_does_not_cover_offsets_that_are_reused() {
+    let replica = Fixture::new(&[("cleanup.policy", "compact")]);
+    let removal_offset = || replica.partition.lock().log.tombstone_removal_offset();
+    elect_leader(&replica.partition, 2, 1, (2, 2));
+    assert!(replica.receive_report(50, Timestamp(0)));
+    (0..3).for_each(|_| replica.append_filler());
+    elect_leader(&replica.partition, 1, 2, (2, 1));
+    assert_eq!(replica.fetch_as_follower(0), Some(Offset(3)), "the leader has only a partial copy");
+    elect_leader(&replica.partition, 2, 3, (2, 2));
+    replica.partition.truncate_to(LeaderEpoch(3), Offset(2)).unwrap();
+    assert_eq!(removal_offset(), Offset(2));
+    replica.partition.truncate_fully_and_start_at(LeaderEpoch(3), Offset::ZERO).unwrap();
+    assert_eq!(removal_offset(), Offset::ZERO);
 }
 
 #[test]
