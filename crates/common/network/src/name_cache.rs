@@ -26,8 +26,6 @@ const LOOKUP_TIMEOUT: Duration = Duration::from_secs(30);
 const MAX_FAILURE_TIME: Duration = Duration::from_secs(3600);
 /// A lookup that takes longer than this is logged.
 const SLOW_LOOKUP: Duration = Duration::from_secs(2);
-/// The minimum interval between log messages about one name.
-const LOG_INTERVAL: Duration = Duration::from_secs(60);
 const MAX_NAMES: usize = 4096;
 const MAX_LOOKUP_THREADS: usize = 16;
 /// Maximum number of cached addresses per name.
@@ -59,7 +57,6 @@ struct CachedName {
     finished_at: Option<Instant>,
     /// The start of the lookup in progress, and a sender that is dropped when that lookup finishes.
     in_progress: Option<(Instant, watch::Sender<()>)>,
-    logged_at: Option<Instant>,
 }
 
 impl NameCache {
@@ -98,9 +95,14 @@ impl NameCache {
         if let Some(literal) = parse_ip(host) {
             return literal == ip;
         }
-        // If no lookup can start, the cached addresses are still the best answer.
-        let _lookup = self.refresh(host);
+        self.prefetch(host);
         self.state.lock().names.get(host).is_some_and(|name| name.addresses.iter().any(|known| known.ip() == ip))
+    }
+
+    /// Starts a lookup of the name `host` if one is due, but does not wait for it.
+    pub(crate) fn prefetch(self: &Arc<Self>, host: &str) {
+        // If no lookup can start, the cached addresses stay in use and the next call tries again.
+        let _lookup = self.refresh(host);
     }
 
     /// Records whether a connection to one address of `host` worked. The address is then tried first if it did, and
@@ -171,7 +173,7 @@ impl CachedName {
                 found.sort_by_key(|new| self.addresses.iter().position(|old| old == new).unwrap_or(usize::MAX));
                 found.truncate(MAX_ADDRESSES);
                 (self.addresses, self.failure) = (found, None);
-                if elapsed >= SLOW_LOOKUP && self.may_log(now) {
+                if elapsed >= SLOW_LOOKUP {
                     tracing::warn!(host, ?elapsed, "slow name lookup; check the name servers in /etc/resolv.conf");
                 }
                 return;
@@ -184,18 +186,10 @@ impl CachedName {
             self.addresses.clear();
         }
         // Without cached addresses, the caller receives the error and reports it.
-        if !self.addresses.is_empty() && self.may_log(now) {
+        if !self.addresses.is_empty() {
             tracing::warn!(host, reason, "name lookup failed; using the cached addresses");
         }
         self.failure = Some((reason, failing_since));
-    }
-
-    fn may_log(&mut self, now: Instant) -> bool {
-        let is_due = self.logged_at.is_none_or(|at| now >= at + LOG_INTERVAL);
-        if is_due {
-            self.logged_at = Some(now);
-        }
-        is_due
     }
 }
 

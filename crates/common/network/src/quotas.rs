@@ -47,8 +47,11 @@ pub struct QuotaLimits {
     pub broker_hosts: Vec<String>,
     /// `max.connections.per.ip`. Further connections from that address are closed immediately.
     pub max_connections_per_ip: usize,
-    /// `max.connections.per.ip.overrides`, with host names already resolved to IP addresses.
+    /// The entries of `max.connections.per.ip.overrides` that name an IP address.
     pub per_ip_overrides: BTreeMap<IpAddr, usize>,
+    /// The entries of `max.connections.per.ip.overrides` that name a host. An entry applies to each address of its host
+    /// that is not in `per_ip_overrides`, once a lookup in the background has found that address.
+    pub per_host_overrides: Vec<(String, usize)>,
     /// `max.connection.creation.rate`. Accepted connections wait while this rate is exceeded.
     pub creation_rate_max: f64,
     /// Per-address quotas on the connection creation rate. A connection that exceeds one is closed immediately.
@@ -65,6 +68,7 @@ impl Default for QuotaLimits {
             broker_hosts: Vec::new(),
             max_connections_per_ip: i32::MAX as usize,
             per_ip_overrides: BTreeMap::new(),
+            per_host_overrides: Vec::new(),
             creation_rate_max: f64::INFINITY,
             creation_rates: QuotaTable::default(),
             window: RateWindow { num_samples: 11, sample_ms: 1_000 },
@@ -96,6 +100,7 @@ impl ConnectionQuotas {
     /// Creates the quotas with no connections counted.
     #[must_use]
     pub fn new(limits: QuotaLimits) -> Arc<Self> {
+        limits.prefetch_override_hosts();
         let (limits, (broker_counts, controller_counts)) = (Mutex::new(limits), Default::default());
         Arc::new(Self {
             limits,
@@ -108,6 +113,7 @@ impl ConnectionQuotas {
 
     /// Updates the limits, which are dynamic configs. Open connections stay open.
     pub fn set_limits(&self, limits: QuotaLimits) {
+        limits.prefetch_override_hosts();
         *self.limits.lock() = limits;
         self.slot_freed.notify_waiters();
     }
@@ -153,7 +159,7 @@ impl ConnectionQuotas {
         let limits = self.limits.lock();
         let mut counts = self.counts(role).lock();
         let from_ip = counts.per_ip.get(&ip).copied().unwrap_or(0);
-        if from_ip >= limits.per_ip_overrides.get(&ip).copied().unwrap_or(limits.max_connections_per_ip) {
+        if from_ip >= limits.max_connections_from(ip) {
             return AdmissionDecision::Rejected("its address has reached max.connections.per.ip");
         }
         let now = MonotonicTime(0).plus(self.started_at.elapsed());
@@ -192,6 +198,20 @@ impl ConnectionQuotas {
 }
 
 impl QuotaLimits {
+    fn prefetch_override_hosts(&self) {
+        for (host, _) in &self.per_host_overrides {
+            NameCache::system().prefetch(host);
+        }
+    }
+
+    fn max_connections_from(&self, ip: IpAddr) -> usize {
+        let for_host = || {
+            let found = self.per_host_overrides.iter().find(|(host, _)| NameCache::system().has_address(host, ip));
+            found.map(|(_, max)| *max)
+        };
+        self.per_ip_overrides.get(&ip).copied().or_else(for_host).unwrap_or(self.max_connections_per_ip)
+    }
+
     fn is_broker_address(&self, ip: IpAddr) -> bool {
         self.broker_hosts.iter().any(|host| NameCache::system().has_address(host, ip))
     }

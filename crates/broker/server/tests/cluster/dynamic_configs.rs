@@ -90,7 +90,7 @@ fn config_changes() -> Vec<(Observer, Vec<Entry>)> {
             ("max.connection.creation.rate", "1001", "creation_rate_max: 1001.0,"),
             ("max.connections", "1002", "connections_max: 1002,"),
             ("max.connections.per.ip", "1003", "max_connections_per_ip: 1003,"),
-            ("max.connections.per.ip.overrides", "127.0.0.9:1004", "127.0.0.9: 1004"),
+            ("max.connections.per.ip.overrides", "localhost:1005,127.0.0.9:1004", "127.0.0.9: 1004"),
         ]),
         (replication_throttle, vec![
             ("follower.replication.throttled.rate", "1001", "Follower: Some(1001.0)"),

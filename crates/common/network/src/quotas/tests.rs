@@ -72,3 +72,14 @@ fn shared_listener_at_max_connections_admits_a_bounded_number_of_broker_connecti
     let admitted = (0..100).filter(|_| admits_now(&quotas, "10.0.0.2", ListenerRole::Shared)).count();
     assert_eq!(admitted, EXTRA_CONNECTIONS_PER_BROKER);
 }
+
+#[tokio::test]
+async fn override_for_a_host_name_applies_to_its_addresses() {
+    let per_host_overrides = vec![("localhost".to_owned(), 1)];
+    let quotas =
+        ConnectionQuotas::new(QuotaLimits { max_connections_per_ip: 0, per_host_overrides, ..QuotaLimits::default() });
+    let addresses = NameCache::system().resolve("localhost").await.expect("the name should resolve");
+    let local = addresses[0].ip().to_string();
+    let admitted = ["10.0.0.1", local.as_str(), local.as_str()].map(|ip| admits_now(&quotas, ip, ListenerRole::Client));
+    assert_eq!(admitted, [false, true, false]);
+}

@@ -16,6 +16,7 @@ use partition::PartitionRegistry;
 use raft_runtime::MetadataListener;
 use replica_fetcher::ReplicaFetcherManager;
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use types::{Clock, ConfigError};
@@ -127,13 +128,18 @@ pub(super) fn new_metadata_subscriber(
 fn connection_limits(config: &NodeConfig, image: &MetadataImage) -> Result<QuotaLimits, ConfigError> {
     let value = |name: &str| node_context::broker_config(config, image, name).unwrap_or_default();
     let limit = |name: &str| value(name).parse().unwrap_or(usize::MAX);
-    let mut per_ip_overrides = BTreeMap::new();
+    let (mut per_ip_overrides, mut per_host_overrides) = (BTreeMap::new(), Vec::new());
     for word in config::list_items(&value("max.connections.per.ip.overrides")) {
-        let parsed = word.rsplit_once(':').and_then(|(ip, max)| Some((ip.parse().ok()?, max.parse().ok()?)));
-        let (ip, max) = parsed.ok_or_else(|| {
+        let count = |text: &str| usize::try_from(text.parse::<i64>().ok()?).ok();
+        let parts = word.rsplit_once(':').filter(|(host, _)| !host.is_empty());
+        let (host, max) = parts.and_then(|(host, max)| Some((host, count(max)?))).ok_or_else(|| {
             format!("invalid entry `{word}` in max.connections.per.ip.overrides: expected ADDRESS:COUNT")
         })?;
-        per_ip_overrides.insert(ip, max);
+        if let Ok(ip) = host.trim_matches(['[', ']']).parse::<IpAddr>() {
+            per_ip_overrides.insert(ip.to_canonical(), max);
+        } else {
+            per_host_overrides.push((host.to_owned(), max));
+        }
     }
     let other_brokers = image.brokers().filter(|broker| broker.node().0 != config.node_id);
     let endpoints = other_brokers.filter_map(|broker| broker.endpoint(config.inter_broker_listener()));
@@ -142,6 +148,7 @@ fn connection_limits(config: &NodeConfig, image: &MetadataImage) -> Result<Quota
         connections_max: limit("max.connections"),
         max_connections_per_ip: limit("max.connections.per.ip"),
         per_ip_overrides,
+        per_host_overrides,
         creation_rate_max: match limit("max.connection.creation.rate") {
             rate if rate >= i32::MAX as usize => f64::INFINITY,
             rate => rate as f64,
