@@ -79,12 +79,33 @@ groups:
           summary: "The {{ $labels.store }} of listener {{ $labels.listener }} on {{ $labels.instance }} has expired or expires within a day"
           description: Replace the file. New connections fail once the certificate has expired.
       - alert: ThalwegReplicaStalled
-        expr: sum by (instance) (thalweg_stalled_replicas) > 0
+        expr: sum by (instance) (thalweg_stalled_replicas{cause!~"corrupt_log|unreadable_log"}) > 0
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: "{{ $value }} replicas on {{ $labels.instance }} are not replicating"
           description: "`thalweg cluster health` shows the cause and the error."
+      - alert: ThalwegReplicaDamaged
+        expr: thalweg_damaged_replicas > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} replicas on {{ $labels.instance }} have been damaged for 15 minutes"
+          description: "Check the disk. `thalweg cluster health` shows whether the replicas are being repaired."
+      - alert: ThalwegObjectStoreFailing
+        expr: thalweg_remote_store_check_failed > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} cannot use its object store, so its disks may fill"
+          description: "`thalweg doctor` shows the store's response."
+      - alert: ThalwegTombstoneRemovalBlocked
+        expr: thalweg_tombstone_removal_blocked_partitions > 0
+        for: 6h
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} compacted partitions led by {{ $labels.instance }} cannot remove their tombstones"
+          description: A replica is offline or behind. Start its broker, or move its replicas to other brokers.
       - alert: ThalwegMixedVersions
         expr: count by (job) (count by (job, version) (thalweg_build_info)) > 1
         for: 6h

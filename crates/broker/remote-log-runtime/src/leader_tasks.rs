@@ -111,7 +111,6 @@ async fn connect_to_metadata_topic(manager: &ReplicaManager, cluster: &LocalClus
         Duration::from_millis(manager.context.config.get_i64("request.timeout.ms").max(1).unsigned_abs());
     let channel = ChannelOptions { client_id, request_timeout, security, peer_transport, ..ChannelOptions::default() };
     let options = ClientOptions { channel, api_timeout: API_TIMEOUT };
-    let mut last_logged_error = String::new();
     loop {
         let opened = async {
             let client = Client::connect(&cluster.bootstrap, options.clone()).await?;
@@ -121,10 +120,8 @@ async fn connect_to_metadata_topic(manager: &ReplicaManager, cluster: &LocalClus
         match opened.await {
             Ok(opened) => return opened,
             Err(error) => {
-                let reason = error.to_string();
-                if manager.context.is_ready() && reason != last_logged_error {
-                    tracing::warn!(%reason, "tiered storage is waiting for topic {} to become available", remote_log::METADATA_TOPIC);
-                    last_logged_error = reason;
+                if manager.context.is_ready() {
+                    tracing::warn!(reason = %error, "tiered storage is waiting for topic {} to become available", remote_log::METADATA_TOPIC);
                 }
                 tokio::time::sleep(CONNECT_RETRY_BACKOFF).await;
             }

@@ -25,8 +25,6 @@ const MIN_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// The delay after a failed check. It doubles with each failure.
 const MIN_RETRY_DELAY: Duration = Duration::from_secs(1);
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(60);
-/// The interval at which a check that keeps failing at the same step is logged again.
-const LOG_INTERVAL: Duration = Duration::from_mins(10);
 
 /// A node's current problems with its object store.
 #[derive(Default)]
@@ -61,7 +59,6 @@ pub(super) async fn run_store_checks(manager: Arc<ReplicaManager>, remote_logs: 
     let context = &manager.context;
     let owner = format!("{}-{}", context.cluster_id, context.node_id);
     let (mut retry_delay, mut has_passed) = (MIN_RETRY_DELAY, false);
-    let mut logged_failure: Option<(CheckStep, Instant)> = None;
     loop {
         let failure = remote_logs.store.check(&owner, context.clock.wall_time().0.cast_unsigned()).await.err();
         let step = failure.as_ref().map(|error| error.step);
@@ -71,17 +68,14 @@ pub(super) async fn run_store_checks(manager: Arc<ReplicaManager>, remote_logs: 
         context.metrics.tiered_storage.store_check_failed.set(i64::from(failure.is_some()));
         remote_logs.store_problems.lock().check.clone_from(&failure);
         if let Some(reason) = failure {
-            if logged_failure.is_none_or(|(step, at)| step != reason.step || at.elapsed() >= LOG_INTERVAL) {
-                tracing::error!(%reason, "object store check failed; retrying. Check the store, its permissions and the rsm.config.* settings");
-                logged_failure = Some((reason.step, Instant::now()));
-            }
+            tracing::error!(%reason, "object store check failed; retrying. Check the store, its permissions and the rsm.config.* settings");
             tokio::time::sleep(retry_delay).await;
             (retry_delay, has_passed) = ((2 * retry_delay).min(MAX_RETRY_DELAY), false);
         } else {
             if !has_passed {
                 tracing::info!("object store check passed");
             }
-            (retry_delay, has_passed, logged_failure) = (MIN_RETRY_DELAY, true, None);
+            (retry_delay, has_passed) = (MIN_RETRY_DELAY, true);
             let next_check = Instant::now() + CHECK_INTERVAL;
             tokio::time::sleep(MIN_CHECK_INTERVAL).await;
             // A request and the timeout both lead to the next check.

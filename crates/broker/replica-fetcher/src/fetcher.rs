@@ -590,6 +590,8 @@ impl Fetcher {
         }
         let time = followed.backoff;
         followed.backoff = MAX_CORRUPTION_BACKOFF.min(time * 2);
+        let (now, detail) = (self.deps.context.clock.monotonic(), Arc::from(&*error.message));
+        followed.partition.on_fetch_problem(now, self.leader, FollowerState::CorruptBatch, detail);
         self.pause(key, time);
     }
 
@@ -630,11 +632,4 @@ fn wake_delayed_fetch(peers: &dyn PeerTransport, leader: &PeerAddress, follower:
     let request =
         PeerRequest::new(&request, FETCH_VERSION, timeout).expect("an empty Fetch request can always be encoded");
     peers.send(leader, request, Box::new(drop));
-}
-
-fn log_fetch_error(partition: &Partition, error: &ApiError) {
-    // A response that arrives after a leader change or topic deletion is not an error.
-    if !matches!(error.code, ErrorCode::NotLeaderOrFollower | ErrorCode::UnknownTopicOrPartition) {
-        tracing::error!(partition = %partition.tp, %error, "replica fetch failed");
-    }
 }

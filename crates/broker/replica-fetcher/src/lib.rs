@@ -30,7 +30,7 @@ use tokio::sync::Notify;
 use types::{NodeId, Uuid};
 
 pub use disk_sync::FollowerSyncMode;
-pub use status::{FollowerStatus, follower_statuses};
+pub use status::replica_statuses;
 pub use throttle::{ReplicationRole, ReplicationThrottle};
 
 /// A partition, identified by topic ID and index.

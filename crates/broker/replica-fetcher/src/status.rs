@@ -1,27 +1,38 @@
-//! Determines the state of this node's out-of-sync followers, for DescribeLogDirs and the metrics.
+//! Determines the state of this node's out-of-sync and damaged replicas, for DescribeLogDirs and the metrics.
 
 use crate::throttle::describe_throttle;
 use partition::ReplicaManager;
+use partition::partition::{ReplicaDamage, ReplicaPauseReason};
 use protocol::replica_status::{FollowerState, ReplicaStatus};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use types::{NodeId, TopicPartition};
 
 /// A follower that has stored nothing for this many milliseconds is stalled.
 const STALL_TIMEOUT_MS: i64 = 30_000;
 
 /// The status of one follower replica.
-pub struct FollowerStatus {
-    /// The partition.
-    pub tp: TopicPartition,
-    /// The partition's leader.
-    pub leader: NodeId,
-    /// What the follower is doing.
-    pub status: ReplicaStatus,
+struct FollowerStatus {
+    tp: TopicPartition,
+    leader: NodeId,
+    status: ReplicaStatus,
 }
 
-/// Returns the status of each follower on this node that is out of sync or has a problem. Partitions without a leader
-/// are omitted. Takes time proportional to the number of partitions.
-pub fn follower_statuses(manager: &ReplicaManager) -> Vec<FollowerStatus> {
+/// Returns the status of each replica on this node that is damaged, and of each follower that has a leader and is out
+/// of sync or has a problem. Takes time proportional to the number of partitions.
+pub fn replica_statuses(manager: &ReplicaManager) -> BTreeMap<TopicPartition, ReplicaStatus> {
+    let mut statuses: BTreeMap<_, _> = follower_statuses(manager).into_iter().map(|one| (one.tp, one.status)).collect();
+    for (tp, damage) in manager.partitions.damaged_replicas() {
+        let state = match damage {
+            ReplicaDamage::Corrupt { .. } => FollowerState::CorruptLog,
+            ReplicaDamage::Unreadable(_) => FollowerState::UnreadableLog,
+            ReplicaDamage::Rebuilding(_) => continue,
+        };
+        statuses.insert(tp, ReplicaStatus { state, detail: damage.to_string(), ..ReplicaStatus::caught_up() });
+    }
+    statuses
+}
+
+fn follower_statuses(manager: &ReplicaManager) -> Vec<FollowerStatus> {
     let (context, mut followers) = (&manager.context, Vec::new());
     let (now, image) = (context.clock.monotonic(), context.image());
     for partition in manager.partitions.all() {
@@ -29,6 +40,13 @@ pub fn follower_statuses(manager: &ReplicaManager) -> Vec<FollowerStatus> {
         let (leader, _) = partition.leader_and_epoch();
         if leader == NodeId::NONE {
             continue;
+        }
+        if partition.pause_reason() == Some(ReplicaPauseReason::DiskFull) {
+            (status.state, status.detail) = (FollowerState::DiskFull, String::new());
+        } else if status.state == FollowerState::CatchingUp
+            && let Some(ReplicaDamage::Rebuilding(reason)) = partition.damage()
+        {
+            (status.state, status.detail) = (FollowerState::Repairing, reason);
         }
         if matches!(status.state, FollowerState::CatchingUp | FollowerState::Repairing)
             && let Some(throttle) = describe_throttle(&image, &partition.tp, leader, context.node_id)

@@ -1,4 +1,7 @@
 //! Rate-limits log messages about misbehaving connections, so that a flood of such connections cannot fill the disk.
+//!
+//! The process-wide log limiter is not enough here. It formats each line and takes a global lock, which any peer could
+//! then trigger at will, and it admits 100 lines at once, because each line has a different remote port.
 
 use parking_lot::Mutex;
 use tokio::time::{Duration, Instant};

@@ -29,11 +29,18 @@ pub const GROUP_LAG: u32 = 10_002;
 /// allow privilege escalation, because a principal with ALTER can already create any ACL.
 pub const IDENTITY_TAG: u32 = 10_003;
 
-/// The tag for a follower's replication state. To ask for it, set the tag with an empty value in a DescribeLogDirs
+/// The tag for a replica's state. To ask for it, set the tag with an empty value in a DescribeLogDirs
 /// request. Each partition in the response then has the tag with a
 /// [`ReplicaStatus`](crate::replica_status::ReplicaStatus). If the tag is missing from the response, the broker does
 /// not report the state.
+///
+/// The response also lists the broker's damaged replicas that the request does not name, including those whose log
+/// failed to open.
 pub const REPLICA_STATUS_TAG: u32 = 10_010;
+
+/// The tag that marks a log directory whose free space is below the disk reserve, in the response to a DescribeLogDirs
+/// request with [`REPLICA_STATUS_TAG`]. Its value is empty.
+pub const FULL_LOG_DIR_TAG: u32 = 10_011;
 
 /// The tag of an AssignReplicasToDirs request in which a broker describes its logs to the controller, for unclean
 /// recovery and to report damage. The encoding is defined in crates/kraft/controller/src/log_report.rs.

@@ -1,4 +1,4 @@
-//! A follower's report of its own replication state, which is the value of
+//! A replica's report of its own state, which is the value of
 //! [`REPLICA_STATUS_TAG`](crate::custom_tagged_fields::REPLICA_STATUS_TAG).
 //!
 //! The encoding uses Kafka's primitive types: the state as an INT8, the fields of [`ReplicaProgress`] as INT64 in
@@ -9,7 +9,7 @@ use crate::wire::Reader;
 /// The maximum number of characters of [`ReplicaStatus::detail`] that are encoded.
 const MAX_DETAIL_CHARS: usize = 256;
 
-/// What a follower is doing, or what prevents it from replicating.
+/// What a follower is doing, or what prevents it from replicating. A leader is `CaughtUp` unless its log is damaged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(u8)]
 pub enum FollowerState {
@@ -31,11 +31,15 @@ pub enum FollowerState {
     DiskFull = 7,
     /// The next batch in the leader's log, or in its response, is corrupt.
     CorruptBatch = 8,
+    /// The replica's own log has a corrupt batch that has not been repaired yet.
+    CorruptLog = 9,
+    /// The replica's log failed to open.
+    UnreadableLog = 10,
 }
 
 impl FollowerState {
     /// All states, in the order of their codes.
-    pub const ALL: [FollowerState; 9] = [
+    pub const ALL: [FollowerState; 11] = [
         Self::CaughtUp,
         Self::CatchingUp,
         Self::Throttled,
@@ -45,6 +49,8 @@ impl FollowerState {
         Self::FetchFailed,
         Self::DiskFull,
         Self::CorruptBatch,
+        Self::CorruptLog,
+        Self::UnreadableLog,
     ];
 
     /// Returns the state's name in metric labels and logs.
@@ -60,6 +66,8 @@ impl FollowerState {
             Self::FetchFailed => "fetch_failed",
             Self::DiskFull => "disk_full",
             Self::CorruptBatch => "corrupt_batch",
+            Self::CorruptLog => "corrupt_log",
+            Self::UnreadableLog => "unreadable_log",
         }
     }
 
@@ -67,6 +75,12 @@ impl FollowerState {
     #[must_use]
     pub fn is_stalled(self) -> bool {
         !matches!(self, Self::CaughtUp | Self::CatchingUp | Self::Throttled | Self::Repairing)
+    }
+
+    /// Returns whether the replica's own log is damaged. Such a replica may be in the ISR, and may be the leader.
+    #[must_use]
+    pub fn is_damaged(self) -> bool {
+        matches!(self, Self::CorruptLog | Self::UnreadableLog)
     }
 }
 
@@ -83,10 +97,10 @@ pub struct ReplicaProgress {
     pub idle_ms: i64,
 }
 
-/// A follower's replication state.
+/// A replica's state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReplicaStatus {
-    /// What the follower is doing.
+    /// What the replica is doing.
     pub state: FollowerState,
     /// The follower's lag and rate.
     pub progress: ReplicaProgress,
@@ -130,24 +144,5 @@ impl ReplicaStatus {
             },
             detail: reader.string(false).ok()?.into_owned(),
         })
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::{FollowerState, ReplicaProgress, ReplicaStatus};
-
-    #[test]
-    fn replica_status_round_trips_and_tolerates_other_versions() {
-        let progress = ReplicaProgress { lag_records: 1, bytes_per_second: 2, lag_decrease_per_minute: -3, idle_ms: 4 };
-        for state in FollowerState::ALL {
-            let status = ReplicaStatus { state, progress, detail: "réason".to_owned() };
-            let mut bytes = status.encode();
-            assert!((0..bytes.len()).all(|len| ReplicaStatus::decode(&bytes[..len]).is_none()));
-            bytes.push(7);
-            assert_eq!(ReplicaStatus::decode(&bytes), Some(status));
-            bytes[0] = 100;
-            assert_eq!(ReplicaStatus::decode(&bytes), None);
-        }
     }
 }

@@ -80,7 +80,7 @@ exported! {
     "thalweg_log_dir_free_bytes" Gauge &["path"], "Free space on the disk of an online log directory, including the disk reserve.";
     "thalweg_log_dir_capacity_bytes" Gauge &["path"], "Size of the disk of an online log directory.";
     "thalweg_certificate_expiry_timestamp_seconds" Gauge &["listener", "store"], "When the certificates that a TLS listener has loaded expire, in seconds since the Unix epoch: the first certificate to expire in the keystore's chain, and the last in the truststore.";
-    "thalweg_stalled_replicas" Gauge &["cause"], "Followers on this node that cannot replicate, or that are out of sync and have stored nothing for 30 s, by cause.";
+    "thalweg_stalled_replicas" Gauge &["cause"], "Replicas on this node that are corrupt or unreadable, cannot replicate, or are out of sync and have stored nothing for 30 s, by cause.";
     "kafka_brokers" Gauge &[], "Active brokers, reported by the active controller.";
     "kafka_broker_info" Gauge &["address", "id"], "Always 1. The labels give this broker's address and ID.";
     "kafka_controller_kafkacontroller_activecontrollercount" Gauge &[], "1 if this node is the active controller.";

@@ -356,16 +356,23 @@ impl MetadataQuorum {
     }
 
     fn fetch_snapshot_chunk(&self, inner: &LockedQuorumState, from: NodeId, snapshot: SnapshotId) {
-        let none = || QuorumEvent::SnapshotChunk { from, snapshot, chunk: None };
-        let Some(address) = inner.nodes.address(from) else { return self.event_queue.push(none()) };
+        let event = move |chunk: Result<wire::SnapshotChunk, String>| {
+            if let Err(error) = &chunk {
+                tracing::warn!(leader = %from, snapshot = snapshot.file_name(), %error, "failed to fetch the metadata snapshot; retrying");
+            }
+            QuorumEvent::SnapshotChunk { from, snapshot, chunk: chunk.ok() }
+        };
+        let Some(address) = inner.nodes.address(from) else {
+            return self.event_queue.push(event(Err("the leader's address is unknown".to_owned())));
+        };
         let mut outbound =
             wire::fetch_snapshot_request(&inner.nodes, inner.quorum.epoch(), snapshot, inner.snapshot_buffer.len());
         outbound.on_progress = Some(self.progress_callback(from));
         let me = self.weak_self.clone();
         let on_response = move |outcome: Result<network::ResponseBody, PeerError>| {
             let Some(me) = me.upgrade() else { return };
-            let chunk = outcome.ok().and_then(|body| wire::SnapshotChunk::from_response_body(&body));
-            me.event_queue.push(QuorumEvent::SnapshotChunk { from, snapshot, chunk });
+            let body = outcome.map_err(|error| error.to_string());
+            me.event_queue.push(event(body.and_then(|body| wire::SnapshotChunk::from_response_body(&body))));
         };
         self.deps.peer_transport.send(&address, outbound, Box::new(on_response));
     }

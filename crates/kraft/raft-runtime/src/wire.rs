@@ -384,20 +384,25 @@ pub(crate) struct SnapshotChunk {
 }
 
 impl SnapshotChunk {
-    /// Decodes a FetchSnapshot response body. Returns `None` if it has no chunk.
-    pub(crate) fn from_response_body(body: &[u8]) -> Option<SnapshotChunk> {
-        let response = FetchSnapshotResponse::decode(&mut Reader::new(body), SNAPSHOT_VERSION).ok()?;
-        let one = response.topics.into_iter().next()?.partitions.into_iter().next()?;
+    /// Decodes a FetchSnapshot response body. If it has no chunk, returns the reason.
+    pub(crate) fn from_response_body(body: &[u8]) -> Result<SnapshotChunk, String> {
+        let malformed = || "the response is malformed".to_owned();
+        let check = |code| match ErrorCode::from_code(code).unwrap_or(ErrorCode::UnknownServerError) {
+            ErrorCode::None => Ok(()),
+            code => Err(format!("the leader returned {}", code.name())),
+        };
+        let response =
+            FetchSnapshotResponse::decode(&mut Reader::new(body), SNAPSHOT_VERSION).map_err(|_| malformed())?;
+        check(response.error_code)?;
+        let one = response.topics.into_iter().flat_map(|topic| topic.partitions).next().ok_or_else(malformed)?;
+        check(one.error_code)?;
         let bytes = match one.unaligned_records {
             Records::Bytes(bytes) => bytes.into_owned(),
             Records::Null | Records::FileRegionLen(_) => Vec::new(),
         };
-        let (size, position) = (usize::try_from(one.size).ok()?, usize::try_from(one.position).ok()?);
-        (one.error_code == NO_ERROR && response.error_code == NO_ERROR).then_some(SnapshotChunk {
-            size,
-            position,
-            bytes,
-        })
+        let (size, position) =
+            usize::try_from(one.size).ok().zip(usize::try_from(one.position).ok()).ok_or_else(malformed)?;
+        Ok(SnapshotChunk { size, position, bytes })
     }
 }
 

@@ -3,15 +3,13 @@
 
 use crate::{DiskSpaceBudget, DiskWriter};
 use partition_log::LogDir;
-use std::collections::BTreeMap;
 use types::MonotonicTime;
 
 /// The maximum emergency space of a log directory, in bytes. It is never more than a sixteenth of the reserve.
 const EMERGENCY_BYTES_MAX: u64 = 8 << 20;
-/// The minimum time between two messages that say that the disk has become full.
+/// The minimum time between two messages that say that the disk has become full. This also limits the messages that
+/// say that space is available again, which the process-wide log limiter ignores.
 const FULL_LOG_INTERVAL_MS: i64 = 10_000;
-/// The minimum time between two messages about the same paused writer.
-const PAUSE_LOG_INTERVAL_MS: i64 = 60_000;
 
 /// What has been logged and allocated for one log directory.
 #[derive(Default)]
@@ -19,7 +17,6 @@ pub(crate) struct SpaceMonitor {
     /// Whether the last message said that the disk is full.
     is_logged_as_full: bool,
     next_full_log_at: MonotonicTime,
-    next_pause_log_at: BTreeMap<&'static str, MonotonicTime>,
     /// Whether the emergency space has been allocated since the disk was last full.
     has_emergency_space: bool,
 }
@@ -45,11 +42,8 @@ impl SpaceMonitor {
             tracing::info!(%dir, usable_bytes, "disk space available again; accepting produce requests and resuming replication");
         }
         for writer in budget.take_paused_writers() {
-            let next_log_at = self.next_pause_log_at.entry(writer).or_default();
-            if now >= *next_log_at {
-                *next_log_at = now.plus_millis(PAUSE_LOG_INTERVAL_MS);
-                tracing::warn!(%dir, writer, usable_bytes, reserve_bytes, "writes paused for lack of disk space; they resume when space is freed");
-            }
+            // Omit the free space, so that the log limiter recognizes repeated lines.
+            tracing::warn!(%dir, writer, reserve_bytes, "writes paused for lack of disk space; they resume when space is freed");
         }
     }
 

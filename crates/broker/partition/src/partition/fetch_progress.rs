@@ -14,7 +14,8 @@ const RATE_WINDOW: Duration = Duration::from_secs(10);
 /// A problem is logged only if it lasts this long, in milliseconds. Most end sooner, because their cause is that the
 /// leader and the follower learn of a metadata change at slightly different times.
 const FIRST_LOG_DELAY_MS: i64 = 2_000;
-/// The interval in milliseconds at which a lasting problem is logged again.
+/// The interval in milliseconds at which a lasting problem is logged again. The process-wide log limiter would format
+/// a line and take its lock for every retry of every partition.
 const LOG_INTERVAL_MS: i64 = 60_000;
 
 /// A follower's position at the time of a fetch response.
@@ -36,7 +37,6 @@ struct Problem {
 #[derive(Debug)]
 pub(super) struct FetchProgress {
     problem: Option<Problem>,
-    is_repairing: bool,
     /// When records were last appended, or when tracking started.
     last_progress: MonotonicTime,
     /// The samples at the start of the previous rate window, at the start of the current one, and at the last response.
@@ -45,7 +45,7 @@ pub(super) struct FetchProgress {
 
 impl FetchProgress {
     fn new(now: MonotonicTime) -> Box<FetchProgress> {
-        Box::new(FetchProgress { problem: None, is_repairing: false, last_progress: now, samples: None })
+        Box::new(FetchProgress { problem: None, last_progress: now, samples: None })
     }
 
     fn on_success(&mut self, now: MonotonicTime, bytes: usize, lag_records: i64) {
@@ -85,7 +85,6 @@ impl FetchProgress {
         }
         let (state, detail) = match &self.problem {
             Some(problem) => (problem.state, &*problem.detail),
-            None if self.is_repairing => (FollowerState::Repairing, ""),
             None if self.samples.is_some() && progress.lag_records == 0 => (FollowerState::CaughtUp, ""),
             None => (FollowerState::CatchingUp, ""),
         };
@@ -100,12 +99,11 @@ impl LockedPartitionState {
         if self.replica.is_leader() {
             return;
         }
-        let is_repairing = before.as_ref().is_some_and(|before| before.is_repairing);
         self.fetch_progress = before.filter(|_| !has_new_leader);
-        if is_repairing || !self.replica.is_in_isr() {
-            self.fetch_progress.get_or_insert_with(|| FetchProgress::new(now)).is_repairing = is_repairing;
-        } else {
+        if self.replica.is_in_isr() {
             self.fetch_progress.take_if(|progress| progress.problem.is_none());
+        } else {
+            self.fetch_progress.get_or_insert_with(|| FetchProgress::new(now));
         }
     }
 }
@@ -132,13 +130,8 @@ impl Partition {
             && state.fetch_progress.get_or_insert_with(|| FetchProgress::new(now)).on_problem(now, cause, detail)
     }
 
-    /// Reports this follower as being repaired until it is in sync again. Call it after discarding damaged records.
-    pub fn mark_repairing(&self, now: MonotonicTime) {
-        self.lock().fetch_progress.get_or_insert_with(|| FetchProgress::new(now)).is_repairing = true;
-    }
-
     /// Returns the follower's state and progress, or `None` if this replica is the leader or is in sync and has no
-    /// problem. The state is never `Throttled` or `Stalled`, which depend on more than this partition.
+    /// problem. The state reflects only the fetches, and not throttles, disk space or damage to this log.
     pub fn fetch_status(&self, now: MonotonicTime) -> Option<ReplicaStatus> {
         self.lock().fetch_progress.as_ref().map(|progress| progress.status(now))
     }
@@ -170,11 +163,10 @@ mod tests {
     #[test]
     fn fetch_problem_is_logged_only_if_it_lasts_and_is_cleared_by_success() {
         let mut progress = FetchProgress::new(at_second(0));
-        progress.is_repairing = true;
         let is_logged = |second: &i64| progress.on_problem(at_second(*second), FollowerState::DiskFull, "full".into());
         assert_eq!((0..100).filter(is_logged).collect::<Vec<_>>(), [2, 62]);
         assert_eq!(progress.status(at_second(100)).state, FollowerState::DiskFull);
         progress.on_success(at_second(100), 1, 5);
-        assert_eq!(progress.status(at_second(100)).state, FollowerState::Repairing);
+        assert_eq!(progress.status(at_second(100)).state, FollowerState::CatchingUp);
     }
 }

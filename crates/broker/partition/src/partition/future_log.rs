@@ -89,7 +89,10 @@ impl Partition {
         }
         let at = from.unwrap_or(state.log.local_start());
         let upper = state.replica.high_watermark();
-        let slice = state.log.read(at, upper.max(at), bytes_max, true).map_err(super::read::map_read_error)?;
+        let slice = state
+            .log
+            .read(at, upper.max(at), bytes_max, true)
+            .map_err(|error| super::read::log_and_map_read_error(self, error))?;
         let bytes = state.log.read_slice(&slice).map_err(|error| offline_error(&error))?;
         let chunk = complete_batches(bytes, at, upper);
         state.future_log_end = Some(Box::new(chunk.end_offset));

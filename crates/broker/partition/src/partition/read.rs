@@ -169,15 +169,25 @@ impl LockedPartitionState {
     }
 }
 
-pub(super) fn map_read_error(error: ReadError) -> ApiError {
-    if !matches!(error, ReadError::OutOfRange { .. }) {
-        tracing::error!(%error, "failed to read a log");
-    }
+/// Converts the error of a read at an offset. Corruption is not logged here, because the caller reports it, and the
+/// scrubber then logs it with its location.
+fn map_read_error(error: ReadError) -> ApiError {
     match error {
         ReadError::OutOfRange { .. } => ApiError::new(ErrorCode::OffsetOutOfRange, error.to_string()),
-        ReadError::Disk(error) => offline_error(&error),
+        ReadError::Disk(error) => {
+            tracing::error!(%error, "failed to read a log");
+            offline_error(&error)
+        }
         ReadError::Corrupt(_) => ApiError::new(ErrorCode::CorruptMessage, error.to_string()),
     }
+}
+
+/// Like [`map_read_error`], but also logs corruption, for callers that do not report it to the scrubber.
+pub(super) fn log_and_map_read_error(partition: &Partition, error: ReadError) -> ApiError {
+    if matches!(error, ReadError::Corrupt(_)) {
+        tracing::error!(partition = %partition.tp, %error, "failed to read a corrupt log");
+    }
+    map_read_error(error)
 }
 
 /// The result of an offset lookup.
@@ -394,7 +404,7 @@ impl Partition {
     ) -> Result<Option<FoundOffset>, ApiError> {
         let mut state = self.lock();
         state.check_can_serve(epoch)?;
-        let found = state.log.max_timestamp().map_err(map_read_error)?;
+        let found = state.log.max_timestamp().map_err(|error| log_and_map_read_error(self, error))?;
         filter_visible(&state, isolation, found)
     }
 
@@ -408,7 +418,7 @@ impl Partition {
     ) -> Result<Option<FoundOffset>, ApiError> {
         let mut state = self.lock();
         state.check_can_serve(epoch)?;
-        let found = state.log.offset_for_timestamp(time).map_err(map_read_error)?;
+        let found = state.log.offset_for_timestamp(time).map_err(|error| log_and_map_read_error(self, error))?;
         filter_visible(&state, isolation, found)
     }
 

@@ -9,28 +9,31 @@ use types::{ApiError, ErrorCode};
 
 impl Fetcher {
     /// Records a problem of one partition. The next successful fetch of the partition clears it.
-    pub(super) fn report_problem(&self, partition: &Partition, cause: FollowerState, detail: &str) {
-        if partition.on_fetch_problem(self.deps.context.clock.monotonic(), self.leader, cause, detail.into()) {
-            let (leader, cause) = (self.leader, cause.name());
-            tracing::warn!(partition = %partition.tp, %leader, %cause, error = %detail, "cannot replicate the partition");
+    fn report_problem(&self, partition: &Partition, detail: &str) {
+        let (now, leader) = (self.deps.context.clock.monotonic(), self.leader);
+        if partition.on_fetch_problem(now, leader, FollowerState::FetchFailed, detail.into()) {
+            tracing::warn!(partition = %partition.tp, %leader, error = %detail, "cannot replicate the partition");
         }
     }
 
     /// Records the error code that the leader returned for a partition.
     pub(super) fn report_leader_error(&self, partition: &Partition, code: Option<ErrorCode>) {
         let code = code.unwrap_or(ErrorCode::UnknownServerError);
-        self.report_problem(partition, cause_of(code), &format!("the leader returned {}", code.name()));
+        self.report_problem(partition, &format!("the leader returned {}", code.name()));
     }
 
     /// Records a failure to append to or truncate a log. `None` means that the offset at which to resume is unknown.
     pub(super) fn report_local_error(&self, partition: &Partition, error: Option<&ApiError>) {
         let Some(error) = error else {
             let detail = "failed to look up the offset at which to resume, on the leader or in tiered storage";
-            return self.report_problem(partition, FollowerState::FetchFailed, detail);
+            return self.report_problem(partition, detail);
         };
-        super::log_fetch_error(partition, error);
+        // A response that arrives after a leader change or topic deletion is not an error.
+        if !matches!(error.code, ErrorCode::NotLeaderOrFollower | ErrorCode::UnknownTopicOrPartition) {
+            tracing::error!(partition = %partition.tp, %error, "replica fetch failed");
+        }
         let now = self.deps.context.clock.monotonic();
-        partition.on_fetch_problem(now, self.leader, cause_of(error.code), Arc::from(&*error.message));
+        partition.on_fetch_problem(now, self.leader, FollowerState::FetchFailed, Arc::from(&*error.message));
     }
 
     /// Records a failed Fetch request on every partition in the session, and logs one line for all of them.
@@ -49,8 +52,4 @@ impl Fetcher {
             tracing::warn!(%leader, partitions, error = %detail, "cannot fetch from the leader");
         }
     }
-}
-
-fn cause_of(code: ErrorCode) -> FollowerState {
-    if code == ErrorCode::CorruptMessage { FollowerState::CorruptBatch } else { FollowerState::FetchFailed }
 }

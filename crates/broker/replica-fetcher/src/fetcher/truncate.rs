@@ -2,7 +2,7 @@
 //! This happens if the logs have diverged, or if the leader has deleted those records or moved them to tiered storage.
 //! In this module, `Err(None)` means that the leader did not respond. The fetcher then retries after a backoff.
 
-use super::{FetchOutcome, Fetcher, log_fetch_error};
+use super::{FetchOutcome, Fetcher};
 use crate::PartitionKey;
 use node_context::DynamicConfig;
 use partition::flush::write_offset_checkpoint;
@@ -126,7 +126,7 @@ impl Fetcher {
                 Some(FetchOutcome::MissedTombstones(Offset(data.log_start_offset)))
             }
             Err(error) => {
-                log_fetch_error(partition, &error);
+                self.report_local_error(partition, Some(&error));
                 Some(FetchOutcome::Failed)
             }
         }

@@ -205,15 +205,12 @@ impl Node {
             runtime.block_on(lag::run(Arc::clone(&broker.coordinators), ended));
         };
         // Building a runtime fails while the process has no free file descriptor, so retry it on each tick.
-        let mut has_logged = false;
         let has_groups = move |broker: &Broker| {
             if broker.context.quorum.borrow_image().topics().by_name(GroupShardState::TOPIC).is_none() {
                 return false;
             }
             let built = tokio::runtime::Builder::new_current_thread().enable_all().build();
-            if let Err(error) = &built
-                && !std::mem::replace(&mut has_logged, true)
-            {
+            if let Err(error) = &built {
                 tracing::warn!(%error, "failed to start the group lag sampler; retrying");
             }
             built.is_ok_and(|runtime| runtime_sender.try_send(runtime).is_ok())

@@ -10,8 +10,6 @@ use std::time::Duration;
 use types::{ApiError, BrokerEpoch, ErrorCode, MonotonicTime};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
-/// The maximum number of partitions that one round of elections logs individually.
-const MAX_LOGGED_PARTITIONS: usize = 50;
 
 /// Sends this broker's log reports, one request at a time. The request in flight holds a clone of the `Arc`.
 #[derive(Default)]
@@ -64,7 +62,7 @@ pub(super) fn recover_partitions(broker: &Broker, now: MonotonicTime) -> Result<
     })?;
     let elected = events.iter().filter(|(_, event)| matches!(event, RecoveryEvent::Elected { .. })).count();
     broker.context.metrics.replicas.unclean_recoveries.add(elected as u64);
-    for (partition, event) in events.iter().take(MAX_LOGGED_PARTITIONS) {
+    for (partition, event) in &events {
         match event {
             RecoveryEvent::Elected { leader, log_end_offsets } => {
                 tracing::warn!(%partition, %leader, ?log_end_offsets, "no in-sync replica is available; elected the replica with the most complete log");
@@ -73,9 +71,6 @@ pub(super) fn recover_partitions(broker: &Broker, now: MonotonicTime) -> Result<
                 tracing::warn!(%partition, %reason, "no in-sync replica is available; cannot elect a leader yet");
             }
         }
-    }
-    if events.len() > MAX_LOGGED_PARTITIONS {
-        tracing::warn!(partitions = events.len(), elected, "unclean recovery affects more partitions than were logged");
     }
     Ok(())
 }

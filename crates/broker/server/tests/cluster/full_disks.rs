@@ -1,5 +1,6 @@
 //! Followers on a nearly full disk, and replicas that were moved away while their node was down.
 
+use super::health::await_problem;
 use super::nodes::{Cluster, wait_until};
 use crate::{connect_client, produce, setup_topic_and_producer};
 use client::{Admin, NewTopic};
@@ -51,6 +52,8 @@ async fn follower_on_a_full_disk_leaves_the_isr_still_deletes_records_and_resume
     cluster.wait_in_sync("u", 2).await;
     cluster.wait_in_sync("t", 3).await;
     assert_eq!(cluster.log_bytes(3, "u-0"), bytes);
+    await_problem(&admin, "u-0", "broker 3 has paused replication because its disk is full").await;
+    await_problem(&admin, "broker 3", "its free space is below the disk reserve").await;
     assert_eq!(admin.delete_records("u", 0, 3).await.expect("the records should be deleted"), 3);
     let has_deleted = async || cluster.read_text(3, "log-start-offset-checkpoint").contains("u 0 3");
     wait_until("the paused follower has deleted the records", has_deleted).await;

@@ -5,11 +5,12 @@ use super::peer_interception::{FetchDropFilter, start_intercepted};
 use crate::{connect_client, produce, set_config};
 use client::{Admin, ConfigResource, HealthProblem, NewTopic, Producer, ProducerOptions, ProducerRecord};
 
-async fn await_problem(admin: &Admin, reason: &str) -> HealthProblem {
+/// Waits until a health check reports a problem of `subject` whose reason ends with `reason`.
+pub(super) async fn await_problem(admin: &Admin, subject: &str, reason: &str) -> HealthProblem {
     let mut found = None;
     wait_until(reason, async || {
         let problems = admin.check_health().await.map(|health| health.problems).unwrap_or_default();
-        found = problems.into_iter().find(|problem| problem.subject == "t-0" && problem.reason.ends_with(reason));
+        found = problems.into_iter().find(|problem| problem.subject == subject && problem.reason.ends_with(reason));
         found.is_some()
     })
     .await;
@@ -33,7 +34,7 @@ async fn health_reports_the_followers_own_view() {
     network.set_drop_filter(FetchDropFilter::Containing(b"unreachable".to_vec()));
     let record = ProducerRecord { partition: Some(0), value: Some(b"unreachable"), ..ProducerRecord::default() };
     producer.send("t", &record).await.unwrap().wait().await.unwrap();
-    let problem = await_problem(&admin, "broker 3 cannot reach leader 1").await;
+    let problem = await_problem(&admin, "t-0", "broker 3 cannot reach leader 1").await;
     assert!(problem.detail.is_some_and(|detail| detail.ends_with("timed out")));
     let metrics = cluster.scrape_all_metrics().await;
     assert!(metrics.contains("thalweg_stalled_replicas{cause=\"leader_unreachable\"} 1"), "{metrics}");
@@ -44,7 +45,7 @@ async fn health_reports_the_followers_own_view() {
     let topic = ConfigResource::Topic("t".to_owned());
     set_config(&client, &topic, "leader.replication.throttled.replicas", Some("*")).await.unwrap();
     produce(&producer, "t", 0..5).await;
-    let problem = await_problem(&admin, "broker 3 is catching up under a throttle").await;
+    let problem = await_problem(&admin, "t-0", "broker 3 is catching up under a throttle").await;
     assert_eq!(problem.detail.as_deref(), Some("leader.replication.throttled.rate is 1 on broker 1"));
 
     network.set_drop_filter(FetchDropFilter::Nothing);

@@ -23,7 +23,7 @@ const LAG_MAX_MS: i64 = 3_000;
 /// How serious a health problem is. The most serious sorts first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum HealthSeverity {
-    /// A partition has no leader, or the cluster has no active controller.
+    /// A partition has no leader, a broker's disk is full, or the cluster has no active controller.
     Outage,
     /// A partition has fewer in-sync replicas than `min.insync.replicas`, so it rejects writes with `acks=all`.
     UnderMinIsr,
@@ -129,6 +129,7 @@ impl Admin {
         let (fenced, facts) =
             tokio::join!(self.probe_fenced_brokers(&cluster.brokers), self.collect_facts(&cluster.brokers, &topics));
         problems.extend(fenced.into_iter().map(|(node, probe)| fenced_broker_problem(&node, probe)));
+        problems.extend(facts.full_dirs.iter().map(|(broker, path)| full_disk_problem(*broker, path)));
         problems.sort_by(|a, b| a.subject.cmp(&b.subject));
         for topic in &topics {
             problems.extend(topic.partitions.iter().filter_map(|partition| facts.diagnose(&topic.name, partition)));
@@ -146,11 +147,24 @@ fn fenced_broker_problem(node: &BrokerNode, probe: Result<(), ChannelError>) -> 
         Err(ChannelError::Connect { is_connection_refused: true, .. }) => {
             ("is stopped or still starting", "start the broker")
         }
+        Err(ChannelError::Closed { .. }) => (
+            "is fenced and closes connections: one of its disks has stalled, or it is still starting",
+            "check its log and its disks",
+        ),
         Err(_) => ("is fenced and does not respond", "check its machine and the network"),
     };
     let fix = format!("{fix}; if it is gone permanently, run `thalweg cluster drain {} --execute`", node.id);
     let problem = HealthProblem::new(HealthSeverity::Degraded, format!("broker {}", node.id), reason, fix);
     HealthProblem { detail: probe.err().map(|error| error.to_string()), ..problem }
+}
+
+fn full_disk_problem(broker: i32, path: &str) -> HealthProblem {
+    HealthProblem::new(
+        HealthSeverity::Outage,
+        format!("broker {broker}"),
+        format!("rejects writes to {path}: its free space is below the disk reserve"),
+        "delete topics or records, lower the retention, or add disk space; writes then resume",
+    )
 }
 
 fn lagging_voter_problems(quorum: &QuorumDescription) -> Vec<HealthProblem> {

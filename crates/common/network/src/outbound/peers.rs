@@ -23,8 +23,6 @@ use tokio::time::{Duration, Instant};
 
 /// Maximum number of queued requests per node. Further requests fail immediately.
 const MAX_QUEUED_REQUESTS: usize = 256;
-/// The minimum interval between log messages about failures to connect to one node.
-const FAILURE_LOG_INTERVAL: Duration = Duration::from_secs(30);
 /// The backoff after a failed connection attempt to a node that is being monitored for process exit.
 const EXIT_WATCH_BACKOFF: Duration = Duration::from_millis(200);
 /// The maximum number of connection attempts per backoff period when monitoring a node to detect that its process has
@@ -415,7 +413,6 @@ async fn run_connection(
     commands: mpsc::Receiver<QueuedPeerRequest>,
 ) {
     let mut channel: Option<Channel> = None;
-    let mut logged_at: Option<Instant> = None;
     let mut waiting = RequestQueue { commands, queued: VecDeque::new() };
     let initial_timeout = options.connect_timeout;
     let mut connect_timeout = initial_timeout;
@@ -437,12 +434,10 @@ async fn run_connection(
         if let Err(error) = &open
             && (options.security.is_some() || matches!(error, ChannelError::Connect { .. }))
             && !matches!(error, ChannelError::Connect { is_connection_refused: true, .. })
-            && logged_at.is_none_or(|logged_at| logged_at.elapsed() > FAILURE_LOG_INTERVAL)
         {
             // Log the failure here. A wrong host name, certificate or password prevents the cluster from starting,
             // and no other code would log the cause.
             tracing::warn!(%error, "failed to connect to another node");
-            logged_at = Some(Instant::now());
         }
         channel = open.as_ref().ok().cloned();
         let Some((_, QueuedPeerRequest { request, on_response })) = waiting.queued.pop_front() else { continue };

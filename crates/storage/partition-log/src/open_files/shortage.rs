@@ -8,13 +8,12 @@ use rustix::io::Errno;
 use std::io;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// The number of spare descriptors. They let a node that has no idle segment write its checkpoints and logs.
 const SPARE_DESCRIPTORS: usize = 8;
 /// The pause before a retry if no descriptor could be freed.
 const RETRY_BACKOFF: Duration = Duration::from_millis(10);
-const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Descriptors that are held open only to be closed when the process has no others.
 #[derive(Debug)]
@@ -22,15 +21,14 @@ pub(super) struct SpareDescriptors {
     path: PathBuf,
     files: Mutex<Vec<Arc<dyn DiskFile>>>,
     report: fn(&io::Error),
-    reported_at: Mutex<Option<Instant>>,
 }
 
 impl FileLimitedDisk {
-    /// Holds a few descriptors of the file at `path` in reserve. `report` is called at most every ten seconds while
-    /// the process lacks descriptors.
+    /// Holds a few descriptors of the file at `path` in reserve. `report` is called each time an operation fails
+    /// for lack of descriptors.
     #[must_use]
     pub fn with_spare_descriptors(self, path: PathBuf, report: fn(&io::Error)) -> Self {
-        let spares = SpareDescriptors { path, files: Mutex::default(), report, reported_at: Mutex::default() };
+        let spares = SpareDescriptors { path, files: Mutex::default(), report };
         let disk = Self { spares: Some(spares), ..self };
         disk.refill_spares();
         disk
@@ -47,11 +45,7 @@ impl FileLimitedDisk {
             && matches!(Errno::from_io_error(error), Some(Errno::MFILE | Errno::NFILE))
         {
             if let Some(spares) = &self.spares {
-                let mut reported_at = lock_unpoisoned(&spares.reported_at);
-                if reported_at.is_none_or(|at| at.elapsed() >= REPORT_INTERVAL) {
-                    *reported_at = Some(Instant::now());
-                    (spares.report)(error);
-                }
+                (spares.report)(error);
             }
             let close_spare = |spares: &SpareDescriptors| lock_unpoisoned(&spares.files).pop().is_some();
             if !self.close_idle_segment() && !self.spares.as_ref().is_some_and(close_spare) {

@@ -4,8 +4,7 @@ use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
 use network::Reply;
 use partition::ReplicaManager;
-use partition::partition::Partition;
-use protocol::custom_tagged_fields::{REPLICA_STATUS_TAG, UNCLEANABLE_PARTITION_TAG};
+use protocol::custom_tagged_fields::{FULL_LOG_DIR_TAG, REPLICA_STATUS_TAG, UNCLEANABLE_PARTITION_TAG};
 use protocol::messages::describe_log_dirs_request::DescribeLogDirsRequest;
 use protocol::messages::describe_log_dirs_response::{
     DescribeLogDirsPartition, DescribeLogDirsResponse, DescribeLogDirsResult, DescribeLogDirsTopic,
@@ -26,7 +25,12 @@ pub(crate) fn handle(manager: &ReplicaManager, caller: &Caller, request: &Descri
         .topics
         .as_ref()
         .map(|topics| topics.iter().flat_map(|t| t.partitions.iter().map(|index| (&*t.topic, *index))).collect());
-    let (cordoned, statuses) = (manager.cordoned_dirs(), requested_statuses(manager, request));
+    let cordoned = manager.cordoned_dirs();
+    let statuses = request.unknown_tags.get(REPLICA_STATUS_TAG).map(|_| replica_fetcher::replica_statuses(manager));
+    let is_requested =
+        |tp: &TopicPartition| requested.as_ref().is_none_or(|all| all.contains(&(&*tp.topic, tp.partition.0)));
+    let is_damaged =
+        |tp: &TopicPartition| statuses.as_ref().and_then(|all| all.get(tp)).is_some_and(|one| one.state.is_damaged());
     let results = manager.log_dirs.iter().enumerate().map(|(at, dir)| {
         let log_dir = Cow::Owned(dir.dir.path().display().to_string());
         if dir.is_offline() {
@@ -34,31 +38,31 @@ pub(crate) fn handle(manager: &ReplicaManager, caller: &Caller, request: &Descri
             return DescribeLogDirsResult { error_code, log_dir, ..DescribeLogDirsResult::default() };
         }
         let mut topics: BTreeMap<String, Vec<DescribeLogDirsPartition>> = BTreeMap::new();
+        let mut add = |tp: &TopicPartition, bytes: u64, replica: DescribeLogDirsPartition| {
+            let partition_size = i64::try_from(bytes).unwrap_or(i64::MAX);
+            let replica = DescribeLogDirsPartition { partition_index: tp.partition.0, partition_size, ..replica };
+            topics.entry(tp.topic.to_string()).or_default().push(replica);
+        };
         for partition in manager.partitions.in_dir(at) {
-            let index = partition.tp.partition.0;
-            if requested.as_ref().is_some_and(|requested| !requested.contains(&(&*partition.tp.topic, index))) {
-                continue;
+            let tp = &partition.tp;
+            if is_requested(tp) || is_damaged(tp) {
+                add(tp, partition.size_bytes(), tagged_replica(tp, partition.is_uncleanable(), statuses.as_ref()));
             }
-            topics.entry(partition.tp.topic.to_string()).or_default().push(DescribeLogDirsPartition {
-                partition_index: index,
-                partition_size: i64::try_from(partition.size_bytes()).unwrap_or(i64::MAX),
-                offset_lag: 0,
-                is_future_key: false,
-                unknown_tags: partition_tags(&partition, statuses.as_ref()),
-            });
         }
-        for future in manager.partitions.future_logs_in(at) {
-            let index = future.tp.partition.0;
-            if requested.as_ref().is_some_and(|requested| !requested.contains(&(&*future.tp.topic, index))) {
-                continue;
-            }
-            topics.entry(future.tp.topic.to_string()).or_default().push(DescribeLogDirsPartition {
-                partition_index: index,
-                partition_size: i64::try_from(future.bytes).unwrap_or(i64::MAX),
-                offset_lag: future.lag,
-                is_future_key: true,
-                ..DescribeLogDirsPartition::default()
-            });
+        for tp in manager.partitions.unopened_in_dir(at).into_iter().filter(is_damaged) {
+            add(&tp, 0, tagged_replica(&tp, false, statuses.as_ref()));
+        }
+        for future in manager.partitions.future_logs_in(at).into_iter().filter(|future| is_requested(&future.tp)) {
+            let replica = DescribeLogDirsPartition::default();
+            add(
+                &future.tp,
+                future.bytes,
+                DescribeLogDirsPartition { offset_lag: future.lag, is_future_key: true, ..replica },
+            );
+        }
+        let mut unknown_tags = UnknownTags::default();
+        if statuses.is_some() && dir.space_budget.is_full() {
+            unknown_tags.push(FULL_LOG_DIR_TAG, Vec::new());
         }
         let space = dir.disk_space();
         DescribeLogDirsResult {
@@ -74,28 +78,25 @@ pub(crate) fn handle(manager: &ReplicaManager, caller: &Caller, request: &Descri
             total_bytes: space.map_or(-1, |space| i64::try_from(space.total_bytes).unwrap_or(i64::MAX)),
             usable_bytes: space.map_or(-1, |space| i64::try_from(space.usable_bytes).unwrap_or(i64::MAX)),
             is_cordoned: dir.dir.meta().directory_id.is_some_and(|id| cordoned.contains(&id)),
+            unknown_tags,
             ..DescribeLogDirsResult::default()
         }
     });
     caller.reply_now(&DescribeLogDirsResponse { results: results.collect(), ..DescribeLogDirsResponse::default() })
 }
 
-/// Returns the status of each out-of-sync follower, or `None` if the request does not ask for it.
-fn requested_statuses(
-    manager: &ReplicaManager,
-    request: &DescribeLogDirsRequest<'_>,
-) -> Option<BTreeMap<TopicPartition, ReplicaStatus>> {
-    request.unknown_tags.get(REPLICA_STATUS_TAG)?;
-    Some(replica_fetcher::follower_statuses(manager).into_iter().map(|one| (one.tp, one.status)).collect())
-}
-
-fn partition_tags(partition: &Partition, statuses: Option<&BTreeMap<TopicPartition, ReplicaStatus>>) -> UnknownTags {
-    let mut tags = UnknownTags::default();
-    if partition.is_uncleanable() {
-        tags.push(UNCLEANABLE_PARTITION_TAG, Vec::new());
+/// Returns a replica's entry with only its tagged fields set. `statuses` is `None` unless the request asks for them.
+fn tagged_replica(
+    tp: &TopicPartition,
+    is_uncleanable: bool,
+    statuses: Option<&BTreeMap<TopicPartition, ReplicaStatus>>,
+) -> DescribeLogDirsPartition {
+    let mut unknown_tags = UnknownTags::default();
+    if is_uncleanable {
+        unknown_tags.push(UNCLEANABLE_PARTITION_TAG, Vec::new());
     }
     if let Some(statuses) = statuses {
-        tags.push(REPLICA_STATUS_TAG, statuses.get(&partition.tp).unwrap_or(&ReplicaStatus::caught_up()).encode());
+        unknown_tags.push(REPLICA_STATUS_TAG, statuses.get(tp).unwrap_or(&ReplicaStatus::caught_up()).encode());
     }
-    tags
+    DescribeLogDirsPartition { unknown_tags, ..DescribeLogDirsPartition::default() }
 }

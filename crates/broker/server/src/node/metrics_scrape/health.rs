@@ -16,8 +16,8 @@ pub(super) fn write_health_metrics(broker: &Broker, out: &mut PrometheusWriter) 
     let expiries = certificates.iter().map(|(listener, store, at)| ([listener as _, store as _], at.0 / 1_000));
     out.write("thalweg_certificate_expiry_timestamp_seconds", expiries);
 
-    let followers = replica_fetcher::follower_statuses(&broker.replica_manager);
-    let count = |state| (FollowerState::name(state), followers.iter().filter(|one| one.status.state == state).count());
+    let statuses = replica_fetcher::replica_statuses(&broker.replica_manager);
+    let count = |state| (FollowerState::name(state), statuses.values().filter(|one| one.state == state).count());
     let stalled: Vec<_> = FollowerState::ALL.into_iter().filter(|state| state.is_stalled()).map(count).collect();
     out.write("thalweg_stalled_replicas", stalled.iter().map(|(cause, count)| ([cause as _], count)));
 }

@@ -53,7 +53,7 @@ fn summarize(problems: &[HealthProblem], partitions: usize) -> String {
     let count = |severity| of_partitions().filter(|problem| problem.severity == severity).count();
     let (offline, under_min_isr) = (count(HealthSeverity::Outage), count(HealthSeverity::UnderMinIsr));
     format!(
-        "the cluster is not healthy: of {}, {offline} offline, {under_min_isr} below min.insync.replicas and {} under-replicated",
+        "the cluster is not healthy: of {}, {offline} offline, {under_min_isr} below min.insync.replicas and {} under-replicated or damaged",
         format_count(partitions, "partition"),
         of_partitions().count() - offline,
     )

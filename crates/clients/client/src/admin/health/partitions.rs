@@ -1,4 +1,4 @@
-//! Explains why a partition is offline or under-replicated. Does no I/O.
+//! Explains why a partition is offline, under-replicated or damaged. Does no I/O.
 
 use super::findings::add_progress;
 use super::{HealthProblem, HealthSeverity};
@@ -14,10 +14,12 @@ pub(super) type ReplicaStatuses = BTreeMap<String, BTreeMap<i32, Option<ReplicaS
 pub(super) struct ClusterFacts {
     /// The unfenced brokers.
     pub(super) serving: BTreeSet<i32>,
-    /// For each unfenced broker with out-of-sync replicas, their statuses or the reason why they are unknown.
+    /// For each unfenced broker, the statuses of its out-of-sync and damaged replicas, or why they are unknown.
     pub(super) statuses: BTreeMap<i32, Result<ReplicaStatuses, String>>,
     /// `min.insync.replicas` of the topics for which it is known.
     pub(super) min_isr: BTreeMap<String, usize>,
+    /// The broker and path of each log directory whose free space is below the disk reserve.
+    pub(super) full_dirs: BTreeSet<(i32, String)>,
 }
 
 /// Why one replica is unavailable or out of sync.
@@ -41,40 +43,49 @@ pub(super) fn out_of_sync(partition: &PartitionMetadata) -> impl Iterator<Item =
 }
 
 impl ClusterFacts {
-    /// Returns the problem of an offline or under-replicated partition, or `None` if it is healthy.
+    /// Returns the problem of an offline, under-replicated or damaged partition, or `None` if it is healthy.
     pub(super) fn diagnose(&self, topic: &str, partition: &PartitionMetadata) -> Option<HealthProblem> {
         let problem = if partition.leader < 0 {
-            self.diagnose_leaderless(partition)
+            self.diagnose_leaderless(topic, partition)
         } else {
-            self.diagnose_under_replicated(topic, partition)?
+            self.diagnose_replicas(topic, partition)?
         };
         let subject = format!("{topic}-{}", partition.partition);
         Some(HealthProblem { subject, topic: Some(topic.to_owned()), ..problem })
     }
 
-    fn diagnose_leaderless(&self, partition: &PartitionMetadata) -> HealthProblem {
+    fn diagnose_leaderless(&self, topic: &str, partition: &PartitionMetadata) -> HealthProblem {
         // When eligible leader replicas (ELR, KIP-966) are enabled, a leaderless partition has an empty ISR. Metadata
         // responses do not include the ELR, so we cannot tell which of the offline replicas has all records.
         let candidates = if partition.isr.is_empty() { &partition.replicas } else { &partition.isr };
         let candidates: BTreeSet<i32> = candidates.iter().copied().collect();
-        let causes: Vec<_> = candidates.iter().filter_map(|broker| self.offline_cause(partition, *broker)).collect();
+        let causes: Vec<_> =
+            candidates.iter().filter_map(|broker| self.offline_cause(topic, partition, *broker)).collect();
         let (mut reason, mut fix) = join_causes(&causes);
         if causes.is_empty() {
             "no replica is known to have all records".clone_into(&mut reason);
         }
-        let has_online = partition.replicas.iter().any(|broker| self.offline_cause(partition, *broker).is_none());
+        let has_online =
+            partition.replicas.iter().any(|broker| self.offline_cause(topic, partition, *broker).is_none());
         if has_online {
             fix += if causes.is_empty() { "" } else { "; if that is impossible, " };
             fix +=
                 "`thalweg cluster elect --topic TOPIC --unclean` elects an out-of-sync replica, which may lose records";
         }
-        HealthProblem::new(HealthSeverity::Outage, "", format!("has no leader: {reason}"), fix)
+        HealthProblem {
+            detail: causes.iter().find_map(|cause| cause.detail).map(str::to_owned),
+            ..HealthProblem::new(HealthSeverity::Outage, "", format!("has no leader: {reason}"), fix)
+        }
     }
 
-    fn diagnose_under_replicated(&self, topic: &str, partition: &PartitionMetadata) -> Option<HealthProblem> {
-        let brokers: BTreeSet<i32> = out_of_sync(partition).collect();
+    fn diagnose_replicas(&self, topic: &str, partition: &PartitionMetadata) -> Option<HealthProblem> {
+        let is_damaged =
+            |broker: &i32| self.status(topic, partition, *broker).is_some_and(|one| one.state.is_damaged());
+        let damaged = partition.isr.iter().copied().filter(is_damaged);
+        let brokers: BTreeSet<i32> = out_of_sync(partition).chain(damaged).collect();
         let cause = |broker: &i32| {
-            self.offline_cause(partition, *broker).unwrap_or_else(|| self.follower_cause(topic, partition, *broker))
+            self.offline_cause(topic, partition, *broker)
+                .unwrap_or_else(|| self.reported_cause(topic, partition, *broker))
         };
         let causes: Vec<_> = brokers.iter().map(cause).collect();
         let min_isr = self.min_isr.get(topic).copied().unwrap_or(1).min(partition.replicas.len());
@@ -82,6 +93,8 @@ impl ClusterFacts {
             return None;
         } else if partition.isr.len() < min_isr {
             (HealthSeverity::UnderMinIsr, "is below min.insync.replicas, so acks=all writes fail")
+        } else if out_of_sync(partition).next().is_none() {
+            (HealthSeverity::Degraded, "has a damaged replica")
         } else if causes.iter().all(|cause| cause.is_recovering) {
             (HealthSeverity::Recovering, "is under-replicated")
         } else {
@@ -95,13 +108,21 @@ impl ClusterFacts {
         })
     }
 
+    fn status(&self, topic: &str, partition: &PartitionMetadata, broker: i32) -> Option<&ReplicaStatus> {
+        self.statuses.get(&broker)?.as_ref().ok()?.get(topic)?.get(&partition.partition)?.as_ref()
+    }
+
     /// Returns why the replica on `broker` is offline, or `None` if it is online.
-    fn offline_cause(&self, partition: &PartitionMetadata, broker: i32) -> Option<ReplicaCause<'_>> {
+    fn offline_cause(&self, topic: &str, partition: &PartitionMetadata, broker: i32) -> Option<ReplicaCause<'_>> {
         if !self.serving.contains(&broker) {
             return Some(ReplicaCause::new(
                 format!("broker {broker} is offline"),
                 format!("bring broker {broker} back"),
             ));
+        }
+        // The metadata shows a log that failed to open in the same way as one on a failed disk.
+        if self.status(topic, partition, broker).is_some_and(|status| status.state == FollowerState::UnreadableLog) {
+            return Some(self.reported_cause(topic, partition, broker));
         }
         partition.offline.contains(&broker).then(|| {
             let fix = format!("repair or replace the disk that `thalweg cluster log-dirs {broker}` shows, and restart");
@@ -109,8 +130,8 @@ impl ClusterFacts {
         })
     }
 
-    /// Returns why the online replica on `broker` is out of sync.
-    fn follower_cause(&self, topic: &str, partition: &PartitionMetadata, broker: i32) -> ReplicaCause<'_> {
+    /// Returns what `broker` reports about its out-of-sync or damaged replica.
+    fn reported_cause(&self, topic: &str, partition: &PartitionMetadata, broker: i32) -> ReplicaCause<'_> {
         let cause = |reason: &str| {
             ReplicaCause::new(format!("broker {broker} {reason}"), format!("check the log of broker {broker}"))
         };
@@ -138,7 +159,7 @@ impl ClusterFacts {
     }
 }
 
-/// Returns what a follower in `state` is doing, and the suggested fix.
+/// Returns what a replica in `state` is doing, and the suggested fix.
 fn explain_state(state: FollowerState, broker: i32, leader: i32) -> (String, String) {
     let wait = format!("wait for broker {broker}");
     let check_logs = format!("check the logs of brokers {broker} and {leader}");
@@ -161,6 +182,17 @@ fn explain_state(state: FollowerState, broker: i32, leader: i32) -> (String, Str
         FollowerState::CorruptBatch => (
             format!("is blocked by a corrupt batch from leader {leader}"),
             format!("check the log and the disk of broker {leader}"),
+        ),
+        FollowerState::CorruptLog => (
+            "has a corrupt batch in its log".into(),
+            format!(
+                "check the disk of broker {broker}; if no running replica has an intact copy, restore the segment or \
+                 delete the affected records"
+            ),
+        ),
+        FollowerState::UnreadableLog => (
+            "cannot open its log".into(),
+            format!("follow the instructions in the `failed to open the log` error of broker {broker}"),
         ),
     }
 }

@@ -6,7 +6,7 @@ use crate::admin::Admin;
 use crate::error::Error;
 use crate::metadata::{BrokerNode, TopicMetadata};
 use network::{Channel, ChannelError, ChannelOptions};
-use protocol::custom_tagged_fields::REPLICA_STATUS_TAG;
+use protocol::custom_tagged_fields::{FULL_LOG_DIR_TAG, REPLICA_STATUS_TAG};
 use protocol::messages::describe_configs_request::{DescribeConfigsRequest, DescribeConfigsResource};
 use protocol::messages::describe_log_dirs_request::{DescribableLogDirTopic, DescribeLogDirsRequest};
 use protocol::replica_status::ReplicaStatus;
@@ -22,7 +22,7 @@ const MAX_TOPICS_PER_REQUEST: usize = 1_000;
 const TOPIC_RESOURCE_TYPE: i8 = 2;
 
 impl Admin {
-    /// Asks all brokers with out-of-sync replicas for the causes, concurrently.
+    /// Asks all unfenced brokers concurrently about their out-of-sync replicas, damaged replicas and full disks.
     pub(super) async fn collect_facts(&self, brokers: &[(BrokerNode, bool)], topics: &[TopicMetadata]) -> ClusterFacts {
         let mut requested: BTreeMap<i32, BTreeMap<&str, Vec<i32>>> = BTreeMap::new();
         let mut affected: Vec<&str> = Vec::new();
@@ -39,7 +39,7 @@ impl Admin {
         let (mut facts, mut queries) = (ClusterFacts::default(), JoinSet::new());
         for (node, _) in brokers.iter().filter(|(_, is_fenced)| !is_fenced) {
             facts.serving.insert(node.id);
-            let Some(partitions) = requested.remove(&node.id) else { continue };
+            let partitions = requested.remove(&node.id).unwrap_or_default();
             let (id, query) =
                 (node.id, replica_statuses(node.address(), self.query_options(), status_request(partitions)));
             queries.spawn(async move { (id, query.await.map_err(|error| error.to_string())) });
@@ -51,7 +51,13 @@ impl Admin {
             };
             facts.min_isr.extend(found);
         }
-        facts.statuses = queries.join_all().await.into_iter().collect();
+        for (id, report) in queries.join_all().await {
+            let statuses = report.map(|(statuses, full_dirs)| {
+                facts.full_dirs.extend(full_dirs.into_iter().map(|dir| (id, dir)));
+                statuses
+            });
+            facts.statuses.insert(id, statuses);
+        }
         facts
     }
 
@@ -109,17 +115,20 @@ fn status_request(partitions: BTreeMap<&str, Vec<i32>>) -> DescribeLogDirsReques
     }
 }
 
-/// Sends `request` on a connection of its own, so that an unresponsive broker delays no other request.
+/// Sends `request` on a connection of its own, so that an unresponsive broker delays no other request. Returns the
+/// statuses and the paths of the full log directories.
 async fn replica_statuses(
     address: String,
     options: ChannelOptions,
     request: DescribeLogDirsRequest<'static>,
-) -> Result<ReplicaStatuses, Error> {
+) -> Result<(ReplicaStatuses, Vec<String>), Error> {
     let channel = Channel::connect(&address, options).await?;
     let version = channel.negotiate_version::<DescribeLogDirsRequest>(0..=i16::MAX)?;
     let frame = channel.send(&request, version).await?;
     let response = frame.decode()?;
     Error::check_error_code("cannot describe the log dirs", response.error_code, None)?;
+    let full_dirs = response.results.iter().filter(|dir| dir.unknown_tags.get(FULL_LOG_DIR_TAG).is_some());
+    let full_dirs: Vec<String> = full_dirs.map(|dir| dir.log_dir.to_string()).collect();
     let mut statuses = ReplicaStatuses::new();
     for topic in response.results.into_iter().flat_map(|dir| dir.topics) {
         let partitions = statuses.entry(topic.name.into_owned()).or_default();
@@ -128,5 +137,5 @@ async fn replica_statuses(
             partitions.insert(replica.partition_index, status);
         }
     }
-    Ok(statuses)
+    Ok((statuses, full_dirs))
 }

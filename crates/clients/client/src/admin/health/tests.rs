@@ -70,6 +70,21 @@ fn health_estimates_the_remaining_time_of_a_group_of_replicas() {
 }
 
 #[test]
+fn health_reports_a_damaged_replica_even_if_it_leads() {
+    let reason = |state, partition: PartitionMetadata| {
+        let facts = facts_with(Some(&ReplicaStatus { state, ..ReplicaStatus::caught_up() }));
+        facts.diagnose("t", &partition).map(|problem| problem.reason)
+    };
+    assert_eq!(reason(FollowerState::FetchFailed, partition(0, 1, &[1, 2, 3])), None);
+    assert_eq!(
+        reason(FollowerState::CorruptLog, partition(0, 3, &[1, 2, 3])).unwrap(),
+        "has a damaged replica: broker 3 has a corrupt batch in its log"
+    );
+    let offline = PartitionMetadata { offline: vec![3], ..partition(0, -1, &[3]) };
+    assert_eq!(reason(FollowerState::UnreadableLog, offline).unwrap(), "has no leader: broker 3 cannot open its log");
+}
+
+#[test]
 fn replica_status_round_trips_and_tolerates_other_versions() {
     let progress = ReplicaProgress { lag_records: 1, bytes_per_second: 2, lag_decrease_per_minute: -3, idle_ms: 4 };
     for state in FollowerState::ALL {
