@@ -78,15 +78,14 @@ impl Log {
         options: LogOptions,
         watch: &dyn RecoveryListener,
     ) -> Result<(Log, RecoveryStats), LogError> {
-        let dir = options.partition_dir.path();
-        let files = list_segment_files(disk.as_ref(), &dir)?;
+        let files = list_segment_files(disk.as_ref(), &options.partition_dir.path())?;
         let (epochs, are_epochs_lost) = load_epochs(disk.as_ref(), &options, &files)?;
         let Some(first) = files.logs.keys().next().copied() else {
             let has_epochs = epochs != LeaderEpochs::default() || are_epochs_lost;
             return Ok((Log::open_empty(disk, options, &files, has_epochs)?, RecoveryStats::default()));
         };
         let mut log = Log {
-            tombstone_removal_offset: load_removal_offset(disk.as_ref(), &dir, &files)?,
+            tombstone_removal_offset: load_removal_offset(disk.as_ref(), &options.partition_dir.path(), &files)?,
             disk,
             segments: files.segments(),
             log_start: options.log_start.max(first),
@@ -125,9 +124,8 @@ impl Log {
             return Err(corruption_error(log.partition_dir.segment_file_path(last.base, "log"), last.size, reason));
         }
         if log.log_end < options.log_start {
-            // The log ends below its start offset, which means that the start offset was advanced past records that
-            // were lost before they reached the disk. No synced data is missing, because the recovery point is not
-            // above the log end offset.
+            // The start offset was advanced past records that were lost before they reached the disk. No synced data
+            // is missing, because the recovery point is not above the log end offset.
             tally.recovery.truncated_bytes += log.size_bytes();
             log.reset_to_log_start(options.log_start)?;
             log.segments.shrink_to_fit();
