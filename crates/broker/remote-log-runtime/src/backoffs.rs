@@ -11,9 +11,6 @@ const MIN_BACKOFF: Duration = Duration::from_secs(1);
 const MAX_BACKOFF: Duration = Duration::from_secs(300);
 /// The number of consecutive failures after which `thalweg doctor` reports a partition.
 const MIN_FAILURES_TO_REPORT: u32 = 3;
-/// Limits logging, because an outage of the store makes every partition fail.
-const MAX_LOG_LINES_PER_WINDOW: u32 = 10;
-const LOG_WINDOW: Duration = Duration::from_secs(60);
 
 /// The failing partitions of one task. Uploads and deletions have separate backoffs, so that neither delays the other
 /// (KIP-950).
@@ -21,8 +18,6 @@ pub(super) struct Backoffs {
     /// The name of the task, for messages.
     task: &'static str,
     partitions: BTreeMap<PartitionKey, Backoff>,
-    /// The start of the current logging window, and the number of failures in it.
-    log_window: Option<(Instant, u32)>,
 }
 
 struct Backoff {
@@ -34,7 +29,7 @@ struct Backoff {
 
 impl Backoffs {
     pub(super) fn new(task: &'static str) -> Backoffs {
-        Backoffs { task, partitions: BTreeMap::new(), log_window: None }
+        Backoffs { task, partitions: BTreeMap::new() }
     }
 
     pub(super) fn is_due(&self, key: PartitionKey, now: Instant) -> bool {
@@ -54,13 +49,8 @@ impl Backoffs {
     pub(super) fn on_failure(&mut self, key: PartitionKey, partition: String, reason: TieringError, now: Instant) {
         let before = self.failures(key);
         let delay = MIN_BACKOFF.saturating_mul(2_u32.saturating_pow(before)).min(MAX_BACKOFF);
-        let window = self.log_window.filter(|(start, _)| now.duration_since(*start) < LOG_WINDOW);
-        let (start, lines) = window.unwrap_or((now, 0));
-        self.log_window = Some((start, lines.saturating_add(1)));
-        if lines < MAX_LOG_LINES_PER_WINDOW {
-            let failing_partitions = self.partitions.len() + usize::from(before == 0);
-            tracing::warn!(task = %self.task, %partition, %reason, again_in_s = delay.as_secs(), failing_partitions, "tiered storage task failed; retrying after a backoff");
-        }
+        let failing_partitions = self.partitions.len() + usize::from(before == 0);
+        tracing::warn!(task = %self.task, %partition, %reason, again_in_s = delay.as_secs(), failing_partitions, "tiered storage task failed; retrying after a backoff");
         let failures = before.saturating_add(1);
         self.partitions.insert(key, Backoff { retry_at: now + delay, failures, partition, reason });
     }
