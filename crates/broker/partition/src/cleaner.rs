@@ -143,7 +143,7 @@ fn execute_plan(
     {
         tracing::warn!(
             partition = %partition.tp, %replica, %replica_offset, batches = tally.blocked_batches,
-            "retained expired tombstones and transaction markers because a replica has not fetched them. Restart the \
+            "retained expired tombstones and transaction markers because a replica has not fetched them. Start the \
              replica's broker or reassign the partition"
         );
     }

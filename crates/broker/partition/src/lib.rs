@@ -356,9 +356,9 @@ impl PartitionRegistry {
                 continue;
             }
             let key = (topic.id(), index);
-            if let Some(partition) = open.filter(|open| !self.quarantine_if_granted(key, open, registration)) {
+            if let Some(partition) = open.filter(|open| !self.quarantine_if_approved(key, open, registration)) {
                 self.apply_partition_state(&partition, registration);
-                self.review_replica(key, &partition, registration);
+                self.report_and_finish_rebuild(key, &partition, registration);
                 continue;
             }
             let tp = TopicPartition::new(Arc::clone(topic.name()), index);

@@ -251,7 +251,7 @@ impl PartitionRegistry {
         }
         self.apply_partition_state(&partition, registration);
         self.check_for_lost_records((id, index), &partition, registration, checkpointed);
-        self.review_replica((id, index), &partition, registration);
+        self.report_and_finish_rebuild((id, index), &partition, registration);
     }
 }
 

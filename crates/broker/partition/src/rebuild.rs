@@ -184,7 +184,7 @@ impl PartitionRegistry {
 
     /// Reports the log of a leaderless partition, and completes the rebuild of a replica that has rejoined the ISR.
     /// Call this after `registration` has been applied to the partition.
-    pub(crate) fn review_replica(
+    pub(crate) fn report_and_finish_rebuild(
         &self,
         key: PartitionKey,
         partition: &Partition,
@@ -235,7 +235,7 @@ impl PartitionRegistry {
     /// Quarantines an open, corrupt log if the controller has approved its rebuild. Returns whether the partition
     /// was closed, in which case the caller must create a new log. Call this before `registration` is applied to the
     /// partition.
-    pub(crate) fn quarantine_if_granted(
+    pub(crate) fn quarantine_if_approved(
         &self,
         key: PartitionKey,
         partition: &Partition,

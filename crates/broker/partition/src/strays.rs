@@ -10,8 +10,8 @@
 //!   of the topics on this node, or it has an older leader epoch than the directory.
 //! - Otherwise it is renamed in the same way, and deleted after `thalweg.stray.replica.retention.ms`.
 //!
-//! Only a directory that was marked in the last case ever expires. Any other stray directory may be the only copy of its
-//! records, such as a quarantined log or a directory that Apache Kafka renamed.
+//! Only a directory that was marked in the last case ever expires. Any other stray directory may be the only copy of
+//! its records, such as a quarantined log or a directory that Apache Kafka renamed.
 
 use crate::removal::{UnsyncedRenames, sync_names};
 use crate::{LeftoverFutureLog, PartitionRegistry};

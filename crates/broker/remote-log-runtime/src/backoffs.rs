@@ -50,7 +50,7 @@ impl Backoffs {
         let before = self.failures(key);
         let delay = MIN_BACKOFF.saturating_mul(2_u32.saturating_pow(before)).min(MAX_BACKOFF);
         let failing_partitions = self.partitions.len() + usize::from(before == 0);
-        tracing::warn!(task = %self.task, %partition, %reason, again_in_s = delay.as_secs(), failing_partitions, "tiered storage task failed; retrying after a backoff");
+        tracing::warn!(task = %self.task, %partition, %reason, retry_in_s = delay.as_secs(), failing_partitions, "tiered storage task failed; retrying after a backoff");
         let failures = before.saturating_add(1);
         self.partitions.insert(key, Backoff { retry_at: now + delay, failures, partition, reason });
     }

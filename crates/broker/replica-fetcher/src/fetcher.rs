@@ -27,7 +27,7 @@ use parking_lot::Mutex;
 use partition::partition::{FetchPosition, Partition};
 use protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic, ForgottenTopic, ReplicaState};
 use protocol::messages::fetch_response::{FetchResponse, PartitionData};
-use protocol::replica_status::FollowerState;
+use protocol::replica_status::ReplicaCondition;
 use protocol::wire::Records;
 use record::BatchHeader;
 use std::collections::{BTreeMap, BTreeSet};
@@ -310,7 +310,7 @@ impl Fetcher {
     async fn fetch_once(&mut self, to_fetch: &[(PartitionKey, FetchPosition)]) -> bool {
         let Some(address) = self.deps.context.broker_address(self.leader) else {
             let reason = format!("the leader has no listener named {}", self.deps.context.inter_broker_listener);
-            self.report_failed_request(FollowerState::LeaderUnreachable, &reason);
+            self.report_failed_request(ReplicaCondition::LeaderUnreachable, &reason);
             return false;
         };
         let request = self.build_request(to_fetch);
@@ -318,7 +318,7 @@ impl Fetcher {
         let waits = max_wait + self.request_timeout;
         let (peers, line) = (Arc::clone(&self.deps.replicas.peers), Arc::clone(&self.mailbox));
         let started = peers.start_request(&address, &request, FETCH_VERSION, waits);
-        let started = started.inspect_err(|error| self.report_failed_request(FollowerState::FetchFailed, error));
+        let started = started.inspect_err(|error| self.report_failed_request(ReplicaCondition::FetchFailed, error));
         let Ok(in_flight) = started else { return false };
         if disk_sync::exceeds_unsynced_limit(
             self.unsynced_bytes,
@@ -349,14 +349,14 @@ impl Fetcher {
             Ok(Ok(())) => {}
             Ok(Err(code)) => {
                 tracing::debug!(leader = %self.leader, ?code, "fetch session with the leader ended");
-                self.report_failed_request(FollowerState::FetchFailed, &code.name());
+                self.report_failed_request(ReplicaCondition::FetchFailed, &code.name());
                 return false;
             }
             Err(error @ (PeerError::PeerExited | PeerError::Disconnected(_) | PeerError::TimedOut)) => {
                 if matches!(error, PeerError::TimedOut) {
                     self.response_limit.on_timeout();
                 }
-                self.report_failed_request(FollowerState::LeaderUnreachable, &error);
+                self.report_failed_request(ReplicaCondition::LeaderUnreachable, &error);
                 return false;
             }
         }
@@ -591,7 +591,7 @@ impl Fetcher {
         let time = followed.backoff;
         followed.backoff = MAX_CORRUPTION_BACKOFF.min(time * 2);
         let (now, detail) = (self.deps.context.clock.monotonic(), Arc::from(&*error.message));
-        followed.partition.on_fetch_problem(now, self.leader, FollowerState::CorruptBatch, detail);
+        followed.partition.on_fetch_problem(now, self.leader, ReplicaCondition::CorruptBatch, detail);
         self.pause(key, time);
     }
 

@@ -3,7 +3,7 @@
 use crate::throttle::describe_throttle;
 use partition::ReplicaManager;
 use partition::partition::{ReplicaDamage, ReplicaPauseReason};
-use protocol::replica_status::{FollowerState, ReplicaStatus};
+use protocol::replica_status::{ReplicaCondition, ReplicaStatus};
 use std::collections::{BTreeMap, BTreeSet};
 use types::{NodeId, TopicPartition};
 
@@ -23,8 +23,8 @@ pub fn replica_statuses(manager: &ReplicaManager) -> BTreeMap<TopicPartition, Re
     let mut statuses: BTreeMap<_, _> = follower_statuses(manager).into_iter().map(|one| (one.tp, one.status)).collect();
     for (tp, damage) in manager.partitions.damaged_replicas() {
         let state = match damage {
-            ReplicaDamage::Corrupt { .. } => FollowerState::CorruptLog,
-            ReplicaDamage::Unreadable(_) => FollowerState::UnreadableLog,
+            ReplicaDamage::Corrupt { .. } => ReplicaCondition::CorruptLog,
+            ReplicaDamage::Unreadable(_) => ReplicaCondition::UnreadableLog,
             ReplicaDamage::Rebuilding(_) => continue,
         };
         statuses.insert(tp, ReplicaStatus { state, detail: damage.to_string(), ..ReplicaStatus::caught_up() });
@@ -42,16 +42,16 @@ fn follower_statuses(manager: &ReplicaManager) -> Vec<FollowerStatus> {
             continue;
         }
         if partition.pause_reason() == Some(ReplicaPauseReason::DiskFull) {
-            (status.state, status.detail) = (FollowerState::DiskFull, String::new());
-        } else if status.state == FollowerState::CatchingUp
+            (status.state, status.detail) = (ReplicaCondition::DiskFull, String::new());
+        } else if status.state == ReplicaCondition::CatchingUp
             && let Some(ReplicaDamage::Rebuilding(reason)) = partition.damage()
         {
-            (status.state, status.detail) = (FollowerState::Repairing, reason);
+            (status.state, status.detail) = (ReplicaCondition::Repairing, reason);
         }
-        if matches!(status.state, FollowerState::CatchingUp | FollowerState::Repairing)
+        if matches!(status.state, ReplicaCondition::CatchingUp | ReplicaCondition::Repairing)
             && let Some(throttle) = describe_throttle(&image, &partition.tp, leader, context.node_id)
         {
-            (status.state, status.detail) = (FollowerState::Throttled, throttle);
+            (status.state, status.detail) = (ReplicaCondition::Throttled, throttle);
         }
         followers.push(FollowerStatus { tp: partition.tp.clone(), leader, status });
     }
@@ -66,15 +66,15 @@ fn mark_stalled(followers: &mut [FollowerStatus]) {
     let lagging = followers.iter().filter(|one| one.status.progress.lag_records > 0);
     let busy_leaders: BTreeSet<NodeId> = lagging.filter(is_advancing).map(|one| one.leader).collect();
     for FollowerStatus { leader, status, .. } in followers {
-        if !is_idle(status) || status.state.is_stalled() || status.state == FollowerState::Throttled {
+        if !is_idle(status) || status.state.is_stalled() || status.state == ReplicaCondition::Throttled {
             continue;
         }
-        if status.state == FollowerState::CaughtUp {
+        if status.state == ReplicaCondition::CaughtUp {
             status.detail = "the replica has all records, but the leader has not added it to the ISR".to_owned();
         } else if busy_leaders.contains(leader) {
             continue;
         }
-        status.state = FollowerState::Stalled;
+        status.state = ReplicaCondition::Stalled;
     }
 }
 
@@ -84,13 +84,13 @@ fn is_idle(status: &ReplicaStatus) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::{FollowerState, FollowerStatus, NodeId, ReplicaStatus, TopicPartition, mark_stalled};
+    use super::{FollowerStatus, NodeId, ReplicaCondition, ReplicaStatus, TopicPartition, mark_stalled};
     use protocol::replica_status::ReplicaProgress;
 
     #[test]
     fn idle_follower_is_stalled_unless_it_waits_for_other_partitions_or_a_throttle() {
-        use FollowerState::{CatchingUp, CaughtUp, DiskFull, Stalled, Throttled};
-        let follower = |(leader, state, idle_ms): (i32, FollowerState, i64)| {
+        use ReplicaCondition::{CatchingUp, CaughtUp, DiskFull, Stalled, Throttled};
+        let follower = |(leader, state, idle_ms): (i32, ReplicaCondition, i64)| {
             let progress = ReplicaProgress { lag_records: 5, bytes_per_second: 1, lag_decrease_per_minute: 0, idle_ms };
             let status = ReplicaStatus { state, progress, detail: String::new() };
             FollowerStatus { tp: TopicPartition::new("t", 0), leader: NodeId(leader), status }

@@ -12,7 +12,7 @@ const MAX_DETAIL_CHARS: usize = 256;
 /// What a follower is doing, or what prevents it from replicating. A leader is `CaughtUp` unless its log is damaged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(u8)]
-pub enum FollowerState {
+pub enum ReplicaCondition {
     /// The follower has all committed records.
     CaughtUp = 0,
     /// The follower is fetching the records that it lacks.
@@ -37,9 +37,9 @@ pub enum FollowerState {
     UnreadableLog = 10,
 }
 
-impl FollowerState {
+impl ReplicaCondition {
     /// All states, in the order of their codes.
-    pub const ALL: [FollowerState; 11] = [
+    pub const ALL: [ReplicaCondition; 11] = [
         Self::CaughtUp,
         Self::CatchingUp,
         Self::Throttled,
@@ -101,7 +101,7 @@ pub struct ReplicaProgress {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReplicaStatus {
     /// What the replica is doing.
-    pub state: FollowerState,
+    pub state: ReplicaCondition,
     /// The follower's lag and rate.
     pub progress: ReplicaProgress,
     /// The error or setting that explains the state. May be empty.
@@ -112,7 +112,7 @@ impl ReplicaStatus {
     /// Returns the status of a replica that has nothing to report.
     #[must_use]
     pub fn caught_up() -> ReplicaStatus {
-        ReplicaStatus { state: FollowerState::CaughtUp, progress: ReplicaProgress::default(), detail: String::new() }
+        ReplicaStatus { state: ReplicaCondition::CaughtUp, progress: ReplicaProgress::default(), detail: String::new() }
     }
 
     /// Encodes the status. A long detail is truncated.
@@ -135,7 +135,7 @@ impl ReplicaStatus {
         let (code, rest) = bytes.split_first()?;
         let mut reader = Reader::new(rest);
         Some(ReplicaStatus {
-            state: *FollowerState::ALL.get(usize::from(*code))?,
+            state: *ReplicaCondition::ALL.get(usize::from(*code))?,
             progress: ReplicaProgress {
                 lag_records: reader.i64().ok()?,
                 bytes_per_second: reader.i64().ok()?,

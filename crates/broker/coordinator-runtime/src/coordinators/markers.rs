@@ -145,19 +145,19 @@ impl MarkerTransaction {
     ) {
         let (mut written, mut failed) = (Partitions::new(), Partitions::new());
         for (topic, partition, code) in outcome {
-            tracing::debug!(id = %telemetry::truncate_and_escape(&self.id), %topic, partition, ?code, "transaction marker write finished");
+            tracing::debug!(transactional_id = %telemetry::truncate_and_escape(&self.id), %topic, partition, ?code, "transaction marker write finished");
             let list = match code {
                 ErrorCode::None => &mut written,
                 // Treat the marker as written. The partition has already seen a newer epoch of this producer, so the
                 // transaction is no longer open in that partition.
                 ErrorCode::InvalidProducerEpoch => {
-                    tracing::warn!(id = %telemetry::truncate_and_escape(&self.id), %topic, partition, "the transaction had already ended in this partition before its marker arrived");
+                    tracing::warn!(transactional_id = %telemetry::truncate_and_escape(&self.id), %topic, partition, "the transaction had already ended in this partition before its marker arrived");
                     &mut written
                 }
                 // These errors are expected while a partition's leader changes.
                 ErrorCode::NotLeaderOrFollower | ErrorCode::UnknownTopicOrPartition => &mut failed,
                 _ => {
-                    tracing::warn!(id = %telemetry::truncate_and_escape(&self.id), %topic, partition, error = %code.name(), "failed to write a transaction marker; retrying");
+                    tracing::warn!(transactional_id = %telemetry::truncate_and_escape(&self.id), %topic, partition, error = %code.name(), "failed to write a transaction marker; retrying");
                     &mut failed
                 }
             };

@@ -4,7 +4,7 @@
 //! reports each outcome: [`Partition::on_fetch_problem`] sets a problem, and [`Partition::on_fetch_success`] clears it.
 
 use super::{LockedPartitionState, Partition};
-use protocol::replica_status::{FollowerState, ReplicaProgress, ReplicaStatus};
+use protocol::replica_status::{ReplicaCondition, ReplicaProgress, ReplicaStatus};
 use std::sync::Arc;
 use std::time::Duration;
 use types::{MonotonicTime, NodeId, Offset};
@@ -29,7 +29,7 @@ struct Sample {
 
 #[derive(Debug)]
 struct Problem {
-    state: FollowerState,
+    state: ReplicaCondition,
     detail: Arc<str>,
     log_at: MonotonicTime,
 }
@@ -66,7 +66,7 @@ impl FetchProgress {
     }
 
     /// Records a problem. Returns whether it is due to be logged.
-    fn on_problem(&mut self, now: MonotonicTime, state: FollowerState, detail: Arc<str>) -> bool {
+    fn on_problem(&mut self, now: MonotonicTime, state: ReplicaCondition, detail: Arc<str>) -> bool {
         let due_at = self.problem.as_ref().map_or(now.plus_millis(FIRST_LOG_DELAY_MS), |known| known.log_at);
         let log_at = if due_at <= now { now.plus_millis(LOG_INTERVAL_MS) } else { due_at };
         self.problem = Some(Problem { state, detail, log_at });
@@ -85,8 +85,8 @@ impl FetchProgress {
         }
         let (state, detail) = match &self.problem {
             Some(problem) => (problem.state, &*problem.detail),
-            None if self.samples.is_some() && progress.lag_records == 0 => (FollowerState::CaughtUp, ""),
-            None => (FollowerState::CatchingUp, ""),
+            None if self.samples.is_some() && progress.lag_records == 0 => (ReplicaCondition::CaughtUp, ""),
+            None => (ReplicaCondition::CatchingUp, ""),
         };
         ReplicaStatus { state, progress, detail: detail.to_owned() }
     }
@@ -124,7 +124,13 @@ impl Partition {
     /// nothing if the partition has another leader by now.
     ///
     /// Returns whether the caller should log the problem: after it has lasted for 2 s, and then once a minute.
-    pub fn on_fetch_problem(&self, now: MonotonicTime, leader: NodeId, cause: FollowerState, detail: Arc<str>) -> bool {
+    pub fn on_fetch_problem(
+        &self,
+        now: MonotonicTime,
+        leader: NodeId,
+        cause: ReplicaCondition,
+        detail: Arc<str>,
+    ) -> bool {
         let mut state = self.lock();
         state.replica.leader_and_epoch().0 == leader
             && state.fetch_progress.get_or_insert_with(|| FetchProgress::new(now)).on_problem(now, cause, detail)
@@ -139,7 +145,7 @@ impl Partition {
 
 #[cfg(test)]
 mod tests {
-    use super::{FetchProgress, FollowerState, MonotonicTime, ReplicaProgress};
+    use super::{FetchProgress, MonotonicTime, ReplicaCondition, ReplicaProgress};
 
     fn at_second(second: i64) -> MonotonicTime {
         MonotonicTime(0).plus_millis(second * 1_000)
@@ -155,7 +161,7 @@ mod tests {
         let status = progress.status(at_second(60));
         let expected =
             ReplicaProgress { lag_records: 400, bytes_per_second: 1_000, lag_decrease_per_minute: 600, idle_ms: 0 };
-        assert_eq!((status.state, status.progress), (FollowerState::CatchingUp, expected));
+        assert_eq!((status.state, status.progress), (ReplicaCondition::CatchingUp, expected));
         progress.on_success(at_second(100), 0, 400);
         assert_eq!(progress.status(at_second(100)).progress.idle_ms, 40_000);
     }
@@ -163,10 +169,11 @@ mod tests {
     #[test]
     fn fetch_problem_is_logged_only_if_it_lasts_and_is_cleared_by_success() {
         let mut progress = FetchProgress::new(at_second(0));
-        let is_logged = |second: &i64| progress.on_problem(at_second(*second), FollowerState::DiskFull, "full".into());
+        let is_logged =
+            |second: &i64| progress.on_problem(at_second(*second), ReplicaCondition::DiskFull, "full".into());
         assert_eq!((0..100).filter(is_logged).collect::<Vec<_>>(), [2, 62]);
-        assert_eq!(progress.status(at_second(100)).state, FollowerState::DiskFull);
+        assert_eq!(progress.status(at_second(100)).state, ReplicaCondition::DiskFull);
         progress.on_success(at_second(100), 1, 5);
-        assert_eq!(progress.status(at_second(100)).state, FollowerState::CatchingUp);
+        assert_eq!(progress.status(at_second(100)).state, ReplicaCondition::CatchingUp);
     }
 }

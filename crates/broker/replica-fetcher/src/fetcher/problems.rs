@@ -2,7 +2,7 @@
 
 use super::Fetcher;
 use partition::partition::Partition;
-use protocol::replica_status::FollowerState;
+use protocol::replica_status::ReplicaCondition;
 use std::fmt::Display;
 use std::sync::Arc;
 use types::{ApiError, ErrorCode};
@@ -11,7 +11,7 @@ impl Fetcher {
     /// Records a problem of one partition. The next successful fetch of the partition clears it.
     fn report_problem(&self, partition: &Partition, detail: &str) {
         let (now, leader) = (self.deps.context.clock.monotonic(), self.leader);
-        if partition.on_fetch_problem(now, leader, FollowerState::FetchFailed, detail.into()) {
+        if partition.on_fetch_problem(now, leader, ReplicaCondition::FetchFailed, detail.into()) {
             tracing::warn!(partition = %partition.tp, %leader, error = %detail, "cannot replicate the partition");
         }
     }
@@ -33,11 +33,11 @@ impl Fetcher {
             tracing::error!(partition = %partition.tp, %error, "replica fetch failed");
         }
         let now = self.deps.context.clock.monotonic();
-        partition.on_fetch_problem(now, self.leader, FollowerState::FetchFailed, Arc::from(&*error.message));
+        partition.on_fetch_problem(now, self.leader, ReplicaCondition::FetchFailed, Arc::from(&*error.message));
     }
 
     /// Records a failed Fetch request on every partition in the session, and logs one line for all of them.
-    pub(super) fn report_failed_request(&self, cause: FollowerState, error: &dyn Display) {
+    pub(super) fn report_failed_request(&self, cause: ReplicaCondition, error: &dyn Display) {
         let (now, leader) = (self.deps.context.clock.monotonic(), self.leader);
         let detail: Arc<str> = match self.deps.context.broker_address(leader) {
             Some(address) => format!("{address}: {error}").into(),

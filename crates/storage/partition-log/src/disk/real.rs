@@ -40,7 +40,7 @@ const SEGMENTS_OPEN_MAX: u64 = 16_384;
 const SEGMENTS_OPEN_MIN: u64 = 16;
 
 /// Raises the process's file descriptor limit to the hard limit, and returns how many descriptors segments may use.
-/// This is half of the limit; the other half is for connections.
+/// This is a quarter of the limit. Connections need the larger share, because a segment can be closed and reopened.
 #[must_use]
 pub fn segments_open_max() -> usize {
     let limit = rustix::process::getrlimit(Resource::Nofile);
@@ -50,8 +50,8 @@ pub fn segments_open_max() -> usize {
         Ok(()) => limit.maximum,
         Err(_) => limit.current,
     };
-    let half = current.map_or(SEGMENTS_OPEN_MAX, |limit| limit / 2);
-    usize::try_from(half.clamp(SEGMENTS_OPEN_MIN, SEGMENTS_OPEN_MAX)).unwrap_or(usize::MAX)
+    let share = current.map_or(SEGMENTS_OPEN_MAX, |limit| limit / 4);
+    usize::try_from(share.clamp(SEGMENTS_OPEN_MIN, SEGMENTS_OPEN_MAX)).unwrap_or(usize::MAX)
 }
 
 /// The operating system's file system.

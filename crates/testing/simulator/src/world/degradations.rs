@@ -105,7 +105,7 @@ impl Simulation {
         }
         self.trace.record("episode ends", [0; 4]);
         if self.episodes.is_isolated {
-            self.expect(|world| world.recovery_obstacle(at), &format!("after {kind:?} on node {}", at + 1)).await;
+            self.expect(|world| world.recovery_problem(at), &format!("after {kind:?} on node {}", at + 1)).await;
             self.model.event_counts.checked_recoveries += 1;
         }
         (self.options.faults, self.episodes.is_isolated) = (faults, false);
@@ -122,8 +122,7 @@ impl Simulation {
         self.episodes.is_isolated = true;
         self.peer_network.heal();
         self.repair_machines();
-        self.expect(|world| (0..world.machines.len()).find_map(|at| world.service_obstacle(at)), "without faults")
-            .await;
+        self.expect(|world| (0..world.machines.len()).find_map(|at| world.service_problem(at)), "without faults").await;
     }
 
     /// Runs the simulation until `is_done` returns true or `limit_ms` have passed, and returns whether it did.
@@ -147,18 +146,18 @@ impl Simulation {
         self.run_until(millis, |_| false).await;
     }
 
-    /// Runs the simulation until `obstacle` returns `None`, and records a violation if that takes too long. Returns
+    /// Runs the simulation until `problem` returns `None`, and records a violation if that takes too long. Returns
     /// whether it happened in time.
-    async fn expect(&mut self, mut obstacle: impl FnMut(&mut Simulation) -> Option<String>, when: &str) -> bool {
-        let is_met = self.run_until(LIVENESS_LIMIT_MS, |world| obstacle(world).is_none()).await;
-        if !is_met && let Some(reason) = obstacle(self) {
+    async fn expect(&mut self, mut problem: impl FnMut(&mut Simulation) -> Option<String>, when: &str) -> bool {
+        let is_met = self.run_until(LIVENESS_LIMIT_MS, |world| problem(world).is_none()).await;
+        if !is_met && let Some(reason) = problem(self) {
             self.model.record_violation(format!("{LIVENESS_LIMIT_MS} ms {when}, {reason}"));
         }
         is_met
     }
 
     /// Returns why node `at` does not serve, or does not see all brokers serve.
-    fn service_obstacle(&self, at: usize) -> Option<String> {
+    fn service_problem(&self, at: usize) -> Option<String> {
         let serves = |node: &&server::SteppedNode| {
             node.is_ready() && node.is_registered() && !node.wants_fencing() && !self.is_shutting_down(at)
         };
@@ -171,8 +170,8 @@ impl Simulation {
     }
 
     /// Returns why node `at` has not recovered: it does not serve, or one of its replicas is not in sync.
-    fn recovery_obstacle(&self, at: usize) -> Option<String> {
-        if let Some(reason) = self.service_obstacle(at) {
+    fn recovery_problem(&self, at: usize) -> Option<String> {
+        if let Some(reason) = self.service_problem(at) {
             return Some(reason);
         }
         let (image, stranded) = (self.machines[at].node.as_ref()?.metadata(), self.leaderless_partitions());

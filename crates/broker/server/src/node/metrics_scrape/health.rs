@@ -1,7 +1,7 @@
 //! Metrics that warn of a coming failure: free disk space, certificate expiry and stalled replicas.
 
 use apis::Broker;
-use protocol::replica_status::FollowerState;
+use protocol::replica_status::ReplicaCondition;
 use telemetry::PrometheusWriter;
 
 pub(super) fn write_health_metrics(broker: &Broker, out: &mut PrometheusWriter) {
@@ -17,7 +17,7 @@ pub(super) fn write_health_metrics(broker: &Broker, out: &mut PrometheusWriter) 
     out.write("thalweg_certificate_expiry_timestamp_seconds", expiries);
 
     let statuses = replica_fetcher::replica_statuses(&broker.replica_manager);
-    let count = |state| (FollowerState::name(state), statuses.values().filter(|one| one.state == state).count());
-    let stalled: Vec<_> = FollowerState::ALL.into_iter().filter(|state| state.is_stalled()).map(count).collect();
+    let count = |state| (ReplicaCondition::name(state), statuses.values().filter(|one| one.state == state).count());
+    let stalled: Vec<_> = ReplicaCondition::ALL.into_iter().filter(|state| state.is_stalled()).map(count).collect();
     out.write("thalweg_stalled_replicas", stalled.iter().map(|(cause, count)| ([cause as _], count)));
 }

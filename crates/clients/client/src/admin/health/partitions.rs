@@ -3,7 +3,7 @@
 use super::findings::add_progress;
 use super::{HealthProblem, HealthSeverity};
 use crate::metadata::PartitionMetadata;
-use protocol::replica_status::{FollowerState, ReplicaStatus};
+use protocol::replica_status::{ReplicaCondition, ReplicaStatus};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The replicas that one broker has, by topic and partition. A status is `None` if the broker does not report it.
@@ -121,7 +121,7 @@ impl ClusterFacts {
             ));
         }
         // The metadata shows a log that failed to open in the same way as one on a failed disk.
-        if self.status(topic, partition, broker).is_some_and(|status| status.state == FollowerState::UnreadableLog) {
+        if self.status(topic, partition, broker).is_some_and(|status| status.state == ReplicaCondition::UnreadableLog) {
             return Some(self.reported_cause(topic, partition, broker));
         }
         partition.offline.contains(&broker).then(|| {
@@ -138,13 +138,13 @@ impl ClusterFacts {
         let replica = match self.statuses.get(&broker) {
             Some(Ok(replicas)) => replicas.get(topic).and_then(|partitions| partitions.get(&partition.partition)),
             Some(Err(error)) => {
-                return ReplicaCause { detail: Some(error), ..cause("is out of sync and could not be asked why") };
+                return ReplicaCause { detail: Some(error), ..cause("is out of sync and its status request failed") };
             }
             None => Some(&None),
         };
         match replica {
             None => cause("has not opened its log"),
-            Some(None) => cause("is out of sync and does not report why"),
+            Some(None) => cause("is out of sync and reports no cause"),
             Some(Some(status)) => {
                 let (reason, fix) = explain_state(status.state, broker, partition.leader);
                 ReplicaCause {
@@ -160,39 +160,39 @@ impl ClusterFacts {
 }
 
 /// Returns what a replica in `state` is doing, and the suggested fix.
-fn explain_state(state: FollowerState, broker: i32, leader: i32) -> (String, String) {
+fn explain_state(state: ReplicaCondition, broker: i32, leader: i32) -> (String, String) {
     let wait = format!("wait for broker {broker}");
     let check_logs = format!("check the logs of brokers {broker} and {leader}");
     match state {
-        FollowerState::CaughtUp | FollowerState::CatchingUp => ("is catching up".into(), wait),
-        FollowerState::Throttled => ("is catching up under a throttle".into(), wait + ", or raise the throttle"),
-        FollowerState::Repairing => ("is replacing its damaged log".into(), wait + ", and check its disk"),
-        FollowerState::Stalled => {
+        ReplicaCondition::CaughtUp | ReplicaCondition::CatchingUp => ("is catching up".into(), wait),
+        ReplicaCondition::Throttled => ("is catching up under a throttle".into(), wait + ", or raise the throttle"),
+        ReplicaCondition::Repairing => ("is replacing its damaged log".into(), wait + ", and check its disk"),
+        ReplicaCondition::Stalled => {
             (format!("is making no progress with leader {leader}"), check_logs + ", and their disks")
         }
-        FollowerState::LeaderUnreachable => (
+        ReplicaCondition::LeaderUnreachable => (
             format!("cannot reach leader {leader}"),
             format!("check the network, DNS and inter-broker credentials from broker {broker} to broker {leader}"),
         ),
-        FollowerState::FetchFailed => (format!("fails to fetch from leader {leader}"), check_logs),
-        FollowerState::DiskFull => (
+        ReplicaCondition::FetchFailed => (format!("fails to fetch from leader {leader}"), check_logs),
+        ReplicaCondition::DiskFull => (
             "has paused replication because its disk is full".into(),
             format!("free disk space on broker {broker}; replication then resumes"),
         ),
-        FollowerState::CorruptBatch => (
+        ReplicaCondition::CorruptBatch => (
             format!("is blocked by a corrupt batch from leader {leader}"),
             format!("check the log and the disk of broker {leader}"),
         ),
-        FollowerState::CorruptLog => (
+        ReplicaCondition::CorruptLog => (
             "has a corrupt batch in its log".into(),
             format!(
                 "check the disk of broker {broker}; if no running replica has an intact copy, restore the segment or \
                  delete the affected records"
             ),
         ),
-        FollowerState::UnreadableLog => (
+        ReplicaCondition::UnreadableLog => (
             "cannot open its log".into(),
-            format!("follow the instructions in the `failed to open the log` error of broker {broker}"),
+            format!("see the `failed to open the log` error of broker {broker}, and restore the file that it names"),
         ),
     }
 }

@@ -1,7 +1,7 @@
 use super::partitions::ClusterFacts;
 use super::{HealthFinding, HealthProblem, HealthSeverity};
 use crate::metadata::PartitionMetadata;
-use protocol::replica_status::{FollowerState, ReplicaProgress, ReplicaStatus};
+use protocol::replica_status::{ReplicaCondition, ReplicaProgress, ReplicaStatus};
 use std::collections::{BTreeMap, BTreeSet};
 
 fn partition(index: i32, leader: i32, isr: &[i32]) -> PartitionMetadata {
@@ -39,7 +39,7 @@ fn health_reports_an_outage_before_any_number_of_lesser_problems() {
 fn health_tells_the_causes_of_an_out_of_sync_replica_apart() {
     let diagnose = |facts: ClusterFacts, partition: PartitionMetadata| facts.diagnose("t", &partition).unwrap();
     let mut reasons = BTreeSet::new();
-    for state in FollowerState::ALL.into_iter().filter(|state| *state != FollowerState::CaughtUp) {
+    for state in ReplicaCondition::ALL.into_iter().filter(|state| *state != ReplicaCondition::CaughtUp) {
         let problem = diagnose(
             facts_with(Some(&ReplicaStatus { state, ..ReplicaStatus::caught_up() })),
             partition(0, 1, &[1, 2]),
@@ -51,7 +51,7 @@ fn health_tells_the_causes_of_an_out_of_sync_replica_apart() {
     assert!(diagnose(facts_with(None), offline_dir).reason.ends_with("the log dir on broker 3 is offline"));
     assert!(diagnose(facts_with(None), partition(7, 1, &[1, 2])).reason.ends_with("has not opened its log"));
     // An Apache Kafka broker returns no status.
-    assert!(diagnose(facts_with(None), partition(0, 1, &[1, 2])).reason.ends_with("does not report why"));
+    assert!(diagnose(facts_with(None), partition(0, 1, &[1, 2])).reason.ends_with("reports no cause"));
     // With eligible leader replicas (KIP-966), the ISR of an offline partition is empty.
     let leaderless = diagnose(facts_with(None), partition(0, -1, &[]));
     assert!(leaderless.reason.ends_with("known to have all records") && leaderless.fix.contains("--unclean"));
@@ -61,7 +61,8 @@ fn health_tells_the_causes_of_an_out_of_sync_replica_apart() {
 fn health_estimates_the_remaining_time_of_a_group_of_replicas() {
     let progress =
         ReplicaProgress { lag_records: 6_000, bytes_per_second: 1_200_000, lag_decrease_per_minute: 2_000, idle_ms: 0 };
-    let facts = facts_with(Some(&ReplicaStatus { state: FollowerState::CatchingUp, progress, detail: String::new() }));
+    let facts =
+        facts_with(Some(&ReplicaStatus { state: ReplicaCondition::CatchingUp, progress, detail: String::new() }));
     let problems: Vec<_> = (0..2).filter_map(|index| facts.diagnose("t", &partition(index, 1, &[1, 2]))).collect();
     assert_eq!(
         HealthFinding::group(&problems)[0].details,
@@ -75,19 +76,22 @@ fn health_reports_a_damaged_replica_even_if_it_leads() {
         let facts = facts_with(Some(&ReplicaStatus { state, ..ReplicaStatus::caught_up() }));
         facts.diagnose("t", &partition).map(|problem| problem.reason)
     };
-    assert_eq!(reason(FollowerState::FetchFailed, partition(0, 1, &[1, 2, 3])), None);
+    assert_eq!(reason(ReplicaCondition::FetchFailed, partition(0, 1, &[1, 2, 3])), None);
     assert_eq!(
-        reason(FollowerState::CorruptLog, partition(0, 3, &[1, 2, 3])).unwrap(),
+        reason(ReplicaCondition::CorruptLog, partition(0, 3, &[1, 2, 3])).unwrap(),
         "has a damaged replica: broker 3 has a corrupt batch in its log"
     );
     let offline = PartitionMetadata { offline: vec![3], ..partition(0, -1, &[3]) };
-    assert_eq!(reason(FollowerState::UnreadableLog, offline).unwrap(), "has no leader: broker 3 cannot open its log");
+    assert_eq!(
+        reason(ReplicaCondition::UnreadableLog, offline).unwrap(),
+        "has no leader: broker 3 cannot open its log"
+    );
 }
 
 #[test]
 fn replica_status_round_trips_and_tolerates_other_versions() {
     let progress = ReplicaProgress { lag_records: 1, bytes_per_second: 2, lag_decrease_per_minute: -3, idle_ms: 4 };
-    for state in FollowerState::ALL {
+    for state in ReplicaCondition::ALL {
         let status = ReplicaStatus { state, progress, detail: "réason".to_owned() };
         let mut bytes = status.encode();
         assert!((0..bytes.len()).all(|len| ReplicaStatus::decode(&bytes[..len]).is_none()));

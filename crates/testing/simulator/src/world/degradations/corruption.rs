@@ -66,7 +66,7 @@ impl Simulation {
                 self.isolate().await;
             }
             let when = format!("after damage to {} on node {}", view.partition, at + 1);
-            self.expect(|world| world.repair_obstacle(at, key_of(view)), &when).await;
+            self.expect(|world| world.repair_problem(at, key_of(view)), &when).await;
             if let Some(damage) = self.model.damage.as_mut().filter(|damage| damage.harmless_at.is_none()) {
                 damage.is_undetected = false;
                 damage.harmless_at = Some(self.clock.monotonic().plus_millis(RESPONSE_DELAY_MS));
@@ -184,7 +184,7 @@ impl Simulation {
     }
 
     /// Returns why the replica of partition `key` on machine `at` does not count as repaired.
-    fn repair_obstacle(&self, at: usize, key: PartitionKey) -> Option<String> {
+    fn repair_problem(&self, at: usize, key: PartitionKey) -> Option<String> {
         let Some(node) = &self.machines[at].node else { return Some("the node is down".to_owned()) };
         let Some(view) = node.partitions().into_iter().find(|view| key_of(view) == key && !view.is_offline) else {
             return Some("the replica is offline".to_owned());
@@ -194,7 +194,7 @@ impl Simulation {
         }
         let image = node.metadata();
         let partition = image.topics().by_id(key.0)?.partition(key.1)?;
-        if !partition.isr.contains(&node_id(at)) || self.service_obstacle(at).is_some() {
+        if !partition.isr.contains(&node_id(at)) || self.service_problem(at).is_some() {
             return Some(format!("the replica is not in sync: {partition:?}, {view:?}"));
         }
         self.check_segments(at, &view).and_then(|()| self.match_committed_batches(&view)).err()

@@ -90,7 +90,7 @@ impl Simulation {
         self.model.event_counts.hung_disks += u64::from(disk.hangs_on(at));
         if must_fail_over && disk.hangs_on(at) {
             let when = format!("after the disk of node {} began to hang ({delay:?})", at + 1);
-            if self.expect(|world| world.failover_obstacle(at), &when).await {
+            if self.expect(|world| world.failover_problem(at), &when).await {
                 self.model.event_counts.hung_disk_failovers += 1;
             }
         }
@@ -120,7 +120,7 @@ impl Simulation {
     }
 
     /// Returns why the other nodes have not yet taken over from node `at`.
-    fn failover_obstacle(&self, at: usize) -> Option<String> {
+    fn failover_problem(&self, at: usize) -> Option<String> {
         let others = self.machines.iter().enumerate().filter(|(other, _)| *other != at);
         for (other, node) in others.filter_map(|(other, machine)| Some((other + 1, machine.node.as_ref()?))) {
             let (image, controller) = (node.metadata(), node.quorum_status().leader);

@@ -36,7 +36,7 @@ impl Simulation {
         let mut before = self.log_ends(follower, false);
         before.retain(|key, end| led.get(key).is_some_and(|leader_end| leader_end > end));
         let mut has_progressed = false;
-        let obstacle = |world: &mut Simulation| {
+        let problem = |world: &mut Simulation| {
             let (led, now) = (world.log_ends(leader, true), world.log_ends(follower, false));
             // A partition no longer counts once it is deleted, has moved or has another leader.
             before.retain(|key, _| led.contains_key(key) && now.contains_key(key));
@@ -44,7 +44,7 @@ impl Simulation {
             (!has_progressed && !before.is_empty())
                 .then(|| format!("node {} has stored nothing from node {}: {before:?}", follower + 1, leader + 1))
         };
-        self.expect(obstacle, "behind a slow link").await;
+        self.expect(problem, "behind a slow link").await;
         self.model.event_counts.slow_fetches_stored += u64::from(has_progressed);
     }
 
