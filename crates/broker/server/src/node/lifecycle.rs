@@ -11,7 +11,8 @@
 //!
 //! - No heartbeat is sent after `SHUTDOWN_APPROVED`, because an Apache Kafka controller would unfence the broker again.
 //! - A broker that has left `STARTING` never registers over another process with its ID. It halts instead, because it
-//!   would otherwise take the ID back, with outdated logs, as soon as its replacement is fenced.
+//!   would otherwise take the ID back, with outdated logs, as soon as its replacement is fenced. The quorum's only
+//!   voter is exempt.
 
 mod controller_registrar;
 mod registration_deadlines;
@@ -323,7 +324,7 @@ impl BrokerLifecycle {
                     self.start_serving();
                 }
             }
-            (_, ErrorCode::StaleBrokerEpoch) if self.broker.context.was_ever_unfenced() => self.halt_if_replaced(),
+            (_, ErrorCode::StaleBrokerEpoch) if self.can_be_replaced() => self.halt_if_replaced(),
             // The controller has no registration for this broker. During startup, it may instead have accepted a
             // delayed registration request from this broker's previous process.
             (_, ErrorCode::StaleBrokerEpoch | ErrorCode::BrokerIdNotRegistered) => {
@@ -337,6 +338,12 @@ impl BrokerLifecycle {
                 tracing::error!(?code, %reason, "the controller rejected a heartbeat");
             }
         }
+    }
+
+    /// Returns whether another process can take over this broker's ID. The quorum's only voter cannot be replaced,
+    /// because the cluster would stop with it.
+    fn can_be_replaced(&self) -> bool {
+        self.broker.context.was_ever_unfenced() && !self.broker.context.quorum.is_sole_voter()
     }
 
     /// Halts the node once the committed metadata confirms that its registration is gone. A rejected heartbeat alone

@@ -192,11 +192,12 @@ fn log_without_segments_opens_only_if_no_records_were_synced() {
     // The segment was lost, so the log's leader epochs must have been discarded too.
     let (log, _) = reopen_log(&disk, false, Offset::ZERO).unwrap();
     assert_eq!((log.log_end(), log.epochs().entries()), (Offset::ZERO, &[][..]));
-    // A malformed leader epoch checkpoint must be reported immediately, even though the log has no segments, rather
-    // than on a later startup.
+    // A malformed leader epoch checkpoint must be replaced, even though the log has no segments.
     disk.remove_file(&Path::new(PARTITION_DIR).join("00000000000000000000.log")).unwrap();
     disk.overwrite(&Path::new(PARTITION_DIR).join("leader-epoch-checkpoint"), b"0\n3\n");
-    assert!(matches!(reopen_log(&disk, false, Offset::ZERO), Err(LogError::Malformed { .. })));
+    let (mut log, _) = reopen_log(&disk, false, Offset::ZERO).unwrap();
+    sync_log(&disk, &mut log);
+    assert_eq!(crate::LeaderEpochs::load(&disk, Path::new(PARTITION_DIR)).unwrap().entries(), []);
 }
 
 #[test]
