@@ -147,8 +147,8 @@ struct LockedPartitionState {
     /// The offset up to which this log has been copied to its future log. `None` if there is no future log, or if this
     /// log was truncated below that offset. Boxed because few partitions have a future log.
     future_log_end: Option<Box<Offset>>,
-    /// The follower's progress while it is out of sync or has a problem. Boxed because most partitions have none.
-    fetch_progress: Option<Box<fetch_progress::FetchProgress>>,
+    /// Allocated on first use. See [`RareState`].
+    rare: Option<Box<RareState>>,
     /// The log start offset requested by DeleteRecords.
     requested_log_start: Offset,
     /// Whether the log's remote segments in tiered storage are known.
@@ -161,22 +161,44 @@ struct LockedPartitionState {
     awaits_remote_state: bool,
     commit_queue_status: CommitQueueStatus,
     deleted: bool,
-    /// The damage that has been found in the log. Boxed because few partitions have any.
-    damage: Option<Box<damage::DamageState>>,
     /// Requests that wait for records to be committed.
     commit_waiters: Vec<(AwaitedOffset, Arc<WakeupSignal>)>,
     /// Decides whether to delay a disk sync so that it covers more requests. Created once several requests have waited
     /// concurrently.
     commit_batching: Option<Box<CommitBatchingPolicy>>,
-    /// The progress toward `flush.messages` and `flush.ms`. Boxed because few topics set them.
-    flush_progress: Option<Box<flush_policy::FlushProgress>>,
     /// The waiters for each kind of event.
     event_waiters: Vec<(Arc<WakeupSignal>, PartitionEvent)>,
+}
+
+/// The state that most partitions do not have. One shared allocation keeps an ordinary partition small.
+#[derive(Default)]
+struct RareState {
+    /// The follower's progress while it is out of sync or has a problem.
+    fetch_progress: Option<Box<fetch_progress::FetchProgress>>,
+    /// The damage that has been found in the log.
+    damage: Option<Box<damage::DamageState>>,
+    /// The progress toward `flush.messages` and `flush.ms`.
+    flush_progress: Option<flush_policy::FlushProgress>,
     /// The coordinator that stores its state in this partition and must be notified of high watermark changes, if any.
     listener: Option<Weak<dyn HighWatermarkListener>>,
 }
 
+impl RareState {
+    fn is_empty(&self) -> bool {
+        let Self { fetch_progress, damage, flush_progress, listener } = self;
+        fetch_progress.is_none() && damage.is_none() && flush_progress.is_none() && listener.is_none()
+    }
+}
+
 impl LockedPartitionState {
+    fn rare_mut(&mut self) -> &mut RareState {
+        self.rare.get_or_insert_default()
+    }
+
+    fn listener(&self) -> Option<Weak<dyn HighWatermarkListener>> {
+        self.rare.as_ref()?.listener.clone()
+    }
+
     /// Fails if the topic was deleted. A request may still hold a reference to a deleted partition. The partition's
     /// directory has then been renamed, and a re-created topic may be using the old path.
     fn check_exists(&self) -> Result<(), ApiError> {
@@ -243,7 +265,7 @@ impl LockedPartitionState {
         }
         HighWatermarkWakeups {
             waiters: self.take_ready_waiters(),
-            listener: self.listener.clone().map(|observer| (observer, now)),
+            listener: self.listener().map(|observer| (observer, now)),
         }
     }
 
@@ -323,19 +345,16 @@ impl Partition {
             log,
             replica,
             future_log_end: None,
-            fetch_progress: None,
+            rare: None,
             requested_log_start: Offset::ZERO,
             are_remote_segments_known: false,
             has_remote_gap: false,
             awaits_remote_state: false,
             commit_queue_status: CommitQueueStatus::NotQueued,
             deleted: false,
-            damage: None,
             commit_waiters: Vec::new(),
             commit_batching: None,
-            flush_progress: None,
             event_waiters: Vec::new(),
-            listener: None,
         };
         let is_uncleanable = AtomicBool::new(false);
         Self {
@@ -375,7 +394,7 @@ impl Partition {
 
     /// Sets the high watermark listener, replacing any previous one.
     pub fn set_listener(&self, observer: Weak<dyn HighWatermarkListener>) {
-        self.lock().listener = Some(observer);
+        self.lock().rare_mut().listener = Some(observer);
     }
 
     /// Returns the offset below which records are committed.
@@ -543,7 +562,7 @@ impl Partition {
         let mut state = self.lock();
         state.log.mark_offline(error.clone());
         let woken = state.take_all_waiters();
-        let observer = state.listener.clone();
+        let observer = state.listener();
         drop(state);
         wake_all(woken);
         if let Some(observer) = observer.and_then(|observer| observer.upgrade()) {

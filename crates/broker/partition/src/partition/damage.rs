@@ -80,9 +80,17 @@ impl VerificationRequests {
 }
 
 impl LockedPartitionState {
+    fn damage(&self) -> Option<&DamageState> {
+        self.rare.as_ref()?.damage.as_deref()
+    }
+
+    fn damage_mut(&mut self) -> &mut DamageState {
+        self.rare_mut().damage.get_or_insert_default()
+    }
+
     /// Returns the corrupt batches that are still part of the log.
     fn corruptions(&mut self) -> &[Corruption] {
-        let Some(damage) = &mut self.damage else { return &[] };
+        let Some(damage) = self.rare.as_mut().and_then(|rare| rare.damage.as_mut()) else { return &[] };
         damage.corruptions.retain(|corruption| !self.deleted && self.log.has_corruption(corruption));
         damage.needs_rebuild &= !damage.corruptions.is_empty();
         &damage.corruptions
@@ -96,7 +104,7 @@ impl Partition {
         if let Some(Corruption { offset, reason, .. }) = state.corruptions().first() {
             return Some(ReplicaDamage::Corrupt { offset: *offset, reason: reason.clone() });
         }
-        state.damage.as_ref()?.rebuilding.clone().map(ReplicaDamage::Rebuilding)
+        state.damage()?.rebuilding.clone().map(ReplicaDamage::Rebuilding)
     }
 
     /// Returns the first corrupt batch of each corrupt segment.
@@ -134,7 +142,7 @@ impl Partition {
         if known.len() >= MAX_CORRUPTIONS || state.deleted || !state.log.has_corruption(corruption) {
             return false;
         }
-        state.damage.get_or_insert_default().corruptions.insert(at, corruption.clone());
+        state.damage_mut().corruptions.insert(at, corruption.clone());
         true
     }
 
@@ -148,8 +156,8 @@ impl Partition {
             return Ok(PatchOutcome::Mismatch);
         }
         let outcome = state.log.patch(corruption, fetched);
-        if let (Ok(PatchOutcome::Patched(_)), Some(damage)) = (&outcome, &mut state.damage) {
-            damage.corruptions.retain(|known| known != corruption);
+        if let Ok(PatchOutcome::Patched(_)) = &outcome {
+            state.damage_mut().corruptions.retain(|known| known != corruption);
         }
         drop(state);
         match &outcome {
@@ -169,14 +177,14 @@ impl Partition {
     /// Marks the replica to be rebuilt once the controller has removed it from the ISR. Returns false if it was already
     /// marked.
     pub(crate) fn set_needs_rebuild(&self) -> bool {
-        !std::mem::replace(&mut self.lock().damage.get_or_insert_default().needs_rebuild, true)
+        !std::mem::replace(&mut self.lock().damage_mut().needs_rebuild, true)
     }
 
     /// Returns whether the replica is waiting to be rebuilt and has not yet fetched in leader epoch `epoch`.
     pub(crate) fn needs_rebuild_before(&self, epoch: LeaderEpoch) -> bool {
         let mut state = self.lock();
         !state.corruptions().is_empty()
-            && state.damage.as_ref().is_some_and(|damage| damage.needs_rebuild)
+            && state.damage().is_some_and(|damage| damage.needs_rebuild)
             && state.replica.leader_and_epoch().1 < epoch
     }
 
@@ -187,7 +195,7 @@ impl Partition {
 
     /// Sets the reason why the replica is being rebuilt, or clears it.
     pub(crate) fn set_rebuilding(&self, reason: Option<String>) {
-        self.lock().damage.get_or_insert_default().rebuilding = reason;
+        self.lock().damage_mut().rebuilding = reason;
     }
 
     /// Returns whether the log has, or had before retention deleted it, the record of `epoch` just below offset `end`.

@@ -95,16 +95,23 @@ impl FetchProgress {
 impl LockedPartitionState {
     /// Starts, restarts or stops tracking after the leader or the ISR has changed.
     pub(super) fn update_fetch_progress(&mut self, now: MonotonicTime, has_new_leader: bool) {
-        let before = self.fetch_progress.take();
+        let before = self.take_fetch_progress().filter(|_| !has_new_leader);
         if self.replica.is_leader() {
             return;
         }
-        self.fetch_progress = before.filter(|_| !has_new_leader);
-        if self.replica.is_in_isr() {
-            self.fetch_progress.take_if(|progress| progress.problem.is_none());
-        } else {
-            self.fetch_progress.get_or_insert_with(|| FetchProgress::new(now));
+        let progress = match self.replica.is_in_isr() {
+            true => before.filter(|progress| progress.problem.is_some()),
+            false => before.or_else(|| Some(FetchProgress::new(now))),
+        };
+        if progress.is_some() {
+            self.rare_mut().fetch_progress = progress;
         }
+    }
+
+    fn take_fetch_progress(&mut self) -> Option<Box<FetchProgress>> {
+        let progress = self.rare.as_mut()?.fetch_progress.take();
+        self.rare.take_if(|rare| rare.is_empty());
+        progress
     }
 }
 
@@ -114,8 +121,8 @@ impl Partition {
         let mut state = self.lock();
         let lag_records = leader_high_watermark.0.saturating_sub(state.log.log_end().0).max(0);
         if lag_records == 0 && state.replica.is_in_isr() {
-            state.fetch_progress = None;
-        } else if let Some(progress) = &mut state.fetch_progress {
+            state.take_fetch_progress();
+        } else if let Some(progress) = state.rare.as_mut().and_then(|rare| rare.fetch_progress.as_mut()) {
             progress.on_success(now, appended_bytes, lag_records);
         }
     }
@@ -133,13 +140,17 @@ impl Partition {
     ) -> bool {
         let mut state = self.lock();
         state.replica.leader_and_epoch().0 == leader
-            && state.fetch_progress.get_or_insert_with(|| FetchProgress::new(now)).on_problem(now, cause, detail)
+            && state
+                .rare_mut()
+                .fetch_progress
+                .get_or_insert_with(|| FetchProgress::new(now))
+                .on_problem(now, cause, detail)
     }
 
     /// Returns the follower's state and progress, or `None` if this replica is the leader or is in sync and has no
     /// problem. The state reflects only the fetches, and not throttles, disk space or damage to this log.
     pub fn fetch_status(&self, now: MonotonicTime) -> Option<ReplicaStatus> {
-        self.lock().fetch_progress.as_ref().map(|progress| progress.status(now))
+        self.lock().rare.as_ref()?.fetch_progress.as_ref().map(|progress| progress.status(now))
     }
 }
 

@@ -26,7 +26,7 @@ impl Partition {
         }
         let Some(policy) = self.config.load().flush else { return };
         let (dir, member) = (self.dir_context.load(), || Arc::clone(self) as Arc<dyn GroupCommitMember>);
-        let progress = state.flush_progress.get_or_insert_default();
+        let progress = state.rare_mut().flush_progress.get_or_insert_default();
         progress.records += records;
         if progress.records >= policy.messages {
             progress.records = 0;
