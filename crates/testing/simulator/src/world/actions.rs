@@ -57,11 +57,7 @@ pub(super) enum NodeTask {
 
 impl Simulation {
     pub(super) fn choose_action(&mut self) -> Option<Action> {
-        // The scheduler's delays are a fault of their own: they can keep a quorum with observers from holding a leader.
-        // While the other faults are paused, such a cluster therefore gets more steps per millisecond.
-        let has_observers = self.options.broker_only_nodes > 0;
-        let time_weight = if self.episodes.is_isolated && has_observers { 3 } else { 8 };
-        let mut actions: Vec<(u64, Action)> = vec![(time_weight, Action::AdvanceTime)];
+        let mut actions: Vec<(u64, Action)> = vec![(8, Action::AdvanceTime)];
         let down = (0..self.machines.len()).filter(|at| self.machines[*at].node.is_none());
         actions.extend(down.map(|at| (2, Action::Start(at))));
         actions.extend(self.application.as_ref().map(|_| (20, Action::Application)));
