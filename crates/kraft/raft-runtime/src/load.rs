@@ -439,12 +439,16 @@ fn local_voter(config: &NodeConfig, directory_id: Uuid) -> Voter {
 
 /// Returns the Raft timeouts from the node configuration. Timeouts that have no Kafka config keep their defaults.
 fn raft_timeouts(config: &NodeConfig) -> QuorumTimeouts {
+    let (defaults, fetch_timeout) =
+        (QuorumTimeouts::default(), duration_config(config, "controller.quorum.fetch.timeout.ms"));
     QuorumTimeouts {
         election_timeout: duration_config(config, "controller.quorum.election.timeout.ms"),
-        fetch_timeout: duration_config(config, "controller.quorum.fetch.timeout.ms"),
+        fetch_timeout,
+        // An idle leader must respond well within the fetch timeout, or its followers start an election.
+        fetch_wait: defaults.fetch_wait.min(fetch_timeout / 4),
         fetch_request_timeout: duration_config(config, "controller.quorum.request.timeout.ms"),
         retry_backoff: duration_config(config, "controller.quorum.retry.backoff.ms").max(Duration::from_millis(1)),
-        ..QuorumTimeouts::default()
+        ..defaults
     }
 }
 
@@ -572,5 +576,7 @@ mod tests {
         let set = read("controller.quorum.election.timeout.ms=1500\ncontroller.quorum.fetch.timeout.ms=7000");
         assert_eq!(set.election_timeout, Duration::from_millis(1_500));
         assert_eq!(set.fetch_timeout, Duration::from_millis(7_000));
+        assert_eq!(set.fetch_wait, Duration::from_millis(500));
+        assert_eq!(read("controller.quorum.fetch.timeout.ms=400").fetch_wait, Duration::from_millis(100));
     }
 }
