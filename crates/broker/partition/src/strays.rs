@@ -70,7 +70,7 @@ impl StrayReplicas {
     }
 }
 
-/// What to do with a stray directory, and the reason to log.
+/// The action for a stray directory, with the reason to log.
 #[derive(Clone, Copy)]
 enum StrayAction {
     Delete(&'static str),

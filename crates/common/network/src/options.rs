@@ -39,7 +39,7 @@ pub struct ListenerOptions {
     pub send_buffer_bytes: Option<usize>,
     /// Connection counts and limits, shared by the listeners of a node.
     pub quotas: Arc<ConnectionQuotas>,
-    /// Who connects to the listener.
+    /// The listener's role, which determines its connection limits.
     pub role: ListenerRole,
     /// The number of the process's file descriptors that log segments may use, and that connections must leave free.
     pub segment_descriptors: usize,

@@ -22,7 +22,7 @@ const MAX_TRACKED_IPS: usize = 50_000;
 /// broker opens one connection for each kind of request.
 const EXTRA_CONNECTIONS_PER_BROKER: usize = 16;
 
-/// Who connects to a listener, which determines how its connections are limited (KIP-402).
+/// The kind of peers that a listener serves, which determines how its connections are limited (KIP-402).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ListenerRole {
     /// Only clients connect. At `max.connections`, new connections wait.

@@ -9,7 +9,8 @@ use crate::wire::Reader;
 /// The maximum number of characters of [`ReplicaStatus::detail`] that are encoded.
 const MAX_DETAIL_CHARS: usize = 256;
 
-/// What a follower is doing, or what prevents it from replicating. A leader is `CaughtUp` unless its log is damaged.
+/// A follower's replication state, or the reason it cannot replicate.
+/// A leader is `CaughtUp` unless its log is damaged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(u8)]
 pub enum ReplicaCondition {
@@ -100,7 +101,7 @@ pub struct ReplicaProgress {
 /// A replica's state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReplicaStatus {
-    /// What the replica is doing.
+    /// The replica's replication state.
     pub state: ReplicaCondition,
     /// The follower's lag and rate.
     pub progress: ReplicaProgress,

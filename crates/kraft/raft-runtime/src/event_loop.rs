@@ -345,7 +345,7 @@ impl MetadataQuorum {
         transport.send(&address, outbound, Box::new(on_response));
     }
 
-    /// Returns a callback that tells the Raft state machine that a response from `from` is still arriving.
+    /// Returns a callback that notifies the Raft state machine that a response from `from` is still arriving.
     fn progress_callback(&self, from: NodeId) -> ProgressCallback {
         let me = self.weak_self.clone();
         ProgressCallback::new(move || {

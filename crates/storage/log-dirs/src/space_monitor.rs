@@ -11,7 +11,7 @@ const EMERGENCY_BYTES_MAX: u64 = 8 << 20;
 /// say that space is available again, which the process-wide log limiter ignores.
 const FULL_LOG_INTERVAL_MS: i64 = 10_000;
 
-/// What has been logged and allocated for one log directory.
+/// The logging and allocation state of one log directory.
 #[derive(Default)]
 pub(crate) struct SpaceMonitor {
     /// Whether the last message said that the disk is full.

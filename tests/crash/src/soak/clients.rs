@@ -32,7 +32,7 @@ use std::process::Command;
 /// The suffix of a non-transactional writer's name.
 pub(super) const PLAIN_WRITER_SUFFIX: &str = "-plain";
 
-/// What one client process has reported.
+/// The writes, reads and errors that one client process has reported.
 #[derive(Debug, Default)]
 pub(super) struct Journal {
     /// The outcome of each write, by ID.

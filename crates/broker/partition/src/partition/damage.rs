@@ -13,14 +13,14 @@ const MAX_CORRUPTIONS: usize = 64;
 /// The maximum number of pending verification requests per log directory.
 const MAX_VERIFICATION_REQUESTS: usize = 256;
 
-/// What is wrong with a replica.
+/// The kind of damage that a replica has.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ReplicaDamage {
     /// A batch is corrupt, and no other replica has provided an intact copy yet. The rest of the log is served.
     Corrupt {
         /// The first offset that may be affected.
         offset: Offset,
-        /// What is wrong.
+        /// A description of the corruption.
         reason: String,
     },
     /// The log failed to open, for the given reason. It is replaced once another replica is the leader.

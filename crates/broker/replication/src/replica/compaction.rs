@@ -38,7 +38,7 @@ impl LeaderCompactionState {
     }
 }
 
-/// What the follower of a compacted partition has learned in the current leader epoch.
+/// A follower's compaction state for the current leader epoch.
 #[derive(Clone, Debug, Default)]
 pub(super) struct FollowerCompactionState {
     /// The leader's last report and the time of its arrival. `None` if the leader sends none, like a Kafka broker.

@@ -22,7 +22,7 @@ pub(super) enum Presence {
     Offline,
 }
 
-/// What the controller knows about one replica.
+/// The controller's view of one replica.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct ReplicaState<'r> {
     pub(super) node: NodeId,

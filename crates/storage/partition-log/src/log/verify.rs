@@ -32,7 +32,7 @@ pub struct Corruption {
     pub position: u64,
     /// The first offset that may be affected.
     pub offset: Offset,
-    /// What is wrong.
+    /// A description of the corruption.
     pub reason: String,
     /// The segment's size if it was closed when the scan started. Compaction changes the size.
     closed_size: Option<u64>,

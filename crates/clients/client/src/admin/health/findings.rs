@@ -18,7 +18,7 @@ const MIN_REPORTED_IDLE_MS: i64 = 5_000;
 pub struct HealthFinding {
     /// How serious the problems are.
     pub severity: HealthSeverity,
-    /// What is affected, such as `broker 3`, `rides-0` or `12 partitions`.
+    /// The affected resource, such as `broker 3`, `rides-0` or `12 partitions`.
     pub subject: String,
     /// A description of the problem. Appending it to `subject` gives a complete sentence.
     pub reason: String,

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The replicas that one broker has, by topic and partition. A status is `None` if the broker does not report it.
 pub(super) type ReplicaStatuses = BTreeMap<String, BTreeMap<i32, Option<ReplicaStatus>>>;
 
-/// What is known about the cluster besides the partitions' metadata.
+/// The cluster state that a diagnosis needs in addition to the partition metadata.
 #[derive(Default)]
 pub(super) struct ClusterFacts {
     /// The unfenced brokers.
