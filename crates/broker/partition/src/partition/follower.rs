@@ -162,13 +162,15 @@ impl Partition {
         update_replica: impl FnOnce(&mut replication::Replica, Offset),
     ) -> Result<(), ApiError> {
         if let Err(error) = done {
-            drop(state);
             let error = match error {
                 LogError::Disk(error) => error,
-                other => {
-                    DiskError::context("cut", self.tp.to_string().as_ref())(std::io::Error::other(other.to_string()))
-                }
+                other => DiskError::context("truncate", self.tp.to_string().as_ref())(std::io::Error::other(
+                    other.to_string(),
+                )),
             };
+            // A partly truncated log is inconsistent and may have no segment, so nothing may use it again.
+            state.log.mark_offline(error.clone());
+            drop(state);
             self.dir_context.load().committer.report_failure(&error);
             return Err(offline_error(&error));
         }

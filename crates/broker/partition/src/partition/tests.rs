@@ -97,6 +97,24 @@ fn failed_append_takes_all_partitions_in_log_dir_offline() {
     }
 }
 
+/// Regression test for a bug found by the simulator. A partly truncated log stayed online until the next group commit.
+#[test]
+fn failed_truncation_takes_the_log_offline_immediately() {
+    for operations in 0.. {
+        let disk = FaultyMemDisk::new(1);
+        disk.create_dir(Path::new("/d")).unwrap();
+        let partition = new_leader_partition(&disk, &Arc::new(Committer::new(Arc::new(ManualClock::default()))), 0);
+        partition.append_internal(&sample_batch(), Timestamp(0)).unwrap();
+        elect_leader(&partition, 2, 1, (2, 2));
+        disk.fail_after_operations(Some(operations));
+        if partition.truncate_fully_and_start_at(LeaderEpoch(1), Offset(100)).is_ok() {
+            return assert!(operations > 1);
+        }
+        assert_eq!(partition.fetch_position(), None, "after {operations} operations");
+        assert!(partition.view(types::Uuid::ZERO).is_offline);
+    }
+}
+
 #[test]
 fn records_of_failed_sync_never_become_visible() {
     let disk = FaultyMemDisk::new(1);
