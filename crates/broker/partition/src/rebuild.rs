@@ -31,6 +31,9 @@ pub(crate) struct DamagedReplicas {
     corruption_found: Notify,
     /// The error of each log that failed to open.
     open_errors: Mutex<BTreeMap<TopicPartition, LogError>>,
+    /// The unopened logs that were the only eligible leader of their partition. Their last records may exist nowhere
+    /// else, and may be newer than the checkpoints.
+    sole_copies: Mutex<BTreeSet<TopicPartition>>,
     rebuilds: Mutex<BTreeMap<PartitionKey, Rebuild>>,
     /// The partitions that the checkpoint files list but that have no directory, with the offset up to which they had
     /// records. Empty once startup has finished.
@@ -304,12 +307,18 @@ impl PartitionRegistry {
             let error = self.damaged.open_errors.lock().get(&tp).cloned();
             let Some((registration, error)) = registration.zip(error) else { continue };
             if !self.can_recreate_replica(registration) {
+                let mut eligible =
+                    [&registration.isr, &registration.elr, &registration.last_known_elr].into_iter().flatten();
+                if eligible.next() == Some(&self.node) && eligible.all(|node| *node == self.node) {
+                    self.damaged.sole_copies.lock().insert(tp);
+                }
                 self.report_unopened_log(key, registration, found.high_watermark, &error);
                 continue;
             }
             let (dir, end) = (&self.dirs[found.dir].dir, found.high_watermark.max(found.recovery_point));
             let epochs = LeaderEpochs::load(dir.disk().as_ref(), &dir.partition_dir(&tp).path()).unwrap_or_default();
-            let known_end = epochs.epoch_for_offset(end.plus(-1)).map(|epoch| (epoch, end));
+            let was_sole_copy = self.damaged.sole_copies.lock().remove(&tp);
+            let known_end = epochs.epoch_for_offset(end.plus(-1)).filter(|_| !was_sole_copy).map(|epoch| (epoch, end));
             self.failed_to_open.lock().remove(&tp);
             self.damaged.open_errors.lock().remove(&tp);
             if self.quarantine(key, &tp, found.dir, known_end, error.to_string()) {

@@ -79,6 +79,22 @@ async fn damaged_last_leader_is_repaired_after_all_replicas_stop() {
     }
 }
 
+/// Regression test: the quarantined log was deleted, although its last records were on no other replica.
+#[tokio::test]
+async fn unreadable_log_of_the_only_in_sync_replica_is_kept() {
+    let mut cluster = Cluster::start_with("sole-copy", 3, 1, &[("thalweg.metrics.listen", "127.0.0.1:0")]);
+    cluster.wait_ready().await;
+    create_filled_topic(&cluster, "t", &[2, 3]).await;
+    cluster.stop(3).await;
+    cluster.stop(2).await;
+    std::fs::write(cluster.log_dir(2).join("t-0/partition.metadata"), "rot").expect("the file is writable");
+    cluster.start_node(2);
+    cluster.start_node(3);
+    let is_reported = async || cluster.scrape_all_metrics().await.contains("\nthalweg_stray_replicas 1\n");
+    wait_until("the quarantined log is kept as a stray replica", is_reported).await;
+    cluster.wait_in_sync("t", 2).await;
+}
+
 /// Regression test: a new replica stopped for good at a batch that was corrupt on the leader.
 #[tokio::test]
 async fn leader_repairs_a_batch_that_a_follower_cannot_replicate() {
