@@ -4,8 +4,9 @@
 //!
 //! The absence of a topic from the metadata therefore proves nothing. A directory is handled in one of three ways:
 //!
-//! - It is deleted if this node has replayed the record that deletes its topic ID. An assignment to other brokers is no
-//!   such proof, because restored metadata may predate the move of the partition to this node.
+//! - It is deleted if this node has replayed the record that deletes its topic ID, or a record that removes this replica
+//!   after the last leader epoch in the directory. An assignment to other brokers is no such proof by itself, because
+//!   restored metadata may predate the move of the partition to this node.
 //! - It is renamed to `TOPIC-N.ID-stray`, as in Kafka, and kept indefinitely if the metadata looks wrong: it knows none
 //!   of the topics on this node, or it has an older leader epoch than the directory.
 //! - Otherwise it is renamed in the same way, and deleted after `thalweg.stray.replica.retention.ms`.
@@ -24,7 +25,7 @@ use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
-use types::{Timestamp, TopicPartition, Uuid};
+use types::{LeaderEpoch, Timestamp, TopicPartition, Uuid};
 
 /// A stray directory that contains a file with this name is never deleted.
 const KEEP_FILE: &str = "thalweg.keep";
@@ -40,12 +41,21 @@ pub(crate) struct StrayReplicas {
     dirs: Mutex<BTreeMap<PathBuf, (usize, bool)>>,
     /// Whether `dirs` has entries that [`PartitionRegistry::expire_strays`] has not seen yet.
     has_unchecked: AtomicBool,
-    /// The topics whose deletion records this node has replayed. `None` once startup is complete.
-    deleted_topics: Mutex<Option<BTreeSet<Uuid>>>,
+    /// The removals that this node has replayed. `None` once startup is complete.
+    removals: Mutex<Option<ReplayedRemovals>>,
     /// Whether the first metadata knew at least one of the topics found on disk, or none was found.
     is_metadata_familiar: OnceLock<bool>,
     /// Held while a metadata change is applied, so that a directory is not retired while its log is being opened.
     pub(crate) metadata_lock: Mutex<()>,
+}
+
+/// The metadata records that make directories on this node obsolete.
+#[derive(Default)]
+struct ReplayedRemovals {
+    /// The IDs of the deleted topics.
+    topics: BTreeSet<Uuid>,
+    /// The partitions that were moved off this node, each with the last leader epoch in which it was assigned here.
+    replicas: BTreeMap<(Uuid, i32), LeaderEpoch>,
 }
 
 impl StrayReplicas {
@@ -53,7 +63,7 @@ impl StrayReplicas {
         Self {
             has_unchecked: AtomicBool::new(!dirs.is_empty()),
             dirs: Mutex::new(dirs.into_iter().map(|(path, dir)| (path, (dir, false))).collect()),
-            deleted_topics: Mutex::new(Some(BTreeSet::new())),
+            removals: Mutex::new(Some(ReplayedRemovals::default())),
             is_metadata_familiar: OnceLock::new(),
             metadata_lock: Mutex::new(()),
         }
@@ -66,7 +76,11 @@ impl StrayReplicas {
     }
 
     fn is_deleted(&self, topic: Uuid) -> bool {
-        self.deleted_topics.lock().as_ref().is_some_and(|deleted| deleted.contains(&topic))
+        self.removals.lock().as_ref().is_some_and(|removals| removals.topics.contains(&topic))
+    }
+
+    fn last_assigned_epoch(&self, partition: (Uuid, i32)) -> Option<LeaderEpoch> {
+        self.removals.lock().as_ref()?.replicas.get(&partition).copied()
     }
 }
 
@@ -97,8 +111,10 @@ struct RenamedStray {
 impl PartitionRegistry {
     /// Records what a metadata change proves about the directories found at startup. Call this before applying it.
     pub(crate) fn record_stray_evidence(&self, image: &MetadataImage, changes: &MetadataChanges) {
-        if let Some(deleted) = self.strays.deleted_topics.lock().as_mut() {
-            deleted.extend(&changes.removed_topics);
+        if let Some(removals) = self.strays.removals.lock().as_mut() {
+            removals.topics.extend(&changes.removed_topics);
+            let local = changes.removed_replicas.iter().filter(|((node, ..), _)| *node == self.node);
+            removals.replicas.extend(local.map(|((_, id, index), epoch)| ((*id, *index), *epoch)));
         }
         self.strays.is_metadata_familiar.get_or_init(|| {
             let found = self.found_dirs.lock();
@@ -136,7 +152,7 @@ impl PartitionRegistry {
                 Err(error) => tracing::error!(%error, "failed to rename a stray partition directory"),
             }
         }
-        *self.strays.deleted_topics.lock() = None;
+        *self.strays.removals.lock() = None;
     }
 
     /// Retires a directory that has the name of partition `tp` but belongs to an earlier topic.
@@ -172,8 +188,10 @@ impl PartitionRegistry {
         }
         let partition = image.zip(id).and_then(|(image, id)| image.topics().by_id(id)?.partition(tp.partition.0));
         let Some(partition) = partition else { return StrayAction::DeleteAfterRetention };
+        let last_assigned = id.and_then(|id| self.strays.last_assigned_epoch((id, tp.partition.0)));
         match LeaderEpochs::load(self.dirs[dir].dir.disk().as_ref(), path).map(|epochs| epochs.latest()) {
             Ok(last) if last > Some(partition.leader_epoch) => StrayAction::Keep("it is newer than the metadata"),
+            Ok(last) if last_assigned.is_some() && last <= last_assigned => StrayAction::Delete("it was reassigned"),
             Ok(_) | Err(_) => StrayAction::DeleteAfterRetention,
         }
     }

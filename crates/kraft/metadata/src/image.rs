@@ -422,6 +422,11 @@ impl MetadataImage {
                 *target = nodes(ids);
             }
         };
+        if let Some(kept) = &r.replicas {
+            let removed = partition.replicas.iter().filter(|node| !kept.contains(&node.0));
+            let entry = |node: &NodeId| ((*node, r.topic_id, r.partition_id), partition.leader_epoch);
+            changes.removed_replicas.extend(removed.map(entry));
+        }
         set(&mut partition.isr, &r.isr);
         set(&mut partition.replicas, &r.replicas);
         set(&mut partition.removing, &r.removing_replicas);

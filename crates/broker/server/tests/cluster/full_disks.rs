@@ -64,7 +64,7 @@ async fn follower_on_a_full_disk_leaves_the_isr_still_deletes_records_and_resume
 
 #[tokio::test]
 async fn replica_that_was_moved_away_while_its_node_was_down_is_deleted() {
-    let mut cluster = Cluster::start_with("moved-away", 3, 1, &[("thalweg.stray.replica.retention.ms", "0")]);
+    let mut cluster = Cluster::start_with("moved-away", 3, 1, &[]);
     cluster.wait_ready().await;
     let admin = Admin::new(connect_client(&cluster).await);
     let assignments = BTreeMap::from([(0, vec![1, 3])]);

@@ -2,8 +2,8 @@
 
 use crate::image::MetadataImage;
 use crate::topics::TopicImage;
-use std::collections::BTreeSet;
-use types::{NodeId, Uuid};
+use std::collections::{BTreeMap, BTreeSet};
+use types::{LeaderEpoch, NodeId, Uuid};
 
 /// Identifies what changed. The new values are in the image.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -13,6 +13,9 @@ pub struct MetadataChanges {
     /// The topics among `topics` whose deletion record was applied. Excludes topics that are merely absent from a
     /// snapshot.
     pub removed_topics: BTreeSet<Uuid>,
+    /// The replicas (broker, topic ID and partition index) that an applied record removed from their partition, each
+    /// with the last leader epoch in which it was assigned.
+    pub removed_replicas: BTreeMap<(NodeId, Uuid, i32), LeaderEpoch>,
     /// Resources whose configs changed: type and name.
     pub configs: BTreeSet<(i8, String)>,
     /// Brokers that were registered, changed or removed.
@@ -65,6 +68,7 @@ impl MetadataChanges {
     pub fn extend(&mut self, later: MetadataChanges) {
         self.topics.extend(later.topics);
         self.removed_topics.extend(later.removed_topics);
+        self.removed_replicas.extend(later.removed_replicas);
         self.configs.extend(later.configs);
         self.brokers.extend(later.brokers);
         self.features |= later.features;
