@@ -26,7 +26,7 @@ use crate::model::{EventCounts, ExpectedStateModel, PartitionKey};
 use crate::negative_controls::InjectedBug;
 use crate::options::{Options, REPLICA_MOVER_CLIENT_INDEX, RngSubsystem, SHARE_CLIENTS, instance_rng, subsystem_rng};
 use crate::trace::Trace;
-use observations::{NodeObservation, NodeObservations};
+use observations::{AffectedNodes, NodeObservation, NodeObservations};
 use remote_storage::FaultyMemStore;
 use server::TieredStorageDeps;
 use std::collections::BTreeMap;
@@ -292,13 +292,15 @@ impl Simulation {
         let is_slow = self.is_cluster() || self.options.streams;
         let steps_per_fault =
             if is_slow { CLUSTER_STEPS_PER_FAULT[self.options.seed as usize % 4] } else { STEPS_PER_FAULT };
+        let mut affected = AffectedNodes::All;
         if self.may_inject_faults() && self.scheduler_rng.below(steps_per_fault) == 0 {
             self.inject_random_fault().await;
         } else if let Some(action) = self.choose_action() {
+            affected = action.affected_nodes();
             self.execute_action(action).await;
         }
         self.poll_peer_network();
-        self.check_invariants();
+        self.check_invariants(affected);
     }
 
     /// Advances simulated time, usually by a small amount. Cluster runs rarely use large jumps, because a large jump
@@ -320,14 +322,14 @@ impl Simulation {
     }
 
     /// Applies any power loss that occurred during the step, then checks the invariants of the running nodes.
-    fn check_invariants(&mut self) {
+    fn check_invariants(&mut self, affected: AffectedNodes) {
         for at in 0..self.machines.len() {
             if let Some(left) = self.machines[at].disk.take_crashed_disk() {
                 self.trace.record("power loss during step", [at as i64, 0, 0, 0]);
                 self.inject_power_loss(at, left);
             }
         }
-        let is_due = self.observations.refresh(&self.machines);
+        let is_due = self.observations.refresh(&self.machines, affected);
         (0..self.machines.len()).for_each(|at| self.check_node(at, is_due));
         if self.is_cluster() && is_due {
             self.model.check_acked_durability();

@@ -1,11 +1,11 @@
 //! The actions that the scheduler chooses from, and their execution.
 
-use super::{MAX_ABANDONED_CONNECTIONS, Simulation};
+use super::{AffectedNodes, MAX_ABANDONED_CONNECTIONS, Simulation};
 use crate::client_connections::ClientConnections;
 use crate::clients::{Client, SimClientContext};
 use crate::connection::SimConnection;
-use crate::machine::GroupCommitStage;
 use crate::machine::peers::NetworkStep;
+use crate::machine::{GroupCommitStage, Machine};
 use crate::options::REPLICA_MOVER_CLIENT_INDEX;
 use types::Clock;
 
@@ -40,6 +40,22 @@ pub(super) enum Action {
     Application,
 }
 
+impl Action {
+    pub(super) fn affected_nodes(self) -> AffectedNodes {
+        match self {
+            Action::RunClient(_) | Action::ReceiveResponse(_) | Action::AdvanceTime => AffectedNodes::None,
+            Action::DeliverRequest { node: node_index, .. }
+            | Action::AdvanceResponse { node_index, .. }
+            | Action::Commit { node_index, .. }
+            | Action::NodeTask { node_index, .. } => AffectedNodes::One(node_index),
+            Action::Network(NetworkStep::DeliverRequest((.., port)) | NetworkStep::AdvanceResponse((.., port))) => {
+                AffectedNodes::One(Machine::index_for_port(port))
+            }
+            _ => AffectedNodes::All,
+        }
+    }
+}
+
 /// A node thread that the simulator can schedule. The disk sync threads are not listed here, because each of their
 /// group commits (shared fsyncs) is scheduled as three separate stages.
 #[derive(Clone, Copy, Debug)]
@@ -57,7 +73,8 @@ pub(super) enum NodeTask {
 
 impl Simulation {
     pub(super) fn choose_action(&mut self) -> Option<Action> {
-        let mut actions: Vec<(u64, Action)> = vec![(8, Action::AdvanceTime)];
+        let mut actions: Vec<(u64, Action)> = Vec::with_capacity(96);
+        actions.push((8, Action::AdvanceTime));
         let down = (0..self.machines.len()).filter(|at| self.machines[*at].node.is_none());
         actions.extend(down.map(|at| (2, Action::Start(at))));
         actions.extend(self.application.as_ref().map(|_| (20, Action::Application)));

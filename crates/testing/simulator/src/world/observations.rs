@@ -22,6 +22,14 @@ pub(super) struct NodeObservation {
     disk_operations: u64,
 }
 
+/// The nodes whose code a step may have run.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum AffectedNodes {
+    None,
+    One(usize),
+    All,
+}
+
 /// The observed state of all machines, with `None` where no node is running.
 pub(super) struct NodeObservations {
     by_machine: Vec<Option<NodeObservation>>,
@@ -43,9 +51,15 @@ impl NodeObservations {
         self.remaining_check_passes = CHECK_PASSES_PER_CHANGE;
     }
 
-    /// Refreshes the state of all machines after a step, and returns whether the cross-node checks are due.
-    pub(super) fn refresh(&mut self, machines: &[Machine]) -> bool {
+    /// Refreshes the state of the machines that a step may have changed, and returns whether the cross-node checks are
+    /// due.
+    pub(super) fn refresh(&mut self, machines: &[Machine], affected: AffectedNodes) -> bool {
         for (at, machine) in machines.iter().enumerate() {
+            let is_affected = affected == AffectedNodes::All || affected == AffectedNodes::One(at);
+            if !is_affected && self.by_machine[at].as_ref().is_some_and(|known| known.has_same_image_and_disk(machine))
+            {
+                continue;
+            }
             let before = self.by_machine[at].take();
             self.by_machine[at] = NodeObservation::from_machine(machine, before.as_ref());
             if self.by_machine[at] != before {
@@ -61,19 +75,23 @@ impl NodeObservations {
 impl NodeObservation {
     fn from_machine(machine: &Machine, before: Option<&NodeObservation>) -> Option<NodeObservation> {
         let node = machine.node.as_ref()?;
-        let (image, disk_operations) = (node.metadata(), machine.disk.operation_count());
-        // If the metadata image is the same object as before, the node has not restarted. It therefore still has the
-        // same disk, and its disk operation count can be compared with the previous count.
-        let same =
-            before.filter(|before| Arc::ptr_eq(&before.image, &image) && before.disk_operations == disk_operations);
+        let same = before.filter(|before| before.has_same_image_and_disk(machine));
         let snapshot_end = same.map_or_else(|| machine.snapshot_end(), |before| before.snapshot_end);
         Some(NodeObservation {
             partition_views: node.partitions(),
             quorum: node.quorum_status(),
             snapshot_end,
-            image,
-            disk_operations,
+            image: node.metadata(),
+            disk_operations: machine.disk.operation_count(),
         })
+    }
+
+    /// Returns whether the node has neither restarted, published metadata nor used its disk since this observation.
+    fn has_same_image_and_disk(&self, machine: &Machine) -> bool {
+        // If the metadata image is the same object as before, the node has not restarted. It therefore still has the
+        // same disk, and its disk operation count can be compared with the previous count.
+        machine.node.as_ref().is_some_and(|node| Arc::ptr_eq(&self.image, &node.metadata()))
+            && self.disk_operations == machine.disk.operation_count()
     }
 }
 

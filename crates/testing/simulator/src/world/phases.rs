@@ -264,7 +264,7 @@ impl Simulation {
             }
         }
         (0..self.machines.len()).for_each(|at| self.start_node(at));
-        self.check_invariants();
+        self.check_invariants(super::AffectedNodes::All);
         if self.is_cluster() {
             self.drain_clients().await;
         }

@@ -64,10 +64,10 @@ impl Simulation {
                 self.advance_by(ITERATION_MS).await;
                 // The quorum's invariants compare consecutive states, so they must see every iteration.
                 if self.is_cluster() {
-                    self.check_invariants();
+                    self.check_invariants(super::AffectedNodes::All);
                 }
             }
-            self.check_invariants();
+            self.check_invariants(super::AffectedNodes::All);
             if self.is_finished() {
                 return;
             }
