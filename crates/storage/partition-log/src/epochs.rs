@@ -93,6 +93,17 @@ impl LeaderEpochs {
         true
     }
 
+    /// Like [`LeaderEpochs::assign`], for an epoch from a batch header, which the CRC does not cover. A corrupt epoch
+    /// never leaves a batch without an entry, so the scrubber can find the mismatch.
+    pub(crate) fn assign_unverified(&mut self, epoch: LeaderEpoch, start: Offset) {
+        let first_start = self.entries.first().map(|first| first.start);
+        let is_invalid = epoch < LeaderEpoch::NONE && first_start.is_none();
+        self.assign(if is_invalid { LeaderEpoch(0) } else { epoch }, start);
+        if let Some((first, before)) = self.entries.first_mut().zip(first_start) {
+            first.start = first.start.min(before);
+        }
+    }
+
     /// Returns all entries, oldest first.
     #[must_use]
     pub fn entries(&self) -> &[EpochEntry] {

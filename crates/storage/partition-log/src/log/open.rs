@@ -117,6 +117,10 @@ impl Log {
         log.load_segments(&files, options.had_clean_shutdown, &mut tally)?;
         let untrusted_from = if options.had_clean_shutdown { None } else { Some(log.recover(&files, &mut tally)?) };
         log.find_end_or_rebuild_indexes(&mut tally)?;
+        if options.had_clean_shutdown && (Offset(1)..log.log_end).contains(&options.recovery_point) {
+            // The log seems to have grown since it was closed. A scan fails if the last base offset is corrupt.
+            log.rebuild_indexes(log.segments.len() - 1, &mut tally)?;
+        }
         if options.had_clean_shutdown && log.log_end < options.recovery_point {
             let last = log.segments.last().expect("a log should have at least one segment");
             let reason =

@@ -265,12 +265,8 @@ impl Log {
         // Measure the file again. If the sync after a truncation failed, dropping the cache may have restored the old,
         // longer length.
         segment.size = segment.size.max(file.len().map_err(DiskError::context("measure", &log_path))?);
-        let size = segment.size;
-        let as_found = if self.config.disabled_checks.skip_index_rebuild.is_active() {
-            Some(self.load_unverified_indexes(base)?)
-        } else {
-            None
-        };
+        let (size, skips_rebuild) = (segment.size, self.config.disabled_checks.skip_index_rebuild.is_active());
+        let as_found = skips_rebuild.then(|| self.load_unverified_indexes(base)).transpose()?;
         if position == 0 {
             for suffix in ["index", "timeindex"] {
                 let file = self.partition_dir.segment_file_path(base, suffix);
@@ -289,7 +285,14 @@ impl Log {
             };
             // Check the batch's base offset against the expected offset. The CRC does not cover the base offset, so
             // this is the only way to detect that it is corrupt.
-            if !self.is_valid_next_batch(at, &segment, next_offset, &header) {
+            let after = position + header.size as u64;
+            let next_base = || match after < size {
+                true => window.read_batch(file.as_ref(), &log_path, after, size).ok().map(|next| next.base_offset),
+                false => self.segments.get(at + 1).map(|next| next.base),
+            };
+            if !self.is_valid_next_batch(at, &segment, next_offset, &header)
+                || self.is_false_gap(next_offset, &header, next_base)
+            {
                 let reason = format!(
                     "batch has invalid base offset {}; the preceding data ends at offset {next_offset}",
                     header.base_offset
@@ -299,10 +302,9 @@ impl Log {
             }
             segment.update_indexes(disk, &self.partition_dir, &header, position, interval)?;
             if !flushed {
-                self.epochs.assign(header.leader_epoch, header.base_offset);
+                self.epochs.assign_unverified(header.leader_epoch, header.base_offset);
             }
-            next_offset = header.next_offset();
-            position += header.size as u64;
+            (next_offset, position) = (header.next_offset(), after);
             tally.recovery.scanned_bytes += header.size as u64;
             tally.listener.on_bytes_scanned(header.size as u64);
         }
@@ -321,6 +323,16 @@ impl Log {
         header.base_offset >= expected
             && segment.can_hold_offset(header.last_offset())
             && self.segments.get(at + 1).is_none_or(|next| header.last_offset() < next.base)
+    }
+
+    /// Returns whether the batch starts after `expected` because its base offset is corrupt, and not because compaction
+    /// has removed records. `next_base` returns the base offset of the following batch or segment, if there is one.
+    fn is_false_gap(&self, expected: Offset, header: &BatchHeader, next_base: impl FnOnce() -> Option<Offset>) -> bool {
+        header.base_offset > expected
+            && match next_base() {
+                Some(next) => next == expected.plus(i64::from(header.last_offset_delta) + 1),
+                None => !self.may_have_gap_before(header.base_offset),
+            }
     }
 
     /// Loads the indexes without validating or rebuilding them. This is a deliberate bug, enabled only to check that

@@ -245,9 +245,8 @@ fn every_bit_flip_in_last_batch_is_detected() {
     let original = disk.read(&file).unwrap().unwrap();
     let last_batch = original.len() / 2;
     for at in last_batch..original.len() {
-        // Skip the start of the batch header, because the CRC does not cover the base offset or the leader epoch.
-        // Recovery detects a base offset that is too low, but not one that is too high.
-        if (last_batch..last_batch + 16).contains(&at) {
+        // Skip the leader epoch, which the CRC does not cover.
+        if (last_batch + 12..last_batch + 16).contains(&at) {
             continue;
         }
         for bit in 0..8 {

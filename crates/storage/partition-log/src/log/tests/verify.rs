@@ -1,7 +1,7 @@
 //! Tests that a scan finds every corrupt byte of a segment, and that a patch restores it.
 
 use super::recovery::{append_abort_marker, append_producer_batch};
-use super::{PARTITION_DIR, append_batch, new_log, reopen_log};
+use super::{PARTITION_DIR, append_batch, new_log, reopen_log, sync_log};
 use crate::{Corruption, Disk, FaultyMemDisk, Log, LogConfig, OpenMode, PatchOutcome};
 use std::path::{Path, PathBuf};
 use types::Offset;
@@ -110,4 +110,38 @@ fn missing_or_damaged_transaction_index_is_found() {
     assert_eq!(log.patch(&corruption, &batches).unwrap(), PatchOutcome::Mismatch, "the replica should be rebuilt");
     disk.remove_file(&path).unwrap();
     assert_eq!(scan(&mut log, 0).unwrap().offset, Offset(4));
+}
+
+/// Regression test for a bug found by the simulator. Recovery took a raised base offset for a gap. The replica then
+/// seemed to have the most complete log, and was elected.
+#[test]
+fn log_does_not_open_with_an_end_offset_from_a_corrupt_base_offset() {
+    for (is_clean, batch) in [(false, 1), (false, 2), (true, 2)] {
+        let disk = FaultyMemDisk::new(1);
+        let mut log = new_log(&disk);
+        for _ in 0..3 {
+            append_batch(&mut log, 2, 10);
+        }
+        sync_log(&disk, &mut log);
+        let position = usize::try_from(log.size_bytes()).unwrap() / 3 * batch;
+        drop(log);
+        write(&disk, &Path::new(PARTITION_DIR).join("00000000000000000000.log"), position + 6, &[1]);
+        match reopen_log(&disk, is_clean, Offset(if is_clean { 6 } else { 0 })) {
+            Ok((log, _)) => assert_eq!((is_clean, log.log_end()), (false, Offset(2 * i64::try_from(batch).unwrap()))),
+            Err(error) => assert!(is_clean && error.to_string().contains("invalid base offset 260"), "{error}"),
+        }
+    }
+}
+
+/// Regression test for a bug found by the simulator. Recovery left the batch without an epoch to compare with.
+#[test]
+fn corrupt_epoch_of_the_first_batch_is_found_after_recovery() {
+    for byte in [0x80, 0x01] {
+        let disk = FaultyMemDisk::new(1);
+        let (log, path, _) = sample_log(&disk, false);
+        drop(log);
+        write(&disk, &path, 12, &[byte]);
+        let (mut log, _) = reopen_log(&disk, false, Offset::ZERO).unwrap();
+        assert_eq!(scan(&mut log, 0).map(|corruption| corruption.offset), Some(Offset::ZERO));
+    }
 }
