@@ -1,9 +1,10 @@
 //! The share coordinator. [`ShareStates`] holds the share-partition state stored in one partition of
 //! `__share_group_state`. It is a replicated [`StateMachine`] that uses Kafka's record formats.
 //!
-//! Partition leaders send incremental writes, which may arrive late or twice. To tolerate that, the highest delivery
-//! count wins for each record, and the start offset only advances. A write from before the last leader change or offset
-//! reset is fenced by its leader epoch or state epoch. Only a reset or a log truncation moves the start offset back.
+//! Partition leaders send incremental writes, which may arrive late or twice. To tolerate that, a finished record stays
+//! finished, delivery counts only grow, and the start offset only advances. A write from before the last leader change
+//! or offset reset is fenced by its leader epoch or state epoch. Only a reset or a log truncation moves the start offset
+//! back.
 
 mod merge;
 mod record;

@@ -1,11 +1,17 @@
 //! Merges record state batches that were written at different times.
 
 use crate::StateBatch;
+use crate::delivery_state::ACKNOWLEDGED;
 use std::collections::BTreeMap;
 
-/// The (delivery count, delivery state) pair that decides between conflicting states of a record. The higher delivery
-/// count wins. If the counts are equal, the more advanced state wins.
-type StatePrecedence = (i16, i8);
+/// Decides between conflicting states of a record: whether the state ends its delivery, the delivery count, and the
+/// state. Kafka compares only the last two, so a late release can bring back a record that was accepted with a lower
+/// delivery count after the share-partition was reloaded.
+type StatePrecedence = (bool, i16, i8);
+
+fn precedence(batch: &StateBatch) -> StatePrecedence {
+    (batch.state >= ACKNOWLEDGED, batch.count, batch.state)
+}
 
 /// Merges `known` and `changed` into sorted, non-overlapping batches that give the state of each record from offset
 /// `start` on. The result does not depend on the order of the inputs, because writes can arrive out of order.
@@ -16,7 +22,7 @@ pub(super) fn merge_batches(known: &[StateBatch], changed: &[StateBatch], start:
         .chain(changed)
         .filter(|batch| batch.last_offset >= start && batch.last_offset >= batch.first_offset)
     {
-        let rank = (batch.count, batch.state);
+        let rank = precedence(batch);
         edges.push((batch.first_offset.max(start), true, rank));
         edges.push((batch.last_offset.saturating_add(1), false, rank));
     }
@@ -27,7 +33,7 @@ pub(super) fn merge_batches(known: &[StateBatch], changed: &[StateBatch], start:
     let mut from = i64::MIN;
     for (at, is_start, rank) in edges {
         if at > from
-            && let Some((&(count, state), _)) = open.last_key_value()
+            && let Some((&(_, count, state), _)) = open.last_key_value()
         {
             push_coalesced(&mut merged, StateBatch { first_offset: from, last_offset: at - 1, state, count });
         }
@@ -55,7 +61,7 @@ fn push_coalesced(merged: &mut Vec<StateBatch>, next: StateBatch) {
 
 #[cfg(test)]
 mod tests {
-    use super::{StateBatch, merge_batches};
+    use super::{StateBatch, merge_batches, precedence};
     use types::SeededRng;
 
     fn batch(first_offset: i64, last_offset: i64, state: i8, count: i16) -> StateBatch {
@@ -63,10 +69,10 @@ mod tests {
     }
 
     #[test]
-    fn merge_keeps_the_state_with_the_highest_delivery_count() {
+    fn merge_prefers_finished_records_and_then_the_highest_delivery_count() {
         let known = [batch(0, 9, 0, 1), batch(20, 29, 2, 1)];
         let changed = [batch(5, 22, 0, 2), batch(9, 9, 4, 2)];
-        let all = [batch(3, 4, 0, 1), batch(5, 8, 0, 2), batch(9, 9, 4, 2), batch(10, 22, 0, 2), batch(23, 29, 2, 1)];
+        let all = [batch(3, 4, 0, 1), batch(5, 8, 0, 2), batch(9, 9, 4, 2), batch(10, 19, 0, 2), batch(20, 29, 2, 1)];
         assert_eq!(merge_batches(&known, &changed, 3), all);
         assert_eq!(merge_batches(&changed, &known, 3), all, "the result should not depend on the order");
         assert_eq!(merge_batches(&known, &changed, 30), []);
@@ -88,8 +94,8 @@ mod tests {
             let merged = merge_batches(&known, &changed, 4);
             for offset in 0..45 {
                 let contains = |batch: &&StateBatch| (batch.first_offset..=batch.last_offset).contains(&offset);
-                let best = known.iter().chain(&changed).filter(contains).map(|one| (one.count, one.state)).max();
-                let found: Vec<_> = merged.iter().filter(contains).map(|one| (one.count, one.state)).collect();
+                let best = known.iter().chain(&changed).filter(contains).map(precedence).max();
+                let found: Vec<_> = merged.iter().filter(contains).map(precedence).collect();
                 assert_eq!(found, best.filter(|_| offset >= 4).into_iter().collect::<Vec<_>>(), "offset {offset}");
             }
         }
