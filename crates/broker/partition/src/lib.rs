@@ -359,6 +359,7 @@ impl PartitionRegistry {
             if let Some(partition) = open.filter(|open| !self.quarantine_if_approved(key, open, registration)) {
                 self.apply_partition_state(&partition, registration);
                 self.report_and_finish_rebuild(key, &partition, registration);
+                self.correct_lost_assignment(key, &partition, registration);
                 continue;
             }
             let tp = TopicPartition::new(Arc::clone(topic.name()), index);

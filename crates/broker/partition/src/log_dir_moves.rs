@@ -163,20 +163,14 @@ impl PartitionRegistry {
             )
         };
         drop(pending);
+        // The metadata may already name the destination of the abandoned move, and the replica would then be treated as
+        // lost if the destination failed.
         if before.as_ref().is_some_and(|before| before.assignment_sent_at.is_some()) {
             self.report_current_dir(key, partition);
         }
         if let Some(copy) = before.and_then(|before| before.future_log) {
             discard_future_log(copy);
         }
-    }
-
-    /// After an abandoned move, tells the controller that the replica is still in its current log directory. The
-    /// metadata may already name the destination directory, and the replica would then be treated as lost if the
-    /// destination failed.
-    fn report_current_dir(&self, key: PartitionKey, partition: &Partition) {
-        let Some(directory) = self.dirs[partition.log_dir_index()].dir.meta().directory_id else { return };
-        self.assignments.add(key, directory);
     }
 
     /// Records the log directory in which to create a partition once it is assigned to this node.

@@ -501,7 +501,12 @@ impl Partition {
 
     /// Returns the ISR change to propose, if this node is the leader and one is due.
     pub fn isr_proposal(&self, now: MonotonicTime, lag_max_ms: i64, image: &MetadataImage) -> Option<IsrProposal> {
-        let serves = |follower: FollowerIdentity| image.is_isr_eligible(follower.node, follower.broker_epoch);
+        // The controller rejects the whole proposal if one follower is ineligible, which would keep the others out too.
+        let serves = |follower: FollowerIdentity| {
+            let registration = || image.topics().by_name(&self.tp.topic)?.partition(self.tp.partition.0);
+            image.is_isr_eligible(follower.node, follower.broker_epoch)
+                && registration().is_none_or(|known| !image.offline_replicas(known).contains(&follower.node))
+        };
         let mut state = self.lock();
         let log_start = state.log.log_start();
         state.replica.on_log_start(log_start);

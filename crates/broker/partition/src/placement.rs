@@ -22,6 +22,7 @@
 
 use super::{FoundPartitionDir, LeftoverFutureLog, PartitionRegistry};
 use crate::TopicAndLogConfig;
+use crate::partition::Partition;
 use controller::VersionedRecord;
 use log_dirs::LogDirHandle;
 use metadata::{MetadataImage, PartitionRegistration};
@@ -217,6 +218,26 @@ impl PartitionRegistry {
         {
             self.queue_dir_assignment(missing, id);
         }
+    }
+
+    /// Reports the log directory of an open replica that the metadata lists as lost. This happens if a report from the
+    /// previous process is committed after the log was opened, and would keep the replica out of the ISR.
+    pub(super) fn correct_lost_assignment(
+        &self,
+        key: (Uuid, i32),
+        partition: &Partition,
+        registration: &PartitionRegistration,
+    ) {
+        if registration.directory_of(self.node) == Uuid::LOST_DIR && !self.dirs[partition.log_dir_index()].is_offline()
+        {
+            self.report_current_dir(key, partition);
+        }
+    }
+
+    /// Reports the log directory that holds an open replica to the controller.
+    pub(super) fn report_current_dir(&self, key: (Uuid, i32), partition: &Partition) {
+        let Some(directory) = self.dirs[partition.log_dir_index()].dir.meta().directory_id else { return };
+        self.assignments.add(key, directory);
     }
 
     fn queue_dir_assignment(&self, missing: &UnopenedPartition<'_>, directory: Uuid) {

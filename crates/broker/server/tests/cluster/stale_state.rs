@@ -7,7 +7,11 @@ use crate::produce;
 use client::{
     Acks, Admin, Client, ClientOptions, CommittedOffset, NewTopic, PoolId, Producer, ProducerOptions, ProducerRecord,
 };
+use network::{Channel, ChannelOptions};
 use protocol::ApiKey;
+use protocol::messages::assign_replicas_to_dirs_request::{
+    AssignReplicasToDirsRequest, DirectoryData, PartitionData, TopicData,
+};
 use protocol::messages::assign_replicas_to_dirs_response::AssignReplicasToDirsResponse;
 use protocol::messages::create_topics_request::{CreatableTopic, CreateTopicsRequest};
 use protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic};
@@ -16,7 +20,7 @@ use protocol::messages::offset_fetch_request::OffsetFetchRequest;
 use protocol::wire::{Encode, Writer};
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use types::ErrorCode;
+use types::{ErrorCode, NodeId, Uuid};
 
 const OFFSETS_TOPIC: &str = "__consumer_offsets";
 
@@ -279,6 +283,36 @@ async fn assign_replicas_to_dirs_is_retried_after_storage_error() {
         responder.expect("a request should be intercepted")(Ok(writer.buf.clone().into()));
     }
     cluster.wait_in_sync("t", 2).await;
+}
+
+/// Regression test for a bug found by the simulator. A broker reported a log as lost and restarted. The report was
+/// committed after the new process had opened the log, and kept the replica out of the ISR for good.
+#[tokio::test]
+async fn late_report_of_a_lost_replica_is_corrected() {
+    let cluster = Cluster::start_with("late-loss", 3, 1, &[]);
+    cluster.wait_ready().await;
+    create_topic(&Admin::new(crate::connect_client(&cluster).await), "t", &[2, 3]).await;
+    let image_on = |node: usize| cluster.running_node(node).broker().context.image();
+    let replica_on = |node: usize| image_on(node).topics().by_name("t")?.partition(0).cloned();
+    let is_placed = || replica_on(1).is_some_and(|known| !known.directory_of(NodeId(3)).is_reserved_dir());
+    wait_until("the replica has a log directory", async || is_placed()).await;
+    let (image, partitions) = (image_on(1), vec![PartitionData::default()]);
+    let topic_id = image.topics().by_name("t").expect("the topic exists").id();
+    let topics = vec![TopicData { topic_id, partitions, ..TopicData::default() }];
+    let request = AssignReplicasToDirsRequest {
+        broker_id: 3,
+        broker_epoch: image.broker(NodeId(3)).expect("the broker is registered").epoch().0,
+        directories: vec![DirectoryData { id: Uuid::LOST_DIR, topics, ..DirectoryData::default() }],
+        ..AssignReplicasToDirsRequest::default()
+    };
+    let controller = Channel::connect(&cluster.controller_address(1), ChannelOptions::default()).await;
+    let frame = controller.expect("the controller is running").send(&request, 0).await.expect("it should respond");
+    assert_eq!(
+        frame.decode().expect("the response should decode").directories[0].topics[0].partitions[0].error_code,
+        0
+    );
+    let has_rejoined = async || is_placed() && replica_on(1).is_some_and(|known| known.isr.len() == 2);
+    wait_until("the replica has rejoined the ISR", has_rejoined).await;
 }
 
 #[tokio::test]
