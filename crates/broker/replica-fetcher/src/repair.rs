@@ -113,8 +113,12 @@ async fn patch_from(
         match (ErrorCode::from_code(data.error_code)?, &data.records) {
             // A disk error has already been reported to the log directory, which logs it.
             (ErrorCode::None, Records::Bytes(bytes)) => partition.patch(corruption, bytes).ok(),
-            // The source has deleted the batch, and this replica will follow.
-            (ErrorCode::OffsetOutOfRange, _) if data.log_start_offset > corruption.offset.0 => None,
+            // The source has deleted the batch. This replica will follow, which may delete the whole segment.
+            (ErrorCode::OffsetOutOfRange, _)
+                if (partition.checkpoints().log_start.0..data.log_start_offset).contains(&corruption.offset.0) =>
+            {
+                None
+            }
             (
                 ErrorCode::None
                 | ErrorCode::OffsetOutOfRange

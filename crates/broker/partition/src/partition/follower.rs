@@ -1,6 +1,6 @@
 //! The follower side of replication: appending the leader's batches and truncating the log.
 
-use super::{CommitQueueStatus, Partition, offline_error, wake_all};
+use super::{CommitQueueStatus, Partition, VerificationExtent, offline_error, wake_all};
 use log_dirs::GroupCommitMember;
 use partition_log::{AppendError, DiskError, Log, LogError};
 use record::{BatchError, BatchHeader, Batches};
@@ -124,15 +124,24 @@ impl Partition {
     /// Completes a truncation: truncates the log to `to` and makes the remainder durable.
     ///
     /// # Errors
-    /// Returns the errors of [`Partition::prepare_truncation`], or a storage error.
-    pub fn truncate_to(&self, epoch: LeaderEpoch, to: Offset) -> Result<(), ApiError> {
+    /// Returns the errors of [`Partition::prepare_truncation`], or a storage error. Returns CORRUPT_MESSAGE if a batch
+    /// must be repaired first; the log is then unchanged.
+    pub fn truncate_to(self: &Arc<Self>, epoch: LeaderEpoch, to: Offset) -> Result<(), ApiError> {
         let mut state = self.lock();
         state.check_is_follower(epoch)?;
+        let corruption = state.log.find_corruption_before_truncation(to);
+        if let Ok(Some(from)) = corruption {
+            drop(state);
+            self.request_verification(VerificationExtent::From(from));
+            let reason = format!("cannot truncate the log to offset {to} until a corrupt batch is repaired");
+            return Err(ApiError::new(ErrorCode::CorruptMessage, reason));
+        }
         let (log_end, high_watermark) = (state.log.log_end(), state.replica.high_watermark());
         if to < high_watermark {
             tracing::warn!(partition = %self.tp, %to, %high_watermark, "truncating committed records: an out-of-sync replica became the leader");
         }
-        let done = state.log.truncate_to(to).and_then(|()| Ok(state.log.sync_after_truncation()?));
+        let done =
+            corruption.and_then(|_| state.log.truncate_to(to)).and_then(|()| Ok(state.log.sync_after_truncation()?));
         self.finish_truncation(state, done, |replica, end| {
             replica.on_truncated(end);
             replica.on_durable(end);
@@ -145,7 +154,7 @@ impl Partition {
     /// the recovery point checkpoint must be lowered so that it covers none of this log's records.
     ///
     /// # Errors
-    /// Same as [`Partition::truncate_to`].
+    /// Returns the errors of [`Partition::prepare_truncation`], or a storage error.
     pub fn truncate_fully_and_start_at(&self, epoch: LeaderEpoch, start: Offset) -> Result<(), ApiError> {
         let mut state = self.lock();
         state.check_is_follower(epoch)?;

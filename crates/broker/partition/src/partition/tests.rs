@@ -115,6 +115,26 @@ fn failed_truncation_takes_the_log_offline_immediately() {
     }
 }
 
+/// Regression test for a bug found by the simulator. The truncation failed, and took the log directory offline.
+#[test]
+fn truncation_waits_for_the_repair_of_a_corrupt_batch() {
+    let disk = FaultyMemDisk::new(1);
+    disk.create_dir(Path::new("/d")).unwrap();
+    let partition = new_leader_partition(&disk, &Arc::new(Committer::new(Arc::new(ManualClock::default()))), 0);
+    use_page_cache(&partition);
+    for _ in 0..3 {
+        partition.append_internal(&sample_batch(), Timestamp(0)).unwrap();
+    }
+    elect_leader(&partition, 2, 1, (2, 2));
+    let flip_magic_byte = || disk.flip_bit(Path::new("/d/t-0/00000000000000000000.log"), 16, 1);
+    flip_magic_byte();
+    assert_eq!(partition.truncate_to(LeaderEpoch(1), Offset(2)).unwrap_err().code, ErrorCode::CorruptMessage);
+    assert!(!partition.dir_context.load().verification_requests.is_empty());
+    flip_magic_byte();
+    partition.truncate_to(LeaderEpoch(1), Offset(2)).unwrap();
+    assert_eq!(partition.log_end(), Offset(2));
+}
+
 #[test]
 fn records_of_failed_sync_never_become_visible() {
     let disk = FaultyMemDisk::new(1);

@@ -19,6 +19,7 @@ use protocol::messages::offset_for_leader_epoch_request::{
 use remote_log_runtime::RemoteLogAuxState;
 use replication::LeaderCompactionState;
 use std::borrow::Cow;
+use std::sync::Arc;
 use types::{ApiError, ErrorCode, LeaderEpoch, Offset};
 
 const LIST_OFFSETS_VERSION: i16 = 11;
@@ -35,7 +36,7 @@ impl Fetcher {
     /// the leader.
     pub(super) fn truncate_diverged(
         &self,
-        partition: &Partition,
+        partition: &Arc<Partition>,
         epoch: LeaderEpoch,
         shared: (LeaderEpoch, Offset),
     ) -> Result<(), Option<ApiError>> {
@@ -62,7 +63,7 @@ impl Fetcher {
     /// Handles OFFSET_OUT_OF_RANGE: the leader has deleted the records at this log's end, or never had them.
     pub(super) async fn handle_out_of_range(
         &self,
-        partition: &Partition,
+        partition: &Arc<Partition>,
         epoch: LeaderEpoch,
     ) -> Result<(), Option<ApiError>> {
         let (start, end) = (

@@ -4,7 +4,7 @@ use super::files::list_segment_files;
 use super::open::read_error_to_log_error;
 use super::{Log, corruption_error};
 use crate::epochs::LeaderEpochs;
-use crate::error::{DiskError, LogError};
+use crate::error::{DiskError, LogError, ReadError};
 use crate::producers::{ProducerStates, SNAPSHOT};
 use crate::segment::Segment;
 use std::path::Path;
@@ -124,6 +124,36 @@ impl Log {
             }
         }
         self.sync_dir()
+    }
+
+    /// Reads the batch headers that [`Log::truncate_to`] needs, without changing the log. If one is corrupt, returns an
+    /// offset at or before it. A truncation would then fail halfway.
+    ///
+    /// # Errors
+    ///
+    /// Fails on a disk error.
+    pub fn find_corruption_before_truncation(&mut self, offset: Offset) -> Result<Option<Offset>, LogError> {
+        if offset >= self.log_end || offset <= self.segments[0].base {
+            return Ok(None);
+        }
+        // Producer state is replayed from the last snapshot that remains.
+        let (disk, dir) = (self.disk.as_ref(), &self.partition_dir);
+        let files = list_segment_files(disk, &dir.path())?;
+        let mut snapshots = files.other_file_sizes.keys().filter(|(at, suffix)| suffix == SNAPSHOT && *at < offset);
+        let from = snapshots.next_back().map_or(Offset::ZERO, |(at, _)| *at);
+        let first = self.segments.partition_point(|segment| segment.base <= from).saturating_sub(1);
+        for segment in self.segments[first..].iter_mut().take_while(|segment| segment.base < offset) {
+            let scanned = segment.locate_by_offset(disk, dir, from).and_then(|start| match start {
+                Some(start) => segment.scan_for_batch(disk, dir, start.position, |batch| batch.last_offset() >= offset),
+                None => Ok(None),
+            });
+            match scanned {
+                Ok(_) => {}
+                Err(ReadError::Disk(error)) => return Err(error.into()),
+                Err(_) => return Ok(Some(from.max(segment.base))),
+            }
+        }
+        Ok(None)
     }
 
     /// Removes all records at or after `offset`. If `offset` is inside a batch, the whole batch is removed.

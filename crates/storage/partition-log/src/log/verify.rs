@@ -58,6 +58,7 @@ pub struct SegmentScan {
     path: PathBuf,
     /// The offsets that the segment may hold.
     offsets: Range<Offset>,
+    log_start: Offset,
     size: u64,
     is_closed: bool,
     /// Whether the records may end before `offsets` does.
@@ -165,7 +166,8 @@ impl SegmentScan {
     /// Checks that the transaction index lists an aborted transaction whose records the scan has seen. Without that
     /// entry, `read_committed` consumers receive the records.
     fn check_txn_index(&mut self, header: &BatchHeader) -> Result<(), Corruption> {
-        let Some(aborted) = self.aborted.as_ref().filter(|_| header.has_producer_id()) else { return Ok(()) };
+        let is_relevant = header.has_producer_id() && header.last_offset() >= self.log_start;
+        let Some(aborted) = self.aborted.as_ref().filter(|_| is_relevant) else { return Ok(()) };
         if !header.is_control() {
             if header.is_transactional() && header.record_count > 0 {
                 self.open_txns.entry(header.producer_id).or_insert(header.base_offset);
@@ -211,13 +213,14 @@ impl SegmentScan {
 
 impl Log {
     /// Starts verifying the local segment that contains `from`, at or shortly before that offset. Returns `None` if the
-    /// log has no local records at or after `from`.
+    /// log has no local batches at or after `from`. Batches below the log start offset are verified too, because reads
+    /// and recovery pass through them.
     ///
     /// # Errors
     ///
     /// Fails if the segment or its index cannot be opened.
     pub fn start_verification(&mut self, from: Offset) -> Result<Option<SegmentScan>, DiskError> {
-        let from = from.max(self.log_start);
+        let from = from.max(self.segments[0].base);
         if from >= self.log_end || self.offline.is_some() {
             return Ok(None);
         }
@@ -240,6 +243,7 @@ impl Log {
             file: self.disk.open(&path, OpenMode::Read).map_err(DiskError::context("open", &path))?,
             path,
             offsets: segment.base..next_base.unwrap_or(self.log_end),
+            log_start: self.log_start,
             size,
             is_closed: next_base.is_some(),
             may_end_early,
@@ -266,8 +270,8 @@ impl Log {
         Ok(TxnEntry::parse_all(&bytes).map(|entry| (entry.last_offset, entry)).collect())
     }
 
-    /// Returns whether `corruption` still applies. It does not if the log has since been truncated, or if the batch has
-    /// been deleted or compacted.
+    /// Returns whether `corruption` still applies. It does not if the log has since been truncated, or if the segment
+    /// has been deleted or compacted.
     #[must_use]
     pub fn has_corruption(&self, corruption: &Corruption) -> bool {
         self.corrupt_segment(corruption).is_some()
@@ -278,7 +282,7 @@ impl Log {
         let is_same = corruption.closed_size.is_none_or(|size| size == self.segments[at].size);
         // A truncation does not shorten a closed segment without changing its size.
         let is_kept = corruption.closed_size.is_some() || corruption.truncation_count == self.truncation_count;
-        (is_same && is_kept && corruption.offset >= self.log_start).then_some(at)
+        (is_same && is_kept).then_some(at)
     }
 
     /// Overwrites corrupt batches with their copies in `fetched`, which holds another replica's batches from

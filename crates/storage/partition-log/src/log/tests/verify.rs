@@ -145,3 +145,18 @@ fn corrupt_epoch_of_the_first_batch_is_found_after_recovery() {
         assert_eq!(scan(&mut log, 0).map(|corruption| corruption.offset), Some(Offset::ZERO));
     }
 }
+
+/// Regression test for a bug found by the simulator. The corruption was ignored, and hid the rest of its segment from
+/// the scrubber.
+#[test]
+fn corruption_below_the_log_start_offset_counts_until_its_segment_is_deleted() {
+    let disk = FaultyMemDisk::new(1);
+    let (mut log, path, _) = sample_log(&disk, false);
+    write(&disk, &path, 16, &[0]);
+    log.delete_records(Offset(5), Offset(10)).unwrap();
+    let corruption = scan(&mut log, 0).unwrap();
+    assert!(log.has_corruption(&corruption));
+    log.delete_records(Offset(8), Offset(10)).unwrap();
+    drop(log.drop_deleted().unwrap());
+    assert!(!log.has_corruption(&corruption));
+}
