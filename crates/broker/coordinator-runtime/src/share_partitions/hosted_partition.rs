@@ -283,12 +283,11 @@ pub async fn persist(
     })
 }
 
-/// Maps a share coordinator error to the error sent to clients, as Kafka does.
+/// Maps a share coordinator error to the error sent to clients. Follows Kafka, but also reports a network error as
+/// retriable.
 fn to_client_error(error: ApiError) -> ApiError {
     let code = match error.code {
-        ErrorCode::NotCoordinator | ErrorCode::CoordinatorNotAvailable | ErrorCode::CoordinatorLoadInProgress => {
-            ErrorCode::CoordinatorNotAvailable
-        }
+        code if crate::coordinators::is_transient_error(code) => ErrorCode::CoordinatorNotAvailable,
         ErrorCode::FencedLeaderEpoch | ErrorCode::FencedStateEpoch => ErrorCode::NotLeaderOrFollower,
         code @ (ErrorCode::GroupIdNotFound | ErrorCode::UnknownTopicOrPartition | ErrorCode::NotLeaderOrFollower) => {
             code
@@ -297,4 +296,16 @@ fn to_client_error(error: ApiError) -> ApiError {
         _ => ErrorCode::UnknownServerError,
     };
     ApiError { code, ..error }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{ApiError, ErrorCode, to_client_error};
+
+    /// Regression test for a bug found by the simulator. A slow link caused `UNKNOWN_SERVER_ERROR`, which is fatal.
+    #[test]
+    fn unreachable_share_coordinator_is_a_retriable_error() {
+        let error = ApiError::new(ErrorCode::NetworkException, "the request timed out");
+        assert_eq!(to_client_error(error).code, ErrorCode::CoordinatorNotAvailable);
+    }
 }
