@@ -39,6 +39,8 @@ const POLL_INTERVAL_MS: i64 = 20;
 const ASSIGNMENT_RETRY_MS: i64 = 5_000;
 /// How often (ms) a move that waits for disk space checks for it.
 const DISK_FULL_BACKOFF_MS: i64 = 1_000;
+/// How long a move waits for the repair of a corrupt batch before it tries again.
+const REPAIR_BACKOFF_MS: i64 = 1_000;
 /// The prefix of the quota window configs used to measure the combined rate of all moves.
 const WINDOW_PREFIX: &str = "alter.log.dirs.replication.";
 /// The maximum number of preferred log directories remembered for partitions that this node does not host yet.
@@ -344,8 +346,12 @@ impl LogDirMoveStep<'_> {
         };
         if !chunk.bytes.is_empty() {
             if let Err(error) = append_chunk(&mut copy, wall, &chunk) {
-                let dir = copy.partition_dir().path();
-                return Err(DiskError::context("copy to", &dir)(std::io::Error::other(error.message)).into());
+                if let Some(failure) = copy.offline_error() {
+                    return Err(failure.clone().into());
+                }
+                tracing::warn!(partition = %self.partition.tp, %error, "cannot move the replica until a corrupt batch is repaired");
+                self.partition.on_corrupt_chunk(copy.log_end());
+                return Ok(Some((copy, REPAIR_BACKOFF_MS, self.assignment_sent_at)));
             }
             self.target_dir_handle().space_budget.record_write(chunk.bytes.len() as u64);
             let window = quota_window(&self.manager.context.config, WINDOW_PREFIX);

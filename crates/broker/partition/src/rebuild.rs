@@ -31,8 +31,8 @@ pub(crate) struct DamagedReplicas {
     corruption_found: Notify,
     /// The error of each log that failed to open.
     open_errors: Mutex<BTreeMap<TopicPartition, LogError>>,
-    /// The unopened logs that were the only eligible leader of their partition. Their last records may exist nowhere
-    /// else, and may be newer than the checkpoints.
+    /// The unopened logs that were the only eligible leader of their partition when this node crashed. Their last
+    /// records may exist nowhere else, and may be newer than the checkpoints.
     sole_copies: Mutex<BTreeSet<TopicPartition>>,
     rebuilds: Mutex<BTreeMap<PartitionKey, Rebuild>>,
     /// The partitions that the checkpoint files list but that have no directory, with the offset up to which they had
@@ -309,7 +309,8 @@ impl PartitionRegistry {
             if !self.can_recreate_replica(registration) {
                 let mut eligible =
                     [&registration.isr, &registration.elr, &registration.last_known_elr].into_iter().flatten();
-                if eligible.next() == Some(&self.node) && eligible.all(|node| *node == self.node) {
+                let is_sole = eligible.next() == Some(&self.node) && eligible.all(|node| *node == self.node);
+                if is_sole && !found.is_clean_shutdown {
                     self.damaged.sole_copies.lock().insert(tp);
                 }
                 self.report_unopened_log(key, registration, found.high_watermark, &error);

@@ -43,7 +43,7 @@ pub(super) async fn run(deps: Arc<ReplicationContext>) {
                     continue;
                 }
                 // Rebuild only after a second mismatch, because a follower does not serve a committed batch until it
-                // has learned the high watermark.
+                // has learned the high watermark, and because this replica may be about to delete the segment.
                 mismatched.insert((key, corruption.offset));
                 if mismatched_before.contains(&(key, corruption.offset)) {
                     partitions.request_rebuild(key.0, &partition);
@@ -113,12 +113,6 @@ async fn patch_from(
         match (ErrorCode::from_code(data.error_code)?, &data.records) {
             // A disk error has already been reported to the log directory, which logs it.
             (ErrorCode::None, Records::Bytes(bytes)) => partition.patch(corruption, bytes).ok(),
-            // The source has deleted the batch. This replica will follow, which may delete the whole segment.
-            (ErrorCode::OffsetOutOfRange, _)
-                if (partition.checkpoints().log_start.0..data.log_start_offset).contains(&corruption.offset.0) =>
-            {
-                None
-            }
             (
                 ErrorCode::None
                 | ErrorCode::OffsetOutOfRange

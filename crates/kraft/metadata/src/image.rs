@@ -423,7 +423,8 @@ impl MetadataImage {
             }
         };
         if let Some(kept) = &r.replicas {
-            let removed = partition.replicas.iter().filter(|node| !kept.contains(&node.0));
+            let is_fenced = |node: &NodeId| self.brokers.get(node).is_some_and(|broker| broker.is_fenced());
+            let removed = partition.replicas.iter().filter(|node| !kept.contains(&node.0) && is_fenced(node));
             let entry = |node: &NodeId| ((*node, r.topic_id, r.partition_id), partition.leader_epoch);
             changes.removed_replicas.extend(removed.map(entry));
         }

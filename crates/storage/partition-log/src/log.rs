@@ -422,10 +422,12 @@ impl Log {
         {
             return Ok(true);
         }
-        let first = segment.first_timestamp(disk.as_ref(), partition_dir).map_err(|error| match error {
-            crate::ReadError::Disk(error) => error,
-            other => DiskError::context("read", &partition_dir.path())(std::io::Error::other(other.to_string())),
-        })?;
+        let first = match segment.first_timestamp(disk.as_ref(), partition_dir) {
+            Ok(first) => first,
+            Err(crate::ReadError::Disk(error)) => return Err(error),
+            // The first batch is corrupt, so the segment's age is unknown. The scrubber reports and repairs the batch.
+            Err(_) => return Ok(true),
+        };
         // Measure the segment's age as the difference between this batch's timestamp and the first batch's. Using the
         // current time instead would roll a new segment for every batch when old records are copied in. Fall back to
         // the clock only if the first batch has no timestamp.

@@ -551,10 +551,20 @@ impl Segment {
         match self.max_timestamp(disk, dir) {
             Ok(_) => Ok(()),
             Err(ReadError::Disk(error)) => Err(error),
-            Err(other) => Err(DiskError::lazy_context("read", || dir.segment_file_path(self.base, "log"))(
-                std::io::Error::other(other.to_string()),
-            )),
+            // A corrupt batch after the last index entry must not stop appends. The scrubber reports and repairs it.
+            Err(_) => {
+                self.max_timestamp = Some(self.indexed_max_timestamp());
+                Ok(())
+            }
         }
+    }
+
+    /// Returns the last entry of the time index as a timestamp and an offset.
+    fn indexed_max_timestamp(&self) -> (Timestamp, Offset) {
+        let last = self.time_index.last();
+        last.map_or((Timestamp::NONE, self.base), |entry| {
+            (entry.timestamp, self.absolute_offset(entry.relative_offset))
+        })
     }
 
     /// Returns the largest timestamp and the last offset of its batch. The timestamp is `NONE` for an empty segment.
@@ -566,9 +576,7 @@ impl Segment {
         if let Some(known) = self.max_timestamp {
             return Ok(known);
         }
-        let mut max = self.time_index.last().map_or((Timestamp::NONE, self.base), |entry| {
-            (entry.timestamp, Offset(self.base.0 + i64::from(entry.relative_offset)))
-        });
+        let mut max = self.indexed_max_timestamp();
         let from = self.offsets.last().map_or(0, |entry| u64::try_from(entry.position).unwrap_or(0));
         let mut position = from;
         while let Some(header) = self.header_at(disk, dir, position)? {

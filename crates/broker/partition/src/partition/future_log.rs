@@ -99,6 +99,12 @@ impl Partition {
         Ok(chunk)
     }
 
+    /// Records that the future log has rejected the batch at `offset`, and asks the scrubber to verify that batch.
+    pub(crate) fn on_corrupt_chunk(self: &Arc<Self>, offset: Offset) {
+        self.lock().future_log_end.iter_mut().for_each(|end| **end = offset);
+        self.report_invalid_batch(offset);
+    }
+
     /// Replaces the partition's log with `copy`, the future log in log directory `to`. The remaining records are copied
     /// while the partition is locked.
     ///
@@ -164,7 +170,7 @@ impl Partition {
 /// Appends a chunk to a future log.
 ///
 /// # Errors
-/// Returns a storage error, after which the future log is unusable.
+/// Fails at a corrupt batch, or with a storage error, after which the future log is offline.
 pub fn append_chunk(copy: &mut Log, now: Timestamp, chunk: &BatchChunk) -> Result<(), ApiError> {
     append_batches(copy, now, &chunk.bytes).map_err(map_append_error)
 }

@@ -86,7 +86,12 @@ async fn unreadable_log_of_the_only_in_sync_replica_is_kept() {
     cluster.wait_ready().await;
     create_filled_topic(&cluster, "t", &[2, 3]).await;
     cluster.stop(3).await;
+    // A clean restart writes the checkpoints. They then cover only records that node 3 has too.
     cluster.stop(2).await;
+    cluster.start_node(2);
+    let producer = Producer::new(connect_client(&cluster).await, ProducerOptions::default()).await;
+    produce(&producer.expect("the producer should be created"), "t", RECORDS..RECORDS + 1).await;
+    cluster.kill(2).await;
     std::fs::write(cluster.log_dir(2).join("t-0/partition.metadata"), "rot").expect("the file is writable");
     cluster.start_node(2);
     cluster.start_node(3);

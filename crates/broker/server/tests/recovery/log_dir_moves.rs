@@ -251,3 +251,18 @@ async fn throttled_move_resumes_when_the_throttle_is_raised() {
         assert_eq!(assigned_dir_id(&fixture), directory_id(log_dir), "at {rate} bytes per second");
     }
 }
+
+/// Regression test: a corrupt batch in the source log took the destination log directory offline.
+#[tokio::test]
+async fn move_waits_for_the_repair_of_a_corrupt_batch() {
+    let disk = FaultyMemDisk::new(1);
+    let (mut fixture, to) = start_move(&disk);
+    let segment = Path::new(&partition_dirs(&disk)[0]).join("00000000000000000000.log");
+    let last_byte = disk.read(&segment).expect("the read should succeed").expect("the segment exists").len() - 1;
+    let target = directory_id(usize::from(to == "/d2"));
+    for is_repaired in [false, true] {
+        disk.flip_bit(&segment, last_byte, 0);
+        (0..100).for_each(|_| step_move(&mut fixture));
+        assert_eq!(assigned_dir_id(&fixture) == target, is_repaired);
+    }
+}

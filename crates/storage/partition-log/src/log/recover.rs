@@ -267,11 +267,9 @@ impl Log {
         segment.size = segment.size.max(file.len().map_err(DiskError::context("measure", &log_path))?);
         let (size, skips_rebuild) = (segment.size, self.config.disabled_checks.skip_index_rebuild.is_active());
         let as_found = skips_rebuild.then(|| self.load_unverified_indexes(base)).transpose()?;
-        if position == 0 {
-            for suffix in ["index", "timeindex"] {
-                let file = self.partition_dir.segment_file_path(base, suffix);
-                disk.open(&file, OpenMode::Truncate).map_err(DiskError::context("create", &file))?;
-            }
+        for suffix in ["index", "timeindex"].into_iter().filter(|_| position == 0) {
+            let file = self.partition_dir.segment_file_path(base, suffix);
+            disk.open(&file, OpenMode::Truncate).map_err(DiskError::context("create", &file))?;
         }
         let mut window = ScanBuffer::default();
         while position < size {
@@ -283,20 +281,19 @@ impl Log {
                     return self.handle_corruption(at, scan, flushed, &reason, tally);
                 }
             };
-            // Check the batch's base offset against the expected offset. The CRC does not cover the base offset, so
-            // this is the only way to detect that it is corrupt.
             let after = position + header.size as u64;
-            let next_base = || match after < size {
-                true => window.read_batch(file.as_ref(), &log_path, after, size).ok().map(|next| next.base_offset),
-                false => self.segments.get(at + 1).map(|next| next.base),
+            let next_base = || match (after < size).then(|| window.read_batch(file.as_ref(), &log_path, after, size)) {
+                Some(Err(InvalidBatchReason::Disk(error))) => Err(error),
+                Some(next) => Ok(next.ok().map(|next| next.base_offset)),
+                None => Ok(self.segments.get(at + 1).map(|next| next.base)),
             };
+            // The CRC does not cover the base offset, so only its neighbors can reveal that it is corrupt.
             if !self.is_valid_next_batch(at, &segment, next_offset, &header)
-                || self.is_false_gap(next_offset, &header, next_base)
+                || self.is_false_gap(next_offset, &header, next_base)?
             {
-                let reason = format!(
-                    "batch has invalid base offset {}; the preceding data ends at offset {next_offset}",
-                    header.base_offset
-                );
+                let found = header.base_offset;
+                let reason =
+                    format!("batch has invalid base offset {found}; the preceding data ends at offset {next_offset}");
                 let scan = SegmentScanState { segment, position, next_offset };
                 return self.handle_corruption(at, scan, flushed, &reason, tally);
             }
@@ -327,12 +324,19 @@ impl Log {
 
     /// Returns whether the batch starts after `expected` because its base offset is corrupt, and not because compaction
     /// has removed records. `next_base` returns the base offset of the following batch or segment, if there is one.
-    fn is_false_gap(&self, expected: Offset, header: &BatchHeader, next_base: impl FnOnce() -> Option<Offset>) -> bool {
-        header.base_offset > expected
-            && match next_base() {
-                Some(next) => next == expected.plus(i64::from(header.last_offset_delta) + 1),
-                None => !self.may_have_gap_before(header.base_offset),
-            }
+    fn is_false_gap(
+        &self,
+        expected: Offset,
+        header: &BatchHeader,
+        next_base: impl FnOnce() -> Result<Option<Offset>, DiskError>,
+    ) -> Result<bool, DiskError> {
+        if header.base_offset <= expected {
+            return Ok(false);
+        }
+        Ok(match next_base()? {
+            Some(next) => next == expected.plus(i64::from(header.last_offset_delta) + 1),
+            None => header.next_offset() > self.recovery_point && !self.may_have_gap_before(header.base_offset),
+        })
     }
 
     /// Loads the indexes without validating or rebuilding them. This is a deliberate bug, enabled only to check that

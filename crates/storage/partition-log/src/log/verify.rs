@@ -220,7 +220,8 @@ impl Log {
     ///
     /// Fails if the segment or its index cannot be opened.
     pub fn start_verification(&mut self, from: Offset) -> Result<Option<SegmentScan>, DiskError> {
-        let from = from.max(self.segments[0].base);
+        // An offline log may have no segment.
+        let from = from.max(self.segments.first().map_or(self.log_end, |first| first.base));
         if from >= self.log_end || self.offline.is_some() {
             return Ok(None);
         }

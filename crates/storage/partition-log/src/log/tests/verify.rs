@@ -160,3 +160,21 @@ fn corruption_below_the_log_start_offset_counts_until_its_segment_is_deleted() {
     drop(log.drop_deleted().unwrap());
     assert!(!log.has_corruption(&corruption));
 }
+
+/// Regression test for a bug found by the simulator. The append failed, and took the log directory offline.
+#[test]
+fn append_succeeds_after_a_corrupt_batch_header() {
+    for batch in 0..2 {
+        let disk = FaultyMemDisk::new(1);
+        let mut log = new_log(&disk);
+        append_batch(&mut log, 2, 10);
+        let position = usize::try_from(log.size_bytes()).unwrap() * batch;
+        append_batch(&mut log, 2, 10);
+        sync_log(&disk, &mut log);
+        drop(log);
+        let (mut log, _) = reopen_log(&disk, true, Offset(4)).unwrap();
+        write(&disk, &Path::new(PARTITION_DIR).join("00000000000000000000.log"), position + 16, &[3]);
+        assert_eq!(append_batch(&mut log, 2, 10), Offset(5));
+        assert!(scan(&mut log, 0).is_some());
+    }
+}
