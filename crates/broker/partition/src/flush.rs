@@ -51,6 +51,10 @@ fn try_flush(manager: &ReplicaManager, at: usize, handle: &LogDirHandle, tasks: 
     if tasks.checkpoint_log_start_offsets {
         write_offset_checkpoint(manager, at, checkpoint_name::LOG_START)?;
     }
+    if tasks.checkpoint_removals && !handle.space_budget.is_full() {
+        write_offset_checkpoint(manager, at, checkpoint_name::RECOVERY_POINT_CHECKPOINT_FILE)?;
+        write_offset_checkpoint(manager, at, checkpoint_name::HIGH_WATERMARK)?;
+    }
     if tasks.checkpoint {
         advance_recovery_points(manager, at, handle)?;
     } else if tasks.flush_closed_segments {

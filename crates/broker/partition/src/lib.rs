@@ -311,7 +311,7 @@ impl PartitionRegistry {
         }
         // Sync the renames of deleted partition directories before a re-created topic creates directories with the same
         // names.
-        self.sync_renamed_dirs(renamed);
+        self.finish_removals(&renamed);
         let count = missing.len();
         self.open_all(missing);
         self.open_all(self.review_unopened_logs(config, image, changes));

@@ -268,7 +268,7 @@ impl PartitionRegistry {
     ) -> bool {
         let (handle, mut renamed) = (&self.dirs[dir], UnsyncedRenames::default());
         let path = self.rename_with_suffix(tp, dir, "stray", &mut renamed);
-        self.sync_renamed_dirs(renamed);
+        self.sync_renamed_dirs(&renamed);
         let invalidate = || handle.mark_offline_on_disk_error(handle.invalidate_wal(tp, key.0));
         let path = match path.and_then(|path| invalidate().map(|()| path)) {
             Ok(path) => path,

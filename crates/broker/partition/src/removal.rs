@@ -80,7 +80,9 @@ impl PartitionRegistry {
             }
         }
         if renamed.dir_count >= RENAMES_PER_SYNC {
-            self.sync_renamed_dirs(std::mem::take(renamed));
+            // Keep the affected log directories for `finish_removals`.
+            renamed.dir_count = 0;
+            self.sync_renamed_dirs(renamed);
         }
     }
 
@@ -99,9 +101,16 @@ impl PartitionRegistry {
         handle.mark_offline_on_disk_error(handle.dir.rename_with_suffix(tp, unique, reason))
     }
 
+    /// Makes the renames durable, and requests that the checkpoint files drop the partitions. The files have no topic
+    /// IDs, so after a crash, a remaining entry would make a new partition with the same name seem to have lost records.
+    pub(super) fn finish_removals(&self, renamed: &UnsyncedRenames) {
+        self.sync_renamed_dirs(renamed);
+        renamed.dirs.iter().for_each(|dir| self.dirs[*dir].flusher.request_removal_checkpoint());
+    }
+
     /// Makes the renames durable. A failure takes the log directory offline.
-    pub(super) fn sync_renamed_dirs(&self, renamed: UnsyncedRenames) {
-        for handle in renamed.dirs.into_iter().map(|dir| &self.dirs[dir]) {
+    pub(super) fn sync_renamed_dirs(&self, renamed: &UnsyncedRenames) {
+        for handle in renamed.dirs.iter().map(|dir| &self.dirs[*dir]) {
             if let Err(error) = sync_names(handle) {
                 tracing::error!(dir = %handle.dir.path().display(), %error, "failed to sync directory renames; a crash may undo them");
             }

@@ -145,7 +145,7 @@ impl PartitionRegistry {
             results.push(self.rename_stray(Some(image), &tp, found.dir, &mut renames));
         }
         results.extend(futures.iter().map(|left| self.rename_stray_future(image, left)));
-        self.sync_renamed_dirs(renames);
+        self.finish_removals(&renames);
         for result in results {
             match result {
                 Ok(renamed) => self.track_stray(renamed),

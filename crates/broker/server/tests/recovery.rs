@@ -464,8 +464,8 @@ async fn recreated_topic_ignores_checkpoints_of_deleted_topic_with_same_name() {
 /// records below that offset after a crash.
 #[tokio::test]
 async fn recreated_topic_does_not_inherit_high_watermark() {
+    let path = Path::new("/d1").join(partition_log::checkpoint_name::HIGH_WATERMARK);
     let checkpointed = |disk: &FaultyMemDisk| {
-        let path = Path::new("/d1").join(partition_log::checkpoint_name::HIGH_WATERMARK);
         partition_log::OffsetCheckpoint::load(disk, &path)
             .expect("the checkpoint should load")
             .0
@@ -476,14 +476,16 @@ async fn recreated_topic_does_not_inherit_high_watermark() {
         let mut disk = FaultyMemDisk::new(1);
         let mut fixture = start_with_checkpoints(&disk);
         fixture.advance_millis(5_000);
-        fixture.delete_topic("t");
-        // Wait long enough for the other checkpoint files to drop the deleted topic. The high watermark checkpoint is
-        // written less often, so it still lists the topic.
-        fixture.advance_millis(2_000);
         assert_eq!(checkpointed(&disk), [Offset(5)]);
+        let before = disk.read(&path).expect("the read should succeed").expect("the checkpoint should exist");
+        fixture.delete_topic("t");
         if crashes_between {
+            fixture.tick();
+            assert_eq!(checkpointed(&disk), [], "the checkpoint should drop a deleted topic without delay");
             drop(fixture);
             disk = disk.crash();
+            // Simulate a crash before that checkpoint was written.
+            disk.overwrite(&path, &before);
             fixture = SteppedNodeFixture::start(Arc::new(disk.clone()), &["/d1"]);
         }
         fixture.create_topic("t", 1);

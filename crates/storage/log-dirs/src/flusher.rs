@@ -18,6 +18,8 @@ pub struct FlushTasks {
     pub checkpoint_log_start_offsets: bool,
     /// Flush the logs whose closed segments must be on disk before they can be compacted or uploaded.
     pub flush_closed_segments: bool,
+    /// Rewrite the recovery point and high watermark checkpoints, which still list partitions that were removed.
+    pub checkpoint_removals: bool,
     is_closing: bool,
 }
 
@@ -46,6 +48,12 @@ impl Flusher {
     /// Requests [`FlushTasks::flush_closed_segments`].
     pub fn request_segment_flush(&self) {
         self.pending.lock().flush_closed_segments = true;
+        self.wakeup.notify_one();
+    }
+
+    /// Requests [`FlushTasks::checkpoint_removals`].
+    pub fn request_removal_checkpoint(&self) {
+        self.pending.lock().checkpoint_removals = true;
         self.wakeup.notify_one();
     }
 

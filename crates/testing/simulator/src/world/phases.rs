@@ -350,6 +350,10 @@ impl Simulation {
                     at = log_start;
                     all.clear();
                 }
+                // A jump of the clock shortly before convergence has made the leader's session expire.
+                Ok(Some((code, ..))) if code == ErrorCode::NotLeaderOrFollower.code() && self.is_cluster() => {
+                    self.run_background_once().await;
+                }
                 other => {
                     return self.model.record_violation(format!("failed to read {key:?} at offset {at}: {other:?}"));
                 }
