@@ -109,6 +109,7 @@ struct ObservedReplica {
     /// Whether the replica still acts as leader after another has been elected.
     is_zombie_leader: bool,
     epoch: LeaderEpoch,
+    high_watermark: Offset,
     log_end: Offset,
     recovery_point: Offset,
 }
@@ -147,7 +148,8 @@ impl ScenarioDetector {
     /// Returns whether a follower has discarded its whole log since the last check, in order to resume replication at
     /// the leader's log start offset.
     pub(crate) fn was_fully_truncated(&self, at: usize, key: PartitionKey, view: &PartitionView) -> bool {
-        let has_jumped = self.replicas.get(&(at, key)).is_some_and(|before| view.log_end > before.log_end);
+        // An ordinary deletion never passes the high watermark.
+        let has_jumped = self.replicas.get(&(at, key)).is_some_and(|before| view.log_start > before.high_watermark);
         has_jumped && view.log_start == view.log_end && !view.is_local_leader
     }
 
@@ -156,9 +158,9 @@ impl ScenarioDetector {
         let PartitionView { is_local_leader: is_leader, leader_epoch: epoch, log_end, recovery_point, .. } = *view;
         let (newest, its_end) = *self.latest_elections.entry(key).or_insert((epoch, Offset(-1)));
         let is_zombie_leader = is_leader && epoch < newest;
-        let before = self
-            .replicas
-            .insert((at, key), ObservedReplica { is_leader, is_zombie_leader, epoch, log_end, recovery_point });
+        let high_watermark = view.high_watermark;
+        let observed = ObservedReplica { is_leader, is_zombie_leader, epoch, high_watermark, log_end, recovery_point };
+        let before = self.replicas.insert((at, key), observed);
         let known = self.high_watermarks.entry(key).or_insert(Offset::ZERO);
         let committed = std::mem::replace(known, (*known).max(view.high_watermark));
         let reached = &mut self.counts;
