@@ -147,6 +147,12 @@ impl LockedPartitionState {
             outcome.is_tiered = true;
             return Ok(());
         }
+        // Only the leader knows whether such an offset exists. OFFSET_OUT_OF_RANGE would make a consumer with stale
+        // metadata reset its position.
+        if !self.replica.is_leader() && request.offset > self.log.log_end() {
+            let reason = format!("this follower has not replicated offset {} yet", request.offset);
+            return Err(ApiError::new(ErrorCode::OffsetNotAvailable, reason));
+        }
         let upper = self.visible_end_offset(request.isolation);
         let slice =
             self.log.read(request.offset, upper, request.bytes_max, request.min_one_batch).map_err(map_read_error)?;

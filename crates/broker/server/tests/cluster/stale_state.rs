@@ -337,6 +337,12 @@ async fn follower_serves_nothing_beyond_its_high_watermark() {
     produce(&producer, "t", 0..1).await;
     wait_until("node 2 has the record", async || cluster.log_bytes(2, "t-0") > 0).await;
     assert_eq!(visible().await, (0, 0));
+    // A consumer may have read further on the leader, so the follower must not make it reset its position.
+    let mut ahead = fetch.clone();
+    ahead.topics[0].partitions[0].fetch_offset = 5;
+    let frame = follower.send(&ahead, 11).await.expect("the request should get a response");
+    let code = frame.decode().expect("the Fetch response should decode").responses[0].partitions[0].error_code;
+    assert_eq!(code, ErrorCode::OffsetNotAvailable.code());
     peers.set_drop_filter(FetchDropFilter::Nothing);
     wait_until("node 2 exposes the record", async || visible().await == (0, cluster.log_bytes(2, "t-0"))).await;
 }
