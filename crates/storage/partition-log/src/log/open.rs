@@ -117,15 +117,8 @@ impl Log {
         log.load_segments(&files, options.had_clean_shutdown, &mut tally)?;
         let untrusted_from = if options.had_clean_shutdown { None } else { Some(log.recover(&files, &mut tally)?) };
         log.find_end_or_rebuild_indexes(&mut tally)?;
-        if options.had_clean_shutdown && (Offset(1)..log.log_end).contains(&options.recovery_point) {
-            // The log seems to have grown since it was closed. A scan fails if the last base offset is corrupt.
-            log.rebuild_indexes(log.segments.len() - 1, &mut tally)?;
-        }
-        if options.had_clean_shutdown && log.log_end < options.recovery_point {
-            let last = log.segments.last().expect("a log should have at least one segment");
-            let reason =
-                format!("the log ends at offset {}, but was closed at offset {}", log.log_end, options.recovery_point);
-            return Err(corruption_error(log.partition_dir.segment_file_path(last.base, "log"), last.size, reason));
+        if options.had_clean_shutdown {
+            log.check_end_after_clean_shutdown(options.recovery_point, &mut tally)?;
         }
         if log.log_end < options.log_start {
             // The start offset was advanced past records that were lost before they reached the disk. No synced data
@@ -145,6 +138,24 @@ impl Log {
         log.load_producers(&files, untrusted_from)?;
         log.segments.shrink_to_fit();
         Ok((log, tally.recovery))
+    }
+
+    /// Checks the log end offset against `closed_at`, the recovery point that the clean shutdown checkpointed.
+    fn check_end_after_clean_shutdown(
+        &mut self,
+        closed_at: Offset,
+        tally: &mut RecoveryTracker<'_>,
+    ) -> Result<(), LogError> {
+        if self.log_end < closed_at {
+            let last = self.segments.last().expect("a log should have at least one segment");
+            let reason = format!("the log ends at offset {}, but was closed at offset {closed_at}", self.log_end);
+            return Err(corruption_error(self.partition_dir.segment_file_path(last.base, "log"), last.size, reason));
+        }
+        if (Offset(1)..self.log_end).contains(&closed_at) {
+            // The log seems to have grown since it was closed. A scan fails if the last base offset is corrupt.
+            self.rebuild_indexes(self.segments.len() - 1, tally)?;
+        }
+        Ok(())
     }
 
     /// Opens a log whose directory has no segments. Fails if the recovery point shows that records had been synced to
