@@ -4,9 +4,9 @@
 //!
 //! The absence of a topic from the metadata therefore proves nothing. A directory is handled in one of three ways:
 //!
-//! - It is deleted if this node has replayed the record that deletes its topic ID, or a record that removed this replica
-//!   while the node was fenced and after the last leader epoch in the directory. An assignment to other brokers is no
-//!   such proof by itself, because restored metadata may predate the move of the partition to this node.
+//! - It is deleted if this node has replayed the record that deletes its topic ID, or a record that removed this
+//!   replica while the node was fenced and after the last leader epoch in the directory. An assignment to other brokers
+//!   is no such proof by itself, because restored metadata may predate the move of the partition to this node.
 //! - It is renamed to `TOPIC-N.ID-stray`, as in Kafka, and kept indefinitely if the metadata looks wrong: it knows none
 //!   of the topics on this node, or it has an older leader epoch than the directory.
 //! - Otherwise it is renamed in the same way, and deleted after `thalweg.stray.replica.retention.ms`.
