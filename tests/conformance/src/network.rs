@@ -3,7 +3,7 @@
 //!
 //! Packets are dropped rather than rejected, as with an unplugged cable, so the other side gets no response.
 
-use crate::error::TestError;
+use crate::error::{TestError, fail};
 use crate::external_tools;
 use crate::process::{CLIENT_DEADLINE, run};
 use std::process::Command;
@@ -49,8 +49,7 @@ impl Network {
         static NEXT_NETWORK_ID: AtomicU32 = AtomicU32::new(0);
         external_tools::ensure_network_tools()?;
         let id = std::process::id().wrapping_mul(8) + NEXT_NETWORK_ID.fetch_add(1, Ordering::Relaxed);
-        // This range is reserved for benchmarking (RFC 2544), so no real host uses it.
-        let network = Network { name: format!("tw{}", id % 100_000), prefix: format!("198.18.{}", id % 256), len };
+        let network = Network { name: format!("tw{}", id % 100_000), prefix: unused_prefix(id)?, len };
         let no_right =
             |error| TestError::Skipped(format!("cannot create network namespaces on this machine: {error:?}"));
         network.create().map_err(no_right)?;
@@ -132,6 +131,16 @@ impl Drop for Network {
         }
         let _ = run_ip(&format!("link delete {}", self.name));
     }
+}
+
+/// Returns the first three octets of a subnet that no other test network uses, such as that of a soak test that runs at
+/// the same time. The search starts at `id`.
+fn unused_prefix(id: u32) -> Result<String, TestError> {
+    let routes = run(Command::new("ip").arg("route"), CLIENT_DEADLINE)?.stdout_text();
+    // This range is reserved for benchmarking (RFC 2544), so no real host uses it.
+    let mut prefixes = (0..256).map(|step| format!("198.18.{}", (id % 256 + step) % 256));
+    let unused = prefixes.find(|prefix| !routes.contains(&format!("{prefix}.0/24")));
+    unused.map_or_else(|| fail("all subnets of 198.18.0.0/16 are in use".to_owned()), Ok)
 }
 
 fn run_ip(words: &str) -> Result<(), TestError> {
