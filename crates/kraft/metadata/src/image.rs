@@ -4,7 +4,7 @@ pub(crate) mod changes;
 
 use crate::features::{METADATA_VERSION, MetadataVersion};
 use crate::image::changes::MetadataChanges;
-use crate::topics::{PartitionRegistration, Topics};
+use crate::topics::{PartitionRegistration, TopicImage, Topics};
 use imbl::OrdMap;
 use protocol::messages::access_control_entry_record::AccessControlEntryRecord;
 use protocol::messages::client_quota_record::EntityData;
@@ -232,7 +232,8 @@ impl MetadataImage {
 
     /// Returns the names of the resources of a type that have configs.
     pub fn config_resources(&self, kind: i8) -> impl Iterator<Item = &str> {
-        self.configs.keys().filter(move |(other, _)| *other == kind).map(|(_, name)| name.as_str())
+        let resources = self.configs.range((kind, String::new())..).map(|(resource, _)| resource);
+        resources.take_while(move |(other, _)| *other == kind).map(|(_, name)| name.as_str())
     }
 
     /// Returns all ACLs, sorted by ID.
@@ -356,7 +357,17 @@ impl MetadataImage {
                 changes.topics.insert(r.topic_id);
                 self.topics.set_partition(r.topic_id, r.partition_id, partition_from_record(r));
             }
-            MetadataRecord::PartitionChange(r) => self.change_partition(r, changes),
+            MetadataRecord::PartitionChange(r) => {
+                changes.topics.insert(r.topic_id);
+                self.topics.change_partition(r.topic_id, r.partition_id, |partition| {
+                    let is_fenced = |node: &NodeId| self.brokers.get(node).is_some_and(|broker| broker.is_fenced());
+                    let is_removed = |node: &NodeId| r.replicas.as_ref().is_some_and(|kept| !kept.contains(&node.0));
+                    let removed = partition.replicas.iter().filter(|node| is_removed(node) && is_fenced(node));
+                    let entry = |node: &NodeId| ((*node, r.topic_id, r.partition_id), partition.leader_epoch);
+                    changes.removed_replicas.extend(removed.map(entry));
+                    apply_partition_change(partition, r);
+                });
+            }
             MetadataRecord::RemoveTopic(r) => {
                 changes.topics.insert(r.topic_id);
                 changes.removed_topics.insert(r.topic_id);
@@ -413,44 +424,12 @@ impl MetadataImage {
         }
     }
 
-    fn change_partition(&mut self, r: &PartitionChangeRecord, changes: &mut MetadataChanges) {
-        changes.topics.insert(r.topic_id);
-        let Some(partition) = self.topics.partition_mut(r.topic_id, r.partition_id) else { return };
-        let nodes = |ids: &Vec<i32>| ids.iter().copied().map(NodeId).collect::<Vec<_>>();
-        let set = |target: &mut Vec<NodeId>, updated: &Option<Vec<i32>>| {
-            if let Some(ids) = updated {
-                *target = nodes(ids);
-            }
-        };
-        if let Some(kept) = &r.replicas {
-            let is_fenced = |node: &NodeId| self.brokers.get(node).is_some_and(|broker| broker.is_fenced());
-            let removed = partition.replicas.iter().filter(|node| !kept.contains(&node.0) && is_fenced(node));
-            let entry = |node: &NodeId| ((*node, r.topic_id, r.partition_id), partition.leader_epoch);
-            changes.removed_replicas.extend(removed.map(entry));
-        }
-        set(&mut partition.isr, &r.isr);
-        set(&mut partition.replicas, &r.replicas);
-        set(&mut partition.removing, &r.removing_replicas);
-        set(&mut partition.adding, &r.adding_replicas);
-        set(&mut partition.elr, &r.eligible_leader_replicas);
-        set(&mut partition.last_known_elr, &r.last_known_elr);
-        if let Some(directories) = &r.directories {
-            partition.directories.clone_from(directories);
-        }
-        // -2 means that the leader is unchanged.
-        if r.leader != -2 {
-            partition.leader = NodeId(r.leader);
-            partition.leader_epoch = LeaderEpoch(partition.leader_epoch.0.saturating_add(1));
-        }
-        if r.leader_recovery_state >= 0 {
-            partition.leader_recovery_state = r.leader_recovery_state;
-        }
-        partition.partition_epoch = partition.partition_epoch.saturating_add(1);
-    }
-
     fn clear_elr(&mut self, topic: &str, changes: &mut MetadataChanges) {
-        let ids: Vec<Uuid> =
-            self.topics.iter().filter(|t| topic.is_empty() || **t.name() == *topic).map(|t| t.id()).collect();
+        let ids: Vec<Uuid> = if topic.is_empty() {
+            self.topics.iter().map(TopicImage::id).collect()
+        } else {
+            self.topics.by_name(topic).map(TopicImage::id).into_iter().collect()
+        };
         for id in ids {
             changes.topics.insert(id);
             let partitions: Vec<_> = self
@@ -501,6 +480,33 @@ impl MetadataImage {
             self.quotas.insert(entity_key, map)
         };
     }
+}
+
+fn apply_partition_change(partition: &mut PartitionRegistration, r: &PartitionChangeRecord) {
+    let nodes = |ids: &Vec<i32>| ids.iter().copied().map(NodeId).collect::<Vec<_>>();
+    let set = |target: &mut Vec<NodeId>, updated: &Option<Vec<i32>>| {
+        if let Some(ids) = updated {
+            *target = nodes(ids);
+        }
+    };
+    set(&mut partition.isr, &r.isr);
+    set(&mut partition.replicas, &r.replicas);
+    set(&mut partition.removing, &r.removing_replicas);
+    set(&mut partition.adding, &r.adding_replicas);
+    set(&mut partition.elr, &r.eligible_leader_replicas);
+    set(&mut partition.last_known_elr, &r.last_known_elr);
+    if let Some(directories) = &r.directories {
+        partition.directories.clone_from(directories);
+    }
+    // -2 means that the leader is unchanged.
+    if r.leader != -2 {
+        partition.leader = NodeId(r.leader);
+        partition.leader_epoch = LeaderEpoch(partition.leader_epoch.0.saturating_add(1));
+    }
+    if r.leader_recovery_state >= 0 {
+        partition.leader_recovery_state = r.leader_recovery_state;
+    }
+    partition.partition_epoch = partition.partition_epoch.saturating_add(1);
 }
 
 fn partition_from_record(r: &PartitionRecord) -> PartitionRegistration {

@@ -18,4 +18,4 @@ pub use image::changes::MetadataChanges;
 pub use image::{BrokerRegistration, ConfigResource, MetadataImage, MetadataProvenance, QuotaEntity, is_online_dir};
 pub use names::{check_topic_name, has_collision, is_internal_topic};
 pub use snapshot::partition_record;
-pub use topics::{PartitionRegistration, TopicImage, Topics};
+pub use topics::{PartitionCondition, PartitionRegistration, TopicImage, Topics};

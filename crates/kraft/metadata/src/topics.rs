@@ -1,8 +1,15 @@
 //! Topics and partitions.
+//!
+//! Only the methods of [`Topics`] change a topic or a partition, and each of them also updates the indexes.
+
+mod indexes;
 
 use imbl::OrdMap;
+use indexes::{Counts, Indexes, collision_key};
 use std::sync::Arc;
 use types::{LeaderEpoch, NodeId, Uuid};
+
+pub use indexes::PartitionCondition;
 
 /// The state of a partition as recorded by the controller.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -44,9 +51,11 @@ impl PartitionRegistration {
 /// A topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TopicImage {
-    pub(crate) name: Arc<str>,
-    pub(crate) id: Uuid,
-    pub(crate) partitions: OrdMap<i32, Arc<PartitionRegistration>>,
+    name: Arc<str>,
+    id: Uuid,
+    partitions: OrdMap<i32, Arc<PartitionRegistration>>,
+    /// The number of the topic's replicas on each broker.
+    replica_counts: Counts<NodeId>,
 }
 
 impl TopicImage {
@@ -85,6 +94,7 @@ impl TopicImage {
 pub struct Topics {
     by_id: OrdMap<Uuid, Arc<TopicImage>>,
     by_name: OrdMap<Arc<str>, Uuid>,
+    indexes: Arc<Indexes>,
 }
 
 impl Topics {
@@ -122,34 +132,101 @@ impl Topics {
         self.by_id.is_empty()
     }
 
+    /// Returns the partitions in a condition, each with its topic and index, sorted by topic name and index. Visits no
+    /// other partition.
+    pub fn partitions_in(
+        &self,
+        condition: PartitionCondition,
+    ) -> impl Iterator<Item = (&TopicImage, i32, &PartitionRegistration)> {
+        self.indexes.by_condition[condition as usize].iter().map(move |(name, index)| {
+            let topic = self.by_name(name).expect("a topic is removed together with its index entries");
+            (topic, *index, topic.partition(*index).expect("a partition is removed only with its topic"))
+        })
+    }
+
+    /// Returns the partitions that have a replica on any of `nodes`, each with its topic and index, sorted by topic
+    /// name and index. Visits every topic, but only the partitions of topics that have such a replica.
+    pub fn partitions_on<'a>(
+        &'a self,
+        nodes: &'a [NodeId],
+    ) -> impl Iterator<Item = (&'a TopicImage, i32, &'a PartitionRegistration)> {
+        self.iter()
+            .filter(move |topic| nodes.iter().any(|node| topic.replica_counts.get(*node) > 0))
+            .flat_map(|topic| topic.partitions_from(0).map(move |(index, partition)| (topic, index, partition)))
+            .filter(move |(_, _, partition)| partition.replicas.iter().any(|replica| nodes.contains(replica)))
+    }
+
+    /// Returns the number of replicas that are assigned to a log directory of a broker.
+    #[must_use]
+    pub fn replica_count(&self, node: NodeId, directory: Uuid) -> usize {
+        self.indexes.assigned.get((node, directory))
+    }
+
+    /// Returns each broker and log directory that holds an in-sync replica of a partition with a leader.
+    pub fn in_sync_directories(&self) -> impl Iterator<Item = (NodeId, Uuid)> {
+        self.indexes.in_sync.keys()
+    }
+
+    /// Returns the first topic name in sorted order that equals or [collides](crate::has_collision) with `name`.
+    #[must_use]
+    pub fn colliding_name(&self, name: &str) -> Option<&str> {
+        let key = collision_key(name);
+        // The only colliding name without a period is the key itself, which sorts after all others.
+        let dotted = self.indexes.dotted_names.get(&key).and_then(|names| names.first());
+        dotted.or_else(|| self.by_name(&key).map(TopicImage::name)).map(|found| &**found)
+    }
+
     pub(crate) fn add(&mut self, name: &str, id: Uuid) {
-        let name: Arc<str> = name.into();
         // Remove any existing topic with the same ID or name, so that names and IDs map one-to-one even if the log is
         // inconsistent.
-        if let Some(renamed) = self.by_id.get(&id) {
-            self.by_name.remove(&renamed.name);
+        self.remove(id);
+        if let Some(replaced) = self.by_name.get(name).copied() {
+            self.remove(replaced);
         }
-        if let Some(replaced) = self.by_name.get(&name) {
-            self.by_id.remove(replaced);
-        }
+        let name: Arc<str> = name.into();
+        Arc::make_mut(&mut self.indexes).add_name(&name);
         self.by_name.insert(Arc::clone(&name), id);
-        self.by_id.insert(id, Arc::new(TopicImage { name, id, partitions: OrdMap::new() }));
+        let topic = TopicImage { name, id, partitions: OrdMap::new(), replica_counts: Counts::default() };
+        self.by_id.insert(id, Arc::new(topic));
     }
 
     pub(crate) fn remove(&mut self, id: Uuid) -> Option<Arc<str>> {
         let topic = self.by_id.remove(&id)?;
         self.by_name.remove(&topic.name);
+        let indexes = Arc::make_mut(&mut self.indexes);
+        indexes.remove_name(&topic.name);
+        for (index, partition) in topic.partitions_from(0) {
+            indexes.remove_partition(&topic.name, index, partition);
+        }
         Some(Arc::clone(&topic.name))
     }
 
-    /// Returns a mutable reference to a partition. The partition is cloned first only if another image shares it.
-    pub(crate) fn partition_mut(&mut self, id: Uuid, index: i32) -> Option<&mut PartitionRegistration> {
-        Arc::make_mut(self.by_id.get_mut(&id)?).partitions.get_mut(&index).map(Arc::make_mut)
+    /// Changes a partition if it exists. The partition is cloned first only if another image shares it.
+    pub(crate) fn change_partition(&mut self, id: Uuid, index: i32, change: impl FnOnce(&mut PartitionRegistration)) {
+        let Some(topic) = self.by_id.get_mut(&id).map(Arc::make_mut) else { return };
+        let Some(partition) = topic.partitions.get_mut(&index).map(Arc::make_mut) else { return };
+        let indexes = Arc::make_mut(&mut self.indexes);
+        indexes.remove_partition(&topic.name, index, partition);
+        topic.replica_counts.remove(partition.replicas.iter().copied());
+        change(partition);
+        indexes.add_partition(&topic.name, index, partition);
+        topic.replica_counts.add(partition.replicas.iter().copied());
     }
 
+    /// Adds or replaces a partition. Does nothing if the topic does not exist or `index` is negative, which happens
+    /// only in an inconsistent log.
     pub(crate) fn set_partition(&mut self, id: Uuid, index: i32, partition: PartitionRegistration) {
-        if let Some(topic) = self.by_id.get_mut(&id) {
-            Arc::make_mut(topic).partitions.insert(index, Arc::new(partition));
+        let Some(topic) = self.by_id.get_mut(&id).filter(|_| index >= 0).map(Arc::make_mut) else { return };
+        let indexes = Arc::make_mut(&mut self.indexes);
+        if let Some(replaced) = topic.partitions.get(&index) {
+            indexes.remove_partition(&topic.name, index, replaced);
+            topic.replica_counts.remove(replaced.replicas.iter().copied());
         }
+        indexes.add_partition(&topic.name, index, &partition);
+        topic.replica_counts.add(partition.replicas.iter().copied());
+        topic.partitions.insert(index, Arc::new(partition));
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -95,6 +95,17 @@ fn removing_a_topic_removes_its_configs() {
     assert_eq!((image.topics().len(), image.configs(2, "t").count()), (0, 0));
 }
 
+#[test]
+fn config_resources_lists_only_the_requested_type() {
+    let config = |(resource_type, name): (i8, &'static str)| -> MetadataRecord<'static> {
+        let (resource_name, value) = (Cow::Borrowed(name), Some(Cow::Borrowed("1")));
+        ConfigRecord { resource_type, resource_name, name: Cow::Borrowed("x"), value, ..ConfigRecord::default() }.into()
+    };
+    let image = image_from_records(&[(2, "t"), (4, ""), (4, "1"), (32, "g")].map(config));
+    assert_eq!(image.config_resources(4).collect::<Vec<_>>(), ["", "1"]);
+    assert_eq!([1, 2, 16, 32, 33].map(|kind| image.config_resources(kind).count()), [0, 1, 0, 1, 0]);
+}
+
 proptest! {
     /// Writing and reading a snapshot yields the same image at every `metadata.version`.
     #[test]
