@@ -116,15 +116,8 @@ impl PartitionRegistry {
         });
         let ranked: Vec<_> = ranked.collect();
         let best = ranked.iter().map(|(_, rank)| *rank).min();
-        let mut counts: Vec<(Uuid, usize)> =
-            ranked.into_iter().filter(|(_, rank)| Some(*rank) == best).map(|(id, _)| (id, 0)).collect();
-        for (_, partition) in image.topics().iter().flat_map(|topic| topic.partitions_from(0)) {
-            let directory = partition.directory_of(self.node);
-            if let Some((_, count)) = counts.iter_mut().find(|(id, _)| *id == directory) {
-                *count += 1;
-            }
-        }
-        counts
+        let candidates = ranked.into_iter().filter(|(_, rank)| Some(*rank) == best);
+        candidates.map(|(id, _)| (id, image.topics().replica_count(self.node, id))).collect()
     }
 
     fn is_usable(&self, at: usize) -> bool {

@@ -19,7 +19,10 @@
 use crate::partition_change::PartitionChangeSpec;
 use crate::unclean_recovery::RecoveryState;
 use crate::{Controller, ControllerResult, VersionedRecord};
-use metadata::{BrokerRegistration, MetadataImage, MetadataVersion, PartitionRegistration, TopicImage, is_online_dir};
+use metadata::{
+    BrokerRegistration, MetadataImage, MetadataVersion, PartitionCondition, PartitionRegistration, TopicImage,
+    is_online_dir,
+};
 use protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
 use protocol::messages::broker_heartbeat_response::BrokerHeartbeatResponse;
 use protocol::messages::broker_registration_change_record::BrokerRegistrationChangeRecord;
@@ -351,8 +354,7 @@ impl Controller {
         // Reevaluate the broker's partitions even if no directory has newly failed, because a replica may have been
         // assigned to a directory that was already offline.
         if was_fenced || !offline.is_empty() {
-            records.extend(self.reevaluate_partitions(node, |partition| {
-                let directory = partition.directory_of(node);
+            records.extend(self.reevaluate_partitions(node, |directory| {
                 !offline.contains(&directory) && is_online_dir(directory, &online)
             }));
         }
@@ -460,35 +462,33 @@ impl Controller {
     }
 
     /// Returns the partition changes for a broker that has just been unfenced or whose log directories have changed.
-    /// `is_online` is called for each partition and returns whether the broker's replica is now online.
-    fn reevaluate_partitions(
-        &self,
-        node: NodeId,
-        is_online: impl Fn(&PartitionRegistration) -> bool,
-    ) -> Vec<VersionedRecord> {
-        self.change_partitions(|topic, partition| {
-            if !partition.replicas.contains(&node) {
-                return None;
-            }
-            let is_online = is_online(partition);
-            let offline = if is_online { Vec::new() } else { vec![node] };
-            let can_lead = |other| if other == node { is_online } else { self.can_lead(partition, other) };
-            self.build_partition_change(
-                topic,
-                partition,
-                PartitionChangeSpec { offline, elect: self.election_type_for(topic), ..PartitionChangeSpec::default() },
-                can_lead,
-            )
-        })
+    /// `is_online` returns whether one of the broker's log directories is now online.
+    fn reevaluate_partitions(&self, node: NodeId, is_online: impl Fn(Uuid) -> bool) -> Vec<VersionedRecord> {
+        let is_available = |other: NodeId, directory: Uuid| {
+            if other == node { is_online(directory) } else { self.can_lead_from(other, directory) }
+        };
+        let change = |topic: &TopicImage, partition: &PartitionRegistration| {
+            let can_lead = |other: NodeId| is_available(other, partition.directory_of(other));
+            let offline = if can_lead(node) { Vec::new() } else { vec![node] };
+            let spec =
+                PartitionChangeSpec { offline, elect: self.election_type_for(topic), ..PartitionChangeSpec::default() };
+            self.build_partition_change(topic, partition, spec, can_lead)
+        };
+        let topics = self.image.topics();
+        // A stable partition changes only if a member of its ISR is unavailable. Usually none is: a fenced broker has
+        // already left the ISRs, and so has a failed log directory after the first heartbeat that reported it.
+        if topics.in_sync_directories().all(|(other, directory)| is_available(other, directory)) {
+            let unstable = topics.partitions_in(PartitionCondition::Unstable);
+            self.change_partitions(unstable.filter(|(_, _, partition)| partition.replicas.contains(&node)), change)
+        } else {
+            self.change_partitions(topics.partitions_on(std::slice::from_ref(&node)), change)
+        }
     }
 
     /// Returns the partition changes for brokers that go offline: new leaders and smaller ISRs. Brokers in
     /// `unclean_shutdown_replicas` may have lost committed records.
     fn handle_offline_brokers(&self, offline: &[NodeId], unclean_shutdown_replicas: &[NodeId]) -> Vec<VersionedRecord> {
-        self.change_partitions(|topic, partition| {
-            if !partition.replicas.iter().any(|replica| offline.contains(replica)) {
-                return None;
-            }
+        self.change_partitions(self.image.topics().partitions_on(offline), |topic, partition| {
             let (offline_nodes, unclean_shutdown_replicas, elect) =
                 (offline.to_vec(), unclean_shutdown_replicas.to_vec(), self.election_type_for(topic));
             let spec = PartitionChangeSpec {
@@ -503,19 +503,18 @@ impl Controller {
         })
     }
 
-    /// Applies `change` to every partition and returns the resulting records.
-    fn change_partitions(
+    /// Applies `change` to each of `partitions` and returns the resulting records.
+    fn change_partitions<'a>(
         &self,
+        partitions: impl Iterator<Item = (&'a TopicImage, i32, &'a PartitionRegistration)>,
         change: impl Fn(&TopicImage, &PartitionRegistration) -> Option<(PartitionRegistration, PartitionChangeRecord)>,
     ) -> Vec<VersionedRecord> {
         let version = self.metadata_version().partition_version();
         let mut records = Vec::new();
-        for topic in self.image.topics().iter() {
-            for (partition_id, partition) in topic.partitions_from(0) {
-                if let Some((_, record)) = change(topic, partition) {
-                    let record = PartitionChangeRecord { partition_id, topic_id: topic.id(), ..record };
-                    records.push((record.into(), version));
-                }
+        for (topic, partition_id, partition) in partitions {
+            if let Some((_, record)) = change(topic, partition) {
+                let record = PartitionChangeRecord { partition_id, topic_id: topic.id(), ..record };
+                records.push((record.into(), version));
             }
         }
         records
@@ -524,9 +523,13 @@ impl Controller {
     /// Returns whether a replica could lead its partition if it is in sync: its broker is active and its log directory
     /// is online.
     pub(crate) fn can_lead(&self, partition: &PartitionRegistration, node: NodeId) -> bool {
+        self.can_lead_from(node, partition.directory_of(node))
+    }
+
+    fn can_lead_from(&self, node: NodeId, directory: Uuid) -> bool {
         self.image.broker(node).is_some_and(|broker| {
             let is_serving = !broker.is_fenced() && !broker.is_shutting_down();
-            is_serving && is_online_dir(partition.directory_of(node), &broker.record.log_dirs)
+            is_serving && is_online_dir(directory, &broker.record.log_dirs)
         })
     }
 }

@@ -2,7 +2,7 @@
 
 use crate::partition_change::{LastResort, LeaderElectionType, PartitionChangeSpec, compute_partition_change};
 use crate::{Controller, ControllerResult, VersionedRecord};
-use metadata::{ELIGIBLE_REPLICAS, PartitionRegistration, TopicImage};
+use metadata::{ELIGIBLE_REPLICAS, PartitionCondition, PartitionRegistration, TopicImage};
 use protocol::messages::elect_leaders_request::ElectLeadersRequest;
 use protocol::messages::elect_leaders_response::{ElectLeadersResponse, PartitionResult, ReplicaElectionResult};
 use protocol::messages::partition_change_record::PartitionChangeRecord;
@@ -53,17 +53,14 @@ impl Controller {
                     );
                 }
             }
+            // When the request asks for all partitions, the response lists only the partitions that need an election.
             None => {
-                for topic in self.image.topics().iter() {
-                    let all = topic.partitions_from(0);
-                    let elected = all.map(|(at, _)| (at, self.elect_partition(Some(topic), at, elect, &mut records)));
-                    // When the request asks for all partitions, the response lists only the partitions that needed an
-                    // election.
-                    let is_reported = |(_, result): &(i32, Result<(), ApiError>)| !matches!(result, Err(error) if error.code == ErrorCode::ElectionNotNeeded);
-                    let reported: Vec<_> = elected.filter(is_reported).collect();
-                    if !reported.is_empty() {
-                        add(topic.name(), reported);
-                    }
+                let needed: Vec<_> = self.image.topics().partitions_in(election_condition(elect)).collect();
+                for of_topic in needed.chunk_by(|a, b| a.0.id() == b.0.id()) {
+                    let topic = of_topic[0].0;
+                    let indexes = of_topic.iter().map(|(_, at, _)| *at);
+                    let elected = indexes.map(|at| (at, self.elect_partition(Some(topic), at, elect, &mut records)));
+                    add(topic.name(), elected.collect());
                 }
             }
         }
@@ -83,11 +80,7 @@ impl Controller {
         let Some((topic, partition)) = found else {
             return reject(ErrorCode::UnknownTopicOrPartition, "This server does not host this topic-partition.");
         };
-        let is_needed = match elect {
-            LeaderElectionType::Preferred => partition.replicas.first() != Some(&partition.leader),
-            LeaderElectionType::Online | LeaderElectionType::Unclean => partition.leader == NodeId::NONE,
-        };
-        if !is_needed {
+        if !election_condition(elect).applies_to(partition) {
             return reject(ErrorCode::ElectionNotNeeded, "Leader election not needed for topic partition.");
         }
         let last_resort = match elect {
@@ -159,33 +152,25 @@ impl Controller {
     /// per call.
     #[must_use]
     pub fn rebalance_leaders(&self) -> Vec<VersionedRecord> {
-        self.run_elections(|_, partition| {
-            let is_displaced =
-                partition.leader != NodeId::NONE && partition.replicas.first() != Some(&partition.leader);
-            is_displaced.then_some(LeaderElectionType::Preferred)
-        })
-    }
-
-    /// Runs a leader election for each partition for which `select` returns an election type, and returns the resulting
-    /// records. Elections that cannot succeed are skipped, and at most [`MAX_ELECTIONS_PER_PASS`] leaders are elected
-    /// per call.
-    fn run_elections(
-        &self,
-        select: impl Fn(&TopicImage, &PartitionRegistration) -> Option<LeaderElectionType>,
-    ) -> Vec<VersionedRecord> {
         let mut records = Vec::new();
-        for topic in self.image.topics().iter() {
-            for (index, partition) in topic.partitions_from(0) {
-                if records.len() >= MAX_ELECTIONS_PER_PASS {
-                    return records;
-                }
-                if let Some(elect) = select(topic, partition) {
-                    // Ignore a failed election. It is retried the next time that automatic elections run.
-                    drop(self.elect_partition(Some(topic), index, elect, &mut records));
-                }
+        for (topic, index, partition) in self.image.topics().partitions_in(PartitionCondition::NotLedByPreferred) {
+            if records.len() >= MAX_ELECTIONS_PER_PASS {
+                break;
+            }
+            if partition.leader != NodeId::NONE {
+                // Ignore a failed election. It is retried the next time that automatic elections run.
+                drop(self.elect_partition(Some(topic), index, LeaderElectionType::Preferred, &mut records));
             }
         }
         records
+    }
+}
+
+/// Returns the condition in which a partition needs an election of the given type.
+fn election_condition(elect: LeaderElectionType) -> PartitionCondition {
+    match elect {
+        LeaderElectionType::Preferred => PartitionCondition::NotLedByPreferred,
+        LeaderElectionType::Online | LeaderElectionType::Unclean => PartitionCondition::Leaderless,
     }
 }
 

@@ -2,7 +2,7 @@
 
 use crate::partition_change::{PartitionChangeSpec, ReassignmentReplicas};
 use crate::{Controller, ControllerResult, VersionedRecord};
-use metadata::{PartitionRegistration, TopicImage};
+use metadata::{PartitionCondition, PartitionRegistration, TopicImage};
 use protocol::messages::alter_partition_reassignments_request::{
     AlterPartitionReassignmentsRequest, ReassignablePartition,
 };
@@ -15,6 +15,7 @@ use protocol::messages::list_partition_reassignments_response::{
 };
 use protocol::messages::partition_change_record::PartitionChangeRecord;
 use std::borrow::Cow;
+use std::collections::BTreeSet;
 use types::{ApiError, ErrorCode, NodeId, Uuid};
 
 impl Controller {
@@ -120,10 +121,9 @@ impl Controller {
         request: &ListPartitionReassignmentsRequest<'_>,
     ) -> ControllerResult<ListPartitionReassignmentsResponse<'static>> {
         let mut topics = Vec::new();
-        let mut add = |topic: &TopicImage, is_requested: &dyn Fn(i32) -> bool| {
-            let moving = topic.partitions_from(0).filter(|(index, partition)| {
-                is_requested(*index) && !(partition.adding.is_empty() && partition.removing.is_empty())
-            });
+        let mut add = |topic: &TopicImage, indexes: BTreeSet<i32>| {
+            let found = indexes.into_iter().filter_map(|index| Some((index, topic.partition(index)?)));
+            let moving = found.filter(|(_, partition)| PartitionCondition::Reassigning.applies_to(partition));
             let ids = |nodes: &[NodeId]| nodes.iter().map(|node| node.0).collect::<Vec<i32>>();
             let partitions = moving.map(|(partition_index, partition)| OngoingPartitionReassignment {
                 partition_index,
@@ -139,11 +139,16 @@ impl Controller {
             }
         };
         match &request.topics {
-            None => self.image.topics().iter().for_each(|topic| add(topic, &|_| true)),
+            None => {
+                let moving: Vec<_> = self.image.topics().partitions_in(PartitionCondition::Reassigning).collect();
+                for of_topic in moving.chunk_by(|a, b| a.0.id() == b.0.id()) {
+                    add(of_topic[0].0, of_topic.iter().map(|(_, index, _)| *index).collect());
+                }
+            }
             Some(requested) => {
                 for one in requested {
                     if let Some(topic) = self.image.topics().by_name(&one.name) {
-                        add(topic, &|index| one.partition_indexes.contains(&index));
+                        add(topic, one.partition_indexes.iter().copied().collect());
                     }
                 }
             }

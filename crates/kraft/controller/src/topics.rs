@@ -76,7 +76,7 @@ impl Controller {
                 format!("Topic '{}' already exists.", topic.name),
             ));
         }
-        if let Some(other) = self.image.topics().names().find(|other| has_collision(other, &topic.name)) {
+        if let Some(other) = self.image.topics().colliding_name(&topic.name) {
             let reason = format!("Topic '{}' collides with existing topic: {other}", topic.name);
             return Err(ApiError::new(ErrorCode::InvalidTopicException, reason));
         }

@@ -12,7 +12,7 @@ use crate::log_report::{LogCondition, LogReport};
 use crate::partition_change::{LastResort, LeaderElectionType, PartitionChangeSpec};
 use crate::{Controller, ControllerResult, VersionedRecord};
 use choice::{Presence, ReplicaState, choose};
-use metadata::{MetadataChanges, PartitionRegistration, TopicImage, is_online_dir};
+use metadata::{MetadataChanges, PartitionCondition, PartitionRegistration, TopicImage, is_online_dir};
 use protocol::messages::partition_change_record::PartitionChangeRecord;
 use protocol::metadata_record::MetadataRecord;
 use std::collections::{BTreeMap, BTreeSet};
@@ -206,22 +206,20 @@ impl Controller {
         self.recovery.next_check = Some(now.plus_millis(CHECK_INTERVAL_MS));
         let image = self.image.clone();
         self.recovery.partitions.retain(|(id, _), _| image.topics().by_id(*id).is_some());
-        for topic in image.topics().iter() {
-            for (index, partition) in topic.partitions_from(0).filter(|(_, one)| one.leader == NodeId::NONE) {
-                if result.records.len() >= MAX_ELECTIONS_PER_CHECK {
-                    self.recovery.next_check = None;
-                    return result;
-                }
-                let key = (topic.id(), index);
-                let elect = self.election_type_for(topic);
-                let (last_resort, event) = self.advance_recovery(key, partition, elect);
-                let spec = PartitionChangeSpec { elect, last_resort, ..PartitionChangeSpec::default() };
-                let change = self.build_partition_change(topic, partition, spec, |node| self.can_lead(partition, node));
-                let change = change.filter(|(next, _)| next.leader != NodeId::NONE);
-                result.records.extend(change.map(|(_, record)| self.partition_record(key, record)));
-                let name = || TopicPartition::new(std::sync::Arc::clone(topic.name()), index);
-                result.response.extend(event.map(|event| (name(), event)));
+        for (topic, index, partition) in image.topics().partitions_in(PartitionCondition::Leaderless) {
+            if result.records.len() >= MAX_ELECTIONS_PER_CHECK {
+                self.recovery.next_check = None;
+                return result;
             }
+            let key = (topic.id(), index);
+            let elect = self.election_type_for(topic);
+            let (last_resort, event) = self.advance_recovery(key, partition, elect);
+            let spec = PartitionChangeSpec { elect, last_resort, ..PartitionChangeSpec::default() };
+            let change = self.build_partition_change(topic, partition, spec, |node| self.can_lead(partition, node));
+            let change = change.filter(|(next, _)| next.leader != NodeId::NONE);
+            result.records.extend(change.map(|(_, record)| self.partition_record(key, record)));
+            let name = || TopicPartition::new(std::sync::Arc::clone(topic.name()), index);
+            result.response.extend(event.map(|event| (name(), event)));
         }
         result
     }

@@ -58,7 +58,7 @@ fn summarize_partitions(broker: &Broker) -> String {
     let all = broker.replica_manager.partitions.snapshots();
     let offline = all.iter().filter(|view| view.is_offline).count();
     let uncommitted = all.iter().filter(|view| view.high_watermark < view.log_end).count();
-    let topics = broker.context.image().topics().names().count();
+    let topics = broker.context.image().topics().len();
     format!("partitions: {} in {topics} topics; offline: {offline}; with uncommitted records: {uncommitted}", all.len())
 }
 

@@ -4,6 +4,8 @@ use super::*;
 use metadata::PartitionRegistration;
 use protocol::messages::alter_partition_request::{AlterPartitionRequest, PartitionData, TopicData};
 use protocol::messages::partition_change_record::PartitionChangeRecord;
+use protocol::messages::partition_record::PartitionRecord;
+use protocol::messages::topic_record::TopicRecord;
 
 /// Creates two brokers with two log directories each. Broker 1's directories have the IDs 1000 and 1001, and broker 2's
 /// have 2000 and 2001.
@@ -117,6 +119,65 @@ fn offline_log_dir_affects_only_its_own_partitions() {
     create_topic(&mut rig, "late", &[1], &[&[Uuid(1_001)]]);
     assert_eq!(send_heartbeat(&mut rig, 1, 1, &[Uuid(1_001)]), 1);
     assert_eq!(leader_isr_and_offline(&rig, "late", 0), (-1, vec![1], vec![1]));
+}
+
+/// Returns partition 0 of a topic on brokers 1 and 2, in a random state.
+fn random_partition(rng: &mut SeededRng, topic_id: Uuid) -> PartitionRecord {
+    let mut brokers = |percent: u64| [1, 2].into_iter().filter(|_| rng.below(100) < percent).collect::<Vec<i32>>();
+    let (isr, adding_replicas, removing_replicas) = (brokers(70), brokers(10), brokers(10));
+    let (eligible_leader_replicas, last_known_elr) = (Some(brokers(10)), Some(brokers(10)));
+    PartitionRecord {
+        topic_id,
+        partition_id: 0,
+        replicas: vec![1, 2],
+        directories: vec![Uuid(1_000 + u128::from(rng.below(2))), Uuid(2_000 + u128::from(rng.below(2)))],
+        leader: [-1, 1, 1, 2][rng.below(4) as usize],
+        isr,
+        adding_replicas,
+        removing_replicas,
+        eligible_leader_replicas,
+        last_known_elr,
+        ..PartitionRecord::default()
+    }
+}
+
+/// A heartbeat skips the stable partitions unless an in-sync replica is unavailable. An unrelated partition on an
+/// unregistered broker therefore forces it to visit all of the broker's partitions.
+#[test]
+fn heartbeat_that_skips_stable_partitions_writes_the_same_records_as_a_full_scan() {
+    let (mut changed, mut unchanged) = (0, 0);
+    for seed in 0..1_000 {
+        let (mut rig, mut rng) = (fixture(), SeededRng::new(seed));
+        let name = "eligible.leader.replicas.version".into();
+        let elr = FeatureLevelRecord { name, feature_level: rng.below(2) as i16, ..FeatureLevelRecord::default() };
+        rig.controller.apply(&elr.into());
+        send_heartbeat(&mut rig, 1, 1, &[Uuid(1_001)]);
+        send_heartbeat(&mut rig, 2, 2, &[Uuid(2_001)]);
+        if rng.below(2) == 0 {
+            let records = rig.controller.fence_broker(NodeId(1));
+            rig.commit(ControllerResult { records, response: () });
+        }
+        let mut heartbeat_with = |name: &'static str, partition: PartitionRecord| {
+            let topic = TopicRecord { name: name.into(), topic_id: partition.topic_id, ..TopicRecord::default() };
+            rig.controller.apply(&topic.into());
+            rig.controller.apply(&partition.into());
+            let request = heartbeat_request(1, 1, &[Uuid(1_001)]);
+            rig.controller.heartbeat(MonotonicTime(0), &request, Offset(0)).unwrap().records
+        };
+        let records = heartbeat_with("t", random_partition(&mut rng, Uuid(900)));
+        let unrelated = PartitionRecord {
+            topic_id: Uuid(901),
+            partition_id: 0,
+            replicas: vec![9],
+            isr: vec![9],
+            leader: 9,
+            ..Default::default()
+        };
+        assert_eq!(records, heartbeat_with("u", unrelated), "seed {seed}");
+        unchanged += usize::from(records.is_empty());
+        changed += usize::from(records.len() > 1);
+    }
+    assert!(changed > 0 && unchanged > 0, "both outcomes should occur: {changed} changed, {unchanged} unchanged");
 }
 
 #[test]
