@@ -1,4 +1,8 @@
 //! Replica placement for new partitions: spreads replicas over racks and then brokers, starting at a random broker.
+//!
+//! The active brokers take turns as preferred leader. The second replica takes over when the leader fails, so each
+//! leader cycles through all brokers that the rack rule allows there. A failed broker's load then spreads evenly over
+//! the brokers in other racks, or over all brokers if there is only one rack.
 
 use std::collections::BTreeMap;
 use types::{NodeId, SeededRng};
@@ -23,37 +27,80 @@ pub(crate) fn assign_replicas(
     factor: usize,
     rng: &mut SeededRng,
 ) -> Vec<Vec<NodeId>> {
-    let ring = interleave_by_rack(usable);
-    let leaders: Vec<usize> = (0..ring.len()).filter(|at| !ring[*at].1.is_inactive).collect();
-    let start = rng.below(leaders.len() as u64) as usize;
-    let layouts: Vec<Vec<NodeId>> = leaders.iter().map(|leader| choose_replicas(&ring, *leader, factor)).collect();
-    layouts.iter().cycle().skip(start).take(partitions).cloned().collect()
+    // Draw only once, so that the controller's other random choices do not depend on the size of a topic.
+    let seed = rng.next_u64();
+    let mut variation = SeededRng::new(seed);
+    let first_round = (variation.next_u64() >> 33) as usize;
+    let ring = interleave_by_rack(usable, &mut variation);
+    let leaders: Vec<usize> = (0..ring.len()).filter(|at| !ring[*at].broker.is_inactive).collect();
+    let start = (seed % leaders.len() as u64) as usize;
+    let mut successors: BTreeMap<usize, Vec<usize>> = BTreeMap::new();
+    // For each position from the third on, the number of replicas that each broker has in that position.
+    let mut placed = vec![vec![0_usize; ring.len()]; factor.saturating_sub(2)];
+    let assign = |partition: usize| -> Vec<NodeId> {
+        let leader = leaders[(start + partition) % leaders.len()];
+        let mut chosen = vec![leader];
+        if factor > 1 {
+            let successors = successors.entry(leader).or_insert_with(|| next_candidates(&ring, &chosen, ring.len()));
+            chosen.push(successors[(first_round + partition / leaders.len()) % successors.len()]);
+        }
+        for counts in &mut placed {
+            // Always taking the nearest broker would favor some brokers if the racks differ in size.
+            let follower = next_candidates(&ring, &chosen, 2).into_iter().min_by_key(|at| counts[*at]);
+            let follower = follower.expect("there should be at least as many brokers as replicas");
+            counts[follower] += 1;
+            chosen.push(follower);
+        }
+        chosen.into_iter().map(|at| ring[at].broker.node).collect()
+    };
+    (0..partitions).map(assign).collect()
 }
 
-/// Orders the brokers by taking one from each rack in turn. Each broker is returned with the index of its rack.
-fn interleave_by_rack(usable: &[UsableBroker]) -> Vec<(usize, &UsableBroker)> {
+/// A broker in the ring, a list of all brokers that wraps around.
+struct RingEntry<'a> {
+    broker: &'a UsableBroker,
+    /// The index of the broker's rack.
+    rack: usize,
+    /// The number of brokers of the same rack that come earlier in the ring.
+    depth: usize,
+}
+
+/// Builds the ring by taking one broker from each rack in turn.
+fn interleave_by_rack<'a>(usable: &'a [UsableBroker], rng: &mut SeededRng) -> Vec<RingEntry<'a>> {
     let mut racks: BTreeMap<Option<&str>, Vec<&UsableBroker>> = BTreeMap::new();
     for broker in usable {
         racks.entry(broker.rack.as_deref()).or_default().push(broker);
     }
-    let layer =
-        |depth| racks.values().enumerate().filter_map(move |(rack, members)| Some((rack, *members.get(depth)?)));
-    (0..usable.len()).flat_map(layer).collect()
+    let has_racks = racks.len() > 1;
+    let mut ring = Vec::new();
+    for (rack, mut members) in racks.into_values().enumerate() {
+        // The extra brokers of a large rack are neighbors at the end of the ring. Vary which brokers those are.
+        if has_racks {
+            let first = rng.below(members.len() as u64) as usize;
+            members.rotate_left(first);
+        }
+        ring.extend(members.into_iter().enumerate().map(|(depth, broker)| RingEntry { broker, rack, depth }));
+    }
+    ring.sort_by_key(|entry| (entry.depth, entry.rack));
+    ring
 }
 
-/// Chooses the replicas of one partition from `ring`, a list of brokers that wraps around. The first replica is the
-/// broker at index `leader`. Each further replica is the next broker in the list among those whose rack has the fewest
-/// replicas so far.
-fn choose_replicas(ring: &[(usize, &UsableBroker)], leader: usize, factor: usize) -> Vec<NodeId> {
-    let mut left = [&ring[leader..], &ring[..leader]].concat();
-    let mut in_rack = vec![0; ring.len()];
-    let mut next = || {
-        let best = (0..left.len()).min_by_key(|at| (in_rack[left[*at].0], left[*at].1.is_inactive));
-        let (rack, broker) = left.remove(best.expect("there should be at least as many brokers as replicas"));
-        in_rack[rack] += 1;
-        broker.node
+/// Returns up to `limit` brokers that can host the next replica of a partition, in ring order after the last of the
+/// `chosen` ones. They are in the racks with the fewest replicas so far, and inactive only if no active broker is.
+fn next_candidates(ring: &[RingEntry<'_>], chosen: &[usize], limit: usize) -> Vec<usize> {
+    // A partition fills the racks in the same layers as the ring does, whichever brokers it chooses.
+    let fewest = ring[chosen.len()].depth;
+    let last = chosen[chosen.len() - 1];
+    let find = |is_inactive: bool| -> Vec<usize> {
+        let is_candidate = |at: &usize| {
+            ring[*at].broker.is_inactive == is_inactive
+                && !chosen.contains(at)
+                && chosen.iter().filter(|other| ring[**other].rack == ring[*at].rack).count() == fewest
+        };
+        (last + 1..ring.len()).chain(0..last).filter(is_candidate).take(limit).collect()
     };
-    (0..factor).map(|_| next()).collect()
+    let active = find(false);
+    if active.is_empty() { find(true) } else { active }
 }
 
 #[cfg(test)]
@@ -82,13 +129,15 @@ mod tests {
 
     #[test]
     fn each_rack_gets_a_replica_despite_uneven_sizes() {
-        assert_eq!(distinct_assignments("aaabc"), [[0, 3, 4], [1, 3, 4], [2, 3, 4], [3, 4, 1], [4, 1, 3]]);
+        for replicas in distinct_assignments("aaabc") {
+            assert!(replicas.contains(&3) && replicas.contains(&4), "{replicas:?}");
+        }
     }
 
     #[test]
     fn inactive_broker_gets_a_replica_only_as_a_last_resort() {
         assert_eq!(distinct_assignments("aAa"), [[0, 2, 1], [2, 0, 1]]);
-        assert_eq!(distinct_assignments("aAaa"), [[0, 2, 3], [2, 3, 0], [3, 0, 2]]);
+        assert_eq!(distinct_assignments("aAaa"), [[0, 2, 3], [0, 3, 2], [2, 0, 3], [2, 3, 0], [3, 0, 2], [3, 2, 0]]);
         assert!(distinct_assignments("aabbC").iter().all(|replicas| replicas[2] == 4));
     }
 
@@ -100,6 +149,75 @@ mod tests {
             let racks: BTreeSet<_> = replicas.iter().map(|node| node.0 % 3).collect();
             assert_eq!((nodes.len(), racks.len()), (3, 3), "{replicas:?}");
         }
+    }
+
+    /// Places `topics` topics with three replicas on brokers that are assigned to `racks` in turn.
+    fn place_topics(brokers: usize, racks: &str, topics: usize, partitions: usize) -> Vec<Vec<NodeId>> {
+        let usable = brokers_from_racks(&racks.chars().cycle().take(brokers).collect::<String>());
+        let mut rng = SeededRng::new(1);
+        (0..topics).flat_map(|_| assign_replicas(&usable, partitions, 3, &mut rng)).collect()
+    }
+
+    /// Returns the most leaderships that a survivor takes from one failed broker, as a multiple of an even share.
+    fn worst_failover_share(brokers: usize, assignments: &[Vec<NodeId>]) -> f64 {
+        let mut taken = vec![vec![0_usize; brokers]; brokers];
+        for replicas in assignments {
+            taken[replicas[0].0 as usize][replicas[1].0 as usize] += 1;
+        }
+        let share = |taken: &Vec<usize>| {
+            (taken.iter().max().unwrap() * (brokers - 1)) as f64 / taken.iter().sum::<usize>() as f64
+        };
+        taken.iter().map(share).fold(0.0, f64::max)
+    }
+
+    /// Asserts that leader counts, and replica counts within each rack, differ by at most `percent`.
+    fn assert_even(brokers: usize, racks: usize, assignments: &[Vec<NodeId>], percent: usize) {
+        let (mut leaders, mut replicas) = (vec![0_usize; brokers], vec![0_usize; brokers]);
+        for assignment in assignments {
+            leaders[assignment[0].0 as usize] += 1;
+            for node in assignment {
+                replicas[node.0 as usize] += 1;
+            }
+        }
+        let by_rack = (0..racks).map(|rack| replicas.iter().copied().skip(rack).step_by(racks).collect::<Vec<_>>());
+        for counts in by_rack.chain([leaders]) {
+            let (fewest, most) = (*counts.iter().min().unwrap(), *counts.iter().max().unwrap());
+            assert!(most * 100 <= fewest * (100 + percent), "{counts:?}");
+        }
+    }
+
+    #[test]
+    fn failover_of_a_large_topic_spreads_over_the_survivors() {
+        for brokers in [10, 100] {
+            for racks in ["a", "ab", "abc", "abcde"] {
+                let assignments = place_topics(brokers, racks, 1, 10_000);
+                let share = worst_failover_share(brokers, &assignments);
+                assert!(share <= 2.0, "{brokers} brokers in racks {racks}: {share}");
+                assert_even(brokers, racks.len(), &assignments, 2);
+            }
+        }
+    }
+
+    /// Topics are placed independently, so their spread is only statistical. With 100 brokers, an even share is one
+    /// partition here, and chance alone exceeds twice that. A fixed successor would take 99 times its share.
+    #[test]
+    fn failover_of_many_small_topics_spreads_over_the_survivors() {
+        for (brokers, topics, partitions, max_share, percent) in [(10, 2_000, 3, 2.0, 15), (100, 500, 20, 10.0, 50)] {
+            for racks in ["a", "abc"] {
+                let assignments = place_topics(brokers, racks, topics, partitions);
+                let share = worst_failover_share(brokers, &assignments);
+                assert!(share <= max_share, "{brokers} brokers in racks {racks}: {share}");
+                assert_even(brokers, racks.len(), &assignments, percent);
+            }
+        }
+    }
+
+    #[test]
+    fn placement_draws_one_random_number() {
+        let (mut used, mut expected) = (SeededRng::new(1), SeededRng::new(1));
+        assign_replicas(&brokers_from_racks("abcabc"), 100, 3, &mut used);
+        expected.next_u64();
+        assert_eq!(used.next_u64(), expected.next_u64());
     }
 
     #[test]
