@@ -15,7 +15,7 @@ const BROKER_CONFIGS: i8 = 4;
 const PREFERRED_ELECTION: i8 = 0;
 const UNCLEAN_ELECTION: i8 = 1;
 /// Maximum number of leaders that one periodic run of automatic leader elections may elect.
-const MAX_ELECTIONS_PER_PASS: usize = 1_000;
+pub const MAX_ELECTIONS_PER_PASS: usize = 1_000;
 
 impl Controller {
     /// Handles ElectLeaders: elects preferred leaders, or runs unclean elections where no in-sync replica can lead.

@@ -32,6 +32,7 @@ mod unclean_recovery;
 pub use brokers::no_op_heartbeat_response;
 pub use dead_letters::{DLQ_TOPIC_CONFIG, DeadLetterAuthor};
 pub use directories::assign_replica_dirs;
+pub use elections::MAX_ELECTIONS_PER_PASS;
 pub use incarnation::{is_thalweg_incarnation, new_incarnation_id};
 pub use log_report::{LogCondition, LogReport, MAX_REPORTED_EPOCHS, MAX_REPORTS_PER_REQUEST};
 pub use request_context::ChargeMutationQuota;

@@ -12,7 +12,7 @@ use super::lifecycle::{BrokerLifecycle, RegistrationRequests};
 use super::pending_listeners::PendingListeners;
 use super::unclean_recovery::{LogReportSender, recover_partitions};
 use apis::Broker;
-use controller::{Controller, VersionedRecord};
+use controller::{Controller, MAX_ELECTIONS_PER_PASS, VersionedRecord};
 use protocol::messages::assign_replicas_to_dirs_request::AssignReplicasToDirsRequest;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -36,7 +36,8 @@ pub(super) struct HeartbeatThreadState {
     log_reports: LogReportSender,
     liveness_watches: BrokerLivenessWatches,
     disk_stalls: DiskStallMonitor,
-    controller_tasks: [(IntervalTimer, ControllerTask); 3],
+    controller_tasks: [(IntervalTimer, ControllerTask); 2],
+    leader_rebalance: IntervalTimer,
 }
 
 impl HeartbeatThreadState {
@@ -52,9 +53,9 @@ impl HeartbeatThreadState {
                 (every(config.get_i64("metadata.max.idle.interval.ms")), |controller, _| {
                     vec![controller.no_op_record()]
                 }),
-                (every(balance_ms), |controller, _| controller.rebalance_leaders()),
                 (every(config.get_i64("delegation.token.expiry.check.interval.ms")), Controller::remove_expired_tokens),
             ],
+            leader_rebalance: every(balance_ms),
             lifecycle: BrokerLifecycle::new(Arc::clone(&broker), registration, listeners),
             requests: BackgroundRequests::default(),
             dir_assignment_token: Arc::default(),
@@ -89,7 +90,15 @@ impl HeartbeatThreadState {
                 interval.retry_on_next_tick(now);
             }
         }
-        Ok(())
+        rebalance_leaders_if_due(&mut self.leader_rebalance, now, || {
+            let mut elected = 0;
+            let has_run = quorum.try_append(|controller| {
+                let records = controller.rebalance_leaders();
+                elected = records.len();
+                records
+            })?;
+            Ok(has_run.then_some(elected))
+        })
     }
 
     /// Reports the log directory of each new replica to the controller (KIP-858). If that directory is missing at a
@@ -115,6 +124,19 @@ impl HeartbeatThreadState {
     }
 }
 
+/// Runs a pass of preferred leader elections if one is due. `run_pass` returns the number of elections, or `None` if
+/// the quorum was busy. As in Kafka, the pass after a full one does not wait for the interval.
+fn rebalance_leaders_if_due(
+    timer: &mut IntervalTimer,
+    now: MonotonicTime,
+    run_pass: impl FnOnce() -> Result<Option<usize>, ApiError>,
+) -> Result<(), ApiError> {
+    if timer.is_due(now) && run_pass()?.is_none_or(|elected| elected >= MAX_ELECTIONS_PER_PASS) {
+        timer.retry_on_next_tick(now);
+    }
+    Ok(())
+}
+
 /// Sends one AssignReplicasToDirs request. If the controller does not process it, the assignments stay pending and are
 /// sent again on a later tick.
 async fn send_assignments(broker: &Broker, request: &AssignReplicasToDirsRequest) {
@@ -131,5 +153,27 @@ async fn send_assignments(broker: &Broker, request: &AssignReplicasToDirsRequest
             broker.replica_manager.partitions.assignments.mark_processed(request)
         }
         _ => tracing::error!(?code, "the controller rejected the assignment of replicas to log dirs"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{IntervalTimer, MAX_ELECTIONS_PER_PASS, rebalance_leaders_if_due};
+    use types::MonotonicTime;
+
+    #[test]
+    fn full_pass_of_leader_elections_is_followed_by_another_on_the_next_tick() {
+        let start = MonotonicTime(0);
+        let mut timer = IntervalTimer::new(start, 1_000);
+        let mut results = [Some(MAX_ELECTIONS_PER_PASS), None, Some(MAX_ELECTIONS_PER_PASS - 1), Some(0)].into_iter();
+        let mut passes_ms = Vec::new();
+        for now_ms in (0..3_000_i64).step_by(100) {
+            let run_pass = || {
+                passes_ms.push(now_ms);
+                Ok(results.next().expect("there should be only four passes"))
+            };
+            rebalance_leaders_if_due(&mut timer, start.plus_millis(now_ms), run_pass).unwrap();
+        }
+        assert_eq!(passes_ms, [1_000, 1_100, 1_200, 2_200]);
     }
 }
