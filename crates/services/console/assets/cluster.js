@@ -33,7 +33,7 @@ export function cluster(page) {
   const dialog = ({ title, moves, errorMessage }) => h("dialog.wide-dialog", { "aria-labelledby": "plan", onclose: () => set(null) },
     h("h2", { id: "plan" }, title),
     h("p", null, moves.length ? `${plural(moves.length, "partition")} will be reassigned; ${plural(moves.reduce((sum, item) => sum + item.new_replicas, 0), "replica")} will be copied.` : errorMessage ? "" : "No reassignments are needed."),
-    moves.length > 0 && simpleTable(["Partition", "Current replicas", "Target replicas"], moves.slice(0, 500).map((item) => h("tr", { "data-key": `${item.topic} ${item.partition}` }, h("td", null, `${item.topic}-${item.partition}`), h("td", null, item.from.join(", ")), h("td", null, item.to.join(", ")))), "Plan"),
+    moves.length > 0 && simpleTable(["Partition", "Current replicas", "Target replicas", "Reason"], moves.slice(0, 500).map((item) => h("tr", { "data-key": `${item.topic} ${item.partition}` }, h("td", null, `${item.topic}-${item.partition}`), h("td", null, item.from.join(", ")), h("td", null, item.to.join(", ")), h("td", null, item.reason))), "Plan"),
     h("p.bad", { role: "alert" }, errorMessage),
     h("div.buttons", null, moves.length > 0 && h("button.primary", { type: "button", onclick: () => execute(moves) }, "Reassign"), h("button", { type: "button", onclick: () => set(null) }, "Cancel")));
   page.every(5000, async () => {

@@ -40,16 +40,15 @@ pub(crate) async fn get_cluster(ctx: &UserContext) -> HandlerResult {
 /// Returns a partition reassignment plan. If the `drain` query parameter names a broker, the plan moves all replicas
 /// off that broker. Otherwise it balances the replicas evenly.
 pub(crate) async fn plan_reassignment(ctx: &UserContext, query: &Query) -> HandlerResult {
-    let (assignments, brokers) = ctx.admin.replica_assignments().await?;
+    let cluster = ctx.admin.cluster_load().await?;
     let moves = match query.get_parsed::<i32>("drain")? {
-        Some(broker) => plan_drain(&assignments, &brokers, broker).map_err(|reason| HttpError::new(422, reason))?,
-        None => plan_balance(&assignments, &brokers),
+        Some(broker) => plan_drain(&cluster, broker).map_err(|reason| HttpError::new(422, reason))?,
+        None => plan_balance(&cluster),
     };
     let one = |one: &PlannedReassignment| {
-        let copies = one.target_replicas.iter().filter(|broker| !one.current.replicas.contains(broker)).count();
         json!({
             "topic": one.current.topic, "partition": one.current.partition, "from": one.current.replicas, "to": one.target_replicas,
-            "new_replicas": copies,
+            "new_replicas": one.added_replicas().count(), "reason": one.reason.to_string(),
         })
     };
     Ok(ok_json_response(&json!({"moves": moves.iter().map(one).collect::<Vec<_>>()})))

@@ -119,6 +119,16 @@ fn check_replica_moves(all: &[Cli]) -> Result<(), TestError> {
         };
         await_replicas(all, topic, is_moved)?;
     }
+    for resource in [["--topic", "rides"], ["--broker", "1"]] {
+        poll_until(
+            CLIENT_DEADLINE,
+            || format!("{resource:?} is still throttled"),
+            || {
+                let configs = cli.run_for_stdout(&["config", "get", resource[0], resource[1]])?;
+                Ok((!configs.contains("replication.throttled")).then_some(()))
+            },
+        )?;
+    }
     ensure_contains(&cli.run_for_stdout(&["cluster", "balance"])?, &["no reassignments are needed"])
 }
 
@@ -136,6 +146,8 @@ fn check_offline_node_reported(cli: &Cli) -> Result<(), TestError> {
     })?;
     let text = cli.run_for_stdout(&["cluster", "describe"])?;
     ensure_contains(&text, &["broker,controller", "rack3", "METADATA LAG", "active controller", "fenced", "pair-0"])?;
+    let balance = run_unchecked(&mut cli.build_command(&["cluster", "balance", "--execute"]), CLIENT_DEADLINE)?;
+    ensure_contains(&balance.stderr, &["cannot execute the plan while broker 3 is offline"])?;
     let health = run_unchecked(&mut cli.build_command(&["cluster", "health"]), CLIENT_DEADLINE)?;
     ensure(health.status.code() == Some(1), || format!("`cluster health` exited with {}", health.status))?;
     ensure_contains(&health.stdout_text(), &["broker 3", "pair-0"])

@@ -19,7 +19,7 @@ async fn planning_uses_target_replicas_of_ongoing_reassignment() {
     assert!(errors.expect("the controller should respond").is_empty());
     let has_started = async || admin.describe_topic("t").await.is_ok_and(|t| t.partitions[0].replicas.len() == 3);
     wait_until("the reassignment has started", has_started).await;
-    let (replica_assignments, _) = admin.replica_assignments().await.expect("the replica assignments should be listed");
+    let replica_assignments = admin.replica_assignments().await.expect("the replica assignments should be listed");
     assert_eq!(
         replica_assignments
             .iter()

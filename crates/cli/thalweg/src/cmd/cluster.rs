@@ -2,6 +2,7 @@
 
 mod controllers;
 mod describe;
+mod execution;
 mod health;
 mod inspect;
 mod reassignment;
@@ -11,8 +12,8 @@ use cli_common::examples;
 use cli_common::options::{ConnectionArgs, OutputFormat, parse_feature_level};
 use cli_common::output::{self, Failure};
 use client::{Admin, FeatureLevel};
+use execution::ExecutionArgs;
 use metadata::MetadataVersion;
-use reassignment::ReassignmentGoal;
 use serde_json::{Value, json};
 
 #[derive(Subcommand)]
@@ -34,18 +35,16 @@ pub(crate) enum ClusterCommand {
     Drain {
         /// The broker ID
         broker: i32,
-        /// Execute the plan instead of only showing it
-        #[arg(long)]
-        execute: bool,
+        #[command(flatten)]
+        execution: ExecutionArgs,
         #[command(flatten)]
         connection: ConnectionArgs,
     },
-    /// Balance replicas and leaders evenly across brokers
+    /// Balance replicas, leaders and disk usage across brokers
     #[command(after_help = examples!("thalweg cluster balance --execute"))]
     Balance {
-        /// Execute the plan instead of only showing it
-        #[arg(long)]
-        execute: bool,
+        #[command(flatten)]
+        execution: ExecutionArgs,
         #[command(flatten)]
         connection: ConnectionArgs,
     },
@@ -200,20 +199,14 @@ pub(crate) async fn run(command: ClusterCommand) -> Result<(), Failure> {
     match command {
         ClusterCommand::Describe { .. } => describe::run(&admin, format).await,
         ClusterCommand::Health { .. } => health::run(&admin, format).await,
-        ClusterCommand::Drain { broker, execute, .. } => {
-            reassignment::plan_reassignment(&admin, &ReassignmentGoal::Drain(broker), execute, format).await
+        ClusterCommand::Drain { broker, execution, .. } => {
+            reassignment::balance_or_drain(&admin, Some(broker), &execution, format).await
         }
-        ClusterCommand::Balance { execute, .. } => {
-            reassignment::plan_reassignment(&admin, &ReassignmentGoal::Balance, execute, format).await
+        ClusterCommand::Balance { execution, .. } => {
+            reassignment::balance_or_drain(&admin, None, &execution, format).await
         }
         ClusterCommand::Move { topic, partition, to, execute, .. } => {
-            reassignment::plan_reassignment(
-                &admin,
-                &ReassignmentGoal::Assign { topic, partition, replicas: to },
-                execute,
-                format,
-            )
-            .await
+            reassignment::move_partitions(&admin, &topic, partition, &to, execute, format).await
         }
         ClusterCommand::Moves { cancel, .. } => reassignment::list_or_cancel(&admin, cancel, format).await,
         ClusterCommand::Elect { topic, partition, unclean, .. } => {

@@ -85,6 +85,8 @@ pub struct LogDirDescription {
     pub total_bytes: i64,
     /// Free space in bytes, or -1 if not reported.
     pub usable_bytes: i64,
+    /// Whether the directory takes no new replicas (KIP-1066).
+    pub is_cordoned: bool,
     /// The replicas in the directory.
     pub replicas: Vec<LogDirReplica>,
 }
@@ -481,6 +483,7 @@ fn log_dir(dir: protocol::messages::describe_log_dirs_response::DescribeLogDirsR
             .map(|code| code.name().to_owned()),
         total_bytes: dir.total_bytes,
         usable_bytes: dir.usable_bytes,
+        is_cordoned: dir.is_cordoned,
         replicas,
     }
 }

@@ -1,47 +1,64 @@
 //! Commands for replica reassignment and leader election. A reassignment command prints its plan, and executes the plan
 //! only if `--execute` is given.
 
+use super::execution::{self, ExecutionArgs, report_errors};
 use crate::names;
 use cli_common::options::OutputFormat;
 use cli_common::output::{self, Failure};
-use client::plan::{PlannedReassignment, ReplicaAssignment, plan_balance, plan_drain};
-use client::{Admin, PartitionFailure};
+use client::Admin;
+use client::plan::{DISK_CEILING_PERCENT, PlannedReassignment, Reason, ReplicaAssignment, plan_balance, plan_drain};
 use serde_json::json;
 
-/// The goal of a reassignment plan.
-pub(super) enum ReassignmentGoal {
-    /// Move all replicas off this broker.
-    Drain(i32),
-    /// Spread replicas and leaders evenly across brokers.
-    Balance,
-    /// Assign these replicas to one partition, or to all partitions of the topic if none is given.
-    Assign { topic: String, partition: Option<i32>, replicas: Vec<i32> },
+/// Shows the plan that drains broker `drained`, or else balances the cluster, and executes it if `args` say so.
+pub(super) async fn balance_or_drain(
+    admin: &Admin,
+    drained: Option<i32>,
+    args: &ExecutionArgs,
+    format: OutputFormat,
+) -> Result<(), Failure> {
+    let cluster = admin.cluster_load().await?;
+    // Allow draining an unregistered broker if it still has replicas, because a broker can be unregistered before its
+    // replicas are moved.
+    let has_replicas = |node: &i32| cluster.assignments.iter().any(|assignment| assignment.replicas.contains(node));
+    if let Some(node) = drained.filter(|node| !has_replicas(node)) {
+        names::check_brokers_exist(&admin.describe_cluster().await?, &[node])?;
+    }
+    if args.execute {
+        execution::check_cluster_is_stable(admin, drained).await?;
+    }
+    for (id, broker) in cluster.brokers.iter().filter(|(id, _)| drained != Some(**id)) {
+        if !broker.is_eligible {
+            eprintln!("thalweg: the plan skips broker {id}: it is offline, or has no usable log directory");
+        } else if broker
+            .disk
+            .is_some_and(|disk| disk.used_bytes / u64::from(DISK_CEILING_PERCENT) > disk.total_bytes / 100)
+        {
+            eprintln!("thalweg: broker {id} can take no more data: its disks are over {DISK_CEILING_PERCENT}% full");
+        }
+    }
+    let moves = match drained {
+        Some(node) => plan_drain(&cluster, node).map_err(Failure::msg)?,
+        None => plan_balance(&cluster),
+    };
+    print_plan(&moves, format)?;
+    if moves.is_empty() || !args.execute {
+        return Ok(());
+    }
+    execution::execute(admin, &moves, drained, args).await
 }
 
-/// Shows the plan, and executes it if `execute` is set.
-pub(super) async fn plan_reassignment(
+/// Shows the plan that assigns `to` to one partition or to a whole topic, and starts it if `execute` is set.
+pub(super) async fn move_partitions(
     admin: &Admin,
-    aim: &ReassignmentGoal,
+    topic: &str,
+    partition: Option<i32>,
+    to: &[i32],
     execute: bool,
     format: OutputFormat,
 ) -> Result<(), Failure> {
-    let (assignments, brokers) = admin.replica_assignments().await?;
-    let named = match aim {
-        // Allow draining an unregistered broker if it still has replicas, because a broker can be unregistered before
-        // its replicas are moved.
-        ReassignmentGoal::Drain(node) if assignments.iter().any(|assignment| assignment.replicas.contains(node)) => &[],
-        ReassignmentGoal::Drain(node) => std::slice::from_ref(node),
-        ReassignmentGoal::Balance => &[],
-        ReassignmentGoal::Assign { replicas, .. } => replicas.as_slice(),
-    };
-    names::check_brokers_exist(&admin.describe_cluster().await?, named)?;
-    let moves = match aim {
-        ReassignmentGoal::Drain(node) => plan_drain(&assignments, &brokers, *node).map_err(Failure::msg)?,
-        ReassignmentGoal::Balance => plan_balance(&assignments, &brokers),
-        ReassignmentGoal::Assign { topic, partition, replicas } => {
-            plan_assignment(&assignments, topic, *partition, replicas)?
-        }
-    };
+    let assignments = admin.replica_assignments().await?;
+    names::check_brokers_exist(&admin.describe_cluster().await?, to)?;
+    let moves = plan_assignment(&assignments, topic, partition, to)?;
     print_plan(&moves, format)?;
     if moves.is_empty() || !execute {
         return Ok(());
@@ -73,17 +90,22 @@ fn plan_assignment(
     }
     let changed = selected.into_iter().filter(|assignment| assignment.replicas != to);
     Ok(changed
-        .map(|assignment| PlannedReassignment { current: assignment.clone(), target_replicas: to.to_vec() })
+        .map(|assignment| PlannedReassignment {
+            current: assignment.clone(),
+            target_replicas: to.to_vec(),
+            reason: Reason::Requested,
+        })
         .collect())
 }
 
 fn print_plan(moves: &[PlannedReassignment], format: OutputFormat) -> Result<(), Failure> {
     if format == OutputFormat::Json {
         return moves.iter().try_for_each(|one| {
-            let ReplicaAssignment { topic, partition, replicas } = &one.current;
-            output::print_json_line(
-                &json!({"topic": topic, "partition": partition, "from": replicas, "to": one.target_replicas}),
-            )
+            let ReplicaAssignment { topic, partition, replicas, .. } = &one.current;
+            output::print_json_line(&json!({
+                "topic": topic, "partition": partition, "from": replicas, "to": one.target_replicas,
+                "reason": one.reason.to_string(),
+            }))
         });
     }
     if moves.is_empty() {
@@ -91,18 +113,18 @@ fn print_plan(moves: &[PlannedReassignment], format: OutputFormat) -> Result<(),
     }
     let ids = |nodes: &[i32]| nodes.iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
     let row = |one: &PlannedReassignment| {
-        let is_copied = one.target_replicas.iter().any(|node| !one.current.replicas.contains(node));
-        let cost = if is_copied { "copies" } else { "leader only" };
+        let cost = if one.added_replicas().next().is_some() { "copies" } else { "leader only" };
         vec![
             one.current.topic.clone(),
             one.current.partition.to_string(),
             ids(&one.current.replicas),
             ids(&one.target_replicas),
             cost.to_owned(),
+            one.reason.to_string(),
         ]
     };
     output::print_table(
-        &["TOPIC", "PARTITION", "REPLICAS", "TARGET REPLICAS", "COST"],
+        &["TOPIC", "PARTITION", "REPLICAS", "TARGET REPLICAS", "COST", "REASON"],
         &moves.iter().map(row).collect::<Vec<_>>(),
     )
 }
@@ -154,10 +176,4 @@ pub(super) async fn elect_leaders(
     };
     report_errors(admin.elect_leaders(named.as_deref(), unclean).await?)?;
     output::print_line("every eligible partition now has the leader you requested")
-}
-
-fn report_errors(errors: Vec<PartitionFailure>) -> Result<(), Failure> {
-    let Some(first) = errors.first() else { return Ok(()) };
-    let others = if errors.len() > 1 { format!(", and {} others", errors.len() - 1) } else { String::new() };
-    Err(Failure::msg(format!("{}{others}", first.error)))
 }

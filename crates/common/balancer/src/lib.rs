@@ -1,0 +1,62 @@
+//! Plans the partition reassignments that balance a cluster or drain a broker.
+//!
+//! The planner is a deterministic local search over the goals that [`Reason`] lists in order of priority. A step must
+//! improve one goal and worsen no goal of a higher priority, so the search terminates. It ends when no such step is
+//! left, so a plan for the resulting cluster is empty. Leaders are balanced only by reordering replicas, which copies
+//! no data.
+
+mod layout;
+mod leaders;
+mod model;
+mod replicas;
+#[cfg(test)]
+mod tests;
+
+use layout::Layout;
+pub use model::{Broker, ClusterLoad, DISK_CEILING_PERCENT, DiskUsage, PlannedReassignment, Reason, ReplicaAssignment};
+
+/// Plans the reassignments that balance the eligible brokers. The most important reassignments come first.
+#[must_use]
+pub fn plan_balance(cluster: &ClusterLoad) -> Vec<PlannedReassignment> {
+    let mut layout = Layout::new(cluster, None);
+    let topics = layout::group_by_topic(cluster);
+    replicas::balance(&mut layout, &topics);
+    leaders::balance(&mut layout, &topics);
+    layout.into_plan(cluster)
+}
+
+/// Plans the reassignments that move all replicas off broker `node`, which need not be in [`ClusterLoad::brokers`].
+/// Each replica moves to the eligible broker that serves the goals best. No other replica moves.
+///
+/// # Errors
+/// Fails if no eligible broker can take one of the replicas.
+pub fn plan_drain(cluster: &ClusterLoad, node: i32) -> Result<Vec<PlannedReassignment>, String> {
+    let mut layout = Layout::new(cluster, Some(node));
+    let Some(from) = layout.brokers.iter().position(|broker| broker.id == node) else { return Ok(Vec::new()) };
+    for topic in layout::group_by_topic(cluster) {
+        layout.select_topic(&topic);
+        for at in topic {
+            let replicas = &layout.partitions[at].replicas;
+            if !replicas.contains(&from) {
+                continue;
+            }
+            let targets = layout.eligible.iter().filter_map(|to| Some((layout.move_cost(at, from, *to)?, *to)));
+            let Some((_, to)) = targets.min() else {
+                let ReplicaAssignment { topic, partition, .. } = &cluster.assignments[at];
+                return Err(if layout.eligible.iter().all(|broker| replicas.contains(broker)) {
+                    format!(
+                        "{topic}-{partition} has a replica on every other broker that is available: add a broker, or \
+                         reduce the topic's replication factor"
+                    )
+                } else {
+                    format!(
+                        "{topic}-{partition} would fill the disks of any other broker to more than \
+                         {DISK_CEILING_PERCENT}%: add a broker, or free disk space"
+                    )
+                });
+            };
+            layout.move_replica(at, from, to, Reason::Drain);
+        }
+    }
+    Ok(layout.into_plan(cluster))
+}
