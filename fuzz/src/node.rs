@@ -93,6 +93,7 @@ pub(crate) fn build_node_environment(disk: &FaultyMemDisk, clock: &Arc<InputCloc
         seed: 7,
         disabled_checks: Default::default(),
         release_memory: |_| {},
+        memory_usage: || None,
     }
 }
 

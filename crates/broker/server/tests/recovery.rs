@@ -195,6 +195,7 @@ fn test_environment(disk: Arc<dyn Disk>, clock: &Arc<ManualClock>) -> NodeEnviro
         network: NetworkMode::Frames,
         startup_runner: Arc::new(SequentialExecutor),
         seed: 5,
+        memory_usage: || None,
         ..NodeEnvironment::real()
     }
 }

@@ -22,7 +22,7 @@ pub use format::MetricKind;
 pub use logs::{
     LogFormat, LogLevels, ROOT_LOGGER, STATE_DUMP_LOG_TARGET, change_log_levels, init_logs, truncate_and_escape,
 };
-pub use memory_limit::memory_limit_bytes;
+pub use memory_limit::{MemoryUsage, memory_limit_bytes, memory_usage};
 pub use metrics::{
     CleanerMetrics, CoordinatorMetrics, Counter, Gauge, GroupMetrics, Histogram, LabeledGauge, Metrics, ReplicaMetrics,
     ShareMetrics, TieredStorageMetrics, TopicTraffic, TransactionMetrics,

@@ -1,9 +1,9 @@
-//! Finds out how much memory this process may use.
+//! Finds out how much memory this process may use, and how much of it is left.
 //!
 //! The limit is the lowest of the machine's RAM and the limits of the process's cgroup and all of its visible
 //! ancestors, in cgroup v1 or v2. The standard library does the same for CPU quotas in `available_parallelism`.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 /// Returns the memory available to this process and its children, in bytes. Returns `u64::MAX` if `/proc` is not
 /// mounted.
@@ -12,25 +12,114 @@ pub fn memory_limit_bytes() -> u64 {
     lowest_limit(&|path| std::fs::read_to_string(path).ok())
 }
 
-fn lowest_limit(read: &dyn Fn(&Path) -> Option<String>) -> u64 {
-    let text = |path: &str| read(Path::new(path)).unwrap_or_default();
-    let (meminfo, groups, mounts) = (text("/proc/meminfo"), text("/proc/self/cgroup"), text("/proc/self/mountinfo"));
-    let ram_kib = meminfo.lines().find_map(|line| line.strip_prefix("MemTotal:")?.split_whitespace().next());
-    let ram = ram_kib.and_then(|kib| kib.parse::<u64>().ok()).map(|kib| kib.saturating_mul(1_024));
-    mounts.lines().filter_map(|mount| cgroup_limit(mount, &groups, read)).chain(ram).min().unwrap_or(u64::MAX)
+/// A sample of the memory that this process can still use. Each field is the lowest value among the machine and the
+/// process's cgroups.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct MemoryUsage {
+    /// The memory limit, as returned by [`memory_limit_bytes`].
+    pub limit_bytes: u64,
+    /// Memory that is not used at all, not even by the page cache.
+    pub free_bytes: u64,
+    /// Free memory plus the page cache, which the kernel can reclaim.
+    pub available_bytes: u64,
 }
 
-/// Returns the lowest memory limit in the cgroup hierarchy that one line of `/proc/self/mountinfo` describes. `groups`
-/// is the text of `/proc/self/cgroup`. Returns `None` for other mounts, and if there is no limit.
-fn cgroup_limit(mount: &str, groups: &str, read: &dyn Fn(&Path) -> Option<String>) -> Option<u64> {
+/// Samples the memory of the machine and of the process's cgroups. Returns `None` if `/proc` is not mounted. A call
+/// reads several small files, so do not make one for each request.
+#[must_use]
+pub fn memory_usage() -> Option<MemoryUsage> {
+    lowest_usage(&|path| std::fs::read_to_string(path).ok())
+}
+
+/// The names under which one cgroup version reports memory.
+struct CgroupFiles {
+    limits: &'static [&'static str],
+    usage: &'static str,
+    /// The keys in `memory.stat` that add up to the page cache.
+    cache_keys: [&'static str; 2],
+}
+
+const CGROUP_V1: CgroupFiles = CgroupFiles {
+    limits: &["memory.limit_in_bytes"],
+    usage: "memory.usage_in_bytes",
+    cache_keys: ["total_active_file", "total_inactive_file"],
+};
+/// A process above `memory.high` is not killed, but it nearly stops.
+const CGROUP_V2: CgroupFiles = CgroupFiles {
+    limits: &["memory.max", "memory.high"],
+    usage: "memory.current",
+    cache_keys: ["active_file", "inactive_file"],
+};
+
+/// A cgroup that contains this process and has a memory limit.
+struct LimitedCgroup {
+    dir: PathBuf,
+    files: &'static CgroupFiles,
+    limit_bytes: u64,
+}
+
+fn lowest_limit(read: &dyn Fn(&Path) -> Option<String>) -> u64 {
+    let ram = read(Path::new("/proc/meminfo")).and_then(|meminfo| meminfo_bytes(&meminfo, "MemTotal:"));
+    limited_cgroups(read).iter().map(|cgroup| cgroup.limit_bytes).chain(ram).min().unwrap_or(u64::MAX)
+}
+
+fn lowest_usage(read: &dyn Fn(&Path) -> Option<String>) -> Option<MemoryUsage> {
+    let meminfo = read(Path::new("/proc/meminfo"))?;
+    let mut lowest = MemoryUsage {
+        limit_bytes: meminfo_bytes(&meminfo, "MemTotal:")?,
+        free_bytes: meminfo_bytes(&meminfo, "MemFree:")?,
+        available_bytes: meminfo_bytes(&meminfo, "MemAvailable:")?,
+    };
+    for LimitedCgroup { dir, files, limit_bytes } in limited_cgroups(read) {
+        // A cgroup whose usage cannot be read counts as full.
+        let used_bytes = read_number(&dir.join(files.usage), read).unwrap_or(limit_bytes);
+        let free_bytes = limit_bytes.saturating_sub(used_bytes);
+        let stat = read(&dir.join("memory.stat")).unwrap_or_default();
+        let cache_bytes: u64 = files.cache_keys.iter().filter_map(|key| number_after(&stat, key)).sum();
+        lowest.limit_bytes = lowest.limit_bytes.min(limit_bytes);
+        lowest.free_bytes = lowest.free_bytes.min(free_bytes);
+        lowest.available_bytes = lowest.available_bytes.min(free_bytes.saturating_add(cache_bytes));
+    }
+    Some(lowest)
+}
+
+fn meminfo_bytes(meminfo: &str, key: &str) -> Option<u64> {
+    number_after(meminfo, key).map(|kib| kib.saturating_mul(1_024))
+}
+
+/// Returns the number on the line of `text` whose first word is `key`.
+fn number_after(text: &str, key: &str) -> Option<u64> {
+    text.lines().find_map(|line| {
+        let mut words = line.split_whitespace();
+        if words.next()? == key { words.next()?.parse().ok() } else { None }
+    })
+}
+
+fn read_number(path: &Path, read: &dyn Fn(&Path) -> Option<String>) -> Option<u64> {
+    read(path)?.trim().parse().ok()
+}
+
+fn limited_cgroups(read: &dyn Fn(&Path) -> Option<String>) -> Vec<LimitedCgroup> {
+    let text = |path: &str| read(Path::new(path)).unwrap_or_default();
+    let (groups, mounts) = (text("/proc/self/cgroup"), text("/proc/self/mountinfo"));
+    mounts.lines().filter_map(|mount| limited_cgroups_of_mount(mount, &groups, read)).flatten().collect()
+}
+
+/// Returns the cgroups with a memory limit in the hierarchy that one line of `/proc/self/mountinfo` describes. `groups`
+/// is the text of `/proc/self/cgroup`. Returns `None` for other mounts.
+fn limited_cgroups_of_mount(
+    mount: &str,
+    groups: &str,
+    read: &dyn Fn(&Path) -> Option<String>,
+) -> Option<Vec<LimitedCgroup>> {
     let (location, file_system) = mount.split_once(" - ")?;
     let (mut location, mut file_system) = (location.split(' '), file_system.split(' '));
     let (root, mount_point) = (location.nth(3)?, Path::new(location.next()?));
     let has = |list: &str, item: &str| list.split(',').any(|listed| listed == item);
-    // In cgroup v2, the controller list is empty. A process above `memory.high` is not killed, but it nearly stops.
-    let (controller, files): (&str, &[&str]) = match (file_system.next()?, file_system.nth(1)?) {
-        ("cgroup2", _) => ("", &["memory.max", "memory.high"]),
-        ("cgroup", options) if has(options, "memory") => ("memory", &["memory.limit_in_bytes"]),
+    // In cgroup v2, the controller list is empty.
+    let (controller, files): (&str, &'static CgroupFiles) = match (file_system.next()?, file_system.nth(1)?) {
+        ("cgroup2", _) => ("", &CGROUP_V2),
+        ("cgroup", options) if has(options, "memory") => ("memory", &CGROUP_V1),
         _ => return None,
     };
     let group = groups.lines().find_map(|line| {
@@ -40,14 +129,17 @@ fn cgroup_limit(mount: &str, groups: &str, read: &dyn Fn(&Path) -> Option<String
     // A container often mounts only its own part of the hierarchy, which starts at `root`.
     let own_dir = mount_point.join(Path::new(group).strip_prefix(root).ok()?);
     let dirs = own_dir.ancestors().take_while(|dir| dir.starts_with(mount_point));
-    let paths = dirs.flat_map(|dir| files.iter().map(move |file| dir.join(file)));
-    // The value `max` does not parse, and means that there is no limit.
-    paths.filter_map(|path| read(&path)?.trim().parse().ok()).min()
+    let limited = dirs.filter_map(|dir| {
+        // The value `max` does not parse, and means that there is no limit.
+        let limit_bytes = files.limits.iter().filter_map(|file| read_number(&dir.join(file), read)).min()?;
+        Some(LimitedCgroup { dir: dir.to_owned(), files, limit_bytes })
+    });
+    Some(limited.collect())
 }
 
 #[cfg(test)]
 mod tests {
-    use super::lowest_limit;
+    use super::{MemoryUsage, lowest_limit, lowest_usage};
     use std::path::Path;
 
     fn limit(groups: &str, mounts: &str, limits: &[(&str, &str)]) -> u64 {
@@ -69,6 +161,29 @@ mod tests {
         assert_eq!(limit("0::/pod/app\n", mount, &nested), 500);
         assert_eq!(limit("0::/\n", mount, &[("/cg/memory.max", "700\n"), ("/cg/memory.high", "600\n")]), 600);
         assert_eq!(limit("0::/\n", mount, &[("/cg/memory.max", "max\n")]), 1_024_000);
+    }
+
+    #[test]
+    fn usage_is_the_lowest_of_machine_and_cgroup() {
+        let usage = |limit: &str, current: &str| {
+            let files = [
+                ("/proc/meminfo", "MemTotal:  1000 kB\nMemFree:  100 kB\nMemAvailable:  800 kB\n"),
+                ("/proc/self/cgroup", "0::/app\n"),
+                ("/proc/self/mountinfo", "30 24 0:26 / /cg rw - cgroup2 cgroup2 rw\n"),
+                ("/cg/app/memory.max", limit),
+                ("/cg/app/memory.current", current),
+                ("/cg/app/memory.stat", "anon 7\ninactive_file 200\nactive_file 30\n"),
+            ];
+            let find =
+                |path: &Path| files.iter().find(|(name, _)| Path::new(name) == path).map(|file| file.1.to_owned());
+            let MemoryUsage { limit_bytes, free_bytes, available_bytes } = lowest_usage(&find).unwrap();
+            (limit_bytes, free_bytes, available_bytes)
+        };
+        assert_eq!(usage("max\n", "400\n"), (1_024_000, 102_400, 819_200));
+        assert_eq!(usage("500\n", "400\n"), (500, 100, 330));
+        assert_eq!(usage("500\n", "600\n"), (500, 0, 230));
+        assert_eq!(usage("900000\n", "400\n"), (900_000, 102_400, 819_200));
+        assert_eq!(lowest_usage(&|_| None), None);
     }
 
     #[test]

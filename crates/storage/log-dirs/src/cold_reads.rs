@@ -1,8 +1,9 @@
 //! Handles cold reads, which are reads of log data that is not in the page cache. Dedicated threads load a file range
 //! into the page cache before a connection sends it, so that no event loop blocks on the disk (KAFKA-7504).
 //!
-//! Prefetched ranges are later evicted from the page cache, oldest first. This keeps a consumer of old data from
-//! pushing out the recent records that other consumers read. A range is never evicted before it has been sent.
+//! A loaded range stays in the page cache for later readers while `CacheAllowance` permits. Otherwise memory is short,
+//! and ranges are evicted again, oldest first. This keeps a consumer of old data from pushing out the recent records
+//! that other consumers read. A range is never evicted before it has been sent.
 //!
 //! Each connection has at most one range in flight, so the queue is bounded by the number of connections.
 
@@ -13,13 +14,61 @@ use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
+use telemetry::MemoryUsage;
 use tokio::sync::Notify;
 
-/// Maximum bytes of prefetched data that a node keeps in the page cache. The limit leaves room for several consumers,
-/// so that a consumer slightly behind another still finds the data cached.
+/// Maximum bytes of prefetched data that a node keeps in the page cache while memory is short. The limit leaves room
+/// for several consumers, so that a consumer slightly behind another still finds the data cached.
 const MAX_PREFETCHED_BYTES: usize = 64 << 20;
 /// Maximum number of prefetched ranges tracked, regardless of their size, because each keeps its file open.
 const MAX_PREFETCHED_RANGES: usize = 256;
+/// Memory is sampled each time this many bytes have been loaded, so a node without cold reads never samples it.
+const SAMPLE_INTERVAL_BYTES: u64 = 16 << 20;
+/// One part in this many of the memory limit does not count as free. The kernel starts to reclaim before free memory
+/// reaches zero.
+const FREE_RESERVE_DIVISOR: u64 = 16;
+/// Cold reads may displace one part in this many of the available memory before the allowance is renewed.
+const DISPLACEMENT_DIVISOR: u64 = 4;
+
+/// Decides whether loaded data may stay in the page cache.
+///
+/// No single figure tells whether memory is short. Available memory includes the page cache, so it does not fall while
+/// a replay pushes out recent records. Free memory is near zero on every node that has written more than its RAM, even
+/// if nobody needs most of the cache. Cold reads may therefore use all free memory, and then displace a limited share
+/// of the cache, which the kernel takes from the least recently used pages.
+#[derive(Default)]
+struct CacheAllowance {
+    /// The bytes that may still be loaded before memory is sampled again.
+    bytes_until_sample: u64,
+    /// The free memory at the last sample, less the reserve and the data that has been kept since.
+    free_bytes: u64,
+    /// The bytes that were kept without free memory since the allowance was last renewed.
+    displaced_bytes: u64,
+    displaced_bytes_max: u64,
+}
+
+impl CacheAllowance {
+    /// Returns whether `len` loaded bytes may stay cached, and counts them if so. Unknown memory counts as short.
+    fn admit(&mut self, len: u64, sample: impl FnOnce() -> Option<MemoryUsage>) -> bool {
+        if self.bytes_until_sample == 0 {
+            (self.free_bytes, self.displaced_bytes_max) = sample().map_or((0, 0), |usage| {
+                let reserve = usage.limit_bytes / FREE_RESERVE_DIVISOR;
+                (usage.free_bytes.saturating_sub(reserve), usage.available_bytes / DISPLACEMENT_DIVISOR)
+            });
+            self.bytes_until_sample = SAMPLE_INTERVAL_BYTES;
+        }
+        self.bytes_until_sample = self.bytes_until_sample.saturating_sub(len);
+        if len <= self.free_bytes {
+            self.free_bytes -= len;
+            return true;
+        }
+        let may_displace = self.displaced_bytes + len <= self.displaced_bytes_max;
+        if may_displace {
+            self.displaced_bytes += len;
+        }
+        may_displace
+    }
+}
 
 struct PrefetchRange {
     file: Arc<dyn SendFile>,
@@ -36,7 +85,7 @@ struct PrefetchQueue {
     is_closed: bool,
 }
 
-/// Prefetched ranges, oldest first.
+/// Prefetched ranges that are to be evicted, oldest first.
 #[derive(Default)]
 struct PrefetchedRanges {
     ranges: VecDeque<PrefetchRange>,
@@ -44,11 +93,12 @@ struct PrefetchedRanges {
 }
 
 /// Queue of file ranges waiting to be read from disk.
-#[derive(Default)]
 pub struct ColdReadPrefetcher {
     queue: Mutex<PrefetchQueue>,
     wakeup: Condvar,
     prefetched: Mutex<PrefetchedRanges>,
+    allowance: Mutex<CacheAllowance>,
+    memory_usage: fn() -> Option<MemoryUsage>,
 }
 
 /// A future that completes when a file range has been read into the page cache. The range is not evicted until the
@@ -67,6 +117,18 @@ impl Future for RangeReadFuture {
 }
 
 impl ColdReadPrefetcher {
+    /// Creates an empty queue. The reader threads call `memory_usage` to find out whether memory is short.
+    #[must_use]
+    pub fn new(memory_usage: fn() -> Option<MemoryUsage>) -> Self {
+        Self {
+            queue: Mutex::default(),
+            wakeup: Condvar::new(),
+            prefetched: Mutex::default(),
+            allowance: Mutex::default(),
+            memory_usage,
+        }
+    }
+
     /// Queues a range and returns a future that completes when it has been read. Returns `None` during shutdown, in
     /// which case the connection reads the range itself.
     pub fn prefetch(&self, file: &Arc<dyn SendFile>, position: u64, len: usize) -> Option<PrefetchFuture> {
@@ -103,6 +165,9 @@ impl ColdReadPrefetcher {
     fn read_range(&self, range: PrefetchRange) {
         range.file.read_ahead(range.position, range.len);
         range.read_completed.notify_one();
+        if self.allowance.lock().admit(range.len as u64, self.memory_usage) {
+            return;
+        }
         let mut prefetched = self.prefetched.lock();
         prefetched.bytes += range.len;
         prefetched.ranges.push_back(range);
@@ -112,8 +177,14 @@ impl ColdReadPrefetcher {
         behind.iter().for_each(PrefetchRange::evict_from_page_cache);
     }
 
-    /// Evicts from the page cache every prefetched range that is not waiting to be sent. This also releases the file
-    /// handles that those ranges hold.
+    /// Lets cold reads displace another share of the page cache. The interval between calls bounds the rate at which
+    /// they push out other data.
+    pub fn renew_cache_allowance(&self) {
+        self.allowance.lock().displaced_bytes = 0;
+    }
+
+    /// Evicts from the page cache every range that was loaded while memory was short and is not waiting to be sent.
+    /// This also releases the file handles that those ranges hold.
     pub fn evict_unused(&self) {
         let mut prefetched = self.prefetched.lock();
         let all = prefetched.ranges.len();
@@ -176,7 +247,7 @@ impl PrefetchedRanges {
 
 #[cfg(test)]
 mod tests {
-    use super::{ColdReadPrefetcher, MAX_PREFETCHED_BYTES};
+    use super::{CacheAllowance, ColdReadPrefetcher, MAX_PREFETCHED_BYTES};
     use network::SendFile;
     use parking_lot::Mutex;
     use std::io;
@@ -184,6 +255,13 @@ mod tests {
     use std::sync::Arc;
     use std::sync::atomic::{AtomicU64, Ordering};
     use std::task::{Context, Poll, Waker};
+    use telemetry::MemoryUsage;
+
+    const MIB: u64 = 1 << 20;
+
+    fn usage_mib(free: u64, available: u64) -> MemoryUsage {
+        MemoryUsage { limit_bytes: 1_600 * MIB, free_bytes: free * MIB, available_bytes: available * MIB }
+    }
 
     #[derive(Debug, Default)]
     struct UncachedFile {
@@ -211,7 +289,7 @@ mod tests {
 
     #[test]
     fn prefetch_completes_only_after_range_is_in_page_cache() {
-        let (reads, file) = (ColdReadPrefetcher::default(), Arc::new(UncachedFile::default()));
+        let (reads, file) = (ColdReadPrefetcher::new(|| None), Arc::new(UncachedFile::default()));
         let sent: Arc<dyn SendFile> = Arc::clone(&file) as Arc<dyn SendFile>;
         let mut waits: Vec<_> = (0..3).map(|at| reads.prefetch(&sent, at * 100, 100).unwrap()).collect();
         let mut cx = Context::from_waker(Waker::noop());
@@ -224,9 +302,48 @@ mod tests {
         assert!(reads.prefetch(&sent, 0, 1).is_none(), "prefetch should return None after close");
     }
 
+    /// Loads `mib` ranges of 1 MiB, and returns how many of them were evicted.
+    fn replay(reads: &ColdReadPrefetcher, mib: u64) -> usize {
+        let file = Arc::new(UncachedFile::default());
+        let sent: Arc<dyn SendFile> = Arc::clone(&file) as Arc<dyn SendFile>;
+        for at in 0..mib {
+            drop(reads.prefetch(&sent, at * MIB, 1 << 20));
+            assert!(reads.read_next_range());
+        }
+        reads.evict_unused();
+        file.evicted_positions.lock().len()
+    }
+
+    #[test]
+    fn replay_stays_cached_while_memory_is_free() {
+        assert_eq!(replay(&ColdReadPrefetcher::new(|| Some(usage_mib(1_400, 1_500))), 1_200), 0);
+    }
+
+    #[test]
+    fn replay_displaces_a_quarter_of_a_full_cache_until_the_allowance_is_renewed() {
+        let reads = ColdReadPrefetcher::new(|| Some(usage_mib(50, 1_200)));
+        assert_eq!(replay(&reads, 1_000), 700);
+        assert_eq!(replay(&reads, 100), 100);
+        reads.renew_cache_allowance();
+        assert_eq!(replay(&reads, 300), 0);
+    }
+
+    #[test]
+    fn allowance_follows_free_memory_with_one_sample_per_interval() {
+        let (mut allowance, mut kept, mut samples) = (CacheAllowance::default(), 0, 0);
+        for _ in 0..1_600 {
+            let is_kept = allowance.admit(MIB, || {
+                samples += 1;
+                Some(usage_mib(500_u64.saturating_sub(kept), 1_200))
+            });
+            kept += u64::from(is_kept);
+        }
+        assert_eq!((kept, samples), (700, 100), "400 MiB are free above the reserve, and 300 MiB may be displaced");
+    }
+
     #[test]
     fn oldest_ranges_are_evicted_unless_waiting_to_be_sent() {
-        let (reads, file) = (ColdReadPrefetcher::default(), Arc::new(UncachedFile::default()));
+        let (reads, file) = (ColdReadPrefetcher::new(|| None), Arc::new(UncachedFile::default()));
         let sent: Arc<dyn SendFile> = Arc::clone(&file) as Arc<dyn SendFile>;
         let range = MAX_PREFETCHED_BYTES / 4;
         let prefetch = |at: usize| {

@@ -156,6 +156,7 @@ impl Machine {
             wal_half_bytes: if self.is_standalone { partition_log::WAL_REGION_BYTES } else { WAL_REGION_BYTES },
             disabled_checks: self.control.map(InjectedBug::disabled_checks).unwrap_or_default(),
             release_memory: |_| {},
+            memory_usage: || None,
         };
         let node = SteppedNode::start(startup.config, &environment).map_err(|error| error.to_string())?;
         self.commit_stages = vec![GroupCommitStage::Idle; node.log_dirs()];

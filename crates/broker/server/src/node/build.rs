@@ -161,7 +161,7 @@ fn assemble_node(
         halt: HaltReason::default(),
         release_memory: environment.release_memory,
     });
-    let (log_dirs, prefetcher) = (dirs.handles, ColdReadPrefetcher::default());
+    let (log_dirs, prefetcher) = (dirs.handles, ColdReadPrefetcher::new(environment.memory_usage));
     let replica_manager = Arc::new(ReplicaManager { context: Arc::clone(&context), partitions, log_dirs, prefetcher });
     let broker = Arc::new(Broker {
         coordinators: coordinators.connect_subsystems(&replica_manager, Arc::clone(&policies.authorization)),

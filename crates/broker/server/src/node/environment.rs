@@ -37,6 +37,9 @@ pub struct NodeEnvironment {
     /// If `all` is true, memory freed by the calling thread is returned immediately. Otherwise memory is returned only
     /// after it has been unused for a while.
     pub release_memory: fn(all: bool),
+    /// Samples the free memory, which decides whether data read from disk stays in the page cache. `None` counts as a
+    /// shortage.
+    pub memory_usage: fn() -> Option<telemetry::MemoryUsage>,
 }
 
 /// The external dependencies of tiered storage.
@@ -111,6 +114,7 @@ impl NodeEnvironment {
             wal_half_bytes: partition_log::WAL_REGION_BYTES,
             disabled_checks: DisabledSafetyChecks::default(),
             release_memory: |_| {},
+            memory_usage: telemetry::memory_usage,
         }
     }
 }

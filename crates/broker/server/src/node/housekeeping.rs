@@ -20,6 +20,9 @@ const WAL_RETIRE_INTERVAL_MS: i64 = 5_000;
 /// the allocator returns memory by itself only while the process is allocating.
 const MEMORY_RELEASE_INTERVAL_MS: i64 = 2_000;
 
+/// How often cold reads may displace another share of the page cache.
+const CACHE_ALLOWANCE_INTERVAL_MS: i64 = 300_000;
+
 /// The minimum interval between checks for expired producer IDs.
 const PRODUCER_EXPIRATION_MIN_INTERVAL_MS: i64 = 500;
 
@@ -49,6 +52,7 @@ pub(crate) struct HousekeepingState {
     recovery_points: IntervalTimer,
     wal_retire_interval: IntervalTimer,
     memory_release_interval: IntervalTimer,
+    cache_allowance_interval: IntervalTimer,
     /// The interval at which a leader checks for out-of-sync followers.
     isr_check_interval: IntervalTimer,
 }
@@ -66,6 +70,7 @@ impl HousekeepingState {
             recovery_points: every("log.flush.offset.checkpoint.interval.ms"),
             wal_retire_interval: IntervalTimer::new(now, WAL_RETIRE_INTERVAL_MS),
             memory_release_interval: IntervalTimer::new(now, MEMORY_RELEASE_INTERVAL_MS),
+            cache_allowance_interval: IntervalTimer::new(now, CACHE_ALLOWANCE_INTERVAL_MS),
             isr_check_interval: IntervalTimer::new(now, broker.context.config.get_i64("replica.lag.time.max.ms") / 2),
             broker,
         }
@@ -101,6 +106,9 @@ impl HousekeepingState {
         }
         if self.memory_release_interval.is_due(now) {
             (self.broker.context.release_memory)(false);
+        }
+        if self.cache_allowance_interval.is_due(now) {
+            self.broker.replica_manager.prefetcher.renew_cache_allowance();
         }
         if self.wal_retire_interval.is_due(now) {
             let filled = self.broker.replica_manager.log_dirs.iter().filter(|handle| !handle.wal.is_empty());
