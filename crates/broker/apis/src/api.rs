@@ -7,6 +7,7 @@ use network::{ProtocolError, Reply};
 use node_context::NodeContext;
 use protocol::wire::{Encode, Response};
 use std::sync::Arc;
+use telemetry::{HardLimit, LimitMetrics};
 
 /// The maximum number of topics or partitions in one request. The limit bounds memory use, because each item adds a few
 /// hundred bytes to the response. No real client lists this many. See attack S08 in `docs/internals/attacks.md`.
@@ -16,10 +17,11 @@ pub(crate) const MAX_REQUEST_ITEMS: usize = 200_000;
 ///
 /// # Errors
 /// Returns the reason to log. The connection is then closed.
-pub(crate) fn check_item_count(named: usize) -> Result<(), ProtocolError> {
+pub(crate) fn check_item_count(limits: &LimitMetrics, named: usize) -> Result<(), ProtocolError> {
     if named <= MAX_REQUEST_ITEMS {
         return Ok(());
     }
+    limits.record(HardLimit::RequestItems, 1);
     Err(format!("request contains {named} topics or partitions; the limit is {MAX_REQUEST_ITEMS}").into())
 }
 
@@ -91,7 +93,9 @@ mod tests {
     /// Covers attack S08 of `docs/internals/attacks.md`.
     #[test]
     fn request_listing_too_many_topics_or_partitions_is_rejected() {
-        assert_eq!(check_item_count(MAX_REQUEST_ITEMS), Ok(()));
-        assert!(check_item_count(MAX_REQUEST_ITEMS + 1).is_err());
+        let metrics = telemetry::Metrics::default();
+        assert_eq!(check_item_count(&metrics.limits, MAX_REQUEST_ITEMS), Ok(()));
+        assert!(check_item_count(&metrics.limits, MAX_REQUEST_ITEMS + 1).is_err());
+        assert!(metrics.render(&|_| None).contains("{limit=\"request_items\"} 1\n"));
     }
 }

@@ -72,6 +72,10 @@ pub trait CoordinatorStateMachine:
 
     /// Logs what the state machine's timers have done since the last call.
     fn log_timer_events(&mut self) {}
+
+    /// Reports the hard limits that a request has reached. Called after each request, because
+    /// [`CoordinatorStateMachine::flush_metrics`] may never run on a node whose metrics nobody scrapes.
+    fn report_limits(&mut self, _metrics: &Metrics) {}
 }
 
 /// The receiver for a coordinator's reply. The reply is delivered once the high watermark has passed the records that

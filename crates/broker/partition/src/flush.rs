@@ -10,7 +10,7 @@ use partition_log::{DiskError, OffsetCheckpoint, PendingLogSync, SyncMethod, che
 use raft_runtime::METADATA_TOPIC;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use telemetry::Metrics;
+use telemetry::{HardLimit, Metrics};
 use types::{Clock, Offset, TopicPartition};
 
 /// Performs one group commit for a log directory: syncs the pending writes in `tickets` to disk together.
@@ -30,6 +30,7 @@ pub fn sync_group_commit(
     );
     metrics.disk_sync_batches.add(1);
     metrics.commit_seconds.observe(clock.monotonic().since(started));
+    metrics.limits.record(HardLimit::WriteAheadLog, handle.wal.take_overflows());
     if synced? == SyncMethod::WalSynced && handle.wal.should_retire_active_region() {
         handle.flusher.request_wal_reclaim();
     }

@@ -216,6 +216,11 @@ impl PartitionRegistry {
         self.by_id.read().values().cloned().collect()
     }
 
+    /// Returns the number of replicas on this node.
+    pub fn replica_count(&self) -> usize {
+        self.by_id.read().len()
+    }
+
     /// Returns all partitions, each with its topic ID and index.
     pub fn all_with_keys(&self) -> Vec<((Uuid, i32), Arc<Partition>)> {
         self.by_id.read().iter().map(|(key, partition)| (*key, Arc::clone(partition))).collect()

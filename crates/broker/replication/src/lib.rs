@@ -8,7 +8,8 @@ mod replica;
 
 pub use commit_batching::CommitBatchingPolicy;
 pub use fetch_sessions::{
-    FetchKind, FetchSessions, PartitionKey, PartitionRequest, PartitionResponseSummary, SessionRequest, SessionTopic,
+    FetchClient, FetchKind, FetchSessions, PartitionKey, PartitionRequest, PartitionResponseSummary, SessionCounters,
+    SessionRequest, SessionTopic,
 };
 pub use replica::{
     DisabledSafetyChecks, FollowerIdentity, Isolation, IsrProposal, LeaderAndIsr, LeaderCompactionState, Replica,

@@ -40,7 +40,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::thread::JoinHandle;
 use std::time::Duration;
-use telemetry::ServiceStatus;
+use telemetry::{HardLimit, ServiceStatus};
 use threads::SHORT_TICK_INTERVAL;
 use tokio::sync::oneshot;
 use types::{ApiError, NodeId};
@@ -318,7 +318,13 @@ impl Node {
         let is_serving = broker.context.lifecycle_stage.swap(lifecycle_stage::CONTROLLED_SHUTDOWN, Ordering::AcqRel)
             == lifecycle_stage::SERVING;
         if is_serving && broker.context.config.roles.broker {
-            waits(&|| broker.context.lifecycle_stage.load(Ordering::Acquire) == lifecycle_stage::SHUTDOWN_APPROVED);
+            let is_approved =
+                || broker.context.lifecycle_stage.load(Ordering::Acquire) == lifecycle_stage::SHUTDOWN_APPROVED;
+            waits(&is_approved);
+            // The wait ends sooner if the quorum has no leader, which is normal when a whole cluster stops.
+            if !is_approved() && broker.context.clock.monotonic().since(started) >= CONTROLLED_SHUTDOWN_TIMEOUT {
+                broker.context.metrics.limits.record(HardLimit::ControlledShutdown, 1);
+            }
         }
         if can_transfer_leadership(broker) {
             broker.context.quorum.resign();

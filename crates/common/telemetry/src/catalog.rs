@@ -43,6 +43,11 @@ catalog! {
     "thalweg_produced_bytes_total" Counter None, "Bytes of record batches appended for producers.";
     "thalweg_produced_records_total" Counter None, "Records appended for producers.";
     "thalweg_fetched_bytes_total" Counter None, "Bytes of record batches sent to consumers.";
+    "thalweg_incremental_fetch_sessions" Gauge None, "Cached fetch sessions of consumers and followers.";
+    "thalweg_incremental_fetch_partitions_cached" Gauge None, "Partitions in all cached fetch sessions.";
+    "thalweg_incremental_fetch_session_evictions_total" Counter None, "Fetch sessions evicted because the cache was full.";
+    "thalweg_incremental_fetch_session_denials_total" Counter None, "Fetches that requested a session but were served without one because the cache was full.";
+    "thalweg_limit_hits_total" Counter Some("limit"), "Times that the node reached a hard limit, by limit.";
     "thalweg_commits_total" Counter None, "Group commits (batched disk syncs).";
     "thalweg_commit_seconds" Histogram None, "Duration of a group commit (batched disk sync).";
     "thalweg_partitions" Gauge None, "Partitions on this node.";

@@ -24,8 +24,9 @@ pub use logs::{
 };
 pub use memory_limit::{MemoryUsage, memory_limit_bytes, memory_usage};
 pub use metrics::{
-    CleanerMetrics, CoordinatorMetrics, Counter, Gauge, GroupMetrics, Histogram, LabeledGauge, Metrics, ReplicaMetrics,
-    ShareMetrics, TieredStorageMetrics, TopicTraffic, TransactionMetrics,
+    CleanerMetrics, CoordinatorMetrics, Counter, FetchSessionMetrics, Gauge, GroupMetrics, HardLimit, Histogram,
+    LabeledGauge, LimitMetrics, Metrics, ReplicaMetrics, ShareMetrics, TieredStorageMetrics, TopicTraffic,
+    TransactionMetrics,
 };
 pub use otlp::{DataPoint, MalformedMetrics, read_points};
 pub use stderr::{enable_nonblocking_logging, flush_logs};

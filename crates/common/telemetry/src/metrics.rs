@@ -2,6 +2,7 @@
 
 mod coordinator;
 mod groups;
+mod limits;
 mod replicas;
 mod share_groups;
 mod tiered_storage;
@@ -9,6 +10,7 @@ mod transactions;
 
 pub use coordinator::CoordinatorMetrics;
 pub use groups::GroupMetrics;
+pub use limits::{HardLimit, LimitMetrics};
 pub use replicas::ReplicaMetrics;
 pub use share_groups::ShareMetrics;
 pub use tiered_storage::TieredStorageMetrics;
@@ -156,6 +158,19 @@ pub struct CleanerMetrics {
     pub replica_resets: Counter,
 }
 
+/// Metrics of the fetch session cache (KIP-227).
+#[derive(Debug, Default)]
+pub struct FetchSessionMetrics {
+    /// Cached sessions.
+    pub sessions: Gauge,
+    /// Partitions in all sessions.
+    pub cached_partitions: Gauge,
+    /// Sessions that were removed for lack of space.
+    pub evictions: Counter,
+    /// Requests for a session that were denied for lack of space.
+    pub denials: Counter,
+}
+
 /// Produce and fetch traffic of one topic on this node.
 #[derive(Debug, Default)]
 pub struct TopicTraffic {
@@ -246,6 +261,10 @@ pub struct Metrics {
     pub replicas: ReplicaMetrics,
     /// Tiered storage metrics.
     pub tiered_storage: TieredStorageMetrics,
+    /// Fetch session metrics.
+    pub fetch_sessions: FetchSessionMetrics,
+    /// The number of times that each hard limit was reached.
+    pub limits: LimitMetrics,
 }
 
 impl Default for Metrics {
@@ -287,6 +306,8 @@ impl Default for Metrics {
             share_groups: ShareMetrics::default(),
             replicas: ReplicaMetrics::default(),
             tiered_storage: TieredStorageMetrics::default(),
+            fetch_sessions: FetchSessionMetrics::default(),
+            limits: LimitMetrics::default(),
         }
     }
 }
@@ -343,6 +364,7 @@ impl Metrics {
                 by_api(&|out, at, label| self.request_seconds[at].render(out, row.name, label))
             }
             "thalweg_commit_seconds" => self.commit_seconds.render(out, row.name, ""),
+            "thalweg_limit_hits_total" => self.limits.render(out, row),
             "thalweg_startup_seconds" => write_sample(out, row.name, "", self.startup_us.get() as f64 / 1e6),
             _ if self.groups.render_metric(out, row) || self.transactions.render_metric(out, row) => {}
             _ if self.share_groups.render_metric(out, row) => {}
@@ -370,6 +392,10 @@ impl Metrics {
             "thalweg_produced_bytes_total" => counter(&self.produced_bytes),
             "thalweg_produced_records_total" => counter(&self.produced_records),
             "thalweg_fetched_bytes_total" => counter(&self.fetched_bytes),
+            "thalweg_incremental_fetch_sessions" => self.fetch_sessions.sessions.get(),
+            "thalweg_incremental_fetch_partitions_cached" => self.fetch_sessions.cached_partitions.get(),
+            "thalweg_incremental_fetch_session_evictions_total" => counter(&self.fetch_sessions.evictions),
+            "thalweg_incremental_fetch_session_denials_total" => counter(&self.fetch_sessions.denials),
             "thalweg_commits_total" => counter(&self.disk_sync_batches),
             "thalweg_partitions" => self.partitions.get(),
             "thalweg_log_size_bytes" => self.log_size_bytes.get(),
@@ -394,7 +420,7 @@ impl Metrics {
 
 #[cfg(test)]
 mod tests {
-    use super::Metrics;
+    use super::{HardLimit, Metrics};
     use crate::CATALOG;
     use std::time::Duration;
 
@@ -435,11 +461,15 @@ mod tests {
             &metrics.cleaner.read_bytes,
             &metrics.cleaner.written_bytes,
             &metrics.cleaner.replica_resets,
+            &metrics.fetch_sessions.evictions,
+            &metrics.fetch_sessions.denials,
         ] {
             counter.add(7);
         }
         for gauge in [
             &metrics.omitted_series,
+            &metrics.fetch_sessions.sessions,
+            &metrics.fetch_sessions.cached_partitions,
             &metrics.connections,
             &metrics.request_memory,
             &metrics.connections_awaiting_memory,
@@ -459,6 +489,7 @@ mod tests {
         ] {
             gauge.set(7);
         }
+        metrics.limits.record(HardLimit::OpenSegments, 7);
         metrics.groups.set_all_nonzero();
         metrics.transactions.set_all_nonzero();
         metrics.share_groups.set_all_nonzero();

@@ -18,6 +18,8 @@ use raft::{
 };
 use record::Batches;
 use std::collections::VecDeque;
+use std::sync::Arc;
+use telemetry::{HardLimit, Metrics};
 use types::{AwaitedOffset, LeaderEpoch, MonotonicTime, NodeId, Offset};
 
 /// Maximum number of queued events. Further events are dropped, and their senders retry.
@@ -49,10 +51,10 @@ pub(crate) enum QuorumEvent {
 }
 
 /// The event queue of the quorum thread.
-#[derive(Default)]
 pub(crate) struct EventQueue {
     state: Mutex<EventQueueState>,
     wakeup: Condvar,
+    metrics: Arc<Metrics>,
 }
 
 #[derive(Default)]
@@ -64,12 +66,18 @@ struct EventQueueState {
 }
 
 impl EventQueue {
+    pub(crate) fn new(metrics: Arc<Metrics>) -> Self {
+        Self { state: Mutex::default(), wakeup: Condvar::new(), metrics }
+    }
+
     pub(crate) fn push(&self, event: QuorumEvent) {
         let mut state = self.state.lock();
-        if state.events.len() < MAX_QUEUED_EVENTS {
+        let is_full = state.events.len() >= MAX_QUEUED_EVENTS;
+        if !is_full {
             state.events.push_back(event);
         }
         drop(state);
+        self.metrics.limits.record(HardLimit::QuorumEvents, u64::from(is_full));
         self.wakeup.notify_one();
     }
 
@@ -388,6 +396,9 @@ impl MetadataQuorum {
         if !inner.quorum.is_fetching_snapshot(snapshot) {
             return Ok(());
         }
+        if part.as_ref().is_some_and(|part| part.size > SNAPSHOT_BYTES_MAX) {
+            self.deps.metrics.limits.record(HardLimit::MetadataSnapshot, 1);
+        }
         // Without disk space for the snapshot, fail the download. The Raft state machine retries it after a backoff.
         let part = part.filter(|part| self.deps.disk_space.has_space(DiskWriter::MetadataSnapshot, part.size as u64));
         let Some(part) =
@@ -490,5 +501,19 @@ fn log_corrupt_records(from: NodeId, response: &raft::Response) {
     let raft::Response::Fetch(fetched) = response else { return };
     if let Some(error) = Batches::new(&fetched.records).find_map(|batch| batch.and_then(|one| one.verify_crc()).err()) {
         tracing::error!(leader = %from, %error, "received a corrupt batch of the metadata log; fetching it again");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{EventQueue, MAX_QUEUED_EVENTS, QuorumEvent};
+    use std::sync::Arc;
+
+    #[test]
+    fn dropped_events_are_counted() {
+        let queue = EventQueue::new(Arc::default());
+        (0..MAX_QUEUED_EVENTS + 2).for_each(|_| queue.push(QuorumEvent::Resign));
+        assert_eq!(queue.state.lock().events.len(), MAX_QUEUED_EVENTS);
+        assert!(queue.metrics.render(&|_| None).contains("{limit=\"quorum_events\"} 2\n"));
     }
 }

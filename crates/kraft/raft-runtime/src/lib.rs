@@ -45,6 +45,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::ops::Deref;
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock, Weak};
+use telemetry::Metrics;
 use tokio::sync::Notify;
 use types::{ApiError, AwaitedOffset, Clock, ErrorCode, NodeId, Offset, Timestamp, Uuid};
 
@@ -118,6 +119,8 @@ pub struct QuorumDependencies {
     pub peer_transport: Arc<dyn PeerTransport>,
     /// Separate connections for voter changes, whose responses can be slow and must not block replication.
     pub voter_change_transport: Arc<dyn PeerTransport>,
+    /// The node's metrics.
+    pub metrics: Arc<Metrics>,
 }
 
 /// This node's handle to the metadata quorum.
@@ -203,7 +206,7 @@ impl MetadataQuorum {
             weak_self: Weak::clone(me),
             inner: StateLock::new(inner),
             sessions: SessionEvents::default(),
-            event_queue: EventQueue::default(),
+            event_queue: EventQueue::new(Arc::clone(&deps.metrics)),
             publisher: MetadataPublisher::new(loaded.image, subscriber),
             status: ArcSwap::from_pointee(status),
             leader_changed: Notify::new(),

@@ -191,6 +191,10 @@ pub trait Disk: Send + Sync + Debug {
     fn file_len(&self, path: &Path) -> io::Result<u64> {
         self.open(path, OpenMode::Read)?.len()
     }
+    /// Returns and resets the number of segments that were closed to stay within a limit on open files.
+    fn take_segment_evictions(&self) -> u64 {
+        0
+    }
     /// Returns a file's modification time, by the system's wall clock.
     ///
     /// # Errors

@@ -16,6 +16,7 @@ use crate::disk::{DirEntry, Disk, DiskFile, DiskLock, DiskWrapper, OpenFile, Ope
 use shortage::SpareDescriptors;
 use std::io;
 use std::path::Path;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 /// Locks a mutex. Poisoning is ignored, because the guarded state is always consistent.
@@ -45,13 +46,15 @@ pub struct FileLimitedDisk {
     files_max: usize,
     clock: Mutex<ClockEvictionRing>,
     spares: Option<SpareDescriptors>,
+    /// The number of open segments that were closed to stay within `files_max`, since the count was last taken.
+    evictions: AtomicU64,
 }
 
 impl FileLimitedDisk {
     /// Wraps `disk` with a limit of `files_max` open segments (at least one).
     #[must_use]
     pub fn new(disk: Arc<dyn Disk>, files_max: usize) -> Self {
-        Self { disk, files_max: files_max.max(1), clock: Mutex::default(), spares: None }
+        Self { disk, files_max: files_max.max(1), clock: Mutex::default(), spares: None, evictions: AtomicU64::new(0) }
     }
 
     fn track_file(&self, file: &Arc<OpenFile>) {
@@ -74,6 +77,7 @@ impl FileLimitedDisk {
         clock.clock_hand = (at + 1) % clock.files.len();
         drop(clock);
         if let Some(closed) = closed.upgrade() {
+            self.evictions.fetch_add(u64::from(!closed.is_closed()), Ordering::Relaxed);
             closed.close();
         }
     }
@@ -111,6 +115,9 @@ impl DiskWrapper for FileLimitedDisk {
     }
     fn lock(&self, path: &Path) -> io::Result<Option<Box<dyn DiskLock>>> {
         self.with_descriptor(|| self.disk.lock(path))
+    }
+    fn take_segment_evictions(&self) -> u64 {
+        self.evictions.swap(0, Ordering::Relaxed)
     }
 }
 

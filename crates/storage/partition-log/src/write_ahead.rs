@@ -102,6 +102,8 @@ pub struct WriteAheadLog {
     commit_lock: Mutex<()>,
     /// Number of truncations of any log in this directory. Changes only while `inner` is locked.
     truncation_count: AtomicU64,
+    /// Number of appends that did not fit in the active region since [`WriteAheadLog::take_overflows`] was called.
+    overflows: AtomicU64,
 }
 
 #[derive(Debug)]
@@ -193,6 +195,7 @@ impl WriteAheadLog {
             region_retirement_lock: Mutex::new(()),
             commit_lock: Mutex::new(()),
             truncation_count: AtomicU64::new(0),
+            overflows: AtomicU64::new(0),
         }
     }
 
@@ -310,6 +313,11 @@ impl WriteAheadLog {
         self.run_unless_failed(|this, inner| this.append_locked(inner, tickets))
     }
 
+    /// Returns and resets the number of group commits that could not use the file because its active region was full.
+    pub fn take_overflows(&self) -> u64 {
+        self.overflows.swap(0, Ordering::Relaxed)
+    }
+
     fn append_locked(&self, inner: &mut WalState, tickets: &[PendingLogSync]) -> Result<bool, DiskError> {
         // Refuse pending syncs that were created before a truncation. They may cover bytes that have since been removed
         // or overwritten, and crash recovery must not restore those bytes.
@@ -324,6 +332,7 @@ impl WriteAheadLog {
         let size: u64 = writes.map(|write| write.end - write.start).sum();
         if inner.active.end + size + TRUNCATION_RESERVE_BYTES > self.region_bytes {
             inner.buffer = buffer;
+            self.overflows.fetch_add(1, Ordering::Relaxed);
             return Ok(false);
         }
         for ticket in tickets {
@@ -337,6 +346,7 @@ impl WriteAheadLog {
         }
         if self.block_bytes(buffer.len()) + inner.active.end + TRUNCATION_RESERVE_BYTES > self.region_bytes {
             inner.buffer = buffer;
+            self.overflows.fetch_add(1, Ordering::Relaxed);
             return Ok(false);
         }
         let Some(padded) = self.allocate_block(inner, buffer.len()) else { return Ok(false) };

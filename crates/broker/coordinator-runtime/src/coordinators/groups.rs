@@ -9,7 +9,7 @@ use group_coordinator::{GroupCounts, GroupShardState, Record, Settings};
 use metadata::MetadataImage;
 use parking_lot::Mutex;
 use std::sync::Arc;
-use telemetry::{CoordinatorMetrics, Metrics};
+use telemetry::{CoordinatorMetrics, HardLimit, Metrics};
 use types::{Clock, SeededRng, Uuid};
 
 use partition::PartitionRegistry;
@@ -53,6 +53,10 @@ impl CoordinatorStateMachine for GroupShardState {
         metrics.offset_commits.add(done.offset_commits);
         metrics.offset_expirations.add(done.offset_expirations);
         metrics.offset_deletions.add(done.offset_deletions);
+    }
+
+    fn report_limits(&mut self, metrics: &Metrics) {
+        metrics.limits.record(HardLimit::ClassicGroupRecord, self.take_oversized_assignments());
     }
 }
 

@@ -236,7 +236,10 @@ impl<M: CoordinatorStateMachine> ShardRuntime<M> {
         match &mut inner.state {
             ShardState::Open(shard) => {
                 let found = check(&self.partition)?;
-                shard.run_operation(|machine, effects| decide(machine, now, ticket, effects, found));
+                shard.run_operation(|machine, effects| {
+                    decide(machine, now, ticket, effects, found);
+                    machine.report_limits(&self.metrics);
+                });
             }
             ShardState::Loading(_) => {
                 let reason = format!("{} is still loading", self.partition.tp);

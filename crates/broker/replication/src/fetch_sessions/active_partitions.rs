@@ -15,7 +15,7 @@ pub(super) struct ActivePartitions {
     positions: BTreeSet<usize>,
     /// The session indexes of idle partitions that have been reactivated but not yet read by a fetch.
     woken_positions: Vec<usize>,
-    /// The number of partitions in the session.
+    /// The number of indexes in the session, including those of removed partitions.
     len: usize,
     /// How often each idle partition is reactivated even if nothing has changed. The actual interval can be up to twice
     /// as long.
@@ -25,9 +25,9 @@ pub(super) struct ActivePartitions {
 }
 
 impl ActivePartitions {
-    /// Creates a set with all `len` partitions active.
-    pub(super) fn new(len: usize, now: MonotonicTime, period: Duration) -> Self {
-        Self { positions: (0..len).collect(), woken_positions: Vec::new(), len, period, sweep_cursor: (0, now) }
+    /// Creates a set in which the partitions at `positions` are active. All positions are below `len`.
+    pub(super) fn new(positions: BTreeSet<usize>, len: usize, now: MonotonicTime, period: Duration) -> Self {
+        Self { positions, woken_positions: Vec::new(), len, period, sweep_cursor: (0, now) }
     }
 
     pub(super) fn mark_idle(&mut self, at: usize) {
@@ -42,17 +42,21 @@ impl ActivePartitions {
         }
     }
 
-    /// Returns the indexes of the active partitions that a new fetch must read, starting at index `start` and wrapping
-    /// around.
-    pub(super) fn start_fetch(&mut self, now: MonotonicTime, start: usize) -> impl Iterator<Item = usize> {
+    /// Activates the idle partitions whose check is due. `exists` is false for the index of a removed partition.
+    pub(super) fn sweep(&mut self, now: MonotonicTime, exists: impl Fn(usize) -> bool) {
         let (next, moved) = self.sweep_cursor;
         let due = now.since(moved).as_nanos() * self.len as u128 / self.period.as_nanos().max(1);
         let due = usize::try_from(due).unwrap_or(usize::MAX).min(self.len);
         if due > 0 {
             let len = self.len;
-            self.positions.extend((next..next + due).map(|at| at % len));
+            self.positions.extend((next..next + due).map(|at| at % len).filter(|at| exists(*at)));
             self.sweep_cursor = ((next + due) % len, now);
         }
+    }
+
+    /// Returns the indexes of the active partitions that a new fetch must read, starting at index `start` and wrapping
+    /// around.
+    pub(super) fn start_fetch(&mut self, start: usize) -> impl Iterator<Item = usize> {
         self.woken_positions.clear();
         self.positions.range(start..).chain(self.positions.range(..start)).copied()
     }

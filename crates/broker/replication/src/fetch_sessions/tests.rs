@@ -1,5 +1,6 @@
 use super::{
-    FetchKind, FetchSessions, PartitionKey, PartitionRequest, PartitionResponseSummary, SessionRequest, SessionTopic,
+    FetchClient, FetchKind, FetchSessions, PartitionKey, PartitionRequest, PartitionResponseSummary, SessionCounters,
+    SessionRequest, SessionTopic,
 };
 use std::time::Duration;
 use types::{ErrorCode, MonotonicTime, SeededRng, Uuid};
@@ -22,6 +23,7 @@ fn session_request(session_id: i32, epoch: i32, partitions: &[i32]) -> SessionRe
         partitions: partitions.iter().map(|p| (partition_key(*p), requested)).collect(),
         forgotten_partitions: vec![],
         uses_topic_ids: true,
+        client: FetchClient::Consumer,
     }
 }
 
@@ -137,7 +139,8 @@ fn full_session_cache_evicts_only_sessions_unused_for_two_minutes() {
 /// Covers attack S48 of `docs/internals/attacks.md`.
 #[test]
 fn total_partitions_across_fetch_sessions_are_limited() {
-    let mut sessions = FetchSessions { max_partitions: 10, ..FetchSessions::new(100, SeededRng::new(1)) };
+    let mut sessions = FetchSessions::new(100, SeededRng::new(1));
+    sessions.consumer_partitions.max = 10;
     let id = open_session(&mut sessions, &[0, 1, 2, 3]);
     open_session(&mut sessions, &[0, 1, 2, 3, 4]);
     // Two more partitions do not fit: the client is served without a session.
@@ -150,20 +153,21 @@ fn total_partitions_across_fetch_sessions_are_limited() {
         sessions.start_fetch(MonotonicTime(0), session_request(id, 3, &[8])).unwrap_err(),
         ErrorCode::FetchSessionIdNotFound
     );
-    assert_eq!((sessions.len(), sessions.cached_partitions), (1, 5));
+    assert_eq!((sessions.len(), sessions.cached_partitions()), (1, 5));
     // Closing a session, removing its partitions or evicting it frees capacity.
     let other = open_session(&mut sessions, &[0, 1, 2, 3, 4]);
     let mut forgetful = session_request(other, 1, &[]);
     forgetful.forgotten_partitions = vec![partition_key(0), partition_key(1)];
     sessions.start_fetch(MonotonicTime(0), forgetful).unwrap();
-    assert_eq!(sessions.cached_partitions, 8);
+    assert_eq!(sessions.cached_partitions(), 8);
     let later = MonotonicTime(0).plus_millis(super::MIN_EVICTION_AGE_MS + 1);
     assert!(matches!(
         sessions.start_fetch(later, session_request(0, 0, &[1, 2, 3, 4, 5, 6, 7, 8])),
         Ok((FetchKind::Full(_), _))
     ));
-    assert_eq!((sessions.len(), sessions.cached_partitions), (1, 8));
+    assert_eq!((sessions.len(), sessions.cached_partitions()), (1, 8));
     assert!(matches!(sessions.start_fetch(later, session_request(0, 0, &[0; 11])), Ok((FetchKind::Sessionless, _))));
+    assert_eq!(sessions.take_counters(), SessionCounters { evictions: 3, slot_denials: 0, partition_denials: 2 });
 }
 
 fn partition_indexes(partitions: &[(PartitionKey, PartitionRequest)]) -> Vec<i32> {
@@ -193,7 +197,11 @@ fn idle_partition_is_skipped_until_woken_or_requested() {
         "partitions that the fetch started with should not be reported as woken"
     );
     let fewer = SessionRequest { forgotten_partitions: vec![partition_key(0)], ..session_request(id, 3, &[]) };
-    assert_eq!(partition_indexes(&sessions.start_fetch(MonotonicTime(0), fewer).unwrap().1), [1, 2, 3, 4]);
+    assert_eq!(
+        partition_indexes(&sessions.start_fetch(MonotonicTime(0), fewer).unwrap().1),
+        [1, 3, 4],
+        "forgetting a partition should leave partition 2 idle"
+    );
 }
 
 /// Idle partitions must still be read periodically. Otherwise the leader would remove a follower from the ISR just
@@ -222,5 +230,62 @@ fn every_idle_partition_is_swept_within_two_periods() {
             reads <= 10 * partitions as usize,
             "too many reads: {reads} for {partitions} partitions in ten periods"
         );
+    }
+}
+
+/// Requests a session at `now_ms`, and returns its ID if it was created.
+fn request_session(sessions: &mut FetchSessions, now_ms: i64, client: FetchClient, partitions: &[i32]) -> Option<i32> {
+    let request = SessionRequest { client, ..session_request(0, 0, partitions) };
+    sessions.start_fetch(MonotonicTime(0).plus_millis(now_ms), request).unwrap().0.session_id()
+}
+
+#[test]
+fn follower_evicts_active_consumer_but_nobody_evicts_active_follower() {
+    let (consumer, follower) = (FetchClient::Consumer, FetchClient::Follower { local_replicas: 1 });
+    let mut sessions = FetchSessions::new(3, SeededRng::new(1));
+    let ids = [(0, follower), (1, consumer), (2, consumer)]
+        .map(|(now_ms, client)| request_session(&mut sessions, now_ms, client, &[0]).unwrap());
+    assert_eq!(request_session(&mut sessions, 3, consumer, &[0]), None);
+    assert!(request_session(&mut sessions, 4, follower, &[0]).is_some());
+    assert_eq!(ids.map(|id| sessions.sessions.contains_key(&id)), [true, false, true]);
+    assert!(request_session(&mut sessions, 5, follower, &[0]).is_some());
+    assert_eq!([consumer, follower].map(|client| request_session(&mut sessions, 6, client, &[0])), [None, None]);
+    assert_eq!(sessions.take_counters(), SessionCounters { evictions: 2, slot_denials: 3, partition_denials: 0 });
+    assert!(request_session(&mut sessions, 120_000, consumer, &[0]).is_some(), "an unused follower is evictable");
+    assert_eq!((sessions.consumer_partitions.used, sessions.follower_partitions.used), (1, 2));
+}
+
+#[test]
+fn follower_partition_limit_is_separate_and_grows_with_local_replicas() {
+    let mut sessions = FetchSessions::new(10, SeededRng::new(1));
+    sessions.consumer_partitions.max = 2;
+    open_session(&mut sessions, &[0, 1]);
+    // Pretend that other followers have used up the fixed part of the limit.
+    sessions.follower_partitions.used = super::SESSION_PARTITIONS_MAX;
+    let follower = |local_replicas| FetchClient::Follower { local_replicas };
+    let id = request_session(&mut sessions, 0, follower(1), &[0, 1, 2, 3]).unwrap();
+    assert_eq!(request_session(&mut sessions, 0, follower(1), &[0]), None);
+    assert!(request_session(&mut sessions, 0, follower(2), &[0]).is_some());
+    // A limit that has fallen below the number in use does not end a session that adds nothing.
+    let next = SessionRequest { client: follower(0), ..session_request(id, 1, &[0]) };
+    assert_eq!(sessions.start_fetch(MonotonicTime(0), next).unwrap().0, FetchKind::Incremental(id));
+    assert_eq!(sessions.take_counters(), SessionCounters { evictions: 0, slot_denials: 0, partition_denials: 1 });
+}
+
+#[test]
+fn forgotten_partitions_are_compacted_only_when_they_are_the_majority() {
+    let mut sessions = FetchSessions::new(10, SeededRng::new(1));
+    let all: Vec<i32> = (0..8).collect();
+    let id = open_session(&mut sessions, &all);
+    for forgotten in 0..7 {
+        let now = MonotonicTime(0).plus_millis(i64::from(forgotten) * 1_000);
+        sessions.mark_idle(id, [7].map(partition_key).iter(), MonotonicTime(0), Duration::from_millis(1));
+        let mut request = session_request(id, forgotten + 1, &[]);
+        request.forgotten_partitions = vec![partition_key(forgotten)];
+        // A full sweep is due, and must not bring back a forgotten partition.
+        let read = sessions.start_fetch(now.plus_millis(1), request).unwrap().1;
+        assert_eq!(partition_indexes(&read), (forgotten + 1..8).collect::<Vec<_>>());
+        assert_eq!(sessions.cached_partitions(), read.len());
+        assert_eq!(sessions.sessions[&id].partitions.len(), [8, 8, 8, 8, 3, 3, 1][forgotten as usize]);
     }
 }

@@ -131,7 +131,7 @@ fn assemble_node(
     let policies = MetadataDerivedSettings::new(config, clock, &replicas, &authentication).map_err(invalid)?;
     let subscriber =
         new_metadata_subscriber(config, environment, &partitions, &replicas, &coordinators, policies.clone());
-    let quorum = MetadataQuorum::new(loaded, quorum_dependencies(config, &dirs.handles, clock, &peers), subscriber);
+    let quorum = MetadataQuorum::new(loaded, quorum_dependencies(config, &dirs, clock, &peers, &metrics), subscriber);
     let is_cluster = !quorum.is_sole_voter();
     let controller = build_controller_link(&quorum, clock, &partitions, &peers);
     let incarnation = controller::new_incarnation_id(rng);
@@ -285,20 +285,22 @@ impl CoordinatorParts {
     }
 }
 
-/// Returns the quorum's dependencies: the metadata log directory, the clock and the connections.
+/// Returns the quorum's dependencies: the metadata log directory, the clock, the connections and the metrics.
 fn quorum_dependencies(
     config: &NodeConfig,
-    handles: &[LogDirHandle],
+    dirs: &LockedLogDirs,
     clock: &Arc<dyn Clock>,
     connections: &PeerConnections,
+    metrics: &Arc<Metrics>,
 ) -> QuorumDependencies {
-    let metadata_dir = handles.iter().find(|handle| handle.dir.path() == config.metadata_log_dir);
+    let metadata_dir = dirs.handles.iter().find(|handle| handle.dir.path() == config.metadata_log_dir);
     let metadata_dir = metadata_dir.expect("the metadata directory should be one of the node's log directories");
     let (committer, wal) = (Arc::clone(&metadata_dir.committer), Arc::clone(&metadata_dir.wal));
     let (peer_transport, voter_change_transport) =
         (Arc::clone(&connections.quorum), Arc::clone(&connections.forwarded_requests));
     let disk_space = Arc::clone(&metadata_dir.space_budget);
-    QuorumDependencies { committer, wal, disk_space, clock: Arc::clone(clock), peer_transport, voter_change_transport }
+    let (clock, metrics) = (Arc::clone(clock), Arc::clone(metrics));
+    QuorumDependencies { committer, wal, disk_space, clock, peer_transport, voter_change_transport, metrics }
 }
 
 /// Creates the connections to the other nodes.

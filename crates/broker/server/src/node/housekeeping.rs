@@ -11,6 +11,7 @@ use partition_log::checkpoint_name;
 use raft_runtime::SnapshotConfig;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use telemetry::HardLimit;
 use types::{MonotonicTime, Timestamp};
 
 /// The maximum time that data stays in the write-ahead log. This limits how much data crash recovery has to read again.
@@ -92,6 +93,9 @@ impl HousekeepingState {
             self.broker.context.quorum.republish_topics(creatable);
         }
         self.broker.authorization.audit.flush(false);
+        let dirs = self.broker.replica_manager.log_dirs.iter();
+        let evictions = dirs.map(|handle| handle.dir.disk().take_segment_evictions());
+        self.broker.context.metrics.limits.record(HardLimit::OpenSegments, evictions.sum());
         // Followers cannot fetch from a broker that is out of service, so their lag says nothing about them.
         if self.isr_check_interval.is_due(now) && !self.broker.context.wants_fencing() {
             self.maybe_shrink_isrs(now);

@@ -11,7 +11,7 @@ use apis::Broker;
 use metadata::MetadataImage;
 use std::fmt::Display;
 use std::sync::Arc;
-use telemetry::{Counter, Gauge, Metrics, PrometheusWriter, ServiceStatus, TopicTraffic};
+use telemetry::{Counter, Gauge, HardLimit, Metrics, PrometheusWriter, ServiceStatus, TopicTraffic};
 use types::NodeId;
 
 /// Renders the metrics as text.
@@ -38,6 +38,8 @@ pub(crate) async fn render_all(broker: &Arc<Broker>, services: &[ServiceStatus])
     }
     let (exported, left_out) = out.finish();
     set_gauge(&broker.context.metrics.omitted_series, left_out);
+    // A maximum of zero turns these series off on purpose.
+    broker.context.metrics.limits.record(HardLimit::MetricSeries, u64::from(left_out > 0 && series_max > 0));
     render_metrics(&broker.context.metrics) + &exported
 }
 
@@ -67,6 +69,8 @@ fn update_gauges(broker: &Broker) {
         .sessions
         .set(i64::try_from(broker.coordinators.share_partitions.sessions().len()).unwrap_or(i64::MAX));
     update_replica_gauges(broker);
+    set_gauge(&metrics.fetch_sessions.sessions, broker.sessions.lock().len());
+    set_gauge(&metrics.fetch_sessions.cached_partitions, broker.sessions.lock().cached_partitions());
     set_gauge(&metrics.replicas.damaged_replicas, broker.replica_manager.partitions.damaged_replicas().len());
     metrics.metadata_offset.set(broker.context.quorum.borrow_image().provenance().offset.0);
     set_gauge(&metrics.request_memory, broker.request_memory.used_bytes());

@@ -22,6 +22,8 @@ pub struct EventCounters {
     pub offset_expirations: u64,
     /// The number of offsets that were deleted, either by OffsetDelete or because their group was deleted.
     pub offset_deletions: u64,
+    /// Classic group assignments that were rejected because they do not fit in a record.
+    pub oversized_assignments: u64,
 }
 
 /// The number of groups and committed offsets.
@@ -56,6 +58,11 @@ impl GroupShardState {
     /// Returns and resets the activity counters.
     pub fn take_counters(&mut self) -> EventCounters {
         std::mem::take(&mut self.counters)
+    }
+
+    /// Returns and resets only [`EventCounters::oversized_assignments`].
+    pub fn take_oversized_assignments(&mut self) -> u64 {
+        std::mem::take(&mut self.counters.oversized_assignments)
     }
 
     /// Adds the groups and committed offsets of this `__consumer_offsets` partition to `counts`. Scans every group.

@@ -81,6 +81,10 @@ pub trait DiskWrapper: Send + Sync + Debug {
     fn lock(&self, path: &Path) -> io::Result<Option<Box<dyn DiskLock>>> {
         self.inner_disk().lock(path)
     }
+    /// Delegates to the wrapped disk by default.
+    fn take_segment_evictions(&self) -> u64 {
+        self.inner_disk().take_segment_evictions()
+    }
 }
 
 impl<T: DiskWrapper> Disk for T {
@@ -131,6 +135,9 @@ impl<T: DiskWrapper> Disk for T {
     }
     fn lock(&self, path: &Path) -> io::Result<Option<Box<dyn DiskLock>>> {
         DiskWrapper::lock(self, path)
+    }
+    fn take_segment_evictions(&self) -> u64 {
+        DiskWrapper::take_segment_evictions(self)
     }
 }
 

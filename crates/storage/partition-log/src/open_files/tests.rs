@@ -111,6 +111,16 @@ impl ManyLogsFixture {
 }
 
 #[test]
+fn segments_closed_because_of_the_limit_are_counted() {
+    for (files_max, is_limited) in [(FILES_MAX, true), (10 * LOG_COUNT, false)] {
+        let mut many = ManyLogsFixture::new(files_max);
+        many.append_to_each();
+        assert_eq!(many.disk.take_segment_evictions() > 0, is_limited);
+        assert_eq!(many.disk.take_segment_evictions(), 0);
+    }
+}
+
+#[test]
 fn many_logs_are_written_and_read_with_few_files_open() {
     let mut many = ManyLogsFixture::new(FILES_MAX);
     for end in 1..=3 {

@@ -114,6 +114,20 @@ fn read_wal_file(disk: &FaultyMemDisk) -> Vec<u8> {
 }
 
 #[test]
+fn commits_that_find_the_region_full_are_counted() {
+    let disk = FaultyMemDisk::new(1);
+    let (write_ahead, mut logs) = create_logs_with_wal(&disk, 5);
+    let mut fallbacks = 0;
+    // Each block takes at least 4 KiB, so 40 of them do not fit in a region.
+    for _ in 0..40 {
+        append_to_each_log(&mut logs, 10);
+        fallbacks += u64::from(commit_logs(&disk, &write_ahead, &mut logs).unwrap() != SyncMethod::WalSynced);
+    }
+    assert!(fallbacks > 0);
+    assert_eq!((write_ahead.take_overflows(), write_ahead.take_overflows()), (fallbacks, 0));
+}
+
+#[test]
 fn commit_of_many_dirty_segments_needs_only_one_sync() {
     let disk = FaultyMemDisk::new(1);
     let (write_ahead, mut logs) = create_logs_with_wal(&disk, 20);

@@ -24,7 +24,7 @@ use plan::{ClientLocation, FetchPlan, FetchTarget};
 
 pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: &FetchRequest<'_>) -> Reply {
     let named = request.topics.iter().map(|topic| topic.partitions.len().max(1)).sum();
-    if let Err(reason) = crate::api::check_item_count(named) {
+    if let Err(reason) = crate::api::check_item_count(&broker.context.metrics.limits, named) {
         return Reply::Close(reason.into());
     }
     let mut plan = match FetchPlan::from_request(broker, caller, request) {

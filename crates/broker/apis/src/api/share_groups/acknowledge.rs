@@ -22,7 +22,7 @@ pub(crate) fn handle(
     request: &ShareAcknowledgeRequest<'_>,
 ) -> Reply {
     let named = request.topics.iter().map(|topic| topic.partitions.len().max(1)).sum();
-    if let Err(reason) = crate::api::check_item_count(named) {
+    if let Err(reason) = crate::api::check_item_count(&coordinators.context.metrics.limits, named) {
         return Reply::Close(reason.into());
     }
     let counted =

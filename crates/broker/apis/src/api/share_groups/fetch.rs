@@ -57,7 +57,7 @@ pub(crate) fn handle(
     request: &ShareFetchRequest<'_>,
 ) -> Reply {
     let named = request.topics.iter().map(|topic| topic.partitions.len().max(1)).sum();
-    if let Err(reason) = crate::api::check_item_count(named) {
+    if let Err(reason) = crate::api::check_item_count(&broker.context.metrics.limits, named) {
         return Reply::Close(reason.into());
     }
     let (plan, settling) = match prepare_fetch(broker, caller, cx, request) {

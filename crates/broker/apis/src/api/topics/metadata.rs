@@ -60,7 +60,8 @@ fn build_reply(
     request: &MetadataRequest<'_>,
     listed: BrokerVisibility,
 ) -> Reply {
-    if let Err(reason) = crate::api::check_item_count(request.topics.as_ref().map_or(0, Vec::len)) {
+    let named = request.topics.as_ref().map_or(0, Vec::len);
+    if let Err(reason) = crate::api::check_item_count(&broker.context.metrics.limits, named) {
         return Reply::Close(reason.into());
     }
     let Some(mut requested) = requested_topics(caller.version(), request) else {

@@ -104,6 +104,7 @@ fn reject_assignment(group: &mut ClassicGroup, step: &mut OperationContext<'_>) 
             group.renew_session(step, &id);
         }
     }
+    step.counters.oversized_assignments += 1;
     let reason = "the member metadata and assignment are too large to fit in a record";
     prepare_rebalance(group, step, reason.to_owned());
 }

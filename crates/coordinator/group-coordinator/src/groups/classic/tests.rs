@@ -349,6 +349,7 @@ fn oversized_assignment_is_rejected() {
     assert_eq!(world.sync_response(ticket).0, ErrorCode::UnknownServerError);
     assert_eq!(world.sync_response(waits).0, ErrorCode::UnknownServerError);
     assert_eq!(classic_group(&world).state(), State::PreparingRebalance);
+    assert_eq!(world.shard.run_operation(|groups, _| groups.take_oversized_assignments()), 1);
     let largest = world.log.iter().map(Record::encoded_len).max().expect("some");
     assert!(largest < 1 << 20, "{largest}");
     let tickets: Vec<u64> = ids.iter().map(|id| world.join(&join_request(id))).collect();

@@ -6,8 +6,12 @@ use authorizer::{Operation, Resource};
 use metadata::BrokerRegistration;
 use partition::partition::{Isolation, Partition};
 use protocol::messages::fetch_request::FetchRequest;
-use replication::{FetchKind, FollowerIdentity, PartitionKey, PartitionRequest, SessionRequest, SessionTopic};
+use replication::{
+    FetchClient, FetchKind, FollowerIdentity, PartitionKey, PartitionRequest, SessionCounters, SessionRequest,
+    SessionTopic,
+};
 use std::sync::Arc;
+use telemetry::HardLimit;
 use types::{ApiError, BrokerEpoch, ErrorCode, LeaderEpoch, NodeId, Offset};
 
 const READ_COMMITTED: i8 = 1;
@@ -80,15 +84,6 @@ impl FetchPlan {
         request: &FetchRequest<'_>,
     ) -> Result<FetchPlan, ErrorCode> {
         let version = caller.version();
-        let uses_topic_ids = version >= 13;
-        let session = SessionRequest {
-            session_id: request.session_id,
-            epoch: request.session_epoch,
-            partitions: requested_partitions(request, uses_topic_ids),
-            forgotten_partitions: forgotten_partitions(request, uses_topic_ids),
-            uses_topic_ids,
-        };
-        let (kind, partitions) = broker.sessions.lock().start_fetch(broker.context.clock.monotonic(), session)?;
         let state = &request.replica_state;
         let (replica, epoch) =
             if version >= 15 { (state.replica_id, state.replica_epoch) } else { (request.replica_id, -1) };
@@ -100,9 +95,11 @@ impl FetchPlan {
         let bytes_max =
             usize::try_from(request.max_bytes).unwrap_or(0).min(broker.context.config.fetch_bytes_max).min(of_quota);
         let mut authorization = TopicReadAuthorizer::new(broker, caller, follower.is_some());
+        let is_replica = matches!(authorization.replica_result, Some(Ok(())));
+        let (kind, partitions) = start_session_fetch(broker, request, version >= 13, is_replica)?;
         Ok(FetchPlan {
             session_partitions_unchanged: matches!(kind, FetchKind::Incremental(_)) && request.topics.is_empty(),
-            is_replica: matches!(authorization.replica_result, Some(Ok(()))),
+            is_replica,
             kind,
             targets: partitions
                 .into_iter()
@@ -131,6 +128,40 @@ impl FetchPlan {
         let woken = broker.sessions.lock().take_woken(session);
         self.targets.extend(woken.into_iter().map(|(key, requested)| resolve_target(broker, Ok(()), key, requested)));
     }
+}
+
+/// Applies the request to its fetch session, and returns the kind of response and the partitions to read.
+fn start_session_fetch(
+    broker: &Broker,
+    request: &FetchRequest<'_>,
+    uses_topic_ids: bool,
+    is_replica: bool,
+) -> Result<(FetchKind, Vec<(PartitionKey, PartitionRequest)>), ErrorCode> {
+    let client = if is_replica {
+        FetchClient::Follower { local_replicas: broker.replica_manager.partitions.replica_count() }
+    } else {
+        FetchClient::Consumer
+    };
+    let session = SessionRequest {
+        session_id: request.session_id,
+        epoch: request.session_epoch,
+        partitions: requested_partitions(request, uses_topic_ids),
+        forgotten_partitions: forgotten_partitions(request, uses_topic_ids),
+        uses_topic_ids,
+        client,
+    };
+    let mut sessions = broker.sessions.lock();
+    let started = sessions.start_fetch(broker.context.clock.monotonic(), session);
+    let counters = sessions.take_counters();
+    drop(sessions);
+    if counters != SessionCounters::default() {
+        let metrics = &broker.context.metrics;
+        metrics.fetch_sessions.evictions.add(counters.evictions);
+        metrics.fetch_sessions.denials.add(counters.slot_denials + counters.partition_denials);
+        metrics.limits.record(HardLimit::FetchSessionSlots, counters.slot_denials);
+        metrics.limits.record(HardLimit::FetchSessionPartitions, counters.partition_denials);
+    }
+    started
 }
 
 fn requested_partitions(request: &FetchRequest<'_>, uses_ids: bool) -> Vec<(PartitionKey, PartitionRequest)> {

@@ -1,0 +1,143 @@
+//! Counts and logs each time that a node reaches one of its hard limits.
+
+use super::{Counter, write_sample};
+use crate::catalog::MetricDefinition;
+
+/// A hard limit of a node. The guide's sizing page lists the values.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum HardLimit {
+    /// The number of fetch sessions.
+    FetchSessionSlots,
+    /// The number of partitions in fetch sessions.
+    FetchSessionPartitions,
+    /// The number of open segment files.
+    OpenSegments,
+    /// The size of a region of the write-ahead log.
+    WriteAheadLog,
+    /// The duration of a controlled shutdown.
+    ControlledShutdown,
+    /// The size of a metadata snapshot that is fetched from the quorum leader.
+    MetadataSnapshot,
+    /// The number of events that wait for the quorum thread.
+    QuorumEvents,
+    /// The size of a classic group's metadata record.
+    ClassicGroupRecord,
+    /// The number of topics or partitions in one request.
+    RequestItems,
+    /// The number of topic and group series on the metrics page.
+    MetricSeries,
+}
+
+impl HardLimit {
+    const ALL: [Self; 10] = [
+        Self::FetchSessionSlots,
+        Self::FetchSessionPartitions,
+        Self::OpenSegments,
+        Self::WriteAheadLog,
+        Self::ControlledShutdown,
+        Self::MetadataSnapshot,
+        Self::QuorumEvents,
+        Self::ClassicGroupRecord,
+        Self::RequestItems,
+        Self::MetricSeries,
+    ];
+
+    fn label(self) -> &'static str {
+        match self {
+            Self::FetchSessionSlots => "fetch_session_slots",
+            Self::FetchSessionPartitions => "fetch_session_partitions",
+            Self::OpenSegments => "open_segments",
+            Self::WriteAheadLog => "write_ahead_log",
+            Self::ControlledShutdown => "controlled_shutdown",
+            Self::MetadataSnapshot => "metadata_snapshot",
+            Self::QuorumEvents => "quorum_events",
+            Self::ClassicGroupRecord => "classic_group_record",
+            Self::RequestItems => "request_items",
+            Self::MetricSeries => "metric_series",
+        }
+    }
+
+    fn warning(self) -> &'static str {
+        match self {
+            Self::FetchSessionSlots => {
+                "all fetch session slots are in use; a client must send full fetches, which cost more CPU. Raise \
+                 max.incremental.fetch.session.cache.slots"
+            }
+            Self::FetchSessionPartitions => {
+                "fetch sessions hold the maximum number of partitions; a client must send full fetches, which cost \
+                 more CPU. Add brokers, or subscribe to fewer partitions"
+            }
+            Self::OpenSegments => {
+                "reached the limit on open segments; closing the least recently used, which must be reopened on their \
+                 next use. If this persists, raise the limit on open files to 65536, or add brokers"
+            }
+            Self::WriteAheadLog => {
+                "the write-ahead log is full; syncing segments or the whole file system instead, which delays \
+                 acks=all. If this persists, use a faster disk or more log directories"
+            }
+            Self::ControlledShutdown => {
+                "controlled shutdown timed out; stopping anyway. Partitions that this broker still leads are \
+                 unavailable until the controller fences it. Check that the active controller is reachable"
+            }
+            Self::MetadataSnapshot => {
+                "the leader's metadata snapshot is too large to fetch, so this node cannot catch up with the metadata \
+                 log. Delete unused topics"
+            }
+            Self::QuorumEvents => {
+                "the metadata quorum's event queue is full; dropping events. Check this node's CPU load and the disk \
+                 of its metadata log"
+            }
+            Self::ClassicGroupRecord => {
+                "rejected a classic group's assignment because it is too large to store; the group rebalances again. \
+                 Split the group, or use group.protocol=consumer"
+            }
+            Self::RequestItems => {
+                "a request lists too many topics or partitions; closing its connection. Spread the partitions over \
+                 more clients or brokers"
+            }
+            Self::MetricSeries => "omitted topic and group series from the metrics. Raise thalweg.metrics.series.max",
+        }
+    }
+}
+
+/// The number of times that each [`HardLimit`] was reached.
+#[derive(Debug, Default)]
+pub struct LimitMetrics([Counter; HardLimit::ALL.len()]);
+
+impl LimitMetrics {
+    /// Counts that `limit` was reached `times` times, and logs a warning that says what to do. Does nothing if `times`
+    /// is zero.
+    pub fn record(&self, limit: HardLimit, times: u64) {
+        if times == 0 {
+            return;
+        }
+        self.0[limit as usize].add(times);
+        // The line is always the same for one limit, so the log's rate limiter suppresses its repetitions early, and
+        // one limit cannot hide the warnings of the others.
+        tracing::warn!(limit = limit.label(), "{}", limit.warning());
+    }
+
+    pub(super) fn render(&self, out: &mut String, row: &MetricDefinition) {
+        let label = row.label.unwrap_or_default();
+        for limit in HardLimit::ALL {
+            write_sample(out, row.name, &format!("{label}=\"{}\"", limit.label()), self.0[limit as usize].get());
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::HardLimit;
+    use crate::Metrics;
+
+    #[test]
+    fn each_limit_has_its_own_series() {
+        let metrics = Metrics::default();
+        (0..).zip(HardLimit::ALL).for_each(|(times, limit)| metrics.limits.record(limit, times));
+        let text = metrics.render(&|_| None);
+        for (times, limit) in HardLimit::ALL.into_iter().enumerate() {
+            let line = format!("\nthalweg_limit_hits_total{{limit=\"{}\"}} {times}\n", limit.label());
+            assert!(text.contains(&line), "{line} is missing:\n{text}");
+        }
+    }
+}
