@@ -26,7 +26,10 @@ pub fn plan_balance(cluster: &ClusterLoad) -> Vec<PlannedReassignment> {
 }
 
 /// Plans the reassignments that move all replicas off broker `node`, which need not be in [`ClusterLoad::brokers`].
-/// Each replica moves to the eligible broker that serves the goals best. No other replica moves.
+/// Each replica moves to the eligible broker that serves the goals best.
+///
+/// The controller rejects a target that names an unregistered broker. In the partitions that are reassigned, replicas
+/// on brokers missing from [`ClusterLoad::brokers`] therefore move too, if possible. No other replica moves.
 ///
 /// # Errors
 /// Fails if no eligible broker can take one of the replicas.
@@ -40,8 +43,7 @@ pub fn plan_drain(cluster: &ClusterLoad, node: i32) -> Result<Vec<PlannedReassig
             if !replicas.contains(&from) {
                 continue;
             }
-            let targets = layout.eligible.iter().filter_map(|to| Some((layout.move_cost(at, from, *to)?, *to)));
-            let Some((_, to)) = targets.min() else {
+            let Some(to) = best_target(&layout, at, from) else {
                 let ReplicaAssignment { topic, partition, .. } = &cluster.assignments[at];
                 return Err(if layout.eligible.iter().all(|broker| replicas.contains(broker)) {
                     format!(
@@ -56,7 +58,20 @@ pub fn plan_drain(cluster: &ClusterLoad, node: i32) -> Result<Vec<PlannedReassig
                 });
             };
             layout.move_replica(at, from, to, Reason::Drain);
+            for other in layout.partitions[at].replicas.clone() {
+                if !cluster.brokers.contains_key(&layout.brokers[other].id)
+                    && let Some(to) = best_target(&layout, at, other)
+                {
+                    layout.move_replica(at, other, to, Reason::Drain);
+                }
+            }
         }
     }
     Ok(layout.into_plan(cluster))
+}
+
+/// Returns the best new broker for the replica of partition `at` on broker `from`, or `None` if no broker can take it.
+fn best_target(layout: &Layout, at: usize, from: usize) -> Option<usize> {
+    let targets = layout.eligible.iter().filter_map(|to| Some((layout.move_cost(at, from, *to)?, *to)));
+    targets.min().map(|(_, to)| to)
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-/// No plan fills a broker's disks beyond this share, whatever its goal.
+/// No completed plan has filled a broker's disks beyond this share, whatever its goal.
 pub const DISK_CEILING_PERCENT: u8 = 95;
 
 /// The brokers and partitions of a cluster.

@@ -146,6 +146,13 @@ fn drain_keeps_racks_apart_and_moves_no_other_replica() {
 }
 
 #[test]
+fn drain_leaves_no_unregistered_broker_in_a_target() {
+    let mut cluster = cluster_with_racks("aaa");
+    add_topic(&mut cluster, "t", 0, &[vec![1, 8, 9], vec![1, 2, 9]]);
+    assert_eq!(summary(&plan_drain(&cluster, 8).unwrap()), [(vec![1, 3, 2], Reason::Drain)]);
+}
+
+#[test]
 fn drain_fails_if_no_broker_can_take_a_replica() {
     let mut cluster = cluster_with_racks("aaa");
     add_topic(&mut cluster, "t", 10 * GIB, &[vec![1, 2]]);
