@@ -65,6 +65,9 @@ impl Disk for CallRecorder {
     fn lock(&self, _path: &Path) -> io::Result<Option<Box<dyn DiskLock>>> {
         self.record_call("lock", None)
     }
+    fn take_segment_evictions(&self) -> u64 {
+        self.record_call("take_segment_evictions", 7).unwrap()
+    }
 }
 
 impl DiskFile for CallRecorder {
@@ -141,6 +144,7 @@ fn every_disk_call_is_forwarded() {
     disk.disk_space(path).unwrap();
     disk.set_aside_space(path, 1).unwrap();
     disk.lock(path).unwrap();
+    assert_eq!(disk.take_segment_evictions(), 7);
     let all = [
         "open",
         "open",
@@ -157,6 +161,7 @@ fn every_disk_call_is_forwarded() {
         "space",
         "set_aside_space",
         "lock",
+        "take_segment_evictions",
     ];
     assert_eq!(*same.0.0.lock().unwrap(), all);
 }
