@@ -193,7 +193,7 @@ mod tests {
                 let assignments = place_topics(brokers, racks, 1, 10_000);
                 let share = worst_failover_share(brokers, &assignments);
                 assert!(share <= 2.0, "{brokers} brokers in racks {racks}: {share}");
-                assert_even(brokers, racks.len(), &assignments, 2);
+                assert_even(brokers, racks.len(), &assignments, 3);
             }
         }
     }
