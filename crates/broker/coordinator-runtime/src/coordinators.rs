@@ -74,7 +74,7 @@ pub trait CoordinatorStateMachine:
     fn log_timer_events(&mut self) {}
 
     /// Reports the hard limits that a request has reached. Called after each request, because
-    /// [`CoordinatorStateMachine::flush_metrics`] may never run on a node whose metrics nobody scrapes.
+    /// [`CoordinatorStateMachine::flush_metrics`] may never run on a node whose metrics are never scraped.
     fn report_limits(&mut self, _metrics: &Metrics) {}
 }
 

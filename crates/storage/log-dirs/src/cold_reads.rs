@@ -32,9 +32,9 @@ const DISPLACEMENT_DIVISOR: u64 = 4;
 
 /// Decides whether loaded data may stay in the page cache.
 ///
-/// No single figure tells whether memory is short. Available memory includes the page cache, so it does not fall while
+/// No single value shows whether memory is short. Available memory includes the page cache, so it does not fall while
 /// a replay pushes out recent records. Free memory is near zero on every node that has written more than its RAM, even
-/// if nobody needs most of the cache. Cold reads may therefore use all free memory, and then displace a limited share
+/// if most of the cache is unused. Cold reads may therefore use all free memory, and then displace a limited share
 /// of the cache, which the kernel takes from the least recently used pages.
 #[derive(Default)]
 struct CacheAllowance {
