@@ -102,7 +102,8 @@ impl PartitionRegistry {
     }
 
     /// Makes the renames durable, and requests that the checkpoint files drop the partitions. The files have no topic
-    /// IDs, so after a crash, a remaining entry would make a new partition with the same name seem to have lost records.
+    /// IDs, so after a crash, a remaining entry would make a new partition with the same name seem to have lost
+    /// records.
     pub(super) fn finish_removals(&self, renamed: &UnsyncedRenames) {
         self.sync_renamed_dirs(renamed);
         renamed.dirs.iter().for_each(|dir| self.dirs[*dir].flusher.request_removal_checkpoint());

@@ -3,8 +3,8 @@
 //!
 //! Partition leaders send incremental writes, which may arrive late or twice. To tolerate that, a finished record stays
 //! finished, delivery counts only grow, and the start offset only advances. A write from before the last leader change
-//! or offset reset is fenced by its leader epoch or state epoch. Only a reset or a log truncation moves the start offset
-//! back.
+//! or offset reset is fenced by its leader epoch or state epoch. Only a reset or a log truncation moves the start
+//! offset back.
 
 mod merge;
 mod record;

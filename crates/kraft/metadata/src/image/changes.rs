@@ -13,8 +13,8 @@ pub struct MetadataChanges {
     /// The topics among `topics` whose deletion record was applied. Excludes topics that are merely absent from a
     /// snapshot.
     pub removed_topics: BTreeSet<Uuid>,
-    /// The replicas (broker, topic ID and partition index) that an applied record removed while their broker was fenced,
-    /// each with the last leader epoch in which it was assigned.
+    /// The replicas (broker, topic ID and partition index) that an applied record removed while their broker was
+    /// fenced, each with the last leader epoch in which it was assigned.
     pub removed_replicas: BTreeMap<(NodeId, Uuid, i32), LeaderEpoch>,
     /// Resources whose configs changed: type and name.
     pub configs: BTreeSet<(i8, String)>,
