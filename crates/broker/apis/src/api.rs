@@ -83,7 +83,7 @@ pub(crate) mod transactions;
 
 pub use dispatch::supported_apis;
 pub(crate) use dispatch::{is_enabled_on_listener, supported_versions};
-pub use records::fetch::DelayedFollowerFetches;
+pub use records::fetch::{DelayedFollowerFetches, FetchSessions};
 
 #[cfg(test)]
 mod tests {

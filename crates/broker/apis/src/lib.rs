@@ -7,16 +7,14 @@ pub mod api;
 pub mod authentication;
 pub mod request;
 
-use api::records::fetch::DelayedFollowerFetches;
+use api::records::fetch::{DelayedFollowerFetches, FetchSessions};
 use authentication::Authentication;
 use coordinator_runtime::Coordinators;
 use network::RequestMemory;
 use node_context::NodeContext;
-use parking_lot::Mutex;
 use partition::ReplicaManager;
 use remote_log_runtime::RemoteLogManager;
 use replica_fetcher::ReplicaFetcherManager;
-use replication::FetchSessions;
 use request::authorization::Authorization;
 use request::client_telemetry::ClientTelemetryStore;
 use request::liveness::LivenessProbes;
@@ -46,7 +44,7 @@ pub struct Broker {
     /// Limits the memory used by partially received requests.
     pub request_memory: Arc<RequestMemory>,
     /// The incremental fetch sessions (KIP-227).
-    pub sessions: Mutex<FetchSessions>,
+    pub sessions: FetchSessions,
     /// The fetches of followers that are waiting for records.
     pub delayed_follower_fetches: DelayedFollowerFetches,
     /// The metrics that clients push (KIP-714).

@@ -89,6 +89,11 @@ impl<'a> DynamicConfig<'a> {
         Duration::from_millis(self.get("remote.list.offsets.request.timeout.ms"))
     }
 
+    /// Returns `num.replica.fetchers`.
+    pub fn replica_fetchers(self) -> usize {
+        self.get("num.replica.fetchers")
+    }
+
     /// Returns `transaction.partition.verification.enable`.
     pub fn verifies_transaction_partitions(self) -> bool {
         self.get("transaction.partition.verification.enable")

@@ -39,8 +39,9 @@ pub(crate) use disk_space::may_use_reserve;
 pub use follower::FetchPosition;
 pub use future_log::{LogDirMoveError, MAX_BYTES_COPIED_UNDER_LOCK, append_chunk};
 pub use read::PartitionView;
-pub use read::{FoundOffset, ReadOutcome, ReadRequest};
+pub use read::{FollowerFetch, FoundOffset, ReadOutcome, ReadRequest, ReadWatch};
 pub use replication::Isolation;
+use waiters::EventWaiter;
 pub use waiters::{CommitGroup, WakeupSignal};
 
 #[cfg(debug_assertions)]
@@ -129,12 +130,11 @@ enum CommitQueueStatus {
 /// An event that a request or a replica fetcher waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PartitionEvent {
-    /// More records are visible to consumers.
+    /// More records are visible to consumers, or their offsets have otherwise changed.
     RecordsVisible,
-    /// Records were appended. Followers replicate them before they are visible.
-    Appended,
-    /// The partition changed while it was marked as idle in a follower's fetch session. Holds the follower's node ID.
-    ChangedWhileIdle(NodeId),
+    /// There is something to send to this follower, such as new records. Followers replicate records before they are
+    /// visible.
+    FollowerUpdate(NodeId),
     /// More of the log is on disk.
     DurableOffsetAdvanced,
     /// A follower's log start offset advanced.
@@ -167,7 +167,7 @@ struct LockedPartitionState {
     /// concurrently.
     commit_batching: Option<Box<CommitBatchingPolicy>>,
     /// The waiters for each kind of event.
-    event_waiters: Vec<(Arc<WakeupSignal>, PartitionEvent)>,
+    event_waiters: Vec<EventWaiter>,
 }
 
 /// The state that most partitions do not have. One shared allocation keeps an ordinary partition small.
@@ -221,23 +221,6 @@ impl LockedPartitionState {
         status
     }
 
-    /// Removes and returns the waiters for `event`.
-    fn take_waiters(&mut self, event: PartitionEvent) -> Vec<Arc<WakeupSignal>> {
-        self.event_waiters
-            .extract_if(.., |(_, awaited_event)| *awaited_event == event)
-            .map(|(signal, _)| signal)
-            .collect()
-    }
-
-    /// Removes and returns the wake-up signals of followers. These belong to delayed fetches, and to fetch sessions in
-    /// which this partition is marked as idle.
-    fn take_follower_waiters(&mut self) -> Vec<Arc<WakeupSignal>> {
-        let is_follower = |(_, event): &mut (Arc<WakeupSignal>, PartitionEvent)| {
-            matches!(event, PartitionEvent::Appended | PartitionEvent::ChangedWhileIdle(_))
-        };
-        self.event_waiters.extract_if(.., is_follower).map(|(signal, _)| signal).collect()
-    }
-
     /// Passes the new high watermark to the log and returns the waiters to wake.
     fn take_ready_waiters(&mut self) -> Vec<Arc<WakeupSignal>> {
         let reached = self.replica.high_watermark();
@@ -271,8 +254,7 @@ impl LockedPartitionState {
 
     /// Removes and returns all waiters, which must recheck whether their wait can still succeed.
     fn take_all_waiters(&mut self) -> Vec<Arc<WakeupSignal>> {
-        let mut woken: Vec<Arc<WakeupSignal>> =
-            std::mem::take(&mut self.event_waiters).into_iter().map(|(one, _)| one).collect();
+        let mut woken = self.take_matching_waiters(|_| true);
         woken.extend(self.commit_waiters.drain(..).map(|(_, signal)| signal));
         woken.iter().for_each(|signal| signal.mark_needs_recheck());
         woken
@@ -510,6 +492,7 @@ impl Partition {
         let mut state = self.lock();
         let log_start = state.log.log_start();
         state.replica.on_log_start(log_start);
+        state.record_waiting_followers();
         state.replica.propose_isr(now, lag_max_ms, serves)
     }
 
@@ -543,7 +526,9 @@ impl Partition {
         }
         self.config.store(config);
         state.log.reconfigure(log);
-        let woken = if moved { state.take_ready_waiters() } else { Vec::new() };
+        let mut woken = if moved { state.take_ready_waiters() } else { Vec::new() };
+        // Followers learn from a fetch response that a topic is compacted.
+        woken.extend(state.take_follower_waiters());
         let enqueue = state.raise_commit_urgency(CommitQueueStatus::Immediate);
         drop(state);
         self.enqueue_commit(enqueue);

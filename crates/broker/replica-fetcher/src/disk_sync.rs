@@ -1,7 +1,7 @@
 //! How replica fetchers wait for their records to be synced to disk.
 //!
 //! A fetcher has nothing else to do while it waits, so it normally performs the sync itself and saves two thread
-//! switches. However, all fetchers share one thread, and the sync blocks that thread. A fetcher therefore leaves the
+//! switches. However, fetchers can share a thread, and the sync blocks that thread. A fetcher therefore leaves the
 //! sync to the log directory's disk sync thread (`Committer`) if other fetchers are busy. It also does so if the node
 //! has several log directories, so that one hanging disk cannot block replication to the others.
 
@@ -34,7 +34,7 @@ pub enum FollowerSyncMode {
     CommittersOnly,
 }
 
-/// The state that a node's replica fetchers share to decide which thread syncs their records to disk.
+/// The state that the replica fetchers of one thread share to decide which thread syncs their records to disk.
 pub(super) struct FetcherCommitState {
     sync_mode: FollowerSyncMode,
     /// The leader from which the most recently synced records were fetched.

@@ -1,7 +1,11 @@
-//! Replica fetcher: replicates partitions from one leader, one Fetch at a time, using an incremental fetch session.
+//! Replica fetcher: replicates partitions from one leader over one connection, using an incremental fetch session.
 //!
 //! With fsync durability, a follower fetches from the end of what is on its disk, so the leader can treat the fetch
 //! offset as an acknowledgement. Each iteration therefore ends by syncing the fetched records to disk.
+//!
+//! After a large response, the fetcher *pipelines*: it requests the next records first, in a fetch that acknowledges
+//! nothing, and sends a separate acknowledgement after the sync. The link then stays busy while the disk works. Small
+//! responses are not worth the additional request, and a Kafka leader does not support it.
 //!
 //! A follower that is catching up syncs in the background instead, and waits for the disk only when
 //! [`disk_sync::exceeds_unsynced_limit`] requires it. Without that limit, each sync of the log directory would be
@@ -19,22 +23,23 @@ mod problems;
 mod truncate;
 
 use super::disk_sync::{FetcherCommitState, FollowerSyncMode};
-use super::{PartitionKey, ReplicationRole, disk_sync};
+use super::{PartitionKey, ReplicationRole, THROTTLED_FETCH_BYTES_MAX, disk_sync};
 use crate::ReplicationContext;
+use crate::mailbox::{FetcherMailbox, PartitionChanges};
 use crate::response_limit::ResponseLimit;
 use network::{PeerAddress, PeerError, PeerRequest, PeerTransport};
-use parking_lot::Mutex;
 use partition::partition::{FetchPosition, Partition};
+use protocol::custom_tagged_fields::FETCH_PURPOSE_TAG;
 use protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic, ForgottenTopic, ReplicaState};
 use protocol::messages::fetch_response::{FetchResponse, PartitionData};
 use protocol::replica_status::ReplicaCondition;
-use protocol::wire::Records;
+use protocol::wire::{Records, UnknownTags};
 use record::BatchHeader;
+use replication::FetchPurpose;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use tokio::sync::Notify;
 use tokio::time::{Duration, Instant};
 use types::{ApiError, ErrorCode, LeaderEpoch, NodeId, Offset};
 
@@ -50,38 +55,21 @@ const MAX_CORRUPTION_BACKOFF: Duration = Duration::from_secs(1);
 const MAX_THROTTLE_DELAY: Duration = Duration::from_secs(1);
 /// The time between two fetches of a partition that is paused for lack of disk space.
 const DISK_FULL_BACKOFF: Duration = Duration::from_secs(1);
+/// The size of a response from which the next fetch is pipelined, unless `replica.fetch.max.bytes` is smaller.
+const PIPELINING_MIN_BYTES: usize = 256 << 10;
+/// The number of partitions that one request may add to a session. The leader reads them all without yielding.
+const MAX_ADDED_PARTITIONS: usize = 10_000;
 
-/// Pending changes to the set of partitions fetched from one leader.
+/// The fetcher's view of its fetch session.
 #[derive(Default)]
-pub(super) struct FetcherMailbox {
-    changes: Mutex<BTreeMap<PartitionKey, Option<Arc<Partition>>>>,
-    change_notify: Notify,
-}
-
-impl FetcherMailbox {
-    /// Tells the fetcher to start fetching a partition, or to re-evaluate the partition if it is already being fetched.
-    pub(super) fn add(&self, key: PartitionKey, partition: Arc<Partition>) {
-        self.changes.lock().insert(key, Some(partition));
-        self.change_notify.notify_one();
-    }
-
-    pub(super) fn remove(&self, key: PartitionKey) {
-        self.changes.lock().insert(key, None);
-        self.change_notify.notify_one();
-    }
-
-    /// Waits until a partition is added or removed, or until the deadline `until` passes.
-    async fn wait(&self, until: Option<Instant>) {
-        let changed = async {
-            while self.changes.lock().is_empty() {
-                self.change_notify.notified().await;
-            }
-        };
-        match until {
-            Some(until) => drop(tokio::time::timeout_at(until, changed).await),
-            None => changed.await,
-        }
-    }
+struct SessionState {
+    id: i32,
+    /// The epoch of the next request; 0 for a full fetch.
+    epoch: i32,
+    /// Whether the leader had no room for a session, so that each request must list all partitions.
+    is_denied: bool,
+    /// Whether the leader that created the session supports pipelining.
+    supports_pipelining: bool,
 }
 
 /// The fetch state of one partition.
@@ -130,6 +118,7 @@ enum FetchOutcome {
 pub(super) struct Fetcher {
     deps: Arc<ReplicationContext>,
     leader: NodeId,
+    peers: Arc<dyn PeerTransport>,
     mailbox: Arc<FetcherMailbox>,
     commit_state: Rc<FetcherCommitState>,
     partitions: BTreeMap<PartitionKey, PartitionFetchState>,
@@ -137,7 +126,21 @@ pub(super) struct Fetcher {
     changed_partitions: BTreeSet<PartitionKey>,
     /// The partitions that are still in the session but are no longer fetched.
     forgotten_partitions: BTreeSet<PartitionKey>,
-    session: (i32, i32),
+    /// The partitions whose position in the session acknowledges nothing, because a pipelined fetch listed them last.
+    pipelined_partitions: BTreeSet<PartitionKey>,
+    /// When the current series of pipelined fetches started.
+    pipelining_since: Option<Instant>,
+    session: SessionState,
+    /// Whether the last request left out partitions because of [`MAX_ADDED_PARTITIONS`].
+    has_more_to_add: bool,
+    /// The size of the records in the last response.
+    last_response_bytes: usize,
+    /// `replica.fetch.max.bytes`.
+    partition_bytes_max: usize,
+    /// `replica.fetch.min.bytes`.
+    bytes_min: i32,
+    /// `replica.fetch.wait.max.ms`.
+    max_wait: Duration,
     /// The bytes appended since the fetcher last waited for its records to be synced to disk.
     unsynced_bytes: usize,
     /// `replica.socket.timeout.ms`: how long a request waits without progress, in addition to the time that the leader
@@ -152,10 +155,11 @@ impl Fetcher {
     pub(super) fn new(
         deps: Arc<ReplicationContext>,
         leader: NodeId,
+        peers: Arc<dyn PeerTransport>,
         mailbox: Arc<FetcherMailbox>,
         commit_state: Rc<FetcherCommitState>,
     ) -> Self {
-        let (partitions, changed_partitions, forgotten_partitions) = Default::default();
+        let (partitions, changed_partitions, forgotten_partitions, pipelined_partitions) = Default::default();
         let number = |name: &str| deps.context.config.get_i64(name);
         let duration = |name: &str| Duration::from_millis(number(name).max(1).unsigned_abs());
         let bytes = |name: &str| usize::try_from(number(name)).unwrap_or(0);
@@ -167,32 +171,45 @@ impl Fetcher {
                 bytes("replica.fetch.max.bytes"),
                 bytes("replica.fetch.response.max.bytes"),
             ),
+            partition_bytes_max: bytes("replica.fetch.max.bytes").max(1),
+            bytes_min: i32::try_from(number("replica.fetch.min.bytes")).unwrap_or(i32::MAX),
+            max_wait: Duration::from_millis(number("replica.fetch.wait.max.ms").max(0).unsigned_abs()),
             deps,
             leader,
+            peers,
             mailbox,
             commit_state,
             partitions,
             changed_partitions,
             forgotten_partitions,
-            session: (0, 0),
+            pipelined_partitions,
+            pipelining_since: None,
+            session: SessionState::default(),
+            has_more_to_add: false,
+            last_response_bytes: 0,
             unsynced_bytes: 0,
         }
     }
 
-    pub(super) async fn run(mut self) {
+    /// Fetches until the mailbox asks the fetcher to stop, and returns the fetcher's partitions.
+    pub(super) async fn run(mut self) -> PartitionChanges {
         let deps = Arc::clone(&self.deps);
         let _panic_guard = deps.context.halt.panic_guard("a replica fetcher");
-        loop {
+        while !self.mailbox.is_stopping() {
             self.apply_changes();
-            self.wait_for_commits().await;
-            let to_fetch = self.session_updates();
-            if !self.partitions.values().any(|followed| followed.session_position.is_some()) && to_fetch.is_empty() {
+            let purpose = self.next_purpose();
+            if purpose == FetchPurpose::Standard {
+                self.changed_partitions.extend(&self.pipelined_partitions);
+                self.wait_for_commits().await;
+            }
+            let to_fetch = self.session_updates(purpose);
+            if to_fetch.is_empty() && !self.partitions.values().any(|followed| followed.session_position.is_some()) {
                 self.mailbox.wait(self.next_resume_time()).await;
                 continue;
             }
             let paused: Vec<_> =
                 to_fetch.iter().map(|(key, _)| *key).filter(|key| self.is_out_of_space(*key)).collect();
-            if !self.fetch_once(&to_fetch).await {
+            if !self.fetch_once(&to_fetch, purpose).await {
                 self.reset_session();
                 tokio::time::sleep(self.max_backoff).await;
             }
@@ -201,6 +218,24 @@ impl Fetcher {
                 self.pause(key, DISK_FULL_BACKOFF);
             }
         }
+        self.partitions.into_iter().map(|(key, followed)| (key, Some(followed.partition))).collect()
+    }
+
+    /// Decides whether to pipeline the next fetch. A standard fetch follows at least once per `replica.fetch.wait.max.ms`.
+    /// It repeats the acknowledgements in case one was lost, and lets the leader see that the follower is keeping up.
+    fn next_purpose(&mut self) -> FetchPurpose {
+        let is_possible = self.session.supports_pipelining && self.session.epoch != 0;
+        let is_useful =
+            std::mem::take(&mut self.last_response_bytes) >= PIPELINING_MIN_BYTES.min(self.partition_bytes_max);
+        if is_possible
+            && is_useful
+            && self.pipelining_since.get_or_insert_with(Instant::now).elapsed() < self.max_wait
+            && !self.unsynced_partitions(self.changed_partitions.iter()).is_empty()
+        {
+            return FetchPurpose::RecordsOnly;
+        }
+        self.pipelining_since = None;
+        FetchPurpose::Standard
     }
 
     fn is_out_of_space(&self, key: PartitionKey) -> bool {
@@ -208,7 +243,7 @@ impl Fetcher {
     }
 
     fn apply_changes(&mut self) {
-        for (key, partition) in std::mem::take(&mut *self.mailbox.changes.lock()) {
+        for (key, partition) in self.mailbox.take_changes() {
             let before = self.partitions.remove(&key);
             let session_position = before.and_then(|before| before.session_position);
             match partition {
@@ -235,17 +270,34 @@ impl Fetcher {
     /// disk. Unsynced records may come from the last fetch, from another fetcher, or from a time when this node was the
     /// leader.
     async fn wait_for_commits(&self) {
-        let partitions = self
-            .changed_partitions
-            .iter()
-            .filter_map(|key| self.partitions.get(key))
-            .map(|followed| &followed.partition);
-        let is_behind =
-            |partition: &&Arc<Partition>| partition.fetch_position().is_some_and(|copied| copied.next < copied.log_end);
-        let behind: Vec<Arc<Partition>> = partitions.filter(is_behind).cloned().collect();
-        if !behind.is_empty() {
-            self.commit_state.wait_until_synced(&self.deps, self.leader, &behind).await;
+        let unsynced = self.unsynced_partitions(self.changed_partitions.iter());
+        if !unsynced.is_empty() {
+            self.commit_state.wait_until_synced(&self.deps, self.leader, &unsynced).await;
         }
+    }
+
+    /// Returns the partitions among `keys` that must be synced before a fetch can acknowledge their whole log.
+    fn unsynced_partitions<'k>(&self, keys: impl Iterator<Item = &'k PartitionKey>) -> Vec<Arc<Partition>> {
+        let partitions = keys.filter_map(|key| self.partitions.get(key)).map(|followed| &followed.partition);
+        let is_unsynced = |partition: &&Arc<Partition>| {
+            partition.fetch_position().is_some_and(|position| position.next < position.log_end)
+        };
+        partitions.filter(is_unsynced).cloned().collect()
+    }
+
+    /// Syncs the partitions that a pipelined fetch has listed, and acknowledges their records.
+    async fn sync_and_acknowledge(&self, leader: &PeerAddress, listed: &[(PartitionKey, FetchPosition)]) {
+        let unsynced = self.unsynced_partitions(listed.iter().map(|(key, _)| key));
+        // This thread must stay free to send the fetch and receive its response.
+        disk_sync::wait_until_synced(&self.deps, &unsynced, FollowerSyncMode::CommittersOnly).await;
+        let current =
+            |(key, _): &(PartitionKey, _)| Some((*key, self.partitions.get(key)?.partition.fetch_position()?));
+        let request = FetchRequest {
+            topics: self.fetch_topics(&listed.iter().filter_map(current).collect::<Vec<_>>()),
+            unknown_tags: UnknownTags::single(FETCH_PURPOSE_TAG, FetchPurpose::AcknowledgementOnly.to_bytes()),
+            ..self.sessionless_request()
+        };
+        send_and_forget(&*self.peers, leader, &request, self.max_wait + self.request_timeout);
     }
 
     /// Waits until the partitions that are catching up have their records on disk. The next fetch is already in flight.
@@ -265,9 +317,12 @@ impl Fetcher {
     }
 
     /// Returns the partitions to add to or update in the session, with their fetch positions.
-    fn session_updates(&mut self) -> Vec<(PartitionKey, FetchPosition)> {
+    fn session_updates(&mut self, purpose: FetchPurpose) -> Vec<(PartitionKey, FetchPosition)> {
         let now = Instant::now();
-        let mut to_fetch = Vec::new();
+        let is_pipelined = purpose == FetchPurpose::RecordsOnly;
+        let to_repeat = if is_pipelined { BTreeSet::new() } else { std::mem::take(&mut self.pipelined_partitions) };
+        let mut may_add = if self.session.is_denied { usize::MAX } else { MAX_ADDED_PARTITIONS };
+        let (mut to_fetch, mut has_more_to_add) = (Vec::new(), false);
         let (deps, followed, forgotten) = (&self.deps, &mut self.partitions, &mut self.forgotten_partitions);
         self.changed_partitions.retain(|key| {
             let Some(one) = followed.get_mut(key) else { return false };
@@ -278,13 +333,22 @@ impl Fetcher {
                 return true;
             }
             one.paused_until = None;
+            if may_add == 0 && one.session_position.is_none() {
+                has_more_to_add = true;
+                return true;
+            }
             one.partition.resume_if_space_is_available();
-            match one.partition.fetch_position() {
-                Some(copied) if one.session_position == Some(copied) => {}
-                Some(copied) => {
-                    one.session_position = Some(copied);
+            let from_log_end = |position: FetchPosition| FetchPosition { next: position.log_end, ..position };
+            match one
+                .partition
+                .fetch_position()
+                .map(|position| if is_pipelined { from_log_end(position) } else { position })
+            {
+                Some(position) if one.session_position == Some(position) && !to_repeat.contains(key) => {}
+                Some(position) => {
+                    may_add -= usize::from(one.session_position.replace(position).is_none());
                     forgotten.remove(key);
-                    to_fetch.push((*key, copied));
+                    to_fetch.push((*key, position));
                 }
                 // This node is now the leader, or the log directory has failed.
                 None if one.session_position.take().is_some() => drop(forgotten.insert(*key)),
@@ -292,13 +356,17 @@ impl Fetcher {
             }
             false
         });
+        self.has_more_to_add = has_more_to_add;
+        if is_pipelined {
+            self.pipelined_partitions.extend(to_fetch.iter().map(|(key, _)| key));
+        }
         to_fetch
     }
 
     /// Makes the next fetch a full fetch. That request still carries the old session ID, so that the leader closes the
     /// old session.
     fn reset_session(&mut self) {
-        self.session.1 = 0;
+        self.session.epoch = 0;
         self.forgotten_partitions.clear();
         for (key, followed) in &mut self.partitions {
             followed.session_position = None;
@@ -307,19 +375,22 @@ impl Fetcher {
     }
 
     /// Sends one fetch and processes its response. Returns false if the session has ended.
-    async fn fetch_once(&mut self, to_fetch: &[(PartitionKey, FetchPosition)]) -> bool {
+    async fn fetch_once(&mut self, to_fetch: &[(PartitionKey, FetchPosition)], purpose: FetchPurpose) -> bool {
         let Some(address) = self.deps.context.broker_address(self.leader) else {
             let reason = format!("the leader has no listener named {}", self.deps.context.inter_broker_listener);
             self.report_failed_request(ReplicaCondition::LeaderUnreachable, &reason);
             return false;
         };
-        let request = self.build_request(to_fetch);
+        let request = self.build_request(to_fetch, purpose);
         let max_wait = Duration::from_millis(u64::from(request.max_wait_ms.unsigned_abs()));
         let waits = max_wait + self.request_timeout;
-        let (peers, line) = (Arc::clone(&self.deps.replicas.peers), Arc::clone(&self.mailbox));
+        let (peers, mailbox, nudge) = (Arc::clone(&self.peers), Arc::clone(&self.mailbox), self.sessionless_request());
         let started = peers.start_request(&address, &request, FETCH_VERSION, waits);
         let started = started.inspect_err(|error| self.report_failed_request(ReplicaCondition::FetchFailed, error));
         let Ok(in_flight) = started else { return false };
+        if purpose == FetchPurpose::RecordsOnly {
+            self.sync_and_acknowledge(&address, to_fetch).await;
+        }
         if disk_sync::exceeds_unsynced_limit(
             self.unsynced_bytes,
             self.deps.replica_manager.log_dirs.iter().map(|dir| &*dir.committer),
@@ -327,12 +398,13 @@ impl Fetcher {
             self.wait_for_background_commits(to_fetch).await;
             self.unsynced_bytes = 0;
         }
-        let has_more = line.wait(self.next_resume_time());
+        let has_more = mailbox.wait(self.next_resume_time());
         let mut outcomes = Vec::new();
         let result = {
             let started_at = Instant::now();
             let take = |response: FetchResponse<'_>| {
-                self.response_limit.on_response(record_bytes(&response), started_at.elapsed(), max_wait);
+                self.last_response_bytes = record_bytes(&response);
+                self.response_limit.on_response(self.last_response_bytes, started_at.elapsed(), max_wait);
                 self.process_response(&response, &mut outcomes)
             };
             let mut response_future = std::pin::pin!(in_flight.response(take));
@@ -340,7 +412,7 @@ impl Fetcher {
                 biased;
                 result = &mut response_future => result,
                 () = has_more => {
-                    wake_delayed_fetch(&*peers, &address, &request.replica_state, waits);
+                    send_and_forget(&*peers, &address, &nudge, waits);
                     response_future.await
                 }
             }
@@ -364,18 +436,26 @@ impl Fetcher {
         true
     }
 
-    fn build_request(&mut self, to_fetch: &[(PartitionKey, FetchPosition)]) -> FetchRequest<'static> {
-        let number = |name: &str| i32::try_from(self.deps.context.config.get_i64(name)).unwrap_or(i32::MAX);
-        let partition_max_bytes = number("replica.fetch.max.bytes").max(1);
+    /// Returns the limit of a partition's records in the next response.
+    fn partition_bytes_max(&self, key: PartitionKey) -> i32 {
+        let bytes = match self.partitions.get(&key).map(|followed| &followed.partition) {
+            Some(partition) if partition.pause_reason().is_some() => 0,
+            Some(partition) if throttle_delay(&self.deps, partition).is_some() => THROTTLED_FETCH_BYTES_MAX,
+            _ => usize::MAX,
+        };
+        i32::try_from(bytes.min(self.partition_bytes_max)).unwrap_or(i32::MAX)
+    }
+
+    fn fetch_topics(&self, positions: &[(PartitionKey, FetchPosition)]) -> Vec<FetchTopic<'static>> {
         let mut topics: Vec<FetchTopic<'static>> = Vec::new();
-        for ((topic_id, index), copied) in to_fetch {
+        for ((topic_id, index), position) in positions {
             let partition = FetchPartition {
                 partition: *index,
-                current_leader_epoch: copied.leader_epoch.0,
-                fetch_offset: copied.next.0,
-                last_fetched_epoch: copied.last_epoch.0,
-                log_start_offset: copied.log_start.0,
-                partition_max_bytes: if self.is_out_of_space((*topic_id, *index)) { 0 } else { partition_max_bytes },
+                current_leader_epoch: position.leader_epoch.0,
+                fetch_offset: position.next.0,
+                last_fetched_epoch: position.last_epoch.0,
+                log_start_offset: position.log_start.0,
+                partition_max_bytes: self.partition_bytes_max((*topic_id, *index)),
                 ..FetchPartition::default()
             };
             match topics.last_mut().filter(|topic| topic.topic_id == *topic_id) {
@@ -386,23 +466,45 @@ impl Fetcher {
                 }
             }
         }
+        topics
+    }
+
+    /// Returns a Fetch without a session or partitions, which is a nudge.
+    fn sessionless_request(&self) -> FetchRequest<'static> {
+        let replica_state = ReplicaState {
+            replica_id: self.deps.context.node_id.0,
+            replica_epoch: self.deps.context.epoch.load(Ordering::Acquire),
+            ..ReplicaState::default()
+        };
+        FetchRequest { replica_state, session_epoch: -1, ..FetchRequest::default() }
+    }
+
+    fn build_request(
+        &mut self,
+        to_fetch: &[(PartitionKey, FetchPosition)],
+        purpose: FetchPurpose,
+    ) -> FetchRequest<'static> {
         let forgotten = std::mem::take(&mut self.forgotten_partitions)
             .into_iter()
             .map(|(topic_id, index)| ForgottenTopic { topic_id, partitions: vec![index], ..ForgottenTopic::default() });
+        let is_full = self.session.epoch == 0;
         FetchRequest {
-            replica_state: ReplicaState {
-                replica_id: self.deps.context.node_id.0,
-                replica_epoch: self.deps.context.epoch.load(Ordering::Acquire),
-                ..ReplicaState::default()
+            max_wait_ms: if self.has_more_to_add {
+                0
+            } else {
+                i32::try_from(self.max_wait.as_millis()).unwrap_or(i32::MAX)
             },
-            max_wait_ms: number("replica.fetch.wait.max.ms"),
-            min_bytes: number("replica.fetch.min.bytes"),
+            min_bytes: self.bytes_min,
             max_bytes: i32::try_from(self.response_limit.bytes()).unwrap_or(i32::MAX),
-            session_id: self.session.0,
-            session_epoch: self.session.1,
-            forgotten_topics_data: if self.session.1 == 0 { Vec::new() } else { forgotten.collect() },
-            topics,
-            ..FetchRequest::default()
+            session_id: self.session.id,
+            session_epoch: self.session.epoch,
+            forgotten_topics_data: if is_full { Vec::new() } else { forgotten.collect() },
+            topics: self.fetch_topics(to_fetch),
+            unknown_tags: match is_full || purpose != FetchPurpose::Standard {
+                true => UnknownTags::single(FETCH_PURPOSE_TAG, purpose.to_bytes()),
+                false => UnknownTags::default(),
+            },
+            ..self.sessionless_request()
         }
     }
 
@@ -416,12 +518,12 @@ impl Fetcher {
             Some(ErrorCode::None) => {}
             code => return Err(code.unwrap_or(ErrorCode::UnknownServerError)),
         }
-        self.session = match (response.session_id, self.session.1) {
-            // The leader has no room for a session, so every fetch is a full fetch.
-            (0, _) => (0, 0),
-            (id, i32::MAX) => (id, 1),
-            (id, epoch) => (id, epoch + 1),
-        };
+        if self.session.epoch == 0 {
+            self.session.is_denied = response.session_id == 0;
+            self.session.supports_pipelining = response.unknown_tags.get(FETCH_PURPOSE_TAG).is_some();
+        }
+        self.session.id = response.session_id;
+        self.session.epoch = self.session.epoch.checked_add(1).unwrap_or(1);
         for topic in &response.responses {
             for data in &topic.partitions {
                 let key = (topic.topic_id, data.partition_index);
@@ -431,7 +533,7 @@ impl Fetcher {
                 outcomes.extend(outcome.map(|outcome| (key, position.leader_epoch, outcome)));
             }
         }
-        if self.session.0 == 0 {
+        if self.session.id == 0 {
             self.reset_session();
         }
         Ok(())
@@ -625,11 +727,10 @@ fn throttle_delay(deps: &ReplicationContext, partition: &Partition) -> Option<Du
     Some(wait.min(MAX_THROTTLE_DELAY))
 }
 
-/// Asks the leader to complete this follower's delayed fetch now. If this fails, the fetch simply waits out its
-/// timeout.
-fn wake_delayed_fetch(peers: &dyn PeerTransport, leader: &PeerAddress, follower: &ReplicaState, timeout: Duration) {
-    let request = FetchRequest { replica_state: follower.clone(), session_epoch: -1, ..FetchRequest::default() };
+/// Sends a nudge or an acknowledgement. If it is lost, the fetch in flight waits out its timeout, and the next one makes
+/// up for it.
+fn send_and_forget(peers: &dyn PeerTransport, leader: &PeerAddress, request: &FetchRequest<'_>, timeout: Duration) {
     let request =
-        PeerRequest::new(&request, FETCH_VERSION, timeout).expect("an empty Fetch request can always be encoded");
+        PeerRequest::new(request, FETCH_VERSION, timeout).expect("the request uses only this version's fields");
     peers.send(leader, request, Box::new(drop));
 }

@@ -1,24 +1,25 @@
 //! Replication between nodes: a node fetches the partitions that other nodes lead and, as a leader, proposes ISR
 //! changes to the controller.
 //!
-//! All of this runs on one dedicated thread, since none of it responds to clients and most of it waits for a leader's
+//! All of this runs on dedicated threads, since none of it responds to clients and most of it waits for a leader's
 //! records or for the disk.
 
 mod alter_partition;
 mod disk_sync;
 mod fetcher;
+mod mailbox;
 mod repair;
 mod response_limit;
 mod status;
+mod threads;
 mod throttle;
 
 use alter_partition::AlterPartitionQueue;
 use config::NodeConfig;
-use disk_sync::FetcherCommitState;
-use fetcher::{Fetcher, FetcherMailbox};
+use mailbox::LeaderMailboxes;
 use metadata::{MetadataChanges, MetadataImage};
 use network::PeerTransport;
-use node_context::NodeContext;
+use node_context::{DynamicConfig, NodeContext};
 use parking_lot::Mutex;
 use partition::ReplicaManager;
 use partition::partition::Partition;
@@ -26,17 +27,21 @@ use remote_log_runtime::RemoteLogManager;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
-use tokio::sync::Notify;
+use threads::FetcherThreads;
+use tokio::sync::{Notify, watch};
 use types::{NodeId, Uuid};
 
 pub use disk_sync::FollowerSyncMode;
 pub use status::replica_statuses;
-pub use throttle::{ReplicationRole, ReplicationThrottle};
+pub use throttle::{ReplicationRole, ReplicationThrottle, THROTTLED_FETCH_BYTES_MAX};
+
+/// The upper limit of `num.replica.fetchers`.
+const MAX_FETCHERS_PER_LEADER: usize = 256;
 
 /// A partition, identified by topic ID and index.
 type PartitionKey = (Uuid, i32);
 
-/// The subsystems that the tasks of the replication thread share.
+/// The subsystems that the tasks of the replication threads share.
 struct ReplicationContext {
     context: Arc<NodeContext>,
     replica_manager: Arc<ReplicaManager>,
@@ -49,8 +54,10 @@ pub struct ReplicaFetcherManager {
     node: NodeId,
     /// The leader that each partition is fetched from.
     leader_by_partition: Mutex<BTreeMap<PartitionKey, NodeId>>,
-    /// The partition changes for each leader's fetcher.
-    mailboxes: Mutex<BTreeMap<NodeId, Arc<FetcherMailbox>>>,
+    /// The partition changes for each leader's fetchers.
+    mailboxes: Mutex<BTreeMap<NodeId, Arc<LeaderMailboxes>>>,
+    /// `num.replica.fetchers`.
+    fetchers_per_leader: watch::Sender<usize>,
     /// Notified when this node starts following a leader that has no fetcher yet.
     has_new: Notify,
     /// The ISR changes to propose to the controller.
@@ -66,7 +73,31 @@ impl ReplicaFetcherManager {
     pub fn new(config: &NodeConfig, peers: Arc<dyn PeerTransport>) -> Arc<Self> {
         let (leader_by_partition, mailboxes, has_new, alter_partition_queue) = Default::default();
         let (node, throttle) = (NodeId(config.node_id), ReplicationThrottle::new(config));
-        Arc::new(Self { node, leader_by_partition, mailboxes, has_new, alter_partition_queue, peers, throttle })
+        Arc::new(Self {
+            node,
+            leader_by_partition,
+            mailboxes,
+            fetchers_per_leader: watch::Sender::new(1),
+            has_new,
+            alter_partition_queue,
+            peers,
+            throttle,
+        })
+    }
+
+    /// Applies the current broker configs.
+    pub fn reconfigure(&self, config: &NodeConfig, image: &MetadataImage) {
+        self.throttle.reconfigure(config, image);
+        let configured = DynamicConfig::new(config, image).replica_fetchers();
+        if configured > MAX_FETCHERS_PER_LEADER {
+            tracing::warn!(configured, "num.replica.fetchers exceeds its limit; using {MAX_FETCHERS_PER_LEADER}");
+        }
+        self.fetchers_per_leader.send_replace(configured.clamp(1, MAX_FETCHERS_PER_LEADER));
+    }
+
+    /// Returns the number of fetchers that replicate from each leader.
+    pub fn fetchers_per_leader(&self) -> usize {
+        *self.fetchers_per_leader.borrow()
     }
 
     /// Updates replication after a metadata change. Call this after the node's partitions have applied the change.
@@ -120,22 +151,26 @@ impl ReplicaFetcherManager {
         removed.into_iter().for_each(|(key, leader)| self.mailbox_for_leader(leader).remove(key));
     }
 
-    fn mailbox_for_leader(&self, leader: NodeId) -> Arc<FetcherMailbox> {
+    fn mailbox_for_leader(&self, leader: NodeId) -> Arc<LeaderMailboxes> {
         let mut lines = self.mailboxes.lock();
         let line = lines.entry(leader).or_insert_with(|| {
             self.has_new.notify_one();
-            Arc::default()
+            Arc::new(LeaderMailboxes::new(self.fetchers_per_leader()))
         });
         Arc::clone(line)
     }
 
     /// Runs the replica fetchers and the AlterPartition sender until the future is dropped. The caller must provide a
     /// context in which thread-local tasks can be spawned.
+    ///
+    /// `cores` is the number of the machine's cores, from which the number of threads follows. With `None`, everything
+    /// runs on the calling thread. Other threads stop when the caller's tasks are dropped.
     pub async fn run(
         self: Arc<Self>,
         replica_manager: Arc<ReplicaManager>,
         remote_logs: Option<Arc<RemoteLogManager>>,
         syncs: FollowerSyncMode,
+        cores: Option<usize>,
     ) {
         let deps = Arc::new(ReplicationContext {
             context: Arc::clone(&replica_manager.context),
@@ -147,12 +182,12 @@ impl ReplicaFetcherManager {
         deps.replicas.peers.use_current_runtime();
         tokio::task::spawn_local(alter_partition::run(Arc::clone(&deps)));
         tokio::task::spawn_local(repair::run(Arc::clone(&deps)));
-        let (mut known, commits) = (BTreeSet::new(), Rc::new(FetcherCommitState::new(syncs)));
+        let (mut known, threads) = (BTreeSet::new(), Rc::new(FetcherThreads::new(Arc::clone(&deps), syncs, cores)));
         loop {
-            let lines = deps.replicas.mailboxes.lock().clone();
-            for (leader, line) in lines {
+            let leaders = deps.replicas.mailboxes.lock().clone();
+            for (leader, mailboxes) in leaders {
                 if known.insert(leader) {
-                    tokio::task::spawn_local(Fetcher::new(Arc::clone(&deps), leader, line, Rc::clone(&commits)).run());
+                    tokio::task::spawn_local(Rc::clone(&threads).run_fetchers(leader, mailboxes));
                 }
             }
             deps.replicas.has_new.notified().await;

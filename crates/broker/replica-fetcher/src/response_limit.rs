@@ -10,6 +10,8 @@ use std::time::Duration;
 const TARGET_TRANSFER_TIME: Duration = Duration::from_secs(1);
 /// The lowest limit. A leader always returns at least one batch, however large.
 const MIN_BYTES: usize = 64 * 1024;
+/// The highest initial limit. A batch of the default maximum size fits behind the records of other partitions.
+const INITIAL_BYTES_MAX: usize = 2 << 20;
 
 /// The maximum size of the next fetch response.
 #[derive(Debug)]
@@ -22,10 +24,10 @@ pub(crate) struct ResponseLimit {
 
 impl ResponseLimit {
     /// Creates a limit between `replica.fetch.min.bytes` and `replica.fetch.response.max.bytes`. It starts at twice
-    /// `replica.fetch.max.bytes`, so that a partition's largest batch fits behind the records of other partitions.
+    /// `replica.fetch.max.bytes` or at `INITIAL_BYTES_MAX`, whichever is less.
     pub(crate) fn new(bytes_min: usize, partition_bytes_max: usize, bytes_max: usize) -> Self {
         let bytes_min = bytes_min.max(MIN_BYTES).min(bytes_max);
-        let bytes_initial = partition_bytes_max.saturating_mul(2).clamp(bytes_min, bytes_max);
+        let bytes_initial = partition_bytes_max.saturating_mul(2).min(INITIAL_BYTES_MAX).clamp(bytes_min, bytes_max);
         Self { bytes: bytes_initial, bytes_min, bytes_initial, bytes_max }
     }
 

@@ -8,9 +8,10 @@ mod replica;
 
 pub use commit_batching::CommitBatchingPolicy;
 pub use fetch_sessions::{
-    FetchClient, FetchKind, FetchSessions, PartitionKey, PartitionRequest, PartitionResponseSummary, SessionCounters,
-    SessionRequest, SessionTopic,
+    FetchClient, FetchContext, FetchSession, FetchSessionCache, PartitionKey, PartitionRequest,
+    PartitionResponseSummary, PartitionToRead, SessionCounters, SessionRequest, SessionTopic,
 };
 pub use replica::{
-    DisabledSafetyChecks, FollowerIdentity, Isolation, IsrProposal, LeaderAndIsr, LeaderCompactionState, Replica,
+    DisabledSafetyChecks, FetchPurpose, FollowerIdentity, Isolation, IsrProposal, LeaderAndIsr, LeaderCompactionState,
+    Replica,
 };

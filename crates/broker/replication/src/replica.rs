@@ -68,6 +68,36 @@ pub struct FollowerIdentity {
     pub broker_epoch: BrokerEpoch,
 }
 
+/// The purpose of a follower's Fetch. In Kafka, one request both acknowledges records and asks for more. A pipelining
+/// follower separates the two, so that it receives the next records while it syncs the previous ones.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum FetchPurpose {
+    /// Acknowledges the records below the fetch offset, and requests the records from there on.
+    Standard = 0,
+    /// Requests records. Those below the fetch offset may not be on the follower's disk yet.
+    RecordsOnly = 1,
+    /// Acknowledges the records below the fetch offset, and requests none.
+    AcknowledgementOnly = 2,
+}
+
+impl FetchPurpose {
+    /// Returns the value of the tagged field that carries the purpose.
+    #[must_use]
+    pub fn to_bytes(self) -> Vec<u8> {
+        vec![self as u8]
+    }
+
+    /// Parses the tagged field. An unknown value acknowledges nothing, which is always safe.
+    #[must_use]
+    pub fn from_bytes(bytes: &[u8]) -> Self {
+        match bytes {
+            [0] => Self::Standard,
+            [2] => Self::AcknowledgementOnly,
+            _ => Self::RecordsOnly,
+        }
+    }
+}
+
 /// An ISR change that a leader proposes to the controller (AlterPartition).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct IsrProposal {
@@ -105,6 +135,9 @@ struct FollowerProgress {
     last_caught_up: MonotonicTime,
     /// The leader's log end offset at the follower's last fetch, and the time of that fetch.
     last_fetch_log_end_and_time: (Offset, MonotonicTime),
+    /// Whether `last_fetch_log_end_and_time` is from the fetch before the last. See
+    /// [`Replica::on_pipelined_acknowledgement`].
+    is_one_fetch_behind: bool,
     /// Whether the follower's last fetch said that it cannot store any records.
     is_paused: bool,
     /// How often the follower has been sent the records at `end`, modulo 256.
@@ -223,6 +256,7 @@ impl Replica {
                         log_start,
                         last_caught_up: now,
                         last_fetch_log_end_and_time,
+                        is_one_fetch_behind: false,
                         is_paused: false,
                         sends_without_progress: 0,
                     });
@@ -419,11 +453,54 @@ impl Replica {
             broker_epoch: follower.broker_epoch,
             end: offset,
             last_fetch_log_end_and_time: (log_end, now),
+            is_one_fetch_behind: false,
             is_paused: false,
             sends_without_progress: if offset == progress.end { progress.sends_without_progress } else { 0 },
             ..*progress
         };
         self.advance_high_watermark()
+    }
+
+    /// Works like [`Replica::on_follower_fetch`], for a follower that requested more records before it sent this
+    /// acknowledgement. Such a follower reaches the log end offset of one acknowledgement only with the next but one,
+    /// which must count as keeping up.
+    pub fn on_pipelined_acknowledgement(
+        &mut self,
+        now: MonotonicTime,
+        follower: FollowerIdentity,
+        offset: Offset,
+    ) -> bool {
+        let before = self.progress_mut(follower.node).copied();
+        let has_advanced = self.on_follower_fetch(now, follower, offset);
+        let before =
+            before.filter(|before| offset < before.last_fetch_log_end_and_time.0 && !before.is_one_fetch_behind);
+        if let Some((before, progress)) = before.zip(self.progress_mut(follower.node)) {
+            progress.last_fetch_log_end_and_time = before.last_fetch_log_end_and_time;
+            progress.is_one_fetch_behind = true;
+        }
+        has_advanced
+    }
+
+    /// Records on the leader that a follower was still waiting for new records at `time`, in a fetch that skipped this
+    /// partition because nothing had been appended. A follower that had all records was therefore caught up then.
+    pub fn on_follower_waiting(&mut self, node: NodeId, time: MonotonicTime) {
+        let Some(progress) = self.progress_mut(node) else { return };
+        let (log_end, fetched_at) = progress.last_fetch_log_end_and_time;
+        if progress.end >= log_end {
+            progress.last_caught_up = progress.last_caught_up.max(time);
+            progress.last_fetch_log_end_and_time.1 = fetched_at.max(time);
+        }
+    }
+
+    /// Returns whether a fetch with these offsets would move a follower's recorded progress backward.
+    #[must_use]
+    pub fn is_follower_regressing(&self, node: NodeId, offset: Offset, log_start: Offset) -> bool {
+        let mut known = self.peers.iter().flat_map(|others| &others.progress);
+        known.any(|progress| progress.node == node && (offset < progress.end || log_start < progress.log_start))
+    }
+
+    fn progress_mut(&mut self, node: NodeId) -> Option<&mut FollowerProgress> {
+        self.peers.as_mut()?.progress.iter_mut().find(|progress| progress.node == node)
     }
 
     /// Records on the leader that a follower cannot store any records. Until its next fetch, the follower does not
@@ -437,16 +514,14 @@ impl Replica {
     /// Records that a follower was sent the records at its fetch offset. Returns true if it keeps requesting the same
     /// records, which suggests that they are corrupt. While that lasts, returns true again every 256 calls.
     pub fn on_records_sent(&mut self, node: NodeId) -> bool {
-        let mut known = self.peers.iter_mut().flat_map(|others| &mut others.progress);
-        let Some(progress) = known.find(|progress| progress.node == node) else { return false };
+        let Some(progress) = self.progress_mut(node) else { return false };
         progress.sends_without_progress = progress.sends_without_progress.wrapping_add(1);
         progress.sends_without_progress == SUSPICIOUS_SEND_COUNT
     }
 
     /// Records a follower's log start offset. Returns true if it changed.
     pub fn on_follower_log_start(&mut self, node: NodeId, log_start: Offset) -> bool {
-        let known = self.peers.iter_mut().flat_map(|others| &mut others.progress);
-        let Some(progress) = known.into_iter().find(|progress| progress.node == node) else { return false };
+        let Some(progress) = self.progress_mut(node) else { return false };
         std::mem::replace(&mut progress.log_start, log_start) != log_start
     }
 

@@ -293,7 +293,7 @@ fn every_config_without_effect_causes_a_warning() {
     for (key, expected) in [
         ("ssl.client.auht", "is not a known"),
         ("confluent.balancer.enable", "is not a known"),
-        ("num.replica.fetchers", "is not implemented yet"),
+        ("add.partitions.to.txn.retry.backoff.ms", "is not implemented yet"),
         ("listener.name.plaintext.sasl.kerberos.service.name", "is not implemented yet"),
         ("background.threads", "is not applicable and has no effect: there is no such thread pool"),
     ] {

@@ -58,3 +58,10 @@ pub const LEADER_EPOCH_HISTORY_TAG: u32 = 10_041;
 /// The tag that marks leader epoch 0 in a share-partition snapshot as the epoch of a real leader. Without the tag, 0
 /// may also be the placeholder that an offset reset stores. The value is empty.
 pub const CONFIRMED_LEADER_EPOCH_TAG: u32 = 10_042;
+
+/// The tag for pipelined replication. In a follower's Fetch request, its value is one byte: 0 for a standard fetch, 1
+/// for a fetch that does not acknowledge the records below its offsets, and 2 for one that only acknowledges them.
+///
+/// A leader that understands the tag returns it, with an empty value, in the response that creates a fetch session. A
+/// follower must use the value 1 only within such a session, because Kafka would take the fetch for an acknowledgement.
+pub const FETCH_PURPOSE_TAG: u32 = 10_050;

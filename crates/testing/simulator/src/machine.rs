@@ -395,6 +395,11 @@ fn set_roles_and_listeners(properties: &mut Properties, at: usize, options: &Opt
     ] {
         properties.set(name, value);
     }
+    properties.set("num.replica.fetchers", (1 + options.seed % 3).to_string());
+    if options.seed % 2 == 1 {
+        // A follower pipelines its fetches after a response of this size.
+        properties.set("replica.fetch.max.bytes", "200");
+    }
 }
 
 /// Writes and syncs the files that `thalweg storage format` writes. With `is_founder`, the node is the quorum's initial

@@ -12,6 +12,7 @@ use config::NodeConfig;
 use group_coordinator::TopicAuthorizer;
 use metadata::MetadataImage;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use types::{ApiError, Clock, ConfigError, Uuid};
 
 /// The topic that stores SQL statements.
@@ -30,6 +31,8 @@ struct AuthorizerState {
     super_users: Arc<SuperUsers>,
     allow_everyone_if_no_acl: bool,
     current: ArcSwap<Authorizer>,
+    /// The number of times that `current` has been replaced.
+    version: AtomicU64,
 }
 
 impl Authorization {
@@ -42,7 +45,8 @@ impl Authorization {
             let super_users = Arc::new(SuperUsers::parse(config.value("super.users").unwrap_or_default())?);
             let allow_everyone_if_no_acl = config.value("allow.everyone.if.no.acl.found") == Some("true");
             let current = Authorizer::new(Arc::clone(&super_users), allow_everyone_if_no_acl, &[]);
-            Some(AuthorizerState { super_users, allow_everyone_if_no_acl, current: ArcSwap::from_pointee(current) })
+            let (current, version) = (ArcSwap::from_pointee(current), AtomicU64::new(0));
+            Some(AuthorizerState { super_users, allow_everyone_if_no_acl, current, version })
         } else {
             None
         };
@@ -59,6 +63,12 @@ impl Authorization {
         let acls: Vec<Arc<Acl>> = acls.collect();
         let next = Authorizer::new(Arc::clone(&state.super_users), state.allow_everyone_if_no_acl, &acls);
         state.current.store(Arc::new(next));
+        state.version.fetch_add(1, Ordering::Release);
+    }
+
+    /// Returns a number that changes after each change of the ACLs.
+    pub(crate) fn acl_version(&self) -> u64 {
+        self.authorizer.as_ref().map_or(0, |state| state.version.load(Ordering::Acquire))
     }
 
     /// Returns whether `action` is allowed.

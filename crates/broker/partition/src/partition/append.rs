@@ -1,6 +1,6 @@
 //! Appending to a partition: checks produced batches, writes them to the log and requests that they be synced to disk.
 
-use super::{CommitQueueStatus, LockedPartitionState, Partition, PartitionEvent, offline_error, wake_all};
+use super::{CommitQueueStatus, LockedPartitionState, Partition, offline_error, wake_all};
 use config::CompressionType;
 use coordinator_core::{ProducerIdAndEpoch, TransactionEnd, TransactionOutcome};
 use log_dirs::DiskWriter;
@@ -281,7 +281,7 @@ impl Partition {
             woken.extend(state.take_follower_waiters());
         }
         let written = AppendOutcome::new(appended, epoch, &state);
-        let has_reader = state.event_waiters.iter().any(|(_, event)| *event == PartitionEvent::RecordsVisible);
+        let has_reader = state.report_append_to_consumers();
         let is_waited_for = acks == -1 || !state.commit_waiters.is_empty() || has_reader;
         let enqueue = match requester {
             CommitRequester::Caller if acks == -1 => CommitQueueStatus::NotQueued,

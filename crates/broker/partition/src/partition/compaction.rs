@@ -1,7 +1,7 @@
 //! Compaction of a partition's log: which segments may be cleaned, and when the new segments take effect. The
 //! rules that coordinate compaction between replicas are in `crates/broker/replication/src/replica/compaction.rs`.
 
-use super::{LockedPartitionState, Partition, offline_error};
+use super::{LockedPartitionState, Partition, offline_error, wake_all};
 use partition_log::{CleanableStats, CleanedSegment, CleaningPlan, DelayedDeletion, DiskError, ReadError};
 use replication::LeaderCompactionState;
 use std::sync::atomic::Ordering;
@@ -87,7 +87,12 @@ impl Partition {
     ) -> Result<Option<DelayedDeletion>, DiskError> {
         let mut state = self.lock();
         let removal_bound = state.tombstone_removal_bound();
-        if state.deleted { Ok(None) } else { state.log.swap_in_cleaned(plan, segment, removal_bound) }
+        let swapped = if state.deleted { Ok(None) } else { state.log.swap_in_cleaned(plan, segment, removal_bound) };
+        // Followers must learn the new tombstone removal offset.
+        let followers = state.take_follower_waiters();
+        drop(state);
+        wake_all(followers);
+        swapped
     }
 
     /// Records that executing `plan` has compacted the log below `offset`, unless the log was truncated meanwhile.

@@ -187,6 +187,9 @@ impl Partition {
         state.future_log_end.take_if(|copied| **copied > end);
         state.requested_log_start = state.requested_log_start.min(end);
         update_replica(&mut state.replica, end);
+        let woken = state.take_fetch_waiters();
+        drop(state);
+        wake_all(woken);
         Ok(())
     }
 }

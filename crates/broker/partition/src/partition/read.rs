@@ -1,9 +1,12 @@
 //! Reading a partition: batches by offset, offsets by timestamp, and epoch end offsets.
 
-use super::{HighWatermarkWakeups, Isolation, LockedPartitionState, Partition, PartitionEvent, offline_error};
+use super::{
+    CommitQueueStatus, EventWaiter, HighWatermarkWakeups, Isolation, LockedPartitionState, Partition, PartitionEvent,
+    WakeupSignal, offline_error,
+};
 use partition_log::{ReadError, SegmentSlice, TxnEntry};
 use remote_storage::RemoteRecords;
-use replication::FollowerIdentity;
+use replication::{FetchPurpose, FollowerIdentity};
 use std::sync::Arc;
 use types::{
     ApiError, AwaitedOffset, ErrorCode, LeaderEpoch, MonotonicTime, NodeId, Offset, Timestamp, TopicPartition, Uuid,
@@ -24,10 +27,34 @@ pub struct ReadRequest {
     pub current_leader_epoch: LeaderEpoch,
     /// The epoch of the reader's last batch, to detect divergence (KIP-595).
     pub last_fetched_epoch: LeaderEpoch,
-    /// The fetching follower, the fetch time and the follower's log start offset; `None` for a consumer.
-    pub follower: Option<(FollowerIdentity, MonotonicTime, Offset)>,
+    /// The fetching follower; `None` for a consumer.
+    pub follower: Option<FollowerFetch>,
     /// Whether only the leader may serve the read. Consumers that support KIP-392 can read from any replica.
     pub leader_only: bool,
+}
+
+/// The fetch parameters that only a follower has.
+#[derive(Clone, Copy, Debug)]
+pub struct FollowerFetch {
+    /// The follower.
+    pub identity: FollowerIdentity,
+    /// The time of the fetch.
+    pub time: MonotonicTime,
+    /// The follower's log start offset.
+    pub log_start: Offset,
+    /// Whether the fetch acknowledges records, requests them, or both.
+    pub purpose: FetchPurpose,
+}
+
+/// Asks a partition to report its next change, if a read finds too few bytes or leaves the partition idle.
+#[derive(Clone, Copy)]
+pub struct ReadWatch<'a> {
+    /// The signal to notify.
+    pub signal: &'a Arc<WakeupSignal>,
+    /// The number by which the reader recognizes the partition in [`WakeupSignal::take_changed_tokens`].
+    pub token: usize,
+    /// The number of bytes that the fetch still needs.
+    pub bytes_wanted: usize,
 }
 
 /// The fetch result for one partition.
@@ -58,6 +85,9 @@ pub struct ReadOutcome {
     /// The offset below which tombstones and transaction markers may have been removed. Set only for the followers of a
     /// partition that is or was compacted.
     pub tombstone_removal_offset: Option<Offset>,
+    /// Whether the reader has everything, so that the same read has the same result until the partition reports a change
+    /// to the [`ReadWatch`]. Always false for a read without one.
+    pub is_idle: bool,
 }
 
 impl ReadOutcome {
@@ -120,15 +150,19 @@ impl LockedPartitionState {
     }
 
     /// Records that a follower fetched from `offset` and therefore has all earlier records.
-    fn record_follower_fetch(
-        &mut self,
-        (follower, now, start): (FollowerIdentity, MonotonicTime, Offset),
-        offset: Offset,
-    ) -> HighWatermarkWakeups {
+    fn record_follower_fetch(&mut self, fetch: FollowerFetch, offset: Offset) -> HighWatermarkWakeups {
+        let FollowerFetch { identity, time, log_start, purpose } = fetch;
+        // The fetch may be a delayed one from a closed connection. The follower's session must then correct it.
+        let is_regressing = self.replica.is_follower_regressing(identity.node, offset, log_start);
+        let sessions = if is_regressing { self.take_follower_waiters() } else { Vec::new() };
         let before = self.replica.high_watermark();
-        self.replica.on_follower_fetch(now, follower, offset);
-        let has_deleted = self.replica.on_follower_log_start(follower.node, start);
+        match purpose == FetchPurpose::AcknowledgementOnly {
+            true => self.replica.on_pipelined_acknowledgement(time, identity, offset),
+            false => self.replica.on_follower_fetch(time, identity, offset),
+        };
+        let has_deleted = self.replica.on_follower_log_start(identity.node, log_start);
         let mut moved = self.high_watermark_wakeups(before);
+        moved.waiters.extend(sessions);
         if has_deleted {
             moved.waiters.extend(self.take_waiters(PartitionEvent::Deleted));
         }
@@ -154,6 +188,11 @@ impl LockedPartitionState {
             return Err(ApiError::new(ErrorCode::OffsetNotAvailable, reason));
         }
         let upper = self.visible_end_offset(request.isolation);
+        // Most reads find nothing new, and need no file.
+        if (upper.max(self.log.log_start())..=self.log.log_end()).contains(&request.offset) {
+            outcome.aborted = (request.isolation == Isolation::ReadCommitted).then(Vec::new);
+            return Ok(());
+        }
         let slice =
             self.log.read(request.offset, upper, request.bytes_max, request.min_one_batch).map_err(map_read_error)?;
         if request.isolation == Isolation::ReadCommitted {
@@ -163,6 +202,49 @@ impl LockedPartitionState {
         }
         outcome.slice = (slice.len > 0).then_some(slice);
         Ok(())
+    }
+
+    /// Returns the result of a read that finds no records.
+    fn empty_outcome(&self, request: &ReadRequest, diverging: Option<(LeaderEpoch, Offset)>) -> ReadOutcome {
+        ReadOutcome {
+            high_watermark: self.replica.high_watermark(),
+            last_stable_offset: self.last_stable_offset(),
+            log_start: self.log.log_start(),
+            slice: None,
+            is_tiered: false,
+            fetched: None,
+            has_unsynced_records: request.follower.is_none()
+                && self.replica.has_unsynced_records()
+                && (self.replica.high_watermark()..self.log.log_end()).contains(&request.offset),
+            aborted: None,
+            diverging,
+            can_join_isr: request.follower.is_some_and(|fetch| self.replica.can_join_isr(fetch.identity.node)),
+            preferred_read_replica: None,
+            tombstone_removal_offset: request.follower.and_then(|_| self.reported_removal_offset()),
+            is_idle: false,
+        }
+    }
+
+    /// Applies `watch` after a successful read. Returns the status with which to queue the partition for a disk sync.
+    fn watch_after_read(
+        &mut self,
+        request: &ReadRequest,
+        watch: ReadWatch<'_>,
+        outcome: &mut ReadOutcome,
+    ) -> CommitQueueStatus {
+        let follower = request.follower.map(|fetch| fetch.identity.node);
+        outcome.is_idle = request.offset >= self.visible_end_offset(request.isolation)
+            && !(outcome.has_unsynced_records || outcome.is_tiered)
+            && follower.is_none_or(|node| self.replica.is_fully_caught_up(node));
+        let is_waiting = outcome.len() < watch.bytes_wanted;
+        if is_waiting || outcome.is_idle {
+            let event = follower.map_or(PartitionEvent::RecordsVisible, PartitionEvent::FollowerUpdate);
+            self.add_fetch_waiter(EventWaiter::new(watch.signal, event, Some(watch.token)));
+        }
+        match is_waiting && follower.is_none() {
+            true => self.raise_commit_urgency(CommitQueueStatus::Immediate),
+            false => CommitQueueStatus::NotQueued,
+        }
     }
 
     /// Returns OFFSET_NOT_AVAILABLE until the high watermark reaches the start of the leader's epoch.
@@ -290,12 +372,21 @@ impl Partition {
 
     /// Reads the batches that are visible to the fetcher at its isolation level.
     pub fn read(self: &Arc<Self>, request: &ReadRequest) -> Result<ReadOutcome, ApiError> {
+        self.read_and_watch(request, None)
+    }
+
+    /// Works like [`Partition::read`], and applies `watch` under the same lock, so that the reader misses no change.
+    pub fn read_and_watch(
+        self: &Arc<Self>,
+        request: &ReadRequest,
+        watch: Option<ReadWatch<'_>>,
+    ) -> Result<ReadOutcome, ApiError> {
         let mut state = self.lock();
         match request.leader_only {
             true => state.check_can_serve(request.current_leader_epoch)?,
             false => state.check_replica(request.current_leader_epoch)?,
         }
-        if let Some((FollowerIdentity { node, .. }, ..)) = request.follower
+        if let Some(node) = request.follower.map(|fetch| fetch.identity.node)
             && !state.replica.has_follower(node)
         {
             let reason = format!("replica {node} is not assigned to this partition");
@@ -305,7 +396,7 @@ impl Partition {
         // The fetch offset counts as follower progress only if the follower's log is a prefix of this one.
         let is_prefix = diverging.is_none() && request.offset <= state.log.log_end();
         let waited = state.commit_waiters.len();
-        let moved = match request.follower.filter(|_| is_prefix) {
+        let moved = match request.follower.filter(|fetch| is_prefix && fetch.purpose != FetchPurpose::RecordsOnly) {
             Some(follower) => state.record_follower_fetch(follower, request.offset),
             None => HighWatermarkWakeups::default(),
         };
@@ -315,29 +406,19 @@ impl Partition {
         let is_delayed = is_follower && is_new && state.is_delaying_commit();
         let log_start = state.log.log_start();
         state.replica.on_log_start(log_start);
-        let mut outcome = ReadOutcome {
-            high_watermark: state.replica.high_watermark(),
-            last_stable_offset: state.last_stable_offset(),
-            log_start: state.log.log_start(),
-            slice: None,
-            is_tiered: false,
-            fetched: None,
-            has_unsynced_records: !is_follower
-                && state.replica.has_unsynced_records()
-                && (state.replica.high_watermark()..state.log.log_end()).contains(&request.offset),
-            aborted: None,
-            diverging,
-            can_join_isr: request.follower.is_some_and(|(follower, ..)| state.replica.can_join_isr(follower.node)),
-            preferred_read_replica: None,
-            tombstone_removal_offset: request.follower.and_then(|_| state.reported_removal_offset()),
-        };
+        let mut outcome = state.empty_outcome(request, diverging);
         let read = if diverging.is_some() || is_delayed { Ok(()) } else { state.read_into(request, &mut outcome) };
         let is_suspicious = match (&read, request.follower) {
             (Err(error), _) => error.code == ErrorCode::CorruptMessage,
-            (Ok(()), Some((follower, ..))) => outcome.slice.is_some() && state.replica.on_records_sent(follower.node),
+            (Ok(()), Some(fetch)) => outcome.slice.is_some() && state.replica.on_records_sent(fetch.identity.node),
             (Ok(()), None) => false,
         };
+        let enqueue = match watch.filter(|_| read.is_ok() && diverging.is_none()) {
+            Some(watch) => state.watch_after_read(request, watch, &mut outcome),
+            None => CommitQueueStatus::NotQueued,
+        };
         drop(state);
+        self.enqueue_commit(enqueue);
         moved.notify();
         if is_suspicious {
             self.report_invalid_batch(request.offset);

@@ -1,6 +1,6 @@
 //! Deleting a partition's records, by DeleteRecords and by retention.
 
-use super::{Partition, PartitionEvent, WakeupSignal, wake_all};
+use super::{EventWaiter, Partition, PartitionEvent, WakeupSignal, wake_all};
 use partition_log::{DelayedDeletion, OffsetCheckpoint, ReadError};
 use std::sync::Arc;
 use types::{ApiError, ErrorCode, LeaderEpoch, MonotonicTime, Offset, Timestamp};
@@ -35,7 +35,7 @@ impl Partition {
         state.check_can_serve(LeaderEpoch::NONE)?;
         let reached = state.replica.low_watermark(state.log.log_start()).filter(|lowest| *lowest >= start);
         if reached.is_none() {
-            state.event_waiters.push((Arc::clone(signal), PartitionEvent::Deleted));
+            state.event_waiters.push(EventWaiter::new(signal, PartitionEvent::Deleted, None));
         }
         Ok(reached)
     }
@@ -65,9 +65,9 @@ impl Partition {
             tracing::error!(partition = %self.tp, %api_error, "failed to advance the log start offset");
         }
         let dropped = state.log.drop_deleted();
-        let followers = if state.log.log_start() > before { state.take_follower_waiters() } else { Vec::new() };
+        let woken = if state.log.log_start() > before { state.take_fetch_waiters() } else { Vec::new() };
         drop(state);
-        wake_all(followers);
+        wake_all(woken);
         dropped.unwrap_or_else(|error| {
             tracing::error!(partition = %self.tp, %error, "failed to remove deleted segments");
             self.dir_context.load().committer.report_failure(&error);
@@ -105,9 +105,9 @@ impl Partition {
         };
         let (log_start, config) = (state.log.log_start(), state.log.config());
         let (retention_ms, retention_bytes) = (config.retention_ms, config.retention_bytes);
-        let followers = state.take_follower_waiters();
+        let woken = state.take_fetch_waiters();
         drop(state);
-        wake_all(followers);
+        wake_all(woken);
         let segments = deletion.paths.iter().filter(|path| path.to_string_lossy().ends_with(".log.deleted")).count();
         tracing::info!(partition = %self.tp, segments, %log_start, retention_ms, retention_bytes, "deleted old segments due to retention");
         Some(deletion)

@@ -1,4 +1,5 @@
 mod commit_batching;
+mod fetch_watches;
 mod replica_cleanup;
 
 use super::append::CommitRequester;

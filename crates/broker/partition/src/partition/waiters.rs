@@ -1,12 +1,13 @@
 //! Tracks the requests that are waiting on partitions. A request that waits for several partitions is woken only once,
 //! and the disk syncs for those partitions are requested together.
 
-use super::{CommitQueueStatus, Partition, PartitionEvent, wake_all};
+use super::{CommitQueueStatus, LockedPartitionState, Partition, PartitionEvent, wake_all};
 use log_dirs::{Committer, GroupCommitMember};
+use parking_lot::Mutex;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use tokio::sync::Notify;
-use types::{ApiError, AwaitedOffset, LeaderEpoch, NodeId, Offset};
+use types::{ApiError, AwaitedOffset, MonotonicTime};
 
 /// Wakes a waiting request, or the thread that handles it.
 #[derive(Default)]
@@ -20,6 +21,92 @@ pub struct WakeupSignal {
     notify: Notify,
     /// A callback invoked instead of waking a request.
     callback: Option<Box<dyn Fn() + Send + Sync>>,
+    /// The tokens of the watched partitions that have changed. Each watch adds at most one. See [`super::ReadWatch`].
+    changed_tokens: Mutex<Vec<usize>>,
+    /// When the follower that waits for this signal last fetched, as a [`MonotonicTime`].
+    last_fetch: AtomicU64,
+    /// Whether nothing waits for this signal any longer.
+    is_closed: AtomicBool,
+}
+
+/// A signal that a partition notifies after an event.
+pub(super) struct EventWaiter {
+    signal: Arc<WakeupSignal>,
+    event: PartitionEvent,
+    /// The token with which to report a change, unless it has been reported.
+    token: Option<usize>,
+}
+
+impl EventWaiter {
+    pub(super) fn new(signal: &Arc<WakeupSignal>, event: PartitionEvent, token: Option<usize>) -> Self {
+        Self { signal: Arc::clone(signal), event, token }
+    }
+
+    fn is_closed(&self) -> bool {
+        self.signal.is_closed.load(Ordering::Relaxed)
+    }
+
+    fn report_change(&mut self) {
+        if let Some(token) = self.token.take().filter(|_| !self.is_closed()) {
+            self.signal.changed_tokens.lock().push(token);
+        }
+    }
+}
+
+impl LockedPartitionState {
+    /// Adds a waiter for a fetch. Removes the signal's previous waiter, and the waiters of closed signals.
+    pub(super) fn add_fetch_waiter(&mut self, waiter: EventWaiter) {
+        self.event_waiters.retain(|known| !Arc::ptr_eq(&known.signal, &waiter.signal) && !known.is_closed());
+        self.event_waiters.push(waiter);
+    }
+
+    /// Removes and returns the waiters for `event`.
+    pub(super) fn take_waiters(&mut self, event: PartitionEvent) -> Vec<Arc<WakeupSignal>> {
+        self.take_matching_waiters(|awaited| awaited == event)
+    }
+
+    /// Removes and returns the waiters of followers' fetches and fetch sessions.
+    pub(super) fn take_follower_waiters(&mut self) -> Vec<Arc<WakeupSignal>> {
+        self.record_waiting_followers();
+        self.take_matching_waiters(|awaited| matches!(awaited, PartitionEvent::FollowerUpdate(_)))
+    }
+
+    /// Removes and returns the waiters of consumers and followers, after the log's offset range has changed.
+    pub(super) fn take_fetch_waiters(&mut self) -> Vec<Arc<WakeupSignal>> {
+        let mut woken = self.take_follower_waiters();
+        woken.extend(self.take_waiters(PartitionEvent::RecordsVisible));
+        woken
+    }
+
+    pub(super) fn take_matching_waiters(&mut self, matches: impl Fn(PartitionEvent) -> bool) -> Vec<Arc<WakeupSignal>> {
+        let into_signal = |mut waiter: EventWaiter| {
+            waiter.report_change();
+            waiter.signal
+        };
+        self.event_waiters.extract_if(.., |waiter| matches(waiter.event)).map(into_signal).collect()
+    }
+
+    /// Updates the progress of the followers whose fetches have skipped this partition since they last read it.
+    pub(super) fn record_waiting_followers(&mut self) {
+        for waiter in &self.event_waiters {
+            if let PartitionEvent::FollowerUpdate(node) = waiter.event {
+                self.replica.on_follower_waiting(node, MonotonicTime(waiter.signal.last_fetch.load(Ordering::Relaxed)));
+            }
+        }
+    }
+
+    /// Makes consumers read the partition in their next fetch, without waking them. That fetch then waits for the new
+    /// records to be synced, however short its timeout. Returns whether there are any consumers.
+    pub(super) fn report_append_to_consumers(&mut self) -> bool {
+        let mut has_consumer = false;
+        for waiter in &mut self.event_waiters {
+            if waiter.event == PartitionEvent::RecordsVisible && !waiter.is_closed() {
+                waiter.report_change();
+                has_consumer = true;
+            }
+        }
+        has_consumer
+    }
 }
 
 impl WakeupSignal {
@@ -63,6 +150,26 @@ impl WakeupSignal {
         self.remaining_notifications.load(Ordering::Acquire) == 0 && !self.needs_recheck.load(Ordering::Acquire)
     }
 
+    /// Returns and clears the tokens of the watched partitions that have changed, in ascending order.
+    pub fn take_changed_tokens(&self) -> Vec<usize> {
+        let mut tokens = std::mem::take(&mut *self.changed_tokens.lock());
+        tokens.sort_unstable();
+        tokens
+    }
+
+    /// Records that the follower that waits for this signal has sent a fetch. This keeps it in the ISR of the watched
+    /// partitions of which it has all records, although the fetch does not read them.
+    pub fn record_follower_fetch(&self, now: MonotonicTime) {
+        self.last_fetch.fetch_max(now.0, Ordering::Relaxed);
+    }
+
+    /// Declares that nothing will wait for this signal again. Each partition drops it when the next fetch watches that
+    /// partition, which is cheaper than calling [`Partition::unwatch`] on all of them.
+    pub fn close(&self) {
+        self.is_closed.store(true, Ordering::Relaxed);
+        *self.changed_tokens.lock() = Vec::new();
+    }
+
     /// Waits until the request is woken. Returns immediately if it was woken since the last call.
     pub async fn notified(&self) {
         self.notify.notified().await;
@@ -98,10 +205,8 @@ impl Partition {
     /// Notifies `signal` once, after the next `event`.
     pub fn watch(self: &Arc<Self>, signal: &Arc<WakeupSignal>, event: PartitionEvent) {
         let mut state = self.lock();
-        if !state.event_waiters.iter().any(|(known, watched)| Arc::ptr_eq(known, signal) && *watched == event) {
-            state.event_waiters.push((Arc::clone(signal), event));
-        }
-        let enqueue = if event == PartitionEvent::Appended {
+        state.add_fetch_waiter(EventWaiter::new(signal, event, None));
+        let enqueue = if matches!(event, PartitionEvent::FollowerUpdate(_)) {
             CommitQueueStatus::NotQueued
         } else {
             state.raise_commit_urgency(CommitQueueStatus::Immediate)
@@ -117,7 +222,7 @@ impl Partition {
         if !state.replica.has_unsynced_records() || state.deleted || state.log.offline_error().is_some() {
             return false;
         }
-        state.event_waiters.push((Arc::clone(signal), PartitionEvent::DurableOffsetAdvanced));
+        state.event_waiters.push(EventWaiter::new(signal, PartitionEvent::DurableOffsetAdvanced, None));
         let enqueue = state.raise_commit_urgency(CommitQueueStatus::Immediate);
         drop(state);
         if enqueue != CommitQueueStatus::NotQueued {
@@ -126,27 +231,10 @@ impl Partition {
         true
     }
 
-    /// Marks the partition as idle in a follower's fetch session. `signal` is notified once, when there is next
-    /// something to send to the follower.
-    /// `offset` is the follower's fetch offset, and `log_start` is the log start offset last sent to it. Returns false,
-    /// without marking the partition, if the follower is not up to date.
-    pub fn mark_idle(&self, follower: NodeId, offset: Offset, log_start: Offset, signal: WakeupSignal) -> bool {
-        let mut state = self.lock();
-        let is_up_to_date = (state.log.log_end(), state.log.log_start()) == (offset, log_start);
-        let is_idle = is_up_to_date
-            && state.check_can_serve(LeaderEpoch::NONE).is_ok()
-            && state.replica.is_fully_caught_up(follower);
-        if is_idle {
-            state.event_waiters.retain(|(_, watched)| *watched != PartitionEvent::ChangedWhileIdle(follower));
-            state.event_waiters.push((Arc::new(signal), PartitionEvent::ChangedWhileIdle(follower)));
-        }
-        is_idle
-    }
-
     /// Removes `signal` from all waiter lists.
     pub fn unwatch(&self, signal: &Arc<WakeupSignal>) {
         let mut state = self.lock();
-        state.event_waiters.retain(|(known, _)| !Arc::ptr_eq(known, signal));
+        state.event_waiters.retain(|known| !Arc::ptr_eq(&known.signal, signal));
         state.commit_waiters.retain(|(_, known)| !Arc::ptr_eq(known, signal));
     }
 }

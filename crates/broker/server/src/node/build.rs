@@ -9,8 +9,8 @@ use super::dirs::LockedLogDirs;
 use crate::node::environment::{NetworkMode, NodeEnvironment};
 use crate::node::lifecycle::{HEARTBEAT_VERSION, REGISTRATION_VERSION, RegistrationRequests};
 use apis::Broker;
-use apis::api::DelayedFollowerFetches;
 use apis::api::service::ConnectionMetrics;
+use apis::api::{DelayedFollowerFetches, FetchSessions};
 use apis::authentication::{Authentication, token_key};
 use apis::request::authorization::Authorization;
 use apis::request::client_telemetry::ClientTelemetryStore;
@@ -37,7 +37,6 @@ use protocol::messages::controller_registration_request::{self, ControllerRegist
 use raft_runtime::{ControllerClient, ControllerConnections, MetadataQuorum, QuorumDependencies};
 use remote_log_runtime::RemoteLogManager;
 use replica_fetcher::ReplicaFetcherManager;
-use replication::FetchSessions;
 use std::borrow::Cow;
 use std::net::{Ipv4Addr, SocketAddr, ToSocketAddrs};
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU8};
@@ -141,7 +140,7 @@ fn assemble_node(
         bind_listeners(config, environment.network, &authentication, &metrics, &policies.quotas, &memory)?;
     let registration = build_registration(config, &dirs, &addresses, incarnation);
     let epoch = if is_cluster { BrokerEpoch::NONE } else { register_locally(&controller, &registration, &partitions)? };
-    let sessions = Mutex::new(FetchSessions::new(config.fetch_session_slots, SeededRng::new(rng.next_u64())));
+    let sessions = FetchSessions::new(config.fetch_session_slots, SeededRng::new(rng.next_u64()));
     let context = Arc::new(NodeContext {
         node_id: NodeId(config.node_id),
         cluster_id: dirs.cluster_id,

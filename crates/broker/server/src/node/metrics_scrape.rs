@@ -69,8 +69,8 @@ fn update_gauges(broker: &Broker) {
         .sessions
         .set(i64::try_from(broker.coordinators.share_partitions.sessions().len()).unwrap_or(i64::MAX));
     update_replica_gauges(broker);
-    set_gauge(&metrics.fetch_sessions.sessions, broker.sessions.lock().len());
-    set_gauge(&metrics.fetch_sessions.cached_partitions, broker.sessions.lock().cached_partitions());
+    set_gauge(&metrics.fetch_sessions.sessions, broker.sessions.count());
+    set_gauge(&metrics.fetch_sessions.cached_partitions, broker.sessions.cached_partitions());
     set_gauge(&metrics.replicas.damaged_replicas, broker.replica_manager.partitions.damaged_replicas().len());
     metrics.metadata_offset.set(broker.context.quorum.borrow_image().provenance().offset.0);
     set_gauge(&metrics.request_memory, broker.request_memory.used_bytes());

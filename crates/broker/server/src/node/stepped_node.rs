@@ -103,6 +103,7 @@ impl SteppedNode {
                 manager,
                 broker.remote_log_manager.clone(),
                 FollowerSyncMode::CommittersOnly,
+                None,
             ));
         }
         if let Some((remote_logs, outside)) = broker.remote_log_manager.clone().zip(environment.tiered_storage.as_ref())

@@ -157,12 +157,12 @@ impl Node {
     pub(super) fn start_replicas(&mut self) -> std::io::Result<()> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let (end, ended) = oneshot::channel::<()>();
-        let broker = Arc::clone(&self.broker);
+        let (broker, cores) = (Arc::clone(&self.broker), std::thread::available_parallelism().map_or(1, usize::from));
         let body = move || {
             let tasks = tokio::task::LocalSet::new();
             tasks.block_on(&runtime, async move {
                 tokio::select! {
-                    () = Arc::clone(&broker.replicas).run(Arc::clone(&broker.replica_manager), broker.remote_log_manager.clone(), FollowerSyncMode::FetcherOrCommitters) => {}
+                    () = Arc::clone(&broker.replicas).run(Arc::clone(&broker.replica_manager), broker.remote_log_manager.clone(), FollowerSyncMode::FetcherOrCommitters, Some(cores)) => {}
                     _ = ended => {}
                 }
             });

@@ -96,6 +96,7 @@ fn config_changes() -> Vec<(Observer, Vec<Entry>)> {
             ("follower.replication.throttled.rate", "1001", "Follower: Some(1001.0)"),
             ("leader.replication.throttled.rate", "1002", "Leader: Some(1002.0)"),
         ]),
+        (|node| format!("fetchers: {}", node.broker().replicas.fetchers_per_leader()), vec![("num.replica.fetchers", "2", "fetchers: 2")]),
         (controller, vec![("unclean.leader.election.enable", "true", "unclean: true")]),
         (heartbeat, vec![("cordoned.log.dirs", "*", "cordoned: 1")]),
     ];

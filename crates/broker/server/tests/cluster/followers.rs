@@ -3,7 +3,7 @@
 
 use super::nodes::{Cluster, QuorumLayout, wait_until};
 use crate::{consume_values, produce};
-use client::{Admin, Client, ClientOptions, NewTopic, PoolId, Producer, ProducerOptions};
+use client::{Admin, Client, ClientOptions, ConfigResource, NewTopic, PoolId, Producer, ProducerOptions};
 use protocol::messages::produce_request::{PartitionProduceData, ProduceRequest, TopicProduceData};
 use protocol::wire::Records;
 use record::{BatchBuilder, BatchOptions, NewRecord};
@@ -39,6 +39,31 @@ async fn new_and_idle_partitions_replicate_during_a_long_fetch_wait() {
     for topic in ["a", "b", "c"] {
         produce(&producer, topic, 3..6).await;
         assert_eq!(consume_values(&client, topic, 6).await, (0..6).collect::<Vec<_>>());
+    }
+}
+
+/// With `replica.fetch.max.bytes=1`, each response with records makes the follower pipeline its next fetch.
+#[tokio::test]
+async fn pipelining_followers_acknowledge_while_the_number_of_fetchers_changes() {
+    let configs = [LONG_FETCH_WAIT[0], LONG_FETCH_WAIT[1], ("replica.fetch.max.bytes", "1")];
+    let cluster = Cluster::start_with("pipelined", 3, 3, &configs);
+    cluster.wait_ready().await;
+    let client = crate::connect_client(&cluster).await;
+    let producer = Producer::new(client.clone(), ProducerOptions::default()).await.unwrap();
+    let topics = ["a", "b", "c", "d"];
+    for topic in topics {
+        create_topic(&client, topic, [1, 2, 3]).await;
+    }
+    for (round, fetchers) in (0..).zip(["2", "4", "3"]) {
+        let changes = BTreeMap::from([("num.replica.fetchers".to_owned(), Some(fetchers.to_owned()))]);
+        Admin::new(client.clone()).alter_configs(&ConfigResource::Broker(Some(2)), &changes).await.unwrap();
+        for topic in topics {
+            produce(&producer, topic, round * 5..round * 5 + 5).await;
+        }
+    }
+    for topic in topics {
+        assert_eq!(consume_values(&client, topic, 15).await, (0..15).collect::<Vec<_>>());
+        assert_eq!(cluster.log_bytes(2, &format!("{topic}-0")), cluster.log_bytes(1, &format!("{topic}-0")));
     }
 }
 

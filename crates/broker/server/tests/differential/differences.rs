@@ -22,6 +22,7 @@ const THALWEG_ONLY_CONFIG: &str = "a Thalweg-only config";
 const HIDDEN_AUTHORIZER_CONFIG: &str = "in Kafka, this config is private to the authorizer and is never shown";
 const DIFFERENT_LOG_LEVEL: &str = "the two brokers were started with different log levels";
 const FASTER_FAILURE_DETECTION: &str = "an unresponsive host is detected within 3 s; Kafka takes 9 s";
+const LARGER_REPLICA_FETCHES: &str = "a long round trip must not limit a partition to 1 MiB per trip";
 const FASTER_RECONNECTION: &str = "a node retries sooner; its timeouts do not limit a transfer that makes progress";
 const ADAPTIVE_SOCKET_BUFFERS: &str = "the operating system sizes socket buffers, which is faster than a fixed size";
 const DUPLICATES_PROCESSED_REASON: &str =
@@ -48,6 +49,7 @@ pub(crate) const EXPECTED_DIFFERENCES: &[(&str, &str)] = &[
     ("DescribeConfigs.broker-whole.allow.everyone.if.no.acl.found", HIDDEN_AUTHORIZER_CONFIG),
     ("DescribeConfigs.broker-whole.log.durability", THALWEG_ONLY_CONFIG),
     ("DescribeConfigs.broker-whole.replica.fetch.backoff.ms", FASTER_RECONNECTION),
+    ("DescribeConfigs.broker-whole.replica.fetch.max.bytes", LARGER_REPLICA_FETCHES),
     ("DescribeConfigs.broker-whole.replica.socket.receive.buffer.bytes", ADAPTIVE_SOCKET_BUFFERS),
     ("DescribeConfigs.broker-whole.replica.socket.timeout.ms", FASTER_RECONNECTION),
     ("DescribeConfigs.broker-whole.socket.connection.setup.timeout.ms", FASTER_RECONNECTION),

@@ -125,6 +125,13 @@ pub trait PeerTransport: fmt::Debug + Send + Sync {
     /// two thread switches per request. Has no effect if a request has already been sent, or if the transport does not
     /// use sockets.
     fn use_current_runtime(&self) {}
+
+    /// Returns a transport with the same settings that opens its own connections, on the caller's event loop. Pools that
+    /// send to the same address at the same time must have different values of `index`. Returns `None` if this transport
+    /// cannot open more than one connection to a node.
+    fn new_connection_pool(&self, _index: usize) -> Option<Arc<dyn PeerTransport>> {
+        None
+    }
 }
 
 impl dyn PeerTransport {
@@ -347,6 +354,12 @@ impl PeerTransport for SocketPeerTransport {
 
     fn use_current_runtime(&self) {
         self.runtime.get_or_init(|| TransportRuntime { handle: Handle::current(), _stop_on_drop: None });
+    }
+
+    fn new_connection_pool(&self, _index: usize) -> Option<Arc<dyn PeerTransport>> {
+        let pool = Self { runtime: Arc::default(), options: self.options.clone(), nodes: Mutex::default(), ..*self };
+        pool.use_current_runtime();
+        Some(Arc::new(pool))
     }
 }
 

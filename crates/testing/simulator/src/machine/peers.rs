@@ -34,6 +34,12 @@ const REMOTE_METADATA_CHANNEL: usize = 8;
 /// The first of the channel numbers that identify a client application's connections. The application uses one channel
 /// per Kafka API, as if each API had its own connection.
 const FIRST_APP_CHANNEL_ID: usize = 100;
+/// The distance between the channel of a transport and the channels of its additional connection pools.
+const POOL_CHANNEL_STRIDE: usize = 1_000;
+
+fn is_replication_channel(channel: usize) -> bool {
+    channel % POOL_CHANNEL_STRIDE == REPLICATION_CHANNEL
+}
 /// The interval in milliseconds at which a node is notified again that another node, which it is monitoring, has
 /// exited.
 const EXIT_NOTIFY_INTERVAL_MS: i64 = 200;
@@ -149,6 +155,11 @@ impl PeerTransport for SimPeerChannel {
         };
         lock_mailbox(&self.mailbox).watches.push(watched);
         Box::new(watch)
+    }
+
+    fn new_connection_pool(&self, index: usize) -> Option<Arc<dyn PeerTransport>> {
+        let (source_machine, channel) = (self.source_machine, self.channel + index * POOL_CHANNEL_STRIDE);
+        Some(Arc::new(SimPeerChannel { source_machine, channel, mailbox: Arc::clone(&self.mailbox) }))
     }
 }
 
@@ -435,7 +446,7 @@ impl SimNetwork {
             let (from, to) = (*from, line.to_machine);
             if (from == link.machine) != (to == link.machine) {
                 let is_open = (!self.blocked_links.contains(&(from, to)), !self.blocked_links.contains(&(to, from)));
-                line.start_transfers(now, link, is_open, *channel == REPLICATION_CHANNEL);
+                line.start_transfers(now, link, is_open, is_replication_channel(*channel));
                 if self.control != Some(InjectedBug::ProgressIgnored) {
                     line.apply_progress(now);
                 }
@@ -452,7 +463,7 @@ impl SimNetwork {
     /// Returns the follower's and the leader's machine of a replica fetch whose response will keep arriving for longer
     /// than the request's timeout.
     pub(crate) fn long_fetch(&self) -> Option<(usize, usize)> {
-        let mut fetches = self.connections.iter().filter(|(key, _)| key.1 == REPLICATION_CHANNEL);
+        let mut fetches = self.connections.iter().filter(|(key, _)| is_replication_channel(key.1));
         fetches.find_map(|(key, line)| {
             let is_long = line.response_transfer?.last_byte_at > self.now?.plus(line.in_flight.front()?.timeout);
             is_long.then_some((key.0, line.to_machine))
@@ -461,7 +472,7 @@ impl SimNetwork {
 
     fn send_request(&mut self, now: MonotonicTime, question: SimPeerRequest, machines: &mut [Machine]) {
         let SimPeerRequest { from_machine, channel, port, mut request, on_response } = question;
-        if let Some(control) = self.control.filter(|_| channel == REPLICATION_CHANNEL) {
+        if let Some(control) = self.control.filter(|_| is_replication_channel(channel)) {
             request = control.tamper_with_fetch(request);
         }
         let to_machine = Machine::index_for_port(port);

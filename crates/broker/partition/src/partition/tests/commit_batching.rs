@@ -1,8 +1,8 @@
 //! Tests that a leader batches its disk syncs when a producer has several requests in flight.
 
 use super::*;
-use crate::partition::{Isolation, ReadOutcome, ReadRequest};
-use replication::FollowerIdentity;
+use crate::partition::{FollowerFetch, Isolation, ReadOutcome, ReadRequest};
+use replication::{FetchPurpose, FollowerIdentity};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use types::{ApiError, BrokerEpoch, Clock};
 
@@ -55,7 +55,8 @@ impl LeaderFollowerFixture {
     }
 
     fn read_as_follower(&self, offset: i64) -> Result<ReadOutcome, ApiError> {
-        let follower = FollowerIdentity { node: NodeId(2), broker_epoch: BrokerEpoch(1) };
+        let identity = FollowerIdentity { node: NodeId(2), broker_epoch: BrokerEpoch(1) };
+        let time = self.clock.monotonic();
         self.partition.read(&ReadRequest {
             offset: Offset(offset),
             bytes_max: 1 << 20,
@@ -63,7 +64,7 @@ impl LeaderFollowerFixture {
             isolation: Isolation::LogEnd,
             current_leader_epoch: LeaderEpoch(0),
             last_fetched_epoch: LeaderEpoch::NONE,
-            follower: Some((follower, self.clock.monotonic(), Offset::ZERO)),
+            follower: Some(FollowerFetch { identity, time, log_start: Offset::ZERO, purpose: FetchPurpose::Standard }),
             leader_only: true,
         })
     }
@@ -73,7 +74,7 @@ impl LeaderFollowerFixture {
         let woken = Arc::new(AtomicUsize::new(0));
         let counted = Arc::clone(&woken);
         let signal = WakeupSignal::with_callback(move || _ = counted.fetch_add(1, Ordering::Relaxed));
-        self.partition.watch(&Arc::new(signal), PartitionEvent::Appended);
+        self.partition.watch(&Arc::new(signal), PartitionEvent::FollowerUpdate(NodeId(2)));
         woken
     }
 }

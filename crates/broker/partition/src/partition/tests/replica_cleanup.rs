@@ -2,7 +2,7 @@
 
 use super::run_group_commit;
 use crate::partition::testing::{elect_leader, new_leader_partition};
-use crate::partition::{CommitGroup, Isolation, Partition, ReadRequest, log_config};
+use crate::partition::{CommitGroup, FollowerFetch, Isolation, Partition, ReadRequest, log_config};
 use config::TopicConfig;
 use coordinator_core::{TransactionEnd, TransactionOutcome};
 use log_dirs::Committer;
@@ -10,7 +10,7 @@ use partition_log::{
     CleaningPlan, CompactionRun, CompactionThrottle, Disk, FaultyMemDisk, KeyMapConfig, OffsetCheckpoint,
 };
 use record::{BatchBuilder, BatchOptions, Batches, NewRecord};
-use replication::{FollowerIdentity, LeaderCompactionState};
+use replication::{FetchPurpose, FollowerIdentity, LeaderCompactionState};
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
@@ -133,7 +133,8 @@ impl Fixture {
 
     /// Fetches from `offset` as node 2. Returns the reported tombstone removal offset.
     fn fetch_as_follower(&self, offset: i64) -> Option<Offset> {
-        let follower = FollowerIdentity { node: NodeId(2), broker_epoch: BrokerEpoch(1) };
+        let identity = FollowerIdentity { node: NodeId(2), broker_epoch: BrokerEpoch(1) };
+        let purpose = FetchPurpose::Standard;
         let request = ReadRequest {
             offset: Offset(offset),
             bytes_max: 1 << 20,
@@ -141,7 +142,7 @@ impl Fixture {
             isolation: Isolation::LogEnd,
             current_leader_epoch: LeaderEpoch::NONE,
             last_fetched_epoch: LeaderEpoch::NONE,
-            follower: Some((follower, MonotonicTime(0), Offset::ZERO)),
+            follower: Some(FollowerFetch { identity, time: MonotonicTime(0), log_start: Offset::ZERO, purpose }),
             leader_only: true,
         };
         self.partition.read(&request).unwrap().tombstone_removal_offset

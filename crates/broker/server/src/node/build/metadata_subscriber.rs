@@ -67,7 +67,7 @@ impl MetadataDerivedSettings {
         let is_broker = |(kind, _): &(i8, String)| *kind == node_context::BROKER_CONFIGS;
         let has_other_configs = is_first || changes.configs.iter().any(is_broker);
         if has_other_configs {
-            self.replicas.throttle.reconfigure(config, new);
+            self.replicas.reconfigure(config, new);
             self.authentication.on_metadata_update(new);
         }
         if has_other_configs || changes.quotas || !changes.brokers.is_empty() {

@@ -1,17 +1,18 @@
 //! The partitions that a Fetch reads, after resolving its session and its topic names or IDs.
 
+use super::sessions::{self, SessionUse, StartedFetch};
 use crate::Broker;
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
 use metadata::BrokerRegistration;
 use partition::partition::{Isolation, Partition};
+use protocol::custom_tagged_fields::FETCH_PURPOSE_TAG;
 use protocol::messages::fetch_request::FetchRequest;
 use replication::{
-    FetchClient, FetchKind, FollowerIdentity, PartitionKey, PartitionRequest, SessionCounters, SessionRequest,
-    SessionTopic,
+    FetchClient, FetchContext, FetchPurpose, FollowerIdentity, PartitionKey, PartitionRequest, PartitionToRead,
+    SessionRequest, SessionTopic,
 };
 use std::sync::Arc;
-use telemetry::HardLimit;
 use types::{ApiError, BrokerEpoch, ErrorCode, LeaderEpoch, NodeId, Offset};
 
 const READ_COMMITTED: i8 = 1;
@@ -45,6 +46,9 @@ pub(super) struct FetchTarget {
     pub(super) bytes_max: usize,
     pub(super) current_leader_epoch: LeaderEpoch,
     pub(super) last_fetched_epoch: LeaderEpoch,
+    pub(super) purpose: FetchPurpose,
+    /// The number with which the partition reports a change.
+    pub(super) token: usize,
 }
 
 impl FetchTarget {
@@ -57,7 +61,7 @@ impl FetchTarget {
 
 /// A Fetch request whose session and topics have been resolved to the partitions to read.
 pub(super) struct FetchPlan {
-    pub(super) kind: FetchKind,
+    pub(super) session: SessionUse,
     pub(super) targets: Vec<FetchTarget>,
     pub(super) bytes_min: usize,
     pub(super) bytes_max: usize,
@@ -69,6 +73,8 @@ pub(super) struct FetchPlan {
     pub(super) isolation: Isolation,
     /// The fetching follower; `None` for a consumer.
     pub(super) follower: Option<FollowerIdentity>,
+    /// The purpose that a follower has stated; `None` if the fetcher does not know pipelined replication.
+    pub(super) purpose: Option<FetchPurpose>,
     /// Whether the fetcher is a consumer, rather than a follower or a debugging tool.
     pub(super) is_consumer: bool,
     /// The consumer's location, if it should read from a replica in its own rack (KIP-392).
@@ -94,26 +100,37 @@ impl FetchPlan {
         let of_quota = if follower.is_some() { usize::MAX } else { broker.throttle.max_response_bytes(caller) };
         let bytes_max =
             usize::try_from(request.max_bytes).unwrap_or(0).min(broker.context.config.fetch_bytes_max).min(of_quota);
+        let isolation = match (follower, request.isolation_level) {
+            (Some(_), _) => Isolation::LogEnd,
+            (None, READ_COMMITTED) => Isolation::ReadCommitted,
+            (None, _) => Isolation::ReadUncommitted,
+        };
+        let purpose = follower.and(request.unknown_tags.get(FETCH_PURPOSE_TAG)).map(FetchPurpose::from_bytes);
+        let context = FetchContext { follower, isolation, acl_version: broker.authorization.acl_version() };
         let mut authorization = TopicReadAuthorizer::new(broker, caller, follower.is_some());
         let is_replica = matches!(authorization.replica_result, Some(Ok(())));
-        let (kind, partitions) = start_session_fetch(broker, request, version >= 13, is_replica)?;
+        let session_request = SessionRequest {
+            epoch: request.session_epoch,
+            partitions: requested_partitions(request, version >= 13, purpose.unwrap_or(FetchPurpose::Standard)),
+            forgotten_partitions: forgotten_partitions(request, version >= 13),
+            uses_topic_ids: version >= 13,
+            context,
+        };
+        let (session, to_read) = start_session_fetch(broker, request.session_id, is_replica, session_request)?;
         Ok(FetchPlan {
-            session_partitions_unchanged: matches!(kind, FetchKind::Incremental(_)) && request.topics.is_empty(),
+            session_partitions_unchanged: session.is_incremental() && request.topics.is_empty(),
             is_replica,
-            kind,
-            targets: partitions
+            session,
+            targets: to_read
                 .into_iter()
-                .map(|(key, requested)| resolve_target(broker, authorization.check(&key.0), key, requested))
+                .map(|one| resolve_target(broker, authorization.check(&one.key.0), one))
                 .collect(),
             bytes_min: usize::try_from(request.min_bytes).unwrap_or(0).min(bytes_max),
             bytes_max,
             max_wait_ms: request.max_wait_ms,
-            isolation: match (follower, request.isolation_level) {
-                (Some(_), _) => Isolation::LogEnd,
-                (None, READ_COMMITTED) => Isolation::ReadCommitted,
-                (None, _) => Isolation::ReadUncommitted,
-            },
+            isolation,
             follower,
+            purpose,
             is_consumer: replica == CONSUMER_REPLICA_ID,
             client_location: Some(&*request.rack_id)
                 .filter(|rack| follower.is_none() && !rack.is_empty() && broker.context.config.rack_aware_fetch)
@@ -122,49 +139,48 @@ impl FetchPlan {
         })
     }
 
-    /// Adds the partitions of a follower's session that have become active since the plan was created.
-    pub(super) fn add_active_partitions(&mut self, broker: &Broker) {
-        let Some(session) = self.kind.session_id().filter(|_| self.is_replica) else { return };
-        let woken = broker.sessions.lock().take_woken(session);
-        self.targets.extend(woken.into_iter().map(|(key, requested)| resolve_target(broker, Ok(()), key, requested)));
+    /// Adds the session's partitions that have stopped being idle. Returns the sorted tokens of all partitions that have
+    /// changed since the last call, or `None` if a later request has taken over the session.
+    pub(super) fn take_changes(&mut self, broker: &Broker, caller: &Caller) -> Option<Vec<usize>> {
+        let (tokens, activated) = self.session.take_changes()?;
+        let mut authorization = TopicReadAuthorizer::new(broker, caller, self.follower.is_some() && !self.is_replica);
+        for one in activated {
+            let allowed = if self.is_replica { Ok(()) } else { authorization.check(&one.key.0) };
+            self.targets.push(resolve_target(broker, allowed, one));
+        }
+        Some(tokens)
     }
 }
 
-/// Applies the request to its fetch session, and returns the kind of response and the partitions to read.
+/// Applies a request to the session `id`, and returns the partitions to read.
 fn start_session_fetch(
     broker: &Broker,
-    request: &FetchRequest<'_>,
-    uses_topic_ids: bool,
+    id: i32,
     is_replica: bool,
-) -> Result<(FetchKind, Vec<(PartitionKey, PartitionRequest)>), ErrorCode> {
+    request: SessionRequest,
+) -> Result<(SessionUse, Vec<PartitionToRead>), ErrorCode> {
     let client = if is_replica {
         FetchClient::Follower { local_replicas: broker.replica_manager.partitions.replica_count() }
     } else {
         FetchClient::Consumer
     };
-    let session = SessionRequest {
-        session_id: request.session_id,
-        epoch: request.session_epoch,
-        partitions: requested_partitions(request, uses_topic_ids),
-        forgotten_partitions: forgotten_partitions(request, uses_topic_ids),
-        uses_topic_ids,
-        client,
-    };
-    let mut sessions = broker.sessions.lock();
-    let started = sessions.start_fetch(broker.context.clock.monotonic(), session);
-    let counters = sessions.take_counters();
-    drop(sessions);
-    if counters != SessionCounters::default() {
-        let metrics = &broker.context.metrics;
-        metrics.fetch_sessions.evictions.add(counters.evictions);
-        metrics.fetch_sessions.denials.add(counters.slot_denials + counters.partition_denials);
-        metrics.limits.record(HardLimit::FetchSessionSlots, counters.slot_denials);
-        metrics.limits.record(HardLimit::FetchSessionPartitions, counters.partition_denials);
+    let StartedFetch { session, to_read, removed } = sessions::start_fetch(broker, id, client, request)?;
+    for partition in removed.iter().filter_map(|key| find_partition(broker, key).ok()) {
+        partition.unwatch(session.signal());
     }
-    started
+    if is_replica {
+        session.signal().record_follower_fetch(broker.context.clock.monotonic());
+    }
+    // A session's signal may still be marked from the time of an earlier request.
+    session.signal().take_needs_recheck();
+    Ok((session, to_read))
 }
 
-fn requested_partitions(request: &FetchRequest<'_>, uses_ids: bool) -> Vec<(PartitionKey, PartitionRequest)> {
+fn requested_partitions(
+    request: &FetchRequest<'_>,
+    uses_ids: bool,
+    purpose: FetchPurpose,
+) -> Vec<(PartitionKey, PartitionRequest)> {
     let mut partitions = Vec::new();
     for topic in &request.topics {
         let name =
@@ -176,6 +192,7 @@ fn requested_partitions(request: &FetchRequest<'_>, uses_ids: bool) -> Vec<(Part
                 last_fetched_epoch: partition.last_fetched_epoch,
                 bytes_max: partition.partition_max_bytes,
                 log_start: partition.log_start_offset,
+                purpose,
             };
             ((name.clone(), partition.partition), requested)
         }));
@@ -232,19 +249,20 @@ impl<'a> TopicReadAuthorizer<'a> {
     }
 }
 
-fn resolve_target(
-    broker: &Broker,
-    allowed: Result<(), ApiError>,
-    key: PartitionKey,
-    requested: PartitionRequest,
-) -> FetchTarget {
-    let partition = allowed.and_then(|()| match &key.0 {
-        SessionTopic::Id(id) => broker.replica_manager.partition_by_id(*id, key.1),
-        SessionTopic::Name(name) => broker.replica_manager.partition_by_name(name, key.1),
-    });
+fn find_partition(broker: &Broker, (topic, index): &PartitionKey) -> Result<Arc<Partition>, ApiError> {
+    match topic {
+        SessionTopic::Id(id) => broker.replica_manager.partition_by_id(*id, *index),
+        SessionTopic::Name(name) => broker.replica_manager.partition_by_name(name, *index),
+    }
+}
+
+fn resolve_target(broker: &Broker, allowed: Result<(), ApiError>, to_read: PartitionToRead) -> FetchTarget {
+    let PartitionToRead { key, request: requested, token } = to_read;
     FetchTarget {
+        partition: allowed.and_then(|()| find_partition(broker, &key)),
         key,
-        partition,
+        token,
+        purpose: requested.purpose,
         offset: Offset(requested.fetch_offset),
         log_start: Offset(requested.log_start),
         bytes_max: usize::try_from(requested.bytes_max).unwrap_or(0),

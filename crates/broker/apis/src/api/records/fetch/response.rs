@@ -1,14 +1,14 @@
 //! Builds a Fetch response for the partitions that the fetch session must report. Records are sent as file ranges,
 //! except for small ones, which are copied into the response.
 
+use super::FetchAttempt;
 use super::plan::{FetchPlan, FetchTarget};
-use super::{FetchAttempt, followers};
 use crate::Broker;
 use crate::request::caller::Caller;
 use log_dirs::SegmentFile;
 use network::{FileRange, OutgoingResponse, ProtocolError};
 use partition::partition::ReadOutcome;
-use protocol::custom_tagged_fields::LEADER_COMPACTION_TAG;
+use protocol::custom_tagged_fields::{FETCH_PURPOSE_TAG, LEADER_COMPACTION_TAG};
 use protocol::messages::fetch_response::{
     AbortedTransaction, EpochEndOffset, FetchResponse, FetchableTopicResponse, LeaderIdAndEpoch, NodeEndpoint,
     PartitionData,
@@ -29,29 +29,21 @@ const CURRENT_LEADER_MIN_VERSION: i16 = 16;
 const TAGGED_FIELDS_MIN_VERSION: i16 = 12;
 
 pub(super) fn encode(
-    broker: &Arc<Broker>,
+    broker: &Broker,
     caller: &Caller,
     plan: &FetchPlan,
     attempt: FetchAttempt,
 ) -> Result<OutgoingResponse, ProtocolError> {
-    let mut results: Vec<_> = plan.targets.iter().zip(attempt.outcomes).collect();
-    let included = {
-        let fetched: Vec<_> =
-            results.iter().map(|(target, outcome)| (target.key.clone(), summarize_outcome(outcome))).collect();
-        broker.sessions.lock().record_response(plan.kind, &fetched)
-    };
-    if plan.is_replica {
-        let caught_up = results.iter().filter_map(|(target, outcome)| {
-            let read = outcome.as_ref().ok()?;
-            (read.high_watermark == target.offset && !summarize_outcome(outcome).must_respond)
-                .then_some((*target, read.log_start))
-        });
-        followers::mark_partitions_idle(broker, plan, &caught_up.collect::<Vec<_>>());
+    let summaries = plan.targets.iter().zip(&attempt.outcomes);
+    let included =
+        plan.session.record_response(summaries.map(|(target, read)| (target.token, summarize_outcome(read))));
+    let mut response = FetchResponse { session_id: plan.session.id(), ..FetchResponse::default() };
+    if plan.purpose.is_some() && !plan.session.is_incremental() {
+        response.unknown_tags = UnknownTags::single(FETCH_PURPOSE_TAG, Vec::new());
     }
-    let mut response = FetchResponse { session_id: plan.kind.session_id().unwrap_or(0), ..FetchResponse::default() };
     let (mut files, mut leaders) = (Vec::new(), BTreeSet::new());
     let mut bytes = 0;
-    for ((target, outcome), is_included) in results.drain(..).zip(included) {
+    for ((target, outcome), is_included) in plan.targets.iter().zip(attempt.outcomes).zip(included) {
         let traffic =
             target.partition.as_ref().ok().filter(|_| plan.is_consumer).map(|partition| &partition.topic_traffic_stats);
         traffic.iter().for_each(|traffic| traffic.fetches.add(1));
@@ -111,6 +103,7 @@ fn summarize_outcome(outcome: &Result<ReadOutcome, ApiError>) -> PartitionRespon
             // until it has truncated its log. Kafka does record it as sent, which leaves a Kafka follower with a stale
             // high watermark until the next record arrives.
             failed: read.diverging.is_some(),
+            is_idle: read.is_idle,
         },
         Err(_) => PartitionResponseSummary {
             high_watermark: -1,
@@ -118,6 +111,7 @@ fn summarize_outcome(outcome: &Result<ReadOutcome, ApiError>) -> PartitionRespon
             tombstone_removal_offset: -1,
             must_respond: true,
             failed: true,
+            is_idle: false,
         },
     }
 }

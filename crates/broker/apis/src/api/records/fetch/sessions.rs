@@ -1,0 +1,211 @@
+//! Connects fetch sessions (KIP-227) to the partitions that they watch.
+//!
+//! Each session has its own lock, and one signal that all of its partitions notify. The node-wide table is locked only to
+//! look up a session or to record a change of its size.
+
+use crate::Broker;
+use parking_lot::Mutex;
+use partition::partition::WakeupSignal;
+use replication::{
+    FetchClient, FetchSession, FetchSessionCache, PartitionKey, PartitionResponseSummary, PartitionToRead,
+    SessionCounters, SessionRequest,
+};
+use std::sync::Arc;
+use telemetry::HardLimit;
+use types::{ErrorCode, SeededRng};
+
+/// The session epoch of a request that creates a session.
+const INITIAL_EPOCH: i32 = 0;
+/// The session epoch with which a client fetches without a session. If the request has a session ID, that session is
+/// closed.
+const FINAL_EPOCH: i32 = -1;
+
+/// The fetch sessions of a node.
+pub struct FetchSessions(Mutex<FetchSessionCache<Arc<SharedSession>>>);
+
+impl FetchSessions {
+    /// Creates an empty table for up to `max_sessions` sessions. Zero disables sessions.
+    #[must_use]
+    pub fn new(max_sessions: usize, rng: SeededRng) -> Self {
+        Self(Mutex::new(FetchSessionCache::new(max_sessions, rng)))
+    }
+
+    /// Returns the number of sessions.
+    pub fn count(&self) -> usize {
+        self.0.lock().len()
+    }
+
+    /// Returns the total number of partitions in all sessions.
+    pub fn cached_partitions(&self) -> usize {
+        self.0.lock().cached_partitions()
+    }
+}
+
+/// A signal that is closed when its owner is dropped.
+#[derive(Default)]
+pub(super) struct OwnedSignal(Arc<WakeupSignal>);
+
+impl Drop for OwnedSignal {
+    fn drop(&mut self) {
+        self.0.close();
+    }
+}
+
+pub(super) struct SharedSession {
+    state: Mutex<FetchSession>,
+    signal: OwnedSignal,
+}
+
+/// The relation of one Fetch request to a session.
+pub(super) enum SessionUse {
+    /// The response includes all partitions, and no session is created.
+    Sessionless(OwnedSignal),
+    InSession {
+        id: i32,
+        /// The session's epoch after this request. It differs once a later request has superseded this one.
+        epoch: i32,
+        /// Whether the request created the session, so that the response includes all partitions.
+        is_full: bool,
+        /// Whether the session has partitions that the request does not read.
+        has_idle_partitions: bool,
+        shared: Arc<SharedSession>,
+    },
+}
+
+/// A Fetch request after its session has been applied.
+pub(super) struct StartedFetch {
+    pub(super) session: SessionUse,
+    pub(super) to_read: Vec<PartitionToRead>,
+    /// The partitions that the request removed from the session, and that must no longer notify its signal.
+    pub(super) removed: Vec<PartitionKey>,
+}
+
+impl SessionUse {
+    /// Returns the ID for the response; 0 if there is no session.
+    pub(super) fn id(&self) -> i32 {
+        if let Self::InSession { id, .. } = self { *id } else { 0 }
+    }
+
+    pub(super) fn is_incremental(&self) -> bool {
+        matches!(self, Self::InSession { is_full: false, .. })
+    }
+
+    pub(super) fn has_idle_partitions(&self) -> bool {
+        matches!(self, Self::InSession { has_idle_partitions: true, .. })
+    }
+
+    /// Returns the signal that the partitions notify.
+    pub(super) fn signal(&self) -> &Arc<WakeupSignal> {
+        match self {
+            Self::Sessionless(signal) => &signal.0,
+            Self::InSession { shared, .. } => &shared.signal.0,
+        }
+    }
+
+    /// Returns the sorted tokens of the partitions that have changed since the last call, and those of them that the
+    /// request has not read yet. Returns `None` if a later request has taken over the session.
+    pub(super) fn take_changes(&self) -> Option<(Vec<usize>, Vec<PartitionToRead>)> {
+        let Self::InSession { epoch, shared, .. } = self else {
+            return Some((self.signal().take_changed_tokens(), Vec::new()));
+        };
+        let mut state = shared.state.lock();
+        (state.epoch() == *epoch).then(|| {
+            let tokens = shared.signal.0.take_changed_tokens();
+            let activated = state.activate(&tokens);
+            (tokens, activated)
+        })
+    }
+
+    /// Records the response that is about to be sent, and returns for each partition whether it must be included.
+    pub(super) fn record_response(
+        &self,
+        responses: impl ExactSizeIterator<Item = (usize, PartitionResponseSummary)>,
+    ) -> Vec<bool> {
+        let Self::InSession { epoch, is_full, shared, .. } = self else { return vec![true; responses.len()] };
+        let mut state = shared.state.lock();
+        if state.epoch() != *epoch {
+            return vec![true; responses.len()];
+        }
+        responses.map(|(token, summary)| state.record_response(token, summary) || *is_full).collect()
+    }
+}
+
+/// Applies a request to the session `id`, which is 0 for none.
+///
+/// # Errors
+/// FETCH_SESSION_ID_NOT_FOUND, INVALID_FETCH_SESSION_EPOCH, FETCH_SESSION_TOPIC_ID_ERROR.
+pub(super) fn start_fetch(
+    broker: &Broker,
+    id: i32,
+    client: FetchClient,
+    request: SessionRequest,
+) -> Result<StartedFetch, ErrorCode> {
+    if request.epoch == INITIAL_EPOCH || request.epoch == FINAL_EPOCH {
+        return Ok(start_full_fetch(broker, id, client, request));
+    }
+    let now = broker.context.clock.monotonic();
+    let shared = broker.sessions.0.lock().get(now, id).cloned().ok_or(ErrorCode::FetchSessionIdNotFound)?;
+    let mut state = shared.state.lock();
+    let before = state.partition_count();
+    let removed = state.update(request)?;
+    let (epoch, partitions) = (state.epoch(), state.partition_count());
+    if partitions == 0 {
+        close(broker, id);
+        let session = SessionUse::Sessionless(OwnedSignal::default());
+        return Ok(StartedFetch { session, to_read: Vec::new(), removed: Vec::new() });
+    }
+    // If the added partitions do not fit, the session is evicted, and the client sends a full fetch.
+    if partitions != before && !update_cache(broker, |cache| cache.resize(now, id, client, partitions)) {
+        return Err(ErrorCode::FetchSessionIdNotFound);
+    }
+    state.activate(&shared.signal.0.take_changed_tokens());
+    let to_read = state.active_partitions();
+    drop(state);
+    let has_idle_partitions = to_read.len() < partitions;
+    let session = SessionUse::InSession { id, epoch, is_full: false, has_idle_partitions, shared };
+    Ok(StartedFetch { session, to_read, removed })
+}
+
+fn start_full_fetch(broker: &Broker, previous_id: i32, client: FetchClient, request: SessionRequest) -> StartedFetch {
+    if previous_id != 0 {
+        close(broker, previous_id);
+    }
+    if request.epoch == INITIAL_EPOCH {
+        let state = Mutex::new(FetchSession::new(request.uses_topic_ids, request.context));
+        let shared = Arc::new(SharedSession { state, signal: OwnedSignal::default() });
+        let (now, listed) = (broker.context.clock.monotonic(), request.partitions.len());
+        let mut state = shared.state.lock();
+        if let Some(id) = update_cache(broker, |cache| cache.insert(now, client, listed, Arc::clone(&shared))) {
+            let to_read = state.add_initial_partitions(request.partitions);
+            // The request may list a partition several times.
+            update_cache(broker, |cache| cache.resize(now, id, client, state.partition_count()));
+            let epoch = state.epoch();
+            drop(state);
+            let session = SessionUse::InSession { id, epoch, is_full: true, has_idle_partitions: false, shared };
+            return StartedFetch { session, to_read, removed: Vec::new() };
+        }
+    }
+    let partitions = request.partitions.into_iter().enumerate();
+    let to_read = partitions.map(|(token, (key, request))| PartitionToRead { key, request, token }).collect();
+    StartedFetch { session: SessionUse::Sessionless(OwnedSignal::default()), to_read, removed: Vec::new() }
+}
+
+fn close(broker: &Broker, id: i32) {
+    // Free the session after releasing the table's lock.
+    let _closed = broker.sessions.0.lock().remove(id);
+}
+
+/// Changes the table, and counts the evictions and denials that result.
+fn update_cache<T>(broker: &Broker, change: impl FnOnce(&mut FetchSessionCache<Arc<SharedSession>>) -> T) -> T {
+    let mut cache = broker.sessions.0.lock();
+    let (result, counters) = (change(&mut cache), cache.take_counters());
+    drop(cache);
+    if counters != SessionCounters::default() {
+        let metrics = &broker.context.metrics;
+        metrics.fetch_sessions.evictions.add(counters.evictions);
+        metrics.fetch_sessions.denials.add(counters.slot_denials + counters.partition_denials);
+        metrics.limits.record(HardLimit::FetchSessionSlots, counters.slot_denials);
+        metrics.limits.record(HardLimit::FetchSessionPartitions, counters.partition_denials);
+    }
+    result
+}

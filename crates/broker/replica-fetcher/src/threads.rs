@@ -1,0 +1,156 @@
+//! Runs the fetchers of all leaders on a pool of threads.
+//!
+//! Each leader has `num.replica.fetchers` fetchers, each with its own connection. They take turns among as many threads
+//! as there are fetchers per leader, or half as many as the machine has cores, whichever is more. The first thread is
+//! the one that runs the [`crate::ReplicaFetcherManager`], and the others start when they get their first fetcher.
+
+use crate::ReplicationContext;
+use crate::disk_sync::{FetcherCommitState, FollowerSyncMode};
+use crate::fetcher::Fetcher;
+use crate::mailbox::{FetcherMailbox, LeaderMailboxes, PartitionChanges};
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::thread::JoinHandle;
+use tokio::sync::{mpsc, oneshot};
+use types::NodeId;
+
+/// A fetcher to start.
+struct FetcherJob {
+    leader: NodeId,
+    /// The fetcher's position among those of its leader.
+    index: usize,
+    mailbox: Arc<FetcherMailbox>,
+    /// Receives the fetcher's partitions when it stops.
+    on_stop: oneshot::Sender<PartitionChanges>,
+}
+
+impl FetcherJob {
+    /// Starts the fetcher as a task of the calling thread.
+    fn spawn(self, deps: &Arc<ReplicationContext>, commit_state: &Rc<FetcherCommitState>, is_first_thread: bool) {
+        let shared = &deps.replicas.peers;
+        let own = if is_first_thread && self.index == 0 { None } else { shared.new_connection_pool(self.index) };
+        let peers = own.unwrap_or_else(|| Arc::clone(shared));
+        let fetcher = Fetcher::new(Arc::clone(deps), self.leader, peers, self.mailbox, Rc::clone(commit_state));
+        // The receiver is gone only if the node is stopping.
+        tokio::task::spawn_local(async move { drop(self.on_stop.send(fetcher.run().await)) });
+    }
+}
+
+struct Worker {
+    jobs: mpsc::Sender<FetcherJob>,
+    /// Stops the thread when dropped.
+    stop: oneshot::Sender<()>,
+    thread: JoinHandle<()>,
+}
+
+impl Worker {
+    fn start(number: usize, deps: Arc<ReplicationContext>, syncs: FollowerSyncMode) -> std::io::Result<Worker> {
+        let ((jobs, mut receiver), (stop, stopped)) = (mpsc::channel::<FetcherJob>(1), oneshot::channel());
+        let (report, started) = std::sync::mpsc::sync_channel(1);
+        let body = move || {
+            let _panic_guard = deps.context.halt.panic_guard("a replication thread");
+            let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
+                Ok(runtime) => runtime,
+                Err(error) => return drop(report.send(error)),
+            };
+            drop(report);
+            let commit_state = Rc::new(FetcherCommitState::new(syncs));
+            let serve = async {
+                while let Some(job) = receiver.recv().await {
+                    job.spawn(&deps, &commit_state, false);
+                }
+            };
+            tokio::task::LocalSet::new().block_on(&runtime, async {
+                tokio::select! {
+                    () = serve => {}
+                    _ = stopped => {}
+                }
+            });
+        };
+        let thread = std::thread::Builder::new().name(format!("replicas-{number}")).spawn(body)?;
+        match started.recv() {
+            Ok(error) => Err(error),
+            Err(_) => Ok(Worker { jobs, stop, thread }),
+        }
+    }
+}
+
+/// The threads that run fetchers. Dropping it stops them, and waits until they have exited.
+pub(crate) struct FetcherThreads {
+    deps: Arc<ReplicationContext>,
+    syncs: FollowerSyncMode,
+    /// The number of cores; `None` if all fetchers must run on the first thread.
+    cores: Option<usize>,
+    first_thread_state: Rc<FetcherCommitState>,
+    workers: RefCell<BTreeMap<usize, Worker>>,
+    started_fetchers: Cell<usize>,
+}
+
+impl FetcherThreads {
+    pub(crate) fn new(deps: Arc<ReplicationContext>, syncs: FollowerSyncMode, cores: Option<usize>) -> Self {
+        let (first_thread_state, workers) = (Rc::new(FetcherCommitState::new(syncs)), RefCell::default());
+        Self { deps, syncs, cores, first_thread_state, workers, started_fetchers: Cell::new(0) }
+    }
+
+    /// Runs the fetchers of one leader, and replaces them whenever `num.replica.fetchers` changes.
+    pub(crate) async fn run_fetchers(self: Rc<Self>, leader: NodeId, mailboxes: Arc<LeaderMailboxes>) {
+        let mut configured = self.deps.replicas.fetchers_per_leader.subscribe();
+        loop {
+            let (current, mut fetchers) = (mailboxes.all(), Vec::new());
+            for (index, mailbox) in current.iter().cloned().enumerate() {
+                let (on_stop, stopped) = oneshot::channel();
+                self.start(FetcherJob { leader, index, mailbox, on_stop }, current.len()).await;
+                fetchers.push(stopped);
+            }
+            let Ok(count) = configured.wait_for(|count| *count != current.len()).await.map(|count| *count) else {
+                return;
+            };
+            current.iter().for_each(|mailbox| mailbox.stop());
+            let mut partitions = PartitionChanges::new();
+            for stopped in fetchers {
+                // A fetcher that returns nothing has panicked, which halts the node.
+                let Ok(returned) = stopped.await else { return };
+                partitions.extend(returned);
+            }
+            mailboxes.resize(count, partitions);
+        }
+    }
+
+    async fn start(&self, job: FetcherJob, fetchers_per_leader: usize) {
+        let threads = self.cores.map_or(1, |cores| fetchers_per_leader.max(cores / 2));
+        let number = self.started_fetchers.replace(self.started_fetchers.get() + 1) % threads;
+        match self.worker_queue(number) {
+            // Sending fails only if the thread has panicked, which halts the node.
+            Some(jobs) => drop(jobs.send(job).await),
+            None => job.spawn(&self.deps, &self.first_thread_state, true),
+        }
+    }
+
+    /// Returns the queue of a thread, starting the thread if necessary. Returns `None` to use the first thread.
+    fn worker_queue(&self, number: usize) -> Option<mpsc::Sender<FetcherJob>> {
+        match self.workers.borrow_mut().entry(number) {
+            Entry::Occupied(running) => Some(running.get().jobs.clone()),
+            Entry::Vacant(_) if number == 0 => None,
+            Entry::Vacant(missing) => match Worker::start(number, Arc::clone(&self.deps), self.syncs) {
+                Ok(worker) => Some(missing.insert(worker).jobs.clone()),
+                Err(error) => {
+                    tracing::warn!(%error, "failed to start a replication thread; continuing with fewer threads");
+                    None
+                }
+            },
+        }
+    }
+}
+
+impl Drop for FetcherThreads {
+    fn drop(&mut self) {
+        for Worker { stop, thread, .. } in self.workers.take().into_values() {
+            drop(stop);
+            // A panic has already halted the node.
+            drop(thread.join());
+        }
+    }
+}
