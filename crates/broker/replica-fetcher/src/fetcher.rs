@@ -59,6 +59,8 @@ const DISK_FULL_BACKOFF: Duration = Duration::from_secs(1);
 const PIPELINING_MIN_BYTES: usize = 256 << 10;
 /// The number of partitions that one request may add to a session. The leader reads them all without yielding.
 const MAX_ADDED_PARTITIONS: usize = 10_000;
+/// The number of partitions that a Thalweg leader accepts in one request.
+const MAX_LISTED_PARTITIONS: usize = 200_000;
 
 /// The fetcher's view of its fetch session.
 #[derive(Default)]
@@ -119,6 +121,8 @@ pub(super) struct Fetcher {
     deps: Arc<ReplicationContext>,
     leader: NodeId,
     peers: Arc<dyn PeerTransport>,
+    /// The connection for acknowledgements. A leader does not read from a connection while it sends a large response.
+    acknowledgements: Arc<dyn PeerTransport>,
     mailbox: Arc<FetcherMailbox>,
     commit_state: Rc<FetcherCommitState>,
     partitions: BTreeMap<PartitionKey, PartitionFetchState>,
@@ -155,7 +159,7 @@ impl Fetcher {
     pub(super) fn new(
         deps: Arc<ReplicationContext>,
         leader: NodeId,
-        peers: Arc<dyn PeerTransport>,
+        [peers, acknowledgements]: [Arc<dyn PeerTransport>; 2],
         mailbox: Arc<FetcherMailbox>,
         commit_state: Rc<FetcherCommitState>,
     ) -> Self {
@@ -177,6 +181,7 @@ impl Fetcher {
             deps,
             leader,
             peers,
+            acknowledgements,
             mailbox,
             commit_state,
             partitions,
@@ -297,7 +302,7 @@ impl Fetcher {
             unknown_tags: UnknownTags::single(FETCH_PURPOSE_TAG, FetchPurpose::AcknowledgementOnly.to_bytes()),
             ..self.sessionless_request()
         };
-        send_and_forget(&*self.peers, leader, &request, self.max_wait + self.request_timeout);
+        send_and_forget(&*self.acknowledgements, leader, &request, self.max_wait + self.request_timeout);
     }
 
     /// Waits until the partitions that are catching up have their records on disk. The next fetch is already in flight.
@@ -321,7 +326,7 @@ impl Fetcher {
         let now = Instant::now();
         let is_pipelined = purpose == FetchPurpose::RecordsOnly;
         let to_repeat = if is_pipelined { BTreeSet::new() } else { std::mem::take(&mut self.pipelined_partitions) };
-        let mut may_add = if self.session.is_denied { usize::MAX } else { MAX_ADDED_PARTITIONS };
+        let mut may_add = if self.session.is_denied { MAX_LISTED_PARTITIONS } else { MAX_ADDED_PARTITIONS };
         let (mut to_fetch, mut has_more_to_add) = (Vec::new(), false);
         let (deps, followed, forgotten) = (&self.deps, &mut self.partitions, &mut self.forgotten_partitions);
         self.changed_partitions.retain(|key| {
@@ -420,6 +425,8 @@ impl Fetcher {
         match result {
             Ok(Ok(())) => {}
             Ok(Err(code)) => {
+                // If the session was evicted because it grew too large, growing another one would end the same way.
+                self.session.is_denied |= code == ErrorCode::FetchSessionIdNotFound;
                 tracing::debug!(leader = %self.leader, ?code, "fetch session with the leader ended");
                 self.report_failed_request(ReplicaCondition::FetchFailed, &code.name());
                 return false;

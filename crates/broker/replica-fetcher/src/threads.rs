@@ -4,10 +4,10 @@
 //! as there are fetchers per leader, or half as many as the machine has cores, whichever is more. The first thread is
 //! the one that runs the [`crate::ReplicaFetcherManager`], and the others start when they get their first fetcher.
 
-use crate::ReplicationContext;
 use crate::disk_sync::{FetcherCommitState, FollowerSyncMode};
 use crate::fetcher::Fetcher;
 use crate::mailbox::{FetcherMailbox, LeaderMailboxes, PartitionChanges};
+use crate::{MAX_FETCHERS_PER_LEADER, ReplicationContext};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -31,8 +31,9 @@ impl FetcherJob {
     /// Starts the fetcher as a task of the calling thread.
     fn spawn(self, deps: &Arc<ReplicationContext>, commit_state: &Rc<FetcherCommitState>, is_first_thread: bool) {
         let shared = &deps.replicas.peers;
-        let own = if is_first_thread && self.index == 0 { None } else { shared.new_connection_pool(self.index) };
-        let peers = own.unwrap_or_else(|| Arc::clone(shared));
+        let new_pool = |index| shared.new_connection_pool(index).unwrap_or_else(|| Arc::clone(shared));
+        let fetches = if is_first_thread && self.index == 0 { Arc::clone(shared) } else { new_pool(self.index) };
+        let peers = [fetches, new_pool(MAX_FETCHERS_PER_LEADER + self.index)];
         let fetcher = Fetcher::new(Arc::clone(deps), self.leader, peers, self.mailbox, Rc::clone(commit_state));
         // The receiver is gone only if the node is stopping.
         tokio::task::spawn_local(async move { drop(self.on_stop.send(fetcher.run().await)) });

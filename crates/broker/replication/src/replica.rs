@@ -135,9 +135,6 @@ struct FollowerProgress {
     last_caught_up: MonotonicTime,
     /// The leader's log end offset at the follower's last fetch, and the time of that fetch.
     last_fetch_log_end_and_time: (Offset, MonotonicTime),
-    /// Whether `last_fetch_log_end_and_time` is from the fetch before the last. See
-    /// [`Replica::on_pipelined_acknowledgement`].
-    is_one_fetch_behind: bool,
     /// Whether the follower's last fetch said that it cannot store any records.
     is_paused: bool,
     /// How often the follower has been sent the records at `end`, modulo 256.
@@ -256,7 +253,6 @@ impl Replica {
                         log_start,
                         last_caught_up: now,
                         last_fetch_log_end_and_time,
-                        is_one_fetch_behind: false,
                         is_paused: false,
                         sends_without_progress: 0,
                     });
@@ -453,32 +449,11 @@ impl Replica {
             broker_epoch: follower.broker_epoch,
             end: offset,
             last_fetch_log_end_and_time: (log_end, now),
-            is_one_fetch_behind: false,
             is_paused: false,
             sends_without_progress: if offset == progress.end { progress.sends_without_progress } else { 0 },
             ..*progress
         };
         self.advance_high_watermark()
-    }
-
-    /// Works like [`Replica::on_follower_fetch`], for a follower that requested more records before it sent this
-    /// acknowledgement. Such a follower reaches the log end offset of one acknowledgement only with the next but one,
-    /// which must count as keeping up.
-    pub fn on_pipelined_acknowledgement(
-        &mut self,
-        now: MonotonicTime,
-        follower: FollowerIdentity,
-        offset: Offset,
-    ) -> bool {
-        let before = self.progress_mut(follower.node).copied();
-        let has_advanced = self.on_follower_fetch(now, follower, offset);
-        let before =
-            before.filter(|before| offset < before.last_fetch_log_end_and_time.0 && !before.is_one_fetch_behind);
-        if let Some((before, progress)) = before.zip(self.progress_mut(follower.node)) {
-            progress.last_fetch_log_end_and_time = before.last_fetch_log_end_and_time;
-            progress.is_one_fetch_behind = true;
-        }
-        has_advanced
     }
 
     /// Records on the leader that a follower was still waiting for new records at `time`, in a fetch that skipped this
@@ -492,11 +467,11 @@ impl Replica {
         }
     }
 
-    /// Returns whether a fetch with these offsets would move a follower's recorded progress backward.
+    /// Returns the log start offset and the fetch offset of a follower's last recorded fetch.
     #[must_use]
-    pub fn is_follower_regressing(&self, node: NodeId, offset: Offset, log_start: Offset) -> bool {
-        let mut known = self.peers.iter().flat_map(|others| &others.progress);
-        known.any(|progress| progress.node == node && (offset < progress.end || log_start < progress.log_start))
+    pub fn follower_offsets(&self, node: NodeId) -> Option<(Offset, Offset)> {
+        let progress = self.peers.as_ref()?.progress.iter().find(|progress| progress.node == node)?;
+        Some((progress.log_start, progress.end))
     }
 
     fn progress_mut(&mut self, node: NodeId) -> Option<&mut FollowerProgress> {

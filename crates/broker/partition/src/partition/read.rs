@@ -149,17 +149,22 @@ impl LockedPartitionState {
         }
     }
 
-    /// Records that a follower fetched from `offset` and therefore has all earlier records.
+    /// Records that a follower fetched from `offset`, and therefore has all earlier records if the fetch acknowledges.
     fn record_follower_fetch(&mut self, fetch: FollowerFetch, offset: Offset) -> HighWatermarkWakeups {
         let FollowerFetch { identity, time, log_start, purpose } = fetch;
+        let Some((known_start, known_end)) = self.replica.follower_offsets(identity.node) else {
+            return HighWatermarkWakeups::default();
+        };
+        // An acknowledgement has its own connection, so it can arrive after a later fetch.
+        let is_stale = purpose == FetchPurpose::AcknowledgementOnly && offset <= known_end;
+        if is_stale || purpose == FetchPurpose::RecordsOnly {
+            return HighWatermarkWakeups::default();
+        }
         // The fetch may be a delayed one from a closed connection. The follower's session must then correct it.
-        let is_regressing = self.replica.is_follower_regressing(identity.node, offset, log_start);
+        let is_regressing = offset < known_end || log_start < known_start;
         let sessions = if is_regressing { self.take_follower_waiters() } else { Vec::new() };
         let before = self.replica.high_watermark();
-        match purpose == FetchPurpose::AcknowledgementOnly {
-            true => self.replica.on_pipelined_acknowledgement(time, identity, offset),
-            false => self.replica.on_follower_fetch(time, identity, offset),
-        };
+        self.replica.on_follower_fetch(time, identity, offset);
         let has_deleted = self.replica.on_follower_log_start(identity.node, log_start);
         let mut moved = self.high_watermark_wakeups(before);
         moved.waiters.extend(sessions);
@@ -396,7 +401,7 @@ impl Partition {
         // The fetch offset counts as follower progress only if the follower's log is a prefix of this one.
         let is_prefix = diverging.is_none() && request.offset <= state.log.log_end();
         let waited = state.commit_waiters.len();
-        let moved = match request.follower.filter(|fetch| is_prefix && fetch.purpose != FetchPurpose::RecordsOnly) {
+        let moved = match request.follower.filter(|_| is_prefix) {
             Some(follower) => state.record_follower_fetch(follower, request.offset),
             None => HighWatermarkWakeups::default(),
         };

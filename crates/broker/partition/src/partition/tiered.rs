@@ -1,7 +1,7 @@
 //! Tiered storage support for a partition. Determines which segments the leader may upload or delete, and tracks which
 //! offsets are in remote storage.
 
-use super::{FoundOffset, LockedPartitionState, Partition};
+use super::{FoundOffset, LockedPartitionState, Partition, wake_all};
 use config::RestoreSource;
 use log_dirs::DiskWriter;
 use partition_log::{DiskError, LogError, ReadError, SegmentFiles, TxnEntry};
@@ -113,6 +113,9 @@ impl Partition {
         state.log.set_tiered(from, to);
         state.log.keep_uploaded_segments(!is_store_readable);
         state.are_remote_segments_known = true;
+        let woken = if state.log.log_start() > start { state.take_fetch_waiters() } else { Vec::new() };
+        drop(state);
+        wake_all(woken);
     }
 
     /// Requests that the log start offset advance to `start`, because retention of the combined local and remote log

@@ -298,17 +298,3 @@ fn waiting_follower_stays_in_the_isr_only_if_it_has_all_records() {
     [2, 3].into_iter().for_each(|node| replica.on_follower_waiting(NodeId(node), at_ms(50_000)));
     assert_eq!(proposed_followers(&mut replica, 60_000), Some(vec![follower(2)]));
 }
-
-/// Under constant load, a pipelining follower's acknowledgement is always below the log end offset that the leader had
-/// at the previous acknowledgement.
-#[test]
-fn pipelining_follower_stays_in_the_isr_only_while_it_keeps_up() {
-    let mut replica = leader_replica(&[1, 2, 3]);
-    for second in 1..=60 {
-        let log_end = 100 + 10 * second;
-        replica.on_appended(Offset(log_end));
-        replica.on_pipelined_acknowledgement(at_ms(second * 1_000), follower(2), Offset(log_end - 15));
-        replica.on_pipelined_acknowledgement(at_ms(second * 1_000), follower(3), Offset(log_end - 25));
-    }
-    assert_eq!(proposed_followers(&mut replica, 60_000), Some(vec![follower(2)]));
-}
