@@ -1,7 +1,8 @@
-//! Counts and logs each time that a node reaches one of its hard limits.
+//! Counts each time that a node reaches one of its hard limits, and logs the first time.
 
 use super::{Counter, write_sample};
 use crate::catalog::MetricDefinition;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 /// A hard limit of a node. The guide's sizing page lists the values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -102,25 +103,30 @@ impl HardLimit {
 
 /// The number of times that each [`HardLimit`] was reached.
 #[derive(Debug, Default)]
-pub struct LimitMetrics([Counter; HardLimit::ALL.len()]);
+pub struct LimitMetrics {
+    hits: [Counter; HardLimit::ALL.len()],
+    has_warned: [AtomicBool; HardLimit::ALL.len()],
+}
 
 impl LimitMetrics {
-    /// Counts that `limit` was reached `times` times, and logs a warning that says what to do. Does nothing if `times`
-    /// is zero.
+    /// Counts that `limit` was reached `times` times. The first time, also logs a warning that says what to do. Does
+    /// nothing if `times` is zero.
     pub fn record(&self, limit: HardLimit, times: u64) {
         if times == 0 {
             return;
         }
-        self.0[limit as usize].add(times);
-        // The line is always the same for one limit, so the log's rate limiter suppresses its repetitions early, and
-        // one limit cannot hide the warnings of the others.
-        tracing::warn!(limit = limit.label(), "{}", limit.warning());
+        self.hits[limit as usize].add(times);
+        // A node can stay at a limit for days, so even a rate-limited warning would fill its log.
+        if !self.has_warned[limit as usize].swap(true, Ordering::Relaxed) {
+            let warning = limit.warning();
+            tracing::warn!(limit = limit.label(), "{warning}. Repeats are only counted, in thalweg_limit_hits_total");
+        }
     }
 
     pub(super) fn render(&self, out: &mut String, row: &MetricDefinition) {
         let label = row.label.unwrap_or_default();
         for limit in HardLimit::ALL {
-            write_sample(out, row.name, &format!("{label}=\"{}\"", limit.label()), self.0[limit as usize].get());
+            write_sample(out, row.name, &format!("{label}=\"{}\"", limit.label()), self.hits[limit as usize].get());
         }
     }
 }
@@ -129,6 +135,28 @@ impl LimitMetrics {
 mod tests {
     use super::HardLimit;
     use crate::Metrics;
+    use std::io::{Read, pipe};
+    use std::sync::Arc;
+    use tracing_subscriber::layer::SubscriberExt;
+
+    #[test]
+    fn each_limit_warns_once() {
+        let (mut reader, writer) = pipe().unwrap();
+        let lines = tracing_subscriber::fmt::layer().with_ansi(false).with_writer(Arc::new(writer));
+        tracing::subscriber::with_default(tracing_subscriber::registry().with(lines), || {
+            // Another test's thread may have reached the statement first and cached that no subscriber wants it.
+            Metrics::default().limits.record(HardLimit::RequestItems, 1);
+            tracing::callsite::rebuild_interest_cache();
+            let metrics = Metrics::default();
+            for times in 0..4 {
+                metrics.limits.record(HardLimit::OpenSegments, times);
+                metrics.limits.record(HardLimit::QuorumEvents, times);
+            }
+        });
+        let mut log = String::new();
+        reader.read_to_string(&mut log).unwrap();
+        assert_eq!(["open_segments", "quorum_events"].map(|label| log.matches(label).count()), [1, 1], "{log}");
+    }
 
     #[test]
     fn each_limit_has_its_own_series() {
