@@ -80,13 +80,15 @@ impl PartitionRegistry {
             }
         }
         log_missing_dirs(&offline);
-        let mut names: Vec<TopicPartition> = opened.iter().map(|(missing, _)| missing.tp.clone()).collect();
-        names.sort_unstable();
+        let names: Vec<TopicPartition> = opened.iter().map(|(missing, _)| missing.tp.clone()).collect();
         self.sync_new_partitions(&mut opened, &mut dirs);
         opened.into_iter().for_each(|(missing, log)| self.bring_online(missing, log));
         // Remove the partitions from `found_dirs` only after they are online. A checkpoint written while they were
         // being opened must still list them.
-        self.found_dirs.lock().retain(|tp, _| names.binary_search(tp).is_err());
+        let mut found_dirs = self.found_dirs.lock();
+        for tp in &names {
+            found_dirs.remove(tp);
+        }
     }
 
     /// Makes the new partitions durable with two syncs per log directory: first the topic IDs, then all directory
@@ -245,7 +247,7 @@ impl PartitionRegistry {
             partition.block_until_remote_known();
         }
         self.by_id.write().insert((id, index), Arc::clone(&partition));
-        if !is_new {
+        if !is_new && partition.log_end() > Offset::ZERO {
             // Request a sync, because records that were written before a crash may not be on disk yet.
             handle.committer.enqueue(Arc::clone(&partition) as Arc<dyn GroupCommitMember>);
         }
