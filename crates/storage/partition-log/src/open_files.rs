@@ -19,6 +19,11 @@ use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
+/// The slots of closed files are freed at most this many times while as many files are opened as the limit allows. This
+/// bounds the average cost of an open to this many checks. A file is evicted only if all but one in this many slots held
+/// open files when slots were last freed.
+const PURGES_PER_TURNOVER: usize = 16;
+
 /// Locks a mutex. Poisoning is ignored, because the guarded state is always consistent.
 fn lock_unpoisoned<T>(lock: &Mutex<T>) -> MutexGuard<'_, T> {
     lock.lock().unwrap_or_else(PoisonError::into_inner)
@@ -28,9 +33,19 @@ fn lock_unpoisoned<T>(lock: &Mutex<T>) -> MutexGuard<'_, T> {
 struct ClockEvictionRing {
     files: Vec<Weak<OpenFile>>,
     clock_hand: usize,
+    /// The number of files opened since the last call to [`ClockEvictionRing::purge_closed_files`].
+    opens_since_purge: usize,
 }
 
 impl ClockEvictionRing {
+    /// Frees the slots of the files that their logs have closed. Otherwise, files that are open only briefly, as when
+    /// logs are loaded or scanned, would fill the ring and evict the files of active logs.
+    fn purge_closed_files(&mut self) {
+        self.files.rotate_left(self.clock_hand);
+        self.files.retain(|file| file.upgrade().is_some_and(|file| !file.is_closed()));
+        (self.clock_hand, self.opens_since_purge) = (0, 0);
+    }
+
     /// Returns whether the file that the CLOCK algorithm is currently examining is already closed or has not been used
     /// recently. Clears the file's "accessed" flag.
     fn is_evictable(&self) -> bool {
@@ -60,6 +75,10 @@ impl FileLimitedDisk {
     fn track_file(&self, file: &Arc<OpenFile>) {
         let file = Arc::downgrade(file);
         let mut clock = lock_unpoisoned(&self.clock);
+        clock.opens_since_purge += 1;
+        if clock.files.len() >= self.files_max && clock.opens_since_purge > self.files_max / PURGES_PER_TURNOVER {
+            clock.purge_closed_files();
+        }
         if clock.files.len() < self.files_max {
             clock.files.push(file);
             return;

@@ -194,7 +194,8 @@ impl Segment {
     pub(crate) fn release_resources(&mut self) {
         self.offsets.drop_cached_page();
         self.time_index.drop_cached_page();
-        if self.first_dirty_position.is_none() {
+        // A log that takes no part in group commits keeps its dirty position. Only a flush syncs its data.
+        if self.first_dirty_position.is_none() || !self.is_unflushed {
             self.file.iter().for_each(|file| file.close());
             // If readers still have the file open, keep the handle, so that the file can be force-closed if the segment
             // is deleted before they finish.

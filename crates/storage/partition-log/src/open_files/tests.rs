@@ -121,6 +121,19 @@ fn segments_closed_because_of_the_limit_are_counted() {
 }
 
 #[test]
+fn briefly_opened_segments_do_not_evict_those_of_other_logs() {
+    let mut many = ManyLogsFixture::new(FILES_MAX);
+    let (active, others) = many.logs.split_at_mut(FILES_MAX - 1);
+    active.iter_mut().for_each(append_record);
+    for log in others {
+        append_record(log);
+        log.prepare_sync().unwrap();
+        log.release_files();
+    }
+    assert_eq!((many.open_file_count(), many.disk.take_segment_evictions()), (FILES_MAX - 1, 0));
+}
+
+#[test]
 fn many_logs_are_written_and_read_with_few_files_open() {
     let mut many = ManyLogsFixture::new(FILES_MAX);
     for end in 1..=3 {
@@ -193,6 +206,18 @@ fn idle_log_holds_no_open_file() {
     assert_eq!(many.open_file_count(), 0);
     many.append_to_each();
     assert!(many.open_file_count() <= FILES_MAX, "released files should not count toward the limit");
+}
+
+/// With `log.durability=pagecache`, a log is flushed periodically but takes no part in group commits.
+#[test]
+fn idle_log_that_is_only_flushed_holds_no_open_file() {
+    let mut many = ManyLogsFixture::new(FILES_MAX);
+    append_record(&mut many.logs[0]);
+    many.logs[0].release_files();
+    assert_eq!(many.open_file_count(), 1, "a file with unsynced data should stay open");
+    many.logs[0].flush().unwrap();
+    many.logs[0].release_files();
+    assert_eq!(many.open_file_count(), 0);
 }
 
 /// Creates a log with five open segments.
