@@ -295,7 +295,7 @@ fn measure_create_stop_restart(dir: &str) -> [f64; 2] {
     let after_create = average_per_partition(counting_allocator::live_bytes() - before.0);
     check("bytes per new partition", after_create, 1_300.0);
     check("syncs for all new partitions", (calls.syncs.load(Ordering::Relaxed) - before.1) as f64, 6.0);
-    check("disk calls per new partition", average_per_partition((calls.total() - before.2) as i64), 8.1);
+    check("disk calls per new partition", average_per_partition((calls.total() - before.2) as i64), 6.1);
     assert!(calls.files.load(Ordering::Relaxed) <= before.3 + 1, "new partitions should not keep files open");
     drop(connection);
     let before = calls.total();
@@ -308,7 +308,7 @@ fn measure_create_stop_restart(dir: &str) -> [f64; 2] {
     let found = average_per_partition(counting_allocator::live_bytes() - empty);
     // The limit includes 24 bytes per partition for the tiered storage log start offset and upload progress.
     check("bytes per partition after startup, including the node's own memory", found, 1_324.0);
-    check("disk calls per partition at startup", average_per_partition((calls.total() - before.0) as i64), 7.2);
+    check("disk calls per partition at startup", average_per_partition((calls.total() - before.0) as i64), 5.2);
     assert_eq!(
         calls.segment_bytes.load(Ordering::Relaxed),
         before.1,
@@ -316,6 +316,14 @@ fn measure_create_stop_restart(dir: &str) -> [f64; 2] {
     );
     drop(connection);
     node.stop().expect("the node should stop cleanly");
+
+    std::fs::remove_file(wide.dir.join(".kafka_cleanshutdown")).expect("the clean shutdown marker should exist");
+    let before = calls.total();
+    let (node, connection) = wide.start();
+    drop(connection);
+    node.stop().expect("the node should stop cleanly");
+    let per_partition = average_per_partition((calls.total() - before) as i64);
+    check("disk calls per partition for a startup after a crash and the next shutdown", per_partition, 5.4);
     [after_create, found]
 }
 

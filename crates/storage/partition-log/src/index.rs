@@ -209,6 +209,9 @@ impl<E: IndexEntry> SparseIndex<E> {
         len: u64,
         predicate: impl Fn(E) -> bool,
     ) -> Result<Self, DiskError> {
+        if len == 0 {
+            return Ok(Self::empty());
+        }
         let file = disk.open(path, OpenMode::Read).map_err(DiskError::context("open", path))?;
         let (mut low, mut high) = (0, usize::try_from(len).unwrap_or(usize::MAX) / E::SIZE);
         let mut index = Self::empty();

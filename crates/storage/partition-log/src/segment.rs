@@ -2,6 +2,9 @@
 //!
 //! The file is opened on first use. It can be released while idle, so that an idle partition holds no descriptor, or be
 //! closed externally when too many files are open.
+//!
+//! The first segment of a new log gets its index files only when it is first flushed, rolled or truncated. An empty
+//! segment without index files has therefore never been truncated, and startup relies on that to skip its recovery.
 
 use crate::disk::{Disk, DiskFile, OpenFile, OpenMode, SegmentReader};
 use crate::error::{DiskError, ReadError};
@@ -84,6 +87,8 @@ pub(crate) struct Segment {
     pub(crate) is_unflushed: bool,
     /// Whether a `.txnindex` file may exist. Most logs have no transactions, so their fetches skip the lookup.
     pub(crate) has_aborted: bool,
+    /// Whether the `.index` and `.timeindex` files have been created.
+    has_index_files: bool,
 }
 
 /// Returns whether `offset` can be stored as a 32-bit offset relative to the segment base offset `base`.
@@ -92,7 +97,7 @@ pub(crate) fn fits_relative_offset(base: Offset, offset: Offset) -> bool {
 }
 
 impl Segment {
-    /// Creates an empty segment. All its files are created immediately, so that Kafka can find them.
+    /// Creates an empty segment with its index files, and keeps its `.log` file open.
     pub(crate) fn create(disk: &dyn Disk, dir: &PartitionDirPath, base: Offset) -> Result<Segment, DiskError> {
         let log = dir.segment_file_path(base, "log");
         let file = disk.open_segment(&log, OpenMode::Truncate).map_err(DiskError::context("create", &log))?;
@@ -105,6 +110,29 @@ impl Segment {
             max_timestamp: Some((Timestamp::NONE, base)),
             ..Segment::from_dir_listing(base, 0)
         })
+    }
+
+    /// Returns the first segment of a log that has never been written. Its empty `.log` file must exist, and its index
+    /// files must not.
+    pub(crate) fn never_written(base: Offset) -> Segment {
+        Segment {
+            max_timestamp: Some((Timestamp::NONE, base)),
+            has_index_files: false,
+            ..Segment::from_dir_listing(base, 0)
+        }
+    }
+
+    /// Creates the index files, unless they exist. Keeps any entries that have been written already.
+    fn create_missing_index_files(&mut self, disk: &dyn Disk, dir: &PartitionDirPath) -> Result<(), DiskError> {
+        if self.has_index_files {
+            return Ok(());
+        }
+        for suffix in ["index", "timeindex"] {
+            let index = dir.segment_file_path(self.base, suffix);
+            disk.open(&index, OpenMode::Write).map_err(DiskError::context("create", &index))?;
+        }
+        self.has_index_files = true;
+        Ok(())
     }
 
     /// Creates a segment from a directory listing, with empty indexes.
@@ -124,6 +152,7 @@ impl Segment {
             first_dirty_position: None,
             is_unflushed: false,
             has_aborted: false,
+            has_index_files: true,
         }
     }
 
@@ -338,6 +367,7 @@ impl Segment {
         last: bool,
     ) -> Result<(), DiskError> {
         self.write_buffered(disk, dir)?;
+        self.create_missing_index_files(disk, dir)?;
         if last {
             self.append_time_entry(disk, dir)?;
         }
@@ -661,6 +691,9 @@ impl Segment {
     pub(crate) fn truncate(&mut self, disk: &dyn Disk, dir: &PartitionDirPath, size: u64) -> Result<(), DiskError> {
         let log = dir.segment_file_path(self.base, "log");
         let file = self.write_buffered_and_get_file(disk, dir)?;
+        // If the sync after this truncation fails, the file may only look empty. The index files make the next startup
+        // check its length on the device.
+        self.create_missing_index_files(disk, dir)?;
         file.set_len(size).map_err(DiskError::context("cut", &log))?;
         self.first_dirty_position = self.first_dirty_position.filter(|from| *from < size);
         self.is_unflushed = true;

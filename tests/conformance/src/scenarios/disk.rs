@@ -140,7 +140,12 @@ pub(super) fn dump_topic_files(context: &ScenarioContext<'_>, data: &Path) -> Re
         [(".index", "--verify-index-only"), (".timeindex", "--verify-index-only"), (".index", "--index-sanity-check")]
     {
         let indexes = find_partition_files(data, "rich-", suffix)?;
-        ensure(indexes.len() == logs.len(), || {
+        // A partition that has never had a record has an empty segment without indexes.
+        for log in logs.iter().filter(|log| !indexes.contains(&log.with_extension(&suffix[1..]))) {
+            let bytes = std::fs::metadata(log).context(log.display())?.len();
+            ensure(bytes == 0, || format!("{} has no {suffix} file", log.display()))?;
+        }
+        ensure(indexes.len() <= logs.len(), || {
             format!("{} {suffix} files for {} segments", indexes.len(), logs.len())
         })?;
         let dumped = context

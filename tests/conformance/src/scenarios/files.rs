@@ -27,6 +27,7 @@ const PENDING_GROUPS_REASON: &str =
     "share groups and streams groups are not supported yet, so a new cluster does not enable them";
 const EPOCH_FILE_DIFFERENCE_REASON: &str =
     "Kafka records an epoch when it becomes leader; Thalweg records it with the epoch's first batch";
+const EMPTY_INDEX_REASON: &str = "Thalweg creates no index files for a partition that has never had a record";
 
 /// The intentional differences between Thalweg's and Kafka's files. Each entry has a file name suffix, a line prefix
 /// (empty to match the whole file), and the reason. Matching lines are ignored in both brokers' files.
@@ -43,6 +44,10 @@ const KNOWN_DIFFERENCES: &[(&str, &str, &str)] = &[
     ("the metadata's snapshot", STREAMS_LEVEL, PENDING_GROUPS_REASON),
     ("cut-1/leader-epoch-checkpoint", "", EPOCH_FILE_DIFFERENCE_REASON),
     ("cut-2/leader-epoch-checkpoint", "", EPOCH_FILE_DIFFERENCE_REASON),
+    ("cut-1/00000000000000000000.index", "", EMPTY_INDEX_REASON),
+    ("cut-1/00000000000000000000.timeindex", "", EMPTY_INDEX_REASON),
+    ("cut-2/00000000000000000000.index", "", EMPTY_INDEX_REASON),
+    ("cut-2/00000000000000000000.timeindex", "", EMPTY_INDEX_REASON),
 ];
 
 /// The commands to run against each broker. The topics use small segments and a short index interval, so that there are

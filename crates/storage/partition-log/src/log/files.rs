@@ -32,6 +32,21 @@ impl SegmentFileListing {
         };
         self.logs.iter().map(segment).collect()
     }
+
+    /// Returns whether the files are those that [`super::Log::create`] leaves for a log that starts at offset 0.
+    pub(super) fn is_never_written(&self) -> bool {
+        self.logs.len() == 1
+            && self.logs.get(&Offset::ZERO) == Some(&0)
+            && self.other_file_sizes.is_empty()
+            && !self.has_epochs
+            && !self.has_removal_offset
+    }
+
+    /// Returns whether the offset index and the time index of the segment at `base` both exist and are empty.
+    pub(super) fn has_empty_indexes(&self, base: Offset) -> bool {
+        let is_empty = |suffix: &str| self.other_file_sizes.get(&(base, suffix.to_owned())) == Some(&0);
+        is_empty("index") && is_empty("timeindex")
+    }
 }
 
 pub(super) fn list_segment_files(disk: &dyn Disk, dir: &Path) -> Result<SegmentFileListing, LogError> {

@@ -2,12 +2,13 @@
 //!
 //! After a clean shutdown, a log is opened from its file names, file sizes and last index entries, and only the last
 //! index interval is scanned. After a crash, everything above the recovery point is scanned; see `recover`.
+//! A log that has never been written needs neither: its directory listing is enough, and no file is opened.
 
 use super::files::{SegmentFileListing, list_segment_files};
 use super::recover::{RecoveryListener, RecoveryStats, RecoveryTracker};
 use super::tombstone_removal::load_removal_offset;
 use super::{Log, LogOptions, corruption_error};
-use crate::disk::Disk;
+use crate::disk::{Disk, OpenMode};
 use crate::epochs::LeaderEpochs;
 use crate::error::{DiskError, LogError, ReadError};
 use crate::index::{OffsetEntry, SparseIndex};
@@ -18,7 +19,8 @@ use std::sync::Arc;
 use types::{LeaderEpoch, Offset};
 
 impl Log {
-    /// Creates the empty log of a new partition, starting at `options.log_start`.
+    /// Creates the empty log of a new partition, starting at `options.log_start`. The directory must be missing, or
+    /// contain no segments or indexes. Creates only the segment's `.log` file, and leaves it closed.
     ///
     /// # Errors
     ///
@@ -26,11 +28,19 @@ impl Log {
     pub fn create(disk: Arc<dyn Disk>, options: LogOptions) -> Result<Log, LogError> {
         let dir = options.partition_dir.path();
         disk.create_dir(&dir).map_err(DiskError::context("create", &dir))?;
-        let segment = Segment::create(disk.as_ref(), &options.partition_dir, options.log_start)?;
-        Ok(Log {
+        let file = options.partition_dir.segment_file_path(options.log_start, "log");
+        disk.open(&file, OpenMode::Truncate).map_err(DiskError::context("create", &file))?;
+        // A new log has no file contents for a flush to write. Only its directory entries need syncing, and the log's
+        // first group commit (shared disk sync) does that.
+        Ok(Log { dir_entries_dirty: true, dir_is_new: true, ..Log::never_written(disk, options) })
+    }
+
+    /// Returns a log whose only segment file is an empty `.log` file at `options.log_start`.
+    fn never_written(disk: Arc<dyn Disk>, options: LogOptions) -> Log {
+        Log {
             disk,
             config: options.config,
-            segments: vec![segment],
+            segments: vec![Segment::never_written(options.log_start)],
             log_start: options.log_start,
             tiered_start: None,
             remote_end_offset: Offset::ZERO,
@@ -41,22 +51,20 @@ impl Log {
             tombstone_removal_offset: Offset::ZERO,
             producers: ProducerStates::default(),
             epochs: LeaderEpochs::default(),
-            dir_entries_dirty: true,
+            dir_entries_dirty: false,
             flushed_snapshot_offset: None,
             truncation_count: 0,
             wal: None,
-            dir_is_new: true,
+            dir_is_new: false,
             epochs_dirty: false,
             epoch_pending: false,
-            // A new log has no file contents for a flush to write. Only its directory entries need syncing, and the
-            // log's first group commit (shared disk sync) does that.
             has_unflushed_writes: false,
             needs_write_on_close: false,
             unsynced_files: Vec::new(),
             max_timestamp_scan: None,
             offline: None,
             partition_dir: options.partition_dir,
-        })
+        }
     }
 
     /// Opens the log in a partition directory, recovering it if it was not closed cleanly.
@@ -79,13 +87,27 @@ impl Log {
         watch: &dyn RecoveryListener,
     ) -> Result<(Log, RecoveryStats), LogError> {
         let files = list_segment_files(disk.as_ref(), &options.partition_dir.path())?;
-        let (epochs, are_epochs_lost) = load_epochs(disk.as_ref(), &options, &files)?;
+        let checkpointed = [options.recovery_point, options.log_start, options.first_dirty_offset];
+        if files.is_never_written() && checkpointed == [Offset::ZERO; 3] {
+            return Ok((Log::never_written(disk, options), RecoveryStats::default()));
+        }
+        Log::load(disk, options, &files, watch)
+    }
+
+    /// Opens the log whose directory contains `files`.
+    fn load(
+        disk: Arc<dyn Disk>,
+        options: LogOptions,
+        files: &SegmentFileListing,
+        watch: &dyn RecoveryListener,
+    ) -> Result<(Log, RecoveryStats), LogError> {
+        let (epochs, are_epochs_lost) = load_epochs(disk.as_ref(), &options, files)?;
         let Some(first) = files.logs.keys().next().copied() else {
             let has_epochs = epochs != LeaderEpochs::default() || are_epochs_lost;
-            return Ok((Log::open_empty(disk, options, &files, has_epochs)?, RecoveryStats::default()));
+            return Ok((Log::open_empty(disk, options, files, has_epochs)?, RecoveryStats::default()));
         };
         let mut log = Log {
-            tombstone_removal_offset: load_removal_offset(disk.as_ref(), &options.partition_dir.path(), &files)?,
+            tombstone_removal_offset: load_removal_offset(disk.as_ref(), &options.partition_dir.path(), files)?,
             disk,
             segments: files.segments(),
             log_start: options.log_start.max(first),
@@ -114,8 +136,8 @@ impl Log {
         };
         let known_epochs = log.epochs.clone();
         let mut tally = RecoveryTracker::new(watch);
-        log.load_segments(&files, options.had_clean_shutdown, &mut tally)?;
-        let untrusted_from = if options.had_clean_shutdown { None } else { Some(log.recover(&files, &mut tally)?) };
+        log.load_segments(files, options.had_clean_shutdown, &mut tally)?;
+        let untrusted_from = if options.had_clean_shutdown { None } else { Some(log.recover(files, &mut tally)?) };
         log.find_end_or_rebuild_indexes(&mut tally)?;
         if options.had_clean_shutdown {
             log.check_end_after_clean_shutdown(options.recovery_point, &mut tally)?;
@@ -135,9 +157,21 @@ impl Log {
             log.rebuild_epochs()?;
             tally.recovery.has_rebuilt_epochs = true;
         }
-        log.load_producers(&files, untrusted_from)?;
+        let replayed_from = log.load_producers(files, untrusted_from)?;
+        if untrusted_from.is_some() && replayed_from == log.log_end && options.recovery_point == log.log_end {
+            log.skip_flush_if_unchanged();
+        }
         log.segments.shrink_to_fit();
         Ok((log, tally.recovery))
+    }
+
+    /// Puts a recovered log in the state that its last flush left, unless recovery has changed its files or leader
+    /// epochs. The log must end at its recovery point, and its producer state must have needed no replay.
+    fn skip_flush_if_unchanged(&mut self) {
+        if self.unsynced_files.is_empty() && !self.epochs_dirty {
+            (self.has_unflushed_writes, self.needs_write_on_close) = (false, true);
+            self.flushed_snapshot_offset = Some(self.log_end);
+        }
     }
 
     /// Checks the log end offset against `closed_at`, the recovery point that the clean shutdown checkpointed.
@@ -175,10 +209,11 @@ impl Log {
             );
             return Err(corruption_error(options.partition_dir.segment_file_path(options.log_start, "log"), 0, reason));
         }
-        // Remove the producer snapshots and leader epochs left by the log that used to be in this directory, so that
-        // the next startup does not load them.
-        for (offset, _) in files.other_file_sizes.keys().filter(|(_, suffix)| suffix == "snapshot") {
-            let file = options.partition_dir.segment_file_path(*offset, "snapshot");
+        // Remove the indexes, producer snapshots and leader epochs left by the log that used to be in this directory,
+        // so that the next startup does not load them.
+        let is_stale = |suffix: &str| matches!(suffix, "index" | "timeindex" | "snapshot");
+        for (offset, suffix) in files.other_file_sizes.keys().filter(|(_, suffix)| is_stale(suffix)) {
+            let file = options.partition_dir.segment_file_path(*offset, suffix);
             disk.remove_file(&file).map_err(DiskError::context("remove", &file))?;
         }
         Ok(Log { epochs_dirty: has_epochs, has_unflushed_writes: has_epochs, ..Log::create(disk, options)? })

@@ -9,7 +9,8 @@ use std::sync::Arc;
 use types::{Offset, Timestamp};
 
 impl Log {
-    /// Loads the latest valid producer snapshot and replays the batches after it.
+    /// Loads the latest valid producer snapshot and replays the batches after it. Returns the offset at which the
+    /// replay started.
     ///
     /// `untrusted_from` is set only after a crash. Producer snapshots above that offset are rebuilt, and so are aborted
     /// transaction index entries at or above it. Such snapshots and entries may not have reached the disk, or may refer
@@ -18,7 +19,7 @@ impl Log {
         &mut self,
         files: &SegmentFileListing,
         untrusted_from: Option<Offset>,
-    ) -> Result<(), LogError> {
+    ) -> Result<Offset, LogError> {
         let mut from = self.segments[0].base;
         let mut is_found = false;
         for (offset, suffix) in files.other_file_sizes.keys().rev() {
@@ -54,14 +55,10 @@ impl Log {
         if let Some(untrusted) = untrusted_from {
             self.discard_aborted_txns_from(untrusted)?;
         }
-        if self.config.disabled_checks.skip_producer_replay.is_active() {
-            return Ok(());
+        if from < self.log_end && !self.config.disabled_checks.skip_producer_replay.is_active() {
+            self.replay_producer_state(from, untrusted_from.unwrap_or(self.log_end))?;
         }
-        if from < self.log_end {
-            self.replay_producer_state(from, untrusted_from.unwrap_or(self.log_end))
-        } else {
-            Ok(())
-        }
+        Ok(from)
     }
 
     /// Discards the aborted transaction index entries at or after offset `untrusted`. The index files of later segments

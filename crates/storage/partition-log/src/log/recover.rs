@@ -109,11 +109,11 @@ impl Log {
         self.epochs.truncate_from_end(start_offset);
         let mut at = from;
         while at < self.segments.len() {
-            let scan = match walk.take() {
-                Some(scan) => scan,
-                None => self.start_scan(at),
+            let (scan, resets_indexes) = match walk.take() {
+                Some(scan) => (scan, false),
+                None => (self.start_scan(at), !files.has_empty_indexes(self.segments[at].base)),
             };
-            let Some(end) = self.scan_segment(at, scan, false, tally)? else { break };
+            let Some(end) = self.scan_segment(at, scan, resets_indexes, false, tally)? else { break };
             at += 1;
             self.check_no_synced_data_lost(at, end)?;
             // After a crash, a segment may exist although the end of the previous segment was lost. If there is an
@@ -193,7 +193,10 @@ impl Log {
         };
         segment.offsets.truncate_file(disk, &index, offsets_len)?;
         segment.time_index.truncate_file(disk, &time_index, times_len)?;
-        segment.release_resources();
+        if (segment.offsets.size_bytes(), segment.time_index.size_bytes()) != (offsets_len, times_len) {
+            self.schedule_index_sync(base);
+        }
+        segment.offsets.drop_cached_page();
         segment.resume_indexing_after(&header, newest);
         let position = u64::try_from(entry.position).unwrap_or(0) + header.size as u64;
         Ok(Some(SegmentScanState { segment, position, next_offset: header.next_offset() }))
@@ -239,10 +242,11 @@ impl Log {
     /// Rebuilds the indexes of an already flushed segment, when its index files are missing or cannot be trusted.
     pub(super) fn rebuild_indexes(&mut self, at: usize, tally: &mut RecoveryTracker<'_>) -> Result<(), LogError> {
         let scan = self.start_scan(at);
-        self.scan_segment(at, scan, true, tally).map(drop)
+        self.scan_segment(at, scan, true, true, tally).map(drop)
     }
 
-    /// Scans a segment, writes its missing index entries and returns its end offset.
+    /// Scans a segment, writes its missing index entries and returns its end offset. If `resets_indexes` is true, first
+    /// creates or empties the index files.
     ///
     /// If the scan finds corruption at or above the recovery point, truncates the log there and returns `None`. Returns
     /// an error if the corruption is below the recovery point or if `flushed` is true.
@@ -250,6 +254,7 @@ impl Log {
         &mut self,
         at: usize,
         scan: SegmentScanState,
+        resets_indexes: bool,
         flushed: bool,
         tally: &mut RecoveryTracker<'_>,
     ) -> Result<Option<Offset>, LogError> {
@@ -267,11 +272,10 @@ impl Log {
         segment.size = segment.size.max(file.len().map_err(DiskError::context("measure", &log_path))?);
         let (size, skips_rebuild) = (segment.size, self.config.disabled_checks.skip_index_rebuild.is_active());
         let as_found = skips_rebuild.then(|| self.load_unverified_indexes(base)).transpose()?;
-        for suffix in ["index", "timeindex"].into_iter().filter(|_| position == 0) {
-            let file = self.partition_dir.segment_file_path(base, suffix);
-            disk.open(&file, OpenMode::Truncate).map_err(DiskError::context("create", &file))?;
+        if resets_indexes {
+            self.reset_index_files(base)?;
         }
-        let mut window = ScanBuffer::default();
+        let (mut window, index_bytes_before) = (ScanBuffer::default(), segment.offsets.size_bytes());
         while position < size {
             let header = match window.read_batch(file.as_ref(), &log_path, position, size) {
                 Ok(header) => header,
@@ -305,15 +309,29 @@ impl Log {
             tally.recovery.scanned_bytes += header.size as u64;
             tally.listener.on_bytes_scanned(header.size as u64);
         }
-        segment.flush_indexes(disk, &self.partition_dir, at + 1 < self.segments.len())?;
+        let is_closed = at + 1 < self.segments.len();
+        segment.flush_indexes(disk, &self.partition_dir, is_closed)?;
+        // The active segment's time index grows only together with its offset index.
+        if is_closed || segment.offsets.size_bytes() != index_bytes_before {
+            self.schedule_index_sync(base);
+        }
         assert_eq!(position, size, "{}", log_path.display());
         if let Some((Some(offsets), Some(times))) = as_found {
             (segment.offsets, segment.time_index) = (offsets, times);
         }
         self.segments[at] = segment;
-        self.schedule_index_sync(base);
         tally.on_segment_scanned();
         Ok(Some(next_offset))
+    }
+
+    /// Creates or empties the offset index and the time index of the segment at `base`.
+    fn reset_index_files(&mut self, base: Offset) -> Result<(), DiskError> {
+        for suffix in ["index", "timeindex"] {
+            let file = self.partition_dir.segment_file_path(base, suffix);
+            self.disk.open(&file, OpenMode::Truncate).map_err(DiskError::context("create", &file))?;
+        }
+        self.schedule_index_sync(base);
+        Ok(())
     }
 
     fn is_valid_next_batch(&self, at: usize, segment: &Segment, expected: Offset, header: &BatchHeader) -> bool {

@@ -9,6 +9,7 @@ use types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Timestamp};
 
 mod buffered;
 mod corruption;
+mod disk_calls;
 mod faults;
 mod follower_append;
 mod model;

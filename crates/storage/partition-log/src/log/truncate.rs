@@ -210,7 +210,7 @@ impl Log {
         self.truncate_txn_index(at, self.log_end)?;
         self.producers = ProducerStates::default();
         let files = list_segment_files(self.disk.as_ref(), &self.partition_dir.path())?;
-        self.load_producers(&files, None)
+        self.load_producers(&files, None).map(drop)
     }
 
     /// Lowers the log end offset of an empty log to `first`. The log start offset does not change, so it ends up above
