@@ -19,10 +19,9 @@ use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
-/// The slots of closed files are freed at most this many times while as many files are opened as the limit allows. This
-/// bounds the average cost of an open to this many checks. A file is evicted only if all but one in this many slots held
-/// open files when slots were last freed.
-const PURGES_PER_TURNOVER: usize = 16;
+/// The maximum number of slots that are checked for closed files per opened file, on average. With 16, a file is
+/// evicted only if at least 15/16 of the slots held open files at the last check.
+const PURGE_CHECKS_PER_OPEN: usize = 16;
 
 /// Locks a mutex. Poisoning is ignored, because the guarded state is always consistent.
 fn lock_unpoisoned<T>(lock: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -76,7 +75,7 @@ impl FileLimitedDisk {
         let file = Arc::downgrade(file);
         let mut clock = lock_unpoisoned(&self.clock);
         clock.opens_since_purge += 1;
-        if clock.files.len() >= self.files_max && clock.opens_since_purge > self.files_max / PURGES_PER_TURNOVER {
+        if clock.files.len() >= self.files_max && clock.opens_since_purge > self.files_max / PURGE_CHECKS_PER_OPEN {
             clock.purge_closed_files();
         }
         if clock.files.len() < self.files_max {

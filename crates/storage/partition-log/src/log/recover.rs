@@ -9,11 +9,12 @@
 use super::files::SegmentFileListing;
 use super::{Log, corruption_error};
 use crate::batch_scan::{InvalidBatchReason, ScanBuffer};
-use crate::disk::OpenMode;
+use crate::disk::{DiskFile, OpenMode};
 use crate::error::{DiskError, LogError, ReadError};
 use crate::index::{OffsetEntry, SparseIndex, TimeEntry};
 use crate::segment::Segment;
 use record::BatchHeader;
+use std::path::Path;
 use std::sync::Arc;
 use types::{Offset, Timestamp};
 
@@ -264,12 +265,7 @@ impl Log {
         let disk = disk.as_ref();
         let (base, log_path) = (segment.base, self.partition_dir.segment_file_path(segment.base, "log"));
         let file = segment.write_buffered_and_get_file(disk, &self.partition_dir)?;
-        // Drop the file from the page cache so that recovery reads what is really on disk. After a failed sync, the
-        // cache can hold data that never reached the device.
-        file.drop_cache().map_err(DiskError::context("drop the page cache of", &log_path))?;
-        // Measure the file again. If the sync after a truncation failed, dropping the cache may have restored the old,
-        // longer length.
-        segment.size = segment.size.max(file.len().map_err(DiskError::context("measure", &log_path))?);
+        segment.size = segment.size.max(drop_cache_and_measure(file.as_ref(), &log_path)?);
         let (size, skips_rebuild) = (segment.size, self.config.disabled_checks.skip_index_rebuild.is_active());
         let as_found = skips_rebuild.then(|| self.load_unverified_indexes(base)).transpose()?;
         if resets_indexes {
@@ -403,4 +399,13 @@ impl Log {
         self.schedule_index_sync(base);
         Ok(None)
     }
+}
+
+/// Drops a file from the page cache, so that recovery reads what is really on disk, and returns its length in bytes.
+///
+/// After a failed sync, the cache can hold data that never reached the device. If the sync after a truncation failed,
+/// dropping the cache may restore the old, longer length.
+fn drop_cache_and_measure(file: &dyn DiskFile, path: &Path) -> Result<u64, DiskError> {
+    file.drop_cache().map_err(DiskError::context("drop the page cache of", path))?;
+    file.len().map_err(DiskError::context("measure", path))
 }

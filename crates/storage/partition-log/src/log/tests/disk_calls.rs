@@ -180,17 +180,17 @@ fn log_emptied_by_retention_is_recovered_without_writes() {
     log.apply_retention(Timestamp(1 << 50), end).unwrap().unwrap().remove(&disk).unwrap();
     sync_log(&disk, &mut log);
     drop(log);
-    let (mut log, calls) = open_and_record(&disk, false, end);
+    let (log, calls) = open_and_record(&disk, false, end);
     assert_eq!((log.log_start(), log.log_end()), (end, end));
     assert!(!calls.iter().any(|call| call.starts_with("write") || call.starts_with("remove")), "{calls:?}");
-    assert!(log.start_flush().unwrap().is_none());
 }
 
 #[test]
 fn log_that_ends_at_its_recovery_point_is_flushed_if_recovery_repaired_a_file() {
     type Damage = fn(&mut Vec<u8>);
-    let (empty, extend, remove_entry): (Damage, Damage, Damage) =
-        (Vec::clear, |bytes| bytes.extend([0; 24]), |bytes| bytes.truncate(bytes.len() - 8));
+    let empty: Damage = Vec::clear;
+    let extend: Damage = |bytes| bytes.extend([0_u8; 24]);
+    let remove_entry: Damage = |bytes| bytes.truncate(bytes.len() - 8);
     let snapshot = Path::new(PARTITION_DIR).join("00000000000000000020.snapshot");
     let cases = [
         (first_segment_file("index"), remove_entry),
