@@ -10,6 +10,9 @@ use std::collections::{BTreeMap, BTreeSet};
 const DISK_LIMIT_PERCENT: i128 = 80;
 /// The disk limit is at least this far above the cluster's mean, so that a nearly full cluster can still be balanced.
 const DISK_MARGIN_PERCENT: i128 = 5;
+/// Goals below [`Reason::DiskSpace`] stop filling a disk this far below the limit. Without that gap, a disk whose usage
+/// varies around the limit would gain and lose replicas in turn.
+const DISK_HEADROOM_PERCENT: i128 = 3;
 /// The bytes on a broker may differ from the mean by this share, or by [`MIN_TOLERANCE_BYTES`] if that is more.
 const TOLERANCE_PERCENT: i128 = 10;
 const MIN_TOLERANCE_BYTES: i128 = 16 << 20;
@@ -41,15 +44,25 @@ pub(crate) struct BrokerState {
     pub(crate) topic_replicas: i128,
     /// The bytes that fit below the disk limit. Negative if the broker is above the limit.
     pub(crate) bytes_to_limit: i128,
+    /// The part of `bytes_to_limit` that [`DISK_HEADROOM_PERCENT`] reserves.
+    headroom_bytes: i128,
     /// The bytes that fit below [`DISK_CEILING_PERCENT`].
     bytes_to_ceiling: i128,
     /// The index of the first broker in the same rack.
     rack: usize,
 }
 
+impl BrokerState {
+    /// Returns whether `bytes` can be added without using the headroom below the disk limit.
+    pub(crate) fn has_spare_space(&self, bytes: i128) -> bool {
+        bytes <= (self.bytes_to_limit - self.headroom_bytes).max(0)
+    }
+}
+
 pub(crate) struct PartitionState {
     pub(crate) replicas: Vec<usize>,
     pub(crate) size_bytes: i128,
+    pub(crate) is_pinned: bool,
     /// The most important goal for which a replica has moved.
     reason: Option<Reason>,
 }
@@ -68,13 +81,13 @@ impl Layout {
         let mut ids: BTreeSet<i32> = cluster.brokers.keys().copied().collect();
         ids.extend(cluster.assignments.iter().flat_map(|assignment| assignment.replicas.iter().copied()));
         let index: BTreeMap<i32, usize> = ids.iter().copied().zip(0..).collect();
-        let limit_percent = disk_limit_percent(cluster);
+        let (limit_percent, fill_percent) = disk_limits_percent(cluster);
         let mut racks: BTreeMap<Option<&str>, usize> = BTreeMap::new();
         let mut brokers = Vec::new();
         for (at, id) in ids.into_iter().enumerate() {
             let known = cluster.brokers.get(&id);
             let bytes_to = |percent: i128| match known.and_then(|broker| broker.disk) {
-                Some(disk) => i128::from(disk.total_bytes) * percent / 100 - i128::from(disk.used_bytes),
+                Some(disk) => disk.bytes_below(percent),
                 None => i128::from(u64::MAX),
             };
             brokers.push(BrokerState {
@@ -84,19 +97,25 @@ impl Layout {
                 replicas: 0,
                 topic_replicas: 0,
                 bytes_to_limit: bytes_to(limit_percent),
+                headroom_bytes: bytes_to(limit_percent) - bytes_to(fill_percent),
                 bytes_to_ceiling: bytes_to(i128::from(DISK_CEILING_PERCENT)),
                 rack: known.map_or(at, |broker| *racks.entry(broker.rack.as_deref()).or_insert(at)),
             });
         }
         let mut partitions = Vec::new();
-        for assignment in &cluster.assignments {
+        for (at, assignment) in cluster.assignments.iter().enumerate() {
             let replicas: Vec<usize> = assignment.replicas.iter().map(|id| index[id]).collect();
             let size_bytes = i128::from(assignment.size_bytes);
             for broker in &replicas {
                 brokers[*broker].bytes += size_bytes;
                 brokers[*broker].replicas += 1;
             }
-            partitions.push(PartitionState { replicas, size_bytes, reason: None });
+            partitions.push(PartitionState {
+                replicas,
+                size_bytes,
+                is_pinned: cluster.pinned.contains(&at),
+                reason: None,
+            });
         }
         let eligible: Vec<usize> = (0..brokers.len()).filter(|at| brokers[*at].is_eligible).collect();
         let movable = brokers.iter().filter(|broker| broker.is_eligible || drained == Some(broker.id));
@@ -128,12 +147,12 @@ impl Layout {
         replicas.filter(|other| **other != except && self.brokers[**other].rack == rack).count() as i128
     }
 
-    /// Returns the effect on the rack goal of moving a replica of partition `at`, or `None` if broker `to` already has
-    /// a replica or has no space for one.
+    /// Returns the effect on the rack goal of moving a replica of partition `at`, or `None` if the partition is pinned,
+    /// or if broker `to` already has a replica or has no space for one.
     pub(crate) fn rack_cost(&self, at: usize, from: usize, to: usize) -> Option<i128> {
         let partition = &self.partitions[at];
         let fits = partition.size_bytes <= self.brokers[to].bytes_to_ceiling.max(0);
-        (fits && !partition.replicas.contains(&to))
+        (fits && !partition.is_pinned && !partition.replicas.contains(&to))
             .then(|| self.replicas_in_rack(at, to, from) - self.replicas_in_rack(at, from, from))
     }
 
@@ -206,11 +225,14 @@ pub(crate) fn group_by_topic(cluster: &ClusterLoad) -> Vec<Vec<usize>> {
     topics
 }
 
-fn disk_limit_percent(cluster: &ClusterLoad) -> i128 {
+/// Returns the usage above which replicas move off a disk, and the usage up to which the lower goals may fill it.
+fn disk_limits_percent(cluster: &ClusterLoad) -> (i128, i128) {
     let (mut used, mut total) = (0_i128, 0_i128);
     for disk in cluster.brokers.values().filter(|broker| broker.is_eligible).filter_map(|broker| broker.disk) {
         used += i128::from(disk.used_bytes);
         total += i128::from(disk.total_bytes);
     }
-    (used * 100 / total.max(1) + DISK_MARGIN_PERCENT).clamp(DISK_LIMIT_PERCENT, i128::from(DISK_CEILING_PERCENT))
+    let limit = (used * 100 / total.max(1) + DISK_MARGIN_PERCENT).max(DISK_LIMIT_PERCENT);
+    let ceiling = i128::from(DISK_CEILING_PERCENT);
+    (limit.min(ceiling), (limit - DISK_HEADROOM_PERCENT).min(ceiling))
 }

@@ -68,7 +68,8 @@ fn find_chain(layout: &Layout, led: &LedPartitions, totals: &[usize], from: usiz
     let mut frontier = vec![from];
     loop {
         let mut next = Vec::new();
-        for at in frontier.iter().filter_map(|broker| led.get(broker)).flatten() {
+        let partitions = frontier.iter().filter_map(|broker| led.get(broker)).flatten();
+        for at in partitions.filter(|at| !layout.partitions[**at].is_pinned) {
             for follower in layout.partitions[*at].replicas[1..].iter().copied() {
                 if follower != from && layout.brokers[follower].is_eligible && !reached.contains_key(&follower) {
                     reached.insert(follower, *at);

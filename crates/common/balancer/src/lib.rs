@@ -9,11 +9,15 @@ mod layout;
 mod leaders;
 mod model;
 mod replicas;
+mod schedule;
 #[cfg(test)]
 mod tests;
 
 use layout::Layout;
-pub use model::{Broker, ClusterLoad, DISK_CEILING_PERCENT, DiskUsage, PlannedReassignment, Reason, ReplicaAssignment};
+pub use model::{
+    Broker, ClusterLoad, DISK_CEILING_PERCENT, DiskUsage, OnlineLogDir, PlannedReassignment, Reason, ReplicaAssignment,
+};
+pub use schedule::Schedule;
 
 /// Plans the reassignments that balance the eligible brokers. The most important reassignments come first.
 #[must_use]
@@ -40,7 +44,7 @@ pub fn plan_drain(cluster: &ClusterLoad, node: i32) -> Result<Vec<PlannedReassig
         layout.select_topic(&topic);
         for at in topic {
             let replicas = &layout.partitions[at].replicas;
-            if !replicas.contains(&from) {
+            if !replicas.contains(&from) || layout.partitions[at].is_pinned {
                 continue;
             }
             let Some(to) = best_target(&layout, at, from) else {
@@ -58,16 +62,35 @@ pub fn plan_drain(cluster: &ClusterLoad, node: i32) -> Result<Vec<PlannedReassig
                 });
             };
             layout.move_replica(at, from, to, Reason::Drain);
-            for other in layout.partitions[at].replicas.clone() {
-                if !cluster.brokers.contains_key(&layout.brokers[other].id)
-                    && let Some(to) = best_target(&layout, at, other)
-                {
-                    layout.move_replica(at, other, to, Reason::Drain);
-                }
-            }
+            replace_missing_brokers(&mut layout, cluster, at, Reason::Drain);
         }
     }
     Ok(layout.into_plan(cluster))
+}
+
+/// Plans the reassignments that replace the replicas on brokers missing from [`ClusterLoad::brokers`]. A replica that no
+/// eligible broker can take stays where it is.
+#[must_use]
+pub fn plan_replacement(cluster: &ClusterLoad) -> Vec<PlannedReassignment> {
+    let mut layout = Layout::new(cluster, None);
+    for topic in layout::group_by_topic(cluster) {
+        layout.select_topic(&topic);
+        for at in topic {
+            replace_missing_brokers(&mut layout, cluster, at, Reason::DeadBroker);
+        }
+    }
+    layout.into_plan(cluster)
+}
+
+/// Moves the replicas of partition `at` off the brokers that `cluster` does not list, where possible.
+fn replace_missing_brokers(layout: &mut Layout, cluster: &ClusterLoad, at: usize, reason: Reason) {
+    for from in layout.partitions[at].replicas.clone() {
+        if !cluster.brokers.contains_key(&layout.brokers[from].id)
+            && let Some(to) = best_target(layout, at, from)
+        {
+            layout.move_replica(at, from, to, reason);
+        }
+    }
 }
 
 /// Returns the best new broker for the replica of partition `at` on broker `from`, or `None` if no broker can take it.

@@ -1,6 +1,6 @@
 //! The planner's input and output.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 /// No completed plan has filled a broker's disks beyond this share, whatever its goal.
@@ -13,6 +13,8 @@ pub struct ClusterLoad {
     pub brokers: BTreeMap<i32, Broker>,
     /// All partitions.
     pub assignments: Vec<ReplicaAssignment>,
+    /// The partitions that a plan must not change, as indexes into `assignments`. They still count toward the goals.
+    pub pinned: BTreeSet<usize>,
 }
 
 /// A broker's rack, availability and disk space.
@@ -26,6 +28,33 @@ pub struct Broker {
     pub disk: Option<DiskUsage>,
 }
 
+impl Broker {
+    /// Describes a broker by its online log directories. The broker is eligible if one of them is not cordoned.
+    #[must_use]
+    pub fn from_log_dirs(rack: Option<String>, dirs: &[OnlineLogDir]) -> Self {
+        let add = |sum: DiskUsage, dir: &OnlineLogDir| {
+            let DiskUsage { total_bytes, used_bytes } = dir.disk?;
+            // The free space of a cordoned directory is not available to new replicas.
+            Some(DiskUsage {
+                total_bytes: sum.total_bytes.saturating_add(if dir.is_cordoned { used_bytes } else { total_bytes }),
+                used_bytes: sum.used_bytes.saturating_add(used_bytes),
+            })
+        };
+        let disk = dirs.iter().try_fold(DiskUsage { total_bytes: 0, used_bytes: 0 }, add);
+        let is_eligible = dirs.iter().any(|dir| !dir.is_cordoned);
+        Self { rack, is_eligible, disk: disk.filter(|disk| disk.total_bytes > 0) }
+    }
+}
+
+/// A log directory that has not failed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct OnlineLogDir {
+    /// The space of the directory's disk, or `None` if it is unknown.
+    pub disk: Option<DiskUsage>,
+    /// Whether the directory takes no new replicas (KIP-1066).
+    pub is_cordoned: bool,
+}
+
 /// The size and usage of a broker's disks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DiskUsage {
@@ -33,6 +62,19 @@ pub struct DiskUsage {
     pub total_bytes: u64,
     /// The used space in bytes, including files that are not replicas.
     pub used_bytes: u64,
+}
+
+impl DiskUsage {
+    /// Describes a disk by its size and its free space, in bytes.
+    #[must_use]
+    pub fn from_free_space(total_bytes: u64, free_bytes: u64) -> Self {
+        Self { total_bytes, used_bytes: total_bytes.saturating_sub(free_bytes) }
+    }
+
+    /// Returns the bytes that can be added until the disk is `percent` full. Negative if it is already fuller.
+    pub(crate) fn bytes_below(self, percent: i128) -> i128 {
+        i128::from(self.total_bytes) * percent / 100 - i128::from(self.used_bytes)
+    }
 }
 
 /// A partition's replicas and size.
@@ -73,6 +115,8 @@ pub enum Reason {
     Requested,
     /// A replica is on the broker that is being drained.
     Drain,
+    /// A replica is on a broker that is unregistered, or has been offline for too long.
+    DeadBroker,
     /// The partition's replicas can be spread more evenly over the racks.
     Racks,
     /// A replica is on a broker whose disks are above the limit: 80% used, or 5 points above the cluster's mean if
@@ -93,6 +137,7 @@ impl fmt::Display for Reason {
         f.write_str(match self {
             Reason::Requested => "requested",
             Reason::Drain => "drain the broker",
+            Reason::DeadBroker => "replace a dead broker",
             Reason::Racks => "spread over racks",
             Reason::DiskSpace => "free disk space",
             Reason::TopicReplicas => "spread the topic",

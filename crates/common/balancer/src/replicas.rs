@@ -75,7 +75,12 @@ fn load(broker: &BrokerState, goal: Reason) -> i128 {
         Reason::TopicReplicas => broker.topic_replicas,
         Reason::Bytes => broker.bytes,
         Reason::ReplicaCount => broker.replicas,
-        Reason::Requested | Reason::Drain | Reason::Racks | Reason::DiskSpace | Reason::Leaders => 0,
+        Reason::Requested
+        | Reason::Drain
+        | Reason::DeadBroker
+        | Reason::Racks
+        | Reason::DiskSpace
+        | Reason::Leaders => 0,
     }
 }
 
@@ -94,6 +99,8 @@ fn best_move(layout: &Layout, at: usize, goal: Reason, threshold: i128) -> Optio
     let replicas = layout.partitions[at].replicas.iter().copied();
     let sources = replicas.filter(|from| layout.brokers[*from].is_eligible && is_source(*from));
     let moves = sources.flat_map(|from| layout.eligible.iter().map(move |to| (from, *to)));
+    let size_bytes = layout.partitions[at].size_bytes;
+    let moves = moves.filter(|(_, to)| goal <= Reason::DiskSpace || layout.brokers[*to].has_spare_space(size_bytes));
     let costs = moves.filter_map(|(from, to)| Some((layout.move_cost(at, from, to)?, from, to)));
     costs.filter(|(cost, _, _)| cost.improves(goal)).min().map(|(_, from, to)| (from, to))
 }
@@ -151,7 +158,7 @@ fn best_swap(layout: &Layout, source: (usize, &Vec<usize>), target: (usize, &Vec
     let swaps = pairs.filter_map(|(large, small)| {
         let bytes = layout.partitions[large].size_bytes - layout.partitions[small].size_bytes;
         let cost = layout.byte_cost(from, to, bytes);
-        (cost < 0 && bytes <= layout.brokers[to].bytes_to_limit).then_some((cost, large, small))
+        (cost < 0 && layout.brokers[to].has_spare_space(bytes)).then_some((cost, large, small))
     });
     swaps.min().map(|(_, large, small)| (large, small))
 }

@@ -1,6 +1,9 @@
 //! Tests of each goal, and of the properties of plans for random clusters.
 
-use crate::{Broker, ClusterLoad, DiskUsage, PlannedReassignment, Reason, ReplicaAssignment, plan_balance, plan_drain};
+use crate::{
+    Broker, ClusterLoad, DiskUsage, PlannedReassignment, Reason, ReplicaAssignment, Schedule, plan_balance, plan_drain,
+    plan_replacement,
+};
 use std::collections::{BTreeMap, BTreeSet};
 use types::SeededRng;
 
@@ -9,7 +12,7 @@ const GIB: u64 = 1 << 30;
 /// Builds one broker for each letter of `racks`, with IDs starting at 1. The letter names the broker's rack.
 fn cluster_with_racks(racks: &str) -> ClusterLoad {
     let broker = |rack: char| Broker { rack: Some(rack.to_string()), is_eligible: true, disk: None };
-    ClusterLoad { brokers: (1..).zip(racks.chars().map(broker)).collect(), assignments: Vec::new() }
+    ClusterLoad { brokers: (1..).zip(racks.chars().map(broker)).collect(), ..ClusterLoad::default() }
 }
 
 fn add_topic(cluster: &mut ClusterLoad, topic: &str, size_bytes: u64, partitions: &[Vec<i32>]) {
@@ -114,6 +117,59 @@ fn cluster_above_the_disk_limit_is_still_balanced() {
     set_disk(&mut cluster, 1, 88);
     set_disk(&mut cluster, 2, 88);
     assert_eq!(summary(&plan_balance(&cluster)), [(vec![2], Reason::TopicReplicas)]);
+}
+
+#[test]
+fn disk_just_below_the_limit_does_not_get_replicas_back() {
+    let mut cluster = cluster_with_racks("aa");
+    add_topic(&mut cluster, "t", GIB, &[vec![1], vec![1]]);
+    set_disk(&mut cluster, 1, 20);
+    set_disk(&mut cluster, 2, 78);
+    assert!(plan_balance(&cluster).is_empty());
+    set_disk(&mut cluster, 2, 76);
+    assert_eq!(summary(&plan_balance(&cluster)), [(vec![2], Reason::TopicReplicas)]);
+}
+
+#[test]
+fn pinned_partitions_count_but_do_not_change() {
+    let mut cluster = cluster_with_racks("aa");
+    add_topic(&mut cluster, "one", 0, &[vec![1], vec![1]]);
+    add_topic(&mut cluster, "two", 0, &[vec![1, 2], vec![1, 2]]);
+    cluster.pinned = BTreeSet::from([0, 2]);
+    let plan = plan_balance(&cluster);
+    assert_eq!(summary(&plan), [(vec![2], Reason::TopicReplicas), (vec![2, 1], Reason::Leaders)]);
+    assert!(plan.iter().all(|one| one.current.partition == 1), "{plan:?}");
+}
+
+#[test]
+fn replacement_moves_the_replicas_of_missing_brokers_where_possible() {
+    let mut cluster = cluster_with_racks("aa");
+    add_topic(&mut cluster, "t", 0, &[vec![1, 2, 9], vec![9, 1], vec![1]]);
+    assert_eq!(summary(&plan_replacement(&cluster)), [(vec![2, 1], Reason::DeadBroker)]);
+}
+
+#[test]
+fn copy_to_a_full_broker_waits_until_space_is_freed() {
+    let mut cluster = cluster_with_racks("aaa");
+    add_topic(&mut cluster, "t", 10 * GIB, &[vec![1], vec![3], vec![2], vec![1, 3]]);
+    set_disk(&mut cluster, 2, 90);
+    let targets = [vec![2], vec![2], vec![3], vec![3, 1]];
+    let plan = cluster.assignments.iter().cloned().zip(targets).map(|(current, target_replicas)| PlannedReassignment {
+        current,
+        target_replicas,
+        reason: Reason::Requested,
+    });
+    let mut schedule = Schedule::new(&cluster, plan.collect());
+    let mut batches: Vec<Vec<i32>> = Vec::new();
+    for _ in 0..4 {
+        let batch = schedule.next_batch(10);
+        for planned in &batch {
+            schedule.complete(planned);
+        }
+        batches.push(batch.iter().map(|planned| planned.current.partition).collect());
+    }
+    assert_eq!(batches, [vec![3], vec![2], vec![0], vec![]]);
+    assert_eq!(schedule.remaining(), 1, "broker 2 should have space for only one of the two copies");
 }
 
 #[test]

@@ -17,14 +17,14 @@ export function cluster(page) {
   };
   const plan = (title, parameters) => async () => {
     try {
-      set({ title, ...(await get("/api/cluster/plan", parameters)) });
+      set({ title, ...parameters, ...(await get("/api/cluster/plan", parameters)) });
     } catch (error) {
       set({ title, moves: [], errorMessage: error.message });
     }
   };
   async function execute(moves) {
     try {
-      await post("/api/cluster/moves", { moves });
+      await post("/api/cluster/moves", { moves, drain: planned.drain });
       set(null);
     } catch (error) {
       set({ ...planned, errorMessage: error.message });
@@ -32,7 +32,7 @@ export function cluster(page) {
   }
   const dialog = ({ title, moves, errorMessage }) => h("dialog.wide-dialog", { "aria-labelledby": "plan", onclose: () => set(null) },
     h("h2", { id: "plan" }, title),
-    h("p", null, moves.length ? `${plural(moves.length, "partition")} will be reassigned; ${plural(moves.reduce((sum, item) => sum + item.new_replicas, 0), "replica")} will be copied.` : errorMessage ? "" : "No reassignments are needed."),
+    h("p", null, moves.length ? `${plural(moves.length, "partition")} will be reassigned; ${plural(moves.reduce((sum, item) => sum + item.new_replicas, 0), "replica")} will be copied, in throttled batches.` : errorMessage ? "" : "No reassignments are needed."),
     moves.length > 0 && simpleTable(["Partition", "Current replicas", "Target replicas", "Reason"], moves.slice(0, 500).map((item) => h("tr", { "data-key": `${item.topic} ${item.partition}` }, h("td", null, `${item.topic}-${item.partition}`), h("td", null, item.from.join(", ")), h("td", null, item.to.join(", ")), h("td", null, item.reason))), "Plan"),
     h("p.bad", { role: "alert" }, errorMessage),
     h("div.buttons", null, moves.length > 0 && h("button.primary", { type: "button", onclick: () => execute(moves) }, "Reassign"), h("button", { type: "button", onclick: () => set(null) }, "Cancel")));
@@ -55,7 +55,7 @@ export function cluster(page) {
   const move = (item) => h("li", null, `${item.topic}-${item.partition}`, item.adding.length > 0 && `: adding a replica on broker ${item.adding.join(", ")}`, item.removing.length > 0 && `; removing the replica on broker ${item.removing.join(", ")}`);
   const view = () => {
     if (!data) return [h("h1", null, "Cluster"), h("p.muted", null, page.errorMessage ? "No data available." : "Loading …")];
-    const { problems, quorum, moves, features, brokers } = data;
+    const { problems, quorum, moves, execution, features, brokers } = data;
     return [
       h("div.head", null, h("h1", null, "Cluster"), h("span.muted", null, data.id),
         !page.session?.read_only && brokers.length > 1 && h("button", { type: "button", onclick: plan("Balance replicas across brokers", {}) }, "Balance")),
@@ -63,6 +63,7 @@ export function cluster(page) {
       h("h2", null, "Brokers"), simpleTable(["Broker", "Address", "Disks"], brokers.map(broker), "Brokers"),
       h("h2", null, "Controllers"), unavailable(quorum) ?? simpleTable(["Node", "Log end offset", "State"], quorum.voters.map(voter(quorum.leader)), "Controllers"),
       h("h2", null, "Partition reassignments"), unavailable(moves) ?? (moves.length ? h("ul.plain", null, moves.map(move)) : h("p.muted", null, "No reassignments in progress.")),
+      execution && h("p", { role: "status" }, `${execution.is_running ? "Your running plan" : "Your last plan"}: ${execution.status}.`),
       h("h2", null, "Feature levels"), unavailable(features) ?? h("p", null, features.map((item) => h("span.tag", null, `${item.name} ${item.level}`))),
       planned && dialog(planned),
     ];

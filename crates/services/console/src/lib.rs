@@ -145,6 +145,8 @@ pub(crate) struct UserContext {
     lag_cache: RefCell<Option<(Instant, Rc<consumer_lag::LagsByGroup>)>>,
     /// The user's producer, created when the user first produces a record.
     producer: OnceCell<Producer>,
+    /// The state of the last balance or drain plan that the user has executed.
+    plan_execution: RefCell<Option<cluster::PlanExecution>>,
 }
 
 impl ConsoleService {
@@ -179,8 +181,14 @@ impl ConsoleService {
         // user.
         desks.retain(|_, ctx| Rc::strong_count(&ctx.user) > 1);
         let admin = Admin::new(client.clone());
-        let ctx =
-            Rc::new(UserContext { user, client, admin, lag_cache: RefCell::default(), producer: OnceCell::new() });
+        let ctx = Rc::new(UserContext {
+            user,
+            client,
+            admin,
+            lag_cache: RefCell::default(),
+            producer: OnceCell::new(),
+            plan_execution: RefCell::default(),
+        });
         desks.insert(name, Rc::clone(&ctx));
         Ok(ctx)
     }

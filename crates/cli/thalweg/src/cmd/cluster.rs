@@ -2,7 +2,6 @@
 
 mod controllers;
 mod describe;
-mod execution;
 mod health;
 mod inspect;
 mod reassignment;
@@ -12,8 +11,8 @@ use cli_common::examples;
 use cli_common::options::{ConnectionArgs, OutputFormat, parse_feature_level};
 use cli_common::output::{self, Failure};
 use client::{Admin, FeatureLevel};
-use execution::ExecutionArgs;
 use metadata::MetadataVersion;
+use reassignment::ExecutionArgs;
 use serde_json::{Value, json};
 
 #[derive(Subcommand)]

@@ -15,6 +15,13 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::fmt;
 
+/// An operation of IncrementalAlterConfigs on a config that is a list.
+#[derive(Clone, Copy)]
+pub(super) enum ListOperation {
+    Append = 2,
+    Subtract = 3,
+}
+
 /// A resource that has configs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ConfigResource {
@@ -198,10 +205,42 @@ impl Admin {
                 _ => self.client.controller_channel().await?,
             };
             if channel.broker_versions(ApiKey::IncrementalAlterConfigs).is_some() {
-                self.incremental_alter_configs(&channel, resource, changes, &context).await
+                let change = |(name, value): (&String, &Option<String>)| AlterableConfig {
+                    name: Cow::Owned(name.clone()),
+                    config_operation: i8::from(value.is_none()),
+                    value: value.clone().map(Cow::Owned),
+                    ..AlterableConfig::default()
+                };
+                let configs = changes.iter().map(change).collect();
+                self.incremental_alter_configs(&channel, resource, configs, &context).await
             } else {
                 self.legacy_alter_configs(&channel, resource, changes, &context).await
             }
+        };
+        let unknown = |error: &Error| error.code() == Some(types::ErrorCode::UnknownTopicOrPartition);
+        self.client.with_retries_unless(&context, attempt, unknown).await
+    }
+
+    /// Adds or removes the comma-separated `items` in a list config of a topic. Unlike setting the whole list, this
+    /// cannot undo the concurrent change of another client.
+    pub(super) async fn alter_topic_list(
+        &self,
+        topic: &str,
+        name: &str,
+        operation: ListOperation,
+        items: &str,
+    ) -> Result<(), Error> {
+        let resource = ConfigResource::Topic(topic.to_owned());
+        let context = format!("cannot alter the configs of {resource}");
+        let attempt = async || {
+            let channel = self.client.controller_channel().await?;
+            let change = AlterableConfig {
+                name: Cow::Owned(name.to_owned()),
+                config_operation: operation as i8,
+                value: Some(Cow::Owned(items.to_owned())),
+                ..AlterableConfig::default()
+            };
+            self.incremental_alter_configs(&channel, &resource, vec![change], &context).await
         };
         let unknown = |error: &Error| error.code() == Some(types::ErrorCode::UnknownTopicOrPartition);
         self.client.with_retries_unless(&context, attempt, unknown).await
@@ -211,20 +250,14 @@ impl Admin {
         &self,
         channel: &Channel,
         resource: &ConfigResource,
-        changes: &BTreeMap<String, Option<String>>,
+        configs: Vec<AlterableConfig<'static>>,
         context: &str,
     ) -> Result<(), Error> {
-        let change = |(name, value): (&String, &Option<String>)| AlterableConfig {
-            name: Cow::Owned(name.clone()),
-            config_operation: i8::from(value.is_none()),
-            value: value.clone().map(Cow::Owned),
-            ..AlterableConfig::default()
-        };
         let (resource_type, name) = resource.type_and_name();
         let altered = AlterConfigsResource {
             resource_type,
             resource_name: Cow::Owned(name),
-            configs: changes.iter().map(change).collect(),
+            configs,
             ..AlterConfigsResource::default()
         };
         let request =

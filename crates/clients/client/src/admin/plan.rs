@@ -1,11 +1,16 @@
-//! Plans partition reassignments: collects the state of a cluster, and re-exports the planner that takes it as input.
+//! Balances a cluster or drains a broker: collects the state of the cluster, re-exports the planner that takes it as
+//! input, and executes the plan.
+
+mod execution;
+mod throttle;
 
 use super::{Admin, LogDirDescription};
 use crate::error::Error;
 pub use balancer::{
-    Broker, ClusterLoad, DISK_CEILING_PERCENT, DiskUsage, PlannedReassignment, Reason, ReplicaAssignment, plan_balance,
-    plan_drain,
+    Broker, ClusterLoad, DISK_CEILING_PERCENT, DiskUsage, OnlineLogDir, PlannedReassignment, Reason, ReplicaAssignment,
+    Schedule, plan_balance, plan_drain,
 };
+pub use execution::ExecutionOptions;
 use std::collections::BTreeMap;
 
 impl Admin {
@@ -32,7 +37,7 @@ impl Admin {
             let size = sizes.get(&(assignment.topic.clone(), assignment.partition));
             assignment.size_bytes = size.map_or(0, |size| size.unsigned_abs());
         }
-        Ok(ClusterLoad { brokers, assignments })
+        Ok(ClusterLoad { brokers, assignments, ..ClusterLoad::default() })
     }
 
     /// Returns all partition assignments, without their sizes. A partition being reassigned is reported with its target
@@ -61,18 +66,12 @@ impl Admin {
 }
 
 fn broker_from_log_dirs(rack: Option<String>, dirs: &[LogDirDescription]) -> Broker {
-    let online = || dirs.iter().filter(|dir| dir.error.is_none());
-    let add = |sum: DiskUsage, dir: &LogDirDescription| {
-        let (total, usable) = (u64::try_from(dir.total_bytes).ok()?, u64::try_from(dir.usable_bytes).ok()?);
-        // The free space of a cordoned directory is not available to new replicas.
-        let used = total.saturating_sub(usable);
-        Some(DiskUsage {
-            total_bytes: sum.total_bytes.saturating_add(if dir.is_cordoned { used } else { total }),
-            used_bytes: sum.used_bytes.saturating_add(used),
-        })
-    };
-    let disk = online().try_fold(DiskUsage { total_bytes: 0, used_bytes: 0 }, add);
-    Broker { rack, is_eligible: online().any(|dir| !dir.is_cordoned), disk: disk.filter(|disk| disk.total_bytes > 0) }
+    let online = dirs.iter().filter(|dir| dir.error.is_none()).map(|dir| {
+        let space = u64::try_from(dir.total_bytes).ok().zip(u64::try_from(dir.usable_bytes).ok());
+        let disk = space.map(|(total, usable)| DiskUsage::from_free_space(total, usable));
+        OnlineLogDir { disk, is_cordoned: dir.is_cordoned }
+    });
+    Broker::from_log_dirs(rack, &online.collect::<Vec<_>>())
 }
 
 #[cfg(test)]

@@ -36,6 +36,21 @@ pub struct PartitionFailure {
     pub error: Error,
 }
 
+impl PartitionFailure {
+    /// Converts the failures of a request into one error.
+    ///
+    /// # Errors
+    /// Fails if there is any failure. The error describes the first and counts the others.
+    pub fn check(failures: Vec<PartitionFailure>) -> Result<(), Error> {
+        let others = failures.len().saturating_sub(1);
+        match failures.into_iter().next() {
+            None => Ok(()),
+            Some(first) if others == 0 => Err(first.error),
+            Some(first) => Err(Error::Invalid(format!("{}, and {others} others", first.error))),
+        }
+    }
+}
+
 /// Groups partitions by topic.
 fn group_by_topic<T>(all: impl IntoIterator<Item = (String, T)>) -> BTreeMap<String, Vec<T>> {
     let mut topics: BTreeMap<String, Vec<T>> = BTreeMap::new();

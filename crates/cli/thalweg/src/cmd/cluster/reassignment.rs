@@ -1,13 +1,35 @@
 //! Commands for replica reassignment and leader election. A reassignment command prints its plan, and executes the plan
 //! only if `--execute` is given.
 
-use super::execution::{self, ExecutionArgs, report_errors};
 use crate::names;
+use clap::Args;
 use cli_common::options::OutputFormat;
 use cli_common::output::{self, Failure};
-use client::Admin;
-use client::plan::{DISK_CEILING_PERCENT, PlannedReassignment, Reason, ReplicaAssignment, plan_balance, plan_drain};
+use cli_common::signals::ShutdownSignals;
+use client::plan::{
+    DISK_CEILING_PERCENT, ExecutionOptions, PlannedReassignment, Reason, ReplicaAssignment, Schedule, plan_balance,
+    plan_drain,
+};
+use client::{Admin, PartitionFailure};
 use serde_json::json;
+use std::io::Write;
+use std::num::NonZeroUsize;
+
+#[derive(Args)]
+pub(crate) struct ExecutionArgs {
+    /// Execute the plan and wait for it to complete, instead of only showing it
+    #[arg(long)]
+    execute: bool,
+    /// Bytes per second that each broker may send, and receive, for new replicas
+    #[arg(long, value_name = "BYTES", requires = "execute")]
+    #[arg(default_value_t = ExecutionOptions::default().throttle_bytes_per_second)]
+    #[arg(value_parser = clap::value_parser!(i64).range(1..))]
+    throttle: i64,
+    /// Number of partitions to copy at a time
+    #[arg(long, value_name = "PARTITIONS", requires = "execute")]
+    #[arg(default_value_t = ExecutionOptions::default().batch_size)]
+    batch_size: NonZeroUsize,
+}
 
 /// Shows the plan that drains broker `drained`, or else balances the cluster, and executes it if `args` say so.
 pub(super) async fn balance_or_drain(
@@ -24,7 +46,7 @@ pub(super) async fn balance_or_drain(
         names::check_brokers_exist(&admin.describe_cluster().await?, &[node])?;
     }
     if args.execute {
-        execution::check_cluster_is_stable(admin, drained).await?;
+        admin.check_plan_can_start(&cluster, drained).await?;
     }
     for (id, broker) in cluster.brokers.iter().filter(|(id, _)| drained != Some(**id)) {
         if !broker.is_eligible {
@@ -44,7 +66,18 @@ pub(super) async fn balance_or_drain(
     if moves.is_empty() || !args.execute {
         return Ok(());
     }
-    execution::execute(admin, &moves, drained, args).await
+    let options = ExecutionOptions { throttle_bytes_per_second: args.throttle, batch_size: args.batch_size, drained };
+    let mut signals = ShutdownSignals::new()?;
+    Ok(admin.execute_plan(Schedule::new(&cluster, moves), &options, signals.next(), &print_status).await?)
+}
+
+/// Prints a line to standard error. A failure is ignored, because a closed terminal must not prevent the cleanup.
+fn print_status(text: &str) {
+    drop(writeln!(std::io::stderr(), "thalweg: {text}"));
+}
+
+fn report_errors(errors: Vec<PartitionFailure>) -> Result<(), Failure> {
+    Ok(PartitionFailure::check(errors)?)
 }
 
 /// Shows the plan that assigns `to` to one partition or to a whole topic, and starts it if `execute` is set.

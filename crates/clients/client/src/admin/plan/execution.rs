@@ -1,0 +1,310 @@
+//! Executes a balance or drain plan in batches, with a replication throttle (KIP-73).
+//!
+//! An execution repeats:
+//!
+//! 1. Wait until every broker is online, except the one being drained, and no other reassignment is in progress.
+//! 2. Throttle the replicas of the next batch, and start their reassignments.
+//! 3. Wait until they complete, elect the new preferred leaders, and remove the topics' throttles.
+//!
+//! After an error or a request to stop, it cancels the current batch and removes its throttles. A request to stop is
+//! handled only between requests to the cluster, so that none of them can take effect after this cleanup.
+
+use super::throttle::Throttle;
+use crate::admin::{Admin, ConfigResource, PartitionFailure};
+use crate::error::Error;
+use crate::metadata::PartitionMetadata;
+use balancer::{ClusterLoad, PlannedReassignment, ReplicaAssignment, Schedule};
+use std::collections::{BTreeMap, BTreeSet};
+use std::num::NonZeroUsize;
+use std::pin::{Pin, pin};
+use std::time::Duration;
+use types::ErrorCode;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// The number of polls for which a broker's metadata may lag behind a completed reassignment.
+const MAX_METADATA_POLLS: usize = 120;
+/// The number of polls after which the throttle is applied again, in case another execution has removed it.
+const POLLS_PER_THROTTLE_CHECK: usize = 20;
+const DEFAULT_BATCH_SIZE: NonZeroUsize = NonZeroUsize::new(10).expect("10 is not zero");
+
+/// The options of [`Admin::execute_plan`].
+#[derive(Clone, Debug)]
+pub struct ExecutionOptions {
+    /// The bytes per second that each broker may send, and receive, for new replicas. The default is 50 MiB/s. A broker
+    /// that already has a replication throttle rate keeps that rate.
+    pub throttle_bytes_per_second: i64,
+    /// The number of partitions to copy at a time. The default is 10.
+    pub batch_size: NonZeroUsize,
+    /// The broker that the plan drains. This broker may be offline.
+    pub drained: Option<i32>,
+}
+
+impl Default for ExecutionOptions {
+    fn default() -> Self {
+        Self { throttle_bytes_per_second: 50 << 20, batch_size: DEFAULT_BATCH_SIZE, drained: None }
+    }
+}
+
+impl Admin {
+    /// Checks that a plan for `cluster`, which drains broker `drained` if that is set, can be executed now.
+    ///
+    /// # Errors
+    /// Fails if another broker is offline, if reassignments are in progress, or if automatic balancing would move
+    /// replicas back to the drained broker.
+    pub async fn check_plan_can_start(&self, cluster: &ClusterLoad, drained: Option<i32>) -> Result<(), Error> {
+        if let Some(broker) = offline_brokers(self).await?.into_iter().find(|broker| drained != Some(*broker)) {
+            return Err(Error::Invalid(format!(
+                "cannot execute the plan while broker {broker} is offline: start it; if it is gone permanently, run \
+                 `thalweg cluster unregister {broker}` and `thalweg cluster drain {broker} --execute`"
+            )));
+        }
+        if !self.reassignments().await?.is_empty() {
+            return Err(Error::Invalid(
+                "cannot execute the plan while other reassignments are in progress: wait for them, or run \
+                 `thalweg cluster moves --cancel`"
+                    .to_owned(),
+            ));
+        }
+        let Some(broker) = drained.filter(|id| cluster.brokers.get(id).is_some_and(|known| known.is_eligible)) else {
+            return Ok(());
+        };
+        let configs = self.describe_configs(&ConfigResource::Broker(Some(broker))).await?;
+        let enable = configs.into_iter().find(|entry| entry.name == "thalweg.balancer.enable");
+        if enable.and_then(|entry| entry.value).is_some_and(|value| value.trim().eq_ignore_ascii_case("true")) {
+            return Err(Error::Invalid(format!(
+                "cannot drain broker {broker}, because automatic balancing would move replicas back to it: first run \
+                 `thalweg config set --broker {broker} 'cordoned.log.dirs=*'`"
+            )));
+        }
+        Ok(())
+    }
+
+    /// Executes a plan in throttled batches, and returns when it is complete. Calls `report` with a line of text after
+    /// each batch and whenever the execution has to wait.
+    ///
+    /// To end the execution early, let `stop` resolve. If you drop the returned future instead, the current batch
+    /// continues and the throttle configs stay set.
+    ///
+    /// # Errors
+    /// Fails if a request fails, another client changes a partition of the plan, or `stop` resolves. The current batch
+    /// is then canceled. Also fails at the end if partitions were skipped for lack of a leader or of disk space.
+    pub async fn execute_plan(
+        &self,
+        schedule: Schedule,
+        options: &ExecutionOptions,
+        stop: impl Future<Output = ()>,
+        report: &dyn Fn(&str),
+    ) -> Result<(), Error> {
+        let stop: Pin<&mut dyn Future<Output = ()>> = pin!(stop);
+        let throttle = Throttle::new(self, options.throttle_bytes_per_second, report);
+        let mut execution = Execution { admin: self, options, stop, report, throttle, started: Vec::new() };
+        let result = execution.run(schedule).await;
+        let canceled = execution.cancel_batch().await;
+        let topics = execution.throttle.remove_from_topics().await;
+        let brokers = execution.throttle.remove_from_brokers().await;
+        let errors = [result, canceled].into_iter().filter_map(Result::err);
+        let failures: Vec<String> = errors.map(|error| error.to_string()).chain(topics).chain(brokers).collect();
+        if failures.is_empty() { Ok(()) } else { Err(Error::Invalid(failures.join("; "))) }
+    }
+}
+
+struct Execution<'a> {
+    admin: &'a Admin,
+    options: &'a ExecutionOptions,
+    stop: Pin<&'a mut dyn Future<Output = ()>>,
+    report: &'a dyn Fn(&str),
+    throttle: Throttle<'a>,
+    /// The partitions of the batch in progress.
+    started: Vec<(String, i32)>,
+}
+
+impl Execution<'_> {
+    async fn run(&mut self, mut schedule: Schedule) -> Result<(), Error> {
+        let (total, mut completed) = (schedule.remaining(), 0);
+        loop {
+            let batch = schedule.next_batch(self.options.batch_size.get());
+            if batch.is_empty() {
+                break;
+            }
+            let offline = self.wait_for_stable_cluster().await?;
+            let batch = self.movable_partitions(batch).await?;
+            if !batch.is_empty() {
+                self.throttle.apply(&batch, &offline).await?;
+                self.run_batch(&batch).await?;
+                for planned in &batch {
+                    schedule.complete(planned);
+                }
+                completed += batch.len();
+                (self.report)(&format!("reassigned {completed} of {}", format_partitions(total)));
+            }
+        }
+        if completed == total {
+            return Ok(());
+        }
+        let without_space = schedule.remaining();
+        Err(Error::Invalid(format!(
+            "skipped {} ({} without a leader, {without_space} for lack of disk space): check `thalweg cluster health`, \
+             then execute a new plan",
+            format_partitions(total - completed),
+            total - completed - without_space
+        )))
+    }
+
+    /// Waits until the next batch may start. Returns the offline brokers, which can only be the drained one.
+    async fn wait_for_stable_cluster(&mut self) -> Result<Vec<i32>, Error> {
+        self.pause(Duration::ZERO).await?;
+        let mut reported = String::new();
+        loop {
+            let offline = offline_brokers(self.admin).await?;
+            let awaited = offline.iter().copied().find(|id| self.options.drained != Some(*id));
+            let status = if let Some(broker) = awaited {
+                format!("paused until broker {broker} is online")
+            } else if self.admin.reassignments().await?.is_empty() {
+                return Ok(offline);
+            } else {
+                "paused until other reassignments complete".to_owned()
+            };
+            if status != reported {
+                (self.report)(&status);
+                reported = status;
+            }
+            self.pause(POLL_INTERVAL).await?;
+        }
+    }
+
+    /// Returns the partitions of `batch` that have a leader. The reassignment of any other would never complete.
+    async fn movable_partitions(&self, batch: Vec<PlannedReassignment>) -> Result<Vec<PlannedReassignment>, Error> {
+        let described = describe_partitions(self.admin, &batch).await?;
+        let mut movable = Vec::new();
+        for (one, now) in batch.into_iter().zip(described) {
+            if now.replicas != one.current.replicas {
+                return Err(changed_elsewhere(&one.current));
+            }
+            if now.leader >= 0 {
+                movable.push(one);
+            }
+        }
+        Ok(movable)
+    }
+
+    async fn run_batch(&mut self, batch: &[PlannedReassignment]) -> Result<(), Error> {
+        let (mut targets, mut new_leaders) = (Vec::new(), Vec::new());
+        for one in batch {
+            let ReplicaAssignment { topic, partition, replicas, .. } = &one.current;
+            self.started.push((topic.clone(), *partition));
+            targets.push((topic.clone(), *partition, Some(one.target_replicas.clone())));
+            if replicas.first() != one.target_replicas.first() {
+                new_leaders.push((topic.clone(), *partition));
+            }
+        }
+        PartitionFailure::check(self.admin.reassign(&targets).await?)?;
+        self.wait_for_copies(batch).await?;
+        self.started.clear();
+        self.wait_for_metadata(batch).await?;
+        if !new_leaders.is_empty() {
+            // A new preferred leader that is out of sync is no reason to stop. The controller elects it later.
+            for failure in self.admin.elect_leaders(Some(new_leaders.as_slice()), false).await? {
+                (self.report)(&failure.error.to_string());
+            }
+        }
+        let failures = self.throttle.remove_from_topics().await;
+        if failures.is_empty() { Ok(()) } else { Err(Error::Invalid(failures.join("; "))) }
+    }
+
+    /// Waits until no partition of the batch is being reassigned, and reports each target broker that goes offline.
+    async fn wait_for_copies(&mut self, batch: &[PlannedReassignment]) -> Result<(), Error> {
+        let (mut polls, mut reported) = (0_usize, None);
+        loop {
+            self.pause(POLL_INTERVAL).await?;
+            let mut in_progress = self.admin.reassignments().await?;
+            in_progress.retain(|one| self.started.contains(&(one.topic.clone(), one.partition)));
+            if in_progress.is_empty() {
+                return Ok(());
+            }
+            let offline = offline_brokers(self.admin).await?;
+            let awaited = offline.iter().copied().find(|id| in_progress.iter().any(|one| one.adding.contains(id)));
+            if let Some(broker) = awaited.filter(|_| awaited != reported) {
+                (self.report)(&format!(
+                    "broker {broker} is offline, so the batch cannot complete: start that broker, or run \
+                     `thalweg cluster moves --cancel`"
+                ));
+            }
+            reported = awaited;
+            polls += 1;
+            // A broker that fails during this check is no reason to cancel the batch.
+            if polls.is_multiple_of(POLLS_PER_THROTTLE_CHECK)
+                && let Err(error) = self.throttle.apply(batch, &offline).await
+            {
+                (self.report)(&error.to_string());
+            }
+        }
+    }
+
+    /// Waits until the partitions have their target replicas. Fails if a reassignment has ended in any other way.
+    async fn wait_for_metadata(&mut self, batch: &[PlannedReassignment]) -> Result<(), Error> {
+        let mut polls = 0;
+        loop {
+            let described = describe_partitions(self.admin, batch).await?;
+            let different = batch.iter().zip(described).position(|(one, now)| now.replicas != one.target_replicas);
+            let Some(at) = different else { return Ok(()) };
+            polls += 1;
+            if polls == MAX_METADATA_POLLS {
+                return Err(changed_elsewhere(&batch[at].current));
+            }
+            self.pause(POLL_INTERVAL).await?;
+        }
+    }
+
+    /// Sleeps, and fails if the caller has asked to stop.
+    async fn pause(&mut self, duration: Duration) -> Result<(), Error> {
+        tokio::select! {
+            biased;
+            () = self.stop.as_mut() => Err(Error::Invalid("interrupted: execute a new plan to continue".to_owned())),
+            () = tokio::time::sleep(duration) => Ok(()),
+        }
+    }
+
+    async fn cancel_batch(&self) -> Result<(), Error> {
+        if self.started.is_empty() {
+            return Ok(());
+        }
+        let all: Vec<_> = self.started.iter().map(|(topic, partition)| (topic.clone(), *partition, None)).collect();
+        let mut failures = self.admin.reassign(&all).await?;
+        failures.retain(|one| one.error.code() != Some(ErrorCode::NoReassignmentInProgress));
+        PartitionFailure::check(failures)
+    }
+}
+
+/// Returns the IDs of the fenced brokers.
+async fn offline_brokers(admin: &Admin) -> Result<Vec<i32>, Error> {
+    let cluster = admin.describe_cluster().await?;
+    Ok(cluster.brokers.iter().filter(|(_, is_fenced)| *is_fenced).map(|(node, _)| node.id).collect())
+}
+
+/// Returns the current metadata of each partition of `batch`, in the same order.
+async fn describe_partitions(admin: &Admin, batch: &[PlannedReassignment]) -> Result<Vec<PartitionMetadata>, Error> {
+    let names: BTreeSet<String> = batch.iter().map(|one| one.current.topic.clone()).collect();
+    let mut topics = BTreeMap::new();
+    for name in names {
+        let topic = admin.describe_topic(&name).await?;
+        topics.insert(name, topic.partitions);
+    }
+    let mut described = Vec::new();
+    for one in batch {
+        let found = topics[&one.current.topic].iter().find(|now| now.partition == one.current.partition);
+        described.push(found.cloned().ok_or_else(|| changed_elsewhere(&one.current))?);
+    }
+    Ok(described)
+}
+
+fn changed_elsewhere(assignment: &ReplicaAssignment) -> Error {
+    Error::Invalid(format!(
+        "stopped because another client changed the replicas of {}-{} or canceled its reassignment: execute a new plan \
+         to continue",
+        assignment.topic, assignment.partition
+    ))
+}
+
+fn format_partitions(count: usize) -> String {
+    format!("{count} partition{}", if count == 1 { "" } else { "s" })
+}

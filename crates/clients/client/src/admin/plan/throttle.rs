@@ -1,0 +1,163 @@
+//! The replication throttle of a plan's execution (KIP-73).
+//!
+//! A throttle only adds configs and list entries that are absent, and later removes what it added. It never overwrites
+//! or restores a value. An operator's settings therefore survive, and concurrent executions cannot bring back each
+//! other's throttles.
+
+use crate::admin::configs::ListOperation;
+use crate::admin::{Admin, ConfigResource};
+use crate::error::Error;
+use balancer::PlannedReassignment;
+use std::collections::{BTreeMap, BTreeSet};
+use types::ErrorCode;
+
+const RATE_CONFIGS: [&str; 2] = ["leader.replication.throttled.rate", "follower.replication.throttled.rate"];
+const LEADER_REPLICAS_CONFIG: &str = "leader.replication.throttled.replicas";
+const FOLLOWER_REPLICAS_CONFIG: &str = "follower.replication.throttled.replicas";
+
+/// The `PARTITION:BROKER` entries of throttled replica lists, by topic and config name.
+type ReplicaLists = BTreeMap<(String, &'static str), BTreeSet<String>>;
+
+pub(super) struct Throttle<'a> {
+    admin: &'a Admin,
+    bytes_per_second: i64,
+    report: &'a dyn Fn(&str),
+    /// The rate configs that were seen, by broker and name. The value is true if this throttle has set the config.
+    rates: BTreeMap<(i32, &'static str), bool>,
+    /// The entries that this throttle has added and must still remove.
+    added: ReplicaLists,
+    /// The entries that this throttle has ever added. A broker with lagging metadata may still report removed ones.
+    history: ReplicaLists,
+}
+
+impl<'a> Throttle<'a> {
+    pub(super) fn new(admin: &'a Admin, bytes_per_second: i64, report: &'a dyn Fn(&str)) -> Self {
+        let (added, history) = (ReplicaLists::new(), ReplicaLists::new());
+        Self { admin, bytes_per_second, report, rates: BTreeMap::new(), added, history }
+    }
+
+    /// Sets whichever throttle configs are missing for the copies of `batch`. Skips the `offline` brokers.
+    pub(super) async fn apply(&mut self, batch: &[PlannedReassignment], offline: &[i32]) -> Result<(), Error> {
+        let copies = batch.iter().filter(|one| one.added_replicas().next().is_some());
+        let brokers: BTreeSet<i32> =
+            copies.flat_map(|one| one.current.replicas.iter().chain(&one.target_replicas)).copied().collect();
+        for broker in brokers {
+            if !offline.contains(&broker) {
+                self.set_missing_rates(broker).await?;
+            }
+        }
+        for (key, entries) in throttled_replicas(batch) {
+            let listed = self.listed_replicas(&key.0, key.1).await?;
+            let missing: BTreeSet<String> = entries.difference(&listed).cloned().collect();
+            if missing.is_empty() || listed.contains("*") {
+                continue;
+            }
+            // A request that fails may still take effect, so record the entries first.
+            self.added.entry(key.clone()).or_default().extend(missing.iter().cloned());
+            self.history.entry(key.clone()).or_default().extend(missing.iter().cloned());
+            self.admin.alter_topic_list(&key.0, key.1, ListOperation::Append, &join(missing)).await?;
+        }
+        Ok(())
+    }
+
+    /// Removes this throttle's entries from the topics. Returns a message for each failure.
+    pub(super) async fn remove_from_topics(&mut self) -> Vec<String> {
+        let mut failures = Vec::new();
+        for (key, entries) in std::mem::take(&mut self.added) {
+            if let Err(error) = self.remove_entries(&key, entries).await
+                && error.code() != Some(ErrorCode::UnknownTopicOrPartition)
+            {
+                failures.push(format!("{error}; reset {} with `thalweg config set`", key.1));
+            }
+        }
+        failures
+    }
+
+    /// Deletes the rates that this throttle has set. Returns a message for each failure.
+    pub(super) async fn remove_from_brokers(&mut self) -> Vec<String> {
+        let mut changes: BTreeMap<i32, BTreeMap<String, Option<String>>> = BTreeMap::new();
+        for ((broker, name), is_own) in std::mem::take(&mut self.rates) {
+            if is_own {
+                changes.entry(broker).or_default().insert(name.to_owned(), None);
+            }
+        }
+        let mut failures = Vec::new();
+        for (broker, deleted) in changes {
+            if let Err(error) = self.admin.alter_configs(&ConfigResource::Broker(Some(broker)), &deleted).await {
+                let names = deleted.into_keys().collect::<Vec<_>>().join(" and ");
+                failures.push(format!("{error}; unset {names} on broker {broker} with `thalweg config set`"));
+            }
+        }
+        failures
+    }
+
+    async fn set_missing_rates(&mut self, broker: i32) -> Result<(), Error> {
+        let resource = ConfigResource::Broker(Some(broker));
+        let entries = self.admin.describe_configs(&resource).await?;
+        let mut changes = BTreeMap::new();
+        for name in RATE_CONFIGS {
+            let is_set = entries.iter().any(|entry| entry.name == name && entry.source.is_set_on(&resource));
+            if is_set && !self.rates.contains_key(&(broker, name)) {
+                (self.report)(&format!("broker {broker} already has {name}, which applies instead of the throttle"));
+            }
+            *self.rates.entry((broker, name)).or_default() |= !is_set;
+            if !is_set {
+                changes.insert(name.to_owned(), Some(self.bytes_per_second.to_string()));
+            }
+        }
+        if changes.is_empty() { Ok(()) } else { self.admin.alter_configs(&resource, &changes).await }
+    }
+
+    /// Removes entries from a list. Deletes the config if it has no others, so that no empty override stays behind.
+    async fn remove_entries(&self, key: &(String, &'static str), entries: BTreeSet<String>) -> Result<(), Error> {
+        let (topic, name) = (key.0.as_str(), key.1);
+        if self.listed_replicas(topic, name).await?.is_subset(&self.history[key]) {
+            let deleted = BTreeMap::from([(name.to_owned(), None)]);
+            return self.admin.alter_configs(&ConfigResource::Topic(topic.to_owned()), &deleted).await;
+        }
+        self.admin.alter_topic_list(topic, name, ListOperation::Subtract, &join(entries)).await
+    }
+
+    async fn listed_replicas(&self, topic: &str, name: &str) -> Result<BTreeSet<String>, Error> {
+        let entries = self.admin.describe_configs(&ConfigResource::Topic(topic.to_owned())).await?;
+        let list = entries.into_iter().find(|entry| entry.name == name).and_then(|entry| entry.value);
+        let list = list.unwrap_or_default();
+        Ok(list.split(',').map(str::trim).filter(|item| !item.is_empty()).map(str::to_owned).collect())
+    }
+}
+
+fn join(entries: BTreeSet<String>) -> String {
+    entries.into_iter().collect::<Vec<_>>().join(",")
+}
+
+/// Returns the entries that throttle the copies of `batch`. Any current replica may become the leader during a copy, so
+/// all of them are listed.
+fn throttled_replicas(batch: &[PlannedReassignment]) -> ReplicaLists {
+    let mut lists = ReplicaLists::new();
+    for one in batch.iter().filter(|one| one.added_replicas().next().is_some()) {
+        let entry = |broker: i32| format!("{}:{broker}", one.current.partition);
+        let key = |name: &'static str| (one.current.topic.clone(), name);
+        lists.entry(key(LEADER_REPLICAS_CONFIG)).or_default().extend(one.current.replicas.iter().copied().map(entry));
+        lists.entry(key(FOLLOWER_REPLICAS_CONFIG)).or_default().extend(one.added_replicas().map(entry));
+    }
+    lists
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{join, throttled_replicas};
+    use balancer::{PlannedReassignment, Reason, ReplicaAssignment};
+
+    fn planned(topic: &str, partition: i32, target: [i32; 2]) -> PlannedReassignment {
+        let current = ReplicaAssignment { topic: topic.to_owned(), partition, replicas: vec![1, 2], size_bytes: 0 };
+        PlannedReassignment { current, target_replicas: target.to_vec(), reason: Reason::Requested }
+    }
+
+    #[test]
+    fn only_partitions_that_are_copied_are_throttled() {
+        let batch =
+            [planned("a", 0, [1, 3]), planned("a", 1, [2, 1]), planned("a", 2, [4, 3]), planned("b", 0, [2, 1])];
+        let lists: Vec<String> = throttled_replicas(&batch).into_values().map(join).collect();
+        assert_eq!(lists, ["0:3,2:3,2:4", "0:1,0:2,2:1,2:2"]);
+    }
+}
