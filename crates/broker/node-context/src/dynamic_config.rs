@@ -22,6 +22,36 @@ impl<'a> DynamicConfig<'a> {
         Self { config, image }
     }
 
+    /// Returns `thalweg.balancer.enable`.
+    pub fn is_balancer_enabled(self) -> bool {
+        self.get("thalweg.balancer.enable")
+    }
+
+    /// Returns `thalweg.balancer.dead.broker.timeout.ms`.
+    pub fn balancer_dead_broker_timeout_ms(self) -> i64 {
+        self.get("thalweg.balancer.dead.broker.timeout.ms")
+    }
+
+    /// Returns `thalweg.balancer.interval.ms`.
+    pub fn balancer_interval_ms(self) -> i64 {
+        self.get("thalweg.balancer.interval.ms")
+    }
+
+    /// Returns `thalweg.balancer.max.concurrent.moves`.
+    pub fn balancer_max_concurrent_moves(self) -> usize {
+        self.get("thalweg.balancer.max.concurrent.moves")
+    }
+
+    /// Returns `thalweg.balancer.throttle.bytes.per.second`.
+    pub fn balancer_throttle_bytes_per_second(self) -> f64 {
+        self.get("thalweg.balancer.throttle.bytes.per.second")
+    }
+
+    /// Returns `min.insync.replicas`, which applies to the topics that do not set it.
+    pub fn default_min_isr(self) -> usize {
+        self.get("min.insync.replicas")
+    }
+
     /// Returns `log.cleaner.backoff.ms`.
     pub fn cleaner_backoff(self) -> Duration {
         Duration::from_millis(self.get("log.cleaner.backoff.ms"))

@@ -3,10 +3,13 @@
 //!
 //! `leader.replication.throttled.rate` and its follower counterpart are broker configs, and topic configs list the
 //! replicas they apply to. `kafka-reassign-partitions --throttle` sets both.
+//!
+//! While automatic balancing is enabled, its rate applies to every other replica that a reassignment is adding. The
+//! balancer therefore sets no config that it would have to remove, or that could overwrite an operator's.
 
 use config::NodeConfig;
 use metadata::MetadataImage;
-use node_context::{BROKER_CONFIGS, broker_config, quota_window};
+use node_context::{BROKER_CONFIGS, DynamicConfig, broker_config, quota_window};
 use parking_lot::Mutex;
 use quota::{Rate, RateWindow};
 use std::time::Duration;
@@ -42,6 +45,8 @@ impl ReplicationRole {
 #[derive(Default)]
 struct ReplicationQuota {
     quota: Option<f64>,
+    /// The quota for added replicas to which `quota` does not apply. Set while automatic balancing is enabled.
+    balancer_quota: Option<f64>,
     rate: Rate,
 }
 
@@ -68,7 +73,10 @@ impl ReplicationThrottle {
 
     /// Applies the current broker configs.
     pub fn reconfigure(&self, config: &NodeConfig, image: &MetadataImage) {
+        let dynamic = DynamicConfig::new(config, image);
+        let balancer_quota = dynamic.is_balancer_enabled().then(|| dynamic.balancer_throttle_bytes_per_second());
         for side in [ReplicationRole::Leader, ReplicationRole::Follower] {
+            self.quota_for(side).lock().balancer_quota = balancer_quota;
             let set = broker_config(config, image, &format!("{}.replication.throttled.rate", side.name()));
             self.quota_for(side).lock().quota =
                 set.and_then(|rate| rate.parse().ok()).filter(|rate| *rate < i64::MAX as f64);
@@ -90,31 +98,21 @@ impl ReplicationThrottle {
         now: MonotonicTime,
     ) -> Option<Duration> {
         let mut limit = self.quota_for(side).lock();
-        let quota = limit.quota?;
-        if !self.applies_to(side, image, partition, follower) {
+        if limit.quota.is_none() && limit.balancer_quota.is_none() {
             return None;
         }
+        let registration = image.topics().by_name(&partition.topic)?.partition(partition.partition.0)?;
+        if registration.isr.contains(&follower) {
+            return None;
+        }
+        let listed_quota = limit.quota.filter(|_| is_listed(side, image, partition, self.node));
+        let quota = listed_quota.or(limit.balancer_quota.filter(|_| registration.adding.contains(&follower)))?;
         Some(limit.rate.throttle_time(now, self.window, quota))
     }
 
     /// Records bytes replicated for a throttled partition.
     pub fn record_bytes(&self, side: ReplicationRole, now: MonotonicTime, bytes: usize) {
         self.quota_for(side).lock().rate.record(now, self.window, bytes as f64);
-    }
-
-    fn applies_to(
-        &self,
-        side: ReplicationRole,
-        image: &MetadataImage,
-        partition: &TopicPartition,
-        follower: NodeId,
-    ) -> bool {
-        let index = partition.partition.0;
-        let registration = image.topics().by_name(&partition.topic).and_then(|topic| topic.partition(index));
-        if registration.is_none_or(|registration| registration.isr.contains(&follower)) {
-            return false;
-        }
-        is_listed(side, image, partition, self.node)
     }
 }
 
@@ -202,5 +200,41 @@ mod tests {
             None,
             "nothing should be throttled without a configured rate"
         );
+    }
+
+    #[test]
+    fn balancer_rate_applies_to_added_replicas_that_no_other_throttle_lists() {
+        let lines = "process.roles=broker,controller\nnode.id=1\nlog.dirs=/d\nlisteners=PLAINTEXT://127.0.0.1:0\n";
+        let node = NodeConfig::from_properties(&Properties::parse(lines)).unwrap().config;
+        let mut image = MetadataImage::default();
+        let topic = TopicRecord { name: "t".into(), topic_id: Uuid(7), ..TopicRecord::default() };
+        let partition = PartitionRecord {
+            topic_id: Uuid(7),
+            partition_id: 0,
+            replicas: vec![1, 2, 3],
+            adding_replicas: vec![3],
+            isr: vec![1],
+            leader: 1,
+            ..PartitionRecord::default()
+        };
+        for record in [topic.into(), partition.into()] {
+            image.apply(&record, &mut MetadataChanges::default());
+        }
+        let throttle = ReplicationThrottle::new(&node);
+        throttle.record_bytes(ReplicationRole::Leader, MonotonicTime(0), 100_000);
+        let mut waits_after = |config: ConfigRecord<'static>| {
+            image.apply(&config.into(), &mut MetadataChanges::default());
+            throttle.reconfigure(&node, &image);
+            let t0 = TopicPartition::new("t", 0);
+            [2, 3].map(|follower| {
+                let (side, now) = (ReplicationRole::Leader, MonotonicTime(0));
+                throttle.required_delay(side, &image, &t0, NodeId(follower), now).map(|wait| wait.as_secs())
+            })
+        };
+        let rate = config_record(4, "", "thalweg.balancer.throttle.bytes.per.second", "1000");
+        assert_eq!(waits_after(rate), [None, None]);
+        assert_eq!(waits_after(config_record(4, "", "thalweg.balancer.enable", "true")), [None, Some(90)]);
+        assert_eq!(waits_after(config_record(4, "1", "leader.replication.throttled.rate", "2000")), [None, Some(90)]);
+        assert_eq!(waits_after(config_record(2, "t", "leader.replication.throttled.replicas", "*")), [Some(40); 2]);
     }
 }

@@ -1,5 +1,6 @@
 //! Starting and stopping a node.
 
+mod auto_balancing;
 mod background_requests;
 mod broker_liveness;
 mod build;

@@ -5,6 +5,7 @@ extern crate streams as thalweg_streams;
 
 mod cluster {
     pub(crate) mod authentication;
+    mod balancing;
     mod compaction;
     mod controllers;
     mod damage;

@@ -68,8 +68,8 @@ pub fn plan_drain(cluster: &ClusterLoad, node: i32) -> Result<Vec<PlannedReassig
     Ok(layout.into_plan(cluster))
 }
 
-/// Plans the reassignments that replace the replicas on brokers missing from [`ClusterLoad::brokers`]. A replica that no
-/// eligible broker can take stays where it is.
+/// Plans the reassignments that replace the replicas on brokers missing from [`ClusterLoad::brokers`]. A replica that
+/// no eligible broker can take stays where it is.
 #[must_use]
 pub fn plan_replacement(cluster: &ClusterLoad) -> Vec<PlannedReassignment> {
     let mut layout = Layout::new(cluster, None);

@@ -353,6 +353,12 @@ pub const NODE_CONFIG_DEFS: &[ConfigDef] = &[
     // operations are always recorded.
     ConfigDef { name: "thalweg.audit.log", config_type: ConfigType::String, default: Some(""), valid_values_rule: "", update: DynamicUpdateMode::ReadOnly, support: ConfigSupport::Implemented },
     ConfigDef { name: "thalweg.audit.log.allowed", config_type: ConfigType::String, default: Some("changes"), valid_values_rule: "[none, changes, all]", update: DynamicUpdateMode::ReadOnly, support: ConfigSupport::Implemented },
+    // Thalweg-specific: automatic balancing by the active controller.
+    ConfigDef { name: "thalweg.balancer.dead.broker.timeout.ms", config_type: ConfigType::Long, default: Some("900000"), valid_values_rule: "[0,...]", update: DynamicUpdateMode::ClusterWide, support: ConfigSupport::Implemented },
+    ConfigDef { name: "thalweg.balancer.enable", config_type: ConfigType::Boolean, default: Some("false"), valid_values_rule: "", update: DynamicUpdateMode::ClusterWide, support: ConfigSupport::Implemented },
+    ConfigDef { name: "thalweg.balancer.interval.ms", config_type: ConfigType::Long, default: Some("30000"), valid_values_rule: "[100,...]", update: DynamicUpdateMode::ClusterWide, support: ConfigSupport::Implemented },
+    ConfigDef { name: "thalweg.balancer.max.concurrent.moves", config_type: ConfigType::Int, default: Some("10"), valid_values_rule: "[1,...]", update: DynamicUpdateMode::ClusterWide, support: ConfigSupport::Implemented },
+    ConfigDef { name: "thalweg.balancer.throttle.bytes.per.second", config_type: ConfigType::Long, default: Some("52428800"), valid_values_rule: "[1,...]", update: DynamicUpdateMode::ClusterWide, support: ConfigSupport::Implemented },
     ConfigDef { name: "thalweg.console.hide", config_type: ConfigType::List, default: Some(""), valid_values_rule: "", update: DynamicUpdateMode::ReadOnly, support: ConfigSupport::Implemented },
     ConfigDef { name: "thalweg.console.listen", config_type: ConfigType::String, default: Some(""), valid_values_rule: "", update: DynamicUpdateMode::ReadOnly, support: ConfigSupport::Implemented },
     ConfigDef { name: "thalweg.console.oidc.ca.file", config_type: ConfigType::String, default: Some(""), valid_values_rule: "", update: DynamicUpdateMode::ReadOnly, support: ConfigSupport::Implemented },

@@ -46,6 +46,10 @@ pub const FULL_LOG_DIR_TAG: u32 = 10_011;
 /// recovery and to report damage. The encoding is defined in crates/kraft/controller/src/log_report.rs.
 pub const LOG_REPORTS_TAG: u32 = 10_020;
 
+/// The tag of an AssignReplicasToDirs request in which a broker reports its disk space and replica sizes to the
+/// controller, for automatic balancing. The encoding is defined in crates/kraft/controller/src/load_report.rs.
+pub const LOAD_REPORT_TAG: u32 = 10_025;
+
 /// The tag with which the leader of a compacted partition reports its compaction state in a Fetch response to a
 /// follower. The value is two `int64`: the leader's tombstone removal offset, and its wall-clock time in milliseconds.
 pub const LEADER_COMPACTION_TAG: u32 = 10_040;

@@ -89,6 +89,11 @@ catalog! {
     "thalweg_active_controller" Gauge None, "1 if this node is the active controller.";
     "thalweg_fenced_brokers" Gauge None, "Fenced brokers, reported by the active controller.";
     "thalweg_offline_partitions" Gauge None, "Partitions of the cluster without a leader, reported by the active controller.";
+    "thalweg_balancer_plans_total" Counter None, "Plans that automatic balancing has computed on this node.";
+    "thalweg_balancer_moves_started_total" Counter None, "Reassignments that automatic balancing has started on this node.";
+    "thalweg_balancer_moves_completed_total" Counter None, "Reassignments that automatic balancing has started on this node and seen complete.";
+    "thalweg_balancer_pending_moves" Gauge None, "Reassignments of automatic balancing that are planned or in progress, reported by the active controller.";
+    "thalweg_balancer_paused" Gauge None, "1 if automatic balancing is paused, reported by the active controller, whose log has the reason.";
     "thalweg_metadata_offset" Gauge None, "Offset of the last applied metadata record.";
     "thalweg_remaining_logs_to_recover" Gauge None, "Logs that remain to be recovered during startup after a crash.";
     "thalweg_remaining_segments_to_recover" Gauge None, "Segments that remain to be scanned in the logs being recovered.";

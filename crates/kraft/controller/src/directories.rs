@@ -1,9 +1,10 @@
 //! Tracks the log directory of each replica (KIP-858).
 
+use crate::load_report::LoadReport;
 use crate::log_report::LogReport;
 use crate::partition_change::PartitionChangeSpec;
 use crate::{Controller, ControllerResult, VersionedRecord};
-use protocol::custom_tagged_fields::LOG_REPORTS_TAG;
+use protocol::custom_tagged_fields::{LOAD_REPORT_TAG, LOG_REPORTS_TAG};
 use protocol::messages::assign_replicas_to_dirs_request::AssignReplicasToDirsRequest;
 use protocol::messages::assign_replicas_to_dirs_response::{self as answer, AssignReplicasToDirsResponse};
 use protocol::messages::partition_change_record::PartitionChangeRecord;
@@ -31,11 +32,11 @@ pub fn assign_replica_dirs(records: &mut [VersionedRecord], node: NodeId, mut ch
 impl Controller {
     /// Handles AssignReplicasToDirs, which records the log directories of a broker's replicas. No record is written if
     /// the assignment is unchanged or the `metadata.version` does not support directories. As in Kafka, a replica in
-    /// the lost directory goes offline. A request without assignments may carry log reports instead.
+    /// the lost directory goes offline. A request without assignments may carry log reports or a load report instead.
     ///
     /// # Errors
     ///
-    /// Fails if the broker is not registered, its epoch is stale, or the log reports are malformed.
+    /// Fails if the broker is not registered, its epoch is stale, or a report is malformed.
     pub fn assign_directories(
         &mut self,
         request: &AssignReplicasToDirsRequest,
@@ -46,6 +47,9 @@ impl Controller {
             let reports = LogReport::decode_all(bytes)?;
             let records = self.handle_log_reports((node, BrokerEpoch(request.broker_epoch)), reports);
             return Ok(ControllerResult { records, response: AssignReplicasToDirsResponse::default() });
+        }
+        if let Some(bytes) = request.unknown_tags.get(LOAD_REPORT_TAG) {
+            self.load_reports.insert(node, LoadReport::decode(bytes)?);
         }
         let mut records = Vec::new();
         let directories = request.directories.iter().map(|directory| {

@@ -68,7 +68,7 @@ impl Controller {
         ControllerResult { records, response }
     }
 
-    fn elect_partition(
+    pub(crate) fn elect_partition(
         &self,
         topic: Option<&TopicImage>,
         index: i32,

@@ -7,6 +7,7 @@
 
 mod acls;
 mod alter_partition;
+mod auto_balancer;
 mod brokers;
 mod client_quotas;
 mod configs;
@@ -18,6 +19,7 @@ mod elections;
 mod features;
 mod incarnation;
 mod internal_topics;
+mod load_report;
 mod log_report;
 mod partition_change;
 mod placement;
@@ -29,11 +31,13 @@ mod tokens;
 mod topics;
 mod unclean_recovery;
 
+pub use auto_balancer::{AutoBalancer, BalancerChange, BalancerEvent, BalancerOutput, BalancerSettings, PauseReason};
 pub use brokers::no_op_heartbeat_response;
 pub use dead_letters::{DLQ_TOPIC_CONFIG, DeadLetterAuthor};
 pub use directories::assign_replica_dirs;
 pub use elections::MAX_ELECTIONS_PER_PASS;
 pub use incarnation::{is_thalweg_incarnation, new_incarnation_id};
+pub use load_report::LoadReport;
 pub use log_report::{LogCondition, LogReport, MAX_REPORTED_EPOCHS, MAX_REPORTS_PER_REQUEST};
 pub use request_context::ChargeMutationQuota;
 pub use request_context::ControllerRequestContext;
@@ -121,6 +125,8 @@ pub struct Controller {
     /// partitions to other brokers.
     shutdown_offsets: BTreeMap<NodeId, Offset>,
     recovery: RecoveryState,
+    /// The latest load report of each broker, until the balancer takes it.
+    load_reports: BTreeMap<NodeId, LoadReport>,
     rng: SeededRng,
 }
 
@@ -138,6 +144,7 @@ impl Controller {
             metadata_offsets,
             shutdown_offsets,
             recovery: RecoveryState::new(MonotonicTime(0)),
+            load_reports: BTreeMap::new(),
             rng,
         }
     }

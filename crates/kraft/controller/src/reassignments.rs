@@ -53,7 +53,7 @@ impl Controller {
         }
     }
 
-    fn reassign_partition(
+    pub(crate) fn reassign_partition(
         &self,
         topic: Option<&TopicImage>,
         requested: &ReassignablePartition,

@@ -1,3 +1,4 @@
+mod auto_balancer;
 mod isr;
 mod kafka_errors;
 mod log_dirs;

@@ -6,6 +6,7 @@
 
 use super::build::{BoundListeners, UnstartedNode, build_node};
 use super::{StartError, can_transfer_leadership, close_logs_cleanly, failure_reason, request_fencing};
+use crate::node::auto_balancing::{BalancerTask, LoadReporter};
 use crate::node::environment::NodeEnvironment;
 use crate::node::heartbeat::HeartbeatThreadState;
 use crate::node::housekeeping::{HousekeepingState, remove_deleted_files};
@@ -49,6 +50,7 @@ pub struct SteppedNode {
     heartbeat: HeartbeatThreadState,
     housekeeping: HousekeepingState,
     scrubber: Scrubber,
+    balancing: (LoadReporter, BalancerTask),
     /// For each log directory, the group commit (one fsync shared by several logs) that is in progress.
     pending_commits: Vec<Option<GroupCommit>>,
     connections: u64,
@@ -123,6 +125,7 @@ impl SteppedNode {
             heartbeat: HeartbeatThreadState::new(Arc::clone(&broker), registration, PendingListeners::default()),
             housekeeping: HousekeepingState::new(Arc::clone(&broker)),
             scrubber: Scrubber::new(&broker.replica_manager),
+            balancing: (LoadReporter::default(), BalancerTask::default()),
             pending_commits: broker.replica_manager.log_dirs.iter().map(|_| None).collect(),
             connections: 0,
             broker,
@@ -305,6 +308,12 @@ impl SteppedNode {
     pub fn run_heartbeat_with_hung_disk(&mut self) {
         self.broker.replica_manager.log_dirs[0].maintenance.start();
         self.heartbeat.tick(self.broker.context.clock.monotonic());
+    }
+
+    /// Runs one iteration of the two threads of automatic balancing.
+    pub fn run_balancing(&mut self) {
+        self.balancing.0.tick(&self.broker);
+        self.balancing.1.tick(&self.broker);
     }
 
     /// Returns whether the node is out of service because one of its disks has stalled.

@@ -1,5 +1,6 @@
 //! A node's threads: what each one runs and how it stops. `node.rs` starts and joins them in order.
 
+use super::auto_balancing::{BalancerTask, LoadReporter};
 use super::heartbeat::HeartbeatThreadState;
 use super::housekeeping::{HousekeepingState, remove_deleted_files};
 use super::lifecycle::RegistrationRequests;
@@ -298,6 +299,24 @@ impl Node {
         self.on_demand_threads.push(Arc::new(OnDemandThread::new("deletions".into(), has_deleted, body)));
         (0..self.broker.replica_manager.log_dirs.len()).for_each(|at| self.register_cleaner_thread(at));
         self.register_scrubber_thread();
+        self.register_balancing_threads();
+    }
+
+    /// Prepares the two threads of automatic balancing.
+    fn register_balancing_threads(&mut self) {
+        let (broker, mut reporter) = (Arc::clone(&self.broker), LoadReporter::default());
+        let body = self.tick_loop(move |_| {
+            let _panic_guard = broker.context.halt.panic_guard("the load report thread");
+            reporter.tick(&broker)
+        });
+        let thread = OnDemandThread::new("load-reports".into(), LoadReporter::is_needed, body);
+        self.on_demand_threads.push(Arc::new(thread));
+        let (broker, mut task) = (Arc::clone(&self.broker), BalancerTask::default());
+        let body = self.tick_loop(move |_| {
+            let _panic_guard = broker.context.halt.panic_guard("the balancer");
+            task.tick(&broker)
+        });
+        self.on_demand_threads.push(Arc::new(OnDemandThread::new("balancer".into(), BalancerTask::is_needed, body)));
     }
 
     /// Prepares the thread that verifies the checksums of the logs.

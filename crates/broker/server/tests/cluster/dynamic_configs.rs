@@ -119,6 +119,11 @@ fn changes_read_on_use() -> Vec<Entry> {
         ("remote.log.manager.copy.max.bytes.per.second", "1006", "remote_copy_bytes_per_second: 1006,"),
         ("remote.log.manager.fetch.max.bytes.per.second", "1007", "remote_fetch_bytes_per_second: 1007.0,"),
         ("replica.alter.log.dirs.io.max.bytes.per.second", "1008", "log_dir_move_bytes_per_second: 1008,"),
+        ("thalweg.balancer.dead.broker.timeout.ms", "1010", "balancer_dead_broker_timeout_ms: 1010,"),
+        ("thalweg.balancer.enable", "true", "is_balancer_enabled: true"),
+        ("thalweg.balancer.interval.ms", "1011", "balancer_interval_ms: 1011,"),
+        ("thalweg.balancer.max.concurrent.moves", "12", "balancer_max_concurrent_moves: 12,"),
+        ("thalweg.balancer.throttle.bytes.per.second", "1013", "balancer_throttle_bytes_per_second: 1013.0,"),
         ("thalweg.remote.log.deleted.topic.retention.ms", "1009", "deleted_topic_remote_retention_ms: 1009,"),
         ("transaction.partition.verification.enable", "False", "verifies_transaction_partitions: false"),
     ]
@@ -214,6 +219,8 @@ fn values_read_on_use(node: &Node) -> String {
         ($($method:ident)*) => { [$(format!("{}: {:?},", stringify!($method), config.$method())),*].join(" ") };
     }
     values!(
+        balancer_dead_broker_timeout_ms balancer_interval_ms balancer_max_concurrent_moves
+        balancer_throttle_bytes_per_second is_balancer_enabled
         cleaner_backoff cleaner_buffer_bytes cleaner_bytes_per_second dead_letter_topic_prefix
         deleted_topic_remote_retention_ms follower_starts_at_last_tiered_offset log_dir_move_bytes_per_second
         recovery_threads_per_dir remote_copy_bytes_per_second remote_fetch_bytes_per_second remote_fetch_max_wait

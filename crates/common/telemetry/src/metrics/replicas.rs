@@ -39,6 +39,16 @@ pub struct ReplicaMetrics {
     pub fenced_brokers: Gauge,
     /// Partitions without a leader.
     pub offline_partitions: Gauge,
+    /// Plans that automatic balancing has computed.
+    pub balancer_plans: Counter,
+    /// Reassignments that automatic balancing has started.
+    pub balancer_moves_started: Counter,
+    /// Reassignments of automatic balancing that have completed.
+    pub balancer_moves_completed: Counter,
+    /// Reassignments of automatic balancing that are planned or in progress.
+    pub balancer_pending_moves: Gauge,
+    /// 1 if automatic balancing is paused.
+    pub balancer_paused: Gauge,
 }
 
 impl ReplicaMetrics {
@@ -63,6 +73,11 @@ impl ReplicaMetrics {
             "thalweg_active_controller" => self.active_controller.get(),
             "thalweg_fenced_brokers" => self.fenced_brokers.get(),
             "thalweg_offline_partitions" => self.offline_partitions.get(),
+            "thalweg_balancer_plans_total" => counter(&self.balancer_plans),
+            "thalweg_balancer_moves_started_total" => counter(&self.balancer_moves_started),
+            "thalweg_balancer_moves_completed_total" => counter(&self.balancer_moves_completed),
+            "thalweg_balancer_pending_moves" => self.balancer_pending_moves.get(),
+            "thalweg_balancer_paused" => self.balancer_paused.get(),
             _ => return None,
         })
     }
@@ -73,7 +88,12 @@ impl ReplicaMetrics {
         [&self.scrubbed_bytes, &self.scrub_passes, &self.scrub_errors].iter().for_each(|counter| counter.add(7));
         self.damaged_replicas.set(7);
         [&self.isr_expansions, &self.isr_shrinks, &self.leader_elections].iter().for_each(|counter| counter.add(7));
+        for counter in [&self.balancer_plans, &self.balancer_moves_started, &self.balancer_moves_completed] {
+            counter.add(7);
+        }
         for gauge in [
+            &self.balancer_pending_moves,
+            &self.balancer_paused,
             &self.leader_count,
             &self.under_replicated_partitions,
             &self.under_min_isr_partitions,

@@ -1,0 +1,237 @@
+//! The I/O layer of automatic balancing: brokers send load reports, and the active controller runs the balancer.
+//!
+//! Each task has its own thread, because a load report may wait for a disk and a plan may take seconds.
+
+use super::background_requests::BackgroundRequests;
+use apis::Broker;
+use balancer::{DiskUsage, OnlineLogDir, PlannedReassignment};
+use controller::{AutoBalancer, BalancerChange, BalancerEvent, BalancerSettings, LoadReport, PauseReason};
+use node_context::{DynamicConfig, NodeContext};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+use telemetry::ReplicaMetrics;
+use types::{ApiError, BrokerEpoch, ErrorCode, LeaderEpoch, MonotonicTime};
+
+const REPORT_TIMEOUT: Duration = Duration::from_secs(10);
+/// The tick interval of a task that has work.
+const BUSY_TICK_INTERVAL: Duration = Duration::from_millis(100);
+/// The tick interval of a task that only checks whether it is needed again.
+const IDLE_TICK_INTERVAL: Duration = Duration::from_secs(1);
+
+fn is_enabled(context: &NodeContext) -> bool {
+    DynamicConfig::new(&context.config, &context.quorum.borrow_image()).is_balancer_enabled()
+}
+
+fn current_settings(context: &NodeContext) -> BalancerSettings {
+    let image = context.image();
+    let config = DynamicConfig::new(&context.config, &image);
+    BalancerSettings {
+        is_enabled: config.is_balancer_enabled(),
+        interval_ms: config.balancer_interval_ms(),
+        max_concurrent_moves: config.balancer_max_concurrent_moves(),
+        dead_broker_timeout_ms: config.balancer_dead_broker_timeout_ms(),
+        default_min_isr: config.default_min_isr(),
+    }
+}
+
+/// Sends this broker's load to the active controller once per interval.
+#[derive(Default)]
+pub(super) struct LoadReporter {
+    requests: BackgroundRequests,
+    /// The request in flight holds a clone of this `Arc`.
+    in_flight: Arc<()>,
+    last_sent_at: Option<MonotonicTime>,
+}
+
+impl LoadReporter {
+    /// Returns whether the node has to report its load.
+    pub(super) fn is_needed(broker: &Broker) -> bool {
+        broker.context.config.roles.broker && broker.context.is_ready() && is_enabled(&broker.context)
+    }
+
+    /// Sends a report if one is due. Returns the delay until the next call.
+    pub(super) fn tick(&mut self, broker: &Arc<Broker>) -> Duration {
+        self.requests.poll_all();
+        if !Self::is_needed(broker) {
+            return IDLE_TICK_INTERVAL;
+        }
+        let (now, interval_ms) = (broker.context.clock.monotonic(), current_settings(&broker.context).interval_ms);
+        let is_due = self.last_sent_at.is_none_or(|at| now >= at.plus_millis(interval_ms));
+        if !is_due || Arc::strong_count(&self.in_flight) > 1 {
+            return BUSY_TICK_INTERVAL;
+        }
+        self.last_sent_at = Some(now);
+        let epoch = BrokerEpoch(broker.context.epoch.load(Ordering::Acquire));
+        let request = measure_load(broker).build_request(broker.context.node_id, epoch);
+        let (broker, in_flight) = (Arc::clone(broker), Arc::clone(&self.in_flight));
+        self.requests.add(async move {
+            use ErrorCode::{BrokerIdNotRegistered, NotController, RequestTimedOut, StaleBrokerEpoch};
+            let code = match broker.context.controller.send_request(0, &request, REPORT_TIMEOUT).await {
+                Ok(response) => ErrorCode::from_code(response.error_code).unwrap_or(ErrorCode::UnknownServerError),
+                Err(error) => error.code,
+            };
+            match code {
+                // The next report replaces a lost one.
+                ErrorCode::None | NotController | RequestTimedOut | StaleBrokerEpoch | BrokerIdNotRegistered => {}
+                _ => tracing::warn!(?code, "the controller rejected this broker's load report"),
+            }
+            drop(in_flight);
+        });
+        BUSY_TICK_INTERVAL
+    }
+}
+
+fn measure_load(broker: &Broker) -> LoadReport {
+    let (manager, mut dirs) = (&broker.replica_manager, Vec::new());
+    let cordoned = manager.cordoned_dirs();
+    for handle in manager.log_dirs.iter().filter(|handle| !handle.is_offline()) {
+        // A separate metadata log directory holds no replicas.
+        if broker.context.config.log_dirs.iter().any(|path| path == handle.dir.path()) {
+            dirs.push(OnlineLogDir {
+                disk: handle
+                    .disk_space()
+                    .map(|space| DiskUsage::from_free_space(space.total_bytes, space.usable_bytes)),
+                is_cordoned: handle.dir.meta().directory_id.is_some_and(|id| cordoned.contains(&id)),
+            });
+        }
+    }
+    let sizes = manager.partitions.all_with_keys().into_iter().map(|(key, partition)| (key, partition.size_bytes()));
+    LoadReport::new(&dirs, sizes.collect())
+}
+
+/// Runs the balancer while it is enabled and this node is the active controller.
+#[derive(Default)]
+pub(super) struct BalancerTask {
+    /// The controller epoch to which the other fields belong.
+    epoch: Option<LeaderEpoch>,
+    balancer: Option<AutoBalancer>,
+    /// The changes of the last step, if the quorum was too busy to take them.
+    unapplied: Vec<BalancerChange>,
+}
+
+impl BalancerTask {
+    /// Returns whether the node has to run the balancer.
+    pub(super) fn is_needed(broker: &Broker) -> bool {
+        broker.context.quorum.is_active() && is_enabled(&broker.context)
+    }
+
+    /// Runs one step of the balancer. Returns the delay until the next call.
+    pub(super) fn tick(&mut self, broker: &Broker) -> Duration {
+        let context: &NodeContext = &broker.context;
+        let epoch = context.quorum.is_active().then(|| context.quorum.epoch());
+        if epoch != self.epoch {
+            *self = Self { epoch, ..Self::default() };
+        }
+        if self.balancer.is_none() && Self::is_needed(broker) {
+            self.balancer = Some(AutoBalancer::default());
+        }
+        if let Err(error) = self.step(context) {
+            tracing::error!(%error, "the balancer failed to append to the metadata log");
+        }
+        let (metrics, balancer) = (&context.metrics.replicas, self.balancer.as_ref());
+        let pending_moves = balancer.map_or(0, AutoBalancer::pending_moves);
+        metrics.balancer_pending_moves.set(i64::try_from(pending_moves).unwrap_or(i64::MAX));
+        metrics.balancer_paused.set(i64::from(balancer.and_then(AutoBalancer::pause_reason).is_some()));
+        if balancer.is_some() { BUSY_TICK_INTERVAL } else { IDLE_TICK_INTERVAL }
+    }
+
+    fn step(&mut self, context: &NodeContext) -> Result<(), ApiError> {
+        self.apply_changes(context)?;
+        let Some(balancer) = self.balancer.as_mut().filter(|_| self.unapplied.is_empty()) else { return Ok(()) };
+        // The controller's image includes the uncommitted changes of the last step. Cloning it copies no partition.
+        let mut input = None;
+        context.quorum.try_append(|controller| {
+            input = Some((controller.image().clone(), controller.take_load_reports()));
+            Vec::new()
+        })?;
+        let Some((image, reports)) = input else { return Ok(()) };
+        let settings = current_settings(context);
+        let output = balancer.step(context.clock.monotonic(), &image, &settings, reports);
+        if !settings.is_enabled {
+            self.balancer = None;
+        }
+        for event in &output.events {
+            log_event(&context.metrics.replicas, event);
+        }
+        self.unapplied = output.changes;
+        self.apply_changes(context)
+    }
+
+    /// Passes the changes to the controller, or keeps them if the quorum is busy.
+    fn apply_changes(&mut self, context: &NodeContext) -> Result<(), ApiError> {
+        if self.unapplied.is_empty() {
+            return Ok(());
+        }
+        let mut results = Vec::new();
+        let has_run = context.quorum.try_append(|controller| {
+            let decision = controller.apply_balancer_changes(&self.unapplied);
+            results = decision.response;
+            decision.records
+        })?;
+        if has_run {
+            for (change, result) in std::mem::take(&mut self.unapplied).iter().zip(results) {
+                log_change(&context.metrics.replicas, change, result);
+            }
+        }
+        Ok(())
+    }
+}
+
+fn partition_name(planned: &PlannedReassignment) -> String {
+    format!("{}-{}", planned.current.topic, planned.current.partition)
+}
+
+fn log_change(metrics: &ReplicaMetrics, change: &BalancerChange, result: Result<(), ApiError>) {
+    let PlannedReassignment { current, target_replicas: to, reason } = change.planned();
+    let (partition, from, bytes) = (partition_name(change.planned()), &current.replicas, current.size_bytes);
+    match (change, result) {
+        (BalancerChange::Start(_), Ok(())) => {
+            metrics.balancer_moves_started.add(1);
+            tracing::info!(%partition, ?from, ?to, bytes, %reason, "balancer started a move");
+        }
+        (BalancerChange::Cancel(_), Ok(())) => tracing::info!(%partition, ?from, ?to, "balancer canceled a move"),
+        (BalancerChange::Elect(_), Ok(())) => {}
+        (BalancerChange::Start(_), Err(error)) => tracing::info!(%partition, %error, "balancer skipped a move"),
+        (BalancerChange::Cancel(_), Err(error)) => {
+            tracing::warn!(%partition, %error, "balancer failed to cancel a move; see `thalweg cluster moves`");
+        }
+        (BalancerChange::Elect(_), Err(error)) => {
+            tracing::info!(%partition, %error, "balancer failed to elect the preferred leader");
+        }
+    }
+}
+
+fn log_event(metrics: &ReplicaMetrics, event: &BalancerEvent) {
+    match event {
+        BalancerEvent::Planned(moves) => {
+            metrics.balancer_plans.add(1);
+            if *moves > 0 {
+                tracing::info!(moves, "balancer computed a plan");
+            }
+        }
+        BalancerEvent::Irreplaceable(partitions) => tracing::warn!(
+            partitions,
+            "balancer cannot replace replicas on a dead broker: their partitions have no leader, or no other broker \
+             can take them; start the broker or add one"
+        ),
+        BalancerEvent::OutOfSpace(moves) => {
+            tracing::warn!(moves, "balancer dropped moves whose targets lack disk space; add a broker or free space");
+        }
+        BalancerEvent::Completed(planned) => {
+            metrics.balancer_moves_completed.add(1);
+            tracing::debug!(partition = %partition_name(planned), "balancer completed a move");
+        }
+        BalancerEvent::Abandoned(planned) => {
+            tracing::info!(partition = %partition_name(planned), "balancer dropped its plan: a partition changed");
+        }
+        BalancerEvent::Slow(planned) => tracing::warn!(
+            partition = %partition_name(planned),
+            "a move of the balancer has run for an hour; check that thalweg.balancer.throttle.bytes.per.second is \
+             above the produce rate, and that the target broker has disk space"
+        ),
+        BalancerEvent::Paused(reason @ PauseReason::MissingReport(_)) => tracing::warn!(%reason, "balancer paused"),
+        BalancerEvent::Paused(reason) => tracing::info!(%reason, "balancer paused"),
+        BalancerEvent::Resumed => tracing::info!("balancer resumed"),
+    }
+}

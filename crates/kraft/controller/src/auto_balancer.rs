@@ -1,0 +1,391 @@
+//! Automatic balancing (`thalweg.balancer.enable`): the state machine that decides when to plan and what to move.
+//!
+//! It runs on the active controller but outside the quorum's lock, on a copy of the metadata image.
+//! [`crate::Controller::apply_balancer_changes`] validates its output under the lock.
+//!
+//! - Waiting to planning: the wait has ended and every online broker has reported its load since it started.
+//! - Planning to waiting: nothing has changed since the last plan, or the new plan is empty.
+//! - Planning to moving: the plan replaces dead brokers if that is possible, and otherwise balances the cluster.
+//! - Moving to moving: the next batch starts when the previous one is complete.
+//! - Moving to waiting: the plan is complete or too old, a move was canceled, or a broker's status changed.
+//! - Any state to paused: a broker is offline but not yet dead, or another reassignment is in progress. A batch in
+//!   progress continues. The pause ends in a new wait.
+//!
+//! The balancer writes no state to the metadata, because brokers throttle added replicas by themselves while it is
+//! enabled. A new controller treats the reassignments of its predecessor like an operator's.
+
+mod changes;
+mod planning;
+
+use crate::load_report::{LoadReport, LoadSummary};
+use balancer::{PlannedReassignment, Reason, Schedule};
+use changes::{can_start, find_partition, target_replicas};
+use metadata::{MetadataImage, PartitionCondition, PartitionRegistration, Topics};
+use std::collections::BTreeMap;
+use std::fmt;
+use types::{BrokerEpoch, MonotonicTime, NodeId};
+
+pub use changes::BalancerChange;
+
+/// The number of intervals to wait after a broker's status has changed or a pause has ended. This bridges the gaps
+/// within a rolling restart, and between an operator's reassignments.
+const QUIET_INTERVALS: i64 = 4;
+/// The wait after a plan starts at one interval, and doubles up to this limit until a plan is empty.
+const MAX_BACKOFF_INTERVALS: i64 = 16;
+/// The rest of a plan is discarded after this time, because its sizes and disk space are out of date.
+const PLAN_LIFETIME_MS: i64 = 600_000;
+/// The wait after a move that frees disk space. A removed replica is deleted after `log.segment.delete.delay.ms`, and a
+/// plan before that would move too much.
+const DELETION_WAIT_MS: i64 = 120_000;
+/// A batch that takes longer than this is reported.
+const SLOW_BATCH_MS: i64 = 3_600_000;
+
+/// The current values of the balancer's configs.
+#[derive(Clone, Copy, Debug)]
+pub struct BalancerSettings {
+    /// `thalweg.balancer.enable`. A step with `false` cancels the balancer's moves and does nothing else.
+    pub is_enabled: bool,
+    /// `thalweg.balancer.interval.ms`.
+    pub interval_ms: i64,
+    /// `thalweg.balancer.max.concurrent.moves`.
+    pub max_concurrent_moves: usize,
+    /// `thalweg.balancer.dead.broker.timeout.ms`.
+    pub dead_broker_timeout_ms: i64,
+    /// The `min.insync.replicas` of topics that do not set it.
+    pub default_min_isr: usize,
+}
+
+/// The result of [`AutoBalancer::step`].
+#[derive(Debug, Default)]
+pub struct BalancerOutput {
+    /// The changes to apply before the next step.
+    pub changes: Vec<BalancerChange>,
+    /// The events to log.
+    pub events: Vec<BalancerEvent>,
+}
+
+/// An event that the balancer reports.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum BalancerEvent {
+    /// The balancer has computed a plan with this many moves.
+    Planned(usize),
+    /// This many partitions have a replica on a dead broker that cannot be replaced.
+    Irreplaceable(usize),
+    /// This many moves of the plan are dropped, because their targets lack disk space.
+    OutOfSpace(usize),
+    /// A move is complete.
+    Completed(PlannedReassignment),
+    /// A move was rejected, or another client has canceled or replaced it.
+    Abandoned(PlannedReassignment),
+    /// A move has been in progress for an hour.
+    Slow(PlannedReassignment),
+    /// The balancer starts no moves for this reason.
+    Paused(PauseReason),
+    /// The pause has ended.
+    Resumed,
+}
+
+/// The reason why the balancer starts no moves.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PauseReason {
+    /// This broker is fenced or shutting down, but does not count as dead yet.
+    BrokerOffline(NodeId),
+    /// A reassignment that this balancer did not start is in progress.
+    OtherReassignment,
+    /// This broker is online, but its load report is overdue.
+    MissingReport(NodeId),
+}
+
+impl fmt::Display for PauseReason {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::BrokerOffline(node) => write!(f, "broker {node} is offline or shutting down"),
+            Self::OtherReassignment => f.write_str("other reassignments are in progress"),
+            Self::MissingReport(node) => write!(
+                f,
+                "broker {node} does not report its load; check that it runs Thalweg with the same thalweg.balancer \
+                 configs as the controller"
+            ),
+        }
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum BrokerStatus {
+    Online { epoch: BrokerEpoch, is_cordoned: bool },
+    Offline { since: MonotonicTime },
+    Dead,
+}
+
+/// The automatic balancer of one controller epoch.
+#[derive(Debug, Default)]
+pub struct AutoBalancer {
+    /// The status of each registered broker.
+    brokers: BTreeMap<NodeId, BrokerStatus>,
+    /// The latest report of each broker since `wait_started_at`.
+    reports: BTreeMap<NodeId, LoadReport>,
+    /// The input of the last plan.
+    last_input: Option<(Topics, BTreeMap<NodeId, LoadSummary>)>,
+    /// The rest of the current plan, and the time at which it expires.
+    plan: Option<(Schedule, MonotonicTime)>,
+    /// The moves in progress.
+    batch: Vec<PlannedReassignment>,
+    /// The time at which to report the batch as slow, unless that has happened.
+    slow_at: Option<MonotonicTime>,
+    wait_started_at: MonotonicTime,
+    /// The length of the wait. It is stored in intervals, so that a new interval applies immediately.
+    wait_intervals: i64,
+    /// The wait after the previous plan, or 0 if that plan was empty.
+    backoff_intervals: i64,
+    /// The time by which the replicas that were moved to free disk space have been deleted.
+    deletions_done_at: MonotonicTime,
+    pause: Option<PauseReason>,
+}
+
+impl AutoBalancer {
+    /// Advances the balancer. `image` must include the changes of the previous step, and `reports` are the load reports
+    /// that have arrived since then. Only a step that computes a plan visits every partition.
+    pub fn step(
+        &mut self,
+        now: MonotonicTime,
+        image: &MetadataImage,
+        settings: &BalancerSettings,
+        reports: BTreeMap<NodeId, LoadReport>,
+    ) -> BalancerOutput {
+        let mut out = BalancerOutput::default();
+        self.reports.extend(reports);
+        let has_new_dead_broker = self.observe_brokers(now, image, settings);
+        // Balancing gives way to the replacement of a dead broker.
+        let is_wanted = |reason: Reason| settings.is_enabled && (reason == Reason::DeadBroker || !has_new_dead_broker);
+        self.check_batch(now, image, is_wanted, &mut out);
+        if !settings.is_enabled || !out.changes.is_empty() {
+            return out;
+        }
+        let blocker = self.blocker(image);
+        if blocker.is_some() {
+            self.drop_plan_and_wait(now, QUIET_INTERVALS);
+        } else if self.batch.is_empty() {
+            if self.plan.is_none() && self.is_plan_due(now, settings) {
+                self.compute_plan(now, image, settings, &mut out);
+            }
+            self.start_batch(now, image, settings, &mut out);
+        }
+        let pause = blocker.or_else(|| self.overdue_report(now, settings).map(PauseReason::MissingReport));
+        if pause != self.pause {
+            self.pause = pause;
+            out.events.push(pause.map_or(BalancerEvent::Resumed, BalancerEvent::Paused));
+        }
+        out
+    }
+
+    /// Returns the number of moves that are planned or in progress.
+    #[must_use]
+    pub fn pending_moves(&self) -> usize {
+        self.batch.len() + self.plan.as_ref().map_or(0, |(schedule, _)| schedule.remaining())
+    }
+
+    /// Returns the reason why the balancer is paused, if it is.
+    #[must_use]
+    pub fn pause_reason(&self) -> Option<PauseReason> {
+        self.pause
+    }
+
+    /// Updates the brokers' statuses, and starts over if any has changed. Returns whether a broker is newly dead.
+    fn observe_brokers(&mut self, now: MonotonicTime, image: &MetadataImage, settings: &BalancerSettings) -> bool {
+        let mut brokers = BTreeMap::new();
+        let mut has_new_dead_broker = false;
+        for broker in image.brokers() {
+            let status = match self.brokers.get(&broker.node()).copied() {
+                _ if !broker.is_fenced() && !broker.is_shutting_down() => {
+                    BrokerStatus::Online { epoch: broker.epoch(), is_cordoned: broker.is_cordoned() }
+                }
+                Some(BrokerStatus::Offline { since }) if now >= since.plus_millis(settings.dead_broker_timeout_ms) => {
+                    has_new_dead_broker = true;
+                    BrokerStatus::Dead
+                }
+                Some(unchanged @ (BrokerStatus::Offline { .. } | BrokerStatus::Dead)) => unchanged,
+                Some(BrokerStatus::Online { .. }) | None => BrokerStatus::Offline { since: now },
+            };
+            brokers.insert(broker.node(), status);
+        }
+        if brokers != self.brokers {
+            (self.brokers, self.last_input, self.backoff_intervals) = (brokers, None, 0);
+            self.drop_plan_and_wait(now, QUIET_INTERVALS);
+        }
+        has_new_dead_broker
+    }
+
+    /// Removes the moves that have ended from the batch, and cancels those that are blocked or no longer wanted.
+    fn check_batch(
+        &mut self,
+        now: MonotonicTime,
+        image: &MetadataImage,
+        is_wanted: impl Fn(Reason) -> bool,
+        out: &mut BalancerOutput,
+    ) {
+        if self.batch.is_empty() {
+            return;
+        }
+        let mut is_interrupted = false;
+        for planned in std::mem::take(&mut self.batch) {
+            match find_partition(image, &planned).filter(|found| target_replicas(found) == planned.target_replicas) {
+                None => {
+                    is_interrupted = true;
+                    out.events.push(BalancerEvent::Abandoned(planned));
+                }
+                Some(partition) if !PartitionCondition::Reassigning.applies_to(partition) => {
+                    if PartitionCondition::NotLedByPreferred.applies_to(partition) {
+                        out.changes.push(BalancerChange::Elect(planned.clone()));
+                    }
+                    self.on_completed(now, &planned);
+                    out.events.push(BalancerEvent::Completed(planned));
+                }
+                Some(partition) if !is_wanted(planned.reason) || self.is_blocked(image, partition) => {
+                    is_interrupted = true;
+                    out.changes.push(BalancerChange::Cancel(planned));
+                }
+                Some(_) => self.batch.push(planned),
+            }
+        }
+        if self.slow_at.take_if(|at| now >= *at).is_some() {
+            out.events.extend(self.batch.iter().cloned().map(BalancerEvent::Slow));
+        }
+        if is_interrupted {
+            let intervals = self.increase_backoff().max(QUIET_INTERVALS);
+            self.drop_plan_and_wait(now, intervals);
+        } else if self.batch.is_empty() && self.plan.is_none() {
+            // The reports so far predate the end of this batch.
+            self.drop_plan_and_wait(now, self.wait_intervals);
+        }
+    }
+
+    fn on_completed(&mut self, now: MonotonicTime, planned: &PlannedReassignment) {
+        if let Some((schedule, _)) = &mut self.plan {
+            schedule.complete(planned);
+        }
+        if planned.reason == Reason::DiskSpace {
+            self.deletions_done_at = now.plus_millis(DELETION_WAIT_MS);
+        }
+    }
+
+    /// Returns whether a reassignment cannot make progress: the partition has no leader, or a replica that must catch
+    /// up is on a dead broker or in a failed log directory. A broker that may only be restarting blocks nothing.
+    fn is_blocked(&self, image: &MetadataImage, partition: &PartitionRegistration) -> bool {
+        let offline = image.offline_replicas(partition);
+        let is_awaited = |node: &NodeId| {
+            let lowers_factor = partition.adding.len() < partition.removing.len();
+            partition.adding.contains(node) || (lowers_factor && !partition.removing.contains(node))
+        };
+        let may_return = |node: &NodeId| matches!(self.brokers.get(node), Some(BrokerStatus::Offline { .. }));
+        if partition.leader == NodeId::NONE {
+            return !offline.iter().any(may_return);
+        }
+        offline.iter().any(|node| is_awaited(node) && !may_return(node))
+    }
+
+    /// Returns the condition that forbids new moves, if there is one.
+    fn blocker(&self, image: &MetadataImage) -> Option<PauseReason> {
+        let offline = self.brokers.iter().find(|(_, status)| matches!(status, BrokerStatus::Offline { .. }));
+        if let Some((node, _)) = offline {
+            return Some(PauseReason::BrokerOffline(*node));
+        }
+        // A blocked reassignment is not awaited, because only the replacement of a dead broker may be able to end it.
+        let mut reassigning = image.topics().partitions_in(PartitionCondition::Reassigning);
+        let has_others =
+            self.batch.is_empty() && reassigning.any(|(_, _, partition)| !self.is_blocked(image, partition));
+        has_others.then_some(PauseReason::OtherReassignment)
+    }
+
+    fn online_brokers(&self) -> impl Iterator<Item = NodeId> {
+        let online = self.brokers.iter().filter(|(_, status)| matches!(status, BrokerStatus::Online { .. }));
+        online.map(|(node, _)| *node)
+    }
+
+    fn has_waited(&self, now: MonotonicTime, settings: &BalancerSettings, extra_intervals: i64) -> bool {
+        let wait_ms = settings.interval_ms.saturating_mul(self.wait_intervals + extra_intervals);
+        now >= self.wait_started_at.plus_millis(wait_ms)
+    }
+
+    fn is_plan_due(&self, now: MonotonicTime, settings: &BalancerSettings) -> bool {
+        self.has_waited(now, settings, 0)
+            && now >= self.deletions_done_at
+            && self.online_brokers().all(|node| self.reports.contains_key(&node))
+    }
+
+    /// Returns a broker whose load report has delayed the next plan for too long.
+    fn overdue_report(&self, now: MonotonicTime, settings: &BalancerSettings) -> Option<NodeId> {
+        let is_late = self.pending_moves() == 0 && self.has_waited(now, settings, QUIET_INTERVALS);
+        self.online_brokers().find(|node| is_late && !self.reports.contains_key(node))
+    }
+
+    /// Computes a plan, unless its input would be almost the same as that of the last one.
+    fn compute_plan(
+        &mut self,
+        now: MonotonicTime,
+        image: &MetadataImage,
+        settings: &BalancerSettings,
+        out: &mut BalancerOutput,
+    ) {
+        let mut reports = std::mem::take(&mut self.reports);
+        reports.retain(|node, _| matches!(self.brokers.get(node), Some(BrokerStatus::Online { .. })));
+        self.drop_plan_and_wait(now, 1);
+        let is_unchanged = self.last_input.as_ref().is_some_and(|(topics, loads)| {
+            let mut current = reports.iter();
+            current.all(|(node, report)| loads.get(node).is_some_and(|load| report.summary.is_close_to(load)))
+                && topics == image.topics()
+        });
+        if is_unchanged {
+            return;
+        }
+        let loads = reports.iter().map(|(node, report)| (*node, report.summary)).collect();
+        self.last_input = Some((image.topics().clone(), loads));
+        let (schedule, irreplaceable) = planning::plan(image, &reports, settings.default_min_isr);
+        out.events.push(BalancerEvent::Planned(schedule.remaining()));
+        if irreplaceable > 0 {
+            out.events.push(BalancerEvent::Irreplaceable(irreplaceable));
+        }
+        if schedule.remaining() == 0 {
+            self.backoff_intervals = 0;
+        } else {
+            self.plan = Some((schedule, now.plus_millis(PLAN_LIFETIME_MS)));
+        }
+    }
+
+    /// Starts the next batch of the plan, if there is a plan. Skips the moves that have become unsafe.
+    fn start_batch(
+        &mut self,
+        now: MonotonicTime,
+        image: &MetadataImage,
+        settings: &BalancerSettings,
+        out: &mut BalancerOutput,
+    ) {
+        let Some((schedule, expires_at)) = &mut self.plan else { return };
+        if now >= *expires_at {
+            return self.drop_plan_and_wait(now, 1);
+        }
+        let batch = schedule.next_batch(settings.max_concurrent_moves);
+        if batch.is_empty() {
+            if schedule.remaining() > 0 {
+                out.events.push(BalancerEvent::OutOfSpace(schedule.remaining()));
+            }
+            let intervals = self.increase_backoff();
+            return self.drop_plan_and_wait(now, intervals);
+        }
+        self.batch = batch.into_iter().filter(|planned| can_start(image, planned)).collect();
+        self.slow_at = Some(now.plus_millis(SLOW_BATCH_MS));
+        out.changes.extend(self.batch.iter().cloned().map(BalancerChange::Start));
+    }
+
+    /// Returns the number of intervals to wait after a plan that was not empty.
+    fn increase_backoff(&mut self) -> i64 {
+        self.backoff_intervals = (2 * self.backoff_intervals).clamp(1, MAX_BACKOFF_INTERVALS);
+        self.backoff_intervals
+    }
+
+    /// Discards the rest of the plan and all reports, and starts a new wait.
+    fn drop_plan_and_wait(&mut self, now: MonotonicTime, intervals: i64) {
+        self.plan = None;
+        self.reports.clear();
+        (self.wait_started_at, self.wait_intervals) = (now, intervals);
+    }
+}
