@@ -87,6 +87,11 @@ impl Machine {
         let mut properties = node_properties(dirs, options, &mut rng);
         set_roles_and_listeners(&mut properties, at, options);
         set_degradation_properties(&mut properties, options);
+        if options.has_balancer() {
+            properties.set("thalweg.balancer.enable", "true");
+            properties.set("thalweg.balancer.interval.ms", "100");
+            properties.set("thalweg.balancer.dead.broker.timeout.ms", "1000");
+        }
         Ok(Machine {
             disk,
             directory,

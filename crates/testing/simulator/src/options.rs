@@ -254,6 +254,14 @@ impl Options {
         self.nodes == 1 || self.seed.is_multiple_of(4)
     }
 
+    /// Returns whether automatic balancing runs until the final phase. Runs with a degradation or an injected bug do
+    /// without it, because their checks expect replicas to stay in place.
+    pub(crate) fn has_balancer(&self) -> bool {
+        let is_plain = self.faults.degradations.iter().next().is_none() && self.control.is_none();
+        let has_mover = self.clients & (1 << REPLICA_MOVER_CLIENT_INDEX) != 0;
+        self.nodes > 1 && self.seed % 4 == 1 && is_plain && has_mover && !self.has_disk_wipes()
+    }
+
     /// Returns whether the run replaces disks with empty ones.
     ///
     /// Half of the runs with a dynamic quorum replace disks. In the other half, a simulated operator removes voters.

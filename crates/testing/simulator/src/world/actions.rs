@@ -221,6 +221,9 @@ impl Simulation {
                     true => node.run_heartbeat_with_hung_disk(),
                     false => node.run_housekeeping(),
                 }
+                if self.options.has_balancer() && !self.is_final_phase {
+                    node.run_balancing();
+                }
             }
             NodeTask::Coordinators => {
                 self.trace.record("coordinate", [node_index, 0, 0, 0]);

@@ -340,8 +340,10 @@ impl Simulation {
                     let is_moving = !partition.adding.is_empty() || !partition.removing.is_empty();
                     let is_short = partition.isr.len() < partition.replicas.len() || partition.leader == NodeId::NONE;
                     let key = (topic.id(), index);
-                    let is_at_rest =
-                        !is_short && !is_moving && self.model.replicas.matches_reassignment(key, partition);
+                    // The balancer may have moved a partition after the last reassignment that a client requested.
+                    let is_assigned =
+                        self.options.has_balancer() || self.model.replicas.matches_reassignment(key, partition);
+                    let is_at_rest = !is_short && !is_moving && is_assigned;
                     if !is_at_rest && !spared.contains(&key) {
                         return Some(format!("node {} sees {}-{index} as {partition:?}", at + 1, topic.name()));
                     }
