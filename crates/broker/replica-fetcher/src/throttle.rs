@@ -12,6 +12,7 @@ use metadata::MetadataImage;
 use node_context::{BROKER_CONFIGS, DynamicConfig, broker_config, quota_window};
 use parking_lot::Mutex;
 use quota::{Rate, RateWindow};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use types::{MonotonicTime, NodeId, TopicPartition};
 
@@ -56,12 +57,15 @@ pub struct ReplicationThrottle {
     window: RateWindow,
     leader: Mutex<ReplicationQuota>,
     follower: Mutex<ReplicationQuota>,
+    /// Whether any quota is set. Without one, replication takes neither lock.
+    is_enabled: AtomicBool,
 }
 
 impl ReplicationThrottle {
     pub(crate) fn new(config: &NodeConfig) -> Self {
         let window = quota_window(config, "replication.");
-        Self { node: NodeId(config.node_id), window, leader: Mutex::default(), follower: Mutex::default() }
+        let (leader, follower, is_enabled) = Default::default();
+        Self { node: NodeId(config.node_id), window, leader, follower, is_enabled }
     }
 
     fn quota_for(&self, side: ReplicationRole) -> &Mutex<ReplicationQuota> {
@@ -81,6 +85,13 @@ impl ReplicationThrottle {
             self.quota_for(side).lock().quota =
                 set.and_then(|rate| rate.parse().ok()).filter(|rate| *rate < i64::MAX as f64);
         }
+        let has_quota = [&self.leader, &self.follower].iter().any(|side| side.lock().quota.is_some());
+        self.is_enabled.store(has_quota || balancer_quota.is_some(), Ordering::Relaxed);
+    }
+
+    /// Returns whether any replica may be throttled.
+    pub fn is_enabled(&self) -> bool {
+        self.is_enabled.load(Ordering::Relaxed)
     }
 
     /// Returns the current limit for a role in bytes per second, if there is one.
@@ -97,14 +108,14 @@ impl ReplicationThrottle {
         follower: NodeId,
         now: MonotonicTime,
     ) -> Option<Duration> {
-        let mut limit = self.quota_for(side).lock();
-        if limit.quota.is_none() && limit.balancer_quota.is_none() {
+        if !self.is_enabled() {
             return None;
         }
         let registration = image.topics().by_name(&partition.topic)?.partition(partition.partition.0)?;
         if registration.isr.contains(&follower) {
             return None;
         }
+        let mut limit = self.quota_for(side).lock();
         let listed_quota = limit.quota.filter(|_| is_listed(side, image, partition, self.node));
         let quota = listed_quota.or(limit.balancer_quota.filter(|_| registration.adding.contains(&follower)))?;
         Some(limit.rate.throttle_time(now, self.window, quota))

@@ -142,23 +142,19 @@ struct PartitionReader<'a> {
     broker: &'a Broker,
     plan: &'a FetchPlan,
     now: MonotonicTime,
-    /// Whether the fetcher is a follower and this node has a leader replication throttle.
-    may_throttle: bool,
 }
 
 impl<'a> PartitionReader<'a> {
     fn new(broker: &'a Broker, plan: &'a FetchPlan) -> Self {
-        let may_throttle =
-            plan.follower.is_some() && broker.replicas.throttle.bytes_per_second(ReplicationRole::Leader).is_some();
-        Self { broker, plan, now: broker.context.clock.monotonic(), may_throttle }
+        Self { broker, plan, now: broker.context.clock.monotonic() }
     }
 
     /// Reads one partition. `bytes_read` is the size of the records that earlier partitions have contributed.
     fn read(&self, target: &FetchTarget, bytes_read: usize) -> Result<ReadOutcome, ApiError> {
-        let Self { broker, plan, now, may_throttle } = *self;
+        let Self { broker, plan, now } = *self;
         let partition = target.partition.as_ref().map_err(Clone::clone)?;
         let throttle = &broker.replicas.throttle;
-        let delay = plan.follower.filter(|_| may_throttle).and_then(|follower| {
+        let delay = plan.follower.filter(|_| throttle.is_enabled()).and_then(|follower| {
             let image = broker.context.quorum.borrow_image();
             throttle.required_delay(ReplicationRole::Leader, &image, &partition.tp, follower.node, now)
         });
