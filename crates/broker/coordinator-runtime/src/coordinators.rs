@@ -55,7 +55,7 @@ pub trait CoordinatorStateMachine:
     /// Decodes a key and value. Returns `None` for a record of another state machine that shares the topic.
     fn decode(key: &[u8], value: Option<&[u8]>) -> Result<Option<Self::Record>, InternalTopicError>;
 
-    /// Applies a metadata update in which `topics` were created, changed or deleted.
+    /// Applies a metadata update in which `topics` were created, deleted, or got other partitions or replicas.
     fn on_metadata_update(
         &mut self,
         now: CurrentTime,
@@ -191,11 +191,12 @@ impl<M: CoordinatorStateMachine> Coordinator<M> {
     /// partitions.
     pub fn on_metadata_update(&self, image: &MetadataImage, changes: &MetadataChanges) {
         if affects_shards(changes) {
-            self.shards.read().values().for_each(|host| host.queue_metadata(image, changes.topics.iter().copied()));
+            let topics = changes.topic_layouts.iter().copied();
+            self.shards.read().values().for_each(|host| host.queue_metadata(image, topics.clone()));
         }
         match image.topics().by_name(M::TOPIC) {
-            Some(topic) if changes.topics.contains(&topic.id()) => {
-                for (index, registration) in topic.partitions_from(0) {
+            Some(topic) => {
+                for (index, registration) in changes.partitions_of(topic) {
                     // Check leadership on the partition instead of in the metadata image. After a restart, the image
                     // may still name this node as leader because of its previous registration.
                     let partition = self.partitions.get(topic.id(), index).filter(|partition| partition.is_leader());
@@ -205,7 +206,6 @@ impl<M: CoordinatorStateMachine> Coordinator<M> {
                     }
                 }
             }
-            Some(_) => {}
             None => self.shard_indexes().into_iter().for_each(|index| self.close_shard(index)),
         }
         if affects_shards(changes) {

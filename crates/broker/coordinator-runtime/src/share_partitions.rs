@@ -170,10 +170,10 @@ impl SharePartitionManager {
         if changes.topics.is_empty() && !is_off {
             return;
         }
-        let all: Vec<Arc<HostedSharePartition>> = self.partitions.lock().values().cloned().collect();
-        for share_partition in
-            all.into_iter().filter(|share_partition| is_off || changes.topics.contains(&share_partition.key.topic))
-        {
+        let is_affected = |key: &SharePartitionKey| is_off || changes.has_partition(key.topic, key.partition);
+        let affected: Vec<Arc<HostedSharePartition>> =
+            self.partitions.lock().values().filter(|one| is_affected(&one.key)).cloned().collect();
+        for share_partition in affected {
             if is_off || !share_partition.is_still_leader() {
                 self.evict(&share_partition, &not_leader_error(NodeId::NONE));
             }

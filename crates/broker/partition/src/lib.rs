@@ -31,7 +31,7 @@ use rebuild::DamagedReplicas;
 use removal::UnsyncedRenames;
 use replication::LeaderAndIsr;
 use std::borrow::Cow;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use telemetry::TopicTraffic;
@@ -226,6 +226,12 @@ impl PartitionRegistry {
         self.by_id.read().iter().map(|(key, partition)| (*key, Arc::clone(partition))).collect()
     }
 
+    /// Returns the partitions of a topic, each with its topic ID and index.
+    pub fn in_topic(&self, id: Uuid) -> Vec<((Uuid, i32), Arc<Partition>)> {
+        let by_id = self.by_id.read();
+        by_id.range((id, 0)..=(id, i32::MAX)).map(|(key, partition)| (*key, Arc::clone(partition))).collect()
+    }
+
     /// Returns the partitions in a log directory.
     pub fn in_dir(&self, dir: usize) -> Vec<Arc<Partition>> {
         self.by_id.read().values().filter(|partition| partition.log_dir_index() == dir).cloned().collect()
@@ -310,7 +316,7 @@ impl PartitionRegistry {
         let (mut missing, mut renamed) = (Vec::new(), UnsyncedRenames::default());
         for id in &changes.topics {
             match image.topics().by_id(*id) {
-                Some(topic) => self.apply_leadership(config, image, topic, &mut missing, &mut renamed),
+                Some(topic) => missing.extend(self.apply_leadership(config, image, topic, changes, &mut renamed)),
                 None => self.remove_topic(*id, config, image, &mut renamed),
             }
         }
@@ -327,31 +333,34 @@ impl PartitionRegistry {
     }
 
     fn reconfigure(&self, config: &NodeConfig, image: &MetadataImage, changes: &MetadataChanges) {
-        let all_brokers = changes.configs.iter().any(|(kind, _)| *kind == 4);
-        let named: BTreeSet<&str> =
-            changes.configs.iter().filter(|(kind, _)| *kind == 2).map(|(_, name)| name.as_str()).collect();
-        let mut settings: BTreeMap<Arc<str>, TopicAndLogConfig> = BTreeMap::new();
-        for partition in self.all() {
-            let name = &partition.tp.topic;
-            if all_brokers || named.contains(&**name) {
-                let of_topic =
-                    settings.entry(Arc::clone(name)).or_insert_with(|| self.resolve_config(config, image, name));
-                partition.reconfigure(Arc::clone(&of_topic.0), Arc::clone(&of_topic.1));
-            }
+        let local = config.node_id.to_string();
+        let affects_all = changes.configs.iter().any(|(kind, name)| *kind == 4 && (name.is_empty() || *name == local));
+        let named = changes.configs.iter().filter(|(kind, _)| *kind == 2);
+        let topics = named.filter_map(|(_, name)| image.topics().by_name(name));
+        let partitions = if affects_all {
+            self.all_with_keys()
+        } else {
+            topics.flat_map(|topic| self.in_topic(topic.id())).collect()
+        };
+        let mut settings: BTreeMap<Uuid, TopicAndLogConfig> = BTreeMap::new();
+        for ((id, _), partition) in partitions {
+            let of_topic =
+                settings.entry(id).or_insert_with(|| self.resolve_config(config, image, &partition.tp.topic));
+            partition.reconfigure(Arc::clone(&of_topic.0), Arc::clone(&of_topic.1));
         }
     }
 
-    /// Applies leadership changes to a topic's open partitions, and adds the unopened ones to `missing`.
+    /// Applies the state of a topic's changed partitions to the open ones, and returns those that must be opened.
     fn apply_leadership<'i>(
         &self,
         config: &NodeConfig,
         image: &MetadataImage,
         topic: &'i TopicImage,
-        missing: &mut Vec<UnopenedPartition<'i>>,
+        changes: &MetadataChanges,
         renamed: &mut UnsyncedRenames,
-    ) {
-        let mut settings = None;
-        for (index, registration) in topic.partitions_from(0) {
+    ) -> Vec<UnopenedPartition<'i>> {
+        let (mut missing, mut settings) = (Vec::new(), None);
+        for (index, registration) in changes.partitions_of(topic) {
             let open = self.get(topic.id(), index);
             if !registration.replicas.contains(&self.node) {
                 // The replica was reassigned to another node.
@@ -374,6 +383,7 @@ impl PartitionRegistry {
             let settings = settings.get_or_insert_with(|| self.resolve_config(config, image, topic.name())).clone();
             missing.push(UnopenedPartition { tp, id: topic.id(), registration, settings });
         }
+        missing
     }
 
     /// Marks this node as a cluster member with the given incarnation ID.
@@ -398,7 +408,8 @@ impl PartitionRegistry {
         if registration.leader == self.node && !is_known {
             return;
         }
-        let PartitionRegistration { replicas, isr, leader, leader_epoch, partition_epoch, .. } = registration.clone();
+        let PartitionRegistration { leader, leader_epoch, partition_epoch, .. } = *registration;
+        let (replicas, isr) = (registration.replicas.clone(), registration.isr.clone());
         let decision = LeaderAndIsr { leader, leader_epoch, partition_epoch, replicas, isr };
         partition.apply_leader_and_isr(self.clock.monotonic(), &decision, &self.preloader.metrics().replicas);
     }

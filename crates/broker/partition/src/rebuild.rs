@@ -288,7 +288,7 @@ impl PartitionRegistry {
         true
     }
 
-    /// Handles the logs of the changed topics that failed to open. Quarantines and returns those that can be rebuilt
+    /// Handles the changed partitions whose logs failed to open. Quarantines and returns those that can be rebuilt
     /// now, and reports the others to the controller. A log that is the only replica is left untouched.
     pub(crate) fn review_unopened_logs<'i>(
         &self,
@@ -297,7 +297,8 @@ impl PartitionRegistry {
         changes: &MetadataChanges,
     ) -> Vec<UnopenedPartition<'i>> {
         let mut failed = self.failed_to_open.lock().clone();
-        failed.retain(|_, (id, found)| changes.topics.contains(id) && !self.dirs[found.dir].is_offline());
+        failed
+            .retain(|tp, (id, found)| changes.has_partition(*id, tp.partition.0) && !self.dirs[found.dir].is_offline());
         let mut rebuilt = Vec::new();
         for (tp, (id, found)) in failed {
             let key = (id, tp.partition.0);

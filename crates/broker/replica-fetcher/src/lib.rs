@@ -112,7 +112,7 @@ impl ReplicaFetcherManager {
                 self.remove_topic(*id);
                 continue;
             };
-            for (index, registration) in topic.partitions_from(0) {
+            for (index, registration) in changes.partitions_of(topic) {
                 let follows = registration.replicas.contains(&self.node) && registration.leader != self.node;
                 let leader = Some(registration.leader).filter(|leader| follows && *leader != NodeId::NONE);
                 self.assign_to_fetcher((*id, index), leader, || find(*id, index));

@@ -25,7 +25,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::ops::Bound;
 use std::sync::Arc;
-use types::{ProducerId, SeededRng, Uuid};
+use types::{NodeId, ProducerId, SeededRng, Uuid};
 
 /// The sender and time of a request.
 #[derive(Clone, Copy, Debug)]
@@ -205,7 +205,7 @@ impl GroupShardState {
     }
 
     /// Applies a metadata update: deletes the offsets of deleted topics, and marks groups that use a changed topic for
-    /// refresh.
+    /// refresh. `topics` were created, deleted, or got other partitions or replicas.
     pub fn on_metadata(
         &mut self,
         _now: CurrentTime,
@@ -215,7 +215,7 @@ impl GroupShardState {
     ) {
         let name = |image: &MetadataImage, id: &Uuid| Some(Arc::clone(image.topics().by_id(*id)?.name()));
         let changed = topics.iter().flat_map(|id| name(&self.image, id).into_iter().chain(name(&image, id)));
-        let changed: BTreeSet<Arc<str>> = changed.collect();
+        let changed: BTreeSet<String> = changed.map(|name| name.to_string()).collect();
         let deleted: Vec<(Uuid, Arc<str>)> = topics
             .iter()
             .filter(|id| image.topics().by_id(**id).is_none())
@@ -230,6 +230,7 @@ impl GroupShardState {
         let has_other_configs = streams_configs != self.streams_configs;
         self.streams_configs = streams_configs;
         self.share_configs = share::ShareGroupConfigs::from_image(&image, &self.settings);
+        let has_other_racks = !broker_racks(&self.image).eq(broker_racks(&image));
         self.image = image;
         if !deleted.is_empty() {
             let ids: Vec<Uuid> = deleted.iter().map(|(id, _)| *id).collect();
@@ -241,21 +242,24 @@ impl GroupShardState {
                 effects.allow_batch_split();
             }
         }
-        if changed.is_empty() && !has_other_configs {
+        if changed.is_empty() && !has_other_configs && !has_other_racks {
             return;
+        }
+        if has_other_racks {
+            self.topic_hashes = TopicHashCache::default();
         }
         changed.iter().for_each(|name| self.topic_hashes.invalidate(name));
         for group in self.groups.values_mut() {
             match group {
-                Group::Consumer(group, sessions) if changed.iter().any(|name| group.is_subscribed_to(name)) => {
+                Group::Consumer(group, sessions) if has_other_racks || group.is_subscribed_to_any(&changed) => {
                     sessions.invalidate_metadata_hash();
                 }
                 Group::Streams(group, live)
-                    if has_other_configs || changed.iter().any(|name| group.topology_depends_on(name)) =>
+                    if has_other_configs || has_other_racks || group.topology_depends_on_any(&changed) =>
                 {
                     live.invalidate_topology();
                 }
-                Group::Share(group, live) if changed.iter().any(|name| group.is_subscribed_to(name)) => {
+                Group::Share(group, live) if has_other_racks || group.is_subscribed_to_any(&changed) => {
                     live.invalidate_metadata_hash();
                 }
                 Group::Classic(_) | Group::Consumer(..) | Group::Streams(..) | Group::Share(..) => {}
@@ -395,6 +399,11 @@ impl GroupShardState {
             self.groups.insert(Arc::from(id), Group::Classic(ClassicGroup::new_simple()));
         }
     }
+}
+
+/// Returns the brokers that have a rack, each with its rack. Racks are part of a topic's metadata hash.
+fn broker_racks(image: &MetadataImage) -> impl Iterator<Item = (NodeId, &str)> {
+    image.brokers().filter_map(|broker| Some((broker.node(), broker.record.rack.as_deref()?)))
 }
 
 /// Returns a group and its reference-counted ID using a single map lookup. Avoiding a second lookup matters because a

@@ -350,15 +350,18 @@ impl MetadataImage {
     fn apply_topic_or_security_record(&mut self, record: &MetadataRecord<'_>, changes: &mut MetadataChanges) {
         match record {
             MetadataRecord::Topic(r) => {
-                changes.topics.insert(r.topic_id);
+                changes.mark_topic(r.topic_id);
+                changes.topic_layouts.insert(r.topic_id);
                 self.topics.add(&r.name, r.topic_id);
             }
             MetadataRecord::Partition(r) => {
-                changes.topics.insert(r.topic_id);
+                changes.mark_partition(r.topic_id, r.partition_id);
+                changes.topic_layouts.insert(r.topic_id);
                 self.topics.set_partition(r.topic_id, r.partition_id, partition_from_record(r));
             }
             MetadataRecord::PartitionChange(r) => {
-                changes.topics.insert(r.topic_id);
+                changes.mark_partition(r.topic_id, r.partition_id);
+                changes.topic_layouts.extend(r.replicas.is_some().then_some(r.topic_id));
                 self.topics.change_partition(r.topic_id, r.partition_id, |partition| {
                     let is_fenced = |node: &NodeId| self.brokers.get(node).is_some_and(|broker| broker.is_fenced());
                     let is_removed = |node: &NodeId| r.replicas.as_ref().is_some_and(|kept| !kept.contains(&node.0));
@@ -369,7 +372,8 @@ impl MetadataImage {
                 });
             }
             MetadataRecord::RemoveTopic(r) => {
-                changes.topics.insert(r.topic_id);
+                changes.mark_topic(r.topic_id);
+                changes.topic_layouts.insert(r.topic_id);
                 changes.removed_topics.insert(r.topic_id);
                 if let Some(name) = self.topics.remove(r.topic_id) {
                     self.configs.remove(&(2, name.to_string()));
@@ -431,7 +435,6 @@ impl MetadataImage {
             self.topics.by_name(topic).map(TopicImage::id).into_iter().collect()
         };
         for id in ids {
-            changes.topics.insert(id);
             let partitions: Vec<_> = self
                 .topics
                 .by_id(id)
@@ -446,6 +449,7 @@ impl MetadataImage {
                 partition.partition_epoch = partition.partition_epoch.saturating_add(1);
                 partition.elr.clear();
                 partition.last_known_elr.clear();
+                changes.mark_partition(id, index);
                 self.topics.set_partition(id, index, partition);
             }
         }

@@ -132,7 +132,7 @@ impl MetadataPublisher {
 
     /// Includes `topics` in the next published changes, even if no new record is committed.
     pub(crate) fn republish_topics(&self, topics: impl IntoIterator<Item = types::Uuid>) {
-        self.unpublished.lock().changes.topics.extend(topics);
+        topics.into_iter().for_each(|id| self.unpublished.lock().changes.mark_topic(id));
         self.queue.lock().is_new = true;
         self.wakeup.notify_one();
     }

@@ -154,7 +154,7 @@ impl<M: CoordinatorStateMachine> ShardRuntime<M> {
         matches!(self.inner.lock().state, ShardState::Loading(at) if at <= self.clock.monotonic())
     }
 
-    /// Queues a metadata change for [`ShardRuntime::apply_metadata`]. `topics` were created, changed or deleted.
+    /// Queues a metadata change for [`ShardRuntime::apply_metadata`]. The layouts of `topics` have changed.
     pub(super) fn queue_metadata(&self, image: &MetadataImage, topics: impl Iterator<Item = Uuid>) {
         let mut untold = self.pending_metadata.lock();
         (untold.image, untold.is_new) = (image.clone(), true);

@@ -190,6 +190,12 @@ impl ConsumerGroup {
             || self.resolved_regexes.values().any(|resolved| resolved.topics.contains(topic))
     }
 
+    /// Returns whether any member subscribes to one of `topics`.
+    pub(crate) fn is_subscribed_to_any(&self, topics: &BTreeSet<String>) -> bool {
+        self.members.values().any(|member| !member.topics.is_disjoint(topics))
+            || self.resolved_regexes.values().any(|resolved| !resolved.topics.is_disjoint(topics))
+    }
+
     /// Returns the topics that members subscribe to by name or by regular expression.
     pub(crate) fn subscribed_topics(&self) -> BTreeSet<&str> {
         let by_name = self.members.values().flat_map(|member| &member.topics);

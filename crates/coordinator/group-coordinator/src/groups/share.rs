@@ -134,6 +134,11 @@ impl ShareGroup {
         self.members.values().any(|member| member.topics.contains(topic))
     }
 
+    /// Returns whether any member subscribes to one of `topics`.
+    pub(crate) fn is_subscribed_to_any(&self, topics: &BTreeSet<String>) -> bool {
+        self.members.values().any(|member| !member.topics.is_disjoint(topics))
+    }
+
     /// Returns the topics that a member subscribes to, plus those for which the share coordinator holds state for this
     /// group.
     pub(crate) fn subscribed_or_state_topics(&self) -> BTreeSet<&str> {

@@ -51,7 +51,7 @@ pub use tasks::{Task, TaskRole, Tasks};
 use crate::record::Record;
 use protocol::messages::streams_group_metadata_value::StreamsGroupMetadataValue;
 use protocol::messages::streams_group_topology_value::StreamsGroupTopologyValue;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The member epoch that signals leaving the group.
 const LEAVE_EPOCH: i32 = -1;
@@ -188,9 +188,9 @@ impl StreamsGroup {
         readers.map(|subtopology| &*subtopology.subtopology_id)
     }
 
-    /// Returns whether the topology requires `topic`, so that a change to the topic can affect the group's tasks.
-    pub(crate) fn topology_depends_on(&self, topic: &str) -> bool {
-        self.topology.as_ref().is_some_and(|known| topology::required_topics(known).contains(topic))
+    /// Returns whether the topology requires one of `topics`, so that a change to them can affect the group's tasks.
+    pub(crate) fn topology_depends_on_any(&self, topics: &BTreeSet<String>) -> bool {
+        self.topology.iter().flat_map(topology::required_topics).any(|topic| topics.contains(topic))
     }
 
     fn static_member(&self, instance: &str) -> Option<(&str, &Member)> {

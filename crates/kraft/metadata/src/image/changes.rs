@@ -1,15 +1,21 @@
 //! A summary of what a sequence of records changed, for components that react to metadata updates.
 
 use crate::image::MetadataImage;
-use crate::topics::TopicImage;
+use crate::topics::{PartitionRegistration, TopicImage};
 use std::collections::{BTreeMap, BTreeSet};
 use types::{LeaderEpoch, NodeId, Uuid};
 
-/// Identifies what changed. The new values are in the image.
+/// Identifies what changed, down to single partitions like Kafka's `TopicsDelta`. The new values are in the image.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MetadataChanges {
-    /// Topics that were created, changed or deleted.
+    /// Topics that were created, changed or deleted. [`MetadataChanges::partitions_of`] returns their changed
+    /// partitions.
     pub topics: BTreeSet<Uuid>,
+    /// The indexes of the changed partitions. If a topic in `topics` has no entry, all its partitions count as changed.
+    partitions: BTreeMap<Uuid, BTreeSet<i32>>,
+    /// The topics among `topics` that were created or deleted, or whose partition count or replicas changed. Changes of
+    /// leaders, ISRs and log directories do not count.
+    pub topic_layouts: BTreeSet<Uuid>,
     /// The topics among `topics` whose deletion record was applied. Excludes topics that are merely absent from a
     /// snapshot.
     pub removed_topics: BTreeSet<Uuid>,
@@ -29,15 +35,47 @@ pub struct MetadataChanges {
 }
 
 impl MetadataChanges {
-    /// Returns these changes with every topic of `image` also marked as changed.
+    /// Marks all partitions of a topic as changed.
+    pub fn mark_topic(&mut self, id: Uuid) {
+        self.topics.insert(id);
+        self.partitions.remove(&id);
+    }
+
+    /// Marks one partition as changed.
+    pub fn mark_partition(&mut self, id: Uuid, index: i32) {
+        if self.topics.insert(id) {
+            self.partitions.insert(id, BTreeSet::new());
+        }
+        if let Some(indexes) = self.partitions.get_mut(&id) {
+            indexes.insert(index);
+        }
+    }
+
+    /// Returns whether a partition was created, changed or deleted.
+    #[must_use]
+    pub fn has_partition(&self, id: Uuid, index: i32) -> bool {
+        self.topics.contains(&id) && self.partitions.get(&id).is_none_or(|indexes| indexes.contains(&index))
+    }
+
+    /// Returns the new and changed partitions of `topic` in index order. Visits no other partition.
+    pub fn partitions_of<'i>(&self, topic: &'i TopicImage) -> impl Iterator<Item = (i32, &'i PartitionRegistration)> {
+        let indexes = self.partitions.get(&topic.id());
+        let is_whole_topic = indexes.is_none() && self.topics.contains(&topic.id());
+        let all = if is_whole_topic { Some(topic.partitions_from(0)) } else { None };
+        let listed = indexes.into_iter().flatten().filter_map(move |index| Some((*index, topic.partition(*index)?)));
+        all.into_iter().flatten().chain(listed)
+    }
+
+    /// Returns these changes with every partition of `image` also marked as changed.
     #[must_use]
     pub fn with_all_topics(&self, image: &MetadataImage) -> MetadataChanges {
         let all = image.topics.iter().map(TopicImage::id);
-        MetadataChanges { topics: all.chain(self.topics.iter().copied()).collect(), ..self.clone() }
+        let topics = all.chain(self.topics.iter().copied()).collect();
+        MetadataChanges { topics, partitions: BTreeMap::new(), ..self.clone() }
     }
 
     /// Computes the differences between two images. Used when the records between them are not available, for example
-    /// after a snapshot was loaded.
+    /// after a snapshot was loaded. A topic that differs in any way is reported with its layout and all its partitions.
     #[must_use]
     pub fn between(before: &MetadataImage, after: &MetadataImage) -> MetadataChanges {
         let mut changes = MetadataChanges {
@@ -48,7 +86,8 @@ impl MetadataChanges {
         };
         for topic in before.topics.iter().chain(after.topics.iter()) {
             if before.topics.by_id(topic.id()) != after.topics.by_id(topic.id()) {
-                changes.topics.insert(topic.id());
+                changes.mark_topic(topic.id());
+                changes.topic_layouts.insert(topic.id());
             }
         }
         for resource in before.configs.keys().chain(after.configs.keys()) {
@@ -66,7 +105,13 @@ impl MetadataChanges {
 
     /// Merges later changes into these.
     pub fn extend(&mut self, later: MetadataChanges) {
-        self.topics.extend(later.topics);
+        for id in later.topics {
+            match later.partitions.get(&id) {
+                Some(indexes) => indexes.iter().for_each(|index| self.mark_partition(id, *index)),
+                None => self.mark_topic(id),
+            }
+        }
+        self.topic_layouts.extend(later.topic_layouts);
         self.removed_topics.extend(later.removed_topics);
         self.removed_replicas.extend(later.removed_replicas);
         self.configs.extend(later.configs);

@@ -68,6 +68,35 @@ fn leader_change_bumps_leader_and_partition_epochs() {
 }
 
 #[test]
+fn changes_name_only_the_changed_partitions() {
+    let mut records = vec![topic_record(9, "t")];
+    records.extend((0..100).map(|index| partition_record(9, index)));
+    let image = image_from_records(&records);
+    let changes_of = |record: MetadataRecord<'static>| {
+        let mut changes = MetadataChanges::default();
+        image.clone().apply(&record, &mut changes);
+        changes
+    };
+    let summary = |changes: &MetadataChanges| {
+        let topic = image.topics().by_name("t").unwrap();
+        let indexes: Vec<i32> = changes.partitions_of(topic).map(|(index, _)| index).collect();
+        assert!((0..100).all(|index| changes.has_partition(Uuid(9), index) == indexes.contains(&index)));
+        (indexes, changes.topic_layouts.contains(&Uuid(9)))
+    };
+    let change = |partition_id| PartitionChangeRecord { partition_id, topic_id: Uuid(9), ..Default::default() };
+    let all: Vec<i32> = (0..100).collect();
+    assert_eq!(summary(&MetadataChanges::default()), (vec![], false));
+    let mut changes = changes_of(PartitionChangeRecord { isr: Some(vec![1]), ..change(7) }.into());
+    assert_eq!(summary(&changes), (vec![7], false));
+    assert_eq!(summary(&changes.with_all_topics(&image)), (all.clone(), false));
+    changes.extend(changes_of(PartitionChangeRecord { replicas: Some(vec![1, 2]), ..change(3) }.into()));
+    assert_eq!(summary(&changes), (vec![3, 7], true));
+    changes.extend(changes_of(topic_record(9, "t")));
+    changes.mark_partition(Uuid(9), 5);
+    assert_eq!(summary(&changes), (all, true));
+}
+
+#[test]
 fn metadata_transaction_is_visible_only_after_it_ends() {
     let begin_txn: MetadataRecord<'static> = BeginTransactionRecord::default().into();
     let mut image = image_from_records(&[begin_txn, topic_record(9, "t")]);

@@ -114,10 +114,10 @@ pub(super) fn new_metadata_subscriber(
         let followed = partitions.changes_to_apply(new, changes);
         let opened = partitions.on_metadata_update(&config, new, &followed);
         replicas.on_metadata_change(new, &followed, |id, index| partitions.get(id, index));
-        groups.on_metadata_update(new, changes);
-        transactions.on_metadata_update(new, changes);
-        share_states.on_metadata_update(new, changes);
-        shares.on_metadata_update(new, changes);
+        groups.on_metadata_update(new, &followed);
+        transactions.on_metadata_update(new, &followed);
+        share_states.on_metadata_update(new, &followed);
+        shares.on_metadata_update(new, &followed);
         if opened >= MEMORY_RELEASE_MIN_PARTITIONS {
             release_memory(true);
         }

@@ -105,7 +105,8 @@ impl StateChangeLog {
         let mut groups: BTreeMap<PartitionChange, ChangeGroup> = BTreeMap::new();
         let topics = changes.topics.iter().filter_map(|id| before.topics().by_id(*id).zip(image.topics().by_id(*id)));
         for (old_topic, topic) in topics {
-            for ((index, old), (_, new)) in old_topic.partitions_from(0).zip(topic.partitions_from(0)) {
+            for (index, new) in changes.partitions_of(topic) {
+                let Some(old) = old_topic.partition(index) else { continue };
                 let is_hosted = || old.replicas.contains(&self.node) || new.replicas.contains(&self.node);
                 if old.partition_epoch == new.partition_epoch || !(self.is_controller || is_hosted()) {
                     continue;

@@ -14,13 +14,12 @@ const HASH_MAGIC_BYTE: u8 = 0;
 const MAX_CACHED_HASHES: usize = 100_000;
 
 /// A cache of per-topic metadata hashes, so that a change to a group does not require rescanning all partitions of the
-/// group's topics. As in Kafka, a change to a broker's rack does not affect a topic's hash until the topic itself
-/// changes.
+/// group's topics. A hash depends on the topic's ID, its partitions and the racks of their replicas.
 #[derive(Debug, Default)]
 pub(crate) struct TopicHashCache(BTreeMap<Box<str>, u64>);
 
 impl TopicHashCache {
-    /// Invalidates the hash of a topic that was created, changed or deleted.
+    /// Invalidates the hash of a topic that was created, deleted, or got other partitions or replicas.
     pub(crate) fn invalidate(&mut self, topic: &str) {
         self.0.remove(topic);
     }

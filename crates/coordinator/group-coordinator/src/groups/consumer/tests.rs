@@ -1,6 +1,6 @@
 //! Tests of the consumer protocol's state transitions, responses and log records.
 
-use super::test_support::{add_topic, image_with_topics};
+use super::test_support::{add_broker, add_topic, image_with_topics};
 use super::{ConsumerGroup, LEAVE_EPOCH, MemberState, STATIC_LEAVE_EPOCH, State};
 use crate::settings::{BoundedConfig, ConsumerSettings};
 use crate::testing::{Harness, TestHeartbeat, join_heartbeat, plain_heartbeat};
@@ -453,6 +453,17 @@ fn metadata_hash_detects_new_topics_and_partitions() {
     );
     world.publish_metadata(|image| add_topic(image, TOPIC_T, "t", &vec![vec![1]; 8]), &[TOPIC_T]);
     assert_eq!(assigned_partitions(&heartbeat_ok(&mut world, &plain_heartbeat("a", 3))).map(|all| all.len()), Some(8));
+}
+
+#[test]
+fn metadata_hash_detects_a_new_rack_without_a_topic_change() {
+    let mut world = new_harness(no_delay_settings());
+    assert_eq!(heartbeat_ok(&mut world, &join_heartbeat("a")).member_epoch, 2);
+    // Only broker 1 has replicas.
+    for (broker, epoch) in [(2, 2), (1, 3)] {
+        world.publish_metadata(|image| add_broker(image, broker, Some("r".to_owned())), &[]);
+        assert_eq!(heartbeat_ok(&mut world, &plain_heartbeat("a", 2)).member_epoch, epoch, "broker {broker}");
+    }
 }
 
 #[test]
