@@ -85,6 +85,7 @@ pub(crate) fn build_node_environment(disk: &FaultyMemDisk, clock: &Arc<InputCloc
         disk: Arc::new(disk.clone()),
         network: NetworkMode::Frames,
         startup_runner: Arc::new(SequentialExecutor),
+        partition_dirs_per_step: NodeEnvironment::PARTITION_DIRS_PER_STEP,
         peer_connections: Some(PeerConnections::from_single_transport(
             &(Arc::new(UnreachablePeers) as Arc<dyn PeerTransport>),
         )),

@@ -3,6 +3,7 @@
 
 mod assignments;
 pub mod cleaner;
+mod deferred;
 pub mod flush;
 mod log_dir_moves;
 mod log_reports;
@@ -28,16 +29,17 @@ use parking_lot::{Mutex, RwLock};
 use partition_log::LogConfig;
 use placement::UnopenedPartition;
 use rebuild::DamagedReplicas;
-use removal::UnsyncedRenames;
+use removal::{DeletedDir, UnsyncedRenames};
 use replication::LeaderAndIsr;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicIsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use telemetry::TopicTraffic;
 use types::{Clock, NodeId, Offset, SeededRng, TopicPartition, Uuid};
 
 pub use log_dir_moves::{IDLE_SLEEP, LeftoverFutureLog, future_dir_name_fits};
+pub use open_logs::OPEN_BATCH_SIZE;
 pub use partition::PartitionView;
 pub use placement::FoundPartitionDirs;
 pub use preload::{ParallelRunner, Preloader};
@@ -105,6 +107,9 @@ pub struct PartitionRegistry {
     /// Kafka would not find them anywhere else.
     is_data_dir: Vec<bool>,
     by_id: RwLock<BTreeMap<(Uuid, i32), Arc<Partition>>>,
+    /// The number of partitions in each log directory. Signed, because a partition's removal can be counted before its
+    /// move into the directory.
+    counts_by_dir: Vec<AtomicIsize>,
     /// Per-topic produce and fetch counters. They keep the traffic of partitions that have since left this node,
     /// because a counter that decreased would look like a restart to monitoring tools.
     traffic_stats_by_topic: Mutex<BTreeMap<Uuid, Arc<TopicTraffic>>>,
@@ -139,6 +144,9 @@ pub struct PartitionRegistry {
     log_dir_moves: LogDirMoves,
     paused_compactions: cleaner::PausedCompactions,
     postponed: postponed::PostponedPartitions,
+    deferred: Mutex<deferred::DeferredReplicas>,
+    /// The directories of deleted topics that have not been renamed yet.
+    deleted_dirs: Mutex<BTreeMap<TopicPartition, DeletedDir>>,
     strays: strays::StrayReplicas,
     rng: Mutex<SeededRng>,
 }
@@ -168,6 +176,7 @@ impl PartitionRegistry {
                 .enumerate()
                 .map(|(dir, handle)| Arc::new(LogDirContext::new(dir, handle)))
                 .collect(),
+            counts_by_dir: dirs.iter().map(|_| AtomicIsize::new(0)).collect(),
             dirs,
             by_id: RwLock::new(BTreeMap::new()),
             traffic_stats_by_topic: Mutex::default(),
@@ -186,6 +195,8 @@ impl PartitionRegistry {
             log_dir_moves,
             paused_compactions: cleaner::PausedCompactions::default(),
             postponed: postponed::PostponedPartitions::default(),
+            deferred: Mutex::default(),
+            deleted_dirs: Mutex::default(),
             strays: strays::StrayReplicas::new(found.strays),
             rng: Mutex::new(rng),
         }
@@ -305,8 +316,16 @@ impl PartitionRegistry {
         }
     }
 
-    /// Applies a metadata change and returns the number of partitions that had to be opened.
-    pub fn on_metadata_update(&self, config: &NodeConfig, image: &MetadataImage, changes: &MetadataChanges) -> usize {
+    /// Applies a metadata change and returns the number of partitions that had to be opened. Once startup is complete,
+    /// creates or deletes at most `dirs_per_step` replicas on disk, and leaves the other new and deleted topics to
+    /// [`PartitionRegistry::run_deferred_step`].
+    pub fn on_metadata_update(
+        &self,
+        config: &NodeConfig,
+        image: &MetadataImage,
+        changes: &MetadataChanges,
+        dirs_per_step: usize,
+    ) -> usize {
         let _applying = self.strays.metadata_lock.lock();
         self.record_stray_evidence(image, changes);
         self.preload_logs(config, image);
@@ -314,12 +333,17 @@ impl PartitionRegistry {
             *self.cordoned.lock() = local.record.cordoned_log_dirs.clone().unwrap_or_default();
         }
         let (mut missing, mut renamed) = (Vec::new(), UnsyncedRenames::default());
+        let mut allowance = if self.strays.is_startup_complete() { dirs_per_step } else { usize::MAX };
         for id in &changes.topics {
             match image.topics().by_id(*id) {
-                Some(topic) => missing.extend(self.apply_leadership(config, image, topic, changes, &mut renamed)),
-                None => self.remove_topic(*id, config, image, &mut renamed),
+                Some(topic) => {
+                    let unopened = self.apply_leadership(config, image, topic, changes, &mut renamed);
+                    missing.extend(self.admit_or_defer(unopened, &mut allowance));
+                }
+                None => self.remove_topic(*id, config, image, &mut allowance, &mut renamed),
             }
         }
+        missing.iter().for_each(|one| self.rename_deleted_dir(&one.tp, &mut renamed));
         // Sync the renames of deleted partition directories before a re-created topic creates directories with the same
         // names.
         self.finish_removals(&renamed);

@@ -467,7 +467,8 @@ impl LogDirMoveStep<'_> {
 
     fn swap_logs(&self, copy: Log, log_start: Offset) -> Result<(), (LogDirMoveError, Box<Log>)> {
         let (tp, to, handle) = (&self.partition.tp, self.target_dir, self.target_dir_handle());
-        let old = &self.partitions.dirs[self.partition.log_dir_index()];
+        let source_dir = self.partition.log_dir_index();
+        let old = &self.partitions.dirs[source_dir];
         let unique = Uuid::random(&mut self.partitions.rng.lock());
         let mut retired = None;
         let dir_context = Arc::clone(&self.partitions.dir_contexts[to]);
@@ -492,6 +493,8 @@ impl LogDirMoveStep<'_> {
             self.manager.context.clock.wall_time(),
             exchange,
         )?;
+        self.partitions.add_to_dir_count(source_dir, -1);
+        self.partitions.add_to_dir_count(to, 1);
         old.mark_partition_removed(tp);
         if let Some(path) = retired {
             old.deletions.add(DelayedDeletion::for_dir(path, files, delay_ms));

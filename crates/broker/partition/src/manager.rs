@@ -51,7 +51,12 @@ impl ReplicaManager {
             let reason = format!("node {} has no replica of this partition", self.context.node_id);
             return Err(ApiError::new(ErrorCode::NotLeaderOrFollower, reason));
         }
-        Err(ApiError::new(ErrorCode::KafkaStorageError, "failed to open the partition's log; see the node's log"))
+        if self.partitions.is_deferred(id, index) {
+            return Err(ApiError::new(ErrorCode::NotLeaderOrFollower, "the partition's log is still being created"));
+        }
+        // The replica may have been created since the first lookup.
+        let reason = "failed to open the partition's log; see the node's log";
+        self.partitions.get(id, index).ok_or_else(|| ApiError::new(ErrorCode::KafkaStorageError, reason))
     }
 
     /// Waits for `signal` until `deadline`. Returns false on timeout.

@@ -11,6 +11,7 @@ use partition_log::{Log, LogConfig, LogError, LogOptions, PendingLogSync};
 use replication::Replica;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use types::{Offset, TopicPartition};
 
 /// The number of partitions that are opened together, so that new partitions can share their syncs. None of them is
@@ -18,7 +19,7 @@ use types::{Offset, TopicPartition};
 ///
 /// A larger group would use more memory (a few hundred bytes per partition), and would make other writers wait for more
 /// file system writeback.
-const OPEN_BATCH_SIZE: usize = 512;
+pub const OPEN_BATCH_SIZE: usize = 512;
 
 /// A log that has been opened or created, but whose partition is not online yet.
 struct OpenedLog {
@@ -198,10 +199,12 @@ impl PartitionRegistry {
 
     /// Returns the number of partitions in each log directory.
     fn partition_counts_by_dir(&self) -> Vec<usize> {
-        self.by_id.read().values().fold(vec![0; self.dirs.len()], |mut counts, partition| {
-            counts[partition.log_dir_index()] += 1;
-            counts
-        })
+        self.counts_by_dir.iter().map(|count| usize::try_from(count.load(Ordering::Relaxed)).unwrap_or(0)).collect()
+    }
+
+    /// Records that partitions have entered or left a log directory.
+    pub(crate) fn add_to_dir_count(&self, dir: usize, change: isize) {
+        self.counts_by_dir[dir].fetch_add(change, Ordering::Relaxed);
     }
 
     /// Creates a new log. An existing directory with the same name belongs to an older topic and is moved aside.
@@ -229,6 +232,7 @@ impl PartitionRegistry {
         let OpenedLog { dir: at, mut log, is_new, high_watermark } = opened;
         self.report_dir_assignment(&missing, at);
         let UnopenedPartition { tp, id, registration, settings: (topic, _) } = missing;
+        self.add_to_dir_count(at, 1);
         let handle = &self.dirs[at];
         log.attach_wal(Arc::clone(&handle.wal), id);
         let checkpointed = (!is_new).then_some(high_watermark);

@@ -251,7 +251,7 @@ impl PartitionRegistry {
         let reason = partition.damage().map(|damage| damage.to_string()).unwrap_or_default();
         self.by_id.write().remove(&key);
         self.allow_cleaning(partition);
-        drop(partition.mark_deleted());
+        drop(self.close_partition(partition));
         let known_end = (view.committed_epoch.unwrap_or(LeaderEpoch::NONE), view.high_watermark);
         self.quarantine(key, &partition.tp, dir, Some(known_end), reason);
         true

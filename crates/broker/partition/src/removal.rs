@@ -1,14 +1,16 @@
 //! Renames partition directories that are no longer in use. Directories of deleted topics are renamed and removed
 //! later. Directories that the metadata does not account for are handled by the `strays` module.
 //! A topic can have 10,000 partition directories. They are renamed one by one, and the log directory is synced after
-//! each batch of renames.
+//! each batch of renames. The partitions of a large topic go offline at once, but the `deferred` module renames their
+//! directories later.
 
 use super::PartitionRegistry;
+use crate::partition::Partition;
 use config::NodeConfig;
 use log_dirs::LogDirHandle;
 use metadata::MetadataImage;
 use partition_log::{DelayedDeletion, LogError, ReleasedFiles};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use types::{TopicPartition, Uuid};
 
@@ -24,24 +26,43 @@ pub(super) struct UnsyncedRenames {
     dirs: BTreeSet<usize>,
 }
 
+/// The directory of a partition that has been closed for deletion.
+pub(super) struct DeletedDir {
+    /// The index of the log directory.
+    dir: usize,
+    /// The log's open files.
+    files: ReleasedFiles,
+    /// `file.delete.delay.ms`.
+    delay_ms: i64,
+}
+
 impl PartitionRegistry {
-    /// Removes a deleted topic's partitions and renames their directories for deletion.
+    /// Removes a deleted topic's partitions. Renames their directories for deletion and subtracts their number from
+    /// `allowance`. If they exceed it, defers all the renames.
     pub(super) fn remove_topic(
         &self,
         id: Uuid,
         config: &NodeConfig,
         image: &MetadataImage,
+        allowance: &mut usize,
         renamed: &mut UnsyncedRenames,
     ) {
         let removed: Vec<_> = self.by_id.write().extract_if((id, 0)..=(id, i32::MAX), |_, _| true).collect();
-        for (_, partition) in removed {
-            let (files, delay_ms) = partition.mark_deleted();
-            self.rename_for_deletion(&partition.tp, partition.log_dir_index(), files, delay_ms, renamed);
+        let closed: Vec<(TopicPartition, DeletedDir)> = removed
+            .into_iter()
+            .map(|(_, partition)| (partition.tp.clone(), self.close_partition(&partition)))
+            .collect();
+        if closed.len() <= *allowance {
+            *allowance -= closed.len();
+            closed.into_iter().for_each(|(tp, deleted)| self.rename_for_deletion(&tp, deleted, renamed));
+        } else {
+            self.deleted_dirs.lock().extend(closed);
         }
         let unopened: Vec<_> = self.failed_to_open.lock().extract_if(.., |_, (topic_id, _)| *topic_id == id).collect();
         for (tp, (_, found)) in unopened {
             let delay_ms = self.resolve_config(config, image, &tp.topic).1.file_delete_delay_ms;
-            self.rename_for_deletion(&tp, found.dir, ReleasedFiles::default(), delay_ms, renamed);
+            let deleted = DeletedDir { dir: found.dir, files: ReleasedFiles::default(), delay_ms };
+            self.rename_for_deletion(&tp, deleted, renamed);
         }
         self.traffic_stats_by_topic.lock().remove(&id);
         self.forget_damage(id, None);
@@ -55,34 +76,59 @@ impl PartitionRegistry {
         let Some(partition) = self.by_id.write().remove(&(id, index)) else { return };
         tracing::info!(partition = %partition.tp, "removing the partition from this node after reassignment");
         self.forget_damage(id, Some(index));
-        let (files, delay_ms) = partition.mark_deleted();
-        self.rename_for_deletion(&partition.tp, partition.log_dir_index(), files, delay_ms, renamed);
+        self.rename_for_deletion(&partition.tp, self.close_partition(&partition), renamed);
         let handle = &self.dirs[partition.log_dir_index()];
         if let Err(error) = handle.invalidate_wal(&partition.tp, id) {
             handle.report_failure(&error);
         }
     }
 
+    /// Closes a partition that has just been removed from the registry.
+    pub(super) fn close_partition(&self, partition: &Partition) -> DeletedDir {
+        let (files, delay_ms) = partition.mark_deleted();
+        // A deleted partition cannot move to another log directory, so this value is final.
+        let dir = partition.log_dir_index();
+        self.add_to_dir_count(dir, -1);
+        DeletedDir { dir, files, delay_ms }
+    }
+
+    /// Returns whether any rename is deferred.
+    pub(super) fn has_deleted_dirs(&self) -> bool {
+        !self.deleted_dirs.lock().is_empty()
+    }
+
+    /// Performs up to `count` deferred renames.
+    pub(super) fn rename_next_deleted_dirs(&self, count: usize, renamed: &mut UnsyncedRenames) {
+        for _ in 0..count {
+            let Some((tp, deleted)) = self.deleted_dirs.lock().pop_first() else { break };
+            self.rename_for_deletion(&tp, deleted, renamed);
+        }
+        if !self.has_deleted_dirs() {
+            // An emptied map would retain its last node.
+            *self.deleted_dirs.lock() = BTreeMap::new();
+        }
+    }
+
+    /// Performs the deferred rename of the directory with the name of `tp`, if there is one.
+    pub(super) fn rename_deleted_dir(&self, tp: &TopicPartition, renamed: &mut UnsyncedRenames) {
+        let Some(deleted) = self.deleted_dirs.lock().remove(tp) else { return };
+        self.rename_for_deletion(tp, deleted, renamed);
+    }
+
     /// Renames a deleted partition's directory for deletion. A failure takes the log directory offline, because a
-    /// directory that keeps its name would be mistaken for a live partition. `files` are the log's open files.
-    fn rename_for_deletion(
-        &self,
-        tp: &TopicPartition,
-        dir: usize,
-        files: ReleasedFiles,
-        delay_ms: i64,
-        renamed: &mut UnsyncedRenames,
-    ) {
+    /// directory that keeps its name would be mistaken for a live partition.
+    fn rename_for_deletion(&self, tp: &TopicPartition, deleted: DeletedDir, renamed: &mut UnsyncedRenames) {
+        let DeletedDir { dir, files, delay_ms } = deleted;
+        if renamed.dir_count >= RENAMES_PER_SYNC {
+            // Keep the affected log directories for `finish_removals`.
+            renamed.dir_count = 0;
+            self.sync_renamed_dirs(renamed);
+        }
         match self.rename_with_suffix(tp, dir, "delete", renamed) {
             Ok(path) => self.dirs[dir].deletions.add(DelayedDeletion::for_dir(path, files, delay_ms)),
             Err(error) => {
                 tracing::error!(partition = %tp, %error, "failed to rename the directory of a deleted partition");
             }
-        }
-        if renamed.dir_count >= RENAMES_PER_SYNC {
-            // Keep the affected log directories for `finish_removals`.
-            renamed.dir_count = 0;
-            self.sync_renamed_dirs(renamed);
         }
     }
 

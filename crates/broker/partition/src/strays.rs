@@ -75,6 +75,11 @@ impl StrayReplicas {
         self.has_unchecked.store(true, Ordering::Relaxed);
     }
 
+    /// Returns whether the directories found at startup have all been opened or retired.
+    pub(crate) fn is_startup_complete(&self) -> bool {
+        self.removals.lock().is_none()
+    }
+
     fn is_deleted(&self, topic: Uuid) -> bool {
         self.removals.lock().as_ref().is_some_and(|removals| removals.topics.contains(&topic))
     }

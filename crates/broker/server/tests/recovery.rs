@@ -3,6 +3,8 @@
 
 #[path = "recovery/coordinators.rs"]
 mod coordinators;
+#[path = "recovery/deferred_dirs.rs"]
+mod deferred_dirs;
 #[path = "recovery/delayed_requests.rs"]
 mod delayed_requests;
 #[path = "recovery/deletions.rs"]

@@ -180,7 +180,7 @@ fn encode_records(records: &[VersionedRecord]) -> Result<Vec<Vec<u8>>, ApiError>
 
 impl MetadataQuorum {
     /// Creates the quorum from the loaded state. `subscriber` is notified of metadata changes.
-    pub fn new(loaded: LoadedMetadata, deps: QuorumDependencies, subscriber: MetadataListener) -> Arc<Self> {
+    pub fn new(loaded: LoadedMetadata, deps: QuorumDependencies, subscriber: Box<dyn MetadataListener>) -> Arc<Self> {
         let entries =
             loaded.uncommitted_records.into_iter().map(|(provenance, record)| MetadataLogEntry { provenance, record });
         let status = QuorumStatus::from_quorum(&loaded.quorum, loaded.node, &loaded.nodes);
@@ -406,9 +406,20 @@ impl MetadataQuorum {
         self.publisher.latest_image()
     }
 
-    /// Publishes everything committed so far. Returns false if there was nothing to publish.
+    /// Publishes everything committed so far and completes the listener's deferred work. Returns false if there was
+    /// nothing to do.
     pub fn publish(&self) -> bool {
         self.publisher.publish()
+    }
+
+    /// Works like [`MetadataQuorum::publish`], but runs only one step of the deferred work.
+    pub fn step_publisher(&self) -> bool {
+        self.publisher.step()
+    }
+
+    /// Waits until the listener has no deferred work, so that this node has created the logs of all published topics.
+    pub async fn wait_for_deferred_work(&self) {
+        self.publisher.wait_for_deferred_work().await;
     }
 
     /// Reports the given topics to the metadata listener as changed, so that it retries work that it had to postpone.

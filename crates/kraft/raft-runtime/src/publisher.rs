@@ -3,6 +3,8 @@
 //!
 //! The listener opens logs and creates directories, so it takes time proportional to the size of the change. The
 //! publisher therefore runs on its own thread, where it blocks neither the quorum nor the syncing of a log directory.
+//! The listener may defer the disk work of a large change. The publisher then alternates between steps of that work and
+//! newer changes.
 //!
 //! After startup, the listener is not notified until the node has caught up with everything that was committed when it
 //! started. With partial metadata, the node could consider itself the leader of partitions that other brokers lead.
@@ -16,8 +18,17 @@ use std::sync::Arc;
 use tokio::sync::watch;
 use types::{ApiError, AwaitedOffset, ErrorCode, LeaderEpoch, Offset};
 
-/// Callback invoked for every committed change, before the responses that depend on it are released.
-pub type MetadataListener = Box<dyn Fn(&MetadataImage, &MetadataChanges) + Send + Sync>;
+/// The receiver of committed metadata changes.
+pub trait MetadataListener: Send {
+    /// Applies a change, before it is published and the responses that depend on it are released.
+    fn on_update(&mut self, image: &MetadataImage, changes: &MetadataChanges);
+
+    /// Returns whether earlier changes have left work for [`MetadataListener::run_deferred_step`].
+    fn has_deferred_work(&self) -> bool;
+
+    /// Performs a bounded part of the deferred work. `image` is the image of the last update.
+    fn run_deferred_step(&mut self, image: &MetadataImage);
+}
 
 /// A record of the log.
 pub(crate) struct MetadataLogEntry {
@@ -90,14 +101,16 @@ pub(crate) struct MetadataPublisher {
     unpublished: Mutex<UnpublishedImage>,
     image: ArcSwap<MetadataImage>,
     /// Locked during notification, so that the subscriber sees changes one at a time.
-    listener: Mutex<MetadataListener>,
+    listener: Mutex<Box<dyn MetadataListener>>,
+    /// Whether the listener has deferred work. Set before the responses of the change that caused it are released.
+    has_deferred_work: watch::Sender<bool>,
     published_position: watch::Sender<PublishedPosition>,
 }
 
 impl MetadataPublisher {
     /// Creates a publisher that starts from a snapshot's image. `subscriber` is not notified of that image until the
     /// first change is published.
-    pub(crate) fn new(image: MetadataImage, subscriber: MetadataListener) -> Self {
+    pub(crate) fn new(image: MetadataImage, subscriber: Box<dyn MetadataListener>) -> Self {
         let none = AwaitedOffset { end: Offset::ZERO, epoch: LeaderEpoch::NONE };
         Self {
             queue: Mutex::default(),
@@ -109,6 +122,7 @@ impl MetadataPublisher {
             }),
             image: ArcSwap::from_pointee(image),
             listener: Mutex::new(subscriber),
+            has_deferred_work: watch::Sender::new(false),
             published_position: watch::Sender::new(PublishedPosition::UpTo(none)),
         }
     }
@@ -176,9 +190,37 @@ impl MetadataPublisher {
         folded
     }
 
-    /// Publishes the queued records. Returns false if there was nothing to publish.
+    /// Publishes the queued records and completes the deferred work. Returns false if there was nothing to do.
     pub(crate) fn publish(&self) -> bool {
-        let subscriber = self.listener.lock();
+        let mut has_worked = false;
+        while self.step() {
+            has_worked = true;
+        }
+        has_worked
+    }
+
+    /// Publishes the queued records, and then runs one step of the deferred work. Returns false if there was nothing to
+    /// do.
+    pub(crate) fn step(&self) -> bool {
+        let mut listener = self.listener.lock();
+        let has_published = self.publish_queued(&mut **listener);
+        if !listener.has_deferred_work() {
+            return has_published;
+        }
+        listener.run_deferred_step(&self.image());
+        self.has_deferred_work.send_replace(listener.has_deferred_work());
+        true
+    }
+
+    /// Waits until the listener has no deferred work.
+    pub(crate) async fn wait_for_deferred_work(&self) {
+        let mut has_work = self.has_deferred_work.subscribe();
+        // The result is never an error, because the channel's sender lives as long as `self`.
+        drop(has_work.wait_for(|has_work| !*has_work).await);
+    }
+
+    /// Publishes the queued records. Returns false if there was nothing to publish.
+    fn publish_queued(&self, listener: &mut dyn MetadataListener) -> bool {
         {
             let mut inbox = self.queue.lock();
             if !inbox.is_open || !std::mem::take(&mut inbox.is_new) {
@@ -193,7 +235,8 @@ impl MetadataPublisher {
             }
             (folded.image.clone(), std::mem::take(&mut folded.changes), up_to)
         };
-        subscriber(&image, &changes);
+        listener.on_update(&image, &changes);
+        self.has_deferred_work.send_replace(listener.has_deferred_work());
         self.image.store(Arc::new(image));
         if let Some(up_to) = up_to {
             self.published_position.send_replace(PublishedPosition::UpTo(up_to));

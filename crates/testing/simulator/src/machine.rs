@@ -14,6 +14,7 @@ use metadata::MetadataVersion;
 use partition_log::{Disk, FaultyMemDisk, MetaProperties};
 use record::control::{Voter, VoterEndpoint, Voters};
 use server::{NetworkMode, NodeEnvironment, PeerConnections, SequentialExecutor, SteppedNode, TieredStorageDeps};
+use std::num::NonZeroUsize;
 use std::path::Path;
 use std::sync::Arc;
 use types::{Clock, MonotonicTime, NodeId, Offset, SeededRng, Timestamp, Uuid};
@@ -53,6 +54,7 @@ pub(crate) struct Machine {
     pub(crate) shutdown_deadline: Option<MonotonicTime>,
     pub(crate) clock: Arc<SimClock>,
     is_standalone: bool,
+    partition_dirs_per_step: NonZeroUsize,
     properties: Properties,
     peer_connections: PeerConnections,
     seed_rng: SeededRng,
@@ -102,6 +104,11 @@ impl Machine {
             is_powered_off: false,
             shutdown_deadline: None,
             is_standalone: options.nodes == 1,
+            // In every other cluster run, defer the creation and deletion of all topics with several partitions.
+            partition_dirs_per_step: match options.nodes > 1 && options.seed % 2 == 1 {
+                true => NonZeroUsize::MIN,
+                false => NodeEnvironment::PARTITION_DIRS_PER_STEP,
+            },
             properties,
             peer_connections,
             clock,
@@ -155,6 +162,7 @@ impl Machine {
             disk,
             network: NetworkMode::Frames,
             startup_runner: Arc::new(SequentialExecutor),
+            partition_dirs_per_step: self.partition_dirs_per_step,
             peer_connections: Some(self.peer_connections.clone()),
             tiered_storage,
             seed: self.seed_rng.next_u64(),

@@ -64,6 +64,12 @@ where
     warnings.iter().for_each(|warning| tracing::warn!(by = %caller, "{warning}"));
     let committed = tokio::time::timeout_at(deadline, context.controller.wait_for_commit(decided)).await;
     if decided.records >= LARGE_CHANGE_MIN_RECORDS {
+        if matches!(committed, Ok(Ok(()))) {
+            // Let this node create its new logs first, so that a client cannot create topics faster than the disks do.
+            // The change has succeeded in any case, so leave half of the timeout for the response to reach the client.
+            let created = context.quorum.wait_for_deferred_work();
+            let _timed_out = tokio::time::timeout_at(deadline - timeout / 2, created).await;
+        }
         (context.release_memory)(true);
     }
     match committed {

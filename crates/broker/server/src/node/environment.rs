@@ -6,6 +6,7 @@ use partition::{DisabledSafetyChecks, ParallelRunner};
 use partition_log::{Disk, FileLimitedDisk, RealDisk};
 use remote_storage::ObjectStore;
 use std::fmt::Debug;
+use std::num::NonZeroUsize;
 use std::sync::Arc;
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 use types::{Clock, MonotonicTime, Timestamp};
@@ -25,6 +26,8 @@ pub struct NodeEnvironment {
     pub tiered_storage: Option<TieredStorageDeps>,
     /// The threads that open logs at startup.
     pub startup_runner: Arc<dyn ParallelRunner>,
+    /// The number of partition directories that the node creates or renames before it applies newer metadata.
+    pub partition_dirs_per_step: NonZeroUsize,
     /// The seed for all of the node's randomness.
     pub seed: u64,
     /// A log directory's write-ahead file has two regions that are written alternately. This is the size of each
@@ -93,6 +96,10 @@ pub enum NetworkMode {
 }
 
 impl NodeEnvironment {
+    /// The production value of `partition_dirs_per_step`: as many new partitions as share their disk syncs.
+    pub const PARTITION_DIRS_PER_STEP: NonZeroUsize =
+        NonZeroUsize::new(partition::OPEN_BATCH_SIZE).expect("a batch is not empty");
+
     /// Returns an environment with the real clock and disk, seeded from the current time and process ID.
     #[must_use]
     pub fn real() -> Self {
@@ -110,6 +117,7 @@ impl NodeEnvironment {
             peer_connections: None,
             tiered_storage: None,
             startup_runner: Arc::new(ThreadPerTaskRunner),
+            partition_dirs_per_step: Self::PARTITION_DIRS_PER_STEP,
             seed,
             wal_half_bytes: partition_log::WAL_REGION_BYTES,
             disabled_checks: DisabledSafetyChecks::default(),

@@ -285,10 +285,15 @@ impl SteppedNode {
         }
     }
 
-    /// Publishes committed metadata, which releases the responses waiting for it. Returns false if there was nothing to
-    /// publish.
+    /// Publishes committed metadata, which releases the responses waiting for it, and creates and renames all deferred
+    /// partition directories. Returns false if there was nothing to do.
     pub fn publish_metadata(&mut self) -> bool {
         self.broker.context.quorum.publish()
+    }
+
+    /// Works like [`SteppedNode::publish_metadata`], but handles only one step's worth of deferred directories.
+    pub fn step_publisher(&mut self) -> bool {
+        self.broker.context.quorum.step_publisher()
     }
 
     /// Runs one iteration of each periodic background task: heartbeats, housekeeping, the removal of deleted files, the

@@ -211,7 +211,7 @@ impl Simulation {
         let node_index = at as i64;
         match task {
             NodeTask::MetadataPublisher => {
-                if node.publish_metadata() {
+                if node.step_publisher() {
                     self.trace.record("publish", [node_index, 0, 0, 0]);
                 }
             }

@@ -9,16 +9,16 @@ use apis::request::recently_fenced::RecentlyFencedBrokers;
 use apis::request::throttle;
 use apis::request::throttle::ClientQuotaManager;
 use config::NodeConfig;
+use coordinator_runtime::coordinators::{GroupCoordinator, ShareCoordinator, TransactionCoordinator};
+use coordinator_runtime::share_partitions::SharePartitionManager;
 use metadata::{MetadataChanges, MetadataImage};
 use network::{ConnectionQuotas, QuotaLimits};
-use parking_lot::Mutex;
 use partition::PartitionRegistry;
 use raft_runtime::MetadataListener;
 use replica_fetcher::ReplicaFetcherManager;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use types::{Clock, ConfigError};
 
 /// If one metadata change opens at least this many partitions, free memory is returned to the operating system
@@ -88,40 +88,83 @@ pub(super) fn new_metadata_subscriber(
     replicas: &Arc<ReplicaFetcherManager>,
     coordinators: &CoordinatorParts,
     policies: MetadataDerivedSettings,
-) -> MetadataListener {
-    let release_memory = environment.release_memory;
-    let (partitions, config) = (Arc::clone(partitions), Arc::clone(config));
-    let (groups, transactions) = (Arc::clone(&coordinators.groups), Arc::clone(&coordinators.transactions));
-    let (share_states, shares) = (Arc::clone(&coordinators.share_states), Arc::clone(&coordinators.share_partitions));
-    let replicas = Arc::clone(replicas);
-    let first = AtomicBool::new(true);
-    let state_changes = Mutex::new(StateChangeLog::new(&config));
-    Box::new(move |new: &MetadataImage, changes: &MetadataChanges| {
-        let is_first = first.load(Ordering::Acquire);
-        state_changes.lock().on_metadata_update(new, changes);
-        policies.on_metadata_change(&config, new, changes, is_first);
+) -> Box<dyn MetadataListener> {
+    Box::new(MetadataSubscriber {
+        config: Arc::clone(config),
+        policies,
+        partitions: Arc::clone(partitions),
+        replicas: Arc::clone(replicas),
+        groups: Arc::clone(&coordinators.groups),
+        transactions: Arc::clone(&coordinators.transactions),
+        share_states: Arc::clone(&coordinators.share_states),
+        share_partitions: Arc::clone(&coordinators.share_partitions),
+        state_changes: StateChangeLog::new(config),
+        is_first: true,
+        dirs_per_step: environment.partition_dirs_per_step.get(),
+        release_memory: environment.release_memory,
+    })
+}
+
+struct MetadataSubscriber {
+    config: Arc<NodeConfig>,
+    policies: MetadataDerivedSettings,
+    partitions: Arc<PartitionRegistry>,
+    replicas: Arc<ReplicaFetcherManager>,
+    groups: Arc<GroupCoordinator>,
+    transactions: Arc<TransactionCoordinator>,
+    share_states: Arc<ShareCoordinator>,
+    share_partitions: Arc<SharePartitionManager>,
+    state_changes: StateChangeLog,
+    /// Whether no update has been applied yet.
+    is_first: bool,
+    dirs_per_step: usize,
+    release_memory: fn(all: bool),
+}
+
+impl MetadataSubscriber {
+    /// Notifies the replica fetchers and the coordinators of changes that the partitions have applied.
+    fn notify_partition_users(&self, image: &MetadataImage, changes: &MetadataChanges) {
+        self.replicas.on_metadata_change(image, changes, |id, index| self.partitions.get(id, index));
+        self.groups.on_metadata_update(image, changes);
+        self.transactions.on_metadata_update(image, changes);
+        self.share_states.on_metadata_update(image, changes);
+        self.share_partitions.on_metadata_update(image, changes);
+    }
+}
+
+impl MetadataListener for MetadataSubscriber {
+    fn on_update(&mut self, image: &MetadataImage, changes: &MetadataChanges) {
+        let is_first = std::mem::take(&mut self.is_first);
+        self.state_changes.on_metadata_update(image, changes);
+        self.policies.on_metadata_change(&self.config, image, changes, is_first);
         let everything;
-        let changes = if first.swap(false, Ordering::AcqRel) {
+        let changes = if is_first {
+            self.partitions.resolve_duplicate_dirs(image);
             // Treat every topic as changed, because topics loaded from a snapshot are not listed in `changes`.
-            everything = changes.with_all_topics(new);
+            everything = changes.with_all_topics(image);
             &everything
         } else {
             changes
         };
-        if is_first {
-            partitions.resolve_duplicate_dirs(new);
-        }
-        let followed = partitions.changes_to_apply(new, changes);
-        let opened = partitions.on_metadata_update(&config, new, &followed);
-        replicas.on_metadata_change(new, &followed, |id, index| partitions.get(id, index));
-        groups.on_metadata_update(new, &followed);
-        transactions.on_metadata_update(new, &followed);
-        share_states.on_metadata_update(new, &followed);
-        shares.on_metadata_update(new, &followed);
+        let changes = self.partitions.changes_to_apply(image, changes);
+        let opened = self.partitions.on_metadata_update(&self.config, image, &changes, self.dirs_per_step);
+        self.notify_partition_users(image, &changes);
         if opened >= MEMORY_RELEASE_MIN_PARTITIONS {
-            release_memory(true);
+            (self.release_memory)(true);
         }
-    })
+    }
+
+    fn has_deferred_work(&self) -> bool {
+        self.partitions.has_deferred_work()
+    }
+
+    fn run_deferred_step(&mut self, image: &MetadataImage) {
+        let changes = self.partitions.run_deferred_step(&self.config, image, self.dirs_per_step);
+        self.notify_partition_users(image, &changes);
+        if !self.partitions.has_deferred_work() {
+            (self.release_memory)(true);
+        }
+    }
 }
 
 /// Returns the connection limits from the static and dynamic configs.
