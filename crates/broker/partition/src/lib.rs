@@ -5,6 +5,7 @@ mod assignments;
 pub mod cleaner;
 mod deferred;
 pub mod flush;
+mod isr_check;
 mod log_dir_moves;
 mod log_reports;
 mod manager;
@@ -32,12 +33,13 @@ use rebuild::DamagedReplicas;
 use removal::{DeletedDir, UnsyncedRenames};
 use replication::LeaderAndIsr;
 use std::borrow::Cow;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicIsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use telemetry::TopicTraffic;
 use types::{Clock, NodeId, Offset, SeededRng, TopicPartition, Uuid};
 
+pub use isr_check::IsrChecker;
 pub use log_dir_moves::{IDLE_SLEEP, LeftoverFutureLog, future_dir_name_fits};
 pub use open_logs::OPEN_BATCH_SIZE;
 pub use partition::PartitionView;
@@ -126,6 +128,8 @@ pub struct PartitionRegistry {
     cordoned: Mutex<Vec<Uuid>>,
     /// Whether tiered storage is enabled.
     is_tiering_enabled: bool,
+    /// The topics that have been tiered, or have had remote segments to delete, at any time since startup.
+    tiered_topics: Mutex<BTreeSet<Uuid>>,
     /// Replica locations that differ from the metadata and must be sent to the controller.
     pub assignments: PendingDirAssignments,
     /// Descriptions of damaged and leaderless replicas that must be sent to the controller.
@@ -171,6 +175,7 @@ impl PartitionRegistry {
             is_data_dir: dirs.iter().map(|dir| config.log_dirs.iter().any(|path| path == dir.dir.path())).collect(),
             disabled_checks,
             is_tiering_enabled: config.tiered_storage.is_some(),
+            tiered_topics: Mutex::default(),
             dir_contexts: dirs
                 .iter()
                 .enumerate()
@@ -241,6 +246,20 @@ impl PartitionRegistry {
     pub fn in_topic(&self, id: Uuid) -> Vec<((Uuid, i32), Arc<Partition>)> {
         let by_id = self.by_id.read();
         by_id.range((id, 0)..=(id, i32::MAX)).map(|(key, partition)| (*key, Arc::clone(partition))).collect()
+    }
+
+    /// Returns the partitions that are tiered or whose remote segments must be deleted, each with its topic ID and
+    /// index. Visits no topic that has never been in either state.
+    pub fn tiered_with_keys(&self) -> Vec<((Uuid, i32), Arc<Partition>)> {
+        let topics = self.tiered_topics.lock().clone();
+        topics.into_iter().flat_map(|id| self.in_topic(id)).filter(|(_, partition)| uses_tiering(partition)).collect()
+    }
+
+    /// Adds topic `id` to the tiered topics if the config of its `partition` requires that.
+    fn index_if_tiered(&self, id: Uuid, partition: &Partition) {
+        if uses_tiering(partition) {
+            self.tiered_topics.lock().insert(id);
+        }
     }
 
     /// Returns the partitions in a log directory.
@@ -371,6 +390,7 @@ impl PartitionRegistry {
             let of_topic =
                 settings.entry(id).or_insert_with(|| self.resolve_config(config, image, &partition.tp.topic));
             partition.reconfigure(Arc::clone(&of_topic.0), Arc::clone(&of_topic.1));
+            self.index_if_tiered(id, &partition);
         }
     }
 
@@ -447,6 +467,10 @@ impl PartitionRegistry {
         self.may_have_compacted_topics.fetch_or(of_topic.is_compacted, Ordering::Relaxed);
         (Arc::new(of_topic), Arc::new(LogConfig { disabled_checks: self.disabled_checks.logs, ..log }))
     }
+}
+
+fn uses_tiering(partition: &Partition) -> bool {
+    partition.is_tiered() || partition.should_delete_remote()
 }
 
 /// Returns a topic's effective config and the log config derived from it.

@@ -245,6 +245,7 @@ impl PartitionRegistry {
         let index = tp.partition.0;
         let traffic = Arc::clone(self.traffic_stats_by_topic.lock().entry(id).or_default());
         let partition = Arc::new(Partition::new(tp, dir_context, log, replica, topic, traffic));
+        self.index_if_tiered(id, &partition);
         // Block the partition until its remote segments are known. This is needed even for a log created before this
         // startup, because the node may have crashed before it learned which segments are in tiered storage.
         if self.is_tiering_enabled && partition.is_tiered() && registration.leader_epoch.0 > 0 {

@@ -13,6 +13,7 @@ mod fetch_progress;
 mod flush_policy;
 mod follower;
 mod future_log;
+mod isr_check_requests;
 mod read;
 mod retention;
 mod tiered;
@@ -81,6 +82,8 @@ pub struct LogDirContext {
     pub verification_requests: VerificationRequests,
     /// The disk space that writers may still claim.
     pub disk_space: Arc<DiskSpaceBudget>,
+    /// The partitions that the next ISR check must include. Each is listed at most once.
+    pub(crate) isr_check_requests: Mutex<Vec<Weak<Partition>>>,
 }
 
 impl LogDirContext {
@@ -92,6 +95,7 @@ impl LogDirContext {
             flusher: Arc::clone(flusher),
             verification_requests: VerificationRequests::default(),
             disk_space: Arc::clone(space_budget),
+            isr_check_requests: Mutex::default(),
         }
     }
 }
@@ -159,6 +163,8 @@ struct LockedPartitionState {
     /// Whether this log is empty and writes are blocked until its remote segments are known. If there are any, the log
     /// must start after the last remote offset.
     awaits_remote_state: bool,
+    /// Whether the partition is listed in [`LogDirContext::isr_check_requests`].
+    is_isr_check_requested: bool,
     commit_queue_status: CommitQueueStatus,
     deleted: bool,
     /// Requests that wait for records to be committed.
@@ -332,6 +338,7 @@ impl Partition {
             are_remote_segments_known: false,
             has_remote_gap: false,
             awaits_remote_state: false,
+            is_isr_check_requested: false,
             commit_queue_status: CommitQueueStatus::NotQueued,
             deleted: false,
             commit_waiters: Vec::new(),
@@ -418,6 +425,7 @@ impl Partition {
         }
         let has_new_leader = state.replica.leader_and_epoch().0 != known.0;
         state.update_fetch_progress(now, has_new_leader);
+        self.request_isr_check_if_uncommitted(&mut state);
         let is_elected = state.replica.is_leader() && state.replica.leader_and_epoch() != known;
         if state.replica.is_leader() {
             let now_in_sync = state.replica.isr_size();

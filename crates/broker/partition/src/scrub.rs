@@ -23,6 +23,8 @@ const STARTUP_DELAY_MS: i64 = 600_000;
 const STEP_BYTES: u64 = 1 << 20;
 /// The minimum number of bytes that a step counts as, which limits the rate at which small files are opened.
 const MIN_STEP_COST_BYTES: u64 = 32 << 10;
+/// The maximum number of logs without any record that a pass skips in one step.
+const MAX_SKIPPED_LOGS: usize = 1_024;
 /// The number of bytes verified after a suspicious offset. It exceeds the default size of a fetch.
 const NEAR_BYTES: u64 = 4 << 20;
 
@@ -178,7 +180,7 @@ impl Scrubber {
         let Some((key, offset)) = checkpoint.position else { return };
         if self.jobs[2].is_none() {
             let from = if is_resuming { Bound::Included(key) } else { Bound::Excluded(key) };
-            self.jobs[2] = manager.partitions.first_from(from).map(|(next, partition)| {
+            self.jobs[2] = manager.partitions.next_to_scrub(from).map(|(next, partition)| {
                 Job::new(next, &partition, VerificationExtent::From(if next == key { offset } else { Offset::ZERO }))
             });
         }
@@ -195,6 +197,18 @@ impl Scrubber {
 }
 
 impl PartitionRegistry {
+    /// Returns the first partition from `from` that has ever had a record, or the one at which the search gives up.
+    fn next_to_scrub(&self, from: Bound<(Uuid, i32)>) -> Option<((Uuid, i32), Arc<Partition>)> {
+        let mut next = self.first_from(from)?;
+        for _ in 0..MAX_SKIPPED_LOGS {
+            if next.1.log_end() > Offset::ZERO {
+                break;
+            }
+            next = self.first_from(Bound::Excluded(next.0))?;
+        }
+        Some(next)
+    }
+
     fn first_from(&self, from: Bound<(Uuid, i32)>) -> Option<((Uuid, i32), Arc<Partition>)> {
         let by_id = self.by_id.read();
         by_id.range((from, Bound::Unbounded)).next().map(|(key, partition)| (*key, Arc::clone(partition)))

@@ -67,11 +67,7 @@ pub async fn run(
     let interval = Duration::from_millis(u64::try_from(interval).unwrap_or(1));
     tokio::task::spawn_local(run_store_checks(Arc::clone(&replica_manager), Arc::clone(&remote_logs)));
     // Wait until tiering is actually used. Most nodes that have tiered storage enabled start without any tiered topic.
-    while !replica_manager
-        .partitions
-        .all()
-        .iter()
-        .any(|partition| partition.is_tiered() || partition.should_delete_remote())
+    while replica_manager.partitions.tiered_with_keys().is_empty()
         && replica_manager.context.image().topics().by_name(remote_log::METADATA_TOPIC).is_none()
     {
         tokio::time::sleep(CONNECT_RETRY_BACKOFF).await;
@@ -137,7 +133,7 @@ impl TieringWorker {
     /// Runs the tiering work once for every partition that is due. Returns whether any partition has more work to do
     /// immediately.
     async fn process_due_partitions(self: &Rc<Self>) -> bool {
-        let all = self.replica_manager.partitions.all_with_keys().into_iter();
+        let all = self.replica_manager.partitions.tiered_with_keys().into_iter();
         let now = Instant::now();
         let due = all
             .filter(|(key, partition)| has_leader_tasks(partition) && self.upload_backoffs.borrow().is_due(*key, now));
@@ -399,7 +395,7 @@ impl TieringWorker {
 
     fn update_metrics(&self) {
         let (mut bytes, mut waiting) = (0, 0);
-        for (key, partition) in self.replica_manager.partitions.all_with_keys() {
+        for (key, partition) in self.replica_manager.partitions.tiered_with_keys() {
             if let Ok(Some((local, _))) = partition.tiering_snapshot() {
                 bytes += self.remote_logs.size_bytes(key);
                 let to = partition.remote_end_offset();

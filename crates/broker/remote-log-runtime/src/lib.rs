@@ -173,7 +173,7 @@ impl RemoteLogManager {
     /// metadata is stored in `metadata_partition`.
     fn update_partitions(&self, manager: &ReplicaManager, metadata_partition: i32) {
         let count = self.metadata_cache.lock().partitions;
-        for (key, partition) in manager.partitions.all_with_keys() {
+        for (key, partition) in manager.partitions.tiered_with_keys() {
             if remote_log::metadata_partition(key.0, key.1, count) == metadata_partition {
                 self.update_partition(key, &partition);
             }

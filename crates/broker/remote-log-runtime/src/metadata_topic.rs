@@ -181,10 +181,13 @@ async fn assign_metadata_partitions(
     count: i32,
     ends: &mut BTreeMap<i32, i64>,
 ) -> Result<(), Error> {
-    let all = manager.partitions.all_with_keys();
-    let of_tiered = all.iter().filter(|(_, partition)| partition.is_tiered() || partition.should_delete_remote());
+    // A node with many tiered partitions soon reads every metadata partition, so it does not keep scanning them.
+    if (0..count).all(|index| consumer.position(METADATA_TOPIC, index).is_some()) {
+        return Ok(());
+    }
+    let all = manager.partitions.tiered_with_keys();
     let mut needed: BTreeSet<i32> =
-        of_tiered.map(|((topic, index), _)| remote_log::metadata_partition(*topic, *index, count)).collect();
+        all.iter().map(|((topic, index), _)| remote_log::metadata_partition(*topic, *index, count)).collect();
     // A restored topic adopts the remote segments of a deleted topic, so the deleted topic's metadata partitions are
     // needed too.
     let coming_back = all.iter().filter(|(_, partition)| partition.is_tiered() && partition.is_awaiting_remote_state());
@@ -193,9 +196,9 @@ async fn assign_metadata_partitions(
     needed.extend(origins.map(|(topic, index)| remote_log::metadata_partition(topic, index, count)));
     // Also read the metadata partitions that this node leads, because their leader must purge the remote segments of
     // deleted topics.
-    let of_metadata =
-        all.iter().filter(|(_, partition)| *partition.tp.topic == *METADATA_TOPIC && partition.is_leader());
-    needed.extend(of_metadata.map(|((_, index), _)| *index));
+    let topic_id = manager.context.image().topics().by_name(METADATA_TOPIC).map(|topic| topic.id());
+    let of_metadata = topic_id.map(|id| manager.partitions.in_topic(id)).unwrap_or_default();
+    needed.extend(of_metadata.into_iter().filter(|(_, partition)| partition.is_leader()).map(|((_, index), _)| index));
     for index in needed {
         if consumer.position(METADATA_TOPIC, index).is_none() {
             let (start, end) = client.offset_range(METADATA_TOPIC, index, Isolation::ReadUncommitted).await?;

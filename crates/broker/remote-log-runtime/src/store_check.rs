@@ -47,7 +47,7 @@ impl RemoteLogManager {
 
     fn set_store_readable(&self, manager: &ReplicaManager, is_readable: bool) {
         if self.is_store_readable.swap(is_readable, Ordering::Relaxed) != is_readable {
-            for (key, partition) in manager.partitions.all_with_keys() {
+            for (key, partition) in manager.partitions.tiered_with_keys() {
                 self.update_partition(key, &partition);
             }
         }

@@ -1,4 +1,4 @@
-//! Sends ISR changes to the controller (AlterPartition), batching all partitions that need one.
+//! Sends ISR changes to the controller (AlterPartition), batching the partitions that need one.
 
 use super::PartitionKey;
 use crate::ReplicationContext;
@@ -20,6 +20,9 @@ const ALTER_PARTITION_VERSION: i16 = 3;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// The backoff after a failed request.
 const RETRY_BACKOFF: Duration = Duration::from_millis(100);
+/// The maximum number of partitions per request. The controller handles a request under its lock and commits it as a
+/// whole, so a broker that rejoins many ISRs must not delay votes and heartbeats, or outlast [`REQUEST_TIMEOUT`].
+const MAX_PARTITIONS_PER_REQUEST: usize = 5_000;
 
 type PendingIsrChanges = BTreeMap<PartitionKey, (Arc<Partition>, IsrProposal)>;
 
@@ -32,7 +35,7 @@ pub struct AlterPartitionQueue {
 }
 
 impl AlterPartitionQueue {
-    /// Queues an ISR change for the partition, if one is due.
+    /// Queues an ISR change for the partition, if one is due. Returns whether it did.
     pub fn maybe_propose(
         &self,
         key: PartitionKey,
@@ -40,11 +43,11 @@ impl AlterPartitionQueue {
         image: &MetadataImage,
         now: MonotonicTime,
         lag_max_ms: i64,
-    ) {
-        if let Some(proposal) = partition.isr_proposal(now, lag_max_ms, image) {
-            self.enqueue([(key, (Arc::clone(partition), proposal))]);
-            self.pending_notify.notify_one();
-        }
+    ) -> bool {
+        let Some(proposal) = partition.isr_proposal(now, lag_max_ms, image) else { return false };
+        self.enqueue([(key, (Arc::clone(partition), proposal))]);
+        self.pending_notify.notify_one();
+        true
     }
 
     /// Queues ISR changes for the next AlterPartition request. A change is dropped unless it has a newer partition
@@ -64,7 +67,7 @@ pub(super) async fn run(deps: Arc<ReplicationContext>) {
     let _panic_guard = deps.context.halt.panic_guard("the ISR change sender");
     let in_sync = &deps.replicas.alter_partition_queue;
     loop {
-        let proposals = std::mem::take(&mut *in_sync.proposals.lock());
+        let proposals = take_first(&mut *in_sync.proposals.lock(), MAX_PARTITIONS_PER_REQUEST);
         if proposals.is_empty() {
             in_sync.pending_notify.notified().await;
             continue;
@@ -88,6 +91,13 @@ pub(super) async fn run(deps: Arc<ReplicationContext>) {
             }
         }
     }
+}
+
+/// Removes and returns up to `count` entries with the lowest keys.
+fn take_first<V>(all: &mut BTreeMap<PartitionKey, V>, count: usize) -> BTreeMap<PartitionKey, V> {
+    let first_left = all.keys().nth(count).copied();
+    let left = first_left.map(|key| all.split_off(&key)).unwrap_or_default();
+    std::mem::replace(all, left)
 }
 
 fn build_request(deps: &ReplicationContext, proposals: &PendingIsrChanges) -> AlterPartitionRequest {
@@ -144,4 +154,18 @@ fn handle_response(proposals: &PendingIsrChanges, response: &AlterPartitionRespo
 
 fn error_name(code: i16) -> &'static str {
     ErrorCode::from_code(code).unwrap_or(ErrorCode::UnknownServerError).name()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::take_first;
+    use std::collections::BTreeMap;
+    use types::Uuid;
+
+    #[test]
+    fn isr_changes_are_split_into_bounded_requests() {
+        let mut all: BTreeMap<_, i32> = (0..5).map(|index| ((Uuid(7), index), index)).collect();
+        let requests: Vec<Vec<i32>> = (0..4).map(|_| take_first(&mut all, 2).into_values().collect()).collect();
+        assert_eq!(requests, [vec![0, 1], vec![2, 3], vec![4], vec![]]);
+    }
 }

@@ -15,6 +15,9 @@ mod failed_dirs;
 mod formerly_compacted;
 #[path = "recovery/full_disks.rs"]
 mod full_disks;
+#[cfg(debug_assertions)]
+#[path = "recovery/idle_partitions.rs"]
+mod idle_partitions;
 #[path = "recovery/log_dir_moves.rs"]
 mod log_dir_moves;
 #[path = "recovery/log_dirs.rs"]

@@ -250,6 +250,8 @@ impl Partition {
                 format!("batch size of {} bytes exceeds segment.bytes ({})", batch.size(), config.segment_bytes);
             return Err(ApiError::new(ErrorCode::RecordListTooLarge, reason));
         }
+        // Request the check before writing, so that it also reveals a write that hangs on the disk.
+        self.request_isr_check(&mut state);
         let (_, epoch) = state.replica.leader_and_epoch();
         // Buffer the batch only with `fsync` durability. With `pagecache` durability, a record counts toward the high
         // watermark as soon as it is appended, so it must be written to the file immediately.

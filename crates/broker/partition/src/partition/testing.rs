@@ -31,6 +31,7 @@ pub fn new_leader_partition(disk: &FaultyMemDisk, committer: &Arc<Committer>, in
         flusher: Arc::default(),
         verification_requests: super::VerificationRequests::default(),
         disk_space: Arc::new(DiskSpaceBudget::new(0)),
+        isr_check_requests: parking_lot::Mutex::default(),
     });
     let partition = Partition::new(TopicPartition::new("t", index), dir_context, log, replica, topic, Arc::default());
     let partition = Arc::new(partition);

@@ -6,6 +6,7 @@ use super::interval::IntervalTimer;
 use apis::Broker;
 use log_dirs::{DiskWriter, LogDirHandle};
 use node_context::{DynamicConfig, lifecycle_stage};
+use partition::IsrChecker;
 use partition::flush::write_offset_checkpoint;
 use partition_log::checkpoint_name;
 use raft_runtime::SnapshotConfig;
@@ -56,6 +57,7 @@ pub(crate) struct HousekeepingState {
     cache_allowance_interval: IntervalTimer,
     /// The interval at which a leader checks for out-of-sync followers.
     isr_check_interval: IntervalTimer,
+    isr_checker: IsrChecker,
 }
 
 impl HousekeepingState {
@@ -73,6 +75,7 @@ impl HousekeepingState {
             memory_release_interval: IntervalTimer::new(now, MEMORY_RELEASE_INTERVAL_MS),
             cache_allowance_interval: IntervalTimer::new(now, CACHE_ALLOWANCE_INTERVAL_MS),
             isr_check_interval: IntervalTimer::new(now, broker.context.config.get_i64("replica.lag.time.max.ms") / 2),
+            isr_checker: IsrChecker::default(),
             broker,
         }
     }
@@ -170,14 +173,13 @@ impl HousekeepingState {
     }
 
     /// Proposes removing from the ISR the followers that have lagged for too long.
-    fn maybe_shrink_isrs(&self, now: MonotonicTime) {
-        let lag_max_ms = self.broker.context.config.get_i64("replica.lag.time.max.ms");
-        for (key, partition) in self.broker.replica_manager.partitions.all_with_keys() {
-            self.broker.replica_manager.log_dirs[partition.log_dir_index()].maintenance.track(|| {
-                let image = self.broker.context.quorum.borrow_image();
-                self.broker.replicas.alter_partition_queue.maybe_propose(key, &partition, &image, now, lag_max_ms);
-            });
-        }
+    fn maybe_shrink_isrs(&mut self, now: MonotonicTime) {
+        let broker = &self.broker;
+        let lag_max_ms = broker.context.config.get_i64("replica.lag.time.max.ms");
+        self.isr_checker.run(&broker.replica_manager, |key, partition| {
+            let image = broker.context.quorum.borrow_image();
+            broker.replicas.alter_partition_queue.maybe_propose(key, partition, &image, now, lag_max_ms)
+        });
     }
 
     fn maybe_snapshot_metadata(&self, wall: Timestamp) {

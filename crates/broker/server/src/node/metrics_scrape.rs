@@ -8,11 +8,10 @@ mod health;
 mod process;
 
 use apis::Broker;
-use metadata::MetadataImage;
+use metadata::{MetadataImage, PartitionCondition, PartitionRegistration, TopicImage};
 use std::fmt::Display;
 use std::sync::Arc;
 use telemetry::{Counter, Gauge, HardLimit, Metrics, PrometheusWriter, ServiceStatus, TopicTraffic};
-use types::NodeId;
 
 /// Renders the metrics as text.
 pub(crate) fn render_metrics(metrics: &Metrics) -> String {
@@ -77,26 +76,30 @@ fn update_gauges(broker: &Broker) {
     set_gauge(&metrics.connections_awaiting_memory, broker.request_memory.waiter_count());
 }
 
+/// Returns the partitions that this node leads according to `image`, sorted by topic name and index.
+fn led_partitions<'i>(
+    broker: &'i Broker,
+    image: &'i MetadataImage,
+) -> impl Iterator<Item = (&'i TopicImage, i32, &'i PartitionRegistration)> {
+    let node = &broker.context.node_id;
+    image.topics().partitions_on(std::slice::from_ref(node)).filter(move |(_, _, one)| one.leader == *node)
+}
+
 /// Counts this node's leaders and replicas. On the active controller, also updates the cluster-wide counts.
 fn update_replica_gauges(broker: &Broker) {
     let (replicas, image) = (&broker.context.metrics.replicas, broker.context.image());
     let is_active = broker.context.controller.is_local();
-    let (mut led, mut under_replicated, mut short, mut offline, mut lag) = (0, 0, 0, 0, 0);
-    for topic in image.topics().iter() {
-        for (index, partition) in topic.partitions_from(0) {
-            offline += usize::from(is_active && partition.leader == NodeId::NONE);
-            if partition.leader != broker.context.node_id {
-                continue;
-            }
-            led += 1;
-            under_replicated += usize::from(partition.isr.len() < partition.replicas.len());
-            if let Some(partition) =
-                broker.replica_manager.partitions.get(topic.id(), index).filter(|_| partition.replicas.len() > 1)
-            {
-                let (is_short, behind) = partition.under_min_isr_and_max_lag();
-                short += usize::from(is_short);
-                lag = lag.max(behind);
-            }
+    let offline = if is_active { image.topics().partitions_in(PartitionCondition::Leaderless).count() } else { 0 };
+    let (mut led, mut under_replicated, mut short, mut lag) = (0, 0, 0, 0);
+    for (topic, index, partition) in led_partitions(broker, &image) {
+        led += 1;
+        under_replicated += usize::from(partition.isr.len() < partition.replicas.len());
+        if partition.replicas.len() > 1
+            && let Some(partition) = broker.replica_manager.partitions.get(topic.id(), index)
+        {
+            let (is_short, behind) = partition.under_min_isr_and_max_lag();
+            short += usize::from(is_short);
+            lag = lag.max(behind);
         }
     }
     set_gauge(&replicas.leader_count, led);
@@ -172,27 +175,25 @@ struct LeaderPartitionStats<'i> {
 }
 
 /// Returns the partitions that this node leads, sorted by topic and index.
-fn leader_partitions<'i>(broker: &Broker, image: &'i MetadataImage) -> Vec<LeaderPartitionStats<'i>> {
+fn leader_partitions<'i>(broker: &'i Broker, image: &'i MetadataImage) -> Vec<LeaderPartitionStats<'i>> {
     let mut led = Vec::new();
-    for topic in image.topics().iter() {
-        for (index, registration) in topic.partitions_from(0).filter(|(_, one)| one.leader == broker.context.node_id) {
-            // Skip a partition whose log could not be opened. Another node will soon become its leader.
-            let Some(partition) = broker.replica_manager.partitions.get(topic.id(), index) else { continue };
-            let view = partition.view(topic.id());
-            led.push(LeaderPartitionStats {
-                topic: topic.name(),
-                index,
-                partition_count: topic.partition_count(),
-                high_watermark: view.high_watermark.0,
-                log_start: view.log_start.0,
-                leader: registration.leader.0,
-                is_preferred: registration.replicas.first() == Some(&registration.leader),
-                replicas: registration.replicas.len(),
-                isr_size: registration.isr.len(),
-                min_isr: partition.effective_min_isr().min(registration.replicas.len()),
-                bytes: partition.size_bytes(),
-            });
-        }
+    for (topic, index, registration) in led_partitions(broker, image) {
+        // Skip a partition whose log could not be opened. Another node will soon become its leader.
+        let Some(partition) = broker.replica_manager.partitions.get(topic.id(), index) else { continue };
+        let view = partition.view(topic.id());
+        led.push(LeaderPartitionStats {
+            topic: topic.name(),
+            index,
+            partition_count: topic.partition_count(),
+            high_watermark: view.high_watermark.0,
+            log_start: view.log_start.0,
+            leader: registration.leader.0,
+            is_preferred: registration.replicas.first() == Some(&registration.leader),
+            replicas: registration.replicas.len(),
+            isr_size: registration.isr.len(),
+            min_isr: partition.effective_min_isr().min(registration.replicas.len()),
+            bytes: partition.size_bytes(),
+        });
     }
     led
 }
