@@ -312,4 +312,27 @@ mod tests {
         // there.
         assert_eq!(settles(awaited_offset(9, 3), awaited_offset(8, 2)), Some(Err(ErrorCode::NotController)));
     }
+
+    /// A listener that has the given number of deferred steps left.
+    struct DeferredSteps(usize);
+
+    impl super::MetadataListener for DeferredSteps {
+        fn on_update(&mut self, _: &metadata::MetadataImage, _: &metadata::MetadataChanges) {}
+
+        fn has_deferred_work(&self) -> bool {
+            self.0 > 0
+        }
+
+        fn run_deferred_step(&mut self, _: &metadata::MetadataImage) {
+            self.0 -= 1;
+        }
+    }
+
+    #[test]
+    fn deferred_work_continues_without_new_records() {
+        let publisher = super::MetadataPublisher::new(Default::default(), Box::new(DeferredSteps(3)));
+        assert!(publisher.step() && *publisher.has_deferred_work.borrow());
+        assert!(publisher.publish() && !*publisher.has_deferred_work.borrow());
+        assert!(!publisher.step());
+    }
 }
