@@ -2,8 +2,8 @@
 //! machine, for each internal topic partition that this node leads.
 //!
 //! A request locks its shard, runs the state machine, appends the resulting records and returns. The reply is delivered
-//! through a channel once the partition's high watermark has passed those records. Only the coordinator thread, which
-//! loads shards and fires timers, waits for disk I/O.
+//! through a channel once the partition's high watermark has passed those records. The coordinator thread fires timers.
+//! Each coordinator loads its shards on its own pool of threads, so a slow load delays neither requests nor timers.
 //!
 //! Always lock the shard before the partition. This order is safe because a partition holds no lock while it notifies
 //! the shard.
@@ -32,12 +32,13 @@ use partition::partition::WakeupSignal;
 
 use coordinator_core::{CurrentTime, Effects, PendingRequestId, StateMachine};
 use host::ShardRuntime;
+use log_dirs::WorkerPool;
 use metadata::{MetadataChanges, MetadataImage};
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 use partition::PartitionRegistry;
 use partition::partition::Partition;
-use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::{Arc, Weak};
 use telemetry::{CoordinatorMetrics, Metrics};
 use tokio::sync::oneshot;
 use types::{ApiError, Clock, ErrorCode, LeaderEpoch, MonotonicTime, Uuid};
@@ -94,6 +95,10 @@ pub struct Coordinator<M: CoordinatorStateMachine> {
     factory: StateMachineFactory<M>,
     shards: RwLock<BTreeMap<i32, Arc<ShardRuntime<M>>>>,
     action_queue: Arc<PostCommitQueue<M>>,
+    /// The shards that wait for a loader thread. Each shard is listed at most once.
+    load_queue: Mutex<VecDeque<Weak<ShardRuntime<M>>>>,
+    /// The loader threads. Their job is [`Coordinator::load_next_shard`].
+    pub loaders: WorkerPool,
 }
 
 impl<M: CoordinatorStateMachine> Coordinator<M> {
@@ -111,6 +116,8 @@ impl<M: CoordinatorStateMachine> Coordinator<M> {
             factory,
             shards: RwLock::new(BTreeMap::new()),
             action_queue: Arc::new(PostCommitQueue::new(Arc::clone(driver))),
+            load_queue: Mutex::default(),
+            loaders: WorkerPool::default(),
         })
     }
 
@@ -228,8 +235,7 @@ impl<M: CoordinatorStateMachine> Coordinator<M> {
             Arc::clone(&self.action_queue),
             image.clone(),
         );
-        partition
-            .set_listener(Arc::downgrade(&host) as std::sync::Weak<dyn partition::partition::HighWatermarkListener>);
+        partition.set_listener(Arc::downgrade(&host) as Weak<dyn partition::partition::HighWatermarkListener>);
         // Load the shard right away if its partition is empty. There is nothing to replay, so requests can be served
         // immediately.
         if partition.is_empty() {
@@ -245,20 +251,42 @@ impl<M: CoordinatorStateMachine> Coordinator<M> {
         }
     }
 
-    /// Runs one iteration of the coordinator thread: loads pending shards, applies metadata and fires expired timers.
-    /// Returns when the next iteration is due.
+    /// Runs one iteration of the coordinator thread: queues shards for loading, applies metadata and fires expired
+    /// timers. Returns when the next iteration is due.
     pub fn run_once(&self) -> Option<MonotonicTime> {
         let hosts: Vec<Arc<ShardRuntime<M>>> = self.shards.read().values().cloned().collect();
         let mut next: Option<MonotonicTime> = None;
         for host in hosts {
-            if host.is_load_due() {
-                host.load(&self.factory, self.now());
+            if host.take_due_load() {
+                let mut queue = self.load_queue.lock();
+                queue.retain(|queued| queued.strong_count() > 0);
+                queue.push_back(Arc::downgrade(&host));
             }
             host.apply_metadata(self.now());
             host.tick(self.now());
             next = next.into_iter().chain(host.next_deadline()).min();
         }
+        self.wake_loaders();
         next
+    }
+
+    /// Loads the shard that has been queued the longest. Returns false if none is queued.
+    pub fn load_next_shard(&self) -> bool {
+        let Some(queued) = self.load_queue.lock().pop_front() else { return false };
+        self.wake_loaders();
+        if let Some(host) = queued.upgrade() {
+            host.load(&self.factory, self.now());
+            // The shard now has timers or a time for its next attempt, and metadata may have changed meanwhile.
+            self.action_queue.waker().wake_now();
+        }
+        true
+    }
+
+    fn wake_loaders(&self) {
+        let has_queued = !self.load_queue.lock().is_empty();
+        if has_queued {
+            self.loaders.wake();
+        }
     }
 
     /// Calls `see` with each loaded state machine and its index.

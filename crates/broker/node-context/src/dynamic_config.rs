@@ -68,6 +68,16 @@ impl<'a> DynamicConfig<'a> {
         if limit > 0.0 { limit } else { f64::MAX }
     }
 
+    /// Returns `log.cleaner.threads`.
+    pub fn cleaner_threads(self) -> usize {
+        self.get("log.cleaner.threads")
+    }
+
+    /// Returns `num.io.threads`, which is at least 1.
+    pub fn cold_read_threads(self) -> usize {
+        self.get::<usize>("num.io.threads").max(1)
+    }
+
     /// Returns `errors.deadletterqueue.topic.name.prefix`.
     pub fn dead_letter_topic_prefix(self) -> String {
         self.get("errors.deadletterqueue.topic.name.prefix")
@@ -102,6 +112,16 @@ impl<'a> DynamicConfig<'a> {
     /// Returns `remote.log.manager.copy.max.bytes.per.second`.
     pub fn remote_copy_bytes_per_second(self) -> u64 {
         self.get("remote.log.manager.copy.max.bytes.per.second")
+    }
+
+    /// Returns `remote.log.manager.copier.thread.pool.size`, which is at least 1.
+    pub fn remote_copier_threads(self) -> usize {
+        self.get::<usize>("remote.log.manager.copier.thread.pool.size").max(1)
+    }
+
+    /// Returns `remote.log.reader.threads`, which is at least 1.
+    pub fn remote_reader_threads(self) -> usize {
+        self.get::<usize>("remote.log.reader.threads").max(1)
     }
 
     /// Returns `remote.log.manager.fetch.max.bytes.per.second`.

@@ -1,17 +1,18 @@
-//! The log cleaner of a log directory: repeatedly compacts the dirtiest log. It shares the disk with producers, so it
-//! holds a partition's lock only to plan and to swap segments.
+//! The log cleaner. Each log directory has its own threads, so that no disk waits for another. They share the disk with
+//! producers, so they hold a partition's lock only to plan and to swap segments.
 
 mod disk_space;
+mod queue;
 mod throttle;
 
 use crate::ReplicaManager;
 use crate::flush::write_offset_checkpoint;
 use crate::partition::Partition;
 use disk_space::{CleanerDiskSpace, NextSegment};
+use log_dirs::WorkerPool;
 use node_context::DynamicConfig;
 use partition_log::{
-    CleanableStats, CleaningPlan, CleaningStats, CompactionRun, CompactionThrottle, KeyMapConfig, ReadError,
-    checkpoint_name,
+    CleaningPlan, CleaningStats, CompactionRun, CompactionThrottle, KeyMapConfig, ReadError, checkpoint_name,
 };
 use std::io::ErrorKind;
 use std::sync::Arc;
@@ -19,6 +20,7 @@ use std::time::Duration;
 use throttle::CleanerThrottle;
 
 pub(crate) use disk_space::PausedCompactions;
+pub(crate) use queue::CleanerQueues;
 
 /// Callbacks with which a cleaner controls the thread that it runs on.
 #[derive(Clone, Copy)]
@@ -29,14 +31,44 @@ pub struct CleanerThreadControl<'a> {
     pub set_idle_priority: &'a dyn Fn(bool),
 }
 
+/// Returns the cleaner threads of a log directory. Their job is [`clean_dirtiest_log`]. Once woken, they continue until
+/// no log needs compaction.
+pub fn workers(manager: &ReplicaManager, at: usize) -> &WorkerPool {
+    manager.partitions.cleaner_queues.workers(at)
+}
+
+/// Returns each log directory's share of `log.cleaner.threads`, rounded up.
+pub fn threads_per_dir(manager: &ReplicaManager) -> usize {
+    let config = &manager.context.config;
+    let threads = DynamicConfig::new(config, &manager.context.quorum.borrow_image()).cleaner_threads();
+    threads.div_ceil(config.log_dirs.len().max(1))
+}
+
 /// Compacts one log in a log directory, stopping early on shutdown. Returns false if no log needs compaction.
 pub fn clean_dirtiest_log(manager: &ReplicaManager, at: usize, thread: CleanerThreadControl<'_>) -> bool {
-    let handle = &manager.log_dirs[at];
-    if handle.is_offline() || manager.context.config.value("log.cleaner.enable") == Some("false") {
+    if manager.log_dirs[at].is_offline() || manager.context.config.value("log.cleaner.enable") == Some("false") {
         return false;
     }
-    let Some(partition) = dirtiest_log(manager, at) else { return false };
-    match clean_log(manager, at, &partition, thread) {
+    let Some(claimed) = queue::claim_next_log(manager, at) else { return false };
+    // Let another thread take the next log.
+    workers(manager, at).wake();
+    let should_continue = clean_and_report(manager, at, &claimed.partition, thread);
+    drop(claimed);
+    if should_continue {
+        workers(manager, at).wake();
+    }
+    should_continue
+}
+
+/// Compacts a log and records the outcome. Returns false if the disk has failed.
+fn clean_and_report(
+    manager: &ReplicaManager,
+    at: usize,
+    partition: &Arc<Partition>,
+    thread: CleanerThreadControl<'_>,
+) -> bool {
+    let handle = &manager.log_dirs[at];
+    match clean_log(manager, at, partition, thread) {
         Ok(tally) => {
             let metrics = &manager.context.metrics.cleaner;
             metrics.compactions.add(1);
@@ -56,18 +88,6 @@ pub fn clean_dirtiest_log(manager: &ReplicaManager, at: usize, thread: CleanerTh
             true
         }
     }
-}
-
-/// Returns the log with the highest dirty ratio. Logs that exceed their maximum compaction lag come first.
-fn dirtiest_log(manager: &ReplicaManager, at: usize) -> Option<Arc<Partition>> {
-    let now = manager.context.clock.wall_time();
-    let (paused, budget) = (&manager.partitions.paused_compactions, &manager.log_dirs[at].space_budget);
-    paused.expire(manager.context.clock.monotonic());
-    let all = manager.partitions.in_dir(at).into_iter();
-    let dirty = all.filter_map(|partition| partition.cleanable_stats(now).map(|dirty_stats| (partition, dirty_stats)));
-    let dirty = dirty.filter(|(partition, _)| !paused.is_paused(&partition.tp, budget));
-    let rank = |dirty_stats: &CleanableStats| (dirty_stats.is_overdue, dirty_stats.dirty_ratio_ppm());
-    dirty.max_by_key(|(_, dirty_stats)| rank(dirty_stats)).map(|(partition, _)| partition)
 }
 
 fn clean_log(
@@ -150,10 +170,10 @@ fn execute_plan(
     Ok(tally)
 }
 
-/// Returns the memory limit for one cleaner's offset map. All cleaners share the configured amount.
+/// Returns the memory limit for one thread's offset map. All threads share the configured amount.
 fn map_bytes_max(manager: &ReplicaManager) -> usize {
     let all = DynamicConfig::new(&manager.context.config, &manager.context.image()).cleaner_buffer_bytes();
-    all / manager.log_dirs.len().max(1)
+    all / (threads_per_dir(manager) * manager.context.config.log_dirs.len()).max(1)
 }
 
 #[cfg(test)]

@@ -138,8 +138,7 @@ pub struct PartitionRegistry {
     /// Whether schema validation has been enabled on any topic since startup. If not, the produce path skips schema
     /// checks entirely.
     may_need_schema_validation: AtomicBool,
-    /// Whether any topic has been compacted since startup.
-    may_have_compacted_topics: AtomicBool,
+    cleaner_queues: cleaner::CleanerQueues,
     /// Opens logs ahead of time at startup, and holds them until their partitions are brought online.
     preloader: Preloader,
     /// Partition directories whose logs failed to open, with their topic ID and checkpointed offsets. They are not
@@ -167,6 +166,7 @@ impl PartitionRegistry {
         rng: SeededRng,
     ) -> Self {
         let log_dir_moves = LogDirMoves::new(found.future_logs);
+        let cleaner_queues = cleaner::CleanerQueues::new(dirs.len());
         Self {
             node: NodeId(config.node_id),
             clock,
@@ -194,7 +194,7 @@ impl PartitionRegistry {
             log_reports: PendingLogReports::default(),
             damaged: DamagedReplicas::new(found.missing),
             may_need_schema_validation: AtomicBool::new(false),
-            may_have_compacted_topics: AtomicBool::new(false),
+            cleaner_queues,
             preloader,
             failed_to_open: Mutex::default(),
             log_dir_moves,
@@ -219,7 +219,7 @@ impl PartitionRegistry {
 
     /// Returns whether any log may need compaction.
     pub fn may_have_compacted_topics(&self) -> bool {
-        self.may_have_compacted_topics.load(Ordering::Relaxed)
+        !self.cleaner_queues.topics.lock().is_empty()
     }
 
     /// Returns a topic's produce and fetch counters on this node.
@@ -464,7 +464,9 @@ impl PartitionRegistry {
         if of_topic.key_schema_validation || of_topic.value_schema_validation {
             self.may_need_schema_validation.store(true, Ordering::Relaxed);
         }
-        self.may_have_compacted_topics.fetch_or(of_topic.is_compacted, Ordering::Relaxed);
+        if of_topic.is_compacted {
+            self.cleaner_queues.topics.lock().extend(image.topics().by_name(topic).map(TopicImage::id));
+        }
         (Arc::new(of_topic), Arc::new(LogConfig { disabled_checks: self.disabled_checks.logs, ..log }))
     }
 }

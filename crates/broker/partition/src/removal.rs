@@ -66,6 +66,7 @@ impl PartitionRegistry {
         }
         self.traffic_stats_by_topic.lock().remove(&id);
         self.tiered_topics.lock().remove(&id);
+        self.cleaner_queues.topics.lock().remove(&id);
         self.forget_damage(id, None);
         // Stop tracking any of the topic's partitions that are in missing log directories. If such a log directory
         // returns, the partition directories in it are handled as strays.

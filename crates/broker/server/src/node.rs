@@ -21,6 +21,7 @@ mod stepped_node;
 pub(crate) mod thread_priority;
 mod threads;
 mod unclean_recovery;
+mod worker_pools;
 
 use crate::node::lifecycle::HEARTBEAT_VERSION;
 use crate::node::metrics_http::MonitoredNode;
@@ -107,14 +108,13 @@ pub struct Node {
     committers: Vec<JoinHandle<()>>,
     flushers: Vec<JoinHandle<()>>,
     housekeeping_threads: Vec<JoinHandle<()>>,
-    /// The log cleaners and the task that removes deleted files.
+    /// The scrubber and the thread that removes deleted files.
     on_demand_threads: Vec<Arc<OnDemandThread>>,
     coordinators: Option<JoinHandle<()>>,
     publisher_thread: Option<JoinHandle<()>>,
     /// The Raft and replication threads. They run only if there may be other nodes.
     cluster: Vec<JoinHandle<()>>,
     replication_shutdown: Option<oneshot::Sender<()>>,
-    cold_read_threads: Vec<JoinHandle<()>>,
     /// The tiered storage threads, each with its shutdown signal.
     tiering_threads: Vec<(oneshot::Sender<()>, JoinHandle<()>)>,
     /// The thread that samples consumer group lag, with its shutdown signal.
@@ -153,14 +153,13 @@ impl Node {
             publisher_thread: None,
             cluster: Vec::new(),
             replication_shutdown: None,
-            cold_read_threads: Vec::new(),
             tiering_threads: Vec::new(),
             lag: None,
             stop_signal: Arc::new((Mutex::new(false), Condvar::new())),
         };
         node.start_committers().map_err(StartError::Threads)?;
         node.start_publisher().map_err(StartError::Threads)?;
-        node.start_cold_readers().map_err(StartError::Threads)?;
+        node.start_worker_pools();
         node.start_credential_refresh().map_err(StartError::Threads)?;
         let listeners = node.start_network(sockets)?;
         // Start the Raft and replication threads if there may be other nodes. That includes the case where this node is
@@ -368,6 +367,7 @@ impl Node {
         self.broker.coordinators.share_states.shut_down();
         self.broker.coordinators.waker.close();
         self.coordinators.take().into_iter().for_each(join_thread);
+        self.stop_loaders();
         if let Some(trigger) = self.shutdown_trigger.take() {
             trigger.start(SHUTDOWN_GRACE_PERIOD);
             self.event_loops.drain(..).for_each(join_thread);
@@ -376,12 +376,12 @@ impl Node {
         self.broker.context.quorum.stop_event_loop();
         self.cluster.drain(..).for_each(join_thread);
         self.broker.replica_manager.prefetcher.close();
-        self.cold_read_threads.drain(..).for_each(join_thread);
         drop(self.metrics_server.take());
         *self.stop_signal.0.lock() = true;
         self.stop_signal.1.notify_all();
         self.housekeeping_threads.drain(..).for_each(join_thread);
         self.on_demand_threads.drain(..).for_each(|task| task.join());
+        self.stop_cleaners();
         self.broker.authorization.audit.flush(true);
     }
 }

@@ -5,7 +5,7 @@ use crate::row::ConfigSupport::{self, NotApplicable};
 pub(crate) const APPEND_LINGER: ConfigSupport =
     NotApplicable("records are appended immediately, and group commit batches the disk syncs");
 pub(crate) const CLEANER: ConfigSupport =
-    NotApplicable("each log directory has one cleaner, whose memory is set by log.cleaner.dedupe.buffer.size");
+    NotApplicable("the cleaner's buffers are fixed, and log.cleaner.dedupe.buffer.size sets its remaining memory");
 pub(crate) const JAVA_PLUGIN: ConfigSupport = NotApplicable("the feature is built in, and no Java plugin is loaded");
 pub(crate) const JAVA_SECURITY: ConfigSupport = NotApplicable(
     "TLS does not use Java security providers; restrict it with ssl.enabled.protocols and ssl.cipher.suites",

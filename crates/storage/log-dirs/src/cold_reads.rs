@@ -1,4 +1,4 @@
-//! Handles cold reads, which are reads of log data that is not in the page cache. Dedicated threads load a file range
+//! Handles cold reads, which are reads of log data that is not in the page cache. A pool of threads loads a file range
 //! into the page cache before a connection sends it, so that no event loop blocks on the disk (KAFKA-7504).
 //!
 //! A loaded range stays in the page cache for later readers while `CacheAllowance` permits. Otherwise memory is short,
@@ -7,8 +7,9 @@
 //!
 //! Each connection has at most one range in flight, so the queue is bounded by the number of connections.
 
+use crate::WorkerPool;
 use network::{PrefetchFuture, SendFile};
-use parking_lot::{Condvar, Mutex};
+use parking_lot::Mutex;
 use std::collections::VecDeque;
 use std::future::Future;
 use std::pin::Pin;
@@ -95,7 +96,8 @@ struct PrefetchedRanges {
 /// Queue of file ranges waiting to be read from disk.
 pub struct ColdReadPrefetcher {
     queue: Mutex<PrefetchQueue>,
-    wakeup: Condvar,
+    /// The reader threads. Their job is [`ColdReadPrefetcher::read_next_range`].
+    pub workers: WorkerPool,
     prefetched: Mutex<PrefetchedRanges>,
     allowance: Mutex<CacheAllowance>,
     memory_usage: fn() -> Option<MemoryUsage>,
@@ -122,7 +124,7 @@ impl ColdReadPrefetcher {
     pub fn new(memory_usage: fn() -> Option<MemoryUsage>) -> Self {
         Self {
             queue: Mutex::default(),
-            wakeup: Condvar::new(),
+            workers: WorkerPool::default(),
             prefetched: Mutex::default(),
             allowance: Mutex::default(),
             memory_usage,
@@ -140,7 +142,7 @@ impl ColdReadPrefetcher {
         }
         queue.ranges.push_back(range);
         drop(queue);
-        self.wakeup.notify_one();
+        self.workers.wake();
         let pin_guard = Arc::clone(&done);
         Some(Box::pin(RangeReadFuture {
             notified: Box::pin(async move { done.notified().await }),
@@ -148,16 +150,15 @@ impl ColdReadPrefetcher {
         }))
     }
 
-    /// Reads ranges until [`ColdReadPrefetcher::close`] is called. This is the main loop of a reader thread.
-    pub fn run(&self) {
-        while let Some(range) = self.wait_for_next_range() {
-            self.read_range(range);
-        }
-    }
-
     /// Reads one queued range. Returns false if there is none.
     pub fn read_next_range(&self) -> bool {
-        let Some(range) = self.queue.lock().ranges.pop_front() else { return false };
+        let mut queue = self.queue.lock();
+        let Some(range) = queue.ranges.pop_front() else { return false };
+        let has_more = !queue.ranges.is_empty();
+        drop(queue);
+        if has_more {
+            self.workers.wake();
+        }
         self.read_range(range);
         true
     }
@@ -193,23 +194,10 @@ impl ColdReadPrefetcher {
         behind.iter().for_each(PrefetchRange::evict_from_page_cache);
     }
 
-    fn wait_for_next_range(&self) -> Option<PrefetchRange> {
-        let mut queue = self.queue.lock();
-        loop {
-            if let Some(range) = queue.ranges.pop_front() {
-                return Some(range);
-            }
-            if queue.is_closed {
-                return None;
-            }
-            self.wakeup.wait(&mut queue);
-        }
-    }
-
-    /// Makes every [`ColdReadPrefetcher::run`] return once the queue is empty.
+    /// Stops the reader threads. Call this when no connection waits for a range anymore.
     pub fn close(&self) {
         self.queue.lock().is_closed = true;
-        self.wakeup.notify_all();
+        self.workers.close();
     }
 }
 
@@ -254,7 +242,9 @@ mod tests {
     use std::os::fd::BorrowedFd;
     use std::sync::Arc;
     use std::sync::atomic::{AtomicU64, Ordering};
+    use std::sync::mpsc::{SyncSender, sync_channel};
     use std::task::{Context, Poll, Waker};
+    use std::time::Duration;
     use telemetry::MemoryUsage;
 
     const MIB: u64 = 1 << 20;
@@ -295,11 +285,41 @@ mod tests {
         let mut cx = Context::from_waker(Waker::noop());
         assert!(waits.iter_mut().all(|wait| wait.as_mut().poll(&mut cx).is_pending()));
         assert!(!file.is_in_memory(0, 300));
+        while reads.read_next_range() {}
         reads.close();
-        reads.run();
         assert!(waits.iter_mut().all(|wait| matches!(wait.as_mut().poll(&mut cx), Poll::Ready(()))));
         assert!(file.is_in_memory(0, 300));
         assert!(reads.prefetch(&sent, 0, 1).is_none(), "prefetch should return None after close");
+    }
+
+    /// A file whose reads block. Each read passes a sender to the test, and returns when that sender is dropped.
+    #[derive(Debug)]
+    struct BlockingFile(SyncSender<SyncSender<()>>);
+
+    impl SendFile for BlockingFile {
+        fn with_fd(&self, _: &mut dyn FnMut(BorrowedFd<'_>) -> io::Result<usize>) -> Option<io::Result<usize>> {
+            None
+        }
+        fn read_ahead(&self, _: u64, _: usize) {
+            let (release, released) = sync_channel(1);
+            self.0.send(release).unwrap();
+            released.recv().unwrap_err();
+        }
+        fn read_at(&self, _: u64, _: &mut [u8]) -> io::Result<usize> {
+            Ok(0)
+        }
+    }
+
+    #[test]
+    fn eight_threads_read_eight_ranges_concurrently() {
+        let (reads, (started, in_flight)) = (Arc::new(ColdReadPrefetcher::new(|| None)), sync_channel(8));
+        let file: Arc<dyn SendFile> = Arc::new(BlockingFile(started));
+        (0..8).for_each(|at| drop(reads.prefetch(&file, at, 1)));
+        let reader = Arc::clone(&reads);
+        reads.workers.start("cold-reads".to_owned(), 8, move || _ = reader.read_next_range());
+        let blocked: Vec<_> = (0..8).map(|_| in_flight.recv_timeout(Duration::from_secs(120)).unwrap()).collect();
+        drop(blocked);
+        reads.close();
     }
 
     /// Loads `mib` ranges of 1 MiB, and returns how many of them were evicted.

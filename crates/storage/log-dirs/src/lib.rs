@@ -15,6 +15,7 @@ mod send_file;
 mod space_budget;
 mod space_monitor;
 mod stall;
+mod worker_pool;
 
 pub use cold_reads::ColdReadPrefetcher;
 pub use committer::{Committer, GroupCommit, GroupCommitMember, LAG_MS_MAX};
@@ -25,3 +26,4 @@ pub use recovery::RecoveryProgress;
 pub use send_file::SegmentFile;
 pub use space_budget::{DiskSpaceBudget, DiskWriter, SpaceReservation};
 pub use stall::{DiskOperations, OperationTracker, StallDetector, StallEvent};
+pub use worker_pool::WorkerPool;

@@ -95,7 +95,7 @@ pub(super) fn warns_about_no_op_configs(context: &ScenarioContext<'_>) -> Result
     for (words, expected) in [
         (&["--topic", "rides", "preallocate=true"][..], "preallocate is not implemented yet"),
         (&["--topic", "rides", "retention.ms=100000"], ""),
-        (&["--broker", "default", "log.cleaner.threads=2"], "log.cleaner.threads is not applicable"),
+        (&["--broker", "default", "background.threads=11"], "background.threads is not applicable"),
     ] {
         let output = run(&mut cli.build_command(&[&["config", "set"], words].concat()), CLIENT_DEADLINE)?.stderr;
         ensure(output.contains(expected) && output.is_empty() == expected.is_empty(), || {

@@ -4,12 +4,13 @@
 use super::{CoordinatorStateMachine, PostCommitQueue, ReplyReceiver, load};
 use coordinator_core::{BatchKind, CurrentTime, Effects, PendingRequestId, Shard, StagedBatch, StateMachine};
 use metadata::MetadataImage;
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use partition::partition::{HighWatermarkListener, Partition, WakeupSignal, end_batch};
 use record::{BatchBuilder, BatchOptions, NewRecord};
 use std::collections::{BTreeMap, VecDeque};
+use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicI64, AtomicU64, Ordering, fence};
 use telemetry::Metrics;
 use tokio::sync::oneshot;
 use types::{ApiError, Clock, ErrorCode, LeaderEpoch, MonotonicTime, Offset, Uuid};
@@ -39,8 +40,8 @@ const MIN_ISR_CHECK_MS: i64 = 250;
 pub(super) const SHARD_STATE_NAMES: [&str; 3] = ["loading", "active", "closed"];
 
 enum ShardState<M: CoordinatorStateMachine> {
-    /// The shard is waiting for the coordinator thread to load it. Loading starts no earlier than the given time.
-    Loading(MonotonicTime),
+    /// The shard is not loaded. Holds the time from which it may be passed to a loader thread, or `None` if it has been.
+    Loading(Option<MonotonicTime>),
     Open(Box<Shard<M>>),
     /// Leadership was lost or the log directory failed. This state is final.
     Closed,
@@ -84,6 +85,40 @@ pub(super) struct ShardRuntime<M: CoordinatorStateMachine> {
     action_queue: Arc<PostCommitQueue<M>>,
     /// The shard's next deadline, readable without the lock; `u64::MAX` if there is none.
     deadline: AtomicU64,
+    /// The highest high watermark that has been reported and not yet applied, or `Offset::NONE`.
+    pending_high_watermark: AtomicI64,
+}
+
+/// The lock of a shard.
+struct ShardGuard<'a, M: CoordinatorStateMachine> {
+    inner: MutexGuard<'a, ShardRuntimeInner<M>>,
+    /// Must follow `inner`, because fields are dropped in order.
+    _after_unlock: AfterUnlock<'a, M>,
+}
+
+/// Applies a shard's pending high watermark when dropped.
+struct AfterUnlock<'a, M: CoordinatorStateMachine>(&'a ShardRuntime<M>);
+
+impl<M: CoordinatorStateMachine> Drop for AfterUnlock<'_, M> {
+    fn drop(&mut self) {
+        if !std::thread::panicking() {
+            self.0.apply_pending_high_watermark();
+        }
+    }
+}
+
+impl<M: CoordinatorStateMachine> Deref for ShardGuard<'_, M> {
+    type Target = ShardRuntimeInner<M>;
+
+    fn deref(&self) -> &Self::Target {
+        &self.inner
+    }
+}
+
+impl<M: CoordinatorStateMachine> DerefMut for ShardGuard<'_, M> {
+    fn deref_mut(&mut self) -> &mut Self::Target {
+        &mut self.inner
+    }
 }
 
 fn send_replies<M: CoordinatorStateMachine>(released: ReadyReplies<M>) {
@@ -122,13 +157,13 @@ impl<M: CoordinatorStateMachine> ShardRuntime<M> {
     ) -> Arc<Self> {
         let (pending_requests, uncommitted_batches) = Default::default();
         let inner = ShardRuntimeInner {
-            state: ShardState::Loading(MonotonicTime(0)),
+            state: ShardState::Loading(Some(MonotonicTime(0))),
             pending_requests,
             next_request_id: 0,
             uncommitted_batches,
             reload_backoff_ms: 0,
         };
-        let deadline = AtomicU64::new(u64::MAX);
+        let deadline = AtomicU64::new(0);
         let pending_metadata = Mutex::new(PendingMetadataUpdate { image, topics: Vec::new(), is_new: false });
         Arc::new(Self {
             partition,
@@ -139,6 +174,7 @@ impl<M: CoordinatorStateMachine> ShardRuntime<M> {
             pending_metadata,
             action_queue,
             deadline,
+            pending_high_watermark: AtomicI64::new(Offset::NONE.0),
         })
     }
 
@@ -150,8 +186,46 @@ impl<M: CoordinatorStateMachine> ShardRuntime<M> {
         Some(MonotonicTime(self.deadline.load(Ordering::Acquire))).filter(|at| at.0 != u64::MAX)
     }
 
-    pub(super) fn is_load_due(&self) -> bool {
-        matches!(self.inner.lock().state, ShardState::Loading(at) if at <= self.clock.monotonic())
+    /// Locks the shard. The high watermark updates that arrive meanwhile are applied when the guard is dropped.
+    fn lock(&self) -> ShardGuard<'_, M> {
+        ShardGuard { inner: self.inner.lock(), _after_unlock: AfterUnlock(self) }
+    }
+
+    /// Applies the pending high watermark, unless another thread holds the lock. That thread then does so.
+    fn apply_pending_high_watermark(&self) {
+        loop {
+            // One thread stores an offset and then tries the lock, while another unlocks and then loads the offset. The
+            // fence ensures that at least one of them sees what the other did.
+            fence(Ordering::SeqCst);
+            if self.pending_high_watermark.load(Ordering::SeqCst) == Offset::NONE.0 {
+                return;
+            }
+            let Some(mut inner) = self.inner.try_lock() else { return };
+            let offset = Offset(self.pending_high_watermark.swap(Offset::NONE.0, Ordering::SeqCst));
+            if let ShardState::Open(shard) = &mut inner.state {
+                let now = CurrentTime { monotonic: self.clock.monotonic(), wall: self.clock.wall_time() };
+                shard.on_high_watermark(offset);
+                self.record_commit_latency(&mut inner.uncommitted_batches, offset);
+                let released = self.append_and_collect_replies(&mut inner, now);
+                drop(inner);
+                send_replies::<M>(released);
+            }
+        }
+    }
+
+    /// Returns true once each time that the shard is due to be loaded. The caller must then have it loaded.
+    pub(super) fn take_due_load(&self) -> bool {
+        // Check the deadline first, so that the coordinator thread does not wait for the lock of a busy shard.
+        if self.next_deadline().is_none_or(|at| at > self.clock.monotonic()) {
+            return false;
+        }
+        let mut inner = self.lock();
+        let is_due = matches!(inner.state, ShardState::Loading(Some(at)) if at <= self.clock.monotonic());
+        if is_due {
+            inner.state = ShardState::Loading(None);
+            self.deadline.store(u64::MAX, Ordering::Release);
+        }
+        is_due
     }
 
     /// Queues a metadata change for [`ShardRuntime::apply_metadata`]. The layouts of `topics` have changed.
@@ -188,7 +262,7 @@ impl<M: CoordinatorStateMachine> ShardRuntime<M> {
                 shard.finish_loading(now, log_end, self.committed_offset());
                 let elapsed = self.clock.monotonic().since(now.monotonic);
                 M::coordinator_metrics(&self.metrics).load_seconds.observe(elapsed);
-                let mut inner = self.inner.lock();
+                let mut inner = self.lock();
                 if matches!(inner.state, ShardState::Loading(_)) {
                     // Read the high watermark again: updates were not delivered while the shard was loading.
                     shard.on_high_watermark(self.committed_offset());
@@ -209,14 +283,14 @@ impl<M: CoordinatorStateMachine> ShardRuntime<M> {
     /// Asks for the corrupt batch at `offset` to be repaired, and schedules another attempt to load the shard.
     fn reload_after_repair(&self, offset: Offset, reason: &dyn std::fmt::Display) {
         self.partition.report_invalid_batch(offset);
-        let mut inner = self.inner.lock();
+        let mut inner = self.lock();
         if inner.reload_backoff_ms < MAX_RELOAD_BACKOFF_MS {
             tracing::error!(partition = %self.partition.tp, %reason, "failed to load coordinator state; retrying until the corrupt batch is repaired");
         }
         inner.reload_backoff_ms = (2 * inner.reload_backoff_ms).clamp(MAX_RELOAD_BACKOFF_MS, MAX_REPAIR_BACKOFF_MS);
         if matches!(inner.state, ShardState::Loading(_)) {
             let reload_at = self.clock.monotonic().plus_millis(inner.reload_backoff_ms);
-            inner.state = ShardState::Loading(reload_at);
+            inner.state = ShardState::Loading(Some(reload_at));
             self.deadline.store(reload_at.0, Ordering::Release);
         }
     }
@@ -231,7 +305,7 @@ impl<M: CoordinatorStateMachine> ShardRuntime<M> {
     ) -> Result<ReplyReceiver<M>, ApiError> {
         self.apply_metadata(now);
         let (sender, receiver) = oneshot::channel();
-        let mut inner = self.inner.lock();
+        let mut inner = self.lock();
         let ticket = PendingRequestId(inner.next_request_id);
         match &mut inner.state {
             ShardState::Open(shard) => {
@@ -259,7 +333,7 @@ impl<M: CoordinatorStateMachine> ShardRuntime<M> {
 
     /// Runs an operation on the state machine without producing a reply.
     pub(super) fn run_operation(&self, now: CurrentTime, decide: impl FnOnce(&mut M, CurrentTime, &mut Effects<M>)) {
-        let mut inner = self.inner.lock();
+        let mut inner = self.lock();
         if let ShardState::Open(shard) = &mut inner.state {
             shard.run_operation(|machine, effects| decide(machine, now, effects));
             let released = self.append_and_collect_replies(&mut inner, now);
@@ -274,7 +348,7 @@ impl<M: CoordinatorStateMachine> ShardRuntime<M> {
         if self.next_deadline().is_none_or(|at| at > now.monotonic) {
             return;
         }
-        let mut inner = self.inner.lock();
+        let mut inner = self.lock();
         if let ShardState::Open(shard) = &mut inner.state {
             if self.partition.check_min_isr().is_err() || !self.partition.has_space_for_internal_append() {
                 return self.deadline.store(now.monotonic.plus_millis(MIN_ISR_CHECK_MS).0, Ordering::Release);
@@ -353,7 +427,7 @@ impl<M: CoordinatorStateMachine> ShardRuntime<M> {
         inner.reload_backoff_ms = (2 * inner.reload_backoff_ms).clamp(RELOAD_BACKOFF_MS, MAX_RELOAD_BACKOFF_MS);
         let is_over = error.code == ErrorCode::KafkaStorageError;
         inner.unload_state_machine(
-            if is_over { ShardState::Closed } else { ShardState::Loading(reload_at) },
+            if is_over { ShardState::Closed } else { ShardState::Loading(Some(reload_at)) },
             &self.metrics,
         );
         self.deadline.store(if is_over { u64::MAX } else { reload_at.0 }, Ordering::Release);
@@ -366,7 +440,7 @@ impl<M: CoordinatorStateMachine> ShardRuntime<M> {
 
     /// Calls `see` with the state machine, if it is loaded.
     pub(super) fn with_state_machine(&self, see: impl FnOnce(&M)) {
-        if let ShardState::Open(shard) = &self.inner.lock().state {
+        if let ShardState::Open(shard) = &self.lock().state {
             see(shard.state_machine());
         }
     }
@@ -374,7 +448,7 @@ impl<M: CoordinatorStateMachine> ShardRuntime<M> {
     /// Calls `see` with the state machine and flushes its counters to the metrics. Returns the shard's state (one of
     /// [`SHARD_STATE_NAMES`]) and the number of pending requests.
     pub(super) fn collect_metrics(&self, see: impl FnOnce(&M)) -> (&'static str, usize) {
-        let mut inner = self.inner.lock();
+        let mut inner = self.lock();
         let state = match &mut inner.state {
             ShardState::Loading(_) => SHARD_STATE_NAMES[0],
             ShardState::Open(shard) => {
@@ -389,7 +463,7 @@ impl<M: CoordinatorStateMachine> ShardRuntime<M> {
 
     /// Closes the shard to new requests and fails the pending ones.
     pub(super) fn close(&self, error: &ApiError) {
-        let mut inner = self.inner.lock();
+        let mut inner = self.lock();
         inner.unload_state_machine(ShardState::Closed, &self.metrics);
         self.deadline.store(u64::MAX, Ordering::Release);
         let released = inner.fail_pending(error);
@@ -399,16 +473,11 @@ impl<M: CoordinatorStateMachine> ShardRuntime<M> {
 }
 
 impl<M: CoordinatorStateMachine> HighWatermarkListener for ShardRuntime<M> {
+    /// Never waits for the shard's lock. The caller is a committer or an event loop, and the lock may be held for as long
+    /// as an assignor runs.
     fn high_watermark(&self, offset: Offset) {
-        let now = CurrentTime { monotonic: self.clock.monotonic(), wall: self.clock.wall_time() };
-        let mut inner = self.inner.lock();
-        if let ShardState::Open(shard) = &mut inner.state {
-            shard.on_high_watermark(offset);
-            self.record_commit_latency(&mut inner.uncommitted_batches, offset);
-            let released = self.append_and_collect_replies(&mut inner, now);
-            drop(inner);
-            send_replies::<M>(released);
-        }
+        self.pending_high_watermark.fetch_max(offset.0, Ordering::SeqCst);
+        self.apply_pending_high_watermark();
     }
 
     fn on_log_failed(&self) {

@@ -1,5 +1,5 @@
-//! Throttles the log cleaner. The cleaner sleeps for as long as it has worked, so it uses at most half a core. Its I/O
-//! never exceeds `log.cleaner.io.max.bytes.per.second`, whose changes also apply to a compaction in progress.
+//! Throttles the log cleaner. The cleaner sleeps for as long as it has worked, so it uses at most half a core. The
+//! compactions in progress share `log.cleaner.io.max.bytes.per.second` equally, and changes of it apply immediately.
 //! CPU-bound work runs at idle priority. At normal priority, each thread that handles a produce request could have to
 //! wait for one of the cleaner's time slices, which nearly triples the p99 produce latency.
 //! Disk I/O runs at normal priority, because other threads may be waiting for file system locks that the cleaner holds.
@@ -31,10 +31,12 @@ pub(super) struct CleanerThrottle<'a> {
     thread: CleanerThreadControl<'a>,
     /// Returns the configured rate limit in bytes per second.
     configured_limit: Box<dyn Fn() -> f64 + 'a>,
+    /// Returns the number of compactions that share the rate limit.
+    running_compactions: Box<dyn Fn() -> usize + 'a>,
     bytes_per_second: Cell<f64>,
     /// When `bytes_per_second` took effect.
     started_at: Cell<MonotonicTime>,
-    /// The bytes read or written since `started_at`.
+    /// The bytes read or written since `started_at`, each counted once for every compaction that was running.
     bytes: Cell<u64>,
     /// When the last sleep ended.
     last_sleep_end: Cell<MonotonicTime>,
@@ -48,7 +50,9 @@ impl<'a> CleanerThrottle<'a> {
     pub(super) fn new(manager: &'a ReplicaManager, thread: CleanerThreadControl<'a>) -> Self {
         let context = &manager.context;
         let limit = || DynamicConfig::new(&context.config, &context.quorum.borrow_image()).cleaner_bytes_per_second();
-        Self::with_rate_limit(context.clock.as_ref(), thread, limit)
+        let mut throttle = Self::with_rate_limit(context.clock.as_ref(), thread, limit);
+        throttle.running_compactions = Box::new(move || manager.partitions.cleaner_queues.running_count());
+        throttle
     }
 
     fn with_rate_limit(clock: &'a dyn Clock, thread: CleanerThreadControl<'a>, limit: impl Fn() -> f64 + 'a) -> Self {
@@ -58,6 +62,7 @@ impl<'a> CleanerThrottle<'a> {
             thread,
             bytes_per_second: Cell::new(limit()),
             configured_limit: Box::new(limit),
+            running_compactions: Box::new(|| 1),
             started_at: Cell::new(now),
             bytes: Cell::new(0),
             last_sleep_end: Cell::new(now),
@@ -69,7 +74,7 @@ impl<'a> CleanerThrottle<'a> {
     /// Records that `bytes` more bytes were read or written, and sleeps as needed to stay within the cleaner's CPU and
     /// I/O limits.
     fn throttle_io(&self, bytes: u64) {
-        self.bytes.set(self.bytes.get() + bytes);
+        self.bytes.set(self.bytes.get() + bytes * (self.running_compactions)() as u64);
         let worked = self.clock.monotonic().since(self.last_sleep_end.get());
         let mut should_continue = (self.thread.sleep)(worked.min(MAX_CPU_THROTTLE_SLEEP));
         while should_continue {
@@ -167,6 +172,20 @@ mod tests {
         // Processing 3,000 bytes at 250 bytes per second takes 12 s. The cleaner works for 0.3 s and sleeps for the
         // rest.
         assert_eq!(total_pause_ms(250.0, &[100, 100, 100]), 11_700);
+    }
+
+    #[test]
+    fn concurrent_compactions_share_the_rate_limit() {
+        let clock = ManualClock::default();
+        let pause = |time: Duration| {
+            clock.advance(time.as_millis() as u64);
+            true
+        };
+        let thread = CleanerThreadControl { sleep: &pause, set_idle_priority: &|_| () };
+        let (mut throttle, started) = (CleanerThrottle::with_rate_limit(&clock, thread, || 1_000.0), clock.monotonic());
+        throttle.running_compactions = Box::new(|| 4);
+        throttle.maybe_throttle(1_000);
+        assert_eq!(clock.monotonic().since(started), Duration::from_secs(4));
     }
 
     #[test]

@@ -352,9 +352,25 @@ impl SteppedNode {
         self.broker.replica_manager.partitions.run_move_step(&self.broker.replica_manager)
     }
 
-    /// Runs one iteration of the coordinators and returns when the next is due.
+    /// Runs one iteration of the coordinators, including the loads that are due, and returns when the next is due.
     pub fn step_coordinators(&mut self) -> Option<MonotonicTime> {
+        let next = self.step_coordinator_thread();
+        if self.load_coordinator_shards() { self.step_coordinator_thread() } else { next }
+    }
+
+    /// Runs one iteration of the coordinator thread, which only queues shards for loading, and returns when the next is
+    /// due.
+    pub fn step_coordinator_thread(&mut self) -> Option<MonotonicTime> {
         self.broker.coordinators.run_once()
+    }
+
+    /// Loads the queued coordinator shards. Returns false if there was none.
+    pub fn load_coordinator_shards(&mut self) -> bool {
+        let (all, mut has_loaded) = (&self.broker.coordinators, false);
+        while all.groups.load_next_shard() || all.transactions.load_next_shard() || all.share_states.load_next_shard() {
+            has_loaded = true;
+        }
+        has_loaded
     }
 
     /// Renders the `/metrics` page.

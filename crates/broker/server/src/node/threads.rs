@@ -6,6 +6,7 @@ use super::housekeeping::{HousekeepingState, remove_deleted_files};
 use super::lifecycle::RegistrationRequests;
 use super::on_demand_threads::OnDemandThread;
 use super::pending_listeners::PendingListeners;
+use super::worker_pools::PoolSchedule;
 use super::{Node, StartError, thread_priority};
 use apis::Broker;
 use apis::api::service::NodeService;
@@ -13,9 +14,9 @@ use coordinator_runtime::coordinators::CoordinatorStateMachine;
 use coordinator_runtime::lag;
 use group_coordinator::GroupShardState;
 use network::{ConnectionLoop, ShutdownSignal, ShutdownTrigger};
-use node_context::{DynamicConfig, lifecycle_stage};
+use node_context::lifecycle_stage;
 use partition::flush::sync_group_commit;
-use partition::{Scrubber, cleaner, flush};
+use partition::{Scrubber, flush};
 use partition_log::PendingLogSync;
 use remote_log_runtime as tiers;
 use replica_fetcher::FollowerSyncMode;
@@ -25,10 +26,7 @@ use std::sync::atomic::Ordering;
 use std::thread::JoinHandle;
 use std::time::Duration;
 use tokio::sync::{oneshot, watch};
-use types::MonotonicTime;
 
-/// Number of threads that read file ranges that are not in the page cache. More would only add disk seeks.
-const COLD_READ_THREADS: usize = 2;
 /// Interval between housekeeping ticks.
 const TICK_INTERVAL: Duration = Duration::from_millis(100);
 /// Tick interval while the node waits for the controller.
@@ -39,13 +37,6 @@ const SCRUBBER_IDLE_INTERVAL: Duration = Duration::from_millis(500);
 const CONTROLLER_LOOP_NAME: &str = "controller-loop";
 /// How often key and certificate files are checked for changes.
 const CREDENTIALS_INTERVAL: Duration = Duration::from_secs(5);
-
-/// How often a sleeping log cleaner checks whether `log.cleaner.backoff.ms` has changed.
-const CLEANER_BACKOFF_CHECK_INTERVAL: Duration = Duration::from_secs(1);
-
-fn cleaner_backoff(broker: &Broker) -> Duration {
-    DynamicConfig::new(&broker.context.config, &broker.context.quorum.borrow_image()).cleaner_backoff()
-}
 
 impl Node {
     /// Starts the event loops. Returns the client listeners, which stay closed until the broker is ready.
@@ -225,9 +216,10 @@ impl Node {
         name: &str,
         work: impl AsyncFnOnce() + Send + 'static,
     ) -> Result<(), StartError> {
-        // Tokio runs file I/O on additional threads. Lower the priority of those threads too.
+        // File I/O, compression and encryption run on additional threads. Lower the priority of those threads too.
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
+            .thread_name(format!("{name}-io"))
             .on_thread_start(thread_priority::lower_priority)
             .build();
         let runtime = runtime.map_err(StartError::Threads)?;
@@ -253,10 +245,12 @@ impl Node {
         let broker = Arc::clone(&self.broker);
         let prepared: Vec<_> =
             self.on_demand_threads.iter().chain(self.lag.iter().map(|(_, lag)| lag)).cloned().collect();
+        let mut pools = PoolSchedule::default();
         let body = self.tick_loop(move |_| {
             let _panic_guard = broker.context.halt.panic_guard("housekeeping");
             background.tick(broker.context.clock.monotonic(), broker.context.clock.wall_time());
             prepared.iter().for_each(|thread| thread.start_if_needed(&broker));
+            pools.tick(&broker);
             if broker.context.is_ready() { TICK_INTERVAL } else { SHORT_TICK_INTERVAL }
         });
         self.housekeeping_threads.push(std::thread::Builder::new().name("housekeeping".into()).spawn(body)?);
@@ -285,7 +279,7 @@ impl Node {
         Ok(())
     }
 
-    /// Prepares on-demand threads for slow work: deleting many thousands of directories and compacting logs. This work
+    /// Prepares on-demand threads for slow work: deleting many thousands of directories and verifying logs. This work
     /// must not delay housekeeping, which checks the ISRs.
     pub(super) fn register_on_demand_threads(&mut self) {
         let broker = Arc::clone(&self.broker);
@@ -297,7 +291,6 @@ impl Node {
         let has_deleted =
             |broker: &Broker| broker.replica_manager.log_dirs.iter().any(|handle| !handle.deletions.is_empty());
         self.on_demand_threads.push(Arc::new(OnDemandThread::new("deletions".into(), has_deleted, body)));
-        (0..self.broker.replica_manager.log_dirs.len()).for_each(|at| self.register_cleaner_thread(at));
         self.register_scrubber_thread();
         self.register_balancing_threads();
     }
@@ -350,49 +343,6 @@ impl Node {
         Ok(())
     }
 
-    /// Prepares the log cleaner for one log directory. Each directory has its own, so that no disk waits for another.
-    fn register_cleaner_thread(&mut self, at: usize) {
-        let (broker, stop) = (Arc::clone(&self.broker), Arc::clone(&self.stop_signal));
-        let mut is_new = true;
-        // The time slept since the cleaner last found nothing to compact.
-        let mut slept: Option<Duration> = None;
-        let body = self.tick_loop(move |_| {
-            if std::mem::take(&mut is_new) {
-                thread_priority::lower_priority();
-            }
-            if let Some(slept) = &mut slept {
-                let pause = cleaner_backoff(&broker).saturating_sub(*slept).min(CLEANER_BACKOFF_CHECK_INTERVAL);
-                *slept += pause;
-                if !pause.is_zero() {
-                    return pause;
-                }
-            }
-            let pause = |time: Duration| {
-                let mut is_stopping = stop.0.lock();
-                if !*is_stopping && !time.is_zero() {
-                    let _timed_out = stop.1.wait_for(&mut is_stopping, time);
-                }
-                !*is_stopping
-            };
-            let thread =
-                cleaner::CleanerThreadControl { sleep: &pause, set_idle_priority: &thread_priority::set_idle_priority };
-            slept = (!cleaner::clean_dirtiest_log(&broker.replica_manager, at, thread)).then_some(Duration::ZERO);
-            Duration::ZERO
-        });
-        // Until the cleaner thread has started, check for compacted topics only once per cleaner backoff interval. That
-        // is as often as an idle cleaner thread would check.
-        let mut last_check: Option<MonotonicTime> = None;
-        let has_compacted = move |broker: &Broker| {
-            let now = broker.context.clock.monotonic();
-            let is_due = last_check.is_none_or(|last| now.since(last) >= cleaner_backoff(broker));
-            if is_due {
-                last_check = Some(now);
-            }
-            is_due && broker.replica_manager.partitions.may_have_compacted_topics()
-        };
-        self.on_demand_threads.push(Arc::new(OnDemandThread::new(format!("cleaner-{at}"), has_compacted, body)));
-    }
-
     /// Returns a thread body that calls `work` repeatedly until the node stops. `work` receives a function that reports
     /// whether the node is still running, and returns the delay until the next call.
     fn tick_loop<W>(&self, mut work: W) -> impl FnOnce() + Send + use<W>
@@ -411,17 +361,6 @@ impl Node {
                 }
             }
         }
-    }
-
-    pub(super) fn start_cold_readers(&mut self) -> std::io::Result<()> {
-        for at in 0..COLD_READ_THREADS {
-            self.cold_read_threads.push(
-                self.spawn_critical_thread(format!("cold-reads-{at}"), |broker| {
-                    broker.replica_manager.prefetcher.run()
-                })?,
-            );
-        }
-        Ok(())
     }
 
     pub(super) fn start_coordinators(&mut self) -> std::io::Result<()> {

@@ -113,11 +113,15 @@ fn changes_read_on_use() -> Vec<Entry> {
         ("log.cleaner.backoff.ms", "101", "cleaner_backoff: 101ms"),
         ("log.cleaner.dedupe.buffer.size", "2000002", "cleaner_buffer_bytes: 2000002,"),
         ("log.cleaner.io.max.bytes.per.second", "1003", "cleaner_bytes_per_second: 1003.0,"),
+        ("log.cleaner.threads", "2", "cleaner_threads: 2,"),
+        ("num.io.threads", "9", "cold_read_threads: 9,"),
         ("num.recovery.threads.per.data.dir", "3", "recovery_threads_per_dir: 3,"),
         ("remote.fetch.max.wait.ms", "104", "remote_fetch_max_wait: 104ms"),
         ("remote.list.offsets.request.timeout.ms", "105", "remote_list_offsets_timeout: 105ms"),
+        ("remote.log.manager.copier.thread.pool.size", "11", "remote_copier_threads: 11,"),
         ("remote.log.manager.copy.max.bytes.per.second", "1006", "remote_copy_bytes_per_second: 1006,"),
         ("remote.log.manager.fetch.max.bytes.per.second", "1007", "remote_fetch_bytes_per_second: 1007.0,"),
+        ("remote.log.reader.threads", "12", "remote_reader_threads: 12,"),
         ("replica.alter.log.dirs.io.max.bytes.per.second", "1008", "log_dir_move_bytes_per_second: 1008,"),
         ("thalweg.balancer.dead.broker.timeout.ms", "1010", "balancer_dead_broker_timeout_ms: 1010,"),
         ("thalweg.balancer.enable", "true", "is_balancer_enabled: true"),
@@ -225,6 +229,7 @@ fn values_read_on_use(node: &Node) -> String {
         deleted_topic_remote_retention_ms follower_starts_at_last_tiered_offset log_dir_move_bytes_per_second
         recovery_threads_per_dir remote_copy_bytes_per_second remote_fetch_bytes_per_second remote_fetch_max_wait
         remote_list_offsets_timeout verifies_transaction_partitions
+        cleaner_threads cold_read_threads remote_copier_threads remote_reader_threads
     )
 }
 

@@ -17,7 +17,7 @@ const NO_CROSS_CONFIG_VALIDATION: &str =
 const TOPOLOGY_DESCRIPTION_BUILT_IN: &str =
     "the coordinator stores the application's topology description; Kafka needs a plugin for this";
 const ONE_CLEANER_PER_DIR: &str =
-    "there is one cleaner per log directory, so its configs are not validated against a thread count";
+    "each log directory has its own cleaner, whose configs are not validated against a thread count";
 const THALWEG_ONLY_CONFIG: &str = "a Thalweg-only config";
 const HIDDEN_AUTHORIZER_CONFIG: &str = "in Kafka, this config is private to the authorizer and is never shown";
 const DIFFERENT_LOG_LEVEL: &str = "the two brokers were started with different log levels";

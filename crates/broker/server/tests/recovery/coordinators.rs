@@ -55,6 +55,26 @@ async fn offset_fetch_reflects_a_topic_deletion_as_soon_as_it_is_acknowledged() 
     assert_eq!(fixture.committed_offset(), 2, "the topic deletion should be applied only once");
 }
 
+#[tokio::test]
+async fn coordinator_thread_leaves_loading_to_the_loader_threads() {
+    let disk = FaultyMemDisk::new(1);
+    format_storage(&disk, &["/d1"]);
+    let mut fixture = SteppedNodeFixture::start(Arc::new(disk.clone()), &["/d1"]);
+    fixture.create_topic("t", 1);
+    fixture.create_topic("__consumer_offsets", 1);
+    fixture.node.step_coordinators();
+    fixture.commit_offset(5);
+    drop(fixture);
+    let mut fixture = SteppedNodeFixture::start_seeded(Arc::new(disk.crash()), &["/d1"], 6);
+    (0..2).for_each(|_| _ = fixture.node.step_coordinator_thread());
+    let code = fixture.send(8, &commit_request(6), |response| response.topics[0].partitions[0].error_code);
+    assert_eq!(code, ErrorCode::CoordinatorLoadInProgress.code());
+    assert!(fixture.node.load_coordinator_shards());
+    assert_eq!(fixture.committed_offset(), 5);
+    fixture.node.step_coordinator_thread();
+    assert!(!fixture.node.load_coordinator_shards(), "the shard should be loaded only once");
+}
+
 #[tokio::test(start_paused = true)]
 async fn offset_commit_times_out_while_the_disk_does_not_sync() {
     let disk = FaultyMemDisk::new(1);

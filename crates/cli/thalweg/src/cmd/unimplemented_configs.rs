@@ -45,8 +45,8 @@ mod tests {
         let group = || ConfigResource::Group("g".to_owned());
         for (resource, name, value) in [
             (topic(), "preallocate", "true"),
-            (ConfigResource::Broker(Some(1)), "log.cleaner.threads", "2"),
-            (ConfigResource::Broker(None), "num.io.threads", "9"),
+            (ConfigResource::Broker(Some(1)), "log.cleaner.io.buffer.size", "2"),
+            (ConfigResource::Broker(None), "num.network.threads", "4"),
             (group(), "streams.assignor.name", "mine"),
         ] {
             let sentence = no_effect_warning(&resource, name, value);

@@ -227,7 +227,9 @@ impl Simulation {
             }
             NodeTask::Coordinators => {
                 self.trace.record("coordinate", [node_index, 0, 0, 0]);
-                node.step_coordinators();
+                // A shard is loaded one step after it was queued, so that other actions can happen in between.
+                node.load_coordinator_shards();
+                node.step_coordinator_thread();
             }
             NodeTask::UncachedReads => drop(node.run_cold_read()),
             NodeTask::Cleaner(dir) => {

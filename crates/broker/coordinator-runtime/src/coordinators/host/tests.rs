@@ -115,10 +115,12 @@ impl ShardFixture {
 fn requests_fail_with_load_in_progress_until_shard_is_loaded() {
     let rig = ShardFixture::new();
     assert_eq!(rig.commit_error_code(), ErrorCode::CoordinatorLoadInProgress);
-    assert!(rig.host.is_load_due());
+    assert!(rig.host.take_due_load());
+    assert!(!rig.host.take_due_load(), "the shard should be loaded only once");
+    assert_eq!(rig.host.next_deadline(), None, "the coordinator thread should sleep during the load");
     assert_eq!(rig.host.collect_metrics(|_| panic!("the state machine should not exist yet")), ("loading", 0));
     rig.load();
-    assert!(!rig.host.is_load_due());
+    assert!(!rig.host.take_due_load());
     assert_eq!(rig.commit_error_code(), ErrorCode::None);
     assert_eq!(rig.metrics.groups.coordinator.load_seconds.count(), 1);
 }
@@ -133,7 +135,7 @@ fn unreadable_log_closes_shard_without_reload() {
     rig.partition.append_internal(&builder.build(), Timestamp(0)).unwrap();
     rig.flush();
     rig.load();
-    assert!(!rig.host.is_load_due(), "a failed load should not be retried forever");
+    assert!(!rig.host.take_due_load(), "a failed load should not be retried forever");
     assert_eq!(rig.commit_error_code(), ErrorCode::NotCoordinator);
     assert_eq!(rig.host.collect_metrics(|_| panic!("the state machine should have been dropped")), ("closed", 0));
 }
@@ -151,7 +153,7 @@ fn shard_with_corrupt_batch_stays_loading_until_the_batch_is_repaired() {
     file.write_all_at(&[b"rot"], 62).unwrap();
     let again = rig.reload_shard();
     assert_eq!(again.collect_metrics(|_| ()), ("loading", 0));
-    assert!(again.next_deadline().is_some() && !again.is_load_due());
+    assert!(again.next_deadline().is_some() && !again.take_due_load());
     file.write_all_at(&[&intact], 0).unwrap();
     again.load(new_groups_state_machine, NOW);
     assert_eq!(again.collect_metrics(|_| ()), ("active", 0));
@@ -194,6 +196,20 @@ fn offset_commit_reply_waits_until_high_watermark_passes_its_record() {
     assert_eq!((seen, groups.offset_commits.get()), (1, 1));
     assert_eq!(rig.host.collect_metrics(|_| ()), ("active", 0));
     assert_eq!(groups.offset_commits.get(), 1, "the commit should be counted once");
+}
+
+/// The commit runs on the thread that holds the shard's lock, so it would deadlock if it waited for that lock.
+#[test]
+fn commit_does_not_wait_for_a_busy_shard() {
+    let rig = ShardFixture::new();
+    rig.load();
+    let mut reply = rig.commit_offset().unwrap();
+    rig.host.with_state_machine(|_| {
+        rig.flush();
+        assert_eq!(rig.partition.high_watermark(), types::Offset(1));
+        assert!(reply.try_recv().is_err());
+    });
+    assert!(matches!(reply.try_recv(), Ok(Ok(Reply::OffsetCommit(_)))), "unlocking should release the reply");
 }
 
 #[test]

@@ -1,0 +1,117 @@
+//! Selects the logs to compact.
+//!
+//! Each log directory is cleaned in passes. A pass ranks the directory's dirty logs once, and its threads then take
+//! them in that order. Only the logs of compacted topics are visited, so other replicas cost nothing.
+
+use crate::ReplicaManager;
+use crate::partition::Partition;
+use log_dirs::WorkerPool;
+use parking_lot::Mutex;
+use partition_log::CleanableStats;
+use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Weak};
+use types::{TopicPartition, Uuid};
+
+/// The work of a node's log cleaners.
+pub(crate) struct CleanerQueues {
+    /// The existing topics that have been compacted at some time since startup.
+    pub(crate) topics: Mutex<BTreeSet<Uuid>>,
+    dirs: Vec<DirQueue>,
+    /// The partitions that are being compacted. They are identified by name, because a re-created topic reuses the
+    /// paths of the deleted one.
+    running: Mutex<BTreeSet<TopicPartition>>,
+    /// The size of `running`, for threads at idle priority, which must take no lock.
+    running_count: AtomicUsize,
+}
+
+#[derive(Default)]
+struct DirQueue {
+    /// The remaining logs of the current pass, most urgent last.
+    dirty: Mutex<Vec<Weak<Partition>>>,
+    workers: WorkerPool,
+}
+
+/// The exclusive right to compact a log, which lasts until this value is dropped.
+pub(super) struct ClaimedLog<'a> {
+    pub(super) partition: Arc<Partition>,
+    manager: &'a ReplicaManager,
+}
+
+impl CleanerQueues {
+    pub(crate) fn new(log_dirs: usize) -> Self {
+        let dirs = (0..log_dirs).map(|_| DirQueue::default()).collect();
+        Self { topics: Mutex::default(), dirs, running: Mutex::default(), running_count: AtomicUsize::new(0) }
+    }
+
+    pub(super) fn workers(&self, at: usize) -> &WorkerPool {
+        &self.dirs[at].workers
+    }
+
+    /// Returns the number of compactions in progress in all log directories.
+    pub(super) fn running_count(&self) -> usize {
+        self.running_count.load(Ordering::Relaxed)
+    }
+}
+
+/// Claims the next log of directory `at`. Starts a new pass if the current one has no log left.
+pub(super) fn claim_next_log(manager: &ReplicaManager, at: usize) -> Option<ClaimedLog<'_>> {
+    manager.partitions.paused_compactions.expire(manager.context.clock.monotonic());
+    let mut dirty = manager.partitions.cleaner_queues.dirs[at].dirty.lock();
+    claim_from(manager, at, &mut dirty).or_else(|| {
+        *dirty = rank_dirty_logs(manager, at);
+        claim_from(manager, at, &mut dirty)
+    })
+}
+
+/// Removes logs from the end of `dirty` until it can claim one that still needs compaction.
+fn claim_from<'a>(manager: &'a ReplicaManager, at: usize, dirty: &mut Vec<Weak<Partition>>) -> Option<ClaimedLog<'a>> {
+    let queues = &manager.partitions.cleaner_queues;
+    let ranked = std::iter::from_fn(|| dirty.pop()).filter_map(|log| log.upgrade());
+    let mut still_dirty = ranked.filter(|partition| dirty_stats(manager, at, partition).is_some());
+    let partition = still_dirty.find(|partition| queues.running.lock().insert(partition.tp.clone()))?;
+    queues.running_count.fetch_add(1, Ordering::Relaxed);
+    Some(ClaimedLog { partition, manager })
+}
+
+/// Returns the dirty logs in ascending order of their dirty ratio. Logs that exceed their maximum compaction lag come
+/// last.
+fn rank_dirty_logs(manager: &ReplicaManager, at: usize) -> Vec<Weak<Partition>> {
+    let topics = manager.partitions.cleaner_queues.topics.lock().clone();
+    let mut ranked = Vec::new();
+    for partition in topics.into_iter().flat_map(|topic| partitions_of(manager, topic)) {
+        if let Some(stats) = dirty_stats(manager, at, &partition) {
+            ranked.push(((stats.is_overdue, stats.dirty_ratio_ppm()), Arc::downgrade(&partition)));
+        }
+    }
+    ranked.sort_by_key(|(rank, _)| *rank);
+    ranked.into_iter().map(|(_, log)| log).collect()
+}
+
+fn partitions_of(manager: &ReplicaManager, topic: Uuid) -> Vec<Arc<Partition>> {
+    let by_id = manager.partitions.by_id.read();
+    by_id.range((topic, 0)..=(topic, i32::MAX)).map(|(_, partition)| Arc::clone(partition)).collect()
+}
+
+/// Returns the statistics of a log if it is in directory `at`, needs compaction and does not wait for disk space.
+fn dirty_stats(manager: &ReplicaManager, at: usize, partition: &Partition) -> Option<CleanableStats> {
+    if partition.log_dir_index() != at {
+        return None;
+    }
+    let stats = partition.cleanable_stats(manager.context.clock.wall_time())?;
+    let is_paused = manager.partitions.paused_compactions.is_paused(&partition.tp, &manager.log_dirs[at].space_budget);
+    (!is_paused).then_some(stats)
+}
+
+impl Drop for ClaimedLog<'_> {
+    fn drop(&mut self) {
+        // Compacting the same log again would repeat the panic.
+        if std::thread::panicking() {
+            self.partition.set_uncleanable();
+            self.manager.context.metrics.cleaner.uncleanable_partitions.add(1);
+        }
+        let queues = &self.manager.partitions.cleaner_queues;
+        queues.running.lock().remove(&self.partition.tp);
+        queues.running_count.fetch_sub(1, Ordering::Relaxed);
+    }
+}
