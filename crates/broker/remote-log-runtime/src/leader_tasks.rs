@@ -19,16 +19,15 @@ use remote_log::{
 };
 use remote_storage::{RemoteSegmentRef, UploadSource};
 use std::cell::RefCell;
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::task::{self, JoinSet};
 use tokio::time::Instant;
 use types::Uuid;
 
-/// The number of partitions processed concurrently. Each may hold part of an upload in memory.
-const MAX_CONCURRENT_PARTITIONS: usize = 2;
 /// The backoff between attempts to connect to the node's own cluster.
 const CONNECT_RETRY_BACKOFF: Duration = Duration::from_millis(250);
 /// The timeout for the node's requests to its own cluster.
@@ -91,13 +90,7 @@ pub async fn run(
     });
     tokio::task::spawn_local(Rc::clone(&work).run_deletions(interval));
     tokio::task::spawn_local(Rc::clone(&work).run_orphan_scans());
-    loop {
-        let went_on = work.process_due_partitions().await;
-        work.update_metrics();
-        if !went_on {
-            tokio::time::sleep(interval).await;
-        }
-    }
+    work.run_partition_tasks(interval).await;
 }
 
 async fn connect_to_metadata_topic(manager: &ReplicaManager, cluster: &LocalClusterAccess) -> (Client, MetadataTopic) {
@@ -130,36 +123,65 @@ fn has_leader_tasks(partition: &Partition) -> bool {
 }
 
 impl TieringWorker {
-    /// Runs the tiering work once for every partition that is due. Returns whether any partition has more work to do
-    /// immediately.
-    async fn process_due_partitions(self: &Rc<Self>) -> bool {
-        let all = self.replica_manager.partitions.tiered_with_keys().into_iter();
-        let now = Instant::now();
-        let due = all
-            .filter(|(key, partition)| has_leader_tasks(partition) && self.upload_backoffs.borrow().is_due(*key, now));
-        let queue = Rc::new(RefCell::new(due.collect::<VecDeque<_>>()));
-        let workers: Vec<_> = (0..MAX_CONCURRENT_PARTITIONS)
-            .map(|_| {
-                let (work, queue) = (Rc::clone(self), Rc::clone(&queue));
-                tokio::task::spawn_local(async move {
-                    let mut has_more = false;
-                    loop {
-                        let next = queue.borrow_mut().pop_front();
-                        let Some((key, partition)) = next else { return has_more };
-                        has_more |= work.step_with_backoff(key, &partition).await;
-                    }
-                })
-            })
-            .collect();
-        let mut has_more = false;
-        for worker in workers {
-            // The panic hook has already logged a panic.
-            has_more |= worker.await.inspect_err(|_| self.count_failure()).unwrap_or(false);
+    /// Queues the partitions that are due once per `interval`, and processes up to
+    /// `remote.log.manager.copier.thread.pool.size` of them concurrently. A partition with more work returns to the end
+    /// of the queue, so a slow upload delays no other partition.
+    async fn run_partition_tasks(self: Rc<Self>, interval: Duration) {
+        let (mut queue, mut running) = (VecDeque::<PartitionKey>::new(), BTreeMap::<PartitionKey, task::Id>::new());
+        let (mut tasks, mut next_scan_at) = (JoinSet::new(), Instant::now());
+        loop {
+            if Instant::now() >= next_scan_at {
+                self.queue_due_partitions(&mut queue, &running);
+                if !running.is_empty() {
+                    self.report_status();
+                }
+                next_scan_at = Instant::now() + interval;
+            }
+            let context = &self.replica_manager.context;
+            let max_running = DynamicConfig::new(&context.config, &context.image()).remote_copier_threads();
+            while running.len() < max_running {
+                let Some(key) = queue.pop_front() else { break };
+                let Some(partition) = self.led_partition(key) else { continue };
+                let work = Rc::clone(&self);
+                let task = tasks.spawn_local(async move { (key, work.step_with_backoff(key, &partition).await) });
+                running.insert(key, task.id());
+            }
+            match tokio::time::timeout_at(next_scan_at, tasks.join_next()).await {
+                Ok(Some(Ok((key, has_more)))) => {
+                    running.remove(&key);
+                    queue.extend(has_more.then_some(key));
+                }
+                // The panic hook has already logged the panic.
+                Ok(Some(Err(panicked))) => {
+                    running.retain(|_, id| *id != panicked.id());
+                    self.count_failure();
+                }
+                Ok(None) => {
+                    self.report_status();
+                    tokio::time::sleep_until(next_scan_at).await;
+                }
+                Err(_scan_is_due) => {}
+            }
         }
+    }
+
+    /// Adds the partitions that are due to `queue`, unless they are already queued or running.
+    fn queue_due_partitions(&self, queue: &mut VecDeque<PartitionKey>, running: &BTreeMap<PartitionKey, task::Id>) {
+        let known: BTreeSet<PartitionKey> = queue.iter().chain(running.keys()).copied().collect();
+        let (now, backoffs) = (Instant::now(), self.upload_backoffs.borrow());
+        for (key, partition) in self.replica_manager.partitions.tiered_with_keys() {
+            if has_leader_tasks(&partition) && backoffs.is_due(key, now) && !known.contains(&key) {
+                queue.push_back(key);
+            }
+        }
+    }
+
+    /// Updates the metrics, and the failures that `thalweg doctor` reports.
+    fn report_status(&self) {
         let mut backoffs = self.upload_backoffs.borrow_mut();
         backoffs.retain(|key| self.led_partition(key).is_some());
         self.remote_logs.store_problems.lock().uploads = backoffs.persistent_failure();
-        has_more
+        self.update_metrics();
     }
 
     /// Returns a partition if this node is responsible for its uploads and deletions.
@@ -323,8 +345,10 @@ impl TieringWorker {
         let (store, copy) = (&self.remote_logs.store, &upload.segment);
         let context = &self.replica_manager.context;
         let rate_limit = DynamicConfig::new(&context.config, &context.image()).remote_copy_bytes_per_second();
-        let rate_limit = rate_limit.min(store.settings().upload_bytes_per_second) / MAX_CONCURRENT_PARTITIONS as u64;
-        let put = store.upload_segment((tp, copy), &LogFile(files.log), &indexes, &upload.data_key, rate_limit).await;
+        let rate_limit = rate_limit.min(store.settings().upload_bytes_per_second);
+        let file = LogFile(Arc::new(files.log));
+        let put = store.upload_segment((tp, copy), &file, &indexes, &upload.data_key, rate_limit).await;
+        drop(file);
         put.map_err(|error| error.to_string())?;
         // The next record may be written even if writing it fails, so the segment must not be deleted as abandoned.
         self.pending_uploads.borrow_mut().remove((tp.topic_id, tp.partition));
@@ -413,10 +437,14 @@ impl TieringWorker {
 }
 
 /// The log file of a segment being uploaded.
-struct LogFile(SegmentReader);
+struct LogFile(Arc<SegmentReader>);
 
 impl UploadSource for LogFile {
     fn read_at(&self, position: u64, buffer: &mut [u8]) -> io::Result<usize> {
         self.0.read_at(buffer, position)
+    }
+
+    fn share(&self) -> Option<Arc<dyn UploadSource>> {
+        Some(Arc::new(LogFile(Arc::clone(&self.0))))
     }
 }

@@ -92,8 +92,10 @@ pub fn start_read(
     };
     let remote_logs = Arc::clone(remote_logs.ok_or_else(off)?);
     let key = manager.context.topic_id_and_index(&request.partition.tp)?;
-    let limit = DynamicConfig::new(&manager.context.config, &manager.context.quorum.borrow_image())
-        .remote_fetch_bytes_per_second();
+    let image = manager.context.image();
+    let config = DynamicConfig::new(&manager.context.config, &image);
+    let limit = config.remote_fetch_bytes_per_second();
+    remote_logs.reader.set_max_downloads(config.remote_reader_threads());
     let (throttle_time, wait_max) = (
         remote_logs.read_quota.lock().throttle_time(manager.context.clock.monotonic(), QUOTA_BURST_WINDOW, limit),
         wait_max(manager),

@@ -36,6 +36,7 @@ mod cluster {
     mod tokens;
     mod transactions;
     mod voters;
+    mod worker_pools;
 }
 
 use client::{

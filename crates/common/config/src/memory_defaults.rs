@@ -6,12 +6,14 @@ use crate::{node_row, tiered_storage};
 const MIB: u64 = 1 << 20;
 /// The default `fetch.chunk.cache.size` of tiered storage.
 const REMOTE_CACHE_BYTES: u64 = 48 * MIB;
+/// The memory of one segment upload with the default chunk and part sizes.
+const UPLOAD_BYTES: u64 = 12 * MIB;
 
 /// Sets each memory-related config whose default is too large for `memory_bytes`, unless `properties` already sets it.
 /// Returns the names and values that were set.
 ///
 /// The shares add up to less than the whole: an eighth each for requests and responses, a sixteenth each for compaction
-/// and the tiered storage cache, a quarter for the HTTP services and a third for SQL.
+/// and the tiered storage cache, a thirty-second for uploads, a quarter for the HTTP services and a third for SQL.
 pub fn fit_defaults_to_memory(properties: &mut Properties, memory_bytes: u64) -> Vec<(String, u64)> {
     let default = |name: &str| node_row(name).and_then(|row| row.default?.parse::<u64>().ok()).unwrap_or(0);
     let is_set = |name: &str| properties.get(name).is_some();
@@ -40,6 +42,8 @@ pub fn fit_defaults_to_memory(properties: &mut Properties, memory_bytes: u64) ->
     if properties.get("remote.log.storage.system.enable").is_some_and(|text| text.trim().eq_ignore_ascii_case("true")) {
         let [store_prefix, _] = tiered_storage::plugin_prefixes(properties);
         lower(&format!("{store_prefix}fetch.chunk.cache.size"), REMOTE_CACHE_BYTES, (memory_bytes / 16).max(16 * MIB));
+        let copiers = "remote.log.manager.copier.thread.pool.size";
+        lower(copiers, default(copiers), (memory_bytes / 32 / UPLOAD_BYTES).max(2));
     }
     // The request memory must hold the largest request, which in turn must hold the largest batch.
     let (queue, request) = ("queued.max.request.bytes", "socket.request.max.bytes");
@@ -80,6 +84,16 @@ mod tests {
         let mut with_sql = Properties::parse("thalweg.sql.listen=127.0.0.1:8088");
         let lowered = fit_defaults_to_memory(&mut with_sql, 3_072 * MIB);
         assert_eq!(lowered, [("thalweg.sql.memory.max.bytes".to_owned(), 1_024 * MIB)]);
+    }
+
+    #[test]
+    fn concurrent_uploads_are_limited_by_the_memory() {
+        let copiers = |memory_mib: u64| {
+            let mut properties = Properties::parse("remote.log.storage.system.enable=true");
+            let lowered = fit_defaults_to_memory(&mut properties, memory_mib * MIB);
+            lowered.into_iter().find(|(name, _)| name.ends_with("copier.thread.pool.size")).map(|(_, count)| count)
+        };
+        assert_eq!([256, 2_048, 4_096].map(copiers), [Some(2), Some(5), None]);
     }
 
     #[test]

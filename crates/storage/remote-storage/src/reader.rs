@@ -6,18 +6,22 @@
 use crate::cache::{Cache, EvictionPriority};
 use crate::store::{RemoteSegmentStore, RemoteStorageError};
 use bytes::Bytes;
+use parking_lot::Mutex;
 use partition_log::TxnEntry;
 use record::{BATCH_OVERHEAD, BatchHeader, BatchView, CompressionScratch, TimestampType};
 use remote_log::layout::{self, IndexKind, Manifest, ObjectDecodeError};
 use remote_log::{RemoteSegment, TopicIdPartition};
 use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
+use tokio::sync::Semaphore;
 use types::{LeaderEpoch, Offset, Timestamp, Uuid};
 
 /// Maximum number of cached manifests. Each takes a few hundred bytes, or more if its chunks are compressed.
 const MAX_CACHED_MANIFESTS: usize = 1_000;
 /// Maximum size of an index. Kafka's `segment.index.bytes` defaults to 10 MiB.
 const INDEX_BYTES_MAX: u64 = 256 << 20;
+/// Kafka's default of `remote.log.reader.threads`.
+const DEFAULT_MAX_DOWNLOADS: usize = 10;
 
 /// A remote segment to read.
 #[derive(Clone, Debug)]
@@ -107,6 +111,10 @@ pub struct RemoteSegmentReader {
     store: Arc<RemoteSegmentStore>,
     manifests: Cache<Uuid, Arc<Manifest>>,
     part_cache: Cache<(Uuid, SegmentPart), Bytes>,
+    /// Each download of a chunk holds one permit, which bounds the memory of chunks that do not fit in the cache.
+    pub(crate) download_slots: Semaphore,
+    /// The total number of permits of `download_slots`.
+    max_downloads: Mutex<usize>,
 }
 
 impl RemoteSegmentReader {
@@ -114,7 +122,26 @@ impl RemoteSegmentReader {
     #[must_use]
     pub fn new(store: Arc<RemoteSegmentStore>) -> Arc<RemoteSegmentReader> {
         let part_cache = Cache::new(store.settings().cache_bytes);
-        Arc::new(RemoteSegmentReader { store, manifests: Cache::new(MAX_CACHED_MANIFESTS), part_cache })
+        Arc::new(RemoteSegmentReader {
+            store,
+            manifests: Cache::new(MAX_CACHED_MANIFESTS),
+            part_cache,
+            download_slots: Semaphore::new(DEFAULT_MAX_DOWNLOADS),
+            max_downloads: Mutex::new(DEFAULT_MAX_DOWNLOADS),
+        })
+    }
+
+    /// Sets the number of chunks that are downloaded concurrently. Reads of cached chunks never wait. Only unused slots
+    /// can be removed, so call this repeatedly to lower the number under load.
+    pub fn set_max_downloads(&self, count: usize) {
+        let mut current = self.max_downloads.lock();
+        if count > *current {
+            self.download_slots.add_permits(count - *current);
+            *current = count;
+        } else if count < *current {
+            let removed = self.download_slots.forget_permits(*current - count);
+            *current -= removed;
+        }
     }
 
     /// Returns the number of bytes that the cache currently holds.
@@ -165,6 +192,7 @@ impl RemoteSegmentReader {
         manifest: &Manifest,
         at: u64,
     ) -> Result<Bytes, RemoteStorageError> {
+        let _slot = self.download_slots.acquire().await.expect("the semaphore is never closed");
         let stored = self
             .store
             .fetch_part(copied.as_parts(), manifest, layout::LOG_SUFFIX, manifest.chunks.stored_range(at))
@@ -172,9 +200,9 @@ impl RemoteSegmentReader {
         if !manifest.is_compressed {
             return Ok(stored);
         }
-        layout::open_chunk(&stored, chunk_len(manifest, at))
-            .map(Bytes::from)
-            .map_err(|error| copied.corruption_error(error))
+        let len = chunk_len(manifest, at);
+        let opened = self.store.compute(move || layout::open_chunk(&stored, len)).await?;
+        opened.map(Bytes::from).map_err(|error| copied.corruption_error(error))
     }
 
     /// Prefetches the chunks that follow chunk number `last`, up to the configured prefetch size. Skips chunks for

@@ -15,6 +15,7 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use object_store::list::PaginatedListOptions;
 use object_store::path::Path;
 use object_store::{GetOptions, GetResult, GetResultPayload, ObjectMeta, ObjectStore, ObjectStoreExt, PutPayload};
+use parking_lot::Mutex;
 use record::BatchHeader;
 use remote_log::layout::{self, ChunkIndex, Encryption, Indexes, Manifest, ObjectDecodeError, object_key};
 use remote_log::{RemoteSegment, TopicIdPartition};
@@ -22,6 +23,7 @@ use std::io;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::time::Instant;
 use types::ConfigError;
 
 /// Timeout for one read request, including retries. A client is waiting for it.
@@ -78,7 +80,7 @@ fn summarize_error(text: &str) -> String {
 
 /// The key that encrypts one remote segment, if encryption is enabled.
 #[derive(Debug)]
-pub struct DataKey(Option<(Encryption, Cipher)>);
+pub struct DataKey(Option<(Encryption, Arc<Cipher>)>);
 
 /// The local segment file to upload.
 pub trait UploadSource: Send + Sync {
@@ -88,6 +90,11 @@ pub trait UploadSource: Send + Sync {
     ///
     /// Fails on an I/O error or if the file was removed.
     fn read_at(&self, position: u64, buffer: &mut [u8]) -> io::Result<usize>;
+
+    /// Returns a handle with which other threads can read the file. With `None`, the uploading task reads it.
+    fn share(&self) -> Option<Arc<dyn UploadSource>> {
+        None
+    }
 }
 
 /// An object store that holds remote segments.
@@ -97,6 +104,9 @@ pub struct RemoteSegmentStore {
     keys: Option<KeyRing>,
     buffers: Arc<BufferPool>,
     settings: StoreSettings,
+    upload_throttle: Mutex<UploadThrottle>,
+    /// Whether chunks are read, compressed and encrypted on the runtime's blocking threads.
+    uses_threads: bool,
 }
 
 impl RemoteSegmentStore {
@@ -106,10 +116,11 @@ impl RemoteSegmentStore {
     ///
     /// Fails if the directory cannot be created, the settings are inconsistent, or a key cannot be read.
     pub fn open(settings: StoreSettings) -> Result<RemoteSegmentStore, ConfigError> {
-        RemoteSegmentStore::with_backend(backends::open(&settings, READ_TIMEOUT)?, settings)
+        RemoteSegmentStore::with_backend(backends::open(&settings, READ_TIMEOUT)?, settings, true)
     }
 
-    /// Wraps an existing object store instead of opening the backend in `settings`.
+    /// Wraps an existing object store instead of opening the backend in `settings`. All work then runs on the calling
+    /// thread, which keeps a simulation deterministic.
     ///
     /// # Errors
     ///
@@ -118,12 +129,44 @@ impl RemoteSegmentStore {
         objects: Arc<dyn ObjectStore>,
         settings: StoreSettings,
     ) -> Result<RemoteSegmentStore, ConfigError> {
-        RemoteSegmentStore::with_backend(BackendClient { objects, prefix_lister: None }, settings)
+        RemoteSegmentStore::with_backend(BackendClient { objects, prefix_lister: None }, settings, false)
     }
 
-    fn with_backend(backend: BackendClient, settings: StoreSettings) -> Result<RemoteSegmentStore, ConfigError> {
+    fn with_backend(
+        backend: BackendClient,
+        settings: StoreSettings,
+        uses_threads: bool,
+    ) -> Result<RemoteSegmentStore, ConfigError> {
         let keys = settings.encryption.as_ref().map(KeyRing::load).transpose()?;
-        Ok(RemoteSegmentStore { backend, keys, buffers: Arc::default(), settings })
+        Ok(RemoteSegmentStore {
+            backend,
+            keys,
+            buffers: Arc::default(),
+            settings,
+            upload_throttle: Mutex::default(),
+            uses_threads,
+        })
+    }
+
+    /// Runs the disk and CPU work for one chunk on another thread, so that concurrent transfers use several cores.
+    #[expect(clippy::disallowed_methods, reason = "the store has its own runtimes, apart from the event loops")]
+    pub(crate) async fn compute<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, RemoteStorageError> {
+        if !self.uses_threads {
+            return Ok(work());
+        }
+        let done = tokio::task::spawn_blocking(work).await;
+        done.map_err(|error| RemoteStorageError::Unavailable(format!("failed to process a chunk: {error}")))
+    }
+
+    /// Sleeps until `bytes`, and what other uploads sent before them, fit within `bytes_per_second`.
+    async fn throttle(&self, bytes: u64, bytes_per_second: u64) {
+        let time = self.upload_throttle.lock().record(Instant::now(), bytes, bytes_per_second);
+        if time > Duration::from_millis(1) {
+            tokio::time::sleep(time).await;
+        }
     }
 
     /// Returns the store's settings.
@@ -138,11 +181,12 @@ impl RemoteSegmentStore {
     ///
     /// Fails if the system's random number generator fails or the data key cannot be encrypted.
     pub fn generate_data_key(&self) -> Result<DataKey, RemoteStorageError> {
-        self.keys.as_ref().map_or(Ok(None), KeyRing::generate_data_key).map(DataKey).map_err(RemoteStorageError::Disk)
+        let key = self.keys.as_ref().map_or(Ok(None), KeyRing::generate_data_key).map_err(RemoteStorageError::Disk)?;
+        Ok(DataKey(key.map(|(encryption, cipher)| (encryption, Arc::new(cipher)))))
     }
 
-    /// Uploads a segment, throttled to `bytes_per_second`, and then reads back its manifest, its indexes, and its first
-    /// and last chunks. On failure, some of its objects may be left in the store.
+    /// Uploads a segment, and then reads back its manifest, its indexes, and its first and last chunks. All concurrent
+    /// uploads together are throttled to `bytes_per_second`. On failure, some objects may be left in the store.
     ///
     /// A failed upload can be repeated with the same arguments. Both attempts then write interchangeable objects, so a
     /// delayed request of the first attempt cannot damage the result of the second.
@@ -185,26 +229,26 @@ impl RemoteSegmentStore {
         key: &str,
         len: u64,
         file: &dyn UploadSource,
-        cipher: Option<&Cipher>,
+        cipher: Option<&Arc<Cipher>>,
         bytes_per_second: u64,
     ) -> Result<ChunkIndex, RemoteStorageError> {
         let chunk_bytes = self.settings.chunk_bytes;
         let compresses =
             self.settings.compression_enabled && !(self.settings.skip_if_compressed && is_compressed(file)?);
+        let format = Arc::new(ChunkFormat { key: key.to_owned(), compresses, cipher: cipher.cloned() });
         let (path, mut upload) = (parse_object_path(key)?, None);
         let (mut part, mut sizes): (Vec<u8>, Vec<u32>) = (Vec::new(), Vec::new());
         let mut position = 0;
         while position < len {
             let read_len = usize::try_from(chunk_bytes.min(len - position)).unwrap_or(usize::MAX);
-            let mut chunk = read_exact_at(file, position, read_len)?;
+            let chunk = match file.share() {
+                Some(shared) => {
+                    let format = Arc::clone(&format);
+                    self.compute(move || format.read_chunk(&*shared, position, read_len)).await??
+                }
+                None => format.read_chunk(file, position, read_len)?,
+            };
             position += read_len as u64;
-            if compresses {
-                chunk = layout::compress_chunk(&chunk)
-                    .map_err(|source| RemoteStorageError::Corrupt { key: key.to_owned(), source })?;
-            }
-            if let Some(cipher) = cipher {
-                chunk = cipher.encrypt(&chunk).map_err(RemoteStorageError::Disk)?;
-            }
             sizes.push(u32::try_from(chunk.len()).unwrap_or(u32::MAX));
             part.extend(chunk);
             if part.len() as u64 >= self.settings.upload_part_bytes && position < len {
@@ -218,7 +262,7 @@ impl RemoteSegmentStore {
                 {
                     return Err(self.warn_if_abort_failed(upload.abort().await, error.into()));
                 }
-                throttle(sent, bytes_per_second).await;
+                self.throttle(sent, bytes_per_second).await;
             }
         }
         let sent = part.len() as u64;
@@ -234,7 +278,7 @@ impl RemoteSegmentStore {
                 }
             }
         }
-        throttle(sent, bytes_per_second).await;
+        self.throttle(sent, bytes_per_second).await;
         Ok(match compresses {
             true => ChunkIndex::variable_size(chunk_bytes, len, &sizes),
             false => {
@@ -286,7 +330,10 @@ impl RemoteSegmentStore {
         let stored = self.fetch_range(&key, range).await?;
         let Some(encryption) = &manifest.encryption else { return Ok(stored) };
         let plain = match &self.keys {
-            Some(keys) => keys.cipher_for_segment(encryption).await.and_then(|cipher| cipher.decrypt(&stored)),
+            Some(keys) => match keys.cipher_for_segment(encryption).await {
+                Ok(cipher) => self.compute(move || cipher.decrypt(&stored)).await?,
+                Err(error) => Err(error),
+            },
             None => {
                 Err(ObjectDecodeError::Encrypted(encryption.data_key.split(':').next().unwrap_or_default().to_owned()))
             }
@@ -437,11 +484,41 @@ async fn read_body(buffers: Arc<BufferPool>, found: GetResult) -> Result<Bytes, 
     }
 }
 
-/// Sleeps for the time that sending `bytes` takes at `bytes_per_second`.
-async fn throttle(bytes: u64, bytes_per_second: u64) {
-    let time = Duration::from_secs_f64(bytes as f64 / bytes_per_second.max(1) as f64);
-    if time > Duration::from_millis(1) {
-        tokio::time::sleep(time).await;
+/// How the chunks of one segment are stored.
+struct ChunkFormat {
+    /// The object key, for error messages.
+    key: String,
+    compresses: bool,
+    cipher: Option<Arc<Cipher>>,
+}
+
+impl ChunkFormat {
+    /// Reads a chunk of the local segment and returns it in its stored form.
+    fn read_chunk(&self, file: &dyn UploadSource, position: u64, len: usize) -> Result<Vec<u8>, RemoteStorageError> {
+        let mut chunk = read_exact_at(file, position, len)?;
+        if self.compresses {
+            chunk = layout::compress_chunk(&chunk)
+                .map_err(|source| RemoteStorageError::Corrupt { key: self.key.clone(), source })?;
+        }
+        match &self.cipher {
+            Some(cipher) => cipher.encrypt(&chunk).map_err(RemoteStorageError::Disk),
+            None => Ok(chunk),
+        }
+    }
+}
+
+/// The rate limit that all uploads share. Holds the limit in bytes per second, and the time until which the bytes sent
+/// so far have used it up.
+#[derive(Debug, Default)]
+struct UploadThrottle(Option<(u64, Instant)>);
+
+impl UploadThrottle {
+    /// Counts `bytes` as sent, and returns how long their upload must pause. A new limit applies only to later bytes.
+    fn record(&mut self, now: Instant, bytes: u64, bytes_per_second: u64) -> Duration {
+        let start = self.0.filter(|(limit, _)| *limit == bytes_per_second).map_or(now, |(_, until)| until.max(now));
+        let until = start + Duration::from_secs_f64(bytes as f64 / bytes_per_second.max(1) as f64);
+        self.0 = Some((bytes_per_second, until));
+        until - now
     }
 }
 

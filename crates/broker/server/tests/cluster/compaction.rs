@@ -28,7 +28,7 @@ async fn create_topic(client: &Client, name: &str) {
 
 /// Produces enough records to fill `segments` segments. The records cycle through ten keys, and each value starts with
 /// an increasing sequence number. Returns the number of records.
-async fn fill_segments(client: &Client, topic: &str, segments: u64) -> u64 {
+pub(super) async fn fill_segments(client: &Client, topic: &str, segments: u64) -> u64 {
     let producer =
         Producer::new(client.clone(), ProducerOptions::default()).await.expect("the producer should be created");
     let count = segments * SEGMENT_BYTES / FILLER_VALUE.len() as u64;

@@ -1,7 +1,8 @@
 mod s3;
 
-use super::{RemoteSegmentStore, RemoteStorageError, UploadSource};
-use crate::{EncryptionSettings, KeyFiles, RemoteSegmentReader, RemoteSegmentRef, StoreSettings};
+use super::{RemoteSegmentStore, RemoteStorageError, UploadSource, UploadThrottle};
+use crate::{EncryptionSettings, FaultyMemStore, KeyFiles, RemoteSegmentReader, RemoteSegmentRef, StoreSettings};
+use futures_util::FutureExt;
 use record::{BatchBuilder, BatchOptions, NewRecord};
 use remote_log::layout::Indexes;
 use remote_log::{RemoteSegment, SegmentState, TopicIdPartition};
@@ -178,6 +179,36 @@ fn unreadable_segment_is_not_uploaded() {
         let put = upload(&store, &copied, &UnreadableSource, &indexes).await;
         assert!(put.unwrap_err().to_string().contains("the disk is gone"));
         assert!(store.list_objects().await.unwrap().is_empty());
+    });
+}
+
+#[test]
+fn concurrent_uploads_share_the_rate_limit() {
+    let (mut throttle, now) = (UploadThrottle::default(), tokio::time::Instant::now());
+    assert_eq!([0; 3].map(|_| throttle.record(now, 1_000, 500).as_secs()), [2, 4, 6]);
+    assert_eq!(throttle.record(now, 1_000, 1_000).as_secs(), 1, "a new limit should apply immediately");
+    let later = now + std::time::Duration::from_secs(60);
+    assert_eq!(throttle.record(later, 1_000, 1_000).as_secs(), 1, "idle time should not permit a burst");
+}
+
+#[test]
+fn only_uncached_chunks_wait_for_a_download_slot() {
+    block_on(async {
+        let (scratch, objects) = (TempDir::new("stores"), Arc::new(FaultyMemStore::new(1)));
+        let store =
+            Arc::new(RemoteSegmentStore::with_object_store(objects, StoreSettings::for_dir(&*scratch)).unwrap());
+        let reader = RemoteSegmentReader::new(Arc::clone(&store));
+        let (copied, file, indexes) = build_segment(0, 3, b"v");
+        upload(&store, &copied, &file, &indexes).await.unwrap();
+        reader.set_max_downloads(1);
+        let _other_download = reader.download_slots.acquire().await.unwrap();
+        // The in-memory store responds immediately.
+        let completes = || reader.read(&copied, Offset(0), 100, true).now_or_never().map(|read| read.is_ok());
+        assert_eq!(completes(), None);
+        reader.set_max_downloads(2);
+        assert_eq!(completes(), Some(true));
+        reader.set_max_downloads(1);
+        assert_eq!(completes(), Some(true));
     });
 }
 
