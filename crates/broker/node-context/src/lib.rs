@@ -8,6 +8,7 @@ mod dynamic_config;
 mod endpoints;
 mod halt;
 mod peers;
+mod sharded_lock;
 mod yield_budget;
 
 pub use configs::{BROKER_CONFIGS, broker_config, quota_window};
@@ -15,6 +16,7 @@ pub use dynamic_config::DynamicConfig;
 pub use endpoints::NodeEndpoint;
 pub use halt::{HaltOnPanic, HaltReason};
 pub use peers::PeerConnections;
+pub use sharded_lock::{ShardedRwLock, ShardedWriteGuard};
 pub use yield_budget::YieldBudget;
 
 use config::NodeConfig;

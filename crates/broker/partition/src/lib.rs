@@ -26,7 +26,8 @@ use log_dir_moves::LogDirMoves;
 use log_dirs::LogDirHandle;
 use log_reports::PendingLogReports;
 use metadata::{MetadataChanges, MetadataImage, PartitionRegistration, TopicImage};
-use parking_lot::{Mutex, RwLock};
+use node_context::ShardedRwLock;
+use parking_lot::Mutex;
 use partition_log::LogConfig;
 use placement::UnopenedPartition;
 use rebuild::DamagedReplicas;
@@ -108,10 +109,10 @@ pub struct PartitionRegistry {
     /// Whether each directory is listed in `log.dirs`. New partitions are created only in listed directories, because
     /// Kafka would not find them anywhere else.
     is_data_dir: Vec<bool>,
-    by_id: RwLock<BTreeMap<(Uuid, i32), Arc<Partition>>>,
     /// The number of partitions in each log directory. Signed, because a partition's removal can be counted before its
     /// move into the directory.
     counts_by_dir: Vec<AtomicIsize>,
+    by_id: ShardedRwLock<BTreeMap<(Uuid, i32), Arc<Partition>>>,
     /// Per-topic produce and fetch counters. They keep the traffic of partitions that have since left this node,
     /// because a counter that decreased would look like a restart to monitoring tools.
     traffic_stats_by_topic: Mutex<BTreeMap<Uuid, Arc<TopicTraffic>>>,
@@ -183,7 +184,7 @@ impl PartitionRegistry {
                 .collect(),
             counts_by_dir: dirs.iter().map(|_| AtomicIsize::new(0)).collect(),
             dirs,
-            by_id: RwLock::new(BTreeMap::new()),
+            by_id: ShardedRwLock::new(BTreeMap::new()),
             traffic_stats_by_topic: Mutex::default(),
             found_dirs: Mutex::new(found.primary_dirs),
             duplicate_dirs: Mutex::new(found.duplicates),

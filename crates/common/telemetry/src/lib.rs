@@ -2,7 +2,8 @@
 //!
 //! All metrics are defined in one catalog. Their values are plain atomics that callers access directly, so an update
 //! costs one relaxed atomic add and no lookup by name or label. No Prometheus client library is used, because the text
-//! format is simple and a label lookup on every request would be expensive.
+//! format is simple and a label lookup on every request would be expensive. The node-wide metrics that
+//! every request updates have a copy per thread ([`Sharded`]), and a scrape adds these up.
 
 mod catalog;
 mod exporter_compat;
@@ -12,6 +13,7 @@ mod memory_limit;
 mod metrics;
 mod otlp;
 mod rate_limit;
+mod sharded;
 mod stderr;
 
 pub use catalog::{CATALOG, MetricDefinition, render_markdown_tables};
@@ -29,4 +31,5 @@ pub use metrics::{
     TransactionMetrics,
 };
 pub use otlp::{DataPoint, MalformedMetrics, read_points};
+pub use sharded::{Sharded, ShardedCounter};
 pub use stderr::{enable_nonblocking_logging, flush_logs};

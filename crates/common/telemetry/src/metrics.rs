@@ -18,10 +18,11 @@ pub use transactions::TransactionMetrics;
 
 use crate::catalog::{CATALOG, MetricDefinition};
 use crate::format::write_metric_header;
+use crate::sharded::{Sharded, ShardedCounter};
 use std::collections::BTreeMap;
 use std::fmt::Write;
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
+use std::sync::{Mutex, OnceLock};
 use std::time::Duration;
 
 /// Number of slots for per-API metrics, indexed by API key.
@@ -114,6 +115,14 @@ impl Histogram {
         self.buckets.iter().map(|bucket| bucket.load(Ordering::Relaxed)).sum()
     }
 
+    /// Adds the durations that `other` has recorded.
+    fn merge(&self, other: &Histogram) {
+        for (own, more) in self.buckets.iter().zip(&other.buckets) {
+            own.fetch_add(more.load(Ordering::Relaxed), Ordering::Relaxed);
+        }
+        self.sum_us.fetch_add(other.sum_us.load(Ordering::Relaxed), Ordering::Relaxed);
+    }
+
     fn render(&self, out: &mut String, name: &str, label: &str) {
         let mut total = 0;
         for (bucket, bound) in self.buckets.iter().zip(BUCKET_BOUNDS_US.iter().map(Some).chain([None])) {
@@ -187,19 +196,25 @@ pub struct TopicTraffic {
     pub fetched_bytes: Counter,
 }
 
+/// The completed requests of one API.
+#[derive(Debug, Default)]
+struct ApiMetrics {
+    seconds: Histogram,
+    errors: Counter,
+}
+
 /// The metrics of one node.
 #[derive(Debug)]
 pub struct Metrics {
     /// Number of per-topic and per-group series left out of the metrics output because the maximum number of series was
     /// reached.
     pub omitted_series: Gauge,
-    requests: Vec<Counter>,
-    request_errors: Vec<Counter>,
-    request_seconds: Vec<Histogram>,
+    /// The metrics of each API, allocated at its first request.
+    requests: Vec<OnceLock<Sharded<ApiMetrics>>>,
     /// Bytes received on connections.
-    pub received_bytes: Counter,
+    pub received_bytes: ShardedCounter,
     /// Bytes sent on connections.
-    pub sent_bytes: Counter,
+    pub sent_bytes: ShardedCounter,
     /// Open connections.
     pub connections: Gauge,
     /// Connections accepted.
@@ -218,11 +233,11 @@ pub struct Metrics {
     /// memory.
     pub slow_connections_closed: Counter,
     /// Bytes of batches appended for producers.
-    pub produced_bytes: Counter,
+    pub produced_bytes: ShardedCounter,
     /// Records appended for producers.
-    pub produced_records: Counter,
+    pub produced_records: ShardedCounter,
     /// Bytes of batches sent to consumers.
-    pub fetched_bytes: Counter,
+    pub fetched_bytes: ShardedCounter,
     /// The number of group commits performed. A group commit is one disk sync that is shared by a batch of writes.
     pub disk_sync_batches: Counter,
     /// The duration of a group commit, which is one disk sync that is shared by a batch of writes.
@@ -271,11 +286,9 @@ impl Default for Metrics {
     fn default() -> Self {
         Self {
             omitted_series: Gauge::default(),
-            requests: (0..API_KEY_SLOTS).map(|_| Counter::default()).collect(),
-            request_errors: (0..API_KEY_SLOTS).map(|_| Counter::default()).collect(),
-            request_seconds: (0..API_KEY_SLOTS).map(|_| Histogram::default()).collect(),
-            received_bytes: Counter::default(),
-            sent_bytes: Counter::default(),
+            requests: (0..API_KEY_SLOTS).map(|_| OnceLock::new()).collect(),
+            received_bytes: ShardedCounter::default(),
+            sent_bytes: ShardedCounter::default(),
             connections: Gauge::default(),
             accepted: Counter::default(),
             rejected_connections: Counter::default(),
@@ -284,9 +297,9 @@ impl Default for Metrics {
             connections_awaiting_memory: Gauge::default(),
             request_memory_waits: Counter::default(),
             slow_connections_closed: Counter::default(),
-            produced_bytes: Counter::default(),
-            produced_records: Counter::default(),
-            fetched_bytes: Counter::default(),
+            produced_bytes: ShardedCounter::default(),
+            produced_records: ShardedCounter::default(),
+            fetched_bytes: ShardedCounter::default(),
             disk_sync_batches: Counter::default(),
             commit_seconds: Histogram::default(),
             partitions: Gauge::default(),
@@ -322,17 +335,27 @@ impl Metrics {
             .and_then(|key| usize::try_from(key).ok())
             .filter(|at| *at < UNKNOWN_API_SLOT)
             .unwrap_or(UNKNOWN_API_SLOT);
-        self.requests[at].add(1);
-        self.request_seconds[at].observe(elapsed);
+        let metrics = self.requests[at].get_or_init(Sharded::default).local();
+        metrics.seconds.observe(elapsed);
         if failed {
-            self.request_errors[at].add(1);
+            metrics.errors.add(1);
         }
+    }
+
+    /// Returns the sum of all threads' metrics for the API in slot `at`, or `None` if it has had no request.
+    fn api_totals(&self, at: usize) -> Option<ApiMetrics> {
+        let total = ApiMetrics::default();
+        for shard in self.requests.get(at)?.get()?.all() {
+            total.seconds.merge(&shard.seconds);
+            total.errors.add(shard.errors.get());
+        }
+        Some(total)
     }
 
     /// Returns the number of completed requests with the given API key.
     #[must_use]
     pub fn request_count(&self, api: usize) -> u64 {
-        self.requests.get(api).map_or(0, Counter::get)
+        self.api_totals(api).map_or(0, |total| total.seconds.count())
     }
 
     /// Renders all metrics in Prometheus text format. `api` maps an API key to its name.
@@ -347,22 +370,20 @@ impl Metrics {
     }
 
     fn render_metric(&self, out: &mut String, row: &MetricDefinition, api: &dyn Fn(i16) -> Option<&'static str>) {
-        let mut by_api = |render: &dyn Fn(&mut String, usize, &str)| {
-            for at in (0..API_KEY_SLOTS).filter(|at| self.requests[*at].get() > 0) {
+        let mut by_api = |render: &dyn Fn(&mut String, &ApiMetrics, &str)| {
+            for (at, total) in (0..API_KEY_SLOTS).filter_map(|at| Some((at, self.api_totals(at)?))) {
                 let name = i16::try_from(at).ok().and_then(api).filter(|_| at != UNKNOWN_API_SLOT).unwrap_or("unknown");
-                render(out, at, &format!("api=\"{name}\""));
+                render(out, &total, &format!("api=\"{name}\""));
             }
         };
         match row.name {
             "thalweg_requests_total" => {
-                by_api(&|out, at, label| write_sample(out, row.name, label, self.requests[at].get()))
+                by_api(&|out, total, label| write_sample(out, row.name, label, total.seconds.count()))
             }
             "thalweg_request_errors_total" => {
-                by_api(&|out, at, label| write_sample(out, row.name, label, self.request_errors[at].get()));
+                by_api(&|out, total, label| write_sample(out, row.name, label, total.errors.get()));
             }
-            "thalweg_request_seconds" => {
-                by_api(&|out, at, label| self.request_seconds[at].render(out, row.name, label))
-            }
+            "thalweg_request_seconds" => by_api(&|out, total, label| total.seconds.render(out, row.name, label)),
             "thalweg_commit_seconds" => self.commit_seconds.render(out, row.name, ""),
             "thalweg_limit_hits_total" => self.limits.render(out, row),
             "thalweg_startup_seconds" => write_sample(out, row.name, "", self.startup_us.get() as f64 / 1e6),
@@ -377,10 +398,11 @@ impl Metrics {
 
     fn scalar_value(&self, name: &str) -> i64 {
         let counter = |counter: &Counter| i64::try_from(counter.get()).unwrap_or(i64::MAX);
+        let sharded = |counter: &ShardedCounter| i64::try_from(counter.get()).unwrap_or(i64::MAX);
         match name {
             "thalweg_dropped_series" => self.omitted_series.get(),
-            "thalweg_received_bytes_total" => counter(&self.received_bytes),
-            "thalweg_sent_bytes_total" => counter(&self.sent_bytes),
+            "thalweg_received_bytes_total" => sharded(&self.received_bytes),
+            "thalweg_sent_bytes_total" => sharded(&self.sent_bytes),
             "thalweg_connections" => self.connections.get(),
             "thalweg_connections_total" => counter(&self.accepted),
             "thalweg_rejected_connections_total" => counter(&self.rejected_connections),
@@ -389,9 +411,9 @@ impl Metrics {
             "thalweg_waiting_requests" => self.connections_awaiting_memory.get(),
             "thalweg_request_waits_total" => counter(&self.request_memory_waits),
             "thalweg_slow_requests_closed_total" => counter(&self.slow_connections_closed),
-            "thalweg_produced_bytes_total" => counter(&self.produced_bytes),
-            "thalweg_produced_records_total" => counter(&self.produced_records),
-            "thalweg_fetched_bytes_total" => counter(&self.fetched_bytes),
+            "thalweg_produced_bytes_total" => sharded(&self.produced_bytes),
+            "thalweg_produced_records_total" => sharded(&self.produced_records),
+            "thalweg_fetched_bytes_total" => sharded(&self.fetched_bytes),
             "thalweg_incremental_fetch_sessions" => self.fetch_sessions.sessions.get(),
             "thalweg_incremental_fetch_partitions_cached" => self.fetch_sessions.cached_partitions.get(),
             "thalweg_incremental_fetch_session_evictions_total" => counter(&self.fetch_sessions.evictions),
@@ -441,21 +463,32 @@ mod tests {
     }
 
     #[test]
+    fn requests_of_all_threads_are_rendered_together() {
+        let metrics = Metrics::default();
+        std::thread::scope(|scope| {
+            for _ in 0..4 {
+                scope.spawn(|| metrics.record_request(Some(3), Duration::from_millis(500), true));
+            }
+        });
+        let text = metrics.render(&|_| Some("Metadata"));
+        for (name, value) in [("requests_total", 4), ("request_errors_total", 4), ("request_seconds_sum", 2)] {
+            assert!(text.contains(&format!("\nthalweg_{name}{{api=\"Metadata\"}} {value}\n")), "{name}: {text}");
+        }
+    }
+
+    #[test]
     fn every_catalog_metric_is_rendered() {
         let metrics = Metrics::default();
         metrics.record_request(Some(3), Duration::from_micros(70), true);
         metrics.commit_seconds.observe(Duration::from_secs(9));
+        let Metrics { received_bytes, sent_bytes, produced_bytes, produced_records, fetched_bytes, .. } = &metrics;
+        [received_bytes, sent_bytes, produced_bytes, produced_records, fetched_bytes].iter().for_each(|one| one.add(7));
         for counter in [
-            &metrics.received_bytes,
-            &metrics.sent_bytes,
             &metrics.accepted,
             &metrics.rejected_connections,
             &metrics.throttled_requests,
             &metrics.request_memory_waits,
             &metrics.slow_connections_closed,
-            &metrics.produced_bytes,
-            &metrics.produced_records,
-            &metrics.fetched_bytes,
             &metrics.disk_sync_batches,
             &metrics.cleaner.compactions,
             &metrics.cleaner.read_bytes,

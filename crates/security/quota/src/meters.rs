@@ -2,7 +2,7 @@
 
 use crate::budget::QuotaBudget;
 use crate::rate::RateWindow;
-use crate::table::{EffectiveQuota, QuotaScope, QuotaTable, QuotaType};
+use crate::table::{EffectiveQuota, QuotaScope, QuotaType};
 use crate::token_bucket::TokenBucket;
 use std::collections::HashMap;
 use std::time::Duration;
@@ -15,10 +15,9 @@ const MAX_METERS: usize = 50_000;
 /// The key of the overflow meter, shared by all clients beyond the limit.
 const OVERFLOW_SCOPE: QuotaScope = QuotaScope { user: None, client_id: None };
 
-/// The quota meters of a node.
+/// The quota meters of a node. The caller looks up each client's quota in a [`QuotaTable`](crate::QuotaTable).
 #[derive(Debug)]
 pub struct QuotaMeters {
-    table: QuotaTable,
     window: RateWindow,
     /// The window for the controller mutation quota.
     mutation_window: RateWindow,
@@ -30,30 +29,12 @@ impl QuotaMeters {
     /// Creates empty meters.
     #[must_use]
     pub fn new(window: RateWindow, mutation_window: RateWindow) -> Self {
-        Self {
-            table: QuotaTable::default(),
-            window,
-            mutation_window,
-            budgets: HashMap::new(),
-            mutation_buckets: HashMap::new(),
-        }
+        Self { window, mutation_window, budgets: HashMap::new(), mutation_buckets: HashMap::new() }
     }
 
-    /// Replaces the quotas. Recorded usage is kept, so a quota change does not reset it.
-    pub fn set_table(&mut self, table: QuotaTable) {
-        self.table = table;
-    }
-
-    /// Records a client's usage and returns its throttle time.
-    pub fn record(
-        &mut self,
-        now: MonotonicTime,
-        quota: QuotaType,
-        user: &str,
-        client_id: &str,
-        amount: f64,
-    ) -> Duration {
-        let Some(limit) = self.table.client_quota(quota, user, client_id) else { return Duration::ZERO };
+    /// Records usage against `limit`, the client's quota of type `quota`, and returns the throttle time. A change of the
+    /// quota does not reset the recorded usage.
+    pub fn record(&mut self, now: MonotonicTime, quota: QuotaType, limit: EffectiveQuota, amount: f64) -> Duration {
         let key = (quota, limit.scope);
         if self.budgets.len() >= MAX_METERS && !self.budgets.contains_key(&key) {
             self.budgets.retain(|_, budget| !budget.is_full(now));
@@ -71,22 +52,16 @@ impl QuotaMeters {
         if quota == QuotaType::RequestPercentage { wait.min(self.window.duration()) } else { wait }
     }
 
-    /// Returns a client's quota per second, or `None` if it is unlimited.
-    #[must_use]
-    pub fn quota_per_second(&self, quota: QuotaType, user: &str, client_id: &str) -> Option<f64> {
-        self.table.client_quota(quota, user, client_id).map(|limit| limit.quota)
-    }
-
     /// Returns how long a client must wait before its next controller mutation. Call [`QuotaMeters::record_mutations`]
     /// only when this is zero.
-    pub fn mutation_throttle_time(&mut self, now: MonotonicTime, user: &str, client_id: &str) -> Duration {
-        self.mutation_bucket(now, user, client_id, |bucket, span, quota| bucket.throttle_time(now, span, quota))
+    pub fn mutation_throttle_time(&mut self, now: MonotonicTime, limit: EffectiveQuota) -> Duration {
+        self.mutation_bucket(now, limit, |bucket, span, quota| bucket.throttle_time(now, span, quota))
     }
 
     /// Charges a number of created or deleted partitions to the client's controller mutation quota, and returns the
     /// throttle time.
-    pub fn record_mutations(&mut self, now: MonotonicTime, user: &str, client_id: &str, partitions: f64) -> Duration {
-        self.mutation_bucket(now, user, client_id, |bucket, span, quota| {
+    pub fn record_mutations(&mut self, now: MonotonicTime, limit: EffectiveQuota, partitions: f64) -> Duration {
+        self.mutation_bucket(now, limit, |bucket, span, quota| {
             bucket.throttle_time(now, span, quota);
             bucket.consume(partitions);
             bucket.throttle_time(now, span, quota)
@@ -96,12 +71,9 @@ impl QuotaMeters {
     fn mutation_bucket(
         &mut self,
         now: MonotonicTime,
-        user: &str,
-        client_id: &str,
+        EffectiveQuota { quota, scope }: EffectiveQuota,
         with: impl FnOnce(&mut TokenBucket, Duration, f64) -> Duration,
     ) -> Duration {
-        let limit = self.table.client_quota(QuotaType::ControllerMutationRate, user, client_id);
-        let Some(EffectiveQuota { quota, scope }) = limit else { return Duration::ZERO };
         if self.mutation_buckets.len() >= MAX_METERS && !self.mutation_buckets.contains_key(&scope) {
             self.mutation_buckets.retain(|_, bucket| !bucket.is_full(now));
         }
@@ -115,37 +87,36 @@ impl QuotaMeters {
 #[cfg(test)]
 mod tests {
     use super::{MAX_METERS, QuotaMeters};
-    use crate::{Entity, EntityKind, QuotaTable, QuotaType, RateWindow};
+    use crate::{EffectiveQuota, Entity, EntityKind, QuotaScope, QuotaTable, QuotaType, RateWindow};
     use types::MonotonicTime;
 
     const WINDOW: RateWindow = RateWindow { num_samples: 11, sample_ms: 1_000 };
 
-    fn meters_with_quota(entity: &[(EntityKind, Option<&str>)]) -> QuotaMeters {
-        let entity: Entity = entity.iter().map(|(kind, name)| (*kind, name.map(str::to_owned))).collect();
-        let mut table = QuotaTable::default();
-        table.set(&entity, "producer_byte_rate", 100.0);
-        let mut meters = QuotaMeters::new(WINDOW, WINDOW);
-        meters.set_table(table);
-        meters
+    /// Returns a quota that applies to one client ID.
+    fn client_quota(client_id: &str, quota: f64) -> EffectiveQuota {
+        EffectiveQuota { quota, scope: QuotaScope { user: None, client_id: Some(client_id.into()) } }
     }
 
     /// A user cannot evade its quota by using many client IDs. Covers attack S47 of `docs/internals/attacks.md`.
     #[test]
     fn all_client_ids_of_a_user_share_the_user_quota() {
-        let mut meters = meters_with_quota(&[(EntityKind::User, Some("ann"))]);
-        let mut produce =
-            |client: &str| meters.record(MonotonicTime(0), QuotaType::ProducerByteRate, "ann", client, 600.0);
+        let (mut meters, mut table) = (QuotaMeters::new(WINDOW, WINDOW), QuotaTable::default());
+        table.set(&Entity::from([(EntityKind::User, Some("ann".to_owned()))]), "producer_byte_rate", 100.0);
+        let mut produce = |client: &str| {
+            let limit = table.client_quota(QuotaType::ProducerByteRate, "ann", client).unwrap();
+            meters.record(MonotonicTime(0), QuotaType::ProducerByteRate, limit, 600.0)
+        };
         assert!(produce("one").is_zero());
         assert!(!produce("two").is_zero());
-        assert!(meters.record(MonotonicTime(0), QuotaType::ProducerByteRate, "bob", "one", 6_000.0).is_zero());
+        assert_eq!(table.client_quota(QuotaType::ProducerByteRate, "bob", "one"), None);
     }
 
     /// Observed in Kafka 4.4.0: with `producer_byte_rate=1000`, one request of 100,122 bytes is throttled for 90,122
     /// ms.
     #[test]
     fn throttle_time_for_one_large_request_matches_kafka() {
-        let mut meters = meters_with_quota(&[(EntityKind::User, Some("ann"))]);
-        let wait = meters.record(MonotonicTime(0), QuotaType::ProducerByteRate, "ann", "one", 10_012.2);
+        let mut meters = QuotaMeters::new(WINDOW, WINDOW);
+        let wait = meters.record(MonotonicTime(0), QuotaType::ProducerByteRate, client_quota("one", 100.0), 10_012.2);
         assert_eq!(wait.as_millis(), 90_122);
     }
 
@@ -153,10 +124,11 @@ mod tests {
     /// of `docs/internals/attacks.md`.
     #[test]
     fn clients_beyond_meter_limit_are_throttled_through_one_shared_meter() {
-        let mut meters = meters_with_quota(&[(EntityKind::ClientId, None)]);
+        let mut meters = QuotaMeters::new(WINDOW, WINDOW);
         let mut waits = 0;
         for client in 0..MAX_METERS + 10 {
-            let wait = meters.record(MonotonicTime(0), QuotaType::ProducerByteRate, "ann", &client.to_string(), 600.0);
+            let limit = client_quota(&client.to_string(), 100.0);
+            let wait = meters.record(MonotonicTime(0), QuotaType::ProducerByteRate, limit, 600.0);
             waits += usize::from(!wait.is_zero());
         }
         assert_eq!(
@@ -164,23 +136,25 @@ mod tests {
             (MAX_METERS + 1, 9),
             "clients beyond the limit should share one meter"
         );
-        meters.record(MonotonicTime(0).plus_millis(120_000), QuotaType::ProducerByteRate, "ann", "later", 1.0);
+        meters.record(
+            MonotonicTime(0).plus_millis(120_000),
+            QuotaType::ProducerByteRate,
+            client_quota("later", 100.0),
+            1.0,
+        );
         assert_eq!(meters.budgets.len(), 1, "idle meters should be evicted");
     }
 
     #[test]
     fn idle_mutation_quota_buckets_are_evicted_when_the_limit_is_reached() {
-        let mut table = QuotaTable::default();
-        table.set(&[(EntityKind::ClientId, None)].into_iter().collect(), "controller_mutation_rate", 1.0);
         let mut meters = QuotaMeters::new(WINDOW, WINDOW);
-        meters.set_table(table);
         for client in 0..MAX_METERS {
-            meters.record_mutations(MonotonicTime(0), "ann", &client.to_string(), 1.0);
+            meters.record_mutations(MonotonicTime(0), client_quota(&client.to_string(), 1.0), 1.0);
         }
         let later = MonotonicTime(0).plus_millis(120_000);
-        assert!(!meters.record_mutations(later, "ann", "busy", 100.0).is_zero());
+        assert!(!meters.record_mutations(later, client_quota("busy", 1.0), 100.0).is_zero());
         assert!(
-            meters.mutation_throttle_time(later, "ann", "quiet").is_zero(),
+            meters.mutation_throttle_time(later, client_quota("quiet", 1.0)).is_zero(),
             "throttled for another client's mutations"
         );
     }

@@ -4,7 +4,7 @@ use crate::Broker;
 use crate::api::dispatch;
 use crate::request::caller::{AuthenticationMethod, Principal};
 use crate::request::session::{EventLoopState, Session};
-use crate::request::throttle::QuotaUsage;
+use crate::request::throttle::{QuotaUsage, RequestAccounting};
 use network::{ConnectionContext, ConnectionInfo, ConnectionObserver, PrefetchFuture, Reply, SendFile, Service};
 use protocol::ApiKey;
 use std::rc::Rc;
@@ -17,6 +17,7 @@ use types::MonotonicTime;
 pub struct NodeService {
     broker: Arc<Broker>,
     event_loop_state: Rc<EventLoopState>,
+    accounting: Rc<RequestAccounting>,
 }
 
 impl NodeService {
@@ -27,6 +28,11 @@ impl NodeService {
                 Arc::clone(&broker.authorization),
                 Arc::clone(&broker.throttle),
             )),
+            accounting: Rc::new(RequestAccounting {
+                clock: Arc::clone(&broker.context.clock),
+                metrics: Arc::clone(&broker.context.metrics),
+                quotas: Arc::clone(&broker.throttle),
+            }),
             broker,
         }
     }
@@ -72,7 +78,7 @@ impl Service for NodeService {
         if let Some(key) = key.filter(|_| self.broker.throttle.is_enabled() && !cx.session.is_on_controller_listener())
         {
             let mut charge = QuotaUsage {
-                broker: Arc::clone(&self.broker),
+                accounting: Rc::clone(&self.accounting),
                 identity: Arc::clone(cx.session.identity()),
                 connection_throttle: cx.throttle.clone(),
                 key,
@@ -84,7 +90,7 @@ impl Service for NodeService {
             }
             reply = charge.apply_to(reply);
         }
-        with_request_metrics(&self.broker, key.map(ApiKey::code), started, reply)
+        with_request_metrics(&self.accounting, key.map(ApiKey::code), started, reply)
     }
 
     fn prefetch(&self, file: &Arc<dyn SendFile>, position: u64, len: usize) -> Option<PrefetchFuture> {
@@ -101,27 +107,32 @@ impl Service for NodeService {
 }
 
 /// Records the request's API and latency in the metrics once its response is ready.
-fn with_request_metrics(broker: &Arc<Broker>, key: Option<i16>, started: MonotonicTime, reply: Reply) -> Reply {
-    let count = move |broker: &Broker, failed: bool| {
-        broker.context.metrics.record_request(key, broker.context.clock.monotonic().since(started), failed);
+fn with_request_metrics(
+    accounting: &Rc<RequestAccounting>,
+    key: Option<i16>,
+    started: MonotonicTime,
+    reply: Reply,
+) -> Reply {
+    let count = move |accounting: &RequestAccounting, failed: bool| {
+        accounting.metrics.record_request(key, accounting.clock.monotonic().since(started), failed);
     };
     match reply {
-        Reply::Ready(ref outgoing) => count(broker, outgoing.has_error),
-        Reply::RespondAndClose(..) | Reply::Close(_) => count(broker, true),
-        Reply::NoResponse => count(broker, false),
+        Reply::Ready(ref outgoing) => count(accounting, outgoing.has_error),
+        Reply::RespondAndClose(..) | Reply::Close(_) => count(accounting, true),
+        Reply::NoResponse => count(accounting, false),
         Reply::Deferred(pending) => {
-            let broker = Arc::clone(broker);
+            let accounting = Rc::clone(accounting);
             return Reply::Deferred(Box::pin(async move {
                 let response = pending.await;
-                count(&broker, response.as_ref().is_none_or(|outgoing| outgoing.has_error));
+                count(&accounting, response.as_ref().is_none_or(|outgoing| outgoing.has_error));
                 response
             }));
         }
         Reply::Blocking(undecided) => {
-            let broker = Arc::clone(broker);
-            return Reply::Blocking(Box::pin(
-                async move { with_request_metrics(&broker, key, started, undecided.await) },
-            ));
+            let accounting = Rc::clone(accounting);
+            return Reply::Blocking(Box::pin(async move {
+                with_request_metrics(&accounting, key, started, undecided.await)
+            }));
         }
     }
     reply

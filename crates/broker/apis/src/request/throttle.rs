@@ -2,22 +2,24 @@
 //! muted until that time has passed.
 //! A Fetch response counts against the quota only after it is built, so a consumer always receives at least its first
 //! batch. The request time quota counts the time for which a request occupies its event loop, but not time spent
-//! waiting. If no quotas are configured, enforcement costs only one flag check.
+//! waiting. If no quotas are configured, enforcement costs only one flag check. A client to which no quota applies
+//! takes no lock that other event loops use.
 
-use crate::Broker;
 use crate::request::caller::{Caller, Identity};
 use config::NodeConfig;
 use metadata::MetadataImage;
 use network::{ConnectionThrottle, OutgoingResponse, Reply};
-use node_context::quota_window;
+use node_context::{ShardedRwLock, quota_window};
 use parking_lot::Mutex;
 use protocol::ApiKey;
-use quota::{Entity, EntityKind, QuotaMeters, QuotaTable, QuotaType};
+use quota::{EffectiveQuota, Entity, EntityKind, QuotaMeters, QuotaTable, QuotaType};
 use std::pin::Pin;
+use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
-use types::{ApiError, ErrorCode, MonotonicTime};
+use telemetry::Metrics;
+use types::{ApiError, Clock, ErrorCode, MonotonicTime};
 
 /// The APIs that count against the `controller_mutation_rate` quota. Each is paired with the first version in which
 /// clients handle THROTTLING_QUOTA_EXCEEDED (KIP-599). Requests with an older version are always executed, and the
@@ -28,6 +30,7 @@ const CONTROLLER_MUTATION_APIS: [(ApiKey, i16); 3] =
 /// Client quotas and their usage on this node.
 pub struct ClientQuotaManager {
     is_enabled: AtomicBool,
+    table: ShardedRwLock<QuotaTable>,
     meters: Mutex<QuotaMeters>,
 }
 
@@ -48,13 +51,28 @@ impl ClientQuotaManager {
     /// Creates a quota manager with no quotas.
     pub fn new(config: &NodeConfig) -> Self {
         let meters = QuotaMeters::new(quota_window(config, ""), quota_window(config, "controller."));
-        Self { is_enabled: AtomicBool::new(false), meters: Mutex::new(meters) }
+        Self {
+            is_enabled: AtomicBool::new(false),
+            table: ShardedRwLock::new(QuotaTable::default()),
+            meters: Mutex::new(meters),
+        }
     }
 
     /// Applies the quotas in `image`.
     pub fn on_metadata_update(&self, image: &MetadataImage) {
         self.is_enabled.store(image.quota_entities().next().is_some(), Ordering::Release);
-        self.meters.lock().set_table(build_quota_table(image));
+        let table = build_quota_table(image);
+        *self.table.write() = table;
+    }
+
+    fn client_quota(&self, quota: QuotaType, identity: &Identity) -> Option<EffectiveQuota> {
+        self.table.read().client_quota(quota, identity.principal.as_borrowed().name, &identity.client_id)
+    }
+
+    /// Records a client's usage and returns its throttle time.
+    fn record(&self, now: MonotonicTime, quota: QuotaType, identity: &Identity, amount: f64) -> Duration {
+        let Some(limit) = self.client_quota(quota, identity) else { return Duration::ZERO };
+        self.meters.lock().record(now, quota, limit, amount)
     }
 
     /// Returns whether any quota is configured.
@@ -68,9 +86,8 @@ impl ClientQuotaManager {
         if !self.is_enabled() {
             return usize::MAX;
         }
-        let (user, client_id) = (caller.principal().name, caller.client_id());
-        let each_second = self.meters.lock().quota_per_second(QuotaType::ConsumerByteRate, user, client_id);
-        each_second.map_or(usize::MAX, |bytes| bytes as usize)
+        self.client_quota(QuotaType::ConsumerByteRate, caller.identity())
+            .map_or(usize::MAX, |limit| limit.quota as usize)
     }
 
     /// Charges the caller's quota for the partitions that it creates or deletes in one topic. Called on the active
@@ -87,22 +104,32 @@ impl ClientQuotaManager {
         if !self.is_enabled() || caller.is_node() {
             return Ok(());
         }
-        let (user, client_id) = (caller.principal().name, caller.client_id());
+        let Some(limit) = self.client_quota(QuotaType::ControllerMutationRate, caller.identity()) else {
+            return Ok(());
+        };
         let mut meters = self.meters.lock();
-        let wait = meters.mutation_throttle_time(now, user, client_id);
+        let wait = meters.mutation_throttle_time(now, limit.clone());
         let knows = |(key, since): &(ApiKey, i16)| *key == caller.api_key() && caller.version() >= *since;
         if !wait.is_zero() && CONTROLLER_MUTATION_APIS.iter().any(knows) {
             let reason = format!("controller_mutation_rate quota exceeded; throttled for {} ms", wait.as_millis());
             return Err(ApiError::new(ErrorCode::ThrottlingQuotaExceeded, reason));
         }
-        meters.record_mutations(now, user, client_id, partitions as f64);
+        meters.record_mutations(now, limit, partitions as f64);
         Ok(())
     }
 }
 
+/// The node's components that measure and charge a request. Each event loop has its own instance, so a delayed request
+/// can hold it without updating a reference count that all event loops share.
+pub(crate) struct RequestAccounting {
+    pub(crate) clock: Arc<dyn Clock>,
+    pub(crate) metrics: Arc<Metrics>,
+    pub(crate) quotas: Arc<ClientQuotaManager>,
+}
+
 /// The quota usage of one request.
 pub(crate) struct QuotaUsage {
-    pub broker: Arc<Broker>,
+    pub(crate) accounting: Rc<RequestAccounting>,
     pub(crate) identity: Arc<Identity>,
     pub connection_throttle: ConnectionThrottle,
     pub key: ApiKey,
@@ -117,10 +144,8 @@ impl QuotaUsage {
     /// has to wait for the disk. If the bytes were counted only then, further requests on the connection could exceed
     /// the quota in the meantime.
     pub(crate) fn charge_produced_bytes(&mut self, now: MonotonicTime, bytes: usize) {
-        let (user, client_id) = (self.identity.principal.as_borrowed().name, self.identity.client_id.as_str());
-        let meters = &self.broker.throttle.meters;
         self.produce_throttle_time =
-            meters.lock().record(now, QuotaType::ProducerByteRate, user, client_id, bytes as f64);
+            self.accounting.quotas.record(now, QuotaType::ProducerByteRate, &self.identity, bytes as f64);
         if !self.produce_throttle_time.is_zero() {
             self.connection_throttle.extend(self.produce_throttle_time);
         }
@@ -155,11 +180,10 @@ impl QuotaUsage {
     }
 
     async fn track_busy_time<T>(&mut self, mut work: Pin<Box<dyn Future<Output = T>>>) -> T {
-        let clock = Arc::clone(&self.broker.context.clock);
         std::future::poll_fn(|cx| {
-            let started = clock.monotonic();
+            let started = self.accounting.clock.monotonic();
             let polled = work.as_mut().poll(cx);
-            self.busy_time += clock.monotonic().since(started);
+            self.busy_time += self.accounting.clock.monotonic().since(started);
             polled
         })
         .await
@@ -169,32 +193,62 @@ impl QuotaUsage {
         if response.as_ref().is_some_and(|response| response.is_inter_broker) {
             return;
         }
-        let now = self.broker.context.clock.monotonic();
-        let (user, client_id) = (self.identity.principal.as_borrowed().name, self.identity.client_id.as_str());
-        let mut meters = self.broker.throttle.meters.lock();
-        let mut count = |quota, amount| meters.record(now, quota, user, client_id, amount);
+        let (now, quotas) = (self.accounting.clock.monotonic(), &self.accounting.quotas);
+        let count = |quota: QuotaType, amount: f64| quotas.record(now, quota, &self.identity, amount);
         let for_time = count(QuotaType::RequestPercentage, self.busy_time.as_secs_f64() * 100.0);
         let for_rest = match self.key {
             ApiKey::Fetch | ApiKey::ShareFetch => {
                 count(QuotaType::ConsumerByteRate, response.as_ref().map_or(0, |response| response.wire_len()) as f64)
             }
             key if CONTROLLER_MUTATION_APIS.iter().any(|(mutation, _)| *mutation == key) => {
-                meters.mutation_throttle_time(now, user, client_id)
+                let limit = quotas.client_quota(QuotaType::ControllerMutationRate, &self.identity);
+                limit.map_or(Duration::ZERO, |limit| quotas.meters.lock().mutation_throttle_time(now, limit))
             }
             _ => Duration::ZERO,
         };
-        drop(meters);
         let wait = for_time.max(for_rest);
         let throttle_time = wait.max(self.produce_throttle_time);
         if throttle_time.is_zero() {
             return;
         }
-        self.broker.context.metrics.throttled_requests.add(1);
+        self.accounting.metrics.throttled_requests.add(1);
         if !wait.is_zero() {
             self.connection_throttle.extend(wait);
         }
         if let Some(response) = response {
             response.raise_throttle_time(throttle_time);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::ClientQuotaManager;
+    use crate::request::caller::{AuthenticationMethod, Identity, Principal};
+    use quota::{Entity, EntityKind, QuotaType};
+    use types::MonotonicTime;
+
+    #[test]
+    fn client_without_a_quota_does_not_lock_the_meters() {
+        let file = "process.roles=broker,controller\nnode.id=1\nlisteners=PLAINTEXT://127.0.0.1:9092\nlog.dirs=/d\n";
+        let config = config::NodeConfig::from_properties(&config::Properties::parse(file)).expect("valid").config;
+        let quotas = ClientQuotaManager::new(&config);
+        let entity = Entity::from([(EntityKind::User, Some("ann".to_owned()))]);
+        quotas.table.write().set(&entity, "producer_byte_rate", 100.0);
+        let produce = |user: &str| {
+            let identity = Identity {
+                principal: Principal::user(user.to_owned()),
+                auth_method: AuthenticationMethod::UserCredentials,
+                client_id: String::new(),
+                host: String::new(),
+                address: [127, 0, 0, 1].into(),
+                listener: "PLAINTEXT".into(),
+                is_controller_listener: false,
+            };
+            quotas.record(MonotonicTime(0), QuotaType::ProducerByteRate, &identity, 6_000.0)
+        };
+        assert!(!produce("ann").is_zero());
+        let _held_by_another_client = quotas.meters.lock();
+        assert!(produce("bob").is_zero());
     }
 }
