@@ -3,3 +3,4 @@
 pub(crate) mod channel;
 pub(crate) mod client_security;
 pub(crate) mod peers;
+mod spawner;

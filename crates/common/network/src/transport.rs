@@ -81,7 +81,9 @@ impl Transport {
         let stream = self.socket();
         loop {
             ready!(stream.poll_write_ready(cx))?;
-            match stream.try_write_vectored(slices) {
+            // For a single buffer, send(2) is cheaper than writev(2).
+            let written = if let [one] = slices { stream.try_write(one) } else { stream.try_write_vectored(slices) };
+            match written {
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
                 written => return Poll::Ready(written),
             }

@@ -16,6 +16,7 @@ use crate::name_cache::NameCache;
 use crate::outbound::channel::task::{CompletionSender, ConnectionState, ConnectionTask, SendCommand};
 use crate::outbound::client_security::ClientSecurity;
 use crate::outbound::peers::{PeerAddress, PeerRequest, PeerTransport};
+use crate::outbound::spawner::Spawner;
 use crate::transport::Transport;
 pub use impersonation::ImpersonatedUser;
 pub use progress::ProgressCallback;
@@ -198,10 +199,19 @@ impl Channel {
     ///
     /// Fails if the name does not resolve, the connection is refused, or the broker does not respond to ApiVersions.
     pub fn connect(address: &str, options: ChannelOptions) -> ChannelFuture<'_, Channel> {
-        Box::pin(Channel::connect_and_authenticate(address, options))
+        Channel::connect_with(address, options, Spawner::Runtime)
     }
 
-    async fn connect_and_authenticate(address: &str, options: ChannelOptions) -> Result<Channel, ChannelError> {
+    /// Connects like [`Channel::connect`], and spawns the connection's task with `spawner`.
+    pub(super) fn connect_with(address: &str, options: ChannelOptions, spawner: Spawner) -> ChannelFuture<'_, Channel> {
+        Box::pin(Channel::connect_and_authenticate(address, options, spawner))
+    }
+
+    async fn connect_and_authenticate(
+        address: &str,
+        options: ChannelOptions,
+        spawner: Spawner,
+    ) -> Result<Channel, ChannelError> {
         let failed = |reason: String| ChannelError::Connect {
             address: address.to_owned(),
             reason,
@@ -225,7 +235,7 @@ impl Channel {
             is_connection_refused: error.kind() == std::io::ErrorKind::ConnectionRefused,
         })?;
         let remote = stream.peer_addr();
-        let channel = Channel::handshake(address, host, stream, options).await;
+        let channel = Channel::handshake(address, host, stream, options, spawner).await;
         if let (Err(_), Ok(remote)) = (&channel, remote) {
             // This address accepts connections but does not serve them, so try the host's other addresses next time.
             names.record_outcome(host, remote.ip(), false);
@@ -239,6 +249,7 @@ impl Channel {
         host: &str,
         stream: TcpStream,
         options: ChannelOptions,
+        spawner: Spawner,
     ) -> Result<Channel, ChannelError> {
         let failed = |reason: String| ChannelError::Connect {
             address: address.to_owned(),
@@ -254,7 +265,7 @@ impl Channel {
                 protected.map_err(|error| failed(format!("TLS failed: {error}")))?
             }
         };
-        let channel = Channel::from_transport(transport, options)
+        let channel = Channel::from_transport(transport, options, spawner)
             .map_err(|error| failed(error.to_string()))?
             .fetch_api_versions()
             .await?;
@@ -318,12 +329,12 @@ impl Channel {
         }
     }
 
-    fn from_transport(transport: Transport, options: ChannelOptions) -> std::io::Result<Channel> {
+    fn from_transport(transport: Transport, options: ChannelOptions, spawner: Spawner) -> std::io::Result<Channel> {
         let address = transport.socket().peer_addr()?;
         let (commands, receiver) = mpsc::channel(COMMAND_QUEUE_CAPACITY);
         let state = Arc::new(ConnectionState::default());
         let task = ConnectionTask::new(transport, receiver, Arc::clone(&state), &options);
-        tokio::spawn(task.run());
+        spawner.spawn(task.run());
         Ok(Channel::new(address, options, commands, state))
     }
 

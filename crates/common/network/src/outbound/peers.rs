@@ -7,6 +7,7 @@ use crate::dial::{DialOptions, dial, split_address};
 use crate::name_cache::NameCache;
 use crate::outbound::channel::{Channel, ChannelError, ChannelOptions, EncodedBody, ProgressCallback, ResponseBody};
 use crate::outbound::client_security::ClientSecurity;
+use crate::outbound::spawner::Spawner;
 use parking_lot::Mutex;
 use protocol::wire::{Decode, Encode, EncodeError, Reader, Request, Writer};
 use protocol::{ApiKey, frame};
@@ -14,6 +15,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
 use std::marker::PhantomData;
 use std::sync::{Arc, OnceLock};
+use std::thread::ThreadId;
 use tokio::io::AsyncReadExt;
 use tokio::net::TcpStream;
 use tokio::runtime::Handle;
@@ -23,6 +25,8 @@ use tokio::time::{Duration, Instant};
 
 /// Maximum number of queued requests per node. Further requests fail immediately.
 const MAX_QUEUED_REQUESTS: usize = 256;
+/// How long an address must be unused before its connection is dropped to make way for a new address.
+const UNUSED_ADDRESS_TIMEOUT: Duration = Duration::from_secs(600);
 /// The backoff after a failed connection attempt to a node that is being monitored for process exit.
 const EXIT_WATCH_BACKOFF: Duration = Duration::from_millis(200);
 /// The maximum number of connection attempts per backoff period when monitoring a node to detect that its process has
@@ -121,7 +125,7 @@ pub trait PeerTransport: fmt::Debug + Send + Sync {
     /// there.
     fn watch_for_exit(&self, address: &PeerAddress, on_exit: PeerExitCallback) -> ExitWatchGuard;
 
-    /// Makes the transport run its connections on the caller's event loop instead of a dedicated thread, which saves
+    /// Makes the transport run its connections in the caller's `LocalSet` instead of on a dedicated thread, which saves
     /// two thread switches per request. Has no effect if a request has already been sent, or if the transport does not
     /// use sockets.
     fn use_current_runtime(&self) {}
@@ -236,7 +240,13 @@ pub struct SocketPeerTransport {
     options: ChannelOptions,
     connect_timeout_max: Duration,
     request_timeout_max: Option<Duration>,
-    nodes: Mutex<BTreeMap<PeerAddress, mpsc::Sender<QueuedPeerRequest>>>,
+    nodes: Mutex<BTreeMap<PeerAddress, PeerQueue>>,
+}
+
+/// The queue of the task that sends to one address. Dropping it ends that task.
+struct PeerQueue {
+    sender: mpsc::Sender<QueuedPeerRequest>,
+    last_used_at: Instant,
 }
 
 impl fmt::Debug for SocketPeerTransport {
@@ -249,6 +259,8 @@ impl fmt::Debug for SocketPeerTransport {
 /// stops when this value is dropped.
 struct TransportRuntime {
     handle: Handle,
+    /// The event loop's thread, if that thread sends its requests from within a `LocalSet`.
+    local_thread: Option<ThreadId>,
     _stop_on_drop: Option<oneshot::Sender<()>>,
 }
 
@@ -260,7 +272,7 @@ impl TransportRuntime {
         let (until_dropped, dropped) = oneshot::channel::<()>();
         let body = move || drop(runtime.block_on(dropped));
         std::thread::Builder::new().name(format!("peers-{name}")).spawn(body)?;
-        Ok(TransportRuntime { handle, _stop_on_drop: Some(until_dropped) })
+        Ok(TransportRuntime { handle, local_thread: None, _stop_on_drop: Some(until_dropped) })
     }
 }
 
@@ -299,7 +311,7 @@ impl SocketPeerTransport {
     #[must_use]
     pub fn new(runtime: Handle, client_id: String) -> Arc<Self> {
         let peers = Self::new_lazy(client_id, PeerOptions::default());
-        peers.runtime.get_or_init(|| TransportRuntime { handle: runtime, _stop_on_drop: None });
+        peers.runtime.get_or_init(|| TransportRuntime { handle: runtime, local_thread: None, _stop_on_drop: None });
         peers
     }
 
@@ -314,13 +326,23 @@ impl SocketPeerTransport {
     }
 
     fn request_sender_for(&self, to: &PeerAddress) -> std::io::Result<mpsc::Sender<QueuedPeerRequest>> {
-        let mut nodes = self.nodes.lock();
-        if let Some(known) = nodes.get(to).filter(|known| !known.is_closed()) {
-            return Ok(known.clone());
+        let (mut nodes, now) = (self.nodes.lock(), Instant::now());
+        if let Some(known) = nodes.get_mut(to).filter(|known| !known.sender.is_closed()) {
+            known.last_used_at = now;
+            return Ok(known.sender.clone());
         }
-        let (sender, receiver) = mpsc::channel(MAX_QUEUED_REQUESTS);
-        self.runtime()?.spawn(run_connection(to.to_string(), self.options.clone(), self.connect_timeout_max, receiver));
-        nodes.insert(to.clone(), sender.clone());
+        let (runtime, (sender, receiver)) = (self.runtime()?, mpsc::channel(MAX_QUEUED_REQUESTS));
+        let is_local = self.runtime.get().and_then(|running| running.local_thread) == Some(std::thread::current().id());
+        let spawner = if is_local { Spawner::LocalSet } else { Spawner::Runtime };
+        let task = run_connection(to.to_string(), self.options.clone(), self.connect_timeout_max, receiver, spawner);
+        if is_local {
+            spawner.spawn(task);
+        } else {
+            runtime.spawn(task);
+        }
+        // Forget the addresses that nodes no longer have. Requests that are in flight keep their connection open.
+        nodes.retain(|_, known| now - known.last_used_at < UNUSED_ADDRESS_TIMEOUT);
+        nodes.insert(to.clone(), PeerQueue { sender: sender.clone(), last_used_at: now });
         Ok(sender)
     }
 }
@@ -353,7 +375,8 @@ impl PeerTransport for SocketPeerTransport {
     }
 
     fn use_current_runtime(&self) {
-        self.runtime.get_or_init(|| TransportRuntime { handle: Handle::current(), _stop_on_drop: None });
+        let local_thread = Some(std::thread::current().id());
+        self.runtime.get_or_init(|| TransportRuntime { handle: Handle::current(), local_thread, _stop_on_drop: None });
     }
 
     fn new_connection_pool(&self, _index: usize) -> Option<Arc<dyn PeerTransport>> {
@@ -424,6 +447,7 @@ async fn run_connection(
     options: ChannelOptions,
     connect_timeout_max: Duration,
     commands: mpsc::Receiver<QueuedPeerRequest>,
+    spawner: Spawner,
 ) {
     let mut channel: Option<Channel> = None;
     let mut waiting = RequestQueue { commands, queued: VecDeque::new() };
@@ -436,7 +460,8 @@ async fn run_connection(
             // A longer attempt must not delay failover, so requests wait for it only as long as for the first attempt.
             let wait_max = if connect_timeout > initial_timeout { initial_timeout } else { Duration::MAX };
             let started_at = Instant::now();
-            let connecting = Channel::connect(&address, ChannelOptions { connect_timeout, ..options.clone() });
+            let connecting =
+                Channel::connect_with(&address, ChannelOptions { connect_timeout, ..options.clone() }, spawner);
             let open = waiting.expire_while_connecting(wait_max, connecting).await;
             connect_timeout = match open.is_err() && started_at.elapsed() >= connect_timeout {
                 true => (2 * connect_timeout).min(connect_timeout_max).max(initial_timeout),
@@ -462,7 +487,7 @@ async fn run_connection(
             Err(error) => on_response(Err(peer_error(&address, initial_timeout, error).await)),
             Ok(exchange) => {
                 let address = address.clone();
-                tokio::spawn(async move {
+                spawner.spawn(async move {
                     on_response(match exchange.response().await {
                         Ok(body) => Ok(body),
                         Err(error) => Err(peer_error(&address, initial_timeout, error).await),

@@ -1,4 +1,4 @@
-use super::{PeerAddress, PeerError, PeerTransport, SocketPeerTransport};
+use super::{PeerAddress, PeerError, PeerTransport, SocketPeerTransport, UNUSED_ADDRESS_TIMEOUT};
 use protocol::ApiKey;
 use protocol::messages::api_versions_request::ApiVersionsRequest;
 use protocol::messages::api_versions_response::{ApiVersion, ApiVersionsResponse};
@@ -117,4 +117,33 @@ async fn request_times_out_during_handshake_without_failing_others() {
     let (mut stream, _) = listener.accept().await.expect("a connection should arrive");
     respond_to_api_versions(&mut stream, 2).await;
     assert_eq!(patient.response(|_| ()).await, Ok(()));
+}
+
+#[tokio::test]
+async fn transport_in_a_local_set_spawns_no_task_outside_it() {
+    let (listener, address) = listen().await;
+    let peers = SocketPeerTransport::new_lazy("1".to_owned(), super::PeerOptions::default());
+    let client = async {
+        peers.use_current_runtime();
+        assert_eq!(send_api_versions(&peers, &address).await, Ok(1));
+    };
+    let server = async {
+        let (mut stream, _) = listener.accept().await.expect("a connection should arrive");
+        respond_to_api_versions(&mut stream, 2).await;
+        stream
+    };
+    let tasks = tokio::task::LocalSet::new();
+    let ((), _open) = tasks.run_until(async { tokio::join!(client, server) }).await;
+    assert_eq!(tokio::runtime::Handle::current().metrics().num_alive_tasks(), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn unused_address_is_forgotten_when_another_is_added() {
+    let peers = SocketPeerTransport::new(tokio::runtime::Handle::current(), "1".to_owned());
+    for port in [1, 2, 3] {
+        let address = PeerAddress { host: "127.0.0.1".to_owned(), port };
+        drop(peers.request_sender_for(&address).expect("the runtime should exist"));
+        tokio::time::advance(UNUSED_ADDRESS_TIMEOUT / 2).await;
+    }
+    assert_eq!(peers.nodes.lock().keys().map(|address| address.port).collect::<Vec<_>>(), [2, 3]);
 }
