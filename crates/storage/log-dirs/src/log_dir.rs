@@ -41,7 +41,7 @@ pub struct LogDirHandle {
     /// For each checkpoint file, the partitions that have been removed from this directory but may still have an entry
     /// in that file. The mutex is also held while a checkpoint is built and written.
     removed_partitions: Mutex<BTreeMap<&'static str, BTreeSet<TopicPartition>>>,
-    /// Partitions that have, or once had, an entry in the log cleaner's checkpoint file.
+    /// Partitions that have, or are about to get, an entry in the log cleaner's checkpoint file.
     compacted_partitions: Mutex<BTreeSet<TopicPartition>>,
 }
 
@@ -145,6 +145,9 @@ impl LogDirHandle {
         let checkpoint = build();
         self.dir.store_checkpoint(name, &checkpoint)?;
         removed.remove(name);
+        if name == checkpoint_name::CLEANER_CHECKPOINT_FILE {
+            *self.compacted_partitions.lock() = checkpoint.0.keys().cloned().collect();
+        }
         Ok(checkpoint)
     }
 
@@ -218,5 +221,29 @@ impl LogDirHandle {
     /// Returns the disk's total and usable space, or `None` if it cannot be determined.
     pub fn disk_space(&self) -> Option<DiskSpace> {
         self.dir.disk().disk_space(self.dir.path()).ok()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::LogDirHandle;
+    use partition_log::{Disk, FaultyMemDisk, LogDir, OffsetCheckpoint, WriteAheadLog, checkpoint_name};
+    use std::path::Path;
+    use std::sync::Arc;
+    use test_util::ManualClock;
+    use types::{Offset, SeededRng, TopicPartition};
+
+    #[test]
+    fn partition_is_forgotten_once_the_cleaner_checkpoint_omits_it() {
+        let (disk, path): (Arc<dyn Disk>, _) = (Arc::new(FaultyMemDisk::new(1)), Path::new("/d"));
+        disk.create_dir(path).unwrap();
+        let wal = WriteAheadLog::new(Arc::clone(&disk), path, &mut SeededRng::new(1));
+        let dir = LogDir::offline_placeholder(disk, path, "cluster", 1);
+        let handle = LogDirHandle::new(dir, Arc::new(ManualClock::default()), wal, 0);
+        let all = [TopicPartition::new("deleted", 0), TopicPartition::new("kept", 0)];
+        handle.mark_partitions_compacted(all.iter());
+        let checkpoint = || OffsetCheckpoint([(all[1].clone(), Offset(5))].into());
+        handle.store_checkpoint(checkpoint_name::CLEANER_CHECKPOINT_FILE, checkpoint).unwrap();
+        assert!(handle.compacted_partitions.lock().iter().eq(&all[1..]));
     }
 }
