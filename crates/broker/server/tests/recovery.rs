@@ -1,6 +1,9 @@
 //! Crash recovery, isolated log directory failures, and requests that wait. The tests drive a node without threads on
 //! an in-memory disk, one request at a time.
 
+#[cfg(debug_assertions)]
+#[path = "recovery/cleaner.rs"]
+mod cleaner;
 #[path = "recovery/coordinators.rs"]
 mod coordinators;
 #[path = "recovery/deferred_dirs.rs"]

@@ -32,8 +32,8 @@ impl QuotaMeters {
         Self { window, mutation_window, budgets: HashMap::new(), mutation_buckets: HashMap::new() }
     }
 
-    /// Records usage against `limit`, the client's quota of type `quota`, and returns the throttle time. A change of the
-    /// quota does not reset the recorded usage.
+    /// Records usage against `limit`, the client's quota of type `quota`, and returns the throttle time. A change of
+    /// the quota does not reset the recorded usage.
     pub fn record(&mut self, now: MonotonicTime, quota: QuotaType, limit: EffectiveQuota, amount: f64) -> Duration {
         let key = (quota, limit.scope);
         if self.budgets.len() >= MAX_METERS && !self.budgets.contains_key(&key) {

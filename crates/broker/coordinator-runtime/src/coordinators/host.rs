@@ -40,7 +40,7 @@ const MIN_ISR_CHECK_MS: i64 = 250;
 pub(super) const SHARD_STATE_NAMES: [&str; 3] = ["loading", "active", "closed"];
 
 enum ShardState<M: CoordinatorStateMachine> {
-    /// The shard is not loaded. Holds the time from which it may be passed to a loader thread, or `None` if it has been.
+    /// The shard is not loaded. Holds the time at which it is due, or `None` once it is queued for a loader thread.
     Loading(Option<MonotonicTime>),
     Open(Box<Shard<M>>),
     /// Leadership was lost or the log directory failed. This state is final.
@@ -473,8 +473,8 @@ impl<M: CoordinatorStateMachine> ShardRuntime<M> {
 }
 
 impl<M: CoordinatorStateMachine> HighWatermarkListener for ShardRuntime<M> {
-    /// Never waits for the shard's lock. The caller is a committer or an event loop, and the lock may be held for as long
-    /// as an assignor runs.
+    /// Never waits for the shard's lock. The caller is a committer or an event loop, and the lock may be held for as
+    /// long as an assignor runs.
     fn high_watermark(&self, offset: Offset) {
         self.pending_high_watermark.fetch_max(offset.0, Ordering::SeqCst);
         self.apply_pending_high_watermark();

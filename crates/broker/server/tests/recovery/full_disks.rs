@@ -45,7 +45,7 @@ fn count_files(disk: &FaultyMemDisk, dir: &str, suffix: &str) -> usize {
 }
 
 /// Creates a compacted topic with about 2.4 MB of records, whose keys repeat after `key_count` records.
-fn create_compacted_topic(fixture: &mut SteppedNodeFixture, name: &'static str, key_count: u8) {
+pub(super) fn create_compacted_topic(fixture: &mut SteppedNodeFixture, name: &'static str, key_count: u8) {
     let mut request = create_topic_request(name, 1);
     request.topics[0].configs = [("segment.bytes", "1048576"), ("cleanup.policy", "compact")]
         .map(|(name, value)| CreatableTopicConfig {
