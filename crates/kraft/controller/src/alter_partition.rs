@@ -5,7 +5,7 @@
 //! The controller also changes the ISR itself when a broker goes offline or a reassignment completes.
 
 use crate::partition_change::PartitionChangeSpec;
-use crate::{Controller, ControllerResult, VersionedRecord};
+use crate::{Controller, ControllerResult, ResponseProgress, VersionedRecord};
 use metadata::{PartitionRegistration, TopicImage};
 use protocol::messages::alter_partition_request::{AlterPartitionRequest, PartitionData};
 use protocol::messages::alter_partition_response::{self as answer, AlterPartitionResponse};
@@ -16,45 +16,37 @@ impl Controller {
     /// Handles AlterPartition. Each partition succeeds or fails independently. The response holds each partition's
     /// resulting state, in which the ISR may be smaller than requested.
     ///
+    /// One call handles one batch of partitions, starting with the first that `response` does not have yet.
+    ///
     /// # Errors
     ///
     /// Returns STALE_BROKER_EPOCH if the broker is not registered or its epoch is stale.
     pub fn alter_partition(
         &self,
         request: &AlterPartitionRequest,
-    ) -> Result<ControllerResult<AlterPartitionResponse>, ApiError> {
+        mut response: AlterPartitionResponse,
+    ) -> Result<ControllerResult<ResponseProgress<AlterPartitionResponse>>, ApiError> {
         let leader = NodeId(request.broker_id);
         // As in Kafka, an unregistered broker also gets STALE_BROKER_EPOCH.
         self.check_broker(leader, BrokerEpoch(request.broker_epoch))
             .map_err(|error| ApiError::new(ErrorCode::StaleBrokerEpoch, error.message))?;
-        let mut records = Vec::new();
-        let topics = request.topics.iter().map(|requested| {
-            let topic = self.image.topics().by_id(requested.topic_id);
-            let partitions = requested.partitions.iter().map(|partition| {
-                match self.alter_one_partition(leader, topic, partition, &mut records) {
-                    Ok(now) => answer::PartitionData {
-                        partition_index: partition.partition_index,
-                        leader_id: now.leader.0,
-                        leader_epoch: now.leader_epoch.0,
-                        isr: now.isr.iter().map(|node| node.0).collect(),
-                        leader_recovery_state: now.leader_recovery_state,
-                        partition_epoch: now.partition_epoch,
-                        ..answer::PartitionData::default()
-                    },
-                    Err(code) => answer::PartitionData {
-                        partition_index: partition.partition_index,
-                        error_code: code.code(),
-                        ..answer::PartitionData::default()
-                    },
-                }
-            });
-            answer::TopicData { topic_id: requested.topic_id, partitions: partitions.collect(), ..Default::default() }
-        });
-        let topics = topics.collect();
-        Ok(ControllerResult {
-            records,
-            response: AlterPartitionResponse { topics, ..AlterPartitionResponse::default() },
-        })
+        let (mut records, mut left) = (Vec::new(), self.settings.partition_changes_per_batch);
+        for (at, requested) in request.topics.iter().enumerate().skip(response.topics.len().saturating_sub(1)) {
+            if at == response.topics.len() {
+                response.topics.push(answer::TopicData { topic_id: requested.topic_id, ..Default::default() });
+            }
+            let (topic, results) = (self.image.topics().by_id(requested.topic_id), &mut response.topics[at].partitions);
+            let remaining = &requested.partitions[results.len()..];
+            for partition in remaining.iter().take(left) {
+                let outcome = self.alter_one_partition(leader, topic, partition, &mut records);
+                results.push(partition_result(partition.partition_index, outcome));
+            }
+            if remaining.len() > left {
+                return Ok(ControllerResult { records, response: ResponseProgress { response, is_complete: false } });
+            }
+            left -= remaining.len();
+        }
+        Ok(ControllerResult { records, response: ResponseProgress { response, is_complete: true } })
     }
 
     fn alter_one_partition(
@@ -95,6 +87,21 @@ impl Controller {
         let record = PartitionChangeRecord { partition_id: requested.partition_index, topic_id: topic.id(), ..record };
         records.push((record.into(), self.metadata_version().partition_version()));
         Ok(next)
+    }
+}
+
+fn partition_result(partition_index: i32, outcome: Result<PartitionRegistration, ErrorCode>) -> answer::PartitionData {
+    match outcome {
+        Ok(now) => answer::PartitionData {
+            partition_index,
+            leader_id: now.leader.0,
+            leader_epoch: now.leader_epoch.0,
+            isr: now.isr.into_iter().map(|node| node.0).collect(),
+            leader_recovery_state: now.leader_recovery_state,
+            partition_epoch: now.partition_epoch,
+            ..answer::PartitionData::default()
+        },
+        Err(code) => answer::PartitionData { partition_index, error_code: code.code(), ..Default::default() },
     }
 }
 

@@ -1,4 +1,4 @@
-//! Broker registration, sessions and fencing, and the resulting partition changes.
+//! Broker registration, sessions and fencing. The partition sweep (`sweep.rs`) makes the resulting partition changes.
 //!
 //! Broker state transitions:
 //!
@@ -14,21 +14,20 @@
 //!
 //! - A broker's epoch is the offset of its registration record. A heartbeat with any other epoch is rejected.
 //! - A new incarnation cannot register while the previous one is unfenced and has a live session.
-//! - The records that fence a broker also elect new leaders for its partitions.
+//! - A registration record follows all changes that remove the previous incarnation's replicas from the ISRs and, after
+//!   an unclean shutdown, from the eligible leader replicas.
 
 use crate::partition_change::PartitionChangeSpec;
 use crate::unclean_recovery::RecoveryState;
 use crate::{Controller, ControllerResult, VersionedRecord};
 use metadata::{
-    BrokerRegistration, MetadataImage, MetadataVersion, PartitionCondition, PartitionRegistration, TopicImage,
-    is_online_dir,
+    BrokerRegistration, MetadataImage, MetadataVersion, PartitionCondition, PartitionRegistration, is_online_dir,
 };
 use protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
 use protocol::messages::broker_heartbeat_response::BrokerHeartbeatResponse;
 use protocol::messages::broker_registration_change_record::BrokerRegistrationChangeRecord;
 use protocol::messages::broker_registration_request::BrokerRegistrationRequest;
 use protocol::messages::broker_registration_response::BrokerRegistrationResponse;
-use protocol::messages::partition_change_record::PartitionChangeRecord;
 use protocol::messages::register_broker_record::{BrokerEndpoint, BrokerFeature, RegisterBrokerRecord};
 use protocol::messages::unregister_broker_record::UnregisterBrokerRecord;
 use protocol::messages::unregister_broker_request::UnregisterBrokerRequest;
@@ -66,6 +65,9 @@ pub fn no_op_heartbeat_response(
 impl Controller {
     /// Registers a broker. The broker epoch is the offset of the registration record, so the caller passes the log end
     /// offset.
+    ///
+    /// If the previous incarnation's partitions need more than one batch of changes, the result has only the next
+    /// batch, and the broker epoch in the response is -1. Apply the records and call this method again.
     ///
     /// # Errors
     ///
@@ -105,38 +107,12 @@ impl Controller {
         }
         self.check_features(request)?;
         let mut records = self.fence_old_incarnation(request);
+        if records.len() >= self.settings.partition_changes_per_batch {
+            return Ok(ControllerResult { records, response: BrokerRegistrationResponse::default() });
+        }
         let version = self.metadata_version();
-        let record = RegisterBrokerRecord {
-            broker_id: request.broker_id,
-            incarnation_id: request.incarnation_id,
-            broker_epoch: log_end.0 + records.len() as i64,
-            end_points: request
-                .listeners
-                .iter()
-                .map(|listener| BrokerEndpoint {
-                    name: Cow::Owned(listener.name.to_string()),
-                    host: Cow::Owned(listener.host.to_string()),
-                    port: listener.port,
-                    security_protocol: listener.security_protocol,
-                    ..BrokerEndpoint::default()
-                })
-                .collect(),
-            features: request
-                .features
-                .iter()
-                .map(|feature| BrokerFeature {
-                    name: Cow::Owned(feature.name.to_string()),
-                    min_supported_version: feature.min_supported_version,
-                    max_supported_version: feature.max_supported_version,
-                    ..BrokerFeature::default()
-                })
-                .collect(),
-            rack: request.rack.as_ref().map(|rack| Cow::Owned(rack.to_string())),
-            fenced: true,
-            log_dirs: if version.has_directories() { request.log_dirs.clone() } else { Vec::new() },
-            ..RegisterBrokerRecord::default()
-        };
-        let broker_epoch = record.broker_epoch;
+        let broker_epoch = log_end.0 + records.len() as i64;
+        let record = registration_record(request, broker_epoch, version);
         records.push((record.into(), version.register_broker_version()));
         Ok(ControllerResult { records, response: BrokerRegistrationResponse { broker_epoch, ..Default::default() } })
     }
@@ -146,7 +122,8 @@ impl Controller {
         self.image.brokers().all(|broker| broker.node() == node)
     }
 
-    /// Returns the records that remove leadership from a broker's previous incarnation.
+    /// Returns the records that remove leadership from a broker's previous incarnation, with at most one batch of
+    /// partition changes.
     ///
     /// After an unclean shutdown, the broker may have lost the tail of its logs, so it is also removed from the
     /// eligible leader replicas (KIP-966). If the broker is the only one in the cluster, no records are returned,
@@ -158,16 +135,30 @@ impl Controller {
         }
         // If this broker ID has no previous registration, assume an unclean shutdown. The ID may still be listed as an
         // eligible leader replica, but the new broker's disk might not hold that replica's data.
-        let Some(known) = self.image.broker(node) else { return self.handle_offline_brokers(&[node], &[node]) };
-        let lossy = if known.epoch().0 == request.previous_broker_epoch { vec![] } else { vec![node] };
-        if known.is_fenced() && lossy.is_empty() {
-            return Vec::new();
+        let known = self.image.broker(node);
+        let is_unclean = known.is_none_or(|known| known.epoch().0 != request.previous_broker_epoch);
+        let mut records = self.fence_broker(node);
+        let (topics, nodes) = (self.image.topics(), [node]);
+        // Usually the broker was fenced long ago and has left all ISRs, so that no partition needs to be visited.
+        let may_be_eligible = is_unclean && topics.partitions_in(PartitionCondition::Unstable).next().is_some();
+        if !may_be_eligible && !self.has_in_sync_replicas(node) {
+            return records;
         }
-        let mut records = Vec::new();
-        if !known.is_fenced() {
-            records.push(self.fencing_record(node, known.epoch(), 1));
-        }
-        records.extend(self.handle_offline_brokers(&[node], &lossy));
+        let changes = topics
+            .partitions_on(&nodes)
+            .filter(|(_, _, partition)| partition.isr.contains(&node) || (is_unclean && partition.elr.contains(&node)))
+            .filter_map(|(topic, index, partition)| {
+                let spec = PartitionChangeSpec {
+                    offline: vec![node],
+                    unclean_shutdown_replicas: if is_unclean { vec![node] } else { Vec::new() },
+                    elect: self.election_type_for(topic),
+                    ..PartitionChangeSpec::default()
+                };
+                let can_lead = |other: NodeId| other != node && self.can_lead(partition, other);
+                let (_, record) = self.build_partition_change(topic, partition, spec, can_lead)?;
+                Some(self.partition_record((topic.id(), index), record))
+            });
+        records.extend(changes.take(self.settings.partition_changes_per_batch));
         records
     }
 
@@ -226,7 +217,6 @@ impl Controller {
         &mut self,
         now: MonotonicTime,
         request: &BrokerHeartbeatRequest,
-        log_end: Offset,
     ) -> Result<ControllerResult<BrokerHeartbeatResponse>, ApiError> {
         let (node, epoch) = (NodeId(request.broker_id), BrokerEpoch(request.broker_epoch));
         self.check_broker(node, epoch)?;
@@ -240,10 +230,14 @@ impl Controller {
         let wants_inactive = request.want_fence || request.want_shut_down;
         let is_fenced = !hands_over && (wants_inactive || (was_fenced && !is_caught_up));
         let records = match (hands_over, is_fenced) {
-            (true, _) => self.start_controlled_shutdown(node, epoch, log_end),
+            (true, _) => self.start_controlled_shutdown(node, epoch),
             (_, true) => self.fence_broker(node),
             (_, false) => self.unfence_and_update_dirs(node, epoch, was_fenced, request),
         };
+        // A replica may have been assigned to a log directory that was already offline.
+        if !is_fenced {
+            self.start_sweep_if_needed();
+        }
         let response = BrokerHeartbeatResponse {
             is_caught_up,
             is_fenced,
@@ -285,19 +279,16 @@ impl Controller {
             return true;
         }
         let is_leaving = self.image.broker(node).is_some_and(BrokerRegistration::is_shutting_down);
-        // If the active controller changed during the controlled shutdown, the new controller does not know at which
-        // metadata offset the broker's partitions got new leaders. Use offset 0 in that case, so that the broker can
-        // still shut down.
+        // There is no offset if the broker had no partitions, or if a previous controller has moved all of them.
         let shutdown_offset = self.shutdown_offsets.get(&node).copied().unwrap_or(Offset::ZERO);
         let has_read = |other: &BrokerRegistration| {
             self.metadata_offsets.get(&other.node()).is_some_and(|offset| *offset >= shutdown_offset.0)
         };
-        is_leaving && others.all(has_read)
+        is_leaving && !self.has_in_sync_replicas(node) && others.all(has_read)
     }
 
-    /// Returns the records that start a broker's controlled shutdown and move leadership of its partitions to other
-    /// brokers. Returns no records if the shutdown has already started.
-    fn start_controlled_shutdown(&mut self, node: NodeId, epoch: BrokerEpoch, log_end: Offset) -> Vec<VersionedRecord> {
+    /// Returns the record that starts a broker's controlled shutdown, unless it has already started.
+    fn start_controlled_shutdown(&self, node: NodeId, epoch: BrokerEpoch) -> Vec<VersionedRecord> {
         if self.image.broker(node).is_none_or(BrokerRegistration::is_shutting_down) {
             return Vec::new();
         }
@@ -307,16 +298,12 @@ impl Controller {
             in_controlled_shutdown: 1,
             ..BrokerRegistrationChangeRecord::default()
         };
-        let mut records = vec![(record.into(), self.metadata_version().registration_change_version())];
-        records.extend(self.handle_offline_brokers(&[node], &[]));
-        self.shutdown_offsets.insert(node, log_end.plus(records.len() as i64 - 1));
-        records
+        vec![(record.into(), self.metadata_version().registration_change_version())]
     }
 
-    /// Returns the records that unfence a broker and update its offline and cordoned log directories. The records also
-    /// make the broker the leader of any leaderless partitions that it is able to lead.
+    /// Returns the records that unfence a broker and update its offline and cordoned log directories.
     fn unfence_and_update_dirs(
-        &self,
+        &mut self,
         node: NodeId,
         epoch: BrokerEpoch,
         was_fenced: bool,
@@ -329,11 +316,13 @@ impl Controller {
             records.push(self.fencing_record(node, epoch, -1));
         }
         let (lost, online): (Vec<Uuid>, Vec<Uuid>) = broker.record.log_dirs.iter().partition(|id| offline.contains(id));
-        if !lost.is_empty() && self.metadata_version().has_directories() {
+        if !lost.is_empty() && online.is_empty() {
+            self.brokers_without_dirs.insert(node);
+        } else if !lost.is_empty() && self.metadata_version().has_directories() {
             let record = BrokerRegistrationChangeRecord {
                 broker_id: node.0,
                 broker_epoch: epoch.0,
-                log_dirs: online.clone(),
+                log_dirs: online,
                 ..BrokerRegistrationChangeRecord::default()
             };
             records.push((record.into(), self.metadata_version().registration_change_version()));
@@ -351,29 +340,19 @@ impl Controller {
             };
             records.push((record.into(), self.metadata_version().registration_change_version()));
         }
-        // Reevaluate the broker's partitions even if no directory has newly failed, because a replica may have been
-        // assigned to a directory that was already offline.
-        if was_fenced || !offline.is_empty() {
-            records.extend(self.reevaluate_partitions(node, |directory| {
-                !offline.contains(&directory) && is_online_dir(directory, &online)
-            }));
-        }
         records
     }
 
-    /// Returns the records that fence a broker that has stopped, exited or timed out, and elect new leaders for its
-    /// partitions.
+    /// Returns the record that fences a broker, unless it is fenced already.
     #[must_use]
     pub fn fence_broker(&self, node: NodeId) -> Vec<VersionedRecord> {
-        let Some(broker) = self.image.broker(node).filter(|broker| !broker.is_fenced()) else { return Vec::new() };
-        let mut records = vec![self.fencing_record(node, broker.epoch(), 1)];
-        records.extend(self.handle_offline_brokers(&[node], &[]));
-        records
+        let serving = self.image.broker(node).filter(|broker| !broker.is_fenced());
+        serving.map(|broker| self.fencing_record(node, broker.epoch(), 1)).into_iter().collect()
     }
 
     /// Starts the broker sessions when this controller becomes active. No heartbeats have arrived yet, so each broker
     /// gets a full session timeout. The broker in this process, `local_node`, gets no session, because its previous
-    /// incarnation must have ended.
+    /// incarnation must have ended. Also starts a partition sweep, in case the previous controller left one unfinished.
     ///
     /// `predecessor` holds the node ID of the previous active controller and the time when the quorum last heard from
     /// it. If that node also runs a broker, the broker's session is counted from that time. Without this, fencing the
@@ -392,6 +371,8 @@ impl Controller {
         self.heartbeat_times.clear();
         self.metadata_offsets.clear();
         self.shutdown_offsets.clear();
+        self.brokers_without_dirs.clear();
+        self.start_sweep();
         self.recovery = RecoveryState::new(now);
     }
 
@@ -409,15 +390,7 @@ impl Controller {
         let serving = self.image.brokers().filter(|broker| {
             !broker.is_fenced() && (is_expired(broker.node()) || exited.get(&broker.node()) == Some(&broker.epoch()))
         });
-        let offline: Vec<&BrokerRegistration> = serving.collect();
-        if offline.is_empty() {
-            return Vec::new();
-        }
-        let nodes: Vec<NodeId> = offline.iter().map(|broker| broker.node()).collect();
-        let fencing = offline.into_iter().map(|broker| self.fencing_record(broker.node(), broker.epoch(), 1));
-        // Remove all fenced brokers from the ISRs together. If they were handled one at a time, the partition change
-        // for each broker would still list the other fenced brokers as in sync.
-        fencing.chain(self.handle_offline_brokers(&nodes, &[])).collect()
+        serving.map(|broker| self.fencing_record(broker.node(), broker.epoch(), 1)).collect()
     }
 
     /// Returns when this controller received the last heartbeat of a broker, or `None` if it has received none since it
@@ -441,14 +414,12 @@ impl Controller {
             let reason = format!("Broker ID {node} is not currently registered");
             return Err(ApiError::new(ErrorCode::BrokerIdNotRegistered, reason));
         };
-        let mut records = self.handle_offline_brokers(&[node], &[]);
         let record = UnregisterBrokerRecord {
             broker_id: node.0,
             broker_epoch: broker.epoch().0,
             ..UnregisterBrokerRecord::default()
         };
-        records.push((record.into(), 0));
-        Ok(ControllerResult { records, response: UnregisterBrokerResponse::default() })
+        Ok(ControllerResult { records: vec![(record.into(), 0)], response: UnregisterBrokerResponse::default() })
     }
 
     fn fencing_record(&self, node: NodeId, epoch: BrokerEpoch, fenced: i8) -> VersionedRecord {
@@ -461,75 +432,54 @@ impl Controller {
         (record.into(), self.metadata_version().registration_change_version())
     }
 
-    /// Returns the partition changes for a broker that has just been unfenced or whose log directories have changed.
-    /// `is_online` returns whether one of the broker's log directories is now online.
-    fn reevaluate_partitions(&self, node: NodeId, is_online: impl Fn(Uuid) -> bool) -> Vec<VersionedRecord> {
-        let is_available = |other: NodeId, directory: Uuid| {
-            if other == node { is_online(directory) } else { self.can_lead_from(other, directory) }
-        };
-        let change = |topic: &TopicImage, partition: &PartitionRegistration| {
-            let can_lead = |other: NodeId| is_available(other, partition.directory_of(other));
-            let offline = if can_lead(node) { Vec::new() } else { vec![node] };
-            let spec =
-                PartitionChangeSpec { offline, elect: self.election_type_for(topic), ..PartitionChangeSpec::default() };
-            self.build_partition_change(topic, partition, spec, can_lead)
-        };
-        let topics = self.image.topics();
-        // A stable partition changes only if a member of its ISR is unavailable. Usually none is: a fenced broker has
-        // already left the ISRs, and so has a failed log directory after the first heartbeat that reported it.
-        if topics.in_sync_directories().all(|(other, directory)| is_available(other, directory)) {
-            let unstable = topics.partitions_in(PartitionCondition::Unstable);
-            self.change_partitions(unstable.filter(|(_, _, partition)| partition.replicas.contains(&node)), change)
-        } else {
-            self.change_partitions(topics.partitions_on(std::slice::from_ref(&node)), change)
-        }
-    }
-
-    /// Returns the partition changes for brokers that go offline: new leaders and smaller ISRs. Brokers in
-    /// `unclean_shutdown_replicas` may have lost committed records.
-    fn handle_offline_brokers(&self, offline: &[NodeId], unclean_shutdown_replicas: &[NodeId]) -> Vec<VersionedRecord> {
-        self.change_partitions(self.image.topics().partitions_on(offline), |topic, partition| {
-            let (offline_nodes, unclean_shutdown_replicas, elect) =
-                (offline.to_vec(), unclean_shutdown_replicas.to_vec(), self.election_type_for(topic));
-            let spec = PartitionChangeSpec {
-                offline: offline_nodes,
-                unclean_shutdown_replicas,
-                elect,
-                ..PartitionChangeSpec::default()
-            };
-            self.build_partition_change(topic, partition, spec, |node| {
-                !offline.contains(&node) && self.can_lead(partition, node)
-            })
-        })
-    }
-
-    /// Applies `change` to each of `partitions` and returns the resulting records.
-    fn change_partitions<'a>(
-        &self,
-        partitions: impl Iterator<Item = (&'a TopicImage, i32, &'a PartitionRegistration)>,
-        change: impl Fn(&TopicImage, &PartitionRegistration) -> Option<(PartitionRegistration, PartitionChangeRecord)>,
-    ) -> Vec<VersionedRecord> {
-        let version = self.metadata_version().partition_version();
-        let mut records = Vec::new();
-        for (topic, partition_id, partition) in partitions {
-            if let Some((_, record)) = change(topic, partition) {
-                let record = PartitionChangeRecord { partition_id, topic_id: topic.id(), ..record };
-                records.push((record.into(), version));
-            }
-        }
-        records
-    }
-
     /// Returns whether a replica could lead its partition if it is in sync: its broker is active and its log directory
     /// is online.
     pub(crate) fn can_lead(&self, partition: &PartitionRegistration, node: NodeId) -> bool {
         self.can_lead_from(node, partition.directory_of(node))
     }
 
-    fn can_lead_from(&self, node: NodeId, directory: Uuid) -> bool {
+    pub(crate) fn can_lead_from(&self, node: NodeId, directory: Uuid) -> bool {
         self.image.broker(node).is_some_and(|broker| {
-            let is_serving = !broker.is_fenced() && !broker.is_shutting_down();
+            let is_serving =
+                !broker.is_fenced() && !broker.is_shutting_down() && !self.brokers_without_dirs.contains(&node);
             is_serving && is_online_dir(directory, &broker.record.log_dirs)
         })
+    }
+}
+
+fn registration_record(
+    request: &BrokerRegistrationRequest<'_>,
+    broker_epoch: i64,
+    version: MetadataVersion,
+) -> RegisterBrokerRecord<'static> {
+    RegisterBrokerRecord {
+        broker_id: request.broker_id,
+        incarnation_id: request.incarnation_id,
+        broker_epoch,
+        end_points: request
+            .listeners
+            .iter()
+            .map(|listener| BrokerEndpoint {
+                name: Cow::Owned(listener.name.to_string()),
+                host: Cow::Owned(listener.host.to_string()),
+                port: listener.port,
+                security_protocol: listener.security_protocol,
+                ..BrokerEndpoint::default()
+            })
+            .collect(),
+        features: request
+            .features
+            .iter()
+            .map(|feature| BrokerFeature {
+                name: Cow::Owned(feature.name.to_string()),
+                min_supported_version: feature.min_supported_version,
+                max_supported_version: feature.max_supported_version,
+                ..BrokerFeature::default()
+            })
+            .collect(),
+        rack: request.rack.as_ref().map(|rack| Cow::Owned(rack.to_string())),
+        fenced: true,
+        log_dirs: if version.has_directories() { request.log_dirs.clone() } else { Vec::new() },
+        ..RegisterBrokerRecord::default()
     }
 }

@@ -1,12 +1,14 @@
 //! Leader elections: ElectLeaders (KIP-460, KIP-183) and automatic leader rebalancing.
 
 use crate::partition_change::{LastResort, LeaderElectionType, PartitionChangeSpec, compute_partition_change};
-use crate::{Controller, ControllerResult, VersionedRecord};
+use crate::sweep::first_partition;
+use crate::{Controller, ControllerResult, ResponseProgress, VersionedRecord};
 use metadata::{ELIGIBLE_REPLICAS, PartitionCondition, PartitionRegistration, TopicImage};
-use protocol::messages::elect_leaders_request::ElectLeadersRequest;
+use protocol::messages::elect_leaders_request::{ElectLeadersRequest, TopicPartitions};
 use protocol::messages::elect_leaders_response::{ElectLeadersResponse, PartitionResult, ReplicaElectionResult};
 use protocol::messages::partition_change_record::PartitionChangeRecord;
 use std::borrow::Cow;
+use std::sync::Arc;
 use types::{ApiError, ErrorCode, NodeId};
 
 /// The config resource types, as stored in the cluster metadata.
@@ -19,53 +21,77 @@ pub const MAX_ELECTIONS_PER_PASS: usize = 1_000;
 
 impl Controller {
     /// Handles ElectLeaders: elects preferred leaders, or runs unclean elections where no in-sync replica can lead.
+    ///
+    /// One call handles one batch of partitions, starting with the first that `response` does not have yet.
     #[must_use]
-    pub fn elect_leaders(&self, request: &ElectLeadersRequest<'_>) -> ControllerResult<ElectLeadersResponse<'static>> {
+    pub fn elect_leaders(
+        &self,
+        request: &ElectLeadersRequest<'_>,
+        mut response: ElectLeadersResponse<'static>,
+    ) -> ControllerResult<ResponseProgress<ElectLeadersResponse<'static>>> {
         let elect = match request.election_type {
             PREFERRED_ELECTION => LeaderElectionType::Preferred,
             UNCLEAN_ELECTION => LeaderElectionType::Unclean,
-            _ => return ControllerResult::response_only(unknown_type(request)),
-        };
-        let mut records = Vec::new();
-        let mut results = Vec::new();
-        let mut add = |name: &str, results_of: Vec<(i32, Result<(), ApiError>)>| {
-            let partition_result = results_of.into_iter().map(|(partition_id, result)| {
-                let error = result.err();
-                PartitionResult {
-                    partition_id,
-                    error_code: error.as_ref().map_or(0, |error| error.code.code()),
-                    error_message: error.map(|error| error.message),
-                    ..PartitionResult::default()
-                }
-            });
-            let partition_result: Vec<_> = partition_result.collect();
-            let topic = Cow::Owned(name.to_owned());
-            results.push(ReplicaElectionResult { topic, partition_result, ..ReplicaElectionResult::default() });
-        };
-        match &request.topic_partitions {
-            Some(requested) => {
-                for one in requested {
-                    let topic = self.image.topics().by_name(&one.topic);
-                    let elected = one.partitions.iter();
-                    add(
-                        &one.topic,
-                        elected.map(|at| (*at, self.elect_partition(topic, *at, elect, &mut records))).collect(),
-                    );
-                }
+            _ => {
+                let response = unknown_type(request);
+                return ControllerResult::response_only(ResponseProgress { response, is_complete: true });
             }
-            // When the request asks for all partitions, the response lists only the partitions that need an election.
-            None => {
-                let needed: Vec<_> = self.image.topics().partitions_in(election_condition(elect)).collect();
-                for of_topic in needed.chunk_by(|a, b| a.0.id() == b.0.id()) {
-                    let topic = of_topic[0].0;
-                    let indexes = of_topic.iter().map(|(_, at, _)| *at);
-                    let elected = indexes.map(|at| (at, self.elect_partition(Some(topic), at, elect, &mut records)));
-                    add(topic.name(), elected.collect());
-                }
+        };
+        let (mut records, results) = (Vec::new(), &mut response.replica_election_results);
+        let is_complete = match &request.topic_partitions {
+            Some(requested) => self.elect_listed_partitions(requested, elect, results, &mut records),
+            None => self.elect_all_partitions(elect, results, &mut records),
+        };
+        ControllerResult { records, response: ResponseProgress { response, is_complete } }
+    }
+
+    /// Runs the next batch of the `requested` elections. Returns whether it was the last.
+    fn elect_listed_partitions(
+        &self,
+        requested: &[TopicPartitions<'_>],
+        elect: LeaderElectionType,
+        results: &mut Vec<ReplicaElectionResult<'static>>,
+        records: &mut Vec<VersionedRecord>,
+    ) -> bool {
+        let mut left = self.settings.partition_changes_per_batch;
+        for (at, one) in requested.iter().enumerate().skip(results.len().saturating_sub(1)) {
+            if at == results.len() {
+                results.push(topic_result(&one.topic));
             }
+            let (topic, of_topic) = (self.image.topics().by_name(&one.topic), &mut results[at].partition_result);
+            let remaining = &one.partitions[of_topic.len()..];
+            for index in remaining.iter().copied().take(left) {
+                of_topic.push(partition_result(index, self.elect_partition(topic, index, elect, records)));
+            }
+            if remaining.len() > left {
+                return false;
+            }
+            left -= remaining.len();
         }
-        let response = ElectLeadersResponse { replica_election_results: results, ..ElectLeadersResponse::default() };
-        ControllerResult { records, response }
+        true
+    }
+
+    /// Runs the next batch of elections for the partitions that need one. The response lists no other partitions.
+    /// Returns whether the batch was the last.
+    fn elect_all_partitions(
+        &self,
+        elect: LeaderElectionType,
+        results: &mut Vec<ReplicaElectionResult<'static>>,
+        records: &mut Vec<VersionedRecord>,
+    ) -> bool {
+        let after_last = results.last().and_then(|last| {
+            Some((Arc::<str>::from(&*last.topic), last.partition_result.last()?.partition_id.saturating_add(1)))
+        });
+        let first = after_last.unwrap_or_else(first_partition);
+        let mut needed = self.image.topics().partitions_in_from(election_condition(elect), first);
+        for (topic, index, _) in needed.by_ref().take(self.settings.partition_changes_per_batch) {
+            let same_topic = results.pop_if(|last| *last.topic == **topic.name());
+            let mut of_topic = same_topic.unwrap_or_else(|| topic_result(topic.name()));
+            let outcome = self.elect_partition(Some(topic), index, elect, records);
+            of_topic.partition_result.push(partition_result(index, outcome));
+            results.push(of_topic);
+        }
+        needed.next().is_none()
     }
 
     pub(crate) fn elect_partition(
@@ -157,12 +183,27 @@ impl Controller {
             if records.len() >= MAX_ELECTIONS_PER_PASS {
                 break;
             }
-            if partition.leader != NodeId::NONE {
+            let is_preferred_in_sync = partition.replicas.first().is_some_and(|node| partition.isr.contains(node));
+            if partition.leader != NodeId::NONE && is_preferred_in_sync {
                 // Ignore a failed election. It is retried the next time that automatic elections run.
                 drop(self.elect_partition(Some(topic), index, LeaderElectionType::Preferred, &mut records));
             }
         }
         records
+    }
+}
+
+fn topic_result(name: &str) -> ReplicaElectionResult<'static> {
+    ReplicaElectionResult { topic: Cow::Owned(name.to_owned()), ..ReplicaElectionResult::default() }
+}
+
+fn partition_result(partition_id: i32, outcome: Result<(), ApiError>) -> PartitionResult<'static> {
+    let error = outcome.err();
+    PartitionResult {
+        partition_id,
+        error_code: error.as_ref().map_or(0, |error| error.code.code()),
+        error_message: error.map(|error| error.message),
+        ..PartitionResult::default()
     }
 }
 

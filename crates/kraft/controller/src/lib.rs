@@ -4,6 +4,9 @@
 //! Request handlers only read the metadata, which changes only when records are applied. The runtime appends the
 //! records that a handler produced, applies them immediately, and sends the response once the quorum has committed
 //! them. This crate does no I/O and uses no clocks.
+//!
+//! Work that grows with the cluster is divided into batches: see [`Controller::continue_sweep`] and
+//! [`ControllerRequest::handle`].
 
 mod acls;
 mod alter_partition;
@@ -27,6 +30,7 @@ mod reassignments;
 mod request_context;
 mod requests;
 mod scram;
+mod sweep;
 mod tokens;
 mod topics;
 mod unclean_recovery;
@@ -43,6 +47,7 @@ pub use request_context::ChargeMutationQuota;
 pub use request_context::ControllerRequestContext;
 pub use requests::{ControllerRequest, UNLIMITED_QUOTA};
 pub use scram::scram_record;
+pub use sweep::PARTITION_CHANGES_PER_BATCH;
 pub use tokens::DelegationTokenConfig;
 pub use unclean_recovery::{RecoveryBlocker, RecoveryEvent};
 
@@ -58,7 +63,8 @@ use protocol::messages::producer_ids_record::ProducerIdsRecord;
 use protocol::messages::register_controller_record::RegisterControllerRecord;
 use protocol::metadata_record::MetadataRecord;
 use std::borrow::Cow;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use sweep::PartitionSweep;
 use types::{ApiError, BrokerEpoch, MonotonicTime, NodeId, Offset, SeededRng, Uuid};
 use unclean_recovery::RecoveryState;
 
@@ -68,7 +74,8 @@ pub const PRODUCER_ID_BLOCK: i32 = 1_000;
 /// A metadata record and the version in which to encode it.
 pub type VersionedRecord = (MetadataRecord<'static>, i16);
 
-/// The result of handling a request: records to append atomically, and the response to send once they are committed.
+/// The result of handling a request: records to append, and the response to send once they are committed. The records
+/// are appended atomically, except that a new record batch may start at any partition change.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ControllerResult<R> {
     /// The records.
@@ -83,6 +90,15 @@ impl<R> ControllerResult<R> {
     pub fn response_only(response: R) -> Self {
         Self { records: Vec::new(), response }
     }
+}
+
+/// The response to a request that the controller handles in parts.
+#[derive(Clone, Debug, PartialEq)]
+pub struct ResponseProgress<R> {
+    /// The response for the parts that have been handled.
+    pub response: R,
+    /// Whether the last part has been handled.
+    pub is_complete: bool,
 }
 
 /// The settings of a controller.
@@ -102,6 +118,9 @@ pub struct Settings {
     pub session_timeout_ms: i64,
     /// thalweg.unclean.recovery.timeout.ms.
     pub unclean_recovery_timeout_ms: i64,
+    /// The maximum number of partition changes that the controller computes at a time for a failover, a registration,
+    /// AlterPartition or ElectLeaders. At least 1.
+    pub partition_changes_per_batch: usize,
     /// The node's static configs, which topics fall back to.
     pub node_configs: BTreeMap<String, String>,
     /// Delegation token settings, if tokens are enabled.
@@ -124,6 +143,10 @@ pub struct Controller {
     /// For each broker in controlled shutdown, the offset of the last metadata record that moves leadership of its
     /// partitions to other brokers.
     shutdown_offsets: BTreeMap<NodeId, Offset>,
+    /// The brokers whose last log directory has failed. No record can express that, because an empty list of
+    /// directories means no change.
+    brokers_without_dirs: BTreeSet<NodeId>,
+    sweep: Option<PartitionSweep>,
     recovery: RecoveryState,
     /// The latest load report of each broker, until the balancer takes it.
     load_reports: BTreeMap<NodeId, LoadReport>,
@@ -143,6 +166,8 @@ impl Controller {
             heartbeat_times,
             metadata_offsets,
             shutdown_offsets,
+            brokers_without_dirs: BTreeSet::new(),
+            sweep: None,
             recovery: RecoveryState::new(MonotonicTime(0)),
             load_reports: BTreeMap::new(),
             rng,
@@ -158,6 +183,13 @@ impl Controller {
     /// Applies a record of the log.
     pub fn apply(&mut self, record: &MetadataRecord<'_>) {
         self.apply_and_track(record);
+        match record {
+            MetadataRecord::BrokerRegistrationChange(_) | MetadataRecord::UnregisterBroker(_) => self.start_sweep(),
+            MetadataRecord::RegisterBroker(broker) => {
+                self.brokers_without_dirs.remove(&NodeId(broker.broker_id));
+            }
+            _ => {}
+        }
     }
 
     /// Replaces the controller's state with the image from a snapshot. Controller registrations that this node received

@@ -2,7 +2,7 @@
 //! nodes.
 
 use crate::request_context::{ChargeMutationQuota, ControllerRequestContext};
-use crate::{Controller, ControllerResult, DeadLetterAuthor};
+use crate::{Controller, ControllerResult, DeadLetterAuthor, ResponseProgress};
 use protocol::messages::allocate_producer_ids_request::AllocateProducerIdsRequest;
 use protocol::messages::alter_client_quotas_request::AlterClientQuotasRequest;
 use protocol::messages::alter_configs_request::AlterConfigsRequest;
@@ -35,19 +35,57 @@ pub const UNLIMITED_QUOTA: ChargeMutationQuota<'static> = &|_| Ok(());
 
 /// A request that the active controller handles.
 pub trait ControllerRequest: Request {
-    /// Handles the request and returns its records and response.
+    /// Handles the request, or the next part of a request that changes many partitions, and returns its records and
+    /// response. While the response is incomplete, apply the records and call this method again with that response as
+    /// `partial`. The controller may handle other requests in between.
     ///
     /// # Errors
     ///
-    /// Fails if the entire request is rejected.
+    /// Fails if the entire request, or all that remains of it, is rejected.
     fn handle(
         &self,
         controller: &mut Controller,
         ctx: &ControllerRequestContext<'_>,
-    ) -> Result<ControllerResult<Self::Response<'static>>, ApiError>;
+        partial: Option<Self::Response<'static>>,
+    ) -> Result<ControllerResult<ResponseProgress<Self::Response<'static>>>, ApiError>;
 }
 
-/// Implements `ControllerRequest` for each request type with the given handler.
+impl ControllerRequest for BrokerRegistrationRequest<'_> {
+    fn handle(
+        &self,
+        controller: &mut Controller,
+        ctx: &ControllerRequestContext<'_>,
+        _: Option<Self::Response<'static>>,
+    ) -> Result<ControllerResult<ResponseProgress<Self::Response<'static>>>, ApiError> {
+        let ControllerResult { records, response } = controller.register_broker(ctx.now, self, ctx.log_end)?;
+        let is_complete = response.broker_epoch >= 0;
+        Ok(ControllerResult { records, response: ResponseProgress { response, is_complete } })
+    }
+}
+
+impl ControllerRequest for AlterPartitionRequest {
+    fn handle(
+        &self,
+        controller: &mut Controller,
+        _: &ControllerRequestContext<'_>,
+        partial: Option<Self::Response<'static>>,
+    ) -> Result<ControllerResult<ResponseProgress<Self::Response<'static>>>, ApiError> {
+        controller.alter_partition(self, partial.unwrap_or_default())
+    }
+}
+
+impl ControllerRequest for ElectLeadersRequest<'_> {
+    fn handle(
+        &self,
+        controller: &mut Controller,
+        _: &ControllerRequestContext<'_>,
+        partial: Option<Self::Response<'static>>,
+    ) -> Result<ControllerResult<ResponseProgress<Self::Response<'static>>>, ApiError> {
+        Ok(controller.elect_leaders(self, partial.unwrap_or_default()))
+    }
+}
+
+/// Implements `ControllerRequest` for each request type with the given handler, which handles it in one part.
 macro_rules! decided {
     ($($request:ty: |$this:ident, $controller:ident, $asked:ident| $decide:expr;)+) => {$(
         impl ControllerRequest for $request {
@@ -55,12 +93,20 @@ macro_rules! decided {
                 &self,
                 $controller: &mut Controller,
                 $asked: &ControllerRequestContext<'_>,
-            ) -> Result<ControllerResult<Self::Response<'static>>, ApiError> {
+                _: Option<Self::Response<'static>>,
+            ) -> Result<ControllerResult<ResponseProgress<Self::Response<'static>>>, ApiError> {
                 let $this = self;
-                $decide
+                in_one_part($decide)
             }
         }
     )+};
+}
+
+fn in_one_part<R>(
+    result: Result<ControllerResult<R>, ApiError>,
+) -> Result<ControllerResult<ResponseProgress<R>>, ApiError> {
+    let ControllerResult { records, response } = result?;
+    Ok(ControllerResult { records, response: ResponseProgress { response, is_complete: true } })
 }
 
 decided! {
@@ -81,15 +127,10 @@ decided! {
     UpdateFeaturesRequest<'_>: |request, controller, asked| {
         Ok(controller.update_features(request, asked.version, asked.kraft_version))
     };
-    BrokerRegistrationRequest<'_>: |request, controller, asked| {
-        controller.register_broker(asked.now, request, asked.log_end)
-    };
     ControllerRegistrationRequest<'_>: |request, controller, _asked| Ok(controller.register_controller(request));
-    BrokerHeartbeatRequest: |request, controller, asked| controller.heartbeat(asked.now, request, asked.log_end);
+    BrokerHeartbeatRequest: |request, controller, asked| controller.heartbeat(asked.now, request);
     UnregisterBrokerRequest: |request, controller, _asked| controller.unregister_broker(request);
     UnregisterControllerRequest: |request, controller, _asked| controller.unregister_controller(request);
-    AlterPartitionRequest: |request, controller, _asked| controller.alter_partition(request);
-    ElectLeadersRequest<'_>: |request, controller, _asked| Ok(controller.elect_leaders(request));
     AlterPartitionReassignmentsRequest<'_>: |request, controller, _asked| Ok(controller.alter_reassignments(request));
     ListPartitionReassignmentsRequest<'_>: |request, controller, _asked| Ok(controller.list_reassignments(request));
     AssignReplicasToDirsRequest: |request, controller, _asked| controller.assign_directories(request);

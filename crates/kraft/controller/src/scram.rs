@@ -131,6 +131,7 @@ mod tests {
             delete_topic_enable: true,
             session_timeout_ms: 9000,
             unclean_recovery_timeout_ms: 15_000,
+            partition_changes_per_batch: crate::PARTITION_CHANGES_PER_BATCH,
             node_configs: BTreeMap::new(),
             tokens: None,
         };

@@ -25,6 +25,9 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use types::{ErrorCode, LeaderEpoch, MonotonicTime, NodeId, Offset, SeededRng, Uuid};
 
+/// The offset at which the fixture pretends to append the records of a request.
+const LOG_END: Offset = Offset(100);
+
 /// Test fixture: a controller whose records are applied as soon as a request produces them.
 struct ControllerFixture {
     controller: Controller,
@@ -46,6 +49,7 @@ impl ControllerFixture {
             delete_topic_enable: true,
             session_timeout_ms: 9_000,
             unclean_recovery_timeout_ms: 15_000,
+            partition_changes_per_batch: crate::PARTITION_CHANGES_PER_BATCH,
             node_configs: file.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect(),
             tokens: None,
         };
@@ -61,20 +65,29 @@ impl ControllerFixture {
             let request = registration_request(id);
             let decision = rig.controller.register_broker(MonotonicTime(0), &request, Offset(i64::from(id))).unwrap();
             let epoch = rig.commit(decision).broker_epoch;
-            let decision =
-                rig.controller.heartbeat(MonotonicTime(0), &heartbeat_request(id, epoch, &[]), Offset(0)).unwrap();
+            let decision = rig.controller.heartbeat(MonotonicTime(0), &heartbeat_request(id, epoch, &[])).unwrap();
             rig.commit(decision);
         }
         rig
     }
 
+    /// Applies the records of a request, and completes the partition sweep.
     fn commit<R>(&mut self, decision: ControllerResult<R>) -> R {
-        for (record, version) in &decision.records {
+        let first = self.log.len();
+        self.apply(decision.records);
+        while self.controller.is_sweep_due(0) {
+            let records = self.controller.continue_sweep(LOG_END.plus((self.log.len() - first) as i64));
+            self.apply(records);
+        }
+        decision.response
+    }
+
+    fn apply(&mut self, records: Vec<crate::VersionedRecord>) {
+        for (record, version) in &records {
             record.encode_frame(*version).expect("records should encode in their version");
             self.controller.apply(record);
         }
-        self.log.extend(decision.records);
-        decision.response
+        self.log.extend(records);
     }
 
     fn create(&mut self, topic: CreatableTopic<'_>) -> (ErrorCode, String) {
@@ -326,10 +339,8 @@ fn fenced_broker_loses_and_regains_leadership() {
         ErrorCode::InvalidReplicationFactor,
         "creation should fail when no broker can lead"
     );
-    let decision = rig
-        .controller
-        .heartbeat(MonotonicTime(0).plus_millis(9_500), &heartbeat_request(1, 1, &[]), Offset(0))
-        .unwrap();
+    let decision =
+        rig.controller.heartbeat(MonotonicTime(0).plus_millis(9_500), &heartbeat_request(1, 1, &[])).unwrap();
     rig.commit(decision);
     assert_eq!((leader(&rig).leader, leader(&rig).leader_epoch), (NodeId(1), LeaderEpoch(2)));
 }
@@ -346,7 +357,7 @@ fn broker_is_unfenced_after_catching_up_and_fenced_after_shutdown() {
             want_shut_down,
             ..heartbeat_request(2, 70, &[])
         };
-        let decision = rig.controller.heartbeat(MonotonicTime(0), &request, Offset(0)).unwrap();
+        let decision = rig.controller.heartbeat(MonotonicTime(0), &request).unwrap();
         let reply = rig.commit(decision);
         assert_eq!(reply.is_fenced, rig.controller.image().broker(NodeId(2)).unwrap().is_fenced());
         (reply.is_caught_up, reply.is_fenced, reply.should_shut_down)
@@ -366,7 +377,7 @@ fn broker_is_unfenced_after_catching_up_and_fenced_after_shutdown() {
 fn invalid_heartbeats_and_registrations_are_rejected() {
     let mut rig = ControllerFixture::new(1);
     for (id, epoch, code) in [(1, 99, ErrorCode::StaleBrokerEpoch), (7, 1, ErrorCode::BrokerIdNotRegistered)] {
-        let rejected = rig.controller.heartbeat(MonotonicTime(0), &heartbeat_request(id, epoch, &[]), Offset(0));
+        let rejected = rig.controller.heartbeat(MonotonicTime(0), &heartbeat_request(id, epoch, &[]));
         assert_eq!(rejected.unwrap_err().code, code);
     }
     let foreign = BrokerRegistrationRequest { cluster_id: Cow::Borrowed("other"), ..registration_request(2) };
@@ -489,7 +500,7 @@ fn replica_log_dirs_are_recorded_as_in_kafka() {
     request.log_dirs = vec![Uuid(6_001), Uuid(6_002)];
     let decision = rig.controller.register_broker(MonotonicTime(0), &request, Offset(50)).unwrap();
     rig.commit(decision);
-    let decision = rig.controller.heartbeat(MonotonicTime(0), &heartbeat_request(2, 50, &[]), Offset(0)).unwrap();
+    let decision = rig.controller.heartbeat(MonotonicTime(0), &heartbeat_request(2, 50, &[])).unwrap();
     rig.commit(decision);
     assert_eq!(rig.create(creatable_topic("t", 1, 2)).0, ErrorCode::None);
     let created = rig.controller.image().topics().by_name("t").unwrap();
@@ -533,7 +544,7 @@ fn replica_log_dirs_are_recorded_as_in_kafka() {
     request.incarnation_id = Uuid(2);
     let decision = rig.controller.register_broker(MonotonicTime(i64::MAX as u64), &request, Offset(60)).unwrap();
     let epoch = rig.commit(decision).broker_epoch;
-    let decision = rig.controller.heartbeat(MonotonicTime(0), &heartbeat_request(2, epoch, &[]), Offset(0)).unwrap();
+    let decision = rig.controller.heartbeat(MonotonicTime(0), &heartbeat_request(2, epoch, &[])).unwrap();
     rig.commit(decision);
     assert_eq!(rig.controller.image().offline_replicas(&partition), [NodeId(2)]);
 }

@@ -10,6 +10,7 @@ mod choice;
 use crate::incarnation::is_thalweg_incarnation;
 use crate::log_report::{LogCondition, LogReport};
 use crate::partition_change::{LastResort, LeaderElectionType, PartitionChangeSpec};
+use crate::sweep::{PartitionCursor, first_partition};
 use crate::{Controller, ControllerResult, VersionedRecord};
 use choice::{Presence, ReplicaState, choose};
 use metadata::{MetadataChanges, PartitionCondition, PartitionRegistration, TopicImage, is_online_dir};
@@ -22,8 +23,8 @@ pub use choice::RecoveryBlocker;
 
 /// The longest time between two checks of the leaderless partitions. A report or a broker change triggers one sooner.
 const CHECK_INTERVAL_MS: i64 = 2_000;
-/// The maximum number of leaders that one check elects. The next call continues with the remaining partitions.
-const MAX_ELECTIONS_PER_CHECK: usize = 5_000;
+/// The maximum number of partitions that one call checks. The next call continues with the remaining partitions.
+const MAX_PARTITIONS_PER_CALL: usize = 5_000;
 
 /// A change in the recovery of a partition, for the operator's log.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -50,11 +51,20 @@ pub(crate) struct RecoveryState {
     now: MonotonicTime,
     /// When the leaderless partitions are checked next. `None` if a check is due.
     next_check: Option<MonotonicTime>,
+    /// The partition at which the check in progress continues.
+    resume_at: Option<PartitionCursor>,
 }
 
 impl RecoveryState {
     pub(crate) fn new(now: MonotonicTime) -> Self {
-        Self { partitions: BTreeMap::new(), starting: BTreeSet::new(), activated_at: now, now, next_check: None }
+        Self {
+            partitions: BTreeMap::new(),
+            starting: BTreeSet::new(),
+            activated_at: now,
+            now,
+            next_check: None,
+            resume_at: None,
+        }
     }
 }
 
@@ -187,7 +197,7 @@ impl Controller {
         self.build_partition_change(topic, partition, spec, can_lead).map(|(_, record)| record)
     }
 
-    fn partition_record(
+    pub(crate) fn partition_record(
         &self,
         (topic_id, partition_id): (Uuid, i32),
         record: PartitionChangeRecord,
@@ -200,15 +210,19 @@ impl Controller {
     pub fn recover_partitions(&mut self, now: MonotonicTime) -> ControllerResult<Vec<(TopicPartition, RecoveryEvent)>> {
         self.recovery.now = now;
         let mut result = ControllerResult::response_only(Vec::new());
-        if self.recovery.next_check.is_some_and(|due| now < due) {
+        if self.recovery.resume_at.is_none() && self.recovery.next_check.is_some_and(|due| now < due) {
             return result;
         }
-        self.recovery.next_check = Some(now.plus_millis(CHECK_INTERVAL_MS));
         let image = self.image.clone();
-        self.recovery.partitions.retain(|(id, _), _| image.topics().by_id(*id).is_some());
-        for (topic, index, partition) in image.topics().partitions_in(PartitionCondition::Leaderless) {
-            if result.records.len() >= MAX_ELECTIONS_PER_CHECK {
-                self.recovery.next_check = None;
+        if self.recovery.resume_at.is_none() {
+            self.recovery.next_check = Some(now.plus_millis(CHECK_INTERVAL_MS));
+            self.recovery.partitions.retain(|(id, _), _| image.topics().by_id(*id).is_some());
+        }
+        let first = self.recovery.resume_at.take().unwrap_or_else(first_partition);
+        let leaderless = image.topics().partitions_in_from(PartitionCondition::Leaderless, first);
+        for (checked, (topic, index, partition)) in leaderless.enumerate() {
+            if checked == MAX_PARTITIONS_PER_CALL {
+                self.recovery.resume_at = Some((std::sync::Arc::clone(topic.name()), index));
                 return result;
             }
             let key = (topic.id(), index);

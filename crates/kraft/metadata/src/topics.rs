@@ -83,6 +83,12 @@ impl TopicImage {
         self.partitions.get(&index).map(Arc::as_ref)
     }
 
+    /// Returns whether any partition of the topic has a replica on `node`.
+    #[must_use]
+    pub fn has_replica_on(&self, node: NodeId) -> bool {
+        self.replica_counts.get(node) > 0
+    }
+
     /// Returns the partitions starting at `first`, in index order.
     pub fn partitions_from(&self, first: i32) -> impl Iterator<Item = (i32, &PartitionRegistration)> {
         self.partitions.range(first..).map(|(index, partition)| (*index, partition.as_ref()))
@@ -120,6 +126,11 @@ impl Topics {
         self.by_name.values().filter_map(|id| self.by_id(*id))
     }
 
+    /// Returns the topics whose name is `first` or sorts after it, sorted by name.
+    pub fn iter_from(&self, first: Arc<str>) -> impl Iterator<Item = &TopicImage> {
+        self.by_name.range(first..).filter_map(|(_, id)| self.by_id(*id))
+    }
+
     /// Returns the number of topics.
     #[must_use]
     pub fn len(&self) -> usize {
@@ -138,10 +149,21 @@ impl Topics {
         &self,
         condition: PartitionCondition,
     ) -> impl Iterator<Item = (&TopicImage, i32, &PartitionRegistration)> {
-        self.indexes.by_condition[condition as usize].iter().map(move |(name, index)| {
-            let topic = self.by_name(name).expect("a topic is removed together with its index entries");
-            (topic, *index, topic.partition(*index).expect("a partition is removed only with its topic"))
-        })
+        self.indexes.by_condition[condition as usize].iter().map(move |entry| self.indexed_partition(entry))
+    }
+
+    /// Works like [`Topics::partitions_in`], but skips the partitions that sort before `first`, a topic name and index.
+    pub fn partitions_in_from(
+        &self,
+        condition: PartitionCondition,
+        first: (Arc<str>, i32),
+    ) -> impl Iterator<Item = (&TopicImage, i32, &PartitionRegistration)> {
+        self.indexes.by_condition[condition as usize].range(first..).map(move |entry| self.indexed_partition(entry))
+    }
+
+    fn indexed_partition(&self, (name, index): &(Arc<str>, i32)) -> (&TopicImage, i32, &PartitionRegistration) {
+        let topic = self.by_name(name).expect("a topic is removed together with its index entries");
+        (topic, *index, topic.partition(*index).expect("a partition is removed only with its topic"))
     }
 
     /// Returns the partitions that have a replica on any of `nodes`, each with its topic and index, sorted by topic
@@ -151,7 +173,7 @@ impl Topics {
         nodes: &'a [NodeId],
     ) -> impl Iterator<Item = (&'a TopicImage, i32, &'a PartitionRegistration)> {
         self.iter()
-            .filter(move |topic| nodes.iter().any(|node| topic.replica_counts.get(*node) > 0))
+            .filter(move |topic| nodes.iter().any(|node| topic.has_replica_on(*node)))
             .flat_map(|topic| topic.partitions_from(0).map(move |(index, partition)| (topic, index, partition)))
             .filter(move |(_, _, partition)| partition.replicas.iter().any(|replica| nodes.contains(replica)))
     }

@@ -1,5 +1,6 @@
 //! Tests of ISR changes, elections and reassignments with three brokers.
 
+mod batches;
 mod unclean_recovery;
 
 use super::*;
@@ -42,14 +43,22 @@ impl ControllerFixture {
             version: 3,
             now: MonotonicTime(0),
             wall_time: Timestamp(0),
-            log_end: Offset(100),
+            log_end: LOG_END,
             kraft_version: 1,
             host: None,
             principal: "",
             charge_quota: crate::UNLIMITED_QUOTA,
         };
-        let decision = request.handle(&mut self.controller, &ctx).unwrap();
-        self.commit(decision)
+        let mut partial = None;
+        loop {
+            let decision = request.handle(&mut self.controller, &ctx, partial).unwrap();
+            assert!(decision.records.len() <= self.controller.settings.partition_changes_per_batch + 2);
+            let progress = self.commit(decision);
+            if progress.is_complete {
+                return progress.response;
+            }
+            partial = Some(progress.response);
+        }
     }
 
     fn fence_broker(&mut self, node: i32) {
@@ -127,7 +136,8 @@ fn invalid_isr_changes_are_rejected() {
     rig.fence_broker(2);
     assert_eq!(code(&mut rig, &all, |_| {}), ErrorCode::IneligibleReplica, "a fenced replica should be rejected");
     let stale = AlterPartitionRequest { broker_id: 1, broker_epoch: 0, ..Default::default() };
-    assert_eq!(rig.controller.alter_partition(&stale).unwrap_err().code, ErrorCode::StaleBrokerEpoch);
+    let rejected = rig.controller.alter_partition(&stale, Default::default());
+    assert_eq!(rejected.unwrap_err().code, ErrorCode::StaleBrokerEpoch);
 }
 
 #[test]
@@ -388,9 +398,7 @@ fn one_late_heartbeat_does_not_lengthen_the_session_timeout() {
         let mut rig = fixture();
         rig.controller.settings.session_timeout_ms = 3_000;
         for at in heartbeats_ms {
-            rig.controller
-                .heartbeat(MonotonicTime(0).plus_millis(at), &heartbeat_request(2, 2, &[]), Offset(0))
-                .unwrap();
+            rig.controller.heartbeat(MonotonicTime(0).plus_millis(at), &heartbeat_request(2, 2, &[])).unwrap();
         }
         assert_eq!(rig.controller.sessions[&NodeId(2)], MonotonicTime(0).plus_millis(heartbeats_ms[2] + session_ms));
     }
@@ -462,7 +470,7 @@ fn slow_heartbeat_interval_extends_the_session() {
     for ms in [50_000, 52_000] {
         for broker in 1..=3 {
             let epoch = rig.controller.image().broker(NodeId(broker)).unwrap().epoch().0;
-            let decision = rig.controller.heartbeat(at(ms), &heartbeat_request(broker, epoch, &[]), Offset(0)).unwrap();
+            let decision = rig.controller.heartbeat(at(ms), &heartbeat_request(broker, epoch, &[])).unwrap();
             rig.commit(decision);
         }
     }

@@ -4,8 +4,6 @@ use super::*;
 use metadata::PartitionRegistration;
 use protocol::messages::alter_partition_request::{AlterPartitionRequest, PartitionData, TopicData};
 use protocol::messages::partition_change_record::PartitionChangeRecord;
-use protocol::messages::partition_record::PartitionRecord;
-use protocol::messages::topic_record::TopicRecord;
 
 /// Creates two brokers with two log directories each. Broker 1's directories have the IDs 1000 and 1001, and broker 2's
 /// have 2000 and 2001.
@@ -30,8 +28,7 @@ fn register(rig: &mut ControllerFixture, id: i32, log_dirs: &[Uuid], log_end: i6
 /// Sends a heartbeat and returns the number of records that it produced.
 fn send_heartbeat(rig: &mut ControllerFixture, id: i32, epoch: i64, offline: &[Uuid]) -> usize {
     let before = rig.log.len();
-    let decision =
-        rig.controller.heartbeat(MonotonicTime(0), &heartbeat_request(id, epoch, offline), Offset(0)).unwrap();
+    let decision = rig.controller.heartbeat(MonotonicTime(0), &heartbeat_request(id, epoch, offline)).unwrap();
     rig.commit(decision);
     rig.log.len() - before
 }
@@ -121,63 +118,12 @@ fn offline_log_dir_affects_only_its_own_partitions() {
     assert_eq!(leader_isr_and_offline(&rig, "late", 0), (-1, vec![1], vec![1]));
 }
 
-/// Returns partition 0 of a topic on brokers 1 and 2, in a random state.
-fn random_partition(rng: &mut SeededRng, topic_id: Uuid) -> PartitionRecord {
-    let mut brokers = |percent: u64| [1, 2].into_iter().filter(|_| rng.below(100) < percent).collect::<Vec<i32>>();
-    let (isr, adding_replicas, removing_replicas) = (brokers(70), brokers(10), brokers(10));
-    let (eligible_leader_replicas, last_known_elr) = (Some(brokers(10)), Some(brokers(10)));
-    PartitionRecord {
-        topic_id,
-        partition_id: 0,
-        replicas: vec![1, 2],
-        directories: vec![Uuid(1_000 + u128::from(rng.below(2))), Uuid(2_000 + u128::from(rng.below(2)))],
-        leader: [-1, 1, 1, 2][rng.below(4) as usize],
-        isr,
-        adding_replicas,
-        removing_replicas,
-        eligible_leader_replicas,
-        last_known_elr,
-        ..PartitionRecord::default()
-    }
-}
-
-/// A heartbeat skips the stable partitions unless an in-sync replica is unavailable. An unrelated partition on an
-/// unregistered broker therefore forces it to visit all of the broker's partitions.
 #[test]
-fn heartbeat_that_skips_stable_partitions_writes_the_same_records_as_a_full_scan() {
-    let (mut changed, mut unchanged) = (0, 0);
-    for seed in 0..1_000 {
-        let (mut rig, mut rng) = (fixture(), SeededRng::new(seed));
-        let name = "eligible.leader.replicas.version".into();
-        let elr = FeatureLevelRecord { name, feature_level: rng.below(2) as i16, ..FeatureLevelRecord::default() };
-        rig.controller.apply(&elr.into());
-        send_heartbeat(&mut rig, 1, 1, &[Uuid(1_001)]);
-        send_heartbeat(&mut rig, 2, 2, &[Uuid(2_001)]);
-        if rng.below(2) == 0 {
-            let records = rig.controller.fence_broker(NodeId(1));
-            rig.commit(ControllerResult { records, response: () });
-        }
-        let mut heartbeat_with = |name: &'static str, partition: PartitionRecord| {
-            let topic = TopicRecord { name: name.into(), topic_id: partition.topic_id, ..TopicRecord::default() };
-            rig.controller.apply(&topic.into());
-            rig.controller.apply(&partition.into());
-            let request = heartbeat_request(1, 1, &[Uuid(1_001)]);
-            rig.controller.heartbeat(MonotonicTime(0), &request, Offset(0)).unwrap().records
-        };
-        let records = heartbeat_with("t", random_partition(&mut rng, Uuid(900)));
-        let unrelated = PartitionRecord {
-            topic_id: Uuid(901),
-            partition_id: 0,
-            replicas: vec![9],
-            isr: vec![9],
-            leader: 9,
-            ..Default::default()
-        };
-        assert_eq!(records, heartbeat_with("u", unrelated), "seed {seed}");
-        unchanged += usize::from(records.is_empty());
-        changed += usize::from(records.len() > 1);
-    }
-    assert!(changed > 0 && unchanged > 0, "both outcomes should occur: {changed} changed, {unchanged} unchanged");
+fn broker_whose_last_log_dir_fails_loses_its_partitions() {
+    let mut rig = fixture();
+    create_topic(&mut rig, "t", &[1, 2], &[&[Uuid(1_000), Uuid(2_000)]]);
+    assert_eq!(send_heartbeat(&mut rig, 1, 1, &[Uuid(1_000), Uuid(1_001)]), 1);
+    assert_eq!((partition(&rig, "t", 0).leader, &partition(&rig, "t", 0).isr), (NodeId(2), &vec![NodeId(2)]));
 }
 
 #[test]
@@ -216,7 +162,7 @@ fn broker_with_only_cordoned_log_dir_keeps_leading_but_gets_no_new_partitions() 
     let mut rig = ControllerFixture::new(1);
     assert_eq!(rig.create(creatable_topic("t", 1, 1)).0, ErrorCode::None);
     let cordon = BrokerHeartbeatRequest { cordoned_log_dirs: Some(vec![Uuid(5_001)]), ..heartbeat_request(1, 1, &[]) };
-    let decision = rig.controller.heartbeat(MonotonicTime(0), &cordon, Offset(0)).unwrap();
+    let decision = rig.controller.heartbeat(MonotonicTime(0), &cordon).unwrap();
     rig.commit(decision);
     assert_eq!(rig.create(creatable_topic("u", 1, 1)).0, ErrorCode::InvalidReplicationFactor);
     let more = CreatePartitionsTopic { name: "t".into(), count: 2, assignments: None, ..Default::default() };
@@ -238,7 +184,8 @@ fn replica_on_new_disk_joins_isr_after_dir_assignment() {
             PartitionData { leader_epoch: leader_epoch.0, partition_epoch, new_isr: vec![1, 2], ..Default::default() };
         let topics = vec![TopicData { topic_id, partitions: vec![requested], ..Default::default() }];
         let request = AlterPartitionRequest { broker_id: 1, broker_epoch: 1, topics, ..Default::default() };
-        rig.controller.alter_partition(&request).unwrap().response.topics[0].partitions[0].error_code
+        let progress = rig.controller.alter_partition(&request, Default::default()).unwrap().response;
+        progress.response.topics[0].partitions[0].error_code
     };
     assert_eq!(join(&rig), ErrorCode::IneligibleReplica.code());
     let directories = Some(vec![Uuid(1_000), Uuid(2_002)]);

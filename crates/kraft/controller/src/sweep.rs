@@ -1,0 +1,202 @@
+//! The partition sweep: updates leaders and ISRs after a broker or a log directory has gone offline or come back.
+//!
+//! A broker may have hundreds of thousands of replicas, so the sweep works in batches, between which the controller
+//! handles other requests. It has three phases:
+//!
+//! 1. `Leaders` replaces the leaders that are offline.
+//! 2. `Leaderless` elects leaders for the partitions that have none.
+//! 3. `Followers` removes the offline followers from the ISRs.
+//!
+//! Each change is computed from the current metadata, and not from the event that started the sweep. Any change to a
+//! broker's state therefore starts the sweep over, and so does a newly active controller, which thereby completes the
+//! sweep of its predecessor.
+//!
+//! Until the sweep reaches a partition, an offline replica stays in its ISR. That is safe, because the replica cannot
+//! be elected, the leader keeps waiting for it, and its broker cannot register again before it has left every ISR.
+
+use crate::incarnation::is_thalweg_incarnation;
+use crate::partition_change::PartitionChangeSpec;
+use crate::{Controller, VersionedRecord};
+use metadata::{PartitionCondition, PartitionRegistration, TopicImage};
+use std::sync::Arc;
+use types::{NodeId, Offset};
+
+/// The default of [`Settings::partition_changes_per_batch`](crate::Settings::partition_changes_per_batch).
+pub const PARTITION_CHANGES_PER_BATCH: usize = 2_500;
+/// The number of topics and partitions that a batch may inspect for each change that it may compute.
+const VISITS_PER_CHANGE: usize = 20;
+/// The sweep pauses while this many batches are uncommitted.
+const MAX_UNCOMMITTED_BATCHES: usize = 4;
+
+/// A topic name and a partition index, at which an interrupted pass over the partitions continues.
+pub(crate) type PartitionCursor = (Arc<str>, i32);
+
+/// Returns the cursor that precedes all partitions.
+pub(crate) fn first_partition() -> PartitionCursor {
+    (Arc::from(""), 0)
+}
+
+#[derive(Clone, Copy, Debug)]
+enum SweepPhase {
+    Leaders,
+    Leaderless,
+    Followers,
+}
+
+/// The position of a sweep in progress.
+#[derive(Debug)]
+pub(crate) struct PartitionSweep {
+    phase: SweepPhase,
+    next: PartitionCursor,
+}
+
+/// The records of one batch, and the work that it may still do.
+struct SweepBatch {
+    records: Vec<VersionedRecord>,
+    changes_left: usize,
+    visits_left: usize,
+}
+
+impl SweepBatch {
+    /// Counts a visit to a topic or partition. Returns false if the batch must end instead.
+    fn try_visit(&mut self) -> bool {
+        let may_visit = self.changes_left > 0 && self.visits_left > 0;
+        self.visits_left -= usize::from(may_visit);
+        may_visit
+    }
+}
+
+impl Controller {
+    /// Starts the sweep, or starts it over.
+    pub(crate) fn start_sweep(&mut self) {
+        self.sweep = Some(PartitionSweep { phase: SweepPhase::Leaders, next: first_partition() });
+    }
+
+    /// Starts the sweep if an ISR has an offline member and no sweep is in progress.
+    pub(crate) fn start_sweep_if_needed(&mut self) {
+        if self.sweep.is_none() && !self.offline_isr_members().is_empty() {
+            self.start_sweep();
+        }
+    }
+
+    /// Returns whether [`Controller::continue_sweep`] should be called, given the number of records in the log that are
+    /// not committed yet.
+    #[must_use]
+    pub fn is_sweep_due(&self, uncommitted_records: usize) -> bool {
+        self.sweep.is_some() && uncommitted_records < self.sweep_batch_limit().saturating_mul(MAX_UNCOMMITTED_BATCHES)
+    }
+
+    /// Returns the next batch of leader and ISR changes that brokers going offline or coming back have made necessary.
+    /// The first record must be appended at `log_end`, and all of them must be applied before the next call. A batch
+    /// may be empty although the sweep is not complete.
+    #[must_use]
+    pub fn continue_sweep(&mut self, log_end: Offset) -> Vec<VersionedRecord> {
+        let Some(PartitionSweep { mut phase, mut next }) = self.sweep.take() else { return Vec::new() };
+        let (limit, offline) = (self.sweep_batch_limit(), self.offline_isr_members());
+        let visits_left = limit.saturating_mul(VISITS_PER_CHANGE);
+        let mut batch = SweepBatch { records: Vec::new(), changes_left: limit, visits_left };
+        self.sweep = loop {
+            let interrupted_at = match phase {
+                SweepPhase::Leaders | SweepPhase::Followers => self.sweep_topics(phase, next, &offline, &mut batch),
+                SweepPhase::Leaderless => self.sweep_leaderless(next, &mut batch),
+            };
+            (phase, next) = match (interrupted_at, phase) {
+                (Some(next), _) => break Some(PartitionSweep { phase, next }),
+                (None, SweepPhase::Leaders) => (SweepPhase::Leaderless, first_partition()),
+                (None, SweepPhase::Leaderless) => (SweepPhase::Followers, first_partition()),
+                (None, SweepPhase::Followers) => break None,
+            };
+        };
+        for node in offline.into_iter().filter(|_| !batch.records.is_empty()) {
+            if self.image.broker(node).is_some_and(metadata::BrokerRegistration::is_shutting_down) {
+                self.shutdown_offsets.insert(node, log_end.plus(batch.records.len() as i64 - 1));
+            }
+        }
+        batch.records
+    }
+
+    /// Returns the number of changes that a batch may compute. An Apache Kafka controller would not complete the sweep
+    /// of its predecessor, so there is no limit while one is registered.
+    fn sweep_batch_limit(&self) -> usize {
+        let has_kafka_controller = self.image.controllers().any(|other| !is_thalweg_incarnation(other.incarnation_id));
+        if has_kafka_controller { usize::MAX } else { self.settings.partition_changes_per_batch }
+    }
+
+    /// Returns the brokers that have an offline replica in the ISR of a partition with a leader.
+    fn offline_isr_members(&self) -> Vec<NodeId> {
+        let in_sync = self.image.topics().in_sync_directories();
+        in_sync.filter(|(node, directory)| !self.can_lead_from(*node, *directory)).map(|(node, _)| node).collect()
+    }
+
+    /// Returns whether a broker is in the ISR of a partition with a leader.
+    pub(crate) fn has_in_sync_replicas(&self, node: NodeId) -> bool {
+        self.image.topics().in_sync_directories().any(|(other, _)| other == node)
+    }
+
+    /// Visits the topics that have a replica on one of the `offline` brokers. Returns where to continue if the batch
+    /// ends first.
+    fn sweep_topics(
+        &self,
+        phase: SweepPhase,
+        (first_topic, first_index): PartitionCursor,
+        offline: &[NodeId],
+        batch: &mut SweepBatch,
+    ) -> Option<PartitionCursor> {
+        if offline.is_empty() {
+            return None;
+        }
+        for topic in self.image.topics().iter_from(Arc::clone(&first_topic)) {
+            let first = if *topic.name() == first_topic { first_index } else { 0 };
+            if !batch.try_visit() {
+                return Some((Arc::clone(topic.name()), first));
+            }
+            if !offline.iter().any(|node| topic.has_replica_on(*node)) {
+                continue;
+            }
+            for (index, partition) in topic.partitions_from(first) {
+                if !batch.try_visit() {
+                    return Some((Arc::clone(topic.name()), index));
+                }
+                let is_offline = |node: NodeId| offline.contains(&node) && !self.can_lead(partition, node);
+                // No partition belongs to two phases, because a batch can span phases and its records are not applied
+                // yet.
+                let is_affected = partition.leader != NodeId::NONE
+                    && is_offline(partition.leader) == matches!(phase, SweepPhase::Leaders)
+                    && partition.isr.iter().copied().any(is_offline);
+                if is_affected {
+                    self.sweep_partition(topic, index, partition, batch);
+                }
+            }
+        }
+        None
+    }
+
+    /// Visits the partitions without a leader. Returns where to continue if the batch ends first.
+    fn sweep_leaderless(&self, first: PartitionCursor, batch: &mut SweepBatch) -> Option<PartitionCursor> {
+        for (topic, index, partition) in self.image.topics().partitions_in_from(PartitionCondition::Leaderless, first) {
+            if !batch.try_visit() {
+                return Some((Arc::clone(topic.name()), index));
+            }
+            if !partition.isr.is_empty() || partition.replicas.iter().any(|node| self.can_lead(partition, *node)) {
+                self.sweep_partition(topic, index, partition, batch);
+            }
+        }
+        None
+    }
+
+    fn sweep_partition(
+        &self,
+        topic: &TopicImage,
+        index: i32,
+        partition: &PartitionRegistration,
+        batch: &mut SweepBatch,
+    ) {
+        let can_lead = |node: NodeId| self.can_lead(partition, node);
+        let offline = partition.isr.iter().copied().filter(|node| !can_lead(*node)).collect();
+        let spec =
+            PartitionChangeSpec { offline, elect: self.election_type_for(topic), ..PartitionChangeSpec::default() };
+        let change = self.build_partition_change(topic, partition, spec, can_lead);
+        batch.records.extend(change.map(|(_, record)| self.partition_record((topic.id(), index), record)));
+        batch.changes_left -= 1;
+    }
+}
