@@ -135,8 +135,8 @@ pub struct EpochResponse {
     pub leader: Option<NodeId>,
 }
 
-/// A replica's request for the records after its log end offset. The replica sends it only after syncing its whole log
-/// to disk, so the leader can use that log end offset to advance the high watermark.
+/// A replica's request for the records after an offset. The replica's log is on disk up to that offset, so the leader
+/// can use it to advance the high watermark.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FetchRequest {
     /// Correlation ID, echoed in the response so that the replica can ignore late and duplicate responses.

@@ -74,6 +74,8 @@ pub(super) struct FollowerState {
     pub(super) next_fetch_at: MonotonicTime,
     /// The correlation ID of the in-flight fetch.
     pub(super) in_flight_fetch: Option<u64>,
+    /// The correlation ID of the in-flight keep-alive fetch, whose response only shows that the leader is alive.
+    pub(super) keep_alive_fetch: Option<u64>,
     /// Whether this leader has responded to a fetch. Once it has, this node denies pre-votes.
     pub(super) fetched: bool,
     /// The snapshot being fetched from the leader. Log fetches are paused in the meantime.
@@ -121,7 +123,8 @@ impl Quorum {
             Role::Follower(following)
                 if now >= following.next_fetch_at && following.snapshot_being_fetched.is_none() =>
             {
-                self.fetch_from_leader_if_ready(out)
+                self.send_keep_alive_if_syncing(out);
+                self.fetch_from_leader_if_ready(out);
             }
             Role::Campaigning { pre_vote: false, deadline, .. } if now >= *deadline => self.request_votes(true, out),
             Role::Campaigning { deadline, .. } if now >= *deadline => self.abandon_pre_vote(out),

@@ -2,8 +2,8 @@
 //! learn the high watermark.
 //!
 //! Invariants:
-//! - A replica fetches only when its whole log is on disk, so the records that the leader counts toward the high
-//!   watermark survive a crash.
+//! - A replica's log is on disk up to its fetch offset, so the records that the leader counts toward the high watermark
+//!   survive a crash. A replica that waits for a sync sends only keep-alive fetches, and ignores their records.
 //! - Only the response to a replica's latest fetch changes its log.
 //! - A replica never truncates below its high watermark.
 //!
@@ -49,6 +49,7 @@ impl Quorum {
             deadline,
             next_fetch_at,
             in_flight_fetch: None,
+            keep_alive_fetch: None,
             fetched: false,
             snapshot_being_fetched: None,
             next_voter_change_at: self.now,
@@ -61,7 +62,8 @@ impl Quorum {
     pub(super) fn fetch_from_leader_if_ready(&mut self, out: &mut Vec<RaftOutput>) {
         let is_synced =
             self.durable_end_offset >= self.log_end() || self.has_injected_bug(InjectedBug::CountsUnsyncedRecords);
-        let again = self.fetch_retry_time();
+        let keep_alive_at = self.now.plus(self.settings.timeouts.fetch_timeout / 2);
+        let again = if is_synced { self.fetch_retry_time() } else { keep_alive_at };
         let correlation = self.correlation + 1;
         let Role::Follower(following) = &mut self.role else { return };
         following.next_fetch_at = again;
@@ -71,6 +73,17 @@ impl Quorum {
             following.in_flight_fetch = Some(correlation);
             let leader = following.leader;
             self.send_fetch(leader, out);
+        }
+    }
+
+    /// If a sync keeps this follower from fetching, fetches at the offset up to which its log is on disk. Otherwise a
+    /// busy disk would make the follower and its leader consider each other dead.
+    pub(super) fn send_keep_alive_if_syncing(&mut self, out: &mut Vec<RaftOutput>) {
+        let durable = self.log.epoch_ending_at(self.durable_end_offset).filter(|durable| durable.end < self.log_end());
+        if let (Some(durable), Role::Follower(following)) = (durable, &mut self.role) {
+            following.keep_alive_fetch = Some(self.correlation + 1);
+            let leader = following.leader;
+            self.send_fetch_at(leader, durable, out);
         }
     }
 
@@ -113,12 +126,16 @@ impl Quorum {
     }
 
     pub(super) fn send_fetch(&mut self, to: NodeId, out: &mut Vec<RaftOutput>) {
+        self.send_fetch_at(to, self.log.last_epoch_end(), out);
+    }
+
+    fn send_fetch_at(&mut self, to: NodeId, log_end: EpochEnd, out: &mut Vec<RaftOutput>) {
         self.correlation += 1;
         let request = FetchRequest {
             correlation: self.correlation,
             epoch: self.state.epoch,
             directory_id: self.settings.local_replica.directory_id,
-            log_end: self.log.last_epoch_end(),
+            log_end,
             high_watermark: self.high_watermark,
         };
         Self::send_request(to, Request::Fetch(request), out);
@@ -235,7 +252,8 @@ impl Quorum {
             *deadline = (*deadline).min(now.plus(timing.retry_backoff));
         }
         let Role::Follower(following) = &mut self.role else { return };
-        if !may_lead && is_leaders {
+        let is_keep_alive = following.keep_alive_fetch.take_if(|sent| *sent == response.correlation).is_some();
+        if is_leaders && (is_keep_alive || !may_lead) {
             following.deadline = deadline;
         } else if !may_lead && was_abandoned {
             // This observer has already timed out on the leader that the voter reported, and the voter may soon time

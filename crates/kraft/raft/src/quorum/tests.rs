@@ -245,6 +245,29 @@ fn follower_waits_for_a_slow_response_but_not_for_a_stalled_one() {
 }
 
 #[test]
+fn follower_with_a_slow_sync_stays_in_contact_and_reports_only_synced_records() {
+    let (settings, from, epoch) = (settings(3, false), NodeId(2), LeaderEpoch(2));
+    let voters = VoterHistory::new(Offset::NONE, settings.voters.clone());
+    let state = ElectionState { epoch, leader: Some(from), ..ElectionState::unattached(vec![]) };
+    let log = LogEpochs::new(EpochEnd::EMPTY, [(LeaderEpoch(1), Offset::ZERO), (epoch, Offset(4))], Offset(10));
+    let mut follower = Quorum::new(settings, state, log, voters);
+    follower.durable_end_offset = Offset(4);
+    assert_eq!(step_at(&mut follower, 0, RaftInput::Tick), []);
+    let sent_fetch = |out: Vec<RaftOutput>| match out[..] {
+        [RaftOutput::SendRequest { request: Request::Fetch(fetch), .. }] => fetch,
+        _ => panic!("{out:?}"),
+    };
+    for millis in (1_000..=10_000).step_by(1_000) {
+        let fetch = sent_fetch(step_at(&mut follower, millis, RaftInput::Tick));
+        assert_eq!(fetch.log_end, EpochEnd { epoch: LeaderEpoch(1), end: Offset(4) });
+        let response = Response::Fetch(FetchResponse { records: vec![1], ..follower.fetch_response(&fetch) });
+        assert_eq!(step_at(&mut follower, millis, RaftInput::Response { from, response }), []);
+    }
+    let fetch = sent_fetch(step_at(&mut follower, 10_500, RaftInput::LogDurableUpTo(Offset(10))));
+    assert_eq!(fetch.log_end, EpochEnd { epoch, end: Offset(10) });
+}
+
+#[test]
 fn leader_allows_a_voter_time_to_receive_records_and_snapshots() {
     let (mut leader, _) = elected_leader(3, false, 0);
     let vote = VoteResponse { epoch: LeaderEpoch(1), leader: None, granted: true, pre_vote: false };
