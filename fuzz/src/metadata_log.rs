@@ -46,11 +46,7 @@ pub fn fuzz_metadata_records(data: &[u8]) {
 
 fn encode_image_frames(image: &MetadataImage) -> Vec<Vec<u8>> {
     let encode = |(record, version): (MetadataRecord<'static>, i16)| record.encode_frame(version);
-    image
-        .to_records()
-        .into_iter()
-        .map(|one| encode(one).expect("an image's records should encode in their versions"))
-        .collect()
+    image.to_records().map(|one| encode(one).expect("an image's records should encode in their versions")).collect()
 }
 
 /// Fuzzes a snapshot file. The first byte selects whether batch lengths and checksums are fixed up.

@@ -92,6 +92,7 @@ pub(crate) fn build_node_environment(disk: &FaultyMemDisk, clock: &Arc<InputCloc
         tiered_storage: None,
         wal_half_bytes: partition_log::WAL_REGION_BYTES,
         seed: 7,
+        partition_changes_per_batch: server::PARTITION_CHANGES_PER_BATCH,
         disabled_checks: Default::default(),
         release_memory: |_| {},
         memory_usage: || None,

@@ -9,6 +9,7 @@ mod node;
 
 pub use apis::api::supported_apis;
 pub use apis::request::schemas::{RecordSchemas, RecordValidator};
+pub use controller::PARTITION_CHANGES_PER_BATCH;
 pub use node::{
     NetworkMode, Node, NodeEnvironment, SequentialExecutor, ServiceHost, StartError, SteppedConnection, SteppedNode,
     TieredStorageDeps,

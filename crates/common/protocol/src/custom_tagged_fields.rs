@@ -69,3 +69,8 @@ pub const CONFIRMED_LEADER_EPOCH_TAG: u32 = 10_042;
 /// A leader that understands the tag returns it, with an empty value, in the response that creates a fetch session. A
 /// follower must use the value 1 only within such a session, because Kafka would take the fetch for an acknowledgement.
 pub const FETCH_PURPOSE_TAG: u32 = 10_050;
+
+/// The tag that identifies a client's request, so that the controller executes it at most once. In an Envelope request,
+/// the value is a 16-byte ID, the `int64` metadata offset before the first attempt, and a `bool` that marks a retry. In
+/// a `NoOpRecord`, the value is the ID of an executed request, followed by its response unless that was left out.
+pub const REQUEST_ID_TAG: u32 = 10_060;

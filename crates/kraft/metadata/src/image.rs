@@ -297,6 +297,12 @@ impl MetadataImage {
         }
     }
 
+    /// Returns an image with only the brokers and feature levels of this one.
+    #[must_use]
+    pub fn brokers_and_features(&self) -> MetadataImage {
+        MetadataImage { brokers: Arc::clone(&self.brokers), features: self.features.clone(), ..Self::default() }
+    }
+
     /// Returns whether a metadata transaction is open.
     #[must_use]
     pub fn in_transaction(&self) -> bool {

@@ -16,10 +16,31 @@ use types::NodeId;
 type SnapshotRecord = (MetadataRecord<'static>, i16);
 
 impl MetadataImage {
-    /// Returns the records that rebuild this image, each with the version to encode it in.
-    #[must_use]
-    pub fn to_records(&self) -> Vec<SnapshotRecord> {
+    /// Returns the records that rebuild this image, each with the version to encode it in. The records are created as
+    /// they are consumed.
+    pub fn to_records(&self) -> impl Iterator<Item = SnapshotRecord> {
         let version = self.metadata_version().unwrap_or(MetadataVersion::MINIMUM);
+        let topics = self.topics.iter().flat_map(move |topic| topic_records(topic, version));
+        let configs = self.configs.iter().flat_map(|((resource_type, resource_name), values)| {
+            values.iter().map(move |(name, value)| -> SnapshotRecord {
+                let record = ConfigRecord {
+                    resource_type: *resource_type,
+                    resource_name: Cow::Owned(resource_name.clone()),
+                    name: Cow::Owned(name.clone()),
+                    value: Some(Cow::Owned(value.clone())),
+                    ..ConfigRecord::default()
+                };
+                (record.into(), 0)
+            })
+        });
+        self.feature_and_node_records(version)
+            .into_iter()
+            .chain(topics)
+            .chain(configs)
+            .chain(self.client_and_security_records())
+    }
+
+    fn feature_and_node_records(&self, version: MetadataVersion) -> Vec<SnapshotRecord> {
         let mut out: Vec<SnapshotRecord> = Vec::new();
         // metadata.version comes first because it determines how the other records are read.
         let mut features: Vec<_> = self.features.iter().collect();
@@ -45,28 +66,12 @@ impl MetadataImage {
         if version.has_controller_registration() {
             out.extend(self.controllers.values().map(|record| (record.as_ref().clone().into(), 0)));
         }
-        for topic in self.topics.iter() {
-            push_topic(&mut out, topic, version);
-        }
-        for ((resource_type, resource_name), values) in &self.configs {
-            out.extend(values.iter().map(|(name, value)| {
-                let record = ConfigRecord {
-                    resource_type: *resource_type,
-                    resource_name: Cow::Owned(resource_name.clone()),
-                    name: Cow::Owned(name.clone()),
-                    value: Some(Cow::Owned(value.clone())),
-                    ..ConfigRecord::default()
-                };
-                (record.into(), 0)
-            }));
-        }
-        self.push_client_and_security_records(&mut out);
         out
     }
 
-    fn push_client_and_security_records(&self, out: &mut Vec<SnapshotRecord>) {
-        for (quota_entity, values) in &self.quotas {
-            let entity: Vec<_> = quota_entity
+    fn client_and_security_records(&self) -> impl Iterator<Item = SnapshotRecord> {
+        let quotas = self.quotas.iter().flat_map(|(quota_entity, values)| {
+            let entity: Vec<EntityData<'static>> = quota_entity
                 .iter()
                 .map(|(kind, name)| EntityData {
                     entity_type: Cow::Owned(kind.clone()),
@@ -74,37 +79,39 @@ impl MetadataImage {
                     ..EntityData::default()
                 })
                 .collect();
-            out.extend(values.iter().map(|(key, value)| {
-                let record = ClientQuotaRecord {
+            values.iter().map(move |(key, value)| {
+                MetadataRecord::ClientQuota(ClientQuotaRecord {
                     entity: entity.clone(),
                     key: Cow::Owned(key.clone()),
                     value: f64::from_bits(*value),
                     remove: false,
                     ..ClientQuotaRecord::default()
-                };
-                (record.into(), 0)
-            }));
-        }
-        if let Some(next_producer_id) = self.producer_ids {
-            // The broker ID and epoch are -1 because only the next producer ID matters, not which broker received the
-            // last block of IDs. Kafka's snapshots do the same.
+                })
+            })
+        });
+        // The broker ID and epoch are -1 because only the next producer ID matters, not which broker received the last
+        // block of IDs. Kafka's snapshots do the same.
+        let producer_ids = self.producer_ids.map(|next_producer_id| {
             let record =
                 ProducerIdsRecord { broker_id: -1, broker_epoch: -1, next_producer_id, ..ProducerIdsRecord::default() };
-            out.push((record.into(), 0));
-        }
-        out.extend(self.acls.values().map(|record| (record.as_ref().clone().into(), 0)));
-        out.extend(self.scram.values().map(|record| (record.as_ref().clone().into(), 0)));
-        out.extend(self.tokens.values().map(|record| (record.as_ref().clone().into(), 0)));
+            MetadataRecord::ProducerIds(record)
+        });
+        quotas
+            .chain(producer_ids)
+            .chain(self.acls.values().map(|record| MetadataRecord::AccessControlEntry(record.as_ref().clone())))
+            .chain(self.scram.values().map(|record| MetadataRecord::UserScramCredential(record.as_ref().clone())))
+            .chain(self.tokens.values().map(|record| MetadataRecord::DelegationToken(record.as_ref().clone())))
+            .map(|record| (record, 0))
     }
 }
 
-fn push_topic(out: &mut Vec<SnapshotRecord>, topic: &TopicImage, version: MetadataVersion) {
+fn topic_records(topic: &TopicImage, version: MetadataVersion) -> impl Iterator<Item = SnapshotRecord> {
     let record =
         TopicRecord { name: Cow::Owned(topic.name().to_string()), topic_id: topic.id(), ..TopicRecord::default() };
-    out.push((record.into(), 0));
-    for (index, partition) in topic.partitions_from(0) {
-        out.push((partition_record(topic.id(), index, partition, version).into(), version.partition_version()));
-    }
+    let partitions = topic.partitions_from(0).map(move |(index, partition)| -> SnapshotRecord {
+        (partition_record(topic.id(), index, partition, version).into(), version.partition_version())
+    });
+    std::iter::once((MetadataRecord::Topic(record), 0)).chain(partitions)
 }
 
 /// Converts a partition to a `PartitionRecord` for the given metadata.version.

@@ -1,11 +1,12 @@
 //! Sends requests to the active controller. Uses Kafka's protocol messages, so callers need not know whether the
 //! controller is local or remote.
 
+use crate::executed_requests::RequestAttempt;
 use crate::state_lock::StateGuard;
 use crate::{LockedQuorumState, MetadataQuorum};
 use controller::{
-    ChargeMutationQuota, ControllerRequest, ControllerRequestContext, ControllerResult, UNLIMITED_QUOTA,
-    VersionedRecord,
+    ChargeMutationQuota, ControllerRequest, ControllerRequestContext, ControllerResult, ResponseProgress,
+    UNLIMITED_QUOTA, VersionedRecord,
 };
 use metadata::MetadataImage;
 use network::{PeerAddress, PeerError, PeerRequest, PeerTransport};
@@ -14,8 +15,9 @@ use protocol::messages::broker_heartbeat_response::BrokerHeartbeatResponse;
 use protocol::wire::{Encode, Request};
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
-use types::{ApiError, AwaitedOffset, Clock, ErrorCode, NodeId};
+use types::{ApiError, AwaitedOffset, BrokerEpoch, Clock, ErrorCode, NodeId};
 
 /// Assigns this node's new replicas to log directories when the local controller creates them. A remote controller
 /// leaves them unassigned, and the node reports its choice later (KIP-858).
@@ -34,11 +36,13 @@ pub struct RequestCaller<'a> {
     pub host: Option<IpAddr>,
     /// Charges the request against the caller's quota.
     pub charge_quota: ChargeMutationQuota<'a>,
+    /// Identifies a request that may be submitted again, so that it is executed at most once.
+    pub attempt: Option<RequestAttempt>,
 }
 
 /// The caller that is used when the node itself, not a client, makes the request.
 const INTERNAL_CALLER: RequestCaller<'static> =
-    RequestCaller { principal: "", host: None, charge_quota: UNLIMITED_QUOTA };
+    RequestCaller { principal: "", host: None, charge_quota: UNLIMITED_QUOTA, attempt: None };
 
 /// A request that the local controller has handled, but whose response must wait until its records are committed.
 #[derive(Clone, Copy, Debug)]
@@ -47,6 +51,12 @@ pub struct PendingResponse {
     pub commit_position: AwaitedOffset,
     /// The number of records that the request produced.
     pub records: usize,
+}
+
+/// The outcome of the parts of a request that the local controller has handled so far.
+struct SubmittedParts<T> {
+    progress: ResponseProgress<T>,
+    pending: PendingResponse,
 }
 
 /// Connections to a remote active controller, one for each kind of traffic. A connection delivers responses in request
@@ -67,6 +77,8 @@ pub struct ControllerClient {
     clock: Arc<dyn Clock>,
     dir_assigner: Arc<dyn LogDirAssigner>,
     connections: ControllerConnections,
+    /// The sequence number in the next [`RequestAttempt`].
+    next_request: AtomicU64,
 }
 
 impl ControllerClient {
@@ -77,13 +89,25 @@ impl ControllerClient {
         dir_assigner: Arc<dyn LogDirAssigner>,
         connections: ControllerConnections,
     ) -> Self {
-        Self { quorum, clock, dir_assigner, connections }
+        Self { quorum, clock, dir_assigner, connections, next_request: AtomicU64::new(0) }
     }
 
     /// Returns whether the active controller is in this process.
     #[must_use]
     pub fn is_local(&self) -> bool {
         self.quorum.is_active()
+    }
+
+    /// Returns the first attempt of a new client request on the broker with this epoch. Returns `None` if the broker is
+    /// not registered, or if this node is the only controller, so that the request will never be forwarded.
+    #[must_use]
+    pub fn new_attempt(&self, broker_epoch: BrokerEpoch) -> Option<RequestAttempt> {
+        let status = self.quorum.status.load();
+        let is_only_controller = status.leader == self.quorum.node && status.voters.len() == 1;
+        (broker_epoch.0 >= 0 && !is_only_controller).then(|| {
+            let sequence = self.next_request.fetch_add(1, Ordering::Relaxed);
+            RequestAttempt::first(broker_epoch, sequence, status.high_watermark)
+        })
     }
 
     /// Sends a request to the active controller, local or remote, and returns the response once it is committed. If the
@@ -145,7 +169,7 @@ impl ControllerClient {
     /// caller continues with [`ControllerClient::submit_local`].
     #[must_use]
     pub fn receive_heartbeat(&self, request: &BrokerHeartbeatRequest) -> Option<BrokerHeartbeatResponse> {
-        let image = self.quorum.committed_image();
+        let image = self.quorum.publisher.latest_brokers();
         image.broker(NodeId(request.broker_id)).filter(|broker| broker.epoch().0 == request.broker_epoch)?;
         let response = controller::no_op_heartbeat_response(&image, request).filter(|_| self.is_local());
         // Record the heartbeat's arrival now, unless the local controller can handle the request right away. In that
@@ -214,7 +238,8 @@ impl ControllerClient {
     }
 
     /// Submits a request of the given `version` to the local controller. The response must not be sent until
-    /// [`ControllerClient::wait_for_commit`] returns.
+    /// [`ControllerClient::wait_for_commit`] returns. Between the parts of a large request, the quorum lock is released
+    /// and other tasks run.
     ///
     /// # Errors
     /// Returns an error if the controller rejects the whole request or is not active, or if the metadata log has
@@ -224,43 +249,92 @@ impl ControllerClient {
         version: i16,
         request: &R,
     ) -> Result<(R::Response<'static>, PendingResponse), ApiError> {
-        let inner = self.quorum.lock_active_controller().await?;
-        self.submit(inner, INTERNAL_CALLER, version, request, |_, _| ())
+        let mut earlier = None;
+        loop {
+            let submitted = {
+                let inner = self.quorum.lock_active_controller().await?;
+                self.submit_part(inner, INTERNAL_CALLER, version, request, earlier, |_, _, _| ())?
+            };
+            if submitted.progress.is_complete {
+                return Ok((submitted.progress.response, submitted.pending));
+            }
+            earlier = Some(submitted);
+            tokio::task::yield_now().await;
+        }
     }
 
     /// Like [`ControllerClient::submit_local`], but for a request from a client. The `see` callback is called with the
-    /// resulting records and with the metadata image from before those records are applied.
+    /// records of each part and with the metadata image from before those records are applied. If an earlier attempt
+    /// has executed the request, returns that attempt's response instead.
     ///
     /// # Errors
-    /// See [`ControllerClient::submit_local`].
-    pub async fn submit_and_inspect<R: ControllerRequest>(
+    /// See [`ControllerClient::submit_local`]. Also returns REQUEST_TIMED_OUT if an earlier attempt may have executed
+    /// the request, but its response is unknown.
+    pub async fn submit_and_inspect<R>(
         &self,
         by: RequestCaller<'_>,
         version: i16,
         request: &R,
-        see: impl FnOnce(&MetadataImage, &[VersionedRecord]),
-    ) -> Result<(R::Response<'static>, PendingResponse), ApiError> {
-        let inner = self.quorum.lock_active_controller().await?;
-        self.submit(inner, by, version, request, see)
+        mut see: impl FnMut(&MetadataImage, &[VersionedRecord]),
+    ) -> Result<(R::Response<'static>, PendingResponse), ApiError>
+    where
+        R: ControllerRequest,
+        R::Response<'static>: Encode,
+    {
+        let mut earlier: Option<SubmittedParts<R::Response<'static>>> = None;
+        loop {
+            let submitted = {
+                let inner = self.quorum.lock_active_controller().await?;
+                let repeated = match by.attempt.filter(|_| earlier.is_none()) {
+                    Some(attempt) => inner.executed_requests.find_response::<R>(attempt, version, &inner.pending)?,
+                    None => None,
+                };
+                if let Some(response) = repeated {
+                    let ((), commit_position) =
+                        self.quorum.submit(inner, |_, _| Ok(ControllerResult::response_only(())))?;
+                    return Ok((response, PendingResponse { commit_position, records: 0 }));
+                }
+                let has_earlier_records = earlier.as_ref().is_some_and(|earlier| earlier.pending.records > 0);
+                self.submit_part(inner, by, version, request, earlier, |image, records, progress| {
+                    see(image, records);
+                    let is_executed = progress.is_complete && (has_earlier_records || !records.is_empty());
+                    if let Some(attempt) = by.attempt.filter(|_| is_executed) {
+                        records.push(attempt.executed_record(R::KEY, version, &progress.response));
+                    }
+                })?
+            };
+            if submitted.progress.is_complete {
+                return Ok((submitted.progress.response, submitted.pending));
+            }
+            earlier = Some(submitted);
+            tokio::task::yield_now().await;
+        }
     }
 
-    fn submit<R: ControllerRequest>(
+    /// Submits the next part of a request. `before_append` may add records.
+    fn submit_part<R: ControllerRequest>(
         &self,
         inner: StateGuard<'_, LockedQuorumState>,
         by: RequestCaller<'_>,
         version: i16,
         request: &R,
-        see: impl FnOnce(&MetadataImage, &[VersionedRecord]),
-    ) -> Result<(R::Response<'static>, PendingResponse), ApiError> {
-        let mut records = 0;
-        let (reply, commit_position) = self.quorum.submit(inner, |controller, log_end| {
-            let mut decision = self.handle_request(controller, log_end, version, by, request)?;
+        earlier: Option<SubmittedParts<R::Response<'static>>>,
+        before_append: impl FnOnce(&MetadataImage, &mut Vec<VersionedRecord>, &ResponseProgress<R::Response<'static>>),
+    ) -> Result<SubmittedParts<R::Response<'static>>, ApiError> {
+        let (partial, pending) = earlier.map(|earlier| (earlier.progress.response, earlier.pending)).unzip();
+        // The records of the earlier parts may have been truncated.
+        if pending.is_some_and(|pending| pending.commit_position.epoch != inner.quorum.epoch()) {
+            return Err(ApiError::new(ErrorCode::NotController, "the active controller changed during the request"));
+        }
+        let mut records = pending.map_or(0, |pending| pending.records);
+        let (progress, commit_position) = self.quorum.submit(inner, |controller, log_end| {
+            let mut decision = self.handle_request(controller, log_end, version, by, request, partial)?;
             self.dir_assigner.assign_log_dirs(controller.image(), &mut decision.records);
-            records = decision.records.len();
-            see(controller.image(), &decision.records);
+            records += decision.records.len();
+            before_append(controller.image(), &mut decision.records, &decision.response);
             Ok(decision)
         })?;
-        Ok((reply, PendingResponse { commit_position, records }))
+        Ok(SubmittedParts { progress, pending: PendingResponse { commit_position, records } })
     }
 
     /// Like [`ControllerClient::submit_local`], but syncs the metadata log and publishes the change before returning.
@@ -273,9 +347,9 @@ impl ControllerClient {
         version: i16,
         request: &R,
     ) -> Result<R::Response<'static>, ApiError> {
-        self.quorum.submit_and_sync(|controller, log_end| {
-            self.handle_request(controller, log_end, version, INTERNAL_CALLER, request)
-        })
+        let response = self.submit_without_sync(version, request)?;
+        self.quorum.sync_and_publish()?;
+        Ok(response)
     }
 
     /// Like [`ControllerClient::submit_and_sync`], but does not sync the metadata log. The caller must not rely on the
@@ -288,9 +362,17 @@ impl ControllerClient {
         version: i16,
         request: &R,
     ) -> Result<R::Response<'static>, ApiError> {
-        let decide =
-            |controller: &mut _, log_end| self.handle_request(controller, log_end, version, INTERNAL_CALLER, request);
-        self.quorum.run_controller_operation(&mut self.quorum.inner.lock(), decide)
+        let mut partial = None;
+        loop {
+            let progress =
+                self.quorum.run_controller_operation(&mut self.quorum.inner.lock(), |controller, log_end| {
+                    self.handle_request(controller, log_end, version, INTERNAL_CALLER, request, partial)
+                })?;
+            if progress.is_complete {
+                return Ok(progress.response);
+            }
+            partial = Some(progress.response);
+        }
     }
 
     fn handle_request<R: ControllerRequest>(
@@ -300,7 +382,8 @@ impl ControllerClient {
         version: i16,
         by: RequestCaller<'_>,
         request: &R,
-    ) -> Result<ControllerResult<R::Response<'static>>, ApiError> {
+        partial: Option<R::Response<'static>>,
+    ) -> Result<ControllerResult<ResponseProgress<R::Response<'static>>>, ApiError> {
         let kraft_version = self.quorum.kraft_version();
         let ctx = ControllerRequestContext {
             version,
@@ -312,7 +395,7 @@ impl ControllerClient {
             host: by.host,
             charge_quota: by.charge_quota,
         };
-        request.handle(controller, &ctx)
+        request.handle(controller, &ctx, partial)
     }
 
     /// Waits until the request's records are committed and published.

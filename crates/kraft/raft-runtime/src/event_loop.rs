@@ -5,17 +5,18 @@
 //! before it is sent, and network event loops must not block on that sync.
 
 use super::{LockedQuorumState, MetadataLogEntry, MetadataQuorum};
+use crate::batches::encode_records;
+use crate::executed_requests::ExecutedRequests;
 use crate::publisher::CommittedEntries;
+use crate::snapshot_file::{LoadedSnapshot, PartialSnapshotFile, SnapshotLoader};
 use crate::wire;
 use log_dirs::DiskWriter;
-use metadata::{MetadataChanges, MetadataImage, MetadataProvenance};
+use metadata::{MetadataImage, MetadataProvenance};
 use network::{PeerAddress, PeerError, ProgressCallback};
 use parking_lot::{Condvar, Mutex};
 use partition_log::{DiskError, LogError};
 use protocol::metadata_record::MetadataRecord;
-use raft::{
-    QuorumStateVersion, RaftInput, RaftOutput, Request, RequestId, Response, SnapshotId, SnapshotReader, VoterSet,
-};
+use raft::{QuorumStateVersion, RaftInput, RaftOutput, Request, RequestId, Response, SnapshotId};
 use record::Batches;
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -31,8 +32,17 @@ const MAX_DECOMPRESSED_BYTES: usize = 64 << 20;
 /// Maximum snapshot size in bytes. Larger metadata would not fit in memory.
 const SNAPSHOT_BYTES_MAX: usize = 4 << 30;
 
-/// Callback that sends the response to another node's request.
-pub(crate) type ResponseCallback = Box<dyn FnOnce(Response) + Send>;
+/// Batches of the metadata log, shared by all fetches that one append has completed.
+pub(crate) type SharedRecords = Arc<Vec<u8>>;
+
+/// Callback that sends the response to another node's request. The records of a fetch response are passed separately.
+pub(crate) type ResponseCallback = Box<dyn FnOnce(Response, Option<SharedRecords>) + Send>;
+
+/// The part of the leader's snapshot that has been fetched so far.
+pub(crate) struct SnapshotDownload {
+    file: PartialSnapshotFile,
+    loader: SnapshotLoader,
+}
 
 /// An event for the quorum thread.
 pub(crate) enum QuorumEvent {
@@ -60,7 +70,7 @@ pub(crate) struct EventQueue {
 #[derive(Default)]
 struct EventQueueState {
     events: VecDeque<QuorumEvent>,
-    /// Whether the controller has appended records in memory that still have to be written to the log file.
+    /// Whether the controller has records that still have to be written to the log file.
     has_deferred_writes: bool,
     is_closing: bool,
 }
@@ -81,8 +91,12 @@ impl EventQueue {
         self.wakeup.notify_one();
     }
 
+    fn take_all(&self) -> VecDeque<QuorumEvent> {
+        std::mem::take(&mut self.state.lock().events)
+    }
+
     /// Wakes the quorum thread, so that it writes the records that the controller has appended in memory to the log
-    /// file.
+    /// file, and continues a partition sweep.
     pub(crate) fn wake(&self) {
         self.state.lock().has_deferred_writes = true;
         self.wakeup.notify_one();
@@ -116,28 +130,40 @@ impl MetadataQuorum {
         self.event_queue.wakeup.notify_one();
     }
 
-    /// Processes all queued events and expired timers. Returns the next deadline.
+    /// Processes all queued events and expired timers, and one batch of a partition sweep. Returns the next deadline.
     pub fn process_events(&self) -> Option<MonotonicTime> {
-        let events = std::mem::take(&mut self.event_queue.state.lock().events);
-        let mut inner = self.inner.lock();
         if self.failed.get().is_some() {
+            drop(self.event_queue.take_all());
             return None;
         }
-        let written = self.execute_deferred_outputs(&mut inner);
-        let mut done =
-            written.and_then(|()| events.into_iter().try_for_each(|event| self.handle_event(&mut inner, event)));
-        let now = self.deps.clock.monotonic();
-        if done.is_ok() && inner.quorum.next_deadline().is_some_and(|at| at <= now) {
-            done = self.step_raft(&mut inner, RaftInput::Tick);
-        }
-        if let Err(error) = done {
+        self.try_process_events().unwrap_or_else(|error| {
             tracing::error!(%error, "the metadata log failed");
             self.mark_failed(&error);
-            return None;
+            None
+        })
+    }
+
+    fn try_process_events(&self) -> Result<Option<MonotonicTime>, DiskError> {
+        let handle_all = || self.event_queue.take_all().into_iter().try_for_each(|event| self.handle_event(event));
+        let has_expired = |inner: &LockedQuorumState| {
+            inner.quorum.next_deadline().is_some_and(|at| at <= self.deps.clock.monotonic())
+        };
+        handle_all()?;
+        let mut inner = self.inner.lock();
+        if has_expired(&inner) {
+            // The message that restarts the timer may have arrived while this thread was busy or waited for the lock.
+            drop(inner);
+            handle_all()?;
+            inner = self.inner.lock();
         }
+        if has_expired(&inner) {
+            self.step_raft(&mut inner, RaftInput::Tick)?;
+        }
+        self.append(&mut inner, Vec::new(), Vec::new());
+        self.execute_deferred_outputs(&mut inner)?;
         let next = inner.quorum.next_deadline();
         self.request_commit(inner);
-        next
+        Ok(next)
     }
 
     /// Resigns leadership if this node is the leader. This is the first step of shutdown.
@@ -165,23 +191,22 @@ impl MetadataQuorum {
         self.execute_outputs(inner, out)
     }
 
-    fn handle_event(&self, inner: &mut LockedQuorumState, event: QuorumEvent) -> Result<(), DiskError> {
+    fn handle_event(&self, event: QuorumEvent) -> Result<(), DiskError> {
         match event {
-            QuorumEvent::Input(input) => self.step_raft(inner, input),
+            QuorumEvent::Input(input) => self.step_raft(&mut self.inner.lock(), input),
             QuorumEvent::LeaderDiscovered { node, address } => {
-                inner.nodes.cache_leader_address(node, address);
+                self.inner.lock().nodes.cache_leader_address(node, address);
                 Ok(())
             }
             QuorumEvent::Request { from, request, respond } => {
+                let mut inner = self.inner.lock();
                 inner.next_request += 1;
                 let id = RequestId(inner.next_request);
                 inner.pending_responses.insert(id, respond);
-                self.step_raft(inner, RaftInput::Request { from, id, request })
+                self.step_raft(&mut inner, RaftInput::Request { from, id, request })
             }
-            QuorumEvent::SnapshotChunk { from, snapshot, chunk } => {
-                self.append_snapshot_chunk(inner, from, snapshot, chunk)
-            }
-            QuorumEvent::Resign => self.resign_locked(inner),
+            QuorumEvent::SnapshotChunk { from, snapshot, chunk } => self.on_snapshot_chunk(from, snapshot, chunk),
+            QuorumEvent::Resign => self.resign_locked(&mut self.inner.lock()),
             QuorumEvent::Read(read) => {
                 read(self);
                 Ok(())
@@ -227,8 +252,8 @@ impl MetadataQuorum {
             tracing::info!(%epoch, "this node is now the active controller");
         }
         let records = inner.controller.activation_records(&inner.bootstrap);
-        let frames = super::encode_records(&records).map_err(|reason| self.read_error(reason))?;
-        self.append(inner, &records, &frames);
+        let frames = encode_records(&records).map_err(|reason| self.read_error(reason))?;
+        self.append(inner, records, frames);
         self.execute_deferred_outputs(inner)
     }
 
@@ -236,6 +261,7 @@ impl MetadataQuorum {
         inner.nodes.update_voters(inner.quorum.voter_history().latest());
         assert!(inner.deferred_outputs.is_empty(), "deferred outputs must be executed before the Raft state changes");
         let mut out = out.into_iter().peekable();
+        let mut last_read: Option<(Offset, SharedRecords)> = None;
         while let Some(output) = out.next() {
             match output {
                 // If the next action also writes the election state, skip this write, because no message that depends
@@ -260,16 +286,19 @@ impl MetadataQuorum {
                 }
                 RaftOutput::HighWatermark(offset) => self.enqueue_committed(inner, offset),
                 RaftOutput::SendRequest { to, request } => self.send_request(inner, to, request),
-                RaftOutput::Respond { request, response } => respond_to_request(inner, request, response),
-                RaftOutput::RespondWithRecords { to, request, start_offset, mut response } => {
-                    response.records = self.read_batches(inner, start_offset)?;
-                    inner.quorum.on_records_sent(to, response.records.len());
-                    respond_to_request(inner, request, Response::Fetch(response));
+                RaftOutput::Respond { request, response } => respond_to_request(inner, request, response, None),
+                RaftOutput::RespondWithRecords { to, request, start_offset, response } => {
+                    let records = match last_read.take().filter(|(offset, _)| *offset == start_offset) {
+                        Some((_, records)) => records,
+                        None => Arc::new(self.read_batches(inner, start_offset)?),
+                    };
+                    last_read = Some((start_offset, Arc::clone(&records)));
+                    inner.quorum.on_records_sent(to, records.len());
+                    respond_to_request(inner, request, Response::Fetch(response), Some(records));
                 }
                 RaftOutput::Load { from: start_offset, snapshot } => {
                     tracing::info!(snapshot = snapshot.file_name(), %start_offset, "loading metadata from the leader's snapshot");
-                    inner.snapshot_buffer.clear();
-                    self.fetch_snapshot_chunk(inner, start_offset, snapshot);
+                    self.fetch_snapshot_chunk(inner, start_offset, snapshot, 0);
                 }
             }
         }
@@ -277,15 +306,26 @@ impl MetadataQuorum {
             let path = self.dir.join(super::AUTO_JOINED_MARKER_FILE);
             self.disk.replace_atomically(&path, &[]).map_err(DiskError::context("write", &path))?;
         }
+        self.update_status(inner);
+        Ok(())
+    }
+
+    fn update_status(&self, inner: &mut LockedQuorumState) {
         let status = super::QuorumStatus::from_quorum(&inner.quorum, self.node, &inner.nodes);
         let leader = status.leader;
-        if self.status.swap(status.into()).leader != leader {
-            self.leader_changed.notify_waiters();
-            if leader != NodeId::NONE {
-                self.peer_failures.clear();
-            }
+        let previous_leader = self.status.swap(status.into()).leader;
+        if previous_leader == leader {
+            return;
         }
-        Ok(())
+        self.leader_changed.notify_waiters();
+        if leader != NodeId::NONE {
+            self.peer_failures.clear();
+        }
+        // Release the controller's image while it still shares its memory with the published one. By the next election
+        // it could be a full copy, and freeing that would delay the failover.
+        if previous_leader == self.node {
+            inner.controller.load(MetadataImage::default());
+        }
     }
 
     /// Appends batches to the log. A follower also decodes their metadata records. The leader does not need to, because
@@ -363,7 +403,7 @@ impl MetadataQuorum {
         })
     }
 
-    fn fetch_snapshot_chunk(&self, inner: &LockedQuorumState, from: NodeId, snapshot: SnapshotId) {
+    fn fetch_snapshot_chunk(&self, inner: &LockedQuorumState, from: NodeId, snapshot: SnapshotId, position: usize) {
         let event = move |chunk: Result<wire::SnapshotChunk, String>| {
             if let Err(error) = &chunk {
                 tracing::warn!(leader = %from, snapshot = snapshot.file_name(), %error, "failed to fetch the metadata snapshot; retrying");
@@ -373,8 +413,7 @@ impl MetadataQuorum {
         let Some(address) = inner.nodes.address(from) else {
             return self.event_queue.push(event(Err("the leader's address is unknown".to_owned())));
         };
-        let mut outbound =
-            wire::fetch_snapshot_request(&inner.nodes, inner.quorum.epoch(), snapshot, inner.snapshot_buffer.len());
+        let mut outbound = wire::fetch_snapshot_request(&inner.nodes, inner.quorum.epoch(), snapshot, position);
         outbound.on_progress = Some(self.progress_callback(from));
         let me = self.weak_self.clone();
         let on_response = move |outcome: Result<network::ResponseBody, PeerError>| {
@@ -385,44 +424,88 @@ impl MetadataQuorum {
         self.deps.peer_transport.send(&address, outbound, Box::new(on_response));
     }
 
-    /// Appends a snapshot chunk. After the last chunk, installs the snapshot as this node's state.
-    fn append_snapshot_chunk(
+    /// Stores a chunk of the leader's snapshot and fetches the next one. After the last chunk, installs the snapshot.
+    /// Chunks are written and applied without the quorum lock.
+    fn on_snapshot_chunk(
         &self,
-        inner: &mut LockedQuorumState,
         from: NodeId,
         snapshot: SnapshotId,
-        part: Option<wire::SnapshotChunk>,
+        chunk: Option<wire::SnapshotChunk>,
     ) -> Result<(), DiskError> {
-        if !inner.quorum.is_fetching_snapshot(snapshot) {
+        if !self.inner.lock().quorum.is_fetching_snapshot(snapshot) {
+            drop(self.snapshot_download.lock().take_if(|download| download.file.id() == snapshot));
             return Ok(());
         }
-        if part.as_ref().is_some_and(|part| part.size > SNAPSHOT_BYTES_MAX) {
-            self.deps.metrics.limits.record(HardLimit::MetadataSnapshot, 1);
+        // The Raft state machine starts a failed download over after a backoff.
+        let fail = || self.step_raft(&mut self.inner.lock(), RaftInput::SnapshotFailed);
+        let earlier = self.snapshot_download.lock().take();
+        let Some(chunk) = chunk else { return fail() };
+        let Some(mut download) = self.store_snapshot_chunk(earlier, snapshot, &chunk)? else { return fail() };
+        let (applied, position) = (download.loader.apply_chunk(&chunk.bytes), chunk.position + chunk.bytes.len());
+        if applied.is_ok() && position < chunk.size {
+            *self.snapshot_download.lock() = Some(download);
+            let mut inner = self.inner.lock();
+            self.fetch_snapshot_chunk(&inner, from, snapshot, position);
+            return self.step_raft(&mut inner, RaftInput::SnapshotChunkReceived);
         }
-        // Without disk space for the snapshot, fail the download. The Raft state machine retries it after a backoff.
-        let part = part.filter(|part| self.deps.disk_space.has_space(DiskWriter::MetadataSnapshot, part.size as u64));
-        let Some(part) =
-            part.filter(|part| part.position == inner.snapshot_buffer.len() && part.size <= SNAPSHOT_BYTES_MAX)
-        else {
-            inner.snapshot_buffer = Vec::new();
-            return self.step_raft(inner, RaftInput::SnapshotFailed);
-        };
-        inner.snapshot_buffer.extend_from_slice(&part.bytes);
-        if inner.snapshot_buffer.len() < part.size && !part.bytes.is_empty() {
-            self.fetch_snapshot_chunk(inner, from, snapshot);
-            return self.step_raft(inner, RaftInput::SnapshotChunkReceived);
+        let SnapshotDownload { mut file, loader } = download;
+        match applied.and_then(|()| loader.finish(snapshot)) {
+            Ok(loaded) => {
+                file.sync()?;
+                self.install_snapshot(&mut self.inner.lock(), file, loaded)
+            }
+            Err(error) => {
+                tracing::error!(snapshot = snapshot.file_name(), %error, "failed to read the leader's snapshot");
+                fail()
+            }
         }
-        let bytes = std::mem::take(&mut inner.snapshot_buffer);
-        let Some((image, voters)) = decode_snapshot(&bytes, snapshot) else {
-            tracing::error!(snapshot = snapshot.file_name(), "failed to read the snapshot received from the leader");
-            return self.step_raft(inner, RaftInput::SnapshotFailed);
+    }
+
+    /// Writes a chunk to the snapshot's file. Returns `None` if the download cannot continue.
+    fn store_snapshot_chunk(
+        &self,
+        earlier: Option<SnapshotDownload>,
+        snapshot: SnapshotId,
+        chunk: &wire::SnapshotChunk,
+    ) -> Result<Option<SnapshotDownload>, DiskError> {
+        let is_too_large = chunk.size > SNAPSHOT_BYTES_MAX;
+        self.deps.metrics.limits.record(HardLimit::MetadataSnapshot, u64::from(is_too_large));
+        let missing_bytes = chunk.size.saturating_sub(chunk.position) as u64;
+        if is_too_large
+            || chunk.bytes.is_empty()
+            || !self.deps.disk_space.has_space(DiskWriter::MetadataSnapshot, missing_bytes)
+        {
+            return Ok(None);
+        }
+        let continued = earlier
+            .filter(|earlier| earlier.file.id() == snapshot && earlier.file.written_bytes() == chunk.position as u64);
+        let mut download = match continued {
+            Some(download) => download,
+            None if chunk.position > 0 => return Ok(None),
+            None => {
+                let file = PartialSnapshotFile::create(&self.disk, &self.dir, snapshot)?;
+                SnapshotDownload { file, loader: SnapshotLoader::default() }
+            }
         };
-        let path = self.dir.join(snapshot.file_name());
-        self.disk.replace_atomically(&path, &bytes).map_err(DiskError::context("write", &path))?;
-        self.deps.disk_space.record_write(bytes.len() as u64);
+        download.file.append(&chunk.bytes)?;
+        self.deps.disk_space.record_write(chunk.bytes.len() as u64);
+        Ok(Some(download))
+    }
+
+    /// Replaces the log with a snapshot from the leader. The file gets its name under the quorum lock, because
+    /// retention must not find a snapshot that lies beyond the log.
+    fn install_snapshot(
+        &self,
+        inner: &mut LockedQuorumState,
+        file: PartialSnapshotFile,
+        LoadedSnapshot { image, voters }: LoadedSnapshot,
+    ) -> Result<(), DiskError> {
+        let snapshot = file.id();
+        file.commit()?;
         self.remove_recovery_point()?;
         inner.log.truncate_fully(snapshot.end_offset).map_err(|error| self.to_disk_error(error))?;
         inner.pending.clear();
+        inner.executed_requests = ExecutedRequests::starting_at(snapshot.end_offset);
         let commit_position = AwaitedOffset { end: snapshot.end_offset, epoch: inner.quorum.epoch() };
         self.publisher.enqueue(CommittedEntries {
             entries: Vec::new(),
@@ -452,9 +535,14 @@ impl MetadataQuorum {
     }
 }
 
-fn respond_to_request(inner: &mut LockedQuorumState, request: RequestId, response: Response) {
+fn respond_to_request(
+    inner: &mut LockedQuorumState,
+    request: RequestId,
+    response: Response,
+    records: Option<SharedRecords>,
+) {
     if let Some(respond) = inner.pending_responses.remove(&request) {
-        respond(response);
+        respond(response, records);
     }
 }
 
@@ -477,23 +565,6 @@ fn decode_entries(bytes: &[u8]) -> Result<Vec<MetadataLogEntry>, String> {
         }
     }
     Ok(entries)
-}
-
-/// Decodes a snapshot into its image and voters. Returns `None` if it is malformed.
-fn decode_snapshot(bytes: &[u8], snapshot: SnapshotId) -> Option<(MetadataImage, Option<VoterSet>)> {
-    let reader = SnapshotReader::read(bytes).ok()?;
-    let mut image = MetadataImage::default();
-    for frame in &reader.frames {
-        let (record, _) = MetadataRecord::decode_frame(frame).ok()?;
-        image.apply(&record, &mut MetadataChanges::default());
-    }
-    let offset = Offset(snapshot.end_offset.0 - 1);
-    image.set_provenance(MetadataProvenance {
-        offset,
-        epoch: snapshot.epoch,
-        timestamp: reader.last_contained_timestamp,
-    });
-    Some((image, crate::load::snapshot_voters(&reader)))
 }
 
 /// Logs a fetch response that the Raft state machine will discard because a batch in it is corrupt.

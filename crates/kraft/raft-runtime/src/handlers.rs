@@ -1,6 +1,6 @@
 //! Handlers for quorum requests from other nodes. The error codes match Kafka's.
 
-use crate::event_loop::QuorumEvent;
+use crate::event_loop::{QuorumEvent, SharedRecords};
 use crate::wire::host_and_port;
 use crate::{METADATA_TOPIC, MetadataQuorum};
 use network::PeerAddress;
@@ -36,16 +36,15 @@ fn log_end(epoch: i32, end: i64) -> EpochEnd {
 }
 
 /// Returns the first batch of `records`, and as many further batches as fit into `max_bytes`.
-fn limit_batches(mut records: Vec<u8>, max_bytes: i32) -> Vec<u8> {
+fn limit_batches(records: &[u8], max_bytes: i32) -> Vec<u8> {
     let (max_bytes, mut end) = (usize::try_from(max_bytes).unwrap_or(0), 0);
-    for batch in record::Batches::new(&records).map_while(Result::ok) {
+    for batch in record::Batches::new(records).map_while(Result::ok) {
         if end > 0 && end + batch.bytes().len() > max_bytes {
             break;
         }
         end += batch.bytes().len();
     }
-    records.truncate(end);
-    records
+    records[..end].to_vec()
 }
 
 fn ready_response<T: Send + 'static>(response: T) -> ResponseFuture<T> {
@@ -73,7 +72,7 @@ impl MetadataQuorum {
     pub(crate) fn enqueue_request(&self, from: NodeId, request: Request) -> oneshot::Receiver<Response> {
         let (respond, response) = oneshot::channel();
         // Ignore a send error. It means that the connection has closed and nobody is waiting for the response.
-        let respond = Box::new(|response| drop(respond.send(response)));
+        let respond = Box::new(|response: Response, _: Option<SharedRecords>| drop(respond.send(response)));
         self.event_queue.push(QuorumEvent::Request { from, request, respond });
         response
     }
@@ -262,16 +261,19 @@ impl MetadataQuorum {
             log_end: log_end(requested.last_fetched_epoch, requested.fetch_offset),
             high_watermark: Offset(requested.high_watermark),
         };
-        let response = self.enqueue_request(replica, Request::Fetch(fetch));
+        let (sender, response) = oneshot::channel();
+        let respond = Box::new(|now: Response, records: Option<SharedRecords>| drop(sender.send((now, records))));
+        self.event_queue.push(QuorumEvent::Request { from: replica, request: Request::Fetch(fetch), respond });
         let (node, log_start) = (self.node, self.status.load().log_start);
         Box::pin(async move {
-            let Ok(Response::Fetch(now)) = response.await else {
+            let Ok((Response::Fetch(now), records)) = response.await else {
                 return FetchResponse { error_code: ErrorCode::BrokerNotAvailable.code(), ..FetchResponse::default() };
             };
             let code = match epoch_mismatch_error(request_epoch, now.epoch) {
                 ErrorCode::None if now.leader != Some(node) => ErrorCode::NotLeaderOrFollower,
                 code => code,
             };
+            let records = records.map(|shared| limit_batches(&shared, max_bytes)).unwrap_or_default();
             let mut partition = fetched::PartitionData {
                 error_code: code.code(),
                 high_watermark: now.high_watermark.0,
@@ -282,7 +284,7 @@ impl MetadataQuorum {
                     leader_epoch: now.epoch.0,
                     ..fetched::LeaderIdAndEpoch::default()
                 },
-                records: Records::Bytes(Cow::Owned(limit_batches(now.records, max_bytes))),
+                records: Records::Bytes(Cow::Owned(records)),
                 aborted_transactions: None,
                 ..fetched::PartitionData::default()
             };
@@ -403,7 +405,7 @@ mod tests {
         let mut builder = BatchBuilder::new(BatchOptions::default());
         builder.append(&NewRecord { value: Some(&[0; 900]), ..NewRecord::default() });
         let batch = builder.build();
-        let count = |max_bytes| super::limit_batches(batch.repeat(3), max_bytes).len() / batch.len();
+        let count = |max_bytes| super::limit_batches(&batch.repeat(3), max_bytes).len() / batch.len();
         assert_eq!([1, 2_500, 1 << 20].map(count), [1, 2, 3]);
     }
 }

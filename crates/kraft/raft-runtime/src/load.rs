@@ -2,10 +2,11 @@
 
 use super::{METADATA_DIR, METADATA_TOPIC};
 use crate::nodes::NodeAddressBook;
+use crate::snapshot_file::{LoadedSnapshot, load_snapshot, remove_partial_snapshots};
 use config::NodeConfig;
 use controller::{Controller, VersionedRecord};
 use log_dirs::RecoveryProgress;
-use metadata::{MetadataChanges, MetadataImage, MetadataProvenance};
+use metadata::{MetadataImage, MetadataProvenance};
 use network::PeerAddress;
 use partition_log::{Disk, DiskError, Log, LogConfig, LogError, LogOptions, OffsetCheckpoint, checkpoint_name};
 use protocol::metadata_record::MetadataRecord;
@@ -98,11 +99,6 @@ fn read_bootstrap_records(disk: &dyn Disk, root: &Path, dir: &Path) -> Result<Bo
     Ok(found)
 }
 
-/// Returns the ID and path of the latest snapshot, not counting the bootstrap snapshot.
-fn newest_snapshot(disk: &dyn Disk, dir: &Path) -> Result<Option<(SnapshotId, PathBuf)>, LogError> {
-    Ok(super::snapshot::list_snapshot_ids(disk, dir)?.last().map(|id| (*id, dir.join(id.file_name()))))
-}
-
 /// The state of the metadata directory at startup.
 #[derive(Clone, Debug)]
 pub struct MetadataDirState {
@@ -116,37 +112,6 @@ pub struct MetadataDirState {
     pub was_clean_shutdown: bool,
 }
 
-/// The contents of the newest snapshot. If there is no snapshot, `id` is `None` and the image is empty.
-struct Snapshot {
-    id: Option<SnapshotId>,
-    image: MetadataImage,
-    voters: Option<VoterSet>,
-}
-
-impl Snapshot {
-    fn load_latest(disk: &dyn Disk, dir: &Path) -> Result<Self, LogError> {
-        let mut image = MetadataImage::default();
-        let Some((id, path)) = newest_snapshot(disk, dir)? else { return Ok(Self { id: None, image, voters: None }) };
-        let Some(reader) = read_snapshot(disk, &path)? else { return Ok(Self { id: None, image, voters: None }) };
-        for (record, _) in decode_snapshot_records(&path, &reader)? {
-            image.apply(&record, &mut MetadataChanges::default());
-        }
-        let offset = Offset(id.end_offset.0 - 1);
-        image.set_provenance(MetadataProvenance {
-            offset,
-            epoch: id.epoch,
-            timestamp: reader.last_contained_timestamp,
-        });
-        Ok(Self { id: Some(id), image, voters: snapshot_voters(&reader) })
-    }
-}
-
-/// Returns the voters stored in a snapshot, or `None` for a static quorum.
-pub(crate) fn snapshot_voters(snapshot: &SnapshotReader) -> Option<VoterSet> {
-    let voters = snapshot.voters.clone().map(VoterSet::from_voters_record)?;
-    Some(VoterSet { kraft_version: snapshot.kraft_version, ..voters }).filter(|voters| voters.kraft_version > 0)
-}
-
 /// Loads the metadata log from a formatted directory.
 pub fn load(
     disk: &Arc<dyn Disk>,
@@ -158,7 +123,10 @@ pub fn load(
     let dir = config.metadata_log_dir.join(METADATA_DIR);
     disk.create_dir(&dir).map_err(DiskError::context("create", &dir))?;
     let bootstrap = read_bootstrap_records(disk.as_ref(), &config.metadata_log_dir, &dir)?;
-    let Snapshot { id: newest, image, voters } = Snapshot::load_latest(disk.as_ref(), &dir)?;
+    remove_partial_snapshots(disk.as_ref(), &dir)?;
+    let newest = super::snapshot::list_snapshot_ids(disk.as_ref(), &dir)?.pop();
+    let LoadedSnapshot { image, voters } =
+        newest.map(|id| load_snapshot(disk.as_ref(), &dir, id)).transpose()?.unwrap_or_default();
     let start = newest.map_or(Offset::ZERO, |id| id.end_offset);
     let mut log = open_log(disk, config, &dir, found, progress)?;
     align_log_with_snapshot(&mut log, newest, disk.as_ref(), &config.metadata_log_dir)?;

@@ -100,6 +100,9 @@ pub(crate) struct MetadataPublisher {
     wakeup: Condvar,
     unpublished: Mutex<UnpublishedImage>,
     image: ArcSwap<MetadataImage>,
+    /// The committed brokers and feature levels, which heartbeats read without waiting for the other records to be
+    /// applied.
+    brokers: Mutex<MetadataImage>,
     /// Locked during notification, so that the subscriber sees changes one at a time.
     listener: Mutex<Box<dyn MetadataListener>>,
     /// Whether the listener has deferred work. Set before the responses of the change that caused it are released.
@@ -120,6 +123,7 @@ impl MetadataPublisher {
                 changes: MetadataChanges::default(),
                 commit_position: None,
             }),
+            brokers: Mutex::new(image.brokers_and_features()),
             image: ArcSwap::from_pointee(image),
             listener: Mutex::new(subscriber),
             has_deferred_work: watch::Sender::new(false),
@@ -137,11 +141,26 @@ impl MetadataPublisher {
 
     /// Queues committed records from the quorum.
     pub(crate) fn enqueue(&self, committed: CommittedEntries) {
+        self.update_brokers(&committed);
         let mut inbox = self.queue.lock();
         inbox.committed.push(committed);
         inbox.is_new = true;
         drop(inbox);
         self.wakeup.notify_one();
+    }
+
+    fn update_brokers(&self, committed: &CommittedEntries) {
+        if let Some(snapshot) = committed.image.as_ref().filter(|_| committed.is_snapshot) {
+            *self.brokers.lock() = snapshot.brokers_and_features();
+        }
+        for entry in committed.entries.iter().filter(|entry| affects_brokers_or_features(&entry.record)) {
+            self.brokers.lock().apply(&entry.record, &mut MetadataChanges::default());
+        }
+    }
+
+    /// Returns an image with only the brokers and feature levels, as of all records queued so far.
+    pub(crate) fn latest_brokers(&self) -> MetadataImage {
+        self.brokers.lock().clone()
     }
 
     /// Includes `topics` in the next published changes, even if no new record is committed.
@@ -289,13 +308,41 @@ impl MetadataPublisher {
     }
 }
 
+fn affects_brokers_or_features(record: &MetadataRecord<'_>) -> bool {
+    matches!(
+        record,
+        MetadataRecord::RegisterBroker(_)
+            | MetadataRecord::UnregisterBroker(_)
+            | MetadataRecord::FenceBroker(_)
+            | MetadataRecord::UnfenceBroker(_)
+            | MetadataRecord::BrokerRegistrationChange(_)
+            | MetadataRecord::FeatureLevel(_)
+            | MetadataRecord::BeginTransaction(_)
+            | MetadataRecord::EndTransaction(_)
+            | MetadataRecord::AbortTransaction(_)
+    )
+}
+
 #[cfg(test)]
 mod tests {
-    use super::PublishedPosition;
+    use super::{CommittedEntries, MetadataLogEntry, MetadataPublisher, PublishedPosition};
+    use metadata::MetadataImage;
+    use protocol::messages::register_broker_record::RegisterBrokerRecord;
     use types::{AwaitedOffset, ErrorCode, LeaderEpoch, Offset};
 
     fn awaited_offset(end: i64, epoch: i32) -> AwaitedOffset {
         AwaitedOffset { end: Offset(end), epoch: LeaderEpoch(epoch) }
+    }
+
+    #[test]
+    fn committed_brokers_are_readable_while_records_are_being_applied() {
+        let publisher = MetadataPublisher::new(MetadataImage::default(), Box::new(|_, _| ()));
+        let _applying = publisher.unpublished.lock();
+        let record = RegisterBrokerRecord { broker_id: 1, ..RegisterBrokerRecord::default() }.into();
+        let entries = vec![MetadataLogEntry { provenance: MetadataImage::default().provenance(), record }];
+        let commit_position = awaited_offset(1, 1);
+        publisher.enqueue(CommittedEntries { entries, commit_position, image: None, is_snapshot: false });
+        assert_eq!(publisher.latest_brokers().brokers().count(), 1);
     }
 
     #[test]

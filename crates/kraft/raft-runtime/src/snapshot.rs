@@ -2,10 +2,11 @@
 //! segments.
 
 use super::{LockedQuorumState, MetadataQuorum};
+use crate::snapshot_file::{PartialSnapshotFile, read_chunk, snapshot_chunks};
 use config::NodeConfig;
-use log_dirs::DiskWriter;
+use log_dirs::{DiskWriter, OperationTracker};
 use metadata::{MetadataImage, MetadataProvenance};
-use partition_log::{Disk, DiskError, LogError};
+use partition_log::{Disk, DiskError, LogError, OpenMode};
 use raft::{SnapshotId, SnapshotReader, SnapshotWriter};
 use std::path::Path;
 use types::{Offset, Timestamp};
@@ -69,38 +70,44 @@ impl MetadataQuorum {
     /// Writes a snapshot if enough bytes or time have accumulated since the last one, then applies retention.
     ///
     /// Works on a cheap clone of the published image, so the quorum keeps running during the write. Only one thread
-    /// calls this.
-    pub fn snapshot_if_due(&self, now: Timestamp, policy: &SnapshotConfig) -> Result<(), LogError> {
-        let covered_bytes = {
-            let inner = self.inner.lock();
+    /// calls this. Each step that can wait for the disk is a separate operation in `operations`, so that a large
+    /// snapshot does not look like a stalled disk.
+    pub fn snapshot_if_due(
+        &self,
+        now: Timestamp,
+        policy: &SnapshotConfig,
+        operations: &OperationTracker,
+    ) -> Result<(), LogError> {
+        let image = self.image();
+        let Some(id) = snapshot_id_for(&image) else { return Ok(()) };
+        let (covered_bytes, voters) = {
+            let inner = operations.track(|| self.inner.lock());
             if !policy.is_due(&inner, now) {
                 return Ok(());
             }
-            inner.bytes_since_snapshot
+            (inner.bytes_since_snapshot, inner.quorum.voter_history().voters_at(id.end_offset).to_voters_record())
         };
-        let image = self.image();
-        let Some(id) = snapshot_id_for(&image) else { return Ok(()) };
-        let provenance = image.provenance();
-        let voters = self.inner.lock().quorum.voter_history().voters_at(id.end_offset).to_voters_record();
-        let mut writer = SnapshotWriter::new(id, provenance.timestamp, now, voters.as_ref());
-        for (record, version) in image.to_records() {
-            let frame = record.encode_frame(version).expect("an image's records should encode in their versions");
-            writer.append(&frame);
-        }
-        let (path, bytes) = (self.dir.join(id.file_name()), writer.finish());
         // Without disk space, the snapshot stays due. The log directory logs the pause.
-        if !self.deps.disk_space.try_claim(DiskWriter::MetadataSnapshot, bytes.len() as u64) {
+        if !self.deps.disk_space.has_space(DiskWriter::MetadataSnapshot, 0) {
             return Ok(());
         }
-        self.disk.replace_atomically(&path, &bytes).map_err(DiskError::context("write", &path))?;
-        let mut inner = self.inner.lock();
+        let mut file = operations.track(|| PartialSnapshotFile::create(&self.disk, &self.dir, id))?;
+        let writer = SnapshotWriter::new(id, image.provenance().timestamp, now, voters.as_ref());
+        for chunk in snapshot_chunks(&image, writer) {
+            if !self.deps.disk_space.try_claim(DiskWriter::MetadataSnapshot, chunk.len() as u64) {
+                return Ok(());
+            }
+            operations.track(|| file.append(&chunk))?;
+        }
+        operations.track(|| file.commit())?;
+        let mut inner = operations.track(|| self.inner.lock());
         // Subtract rather than reset, so that records appended while the snapshot was being written count toward the
         // next one.
         inner.bytes_since_snapshot -= covered_bytes;
         inner.last_snapshot_at = now;
         inner.quorum.on_snapshot_created(id, None);
         drop(inner);
-        self.apply_retention(now, policy)
+        operations.track(|| self.apply_retention(now, policy))
     }
 
     /// Applies retention. As long as the size or time limit is exceeded, deletes the oldest snapshot, along with the
@@ -132,15 +139,17 @@ impl MetadataQuorum {
         retained.collect()
     }
 
-    /// Returns whether a snapshot's last record is past the retention time. An unreadable snapshot counts as expired.
+    /// Returns whether a snapshot's last record is past the retention time, which the snapshot's header shows. An
+    /// unreadable snapshot counts as expired.
     fn is_snapshot_expired(&self, id: SnapshotId, now: Timestamp, policy: &SnapshotConfig) -> Result<bool, DiskError> {
         if policy.retention_ms < 0 {
             return Ok(false);
         }
         let path = self.dir.join(id.file_name());
-        let bytes = self.disk.read(&path).map_err(DiskError::context("read", &path))?.unwrap_or_default();
-        match SnapshotReader::read(&bytes) {
-            Ok(reader) => Ok(now.millis_since(reader.last_contained_timestamp) > policy.retention_ms),
+        let file = self.disk.open(&path, OpenMode::Read).map_err(DiskError::context("read", &path))?;
+        let mut reader = SnapshotReader::default();
+        match reader.read_chunk(&read_chunk(file.as_ref(), &path, 0)?) {
+            Ok(()) => Ok(now.millis_since(reader.last_contained_timestamp) > policy.retention_ms),
             Err(error) => {
                 tracing::warn!(path = %path.display(), %error, "failed to read an old metadata snapshot; deleting it");
                 Ok(true)

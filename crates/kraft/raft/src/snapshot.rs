@@ -3,7 +3,7 @@
 
 use crate::log_epochs::EpochEnd;
 use record::control::{ControlType, KRaftVersion, MalformedControlRecord, SnapshotFooter, SnapshotHeader, Voters};
-use record::{BatchBuilder, BatchError, BatchOptions, Batches, NewRecord};
+use record::{BatchBuilder, BatchError, BatchOptions, BatchView, Batches, NewRecord};
 use types::{LeaderEpoch, Offset, Timestamp};
 
 /// Size in bytes at which the snapshot writer finishes the current batch and starts a new one.
@@ -122,7 +122,14 @@ impl SnapshotWriter {
         }
     }
 
-    /// Appends the footer and returns the snapshot's bytes.
+    /// Removes and returns the bytes of the batches that are complete, so that a large snapshot need not be held in
+    /// memory. Returns no bytes until the next batch is complete.
+    #[must_use]
+    pub fn take_bytes(&mut self) -> Vec<u8> {
+        std::mem::take(&mut self.bytes)
+    }
+
+    /// Appends the footer and returns the bytes that [`SnapshotWriter::take_bytes`] has not returned.
     #[must_use]
     pub fn finish(mut self) -> Vec<u8> {
         if let Some(batch) = self.open.take() {
@@ -133,7 +140,7 @@ impl SnapshotWriter {
     }
 }
 
-/// The content of a snapshot.
+/// The content of a snapshot, as far as it has been read.
 #[derive(Clone, Debug, Default)]
 pub struct SnapshotReader {
     /// The append time of the last record that the snapshot covers.
@@ -144,6 +151,9 @@ pub struct SnapshotReader {
     pub voters: Option<Voters>,
     /// The encoded metadata records, each preceded by its type and version.
     pub frames: Vec<Vec<u8>>,
+    has_footer: bool,
+    /// The start of a batch whose remaining bytes are in the next chunk.
+    partial_batch: Vec<u8>,
 }
 
 impl SnapshotReader {
@@ -153,31 +163,63 @@ impl SnapshotReader {
     /// Returns an error if a batch or control record is corrupt, or the footer is missing.
     pub fn read(bytes: &[u8]) -> Result<SnapshotReader, SnapshotError> {
         let mut reader = SnapshotReader::default();
-        let mut finished = false;
-        let mut scratch = Vec::new();
         for batch in Batches::new(bytes) {
-            let batch = batch?;
-            batch.verify_crc()?;
-            let control = batch.header.is_control();
-            for record in batch.records(&mut scratch, MAX_DECOMPRESSED_BYTES)? {
-                let record = record?;
-                let value = record.value.unwrap_or_default();
-                if !control {
-                    reader.frames.push(value.to_vec());
-                    continue;
+            reader.read_batch(&batch?)?;
+        }
+        reader.check_complete().map(|()| reader)
+    }
+
+    /// Parses the next bytes of a snapshot, which may end anywhere. To bound memory use, remove the `frames` after each
+    /// call.
+    ///
+    /// # Errors
+    /// Returns an error if a batch or control record is corrupt.
+    pub fn read_chunk(&mut self, chunk: &[u8]) -> Result<(), SnapshotError> {
+        let mut bytes = std::mem::take(&mut self.partial_batch);
+        bytes.extend_from_slice(chunk);
+        let mut read = 0;
+        for batch in Batches::new(&bytes) {
+            let batch = match batch {
+                Err(BatchError::Truncated { needed_bytes, .. }) if needed_bytes <= MAX_DECOMPRESSED_BYTES => break,
+                other => other?,
+            };
+            self.read_batch(&batch)?;
+            read += batch.bytes().len();
+        }
+        bytes.drain(..read);
+        self.partial_batch = bytes;
+        Ok(())
+    }
+
+    /// Checks that the bytes read so far are a whole snapshot.
+    ///
+    /// # Errors
+    /// Returns an error unless they include the footer and end with a complete batch.
+    pub fn check_complete(&self) -> Result<(), SnapshotError> {
+        if self.has_footer && self.partial_batch.is_empty() { Ok(()) } else { Err(SnapshotError::MissingFooter) }
+    }
+
+    fn read_batch(&mut self, batch: &BatchView<'_>) -> Result<(), SnapshotError> {
+        batch.verify_crc()?;
+        let mut scratch = Vec::new();
+        for record in batch.records(&mut scratch, MAX_DECOMPRESSED_BYTES)? {
+            let record = record?;
+            let value = record.value.unwrap_or_default();
+            if !batch.header.is_control() {
+                self.frames.push(value.to_vec());
+                continue;
+            }
+            match record.key.and_then(ControlType::from_key) {
+                Some(ControlType::SnapshotHeader) => {
+                    self.last_contained_timestamp = SnapshotHeader::decode(value)?.last_contained_log_timestamp;
                 }
-                match record.key.and_then(ControlType::from_key) {
-                    Some(ControlType::SnapshotHeader) => {
-                        reader.last_contained_timestamp = SnapshotHeader::decode(value)?.last_contained_log_timestamp;
-                    }
-                    Some(ControlType::KRaftVersion) => reader.kraft_version = KRaftVersion::decode(value)?.level,
-                    Some(ControlType::KRaftVoters) => reader.voters = Some(Voters::decode(value)?),
-                    Some(ControlType::SnapshotFooter) => finished = true,
-                    _ => {}
-                }
+                Some(ControlType::KRaftVersion) => self.kraft_version = KRaftVersion::decode(value)?.level,
+                Some(ControlType::KRaftVoters) => self.voters = Some(Voters::decode(value)?),
+                Some(ControlType::SnapshotFooter) => self.has_footer = true,
+                _ => {}
             }
         }
-        if finished { Ok(reader) } else { Err(SnapshotError::MissingFooter) }
+        Ok(())
     }
 }
 
@@ -203,6 +245,31 @@ mod tests {
             SnapshotReader::read(&bytes[..footer]),
             Err(SnapshotError::MissingFooter | SnapshotError::Batch(_))
         ));
+    }
+
+    #[test]
+    fn snapshot_is_written_and_read_one_batch_at_a_time() {
+        let id = SnapshotId { end_offset: Offset(12), epoch: LeaderEpoch(3) };
+        let mut writer = SnapshotWriter::new(id, Timestamp(8), Timestamp(9), None);
+        let mut bytes = Vec::new();
+        for _ in 0..3_000 {
+            writer.append(&[7; 1_000]);
+            let taken = writer.take_bytes();
+            assert!(taken.len() < 1_100_000);
+            bytes.extend(taken);
+        }
+        let rest = writer.finish();
+        assert!(rest.len() < 1_100_000);
+        bytes.extend(rest);
+        let (mut reader, mut frames) = (SnapshotReader::default(), 0);
+        for chunk in bytes.chunks(50_001) {
+            assert!(reader.check_complete().is_err());
+            reader.read_chunk(chunk).unwrap();
+            assert!(reader.frames.len() < 1_100 && reader.partial_batch.len() < 1_100_000);
+            frames += std::mem::take(&mut reader.frames).len();
+        }
+        reader.check_complete().unwrap();
+        assert_eq!((frames, reader.last_contained_timestamp), (3_000, Timestamp(8)));
     }
 
     #[test]

@@ -33,6 +33,9 @@ pub struct NodeEnvironment {
     /// A log directory's write-ahead file has two regions that are written alternately. This is the size of each
     /// region, in bytes.
     pub wal_half_bytes: u64,
+    /// The number of partition changes that the controller computes at a time. The simulator lowers it, so that its few
+    /// partitions need several batches.
+    pub partition_changes_per_batch: usize,
     /// The safety checks to skip. Only tests disable checks, to prove that the tests detect the resulting failures.
     pub disabled_checks: DisabledSafetyChecks,
     /// Returns the process's unused heap memory to the operating system. Called after work that temporarily uses a lot
@@ -120,6 +123,7 @@ impl NodeEnvironment {
             partition_dirs_per_step: Self::PARTITION_DIRS_PER_STEP,
             seed,
             wal_half_bytes: partition_log::WAL_REGION_BYTES,
+            partition_changes_per_batch: controller::PARTITION_CHANGES_PER_BATCH,
             disabled_checks: DisabledSafetyChecks::default(),
             release_memory: |_| {},
             memory_usage: telemetry::memory_usage,

@@ -187,7 +187,7 @@ impl HousekeepingState {
         let mut dirs = self.broker.replica_manager.log_dirs.iter();
         let handle = dirs.find(|handle| handle.dir.path() == self.broker.context.config.metadata_log_dir);
         let handle = handle.expect("the metadata directory should be one of the node's log directories");
-        if let Err(error) = handle.maintenance.track(|| self.broker.context.quorum.snapshot_if_due(wall, &policy)) {
+        if let Err(error) = self.broker.context.quorum.snapshot_if_due(wall, &policy, &handle.maintenance) {
             tracing::error!(%error, "failed to write a metadata snapshot");
         }
     }

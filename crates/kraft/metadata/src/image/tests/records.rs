@@ -247,7 +247,7 @@ fn fuzz_regression_snapshot_omits_fields_unsupported_by_metadata_version() {
     let broker = RegisterBrokerRecord { broker_id: 1, is_migrating_zk_broker: true, ..RegisterBrokerRecord::default() };
     for (mv, retained) in [(7, false), (8, true), (33, true)] {
         let image = image_from_records(&[metadata_version_record(mv), broker.clone().into()]);
-        let records = image.to_records();
+        let records: Vec<_> = image.to_records().collect();
         records.iter().for_each(|(record, version)| drop(record.encode_frame(*version).unwrap()));
         let flag = records.iter().find_map(|(record, _)| match record {
             MetadataRecord::RegisterBroker(record) => Some(record.is_migrating_zk_broker),
