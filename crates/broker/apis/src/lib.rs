@@ -17,7 +17,7 @@ use remote_log_runtime::RemoteLogManager;
 use replica_fetcher::ReplicaFetcherManager;
 use request::authorization::Authorization;
 use request::client_telemetry::ClientTelemetryStore;
-use request::liveness::LivenessProbes;
+use request::liveness::BrokerWatches;
 use request::recently_fenced::RecentlyFencedBrokers;
 use request::schemas::RecordSchemas;
 use request::throttle::ClientQuotaManager;
@@ -49,8 +49,10 @@ pub struct Broker {
     pub delayed_follower_fetches: DelayedFollowerFetches,
     /// The metrics that clients push (KIP-714).
     pub client_telemetry: ClientTelemetryStore,
-    /// The Metadata requests that are waiting for this node to check that the other brokers are alive.
-    pub liveness_probes: LivenessProbes,
+    /// The connections with which this broker notices that another has died.
+    pub broker_watches: Arc<BrokerWatches>,
+    /// Locked while a large Metadata response is built. Building them one at a time bounds their memory.
+    pub large_metadata_lock: tokio::sync::Mutex<()>,
     /// The recently fenced brokers.
     pub recently_fenced_brokers: Arc<RecentlyFencedBrokers>,
     /// The registered schemas, for topics that validate records.

@@ -9,8 +9,7 @@ use std::sync::Arc;
 pub struct PeerConnections {
     /// Raft votes and metadata log replication.
     pub quorum: Arc<dyn PeerTransport>,
-    /// The transport for broker liveness probes. Probes have a short timeout, and a probe that times out closes its
-    /// connection.
+    /// The idle connections with which a node notices that a broker's process has exited.
     pub liveness_probes: Arc<dyn PeerTransport>,
     /// The transport for OffsetForLeaderEpoch requests, with which a leader confirms that it has not been replaced.
     pub epochs: Arc<dyn PeerTransport>,

@@ -43,8 +43,8 @@ pub use outbound::channel::{
 };
 pub use outbound::client_security::{ClientSecurity, ConfigValues, UserLoginConfig, random_bytes, random_hex};
 pub use outbound::peers::{
-    ExitWatchGuard, PeerAddress, PeerError, PeerExitCallback, PeerOptions, PeerRequest, PeerTransport, PendingResponse,
-    ResponseCallback, SocketPeerTransport,
+    ExitWatchGuard, PeerAddress, PeerError, PeerExitCallback, PeerOptions, PeerRequest, PeerTransport, PeerWatchEvent,
+    PendingResponse, ResponseCallback, SocketPeerTransport,
 };
 pub use quotas::{ConnectionQuotas, ListenerRole, QuotaLimits};
 pub use request_memory::RequestMemory;

@@ -12,6 +12,7 @@ use protocol::messages::envelope_request::EnvelopeRequest;
 use protocol::messages::envelope_response::EnvelopeResponse;
 use protocol::wire::{Decode, DecodeError, Encode, FromApiError, Reader, Request, Writer};
 use protocol::{ApiKey, frame};
+use raft_runtime::RequestAttempt;
 use std::borrow::Cow;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -28,6 +29,7 @@ const PRINCIPAL_VERSION: i16 = 0;
 /// Fails if the request cannot be encoded in this version.
 pub(crate) fn wrap_request<R: Request + Encode>(
     caller: &Caller,
+    attempt: Option<RequestAttempt>,
     version: i16,
     request: &R,
 ) -> Result<EnvelopeRequest<'static>, ApiError> {
@@ -49,7 +51,7 @@ pub(crate) fn wrap_request<R: Request + Encode>(
         request_data: Cow::Owned(sealed[SIZE_PREFIX_BYTES..].to_vec()),
         request_principal: Some(Cow::Owned(writer.buf)),
         client_host_address: Cow::Owned(address),
-        ..EnvelopeRequest::default()
+        unknown_tags: attempt.map(RequestAttempt::to_tags).unwrap_or_default(),
     })
 }
 
@@ -121,6 +123,7 @@ fn execute_enclosed_request(
         address,
         listener: caller.listener().into(),
         is_controller_listener: true,
+        forwarded_attempt: RequestAttempt::from_tags(&request.unknown_tags),
     };
     let to = ReplyTo { key, version: header.version, correlation_id: header.correlation_id };
     Ok(dispatch::handle_forwarded(broker, &caller.for_embedded_request(identity, to), &mut reader))

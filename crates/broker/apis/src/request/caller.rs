@@ -83,6 +83,8 @@ pub struct Identity {
     pub listener: Arc<str>,
     /// Whether the listener is a controller listener.
     pub(crate) is_controller_listener: bool,
+    /// For a request in an Envelope from a Thalweg broker, that broker's attempt to have it executed.
+    pub(crate) forwarded_attempt: Option<raft_runtime::RequestAttempt>,
 }
 
 /// The client that sent a request, and the context needed to respond to it. Cheap to clone, so that a delayed request

@@ -1,56 +1,113 @@
-//! Delays responses that list brokers until those brokers are known to be alive.
+//! Delays responses that list brokers while one of those brokers seems to have died.
+//!
 //! When a broker dies, its clients immediately ask another broker for the new leader, before one can have been elected.
 //! A response that still lists the dead broker would stall the client, because librdkafka waits a second or two before
 //! it asks again.
-//! The response therefore waits for a liveness probe of every other broker. If a probe fails, the response also waits
-//! for the controller to decide whether to fence that broker. Requests that arrive in the meantime share the next round
-//! of probes.
+//!
+//! Each broker therefore keeps an idle connection to every other unfenced broker, which closes at the same moment as
+//! the clients' connections. The other broker is then suspect until it accepts a new connection, the controller fences
+//! it, or `SUSPICION_TIMEOUT` has passed. Responses wait only while a broker is suspect, and cause no traffic between
+//! brokers. A broker that merely stops responding is not suspect; it is fenced when its session times out.
 
 use crate::Broker;
 use crate::request::caller::Caller;
 use crate::request::reply_to::await_response;
-use network::{PeerAddress, PeerError, PeerRequest, Reply};
+use metadata::{BrokerRegistration, MetadataImage};
+use network::{ExitWatchGuard, PeerAddress, PeerTransport, PeerWatchEvent, Reply};
 use parking_lot::Mutex;
-use protocol::messages::api_versions_request::ApiVersionsRequest;
+use std::collections::BTreeMap;
 use std::sync::Arc;
-use tokio::sync::oneshot;
-use tokio::time::{Duration, Instant};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+use tokio::sync::Notify;
+use types::{BrokerEpoch, Clock, MonotonicTime, NodeId};
 
-/// The liveness probe timeout. A broker that does not answer in time is assumed to be alive. If it is in fact dead, it
-/// is fenced when its session times out.
-const PROBE_TIMEOUT: Duration = Duration::from_millis(100);
-/// How long to wait for the controller to fence a broker that failed its liveness probe. The wait is limited because
-/// the controller may have died along with the broker.
+/// How long a response waits for the controller to fence a suspect broker. The wait is limited because the controller
+/// may have died along with the broker.
 const FENCING_TIMEOUT: Duration = Duration::from_secs(1);
-/// The delay between rounds of liveness probes while waiting for the controller to fence a dead broker.
-const PROBE_INTERVAL: Duration = Duration::from_millis(5);
+/// How long a broker can be suspect. If it is not fenced by then, it is probably alive and only unreachable from here.
+const SUSPICION_TIMEOUT: Duration = Duration::from_secs(5);
+/// The interval at which the suspects are checked while responses are waiting.
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-/// The requests that are waiting for liveness probes.
-#[derive(Default)]
-pub struct LivenessProbes(Mutex<ProbeWaiters>);
-
-#[derive(Default)]
-struct ProbeWaiters {
-    is_running: bool,
-    waiters: Vec<oneshot::Sender<()>>,
+/// This broker's idle connections to the other brokers.
+pub struct BrokerWatches {
+    local_node: NodeId,
+    inter_broker_listener: String,
+    transport: Arc<dyn PeerTransport>,
+    clock: Arc<dyn Clock>,
+    brokers: Mutex<BTreeMap<NodeId, WatchedBroker>>,
+    /// Whether a task is checking the suspects on behalf of all waiting responses.
+    is_polling: AtomicBool,
+    no_suspects: Notify,
 }
 
-impl LivenessProbes {
-    /// Registers a request to wait for the next round of liveness probes, meaning one that starts after this call.
-    /// Returns a receiver that fires when the round ends, and a flag that is `true` if the caller must start the round
-    /// itself.
-    fn register_waiter(&self) -> (oneshot::Receiver<()>, bool) {
-        let (tx, is_over) = oneshot::channel();
-        let mut rounds = self.0.lock();
-        rounds.waiters.push(tx);
-        (is_over, !std::mem::replace(&mut rounds.is_running, true))
+struct WatchedBroker {
+    epoch: BrokerEpoch,
+    /// `None` once the broker is fenced. The entry stays, because requests see the new metadata only later.
+    connection: Option<ExitWatchGuard>,
+    /// When the connection was lost, unless it has been restored.
+    lost_at: Arc<Mutex<Option<MonotonicTime>>>,
+}
+
+impl BrokerWatches {
+    /// Creates the watches of broker `local_node`. No connection is opened before the first metadata update.
+    pub fn new(
+        local_node: NodeId,
+        inter_broker_listener: &str,
+        transport: Arc<dyn PeerTransport>,
+        clock: Arc<dyn Clock>,
+    ) -> Self {
+        Self {
+            local_node,
+            inter_broker_listener: inter_broker_listener.to_owned(),
+            transport,
+            clock,
+            brokers: Mutex::default(),
+            is_polling: AtomicBool::new(false),
+            no_suspects: Notify::new(),
+        }
     }
 
-    /// Takes the requests that are waiting for the next round of liveness probes, or returns `None` if there are none.
-    fn take_next_waiters(&self) -> Option<Vec<oneshot::Sender<()>>> {
-        let mut rounds = self.0.lock();
-        rounds.is_running = !rounds.waiters.is_empty();
-        rounds.is_running.then(|| std::mem::take(&mut rounds.waiters))
+    /// Watches exactly the other brokers that are unfenced in `image`.
+    pub fn on_metadata_update(&self, image: &MetadataImage) {
+        let mut brokers = self.brokers.lock();
+        brokers.retain(|node, _| image.broker(*node).is_some());
+        for other in image.brokers().filter(|other| other.node() != self.local_node) {
+            match brokers.get_mut(&other.node()) {
+                Some(watched) if other.is_fenced() => watched.connection = None,
+                Some(watched) if watched.epoch == other.epoch() && watched.connection.is_some() => {}
+                None if other.is_fenced() => {}
+                Some(_) | None => {
+                    brokers.insert(other.node(), self.watch(other));
+                }
+            }
+        }
+    }
+
+    fn watch(&self, other: &BrokerRegistration) -> WatchedBroker {
+        let lost_at: Arc<Mutex<Option<MonotonicTime>>> = Arc::default();
+        let (shared, clock) = (Arc::clone(&lost_at), Arc::clone(&self.clock));
+        let on_event = move |event: PeerWatchEvent| {
+            let mut lost_at = shared.lock();
+            *lost_at = match event {
+                PeerWatchEvent::Connected => None,
+                PeerWatchEvent::Closed | PeerWatchEvent::Refused { .. } => lost_at.or_else(|| Some(clock.monotonic())),
+            };
+        };
+        let connection = other.endpoint(&self.inter_broker_listener).map(|(host, port)| {
+            self.transport.watch_for_exit(&PeerAddress { host: host.to_owned(), port }, Box::new(on_event))
+        });
+        WatchedBroker { epoch: other.epoch(), connection, lost_at }
+    }
+
+    /// Returns whether a broker that is unfenced in `image` is suspect.
+    fn has_suspects(&self, image: &MetadataImage) -> bool {
+        self.brokers.lock().iter().any(|(node, watched)| {
+            let lost_at = *watched.lost_at.lock();
+            lost_at.is_some_and(|at| self.clock.monotonic().since(at) < SUSPICION_TIMEOUT)
+                && image.broker(*node).is_some_and(|other| other.epoch() == watched.epoch && !other.is_fenced())
+        })
     }
 }
 
@@ -60,59 +117,115 @@ pub fn has_other_brokers(broker: &Broker) -> bool {
     image.brokers().any(|other| other.node() != broker.context.node_id && !other.is_fenced())
 }
 
-/// Calls `respond` once every broker that the response may name is known to be alive.
-pub(crate) fn reply_after_probes(
+/// Returns whether a response that lists brokers should be sent with [`reply_without_suspects`].
+pub(crate) fn has_suspect_brokers(broker: &Broker) -> bool {
+    broker.broker_watches.has_suspects(&broker.context.quorum.borrow_image())
+}
+
+/// Calls `respond` once no broker is suspect, or after [`FENCING_TIMEOUT`].
+pub(crate) fn reply_without_suspects(
     broker: &Arc<Broker>,
     caller: &Caller,
     respond: impl FnOnce(&Arc<Broker>, &Caller) -> Reply + 'static,
 ) -> Reply {
     let (broker, caller) = (Arc::clone(broker), caller.clone());
     Reply::Deferred(Box::pin(async move {
-        let (is_over, is_first) = broker.liveness_probes.register_waiter();
-        if is_first {
-            tokio::task::spawn_local(run_probes(Arc::clone(&broker)));
-        }
-        // Respond even if the probes time out, because waiting longer would yield no new information about the brokers.
-        let _in_time = caller.timers().timeout(2 * FENCING_TIMEOUT, is_over).await;
+        // After the timeout, an outdated response is better than none.
+        let _in_time = caller.timers().timeout(FENCING_TIMEOUT, wait_for_no_suspects(&broker)).await;
         let reply = respond(&broker, &caller);
         await_response(&caller, reply).await
     }))
 }
 
-/// Runs probe rounds for as long as requests are waiting.
-async fn run_probes(broker: Arc<Broker>) {
-    while let Some(waiting) = broker.liveness_probes.take_next_waiters() {
-        let deadline = Instant::now() + FENCING_TIMEOUT;
-        while !all_brokers_alive(&broker).await && Instant::now() < deadline {
-            tokio::time::sleep(PROBE_INTERVAL).await;
+async fn wait_for_no_suspects(broker: &Arc<Broker>) {
+    loop {
+        let notified = broker.broker_watches.no_suspects.notified();
+        if !has_suspect_brokers(broker) {
+            return;
         }
-        for waiter in waiting {
-            let _ignored = waiter.send(());
+        if !broker.broker_watches.is_polling.swap(true, Ordering::AcqRel) {
+            tokio::task::spawn_local(poll_suspects(Arc::clone(broker)));
         }
+        notified.await;
     }
 }
 
-/// Probes every other unfenced broker in the latest metadata and returns whether all appear alive.
-async fn all_brokers_alive(broker: &Broker) -> bool {
-    let image = broker.context.image();
-    let others = image.brokers().filter(|other| other.node() != broker.context.node_id && !other.is_fenced());
-    let probes: Vec<_> = others
-        .filter_map(|other| {
-            let (host, port) = other.endpoint(&broker.context.inter_broker_listener)?;
-            let request = PeerRequest::new(&ApiVersionsRequest::default(), 0, PROBE_TIMEOUT).ok()?;
-            let (tx, rx) = oneshot::channel();
-            let address = PeerAddress { host: host.to_owned(), port };
-            broker.context.peers.liveness_probes.send(
-                &address,
-                request,
-                Box::new(|outcome| drop(tx.send(outcome.err()))),
-            );
-            Some(rx)
-        })
-        .collect();
-    let mut all_live = true;
-    for probe in probes {
-        all_live &= !matches!(probe.await, Ok(Some(PeerError::PeerExited | PeerError::Disconnected(_))));
+async fn poll_suspects(broker: Arc<Broker>) {
+    while has_suspect_brokers(&broker) {
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
-    all_live
+    broker.broker_watches.is_polling.store(false, Ordering::Release);
+    broker.broker_watches.no_suspects.notify_waiters();
+}
+
+#[cfg(test)]
+mod tests {
+    use super::BrokerWatches;
+    use metadata::{MetadataChanges, MetadataImage};
+    use network::{
+        ExitWatchGuard, PeerAddress, PeerExitCallback, PeerRequest, PeerTransport, PeerWatchEvent, ResponseCallback,
+    };
+    use parking_lot::Mutex;
+    use protocol::messages::register_broker_record::{BrokerEndpoint, RegisterBrokerRecord};
+    use std::sync::Arc;
+    use test_util::ManualClock;
+    use types::NodeId;
+
+    #[derive(Default)]
+    struct WatchOnlyTransport(Mutex<Vec<PeerExitCallback>>);
+
+    impl std::fmt::Debug for WatchOnlyTransport {
+        fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+            f.write_str("WatchOnlyTransport")
+        }
+    }
+
+    impl PeerTransport for WatchOnlyTransport {
+        fn send(&self, _: &PeerAddress, request: PeerRequest, _: ResponseCallback) {
+            panic!("a broker was probed: {request:?}");
+        }
+
+        fn watch_for_exit(&self, _: &PeerAddress, on_exit: PeerExitCallback) -> ExitWatchGuard {
+            self.0.lock().push(on_exit);
+            Box::new(())
+        }
+    }
+
+    fn image_with_broker(fenced: bool) -> MetadataImage {
+        let end_points = vec![BrokerEndpoint { name: "PLAINTEXT".into(), ..BrokerEndpoint::default() }];
+        let record = RegisterBrokerRecord { broker_id: 2, fenced, end_points, ..RegisterBrokerRecord::default() };
+        let mut image = MetadataImage::default();
+        image.apply(&record.into(), &mut MetadataChanges::default());
+        image
+    }
+
+    #[test]
+    fn broker_is_suspect_until_it_reconnects_is_fenced_or_has_been_unreachable_for_long() {
+        let (transport, clock) = (Arc::new(WatchOnlyTransport::default()), Arc::new(ManualClock::default()));
+        let watches = BrokerWatches::new(
+            NodeId(1),
+            "PLAINTEXT",
+            Arc::<WatchOnlyTransport>::clone(&transport),
+            Arc::<ManualClock>::clone(&clock),
+        );
+        let (serving, fenced) = (image_with_broker(false), image_with_broker(true));
+        (0..2).for_each(|_| watches.on_metadata_update(&serving));
+        assert_eq!((transport.0.lock().len(), watches.has_suspects(&serving)), (1, false));
+        let is_suspect_after = |event| {
+            (transport.0.lock()[0])(event);
+            watches.has_suspects(&serving)
+        };
+        assert!(is_suspect_after(PeerWatchEvent::Closed));
+        clock.advance(4_999);
+        assert!(is_suspect_after(PeerWatchEvent::Refused { has_listened: true }));
+        clock.advance(1);
+        assert!(!is_suspect_after(PeerWatchEvent::Refused { has_listened: true }));
+        assert!(!is_suspect_after(PeerWatchEvent::Connected));
+        assert!(is_suspect_after(PeerWatchEvent::Closed));
+        watches.on_metadata_update(&fenced);
+        assert!(watches.has_suspects(&serving), "responses should wait until the fencing is published");
+        assert!(!watches.has_suspects(&fenced));
+        watches.on_metadata_update(&serving);
+        assert_eq!((transport.0.lock().len(), watches.has_suspects(&serving)), (2, false));
+    }
 }

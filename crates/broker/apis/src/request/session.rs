@@ -96,6 +96,7 @@ impl Session {
             address: remote.to_canonical(),
             listener,
             is_controller_listener,
+            forwarded_attempt: None,
         };
         Self { identity: Arc::new(identity), sasl: None, rejection_reason: None, share_members: None, event_loop_state }
     }

@@ -7,7 +7,7 @@
 use apis::Broker;
 use controller::is_thalweg_incarnation;
 use metadata::BrokerRegistration;
-use network::{ExitWatchGuard, PeerAddress};
+use network::{ExitWatchGuard, PeerAddress, PeerWatchEvent};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -95,8 +95,8 @@ fn watch_broker(broker: &Broker, other: &BrokerRegistration, detector: Arc<ExitD
     let first = || other.record.end_points.first().map(|first| (&*first.host, first.port));
     let (host, port) = inter_broker_endpoint(broker, other).or_else(first)?;
     let (node, epoch, quorum) = (other.node(), other.epoch(), Arc::downgrade(&broker.context.quorum));
-    let on_refused = move |has_listened: bool| {
-        if !detector.has_exited(has_listened) {
+    let on_refused = move |event: PeerWatchEvent| {
+        if !matches!(event, PeerWatchEvent::Refused { has_listened } if detector.has_exited(has_listened)) {
             return;
         }
         let Some(quorum) = quorum.upgrade() else { return };

@@ -14,7 +14,6 @@ use apis::api::{DelayedFollowerFetches, FetchSessions};
 use apis::authentication::{Authentication, token_key};
 use apis::request::authorization::Authorization;
 use apis::request::client_telemetry::ClientTelemetryStore;
-use apis::request::liveness::LivenessProbes;
 use config::{Endpoint, Listener, NodeConfig};
 use controller::{Controller, DelegationTokenConfig, LogReport, Settings};
 use coordinator_runtime::coordinators::markers::PendingTxnMarkers;
@@ -127,14 +126,13 @@ fn assemble_node(
     let peers = peer_connections(config, environment, &authentication);
     let replicas = ReplicaFetcherManager::new(config, Arc::clone(&peers.replicas));
     let coordinators = CoordinatorParts::new(config, clock, &partitions, &metrics, rng);
-    let policies = MetadataDerivedSettings::new(config, clock, &replicas, &authentication).map_err(invalid)?;
+    let policies = MetadataDerivedSettings::new(config, clock, &peers, &replicas, &authentication).map_err(invalid)?;
     let subscriber =
         new_metadata_subscriber(config, environment, &partitions, &replicas, &coordinators, policies.clone());
     let quorum = MetadataQuorum::new(loaded, quorum_dependencies(config, &dirs, clock, &peers, &metrics), subscriber);
     let is_cluster = !quorum.is_sole_voter();
     let controller = build_controller_link(&quorum, clock, &partitions, &peers);
-    let incarnation = controller::new_incarnation_id(rng);
-    let memory = RequestMemory::new(config.request_memory_bytes);
+    let (incarnation, memory) = (controller::new_incarnation_id(rng), RequestMemory::new(config.request_memory_bytes));
     join_cluster(config, &quorum, &partitions, &controller, incarnation)?;
     let (addresses, sockets) =
         bind_listeners(config, environment.network, &authentication, &metrics, &policies.quotas, &memory)?;
@@ -175,7 +173,8 @@ fn assemble_node(
         sessions,
         delayed_follower_fetches: DelayedFollowerFetches::default(),
         client_telemetry: client_telemetry_store(config),
-        liveness_probes: LivenessProbes::default(),
+        broker_watches: policies.broker_watches,
+        large_metadata_lock: tokio::sync::Mutex::new(()),
         recently_fenced_brokers: policies.recently_fenced,
         schemas: OnceLock::new(),
     });
@@ -190,7 +189,7 @@ fn load_metadata(
     dirs: &LockedLogDirs,
     rng: &mut SeededRng,
 ) -> Result<raft_runtime::LoadedMetadata, StartError> {
-    let controller = build_controller(config, &dirs.cluster_id, rng);
+    let controller = build_controller(config, environment, &dirs.cluster_id, rng);
     let loaded = raft_runtime::load(&environment.disk, config, &dirs.metadata, controller, progress)?;
     loaded.check_quorum_config(config).map_err(|error| StartError::Configuration(error.into()))?;
     Ok(loaded)
@@ -351,7 +350,12 @@ fn group_protocols(config: &NodeConfig) -> GroupProtocols {
     GroupProtocols { consumer: has("consumer"), streams: has("streams") }
 }
 
-fn build_controller(config: &NodeConfig, cluster_id: &str, rng: &mut SeededRng) -> Controller {
+fn build_controller(
+    config: &NodeConfig,
+    environment: &NodeEnvironment,
+    cluster_id: &str,
+    rng: &mut SeededRng,
+) -> Controller {
     let settings = Settings {
         node_id: types::NodeId(config.node_id),
         cluster_id: cluster_id.to_owned(),
@@ -360,6 +364,7 @@ fn build_controller(config: &NodeConfig, cluster_id: &str, rng: &mut SeededRng) 
         delete_topic_enable: config.delete_topic_enable,
         session_timeout_ms: config.get_i64("broker.session.timeout.ms"),
         unclean_recovery_timeout_ms: config.get_i64("thalweg.unclean.recovery.timeout.ms"),
+        partition_changes_per_batch: environment.partition_changes_per_batch,
         node_configs: config.set.clone(),
         tokens: token_key(config).map(|key| DelegationTokenConfig {
             key,

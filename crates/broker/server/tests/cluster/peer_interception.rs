@@ -19,6 +19,8 @@ pub(crate) struct InterceptingPeerTransport {
     destinations: Mutex<BTreeSet<String>>,
     drop_filter: Arc<Mutex<FetchDropFilter>>,
     interceptor: Arc<Mutex<Option<RequestInterceptor>>>,
+    /// The API of the next request whose connection breaks after the other node has responded.
+    lost_response: Arc<Mutex<Option<ApiKey>>>,
 }
 
 /// Selects the fetch responses to drop.
@@ -40,7 +42,7 @@ type RequestInterceptor = (ApiKey, mpsc::Sender<ResponseCallback>);
 /// all of them.
 pub(crate) fn start_intercepted(cluster: &mut Cluster, node: i32) -> Arc<InterceptingPeerTransport> {
     let sockets = SocketPeerTransport::new_lazy(node.to_string(), PeerOptions::default());
-    let (lost, trap) = (Arc::default(), Arc::default());
+    let (lost, trap, lost_response) = (Arc::default(), Arc::default(), Arc::default());
     let new_pool = || {
         let sockets = sockets.with_separate_connections(node.to_string(), PeerOptions::default());
         Arc::new(InterceptingPeerTransport {
@@ -48,6 +50,7 @@ pub(crate) fn start_intercepted(cluster: &mut Cluster, node: i32) -> Arc<Interce
             destinations: Mutex::default(),
             drop_filter: Arc::clone(&lost),
             interceptor: Arc::clone(&trap),
+            lost_response: Arc::clone(&lost_response),
         })
     };
     let quorum = new_pool();
@@ -75,11 +78,15 @@ impl InterceptingPeerTransport {
         caught
     }
 
+    pub(crate) fn lose_next_response(&self, key: ApiKey) {
+        *self.lost_response.lock() = Some(key);
+    }
+
     pub(crate) fn set_drop_filter(&self, lost: FetchDropFilter) {
         *self.drop_filter.lock() = lost;
     }
 
-    /// Returns the addresses that this pool has sent requests to.
+    /// Returns the addresses that this pool has sent requests to or watched.
     pub(crate) fn destinations(&self) -> BTreeSet<String> {
         self.destinations.lock().clone()
     }
@@ -103,6 +110,10 @@ impl PeerTransport for InterceptingPeerTransport {
         if let Some((_, test)) = self.interceptor.lock().take_if(|(key, _)| *key == request.key) {
             return test.try_send(on_response).expect("the test should be waiting for the request");
         }
+        if self.lost_response.lock().take_if(|key| *key == request.key).is_some() {
+            let broken = Err(PeerError::Disconnected("the connection was reset".to_owned()));
+            return self.sockets.send(to, request, Box::new(move |_| on_response(broken)));
+        }
         let (is_fetch, lost) = (request.key == ApiKey::Fetch, Arc::clone(&self.drop_filter));
         let pass = move |outcome| {
             let is_lost = is_fetch && lost.lock().should_drop(&outcome);
@@ -112,6 +123,7 @@ impl PeerTransport for InterceptingPeerTransport {
     }
 
     fn watch_for_exit(&self, address: &PeerAddress, on_refused: PeerExitCallback) -> ExitWatchGuard {
+        self.destinations.lock().insert(address.to_string());
         self.sockets.watch_for_exit(address, on_refused)
     }
 }

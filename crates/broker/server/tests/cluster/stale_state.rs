@@ -15,7 +15,10 @@ use protocol::messages::assign_replicas_to_dirs_request::{
 use protocol::messages::assign_replicas_to_dirs_response::AssignReplicasToDirsResponse;
 use protocol::messages::create_topics_request::{CreatableTopic, CreateTopicsRequest};
 use protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic};
+use protocol::messages::describe_topic_partitions_request::DescribeTopicPartitionsRequest;
 use protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
+use protocol::messages::find_coordinator_request::FindCoordinatorRequest;
+use protocol::messages::metadata_request::MetadataRequest;
 use protocol::messages::offset_fetch_request::OffsetFetchRequest;
 use protocol::wire::{Encode, Writer};
 use std::collections::BTreeMap;
@@ -224,6 +227,38 @@ async fn liveness_probes_do_not_use_controller_security_settings() {
         !destinations.is_empty() && brokers.iter().all(|broker| !destinations.contains(broker)),
         "{destinations:?}"
     );
+}
+
+/// Opens a connection to node 3.
+async fn connect_to_third_node(cluster: &Cluster) -> Channel {
+    let servers = cluster.bootstrap_servers();
+    let address = servers.rsplit(',').next().expect("the bootstrap list should not be empty");
+    Channel::connect(address, ChannelOptions::default()).await.expect("the connection should open")
+}
+
+#[tokio::test]
+async fn healthy_cluster_lists_brokers_without_probing_them() {
+    let (cluster, _, peers) = start_intercepted_cluster("no-probes", &[]).await;
+    let channel = connect_to_third_node(&cluster).await;
+    let probes = peers.intercept_next(ApiKey::ApiVersions);
+    channel.send(&MetadataRequest::default(), 12).await.expect("Metadata should get a response");
+    channel.send(&FindCoordinatorRequest::default(), 4).await.expect("FindCoordinator should get a response");
+    channel.send(&DescribeTopicPartitionsRequest::default(), 0).await.expect("the description should get a response");
+    assert!(probes.is_empty());
+}
+
+/// Regression test: the repeated request failed with TOPIC_ALREADY_EXISTS.
+#[tokio::test]
+async fn forwarded_request_whose_response_is_lost_is_executed_once() {
+    let (cluster, _, peers) = start_intercepted_cluster("lost-response", &[]).await;
+    let channel = connect_to_third_node(&cluster).await;
+    peers.lose_next_response(ApiKey::Envelope);
+    let topic = CreatableTopic { name: "t".into(), num_partitions: 1, replication_factor: 1, ..Default::default() };
+    let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: 60_000, ..Default::default() };
+    for expected in [ErrorCode::None, ErrorCode::TopicAlreadyExists] {
+        let frame = channel.send(&request, 7).await.expect("the request should get a response");
+        assert_eq!(frame.decode().expect("the response should decode").topics[0].error_code, expected.code());
+    }
 }
 
 /// Regression test: a heartbeat stayed pending on a frozen controller, so a healthy broker's session expired on the

@@ -108,10 +108,22 @@ pub enum PeerError {
 /// Callback for a request's result. It is called once and must not block.
 pub type ResponseCallback = Box<dyn FnOnce(Result<ResponseBody, PeerError>) + Send>;
 
-/// A callback that reports that no process is listening at a monitored address. It is called repeatedly for as long as
-/// connections are refused. The argument is `true` if the address has accepted at least one connection since monitoring
-/// started.
-pub type PeerExitCallback = Box<dyn Fn(bool) + Send + Sync>;
+/// A change in the connection with which a node is monitored.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PeerWatchEvent {
+    /// The node has accepted the connection.
+    Connected,
+    /// The connection has closed. The next event shows whether the node's process has exited.
+    Closed,
+    /// No process is listening at the address. Repeated for as long as connections are refused.
+    Refused {
+        /// Whether the address has accepted at least one connection since monitoring started.
+        has_listened: bool,
+    },
+}
+
+/// A callback for the events of a monitored node. It must not block.
+pub type PeerExitCallback = Box<dyn Fn(PeerWatchEvent) + Send + Sync>;
 
 /// Keeps [`PeerTransport::watch_for_exit`] monitoring a node until this guard is dropped.
 pub type ExitWatchGuard = Box<dyn Send + Sync>;
@@ -121,8 +133,8 @@ pub trait PeerTransport: fmt::Debug + Send + Sync {
     /// Sends a request. Requests to one address are sent in the order of these calls.
     fn send(&self, to: &PeerAddress, request: PeerRequest, on_response: ResponseCallback);
 
-    /// Monitors `address` until the returned guard is dropped, and calls `on_exit` whenever no process is listening
-    /// there.
+    /// Monitors `address` until the returned guard is dropped, and calls `on_exit` for each event. Sends no
+    /// requests, except to authenticate.
     fn watch_for_exit(&self, address: &PeerAddress, on_exit: PeerExitCallback) -> ExitWatchGuard;
 
     /// Makes the transport run its connections in the caller's `LocalSet` instead of on a dedicated thread, which saves
@@ -549,10 +561,14 @@ async fn watch_for_peer_exit(address: String, options: ChannelOptions, on_exit: 
             match Channel::connect(&address, options.clone()).await {
                 Ok(channel) => {
                     has_listened = true;
+                    on_exit(PeerWatchEvent::Connected);
                     channel.wait_closed().await;
+                    on_exit(PeerWatchEvent::Closed);
                     continue;
                 }
-                Err(ChannelError::Connect { is_connection_refused: true, .. }) => on_exit(has_listened),
+                Err(ChannelError::Connect { is_connection_refused: true, .. }) => {
+                    on_exit(PeerWatchEvent::Refused { has_listened })
+                }
                 Err(_) => {}
             }
             tokio::time::sleep(EXIT_WATCH_BACKOFF).await;
@@ -561,11 +577,15 @@ async fn watch_for_peer_exit(address: String, options: ChannelOptions, on_exit: 
         match connect_tcp(&address, options.connect_timeout).await {
             Ok(mut stream) => {
                 has_listened = true;
+                on_exit(PeerWatchEvent::Connected);
                 // The connection closes when the process exits. If it closes for any other reason, simply reconnect.
                 while stream.read(&mut [0; 64]).await.is_ok_and(|read| read > 0) {}
+                on_exit(PeerWatchEvent::Closed);
                 continue;
             }
-            Err(error) if error.kind() == std::io::ErrorKind::ConnectionRefused => on_exit(has_listened),
+            Err(error) if error.kind() == std::io::ErrorKind::ConnectionRefused => {
+                on_exit(PeerWatchEvent::Refused { has_listened })
+            }
             Err(_) => {}
         }
         tokio::time::sleep(EXIT_WATCH_BACKOFF).await;

@@ -3,7 +3,7 @@
 
 use crate::Broker;
 use crate::request::caller::Caller;
-use crate::request::liveness::{has_other_brokers, reply_after_probes};
+use crate::request::liveness::{has_suspect_brokers, reply_without_suspects};
 use authorizer::{Operation, Resource};
 use coordinator_runtime::coordinators::{
     CoordinatorStateMachine, GroupCoordinator, ShareCoordinator, TransactionCoordinator,
@@ -80,11 +80,11 @@ impl CoordinatorType {
 }
 
 pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: FindCoordinatorRequest<'_>) -> Reply {
-    if !has_other_brokers(broker) {
+    if !has_suspect_brokers(broker) {
         return build_reply(broker, caller, &request);
     }
     let request = request.into_owned();
-    reply_after_probes(broker, caller, move |broker, caller| build_reply(broker, caller, &request))
+    reply_without_suspects(broker, caller, move |broker, caller| build_reply(broker, caller, &request))
 }
 
 fn build_reply(broker: &Arc<Broker>, caller: &Caller, request: &FindCoordinatorRequest<'_>) -> Reply {

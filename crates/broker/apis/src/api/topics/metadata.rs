@@ -4,11 +4,12 @@
 use super::create_topics::AutoCreateResult;
 use crate::Broker;
 use crate::request::caller::Caller;
-use crate::request::liveness::{has_other_brokers, reply_after_probes};
+use crate::request::liveness::{has_suspect_brokers, reply_without_suspects};
 use crate::request::recently_fenced::is_librdkafka;
 use ::metadata::{MetadataImage, PartitionRegistration, TopicImage};
 use authorizer::{Operation, Resource};
 use network::{ClientSoftware, Reply};
+use node_context::YieldBudget;
 use protocol::messages::metadata_request::MetadataRequest;
 use protocol::messages::metadata_response::{
     MetadataResponse, MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
@@ -16,7 +17,13 @@ use protocol::messages::metadata_response::{
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use tokio::sync::oneshot;
 use types::{ErrorCode, Uuid};
+
+/// A response for all topics is built in time slices if the cluster has more partitions than this.
+const SMALL_CLUSTER_PARTITIONS_MAX: usize = 10_000;
+/// The number of partitions that are described between two checks of the time slice.
+const PARTITIONS_PER_STEP: usize = 256;
 
 /// The topics that the client requested.
 enum RequestedTopics {
@@ -47,11 +54,11 @@ pub(crate) fn handle(
     } else {
         BrokerVisibility::Unfenced
     };
-    if !has_other_brokers(broker) {
+    if !has_suspect_brokers(broker) {
         return build_reply(broker, caller, &request, listed);
     }
     let request = request.into_owned();
-    reply_after_probes(broker, caller, move |broker, caller| build_reply(broker, caller, &request, listed))
+    reply_without_suspects(broker, caller, move |broker, caller| build_reply(broker, caller, &request, listed))
 }
 
 fn build_reply(
@@ -69,6 +76,9 @@ fn build_reply(
     };
     let listener = caller.listener().to_owned();
     let image = broker.context.image();
+    if matches!(requested, RequestedTopics::All) && is_large_cluster(&image) {
+        return reply_in_slices(broker, caller, request.into());
+    }
     let denied = remove_unauthorized(caller, &image, &mut requested);
     let missing = missing_topics(&image, &requested);
     if missing.is_empty() || !request.allow_auto_topic_creation || !broker.context.config.auto_create_topics_enable {
@@ -85,6 +95,66 @@ fn build_reply(
         add_authorized_operations(&caller, include_ops, &mut resp, denied);
         caller.encode_delayed(&resp)
     }))
+}
+
+fn is_large_cluster(image: &MetadataImage) -> bool {
+    let mut partitions = 0;
+    image.topics().iter().any(|topic| {
+        partitions += topic.partition_count();
+        partitions > SMALL_CLUSTER_PARTITIONS_MAX
+    })
+}
+
+/// Responds with all topics, and lets the event loop serve other connections in the meantime.
+fn reply_in_slices(broker: &Arc<Broker>, caller: &Caller, include_ops: IncludeAuthorizedOps) -> Reply {
+    let (broker, caller) = (Arc::clone(broker), caller.clone());
+    Reply::Deferred(Box::pin(async move {
+        let (sender, receiver) = oneshot::channel();
+        // The lock is held by a task of its own, because a connection polls only its oldest response.
+        tokio::task::spawn_local(async move {
+            let _panic_guard = broker.context.halt.panic_guard("a large Metadata response");
+            let _building = broker.large_metadata_lock.lock().await;
+            if !sender.is_closed() {
+                let response = describe_all_topics(&broker, &caller, include_ops).await;
+                // Sending fails only if the connection has closed.
+                drop(sender.send(caller.encode_delayed(&response)));
+            }
+        });
+        receiver.await.ok().flatten()
+    }))
+}
+
+/// Builds the response with all topics that the caller may describe, in time slices.
+async fn describe_all_topics(
+    broker: &Broker,
+    caller: &Caller,
+    include_ops: IncludeAuthorizedOps,
+) -> MetadataResponse<'static> {
+    let (image, version, listener) = (broker.context.image(), caller.version(), caller.listener());
+    let no_topics = RequestedTopics::Names(BTreeSet::new());
+    let mut response = build_response(broker, &image, version, &no_topics, listener, BrokerVisibility::Unfenced, &[]);
+    if include_ops.cluster {
+        response.cluster_authorized_operations = caller.cluster_operations();
+    }
+    let mut budget = YieldBudget::new(&broker.context.clock);
+    for topic in image.topics().iter() {
+        budget.yield_if_needed().await;
+        if caller.has_authorizer() && !caller.is_authorized(Operation::Describe, Resource::topic(topic.name())) {
+            continue;
+        }
+        let mut described = topic_metadata(broker, topic, Vec::with_capacity(topic.partition_count()));
+        if include_ops.topics {
+            described.topic_authorized_operations = caller.authorized_operations(Resource::topic(topic.name()));
+        }
+        for (index, partition) in topic.partitions_from(0) {
+            described.partitions.push(describe_partition(&image, version, listener, index, partition));
+            if described.partitions.len().is_multiple_of(PARTITIONS_PER_STEP) {
+                budget.yield_if_needed().await;
+            }
+        }
+        response.topics.push(described);
+    }
+    response
 }
 
 /// Whether the client wants its authorized operations on the cluster and on each topic (KIP-430).
@@ -283,11 +353,19 @@ fn existing_topic_metadata(
     let partitions = topic
         .partitions_from(0)
         .map(|(index, partition)| describe_partition(image, version, listener, index, partition));
+    topic_metadata(broker, topic, partitions.collect())
+}
+
+fn topic_metadata(
+    broker: &Broker,
+    topic: &TopicImage,
+    partitions: Vec<MetadataResponsePartition>,
+) -> MetadataResponseTopic<'static> {
     MetadataResponseTopic {
         name: Some(Cow::Owned(topic.name().to_string())),
         topic_id: topic.id(),
         is_internal: broker.context.is_reported_as_internal(topic.name()),
-        partitions: partitions.collect(),
+        partitions,
         ..MetadataResponseTopic::default()
     }
 }

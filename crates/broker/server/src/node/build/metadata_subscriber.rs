@@ -5,6 +5,7 @@ use super::state_change_log::StateChangeLog;
 use crate::node::environment::NodeEnvironment;
 use apis::authentication::Authentication;
 use apis::request::authorization::Authorization;
+use apis::request::liveness::BrokerWatches;
 use apis::request::recently_fenced::RecentlyFencedBrokers;
 use apis::request::throttle;
 use apis::request::throttle::ClientQuotaManager;
@@ -13,13 +14,14 @@ use coordinator_runtime::coordinators::{GroupCoordinator, ShareCoordinator, Tran
 use coordinator_runtime::share_partitions::SharePartitionManager;
 use metadata::{MetadataChanges, MetadataImage};
 use network::{ConnectionQuotas, QuotaLimits};
+use node_context::PeerConnections;
 use partition::PartitionRegistry;
 use raft_runtime::MetadataListener;
 use replica_fetcher::ReplicaFetcherManager;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
-use types::{Clock, ConfigError};
+use types::{Clock, ConfigError, NodeId};
 
 /// If one metadata change opens at least this many partitions, free memory is returned to the operating system
 /// afterward. Opening that many partitions uses a lot of temporary memory.
@@ -33,6 +35,7 @@ pub(super) struct MetadataDerivedSettings {
     pub(super) authorization: Arc<Authorization>,
     pub(super) throttle: Arc<ClientQuotaManager>,
     pub(super) recently_fenced: Arc<RecentlyFencedBrokers>,
+    pub(super) broker_watches: Arc<BrokerWatches>,
     replicas: Arc<ReplicaFetcherManager>,
     authentication: Arc<Authentication>,
 }
@@ -41,6 +44,7 @@ impl MetadataDerivedSettings {
     pub(super) fn new(
         config: &NodeConfig,
         clock: &Arc<dyn Clock>,
+        peers: &PeerConnections,
         replicas: &Arc<ReplicaFetcherManager>,
         authentication: &Arc<Authentication>,
     ) -> Result<MetadataDerivedSettings, ConfigError> {
@@ -50,7 +54,18 @@ impl MetadataDerivedSettings {
         let (replicas, authentication) = (Arc::clone(replicas), Arc::clone(authentication));
         let recently_fenced =
             Arc::new(RecentlyFencedBrokers::new(Arc::clone(clock), config.get_i64("broker.session.timeout.ms")));
-        Ok(MetadataDerivedSettings { quotas, authorization, throttle, recently_fenced, replicas, authentication })
+        let (node, listener) = (NodeId(config.node_id), config.inter_broker_listener());
+        let broker_watches =
+            Arc::new(BrokerWatches::new(node, listener, Arc::clone(&peers.liveness_probes), Arc::clone(clock)));
+        Ok(MetadataDerivedSettings {
+            quotas,
+            authorization,
+            throttle,
+            recently_fenced,
+            broker_watches,
+            replicas,
+            authentication,
+        })
     }
 
     /// Applies a metadata change, or the entire image at startup.
@@ -63,6 +78,9 @@ impl MetadataDerivedSettings {
         }
         if is_first || !changes.brokers.is_empty() {
             self.recently_fenced.on_metadata_update(new);
+            if config.roles.broker {
+                self.broker_watches.on_metadata_update(new);
+            }
         }
         let is_broker = |(kind, _): &(i8, String)| *kind == node_context::BROKER_CONFIGS;
         let has_other_configs = is_first || changes.configs.iter().any(is_broker);

@@ -1,4 +1,4 @@
-use super::{PeerAddress, PeerError, PeerTransport, SocketPeerTransport, UNUSED_ADDRESS_TIMEOUT};
+use super::{PeerAddress, PeerError, PeerTransport, PeerWatchEvent, SocketPeerTransport, UNUSED_ADDRESS_TIMEOUT};
 use protocol::ApiKey;
 use protocol::messages::api_versions_request::ApiVersionsRequest;
 use protocol::messages::api_versions_response::{ApiVersion, ApiVersionsResponse};
@@ -66,21 +66,23 @@ async fn watch_reports_exited_peer() {
     let (listener, address) = listen().await;
     let peers = SocketPeerTransport::new(tokio::runtime::Handle::current(), "1".to_owned());
     let (exit_tx, mut exit_rx) = mpsc::channel(64);
-    let watch = peers
-        .watch_for_exit(&address, Box::new(move |has_listened| exit_tx.try_send(has_listened).unwrap_or_default()));
+    let watch = peers.watch_for_exit(&address, Box::new(move |event| exit_tx.try_send(event).unwrap_or_default()));
     let (stream, _) = listener.accept().await.expect("the watch should connect");
     drop(stream);
     let (stream, _) = listener.accept().await.expect("the watch should reconnect while the peer is alive");
-    assert!(exit_rx.is_empty());
+    for expected in [PeerWatchEvent::Connected, PeerWatchEvent::Closed, PeerWatchEvent::Connected] {
+        assert_eq!(exit_rx.recv().await, Some(expected));
+    }
     drop((listener, stream));
-    assert_eq!(exit_rx.recv().await, Some(true));
+    for expected in [PeerWatchEvent::Closed, PeerWatchEvent::Refused { has_listened: true }] {
+        assert_eq!(exit_rx.recv().await, Some(expected));
+    }
     drop(watch);
     // Dropping `watch` drops the callback and the sender that it owns, so this loop ends.
     while exit_rx.recv().await.is_some() {}
     let (exit_tx, mut exit_rx) = mpsc::channel(64);
-    let _watch = peers
-        .watch_for_exit(&address, Box::new(move |has_listened| exit_tx.try_send(has_listened).unwrap_or_default()));
-    assert_eq!(exit_rx.recv().await, Some(false), "the peer should be reported as never having listened");
+    let _watch = peers.watch_for_exit(&address, Box::new(move |event| exit_tx.try_send(event).unwrap_or_default()));
+    assert_eq!(exit_rx.recv().await, Some(PeerWatchEvent::Refused { has_listened: false }));
 }
 
 /// Checks that monitoring does not reconnect in a busy loop when the listener closes every connection. To measure time,
