@@ -42,7 +42,8 @@ impl Args {
     /// Returns the number of simulation steps per run. The default is the same as in the tests, so that a seed that
     /// failed in a test also fails on the command line.
     fn step_count(&self) -> u64 {
-        self.steps.unwrap_or(if self.is_cluster() { Options::DEFAULT_CLUSTER_STEPS } else { Options::DEFAULT_STEPS })
+        let cluster_steps = Options::DEFAULT_CLUSTER_STEPS * Options::step_factor(self.nodes as usize);
+        self.steps.unwrap_or(if self.is_cluster() { cluster_steps } else { Options::DEFAULT_STEPS })
     }
 
     fn is_cluster(&self) -> bool {

@@ -12,6 +12,11 @@ use types::SeededRng;
 /// because 5 is coprime to those numbers, so every layout occurs in combination with each of those options.
 const CLUSTER_LAYOUTS: [(usize, usize, usize); 5] = [(3, 0, 3), (3, 0, 1), (2, 1, 0), (2, 1, 2), (1, 2, 1)];
 
+/// The largest cluster in which every node is a controller and holds a replica of every static topic.
+const SMALL_CLUSTER_NODES_MAX: usize = 5;
+/// The number of nodes that take about as many steps per simulated second as a small cluster with its clients.
+const NODES_PER_STEP_FACTOR: usize = 6;
+
 /// One in this many cluster runs has episodes of any given [`Degradation`].
 const RUNS_PER_DEGRADATION: u64 = 10;
 
@@ -184,11 +189,14 @@ impl Options {
     }
 
     /// Returns the options for a cluster run. Bit flips in arbitrary files and missing log directories are disabled;
-    /// they are only tested in single-node runs.
+    /// they are only tested in single-node runs. In a cluster of more than five nodes, the seed selects three or five
+    /// of them as controllers.
     #[must_use]
     pub fn for_cluster(seed: u64, steps: u64, nodes: usize) -> Options {
         let clients = if seed % 8 == 3 { u32::MAX } else { enabled_clients_mask(0) };
-        let mut options = Options { nodes, clients, ..Options::new(seed, steps) };
+        let controllers = if seed % 5 < 3 { 3 } else { 5 };
+        let broker_only_nodes = if nodes > SMALL_CLUSTER_NODES_MAX { nodes - controllers } else { 0 };
+        let mut options = Options { nodes, broker_only_nodes, clients, ..Options::new(seed, steps) };
         (options.faults.bit_flips, options.faults.missing_log_dirs) = (false, false);
         let mut rng = subsystem_rng(seed, RngSubsystem::Degradations);
         options.faults.degradations =
@@ -235,6 +243,24 @@ impl Options {
     /// Returns the indexes of the machines that run a broker.
     pub(crate) fn broker_indexes(&self) -> Range<usize> {
         0..self.nodes - self.controller_only_nodes
+    }
+
+    /// Returns the largest replication factor in the run.
+    pub(crate) fn max_replicas(&self) -> usize {
+        self.broker_indexes().len().min(SMALL_CLUSTER_NODES_MAX)
+    }
+
+    /// Returns how many times more steps than a small cluster a cluster of `nodes` takes for the same simulated time,
+    /// because all nodes compete for the steps.
+    #[must_use]
+    pub fn step_factor(nodes: usize) -> u64 {
+        (nodes / NODES_PER_STEP_FACTOR).max(1) as u64
+    }
+
+    /// Returns the number of partition changes that the controller computes at a time. In every seventh cluster run it
+    /// is so low that a failover takes several batches.
+    pub(crate) fn partition_changes_per_batch(&self) -> usize {
+        if self.nodes > 1 && self.seed % 7 == 6 { 3 } else { server::PARTITION_CHANGES_PER_BATCH }
     }
 
     /// Returns the indexes of the machines that run a controller.

@@ -174,7 +174,7 @@ fn create_clients(options: &Options) -> Vec<Box<dyn Client>> {
         all.push(Box::new(SimTxnProducer::new(number, rng(number))));
     }
     all.push(Box::new(ReadCommittedConsumer::new(reader, rng(reader))));
-    all.push(Box::new(SimReplicaMover::new(options.broker_indexes().len(), rng(REPLICA_MOVER_CLIENT_INDEX))));
+    all.push(Box::new(SimReplicaMover::new(options, rng(REPLICA_MOVER_CLIENT_INDEX))));
     for number in SHARE_CLIENTS {
         all.push(Box::new(SimShareConsumer::new(number, rng(number))));
     }
@@ -293,7 +293,9 @@ impl Simulation {
         let steps_per_fault =
             if is_slow { CLUSTER_STEPS_PER_FAULT[self.options.seed as usize % 4] } else { STEPS_PER_FAULT };
         let mut affected = AffectedNodes::All;
-        if self.may_inject_faults() && self.scheduler_rng.below(steps_per_fault) == 0 {
+        if self.may_inject_faults()
+            && self.scheduler_rng.below(steps_per_fault * Options::step_factor(self.options.nodes)) == 0
+        {
             self.inject_random_fault().await;
         } else if let Some(action) = self.choose_action() {
             affected = action.affected_nodes();

@@ -232,8 +232,7 @@ impl Admin {
                 cx.model.topics.on_change_acked(id);
             }
             Some(ErrorCode::RequestTimedOut | ErrorCode::KafkaStorageError) => self.mark_outcome_unknown(),
-            // The change may have been applied despite these errors. If a controller does not respond, the node retries
-            // with the next controller, although the first controller may already have applied the change.
+            // A deposed controller may return these errors based on its outdated metadata.
             Some(
                 ErrorCode::NotController
                 | ErrorCode::TopicAlreadyExists

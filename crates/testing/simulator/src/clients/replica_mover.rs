@@ -3,6 +3,7 @@
 
 use super::{Client, InFlightRequests, SimClientContext, decode_response, pick_random};
 use crate::model::PartitionKey;
+use crate::options::Options;
 use protocol::messages::alter_partition_reassignments_request::{
     AlterPartitionReassignmentsRequest, ReassignablePartition, ReassignableTopic,
 };
@@ -33,16 +34,18 @@ pub(crate) struct SimReplicaMover {
     rng: SeededRng,
     in_flight: InFlightRequests<SentRequest>,
     nodes: i32,
+    max_replicas: usize,
     idle_until: MonotonicTime,
 }
 
 impl SimReplicaMover {
-    pub(crate) fn new(nodes: usize, rng: SeededRng) -> SimReplicaMover {
-        let nodes = i32::try_from(nodes).expect("the node count should fit in an i32");
+    pub(crate) fn new(options: &Options, rng: SeededRng) -> SimReplicaMover {
+        let nodes = i32::try_from(options.broker_indexes().len()).expect("the node count should fit in an i32");
         SimReplicaMover {
             rng,
             in_flight: InFlightRequests::new("mover".to_owned()),
             nodes,
+            max_replicas: options.max_replicas(),
             idle_until: MonotonicTime(0),
         }
     }
@@ -83,7 +86,7 @@ impl SimReplicaMover {
     /// tolerate the loss of one replica.
     fn random_replicas(&mut self) -> Vec<i32> {
         let least = if self.rng.below(8) == 0 { 1 } else { 2 };
-        let count = least + self.rng.below((self.nodes - least + 1) as u64) as i32;
+        let count = least + self.rng.below((self.max_replicas + 1 - least) as u64) as usize;
         let mut nodes: Vec<i32> = (1..=self.nodes).collect();
         let mut drawn = Vec::new();
         for _ in 0..count {

@@ -8,8 +8,8 @@ use crate::machine::slow_link::{SlowLink, Transfer};
 use crate::negative_controls::InjectedBug;
 use crate::trace::Trace;
 use network::{
-    ExitWatchGuard, PeerAddress, PeerError, PeerExitCallback, PeerRequest, PeerTransport, ProgressCallback,
-    ResponseCallback,
+    ExitWatchGuard, PeerAddress, PeerError, PeerExitCallback, PeerRequest, PeerTransport, PeerWatchEvent,
+    ProgressCallback, ResponseCallback,
 };
 use protocol::messages::alter_partition_response::AlterPartitionResponse;
 use protocol::wire::{Decode, Reader, Response};
@@ -520,12 +520,11 @@ impl SimNetwork {
         watched.retain(|watched| watched.registration_guard.strong_count() > 0);
         for one in watched.iter_mut().filter(|one| one.next <= now) {
             let (from, to) = (one.watcher_machine, Machine::index_for_port(one.port));
-            let is_partitioned = self.blocked_links.contains(&(from, to)) || self.blocked_links.contains(&(to, from));
-            if machines[to].node.is_none() && !machines[to].is_powered_off && !is_partitioned {
+            let is_partitioned = || [(from, to), (to, from)].iter().any(|link| self.blocked_links.contains(link));
+            if machines[to].node.is_none() && !machines[to].is_powered_off && !is_partitioned() {
                 one.next = now.plus_millis(EXIT_NOTIFY_INTERVAL_MS);
-                // The argument `true` means that the exited node had been listening for connections. That always holds
-                // here, because a simulated node starts listening before it registers.
-                (one.on_exit)(true);
+                // A simulated node starts listening before it registers.
+                (one.on_exit)(PeerWatchEvent::Refused { has_listened: true });
             }
         }
         lock_mailbox(&self.mailbox).watches.append(&mut watched);
@@ -540,7 +539,8 @@ impl SimNetwork {
             |one: &&LivenessWatch| one.registration_guard.strong_count() > 0 && Machine::index_for_port(one.port) == at;
         let mut notified = 0;
         for one in watched.iter().filter(is_target) {
-            (one.on_exit)(true);
+            (one.on_exit)(PeerWatchEvent::Refused { has_listened: true });
+            (one.on_exit)(PeerWatchEvent::Connected);
             notified += 1;
         }
         lock_mailbox(&self.mailbox).watches.append(&mut watched);

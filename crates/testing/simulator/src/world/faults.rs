@@ -3,6 +3,7 @@
 use super::Simulation;
 use crate::client_connections::ClientConnections;
 use crate::machine::GroupCommitStage;
+use crate::options::Options;
 use partition_log::{Disk, DiskFault, FaultyMemDisk};
 use std::path::{Path, PathBuf};
 use types::Clock;
@@ -18,7 +19,7 @@ impl Simulation {
             self.model.event_counts.streams_instance_exits += 1;
             return application.stop_random_instance(&mut self.peer_network, &mut self.trace);
         }
-        let at = if self.is_cluster() { self.scheduler_rng.below(self.machines.len() as u64) as usize } else { 0 };
+        let at = if self.is_cluster() { self.pick_faulty_machine() } else { 0 };
         if self.machines[at].node.is_none() {
             return;
         }
@@ -53,6 +54,13 @@ impl Simulation {
             19 if faults.bit_flips => self.flip_bit(at),
             _ => {}
         }
+    }
+
+    /// Picks a machine at random. In a large cluster, the few controllers get a third of the faults.
+    fn pick_faulty_machine(&mut self) -> usize {
+        let hits_controller = Options::step_factor(self.options.nodes) > 1 && self.scheduler_rng.below(3) == 0;
+        let machines = if hits_controller { self.options.controller_indexes() } else { 0..self.machines.len() };
+        machines.start + self.scheduler_rng.below(machines.len() as u64) as usize
     }
 
     /// Skews or resets the wall clock, either on all machines or, in a cluster, only on machine `at`.

@@ -7,6 +7,7 @@ use crate::application::SimStreamsApplication;
 use crate::clients::{STATIC_TOPICS, fetch_offsets, parse_records_from, sessionless_fetch};
 use crate::connection::SimConnection;
 use crate::model::{PartitionKey, TopicChange};
+use crate::options::Options;
 use protocol::frame;
 use protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig, CreateTopicsRequest};
 use protocol::messages::fetch_request::FetchRequest;
@@ -49,7 +50,7 @@ impl Simulation {
                 configs: topic_configs.collect(),
                 name: Cow::Borrowed(name),
                 num_partitions: partitions,
-                replication_factor: self.options.broker_indexes().len() as i16,
+                replication_factor: self.options.max_replicas() as i16,
                 ..CreatableTopic::default()
             };
             let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: 30_000, ..Default::default() };
@@ -203,7 +204,7 @@ impl Simulation {
 
     async fn drain_clients(&mut self) {
         let steps = if self.is_cluster() || self.options.streams { MAX_CLUSTER_DRAIN_STEPS } else { MAX_DRAIN_STEPS };
-        let until = self.trace.step_count() + steps;
+        let until = self.trace.step_count() + steps * Options::step_factor(self.options.nodes);
         while self.trace.step_count() < until && !self.is_finished() {
             self.step().await;
             // Only check every 64th step, because checking all clients and nodes in every step would dominate the run

@@ -30,7 +30,7 @@ impl Simulation {
         let topic = CreatableTopic {
             name: Cow::Borrowed(TXN_OUTPUT_TOPIC),
             num_partitions: 2,
-            replication_factor: self.options.broker_indexes().len() as i16,
+            replication_factor: self.options.max_replicas() as i16,
             configs: vec![
                 config("cleanup.policy", "compact".to_owned()),
                 config("min.cleanable.dirty.ratio", "0".to_owned()),
@@ -75,7 +75,12 @@ impl Simulation {
 
     async fn verify_last_committed_values_on(&mut self, broker: usize) {
         let Some((topic_id, partitions)) = self.model.transactions.topic else { return };
-        for partition in 0..partitions {
+        let image = self.machines[broker].node.as_ref().map(server::SteppedNode::metadata);
+        let is_hosted_elsewhere = |index: i32| {
+            let partition = image.as_ref().and_then(|image| image.topics().by_id(topic_id)?.partition(index));
+            partition.is_some_and(|partition| !partition.replicas.contains(&types::NodeId(broker as i32 + 1)))
+        };
+        for partition in (0..partitions).filter(|index| !is_hosted_elsewhere(*index)) {
             let (mut at, mut all) = (0, Vec::new());
             for _ in 0..MAX_FETCHES {
                 let request = committed_fetch((topic_id, partition), -1, at);
