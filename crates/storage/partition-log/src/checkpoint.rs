@@ -14,6 +14,8 @@ pub mod checkpoint_name {
     pub const RECOVERY_POINT_CHECKPOINT_FILE: &str = "recovery-point-offset-checkpoint";
     /// Each log's high watermark.
     pub const HIGH_WATERMARK: &str = "replication-offset-checkpoint";
+    /// The high watermarks that have advanced since [`HIGH_WATERMARK`] was written. Kafka ignores this file.
+    pub const HIGH_WATERMARK_DELTA: &str = "thalweg.high-watermarks";
     /// Each log's start offset, if it cannot be derived from the base offset in a segment's file name.
     pub const LOG_START: &str = "log-start-offset-checkpoint";
     /// The offset up to which each log is compacted.

@@ -3,27 +3,16 @@
 //! - A group commit syncs the recent writes of all logs to disk together.
 //! - A flush syncs a whole log, so that recovery can skip that log.
 
+use crate::bulk_sync::{BulkSync, sync_dir_if_exists};
 use crate::disk::{Disk, DiskFile, OpenMode};
 use crate::error::DiskError;
-use crate::pending_sync::{PendingLogFlush, PendingLogSync};
+use crate::pending_sync::{MAX_WAL_BYTES_PER_LOG, PendingLogFlush, PendingLogSync};
 use crate::write_ahead::{WriteAheadLog, write_back_chunk_end};
 use std::path::{Path, PathBuf};
 
 /// If a group commit (one shared disk sync) covers at most this many files, they are synced directly instead of through
-/// the write-ahead file. Group commits with few bytes are an exception; see `MAX_SMALL_COMMIT_BYTES`. For measurements,
-/// see docs/rfcs/0002-write-ahead.md.
+/// the write-ahead file, unless the log directory is busy. For measurements, see docs/rfcs/0002-write-ahead.md.
 const FILES_MAX: usize = 2;
-/// When a log directory is being synced frequently, a group commit (one shared disk sync) of up to this many bytes uses
-/// the write-ahead file even if only one segment has new data. Syncing the segment directly would cost more, because
-/// that must also persist the segment's new file length.
-const MAX_SMALL_COMMIT_BYTES: u64 = 128 << 10;
-/// Maximum number of files or directories synced individually when the write-ahead file cannot be used. Beyond this,
-/// the whole file system is synced.
-const MAX_INDIVIDUAL_SYNCS: usize = 8;
-/// A group commit (one shared disk sync) uses the write-ahead file only if it has at most this many bytes per segment
-/// on average. With more data, device throughput is the bottleneck, so writing the data twice would cost more than
-/// syncing the segments.
-const MAX_WAL_BYTES_PER_FILE: u64 = 256 << 10;
 /// Maximum number of newly appended bytes that `write_back_growing_file` writes beyond the range that it was given.
 /// Without a limit, continuous appends could keep the disk sync from ever finishing.
 const MAX_WRITE_BACK_GROWTH_BYTES: u64 = 16 << 20;
@@ -37,11 +26,14 @@ pub enum SyncMethod {
     Files,
     /// The write-ahead file was synced once.
     WalSynced,
-    /// The whole file system was synced once.
-    FileSystemSynced,
+    /// The write-ahead file was synced once, but the directories that the tickets list must still be synced. Only
+    /// [`try_group_commit`] returns this.
+    WalSyncedExceptDirs,
+    /// Nothing was synced, because the tickets cannot share a sync. Only [`try_group_commit`] returns this.
+    Declined,
 }
 
-/// Makes the writes listed in `tickets` durable. `root` is their log directory.
+/// Makes the writes and directories listed in `tickets` durable, on the calling thread. `root` is their log directory.
 ///
 /// # Errors
 ///
@@ -60,49 +52,78 @@ pub fn commit_pending_syncs(
     }
 }
 
+/// Works like [`commit_pending_syncs`], but does not sync many files or directories one after another. It leaves them
+/// to the caller, which can commit the tickets separately and concurrently; see [`SyncMethod::Declined`] and
+/// [`SyncMethod::WalSyncedExceptDirs`]. One or two tickets are always made fully durable.
+///
+/// # Errors
+///
+/// Fails in the same cases as [`commit_pending_syncs`].
+pub fn try_group_commit(
+    disk: &dyn Disk,
+    root: &Path,
+    write_ahead: &WriteAheadLog,
+    tickets: &[PendingLogSync],
+) -> Result<SyncMethod, DiskError> {
+    write_ahead.run_commit(|| {
+        if tickets.len() <= FILES_MAX {
+            make_durable(disk, root, Some(write_ahead), tickets)
+        } else if !sync_writes_through_wal(disk, root, write_ahead, tickets)? {
+            Ok(SyncMethod::Declined)
+        } else if tickets.iter().all(|ticket| ticket.dirs.is_empty()) {
+            Ok(SyncMethod::WalSynced)
+        } else {
+            Ok(SyncMethod::WalSyncedExceptDirs)
+        }
+    })
+}
+
 fn make_durable(
     disk: &dyn Disk,
     root: &Path,
     write_ahead: Option<&WriteAheadLog>,
     tickets: &[PendingLogSync],
 ) -> Result<SyncMethod, DiskError> {
-    let dirs: Vec<&PathBuf> = distinct_dirs(tickets.iter().flat_map(|ticket| &ticket.dirs));
-    let writes: usize = tickets.iter().map(|ticket| ticket.writes.len()).sum();
-    if dirs.len() > MAX_INDIVIDUAL_SYNCS {
-        return sync_filesystem(disk, root);
-    }
-    let mut method = SyncMethod::NothingToSync;
-    if let Some(write_ahead) = write_ahead
-        && should_use_wal(write_ahead, tickets)
-        && write_ahead.append(tickets)?
+    let dirs = distinct_dirs(tickets.iter().flat_map(|ticket| &ticket.dirs));
+    let method = if let Some(write_ahead) = write_ahead
+        && sync_writes_through_wal(disk, root, write_ahead, tickets)?
     {
-        sync_individually(disk, root, tickets.iter().filter(|ticket| ticket.key.is_none()))?;
-        method = SyncMethod::WalSynced;
-    } else if writes > MAX_INDIVIDUAL_SYNCS {
-        return sync_filesystem(disk, root);
-    } else if writes > 0 {
+        SyncMethod::WalSynced
+    } else if dirs.is_empty() && tickets.iter().all(|ticket| ticket.writes.is_empty()) {
+        SyncMethod::NothingToSync
+    } else {
         sync_individually(disk, root, tickets.iter())?;
-        method = SyncMethod::Files;
-    }
-    for dir in dirs {
-        sync_partition_dir(disk, dir)?;
-        method = if method == SyncMethod::NothingToSync { SyncMethod::Files } else { method };
-    }
+        SyncMethod::Files
+    };
+    sync_dirs(disk, BulkSync::Sequential, &dirs)?;
     Ok(method)
 }
 
-fn should_use_wal(write_ahead: &WriteAheadLog, tickets: &[PendingLogSync]) -> bool {
-    let (mut files, mut bytes) = (0, 0);
-    for write in tickets.iter().filter(|ticket| ticket.key.is_some()).flat_map(|ticket| &ticket.writes) {
-        files += 1;
-        bytes += write.end - write.start;
+/// Makes the writes of `tickets` durable with the write-ahead file. Returns false, having synced nothing, if that is
+/// not cheaper or not possible.
+fn sync_writes_through_wal(
+    disk: &dyn Disk,
+    root: &Path,
+    write_ahead: &WriteAheadLog,
+    tickets: &[PendingLogSync],
+) -> Result<bool, DiskError> {
+    if !should_use_wal(write_ahead, tickets) || !write_ahead.append(tickets)? {
+        return Ok(false);
     }
-    let is_cheaper = match files {
-        0 => false,
-        1..=FILES_MAX => bytes <= MAX_SMALL_COMMIT_BYTES && write_ahead.is_busy(),
-        _ => bytes <= files as u64 * MAX_WAL_BYTES_PER_FILE,
-    };
-    is_cheaper && bytes <= write_ahead.max_commit_bytes()
+    sync_individually(disk, root, tickets.iter().filter(|ticket| ticket.key.is_none()))?;
+    Ok(true)
+}
+
+fn should_use_wal(write_ahead: &WriteAheadLog, tickets: &[PendingLogSync]) -> bool {
+    let (mut files, mut bytes) = (0_usize, 0_u64);
+    for ticket in tickets.iter().filter(|ticket| ticket.key.is_some()) {
+        files += ticket.writes.len();
+        bytes += ticket.unsynced_bytes();
+    }
+    files > 0
+        && !tickets.iter().any(|ticket| ticket.bypasses_wal)
+        && bytes <= write_ahead.max_commit_bytes().min(files as u64 * MAX_WAL_BYTES_PER_LOG)
+        && (files > FILES_MAX || write_ahead.is_busy_for(files))
 }
 
 fn distinct_dirs<'a>(dirs: impl Iterator<Item = &'a PathBuf>) -> Vec<&'a PathBuf> {
@@ -153,45 +174,45 @@ fn write_back_growing_file(file: &dyn DiskFile, mut from: u64, mut end: u64) -> 
     Ok(())
 }
 
-fn sync_filesystem(disk: &dyn Disk, root: &Path) -> Result<SyncMethod, DiskError> {
-    disk.sync_filesystem(root).map_err(DiskError::context("sync the file system of", root))?;
-    Ok(SyncMethod::FileSystemSynced)
-}
-
 /// Performs the first half of a flush: syncs the files of all pending flushes. Afterward, call
 /// [`crate::Log::rename_flushed_files`] on each log.
 ///
 /// # Errors
 ///
 /// Returns the first disk error. A failed sync must not be retried.
-pub fn flush_files(disk: &dyn Disk, root: &Path, tickets: &[PendingLogFlush]) -> Result<(), DiskError> {
+pub fn flush_files(disk: &dyn Disk, method: BulkSync<'_>, tickets: &[PendingLogFlush]) -> Result<(), DiskError> {
     let files: Vec<&PathBuf> = tickets.iter().flat_map(|ticket| &ticket.files).collect();
-    sync_paths(disk, root, &files)
+    method.run(disk, &files, |path| sync_file_if_exists(disk, path))
 }
 
-/// Makes the contents and lengths of `files` durable. If there are many, syncs the whole file system of the log
-/// directory `root` once instead of syncing each file.
+/// Makes the contents and lengths of `files` durable. If there are many, as when many logs are created, syncs the whole
+/// file system of the log directory `root` once instead of syncing each file.
 ///
 /// # Errors
 ///
 /// Returns the first disk error. A failed sync must not be retried.
 pub fn sync_files(disk: &dyn Disk, root: &Path, files: &[PathBuf]) -> Result<(), DiskError> {
-    sync_paths(disk, root, &files.iter().collect::<Vec<_>>())
+    BulkSync::FileSystem(root).run(disk, files, |path| sync_file_if_exists(disk, path))
 }
 
-fn sync_paths(disk: &dyn Disk, root: &Path, files: &[&PathBuf]) -> Result<(), DiskError> {
-    if files.len() > MAX_INDIVIDUAL_SYNCS {
-        return sync_filesystem(disk, root).map(drop);
+/// Makes newly created logs durable. If there are many, syncs the whole file system of the log directory `root` once
+/// instead of syncing each directory.
+///
+/// # Errors
+///
+/// Returns the first disk error. A failed sync must not be retried.
+pub fn sync_new_logs(disk: &dyn Disk, root: &Path, tickets: &[PendingLogSync]) -> Result<(), DiskError> {
+    sync_individually(disk, root, tickets.iter())?;
+    sync_dirs(disk, BulkSync::FileSystem(root), &distinct_dirs(tickets.iter().flat_map(|ticket| &ticket.dirs)))
+}
+
+fn sync_file_if_exists(disk: &dyn Disk, path: &Path) -> Result<(), DiskError> {
+    match disk.open(path, OpenMode::Read) {
+        Ok(file) => file.sync_data().map_err(DiskError::context("sync", path)),
+        // Retention or a deletion removed the file in the meantime, so its data is no longer needed.
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),
+        Err(error) => Err(DiskError::context("open", path)(error)),
     }
-    for path in files {
-        match disk.open(path, OpenMode::Read) {
-            Ok(file) => file.sync_data().map_err(DiskError::context("sync", path))?,
-            // Retention or a deletion removed the file in the meantime, so its data is no longer needed.
-            Err(error) if error.kind() == std::io::ErrorKind::NotFound => {}
-            Err(error) => return Err(DiskError::context("open", path)(error)),
-        }
-    }
-    Ok(())
 }
 
 /// Performs the second half of a flush: syncs the directories. Afterward, call [`crate::Log::on_flushed`] on each log.
@@ -199,21 +220,10 @@ fn sync_paths(disk: &dyn Disk, root: &Path, files: &[&PathBuf]) -> Result<(), Di
 /// # Errors
 ///
 /// Returns the first disk error. A failed sync must not be retried.
-pub fn flush_names(disk: &dyn Disk, root: &Path, tickets: &[PendingLogFlush]) -> Result<(), DiskError> {
-    let dirs = distinct_dirs(tickets.iter().flat_map(|ticket| &ticket.dirs));
-    if dirs.len() > MAX_INDIVIDUAL_SYNCS {
-        return sync_filesystem(disk, root).map(drop);
-    }
-    dirs.iter().try_for_each(|dir| sync_partition_dir(disk, dir))
+pub fn flush_names(disk: &dyn Disk, method: BulkSync<'_>, tickets: &[PendingLogFlush]) -> Result<(), DiskError> {
+    sync_dirs(disk, method, &distinct_dirs(tickets.iter().flat_map(|ticket| &ticket.dirs)))
 }
 
-/// Syncs a partition directory. A missing directory is not an error: it was renamed when its topic was deleted, so its
-/// contents no longer matter.
-fn sync_partition_dir(disk: &dyn Disk, dir: &Path) -> Result<(), DiskError> {
-    match disk.sync_dir(dir) {
-        Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-            Err(DiskError::context("sync the directory", dir)(error))
-        }
-        _ => Ok(()),
-    }
+fn sync_dirs(disk: &dyn Disk, method: BulkSync<'_>, dirs: &[&PathBuf]) -> Result<(), DiskError> {
+    method.run(disk, dirs, |dir| sync_dir_if_exists(disk, dir).map(drop))
 }

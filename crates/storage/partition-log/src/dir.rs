@@ -1,6 +1,7 @@
 //! A log directory: its lock, identity, checkpoints, clean shutdown marker and partitions.
 
 use crate::checkpoint::{OffsetCheckpoint, checkpoint_name};
+use crate::checkpoint_delta::apply_delta;
 use crate::disk::{Disk, DiskLock};
 use crate::error::{DiskError, LogError};
 use crate::partition_dir::PartitionDirPath;
@@ -203,6 +204,7 @@ impl LogDir {
             }
             loaded => loaded,
         };
+        let delta = rebuildable(checkpoint_name::HIGH_WATERMARK_DELTA)?;
         let mut state = LogDirState {
             clean_shutdown: read_clean_shutdown(disk.as_ref(), path)?,
             recovery_points: rebuildable(checkpoint_name::RECOVERY_POINT_CHECKPOINT_FILE)?,
@@ -213,6 +215,9 @@ impl LogDir {
             partitions: Vec::new(),
             unknown: Vec::new(),
         };
+        if state.clean_shutdown.is_none() {
+            apply_delta(&mut state.high_watermarks, &delta);
+        }
         let names = disk.list_names(path).map_err(DiskError::context("list", path))?;
         let dirs: Vec<String> = names.into_iter().filter(|(_, is_dir)| *is_dir).map(|(name, _)| name).collect();
         // A killed process leaves its unsynced data in the page cache. Recovery and consumers would see that data, but
@@ -331,13 +336,23 @@ impl LogDir {
         self.disk.replace_atomically(&path, text.as_bytes()).map_err(DiskError::context("write", &path))
     }
 
-    /// Writes one of the offset checkpoints; see [`checkpoint_name`].
+    /// Writes one of the offset checkpoints; see [`checkpoint_name`]. Writing the high watermarks also removes the
+    /// delta to the previous ones.
     ///
     /// # Errors
     ///
     /// Fails on a disk error.
     pub fn store_checkpoint(&self, name: &str, offsets: &OffsetCheckpoint) -> Result<(), DiskError> {
-        offsets.store(self.disk.as_ref(), &self.path.join(name))
+        offsets.store(self.disk.as_ref(), &self.path.join(name))?;
+        if name != checkpoint_name::HIGH_WATERMARK {
+            return Ok(());
+        }
+        let delta = self.path.join(checkpoint_name::HIGH_WATERMARK_DELTA);
+        match self.disk.remove_file(&delta) {
+            Ok(()) => self.sync_names(),
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),
+            Err(error) => Err(DiskError::context("remove", &delta)(error)),
+        }
     }
 
     /// Checks that the log directory still exists at its path. If the disk was unmounted or the directory removed, data

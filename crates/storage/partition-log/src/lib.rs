@@ -10,7 +10,10 @@
 //! knows nothing about producers' or consumers' connections.
 
 mod batch_scan;
+mod bulk_sync;
+mod changes;
 mod checkpoint;
+mod checkpoint_delta;
 mod cleaner;
 mod commit;
 mod deletion;
@@ -31,9 +34,14 @@ mod segment;
 mod topic_id;
 mod write_ahead;
 
+pub use bulk_sync::{BulkSync, ParallelRunner};
+pub use changes::{LogDirChanges, LogSet};
 pub use checkpoint::{OffsetCheckpoint, checkpoint_name};
+pub use checkpoint_delta::{CheckpointDelta, CheckpointUpdate};
 pub use cleaner::{CleanedSegment, CleaningPlan, CleaningStats, CompactionRun, CompactionThrottle, KeyMapConfig};
-pub use commit::{SyncMethod, commit_pending_syncs, flush_files, flush_names, sync_files};
+pub use commit::{
+    SyncMethod, commit_pending_syncs, flush_files, flush_names, sync_files, sync_new_logs, try_group_commit,
+};
 pub use deletion::{DelayedDeletion, ReleasedFiles};
 pub use dir::{
     CleanShutdownMarker, LogDir, LogDirState, MetaProperties, PartitionDir, is_empty_dir, parse_partition_dir,

@@ -119,7 +119,8 @@ pub struct Log {
     epochs_dirty: bool,
     /// Whether the latest leader epoch has no records yet.
     epoch_pending: bool,
-    /// Whether anything was written since the log was opened or last flushed.
+    /// Whether anything was written since the log was opened or last flushed. Once the write-ahead file is attached,
+    /// change this only with `set_unflushed`.
     has_unflushed_writes: bool,
     /// Whether the log has been flushed, but not closed, since its last write. Closing writes some data that a flush
     /// skips, such as the final time index entry. If this flag is set, closing must write that data even if nothing was
@@ -127,6 +128,8 @@ pub struct Log {
     needs_write_on_close: bool,
     /// Offset of the producer snapshot written by the last flush. The next flush replaces it.
     flushed_snapshot_offset: Option<Offset>,
+    /// Whether the log is listed in [`crate::LogDirChanges::advanced`].
+    has_high_watermark_advanced: bool,
     /// Number of times that the log has been truncated. Used to detect a sync that started before a truncation, since
     /// that sync does not cover records appended after the truncation.
     truncation_count: u64,
@@ -351,7 +354,7 @@ impl Log {
         // checkpoint or from the epoch's first batch.
         let is_new = self.epochs.assign(header.leader_epoch, header.base_offset);
         self.epochs_dirty |= std::mem::take(&mut self.epoch_pending) || is_new;
-        self.has_unflushed_writes = true;
+        self.set_unflushed(true);
         let segment = self.segments.last_mut().expect("a log should have at least one segment");
         segment.init_first_append_time(now);
         segment.append(
@@ -455,7 +458,7 @@ impl Log {
     }
 
     fn roll_at(&mut self, base: Offset) -> Result<(), DiskError> {
-        self.has_unflushed_writes = true;
+        self.set_unflushed(true);
         let (disk, may_have_holes) = (Arc::clone(&self.disk), self.may_have_gap_before(base));
         let ActiveSegment { segment, partition_dir } = self.active_segment();
         segment.flush_indexes(disk.as_ref(), partition_dir, true)?;
@@ -501,8 +504,10 @@ impl Log {
         Ok(())
     }
 
-    /// Stops tracking completed transactions whose marker is below the new high watermark.
+    /// Stops tracking completed transactions whose marker is below the new high watermark, and records that the log
+    /// directory's high watermark checkpoint is behind.
     pub fn on_high_watermark(&mut self, high_watermark: Offset) {
+        self.set_high_watermark_advanced(true);
         self.producers.on_high_watermark(high_watermark);
     }
 

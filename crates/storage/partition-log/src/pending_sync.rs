@@ -8,6 +8,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use types::{Offset, Uuid};
 
+/// The most bytes of one log that are worth writing to the write-ahead file. With more data, device throughput is the
+/// bottleneck, so writing the data twice would cost more than syncing the segment.
+pub(crate) const MAX_WAL_BYTES_PER_LOG: u64 = 128 << 10;
+
 /// Identifies a log in the write-ahead file by its directory name and topic ID. The ID is needed because a recreated
 /// topic reuses the directory name.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -16,6 +20,14 @@ pub struct WriteAheadKey {
     pub dir_name: Arc<str>,
     /// The topic ID from the directory's `partition.metadata`.
     pub topic_id: Uuid,
+}
+
+impl WriteAheadKey {
+    /// Returns the partition index in the directory's name, or `None` if the name does not end in one.
+    #[must_use]
+    pub fn partition_index(&self) -> Option<i32> {
+        self.dir_name.rsplit_once('-')?.1.parse().ok()
+    }
 }
 
 /// A byte range of a segment that is written but not yet durable.
@@ -74,9 +86,23 @@ pub struct PendingLogSync {
     /// Whether this sync has low priority, because no request is waiting for it and it may be large. Syncs of other
     /// logs on the same device take precedence over it.
     pub is_low_priority: bool,
+    /// Whether the segments must be synced directly, so that this sync runs concurrently with the write-ahead file's.
+    pub bypasses_wal: bool,
 }
 
 impl PendingLogSync {
+    /// Returns the total size of the unsynced byte ranges.
+    #[must_use]
+    pub fn unsynced_bytes(&self) -> u64 {
+        self.writes.iter().map(|write| write.end - write.start).sum()
+    }
+
+    /// Returns whether the data is too large for the write-ahead file, so that it gains nothing from a group commit.
+    #[must_use]
+    pub fn is_large(&self) -> bool {
+        self.unsynced_bytes() > MAX_WAL_BYTES_PER_LOG
+    }
+
     /// Advises the kernel to drop the synced data from the page cache. Applies only to low-priority syncs, which can
     /// cover gigabytes of old records that would otherwise displace the recent records of other partitions.
     pub fn evict_from_cache(&self) {

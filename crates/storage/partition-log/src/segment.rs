@@ -238,6 +238,11 @@ impl Segment {
         self.file.take()
     }
 
+    /// Returns whether the segment has data, all of which has already been included in a `PendingLogSync`.
+    pub(crate) fn is_sync_requested(&self) -> bool {
+        self.size > 0 && self.first_dirty_position.is_none()
+    }
+
     /// Returns the byte range that was written since the previous call and must be synced to disk.
     ///
     /// The returned value normally does not keep the file open, because one group commit (shared disk sync) can cover

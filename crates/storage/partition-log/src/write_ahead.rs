@@ -24,24 +24,27 @@
 //!
 //! This module also records the log directory's first sync failure, for all threads that sync in it. A later sync can
 //! succeed despite the lost pages, especially on another descriptor of the same file, so a successful sync counts only
-//! if no sync has failed.
+//! if no sync has failed. Because all logs of the directory share it, it holds their [`LogDirChanges`] too.
 
 mod block;
+mod commits;
 mod live_blocks;
 mod replay;
 mod restore;
 
+use crate::bulk_sync::{BulkSync, ParallelRunner, sync_dir_if_exists};
+use crate::changes::LogDirChanges;
 use crate::disk::{Disk, DiskFile, OpenMode};
 use crate::error::DiskError;
 use crate::pending_sync::{PendingLogSync, WriteAheadKey};
 use block::{
     CONTROL_SLOT_POSITIONS, WalControlRecord, put_data_record, put_prev_block_count, put_truncation, seal_block,
 };
-use std::collections::BTreeSet;
+use commits::CommitTracker;
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use types::{MonotonicTime, Offset, SeededRng};
 
 pub use replay::{STALE_WAL_FILE, WalReplayStats, replay};
@@ -69,14 +72,14 @@ const TRUNCATION_RESERVE_BYTES: u64 = 16 * ALIGNMENT_BYTES;
 /// The buffer of one group commit (shared disk sync) is reused for the next one only if its capacity is at most this
 /// many bytes.
 const MAX_REUSED_BUFFER_BYTES: usize = 4 << 20;
-/// Maximum number of segments that are synced one by one. If there are more, the whole file system is synced instead.
-const FILES_MAX: usize = 8;
-/// A log directory counts as busy after this many consecutive group commits (shared disk syncs) that each started
-/// within [`MAX_BUSY_COMMIT_INTERVAL`] of the previous one.
-const BUSY_THRESHOLD_COMMITS: u32 = 16;
-/// Maximum time between group commits (shared disk syncs) for a log directory to count as busy. It is shorter than the
-/// interval at which `acks=1` records are synced, so such traffic alone does not make a directory busy.
-const MAX_BUSY_COMMIT_INTERVAL: Duration = Duration::from_millis(8);
+/// The number of segments whose syncs one retirement interval pays for. See
+/// [`WriteAheadLog::on_retirement_interval`].
+const SEGMENTS_PER_RETIREMENT_INTERVAL: usize = 50;
+/// The maximum number of retirement intervals for which a region stays active.
+const MAX_RETIREMENT_INTERVALS: usize = 12;
+
+/// A segment, identified by the name of its partition directory and its base offset.
+type SegmentId = (Arc<str>, Offset);
 
 /// Decides whether the write-ahead file may take more disk space.
 pub trait WalGrowthLimit: std::fmt::Debug + Send + Sync {
@@ -93,13 +96,18 @@ pub struct WriteAheadLog {
     root: PathBuf,
     region_bytes: u64,
     growth_limit: Option<Arc<dyn WalGrowthLimit>>,
+    /// The threads that sync many segments concurrently.
+    runner: Option<Arc<dyn ParallelRunner>>,
+    /// Held while a block is written and synced.
     inner: Mutex<WalState>,
+    /// The first error, after which nothing is appended or synced.
+    failure: OnceLock<DiskError>,
     /// Held while the segments of a region are synced to free that region, so that only one thread frees space at a
     /// time.
     region_retirement_lock: Mutex<()>,
-    /// Held by a group commit (shared disk sync) from the start of its syncs until any resulting error has been
-    /// recorded.
-    commit_lock: Mutex<()>,
+    /// A commit counts as in progress from the start of its syncs until any resulting error has been recorded.
+    commits: CommitTracker,
+    changes: LogDirChanges,
     /// Number of truncations of any log in this directory. Changes only while `inner` is locked.
     truncation_count: AtomicU64,
     /// Number of appends that did not fit in the active region since [`WriteAheadLog::take_overflows`] was called.
@@ -117,11 +125,6 @@ struct WalState {
     /// The region of the file that is being freed, by syncing the segments that have data in it.
     retiring_region: Option<WalFileRegion>,
     buffer: Vec<u8>,
-    /// The start time of the last group commit (shared disk sync), and how many group commits in a row have started in
-    /// quick succession.
-    last_commit_time_and_streak: (MonotonicTime, u32),
-    /// The first error, after which nothing is appended or synced.
-    failed: Option<DiskError>,
 }
 
 /// State of one region of the write-ahead file. Blocks are written to one region while the other is being freed.
@@ -135,13 +138,16 @@ struct WalFileRegion {
     block_count: u64,
     /// Position of the next block, relative to the start of the region.
     end: u64,
-    /// Segments that have data in this region and may not be synced yet.
-    segments: BTreeSet<(Arc<str>, Offset)>,
+    /// Segments that have data in this region and may not be synced yet, each with the position of its first such data.
+    segments: BTreeMap<SegmentId, u64>,
+    /// The number of retirement intervals that have ended since the first block was written.
+    intervals: usize,
 }
 
 impl WalFileRegion {
     fn new(index: u64, generation: u64) -> Self {
-        Self { index, generation, prev_region_block_count: 0, block_count: 0, end: 0, segments: BTreeSet::new() }
+        let segments = BTreeMap::new();
+        Self { index, generation, prev_region_block_count: 0, block_count: 0, end: 0, segments, intervals: 0 }
     }
 
     /// Returns the initial state of the file's other region, for when writing switches to that region.
@@ -159,7 +165,7 @@ impl WalFileRegion {
     }
 
     fn has_data_for(&self, dir: &Arc<str>) -> bool {
-        self.segments.range((Arc::clone(dir), Offset::ZERO)..).next().is_some_and(|(known, _)| known == dir)
+        self.segments.range((Arc::clone(dir), Offset::ZERO)..).next().is_some_and(|((known, _), _)| known == dir)
     }
 }
 
@@ -183,17 +189,18 @@ impl WriteAheadLog {
             active: WalFileRegion::new(0, first_live_generation),
             retiring_region: None,
             buffer: Vec::new(),
-            last_commit_time_and_streak: (MonotonicTime::default(), 0),
-            failed: None,
         };
         Self {
             disk,
             root: root.to_owned(),
             region_bytes,
             growth_limit: None,
+            runner: None,
             inner: Mutex::new(inner),
+            failure: OnceLock::new(),
             region_retirement_lock: Mutex::new(()),
-            commit_lock: Mutex::new(()),
+            commits: CommitTracker::default(),
+            changes: LogDirChanges::default(),
             truncation_count: AtomicU64::new(0),
             overflows: AtomicU64::new(0),
         }
@@ -204,6 +211,27 @@ impl WriteAheadLog {
     #[must_use]
     pub fn with_growth_limit(self, limit: Arc<dyn WalGrowthLimit>) -> Self {
         Self { growth_limit: Some(limit), ..self }
+    }
+
+    /// Returns this write-ahead file with threads on which to sync many segments concurrently.
+    #[must_use]
+    pub fn with_runner(self, runner: Arc<dyn ParallelRunner>) -> Self {
+        Self { runner: Some(runner), ..self }
+    }
+
+    /// Returns the way to sync many files of this log directory while the node serves traffic.
+    #[must_use]
+    pub fn bulk_sync(&self) -> BulkSync<'_> {
+        match &self.runner {
+            Some(runner) => BulkSync::Concurrent(runner.as_ref()),
+            None => BulkSync::Sequential,
+        }
+    }
+
+    /// Returns the changes of the logs that are attached to this file.
+    #[must_use]
+    pub fn changes(&self) -> &LogDirChanges {
+        &self.changes
     }
 
     /// Locks the state. Mutex poisoning is ignored: if a panicking thread left the state inconsistent, the error
@@ -222,19 +250,13 @@ impl WriteAheadLog {
         work: impl FnOnce(&Self, &mut WalState) -> Result<T, DiskError>,
     ) -> Result<T, DiskError> {
         let mut inner = self.lock();
-        if let Some(error) = &inner.failed {
-            return Err(error.clone());
-        }
-        let done = work(self, &mut inner);
-        if let Err(error) = &done {
-            inner.failed = Some(error.clone());
-        }
-        done
+        self.check_not_failed()?;
+        work(self, &mut inner).inspect_err(|error| self.mark_failed(error))
     }
 
     /// Records a sync failure in the log directory. Nothing is appended or synced afterward.
     pub fn mark_failed(&self, error: &DiskError) {
-        self.lock().failed.get_or_insert_with(|| error.clone());
+        self.failure.get_or_init(|| error.clone());
     }
 
     /// Checks that every sync so far has succeeded.
@@ -243,10 +265,10 @@ impl WriteAheadLog {
     ///
     /// Returns the first failure.
     pub fn check_not_failed(&self) -> Result<(), DiskError> {
-        self.lock().failed.clone().map_or(Ok(()), Err)
+        self.failure.get().cloned().map_or(Ok(()), Err)
     }
 
-    /// Waits until the group commit (shared disk sync) in progress has recorded its result, and then runs
+    /// Waits until the commits in progress have recorded their results, and then runs
     /// [`WriteAheadLog::check_not_failed`].
     ///
     /// Call this after syncing a file concurrently with a group commit. The kernel may have reported a write error to
@@ -256,18 +278,19 @@ impl WriteAheadLog {
     ///
     /// Fails in the same cases as [`WriteAheadLog::check_not_failed`].
     pub fn await_commit_and_check_failure(&self) -> Result<(), DiskError> {
-        drop(self.commit_lock.lock().unwrap_or_else(PoisonError::into_inner));
+        self.commits.wait_for_current_commits();
         self.check_not_failed()
     }
 
     /// Runs `sync`, which performs the disk syncs of one group commit, and records any error that it returns. Does not
     /// run `sync` if an earlier sync has failed. Also fails if another thread records a failure while `sync` runs.
+    /// Commits of different logs may run concurrently.
     ///
     /// # Errors
     ///
     /// Returns the error of `sync`, or fails as [`WriteAheadLog::check_not_failed`] does.
     pub fn run_commit<T>(&self, sync: impl FnOnce() -> Result<T, DiskError>) -> Result<T, DiskError> {
-        let _guard = self.commit_lock.lock().unwrap_or_else(PoisonError::into_inner);
+        let _in_progress = self.commits.begin();
         self.check_not_failed()?;
         let done = sync();
         if let Err(error) = &done {
@@ -280,17 +303,14 @@ impl WriteAheadLog {
     /// Records the start of a group commit (shared disk sync) in the log directory, whether or not it uses the
     /// write-ahead file.
     pub fn on_commit_start(&self, now: MonotonicTime) {
-        let mut inner = self.lock();
-        let (last, in_a_row) = inner.last_commit_time_and_streak;
-        inner.last_commit_time_and_streak =
-            (now, if now.since(last) <= MAX_BUSY_COMMIT_INTERVAL { in_a_row.saturating_add(1) } else { 1 });
+        self.commits.record_start(now);
     }
 
     /// Returns whether group commits (shared disk syncs) are starting in quick succession. When they are not, small
     /// group commits sync their segments directly. Using the write-ahead file would save little in that case, and
     /// bypassing it keeps all durable data in the segments.
-    pub(crate) fn is_busy(&self) -> bool {
-        self.lock().last_commit_time_and_streak.1 >= BUSY_THRESHOLD_COMMITS
+    pub(crate) fn is_busy_for(&self, files: usize) -> bool {
+        self.commits.is_busy_for(files)
     }
 
     /// Returns the maximum number of bytes that one group commit (shared disk sync) may write to the write-ahead file.
@@ -353,8 +373,9 @@ impl WriteAheadLog {
         self.write_block(inner, &mut buffer, padded)?;
         for ticket in tickets {
             let Some(key) = &ticket.key else { continue };
-            let segments = ticket.writes.iter().map(|write| (Arc::clone(&key.dir_name), write.base));
-            inner.active.segments.extend(segments);
+            for write in &ticket.writes {
+                inner.active.segments.entry((Arc::clone(&key.dir_name), write.base)).or_insert(write.start);
+            }
         }
         buffer.clear();
         if buffer.capacity() <= MAX_REUSED_BUFFER_BYTES {
@@ -438,32 +459,37 @@ impl WriteAheadLog {
     ///
     /// Fails on a disk error.
     pub fn record_truncation(&self, key: &WriteAheadKey, base: Offset, position: u64) -> Result<(), DiskError> {
-        self.run_unless_failed(|this, inner| this.record_truncation_locked(inner, key, base, position))
+        self.changes.invalidate_high_watermarks();
+        while !self.run_unless_failed(|this, inner| this.record_truncation_locked(inner, key, base, position))? {
+            // A burst of truncations has used up the space reserved for truncation records.
+            self.sync_and_retire_region()?;
+        }
+        Ok(())
     }
 
+    /// Implements [`WriteAheadLog::record_truncation`]. Returns false if the active region is full.
     fn record_truncation_locked(
         &self,
         inner: &mut WalState,
         key: &WriteAheadKey,
         base: Offset,
         position: u64,
-    ) -> Result<(), DiskError> {
+    ) -> Result<bool, DiskError> {
         self.truncation_count.fetch_add(1, Ordering::AcqRel);
         let is_known = inner.active.has_data_for(&key.dir_name)
             || inner.retiring_region.as_ref().is_some_and(|a| a.has_data_for(&key.dir_name));
         if !is_known {
-            return Ok(());
+            return Ok(true);
         }
         let mut buffer = inner.active.start_block(Vec::new());
         put_truncation(&mut buffer, key, base, position);
         if inner.active.end + self.block_bytes(buffer.len()) > self.region_bytes {
-            // A burst of truncations has used up the space reserved for truncation records. Sync all segments and free
-            // both regions instead, so that nothing is left to replay.
-            return self.sync_and_retire_all_regions(inner);
+            return Ok(false);
         }
         // A truncation must be recorded even if the disk is nearly full. Its block is then written without padding.
         let padded = self.allocate_block(inner, buffer.len()).unwrap_or(self.block_bytes(buffer.len()));
-        self.write_block(inner, &mut buffer, padded)
+        self.write_block(inner, &mut buffer, padded)?;
+        Ok(true)
     }
 
     /// See [`PendingLogSync::log_dir_truncation_count`].
@@ -479,6 +505,19 @@ impl WriteAheadLog {
         self.lock().active.end >= self.region_bytes / 2
     }
 
+    /// Counts one retirement interval, and returns whether the active region is now old enough to be retired. Retiring
+    /// costs one sync per segment, so a region with many segments stays active for several intervals.
+    #[must_use]
+    pub fn on_retirement_interval(&self) -> bool {
+        let mut inner = self.lock();
+        if inner.active.block_count == 0 {
+            return false;
+        }
+        inner.active.intervals += 1;
+        let needed = inner.active.segments.len().div_ceil(SEGMENTS_PER_RETIREMENT_INTERVAL);
+        inner.active.intervals >= needed.min(MAX_RETIREMENT_INTERVALS)
+    }
+
     /// Treats the region's segments as synced without syncing them. Used only by tests, to prove that they detect the
     /// resulting data loss.
     #[cfg(test)]
@@ -488,8 +527,8 @@ impl WriteAheadLog {
 
     /// Returns whether all data in the write-ahead file has also been synced in the segments, so that nothing would
     /// need replaying.
-    #[must_use]
-    pub fn is_empty(&self) -> bool {
+    #[cfg(test)]
+    fn is_empty(&self) -> bool {
         let inner = self.lock();
         inner.active.block_count == 0 && inner.retiring_region.is_none()
     }
@@ -509,57 +548,48 @@ impl WriteAheadLog {
             inner.buffer = Vec::new();
             let next = inner.active.next();
             let full = std::mem::replace(&mut inner.active, next);
-            let found = (full.generation, full.segments.clone());
+            let segments: Vec<(SegmentId, u64)> = full.segments.iter().map(|(id, from)| (id.clone(), *from)).collect();
+            let found = (full.generation, segments);
             inner.retiring_region = Some(full);
             Ok(Some(found))
         })?;
         let Some((generation, segments)) = started else { return Ok(false) };
-        let synced = self.sync_segments(&segments).and_then(|()| self.await_commit_and_check_failure());
+        self.bulk_sync().run(self.disk.as_ref(), &segments, |(id, from)| {
+            self.sync_segment(id, *from).inspect_err(|error| self.mark_failed(error))
+        })?;
+        self.await_commit_and_check_failure()?;
         self.run_unless_failed(|this, inner| {
-            synced?;
-            // Check that the region still needs to be freed, because a truncation may have freed both regions of the
-            // file while the segments were being synced.
-            if inner.retiring_region.as_ref().is_some_and(|area| area.generation == generation) {
-                this.write_control(inner, generation + 1)?;
-                inner.retiring_region = None;
-            }
+            this.write_control(inner, generation + 1)?;
+            inner.retiring_region = None;
             Ok(true)
         })
     }
 
-    fn sync_and_retire_all_regions(&self, inner: &mut WalState) -> Result<(), DiskError> {
-        self.disk.sync_filesystem(&self.root).map_err(DiskError::context("sync the file system of", &self.root))?;
-        let generation = inner.active.generation + 1;
-        self.write_control(inner, generation)?;
-        inner.active = inner.active.next();
-        inner.retiring_region = None;
-        Ok(())
-    }
-
-    fn sync_segments(&self, segments: &BTreeSet<(Arc<str>, Offset)>) -> Result<(), DiskError> {
-        if segments.len() > FILES_MAX {
-            return self
-                .disk
-                .sync_filesystem(&self.root)
-                .map_err(DiskError::context("sync the file system of", &self.root));
-        }
-        for (dir, base) in segments {
-            let path = crate::file_names::segment_file_path(&self.root.join(&**dir), *base, "log");
-            match self.disk.open(&path, OpenMode::Read) {
-                Ok(file) => self.sync_segment(file.as_ref()).map_err(DiskError::context("sync", &path))?,
-                // The segment was deleted in the meantime, so its data is no longer needed.
-                Err(error) if error.kind() == std::io::ErrorKind::NotFound => {}
-                Err(error) => return Err(DiskError::context("open", &path)(error)),
+    /// Syncs one segment, whose unsynced data starts at or after position `from`.
+    fn sync_segment(&self, (dir_name, base): &SegmentId, from: u64) -> Result<(), DiskError> {
+        let (disk, dir) = (self.disk.as_ref(), self.root.join(&**dir_name));
+        let path = crate::file_names::segment_file_path(&dir, *base, "log");
+        match disk.open(&path, OpenMode::Read) {
+            Ok(file) => self.sync_in_slices(file.as_ref(), from).map_err(DiskError::context("sync", &path)),
+            // The segment was deleted in the meantime. Make the deletion durable instead. Otherwise a power loss could
+            // bring the segment back without its end, and recovery would drop all later segments.
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
+                if !sync_dir_if_exists(disk, &dir)? {
+                    disk.sync_dir(&self.root).map_err(DiskError::context("sync", &self.root))?;
+                }
+                Ok(())
             }
+            Err(error) => Err(DiskError::context("open", &path)(error)),
         }
-        Ok(())
     }
 
-    /// Syncs one segment. Its unsynced data is first written to the device in slices, so that concurrent syncs of other
-    /// data are not blocked behind one large write.
-    fn sync_segment(&self, file: &dyn DiskFile) -> std::io::Result<()> {
+    /// Syncs a file. If it has much data after position `from`, that is first written to the device in slices, so that
+    /// concurrent syncs of other data are not blocked behind one large write.
+    fn sync_in_slices(&self, file: &dyn DiskFile, from: u64) -> std::io::Result<()> {
         let len = file.len()?;
-        write_back(file, len.saturating_sub(self.region_bytes), len)?;
+        if len.saturating_sub(from) > WRITE_BACK_CHUNK_BYTES {
+            write_back(file, from.max(len.saturating_sub(self.region_bytes)), len)?;
+        }
         file.sync_data()
     }
 

@@ -241,7 +241,7 @@ impl Log {
         self.segments.insert(from, segment);
         self.max_timestamp_scan = None;
         self.dir_entries_dirty = true;
-        self.has_unflushed_writes = true;
+        self.set_unflushed(true);
         Ok(Some(DelayedDeletion::for_files(paths, files, self.config.file_delete_delay_ms)))
     }
 

@@ -6,6 +6,7 @@
 //! node crashes before a flush, recovery rebuilds them from the batches.
 
 use super::{ActiveSegment, Log};
+use crate::bulk_sync::BulkSync;
 use crate::commit::{flush_files, flush_names};
 use crate::error::DiskError;
 use crate::file_names::parse_file_name;
@@ -20,7 +21,39 @@ impl Log {
     /// Allows this log's data to be made durable through the log directory's write-ahead file, where it is tagged with
     /// `topic_id`. The same topic ID must be stored in the partition directory.
     pub fn attach_wal(&mut self, write_ahead: Arc<WriteAheadLog>, topic_id: Uuid) {
+        // Recovery may have ended the log below its checkpointed high watermark.
+        write_ahead.changes().invalidate_high_watermarks();
         self.wal = Some((write_ahead, topic_id));
+        self.report_flush_state();
+    }
+
+    /// Sets whether the log has writes that the next flush must cover.
+    pub(super) fn set_unflushed(&mut self, is_unflushed: bool) {
+        if std::mem::replace(&mut self.has_unflushed_writes, is_unflushed) != is_unflushed {
+            self.report_flush_state();
+        }
+    }
+
+    /// Adds the log to its log directory's unflushed logs, or removes it.
+    pub(super) fn report_flush_state(&self) {
+        if let Some((write_ahead, topic_id)) = &self.wal {
+            write_ahead.changes().unflushed.set(self.wal_key(*topic_id), self.has_unflushed_writes);
+        }
+    }
+
+    /// Records that the current high watermark is being checkpointed, so that the log reports its next advance again.
+    pub fn on_high_watermark_checkpoint(&mut self) {
+        self.set_high_watermark_advanced(false);
+    }
+
+    /// Adds the log to its log directory's logs whose high watermark has advanced, or removes it.
+    pub(super) fn set_high_watermark_advanced(&mut self, has_advanced: bool) {
+        if let Some((write_ahead, topic_id)) = &self.wal
+            && self.has_high_watermark_advanced != has_advanced
+        {
+            write_ahead.changes().advanced.set(self.wal_key(*topic_id), has_advanced);
+            self.has_high_watermark_advanced = has_advanced;
+        }
     }
 
     /// Returns the key that identifies this log in the write-ahead file.
@@ -40,7 +73,9 @@ impl Log {
     pub fn prepare_sync(&mut self) -> Result<Option<PendingLogSync>, DiskError> {
         let mut writes = Vec::new();
         let has_no_wal = self.wal.is_none();
-        for segment in &mut self.segments {
+        // Appends go to the last segment, so no segment before a synced one has new data.
+        let first = self.segments.iter().rposition(|segment| segment.is_sync_requested()).unwrap_or(0);
+        for segment in &mut self.segments[first..] {
             writes.extend(segment.take_unsynced_range(self.disk.as_ref(), &self.partition_dir, has_no_wal)?);
         }
         let mut dirs = Vec::new();
@@ -63,6 +98,7 @@ impl Log {
             log_dir_truncation_count,
             key,
             is_low_priority: false,
+            bypasses_wal: false,
         }))
     }
 
@@ -98,7 +134,8 @@ impl Log {
         if let Some(error) = &self.offline {
             return Err(error.as_ref().clone());
         }
-        let is_touched = std::mem::take(&mut self.has_unflushed_writes) || (closes && self.needs_write_on_close);
+        let is_touched = self.has_unflushed_writes || (closes && self.needs_write_on_close);
+        self.set_unflushed(false);
         if !is_touched && !self.dir_entries_dirty {
             return Ok(None);
         }
@@ -198,10 +235,10 @@ impl Log {
 
     fn complete_pending_flush(&mut self, ticket: Option<PendingLogFlush>) -> Result<(), DiskError> {
         let Some(ticket) = ticket else { return Ok(()) };
-        let (tickets, dir) = (std::slice::from_ref(&ticket), self.partition_dir.path());
-        flush_files(self.disk.as_ref(), &dir, tickets)?;
+        let tickets = std::slice::from_ref(&ticket);
+        flush_files(self.disk.as_ref(), BulkSync::Sequential, tickets)?;
         self.rename_flushed_files(&ticket)?;
-        flush_names(self.disk.as_ref(), &dir, tickets)?;
+        flush_names(self.disk.as_ref(), BulkSync::Sequential, tickets)?;
         self.on_flushed(&ticket)
     }
 

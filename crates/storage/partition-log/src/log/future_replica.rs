@@ -78,6 +78,7 @@ impl Log {
     ) {
         assert_eq!(self.log_end, old.log_end, "the new log must be fully caught up with the old one");
         self.partition_dir = dir;
+        write_ahead.changes().invalidate_high_watermarks();
         self.wal = Some((write_ahead, topic_id));
         self.config = Arc::clone(&old.config);
         self.log_start = self.log_start.max(old.log_start);
@@ -91,6 +92,7 @@ impl Log {
         // only purpose is then to indicate that the log may have offset gaps.
         self.first_dirty_offset = if self.config.is_compacted { Offset::ZERO } else { old.first_dirty_offset };
         self.has_unflushed_writes = true;
+        self.report_flush_state();
     }
 
     /// Returns the configuration shared with the topic's other logs.

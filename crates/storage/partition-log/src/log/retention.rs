@@ -188,6 +188,10 @@ impl Log {
     /// Releases the log's open files because its topic was deleted. The log must not be used afterward, since its file
     /// names may then belong to another topic.
     pub fn release_for_deletion(&mut self) -> ReleasedFiles {
+        self.set_unflushed(false);
+        self.set_high_watermark_advanced(false);
+        // A commit that is still in progress must not report this log again.
+        self.wal = None;
         ReleasedFiles(self.segments.iter_mut().filter_map(Segment::take_file).collect())
     }
 

@@ -181,7 +181,7 @@ impl Log {
         let position = found.map_or(segment.size, |found| found.position);
         self.truncation_count += 1;
         self.max_timestamp_scan = None;
-        self.has_unflushed_writes = true;
+        self.set_unflushed(true);
         self.record_truncation_in_wal(base, position)?;
         self.drop_segments_from(at + 1, &mut 0)?;
         if position < self.segments[at].size {
@@ -233,7 +233,8 @@ impl Log {
         self.sync_dir()?;
         old.into_iter().try_for_each(|segment| self.remove_segment(segment))?;
         (self.log_end, self.recovery_point) = (first, self.recovery_point.min(first));
-        (self.dir_entries_dirty, self.has_unflushed_writes) = (true, true);
+        self.dir_entries_dirty = true;
+        self.set_unflushed(true);
         Ok(())
     }
 
@@ -246,7 +247,7 @@ impl Log {
     pub fn truncate_fully(&mut self, offset: Offset) -> Result<(), LogError> {
         self.truncation_count += 1;
         self.max_timestamp_scan = None;
-        self.has_unflushed_writes = true;
+        self.set_unflushed(true);
         self.record_truncation_in_wal(Offset::ZERO, 0)?;
         self.drop_segments_from(0, &mut 0)?;
         for (offset, suffix) in

@@ -1,3 +1,4 @@
+mod background;
 mod corruption;
 mod foreign_writes;
 mod model;
@@ -144,7 +145,7 @@ fn commit_of_many_dirty_segments_needs_only_one_sync() {
     append_to_each_log(&mut logs[..1], 60_000);
     assert_eq!(
         commit_logs(&disk, &write_ahead, &mut logs).unwrap(),
-        SyncMethod::FileSystemSynced,
+        SyncMethod::Files,
         "a large commit should not be written twice"
     );
 }

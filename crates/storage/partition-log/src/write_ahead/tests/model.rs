@@ -11,8 +11,8 @@
 use super::{build_batch, log_options, read_values};
 use crate::write_ahead::{WRITE_AHEAD_FILE, WriteAheadLog, remove_wal_file, replay};
 use crate::{
-    Disk, DiskFile, DiskFileWrapper, DiskWrapper, FaultyMemDisk, Log, OpenMode, PendingLogFlush, commit_pending_syncs,
-    flush_files, flush_names,
+    BulkSync, Disk, DiskFile, DiskFileWrapper, DiskWrapper, FaultyMemDisk, Log, OpenMode, PendingLogFlush,
+    commit_pending_syncs, flush_files, flush_names,
 };
 use proptest::prelude::*;
 use record::ValidBatch;
@@ -201,9 +201,9 @@ impl ModelRun {
                 log_indexes.push(at);
             }
         }
-        flush_files(disk.as_ref(), Path::new(ROOT), &tickets).unwrap();
+        flush_files(disk.as_ref(), BulkSync::Sequential, &tickets).unwrap();
         log_indexes.iter().zip(&tickets).for_each(|(at, ticket)| self.log(*at).rename_flushed_files(ticket).unwrap());
-        flush_names(disk.as_ref(), Path::new(ROOT), &tickets).unwrap();
+        flush_names(disk.as_ref(), BulkSync::Sequential, &tickets).unwrap();
         log_indexes.iter().zip(&tickets).for_each(|(at, ticket)| self.log(*at).on_flushed(ticket).unwrap());
     }
 
