@@ -1,40 +1,52 @@
-//! The tasks of a log directory's flusher thread:
+//! The tasks of a log directory's flusher thread, and its checkpoints:
 //! - Sync segments whose data is so far durable only in the write-ahead file.
-//! - Flush entire logs before their recovery points are checkpointed.
+//! - Flush the logs that have changed before their recovery points are checkpointed.
 //! - Write the checkpoint files, which tell startup which parts of the logs it does not need to reread.
+//!
+//! Periodic work visits only the logs that have changed, except when it rewrites one of Kafka's checkpoint files.
 
 use crate::ReplicaManager;
-use crate::partition::Partition;
-use log_dirs::{FlushTasks, LogDirHandle};
-use partition_log::{DiskError, OffsetCheckpoint, PendingLogSync, SyncMethod, checkpoint_name};
+use crate::partition::{CheckpointOffsets, Partition};
+use log_dirs::{FLUSH_BATCH_LOGS, FlushTasks, LogDirHandle};
+use partition_log::{
+    BulkSync, DiskError, OffsetCheckpoint, PendingLogSync, SyncMethod, WriteAheadKey, checkpoint_name,
+};
 use raft_runtime::METADATA_TOPIC;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 use telemetry::{HardLimit, Metrics};
 use types::{Clock, Offset, TopicPartition};
 
-/// Performs one group commit for a log directory: syncs the pending writes in `tickets` to disk together.
+/// While only the metadata log changes, the recovery points are checkpointed once per this many replicas, counted in
+/// checkpoint intervals. The cost of an idle node then does not grow with its replicas.
+const REPLICAS_PER_IDLE_INTERVAL: usize = 10_000;
+/// The maximum number of logs that are closed together. Each such group needs only two syncs in total. The limit bounds
+/// memory use: a pending flush holds only file names and no open files, but 10,000 pending flushes still take
+/// megabytes.
+const CLOSE_BATCH_LOGS: usize = 1_024;
+
+/// Performs one commit for a log directory: syncs the pending writes in `tickets` to disk together, or as much of them
+/// as the result says. Any number of threads may call this at once.
 pub fn sync_group_commit(
     handle: &LogDirHandle,
     metrics: &Metrics,
     clock: &dyn Clock,
     tickets: &[PendingLogSync],
-) -> Result<(), DiskError> {
+) -> Result<SyncMethod, DiskError> {
     let started = clock.monotonic();
     handle.wal.on_commit_start(started);
-    let synced = partition_log::commit_pending_syncs(
-        handle.dir.disk().as_ref(),
-        handle.dir.path(),
-        Some(handle.wal.as_ref()),
-        tickets,
-    );
-    metrics.disk_sync_batches.add(1);
-    metrics.commit_seconds.observe(clock.monotonic().since(started));
+    let synced = partition_log::try_group_commit(handle.dir.disk().as_ref(), handle.dir.path(), &handle.wal, tickets);
+    if !matches!(synced, Ok(SyncMethod::Declined)) {
+        metrics.disk_sync_batches.add(1);
+        metrics.commit_seconds.observe(clock.monotonic().since(started));
+    }
     metrics.limits.record(HardLimit::WriteAheadLog, handle.wal.take_overflows());
-    if synced? == SyncMethod::WalSynced && handle.wal.should_retire_active_region() {
+    let has_used_wal = matches!(synced, Ok(SyncMethod::WalSynced | SyncMethod::WalSyncedExceptDirs));
+    if has_used_wal && handle.wal.should_retire_active_region() {
         handle.flusher.request_wal_reclaim();
     }
-    Ok(())
+    synced
 }
 
 /// Performs the requested flush work for log directory `at` and returns whether it succeeded. Any failure takes the
@@ -52,51 +64,71 @@ fn try_flush(manager: &ReplicaManager, at: usize, handle: &LogDirHandle, tasks: 
     if tasks.checkpoint_log_start_offsets {
         write_offset_checkpoint(manager, at, checkpoint_name::LOG_START)?;
     }
+    // Free the write-ahead file before any slow work, because commits need many more syncs while it is full.
+    if tasks.reclaim_wal {
+        handle.wal.sync_and_retire_region()?;
+    }
     if tasks.checkpoint_removals && !handle.space_budget.is_full() {
         write_offset_checkpoint(manager, at, checkpoint_name::RECOVERY_POINT_CHECKPOINT_FILE)?;
         write_offset_checkpoint(manager, at, checkpoint_name::HIGH_WATERMARK)?;
     }
     if tasks.checkpoint {
-        advance_recovery_points(manager, at, handle)?;
-    } else if tasks.flush_closed_segments {
-        let waiting: Vec<_> =
-            manager.partitions.in_dir(at).into_iter().filter(|log| log.has_segment_awaiting_flush()).collect();
-        waiting.chunks(FLUSH_BATCH_SIZE).try_for_each(|group| flush_group(manager, at, group, false))?;
+        // Leave half of the interval free, so that a pass that falls behind still ends before the next is due.
+        let interval_ms = manager.context.config.get_i64("log.flush.offset.checkpoint.interval.ms");
+        let duration = Duration::from_millis(interval_ms.unsigned_abs() / 2);
+        let logs = handle.wal.changes().unflushed.to_vec();
+        handle.flusher.start_pass(logs, manager.context.clock.monotonic(), duration);
     }
-    // Space in the write-ahead file can be reused only after the segments that hold the same records are synced.
-    // Syncing them is cheap here, because the flush above has already synced most of them.
-    if tasks.reclaim_wal {
-        handle.wal.sync_and_retire_region()?;
+    if tasks.checkpoint || tasks.continue_pass {
+        advance_recovery_points(manager, at, handle)?;
+    }
+    if tasks.flush_closed_segments {
+        let mut waiting = find_partitions(manager, &handle.wal.changes().unflushed.to_vec());
+        waiting.retain(|partition| partition.has_segment_awaiting_flush());
+        for group in waiting.chunks(FLUSH_BATCH_LOGS) {
+            if handle.wal.should_retire_active_region() {
+                handle.wal.sync_and_retire_region()?;
+            }
+            flush_group(manager, at, group, false)?;
+        }
     }
     Ok(())
 }
 
+/// Flushes the next batch of the pass in progress, if it is due. After the last batch, writes the checkpoints.
 fn advance_recovery_points(manager: &ReplicaManager, at: usize, handle: &LogDirHandle) -> Result<(), DiskError> {
-    flush_logs(manager, at, false)?;
+    let Some(batch) = handle.flusher.take_due_batch(manager.context.clock.monotonic()) else { return Ok(()) };
+    flush_group(manager, at, &find_partitions(manager, &batch.logs), false)?;
+    if !batch.is_last {
+        return Ok(());
+    }
     if handle.dir.path() == manager.context.config.metadata_log_dir {
         manager.context.quorum.flush()?;
     }
-    for name in [checkpoint_name::RECOVERY_POINT_CHECKPOINT_FILE, checkpoint_name::LOG_START] {
-        write_offset_checkpoint(manager, at, name)?;
+    let idle_period = manager.partitions.replica_count().div_ceil(REPLICAS_PER_IDLE_INTERVAL).max(1);
+    if batch.idle_passes.is_multiple_of(idle_period) {
+        for name in [checkpoint_name::RECOVERY_POINT_CHECKPOINT_FILE, checkpoint_name::LOG_START] {
+            write_offset_checkpoint(manager, at, name)?;
+        }
     }
     Ok(())
 }
 
-/// The maximum number of logs that are flushed together. Each such group needs only two syncs in total. The limit
-/// bounds memory use: a pending flush holds only file names and no open files, but 10,000 pending flushes still take
-/// megabytes.
-const FLUSH_BATCH_SIZE: usize = 1_024;
+/// Returns the partitions of `logs`. Skips a log that has just been removed, or is not online yet.
+fn find_partitions(manager: &ReplicaManager, logs: &[WriteAheadKey]) -> Vec<Arc<Partition>> {
+    logs.iter().filter_map(|log| manager.partitions.get(log.topic_id, log.partition_index()?)).collect()
+}
 
-/// Flushes the logs of one log directory, in groups that share their syncs. If `closes` is set, also prepares the logs
-/// for a clean restart.
-pub fn flush_logs(manager: &ReplicaManager, at: usize, closes: bool) -> Result<(), DiskError> {
-    let all: Vec<_> = manager.partitions.in_dir(at).into_iter().collect();
-    all.chunks(FLUSH_BATCH_SIZE).try_for_each(|group| flush_group(manager, at, group, closes))
+/// Flushes all logs of one log directory and prepares them for a clean restart. Syncs the whole file system, so call
+/// this only after the node has stopped serving.
+pub fn flush_logs_for_shutdown(manager: &ReplicaManager, at: usize) -> Result<(), DiskError> {
+    manager.partitions.in_dir(at).chunks(CLOSE_BATCH_LOGS).try_for_each(|group| flush_group(manager, at, group, true))
 }
 
 fn flush_group(manager: &ReplicaManager, at: usize, group: &[Arc<Partition>], closes: bool) -> Result<(), DiskError> {
     let handle = &manager.log_dirs[at];
-    let (disk, root) = (handle.dir.disk().as_ref(), handle.dir.path());
+    let disk = handle.dir.disk().as_ref();
+    let method = if closes { BulkSync::FileSystem(handle.dir.path()) } else { handle.wal.bulk_sync() };
     let (mut partitions, mut tickets): (Vec<Arc<Partition>>, Vec<_>) = (Vec::new(), Vec::new());
     for partition in group {
         if let Some(ticket) = partition.prepare_flush(at, closes)? {
@@ -104,17 +136,31 @@ fn flush_group(manager: &ReplicaManager, at: usize, group: &[Arc<Partition>], cl
             tickets.push(ticket);
         }
     }
-    partition_log::flush_files(disk, root, &tickets)?;
+    partition_log::flush_files(disk, method, &tickets)?;
     let flushed = partitions.iter().zip(&tickets);
     flushed.clone().try_for_each(|(partition, ticket)| partition.rename_flushed_files(ticket))?;
-    partition_log::flush_names(disk, root, &tickets)?;
-    // Check whether a concurrent sync by the log directory's disk sync thread has failed. The OS reports an I/O error
+    partition_log::flush_names(disk, method, &tickets)?;
+    // Check whether a concurrent sync by one of the disk sync threads has failed. The OS reports an I/O error
     // to only one sync call, so the syncs above may have succeeded although data was lost.
     handle.wal.await_commit_and_check_failure()?;
     flushed.clone().try_for_each(|(partition, ticket)| partition.on_flushed(ticket))
 }
 
-/// Writes one of the offset checkpoints of a log dir.
+/// Makes the high watermarks of log directory `at` durable. Call this once per
+/// `replica.high.watermark.checkpoint.interval.ms`. Does no I/O if none has changed.
+pub fn checkpoint_high_watermarks(manager: &ReplicaManager, at: usize) -> Result<(), DiskError> {
+    let handle = &manager.log_dirs[at];
+    let is_stored = handle.store_high_watermark_delta(|| {
+        let advanced = find_partitions(manager, &handle.wal.changes().advanced.to_vec());
+        advanced
+            .iter()
+            .filter_map(|partition| Some((partition.tp.clone(), partition.take_high_watermark(at)?)))
+            .collect()
+    })?;
+    if is_stored { Ok(()) } else { write_offset_checkpoint(manager, at, checkpoint_name::HIGH_WATERMARK) }
+}
+
+/// Writes one of the offset checkpoints of a log dir, with the offsets of all its replicas.
 pub fn write_offset_checkpoint(manager: &ReplicaManager, at: usize, name: &str) -> Result<(), DiskError> {
     let handle = &manager.log_dirs[at];
     // Read the metadata log's recovery point before taking the checkpoint lock, to avoid a deadlock. The read needs the
@@ -146,22 +192,25 @@ fn partitions_checkpoint(
     name: &str,
     partitions: &[Arc<Partition>],
 ) -> OffsetCheckpoint {
-    let mut offsets: BTreeMap<TopicPartition, Offset> = BTreeMap::new();
-    let open = partitions.iter().map(|partition| (partition.tp.clone(), partition.checkpoints()));
-    // A partition whose log is being opened is listed as both unopened and open. The offsets of the open log come last,
-    // so they take precedence.
-    for (tp, checkpoints) in manager.partitions.unopened_partitions_in(at).into_iter().chain(open) {
-        let offset = match name {
-            checkpoint_name::RECOVERY_POINT_CHECKPOINT_FILE => checkpoints.recovery_point,
-            checkpoint_name::HIGH_WATERMARK => checkpoints.high_watermark,
-            // Match Kafka, which omits two kinds of entries: a log start offset that equals the first segment's base
-            // offset, and the cleaner offset of a log that was never compacted.
-            checkpoint_name::CLEANER_CHECKPOINT_FILE if checkpoints.cleaner_offset == Offset::ZERO => continue,
-            checkpoint_name::CLEANER_CHECKPOINT_FILE => checkpoints.cleaner_offset,
-            _ if checkpoints.log_start == Offset::ZERO => continue,
-            _ => checkpoints.log_start,
-        };
-        offsets.insert(tp, offset);
+    let offset_in_file = |checkpoints: CheckpointOffsets| match name {
+        checkpoint_name::RECOVERY_POINT_CHECKPOINT_FILE => Some(checkpoints.recovery_point),
+        checkpoint_name::HIGH_WATERMARK => Some(checkpoints.high_watermark),
+        // Match Kafka, which omits two kinds of entries: a log start offset that equals the first segment's base
+        // offset, and the cleaner offset of a log that was never compacted.
+        checkpoint_name::CLEANER_CHECKPOINT_FILE => Some(checkpoints.cleaner_offset).filter(|at| *at != Offset::ZERO),
+        _ => Some(checkpoints.log_start).filter(|at| *at != Offset::ZERO),
+    };
+    let unopened = manager.partitions.unopened_partitions_in(at);
+    // Collecting is much faster than inserting the entries one by one.
+    let mut offsets: BTreeMap<TopicPartition, Offset> = partitions
+        .iter()
+        .filter_map(|partition| offset_in_file(partition.checkpoints()).map(|offset| (partition.tp.clone(), offset)))
+        .collect();
+    // A partition whose log is being opened is listed as both unopened and open. The open log takes precedence.
+    for (tp, checkpoints) in unopened {
+        if let Some(offset) = offset_in_file(checkpoints) {
+            offsets.entry(tp).or_insert(offset);
+        }
     }
     OffsetCheckpoint(offsets)
 }

@@ -18,6 +18,7 @@ mod rebuild;
 mod removal;
 mod scrub;
 mod strays;
+pub mod truncation;
 
 use crate::partition::{CheckpointOffsets, LogDirContext, Partition, log_config};
 use assignments::PendingDirAssignments;

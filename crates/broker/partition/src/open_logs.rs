@@ -119,7 +119,7 @@ impl PartitionRegistry {
         let named = self.sync_each_dir(dirs, |handle, new| {
             // Sync on this thread instead of on the log directory's disk sync thread, so that writes to other
             // partitions do not wait for this sync.
-            partition_log::commit_pending_syncs(handle.dir.disk().as_ref(), handle.dir.path(), None, &new.names)?;
+            partition_log::sync_new_logs(handle.dir.disk().as_ref(), handle.dir.path(), &new.names)?;
             handle.wal.await_commit_and_check_failure()
         });
         self.run_creation_step(opened, |_, log| !log.is_new || named[log.dir]);

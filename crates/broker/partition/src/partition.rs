@@ -214,6 +214,16 @@ impl LockedPartitionState {
         Ok(())
     }
 
+    /// Fails if a flush has raised the recovery point since [`Partition::prepare_truncation`] lowered it for a
+    /// truncation to `offset`. The higher value may be in the checkpoint, so a crash would look like corruption.
+    fn check_prepared_for_truncation(&self, offset: Offset) -> Result<(), ApiError> {
+        if self.log.recovery_point() > self.log.recovery_point_for_truncation(offset) {
+            let reason = "the log was flushed while its truncation was being prepared; the next fetch tries again";
+            return Err(ApiError::new(ErrorCode::OperationNotAttempted, reason));
+        }
+        Ok(())
+    }
+
     /// Raises the urgency with which the partition must be synced to disk to `status`. Returns the status with which
     /// the caller must add the partition to the log directory's sync queue.
     ///
@@ -593,6 +603,17 @@ impl Partition {
             log_start: state.log.log_start().max(state.requested_log_start),
             cleaner_offset: state.log.cleaner_offset(),
         }
+    }
+
+    /// Returns the high watermark for a checkpoint of log directory `dir`, and makes the log report its next advance.
+    /// Returns `None` if the partition is no longer in that directory.
+    pub(crate) fn take_high_watermark(&self, dir: usize) -> Option<Offset> {
+        let mut state = self.lock();
+        if state.deleted || self.log_dir_index() != dir {
+            return None;
+        }
+        state.log.on_high_watermark_checkpoint();
+        Some(state.replica.high_watermark())
     }
 
     /// Closes the file descriptors of segments with no unsynced data.

@@ -15,12 +15,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use telemetry::Metrics;
 use types::{TopicPartition, Uuid};
 
-/// Runs a small number of tasks, possibly in parallel, and blocks until all of them are done.
-pub trait ParallelRunner: std::fmt::Debug + Send + Sync {
-    /// Calls `work` once for each number below `count`, concurrently or sequentially, and returns when all calls have
-    /// returned.
-    fn run(&self, count: usize, work: &(dyn Fn(usize) + Sync));
-}
+pub use partition_log::ParallelRunner;
 
 /// The result of opening a log: the log, and whether its directory records a topic ID. Holds `None` if the directory
 /// belongs to another topic with the same name.

@@ -3,7 +3,7 @@
 //!
 //! This crate performs I/O, but the decisions about what may be appended, read or changed are made by lower-level
 //! crates that do no I/O. The clock and disk are injected into a node. The node owns its threads: one event loop per
-//! core, one disk sync thread per log directory, and one thread for housekeeping.
+//! core, at least one disk sync thread per log directory, and one thread for housekeeping.
 
 mod node;
 

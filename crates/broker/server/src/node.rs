@@ -34,7 +34,7 @@ use log_dirs::{LogDirHandle, RecoveryProgress};
 use network::{ClientSecurity, ConnectionQuotas, ShutdownTrigger};
 use on_demand_threads::OnDemandThread;
 use parking_lot::{Condvar, Mutex};
-use partition::flush::{flush_logs, write_offset_checkpoint};
+use partition::flush::{flush_logs_for_shutdown, write_offset_checkpoint};
 use partition_log::{CleanShutdownMarker, LogError, checkpoint_name};
 use protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
 use std::net::SocketAddr;
@@ -106,6 +106,8 @@ pub struct Node {
     shutdown_trigger: Option<ShutdownTrigger>,
     event_loops: Vec<JoinHandle<()>>,
     committers: Vec<JoinHandle<()>>,
+    /// The further disk sync threads of each log directory.
+    on_demand_committers: Vec<Arc<OnDemandThread>>,
     flushers: Vec<JoinHandle<()>>,
     housekeeping_threads: Vec<JoinHandle<()>>,
     /// The scrubber and the thread that removes deleted files.
@@ -146,6 +148,7 @@ impl Node {
             shutdown_trigger: None,
             event_loops: Vec::new(),
             committers: Vec::new(),
+            on_demand_committers: Vec::new(),
             flushers: Vec::new(),
             housekeeping_threads: Vec::new(),
             on_demand_threads: Vec::new(),
@@ -343,6 +346,7 @@ impl Node {
         self.flushers.drain(..).for_each(join_thread);
         self.broker.replica_manager.log_dirs.iter().for_each(|handle| handle.committer.close());
         self.committers.drain(..).for_each(join_thread);
+        self.on_demand_committers.drain(..).for_each(|thread| thread.join());
         self.broker.context.quorum.close_publisher();
         self.publisher_thread.take().into_iter().for_each(join_thread);
     }
@@ -473,7 +477,7 @@ fn close_logs_cleanly(broker: &Arc<Broker>) -> Result<(), StartError> {
 /// Closes all logs of one log directory with a single sync. Then deletes the directory's write-ahead file, because all
 /// of its records are now durable in the logs.
 fn close_logs(broker: &Broker, at: usize, handle: &LogDirHandle) -> Result<(), partition_log::DiskError> {
-    flush_logs(&broker.replica_manager, at, true)?;
+    flush_logs_for_shutdown(&broker.replica_manager, at)?;
     handle.wal.remove()
 }
 

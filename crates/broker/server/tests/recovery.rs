@@ -4,6 +4,8 @@
 #[cfg(debug_assertions)]
 #[path = "recovery/cleaner.rs"]
 mod cleaner;
+#[path = "recovery/checkpoints.rs"]
+mod checkpoints;
 #[path = "recovery/coordinators.rs"]
 mod coordinators;
 #[path = "recovery/deferred_dirs.rs"]

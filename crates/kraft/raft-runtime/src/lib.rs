@@ -269,7 +269,7 @@ impl MetadataQuorum {
     }
 
     /// Releases the lock, wakes the quorum thread to write the appended records or to continue a partition sweep, and
-    /// queues the log to be synced to disk in the next group commit (one shared fsync).
+    /// queues the log to be synced to disk in a commit of its own.
     fn request_commit(&self, mut inner: StateGuard<'_, LockedQuorumState>) {
         let enqueue = inner.has_unsynced_records && !std::mem::replace(&mut inner.is_commit_queued, true);
         let has_work = !inner.deferred_outputs.is_empty() || inner.is_sweep_due();
@@ -278,7 +278,7 @@ impl MetadataQuorum {
             self.event_queue.wake();
         }
         if enqueue && let Some(me) = self.weak_self.upgrade() {
-            self.deps.committer.enqueue(me as Arc<dyn GroupCommitMember>);
+            self.deps.committer.enqueue_priority(me as Arc<dyn GroupCommitMember>);
         }
     }
 
@@ -490,9 +490,9 @@ impl MetadataQuorum {
     pub fn flush(&self) -> Result<(), DiskError> {
         let Some(ticket) = self.inner.lock().log.start_flush()? else { return Ok(()) };
         let (disk, tickets) = (self.disk.as_ref(), std::slice::from_ref(&ticket));
-        partition_log::flush_files(disk, &self.dir, tickets)?;
+        partition_log::flush_files(disk, partition_log::BulkSync::Sequential, tickets)?;
         self.inner.lock().log.rename_flushed_files(&ticket)?;
-        partition_log::flush_names(disk, &self.dir, tickets)?;
+        partition_log::flush_names(disk, partition_log::BulkSync::Sequential, tickets)?;
         // The OS may report an I/O error to only one of several concurrent syncs. The log directory's group commit (one
         // shared fsync) could have received the error instead of the syncs above, so wait for it and check its result.
         self.deps.wal.await_commit_and_check_failure()?;

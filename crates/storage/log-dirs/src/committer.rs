@@ -1,6 +1,5 @@
-//! Group commit: syncs the writes of many partitions to disk together. Each log directory has one [`Committer`], which
-//! runs one group commit at a time. A group commit syncs everything written so far, and then completes the requests
-//! that were waiting for that data.
+//! Group commit: syncs the writes of many partitions to disk together, and then completes the requests that were
+//! waiting for that data. Each log directory has one [`Committer`].
 //!
 //! If a request is waiting for a partition's data, the partition is synced immediately. Work for the next group commit
 //! accumulates while the current one is syncing, so the batch size adapts to the speed of the disk.
@@ -8,15 +7,27 @@
 //! Data that no request is waiting for is synced within [`LAG_MS_MAX`]. As a result, `acks=1` traffic costs only an
 //! occasional sync and does not enlarge the group commits that other requests wait for.
 //!
+//! Three kinds of commit run concurrently, on any of the `Committer`'s threads:
+//!
+//! - The *shared* commit makes all small writes durable with one sync. Only one runs at a time, so light traffic is
+//!   never split into more syncs, and needs only one thread.
+//! - A *separate* commit syncs the files of one partition. The shared commit hands over large writes, directories, and
+//!   everything that the write-ahead file cannot take, and the next shared commit starts without waiting for them.
+//! - A *priority* commit syncs the metadata log.
+//!
+//! A partition is in at most one commit at a time, so its records become durable in order.
+//!
 //! A partition is queued at most twice and has one scheduled sync, so the queue is bounded by the number of partitions.
 //! The `Committer` does not access logs directly. It works through the [`GroupCommitMember`] trait, whose implementors
 //! are called members.
 
-use crate::OperationTracker;
+mod queue;
+
 use parking_lot::{Condvar, Mutex, MutexGuard};
-use partition_log::{DiskError, PendingLogSync};
-use std::collections::BTreeMap;
+use partition_log::{DiskError, PendingLogSync, SyncMethod};
+use queue::{CommitKind, CommitQueue, Member, SelectedCommit};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use types::{Clock, MonotonicTime};
 
@@ -28,6 +39,15 @@ pub const LAG_MS_MAX: i64 = 10;
 /// at most this long. Syncing on the calling thread saves two context switches, but the saving is negligible when syncs
 /// are slower than this.
 const INLINE_COMMIT_THRESHOLD: Duration = Duration::from_millis(2);
+
+/// A shared commit takes no more members once it has this many bytes. The others are first in the next one.
+const MAX_SHARED_COMMIT_BYTES: u64 = 4 << 20;
+/// After a shared commit of this many bytes, another thread starts the next one while the members are being notified.
+/// After a smaller commit, waking a thread would cost more than it saves.
+const HEAVY_COMMIT_BYTES: u64 = 256 << 10;
+
+/// A function that syncs the data of one commit, and reports how. See [`partition_log::try_group_commit`].
+type SyncFunction<'f> = &'f dyn Fn(&[PendingLogSync]) -> Result<SyncMethod, DiskError>;
 
 /// A participant in group commit (a disk sync shared by many partitions), such as a partition with unsynced data in
 /// this log directory.
@@ -49,129 +69,64 @@ pub trait GroupCommitMember: Send + Sync {
     }
 }
 
-#[derive(Default)]
-struct CommitQueue {
-    dirty_members: Vec<Arc<dyn GroupCommitMember>>,
-    /// Whether a request is waiting for the next group commit (shared disk sync). See [`Committer::has_waiters`].
-    has_waiters: bool,
-    /// Queued partitions with unsynced data that no request is waiting for. They are synced to disk at
-    /// `deferred_deadline`.
-    deferred_members: Vec<Arc<dyn GroupCommitMember>>,
-    deferred_deadline: Option<MonotonicTime>,
-    /// The members to sync at a later time. See [`Committer::enqueue_at`].
-    scheduled_members: BTreeMap<MonotonicTime, Vec<Arc<dyn GroupCommitMember>>>,
-    /// Pending timers, each with its deadline and the partition to notify. Deadlines are only a few milliseconds away.
-    /// See [`Committer::set_timer`].
-    timers: Vec<(MonotonicTime, Arc<dyn GroupCommitMember>)>,
-    /// Whether a group commit (shared disk sync) is in progress. If the disk sync thread is waiting for it to finish,
-    /// `is_thread_waiting` is also set.
-    is_committing: bool,
-    is_thread_waiting: bool,
-    /// How long the most recent group commit (shared disk sync) took.
-    last_commit_duration: Duration,
-    is_closing: bool,
-    /// The first disk error of the log directory. `is_failure_reported` is set once it has been reported.
-    failure: Option<DiskError>,
-    is_failure_reported: bool,
-}
-
-/// One group commit, which syncs the pending data of several partitions to disk together. Its steps are separate
-/// methods, so that simulation tests can run other events between them.
+/// One commit, which syncs the pending data of one or more partitions to disk. Its steps are separate methods, so that
+/// simulation tests can run other events between them.
 pub struct GroupCommit {
-    members: Vec<Arc<dyn GroupCommitMember>>,
-    /// For each entry of `pending_syncs`, the index in `members` of the partition that the entry belongs to.
-    member_index_per_sync: Vec<usize>,
-    pending_syncs: Vec<PendingLogSync>,
-    /// The disk error that prevents any further sync.
-    error: Option<DiskError>,
+    selected: SelectedCommit,
+    /// The size of the data that was collected from the members.
+    bytes: u64,
+    /// How the data was synced, or the disk error that prevents any further sync.
+    outcome: Result<SyncMethod, DiskError>,
     started_at: MonotonicTime,
 }
 
 impl GroupCommit {
-    /// Starts a group commit by asking each partition in `members` for the data that it needs synced to disk.
-    fn collect_pending_syncs(
-        committer: &Committer,
-        members: Vec<Arc<dyn GroupCommitMember>>,
-        error: Option<DiskError>,
-        started_at: MonotonicTime,
-    ) -> GroupCommit {
-        let mut round =
-            GroupCommit { members, member_index_per_sync: Vec::new(), pending_syncs: Vec::new(), error, started_at };
-        for at in 0..round.members.len() {
-            if round.error.is_some() {
-                break;
-            }
-            match round.members[at].take_pending_sync(committer) {
-                Ok(None) => {}
-                Ok(Some(ticket)) => {
-                    round.member_index_per_sync.push(at);
-                    round.pending_syncs.push(ticket);
-                }
-                Err(error) => round.error = Some(error),
-            }
-        }
-        round
-    }
-
     /// Runs all pending syncs, unless an error has already occurred.
-    pub fn sync(&mut self, sync: &dyn Fn(&[PendingLogSync]) -> Result<(), DiskError>) {
-        if self.error.is_none() {
-            self.error = sync(&self.pending_syncs).err();
+    pub fn sync(&mut self, sync: SyncFunction<'_>) {
+        if self.outcome.is_ok() && !self.selected.pending_syncs.is_empty() {
+            self.outcome = sync(&self.selected.pending_syncs);
         }
     }
-}
 
-impl CommitQueue {
-    /// Returns whether there are queued partitions to sync to disk or a disk failure to report.
-    fn has_work(&self, now: MonotonicTime) -> bool {
-        !self.dirty_members.is_empty()
-            || (self.failure.is_some() && !self.is_failure_reported)
-            || self.is_deferred_due(now)
-            || self.scheduled_members.keys().next().is_some_and(|due| *due <= now || self.is_closing)
-    }
-
-    /// Returns whether the partitions in `deferred_members` must be synced to disk now. This is the case if their
-    /// deadline has passed, the `Committer` is closing, or the log directory has failed.
-    fn is_deferred_due(&self, now: MonotonicTime) -> bool {
-        self.deferred_deadline.is_some_and(|due| due <= now || self.is_closing || self.failure.is_some())
-    }
-
-    /// Returns the earliest time at which a timer expires or the partitions in `deferred_members` must be synced to
-    /// disk.
-    fn next_deadline(&self) -> Option<MonotonicTime> {
-        let scheduled = self.scheduled_members.keys().next().copied();
-        self.timers.iter().map(|(at, _)| *at).chain(self.deferred_deadline).chain(scheduled).min()
-    }
-
-    fn take_members(&mut self, now: MonotonicTime) -> Vec<Arc<dyn GroupCommitMember>> {
-        let mut members = std::mem::take(&mut self.dirty_members);
-        self.has_waiters = false;
-        if self.is_deferred_due(now) {
-            members.append(&mut self.deferred_members);
-            self.deferred_deadline = None;
+    /// Removes and returns the members that the sync did not make fully durable, each with what is left to sync.
+    fn take_unfinished(&mut self) -> Vec<(Member, PendingLogSync)> {
+        let are_writes_durable = match self.outcome {
+            Ok(SyncMethod::Declined) => false,
+            Ok(SyncMethod::WalSyncedExceptDirs) => true,
+            Ok(SyncMethod::NothingToSync | SyncMethod::Files | SyncMethod::WalSynced) | Err(_) => return Vec::new(),
+        };
+        let SelectedCommit { members, pending_syncs, .. } = &mut self.selected;
+        let mut unfinished = Vec::new();
+        for (member, mut ticket) in std::mem::take(members).into_iter().zip(std::mem::take(pending_syncs)) {
+            if are_writes_durable && ticket.dirs.is_empty() {
+                members.push(member);
+                pending_syncs.push(ticket);
+                continue;
+            }
+            if are_writes_durable {
+                ticket.writes.clear();
+            }
+            unfinished.push((member, ticket));
         }
-        while let Some(due) = self.scheduled_members.first_entry().filter(|due| *due.key() <= now || self.is_closing) {
-            members.extend(due.remove());
-        }
-        members
+        unfinished
     }
 }
 
 /// Syncs the partitions of one log directory to disk in batches (group commit). An append adds its partition to a
-/// queue, and a dedicated thread drains the queue.
+/// queue, and one or more threads drain the queue.
 pub struct Committer {
     queue: Mutex<CommitQueue>,
     wakeup: Condvar,
     clock: Arc<dyn Clock>,
-    /// Tracks the group commit in progress, so that a stalled disk can be detected.
-    pub(crate) commits: OperationTracker,
+    /// The ID of the oldest commit in progress, or 0. Readable without a lock, so that a stalled disk can be detected.
+    oldest_commit: AtomicU64,
 }
 
 impl Committer {
     /// Creates a `Committer` with an empty queue. The caller must call [`Committer::run`] on a thread to process the
     /// queue.
     pub fn new(clock: Arc<dyn Clock>) -> Self {
-        Self { queue: Mutex::default(), wakeup: Condvar::new(), clock, commits: OperationTracker::default() }
+        Self { queue: Mutex::default(), wakeup: Condvar::new(), clock, oldest_commit: AtomicU64::new(0) }
     }
 
     /// Queues `member` (a partition) to be synced to disk within [`LAG_MS_MAX`]. Use this for data that no request is
@@ -179,13 +134,9 @@ impl Committer {
     pub fn enqueue_deferred(&self, member: Arc<dyn GroupCommitMember>) {
         let mut queue = self.queue.lock();
         queue.deferred_members.push(member);
-        let is_first = queue.deferred_deadline.is_none();
-        if is_first {
-            queue.deferred_deadline = Some(self.clock.monotonic().plus_millis(LAG_MS_MAX));
-        }
-        drop(queue);
-        if is_first {
-            self.wakeup.notify_one();
+        if queue.deferred_deadline.is_none() {
+            queue.deferred_deadline = Some(self.now().plus_millis(LAG_MS_MAX));
+            self.unlock_and_wake(queue);
         }
     }
 
@@ -206,71 +157,89 @@ impl Committer {
         self.push_members(vec![member], false);
     }
 
+    /// Queues `member` for a commit of its own, which neither waits for the commits of other members nor delays them.
+    /// Use this for the metadata log. The caller must track whether the member is already queued.
+    pub fn enqueue_priority(&self, member: Arc<dyn GroupCommitMember>) {
+        let mut queue = self.queue.lock();
+        queue.push_priority(member);
+        self.unlock_and_wake(queue);
+    }
+
     /// Returns whether a request is waiting for the next group commit (one shared disk sync). If so, background work
     /// should let the current group commit finish soon.
     pub fn has_waiters(&self) -> bool {
         self.queue.lock().has_waiters
     }
 
-    fn push_members(&self, members: Vec<Arc<dyn GroupCommitMember>>, is_awaited: bool) {
+    /// Returns the number of threads that the load so far could have used in [`Committer::run`]. It never decreases,
+    /// and may be more than the caller is willing to start.
+    pub fn wanted_threads(&self) -> usize {
+        self.queue.lock().threads.wanted
+    }
+
+    fn push_members(&self, members: Vec<Member>, is_awaited: bool) {
         let mut queue = self.queue.lock();
         queue.has_waiters |= is_awaited && !members.is_empty();
-        let wake = queue.dirty_members.is_empty();
-        if wake {
+        if queue.dirty_members.is_empty() {
             queue.dirty_members = members;
         } else {
             queue.dirty_members.extend(members);
         }
+        self.unlock_and_wake(queue);
+    }
+
+    /// Releases the lock after a change, and wakes a thread if there is work that no other thread is about to take.
+    fn unlock_and_wake(&self, mut queue: MutexGuard<'_, CommitQueue>) {
+        self.oldest_commit.store(queue.oldest_commit().unwrap_or(0), Ordering::Relaxed);
+        let (is_closing, wakes) = (queue.is_closing, queue.take_wakeup());
         drop(queue);
-        if wake {
+        if is_closing {
+            self.wakeup.notify_all();
+        } else if wakes {
             self.wakeup.notify_one();
         }
     }
 
-    /// Syncs `members` to disk on the calling thread, if no group commit is in progress and the previous one was fast.
-    /// Otherwise queues them like [`Committer::enqueue_all`].
+    /// Starts a commit of `members` on the calling thread, if no shared commit is in progress and the previous commit
+    /// was fast. Otherwise queues them like [`Committer::enqueue_all`]. Any number of threads may call this at once.
+    /// Some members may be passed on to other threads, so the caller must still wait for each to be notified.
     ///
     /// As in [`Committer::run`], the `sync` callback performs the sync, and the `lost` callback is called with the
     /// first disk error.
     pub fn commit_inline(
         &self,
         members: Vec<Arc<dyn GroupCommitMember>>,
-        sync: &dyn Fn(&[PendingLogSync]) -> Result<(), DiskError>,
+        sync: SyncFunction<'_>,
         lost: &dyn Fn(&DiskError),
     ) {
         let mut queue = self.queue.lock();
-        if queue.is_committing || queue.last_commit_duration > INLINE_COMMIT_THRESHOLD {
+        if queue.is_shared_commit_running() || queue.last_commit_duration > INLINE_COMMIT_THRESHOLD {
             drop(queue);
             return self.enqueue_all(members);
         }
         queue.dirty_members.extend(members);
-        drop(queue);
-        self.run_commit_round(sync, lost);
+        let now = self.now();
+        let Some(selected) = queue.select_shared(now) else { return };
+        let mut commit = self.begin(queue, selected, now);
+        commit.sync(sync);
+        self.finish_commit(commit, lost);
     }
 
-    /// Schedules a call to [`GroupCommitMember::on_timer`] at time `at`. If a group commit is running at that time, the
-    /// call is made after it ends. Any previous timer of `member` is canceled, so that it does not wake the disk sync
+    /// Schedules a call to [`GroupCommitMember::on_timer`] at time `at`. If a shared commit is running at that time,
+    /// the call may be made after it ends. Any previous timer of `member` is canceled, so that it does not wake a
     /// thread needlessly.
     pub fn set_timer(&self, at: MonotonicTime, member: Arc<dyn GroupCommitMember>) {
         let mut queue = self.queue.lock();
-        let is_first = queue.next_deadline().is_none_or(|due| at < due);
         queue.timers.retain(|(_, known)| !Arc::ptr_eq(known, &member));
         queue.timers.push((at, member));
-        drop(queue);
-        if is_first {
-            self.wakeup.notify_one();
-        }
+        self.unlock_and_wake(queue);
     }
 
     /// Queues a partition to be synced to disk at time `at`, or when the `Committer` is closed.
     pub fn enqueue_at(&self, at: MonotonicTime, member: Arc<dyn GroupCommitMember>) {
         let mut queue = self.queue.lock();
-        let is_first = queue.next_deadline().is_none_or(|due| at < due);
         queue.scheduled_members.entry(at).or_default().push(member);
-        drop(queue);
-        if is_first {
-            self.wakeup.notify_one();
-        }
+        self.unlock_and_wake(queue);
     }
 
     /// Returns the current time of the node's monotonic clock.
@@ -278,113 +247,182 @@ impl Committer {
         self.clock.monotonic()
     }
 
+    /// Returns a number that identifies the oldest commit in progress, if there is one. Never blocks.
+    pub(crate) fn oldest_commit(&self) -> Option<u64> {
+        Some(self.oldest_commit.load(Ordering::Relaxed)).filter(|id| *id > 0)
+    }
+
     /// Reports a log directory failure that was detected outside a group commit, such as a failed write. Every later
     /// group commit in the directory fails.
     pub fn report_failure(&self, error: &DiskError) {
-        self.queue.lock().failure.get_or_insert_with(|| error.clone());
-        self.wakeup.notify_one();
+        let mut queue = self.queue.lock();
+        queue.failure.get_or_insert_with(|| error.clone());
+        self.unlock_and_wake(queue);
     }
 
-    /// Makes [`Committer::run`] return once its queue is empty.
+    /// Makes [`Committer::run`] return on every thread once the queue is empty.
     pub fn close(&self) {
-        self.queue.lock().is_closing = true;
-        self.wakeup.notify_one();
+        let mut queue = self.queue.lock();
+        queue.is_closing = true;
+        self.unlock_and_wake(queue);
     }
 
     /// Drops all queued partitions without syncing them to disk. This breaks the reference cycle between the partitions
     /// and this `Committer`.
     pub fn drop_queued_members(&self) {
-        let mut queue = self.queue.lock();
-        let waiting = (std::mem::take(&mut queue.dirty_members), std::mem::take(&mut queue.deferred_members));
-        let reminders = (std::mem::take(&mut queue.timers), std::mem::take(&mut queue.scheduled_members));
-        queue.deferred_deadline = None;
-        drop(queue);
-        drop((waiting, reminders));
+        let members = self.queue.lock().take_all();
+        drop(members);
     }
 
-    /// Runs group commits until [`Committer::close`] is called. This is the main loop of the disk sync thread.
+    /// Runs commits until [`Committer::close`] is called. This is the main loop of each disk sync thread. One thread is
+    /// enough for correctness; see [`Committer::wanted_threads`].
     ///
-    /// The first disk error is passed to the `lost` callback, and all later group commits fail. A failed sync is never
+    /// The first disk error is passed to the `lost` callback, and all later commits fail. A failed sync is never
     /// retried, because the kernel would report success for the retry even though the data is lost.
-    pub fn run(&self, sync: &dyn Fn(&[PendingLogSync]) -> Result<(), DiskError>, lost: &dyn Fn(&DiskError)) {
+    pub fn run(&self, sync: SyncFunction<'_>, lost: &dyn Fn(&DiskError)) {
+        self.queue.lock().threads.started += 1;
         while self.wait_for_work() {
-            self.run_commit_round(sync, lost);
+            if let Some(mut commit) = self.start_commit() {
+                commit.sync(sync);
+                self.finish(commit, lost, true);
+            }
         }
+        self.queue.lock().threads.started -= 1;
     }
 
-    fn run_commit_round(&self, sync: &dyn Fn(&[PendingLogSync]) -> Result<(), DiskError>, lost: &dyn Fn(&DiskError)) {
-        if let Some(mut round) = self.start_commit() {
-            round.sync(sync);
-            self.finish_commit(round, lost);
-        }
-    }
-
-    /// Blocks until there is work for the disk sync thread. Returns false once [`Committer::close`] has been called and
-    /// the queue is empty.
+    /// Blocks until there is work for a disk sync thread. Returns false once [`Committer::close`] has been called, the
+    /// queue is empty and no commit is in progress.
     fn wait_for_work(&self) -> bool {
         let mut queue = self.queue.lock();
         loop {
-            let (now, due) = (self.now(), queue.next_deadline());
-            if queue.is_committing {
-                queue.is_thread_waiting = true;
-                self.wakeup.wait(&mut queue);
-            } else if queue.has_work(now) || due.is_some_and(|due| due <= now || queue.is_closing) {
+            let is_due = |due: MonotonicTime| queue.is_closing || due <= self.now();
+            if queue.has_ready_work() || queue.next_deadline().is_some_and(is_due) {
                 return true;
-            } else if queue.is_closing {
+            }
+            queue.threads.is_inspection_pending = false;
+            if queue.is_closing && queue.oldest_commit().is_none() {
                 return false;
-            } else if let Some(due) = due {
-                let _timed_out = self.wakeup.wait_for(&mut queue, due.since(now));
+            }
+            queue.threads.sleeping += 1;
+            if let Some(due) = queue.unwatched_deadline() {
+                queue.threads.alarm = Some(due);
+                let _timed_out = self.wakeup.wait_for(&mut queue, due.since(self.now()));
+                queue.threads.alarm.take_if(|alarm| *alarm == due);
             } else {
                 self.wakeup.wait(&mut queue);
             }
+            queue.threads.sleeping -= 1;
         }
     }
 
-    /// Starts the next group commit (one shared disk sync). Returns `None` if there is nothing to sync or another group
-    /// commit is in progress.
+    /// Starts the next commit. Returns `None` if there is nothing to sync, or if all that is left must wait for a
+    /// commit in progress.
     pub fn start_commit(&self) -> Option<GroupCommit> {
         let (mut queue, now) = (self.queue.lock(), self.now());
         let is_closing = queue.is_closing;
         let due: Vec<_> = queue.timers.extract_if(.., |(at, _)| *at <= now || is_closing).collect();
         if !due.is_empty() {
+            queue.threads.is_inspection_pending = true;
             MutexGuard::unlocked(&mut queue, || due.into_iter().for_each(|(at, member)| member.on_timer(at)));
         }
-        if queue.is_committing || !queue.has_work(now) {
-            return None;
-        }
-        queue.is_committing = true;
-        self.commits.start();
-        let (members, broken) = (queue.take_members(now), queue.failure.clone());
-        drop(queue);
-        Some(GroupCommit::collect_pending_syncs(self, members, broken, now))
+        queue.threads.is_inspection_pending = false;
+        let selected = queue.select(now)?;
+        Some(self.begin(queue, selected, now))
     }
 
-    /// Ends a group commit and tells each partition in it whether the disk sync succeeded.
-    pub fn finish_commit(&self, round: GroupCommit, lost: &dyn Fn(&DiskError)) {
-        let (broken, was_reported) = {
-            let mut queue = self.queue.lock();
-            if let Some(error) = round.error {
-                queue.failure.get_or_insert(error);
+    /// Releases the lock, and prepares the `selected` commit to be synced.
+    fn begin(&self, queue: MutexGuard<'_, CommitQueue>, selected: SelectedCommit, now: MonotonicTime) -> GroupCommit {
+        let outcome = queue.failure.clone().map_or(Ok(SyncMethod::NothingToSync), Err);
+        self.unlock_and_wake(queue);
+        let mut commit = GroupCommit { selected, bytes: 0, outcome, started_at: now };
+        if commit.outcome.is_ok() && commit.selected.kind != CommitKind::Separate {
+            self.collect_pending_syncs(&mut commit);
+        }
+        commit
+    }
+
+    /// Asks each member of `commit` for the data that it needs synced, and passes large writes on to separate commits.
+    /// If that leaves nothing, `commit` becomes one of those, which saves a thread switch.
+    fn collect_pending_syncs(&self, commit: &mut GroupCommit) {
+        let GroupCommit { selected, bytes, outcome, .. } = commit;
+        let mut candidates = std::mem::take(&mut selected.members).into_iter();
+        let (mut clean, mut large) = (Vec::new(), Vec::new());
+        while *bytes < MAX_SHARED_COMMIT_BYTES
+            && let Some(member) = candidates.next()
+        {
+            match member.take_pending_sync(self) {
+                Ok(None) => clean.push(member),
+                Ok(Some(ticket)) if selected.kind == CommitKind::Shared && ticket.is_large() => {
+                    large.push((member, ticket));
+                }
+                Ok(Some(ticket)) => {
+                    *bytes += ticket.unsynced_bytes();
+                    selected.members.push(member);
+                    selected.pending_syncs.push(ticket);
+                }
+                Err(error) => {
+                    *outcome = Err(error);
+                    selected.members.push(member);
+                    selected.members.extend(candidates.by_ref());
+                }
             }
-            self.commits.finish();
-            (queue.is_committing, queue.last_commit_duration) = (false, self.now().since(round.started_at));
-            if std::mem::take(&mut queue.is_thread_waiting) {
-                self.wakeup.notify_one();
-            }
-            let is_broken = queue.failure.is_some();
-            (queue.failure.clone(), std::mem::replace(&mut queue.is_failure_reported, is_broken))
-        };
-        // The group commit succeeds only if the log directory has never had a disk error, whether in this sync or
-        // elsewhere. After any error, a successful sync no longer proves that the data is durable.
-        let Some(error) = broken else {
-            let synced = round.member_index_per_sync.iter().zip(&round.pending_syncs);
-            synced.for_each(|(at, ticket)| Arc::clone(&round.members[*at]).on_sync_complete(ticket));
+        }
+        if clean.is_empty() && large.is_empty() && candidates.as_slice().is_empty() {
             return;
+        }
+        let mut queue = self.queue.lock();
+        clean.iter().for_each(|member| queue.release(member));
+        queue.put_back(candidates.collect());
+        let has_only_large = selected.members.is_empty() && !large.is_empty();
+        large.into_iter().for_each(|(member, ticket)| queue.push_separate(member, ticket));
+        if has_only_large && let Some(separate) = queue.select_separate() {
+            queue.end(selected.id);
+            *selected = separate;
+        }
+        self.unlock_and_wake(queue);
+    }
+
+    /// Ends a commit and tells each partition in it whether the disk sync succeeded. Partitions that still have
+    /// something to sync are passed on to separate commits instead.
+    pub fn finish_commit(&self, commit: GroupCommit, lost: &dyn Fn(&DiskError)) {
+        self.finish(commit, lost, false);
+    }
+
+    /// Implements [`Committer::finish_commit`]. `is_own_thread` is set if the caller inspects the queue next.
+    fn finish(&self, mut commit: GroupCommit, lost: &dyn Fn(&DiskError), is_own_thread: bool) {
+        let unfinished = commit.take_unfinished();
+        let GroupCommit { selected, bytes, outcome, started_at } = commit;
+        let SelectedCommit { id, kind, members, pending_syncs } = selected;
+        let mut queue = self.queue.lock();
+        if let Err(error) = outcome {
+            queue.failure.get_or_insert(error);
+        }
+        let failure = queue.failure.clone();
+        let was_reported = std::mem::replace(&mut queue.is_failure_reported, failure.is_some());
+        if !pending_syncs.is_empty() {
+            queue.last_commit_duration = self.now().since(started_at);
+        }
+        queue.end(id);
+        members.iter().for_each(|member| queue.release(member));
+        if kind == CommitKind::Shared && bytes >= HEAVY_COMMIT_BYTES {
+            queue.threads.wanted = usize::MAX;
+        } else if kind == CommitKind::Shared && is_own_thread && unfinished.is_empty() {
+            queue.threads.is_inspection_pending = true;
+        }
+        unfinished.into_iter().for_each(|(member, ticket)| queue.push_separate(member, ticket));
+        self.unlock_and_wake(queue);
+        // The commit succeeds only if the log directory has never had a disk error, whether in this sync or elsewhere.
+        // After any error, a successful sync no longer proves that the data is durable.
+        let Some(error) = failure else {
+            return members
+                .into_iter()
+                .zip(&pending_syncs)
+                .for_each(|(member, ticket)| member.on_sync_complete(ticket));
         };
         if !was_reported {
             lost(&error);
         }
-        round.members.iter().for_each(|member| member.on_disk_failure(self, &error));
+        members.iter().for_each(|member| member.on_disk_failure(self, &error));
     }
 }
 

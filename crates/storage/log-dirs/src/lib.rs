@@ -20,7 +20,7 @@ mod worker_pool;
 pub use cold_reads::ColdReadPrefetcher;
 pub use committer::{Committer, GroupCommit, GroupCommitMember, LAG_MS_MAX};
 pub use deletions::PendingDeletions;
-pub use flusher::{FlushTasks, Flusher};
+pub use flusher::{FLUSH_BATCH_LOGS, FlushBatch, FlushTasks, Flusher};
 pub use log_dir::LogDirHandle;
 pub use recovery::RecoveryProgress;
 pub use send_file::SegmentFile;

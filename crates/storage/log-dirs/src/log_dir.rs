@@ -6,7 +6,8 @@ use crate::stall::{DiskOperations, OperationTracker};
 use crate::{Committer, DiskSpaceBudget, Flusher, PendingDeletions};
 use parking_lot::Mutex;
 use partition_log::{
-    DiskError, DiskSpace, LogDir, LogError, OffsetCheckpoint, WriteAheadKey, WriteAheadLog, checkpoint_name,
+    CheckpointDelta, CheckpointUpdate, DiskError, DiskSpace, LogDir, LogError, OffsetCheckpoint, WriteAheadKey,
+    WriteAheadLog, checkpoint_name,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -41,6 +42,9 @@ pub struct LogDirHandle {
     /// For each checkpoint file, the partitions that have been removed from this directory but may still have an entry
     /// in that file. The mutex is also held while a checkpoint is built and written.
     removed_partitions: Mutex<BTreeMap<&'static str, BTreeSet<TopicPartition>>>,
+    /// The changes to the high watermark checkpoint that this process wrote last, or `None` if the next checkpoint must
+    /// be written in full. Locked only while `removed_partitions` is.
+    high_watermark_delta: Mutex<Option<CheckpointDelta>>,
     /// Partitions that have, or are about to get, an entry in the log cleaner's checkpoint file.
     compacted_partitions: Mutex<BTreeSet<TopicPartition>>,
 }
@@ -72,6 +76,7 @@ impl LogDirHandle {
             offline: AtomicBool::new(false),
             on_offline: OnceLock::new(),
             removed_partitions: Mutex::default(),
+            high_watermark_delta: Mutex::default(),
             compacted_partitions: Mutex::default(),
         }
     }
@@ -90,6 +95,7 @@ impl LogDirHandle {
     /// it from the node's partitions.
     pub fn mark_partition_removed(&self, tp: &TopicPartition) {
         let mut removed = self.removed_partitions.lock();
+        self.wal.changes().invalidate_high_watermarks();
         let was_compacted = self.compacted_partitions.lock().contains(tp);
         for name in CHECKPOINTS_WITHOUT_TOPIC_ID
             .into_iter()
@@ -121,6 +127,7 @@ impl LogDirHandle {
             let len_before = checkpoint.0.len();
             checkpoint.0.retain(|tp, _| !removed.contains(tp));
             if checkpoint.0.len() < len_before {
+                *self.high_watermark_delta.lock() = None;
                 self.dir.store_checkpoint(name, &checkpoint)?;
             }
             all_removed.remove(name);
@@ -143,12 +150,40 @@ impl LogDirHandle {
         self.wal.check_not_failed()?;
         let mut removed = self.removed_partitions.lock();
         let checkpoint = build();
-        self.dir.store_checkpoint(name, &checkpoint)?;
+        let mut delta = self.high_watermark_delta.lock();
+        let stored = self.dir.store_checkpoint(name, &checkpoint);
+        if name == checkpoint_name::HIGH_WATERMARK {
+            *delta = stored.is_ok().then(|| CheckpointDelta::new(&checkpoint));
+        }
+        stored?;
         removed.remove(name);
         if name == checkpoint_name::CLEANER_CHECKPOINT_FILE {
             *self.compacted_partitions.lock() = checkpoint.0.keys().cloned().collect();
         }
         Ok(checkpoint)
+    }
+
+    /// Calls `collect` for the high watermarks that have advanced in this checkpoint interval, and makes them durable
+    /// without rewriting Kafka's checkpoint file. Writes nothing if there are none.
+    ///
+    /// Returns false if the caller must write that file with [`LogDirHandle::store_checkpoint`] instead.
+    pub fn store_high_watermark_delta(
+        &self,
+        collect: impl FnOnce() -> Vec<(TopicPartition, Offset)>,
+    ) -> Result<bool, DiskError> {
+        self.wal.check_not_failed()?;
+        // Collect under the lock, so that no offset is older than the checkpoint that a truncation has written.
+        let _checkpoints = self.removed_partitions.lock();
+        let advanced = collect();
+        let is_valid = !self.wal.changes().take_high_watermarks_invalid();
+        let mut delta = self.high_watermark_delta.lock();
+        match delta.as_mut().filter(|_| is_valid).map(|delta| delta.on_interval(advanced)) {
+            None | Some(CheckpointUpdate::Full) => Ok(false),
+            Some(CheckpointUpdate::Nothing) => Ok(true),
+            Some(CheckpointUpdate::Delta(entries)) => {
+                self.dir.store_checkpoint(checkpoint_name::HIGH_WATERMARK_DELTA, entries).map(|()| true)
+            }
+        }
     }
 
     /// Checks that the directory still exists, and measures its free space.
@@ -193,7 +228,7 @@ impl LogDirHandle {
 
     /// Returns the disk operations in progress, for a [`StallDetector`](crate::StallDetector). Never blocks.
     pub fn operations_in_progress(&self) -> DiskOperations {
-        DiskOperations([self.committer.commits.current(), self.maintenance.current()])
+        DiskOperations([self.committer.oldest_commit(), self.maintenance.current()])
     }
 
     /// Returns whether the directory has failed.

@@ -29,7 +29,7 @@ impl OperationTracker {
     }
 
     /// Marks the operation in progress as completed.
-    pub(crate) fn finish(&self) {
+    fn finish(&self) {
         self.state.fetch_add(1, Ordering::Relaxed);
     }
 
@@ -47,7 +47,7 @@ impl OperationTracker {
     }
 }
 
-/// The operations in progress in a log directory: its group commit and its periodic maintenance.
+/// The operations in progress in a log directory: its oldest commit and its periodic maintenance.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct DiskOperations(pub(crate) [Option<u64>; 2]);
 

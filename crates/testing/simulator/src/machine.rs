@@ -29,7 +29,7 @@ pub(crate) const CLIENT_PORT: u16 = 9092;
 const CONTROLLER_PORT: u16 = 9093;
 const PORTS_PER_MACHINE: u16 = 10;
 
-/// How far a log directory has progressed in its current group commit (one disk sync shared by many writes).
+/// How far a committer has progressed in its current group commit (one disk sync shared by many writes).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum GroupCommitStage {
     Idle,
@@ -44,7 +44,10 @@ pub(crate) struct Machine {
     pub(crate) directory: Uuid,
     pub(crate) was_wiped: bool,
     pub(crate) node: Option<SteppedNode>,
-    /// For each log directory of the running node, how far its current group commit (shared disk sync) has progressed.
+    /// The number of log directories of the running node.
+    pub(crate) log_dirs: usize,
+    /// For each committer of the running node, how far its current group commit (shared disk sync) has progressed. Each
+    /// log directory has several committers, so that commits overlap and finish out of order.
     pub(crate) commit_stages: Vec<GroupCommitStage>,
     /// The number of disk faults that had occurred when the node started.
     pub(crate) disk_faults_at_start: u64,
@@ -100,6 +103,7 @@ impl Machine {
             directory,
             was_wiped: false,
             node: None,
+            log_dirs: 0,
             commit_stages: Vec::new(),
             disk_faults_at_start: 0,
             is_powered_off: false,
@@ -175,7 +179,8 @@ impl Machine {
             memory_usage: || None,
         };
         let node = SteppedNode::start(startup.config, &environment).map_err(|error| error.to_string())?;
-        self.commit_stages = vec![GroupCommitStage::Idle; node.log_dirs()];
+        self.log_dirs = node.log_dirs();
+        self.commit_stages = vec![GroupCommitStage::Idle; node.committers()];
         (self.is_powered_off, self.shutdown_deadline) = (false, None);
         self.node = Some(node);
         Ok(())
@@ -197,20 +202,20 @@ impl Machine {
         self.disk.faults_triggered() > self.disk_faults_at_start
     }
 
-    /// Advances a log directory's group commit (one disk sync shared by many writes) by one of its three stages.
+    /// Advances a committer's group commit (one disk sync shared by many writes) by one of its three stages.
     /// Returns the new stage, or `None` if there is nothing to sync.
-    pub(crate) fn advance_group_commit(&mut self, dir: usize) -> Option<GroupCommitStage> {
+    pub(crate) fn advance_group_commit(&mut self, committer: usize) -> Option<GroupCommitStage> {
         let node = self.node.as_mut()?;
-        let stage = &mut self.commit_stages[dir];
+        let stage = &mut self.commit_stages[committer];
         *stage = match *stage {
-            GroupCommitStage::Idle if node.begin_commit(dir) => GroupCommitStage::Started,
+            GroupCommitStage::Idle if node.begin_commit(committer) => GroupCommitStage::Started,
             GroupCommitStage::Idle => return None,
             GroupCommitStage::Started => {
-                node.sync_commit(dir);
+                node.sync_commit(committer);
                 GroupCommitStage::Synced
             }
             GroupCommitStage::Synced => {
-                node.finish_commit(dir);
+                node.finish_commit(committer);
                 GroupCommitStage::Idle
             }
         };

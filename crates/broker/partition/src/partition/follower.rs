@@ -129,6 +129,7 @@ impl Partition {
     pub fn truncate_to(self: &Arc<Self>, epoch: LeaderEpoch, to: Offset) -> Result<(), ApiError> {
         let mut state = self.lock();
         state.check_is_follower(epoch)?;
+        state.check_prepared_for_truncation(to)?;
         let corruption = state.log.find_corruption_before_truncation(to);
         if let Ok(Some(from)) = corruption {
             drop(state);
@@ -158,6 +159,7 @@ impl Partition {
     pub fn truncate_fully_and_start_at(&self, epoch: LeaderEpoch, start: Offset) -> Result<(), ApiError> {
         let mut state = self.lock();
         state.check_is_follower(epoch)?;
+        state.check_prepared_for_truncation(Offset::ZERO)?;
         let done = state.log.truncate_fully(start);
         self.finish_truncation(state, done, replication::Replica::on_truncated_fully)?;
         tracing::info!(partition = %self.tp, %start, "fully truncated the replica; restarting at the leader's log start offset");

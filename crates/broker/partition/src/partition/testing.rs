@@ -72,7 +72,7 @@ pub fn replace_log(partition: &Arc<Partition>) {
 /// directory would.
 pub fn drain_commits(disk: &FaultyMemDisk, committer: &Committer, all: &[Arc<Partition>]) {
     committer.close();
-    committer.run(&|tickets| commit_pending_syncs(disk, Path::new("/d"), None, tickets).map(drop), &|error| {
+    committer.run(&|tickets| commit_pending_syncs(disk, Path::new("/d"), None, tickets), &|error| {
         all.iter().for_each(|partition| partition.mark_offline(error));
     });
 }

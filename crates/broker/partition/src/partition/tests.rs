@@ -211,7 +211,7 @@ fn batch_larger_than_segment_is_rejected() {
 /// Syncs the partitions that are queued in `committer` once, if there are any.
 fn run_group_commit(disk: &FaultyMemDisk, committer: &Committer) -> bool {
     let Some(mut round) = committer.start_commit() else { return false };
-    round.sync(&|tickets| commit_pending_syncs(disk, Path::new("/d"), None, tickets).map(drop));
+    round.sync(&|tickets| commit_pending_syncs(disk, Path::new("/d"), None, tickets));
     committer.finish_commit(round, &|error| panic!("{error}"));
     true
 }
@@ -368,7 +368,7 @@ fn multi_partition_request_uses_one_commit_and_one_wakeup() {
     let mut group_commit = committer.start_commit().expect("a commit should have been requested for all partitions");
     group_commit.sync(&|tickets| {
         assert_eq!(tickets.len(), all.len());
-        Ok(())
+        Ok(partition_log::SyncMethod::Files)
     });
     committer.finish_commit(group_commit, &|error| panic!("{error}"));
     assert!(notified.as_mut().poll(&mut cx).is_ready());

@@ -185,6 +185,7 @@ impl Partition {
     ) -> Result<(), ApiError> {
         let mut state = self.lock();
         state.check_is_follower(epoch)?;
+        state.check_prepared_for_truncation(Offset::ZERO)?;
         // State that is smaller than the deleted records needs no additional space.
         let state_bytes = epochs.len() + producers.len();
         if state_bytes as u64 > state.log.size_bytes() {

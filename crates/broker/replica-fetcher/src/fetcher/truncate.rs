@@ -5,11 +5,8 @@
 use super::{FetchOutcome, Fetcher};
 use crate::PartitionKey;
 use node_context::DynamicConfig;
-use partition::flush::write_offset_checkpoint;
 use partition::partition::{FetchPosition, Partition};
-use partition_log::checkpoint_name::{
-    CLEANER_CHECKPOINT_FILE, HIGH_WATERMARK, LOG_START, RECOVERY_POINT_CHECKPOINT_FILE,
-};
+use partition::truncation::{Truncation, TruncationTarget, prepare_restart, truncate_all};
 use protocol::custom_tagged_fields::LEADER_COMPACTION_TAG;
 use protocol::messages::fetch_response::PartitionData;
 use protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
@@ -40,24 +37,17 @@ impl Fetcher {
         epoch: LeaderEpoch,
         shared: (LeaderEpoch, Offset),
     ) -> Result<(), Option<ApiError>> {
-        let to = partition.prepare_truncation(epoch, shared)?;
-        self.write_checkpoint(partition, RECOVERY_POINT_CHECKPOINT_FILE)?;
-        let before = partition.checkpoints();
-        partition.truncate_to(epoch, to)?;
-        // After an unclean election, truncation can lower the log start offset, the high watermark and the cleaner
-        // offset. Checkpoint each offset that decreased, so that its old value is not applied to newly appended records
-        // after a restart.
-        let now = partition.checkpoints();
-        for (name, has_fallen) in [
-            (LOG_START, now.log_start < before.log_start),
-            (HIGH_WATERMARK, now.high_watermark < before.high_watermark),
-            (CLEANER_CHECKPOINT_FILE, now.cleaner_offset < before.cleaner_offset),
-        ] {
-            if has_fallen {
-                self.write_checkpoint(partition, name)?;
-            }
-        }
-        Ok(())
+        self.truncate_one(partition, epoch, TruncationTarget::Divergence(shared.0, shared.1))
+    }
+
+    fn truncate_one(
+        &self,
+        partition: &Arc<Partition>,
+        leader_epoch: LeaderEpoch,
+        target: TruncationTarget,
+    ) -> Result<(), Option<ApiError>> {
+        let truncation = Truncation { partition: Arc::clone(partition), leader_epoch, target };
+        truncate_all(&self.deps.replica_manager, &[truncation]).into_iter().try_for_each(|result| result.map_err(Some))
     }
 
     /// Handles OFFSET_OUT_OF_RANGE: the leader has deleted the records at this log's end, or never had them.
@@ -66,18 +56,26 @@ impl Fetcher {
         partition: &Arc<Partition>,
         epoch: LeaderEpoch,
     ) -> Result<(), Option<ApiError>> {
+        match self.out_of_range_target(partition).await? {
+            Some(target) => self.truncate_one(partition, epoch, target),
+            None => Ok(()),
+        }
+    }
+
+    /// Asks the leader for its range of offsets, and returns the truncation that brings this log into it, if any.
+    pub(super) async fn out_of_range_target(
+        &self,
+        partition: &Partition,
+    ) -> Result<Option<TruncationTarget>, Option<ApiError>> {
         let (start, end) = (
             self.list_leader_offset(partition, EARLIEST_TIMESTAMP).await?,
             self.list_leader_offset(partition, LATEST_TIMESTAMP).await?,
         );
-        let Some(copied) = partition.fetch_position() else { return Ok(()) };
+        let Some(copied) = partition.fetch_position() else { return Ok(None) };
         if copied.log_end > end {
-            return self.truncate_diverged(partition, epoch, (copied.last_epoch, end));
+            return Ok(Some(TruncationTarget::Divergence(copied.last_epoch, end)));
         }
-        if copied.log_end < start {
-            self.truncate_fully_and_start_at(partition, epoch, start)?;
-        }
-        Ok(())
+        Ok((copied.log_end < start).then_some(TruncationTarget::Restart(start)))
     }
 
     /// Returns whether this log may contain records below the leader's log start offset, `start`, that were never
@@ -136,17 +134,11 @@ impl Fetcher {
     /// Truncates the log fully and restarts it at `start`.
     pub(super) fn truncate_fully_and_start_at(
         &self,
-        partition: &Partition,
+        partition: &Arc<Partition>,
         epoch: LeaderEpoch,
         start: Offset,
     ) -> Result<(), Option<ApiError>> {
-        partition.prepare_truncation(epoch, (LeaderEpoch::NONE, Offset::ZERO))?;
-        self.write_checkpoint(partition, RECOVERY_POINT_CHECKPOINT_FILE)?;
-        // A stale cleaner offset would mark the records that are replicated next as compacted after a restart.
-        if partition.reset_cleaner_offset() {
-            self.write_checkpoint(partition, CLEANER_CHECKPOINT_FILE)?;
-        }
-        Ok(partition.truncate_fully_and_start_at(epoch, start)?)
+        self.truncate_one(partition, epoch, TruncationTarget::Restart(start))
     }
 
     /// Restarts the local log after the records that are in tiered storage. The new log starts at the leader's local
@@ -178,22 +170,13 @@ impl Fetcher {
             }
             let end = copied.segment.end_offset();
             let RemoteLogAuxState { epochs, producers } = remote_logs.fetch_state(copied).await?;
-            partition.prepare_truncation(epoch, (LeaderEpoch::NONE, Offset::ZERO))?;
-            self.write_checkpoint(partition, RECOVERY_POINT_CHECKPOINT_FILE)?;
+            prepare_restart(&self.deps.replica_manager, partition, epoch)?;
             partition.truncate_to_remote_log_end(epoch, (end, log_start), &epochs, &producers)?;
             tracing::info!(partition = %partition.tp, %log_start, from = %end, "restarted the replica's local log after the records that are in tiered storage");
             return Ok(());
         }
         // This node may not have read the remote log metadata yet.
         Err(None)
-    }
-
-    /// Writes the checkpoint file `name` in the partition's log directory. The recovery point checkpoint must be
-    /// written before the log is truncated.
-    fn write_checkpoint(&self, partition: &Partition, name: &str) -> Result<(), ApiError> {
-        write_offset_checkpoint(&self.deps.replica_manager, partition.log_dir_index(), name).map_err(|error| {
-            ApiError::new(ErrorCode::KafkaStorageError, format!("failed to write a checkpoint: {error}"))
-        })
     }
 
     /// Returns the end offset of an epoch in the leader's log, or -1 if the leader does not have it.

@@ -63,7 +63,8 @@ impl LockedLogDirs {
         for (at, (path, opened)) in paths.iter().zip(opened).enumerate() {
             let handle = |dir: LogDir, rng: &mut SeededRng| {
                 let (disk, area_bytes) = (Arc::clone(dir.disk()), environment.wal_half_bytes);
-                let wal = WriteAheadLog::with_region_bytes(disk, dir.path(), rng, area_bytes);
+                let wal = WriteAheadLog::with_region_bytes(disk, dir.path(), rng, area_bytes)
+                    .with_runner(Arc::clone(&environment.startup_runner));
                 LogDirHandle::new(dir, Arc::clone(&environment.clock), wal, config.disk_reserve_bytes)
             };
             handles.push(match opened {

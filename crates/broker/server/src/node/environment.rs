@@ -24,7 +24,7 @@ pub struct NodeEnvironment {
     pub peer_connections: Option<PeerConnections>,
     /// The tiered storage dependencies. If `None`, they come from the node's config.
     pub tiered_storage: Option<TieredStorageDeps>,
-    /// The threads that open logs at startup.
+    /// The short-lived threads that open logs at startup, and that sync many files at once in the background.
     pub startup_runner: Arc<dyn ParallelRunner>,
     /// The number of partition directories that the node creates or renames before it applies newer metadata.
     pub partition_dirs_per_step: NonZeroUsize,
@@ -75,9 +75,9 @@ impl ParallelRunner for ThreadPerTaskRunner {
     fn run(&self, count: usize, work: &(dyn Fn(usize) + Sync)) {
         std::thread::scope(|scope| {
             for at in 1..count {
-                let thread = std::thread::Builder::new().name(format!("recovery-{at}"));
+                let thread = std::thread::Builder::new().name(format!("disk-worker-{at}"));
                 if let Err(error) = thread.spawn_scoped(scope, move || work(at)) {
-                    tracing::warn!(%error, "failed to spawn a log recovery thread; continuing with fewer threads");
+                    tracing::warn!(%error, "failed to spawn a disk worker thread; continuing with fewer threads");
                     work(at);
                 }
             }

@@ -7,15 +7,15 @@ use apis::Broker;
 use log_dirs::{DiskWriter, LogDirHandle};
 use node_context::{DynamicConfig, lifecycle_stage};
 use partition::IsrChecker;
-use partition::flush::write_offset_checkpoint;
-use partition_log::checkpoint_name;
+use partition::flush::checkpoint_high_watermarks;
 use raft_runtime::SnapshotConfig;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use telemetry::HardLimit;
 use types::{MonotonicTime, Timestamp};
 
-/// The maximum time that data stays in the write-ahead log. This limits how much data crash recovery has to read again.
+/// How often the data in the write-ahead log is synced in the segments, if there are few. This limits how much data
+/// crash recovery has to read again.
 const WAL_RETIRE_INTERVAL_MS: i64 = 5_000;
 
 /// How often memory that has been unused for a while is returned to the operating system. This needs a timer, because
@@ -118,9 +118,10 @@ impl HousekeepingState {
             self.broker.replica_manager.prefetcher.renew_cache_allowance();
         }
         if self.wal_retire_interval.is_due(now) {
-            let filled = self.broker.replica_manager.log_dirs.iter().filter(|handle| !handle.wal.is_empty());
-            filled.for_each(|handle| handle.flusher.request_wal_reclaim());
+            let due = self.broker.replica_manager.log_dirs.iter().filter(|handle| handle.wal.on_retirement_interval());
+            due.for_each(|handle| handle.flusher.request_wal_reclaim());
         }
+        self.broker.replica_manager.log_dirs.iter().for_each(|handle| handle.flusher.request_due_batch(now));
         let is_retention_due = self.retention.is_due(now);
         if is_retention_due {
             self.enforce_retention(now, wall);
@@ -164,7 +165,7 @@ impl HousekeepingState {
             .enumerate()
             .filter(|(_, handle)| !handle.is_offline() && can_checkpoint(handle))
         {
-            let write = || write_offset_checkpoint(&self.broker.replica_manager, at, checkpoint_name::HIGH_WATERMARK);
+            let write = || checkpoint_high_watermarks(&self.broker.replica_manager, at);
             if let Err(error) = handle.maintenance.track(write) {
                 tracing::error!(%error, "failed to write the high watermark checkpoint");
                 handle.report_failure(&error);

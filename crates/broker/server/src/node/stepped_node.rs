@@ -40,6 +40,9 @@ use std::task::{Context, Poll, Wake, Waker};
 use tokio::task::LocalSet;
 use types::{MonotonicTime, Uuid};
 
+/// The number of commits that can be in progress at once in each log directory of a [`SteppedNode`].
+const COMMITTERS_PER_DIR: usize = 2;
+
 /// A node without threads. The caller drives it by calling one method for each step of work that a thread would do.
 pub struct SteppedNode {
     broker: Arc<Broker>,
@@ -51,7 +54,7 @@ pub struct SteppedNode {
     housekeeping: HousekeepingState,
     scrubber: Scrubber,
     balancing: (LoadReporter, BalancerTask),
-    /// For each log directory, the group commit (one fsync shared by several logs) that is in progress.
+    /// For each committer, the group commit (one fsync shared by several logs) that is in progress.
     pending_commits: Vec<Option<GroupCommit>>,
     connections: u64,
 }
@@ -126,7 +129,7 @@ impl SteppedNode {
             housekeeping: HousekeepingState::new(Arc::clone(&broker)),
             scrubber: Scrubber::new(&broker.replica_manager),
             balancing: (LoadReporter::default(), BalancerTask::default()),
-            pending_commits: broker.replica_manager.log_dirs.iter().map(|_| None).collect(),
+            pending_commits: (0..broker.replica_manager.log_dirs.len() * COMMITTERS_PER_DIR).map(|_| None).collect(),
             connections: 0,
             broker,
         })
@@ -254,21 +257,30 @@ impl SteppedNode {
     /// Returns the number of log directories. Each directory is synced to disk independently.
     #[must_use]
     pub fn log_dirs(&self) -> usize {
+        self.broker.replica_manager.log_dirs.len()
+    }
+
+    /// Returns the number of committers, each of which stands for one disk sync thread. Committer `n` belongs to log
+    /// directory `n % log_dirs()`. A directory's first committer is enough to run all of its commits.
+    #[must_use]
+    pub fn committers(&self) -> usize {
         self.pending_commits.len()
     }
 
     /// Runs step 1 of a group commit (one fsync shared by several logs): collects the logs' pending writes. Returns
-    /// true if a group commit is now in progress, even if an earlier call started it.
-    pub fn begin_commit(&mut self, dir: usize) -> bool {
-        if self.pending_commits[dir].is_none() {
-            self.pending_commits[dir] = self.broker.replica_manager.log_dirs[dir].committer.start_commit();
+    /// true if the committer now has a group commit in progress, even if an earlier call started it.
+    pub fn begin_commit(&mut self, committer: usize) -> bool {
+        if self.pending_commits[committer].is_none() {
+            let handle = &self.broker.replica_manager.log_dirs[committer % self.log_dirs()];
+            self.pending_commits[committer] = handle.committer.start_commit();
         }
-        self.pending_commits[dir].is_some()
+        self.pending_commits[committer].is_some()
     }
 
     /// Runs step 2 of a group commit (one fsync shared by several logs): syncs the collected writes to disk.
-    pub fn sync_commit(&mut self, dir: usize) {
-        if let Some(round) = &mut self.pending_commits[dir] {
+    pub fn sync_commit(&mut self, committer: usize) {
+        let dir = committer % self.log_dirs();
+        if let Some(round) = &mut self.pending_commits[committer] {
             let broker = &self.broker;
             let handle = &broker.replica_manager.log_dirs[dir];
             round.sync(&|tickets: &[PendingLogSync]| {
@@ -278,9 +290,9 @@ impl SteppedNode {
     }
 
     /// Runs step 3 of a group commit (one fsync shared by several logs): tells the logs that the sync has finished.
-    pub fn finish_commit(&mut self, dir: usize) {
-        if let Some(round) = self.pending_commits[dir].take() {
-            let handle = &self.broker.replica_manager.log_dirs[dir];
+    pub fn finish_commit(&mut self, committer: usize) {
+        if let Some(round) = self.pending_commits[committer].take() {
+            let handle = &self.broker.replica_manager.log_dirs[committer % self.log_dirs()];
             handle.committer.finish_commit(round, &|error| handle.set_offline(error));
         }
     }
@@ -437,10 +449,10 @@ impl SteppedNode {
             request_fencing(&self.broker)?;
         }
         self.broker.replica_manager.log_dirs.iter().for_each(|handle| handle.committer.close());
-        for dir in 0..self.pending_commits.len() {
-            while self.begin_commit(dir) {
-                self.sync_commit(dir);
-                self.finish_commit(dir);
+        for committer in 0..self.committers() {
+            while self.begin_commit(committer) {
+                self.sync_commit(committer);
+                self.finish_commit(committer);
             }
         }
         self.publish_metadata();

@@ -111,17 +111,24 @@ impl Node {
         Ok(())
     }
 
-    /// Starts two threads for each log directory: the disk sync thread (`Committer`) and the background flush thread
-    /// (`Flusher`).
+    /// Starts two threads for each log directory: a disk sync thread (`Committer`) and the background flush thread
+    /// (`Flusher`). Prepares further disk sync threads, which start once commits could run concurrently.
     pub(super) fn start_committers(&mut self) -> std::io::Result<()> {
+        let threads = self.broker.context.config.get_i64("thalweg.log.sync.threads.per.data.dir");
         for at in 0..self.broker.replica_manager.log_dirs.len() {
-            self.committers.push(self.spawn_critical_thread(format!("committer-{at}"), move |broker| {
-                let handle = &broker.replica_manager.log_dirs[at];
-                let sync = |tickets: &[PendingLogSync]| {
-                    sync_group_commit(handle, &broker.context.metrics, broker.context.clock.as_ref(), tickets)
+            let first = self.spawn_critical_thread(format!("committer-{at}"), move |broker| run_committer(broker, at));
+            self.committers.push(first?);
+            for number in 1..usize::try_from(threads).unwrap_or(1) {
+                let broker = Arc::clone(&self.broker);
+                let body = move || {
+                    let _panic_guard = broker.context.halt.panic_guard("a disk sync thread");
+                    run_committer(&broker, at);
                 };
-                handle.committer.run(&sync, &|error| handle.set_offline(error));
-            })?);
+                let is_needed =
+                    move |broker: &Broker| broker.replica_manager.log_dirs[at].committer.wanted_threads() > number;
+                let thread = OnDemandThread::new(format!("committer-{at}-{number}"), is_needed, body);
+                self.on_demand_committers.push(Arc::new(thread));
+            }
             self.flushers.push(self.spawn_critical_thread(format!("flusher-{at}"), move |broker| {
                 broker.replica_manager.log_dirs[at]
                     .flusher
@@ -246,8 +253,11 @@ impl Node {
         let prepared: Vec<_> =
             self.on_demand_threads.iter().chain(self.lag.iter().map(|(_, lag)| lag)).cloned().collect();
         let mut pools = PoolSchedule::default();
+        let committers = self.on_demand_committers.clone();
         let body = self.tick_loop(move |_| {
             let _panic_guard = broker.context.halt.panic_guard("housekeeping");
+            // Start these first, because the tick may wait for the disk.
+            committers.iter().for_each(|thread| thread.start_if_needed(&broker));
             background.tick(broker.context.clock.monotonic(), broker.context.clock.wall_time());
             prepared.iter().for_each(|thread| thread.start_if_needed(&broker));
             pools.tick(&broker);
@@ -383,6 +393,15 @@ impl Node {
             body(&broker);
         })
     }
+}
+
+/// Runs one of the disk sync threads of log directory `at`.
+fn run_committer(broker: &Broker, at: usize) {
+    let handle = &broker.replica_manager.log_dirs[at];
+    let sync = |tickets: &[PendingLogSync]| {
+        sync_group_commit(handle, &broker.context.metrics, broker.context.clock.as_ref(), tickets)
+    };
+    handle.committer.run(&sync, &|error| handle.set_offline(error));
 }
 
 /// Runs one event loop. Each acceptor is paired with a `watch` receiver, and starts accepting connections when the

@@ -5,7 +5,7 @@
 
 use super::{EVENT_TIMEOUT, ManualClock, SteppedNodeFixture, format_storage, node_config, test_environment};
 use network::Reply;
-use partition_log::{Disk, DiskFault, DiskWrapper, FaultyMemDisk};
+use partition_log::{Disk, DiskFault, DiskFile, DiskWrapper, FaultyMemDisk, OpenMode};
 use protocol::frame::{decode_response_header, encode_request};
 use protocol::messages::create_topics_request::{CreatableTopic, CreateTopicsRequest};
 use protocol::messages::produce_request::{PartitionProduceData, ProduceRequest, TopicProduceData};
@@ -122,7 +122,7 @@ async fn node_restarts_after_a_failed_metadata_log_sync() {
     }
 }
 
-/// A disk on which the file system syncs of the background flush thread block and then fail.
+/// A disk on which the background flush thread blocks before it syncs a partition's file, and the sync then fails.
 #[derive(Debug)]
 struct SlowFlushDisk {
     inner: FaultyMemDisk,
@@ -160,14 +160,17 @@ impl DiskWrapper for SlowFlushDisk {
     fn inner_disk(&self) -> &dyn Disk {
         &self.inner
     }
-    fn sync_filesystem(&self, path: &Path) -> io::Result<()> {
-        let is_flush = std::thread::current().name() == Some("flusher-0");
+    fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
+        // The flusher opens a file read-only in order to sync it.
+        let is_flush = std::thread::current().name() == Some("flusher-0")
+            && mode == OpenMode::Read
+            && path.to_string_lossy().starts_with("/d1/t-");
         if is_flush && *self.state.lock().expect("the lock should not be poisoned") == FlushState::BlockNextSync {
             self.set_state(FlushState::Blocked);
             self.wait_for(FlushState::Failing);
             self.inner.inject_fault(DiskFault::Sync, 0);
         }
-        self.inner.sync_filesystem(path)
+        self.inner.open(path, mode)
     }
 }
 

@@ -73,8 +73,8 @@ impl HardLimit {
                  next use. If this persists, raise the limit on open files to 65536, or add brokers"
             }
             Self::WriteAheadLog => {
-                "the write-ahead log is full; syncing segments or the whole file system instead, which delays \
-                 acks=all. If this persists, use a faster disk or more log directories"
+                "the write-ahead log is full; syncing each segment instead, which delays acks=all. If this \
+                 persists, use a faster disk or more log directories"
             }
             Self::ControlledShutdown => {
                 "controlled shutdown timed out; stopping anyway. Partitions that this broker still leads are \

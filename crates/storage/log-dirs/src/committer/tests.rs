@@ -1,6 +1,8 @@
+mod concurrency;
+
 use super::{Committer, GroupCommitMember, LAG_MS_MAX};
 use parking_lot::Mutex;
-use partition_log::{DiskError, PendingLogSync};
+use partition_log::{DiskError, PendingLogSync, SyncMethod};
 use std::sync::Arc;
 use test_util::ManualClock;
 use types::{Clock, MonotonicTime, Offset};
@@ -21,6 +23,7 @@ impl GroupCommitMember for TestMember {
             log_dir_truncation_count: 0,
             key: None,
             is_low_priority: false,
+            bypasses_wal: false,
         }))
     }
     fn on_sync_complete(self: Arc<Self>, _: &PendingLogSync) {
@@ -43,7 +46,7 @@ fn queued_members_are_committed_before_close() {
     let (committer, member) = (Committer::new(Arc::new(ManualClock::default())), Arc::new(TestMember::default()));
     committer.enqueue(Arc::clone(&member) as Arc<dyn GroupCommitMember>);
     committer.close();
-    committer.run(&|_| Ok(()), &|_| panic!("unexpected disk failure"));
+    committer.run(&|_| Ok(SyncMethod::Files), &|_| panic!("unexpected disk failure"));
     assert_eq!(*member.events.lock(), ["ticket", "synced"]);
 }
 
@@ -73,7 +76,7 @@ fn failed_sync_is_never_retried() {
             committer.enqueue(Arc::clone(&member) as Arc<dyn GroupCommitMember>);
             Err(disk_error())
         } else {
-            Ok(())
+            Ok(SyncMethod::Files)
         }
     };
     let report_count = Mutex::new(0);
@@ -88,7 +91,7 @@ fn commit_round_fails_if_log_dir_fails_during_the_round() {
     committer.enqueue(Arc::clone(&member) as Arc<dyn GroupCommitMember>);
     let mut round = committer.start_commit().expect("a member should be queued");
     committer.report_failure(&disk_error());
-    round.sync(&|_| Ok(()));
+    round.sync(&|_| Ok(SyncMethod::Files));
     let report_count = Mutex::new(0);
     committer.finish_commit(round, &|_| *report_count.lock() += 1);
     assert_eq!((*report_count.lock(), member.events.lock().clone()), (1, vec!["ticket", "failed"]));
@@ -115,7 +118,7 @@ fn deferred_member_is_committed_at_deadline_and_not_earlier() {
     let (idle, urgent) = (Arc::new(TestMember::default()), Arc::new(TestMember::default()));
     let round = || {
         let mut round = committer.start_commit()?;
-        round.sync(&|_| Ok(()));
+        round.sync(&|_| Ok(SyncMethod::Files));
         committer.finish_commit(round, &|_| panic!("unexpected disk failure"));
         Some(())
     };
@@ -141,7 +144,7 @@ fn deferred_commit_runs_on_close_unless_log_dir_has_failed() {
     let (committer, member) = (Committer::new(Arc::new(ManualClock::default())), Arc::new(TestMember::default()));
     committer.enqueue_deferred(Arc::clone(&member) as Arc<dyn GroupCommitMember>);
     committer.close();
-    committer.run(&|_| Ok(()), &|_| panic!("unexpected disk failure"));
+    committer.run(&|_| Ok(SyncMethod::Files), &|_| panic!("unexpected disk failure"));
     assert_eq!(*member.events.lock(), ["ticket", "synced"]);
     committer.enqueue_deferred(Arc::clone(&member) as Arc<dyn GroupCommitMember>);
     committer.report_failure(&disk_error());
@@ -173,9 +176,11 @@ fn commit_runs_inline_only_if_committer_is_idle_and_last_round_was_fast() {
     let committer = Committer::new(Arc::clone(&clock) as Arc<dyn Clock>);
     let commits_inline = || {
         let member = Arc::new(TestMember::default());
-        committer.commit_inline(vec![Arc::clone(&member) as Arc<dyn GroupCommitMember>], &|_| Ok(()), &|_| {
-            panic!("unexpected disk failure")
-        });
+        committer.commit_inline(
+            vec![Arc::clone(&member) as Arc<dyn GroupCommitMember>],
+            &|_| Ok(SyncMethod::Files),
+            &|_| panic!("unexpected disk failure"),
+        );
         *member.events.lock() == ["ticket", "synced"]
     };
     assert!(commits_inline());

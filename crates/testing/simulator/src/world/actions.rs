@@ -9,7 +9,8 @@ use crate::machine::{GroupCommitStage, Machine};
 use crate::options::REPLICA_MOVER_CLIENT_INDEX;
 use types::Clock;
 
-/// An action that a step can take. The numbers are indexes of machines, clients and log directories.
+/// An action that a step can take. The numbers are indexes of machines, clients, log directories and
+/// committers.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Action {
     RunClient(usize),
@@ -24,7 +25,7 @@ pub(super) enum Action {
     ReceiveResponse(usize),
     Commit {
         node_index: usize,
-        dir: usize,
+        committer: usize,
     },
     NodeTask {
         node_index: usize,
@@ -107,7 +108,7 @@ impl Simulation {
                 (3, NodeTask::MetadataPublisher),
             ];
             actions.extend(tasks.map(node_task));
-            if self.machines[node_index].commit_stages.len() > 1 && self.is_client_enabled(REPLICA_MOVER_CLIENT_INDEX) {
+            if self.machines[node_index].log_dirs > 1 && self.is_client_enabled(REPLICA_MOVER_CLIENT_INDEX) {
                 actions.push(node_task((2, NodeTask::LogDirMoves)));
             }
             if self.is_cluster() {
@@ -148,13 +149,15 @@ impl Simulation {
         if self.has_transactional_clients() {
             for node_index in self.running_nodes() {
                 let cleaner = |dir| (1, Action::NodeTask { node_index, task: NodeTask::Cleaner(dir) });
-                actions.extend((0..self.machines[node_index].commit_stages.len()).map(cleaner));
+                actions.extend((0..self.machines[node_index].log_dirs).map(cleaner));
             }
         }
         for node_index in self.running_nodes() {
-            for (dir, stage) in self.machines[node_index].commit_stages.iter().enumerate() {
-                actions
-                    .push((if *stage == GroupCommitStage::Idle { 3 } else { 5 }, Action::Commit { node_index, dir }));
+            let machine = &self.machines[node_index];
+            for (committer, stage) in machine.commit_stages.iter().enumerate() {
+                let idle_weight = if committer < machine.log_dirs { 3 } else { 1 };
+                let weight = if *stage == GroupCommitStage::Idle { idle_weight } else { 5 };
+                actions.push((weight, Action::Commit { node_index, committer }));
             }
         }
     }
@@ -185,7 +188,7 @@ impl Simulation {
                 }
             }
             Action::ReceiveResponse(client) => self.receive_response(client),
-            Action::Commit { node_index, dir } => self.advance_group_commit(node_index, dir),
+            Action::Commit { node_index, committer } => self.advance_group_commit(node_index, committer),
             Action::Network(hop) => {
                 self.trace.record("hop", hop.trace_fields());
                 self.peer_network.execute_step(hop, &mut self.trace);
@@ -252,11 +255,11 @@ impl Simulation {
         }
     }
 
-    /// Runs the next stage (start, sync or finish) of a log directory's group commit, in which several writes share one
+    /// Runs the next stage (start, sync or finish) of a committer's group commit, in which several writes share one
     /// sync to disk.
-    pub(super) fn advance_group_commit(&mut self, at: usize, dir: usize) {
-        if let Some(stage) = self.machines[at].advance_group_commit(dir) {
-            self.trace.record("commit", [dir as i64, stage as i64, at as i64, 0]);
+    pub(super) fn advance_group_commit(&mut self, at: usize, committer: usize) {
+        if let Some(stage) = self.machines[at].advance_group_commit(committer) {
+            self.trace.record("commit", [committer as i64, stage as i64, at as i64, 0]);
             if let Some(disk) = self.episodes.slow_disk.as_mut().filter(|_| stage == GroupCommitStage::Synced) {
                 self.model.event_counts.slow_syncs += u64::from(disk.on_sync(at, self.clock.monotonic()));
             }

@@ -155,8 +155,8 @@ impl Simulation {
     pub(super) async fn run_background_once(&mut self) {
         let has_tasks = self.has_tasks();
         for at in 0..self.machines.len() {
-            for dir in 0..self.machines[at].commit_stages.len() {
-                self.advance_group_commit(at, dir);
+            for committer in 0..self.machines[at].commit_stages.len() {
+                self.advance_group_commit(at, committer);
             }
             if let Some(node) = &mut self.machines[at].node {
                 node.publish_metadata();

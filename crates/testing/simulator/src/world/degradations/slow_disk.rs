@@ -47,9 +47,9 @@ impl SlowDisk {
     pub(super) fn blocks(self, action: Action, machines: &[Machine], now: MonotonicTime) -> bool {
         let blocks_all = |at: usize| at == self.machine && self.delay == DiskDelay::Hung;
         match action {
-            Action::Commit { node_index, dir } => {
+            Action::Commit { node_index, committer } => {
                 node_index == self.machine
-                    && machines[node_index].commit_stages[dir] == GroupCommitStage::Started
+                    && machines[node_index].commit_stages[committer] == GroupCommitStage::Started
                     && (self.hangs_on(node_index) || now < self.next_sync_at)
             }
             Action::NodeTask { node_index, task } => match task {
