@@ -29,6 +29,7 @@ use crate::mailbox::{FetcherMailbox, PartitionChanges};
 use crate::response_limit::ResponseLimit;
 use network::{PeerAddress, PeerError, PeerRequest, PeerTransport};
 use partition::partition::{FetchPosition, Partition};
+use partition::truncation::{Truncation, TruncationTarget};
 use protocol::custom_tagged_fields::FETCH_PURPOSE_TAG;
 use protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic, ForgottenTopic, ReplicaState};
 use protocol::messages::fetch_response::{FetchResponse, PartitionData};
@@ -132,6 +133,8 @@ pub(super) struct Fetcher {
     forgotten_partitions: BTreeSet<PartitionKey>,
     /// The partitions whose position in the session acknowledges nothing, because a pipelined fetch listed them last.
     pipelined_partitions: BTreeSet<PartitionKey>,
+    /// The partitions that wait for a log start offset checkpoint, and whether each may need another one after it.
+    awaited_checkpoints: BTreeMap<PartitionKey, bool>,
     /// When the current series of pipelined fetches started.
     pipelining_since: Option<Instant>,
     session: SessionState,
@@ -188,6 +191,7 @@ impl Fetcher {
             changed_partitions,
             forgotten_partitions,
             pipelined_partitions,
+            awaited_checkpoints: BTreeMap::new(),
             pipelining_since: None,
             session: SessionState::default(),
             has_more_to_add: false,
@@ -202,6 +206,7 @@ impl Fetcher {
         let _panic_guard = deps.context.halt.panic_guard("a replica fetcher");
         while !self.mailbox.is_stopping() {
             self.apply_changes();
+            self.apply_checkpoints();
             let purpose = self.next_purpose();
             if purpose == FetchPurpose::Standard {
                 self.changed_partitions.extend(&self.pipelined_partitions);
@@ -611,39 +616,34 @@ impl Fetcher {
 
     /// Acts on the outcomes of a fetch: truncates logs, pauses partitions and checkpoints new log start offsets.
     async fn handle_outcomes(&mut self, outcomes: Vec<(PartitionKey, LeaderEpoch, FetchOutcome)>) {
-        let mut starts = BTreeSet::new();
-        for (key, epoch, outcome) in outcomes {
+        let (mut truncations, mut new_log_starts, mut urgent_dirs) = (Vec::new(), Vec::new(), BTreeSet::new());
+        for (key, leader_epoch, outcome) in outcomes {
             let Some(partition) = self.partitions.get(&key).map(|followed| Arc::clone(&followed.partition)) else {
                 continue;
             };
             self.changed_partitions.insert(key);
-            let settled = match outcome {
-                FetchOutcome::LogStartAdvanced => {
-                    starts.insert(partition.log_dir_index());
-                    continue;
-                }
+            new_log_starts.extend(partition.has_pending_log_start().then_some(key));
+            let target = match outcome {
+                FetchOutcome::LogStartAdvanced => continue,
                 FetchOutcome::Appended { bytes, contains_log_start } => {
                     self.unsynced_bytes += bytes;
                     self.throttle(key, &partition, bytes);
-                    if contains_log_start || partition.has_pending_log_start() {
-                        starts.insert(partition.log_dir_index());
-                    }
+                    urgent_dirs.extend(contains_log_start.then(|| partition.log_dir_index()));
                     continue;
                 }
                 FetchOutcome::DiskFull => {
                     // Leave the session, so that the next fetch adds the partition again with a limit of zero bytes.
                     self.pause(key, Duration::ZERO);
-                    starts.extend(partition.has_pending_log_start().then(|| partition.log_dir_index()));
                     continue;
                 }
-                FetchOutcome::Diverged(shared, end) => self.truncate_diverged(&partition, epoch, (shared, end)),
+                FetchOutcome::Diverged(shared, end) => Ok(Some(TruncationTarget::Divergence(shared, end))),
                 FetchOutcome::RecordsBelowLeaderStart(start) | FetchOutcome::MissedTombstones(start) => {
-                    self.truncate_fully_and_start_at(&partition, epoch, start)
+                    Ok(Some(TruncationTarget::Restart(start)))
                 }
-                FetchOutcome::OutOfRange => self.handle_out_of_range(&partition, epoch).await,
+                FetchOutcome::OutOfRange => self.out_of_range_target(&partition).await,
                 // A replica without space for new records does not download the state that precedes them either.
                 FetchOutcome::Tiered if partition.is_empty() && !partition.claim_replication_space(0) => Err(None),
-                FetchOutcome::Tiered => self.start_after_remote_log(key, &partition, epoch).await,
+                FetchOutcome::Tiered => self.start_after_remote_log(key, &partition, leader_epoch).await.map(|()| None),
                 FetchOutcome::Corrupt(error) => {
                     self.back_off_after_corruption(key, &error);
                     continue;
@@ -653,20 +653,57 @@ impl Fetcher {
                     continue;
                 }
             };
-            if let Err(error) = settled {
-                self.report_local_error(&partition, error.as_ref());
-                self.back_off(key);
+            match target {
+                Ok(target) => truncations.extend(target.map(|target| (key, Truncation { partition, leader_epoch, target }))),
+                Err(error) => {
+                    self.report_local_error(&partition, error.as_ref());
+                    self.back_off(key);
+                }
             }
         }
-        if !starts.is_empty() {
+        self.truncate_logs(truncations);
+        if !new_log_starts.is_empty() || !urgent_dirs.is_empty() {
             self.wait_for_commits().await;
         }
-        // Checkpoint the new log start offsets before the next fetch. That fetch reports them to the leader, where a
-        // DeleteRecords request may be waiting for them.
-        for dir in starts {
-            let _checkpoint_result =
-                self.deps.replica_manager.log_dirs[dir].flusher.request_log_start_checkpoint().await;
+        // These log start offsets cannot be recovered from the logs, so the next fetch must not acknowledge the records
+        // before they are checkpointed. A failed write takes the log directory offline.
+        for dir in urgent_dirs {
+            let _is_written = self.deps.replica_manager.log_dirs[dir].flusher.request_log_start_checkpoint().await;
         }
+        self.checkpoint_log_starts(new_log_starts);
+    }
+
+    /// Requests a checkpoint of new log start offsets, without waiting for it. The offsets take effect with the
+    /// checkpoint, and the next fetch then reports them to the leader, where a DeleteRecords request may be waiting.
+    fn checkpoint_log_starts(&mut self, keys: Vec<PartitionKey>) {
+        let mut keys_by_dir: BTreeMap<usize, Vec<PartitionKey>> = BTreeMap::new();
+        for key in keys {
+            let Some(followed) = self.partitions.get(&key) else { continue };
+            let needs_another = self.awaited_checkpoints.entry(key).and_modify(|again| *again = true).or_insert(false);
+            if !*needs_another {
+                keys_by_dir.entry(followed.partition.log_dir_index()).or_default().push(key);
+            }
+        }
+        for (dir, keys) in keys_by_dir {
+            let written = self.deps.replica_manager.log_dirs[dir].flusher.request_log_start_checkpoint();
+            let mailbox = Arc::clone(&self.mailbox);
+            tokio::task::spawn_local(async move {
+                // A failed write takes the log directory offline, which the next fetch must notice too.
+                let _is_written = written.await;
+                mailbox.report_checkpointed(keys);
+            });
+        }
+    }
+
+    /// Makes the next fetch report the log start offsets that have been checkpointed.
+    fn apply_checkpoints(&mut self) {
+        let mut keys = self.mailbox.take_checkpointed();
+        self.changed_partitions.extend(&keys);
+        keys.retain(|key| {
+            self.awaited_checkpoints.remove(key) == Some(true)
+                && self.partitions.get(key).is_some_and(|followed| followed.partition.has_pending_log_start())
+        });
+        self.checkpoint_log_starts(keys);
     }
 
     /// Pauses a partition for as long as the follower replication throttle requires.

@@ -16,6 +16,8 @@ pub(crate) type PartitionChanges = BTreeMap<PartitionKey, Option<Arc<Partition>>
 #[derive(Default)]
 pub(crate) struct FetcherMailbox {
     changes: Mutex<PartitionChanges>,
+    /// The partitions whose log start offset has been checkpointed.
+    checkpointed: Mutex<Vec<PartitionKey>>,
     is_stopping: AtomicBool,
     change_notify: Notify,
 }
@@ -30,6 +32,15 @@ impl FetcherMailbox {
         std::mem::take(&mut *self.changes.lock())
     }
 
+    pub(crate) fn report_checkpointed(&self, keys: Vec<PartitionKey>) {
+        self.checkpointed.lock().extend(keys);
+        self.change_notify.notify_one();
+    }
+
+    pub(crate) fn take_checkpointed(&self) -> Vec<PartitionKey> {
+        std::mem::take(&mut *self.checkpointed.lock())
+    }
+
     /// Asks the fetcher to return its partitions and exit once it has no response to process.
     pub(crate) fn stop(&self) {
         self.is_stopping.store(true, Ordering::Release);
@@ -40,10 +51,10 @@ impl FetcherMailbox {
         self.is_stopping.load(Ordering::Acquire)
     }
 
-    /// Waits until a partition is added or removed, the fetcher must stop, or the deadline `until` passes.
+    /// Waits until a partition is added, removed or checkpointed, the fetcher must stop, or the deadline `until` passes.
     pub(crate) async fn wait(&self, until: Option<Instant>) {
         let changed = async {
-            while self.changes.lock().is_empty() && !self.is_stopping() {
+            while self.changes.lock().is_empty() && self.checkpointed.lock().is_empty() && !self.is_stopping() {
                 self.change_notify.notified().await;
             }
         };

@@ -336,7 +336,7 @@ mod tests {
 
     #[test]
     fn committed_brokers_are_readable_while_records_are_being_applied() {
-        let publisher = MetadataPublisher::new(MetadataImage::default(), Box::new(|_, _| ()));
+        let publisher = MetadataPublisher::new(MetadataImage::default(), Box::new(DeferredSteps(0)));
         let _applying = publisher.unpublished.lock();
         let record = RegisterBrokerRecord { broker_id: 1, ..RegisterBrokerRecord::default() }.into();
         let entries = vec![MetadataLogEntry { provenance: MetadataImage::default().provenance(), record }];

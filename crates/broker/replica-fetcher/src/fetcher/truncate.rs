@@ -16,7 +16,6 @@ use protocol::messages::offset_for_leader_epoch_request::{
 use remote_log_runtime::RemoteLogAuxState;
 use replication::LeaderCompactionState;
 use std::borrow::Cow;
-use std::sync::Arc;
 use types::{ApiError, ErrorCode, LeaderEpoch, Offset};
 
 const LIST_OFFSETS_VERSION: i16 = 11;
@@ -29,40 +28,20 @@ const EARLIEST_LOCAL_TIMESTAMP: i64 = -4;
 const EARLIEST_PENDING_UPLOAD_TIMESTAMP: i64 = -6;
 
 impl Fetcher {
-    /// Truncates the log where it diverges from the leader's. `shared` is the latest common epoch and its end offset on
-    /// the leader.
-    pub(super) fn truncate_diverged(
-        &self,
-        partition: &Arc<Partition>,
-        epoch: LeaderEpoch,
-        shared: (LeaderEpoch, Offset),
-    ) -> Result<(), Option<ApiError>> {
-        self.truncate_one(partition, epoch, TruncationTarget::Divergence(shared.0, shared.1))
-    }
-
-    fn truncate_one(
-        &self,
-        partition: &Arc<Partition>,
-        leader_epoch: LeaderEpoch,
-        target: TruncationTarget,
-    ) -> Result<(), Option<ApiError>> {
-        let truncation = Truncation { partition: Arc::clone(partition), leader_epoch, target };
-        truncate_all(&self.deps.replica_manager, &[truncation]).into_iter().try_for_each(|result| result.map_err(Some))
-    }
-
-    /// Handles OFFSET_OUT_OF_RANGE: the leader has deleted the records at this log's end, or never had them.
-    pub(super) async fn handle_out_of_range(
-        &self,
-        partition: &Arc<Partition>,
-        epoch: LeaderEpoch,
-    ) -> Result<(), Option<ApiError>> {
-        match self.out_of_range_target(partition).await? {
-            Some(target) => self.truncate_one(partition, epoch, target),
-            None => Ok(()),
+    /// Truncates logs with shared checkpoints, and pauses the partitions for which that fails.
+    pub(super) fn truncate_logs(&mut self, truncations: Vec<(PartitionKey, Truncation)>) {
+        let (keys, truncations): (Vec<_>, Vec<_>) = truncations.into_iter().unzip();
+        let results = truncate_all(&self.deps.replica_manager, &truncations);
+        for ((key, truncation), result) in keys.into_iter().zip(&truncations).zip(results) {
+            if let Err(error) = result {
+                self.report_local_error(&truncation.partition, Some(&error));
+                self.back_off(key);
+            }
         }
     }
 
-    /// Asks the leader for its range of offsets, and returns the truncation that brings this log into it, if any.
+    /// Handles OFFSET_OUT_OF_RANGE: asks the leader for its range of offsets, and returns the truncation that brings this
+    /// log into it, if any.
     pub(super) async fn out_of_range_target(
         &self,
         partition: &Partition,
@@ -131,16 +110,6 @@ impl Fetcher {
         }
     }
 
-    /// Truncates the log fully and restarts it at `start`.
-    pub(super) fn truncate_fully_and_start_at(
-        &self,
-        partition: &Arc<Partition>,
-        epoch: LeaderEpoch,
-        start: Offset,
-    ) -> Result<(), Option<ApiError>> {
-        self.truncate_one(partition, epoch, TruncationTarget::Restart(start))
-    }
-
     /// Restarts the local log after the records that are in tiered storage. The new log starts at the leader's local
     /// log start offset, or at the end of the remote log if `follower.fetch.last.tiered.offset.enable` is set.
     /// The leader epochs and producer state for that offset are read from a remote segment that matches the leader's
@@ -198,7 +167,7 @@ impl Fetcher {
             topics: vec![topic],
             ..OffsetForLeaderEpochRequest::default()
         };
-        let peers = &self.deps.replicas.peers;
+        let peers = &self.peers;
         let end = peers.send_request(&address, &request, EPOCHS_VERSION, self.request_timeout, |response| {
             let one = response.topics.first()?.partitions.first()?;
             let is_same = one.error_code == ErrorCode::None.code() && one.leader_epoch == epoch.0;
@@ -223,7 +192,7 @@ impl Fetcher {
         };
         let request =
             ListOffsetsRequest { replica_id: self.deps.context.node_id.0, topics: vec![topic], ..Default::default() };
-        let peers = &self.deps.replicas.peers;
+        let peers = &self.peers;
         let offset = peers.send_request(&address, &request, LIST_OFFSETS_VERSION, self.request_timeout, |response| {
             let one = response.topics.first()?.partitions.first()?;
             (one.error_code == ErrorCode::None.code() && one.offset >= 0).then_some(Offset(one.offset))

@@ -79,7 +79,7 @@ impl Rig {
 
     fn unfence(&mut self, node: i32) {
         let request = heartbeat_request(node, self.image().broker(NodeId(node)).unwrap().epoch().0, &[]);
-        let decision = self.fixture.controller.heartbeat(self.now, &request, Offset(100)).unwrap();
+        let decision = self.fixture.controller.heartbeat(self.now, &request).unwrap();
         self.fixture.commit(decision);
     }
 
