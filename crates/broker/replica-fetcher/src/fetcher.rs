@@ -654,7 +654,9 @@ impl Fetcher {
                 }
             };
             match target {
-                Ok(target) => truncations.extend(target.map(|target| (key, Truncation { partition, leader_epoch, target }))),
+                Ok(target) => {
+                    truncations.extend(target.map(|target| (key, Truncation { partition, leader_epoch, target })))
+                }
                 Err(error) => {
                     self.report_local_error(&partition, error.as_ref());
                     self.back_off(key);

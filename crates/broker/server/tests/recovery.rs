@@ -1,11 +1,11 @@
 //! Crash recovery, isolated log directory failures, and requests that wait. The tests drive a node without threads on
 //! an in-memory disk, one request at a time.
 
+#[path = "recovery/checkpoints.rs"]
+mod checkpoints;
 #[cfg(debug_assertions)]
 #[path = "recovery/cleaner.rs"]
 mod cleaner;
-#[path = "recovery/checkpoints.rs"]
-mod checkpoints;
 #[path = "recovery/coordinators.rs"]
 mod coordinators;
 #[path = "recovery/deferred_dirs.rs"]

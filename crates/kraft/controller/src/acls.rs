@@ -173,6 +173,7 @@ mod tests {
     #[test]
     fn acl_host_ranges_require_metadata_version_4_4_iv1() {
         let settings = Settings {
+            partition_changes_per_batch: crate::PARTITION_CHANGES_PER_BATCH,
             node_id: types::NodeId(1),
             cluster_id: "c".to_owned(),
             num_partitions: 1,

@@ -237,6 +237,7 @@ mod tests {
         quotas.table.write().set(&entity, "producer_byte_rate", 100.0);
         let produce = |user: &str| {
             let identity = Identity {
+                forwarded_attempt: None,
                 principal: Principal::user(user.to_owned()),
                 auth_method: AuthenticationMethod::UserCredentials,
                 client_id: String::new(),

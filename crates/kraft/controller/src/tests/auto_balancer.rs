@@ -12,7 +12,7 @@ use protocol::messages::alter_partition_reassignments_request::ReassignableParti
 use protocol::messages::create_topics_request::{CreatableReplicaAssignment, CreatableTopic};
 use protocol::messages::partition_change_record::PartitionChangeRecord;
 use protocol::metadata_record::MetadataRecord;
-use types::{ErrorCode, MonotonicTime, NodeId, Offset};
+use types::{ErrorCode, MonotonicTime, NodeId};
 
 /// The number of steps after which an offline broker is dead.
 const DEAD_STEPS: usize = 30;

@@ -102,6 +102,7 @@ fn only_low_priority_commit_writes_data_back_in_slices() {
         let file = OpenFile::new(Arc::clone(&watched) as Arc<dyn DiskFile>);
         let writes = vec![UnsyncedWrite { file, base: Offset::ZERO, start: 200 << 10, end: 600 << 10 }];
         let ticket = PendingLogSync {
+            bypasses_wal: false,
             writes,
             dirs: Vec::new(),
             end_offset: Offset(1),
@@ -132,6 +133,7 @@ fn bytes_appended_after_prepare_sync_are_also_written_back_in_slices() {
     let file = OpenFile::new(Arc::clone(&watched) as Arc<dyn DiskFile>);
     let writes = vec![UnsyncedWrite { file, base: Offset::ZERO, start: 0, end: 256 << 10 }];
     let ticket = PendingLogSync {
+        bypasses_wal: false,
         writes,
         dirs: Vec::new(),
         end_offset: Offset(1),
