@@ -34,6 +34,7 @@ impl PartitionRegistry {
         &self,
         mut missing: Vec<UnopenedPartition<'i>>,
         allowance: &mut usize,
+        dirs_per_step: usize,
     ) -> Vec<UnopenedPartition<'i>> {
         let key = |one: &UnopenedPartition<'_>| (one.id, one.tp.partition.0);
         let mut deferred = self.deferred.lock();
@@ -42,7 +43,12 @@ impl PartitionRegistry {
             *allowance -= missing.len();
             return missing;
         }
-        deferred.queue.extend(missing.iter().map(key));
+        // A topic that takes only one step does not wait for the large ones.
+        if missing.len() <= dirs_per_step {
+            missing.iter().rev().for_each(|one| deferred.queue.push_front(key(one)));
+        } else {
+            deferred.queue.extend(missing.iter().map(key));
+        }
         deferred.keys.extend(missing.iter().map(key));
         Vec::new()
     }

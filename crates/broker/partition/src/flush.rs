@@ -136,7 +136,8 @@ fn flush_group(manager: &ReplicaManager, at: usize, group: &[Arc<Partition>], cl
             tickets.push(ticket);
         }
     }
-    partition_log::flush_files(disk, method, &tickets)?;
+    // These syncs can consume a write error, so the write-ahead file must not be freed until their result is known.
+    handle.wal.run_commit(|| partition_log::flush_files(disk, method, &tickets))?;
     let flushed = partitions.iter().zip(&tickets);
     flushed.clone().try_for_each(|(partition, ticket)| partition.rename_flushed_files(ticket))?;
     partition_log::flush_names(disk, method, &tickets)?;

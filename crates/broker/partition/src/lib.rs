@@ -305,12 +305,13 @@ impl PartitionRegistry {
 
     /// Returns whether a partition must stay offline because its log failed to open or is in a missing log directory.
     /// Re-creating such a partition would lose its data.
-    fn must_stay_unopened(&self, tp: &TopicPartition, registration: &PartitionRegistration) -> bool {
+    fn must_stay_unopened(&self, id: Uuid, tp: &TopicPartition, registration: &PartitionRegistration) -> bool {
         let mut missing = self.partitions_in_missing_dirs.lock();
         if missing.contains_key(tp) && self.can_recreate_replica(registration) {
             missing.remove(tp);
         }
-        missing.contains_key(tp) || self.failed_to_open.lock().contains_key(tp)
+        // An entry with another ID belongs to a deleted topic of the same name.
+        missing.get(tp) == Some(&id) || self.failed_to_open.lock().get(tp).is_some_and(|(known, _)| *known == id)
     }
 
     /// Returns whether a log directory contains a log that has not been recovered since an unclean shutdown. A loss
@@ -359,7 +360,7 @@ impl PartitionRegistry {
             match image.topics().by_id(*id) {
                 Some(topic) => {
                     let unopened = self.apply_leadership(config, image, topic, changes, &mut renamed);
-                    missing.extend(self.admit_or_defer(unopened, &mut allowance));
+                    missing.extend(self.admit_or_defer(unopened, &mut allowance, dirs_per_step));
                 }
                 None => self.remove_topic(*id, config, image, &mut allowance, &mut renamed),
             }
@@ -423,7 +424,7 @@ impl PartitionRegistry {
                 continue;
             }
             let tp = TopicPartition::new(Arc::clone(topic.name()), index);
-            if self.must_stay_unopened(&tp, registration) {
+            if self.must_stay_unopened(topic.id(), &tp, registration) {
                 continue;
             }
             let settings = settings.get_or_insert_with(|| self.resolve_config(config, image, topic.name())).clone();

@@ -252,6 +252,8 @@ impl PartitionRegistry {
             partition.block_until_remote_known();
         }
         self.by_id.write().insert((id, index), Arc::clone(&partition));
+        // A checkpoint that was written since the log was attached lacks the partition.
+        handle.wal.changes().invalidate_high_watermarks();
         if !is_new && partition.log_end() > Offset::ZERO {
             // Request a sync, because records that were written before a crash may not be on disk yet.
             handle.committer.enqueue(Arc::clone(&partition) as Arc<dyn GroupCommitMember>);

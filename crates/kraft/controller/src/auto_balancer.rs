@@ -208,6 +208,9 @@ impl AutoBalancer {
             };
             brokers.insert(broker.node(), status);
         }
+        let is_unregistered =
+            |(node, status): (&NodeId, &BrokerStatus)| *status != BrokerStatus::Dead && !brokers.contains_key(node);
+        has_new_dead_broker |= self.brokers.iter().any(is_unregistered);
         if brokers != self.brokers {
             (self.brokers, self.last_input, self.backoff_intervals) = (brokers, None, 0);
             self.drop_plan_and_wait(now, QUIET_INTERVALS);

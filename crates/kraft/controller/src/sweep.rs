@@ -118,8 +118,14 @@ impl Controller {
     /// Returns the number of changes that a batch may compute. An Apache Kafka controller would not complete the sweep
     /// of its predecessor, so there is no limit while one is registered.
     fn sweep_batch_limit(&self) -> usize {
-        let has_kafka_controller = self.image.controllers().any(|other| !is_thalweg_incarnation(other.incarnation_id));
-        if has_kafka_controller { usize::MAX } else { self.settings.partition_changes_per_batch }
+        if self.may_have_kafka_controller() { usize::MAX } else { self.settings.partition_changes_per_batch }
+    }
+
+    /// Returns whether an Apache Kafka controller is registered, or the `metadata.version` is too old to show that.
+    #[must_use]
+    pub fn may_have_kafka_controller(&self) -> bool {
+        !self.metadata_version().has_controller_registration()
+            || self.image.controllers().any(|other| !is_thalweg_incarnation(other.incarnation_id))
     }
 
     /// Returns the brokers that have an offline replica in the ISR of a partition with a leader.

@@ -51,13 +51,13 @@ pub(crate) fn encode_records(records: &[VersionedRecord]) -> Result<Vec<Vec<u8>>
 }
 
 /// Divides `records`, which are encoded in `frames`, into batches. Returns the number of records in each.
-fn batch_lengths(records: &[VersionedRecord], frames: &[Vec<u8>]) -> Vec<usize> {
+fn batch_lengths(records: &[VersionedRecord], frames: &[Vec<u8>], records_max: usize) -> Vec<usize> {
     let (mut lengths, mut first) = (Vec::new(), 0);
     let (mut length, mut bytes) = (0, BATCH_OVERHEAD);
     for inseparable in records.chunk_by(|_, (next, _)| !may_start_batch(next)) {
         let encoded = &frames[first..first + inseparable.len()];
         let added_bytes: usize = encoded.iter().map(|frame| frame.len() + RECORD_OVERHEAD_BYTES).sum();
-        if length > 0 && (length + encoded.len() > BATCH_RECORDS_MAX || bytes + added_bytes > BATCH_BYTES_MAX) {
+        if length > 0 && (length + encoded.len() > records_max || bytes + added_bytes > BATCH_BYTES_MAX) {
             lengths.push(length);
             (length, bytes) = (0, BATCH_OVERHEAD);
         }
@@ -116,7 +116,9 @@ impl MetadataQuorum {
             return;
         }
         let (now, epoch, first) = (self.deps.clock.wall_time(), inner.quorum.epoch(), inner.quorum.log_end());
-        for length in batch_lengths(&records, frames) {
+        // Apache Kafka would not complete a failover of which only the first batch was committed.
+        let records_max = if inner.controller.may_have_kafka_controller() { usize::MAX } else { BATCH_RECORDS_MAX };
+        for length in batch_lengths(&records, frames, records_max) {
             let (batch, rest) = frames.split_at(length);
             inner.quorum.append(now, batch, &mut inner.deferred_outputs);
             frames = rest;
@@ -140,7 +142,7 @@ mod tests {
     fn lengths(others: usize, changes: usize, record_bytes: usize) -> Vec<usize> {
         let mut records: Vec<VersionedRecord> = vec![(NoOpRecord::default().into(), 0); others];
         records.resize(others + changes, (PartitionChangeRecord::default().into(), 0));
-        batch_lengths(&records, &vec![vec![0; record_bytes]; records.len()])
+        batch_lengths(&records, &vec![vec![0; record_bytes]; records.len()], super::BATCH_RECORDS_MAX)
     }
 
     #[test]

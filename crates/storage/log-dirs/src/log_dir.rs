@@ -124,6 +124,9 @@ impl LogDirHandle {
             // rewrite the file 10,000 times.
             let Some(removed) = all_removed.get(name).filter(|removed| removed.contains(tp)) else { continue };
             let mut checkpoint = OffsetCheckpoint::load(self.dir.disk().as_ref(), &self.dir.path().join(name))?;
+            if name == checkpoint_name::HIGH_WATERMARK {
+                self.high_watermark_delta.lock().iter().for_each(|delta| delta.apply_to(&mut checkpoint));
+            }
             let len_before = checkpoint.0.len();
             checkpoint.0.retain(|tp, _| !removed.contains(tp));
             if checkpoint.0.len() < len_before {

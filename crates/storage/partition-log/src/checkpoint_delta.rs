@@ -48,6 +48,11 @@ impl CheckpointDelta {
         Self { entries, max_changes, intervals: 0 }
     }
 
+    /// Applies the changes to `base`, if it is the checkpoint that they extend.
+    pub fn apply_to(&self, base: &mut OffsetCheckpoint) {
+        apply_delta(base, &self.entries);
+    }
+
     /// Adds the high watermarks that have advanced in one checkpoint interval, and returns the file to write.
     pub fn on_interval(&mut self, advanced: Vec<(TopicPartition, Offset)>) -> CheckpointUpdate<'_> {
         let has_advanced = !advanced.is_empty();

@@ -11,7 +11,6 @@
 
 use crate::Broker;
 use crate::request::caller::Caller;
-use crate::request::reply_to::await_response;
 use metadata::{BrokerRegistration, MetadataImage};
 use network::{ExitWatchGuard, PeerAddress, PeerTransport, PeerWatchEvent, Reply};
 use parking_lot::Mutex;
@@ -129,11 +128,10 @@ pub(crate) fn reply_without_suspects(
     respond: impl FnOnce(&Arc<Broker>, &Caller) -> Reply + 'static,
 ) -> Reply {
     let (broker, caller) = (Arc::clone(broker), caller.clone());
-    Reply::Deferred(Box::pin(async move {
+    Reply::Blocking(Box::pin(async move {
         // After the timeout, an outdated response is better than none.
         let _in_time = caller.timers().timeout(FENCING_TIMEOUT, wait_for_no_suspects(&broker)).await;
-        let reply = respond(&broker, &caller);
-        await_response(&caller, reply).await
+        respond(&broker, &caller)
     }))
 }
 

@@ -64,6 +64,9 @@ impl Partition {
         let mut state = self.lock();
         state.check_is_follower(epoch)?;
         let before = state.log.log_end();
+        if !bytes.is_empty() {
+            self.request_isr_check(&mut state);
+        }
         let (plausible, implausible) = split_at_implausible_batch(bytes, before, epoch);
         let invalid = match append_batches(&mut state.log, now, plausible) {
             Err(AppendError::Offline(error)) => {
@@ -118,6 +121,12 @@ impl Partition {
             None => shared.1.min(log_end),
         };
         state.log.prepare_truncation(to);
+        // That has invalidated any commit in flight. If the truncation is refused later, no other commit would cover its
+        // records.
+        if state.replica.has_unsynced_records() {
+            let synced = state.log.sync_after_truncation().map_err(LogError::from);
+            self.finish_truncation(state, synced, |replica, end| _ = replica.on_durable(end))?;
+        }
         Ok(to)
     }
 

@@ -4,17 +4,18 @@ use super::{LockedPartitionState, Partition};
 use std::sync::Arc;
 
 impl Partition {
-    /// Requests an ISR check, if this replica leads and has in-sync followers.
+    /// Requests an ISR check. The check takes the partition's lock, so it also reveals a write that hangs on the disk.
     pub(super) fn request_isr_check(self: &Arc<Self>, state: &mut LockedPartitionState) {
-        if !state.is_isr_check_requested && state.replica.is_leader() && state.replica.isr_size() > 1 {
+        if !state.is_isr_check_requested {
             state.is_isr_check_requested = true;
             self.dir_context.load().isr_check_requests.lock().push(Arc::downgrade(self));
         }
     }
 
-    /// Works like [`Partition::request_isr_check`], but does nothing if all records are committed.
+    /// Requests an ISR check if this replica leads, and waits for its in-sync followers to commit records.
     pub(super) fn request_isr_check_if_uncommitted(self: &Arc<Self>, state: &mut LockedPartitionState) {
-        if !state.deleted && state.replica.high_watermark() < state.log.log_end() {
+        let has_followers = state.replica.is_leader() && state.replica.isr_size() > 1;
+        if has_followers && !state.deleted && state.replica.high_watermark() < state.log.log_end() {
             self.request_isr_check(state);
         }
     }

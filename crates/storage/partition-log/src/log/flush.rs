@@ -183,10 +183,12 @@ impl Log {
     ///
     /// Fails on a disk error.
     pub fn rename_flushed_files(&mut self, ticket: &PendingLogFlush) -> Result<(), DiskError> {
-        // Skip the rename if the log was truncated during the flush, because the truncation has already written a newer
-        // leader epoch checkpoint.
         if ticket.has_pending_rename && ticket.truncation_count == self.truncation_count {
             crate::LeaderEpochs::rename_temp_file(self.disk.as_ref(), &self.partition_dir.path())?;
+        } else if ticket.has_pending_rename {
+            // A truncation may have written a newer leader epoch checkpoint, or none at all. Leave it to the next flush.
+            self.epochs_dirty = true;
+            self.set_unflushed(true);
         }
         Ok(())
     }

@@ -108,9 +108,10 @@ fn is_large_cluster(image: &MetadataImage) -> bool {
 /// Responds with all topics, and lets the event loop serve other connections in the meantime.
 fn reply_in_slices(broker: &Arc<Broker>, caller: &Caller, include_ops: IncludeAuthorizedOps) -> Reply {
     let (broker, caller) = (Arc::clone(broker), caller.clone());
-    Reply::Deferred(Box::pin(async move {
+    // Block the connection, so that a client that pipelines such requests cannot exceed its limit on unsent responses.
+    Reply::Blocking(Box::pin(async move {
         let (sender, receiver) = oneshot::channel();
-        // The lock is held by a task of its own, because a connection polls only its oldest response.
+        // The lock is held by a task of its own, so that its release does not depend on the connection.
         tokio::task::spawn_local(async move {
             let _panic_guard = broker.context.halt.panic_guard("a large Metadata response");
             let _building = broker.large_metadata_lock.lock().await;
@@ -120,7 +121,7 @@ fn reply_in_slices(broker: &Arc<Broker>, caller: &Caller, include_ops: IncludeAu
                 drop(sender.send(caller.encode_delayed(&response)));
             }
         });
-        receiver.await.ok().flatten()
+        receiver.await.ok().flatten().map_or_else(|| Reply::Close("a response was abandoned".to_owned()), Reply::Ready)
     }))
 }
 

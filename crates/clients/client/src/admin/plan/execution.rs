@@ -126,10 +126,10 @@ impl Execution<'_> {
             if batch.is_empty() {
                 break;
             }
-            let offline = self.wait_for_stable_cluster().await?;
+            self.wait_for_stable_cluster().await?;
             let batch = self.movable_partitions(batch).await?;
             if !batch.is_empty() {
-                self.throttle.apply(&batch, &offline).await?;
+                self.throttle.apply(&batch).await?;
                 self.run_batch(&batch).await?;
                 for planned in &batch {
                     schedule.complete(planned);
@@ -233,7 +233,7 @@ impl Execution<'_> {
             polls += 1;
             // A broker that fails during this check is no reason to cancel the batch.
             if polls.is_multiple_of(POLLS_PER_THROTTLE_CHECK)
-                && let Err(error) = self.throttle.apply(batch, &offline).await
+                && let Err(error) = self.throttle.apply(batch).await
             {
                 (self.report)(&error.to_string());
             }

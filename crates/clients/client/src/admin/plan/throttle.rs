@@ -36,14 +36,14 @@ impl<'a> Throttle<'a> {
         Self { admin, bytes_per_second, report, rates: BTreeMap::new(), added, history }
     }
 
-    /// Sets whichever throttle configs are missing for the copies of `batch`. Skips the `offline` brokers.
-    pub(super) async fn apply(&mut self, batch: &[PlannedReassignment], offline: &[i32]) -> Result<(), Error> {
+    /// Sets whichever throttle configs are missing for the copies of `batch`. Skips fenced and unregistered brokers.
+    pub(super) async fn apply(&mut self, batch: &[PlannedReassignment]) -> Result<(), Error> {
         let copies = batch.iter().filter(|one| one.added_replicas().next().is_some());
         let brokers: BTreeSet<i32> =
             copies.flat_map(|one| one.current.replicas.iter().chain(&one.target_replicas)).copied().collect();
-        for broker in brokers {
-            if !offline.contains(&broker) {
-                self.set_missing_rates(broker).await?;
+        for (node, is_fenced) in self.admin.describe_cluster().await?.brokers {
+            if !is_fenced && brokers.contains(&node.id) {
+                self.set_missing_rates(node.id).await?;
             }
         }
         for (key, entries) in throttled_replicas(batch) {
@@ -96,7 +96,9 @@ impl<'a> Throttle<'a> {
         let entries = self.admin.describe_configs(&resource).await?;
         let mut changes = BTreeMap::new();
         for name in RATE_CONFIGS {
-            let is_set = entries.iter().any(|entry| entry.name == name && entry.source.is_set_on(&resource));
+            let mut sources = entries.iter().filter(|entry| entry.name == name).map(|entry| entry.source);
+            let is_set =
+                sources.any(|source| source.is_set_on(&resource) || source.is_set_on(&ConfigResource::Broker(None)));
             if is_set && !self.rates.contains_key(&(broker, name)) {
                 (self.report)(&format!("broker {broker} already has {name}, which applies instead of the throttle"));
             }
