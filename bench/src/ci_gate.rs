@@ -7,13 +7,10 @@
 //! Requests are sent one at a time, and only after the node has gone back to sleep. A request that arrives sooner would
 //! save the node a system call or two, which would make the counts depend on the speed of the machine.
 
+mod client;
 mod profilers;
 
-use crate::admin;
-use crate::connection::Connection;
-use crate::load::background_clients::pause;
-use crate::load::consume::parse_fetch_response;
-use crate::wire::{batch, requests};
+use client::{Client, encode_batch};
 use conformance::error::{ErrorContext, TestError, ensure, fail};
 use conformance::harness::{Harness, ScenarioContext, workspace_root};
 use conformance::process::now;
@@ -29,7 +26,6 @@ const TOLERANCE: f64 = 0.10;
 /// from ten system calls to eleven.
 const MAX_EXTRA_SYSCALLS: f64 = 0.5;
 const BASELINE_PATH: &str = "bench/baseline.json";
-const TOPIC: &str = "gate";
 /// The pause between requests, which lets the node become idle. It is many times longer than the node needs, even under
 /// strace or callgrind.
 const REQUEST_PAUSE: Duration = Duration::from_millis(2);
@@ -39,6 +35,10 @@ const REQUEST_PAUSE: Duration = Duration::from_millis(2);
 const ACKS_ALL_PAUSE: Duration = Duration::from_millis(8);
 /// The number of batches written to the log in advance. The Fetch benchmark reads them repeatedly.
 const LOG_BATCHES: usize = 16;
+/// The number of records in the largest batch that fits in a Fetch of 64 KiB.
+const LARGE_BATCH_RECORDS: i64 = 595;
+/// The number of records in a batch of 1 KiB.
+const SMALL_BATCH_RECORDS: i64 = 9;
 
 /// The expected counts per request, keyed by the name of the tool and the name of the measured code path.
 #[derive(Serialize, Deserialize)]
@@ -123,44 +123,36 @@ fn measure_once(
     let node = tool.start_node(context, route.settings).context(route.name)?;
     let started = now();
     generate_load(node.address(), route.request_kind, requests).context(route.name)?;
-    pause(at_least.saturating_sub(now() - started))?;
+    pause(at_least.saturating_sub(now() - started));
     let elapsed = now() - started;
     Ok((node.finish()?, elapsed))
 }
 
 fn generate_load(address: &str, work: RequestKind, requests: usize) -> Result<(), TestError> {
-    admin::create_topic(address, TOPIC, 1, &[])?;
-    let mut connection = Connection::open(address)?;
+    let mut client = Client::connect(address)?;
+    client.create_topic()?;
     // Write the records for the Fetch requests even in the run that sends no measured requests. The cost of writing
     // them then cancels out when one run's counts are subtracted from the other's.
-    let mut large = requests::produce_request(TOPIC, -1, 0..1, &batch::batch_of_size(64 << 10, 100));
+    let (large, small) = (encode_batch(LARGE_BATCH_RECORDS), encode_batch(SMALL_BATCH_RECORDS));
     for _ in 0..LOG_BATCHES {
-        produce_and_check(&mut connection, &mut large)?;
+        client.produce(-1, &large)?;
     }
-    let mut small = match work {
-        RequestKind::Produce(acks) => requests::produce_request(TOPIC, acks, 0..1, &batch::batch_of_size(1 << 10, 100)),
-        RequestKind::Fetch => Vec::new(),
-    };
-    let mut offset = 1;
-    for _ in 0..requests {
-        pause(if matches!(work, RequestKind::Produce(-1)) { ACKS_ALL_PAUSE } else { REQUEST_PAUSE })?;
+    for request in 0..requests {
+        pause(if matches!(work, RequestKind::Produce(-1)) { ACKS_ALL_PAUSE } else { REQUEST_PAUSE });
         match work {
-            RequestKind::Produce(_) => produce_and_check(&mut connection, &mut small)?,
+            RequestKind::Produce(acks) => client.produce(acks, &small)?,
+            // Offset 0 is the record that `create_topic` wrote.
             RequestKind::Fetch => {
-                let reply = connection.round_trip(&mut requests::fetch_request(TOPIC, 0, offset, 64 << 10))?;
-                let found = parse_fetch_response(reply, TOPIC)?;
-                let next = batch::for_each_batch(found.records, offset, |_| Ok(()))?;
-                ensure(next > offset, || format!("nothing to fetch at {offset}"))?;
-                offset = if next >= found.high_watermark { 1 } else { next };
+                client.fetch(1 + (request % LOG_BATCHES) as i64 * LARGE_BATCH_RECORDS, large.len())?
             }
         }
     }
     Ok(())
 }
 
-fn produce_and_check(connection: &mut Connection, request: &mut [u8]) -> Result<(), TestError> {
-    let results = admin::parse_produce_errors(connection.round_trip(request)?)?;
-    ensure(results == [(0, 0)], || format!("Produce returned {results:?}"))
+#[expect(clippy::disallowed_methods, reason = "the node is measured in real time during the sleep")]
+fn pause(time: Duration) {
+    std::thread::sleep(time);
 }
 
 fn read_baseline() -> Result<Baseline, TestError> {

@@ -1,7 +1,7 @@
 //! Developer tasks, each with its own arguments:
 //! - checks: `tidy`, `test [STAGE]`, `libraries`, `fuzz [TARGET..] [--seconds N]`, `sim`, `crash`, `ci`
 //! - long checks: `object-stores`, `soak [--minutes N]`
-//! - comparisons with Apache Kafka: `diff`, `migration`, `bench [WORKLOAD..]`
+//! - comparisons with Apache Kafka: `diff`, `migration`, `bench [CASE..]`
 //! - generated files, packages and downloads: `codegen [--check]`, `book`, `package [--try] [ARCHITECTURE..]`, `peers`
 
 mod bench;

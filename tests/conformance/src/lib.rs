@@ -1,5 +1,5 @@
 //! A black-box harness that runs brokers and third-party clients as real processes. The conformance scenarios and the
-//! benchmarks are built on it.
+//! CI performance gate are built on it.
 //! The harness shares no code with the brokers that it runs, contains no scenarios itself, and terminates every process
 //! that it starts.
 
