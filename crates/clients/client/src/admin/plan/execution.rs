@@ -150,8 +150,8 @@ impl Execution<'_> {
         )))
     }
 
-    /// Waits until the next batch may start. Returns the offline brokers, which can only be the drained one.
-    async fn wait_for_stable_cluster(&mut self) -> Result<Vec<i32>, Error> {
+    /// Waits until the next batch may start.
+    async fn wait_for_stable_cluster(&mut self) -> Result<(), Error> {
         self.pause(Duration::ZERO).await?;
         let mut reported = String::new();
         loop {
@@ -160,7 +160,7 @@ impl Execution<'_> {
             let status = if let Some(broker) = awaited {
                 format!("paused until broker {broker} is online")
             } else if self.admin.reassignments().await?.is_empty() {
-                return Ok(offline);
+                return Ok(());
             } else {
                 "paused until other reassignments complete".to_owned()
             };
