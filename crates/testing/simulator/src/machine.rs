@@ -418,8 +418,10 @@ fn set_roles_and_listeners(properties: &mut Properties, at: usize, options: &Opt
     }
     properties.set("num.replica.fetchers", (1 + options.seed % 3).to_string());
     if options.seed % 2 == 1 {
-        // A follower pipelines its fetches after a response of this size.
-        properties.set("replica.fetch.max.bytes", "200");
+        // A follower pipelines its fetches after a response of this size. One batch per fetch is too slow to catch up
+        // within the deadline that follows a degradation.
+        let has_deadline = options.faults.degradations.iter().next().is_some();
+        properties.set("replica.fetch.max.bytes", if has_deadline { "2000" } else { "200" });
     }
 }
 

@@ -163,7 +163,7 @@ pub struct Options {
 
 impl Options {
     /// The default number of steps for a single-node run.
-    pub const DEFAULT_STEPS: u64 = 2_500;
+    pub const DEFAULT_STEPS: u64 = 3_200;
     /// The default number of steps for a cluster run. Most steps go to messages between nodes, so a shorter run would
     /// end before the clients have read a committed transaction.
     pub const DEFAULT_CLUSTER_STEPS: u64 = 20_000;
