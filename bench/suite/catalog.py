@@ -172,7 +172,8 @@ CASES = {
         BUILDS,
         """An idempotent librdkafka producer writes batches of up to 1 MB to one partition. Replication passes through a
         relay that adds a round trip of 10 ms and allows 1 Gbit/s per follower. The relay terminates TCP, so the case
-        shows the limits of the replication protocol, but not those of TCP's windows.""",
+        shows the limits of the replication protocol, but not those of TCP's windows. On two cores, the relay itself
+        needs about one, so compare the result with the throughput without delay.""",
         {
             "mb_per_second": "Throughput, MB/s",
             "link_percent": "Link usage, %",

@@ -62,7 +62,11 @@ They **cannot** show:
 - **CPU** is the user and system time of all nodes together, from the kernel. It excludes the kernel's own threads, such
   as those for writeback. **Memory** is the nodes' total anonymous resident memory.
 - **Warm-up.** Kafka's JVMs first run the same workloads, for 120 s unless the command sets `--warm-up`, and stay up for
-  all cases. Each case lists Kafka's CPU usage by round, so that you can see whether it was still falling."""
+  all cases. Each case lists Kafka's CPU usage by round, so that you can see whether it was still falling.
+- **Order.** A cluster also keeps memory from earlier cases. The build that `--compare-with` names skips the Java cases,
+  so compare its memory only in the scaling cases.
+- **Build.** Without `--binary`, the command measures the `dist` profile. The published results name a binary instead:
+  both Thalweg builds use the `release` profile, which lacks link-time optimization."""
 
 
 def labels(results: Results, case: str) -> dict[str, str]:

@@ -19,28 +19,29 @@
 //! once per [`DISK_FULL_BACKOFF`] with a limit of zero bytes. The follower thereby still learns the leader's log start
 //! offset, which lets it free space, and a Thalweg leader removes it from the ISR without waiting for it to lag.
 
+mod log_starts;
 mod problems;
+mod requests;
 mod truncate;
 
 use super::disk_sync::{FetcherCommitState, FollowerSyncMode};
-use super::{PartitionKey, ReplicationRole, THROTTLED_FETCH_BYTES_MAX, disk_sync};
+use super::{PartitionKey, ReplicationRole, disk_sync};
 use crate::ReplicationContext;
 use crate::mailbox::{FetcherMailbox, PartitionChanges};
 use crate::response_limit::ResponseLimit;
-use network::{PeerAddress, PeerError, PeerRequest, PeerTransport};
+use network::{PeerError, PeerTransport};
 use partition::partition::{FetchPosition, Partition};
 use partition::truncation::{Truncation, TruncationTarget};
 use protocol::custom_tagged_fields::FETCH_PURPOSE_TAG;
-use protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic, ForgottenTopic, ReplicaState};
 use protocol::messages::fetch_response::{FetchResponse, PartitionData};
 use protocol::replica_status::ReplicaCondition;
-use protocol::wire::{Records, UnknownTags};
+use protocol::wire::Records;
 use record::BatchHeader;
 use replication::FetchPurpose;
+use requests::send_and_forget;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use tokio::time::{Duration, Instant};
 use types::{ApiError, ErrorCode, LeaderEpoch, NodeId, Offset};
 
@@ -231,8 +232,9 @@ impl Fetcher {
         self.partitions.into_iter().map(|(key, followed)| (key, Some(followed.partition))).collect()
     }
 
-    /// Decides whether to pipeline the next fetch. A standard fetch follows at least once per `replica.fetch.wait.max.ms`.
-    /// It repeats the acknowledgements in case one was lost, and lets the leader see that the follower is keeping up.
+    /// Decides whether to pipeline the next fetch. A standard fetch follows at least once per
+    /// `replica.fetch.wait.max.ms`. It repeats the acknowledgements in case one was lost, and lets the leader see that
+    /// the follower is keeping up.
     fn next_purpose(&mut self) -> FetchPurpose {
         let is_possible = self.session.supports_pipelining && self.session.epoch != 0;
         let is_useful =
@@ -293,21 +295,6 @@ impl Fetcher {
             partition.fetch_position().is_some_and(|position| position.next < position.log_end)
         };
         partitions.filter(is_unsynced).cloned().collect()
-    }
-
-    /// Syncs the partitions that a pipelined fetch has listed, and acknowledges their records.
-    async fn sync_and_acknowledge(&self, leader: &PeerAddress, listed: &[(PartitionKey, FetchPosition)]) {
-        let unsynced = self.unsynced_partitions(listed.iter().map(|(key, _)| key));
-        // This thread must stay free to send the fetch and receive its response.
-        disk_sync::wait_until_synced(&self.deps, &unsynced, FollowerSyncMode::CommittersOnly).await;
-        let current =
-            |(key, _): &(PartitionKey, _)| Some((*key, self.partitions.get(key)?.partition.fetch_position()?));
-        let request = FetchRequest {
-            topics: self.fetch_topics(&listed.iter().filter_map(current).collect::<Vec<_>>()),
-            unknown_tags: UnknownTags::single(FETCH_PURPOSE_TAG, FetchPurpose::AcknowledgementOnly.to_bytes()),
-            ..self.sessionless_request()
-        };
-        send_and_forget(&*self.acknowledgements, leader, &request, self.max_wait + self.request_timeout);
     }
 
     /// Waits until the partitions that are catching up have their records on disk. The next fetch is already in flight.
@@ -446,78 +433,6 @@ impl Fetcher {
         }
         self.handle_outcomes(outcomes).await;
         true
-    }
-
-    /// Returns the limit of a partition's records in the next response.
-    fn partition_bytes_max(&self, key: PartitionKey) -> i32 {
-        let bytes = match self.partitions.get(&key).map(|followed| &followed.partition) {
-            Some(partition) if partition.pause_reason().is_some() => 0,
-            Some(partition) if throttle_delay(&self.deps, partition).is_some() => THROTTLED_FETCH_BYTES_MAX,
-            _ => usize::MAX,
-        };
-        i32::try_from(bytes.min(self.partition_bytes_max)).unwrap_or(i32::MAX)
-    }
-
-    fn fetch_topics(&self, positions: &[(PartitionKey, FetchPosition)]) -> Vec<FetchTopic<'static>> {
-        let mut topics: Vec<FetchTopic<'static>> = Vec::new();
-        for ((topic_id, index), position) in positions {
-            let partition = FetchPartition {
-                partition: *index,
-                current_leader_epoch: position.leader_epoch.0,
-                fetch_offset: position.next.0,
-                last_fetched_epoch: position.last_epoch.0,
-                log_start_offset: position.log_start.0,
-                partition_max_bytes: self.partition_bytes_max((*topic_id, *index)),
-                ..FetchPartition::default()
-            };
-            match topics.last_mut().filter(|topic| topic.topic_id == *topic_id) {
-                Some(topic) => topic.partitions.push(partition),
-                None => {
-                    let partitions = vec![partition];
-                    topics.push(FetchTopic { topic_id: *topic_id, partitions, ..FetchTopic::default() });
-                }
-            }
-        }
-        topics
-    }
-
-    /// Returns a Fetch without a session or partitions, which is a nudge.
-    fn sessionless_request(&self) -> FetchRequest<'static> {
-        let replica_state = ReplicaState {
-            replica_id: self.deps.context.node_id.0,
-            replica_epoch: self.deps.context.epoch.load(Ordering::Acquire),
-            ..ReplicaState::default()
-        };
-        FetchRequest { replica_state, session_epoch: -1, ..FetchRequest::default() }
-    }
-
-    fn build_request(
-        &mut self,
-        to_fetch: &[(PartitionKey, FetchPosition)],
-        purpose: FetchPurpose,
-    ) -> FetchRequest<'static> {
-        let forgotten = std::mem::take(&mut self.forgotten_partitions)
-            .into_iter()
-            .map(|(topic_id, index)| ForgottenTopic { topic_id, partitions: vec![index], ..ForgottenTopic::default() });
-        let is_full = self.session.epoch == 0;
-        FetchRequest {
-            max_wait_ms: if self.has_more_to_add {
-                0
-            } else {
-                i32::try_from(self.max_wait.as_millis()).unwrap_or(i32::MAX)
-            },
-            min_bytes: self.bytes_min,
-            max_bytes: i32::try_from(self.response_limit.bytes()).unwrap_or(i32::MAX),
-            session_id: self.session.id,
-            session_epoch: self.session.epoch,
-            forgotten_topics_data: if is_full { Vec::new() } else { forgotten.collect() },
-            topics: self.fetch_topics(to_fetch),
-            unknown_tags: match is_full || purpose != FetchPurpose::Standard {
-                true => UnknownTags::single(FETCH_PURPOSE_TAG, purpose.to_bytes()),
-                false => UnknownTags::default(),
-            },
-            ..self.sessionless_request()
-        }
     }
 
     /// Appends the fetched records directly from the response buffer.
@@ -675,39 +590,6 @@ impl Fetcher {
         self.checkpoint_log_starts(new_log_starts);
     }
 
-    /// Requests a checkpoint of new log start offsets, without waiting for it. The offsets take effect with the
-    /// checkpoint, and the next fetch then reports them to the leader, where a DeleteRecords request may be waiting.
-    fn checkpoint_log_starts(&mut self, keys: Vec<PartitionKey>) {
-        let mut keys_by_dir: BTreeMap<usize, Vec<PartitionKey>> = BTreeMap::new();
-        for key in keys {
-            let Some(followed) = self.partitions.get(&key) else { continue };
-            let needs_another = self.awaited_checkpoints.entry(key).and_modify(|again| *again = true).or_insert(false);
-            if !*needs_another {
-                keys_by_dir.entry(followed.partition.log_dir_index()).or_default().push(key);
-            }
-        }
-        for (dir, keys) in keys_by_dir {
-            let written = self.deps.replica_manager.log_dirs[dir].flusher.request_log_start_checkpoint();
-            let mailbox = Arc::clone(&self.mailbox);
-            tokio::task::spawn_local(async move {
-                // A failed write takes the log directory offline, which the next fetch must notice too.
-                let _is_written = written.await;
-                mailbox.report_checkpointed(keys);
-            });
-        }
-    }
-
-    /// Makes the next fetch report the log start offsets that have been checkpointed.
-    fn apply_checkpoints(&mut self) {
-        let mut keys = self.mailbox.take_checkpointed();
-        self.changed_partitions.extend(&keys);
-        keys.retain(|key| {
-            self.awaited_checkpoints.remove(key) == Some(true)
-                && self.partitions.get(key).is_some_and(|followed| followed.partition.has_pending_log_start())
-        });
-        self.checkpoint_log_starts(keys);
-    }
-
     /// Pauses a partition for as long as the follower replication throttle requires.
     fn throttle(&mut self, key: PartitionKey, partition: &Partition, bytes: usize) {
         if throttle_delay(&self.deps, partition).is_none() {
@@ -771,12 +653,4 @@ fn throttle_delay(deps: &ReplicationContext, partition: &Partition) -> Option<Du
         now,
     )?;
     Some(wait.min(MAX_THROTTLE_DELAY))
-}
-
-/// Sends a nudge or an acknowledgement. If it is lost, the fetch in flight waits out its timeout, and the next one makes
-/// up for it.
-fn send_and_forget(peers: &dyn PeerTransport, leader: &PeerAddress, request: &FetchRequest<'_>, timeout: Duration) {
-    let request =
-        PeerRequest::new(request, FETCH_VERSION, timeout).expect("the request uses only this version's fields");
-    peers.send(leader, request, Box::new(drop));
 }

@@ -51,7 +51,8 @@ impl FetcherMailbox {
         self.is_stopping.load(Ordering::Acquire)
     }
 
-    /// Waits until a partition is added, removed or checkpointed, the fetcher must stop, or the deadline `until` passes.
+    /// Waits until a partition is added, removed or checkpointed, the fetcher must stop, or the deadline `until`
+    /// passes.
     pub(crate) async fn wait(&self, until: Option<Instant>) {
         let changed = async {
             while self.changes.lock().is_empty() && self.checkpointed.lock().is_empty() && !self.is_stopping() {

@@ -19,8 +19,8 @@ use types::{MonotonicTime, NodeId, TopicPartition};
 /// The config resource type for topics.
 const TOPIC_RESOURCE_TYPE: i8 = 2;
 
-/// The most bytes of a throttled partition in one response, unless its first batch is larger. A throttle delays only the
-/// next fetch, so larger responses would exceed a low rate for a long time.
+/// The most bytes of a throttled partition in one response, unless its first batch is larger. A throttle delays only
+/// the next fetch, so larger responses would exceed a low rate for a long time.
 pub const THROTTLED_FETCH_BYTES_MAX: usize = 1 << 20;
 
 /// The node's role in replication.

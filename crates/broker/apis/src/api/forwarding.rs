@@ -112,7 +112,8 @@ where
     if decided.records >= LARGE_CHANGE_MIN_RECORDS {
         if matches!(committed, Ok(Ok(()))) {
             // Let this node create its new logs first, so that a client cannot create topics faster than the disks do.
-            // The change has succeeded in any case, so leave half of the time left for the response to reach the client.
+            // The change has succeeded in any case, so leave half of the time left for the response to reach the
+            // client.
             let created = context.quorum.wait_for_deferred_work();
             let _timed_out =
                 tokio::time::timeout(deadline.saturating_duration_since(Instant::now()) / 2, created).await;

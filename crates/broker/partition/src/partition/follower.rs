@@ -121,8 +121,8 @@ impl Partition {
             None => shared.1.min(log_end),
         };
         state.log.prepare_truncation(to);
-        // That has invalidated any commit in flight. If the truncation is refused later, no other commit would cover its
-        // records.
+        // That has invalidated any commit in flight. If the truncation is refused later, no other commit would cover
+        // its records.
         if state.replica.has_unsynced_records() {
             let synced = state.log.sync_after_truncation().map_err(LogError::from);
             self.finish_truncation(state, synced, |replica, end| _ = replica.on_durable(end))?;

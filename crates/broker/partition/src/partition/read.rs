@@ -85,8 +85,8 @@ pub struct ReadOutcome {
     /// The offset below which tombstones and transaction markers may have been removed. Set only for the followers of a
     /// partition that is or was compacted.
     pub tombstone_removal_offset: Option<Offset>,
-    /// Whether the reader has everything, so that the same read has the same result until the partition reports a change
-    /// to the [`ReadWatch`]. Always false for a read without one.
+    /// Whether the reader has everything, so that the same read has the same result until the partition reports a
+    /// change to the [`ReadWatch`]. Always false for a read without one.
     pub is_idle: bool,
 }
 

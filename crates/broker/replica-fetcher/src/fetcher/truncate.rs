@@ -40,8 +40,8 @@ impl Fetcher {
         }
     }
 
-    /// Handles OFFSET_OUT_OF_RANGE: asks the leader for its range of offsets, and returns the truncation that brings this
-    /// log into it, if any.
+    /// Handles OFFSET_OUT_OF_RANGE: asks the leader for its range of offsets, and returns the truncation that brings
+    /// this log into it, if any.
     pub(super) async fn out_of_range_target(
         &self,
         partition: &Partition,

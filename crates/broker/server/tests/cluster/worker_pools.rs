@@ -85,7 +85,9 @@ async fn assert_concurrent(name: &str, node_configs: &[(&'static str, &'static s
     let client = connect_client(&cluster).await;
     for topic in TOPICS {
         // The records have timestamp 0, so the default retention would delete them instead of uploading them.
-        create(&client, topic, &[("segment.bytes", "1048576"), ("retention.ms", "-1")]).await.expect("the topic should be created");
+        create(&client, topic, &[("segment.bytes", "1048576"), ("retention.ms", "-1")])
+            .await
+            .expect("the topic should be created");
         fill_segments(&client, topic, 2).await;
     }
     for topic in TOPICS {

@@ -142,9 +142,9 @@ pub trait PeerTransport: fmt::Debug + Send + Sync {
     /// use sockets.
     fn use_current_runtime(&self) {}
 
-    /// Returns a transport with the same settings that opens its own connections, on the caller's event loop. Pools that
-    /// send to the same address at the same time must have different values of `index`. Returns `None` if this transport
-    /// cannot open more than one connection to a node.
+    /// Returns a transport with the same settings that opens its own connections, on the caller's event loop. Pools
+    /// that send to the same address at the same time must have different values of `index`. Returns `None` if this
+    /// transport cannot open more than one connection to a node.
     fn new_connection_pool(&self, _index: usize) -> Option<Arc<dyn PeerTransport>> {
         None
     }

@@ -186,7 +186,8 @@ impl Log {
         if ticket.has_pending_rename && ticket.truncation_count == self.truncation_count {
             crate::LeaderEpochs::rename_temp_file(self.disk.as_ref(), &self.partition_dir.path())?;
         } else if ticket.has_pending_rename {
-            // A truncation may have written a newer leader epoch checkpoint, or none at all. Leave it to the next flush.
+            // A truncation may have written a newer leader epoch checkpoint, or none at all. Leave it to the next
+            // flush.
             self.epochs_dirty = true;
             self.set_unflushed(true);
         }

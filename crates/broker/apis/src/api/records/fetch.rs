@@ -79,8 +79,8 @@ pub(crate) struct FetchAttempt {
 }
 
 impl FetchAttempt {
-    /// Reads the plan's partitions. `outcomes` has the results of the previous attempt, if any. Those of idle partitions
-    /// are reused unless their tokens are in `changed`, which is sorted.
+    /// Reads the plan's partitions. `outcomes` has the results of the previous attempt, if any. Those of idle
+    /// partitions are reused unless their tokens are in `changed`, which is sorted.
     fn run(
         broker: &Broker,
         plan: &FetchPlan,

@@ -139,8 +139,8 @@ impl FetchPlan {
         })
     }
 
-    /// Adds the session's partitions that have stopped being idle. Returns the sorted tokens of all partitions that have
-    /// changed since the last call, or `None` if a later request has taken over the session.
+    /// Adds the session's partitions that have stopped being idle. Returns the sorted tokens of all partitions that
+    /// have changed since the last call, or `None` if a later request has taken over the session.
     pub(super) fn take_changes(&mut self, broker: &Broker, caller: &Caller) -> Option<Vec<usize>> {
         let (tokens, activated) = self.session.take_changes()?;
         let mut authorization = TopicReadAuthorizer::new(broker, caller, self.follower.is_some() && !self.is_replica);

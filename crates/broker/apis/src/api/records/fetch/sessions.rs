@@ -1,7 +1,7 @@
 //! Connects fetch sessions (KIP-227) to the partitions that they watch.
 //!
-//! Each session has its own lock, and one signal that all of its partitions notify. The node-wide table is locked only to
-//! look up a session or to record a change of its size.
+//! Each session has its own lock, and one signal that all of its partitions notify. The node-wide table is locked only
+//! to look up a session or to record a change of its size.
 
 use crate::Broker;
 use parking_lot::Mutex;
