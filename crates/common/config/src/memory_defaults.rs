@@ -42,8 +42,8 @@ pub fn fit_defaults_to_memory(properties: &mut Properties, memory_bytes: u64) ->
     if properties.get("remote.log.storage.system.enable").is_some_and(|text| text.trim().eq_ignore_ascii_case("true")) {
         let [store_prefix, _] = tiered_storage::plugin_prefixes(properties);
         lower(&format!("{store_prefix}fetch.chunk.cache.size"), REMOTE_CACHE_BYTES, (memory_bytes / 16).max(16 * MIB));
-        let copiers = "remote.log.manager.copier.thread.pool.size";
-        lower(copiers, default(copiers), (memory_bytes / 32 / UPLOAD_BYTES).max(2));
+        let upload_pool_size = "remote.log.manager.copier.thread.pool.size";
+        lower(upload_pool_size, default(upload_pool_size), (memory_bytes / 32 / UPLOAD_BYTES).max(2));
     }
     // The request memory must hold the largest request, which in turn must hold the largest batch.
     let (queue, request) = ("queued.max.request.bytes", "socket.request.max.bytes");
@@ -88,12 +88,12 @@ mod tests {
 
     #[test]
     fn concurrent_uploads_are_limited_by_the_memory() {
-        let copiers = |memory_mib: u64| {
+        let upload_pool_size = |memory_mib: u64| {
             let mut properties = Properties::parse("remote.log.storage.system.enable=true");
             let lowered = fit_defaults_to_memory(&mut properties, memory_mib * MIB);
             lowered.into_iter().find(|(name, _)| name.ends_with("copier.thread.pool.size")).map(|(_, count)| count)
         };
-        assert_eq!([256, 2_048, 4_096].map(copiers), [Some(2), Some(5), None]);
+        assert_eq!([256, 2_048, 4_096].map(upload_pool_size), [Some(2), Some(5), None]);
     }
 
     #[test]

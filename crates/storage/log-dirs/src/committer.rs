@@ -382,8 +382,8 @@ impl Committer {
         self.unlock_and_wake(queue);
     }
 
-    /// Ends a commit and tells each partition in it whether the disk sync succeeded. Partitions that still have
-    /// something to sync are passed on to separate commits instead.
+    /// Ends a commit and reports the result of its disk sync to each partition. Partitions that still have something to
+    /// sync are passed on to separate commits instead.
     pub fn finish_commit(&self, commit: GroupCommit, lost: &dyn Fn(&DiskError)) {
         self.finish(commit, lost, false);
     }
