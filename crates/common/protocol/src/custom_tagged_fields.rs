@@ -63,6 +63,10 @@ pub const LEADER_EPOCH_HISTORY_TAG: u32 = 10_041;
 /// may also be the placeholder that an offset reset stores. The value is empty.
 pub const CONFIRMED_LEADER_EPOCH_TAG: u32 = 10_042;
 
+/// The tag that marks a partition in an InitializeShareGroupState request as a first initialization rather than an
+/// offset reset, so that the share coordinator keeps any state that the partition already has. The value is empty.
+pub const KEEP_SHARE_STATE_TAG: u32 = 10_043;
+
 /// The tag for pipelined replication. In a follower's Fetch request, its value is one byte: 0 for a standard fetch, 1
 /// for a fetch that does not acknowledge the records below its offsets, and 2 for one that only acknowledges them.
 ///

@@ -50,6 +50,9 @@ pub struct InitialState {
     pub state_epoch: i32,
     /// The start offset, or [`UNINITIALIZED_START_OFFSET`] to let the leader determine it.
     pub start: i64,
+    /// Whether existing state is replaced, as for an offset reset. A first initialization must keep it: the request is
+    /// retried, and a duplicate can arrive after members have acknowledged records.
+    pub replaces_existing: bool,
 }
 
 /// A state update from a partition leader.
@@ -205,6 +208,9 @@ impl ShareStates {
         initial: InitialState,
         effects: &mut Effects<Self>,
     ) {
+        if !initial.replaces_existing && self.states.contains_key(key) {
+            return effects.reply(ticket, Ok(Reply::Done));
+        }
         let checked = validate_request_fields(key, None, Some(initial.state_epoch)).and_then(|()| {
             check_offsets([initial.start])?;
             let known = self.states.get(key);

@@ -3,8 +3,9 @@
 use crate::Coordinators;
 use crate::coordinators::{CoordinatorStateMachine, ReplyReceiver, ShareCoordinator};
 use network::{PeerAddress, PeerError, PeerRequest};
-use protocol::custom_tagged_fields::LEADER_EPOCH_HISTORY_TAG;
+use protocol::custom_tagged_fields::{KEEP_SHARE_STATE_TAG, LEADER_EPOCH_HISTORY_TAG};
 use protocol::messages as m;
+use protocol::messages::initialize_share_group_state_request::InitializeShareGroupStateRequest;
 use protocol::messages::write_share_group_state_request::WriteShareGroupStateRequest;
 use protocol::wire::UnknownTags;
 use share_coordinator::coordinator::{InitialState, Reply};
@@ -60,6 +61,7 @@ pub async fn send_with_retry(
     let deadline = Instant::now() + RETRY_TIMEOUT;
     loop {
         let result = send_once(coordinators, key, op).await;
+        tracing::debug!(share = %key, request = ?op, ?result, "share coordinator request completed");
         let is_moving = |error: &ApiError| crate::coordinators::is_transient_error(error.code);
         if !result.as_ref().err().is_some_and(is_moving) || Instant::now() + RETRY_BACKOFF >= deadline {
             return result;
@@ -184,6 +186,24 @@ fn check_error_code(code: i16, message: Option<&str>) -> Result<(), ApiError> {
     }
 }
 
+fn initialize_request<'a>(key: &'a SharePartitionKey, initial: &InitialState) -> InitializeShareGroupStateRequest<'a> {
+    use m::initialize_share_group_state_request::{InitializeStateData, PartitionData};
+    let mut partition = PartitionData {
+        partition: key.partition,
+        state_epoch: initial.state_epoch,
+        start_offset: initial.start,
+        ..PartitionData::default()
+    };
+    if !initial.replaces_existing {
+        partition.unknown_tags.push(KEEP_SHARE_STATE_TAG, Vec::new());
+    }
+    InitializeShareGroupStateRequest {
+        group_id: Cow::Borrowed(&key.group),
+        topics: vec![InitializeStateData { topic_id: key.topic, partitions: vec![partition], ..Default::default() }],
+        ..InitializeShareGroupStateRequest::default()
+    }
+}
+
 fn write_request<'a>(key: &'a SharePartitionKey, written: &StateUpdate) -> WriteShareGroupStateRequest<'a> {
     use m::write_share_group_state_request::{PartitionData, StateBatch, WriteStateData};
     let batches = written.batches.iter().map(|batch| StateBatch {
@@ -218,12 +238,8 @@ async fn send_remote(
     let (peers, group_id, topic_id) = (&coordinators.context.peers.share_state, Cow::Borrowed(&*key.group), key.topic);
     let network_error = |error: PeerError| ApiError::new(ErrorCode::NetworkException, error.to_string());
     match op {
-        ShareStateRequest::Initialize(InitialState { state_epoch, start }) => {
-            use m::initialize_share_group_state_request as r;
-            let (partition, state_epoch, start_offset) = (key.partition, *state_epoch, *start);
-            let partition = r::PartitionData { partition, state_epoch, start_offset, ..r::PartitionData::default() };
-            let topic = r::InitializeStateData { topic_id, partitions: vec![partition], ..Default::default() };
-            let request = r::InitializeShareGroupStateRequest { group_id, topics: vec![topic], ..Default::default() };
+        ShareStateRequest::Initialize(initial) => {
+            let request = initialize_request(key, initial);
             let result = peers.send_request(to, &request, SHARE_STATE_API_VERSION, REQUEST_TIMEOUT, |result| {
                 let one = first_partition(&result.results, |topic| &topic.partitions)?;
                 check_error_code(one.error_code, one.error_message.as_deref()).map(|()| Reply::Done)

@@ -64,7 +64,7 @@ fn state_write(start: i64, complete_count: i32, batches: &[StateBatch]) -> State
 
 fn initialized_states() -> ShareStates {
     let mut states = ShareStates::new(Settings { updates_per_snapshot: 2 }, image());
-    let initial = InitialState { state_epoch: 2, start: UNINITIALIZED_START_OFFSET };
+    let initial = InitialState { state_epoch: 2, start: UNINITIALIZED_START_OFFSET, replaces_existing: false };
     let (reply, _) = run_and_apply(&mut states, |states, effects| {
         states.initialize(NOW, PendingRequestId(0), &key(0), initial, effects)
     });
@@ -92,6 +92,22 @@ fn updates_and_snapshots_match_kafka() {
     assert_eq!(reply, Ok(Reply::Read { state_epoch: 2, start: 1, batches }));
 }
 
+/// Regression test for a bug found by the simulator. A retry has a higher epoch if a member joined in the meantime.
+#[test]
+fn repeated_initialization_keeps_acknowledgements() {
+    let mut states = initialized_states();
+    let accepted = [batch(12, 12, ACKNOWLEDGED, 1)];
+    assert_eq!(write(&mut states, state_write(2, 1, &accepted)).0, Ok(Reply::Done));
+    for (state_epoch, start) in [(2, UNINITIALIZED_START_OFFSET), (3, UNINITIALIZED_START_OFFSET), (3, 0)] {
+        let initial = InitialState { state_epoch, start, replaces_existing: false };
+        let (reply, _) = run_and_apply(&mut states, |states, effects| {
+            states.initialize(NOW, PendingRequestId(0), &key(0), initial, effects)
+        });
+        assert_eq!(reply, Ok(Reply::Done));
+        assert_eq!(read(&mut states, 0, &[]).0, Ok(Reply::Read { state_epoch: 2, start: 2, batches: accepted.into() }));
+    }
+}
+
 #[test]
 fn stale_leader_and_state_epochs_are_fenced() {
     let mut states = initialized_states();
@@ -100,7 +116,7 @@ fn stale_leader_and_state_epochs_are_fenced() {
     assert_eq!(read(&mut states, 3, &[]).1, []);
     assert_eq!(read(&mut states, 2, &[]).0, Err(ErrorCode::FencedLeaderEpoch));
     assert_eq!(write(&mut states, state_write(0, 0, &[])).0, Err(ErrorCode::FencedLeaderEpoch));
-    let initial = InitialState { state_epoch: 5, start: 9 };
+    let initial = InitialState { state_epoch: 5, start: 9, replaces_existing: true };
     let (reply, _) = run_and_apply(&mut states, |states, effects| {
         states.initialize(NOW, PendingRequestId(0), &key(0), initial, effects)
     });
@@ -138,7 +154,7 @@ fn offset_reset_is_not_mistaken_for_progress_in_leader_epoch_0() {
     let mut states = initialized_states();
     let history = [(0, 0), (4, 10), (5, 20)];
     assert!(read(&mut states, 5, &history).0.is_ok());
-    let reset = InitialState { state_epoch: 2, start: 90 };
+    let reset = InitialState { state_epoch: 2, start: 90, replaces_existing: true };
     let (reply, _) = run_and_apply(&mut states, |states, effects| {
         states.initialize(NOW, PendingRequestId(0), &key(0), reset, effects)
     });
@@ -160,7 +176,7 @@ fn topic_deletion_deletes_share_state() {
 #[test]
 fn state_can_be_restored_from_latest_snapshots_alone() {
     let mut states = ShareStates::new(Settings::default(), image());
-    let initial = InitialState { state_epoch: 0, start: 0 };
+    let initial = InitialState { state_epoch: 0, start: 0, replaces_existing: true };
     let (reply, _) = run_and_apply(&mut states, |states, effects| {
         states.initialize(NOW, PendingRequestId(0), &key(0), initial, effects)
     });
@@ -209,7 +225,10 @@ impl TestDriver for LeaderDriver {
         let epoch = i32::try_from(rng.below(4)).expect("few");
         let first = i64::try_from(rng.below(50)).expect("few");
         match rng.below(10) {
-            0 => machine.initialize(now, ticket, &key, InitialState { state_epoch: epoch, start: first }, effects),
+            0 => {
+                let initial = InitialState { state_epoch: epoch, start: first, replaces_existing: rng.below(2) == 0 };
+                machine.initialize(now, ticket, &key, initial, effects);
+            }
             1 => machine.delete(ticket, &key, effects),
             2 => machine.read_summary(ticket, &key, effects),
             3 => {

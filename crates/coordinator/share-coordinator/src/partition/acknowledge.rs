@@ -94,7 +94,10 @@ impl SharePartition {
             }
         }
         let AckChanges { batches, dead_letters, .. } = deciding;
-        Ok((!batches.is_empty()).then(|| self.next_state_write(batches, dead_letters)))
+        // The start offset can advance in memory before it is persisted, as after the log start offset has moved. A new
+        // leader would redeliver the records below it, so their acknowledgement waits for a write of the start offset.
+        let needs_write = !batches.is_empty() || all.iter().any(|one| one.first_offset < start);
+        Ok(needs_write.then(|| self.next_state_write(batches, dead_letters)))
     }
 
     fn check_delivered(&self, one: &Acknowledgement) -> Result<(), ApiError> {

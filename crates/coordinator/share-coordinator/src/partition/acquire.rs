@@ -124,7 +124,8 @@ impl SharePartition {
             // The limit on in-flight records is reached, so only released records can be acquired and no new ones.
             _ => (request.records_max.min(self.next - from), last.last_offset_in_batch.min(self.next - 1)),
         };
-        self.archive_compacted_offsets(from, first.first_offset);
+        // Another request may have advanced the start offset while the log was read.
+        self.archive_compacted_offsets(from.max(self.start), first.first_offset);
         let expires_at = now.plus_millis(i64::from(limits.lock_ms));
         let lock = AcquisitionLock { member: Arc::clone(&request.member), expires_at };
         let mut acquisition =

@@ -170,13 +170,24 @@ fn run_script(script: &str) {
         }
         let (event, expected) = line.split_once("=>").unwrap_or((line, ""));
         let actual = play.apply_event(&event.split_whitespace().collect::<Vec<_>>());
-        assert_eq!(actual, expected.trim(), "line {}: {line}\n{:#?}", at + 1, play.partition);
+        assert_eq!(actual.trim_end(), expected.trim(), "line {}: {line}\n{:#?}", at + 1, play.partition);
     }
 }
 
 #[test]
 fn acquire_and_release_match_kafka() {
     run_script(include_str!("../../testdata/partition.txt"));
+}
+
+#[test]
+fn slow_read_does_not_move_the_start_offset_back() {
+    let SharePartitionFixture { now, limits, mut partition, .. } = SharePartitionFixture::new();
+    // The read started at offset 0 and skipped a compacted gap. Meanwhile, the start offset advanced into the batch.
+    let log = [LogBatch { first_offset: 5, last_offset_in_batch: 9, is_aborted: false }];
+    partition.advance_to_log_start(8);
+    let request = AcquireRequest { member: "a".into(), mode: AcquireMode::RecordLimit, records_max: 9, batch_size: 9 };
+    let acquired = partition.acquire(now, &limits, &request, 0, &log);
+    assert_eq!(acquired, [AcquiredRange { first_offset: 8, last_offset: 9, count: 1 }]);
 }
 
 /// Checks that under any sequence of events, a record is held by at most one member, is not delivered more often than

@@ -91,6 +91,7 @@ impl AcknowledgingMember<'_> {
         let now = coordinators.context.clock.monotonic();
         let outcome = share_partition
             .with_state(coordinators, |share| (share.acknowledge(now, &limits, self.member, batches), false))?;
+        tracing::debug!(share = %key, member = %self.member, ?batches, ?outcome, "applied acknowledgements");
         // The share partition is still loading, so this leader cannot have delivered the records being acknowledged.
         let never_delivered = || ApiError::new(ErrorCode::InvalidRecordState, "these records were never delivered");
         let write = outcome.ok_or_else(never_delivered)??;

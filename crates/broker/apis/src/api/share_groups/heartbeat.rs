@@ -64,9 +64,8 @@ pub(super) async fn initialize_share_state(
     group: Arc<str>,
     initialize: InitializeStateRequest,
 ) {
-    let state_epoch = initialize.state_epoch;
     let mut outcomes: [BTreeMap<Uuid, BTreeSet<i32>>; 2] = Default::default();
-    for (tp, outcome) in initialize_states(&broker, &of_node, &group, initialize.topics, state_epoch).await {
+    for (tp, outcome) in initialize_states(&broker, &of_node, &group, initialize).await {
         if let Err(error) = &outcome {
             tracing::warn!(%group, topic = %tp.0, partition = tp.1, %error, "failed to initialize partition state for a share group");
         }
@@ -91,15 +90,15 @@ pub(super) async fn initialize_states(
     broker: &Arc<Broker>,
     of_node: &Caller,
     group: &Arc<str>,
-    topics: BTreeMap<Uuid, BTreeMap<i32, i64>>,
-    state_epoch: i32,
+    initialize: InitializeStateRequest,
 ) -> Vec<(share_coordinator::sessions::TopicIdPartition, Result<(), ApiError>)> {
+    let InitializeStateRequest { state_epoch, topics, replaces_existing } = initialize;
     let partitions = topics.into_iter().flat_map(|(topic, starts)| starts.into_iter().map(move |start| (topic, start)));
     let created = ensure_internal_topic(broker, CoordinatorType::Share, of_node).await;
     let mut outcomes = Vec::new();
     for (topic, (partition, start)) in partitions {
         let key = SharePartitionKey { group: Arc::clone(group), topic, partition };
-        let request = ShareStateRequest::Initialize(InitialState { state_epoch, start });
+        let request = ShareStateRequest::Initialize(InitialState { state_epoch, start, replaces_existing });
         let outcome = match &created {
             Ok(()) => persister::send_with_retry(&broker.coordinators, &key, &request).await.map(drop),
             Err(error) => Err(error.clone()),

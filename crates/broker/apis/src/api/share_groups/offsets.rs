@@ -247,11 +247,10 @@ async fn alter_offsets(
         return Err(unexpected_reply_error());
     };
     let group: Arc<str> = (*request.group_id).into();
-    let (epoch, starts) = (done.initialize.state_epoch, done.initialize.topics);
-    if !starts.is_empty() {
+    if !done.initialize.topics.is_empty() {
         let mut outcomes: [BTreeMap<Uuid, BTreeSet<i32>>; 2] = Default::default();
         for ((topic, index), outcome) in
-            initialize_states(broker, &caller.with_node_privileges(), &group, starts, epoch).await
+            initialize_states(broker, &caller.with_node_privileges(), &group, done.initialize).await
         {
             outcomes[usize::from(outcome.is_ok())].entry(topic).or_default().insert(index);
             let Err(error) = outcome else { continue };

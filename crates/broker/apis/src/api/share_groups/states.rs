@@ -6,7 +6,7 @@ use crate::request::caller::Caller;
 use coordinator_runtime::Coordinators;
 use coordinator_runtime::share_partitions::persister::{ShareStateRequest, not_coordinator_error, submit_local};
 use network::Reply;
-use protocol::custom_tagged_fields::LEADER_EPOCH_HISTORY_TAG;
+use protocol::custom_tagged_fields::{KEEP_SHARE_STATE_TAG, LEADER_EPOCH_HISTORY_TAG};
 use protocol::messages as m;
 use protocol::messages::delete_share_group_state_request::DeleteShareGroupStateRequest;
 use protocol::messages::initialize_share_group_state_request::InitializeShareGroupStateRequest;
@@ -14,7 +14,7 @@ use protocol::messages::read_share_group_state_request::ReadShareGroupStateReque
 use protocol::messages::read_share_group_state_summary_request::ReadShareGroupStateSummaryRequest;
 use protocol::messages::write_share_group_state_request::WriteShareGroupStateRequest;
 use protocol::wire::Response;
-use share_coordinator::coordinator::{InitialState, Reply as Said};
+use share_coordinator::coordinator::{InitialState, Reply as CoordinatorReply};
 use share_coordinator::{LeaderEpochStarts, SharePartitionKey, StateBatch, StateUpdate};
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -23,7 +23,7 @@ use types::{ApiError, Uuid};
 /// The per-partition requests, grouped by topic.
 type RequestsByTopic = Vec<(Uuid, Vec<(i32, ShareStateRequest)>)>;
 /// The result for one partition: the error code, the error message and the share coordinator's reply.
-type PartitionOutcome = (i16, Option<Cow<'static, str>>, Said);
+type PartitionOutcome = (i16, Option<Cow<'static, str>>, CoordinatorReply);
 
 /// Submits each partition's request to its share coordinator shard, and responds once all shards have replied.
 /// As in Kafka, the response is empty if the request has no group ID. Except for InitializeShareGroupState, the
@@ -54,7 +54,7 @@ fn submit_and_respond<T: 'static, R: Response + 'static>(
         for (topic, partitions) in waiting {
             let mut partition_results = Vec::with_capacity(partitions.len());
             for (index, reply) in partitions {
-                let outcome: Result<Said, ApiError> = match reply {
+                let outcome: Result<CoordinatorReply, ApiError> = match reply {
                     Ok(reply) => reply.await.unwrap_or_else(|_| Err(not_coordinator_error())),
                     Err(error) => Err(error),
                 };
@@ -66,10 +66,12 @@ fn submit_and_respond<T: 'static, R: Response + 'static>(
     }))
 }
 
-fn to_partition_outcome(outcome: Result<Said, ApiError>) -> PartitionOutcome {
+fn to_partition_outcome(outcome: Result<CoordinatorReply, ApiError>) -> PartitionOutcome {
     match outcome {
         Ok(reply) => (0, None, reply),
-        Err(error) => (error.code.code(), Some(error.message).filter(|reason| !reason.is_empty()), Said::Done),
+        Err(error) => {
+            (error.code.code(), Some(error.message).filter(|reason| !reason.is_empty()), CoordinatorReply::Done)
+        }
     }
 }
 
@@ -87,10 +89,9 @@ pub(crate) fn initialize(
     use m::initialize_share_group_state_response as r;
     let requests = request.topics.iter().map(|topic| {
         let partitions = topic.partitions.iter().map(|one| {
-            (
-                one.partition,
-                ShareStateRequest::Initialize(InitialState { state_epoch: one.state_epoch, start: one.start_offset }),
-            )
+            let replaces_existing = one.unknown_tags.get(KEEP_SHARE_STATE_TAG).is_none();
+            let initial = InitialState { state_epoch: one.state_epoch, start: one.start_offset, replaces_existing };
+            (one.partition, ShareStateRequest::Initialize(initial))
         });
         (topic.topic_id, partitions.collect())
     });
@@ -131,7 +132,7 @@ pub(crate) fn read(coordinators: &Coordinators, caller: &Caller, request: &ReadS
         collect_if_valid(requests),
         |partition, (error_code, error_message, reply)| {
             let mut result = r::PartitionResult { partition, error_code, error_message, ..Default::default() };
-            if let Said::Read { state_epoch, start, batches } = reply {
+            if let CoordinatorReply::Read { state_epoch, start, batches } = reply {
                 (result.state_epoch, result.start_offset) = (state_epoch, start);
                 let batches = batches.into_iter().map(|batch| r::StateBatch {
                     first_offset: batch.first_offset,
@@ -236,7 +237,7 @@ pub(crate) fn read_summary(
         collect_if_valid(requests),
         |partition, (error_code, error_message, reply)| {
             let mut result = r::PartitionResult { partition, error_code, error_message, ..Default::default() };
-            if let Said::Summary(summary) = reply {
+            if let CoordinatorReply::Summary(summary) = reply {
                 result.state_epoch = summary.state_epoch;
                 result.leader_epoch = summary.leader_epoch;
                 result.start_offset = summary.start;

@@ -200,7 +200,8 @@ fn alter_offsets(
     requested: &[AlterShareGroupOffsetsRequestTopic<'_>],
 ) -> AlterOffsetsResult {
     let mut states = group.states.clone().unwrap_or_default();
-    let mut initialize = InitializeStateRequest { state_epoch: group.epoch, topics: BTreeMap::new() };
+    let mut initialize =
+        InitializeStateRequest { state_epoch: group.epoch, topics: BTreeMap::new(), replaces_existing: true };
     let topics = requested.iter().map(|requested| {
         let topic = step.image.topics().by_name(&requested.topic_name);
         let partitions = requested.partitions.iter().map(|one| {

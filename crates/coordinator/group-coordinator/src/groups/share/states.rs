@@ -36,6 +36,8 @@ pub struct InitializeStateRequest {
     /// The start offset of each partition, by topic ID and partition index. An offset of -1 lets the partition leader
     /// determine where to start.
     pub topics: BTreeMap<Uuid, BTreeMap<i32, i64>>,
+    /// Whether this is an offset reset. Otherwise partitions that already have state keep it.
+    pub replaces_existing: bool,
 }
 
 impl StatePartitionMetadata {
@@ -158,5 +160,5 @@ pub(super) fn request_state_initialization(
     }
     let record = records::state_metadata_record(&step.id, &next);
     step.apply_and_append(group, record);
-    Some(InitializeStateRequest { state_epoch: group.epoch, topics })
+    Some(InitializeStateRequest { state_epoch: group.epoch, topics, replaces_existing: false })
 }
