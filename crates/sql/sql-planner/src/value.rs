@@ -1,6 +1,6 @@
 //! Runtime values, and their encoding in state stores and internal topics.
 
-use crate::decimal::Decimal;
+use crate::decimal::{Decimal, Rounding};
 use std::cmp::Ordering;
 use std::sync::Arc;
 use streams_dsl::{Datum, DeserializationError};
@@ -48,8 +48,24 @@ impl Value {
         Value::Decimal(Box::new(number))
     }
 
+    /// Returns the decimal `unscaled / 10^scale`.
+    #[must_use]
+    pub fn from_unscaled(unscaled: i128, scale: u32) -> Value {
+        Value::decimal(Decimal { unscaled, scale })
+    }
+
+    /// Returns a decimal multiplied by `10^scale` and rounded half up, or `None` on overflow and for other types.
+    #[must_use]
+    pub fn to_unscaled(&self, scale: u32) -> Option<i128> {
+        match self {
+            Value::Decimal(number) => Some(number.with_scale(scale, Rounding::HalfUp)?.unscaled),
+            _ => None,
+        }
+    }
+
     /// Builds a map from pairs. For duplicate keys, the last pair wins.
-    pub(crate) fn map(pairs: impl IntoIterator<Item = (Value, Value)>) -> Value {
+    #[must_use]
+    pub fn map(pairs: impl IntoIterator<Item = (Value, Value)>) -> Value {
         let mut pairs: Vec<(Value, Value)> = pairs.into_iter().collect();
         pairs.reverse();
         pairs.sort_by(|a, b| a.0.cmp(&b.0));
