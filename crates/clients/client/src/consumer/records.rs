@@ -104,6 +104,38 @@ impl PartitionRecords {
     ///
     /// Fails if a batch is corrupt.
     pub fn for_each(&self, visit: &mut impl FnMut(&RecordView<'_>) -> ControlFlow<()>) -> Result<(), Error> {
+        let mut scratch = Vec::new();
+        self.visit_data_batches(|batch| {
+            for record in batch.records(&mut scratch, self.max_decompressed_bytes)? {
+                let record = record?;
+                if record.offset.0 >= self.position && visit(&record).is_break() {
+                    return Ok(ControlFlow::Break(()));
+                }
+            }
+            Ok(ControlFlow::Continue(()))
+        })
+    }
+
+    /// Returns a copy of the batches whose records [`PartitionRecords::for_each`] visits, without decompressing them,
+    /// so that another thread can decode them. The first batch may start before the fetch position.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a batch is corrupt.
+    pub fn copy_data_batches(&self) -> Result<Vec<u8>, Error> {
+        let mut bytes = Vec::with_capacity(self.range.len());
+        self.visit_data_batches(|batch| {
+            bytes.extend_from_slice(batch.bytes());
+            Ok(ControlFlow::Continue(()))
+        })?;
+        Ok(bytes)
+    }
+
+    /// Calls `visit` for each batch that is neither a control batch nor part of an aborted transaction.
+    fn visit_data_batches(
+        &self,
+        mut visit: impl FnMut(&BatchView<'_>) -> Result<ControlFlow<()>, record::BatchError>,
+    ) -> Result<(), Error> {
         let key = (Arc::clone(&self.topic), self.partition);
         let mut scratch = Vec::new();
         let mut rest = self.bytes();
@@ -130,11 +162,8 @@ impl PartitionRecords {
             if header.is_transactional() && aborting.contains(&header.producer_id.0) {
                 continue;
             }
-            for record in batch.records(&mut scratch, self.max_decompressed_bytes).map_err(damaged)? {
-                let record = record.map_err(damaged)?;
-                if record.offset.0 >= self.position && visit(&record).is_break() {
-                    return Ok(());
-                }
+            if visit(&batch).map_err(damaged)?.is_break() {
+                break;
             }
         }
         Ok(())
