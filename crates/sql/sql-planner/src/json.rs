@@ -1,6 +1,12 @@
-//! JSON reader and writer driven by column types. Values that no column needs are skipped.
+//! JSON reader and writer driven by column types.
+//!
+//! Continuous and bounded queries both read records with [`Reader::read_columns`]. It checks every declared column
+//! against its type, whether or not the query uses the column, so all queries agree on which records are unreadable.
+
+mod scalar;
 
 use crate::cast::{format_double, format_value};
+use crate::decimal::Decimal;
 use crate::encoding::{encode_base64, read_base64};
 use crate::types::Type;
 use crate::value::Value;
@@ -10,6 +16,31 @@ use std::borrow::Cow;
 pub(crate) struct Reader<'a> {
     text: &'a str,
     pos: usize,
+    /// The number of array elements, map entries and struct fields that may still be materialized. Reading fails if
+    /// this reaches zero.
+    pub(crate) nested_values_left: usize,
+}
+
+/// Receives the columns of a record. Strings and decimals have their own methods, so that a sink can store them without
+/// allocating. A later call for the same column replaces the value.
+pub(crate) trait ColumnSink {
+    fn put_value(&mut self, column: usize, value: Value);
+    fn put_text(&mut self, column: usize, text: &str);
+    fn put_decimal(&mut self, column: usize, number: Decimal);
+}
+
+impl ColumnSink for Vec<Value> {
+    fn put_value(&mut self, column: usize, value: Value) {
+        self[column] = value;
+    }
+
+    fn put_text(&mut self, column: usize, text: &str) {
+        self[column] = Value::text(text);
+    }
+
+    fn put_decimal(&mut self, column: usize, number: Decimal) {
+        self[column] = Value::decimal(number);
+    }
 }
 
 /// Error for input that is not valid JSON or not of the expected type.
@@ -20,10 +51,11 @@ type Result<T> = std::result::Result<T, InvalidJson>;
 
 impl<'a> Reader<'a> {
     pub(crate) fn new(text: &'a str) -> Reader<'a> {
-        Reader { text, pos: 0 }
+        Reader { text, pos: 0, nested_values_left: usize::MAX }
     }
 
     /// Skips whitespace and returns the next byte without consuming it, or 0 at the end.
+    #[inline]
     pub(crate) fn peek(&mut self) -> u8 {
         let bytes = self.text.as_bytes();
         while matches!(bytes.get(self.pos), Some(b' ' | b'\n' | b'\r' | b'\t')) {
@@ -32,6 +64,7 @@ impl<'a> Reader<'a> {
         bytes.get(self.pos).copied().unwrap_or(0)
     }
 
+    #[inline]
     fn eat(&mut self, byte: u8) -> bool {
         let is = self.peek() == byte;
         self.pos += usize::from(is);
@@ -67,10 +100,7 @@ impl<'a> Reader<'a> {
                     continue;
                 }
                 _ => {
-                    let length = bytes[self.pos..]
-                        .iter()
-                        .take_while(|byte| byte.is_ascii_alphanumeric() || b"+-.".contains(byte))
-                        .count();
+                    let length = bytes[self.pos..].iter().take_while(|byte| is_token_byte(**byte)).count();
                     if length == 0 {
                         return Err(InvalidJson);
                     }
@@ -84,25 +114,21 @@ impl<'a> Reader<'a> {
     }
 
     /// Skips a quoted string and returns its raw contents and whether they contain escapes.
+    #[inline]
     fn skip_string(&mut self) -> Result<(&'a str, bool)> {
         let start = self.pos + 1;
-        let (bytes, mut at, mut has_escapes) = (self.text.as_bytes(), start, false);
-        loop {
-            match bytes.get(at) {
-                Some(b'"') => break,
-                Some(b'\\') => {
-                    has_escapes = true;
-                    at += 2;
-                }
-                Some(_) => at += 1,
-                None => return Err(InvalidJson),
-            }
+        let (bytes, mut has_escapes) = (self.text.as_bytes(), false);
+        let mut at = find_quote_or_backslash(bytes, start).ok_or(InvalidJson)?;
+        while bytes[at] == b'\\' {
+            has_escapes = true;
+            at = find_quote_or_backslash(bytes, at + 2).ok_or(InvalidJson)?;
         }
         self.pos = at + 1;
         self.text.get(start..at).map(|inner| (inner, has_escapes)).ok_or(InvalidJson)
     }
 
     /// Reads and unescapes a quoted string.
+    #[inline]
     pub(crate) fn read_string(&mut self) -> Result<Cow<'a, str>> {
         if self.peek() != b'"' {
             return Err(InvalidJson);
@@ -155,76 +181,48 @@ impl<'a> Reader<'a> {
 
     /// Reads the next value as type `ty`.
     pub(crate) fn read_value(&mut self, ty: &Type) -> Result<Value> {
-        let first = self.peek();
-        if first == b'n' {
-            return if self.skip()? == "null" { Ok(Value::Null) } else { Err(InvalidJson) };
-        }
-        Ok(match ty {
-            Type::String if first == b'"' => Value::Text(self.read_string()?.into()),
-            Type::String => match self.skip()? {
-                raw if first == b'{' || first == b'[' => Value::text(strip_whitespace(raw)),
-                raw => Value::text(raw),
-            },
-            Type::Boolean => match self.skip()? {
-                "true" => Value::Boolean(true),
-                "false" => Value::Boolean(false),
-                raw => Value::Boolean(crate::cast::parse_boolean(raw.trim_matches('"')).ok_or(InvalidJson)?),
-            },
-            Type::Bytes => Value::Bytes(read_base64(&self.read_string()?).ok_or(InvalidJson)?.into()),
-            Type::Array(ty) => {
-                let mut items = Vec::new();
-                self.for_each_element(|reader| {
-                    items.push(reader.read_value(ty)?);
-                    Ok(())
-                })?;
-                Value::Array(items.into())
-            }
-            Type::Map(key_of, value_of) if first == b'[' => {
-                self.read_map_entries(&Type::map_entry(key_of, value_of))?
-            }
-            Type::Map(key_of, value_of) => {
-                let mut pairs = Vec::new();
-                self.for_each_field(|name, reader| {
-                    pairs.push((
-                        crate::cast::parse_value(name, key_of).ok_or(InvalidJson)?,
-                        reader.read_value(value_of)?,
-                    ));
-                    Ok(())
-                })?;
-                Value::map(pairs)
-            }
-            Type::Struct(fields) => {
-                let mut values = vec![Value::Null; fields.len()];
-                self.read_fields(
-                    fields.iter().map(|(name, ty)| (name.as_str(), ty)),
-                    |_| true,
-                    |at, value| values[at] = value,
-                )?;
-                Value::Struct(values.into())
-            }
-            Type::Null => {
-                self.skip()?;
-                Value::Null
-            }
-            _ => parse_number(self.skip()?, ty).ok_or(InvalidJson)?,
+        self.read_typed::<true>(ty)
+    }
+
+    /// Reads an object whose fields are `columns`, matching names case-insensitively. Column `at` is passed to `sink`
+    /// as `targets[at]`, or only validated if that is `None`. `has_distinct_names` must be false if two names differ
+    /// only in case.
+    pub(crate) fn read_columns(
+        &mut self,
+        columns: &[(String, Type)],
+        has_distinct_names: bool,
+        targets: &[Option<usize>],
+        sink: &mut impl ColumnSink,
+    ) -> Result<()> {
+        // Producers usually write the fields in the declared order, so try the column after the previous one first.
+        let mut next = 0;
+        self.for_each_field(|name, reader| {
+            let is_next = columns.get(next).is_some_and(|(known, _)| known.eq_ignore_ascii_case(name));
+            let found = if is_next && has_distinct_names { Some(next) } else { find_field(columns, name) };
+            let Some(at) = found else { return reader.skip().map(drop) };
+            next = at + 1;
+            reader.read_column(&columns[at].1, targets[at], sink)
         })
     }
 
-    /// Reads a map that is encoded as an array of objects with `key` and `value` fields. Kafka Connect and ksqlDB
-    /// encode maps this way in Avro.
-    fn read_map_entries(&mut self, entry: &Type) -> Result<Value> {
-        let mut pairs = Vec::new();
-        self.for_each_element(|reader| match reader.read_value(entry)? {
-            Value::Struct(pair) if !pair[0].is_null() => {
-                pairs.push((pair[0].clone(), pair[1].clone()));
-                Ok(())
+    /// Reads the next value as type `ty` and passes it to `sink` as column `target`. Without a target, only validates
+    /// the value.
+    #[inline]
+    pub(crate) fn read_column(&mut self, ty: &Type, target: Option<usize>, sink: &mut impl ColumnSink) -> Result<()> {
+        let first = self.peek();
+        match (ty, target) {
+            (Type::String, Some(at)) if first == b'"' => sink.put_text(at, &self.read_string()?),
+            (Type::String, None) if first == b'"' => drop(self.read_string()?),
+            (Type::Decimal(precision, scale), Some(at)) if first != b'n' => {
+                sink.put_decimal(at, self.read_decimal(*precision, *scale)?);
             }
-            _ => Err(InvalidJson),
-        })?;
-        Ok(Value::map(pairs))
+            (_, Some(at)) => sink.put_value(at, self.read_typed::<true>(ty)?),
+            (_, None) => drop(self.read_typed::<false>(ty)?),
+        }
+        Ok(())
     }
 
-    /// Reads the object fields selected by `is_needed`, matching names case-insensitively.
+    /// Reads the object fields selected by `is_needed`, matching names case-insensitively, and skips the others.
     pub(crate) fn read_fields<'t>(
         &mut self,
         fields: impl Iterator<Item = (&'t str, &'t Type)> + Clone,
@@ -232,8 +230,7 @@ impl<'a> Reader<'a> {
         mut found: impl FnMut(usize, Value),
     ) -> Result<()> {
         self.for_each_field(|name, reader| {
-            let exact = fields.clone().position(|(known, _)| known == name);
-            let at = exact.or_else(|| fields.clone().position(|(known, _)| known.eq_ignore_ascii_case(name)));
+            let at = find_name(fields.clone().map(|(known, _)| known), name);
             let field = at.filter(|at| is_needed(*at)).and_then(|at| fields.clone().nth(at).map(|(_, ty)| (at, ty)));
             match field {
                 Some((at, ty)) => found(at, reader.read_value(ty)?),
@@ -242,19 +239,173 @@ impl<'a> Reader<'a> {
             Ok(())
         })
     }
+
+    /// Reads the next value as type `ty`. If `KEEP` is false, the same input is accepted, but values that need an
+    /// allocation are returned as `NULL`.
+    fn read_typed<const KEEP: bool>(&mut self, ty: &Type) -> Result<Value> {
+        let first = self.peek();
+        if first == b'n' {
+            return if self.skip()? == "null" { Ok(Value::Null) } else { Err(InvalidJson) };
+        }
+        Ok(match ty {
+            Type::Int | Type::BigInt | Type::Date | Type::Time | Type::Timestamp => match self.read_short_integer() {
+                Some(number) => scalar::from_integer(number, ty).ok_or(InvalidJson)?,
+                None => scalar::from_text(&self.read_scalar_text()?, ty).ok_or(InvalidJson)?,
+            },
+            Type::Double => Value::Double(self.read_scalar_text()?.parse().map_err(|_| InvalidJson)?),
+            Type::Decimal(precision, scale) => {
+                let number = self.read_decimal(*precision, *scale)?;
+                if KEEP { Value::decimal(number) } else { Value::Null }
+            }
+            Type::String => match self.read_scalar_text()? {
+                _ if !KEEP => Value::Null,
+                raw if first == b'{' || first == b'[' => Value::text(strip_whitespace(&raw)),
+                text => Value::Text(text.into()),
+            },
+            Type::Boolean => match self.skip()? {
+                "true" => Value::Boolean(true),
+                "false" => Value::Boolean(false),
+                raw => Value::Boolean(crate::cast::parse_boolean(raw.trim_matches('"')).ok_or(InvalidJson)?),
+            },
+            Type::Bytes => Value::Bytes(read_base64(&self.read_string()?).ok_or(InvalidJson)?.into()),
+            Type::Array(item) => self.read_array::<KEEP>(item)?,
+            Type::Map(key, value) if first == b'[' => self.read_map_entries::<KEEP>(&Type::map_entry(key, value))?,
+            Type::Map(key, value) => self.read_map::<KEEP>(key, value)?,
+            Type::Struct(fields) => self.read_struct::<KEEP>(fields)?,
+            Type::Null => {
+                self.skip()?;
+                Value::Null
+            }
+        })
+    }
+
+    /// Reads an unquoted integer of at most 18 digits, which cannot overflow. Consumes nothing if the next value is
+    /// anything else.
+    #[inline]
+    fn read_short_integer(&mut self) -> Option<i64> {
+        let bytes = self.text.as_bytes();
+        let is_negative = bytes.get(self.pos) == Some(&b'-');
+        let start = self.pos + usize::from(is_negative);
+        let (mut end, mut number) = (start, 0i64);
+        for byte in bytes[start..].iter().take(18).take_while(|byte| byte.is_ascii_digit()) {
+            number = number.wrapping_mul(10).wrapping_add(i64::from(byte & 0xf));
+            end += 1;
+        }
+        if end == start || bytes.get(end).is_some_and(|byte| is_token_byte(*byte)) {
+            return None;
+        }
+        self.pos = end;
+        Some(if is_negative { -number } else { number })
+    }
+
+    /// Returns the contents of a string, or the raw text of any other value.
+    fn read_scalar_text(&mut self) -> Result<Cow<'a, str>> {
+        if self.peek() == b'"' { self.read_string() } else { self.skip().map(Cow::Borrowed) }
+    }
+
+    fn read_decimal(&mut self, precision: u32, scale: u32) -> Result<Decimal> {
+        let number = Decimal::parse(self.read_scalar_text()?.trim());
+        number.and_then(|number| number.round_to_type(precision, scale)).ok_or(InvalidJson)
+    }
+
+    fn count_nested_values(&mut self, count: usize) -> Result<()> {
+        self.nested_values_left = self.nested_values_left.saturating_sub(count);
+        if self.nested_values_left == 0 { Err(InvalidJson) } else { Ok(()) }
+    }
+
+    fn read_array<const KEEP: bool>(&mut self, ty: &Type) -> Result<Value> {
+        let mut items = Vec::new();
+        self.for_each_element(|reader| {
+            let item = reader.read_typed::<KEEP>(ty)?;
+            if KEEP {
+                reader.count_nested_values(1)?;
+                items.push(item);
+            }
+            Ok(())
+        })?;
+        Ok(if KEEP { Value::Array(items.into()) } else { Value::Null })
+    }
+
+    fn read_map<const KEEP: bool>(&mut self, key_type: &Type, value_type: &Type) -> Result<Value> {
+        let mut pairs = Vec::new();
+        self.for_each_field(|name, reader| {
+            let is_parsed = KEEP || *key_type != Type::String;
+            let key =
+                if is_parsed { crate::cast::parse_value(name, key_type).ok_or(InvalidJson)? } else { Value::Null };
+            let value = reader.read_typed::<KEEP>(value_type)?;
+            if KEEP {
+                reader.count_nested_values(2)?;
+                pairs.push((key, value));
+            }
+            Ok(())
+        })?;
+        Ok(if KEEP { Value::map(pairs) } else { Value::Null })
+    }
+
+    /// Reads a map that is encoded as an array of objects with `key` and `value` fields. Kafka Connect and ksqlDB
+    /// encode maps this way in Avro.
+    fn read_map_entries<const KEEP: bool>(&mut self, entry: &Type) -> Result<Value> {
+        let mut pairs = Vec::new();
+        self.for_each_element(|reader| match reader.read_value(entry)? {
+            Value::Struct(pair) if !pair[0].is_null() => {
+                if KEEP {
+                    pairs.push((pair[0].clone(), pair[1].clone()));
+                }
+                Ok(())
+            }
+            _ => Err(InvalidJson),
+        })?;
+        Ok(Value::map(pairs))
+    }
+
+    fn read_struct<const KEEP: bool>(&mut self, fields: &[(String, Type)]) -> Result<Value> {
+        let width = if KEEP { fields.len() } else { 0 };
+        self.count_nested_values(width)?;
+        let mut values = vec![Value::Null; width];
+        self.for_each_field(|name, reader| {
+            let Some(at) = find_field(fields, name) else { return reader.skip().map(drop) };
+            let value = reader.read_typed::<KEEP>(&fields[at].1)?;
+            if KEEP {
+                values[at] = value;
+            }
+            Ok(())
+        })?;
+        Ok(if KEEP { Value::Struct(values.into()) } else { Value::Null })
+    }
 }
 
-/// Parses a number, which may be quoted. Dates and times are also encoded as numbers.
-fn parse_number(raw: &str, ty: &Type) -> Option<Value> {
-    let text = raw.trim_matches('"');
-    Some(match ty {
-        Type::Date => Value::Date(text.parse().ok()?),
-        Type::Time => Value::Time(text.parse().ok()?),
-        Type::Timestamp => Value::Timestamp(text.parse().ok()?),
-        Type::Double => Value::Double(text.parse().ok()?),
-        _ if text.is_empty() || text == "true" || text == "false" => return None,
-        _ => crate::cast::parse_value(text, ty)?,
-    })
+/// Returns whether a byte can be part of a number or a literal such as `true`.
+#[inline]
+fn is_token_byte(byte: u8) -> bool {
+    matches!(byte, b'0'..=b'9' | b'a'..=b'z' | b'A'..=b'Z' | b'+' | b'-' | b'.')
+}
+
+/// Returns the position of the first `"` or `\` at or after `from`. Tests eight bytes at a time.
+#[inline]
+fn find_quote_or_backslash(bytes: &[u8], from: usize) -> Option<usize> {
+    const ONES: u64 = u64::from_le_bytes([1; 8]);
+    // Sets the high bit of the first zero byte. A borrow can also set it in later bytes, but never in earlier ones.
+    let zero_bytes = |word: u64| word.wrapping_sub(ONES) & !word & (ONES << 7);
+    let mut at = from;
+    while let Some(chunk) = bytes.get(at..)?.first_chunk::<8>() {
+        let word = u64::from_le_bytes(*chunk);
+        let found = zero_bytes(word ^ (ONES * u64::from(b'"'))) | zero_bytes(word ^ (ONES * u64::from(b'\\')));
+        if found != 0 {
+            return Some(at + found.trailing_zeros() as usize / 8);
+        }
+        at += 8;
+    }
+    Some(at + bytes[at..].iter().position(|byte| matches!(byte, b'"' | b'\\'))?)
+}
+
+fn find_field(fields: &[(String, Type)], name: &str) -> Option<usize> {
+    find_name(fields.iter().map(|(known, _)| known.as_str()), name)
+}
+
+/// Returns the position of `name` in `names`. Prefers an exact match to a case-insensitive one.
+fn find_name<'n>(mut names: impl Iterator<Item = &'n str> + Clone, name: &str) -> Option<usize> {
+    let exact = names.clone().position(|known| known == name);
+    exact.or_else(|| names.position(|known| known.eq_ignore_ascii_case(name)))
 }
 
 fn unescape(inner: &str) -> Result<String> {
@@ -398,6 +549,7 @@ pub(crate) fn write_object<'a>(
 mod tests {
     use super::{InvalidJson, Reader, TimeFormat, strip_whitespace, write_value};
     use crate::types::Type;
+    use crate::value::Value;
 
     fn round_trip_json(text: &str, ty: &Type) -> Option<String> {
         let mut reader = Reader::new(text);
@@ -415,6 +567,52 @@ mod tests {
         assert_eq!(round_trip_json(text, &ty).as_deref(), Some(expected));
         assert_eq!(round_trip_json("1.50", &Type::Decimal(4, 2)).as_deref(), Some("1.50"));
         assert_eq!(round_trip_json("tru", &Type::Boolean).as_deref(), Some("true"));
+    }
+
+    #[test]
+    fn iso_8601_strings_are_valid_times() {
+        for (text, ty, expected) in [
+            ("1970-01-02T00:00:01.5Z", Type::Timestamp, Some("86401500")),
+            ("1970-01-01 02:00:00.123456+01:00", Type::Timestamp, Some("3600123")),
+            (r"1970-01-01T01:00\u002B0100", Type::Timestamp, Some("0")),
+            ("1969-12-31T23:59:59.9995", Type::Timestamp, Some("-1")),
+            ("1970-01-03", Type::Timestamp, Some("172800000")),
+            ("1970-01-03", Type::Date, Some("2")),
+            ("1970-01-03T23:00:00-05:00", Type::Date, Some("2")),
+            ("00:01:00.25", Type::Time, Some("60250")),
+            ("00:00:00+01:00", Type::Time, Some("82800000")),
+            ("12", Type::Timestamp, Some("12")),
+            ("1970-02-30", Type::Date, None),
+            ("1970-01-01T00:00[Europe/Paris]", Type::Timestamp, None),
+            ("9223372036854775807", Type::Timestamp, None),
+        ] {
+            assert_eq!(round_trip_json(&format!("\"{text}\""), &ty).as_deref(), expected, "{text}");
+        }
+    }
+
+    #[test]
+    fn strings_end_at_the_first_unescaped_quote_at_any_position() {
+        for length in 0..20 {
+            let text = format!(r#""{}\"é\\""#, "#".repeat(length));
+            assert_eq!(round_trip_json(&text, &Type::String), Some(text.clone()));
+            assert_eq!(round_trip_json(&text[..text.len() - 1], &Type::String), None);
+        }
+    }
+
+    #[test]
+    fn validation_accepts_the_same_values_as_reading() {
+        let nested = Type::Struct(vec![("A".to_owned(), Type::array(Type::Int))].into());
+        let map = Type::map(Type::String, Type::Int);
+        let texts = ["1", "-2.5", "3000000000", "1x", "\"7\"", "\"\\u1\"", "nul", "[]", r#"{"a":[1]}"#, r#"{"a":1}"#];
+        for ty in [Type::Int, Type::BigInt, Type::Double, Type::Decimal(3, 1), Type::String, nested, map] {
+            for text in texts {
+                let is_valid = Reader::new(text).read_value(&ty).is_ok();
+                for target in [None, Some(0)] {
+                    let read = Reader::new(text).read_column(&ty, target, &mut vec![Value::Null]);
+                    assert_eq!(read.is_ok(), is_valid, "{text} as {ty}");
+                }
+            }
+        }
     }
 
     #[test]

@@ -53,6 +53,7 @@ pub use infer::SampleRecord;
 pub use planner::catalog::{Catalog, InsertedRecord, ListingKind, StatementOutcome, is_change, split_statements};
 pub use planner::local::{LocalQueryRunner, SourceRecord};
 pub use planner::query::{PersistentQuery, ResultUpdate, TransientQuery};
+pub use planner::reader::bounded::{Cell, DecodeError, RecordDecoder};
 pub use pushdown::ReadFilter;
 pub use source::{KeyWindowType, Source, TopicSettings};
 pub use streams_dsl::Headers;

@@ -1,8 +1,16 @@
 //! Decodes topic records into rows.
+//!
+//! A record is unreadable if its key or value is malformed, or if the value of any declared column does not fit the
+//! column's type. Columns that a query does not use are validated but not materialized.
 
+pub(crate) mod bounded;
+mod layout;
+
+use crate::ast::DeclaredColumnRole;
 use crate::error::FormatError;
 use crate::expr::Expr;
 use crate::formats::{Format, SerdeLayout};
+use crate::json::ColumnSink;
 use crate::planner::build::SerializedKey;
 use crate::planner::local::PACKED_OFFSET_BITS;
 use crate::planner::plan::empty_row;
@@ -11,8 +19,9 @@ use crate::source::{KeyWindowType, PSEUDO_COLUMNS, Source, TimeColumn};
 use crate::types::Type;
 use crate::value::{Row, Value};
 use jiff::tz::TimeZone;
+use layout::LayoutDecoder;
 use std::sync::Arc;
-use streams_dsl::RawEvent;
+use streams_dsl::{Headers, RawEvent};
 use types::Timestamp;
 
 /// A key without its window suffix, and the window's start and end.
@@ -38,12 +47,12 @@ pub(crate) fn split_window_suffix(key: &[u8], windowing: Option<KeyWindowType>) 
 /// Reads the records of one source.
 pub(crate) struct SourceReader {
     source: Arc<Source>,
-    /// For each column of the row, whether the query uses it.
-    used_columns: Vec<bool>,
-    /// The position of each value column in the decoded row.
-    values: Vec<usize>,
-    uses_key: bool,
-    uses_value: bool,
+    /// The number of columns in the decoded row.
+    column_count: usize,
+    key: LayoutDecoder,
+    value: LayoutDecoder,
+    /// The positions of the header columns that the query uses.
+    header_columns: Vec<usize>,
     /// Whether the query uses any column of this source. If false, records are decoded as empty rows, because the query
     /// only counts them.
     uses_any_column: bool,
@@ -62,7 +71,6 @@ impl SourceReader {
         if let Some(at) = time {
             used_columns[at] = true;
         }
-        let values: Vec<usize> = source.value.columns.iter().filter_map(|(name, _)| index(name)).collect();
         let keys = source.key_column_count();
         let is_nested = |ty: &Type| matches!(ty, Type::Struct(_) | Type::Array(_));
         let rewrites_key = match source.key.format {
@@ -71,14 +79,20 @@ impl SourceReader {
             Format::SchemaBased(_) => true,
             Format::Kafka | Format::None => false,
         };
+        used_columns[..keys].iter_mut().for_each(|is_used| *is_used |= rewrites_key);
+        SourceReader::with_columns(source, &used_columns, time, rewrites_key)
+    }
+
+    fn with_columns(source: Arc<Source>, used: &[bool], time: Option<usize>, rewrites_key: bool) -> SourceReader {
+        let target = |name: &str| source.columns.iter().position(|column| column.name == name).filter(|at| used[*at]);
         SourceReader {
-            uses_key: used_columns[..keys].contains(&true) || rewrites_key,
-            uses_value: values.iter().any(|at| used_columns[*at]),
-            uses_any_column: used_columns.contains(&true) || rewrites_key,
+            column_count: used.len(),
+            key: LayoutDecoder::new(&source.key, target),
+            value: LayoutDecoder::new(&source.value, target),
+            header_columns: (0..source.columns.len()).filter(|at| used[*at] && source.is_header_column(*at)).collect(),
+            uses_any_column: used.contains(&true) || rewrites_key,
             rewrites_key,
             canonical_key_layout: source.key.internal_key_layout(),
-            used_columns,
-            values,
             time,
             source,
         }
@@ -87,25 +101,19 @@ impl SourceReader {
     /// Fetches the schemas that a record refers to, so that a registry failure is not mistaken for a malformed record.
     pub(crate) fn fetch_schemas(&self, raw: &RawEvent<'_>) -> Result<(), FormatError> {
         self.source.key.fetch_schema(raw.key.filter(|_| self.source.key_column_count() > 0))?;
-        self.source.value.fetch_schema(raw.value.filter(|_| self.uses_value))
+        self.source.value.fetch_schema(raw.value.filter(|_| !self.source.value.columns.is_empty()))
     }
 
     /// Decodes a record into its key bytes, row and timestamp. Returns `None` if it is not in the source's format.
     pub(crate) fn read(&self, raw: &RawEvent<'_>) -> Option<(Option<SerializedKey>, Option<Row>, Timestamp)> {
         let source = &*self.source;
-        let mut row = if self.uses_any_column { empty_row(self.used_columns.len()) } else { Vec::new() };
+        let mut row = if self.uses_any_column { empty_row(self.column_count) } else { Vec::new() };
         let mut key = raw.key.filter(|_| source.key_column_count() > 0).map(<[u8]>::to_vec);
-        let mut window = None;
+        let (mut window, mut nested_values_left) = (None, usize::MAX);
         if let Some(bytes) = raw.key.filter(|_| source.key_column_count() > 0) {
             let (bare, found) = split_window_suffix(bytes, source.window)?;
             window = found;
-            if self.uses_key {
-                source.key.decode(
-                    bare,
-                    |at| self.rewrites_key || self.used_columns[at],
-                    |at, value| row[at] = value,
-                )?;
-            }
+            self.key.decode(bare, &mut row, &mut nested_values_left)?;
             if self.rewrites_key {
                 let mut written = self.canonical_key_layout.encode_without_schema(&row[..source.key_column_count()]);
                 if let (Some(written), Some(_)) = (&mut written, found) {
@@ -114,13 +122,10 @@ impl SourceReader {
                 key = written;
             }
         }
-        if self.uses_value
-            && let Some(value) = raw.value
-        {
-            let is_needed = |at: usize| self.used_columns[self.values[at]];
-            source.value.decode(value, is_needed, |at, value| row[self.values[at]] = value)?;
+        if let Some(value) = raw.value {
+            self.value.decode(value, &mut row, &mut nested_values_left)?;
         }
-        self.read_headers(raw, &mut row);
+        self.read_headers(raw.headers, &mut row);
         let timestamp =
             match (self.time, raw.value.is_some() || self.time.is_some_and(|at| at < source.key_column_count())) {
                 (Some(at), true) => {
@@ -143,27 +148,41 @@ impl SourceReader {
         Some((key, Some(Row(row)), timestamp))
     }
 
-    fn read_headers(&self, raw: &RawEvent<'_>, row: &mut [Value]) {
-        use crate::ast::DeclaredColumnRole;
-        for (at, column) in self.source.columns.iter().enumerate().filter(|(at, _)| self.used_columns[*at]) {
-            let bytes = |value: &Option<Vec<u8>>| {
-                value.as_ref().map_or(Value::Null, |value| Value::Bytes(value.as_slice().into()))
+    /// Explains why [`SourceReader::read`] rejected a record with this key and value. The reason names the column and
+    /// its type, but does not quote the record.
+    pub(crate) fn unreadable_reason(&self, key: Option<&[u8]>, value: Option<&[u8]>) -> String {
+        let source = &*self.source;
+        if let Some(key) = key.filter(|_| source.key_column_count() > 0) {
+            let Some((bare, _)) = split_window_suffix(key, source.window) else {
+                return "the key is too short to contain a window".to_owned();
             };
-            let headers = &raw.headers.0;
-            match &column.role {
-                DeclaredColumnRole::Headers => {
-                    let pair = |(name, value): &(String, Option<Vec<u8>>)| {
-                        Value::Struct(vec![name.as_str().into(), bytes(value)].into())
-                    };
-                    row[at] = headers.iter().map(pair).collect::<Vec<_>>().into();
-                }
-                // If several headers have the same name, the last one wins.
-                DeclaredColumnRole::Header(name) => {
-                    row[at] =
-                        headers.iter().rfind(|(known, _)| known == name).map_or(Value::Null, |(_, value)| bytes(value));
-                }
-                _ => {}
+            if let Some(reason) = self.key.diagnose(bare, "key") {
+                return reason;
             }
+        }
+        match (value.and_then(|value| self.value.diagnose(value, "value")), &source.time) {
+            (Some(reason), _) => reason,
+            (None, Some(time)) => {
+                format!("the TIMESTAMP column {} is NULL, negative or not in the declared format", time.name)
+            }
+            (None, None) => "the record does not match the declared formats".to_owned(),
+        }
+    }
+
+    fn read_headers(&self, headers: &Headers, row: &mut impl ColumnSink) {
+        let bytes =
+            |value: &Option<Vec<u8>>| value.as_ref().map_or(Value::Null, |value| Value::Bytes(value.as_slice().into()));
+        for &at in &self.header_columns {
+            let value = if let DeclaredColumnRole::Header(name) = &self.source.columns[at].role {
+                // If several headers have the same name, the last one wins.
+                headers.0.iter().rfind(|(known, _)| known == name).map_or(Value::Null, |(_, value)| bytes(value))
+            } else {
+                let pair = |(name, value): &(String, Option<Vec<u8>>)| {
+                    Value::Struct(vec![name.as_str().into(), bytes(value)].into())
+                };
+                headers.0.iter().map(pair).collect::<Vec<_>>().into()
+            };
+            row.put_value(at, value);
         }
     }
 }

@@ -1,0 +1,56 @@
+//! Converts JSON numbers and strings to integers, dates and times.
+//!
+//! A date is a number of days and a time or timestamp is a number of milliseconds. Each may also be an ISO 8601 string.
+
+use crate::types::Type;
+use crate::value::Value;
+use jiff::civil::{Date, DateTime, Time};
+use jiff::fmt::temporal::Pieces;
+
+const MS_PER_DAY: i64 = 86_400_000;
+const EPOCH: DateTime = DateTime::constant(1970, 1, 1, 0, 0, 0, 0);
+
+/// Returns an integer as a value of type `ty`, or `None` if it is out of range.
+#[inline]
+pub(super) fn from_integer(number: i64, ty: &Type) -> Option<Value> {
+    match ty {
+        Type::BigInt => Some(Value::BigInt(number)),
+        Type::Int => i32::try_from(number).ok().map(Value::Int),
+        Type::Date => i32::try_from(number).ok().map(Value::Date),
+        Type::Time => (0..MS_PER_DAY).contains(&number).then_some(Value::Time(number as i32)),
+        // Bounded queries represent timestamps in microseconds.
+        Type::Timestamp => number.checked_mul(1000).map(|_| Value::Timestamp(number)),
+        _ => None,
+    }
+}
+
+/// Parses the text of a number, or the contents of a string, as an integer, date or time.
+pub(super) fn from_text(text: &str, ty: &Type) -> Option<Value> {
+    if let Ok(number) = text.parse() {
+        return from_integer(number, ty);
+    }
+    let number = match ty {
+        Type::Timestamp => parse_timestamp(text)?,
+        // The date is taken as written, regardless of a time and an offset after it.
+        Type::Date => epoch_ms(Pieces::parse(text).ok()?.date(), Time::midnight())? / MS_PER_DAY,
+        Type::Time => parse_timestamp(&["1970-01-01T", text].concat())?.rem_euclid(MS_PER_DAY),
+        _ => return crate::cast::parse_value(text, ty),
+    };
+    from_integer(number, ty)
+}
+
+/// Parses an ISO 8601 timestamp into milliseconds since the Unix epoch. Without an offset, the time is in UTC.
+fn parse_timestamp(text: &str) -> Option<i64> {
+    let pieces = Pieces::parse(text).ok()?;
+    let offset_s = match pieces.to_numeric_offset() {
+        Some(offset) => offset.seconds(),
+        // A local time in a named zone can be ambiguous.
+        None if pieces.time_zone_annotation().is_some() => return None,
+        None => 0,
+    };
+    Some(epoch_ms(pieces.date(), pieces.time().unwrap_or(Time::midnight()))? - i64::from(offset_s) * 1000)
+}
+
+fn epoch_ms(date: Date, time: Time) -> Option<i64> {
+    i64::try_from(date.to_datetime(time).duration_since(EPOCH).as_nanos().div_euclid(1_000_000)).ok()
+}

@@ -1,0 +1,88 @@
+//! Decodes the keys or the values of a source into a [`ColumnSink`].
+
+use crate::formats::{Format, SerdeLayout};
+use crate::json::{ColumnSink, Reader};
+use crate::types::Type;
+use std::collections::BTreeSet;
+
+pub(super) struct LayoutDecoder {
+    layout: SerdeLayout,
+    /// For each column of the layout, its position in the decoded row, or `None` if it is only validated.
+    targets: Vec<Option<usize>>,
+    /// Whether no two column names differ only in case.
+    has_distinct_names: bool,
+}
+
+impl LayoutDecoder {
+    /// Creates a decoder. `target` returns the position in the row of each column that must be materialized.
+    pub(super) fn new(layout: &SerdeLayout, target: impl Fn(&str) -> Option<usize>) -> LayoutDecoder {
+        let names: BTreeSet<String> = layout.columns.iter().map(|(name, _)| name.to_ascii_uppercase()).collect();
+        LayoutDecoder {
+            layout: layout.clone(),
+            targets: layout.columns.iter().map(|(name, _)| target(name)).collect(),
+            has_distinct_names: names.len() == layout.columns.len(),
+        }
+    }
+
+    /// Validates all columns and passes those with a target to `sink`. Returns `None` if the bytes are unreadable, or
+    /// if the nested values of a JSON record use up `nested_values_left`.
+    pub(super) fn decode(
+        &self,
+        bytes: &[u8],
+        sink: &mut impl ColumnSink,
+        nested_values_left: &mut usize,
+    ) -> Option<()> {
+        match (self.layout.format, &self.layout.columns[..]) {
+            (_, []) => Some(()),
+            (Format::Json, columns) => {
+                let mut reader = Reader::new(std::str::from_utf8(bytes).ok()?);
+                reader.nested_values_left = *nested_values_left;
+                let read = match columns {
+                    [(_, ty)] if !self.layout.wraps_single_value => reader.read_column(ty, self.targets[0], sink),
+                    _ => reader.read_columns(columns, self.has_distinct_names, &self.targets, sink),
+                };
+                *nested_values_left = reader.nested_values_left;
+                read.ok()
+            }
+            (Format::Kafka, [(_, Type::String)]) => {
+                let text = std::str::from_utf8(bytes).ok()?;
+                if let Some(at) = self.targets[0] {
+                    sink.put_text(at, text);
+                }
+                Some(())
+            }
+            _ => self.layout.decode(
+                bytes,
+                |_| true,
+                |at, value| {
+                    if let Some(at) = self.targets[at] {
+                        sink.put_value(at, value);
+                    }
+                },
+            ),
+        }
+    }
+
+    /// Returns the reason why the bytes are unreadable, or `None` if they are readable. `part` is `key` or `value`.
+    pub(super) fn diagnose(&self, bytes: &[u8], part: &str) -> Option<String> {
+        let SerdeLayout { format, columns, wraps_single_value, .. } = &self.layout;
+        let first_are_valid = |count: usize| self.layout.decode(bytes, |at| at < count, |_, _| ()).is_some();
+        if columns.is_empty() || first_are_valid(columns.len()) {
+            return None;
+        }
+        let format_name = format.name();
+        if !first_are_valid(0) {
+            let detail = match (format, &columns[..]) {
+                (Format::SchemaBased(_), _) if format.needs_registry() => ", or its schema is unknown".to_owned(),
+                (Format::Delimited(_), _) => format!(" with {} fields", columns.len()),
+                (_, [(name, ty)]) if !wraps_single_value => format!(" for column {name} of type {ty}"),
+                _ => String::new(),
+            };
+            return Some(format!("the {part} is not valid {format_name}{detail}"));
+        }
+        // Search by bisection, because each step decodes the record again.
+        let counts: Vec<usize> = (1..columns.len()).collect();
+        let (name, ty) = &columns[counts.partition_point(|count| first_are_valid(*count))];
+        Some(format!("column {name} in the {format_name} {part} is not a valid {ty}"))
+    }
+}
