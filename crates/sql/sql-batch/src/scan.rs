@@ -1,0 +1,190 @@
+//! Presents a stream or table to DataFusion.
+//!
+//! A scan reads committed records up to the end offsets that the topic had when the statement first scanned it:
+//!
+//! 1. `filter` narrows the offset range of each partition.
+//! 2. A [`TopicReader`] fetches the record batches, still compressed.
+//! 3. `decode` decompresses and decodes them on DataFusion's threads, with one task per output partition of `exec`.
+//! 4. For a table, `latest` keeps the latest row of each key.
+
+mod builder;
+mod decode;
+mod exec;
+mod filter;
+mod kafka;
+mod latest;
+mod memory;
+mod reader;
+mod warnings;
+
+pub use kafka::KafkaTopicReader;
+pub use memory::MemoryTopicReader;
+pub use reader::{FetchedBatches, PartitionRange, TopicReader};
+pub use warnings::ScanWarnings;
+
+use crate::columns::{PSEUDOCOLUMNS, arrow_type, batch_name};
+use async_trait::async_trait;
+use datafusion::arrow::datatypes::{Field, Schema, SchemaRef};
+use datafusion::catalog::{Session, TableProvider};
+use datafusion::error::Result;
+use datafusion::logical_expr::{Expr, TableProviderFilterPushDown, TableType};
+use datafusion::physical_plan::ExecutionPlan;
+use exec::TopicScanExec;
+use filter::{Condition, ScanFilter};
+use sql_planner::{Source, Type};
+use std::sync::Arc;
+use tokio::sync::OnceCell;
+
+/// A stream or table, for the duration of one statement.
+#[derive(Debug)]
+pub(crate) struct TopicTable {
+    source: Arc<Source>,
+    reader: Arc<dyn TopicReader>,
+    warnings: Arc<ScanWarnings>,
+    columns: Vec<ScanColumn>,
+    schema: SchemaRef,
+    /// The offsets of the topic's partitions. All scans share them, so both sides of a self-join read the same records.
+    snapshot: OnceCell<Vec<PartitionRange>>,
+}
+
+/// A column that a scan can produce.
+#[derive(Clone, Debug)]
+struct ScanColumn {
+    name: String,
+    ty: Type,
+    origin: Origin,
+}
+
+/// The part of a record from which a column is taken.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Origin {
+    /// A key column, by its position among the declared columns.
+    Key(usize),
+    /// A value or header column, by its position among the declared columns.
+    Declared(usize),
+    WindowStart,
+    WindowEnd,
+    /// The `TIMESTAMP` column if the source has one, and otherwise the record timestamp.
+    RowTime,
+    Partition,
+    Offset,
+    RecordTimestamp,
+    /// The key in a form in which equal keys have equal bytes.
+    CanonicalKey,
+    IsTombstone,
+}
+
+/// The parameters that all tasks of one scan share.
+#[derive(Debug)]
+struct ScanSpec {
+    source: Arc<Source>,
+    reader: Arc<dyn TopicReader>,
+    warnings: Arc<ScanWarnings>,
+    columns: Vec<ScanColumn>,
+    schema: SchemaRef,
+    filter: ScanFilter,
+    /// The number of rows after which each task stops.
+    limit: Option<usize>,
+}
+
+impl TopicTable {
+    pub(crate) fn new(source: Arc<Source>, reader: Arc<dyn TopicReader>, warnings: Arc<ScanWarnings>) -> TopicTable {
+        let declared = source.fields().enumerate().map(|(at, (name, ty, is_key))| {
+            let origin = if is_key { Origin::Key(at) } else { Origin::Declared(at) };
+            ScanColumn::new(&batch_name(name), ty.clone(), origin)
+        });
+        let mut columns: Vec<ScanColumn> = declared.collect();
+        // `*` lists the key, the window, the value and then the headers.
+        let key_count = source.fields().filter(|(_, _, is_key)| *is_key).count();
+        columns.sort_by_key(|column| matches!(column.origin, Origin::Declared(at) if source.is_header_column(at)));
+        if source.is_windowed() {
+            columns.insert(key_count, ScanColumn::new("windowstart", Type::BigInt, Origin::WindowStart));
+            columns.insert(key_count + 1, ScanColumn::new("windowend", Type::BigInt, Origin::WindowEnd));
+        }
+        let [time, partition, offset] = PSEUDOCOLUMNS;
+        columns.push(ScanColumn::new(time, Type::BigInt, Origin::RowTime));
+        columns.push(ScanColumn::new(partition, Type::Int, Origin::Partition));
+        columns.push(ScanColumn::new(offset, Type::BigInt, Origin::Offset));
+        TopicTable { schema: schema_of(&columns), source, reader, warnings, columns, snapshot: OnceCell::new() }
+    }
+
+    /// Returns the offsets that can contain records that pass `filter`. Omits partitions that have none.
+    async fn ranges_to_read(&self, filter: &ScanFilter) -> Result<Vec<PartitionRange>> {
+        let topic = self.source.topic.as_str();
+        let snapshot = self.snapshot.get_or_try_init(|| self.reader.offsets(topic)).await?;
+        let mut ranges = filter.narrow(snapshot);
+        if let Some(timestamp_ms) = filter.min_timestamp_ms() {
+            // All records before the first one with this timestamp are older, even if timestamps are out of order.
+            let partitions: Vec<i32> = ranges.iter().map(|range| range.partition).collect();
+            let firsts = self.reader.offsets_for_time(topic, partitions, timestamp_ms).await?;
+            for (range, first) in ranges.iter_mut().zip(firsts) {
+                range.offsets.start = range.offsets.start.max(first.unwrap_or(i64::MAX));
+            }
+            ranges.retain(|range| !range.offsets.is_empty());
+        }
+        Ok(ranges)
+    }
+}
+
+#[async_trait]
+impl TableProvider for TopicTable {
+    fn schema(&self) -> SchemaRef {
+        Arc::clone(&self.schema)
+    }
+
+    fn table_type(&self) -> TableType {
+        TableType::Base
+    }
+
+    fn supports_filters_pushdown(&self, filters: &[&Expr]) -> Result<Vec<TableProviderFilterPushDown>> {
+        let support = |filter: &&Expr| match Condition::new(filter, &self.source, &self.columns) {
+            Some(_) => TableProviderFilterPushDown::Inexact,
+            None => TableProviderFilterPushDown::Unsupported,
+        };
+        Ok(filters.iter().map(support).collect())
+    }
+
+    async fn scan(
+        &self,
+        state: &dyn Session,
+        projection: Option<&[usize]>,
+        filters: &[Expr],
+        limit: Option<usize>,
+    ) -> Result<Arc<dyn ExecutionPlan>> {
+        let filter = ScanFilter::new(filters, &self.source, &self.columns);
+        let ranges = self.ranges_to_read(&filter).await?;
+        let mut columns: Vec<ScanColumn> = match projection {
+            Some(projection) => projection.iter().map(|at| self.columns[*at].clone()).collect(),
+            None => self.columns.clone(),
+        };
+        let is_table = self.source.is_table;
+        if is_table {
+            columns.extend(latest::extra_columns());
+        }
+        let spec = ScanSpec {
+            source: Arc::clone(&self.source),
+            reader: Arc::clone(&self.reader),
+            warnings: Arc::clone(&self.warnings),
+            schema: schema_of(&columns),
+            columns,
+            filter,
+            limit: limit.filter(|_| !is_table && filters.is_empty()),
+        };
+        let scan = TopicScanExec::new(spec, ranges, state.config().target_partitions());
+        let record_count = scan.record_count();
+        let scan: Arc<dyn ExecutionPlan> = Arc::new(scan);
+        if is_table { latest::plan(scan, record_count) } else { Ok(scan) }
+    }
+}
+
+impl ScanColumn {
+    fn new(name: &str, ty: Type, origin: Origin) -> ScanColumn {
+        ScanColumn { name: name.to_owned(), ty, origin }
+    }
+}
+
+fn schema_of(columns: &[ScanColumn]) -> SchemaRef {
+    let fields: Vec<Field> =
+        columns.iter().map(|column| Field::new(column.name.as_str(), arrow_type(&column.ty), true)).collect();
+    Arc::new(Schema::new(fields))
+}

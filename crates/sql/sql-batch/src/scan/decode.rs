@@ -1,0 +1,277 @@
+//! The task that turns the fetched record batches of some partitions into Arrow batches.
+//!
+//! A task's ordinary buffers have fixed bounds and are not reserved in the statement's memory pool. Operators that
+//! spill fill the pool first, so a reservation could fail even though the statement can finish. Only record batches
+//! that decompress to more than [`UNRESERVED_BATCH_BYTES`] need a reservation.
+
+use super::builder::ColumnBuilder;
+use super::reader::PartitionRange;
+use super::{Origin, ScanSpec};
+use datafusion::arrow::record_batch::{RecordBatch, RecordBatchOptions};
+use datafusion::error::{DataFusionError, Result};
+use datafusion::execution::TaskContext;
+use datafusion::execution::memory_pool::{MemoryConsumer, MemoryReservation};
+use datafusion::physical_plan::metrics::BaselineMetrics;
+use futures_util::StreamExt;
+use record::{BatchError, BatchView, CompressError, RecordIter, RecordView};
+use sql_planner::{DecodeError, Headers, RecordDecoder, Value};
+use std::sync::Arc;
+use tokio::runtime::{Handle, RuntimeFlavor};
+use tokio::sync::mpsc::Sender;
+
+const UNRESERVED_BATCH_BYTES: usize = 8 << 20;
+const MAX_DECOMPRESSED_BYTES: usize = 256 << 20;
+/// An Arrow batch is complete when its records have this total size, even if it has few rows.
+const MAX_OUTPUT_BYTES: usize = 2 << 20;
+/// The amount of input after which the task lets other tasks run. Each record counts as [`RECORD_COST_BYTES`] more
+/// than its size.
+const YIELD_BYTES: usize = 1 << 20;
+const RECORD_COST_BYTES: usize = 100;
+
+pub(super) struct ScanTask {
+    spec: Arc<ScanSpec>,
+    decoder: RecordDecoder,
+    /// The columns of the next Arrow batch.
+    builders: Vec<ColumnBuilder>,
+    buffered_rows: usize,
+    buffered_bytes: usize,
+    max_batch_rows: usize,
+    /// The number of rows until the scan's limit is reached.
+    rows_left: usize,
+    bytes_since_yield: usize,
+    canonical_key: Vec<u8>,
+    reservation: MemoryReservation,
+    metrics: BaselineMetrics,
+    output: Sender<Result<RecordBatch>>,
+}
+
+impl ScanTask {
+    pub(super) fn new(
+        spec: Arc<ScanSpec>,
+        context: &TaskContext,
+        metrics: BaselineMetrics,
+        output: Sender<Result<RecordBatch>>,
+    ) -> ScanTask {
+        let is_selected = |at: usize| {
+            spec.filter.uses(Origin::Key(at))
+                || spec.columns.iter().any(|column| [Origin::Key(at), Origin::Declared(at)].contains(&column.origin))
+        };
+        let decoder = RecordDecoder::new(Arc::clone(&spec.source), is_selected);
+        ScanTask {
+            decoder,
+            builders: new_builders(&spec),
+            buffered_rows: 0,
+            buffered_bytes: 0,
+            max_batch_rows: context.session_config().batch_size(),
+            rows_left: spec.limit.unwrap_or(usize::MAX),
+            bytes_since_yield: 0,
+            canonical_key: Vec::new(),
+            reservation: MemoryConsumer::new("TopicScanExec").register(context.memory_pool()),
+            metrics,
+            output,
+            spec,
+        }
+    }
+
+    /// Reads `ranges` and sends their rows to the output.
+    pub(super) async fn run(mut self, ranges: Vec<PartitionRange>) -> Result<()> {
+        if ranges.is_empty() {
+            return Ok(());
+        }
+        let spec = Arc::clone(&self.spec);
+        let mut fetches = spec.reader.fetch(&spec.source.topic, ranges).await?;
+        let mut scratch = Vec::new();
+        while self.rows_left > 0
+            && let Some(fetched) = fetches.next().await
+        {
+            let fetched = fetched?;
+            let (range, mut rest) = (&fetched.range, fetched.bytes.as_slice());
+            while !rest.is_empty() && self.rows_left > 0 {
+                let (batch, after) =
+                    BatchView::parse(rest).map_err(|error| self.error(range.partition, range.offsets.start, &error))?;
+                rest = after;
+                if batch.header.base_offset.0 < range.offsets.end {
+                    self.read_batch(batch, range, &mut scratch).await?;
+                }
+                if self.reservation.size() > 0 {
+                    scratch = Vec::new();
+                    self.flush().await?;
+                    self.reservation.free();
+                }
+            }
+            // Deliver the rows now, because a `LIMIT` above a selective filter may need no more.
+            self.flush().await?;
+        }
+        Ok(())
+    }
+
+    async fn read_batch(&mut self, batch: BatchView<'_>, range: &PartitionRange, scratch: &mut Vec<u8>) -> Result<()> {
+        let (base_offset, mut max_bytes) = (batch.header.base_offset.0, UNRESERVED_BATCH_BYTES);
+        let mut records = loop {
+            match batch.records(scratch, max_bytes) {
+                Ok(records) => break records,
+                Err(BatchError::Compression(CompressError::TooLarge(_))) => {
+                    max_bytes = self.reserve_more_than(max_bytes, range.partition, base_offset)?;
+                }
+                Err(error) => return Err(self.error(range.partition, base_offset, &error)),
+            }
+            tokio::task::yield_now().await;
+        };
+        loop {
+            let has_more = self.read_records(&mut records, range)?;
+            if self.is_full() {
+                self.flush().await?;
+            }
+            if self.bytes_since_yield >= YIELD_BYTES {
+                self.bytes_since_yield = 0;
+                tokio::task::yield_now().await;
+            }
+            if !has_more || self.rows_left == 0 {
+                return Ok(());
+            }
+        }
+    }
+
+    /// Reserves memory for a batch that decompresses to more than `bytes`, and returns the new size limit.
+    fn reserve_more_than(&self, bytes: usize, partition: i32, offset: i64) -> Result<usize> {
+        let max_bytes = 2 * bytes;
+        // The records are held twice: decompressed, and in Arrow columns.
+        let limit = match max_bytes <= MAX_DECOMPRESSED_BYTES {
+            true if self.reservation.try_resize(2 * max_bytes).is_ok() => return Ok(max_bytes),
+            true => "the statement's memory limit",
+            false => "the limit for one batch",
+        };
+        Err(DataFusionError::ResourcesExhausted(format!(
+            "the record batch in topic {}, partition {partition}, offset {offset} decompresses to more than {} MiB, \
+             which exceeds {limit}",
+            self.spec.source.topic,
+            bytes >> 20
+        )))
+    }
+
+    /// Reads records until the task must flush, yield or stop. Returns false at the end of the batch.
+    fn read_records(&mut self, records: &mut RecordIter<'_>, range: &PartitionRange) -> Result<bool> {
+        while !self.is_full() && self.bytes_since_yield < YIELD_BYTES && self.rows_left > 0 {
+            let Some(record) = records.next() else { return Ok(false) };
+            let record = record.map_err(|error| self.error(range.partition, range.offsets.start, &error))?;
+            self.bytes_since_yield += record.size() + RECORD_COST_BYTES;
+            // `rowtime` has conditions only if it is the record timestamp.
+            let is_wanted = range.offsets.contains(&record.offset.0)
+                && self.spec.filter.allows(Origin::Offset, record.offset.0)
+                && self.spec.filter.allows(Origin::RowTime, record.timestamp.0);
+            if !is_wanted {
+                continue;
+            }
+            // Hand the thread's other tasks to another thread while it may wait for the schema registry.
+            if self.decoder.has_new_schema(record.key, record.value)
+                && Handle::current().runtime_flavor() == RuntimeFlavor::MultiThread
+            {
+                tokio::task::block_in_place(|| self.read_record(&record, range.partition))?;
+            } else {
+                self.read_record(&record, range.partition)?;
+            }
+        }
+        Ok(true)
+    }
+
+    fn read_record(&mut self, record: &RecordView<'_>, partition: i32) -> Result<()> {
+        let offset = record.offset.0;
+        let decoded = self.decode(record);
+        let ScanSpec { source, warnings, .. } = &*self.spec;
+        match decoded {
+            Ok(None) => {}
+            Ok(Some(_)) if source.is_table && record.key.is_none() && source.fields().any(|(.., is_key)| is_key) => {
+                warnings.add(source, partition, offset, || "the record has no key, which a table requires".to_owned());
+            }
+            Ok(Some(row_time)) => self.append_row(record, partition, row_time)?,
+            Err(DecodeError::Unreadable) => {
+                warnings.add(source, partition, offset, || self.decoder.unreadable_reason(record.key, record.value));
+            }
+            Err(error @ DecodeError::TooLarge) => {
+                return Err(DataFusionError::ResourcesExhausted(self.error_message(partition, offset, &error)));
+            }
+            Err(error @ DecodeError::RegistryUnavailable(_)) => return Err(self.error(partition, offset, &error)),
+        }
+        Ok(())
+    }
+
+    /// Decodes a record and returns its `rowtime`, or `None` if it yields no row.
+    fn decode(&mut self, record: &RecordView<'_>) -> Result<Option<i64>, DecodeError> {
+        self.decoder.read_key(record.key)?;
+        if !self.spec.filter.allows_key(&self.decoder) {
+            return Ok(None);
+        }
+        let row_time = self.decoder.read_value(record.value, record.timestamp.0)?;
+        self.decoder.read_headers(|| {
+            Headers(record.headers().map(|(name, value)| (name.into_owned(), value.map(<[u8]>::to_vec))).collect())
+        });
+        Ok((record.value.is_some() || self.spec.source.is_table).then_some(row_time))
+    }
+
+    fn append_row(&mut self, record: &RecordView<'_>, partition: i32, row_time: i64) -> Result<()> {
+        let window = self.decoder.window();
+        for (column, builder) in self.spec.columns.iter().zip(self.builders.iter_mut()) {
+            let appended = match column.origin {
+                Origin::Key(at) | Origin::Declared(at) => builder.append(self.decoder.cell(at)),
+                Origin::WindowStart => builder.append_value(&Value::from(window.map(|(start, _)| start))),
+                Origin::WindowEnd => builder.append_value(&Value::from(window.map(|(_, end)| end))),
+                Origin::RowTime => builder.append_value(&Value::BigInt(row_time)),
+                Origin::Partition => builder.append_value(&Value::Int(partition)),
+                Origin::Offset => builder.append_value(&Value::BigInt(record.offset.0)),
+                Origin::RecordTimestamp => builder.append_value(&Value::BigInt(record.timestamp.0)),
+                Origin::IsTombstone => builder.append_value(&Value::Boolean(record.value.is_none())),
+                Origin::CanonicalKey => {
+                    self.canonical_key.clear();
+                    self.decoder.write_canonical_key(record.key.unwrap_or_default(), &mut self.canonical_key);
+                    builder.append_bytes(&self.canonical_key)
+                }
+            };
+            if appended.is_none() {
+                let reason = format!("the value of column {} is out of range for {}", column.name, column.ty);
+                return Err(self.error(partition, record.offset.0, &reason));
+            }
+        }
+        self.buffered_rows += 1;
+        self.buffered_bytes += record.size() + self.decoder.nested_value_count() * size_of::<Value>();
+        self.rows_left -= 1;
+        Ok(())
+    }
+
+    fn is_full(&self) -> bool {
+        self.buffered_rows >= self.max_batch_rows || self.buffered_bytes >= MAX_OUTPUT_BYTES
+    }
+
+    async fn flush(&mut self) -> Result<()> {
+        if self.buffered_rows == 0 {
+            return Ok(());
+        }
+        let batch = self.take_batch()?;
+        self.metrics.record_output(batch.num_rows());
+        if self.output.send(Ok(batch)).await.is_err() {
+            // The query needs no more rows.
+            self.rows_left = 0;
+        }
+        Ok(())
+    }
+
+    fn take_batch(&mut self) -> Result<RecordBatch> {
+        let builders = std::mem::replace(&mut self.builders, new_builders(&self.spec));
+        let columns = builders.into_iter().map(ColumnBuilder::finish).collect::<Result<Vec<_>, _>>()?;
+        // `COUNT(*)` selects no columns.
+        let options = RecordBatchOptions::new().with_row_count(Some(self.buffered_rows));
+        (self.buffered_rows, self.buffered_bytes) = (0, 0);
+        Ok(RecordBatch::try_new_with_options(Arc::clone(&self.spec.schema), columns, &options)?)
+    }
+
+    fn error(&self, partition: i32, offset: i64, reason: &dyn std::fmt::Display) -> DataFusionError {
+        DataFusionError::External(self.error_message(partition, offset, reason).into())
+    }
+
+    fn error_message(&self, partition: i32, offset: i64, reason: &dyn std::fmt::Display) -> String {
+        format!("failed to read topic {}, partition {partition}, offset {offset}: {reason}", self.spec.source.topic)
+    }
+}
+
+fn new_builders(spec: &ScanSpec) -> Vec<ColumnBuilder> {
+    spec.columns.iter().map(|column| ColumnBuilder::new(&column.ty)).collect()
+}
