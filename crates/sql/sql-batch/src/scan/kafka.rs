@@ -3,7 +3,7 @@
 //! The client's futures are not `Send`, so they cannot run on DataFusion's threads. Each reader polls them on one
 //! thread, which starts on first use and ends with the reader. Sockets and timers stay on the client's runtime.
 
-use super::reader::{FetchedBatches, PartitionRange, TopicReader};
+use super::{FetchedBatches, PartitionRange, TopicReader};
 use async_trait::async_trait;
 use client::{Client, Consumer, ConsumerOptions, ErrorCode, Isolation, Start};
 use datafusion::error::{DataFusionError, Result};

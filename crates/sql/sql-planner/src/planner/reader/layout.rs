@@ -3,6 +3,7 @@
 use crate::formats::{Format, SerdeLayout};
 use crate::json::{ColumnSink, Reader};
 use crate::types::Type;
+use crate::value::Value;
 use std::collections::BTreeSet;
 
 pub(super) struct LayoutDecoder {
@@ -66,7 +67,7 @@ impl LayoutDecoder {
     /// Returns the reason why the bytes are unreadable, or `None` if they are readable. `part` is `key` or `value`.
     pub(super) fn diagnose(&self, bytes: &[u8], part: &str) -> Option<String> {
         let SerdeLayout { format, columns, wraps_single_value, .. } = &self.layout;
-        let first_are_valid = |count: usize| self.layout.decode(bytes, |at| at < count, |_, _| ()).is_some();
+        let first_are_valid = |count: usize| self.validate_first(bytes, count).is_some();
         if columns.is_empty() || first_are_valid(columns.len()) {
             return None;
         }
@@ -84,5 +85,17 @@ impl LayoutDecoder {
         let counts: Vec<usize> = (1..columns.len()).collect();
         let (name, ty) = &columns[counts.partition_point(|count| first_are_valid(*count))];
         Some(format!("column {name} in the {format_name} {part} is not a valid {ty}"))
+    }
+
+    /// Validates the structure of the bytes and the first `count` columns.
+    fn validate_first(&self, bytes: &[u8], count: usize) -> Option<()> {
+        if self.layout.format != Format::Json {
+            return self.layout.decode(bytes, |at| at < count, |_, _| ());
+        }
+        let (mut reader, mut no_row) = (Reader::new(std::str::from_utf8(bytes).ok()?), Vec::<Value>::new());
+        match &self.layout.columns[..] {
+            [(_, ty)] if !self.layout.wraps_single_value => reader.read_column(ty, None, &mut no_row).ok(),
+            columns => reader.read_columns(&columns[..count], false, &vec![None; count], &mut no_row).ok(),
+        }
     }
 }
